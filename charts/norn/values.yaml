@@ -185,7 +185,7 @@ extraVolumeMounts: []
 ingester:
   # -- At least 3. Raise and lower it as you like: replicas move before a pod goes
   replicas: 3
-  # -- How many shards a new cluster has; they split by themselves
+  # -- The least number of shards. They split by themselves, and never merge
   shards: 3
   persistentVolume:
     # -- A million series fill about 0.7 GB an hour until blocks are in the bucket. To change size or class later:

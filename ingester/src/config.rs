@@ -33,7 +33,7 @@ pub struct IngesterConfig {
     pub drain_on_stop: Duration,
     /// The StatefulSet of this node's pod, when Kubernetes runs it.
     pub own_set: Option<Arc<OwnSet>>,
-    /// The maximum number of series in a shard's head.
+    /// The maximum number of series in a shard's head, until its log says otherwise.
     pub series_max: u64,
     /// Series limits, per label value and in total. Those of the control leader apply to the cluster.
     pub limits: SeriesLimits,
@@ -67,7 +67,7 @@ impl IngesterConfig {
     pub const REPLACE_AFTER: Duration = Duration::from_secs(300);
     /// An hour: problems with a new release show by then, and only new features wait for the level.
     pub const RAISE_LEVEL_AFTER: Duration = Duration::from_secs(3600);
-    /// The default series limit per shard: four times the size that the design aims at.
+    /// The series limit per shard below cluster level 4. Replicas of all releases must agree on it.
     pub const SERIES_MAX: u64 = 2_000_000;
     /// Ten minutes, as in Prometheus's scrape and receive paths.
     pub const FUTURE_MS_MAX: i64 = 600_000;

@@ -11,8 +11,6 @@ use crate::harness::{
 };
 
 const SERIES: usize = 100;
-/// More than half of the series, so that there is one split.
-const CONFIG: &str = "norn:\n  cluster:\n    split_series: 70\n";
 
 fn value(number: usize, write: usize) -> f64 {
     (number * 10_000 + write) as f64
@@ -49,17 +47,26 @@ async fn compare(api: &ApiClient, times_ms: &[i64]) -> Result<(), String> {
 
 #[tokio::test]
 async fn a_split_under_load_never_shows() {
+    check_split_never_shows("split_series: 70", 2).await;
+}
+
+#[tokio::test]
+async fn a_shard_that_becomes_four_under_load_never_shows() {
+    check_split_never_shows("split_series: 36", 4).await;
+}
+
+async fn check_split_never_shows(rule: &str, ways: usize) {
     let dir = tempfile::tempdir().expect("a directory");
     let port = free_ports(1);
     let config = dir.path().join("norn.yml");
-    fs::write(&config, CONFIG).expect("a file");
+    fs::write(&config, format!("norn: {{cluster: {{{rule}}}}}\n")).expect("a file");
     let config = format!("--config.file={}", config.display());
     let flags = [&*config, "--storage.block-duration=10s"];
     let mut norn = NornProcess::standalone(dir.path(), port, &flags).await;
     let api = norn.api();
     let remote = RemoteWriter::new(&norn.address);
     let mut times_ms: Vec<i64> = Vec::new();
-    until("blocks of both shards behind the border", async || {
+    until("blocks of all shards behind the border", async || {
         let now_ms = now_ms().max(times_ms.last().map_or(0, |last| last + 1));
         let of = |number: usize| {
             series("split", &[("i", &number.to_string())], vec![(now_ms, value(number, times_ms.len()))])
@@ -69,11 +76,9 @@ async fn a_split_under_load_never_shows() {
         count(&api, &times_ms).await?;
         let status = api.data("/api/v1/status/cluster", &[]).await?;
         let shards = status["shards"].as_array().ok_or("no shards")?;
-        let new = shards.iter().filter(|shard| shard["slots"].as_u64() == Some(2048));
-        match new.filter(|shard| shard["publishedUntil"].is_i64()).count() {
-            2 => Ok(()),
-            _ => Err(format!("{shards:?}")),
-        }
+        let new = shards.iter().filter(|shard| shard["slots"].as_u64() == Some(4096 / ways as u64));
+        let published = new.filter(|shard| shard["publishedUntil"].is_i64()).count();
+        if published == ways { Ok(()) } else { Err(format!("{shards:?}")) }
     })
     .await;
     compare(&api, &times_ms).await.expect("it answers");
@@ -89,6 +94,27 @@ async fn a_split_under_load_never_shows() {
     norn.kill();
     norn = NornProcess::standalone(dir.path(), port, &flags).await;
     compare(&norn.api(), &times_ms).await.expect("it answers");
+}
+
+#[tokio::test]
+async fn a_raised_number_of_shards_is_reached_by_splits() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let port = free_ports(1);
+    for shards in [1, 3] {
+        fs::write(dir.path().join("norn.yml"), format!("norn: {{cluster: {{shards: {shards}}}}}\n"))
+            .expect("a file");
+        let norn = NornProcess::standalone(dir.path(), port, &["--config.file=norn.yml"]).await;
+        until("all shards have slots", async || {
+            let status = norn.api().data("/api/v1/status/cluster", &[]).await?;
+            let owners = status["shards"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter(|shard| shard["slots"].as_u64() > Some(0));
+            if owners.count() == shards { Ok(()) } else { Err(status.to_string()) }
+        })
+        .await;
+    }
 }
 
 /// Writes steady series after ever new ones of the same team, until the shard that a split adds has published a block.

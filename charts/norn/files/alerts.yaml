@@ -73,11 +73,11 @@ groups:
         annotations:
           summary: "{{ $labels.persistentvolumeclaim }} has {{ $value | humanizePercentage }} left"
       - alert: NornShardAlmostFull
-        expr: max by (namespace, shard) (norn_ingester_shard_series) > 1.6e6
+        expr: max by (namespace, shard) (norn_ingester_shard_series) > 12.8e6
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Shard {{ $labels.shard }} has {{ $value | humanize }} series and refuses new ones from 2M on"
+          summary: "Shard {{ $labels.shard }} has {{ $value | humanize }} series and refuses new ones from 16M on"
       - alert: NornSeriesLimitClose
         expr: |
           sum by (namespace, label, value) (norn_limit_series)

@@ -48,7 +48,10 @@ async fn follow(replica: &ShardReplica, feed: &ControlFeed) -> Result<(), Consen
     if limits == *replica.limits() {
         return Ok(());
     }
-    info!(shard = %replica.shard, is_full = limits.is_full, "series limits changed");
+    let before = replica.limits();
+    if (limits.is_full, &limits.limits) != (before.is_full, &before.limits) {
+        info!(shard = %replica.shard, is_full = limits.is_full, "series limits changed");
+    }
     let stamp_ms = replica.group.now_ms().await?;
     replica.group.propose(ShardCommand::Limit { stamp_ms, limits }.encode()).await.map(drop)
 }

@@ -203,6 +203,7 @@ fn head_limits(of: &ShardLimits) -> HeadLimits {
         overrides: overrides.map(|(value, limit)| (value.clone(), of.part(*limit))).collect(),
         total_max: of.part(of.limits.total),
         is_full: of.is_full,
+        capacity: of.capacity,
     }
 }
 
@@ -475,7 +476,8 @@ pub(super) mod tests {
         assert_eq!(append_of_team(&mut log, "a", "x"), None);
         assert_eq!(append_of_team(&mut log, "a", "y"), None);
         let limits = SeriesLimits { label: "team".to_owned(), series: 1, ..SeriesLimits::default() };
-        let limits = ShardLimits { limits: Arc::new(limits), slots: model::ids::SLOT_COUNT, is_full: false };
+        let limits =
+            ShardLimits { limits: Arc::new(limits), slots: model::ids::SLOT_COUNT, ..ShardLimits::default() };
         log.apply(&ShardCommand::Limit { stamp_ms: TimestampMs(0), limits });
         let written = snapshot(&mut log.0);
         let refused = machine(ClusterLevel(1)).restore(&mut written.as_slice(), &NoFiles);
@@ -501,7 +503,12 @@ pub(super) mod tests {
         let mut log = TestLog(machine, 0);
         let limits =
             SeriesLimits { label: "team".to_owned(), series: 1, total: 1, ..SeriesLimits::default() };
-        let limits = ShardLimits { limits: Arc::new(limits), slots: model::ids::SLOT_COUNT, is_full: true };
+        let limits = ShardLimits {
+            limits: Arc::new(limits),
+            slots: model::ids::SLOT_COUNT,
+            is_full: true,
+            capacity: None,
+        };
         log.apply(&ShardCommand::Limit { stamp_ms: TimestampMs(0), limits });
         assert_eq!(append_of_team(&mut log, "a", "moved_0"), Some(batch::RefusalKind::HeadsFull));
         let mut builder = BatchBuilder::new();

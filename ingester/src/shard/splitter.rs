@@ -1,7 +1,7 @@
 //! Gives half of a shard's slots to a new one when it has grown too large. Runs on every replica, but acts only while it is the
 //! leader.
 //!
-//! 1. The head holds too many series: the control group is asked for a new shard.
+//! 1. A split is due ([`cluster::growth`]): the control group is asked for a new shard.
 //! 2. The new shard has a leader: a handover is proposed to the log. It starts at the next window border that is far enough
 //!    ahead for all members to learn of it.
 //! 3. The log accepted the handover: it is reported to the control group.
@@ -11,11 +11,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{ClusterSettings, ControlCommand, ControlState, ShardMap, split};
+use cluster::growth::{self, GrowthRule, NoMoreShards};
+use cluster::{ClusterSettings, ControlCommand, ControlState, split};
 use consensus::ConsensusError;
-use head::Head;
-use model::{BlockRange, HashSlot, ShardId, TimestampMs};
+use model::{BlockRange, ShardId, TimestampMs};
 use session::ClusterSession;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
@@ -27,23 +28,36 @@ use super::replica::ShardReplica;
 const ROUND: Duration = Duration::from_secs(1);
 /// The minimum distance to the border, as a fraction of a window.
 const AHEAD_PART: i64 = 8;
+/// How long a count of series by slot stays in use, for each million series: counting reads them all.
+const COUNT_LIFETIME_PER_MILLION: Duration = Duration::from_secs(2);
 
 /// The splitter of one shard.
 pub(crate) struct ShardSplitter {
     pub(crate) replica: Arc<ShardReplica>,
     pub(crate) session: Arc<ClusterSession>,
     pub(crate) settings: Arc<ClusterSettings>,
-    /// The number of series above which the shard is split; 0 for never.
-    pub(crate) series_max: u64,
+    pub(crate) rule: GrowthRule,
+}
+
+/// What a splitter remembers between rounds.
+#[derive(Default)]
+struct SplitterMemory {
+    series_by_slot: Vec<u64>,
+    count_expires: Option<Instant>,
+    has_warned: bool,
 }
 
 impl ShardSplitter {
     /// Runs until shutdown.
     pub(crate) async fn run(self, shutdown: CancellationToken) -> Result<(), crate::IngesterError> {
+        let mut states = self.session.watch();
+        let mut memory = SplitterMemory::default();
         loop {
+            // Each step follows the last at once, so that many splits are done before one border.
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
                 () = tokio::time::sleep(ROUND) => {}
+                Ok(()) = states.changed() => {}
             }
             if !self.replica.group.is_leader() {
                 continue;
@@ -51,26 +65,40 @@ impl ShardSplitter {
             let state = self.session.state();
             match due(&state, self.replica.shard) {
                 Some(child) => self.hand_over(child).await,
-                None => self.split_if_large(&state).await,
+                None if state.shard_map.unfinished().is_none() => {
+                    self.split_if_due(&state, &mut memory).await
+                }
+                None => {}
             }
         }
     }
 
-    async fn split_if_large(&self, state: &ControlState) {
+    async fn split_if_due(&self, state: &ControlState, memory: &mut SplitterMemory) {
         let shard = self.replica.shard;
         let head = self.replica.head();
-        let series_max = self.series_max;
-        // The count of all series is cheap, and never lower than that of the shard's own.
-        if series_max == 0 || split::due(state, shard, head.stats().series, series_max).is_none() {
+        let now_ms = TimestampMs::now();
+        // The count of all series is cheap, and never lower than that of some slots.
+        let series = head.stats().series;
+        if !growth::held_by(state, shard, now_ms).any(|held| self.rule.wants_split(state, held, series)) {
             return;
         }
-        let map = state.shard_map.clone();
-        let Ok(series) = service::blocking(move || own_series(&head, &map, shard)).await else { return };
-        let Some(command) = split::due(state, shard, series, series_max) else { return };
-        match self.session.propose(&command).await {
-            Ok(_) => info!(%shard, series, "shard too large; splitting it"),
-            // Another shard may have been first.
-            Err(error) => debug!(%shard, series, %error, "shard too large; cannot split it yet"),
+        if memory.count_expires.is_none_or(|expires| expires <= Instant::now()) {
+            let Ok(counts) = service::blocking(move || head.series_by_slot()).await else { return };
+            memory.series_by_slot = counts;
+            memory.count_expires =
+                Some(Instant::now() + COUNT_LIFETIME_PER_MILLION.mul_f64(series as f64 / 1e6));
+        }
+        match self.rule.due(state, shard, &memory.series_by_slot, now_ms) {
+            Ok(Some(command)) => match self.session.propose(&command).await {
+                Ok(_) => info!(%shard, series, "splitting a shard"),
+                // Another shard may have been first.
+                Err(error) => debug!(%shard, series, %error, "cannot split a shard yet"),
+            },
+            Err(NoMoreShards) if !std::mem::replace(&mut memory.has_warned, true) => {
+                let shards = split::SHARDS_MAX;
+                warn!(%shard, series, shards, "shard too large, and the cluster has the most shards; move series to another cluster");
+            }
+            Ok(None) | Err(NoMoreShards) => {}
         }
     }
 
@@ -79,7 +107,9 @@ impl ShardSplitter {
         let group = &self.replica.group;
         let last_ms = self.replica.head().stats().max_ms.unwrap_or(TimestampMs::MIN);
         let from_ms = border_after(group.now_ms().await?.max(last_ms), self.settings.block_duration_ms);
-        let order = ShardCommand::HandOver { from_ms, to: child }.encode();
+        // A shard cannot give slots before it has them.
+        let begun_ms = self.session.state().shard_map.begun_ms(self.replica.shard).unwrap_or(from_ms);
+        let order = ShardCommand::HandOver { from_ms: from_ms.max(begun_ms), to: child }.encode();
         Ok(decode_taken(&group.propose(order).await?.response))
     }
 
@@ -104,11 +134,6 @@ impl ShardSplitter {
     }
 }
 
-/// Counts the series of the slots that a shard owns now. Its head keeps those that it gave away for more than a window.
-fn own_series(head: &Head, map: &ShardMap, shard: ShardId) -> u64 {
-    head.count_series(|hash| map.shard_of_slot(HashSlot::of_hash(hash)) == Some(shard))
-}
-
 /// Returns the shard that waits for slots of this one and has a leader.
 fn due(state: &ControlState, shard: ShardId) -> Option<ShardId> {
     let (child, _) = state.shard_map.unfinished().filter(|(_, origin)| origin.parent == shard)?;
@@ -122,10 +147,6 @@ fn border_after(time_ms: TimestampMs, window_ms: i64) -> TimestampMs {
 
 #[cfg(test)]
 mod tests {
-    use batch::{AppendBatch, BatchBuilder};
-    use head::HeadConfig;
-    use model::LabelSet;
-
     use super::*;
 
     #[test]
@@ -134,31 +155,5 @@ mod tests {
             [0, 874, 875, 999, 1000].map(|time_ms| border_after(TimestampMs(time_ms), 1000)),
             [1000, 1000, 2000, 2000, 2000].map(TimestampMs)
         );
-    }
-
-    #[test]
-    fn series_that_were_given_away_cause_no_second_split() {
-        let head = Head::new(HeadConfig {
-            out_of_order_window_ms: 0,
-            future_ms_max: 0,
-            series_max: 2000,
-            exemplars_max: 0,
-        });
-        let mut batch = BatchBuilder::new();
-        for number in 0..1200 {
-            let series = batch.declare(&LabelSet::from_pairs([("__name__", format!("m{number}"))]));
-            batch.push_declared(series, TimestampMs(1), 1.0);
-        }
-        head.apply(TimestampMs(1), &AppendBatch::decode(&batch.finish()).expect("a batch"));
-        let parent = ShardId(1);
-        let child = ShardId(2);
-        let mut state = ControlState::default();
-        state.apply(ControlCommand::PlaceShards { map: ShardMap::even(vec![Vec::new()]) });
-        assert_eq!(own_series(&head, &state.shard_map, parent), 1200);
-        state.apply(ControlCommand::SplitShard { parent, shard: child, replicas: Vec::new() });
-        state.apply(ControlCommand::BeginShard { shard: child, from_ms: TimestampMs(100) });
-        let kept = own_series(&head, &state.shard_map, parent);
-        assert!((500..700).contains(&kept), "{kept}");
-        assert_eq!(kept + own_series(&head, &state.shard_map, child), 1200);
     }
 }

@@ -64,7 +64,7 @@ pub const SETTING_EFFECTS: &[(&str, SettingEffect)] = &[
     ("storage.tsdb.retention", Restart),
     ("storage.exemplars.max_exemplars", Founding("all replicas of a shard must keep the same exemplars")),
     ("norn.cluster.name", Founding("the bucket and other clusters know the cluster by it")),
-    ("norn.cluster.shards", Founding("shards split by themselves, see norn.cluster.split_series")),
+    ("norn.cluster.shards", Restart),
     ("norn.cluster.forget_former_labels", Cluster),
     ("norn.cluster.ingesters", Restart),
     ("norn.cluster.replace_after", Restart),

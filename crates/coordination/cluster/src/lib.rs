@@ -15,12 +15,13 @@
 //! 7. The [`level`] only grows, and the log has no entry of a higher level.
 //!
 //! Read in this order: [`command`], [`level`], [`member`], [`placement`], [`shard_map`], [`split`], [`catalogue`], [`job`], [`delete`],
-//! [`retention`], [`selector_retention`], [`history`], [`import`], [`lease`], [`pushed`], [`ha_pair`], [`limits`], [`settings`], [`state`], then the pure planners [`planner`] and [`rendezvous`].
+//! [`retention`], [`selector_retention`], [`history`], [`import`], [`lease`], [`pushed`], [`ha_pair`], [`limits`], [`settings`], [`state`], then the pure planners [`planner`], [`growth`] and [`rendezvous`].
 
 pub mod catalogue;
 pub mod command;
 pub mod delete;
 mod error;
+pub mod growth;
 pub mod ha_pair;
 pub mod history;
 pub mod import;

@@ -15,10 +15,14 @@ use model::{NodeId, ShardId, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{FormatError, decode_json};
-use crate::{ControlResponse, ControlState, ShardMap, StateError};
+use crate::{ClusterLevel, ControlResponse, ControlState, ShardMap, StateError};
 
 /// Maximum number of values with their own limit.
 pub const OVERRIDES_MAX: usize = 10_000;
+
+/// How many series a head can hold from [`ClusterLevel::FAST_GROWTH`] on. The memory for heads is the usual limit: a shard must
+/// take all series until its splits begin.
+pub const SHARD_CAPACITY: u64 = 16_000_000;
 
 /// Limits on the number of series; 0 means unlimited.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +64,9 @@ pub struct ShardLimits {
     /// Whether the heads on a node of this shard have reached their memory limit: no series is added then.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_full: bool,
+    /// How many series the head can hold; `None` for the two million of earlier releases. Level 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub capacity: Option<u64>,
 }
 
 impl ShardLimits {
@@ -98,17 +105,18 @@ impl ControlState {
         Ok(ControlResponse::Done)
     }
 
-    /// Returns the limits for a shard's log; the default if nothing is limited.
+    /// Returns the limits for a shard's log.
     pub fn shard_limits(&self, shard: ShardId) -> ShardLimits {
         let hosts = self.shard_map.shards.get(&shard);
         let is_full = |node: NodeId| self.members.get(&node).is_some_and(|member| member.heads_full);
         let is_full = hosts.is_some_and(|placement| placement.hosts().any(is_full));
+        let capacity = (self.level >= ClusterLevel::FAST_GROWTH).then_some(SHARD_CAPACITY);
         if !is_full && self.series_limits.is_default() {
-            return ShardLimits::default();
+            return ShardLimits { capacity, ..ShardLimits::default() };
         }
         let published_ms = self.catalogue.published_until_ms(shard);
         let slots = self.shard_map.slots_held(shard, published_ms);
-        ShardLimits { limits: Arc::clone(&self.series_limits), slots, is_full }
+        ShardLimits { limits: Arc::clone(&self.series_limits), slots, is_full, capacity }
     }
 }
 
@@ -174,7 +182,7 @@ mod tests {
 
     #[test]
     fn what_a_log_is_told_has_golden_bytes() {
-        let told = ShardLimits { limits: Arc::new(limits()), slots: 1024, is_full: true };
+        let told = ShardLimits { limits: Arc::new(limits()), slots: 1024, is_full: true, capacity: None };
         let golden = r#"{"label":"namespace","series":1000,"overrides":{"payments":5000},"total":0,"slots":1024,"is_full":true}"#;
         assert_eq!(String::from_utf8(told.encode()).as_deref(), Ok(golden));
         assert_eq!(ShardLimits::decode(golden.as_bytes()), Ok(told));

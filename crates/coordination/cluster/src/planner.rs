@@ -5,18 +5,22 @@
 //! settled, unless that waits for a dead node.
 //!
 //! By urgency: replace voters that left, are draining or were unreachable too long; add voters to groups with too few; spread
-//! groups with two replicas in one zone; move replicas from nodes with many to nodes with few; spread leaders by the order of
+//! groups with two replicas in one zone; move replicas from nodes with much load to nodes with little; spread leaders by the order of
 //! the replicas.
+//!
+//! The load of a replica is its number of slots: series are spread evenly over slots. A node takes part in one move at a time.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
-use model::NodeId;
+use model::{NodeId, ShardId};
 
 use crate::placement::{GroupName, GroupPlacement};
 use crate::{ClusterMember, ControlCommand, ControlState, MemberRole, ShardMap};
 
-/// Maximum number of shards that change their voters at the same time: each change copies a replica over the network.
-const CHANGES_MAX: usize = 4;
+/// As many shards may change their voters at the same time as there are ingesters, and at least this many. Each change copies a
+/// replica over the network.
+const CHANGES_MIN: usize = 4;
 /// From this many ingesters on the control group has five voters instead of three, and survives the loss of two.
 const INGESTERS_FOR_FIVE_VOTERS: usize = 5;
 
@@ -29,19 +33,31 @@ pub fn plan(state: &ControlState, is_lost: &dyn Fn(NodeId) -> bool) -> Vec<Contr
     let voters = control_voters(planner.staying().count());
     let mut changes: Vec<(GroupName, u64, Vec<NodeId>)> = Vec::new();
     let control = &state.control;
-    if let Some(next) = planner.next(control, voters, &BTreeMap::new(), true) {
+    if let Some(next) = planner.next(control, voters, &BTreeMap::new(), Some(1)) {
         changes.push((GroupName::Control, control.epoch, next));
     }
-    let mut in_progress = state.shard_map.shards.values().filter(|shard| !shard.settled).count();
-    for (id, shard) in &state.shard_map.shards {
-        let may_move = in_progress == 0;
-        let load = planner.load.clone();
-        let wanted = (settings.replicas as usize).max(1);
-        let next = planner.next(shard, wanted, &load, may_move).filter(|_| in_progress < CHANGES_MAX);
-        if let Some(next) = next {
-            planner.note(shard, &next);
-            in_progress += usize::from(shard.settled);
-            changes.push((GroupName::Shard(*id), shard.epoch, next));
+    let map = &state.shard_map;
+    let changes_max = planner.usable().count().max(CHANGES_MIN);
+    let mut in_progress = map.shards.values().filter(|shard| !shard.settled).count();
+    map.shards
+        .values()
+        .filter(|shard| !shard.settled)
+        .for_each(|shard| planner.note_busy(shard, &shard.replicas));
+    let wanted = (settings.replicas as usize).max(1);
+    let mut changed = BTreeSet::new();
+    // Repairs first.
+    for may_move in [false, true] {
+        for (id, shard) in &map.shards {
+            if in_progress >= changes_max || changed.contains(id) {
+                continue;
+            }
+            let slots = usize::from(map.slots_of(*id));
+            if let Some(next) = planner.next(shard, wanted, &planner.load, may_move.then_some(slots)) {
+                planner.note(shard, slots, &next);
+                in_progress += usize::from(shard.settled);
+                changed.insert(*id);
+                changes.push((GroupName::Shard(*id), shard.epoch, next));
+            }
         }
     }
     if changes.is_empty() {
@@ -71,12 +87,33 @@ pub fn place(shard_count: usize, replica_count: usize, ingesters: &[&ClusterMemb
     (0..shard_count).map(place_one).collect()
 }
 
+/// Plans the replicas of a shard that is split off: on the nodes with the least load, led by the one that leads least.
+pub(crate) fn place_child(state: &ControlState, parent: ShardId) -> Vec<NodeId> {
+    let planner = PlacementPlanner::new(state, &|_| false);
+    let shards = &state.shard_map.shards;
+    let of_parent = &shards[&parent].replicas;
+    let mut members = Vec::new();
+    while let Some(member) =
+        best(planner.usable(), &members, &planner.load).filter(|_| members.len() < of_parent.len())
+    {
+        members.push(member);
+    }
+    let mut replicas = if members.len() < of_parent.len() {
+        of_parent.clone()
+    } else {
+        members.iter().map(|member| member.node).collect()
+    };
+    let leads = |node: NodeId| shards.values().filter(|shard| shard.replicas.first() == Some(&node)).count();
+    replicas.sort_by_key(|node| (!planner.is_live(*node), leads(*node)));
+    replicas
+}
+
 /// Returns the number of the control group's voters.
 pub fn control_voters(ingesters: usize) -> usize {
     if ingesters >= INGESTERS_FOR_FIVE_VOTERS { 5 } else { ingesters.clamp(1, 3) }
 }
 
-/// Returns the best node for one more replica: in a separate zone, then with the fewest replicas.
+/// Returns the best node for one more replica: in a separate zone, then with the least load.
 fn best<'a>(
     nodes: impl Iterator<Item = &'a ClusterMember>,
     beside: &[&ClusterMember],
@@ -98,17 +135,20 @@ fn shares_zone(member: &ClusterMember, beside: &[&ClusterMember]) -> bool {
 struct PlacementPlanner<'a> {
     state: &'a ControlState,
     is_lost: &'a dyn Fn(NodeId) -> bool,
-    /// Number of shard replicas per node, including planned changes.
+    /// Number of slots of each node's replicas, including planned changes.
     load: BTreeMap<NodeId, usize>,
+    /// The nodes that are gaining or losing a replica.
+    busy: BTreeSet<NodeId>,
 }
 
 impl<'a> PlacementPlanner<'a> {
     fn new(state: &'a ControlState, is_lost: &'a dyn Fn(NodeId) -> bool) -> Self {
         let mut load = BTreeMap::new();
-        for node in state.shard_map.shards.values().flat_map(|shard| &shard.replicas) {
-            *load.entry(*node).or_default() += 1;
+        for (id, shard) in &state.shard_map.shards {
+            let slots = usize::from(state.shard_map.slots_of(*id));
+            shard.replicas.iter().for_each(|node| *load.entry(*node).or_default() += slots);
         }
-        Self { state, is_lost, load }
+        Self { state, is_lost, load, busy: BTreeSet::new() }
     }
 
     /// Returns the ingesters that may get replicas.
@@ -136,25 +176,32 @@ impl<'a> PlacementPlanner<'a> {
         member.is_none_or(|member| member.draining || (!member.live && (self.is_lost)(node)))
     }
 
-    fn note(&mut self, shard: &GroupPlacement, next: &[NodeId]) {
+    fn note(&mut self, shard: &GroupPlacement, slots: usize, next: &[NodeId]) {
         for node in next.iter().filter(|node| !shard.replicas.contains(node)) {
-            *self.load.entry(*node).or_default() += 1;
+            *self.load.entry(*node).or_default() += slots;
         }
         for node in shard.replicas.iter().filter(|node| !next.contains(node)) {
-            self.load.entry(*node).and_modify(|count| *count -= 1);
+            self.load.entry(*node).and_modify(|load| *load -= slots);
         }
+        self.note_busy(shard, next);
+    }
+
+    fn note_busy(&mut self, shard: &GroupPlacement, next: &[NodeId]) {
+        self.busy.extend(next.iter().filter(|node| !shard.voters.contains(node)));
+        self.busy.extend(shard.hosts().filter(|node| !next.contains(node)));
     }
 
     /// Returns the next voters of a group, if they should change. A majority of them is alive: otherwise the change
-    /// could start and never finish, and leave the group without a leader.
+    /// could start and never finish, and leave the group without a leader. `movable` is the load of a replica,
+    /// if it may move for the sake of balance.
     fn next(
         &self,
         group: &GroupPlacement,
         wanted: usize,
         load: &BTreeMap<NodeId, usize>,
-        may_move: bool,
+        movable: Option<usize>,
     ) -> Option<Vec<NodeId>> {
-        self.better(group, wanted, load, may_move).filter(|next| self.has_majority(next))
+        self.better(group, wanted, load, movable).filter(|next| self.has_majority(next))
     }
 
     fn better(
@@ -162,7 +209,7 @@ impl<'a> PlacementPlanner<'a> {
         group: &GroupPlacement,
         wanted: usize,
         load: &BTreeMap<NodeId, usize>,
-        may_move: bool,
+        movable: Option<usize>,
     ) -> Option<Vec<NodeId>> {
         let now = &group.replicas;
         // A group without a report may not be founded yet; only its first voters can found it.
@@ -193,7 +240,7 @@ impl<'a> PlacementPlanner<'a> {
                 |m: &&&ClusterMember| (!m.live, shares_zone(m, &members), load.get(&m.node).copied(), m.node);
             return members.iter().max_by_key(weight).map(|least| without(now, least.node));
         }
-        if may_move { self.rebalance(now, &members, load) } else { None }
+        self.rebalance(now, &members, load, movable?)
     }
 
     fn members(&self, nodes: &[NodeId]) -> Vec<&'a ClusterMember> {
@@ -215,22 +262,34 @@ impl<'a> PlacementPlanner<'a> {
         (!comes_back && !may_be_replaced).then_some(next)
     }
 
-    /// Moves one replica to a better node: out of a shared zone, or to a node with at least two fewer.
+    /// Moves one replica to a better node: out of a shared zone, or to a node whose load stays clearly lower. Waits while that node is busy.
     fn rebalance(
         &self,
         now: &[NodeId],
         members: &[&'a ClusterMember],
         load: &BTreeMap<NodeId, usize>,
+        slots: usize,
     ) -> Option<Vec<NodeId>> {
         let of = |node: NodeId| load.get(&node).copied().unwrap_or_default();
-        for (place, member) in members.iter().enumerate() {
+        let mut givers: Vec<_> =
+            members.iter().enumerate().filter(|(_, member)| !self.busy.contains(&member.node)).collect();
+        givers.sort_by_key(|(_, member)| Reverse(of(member.node)));
+        for (place, member) in givers {
             let others: Vec<&ClusterMember> =
                 members.iter().copied().filter(|other| other.node != member.node).collect();
-            let candidates = self.usable().filter(|candidate| candidate.node != member.node);
-            let Some(better) = best(candidates, &others, load) else { continue };
+            let candidates = || self.usable().filter(|candidate| candidate.node != member.node);
+            let idle = candidates().filter(|candidate| !self.busy.contains(&candidate.node));
+            let (Some(better), Some(ideal)) = (best(idle, &others, load), best(candidates(), &others, load))
+            else {
+                continue;
+            };
+            // A replica that went to a worse node now would have to move again.
+            if of(better.node) > of(ideal.node) + slots / 2 {
+                continue;
+            }
             let stays = shares_zone(member, &others);
             let goes = shares_zone(better, &others);
-            if (stays && !goes) || (stays == goes && of(better.node) + 2 <= of(member.node)) {
+            if (stays && !goes) || (stays == goes && of(better.node) + slots + slots / 2 < of(member.node)) {
                 let mut next = now.to_vec();
                 next[place] = better.node;
                 return Some(next);

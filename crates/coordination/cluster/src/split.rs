@@ -7,6 +7,7 @@
 //! 2. the parent's log records a time from which on the parent refuses samples of the handed-over slots;
 //! 3. it begins ([`ControlCommand::BeginShard`]): it owns the slots from that time on, the parent before.
 //!
+//! A shard may be split again before its border, and so may the new one: that is how a shard becomes many at one border.
 //! There is one split at a time, so shard ids show the order in which they began. The owner of a sample follows from
 //! its slot and time: the slot's current owner, or for an earlier time that shard's parent, and so on.
 
@@ -14,10 +15,9 @@ use model::{HashSlot, NodeId, ShardId, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 use crate::placement::GroupPlacement;
-use crate::{ControlCommand, ControlState, ShardMap, StateError};
+use crate::{ShardMap, StateError};
 
-/// Default number of series above which a shard is split: half of what its head can hold, since a split takes up to a
-/// window.
+/// Default number of series above which a shard is split.
 pub const SERIES_MAX: u64 = 1_000_000;
 /// Maximum number of shards created by splits: each costs memory on its nodes, and makes batches smaller.
 pub const SHARDS_MAX: usize = 256;
@@ -90,6 +90,15 @@ impl ShardMap {
         Some((self.runs[at].0, self.runs.get(at + 1).map_or(model::ids::SLOT_COUNT, |(first, _)| *first)))
     }
 
+    /// Returns how many slots a shard owns, or will own once it has begun. Its series and its load are in proportion.
+    pub fn slots_of(&self, shard: ShardId) -> u16 {
+        let coming = || {
+            let origin = self.origins.get(&shard)?;
+            Some((origin.first_slot, self.run_of(origin.parent)?.1))
+        };
+        self.run_of(shard).or_else(coming).map_or(0, |(first, end)| end - first)
+    }
+
     /// Adds a shard that will get the upper half of a parent's slots. Repeating it changes nothing.
     pub(crate) fn split(
         &mut self,
@@ -136,36 +145,11 @@ impl ShardMap {
     }
 }
 
-/// Returns the split that is due for a shard that has more than `series_max` series in its own slots.
-///
-/// After a split, no other one is due until the parent has published a window from after the border.
-pub fn due(state: &ControlState, parent: ShardId, series: u64, series_max: u64) -> Option<ControlCommand> {
-    let map = &state.shard_map;
-    if series <= series_max || map.unfinished().is_some() || map.shards.len() >= SHARDS_MAX {
-        return None;
-    }
-    let placement = map.shards.get(&parent).filter(|placement| placement.settled)?;
-    let (first_slot, end) = map.run_of(parent)?;
-    let published_ms = state.catalogue.published_until_ms(parent);
-    let mut children = map.origins.values().filter(|origin| origin.parent == parent);
-    if end - first_slot < 2
-        || children.any(|origin| origin.from_ms.is_none_or(|from_ms| published_ms <= from_ms))
-    {
-        return None;
-    }
-    // Prefer another leader; the placement planner moves replicas to better nodes.
-    let (first, others) = placement.replicas.split_first()?;
-    let replicas = others.iter().chain([first]).copied().collect();
-    let (last, _) = map.shards.last_key_value()?;
-    Some(ControlCommand::SplitShard { parent, shard: ShardId(last.0 + 1), replicas })
-}
-
 #[cfg(test)]
 mod tests {
     use model::ids::SLOT_COUNT;
 
     use super::*;
-    use crate::{ControlResponse, GroupName};
 
     fn map(shards: usize) -> ShardMap {
         ShardMap::even(vec![vec![NodeId(1), NodeId(2)]; shards])
@@ -199,33 +183,6 @@ mod tests {
         assert_eq!(owners(&map, 200), [(511, 1), (1023, 5), (2047, 3), (4095, 2)]);
         assert_eq!(owners(&map, 300), [(511, 1), (1023, 5), (1535, 3), (2047, 4), (4095, 2)]);
         assert_eq!(map.newest(), ShardId(5));
-    }
-
-    #[test]
-    fn a_shard_is_judged_again_when_it_has_published_what_it_gave_away() {
-        let mut state = ControlState::default();
-        state.apply(ControlCommand::PlaceShards { map: map(1) });
-        let due = |state: &ControlState, series| super::due(state, ShardId(1), series, 10);
-        assert_eq!(due(&state, 11), None, "its replicas are not settled");
-        let placement = GroupName::Shard(ShardId(1));
-        state.apply(ControlCommand::ReportVoters {
-            group: placement,
-            epoch: 0,
-            voters: vec![NodeId(1), NodeId(2)],
-        });
-        assert_eq!(due(&state, 10), None);
-        let split = due(&state, 11).expect("it is too large");
-        let replicas = vec![NodeId(2), NodeId(1)];
-        assert_eq!(split, ControlCommand::SplitShard { parent: ShardId(1), shard: ShardId(2), replicas });
-        assert_eq!(state.apply(split), ControlResponse::Done);
-        assert_eq!(due(&state, 11), None, "one at a time");
-        assert_eq!(state.shard_ids().collect::<Vec<_>>(), [ShardId(1)]);
-        assert_eq!(
-            state.apply(ControlCommand::BeginShard { shard: ShardId(2), from_ms: TimestampMs(100) }),
-            ControlResponse::Done
-        );
-        assert_eq!(state.shard_ids().collect::<Vec<_>>(), [ShardId(1), ShardId(2)]);
-        assert_eq!(due(&state, 11), None, "half of them are gone, and still held");
     }
 
     #[test]

@@ -21,7 +21,9 @@ pub(crate) fn moved_series(
     let origin = map.origins.get(&shard);
     let is_split_off = |sample: &HandleSample| {
         let Some(&SplitOrigin { parent, from_ms: Some(from_ms), .. }) = origin else { return false };
-        sample.time_ms < from_ms.saturating_add(window_ms) && sample.series.reference_in(parent).is_some()
+        // The parent itself may begin at the same border.
+        let giver = map.owner_at(parent, from_ms.saturating_sub(1));
+        sample.time_ms < from_ms.saturating_add(window_ms) && sample.series.reference_in(giver).is_some()
     };
     let mut moved: Vec<SeriesHandle> = samples
         .iter()

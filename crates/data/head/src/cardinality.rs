@@ -37,12 +37,17 @@ impl Head {
         cardinality
     }
 
-    /// Counts the series that a test of the stable hash of their labels accepts. Linear in series; CPU-bound.
-    pub fn count_series(&self, accepts: impl Fn(u64) -> bool) -> u64 {
-        self.sum_over_series(|series| u64::from(accepts(series.hash)))
+    /// Counts the series of each hash slot. Linear in series; CPU-bound.
+    pub fn series_by_slot(&self) -> Vec<u64> {
+        let mut counts = vec![0; usize::from(model::ids::SLOT_COUNT)];
+        self.sum_over_series(|series| {
+            counts[model::HashSlot::of_hash(series.hash).index()] += 1;
+            0
+        });
+        counts
     }
 
-    fn sum_over_series(&self, value: impl Fn(&MemSeries) -> u64) -> u64 {
+    fn sum_over_series(&self, mut value: impl FnMut(&MemSeries) -> u64) -> u64 {
         let mut sum = 0;
         let mut next = 0;
         loop {
@@ -52,7 +57,7 @@ impl Head {
             }
             let slots = next..state.slots.len().min(next + SLICE_SERIES);
             next = slots.end;
-            sum += slots.filter_map(|slot| state.slots.get(slot)).map(&value).sum::<u64>();
+            sum += slots.filter_map(|slot| state.slots.get(slot)).map(&mut value).sum::<u64>();
         }
     }
 }

@@ -61,6 +61,8 @@ pub struct HeadLimits {
     pub total_max: u64,
     /// Whether the memory for heads is used up.
     pub is_full: bool,
+    /// Replaces [`crate::HeadConfig::series_max`].
+    pub capacity: Option<u64>,
 }
 
 impl HeadLimits {

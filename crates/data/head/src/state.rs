@@ -227,7 +227,7 @@ impl HeadState {
         if let Some(slot) = self.find(hash, labels) {
             return Ok(self.slots.series_ref(slot).expect("the table holds slots of series"));
         }
-        if self.index.all().len() >= self.config.series_max {
+        if self.index.all().len() >= self.limits.capacity.unwrap_or(self.config.series_max) {
             return Err(RefusalKind::OverLimit);
         }
         // A batch without samples declares series that a split has moved here: they are not new.

@@ -142,7 +142,7 @@ fn a_batch_is_divided_among_the_heads_and_counted_once() {
 fn series_limits_hold_for_late_samples() {
     let mut shard = TestShard::new(Some(5000));
     let limits = Arc::new(SeriesLimits { total: 1, ..SeriesLimits::default() });
-    let limits = ShardLimits { limits, slots: model::ids::SLOT_COUNT, is_full: false };
+    let limits = ShardLimits { limits, slots: model::ids::SLOT_COUNT, ..ShardLimits::default() };
     shard.apply(&ShardCommand::Limit { stamp_ms: NOW_MS, limits });
     assert_eq!(shard.refusal("new", 7000), Some(RefusalKind::OverTotal));
     assert_eq!(shard.refusal("live", 7000), None);

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::command::FirstIngester;
+use cluster::growth::GrowthRule;
 use cluster::{
     ClusterSettings, ControlCommand, ControlResponse, ControlState, GroupName, GroupPlacement, MemberRole,
     ShardMap, planner,
 };
-use model::{NodeId, ShardId};
+use model::{NodeId, ShardId, TimestampMs};
 use proptest::prelude::*;
 
 /// A cluster whose groups carry out changes at once.
@@ -133,6 +134,33 @@ impl PlannedCluster {
         panic!("the planner never comes to rest: {:?}", self.state.shard_map);
     }
 
+    /// Makes all splits that are due at a time, for one border. Each slot has `series` series, in the head of its owner then.
+    fn grow(&mut self, rule: GrowthRule, series: u64, now_ms: i64) {
+        self.state.level = cluster::ClusterLevel::NEWEST;
+        let counts = [series; model::ids::SLOT_COUNT as usize];
+        let due = |state: &ControlState| {
+            state.shard_ids().find_map(|holder| {
+                rule.due(state, holder, &counts, TimestampMs(now_ms)).expect("there is room")
+            })
+        };
+        while let Some(split) = due(&self.state) {
+            assert_eq!(self.state.apply(split), ControlResponse::Done);
+            assert_eq!(due(&self.state), None, "one at a time");
+            self.settle();
+            let (shard, _) = self.state.shard_map.unfinished().expect("it was just added");
+            self.state.apply(ControlCommand::BeginShard { shard, from_ms: TimestampMs(now_ms + 100) });
+        }
+    }
+
+    /// Returns the least and the most slots of a node's replicas.
+    fn loads(&self) -> (u32, u32) {
+        let map = &self.state.shard_map;
+        let load =
+            |node: &NodeId| map.replicas_on(*node).map(|(id, _)| u32::from(map.slots_of(id))).sum::<u32>();
+        let loads = || self.state.members.keys().map(load);
+        (loads().min().expect("a node"), loads().max().expect("a node"))
+    }
+
     fn shard(&self, shard: u32) -> BTreeSet<NodeId> {
         self.state.shard_map.shards[&ShardId(shard)].replicas.iter().copied().collect()
     }
@@ -184,6 +212,69 @@ fn three_become_six_and_three_again() {
     assert_eq!(bench.replicas(), [(1, 0), (2, 0), (3, 0), (4, 8), (5, 8), (6, 8)].into());
     assert_eq!(bench.state.control.replicas.iter().collect::<BTreeSet<_>>().len(), 3);
     assert!((1..=3).all(|node| !bench.state.holds_replicas(NodeId(node))), "they can go");
+}
+
+fn zones(ingesters: usize) -> Vec<&'static str> {
+    ["a", "b", "c"].into_iter().cycle().take(ingesters).collect()
+}
+
+#[test]
+fn thirty_become_sixty_in_the_time_of_a_dozen_moves() {
+    let mut bench = PlannedCluster::new(&zones(30), 192);
+    bench.run();
+    for (number, zone) in zones(60).into_iter().enumerate().skip(30) {
+        bench.join(number, zone);
+    }
+    let before = bench.state.shard_map.clone();
+    let commands = planner::plan(&bench.state, &|_| false);
+    let mut movers = BTreeSet::new();
+    for command in &commands {
+        let ControlCommand::Place { group: GroupName::Shard(shard), replicas, .. } = command else {
+            continue;
+        };
+        let [old, new] =
+            [&before.shards[shard].replicas, replicas].map(|nodes| BTreeSet::from_iter(nodes.clone()));
+        assert!(old.symmetric_difference(&new).all(|node| movers.insert(*node)), "one move a node");
+    }
+    let rounds = bench.run();
+    assert!(rounds <= 14, "{rounds}");
+    let (least, most) = bench.loads();
+    assert!(most * 100 <= least * 120, "{least} to {most} slots");
+}
+
+#[test]
+fn a_shard_becomes_many_at_one_border_on_the_emptiest_nodes_and_no_split_follows() {
+    let mut bench = PlannedCluster::new(&zones(12), 3);
+    let rule = GrowthRule { series_max: 1_000_000, shards_min: 0 };
+    let series = 20_000_000 / 4096;
+    bench.grow(rule, series, 0);
+    assert_eq!(bench.state.shard_map.shards.len(), 24);
+    assert!(bench.replicas().values().all(|replicas| *replicas > 0));
+    bench.grow(rule, series, 1000);
+    assert_eq!(bench.state.shard_map.shards.len(), 24);
+    bench.run();
+    let (least, most) = bench.loads();
+    assert!(most * 100 <= least * 120, "{least} to {most} slots");
+}
+
+#[test]
+fn series_that_were_given_away_cause_no_second_split() {
+    let mut bench = PlannedCluster::new(&zones(3), 1);
+    for now_ms in [0, 1000] {
+        bench.grow(GrowthRule { series_max: 3500, shards_min: 0 }, 1, now_ms);
+        assert_eq!(bench.state.shard_map.shards.len(), 2);
+    }
+}
+
+#[test]
+fn there_are_as_many_shards_as_asked_for_and_one_for_each_ingester_unless_they_are_tiny() {
+    for (ingesters, shards_min, series, shards) in
+        [(3, 0, 100, 1), (3, 12, 0, 12), (6, 0, 100, 6), (6, 0, 1, 1)]
+    {
+        let mut bench = PlannedCluster::new(&zones(ingesters), 1);
+        bench.grow(GrowthRule { series_max: 1_000_000, shards_min }, series, 0);
+        assert_eq!(bench.state.shard_map.shards.len(), shards, "{ingesters} ingesters");
+    }
 }
 
 #[test]

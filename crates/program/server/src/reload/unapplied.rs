@@ -75,6 +75,9 @@ impl LoadedSettings {
                 Some((_, SettingEffect::Founding(why))) if own.is_some() => {
                     add(key, BOOTSTRAP, format!("{has}, which was fixed at bootstrap: {why}"));
                 }
+                Some((_, SettingEffect::Restart)) if own.is_some() => {
+                    add(key, BOOTSTRAP, format!("{has}, which was set at bootstrap and can only be raised"));
+                }
                 Some((_, SettingEffect::Cluster)) if self.asks_cluster(own.as_deref()) => {
                     let (reason, remedy) = obstacle(state);
                     add(key, reason, format!("{has}: {remedy}"));
@@ -160,7 +163,8 @@ impl LoadedSettings {
             value("norn.cluster.name", norn.cluster.name.as_deref().map(quote), Some(quote(name))),
             value(
                 "norn.cluster.shards",
-                norn.cluster.shards.map(|own| own.to_string()),
+                // Splits bring about a higher number.
+                norn.cluster.shards.filter(|own| own < shards).map(|own| own.to_string()),
                 Some(shards.to_string()),
             ),
             value(
