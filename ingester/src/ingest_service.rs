@@ -4,11 +4,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use batch::BatchOutcome;
+use batch::{BatchError, BatchOutcome};
 use bytes::Bytes;
 use cluster::DeleteOrder;
 use control::{ControlFeed, consensus_status};
-use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
 use model::{Epoch, ErrorKind, NodeId, ShardId};
@@ -33,8 +32,8 @@ use crate::shard::deletes::{TakenDelete, decode_answer};
 use crate::shard::late_budget::LateBudget;
 use peers::PeerAddresses;
 
-/// The maximum number of batches in flight per stream; at the limit, the stream is not read.
-const STREAM_IN_FLIGHT_MAX: usize = 64;
+/// The maximum number of batches in flight per stream; at the limit, the stream is not read. Each shard's queue bounds their bytes.
+const STREAM_IN_FLIGHT_MAX: usize = 4096;
 /// How long a delete waits for a frozen late head to be published: less than a querier waits for its answer.
 const LATE_PUBLISH_PATIENCE: Duration = Duration::from_secs(25);
 
@@ -92,14 +91,24 @@ fn append_span(request: &AppendRequest) -> Span {
     span
 }
 
-/// Replaces a packed batch by the batch itself.
-fn unpack(request: &mut AppendRequest) -> Result<(), AppendError> {
-    if std::mem::take(&mut request.is_packed) {
-        let batch = batch::unpack(&request.batch);
-        request.batch = batch
-            .map_err(|error| AppendError::failed(ErrorKind::Invalid, format!("packed batch: {error}")))?;
+/// Returns the requests of a message, each with its unpacked batch.
+fn unpack(mut message: AppendRequest) -> Vec<(AppendRequest, Result<Bytes, AppendError>)> {
+    let invalid =
+        |error: &BatchError| AppendError::failed(ErrorKind::Invalid, format!("packed batch: {error}"));
+    let bytes = std::mem::take(&mut message.batch);
+    if message.bundled.is_empty() {
+        let batch = if message.is_packed {
+            batch::unpack(&bytes).map_err(|error| invalid(&error))
+        } else {
+            Ok(bytes)
+        };
+        return vec![(message, batch)];
     }
-    Ok(())
+    let requests = message.bundled.into_iter();
+    match batch::unpack_all(&bytes, requests.len()) {
+        Ok(batches) => requests.zip(batches.into_iter().map(Ok)).collect(),
+        Err(error) => requests.map(|request| (request, Err(invalid(&error)))).collect(),
+    }
 }
 
 impl IngestService {
@@ -152,23 +161,23 @@ impl IngestService {
         mut requests: Streaming<AppendRequest>,
         answers: mpsc::Sender<Result<AppendResponse, Status>>,
     ) {
-        let mut in_progress: FuturesUnordered<BoxFuture<'static, AppendResponse>> = FuturesUnordered::new();
+        let mut in_progress = FuturesUnordered::new();
         loop {
             tokio::select! {
                 () = self.shutdown.cancelled() => return,
                 Some(answer) = in_progress.next() => if answers.send(Ok(answer)).await.is_err() { return },
-                request = requests.message(), if in_progress.len() < STREAM_IN_FLIGHT_MAX => {
+                message = requests.message(), if in_progress.len() < STREAM_IN_FLIGHT_MAX => {
                     // A broken stream and an ended one are the same: its writer is gone.
-                    let Ok(Some(mut request)) = request else { return };
-                    let sequence = request.sequence;
-                    let span = append_span(&request);
-                    let unpacked = unpack(&mut request);
-                    let sent = (ShardId(request.shard), request.batch.clone());
-                    let submitted = match unpacked {
-                        Ok(()) => self.submit(request, span.clone()).await,
-                        Err(refusal) => Err(refusal),
-                    };
-                    in_progress.push(Box::pin(self.clone().answer(sequence, sent, submitted, span)));
+                    let Ok(Some(message)) = message else { return };
+                    for (request, batch) in unpack(message) {
+                        let span = append_span(&request);
+                        let sent = (ShardId(request.shard), batch.clone().unwrap_or_default());
+                        let submitted = match batch {
+                            Ok(batch) => self.submit(&request, batch, span.clone()).await,
+                            Err(refusal) => Err(refusal),
+                        };
+                        in_progress.push(self.answer(request.sequence, sent, submitted, span));
+                    }
                 }
             }
         }
@@ -177,7 +186,8 @@ impl IngestService {
     /// Checks a request and queues its batch, in the order of the stream.
     async fn submit(
         &self,
-        request: AppendRequest,
+        request: &AppendRequest,
+        batch: Bytes,
         span: Span,
     ) -> Result<oneshot::Receiver<BatchAnswer>, AppendError> {
         // Its series references would name other series here. The writer encodes the batch again once it has caught up.
@@ -207,7 +217,7 @@ impl IngestService {
             return Err(AppendError::NotLeader { message, leader_address });
         }
         let late_budget = (!request.is_scraped).then_some(&self.late_budget);
-        replica.submit(request.batch, ShardId(request.newest_shard), late_budget, span).await
+        replica.submit(batch, ShardId(request.newest_shard), late_budget, span).await
     }
 
     /// Returns whether a member's rights have surely ended. A membership that this node has not heard of yet is a newer one.
@@ -218,7 +228,7 @@ impl IngestService {
     }
 
     async fn answer(
-        self,
+        &self,
         sequence: u64,
         (shard, batch): (ShardId, Bytes),
         submitted: Result<oneshot::Receiver<BatchAnswer>, AppendError>,

@@ -21,6 +21,7 @@ pub(crate) mod late;
 pub(crate) mod late_budget;
 pub(crate) mod late_cutter;
 pub(crate) mod machine;
+pub(crate) mod pace;
 pub(crate) mod proposer;
 pub(crate) mod replica;
 pub(crate) mod snapshotter;

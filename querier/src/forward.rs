@@ -1,15 +1,16 @@
 //! Forwards requests that other roles serve, so that one address serves everything: pushed samples to ingesters, and
 //! Alertmanager's API to notifiers.
 //!
-//! A request is read in full and sent to one member, in this querier's zone if there is one. `copies` decides when another member is
+//! A request is read in full and sent to one member, in this querier's zone if there is one (`affinity`). `copies` decides when another member is
 //! asked too. A write carries the sender's credentials, so that a user who may only read cannot write through a querier; a read
 //! carries the querier's, if it has any. A tenant's request names its tenants, so the member narrows either to them. Not here: parsing and handling the requests.
 
+mod affinity;
 mod copies;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use access::{Caller, NEEDS_ACCESS_FILE, TENANT_HEADERS};
@@ -17,7 +18,7 @@ use axum::Json;
 use axum::body::{Body, Bytes};
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
-use cluster::{ClusterLevel, ControlState, MemberRole};
+use cluster::{ClusterLevel, ControlState, MemberRole, rendezvous};
 use config::http_client::TlsClient;
 use config::{HttpUrl, UrlScheme};
 use http::header::{
@@ -37,6 +38,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use self::affinity::{RecentLoad, sender_of};
 use crate::config::{QuerierConfig, WriteCredentials};
 
 /// The maximum body size, the same as on ingesters.
@@ -115,8 +117,7 @@ struct PushForwarder {
     client: Arc<HttpClientSettings>,
     write_credentials: WriteCredentials,
     scheme: UrlScheme,
-    /// Counts requests, for round-robin.
-    next: AtomicUsize,
+    load: RecentLoad,
     /// Idle connections, by address.
     idle: Mutex<HashMap<String, Vec<Connection>>>,
     /// When each member last failed to answer. Old entries are removed.
@@ -161,8 +162,8 @@ async fn push(State(forward): State<Arc<PushForwarder>>, request: Request) -> Re
     };
     HOP_BY_HOP_HEADERS.iter().for_each(|name| drop(parts.headers.remove(name)));
     let path_and_query = parts.uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
+    let addresses = forward.order(&forward.session.state(), &sender_of(&parts), body.len());
     let push = ForwardedRequest { method: parts.method, path_and_query, headers: parts.headers, body };
-    let addresses = forward.order(&forward.session.state());
     let answer = tokio::time::timeout(TIMEOUT, forward.send(&addresses, &push)).await;
     answer.unwrap_or_else(|_| later(&format!("no {} answered in time", forward.role)))
 }
@@ -199,7 +200,7 @@ impl PushForwarder {
             client: HttpClientSettings::new(client),
             write_credentials: config.write_credentials,
             scheme: if client.tls == TlsClient::default() { UrlScheme::Http } else { UrlScheme::Https },
-            next: AtomicUsize::new(0),
+            load: RecentLoad::default(),
             idle: Mutex::default(),
             silent: Mutex::default(),
             metrics: ForwardMetrics::default(),
@@ -207,23 +208,28 @@ impl PushForwarder {
         }
     }
 
-    /// Returns the members' addresses in the order in which to try them. Ingesters take turns. Among notifiers the active one
+    /// Returns the members' addresses in the order in which to try them for a sender's request. Among notifiers the active one
     /// answers, so that a client sees its new silence at once.
-    fn order(&self, state: &ControlState) -> Vec<String> {
+    fn order(&self, state: &ControlState, sender: &[u8], bytes: usize) -> Vec<String> {
         let zone = &self.session.config().zone;
         let notifies = state.leases.get(NOTIFIER_LEASE).map(|lease| lease.holder);
-        let mut members: Vec<_> = state.live(self.role).collect();
-        if self.role == MemberRole::Ingester && !members.is_empty() {
-            let turn = self.next.fetch_add(1, Ordering::Relaxed) % members.len();
-            members.rotate_left(turn);
-        }
+        let mut nodes: Vec<_> = state.live(self.role).map(|member| member.node).collect();
         let mut silent = self.silent.lock();
         silent.retain(|_, at| at.elapsed() < SILENT_FOR);
-        members.sort_by_key(|member| {
-            let is_silent = silent.contains_key(&member.http_address);
-            (is_silent, notifies != Some(member.node), member.zone != *zone)
-        });
-        members.into_iter().map(|member| member.http_address.clone()).collect()
+        let rank = |node: &_| {
+            let member = &state.members[node];
+            (silent.contains_key(&member.http_address), notifies != Some(member.node), member.zone != *zone)
+        };
+        if self.role == MemberRole::Ingester {
+            nodes = rendezvous::preference(sender, nodes);
+        }
+        nodes.sort_by_key(rank);
+        if self.role == MemberRole::Ingester && !nodes.is_empty() {
+            let equals = nodes.partition_point(|node| rank(node) == rank(&nodes[0]));
+            let chosen = self.load.choose(&nodes[..equals], bytes);
+            nodes[..=chosen].rotate_right(1);
+        }
+        nodes.iter().map(|node| state.members[node].http_address.clone()).collect()
     }
 
     /// Sends a request to one member, and sets `receipt` when that begins to read it.

@@ -22,6 +22,7 @@ use model::{BlockId, BlockMeta, BlockRange, ShardId, TimestampMs};
 use object_store::ObjectStore;
 use service::Backoff;
 use session::ClusterSession;
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -41,6 +42,18 @@ const ALARM_PATIENCE_MAX: Duration = Duration::from_secs(300);
 const ALARM_PATIENCE_MIN: Duration = Duration::from_secs(30);
 /// Where late samples are accepted, a cut waits at most one in this many parts of a window.
 const ALLOWANCE_PART: i64 = 4;
+/// How many blocks a node builds at a time. The windows of all shards end together, and writes need cores too.
+const BUILDS_MAX: usize = 2;
+
+/// The turns of a node's cutters to build a block.
+#[derive(Clone)]
+pub(crate) struct BlockBuilds(Arc<Semaphore>);
+
+impl Default for BlockBuilds {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(BUILDS_MAX)))
+    }
+}
 
 /// The cutter of one shard.
 #[derive(Clone)]
@@ -51,6 +64,7 @@ pub(crate) struct WindowCutter {
     pub(crate) settings: Arc<ClusterSettings>,
     /// A directory for the files of a block that is being built.
     pub(crate) spool_dir: PathBuf,
+    pub(crate) builds: BlockBuilds,
     pub(crate) publish_grace: Duration,
     pub(crate) metrics: CutterMetrics,
 }
@@ -236,6 +250,7 @@ impl WindowCutter {
             let series = series.map(|HeadSeries { labels, chunks }| BlockSeries { labels, chunks });
             block::build_in_files(&spec, series, &spool_dir)
         };
+        let _turn = self.builds.0.acquire().await.expect("the semaphore is never closed");
         service::blocking(build).await.expect("building a block does not panic and is not cancelled")
     }
 }

@@ -20,10 +20,11 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{debug, info};
 
 use super::catch_up::CatchUp;
-use super::cutter::WindowCutter;
+use super::cutter::{BlockBuilds, WindowCutter};
 use super::late_budget::LateBudget;
 use super::late_cutter::LateCutter;
 use super::machine::ShardMachine;
+use super::pace::EntryPace;
 use super::replica::ShardReplica;
 use super::splitter::ShardSplitter;
 use super::{proposer, snapshotter};
@@ -97,6 +98,8 @@ pub(crate) struct ShardHost {
     pub(crate) future_ms_max: i64,
     pub(crate) publish_grace: Duration,
     pub(crate) late_budget: LateBudget,
+    pub(crate) pace: EntryPace,
+    pub(crate) builds: BlockBuilds,
     pub(crate) unreadable: UnreadableReplicas,
     /// Shards whose replica here did not start, since a newer release wrote it. Dropping a guard stops the reports about its
     /// shard.
@@ -245,6 +248,7 @@ impl ShardHost {
             self.addresses.clone(),
             self.feed.clone(),
             submissions,
+            self.pace,
             shutdown(),
         );
         self.context.spawn(format!("proposer of shard {shard}"), propose);
@@ -284,6 +288,7 @@ impl ShardHost {
             objects: self.objects.clone(),
             settings: settings.clone(),
             spool_dir: self.chunks_dir.clone(),
+            builds: self.builds.clone(),
             publish_grace: self
                 .publish_grace
                 .min(Duration::from_millis(settings.block_duration_ms as u64 / 4)),

@@ -1,10 +1,11 @@
 //! Gathers waiting batches into log entries and proposes them.
 //!
-//! There is no artificial delay: while entries are in flight, batches gather by themselves, and the log's fsync sets the pace.
+//! Small batches gather while an entry is in flight, and at a busy shard until the next tick (`pace`).
 //! Entries are proposed in the order in which batches were received.
 
 use std::sync::Arc;
 
+use batch::{BatchOutcome, KnownRefs};
 use bytes::Bytes;
 use cluster::ClusterLevel;
 use consensus::{AppliedCommand, ConsensusError};
@@ -15,10 +16,12 @@ use futures::stream::FuturesUnordered;
 use model::{ShardId, TimestampMs};
 use proto::append::AppendError;
 use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::{Span, info_span};
 
 use super::command::{BATCHES_MAX, ShardCommand, decode_misplaced, decode_outcomes};
+use super::pace::{ENOUGH_BYTES, EntryPace};
 use super::replica::{BatchSubmission, ShardReplica};
 use peers::PeerAddresses;
 
@@ -27,22 +30,25 @@ const ENTRY_BYTES_MAX: usize = 1 << 20;
 /// The maximum number of entries in flight per shard.
 const ENTRIES_IN_FLIGHT_MAX: usize = 4;
 
+type EntriesInFlight = FuturesUnordered<BoxFuture<'static, ()>>;
+
 /// Runs until shutdown; batches still queued are then dropped, which fails them.
 pub(crate) async fn run(
     replica: Arc<ShardReplica>,
     addresses: Arc<PeerAddresses>,
     feed: Arc<ControlFeed>,
     mut submissions: mpsc::Receiver<BatchSubmission>,
+    mut pace: EntryPace,
     shutdown: CancellationToken,
 ) -> Result<(), crate::IngesterError> {
-    let mut in_progress: FuturesUnordered<BoxFuture<'static, ()>> = FuturesUnordered::new();
+    let mut in_progress = EntriesInFlight::new();
     loop {
         tokio::select! {
             () = shutdown.cancelled() => return Ok(()),
             Some(()) = in_progress.next() => {}
             first = submissions.recv(), if in_progress.len() < ENTRIES_IN_FLIGHT_MAX => {
                 let Some(first) = first else { return Ok(()) };
-                let gathered = gather(first, &mut submissions);
+                let gathered = gather(first, &mut submissions, &mut in_progress, &mut pace).await;
                 // Awaited here, not concurrently with other entries, so that batches keep their order when a new leader has to
                 // ask for the time.
                 let now_ms = tokio::select! {
@@ -68,14 +74,36 @@ async fn prepare(replica: &ShardReplica, feed: &ControlFeed) -> Result<Timestamp
     replica.group.now_ms().await
 }
 
-fn gather(first: BatchSubmission, submissions: &mut mpsc::Receiver<BatchSubmission>) -> Vec<BatchSubmission> {
+/// Returns the batches of the next entry, after at most one tick.
+async fn gather(
+    first: BatchSubmission,
+    submissions: &mut mpsc::Receiver<BatchSubmission>,
+    in_flight: &mut EntriesInFlight,
+    pace: &mut EntryPace,
+) -> Vec<BatchSubmission> {
+    let waits = pace.waits(Instant::now());
+    let mut tick = std::pin::pin!(sleep_until(pace.next_tick(Instant::now())));
+    let mut has_waited = false;
     let mut bytes = first.batch.len();
     let mut gathered = vec![first];
     while bytes < ENTRY_BYTES_MAX && gathered.len() < BATCHES_MAX {
-        let Ok(next) = submissions.try_recv() else { break };
+        let next = match submissions.try_recv() {
+            Ok(next) => next,
+            Err(_) if bytes >= ENOUGH_BYTES || (!waits && in_flight.is_empty()) => break,
+            Err(_) => tokio::select! {
+                biased;
+                Some(()) = in_flight.next() => continue,
+                Some(next) = submissions.recv() => next,
+                () = &mut tick => {
+                    has_waited = waits;
+                    break;
+                }
+            },
+        };
         bytes += next.batch.len();
         gathered.push(next);
     }
+    pace.note_entry(gathered.len(), has_waited, Instant::now());
     gathered
 }
 
@@ -88,12 +116,13 @@ struct PendingProposal {
 
 impl PendingProposal {
     /// Proposes it at this time, ms, and answers its writers.
-    async fn run(self, now_ms: Result<TimestampMs, ConsensusError>, addresses: Arc<PeerAddresses>) {
+    async fn run(mut self, now_ms: Result<TimestampMs, ConsensusError>, addresses: Arc<PeerAddresses>) {
         let spans = self.commit_spans();
+        let known = self.replace_known_labels();
         let proposed = async { self.propose(now_ms?).await }.await;
         drop(spans);
         match proposed {
-            Ok(applied) => answer_all(self.gathered, decode_outcomes(applied.response)),
+            Ok(applied) => answer_all(self.gathered, known, decode_outcomes(applied.response)),
             Err(error) => {
                 let refusal = append_error(&error, &addresses);
                 for submission in self.gathered {
@@ -102,6 +131,20 @@ impl PendingProposal {
                 }
             }
         }
+    }
+
+    /// Names the series that the head has by their refs: a writer that has restarted, or has too many series to remember, sends their
+    /// labels again. If such a series is dropped before the entry is applied, the outcome asks for its samples once more.
+    fn replace_known_labels(&mut self) -> Vec<Option<KnownRefs>> {
+        let head = self.replica.head();
+        let replace = |submission: &mut BatchSubmission| {
+            let batch = submission.declaring.take()?;
+            let known = KnownRefs(head.refs_of(batch.declared()));
+            known.0.iter().find(|known| known.is_some())?;
+            submission.batch = known.shorten(&batch);
+            Some(known)
+        };
+        self.gathered.iter_mut().map(replace).collect()
     }
 
     /// Begins a span in the trace of each batch that has one.
@@ -132,13 +175,18 @@ impl PendingProposal {
     }
 }
 
-fn answer_all(gathered: Vec<BatchSubmission>, outcomes: Option<Vec<Bytes>>) {
+fn answer_all(gathered: Vec<BatchSubmission>, known: Vec<Option<KnownRefs>>, outcomes: Option<Vec<Bytes>>) {
     let outcomes = outcomes.filter(|outcomes| outcomes.len() == gathered.len());
     let outcomes = outcomes.expect("apply answers an append with one outcome a batch");
-    for (submission, outcome) in gathered.into_iter().zip(outcomes) {
-        let answer = match decode_misplaced(&outcome) {
-            None => Ok(outcome),
-            Some(shard) => Err(AppendError::Misplaced(shard)),
+    for ((submission, known), outcome) in gathered.into_iter().zip(known).zip(outcomes) {
+        let answer = match (decode_misplaced(&outcome), known) {
+            (Some(shard), _) => Err(AppendError::Misplaced(shard)),
+            (None, None) => Ok(outcome),
+            (None, Some(known)) => {
+                let mut outcome = BatchOutcome::decode(&outcome).expect("apply has just encoded it");
+                known.restore(&mut outcome);
+                Ok(outcome.encode())
+            }
         };
         drop(submission.answer.send(answer));
     }

@@ -28,6 +28,8 @@ pub(crate) const QUEUE_BATCHES_MAX: usize = 4096;
 /// One batch queued for the log.
 pub(crate) struct BatchSubmission {
     pub(crate) batch: Bytes,
+    /// The decoded batch, if it has samples and declares series.
+    pub(crate) declaring: Option<AppendBatch>,
     /// The newest shard that its writer knew.
     pub(crate) newest: ShardId,
     pub(crate) answer: oneshot::Sender<Result<Bytes, AppendError>>,
@@ -126,11 +128,13 @@ impl ShardReplica {
         late_budget: Option<&LateBudget>,
         span: Span,
     ) -> Result<oneshot::Receiver<Result<Bytes, AppendError>>, AppendError> {
-        match (AppendBatch::decode(&batch), late_budget) {
-            (Err(fault), _) => return Err(AppendError::failed(ErrorKind::Invalid, fault.to_string())),
-            (Ok(decoded), Some(budget)) => budget.admit(self, &decoded)?,
-            (Ok(_), None) => {}
+        let decoded = AppendBatch::decode(&batch);
+        let decoded = decoded.map_err(|fault| AppendError::failed(ErrorKind::Invalid, fault.to_string()))?;
+        if let Some(budget) = late_budget {
+            budget.admit(self, &decoded)?;
         }
+        let declaring =
+            Some(decoded).filter(|batch| !batch.declared().is_empty() && !batch.samples().is_empty());
         let full = || {
             AppendError::failed(
                 ErrorKind::LimitExceeded,
@@ -140,7 +144,7 @@ impl ShardReplica {
         let size = batch.len().clamp(1, QUEUE_BYTES_MAX) as u32;
         let room = self.room.clone().try_acquire_many_owned(size).map_err(|_| full())?;
         let (answer, outcome) = oneshot::channel();
-        let submission = BatchSubmission { batch, newest, answer, span, _room: room };
+        let submission = BatchSubmission { batch, declaring, newest, answer, span, _room: room };
         self.queue
             .send(submission)
             .await

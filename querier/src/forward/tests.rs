@@ -107,7 +107,7 @@ async fn a_server_that_wants_tls_is_no_fault_of_the_sender() {
 }
 
 #[tokio::test]
-async fn ingesters_of_the_own_zone_take_turns_and_silent_ones_come_last() {
+async fn ingesters_of_the_own_zone_share_a_sender_and_silent_ones_come_last() {
     let mut state = ControlState::default();
     let settings = ClusterSettings {
         name: "test".to_owned(),
@@ -135,10 +135,12 @@ async fn ingesters_of_the_own_zone_take_turns_and_silent_ones_come_last() {
         });
     }
     let forward = forward("a");
-    let orders: Vec<String> = (0..3).map(|_| forward.order(&state).join(" ")).collect();
-    assert_eq!(orders, ["a1 a2 b1", "a2 a1 b1", "a2 a1 b1"]);
+    let order = || forward.order(&state, b"sender", 100).join(" ");
+    let mut orders = [order(), order()];
+    orders.sort();
+    assert_eq!(orders, ["a1 a2 b1", "a2 a1 b1"]);
     forward.failed("a2", String::new());
-    assert_eq!(forward.order(&state).join(" "), "a1 b1 a2");
+    assert_eq!(order(), "a1 b1 a2");
 }
 
 /// Starts an ingester that reads a push, answers this many probes, and then answers the push, or nothing any more.

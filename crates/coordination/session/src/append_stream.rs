@@ -1,27 +1,32 @@
 //! The one append stream from this process to an ingester.
 //!
-//! Requests of all shards share it. Responses are matched by sequence number. If the stream breaks, all waiting
+//! Requests of all shards share it, and small ones that wait together share a message. Responses are matched by sequence number. If the stream breaks, all waiting
 //! requests fail at once and their senders retry elsewhere; the next request opens a new stream.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use futures::stream::{self, StreamExt};
 use parking_lot::Mutex;
 use proto::connect::{Channel, MESSAGE_BYTES_MAX};
 use proto::ingest::ingest_client::IngestClient;
 use proto::ingest::{AppendRequest, AppendResponse};
 use tokio::sync::{mpsc, oneshot};
-use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tracing::debug;
 
 /// Maximum number of queued requests; further senders wait.
-const LANE_QUEUE_MAX: usize = 64;
+const LANE_QUEUE_MAX: usize = 1024;
+/// Maximum number of requests in one message.
+const BUNDLE_REQUESTS_MAX: usize = 256;
+/// The largest batch that is packed together with others. Larger ones are packed by their callers, on all cores.
+pub(crate) const BUNDLED_BYTES_MAX: usize = 4 << 10;
 
 /// A request, and the channel for its response.
 struct PendingAppend {
     request: AppendRequest,
+    may_bundle: bool,
     answer: oneshot::Sender<AppendResponse>,
 }
 
@@ -71,9 +76,9 @@ impl AppendStream {
     }
 
     /// Sends a request and waits for its response; `None` if the stream broke and the outcome is unknown.
-    pub(crate) async fn call(&self, request: AppendRequest) -> Option<AppendResponse> {
+    pub(crate) async fn call(&self, request: AppendRequest, may_bundle: bool) -> Option<AppendResponse> {
         let (answer, answered) = oneshot::channel();
-        self.queue.send(PendingAppend { request, answer }).await.ok()?;
+        self.queue.send(PendingAppend { request, may_bundle, answer }).await.ok()?;
         answered.await.ok()
     }
 }
@@ -83,15 +88,18 @@ impl StreamDrive {
         let Self { channel, requests, broken } = self;
         let waiting = broken.0.clone();
         let mut sequence = 0;
-        let outgoing = ReceiverStream::new(requests).map(move |PendingAppend { mut request, answer }| {
-            sequence += 1;
-            request.sequence = sequence;
-            // Without the table the stream has ended, and dropping the sender notifies the caller.
-            if let Some(waiting) = &mut *waiting.lock() {
-                waiting.insert(sequence, answer);
-            }
-            request
-        });
+        let numbered =
+            ReceiverStream::new(requests).map(move |PendingAppend { mut request, may_bundle, answer }| {
+                sequence += 1;
+                request.sequence = sequence;
+                // Without the table the stream has ended, and dropping the sender notifies the caller.
+                if let Some(waiting) = &mut *waiting.lock() {
+                    waiting.insert(sequence, answer);
+                }
+                (request, may_bundle)
+            });
+        let outgoing =
+            numbered.ready_chunks(BUNDLE_REQUESTS_MAX).flat_map(|ready| stream::iter(bundled(ready)));
         let mut client = IngestClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -105,5 +113,51 @@ impl StreamDrive {
             }
         }
         Ok(())
+    }
+}
+
+/// Returns the messages for some requests, in their order.
+fn bundled(requests: Vec<(AppendRequest, bool)>) -> Vec<AppendRequest> {
+    let mut requests = requests.into_iter().peekable();
+    let mut messages = Vec::new();
+    while let Some((first, may_bundle)) = requests.next() {
+        let mut bundled = vec![first];
+        while let Some((next, _)) = requests.next_if(|(_, may_follow)| may_bundle && *may_follow) {
+            bundled.push(next);
+        }
+        let size_bytes: usize = bundled.iter().map(|request| request.batch.len()).sum();
+        if may_bundle && batch::PACKED_BYTES.contains(&size_bytes) {
+            let batch = batch::pack_all(bundled.iter().map(|request| request.batch.as_ref()));
+            bundled.iter_mut().for_each(|request| request.batch.clear());
+            messages.push(AppendRequest { batch, bundled, ..AppendRequest::default() });
+        } else {
+            messages.append(&mut bundled);
+        }
+    }
+    messages
+}
+
+#[cfg(test)]
+mod tests {
+    use batch::BatchBuilder;
+    use model::{SeriesRef, TimestampMs};
+
+    use super::*;
+
+    #[test]
+    fn small_requests_share_a_message_and_none_overtakes_another() {
+        let mut builder = BatchBuilder::new();
+        (0..20).for_each(|series| builder.push_ref(SeriesRef(series), TimestampMs(1), 2.0));
+        let batch = builder.finish();
+        let request = |(sequence, may_bundle)| {
+            (AppendRequest { sequence, batch: batch.clone(), ..AppendRequest::default() }, may_bundle)
+        };
+        let messages = bundled((1..).zip([true, true, false, true]).map(request).collect());
+        let sequences = |message: &AppendRequest| {
+            (message.sequence, message.bundled.iter().map(|request| request.sequence).collect())
+        };
+        let sequences: Vec<(u64, Vec<u64>)> = messages.iter().map(sequences).collect();
+        assert_eq!(sequences, [(0, vec![1, 2]), (3, vec![]), (4, vec![])]);
+        assert_eq!(batch::unpack_all(&messages[0].batch, 2).unwrap(), [batch.clone(), batch]);
     }
 }

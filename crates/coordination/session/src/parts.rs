@@ -80,7 +80,10 @@ pub fn divide(map: &ShardMap, all: AppendData) -> Result<Vec<ShardPart>, AppendD
     if map.runs.is_empty() {
         return Err(all);
     }
-    let mut division = Division { map, open: BTreeMap::new(), full: Vec::new() };
+    // A quarter more than the mean, since shards differ.
+    let part_samples =
+        (all.samples.len() * 5 / 4 / map.runs.len()).min(all.samples.len()).min(BATCH_SAMPLES_MAX);
+    let mut division = Division { map, part_samples, open: BTreeMap::new(), full: Vec::new() };
     let router = map.router();
     let owner = |hash, time_ms| {
         router.shard_of(hash, time_ms).expect("each slot has an owner once shards are placed")
@@ -111,6 +114,8 @@ pub fn divide(map: &ShardMap, all: AppendData) -> Result<Vec<ShardPart>, AppendD
 /// Parts while data are being divided.
 struct Division<'a> {
     map: &'a ShardMap,
+    /// The room for samples with which a part begins.
+    part_samples: usize,
     open: BTreeMap<ShardId, ShardPart>,
     full: Vec<ShardPart>,
 }
@@ -120,7 +125,7 @@ impl Division<'_> {
         let part = self.open.entry(shard).or_insert_with(|| ShardPart {
             shard,
             newest: self.map.newest(),
-            data: AppendData::default(),
+            data: AppendData { samples: Vec::with_capacity(self.part_samples), ..AppendData::default() },
             size: PartSize::default(),
         });
         push(&mut part.data);

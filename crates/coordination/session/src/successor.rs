@@ -15,19 +15,20 @@ const SILENCE: Duration = Duration::from_millis(500);
 /// `ask` returns the leader that a replica follows, itself if it leads; `None` if it knows none.
 pub(crate) async fn successor<F: Future<Output = Option<String>>>(
     asked: &str,
-    replicas: Vec<String>,
+    replicas: impl FnOnce() -> Vec<String>,
     ask: impl Fn(String) -> F,
 ) -> String {
-    let others: Vec<String> = replicas.into_iter().filter(|replica| replica != asked).collect();
+    sleep(SILENCE).await;
+    let others: Vec<String> = replicas().into_iter().filter(|replica| replica != asked).collect();
     if others.is_empty() {
         return std::future::pending().await;
     }
     for other in others.iter().cycle() {
-        sleep(SILENCE).await;
         let answer = timeout(SILENCE, ask(other.clone())).await;
         if let Some(leader) = answer.ok().flatten().filter(|leader| leader != asked) {
             return leader;
         }
+        sleep(SILENCE).await;
     }
     unreachable!("a cycle of replicas never ends")
 }
@@ -53,16 +54,16 @@ mod tests {
             (_, ..4) => Some("a:1".to_owned()),
             _ => Some("c:1".to_owned()),
         };
-        assert_eq!(successor("a:1", replicas(), ask).await, "c:1");
+        assert_eq!(successor("a:1", replicas, ask).await, "c:1");
         assert_eq!(questions.into_inner(), 6);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_leader_is_waited_for() {
         let minute = Duration::from_secs(60);
-        let still_led = successor("a:1", replicas(), async |_| Some("a:1".to_owned()));
+        let still_led = successor("a:1", replicas, async |_| Some("a:1".to_owned()));
         assert!(timeout(minute, still_led).await.is_err());
-        let alone = successor("a:1", vec!["a:1".to_owned()], async |_| panic!("there is nobody to ask"));
+        let alone = successor("a:1", || vec!["a:1".to_owned()], async |_| panic!("there is nobody to ask"));
         assert!(timeout(minute, alone).await.is_err());
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use batch::{BatchBuilder, BatchOutcome};
+use cluster::ClusterLevel;
 use futures::future::{BoxFuture, join_all};
 use model::{ErrorKind, MetricMetadata, ShardId, TimestampMs};
 use parking_lot::Mutex;
@@ -22,7 +23,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument as _, field, info_span};
 
-use crate::append_stream::AppendStream;
+use crate::append_stream::{AppendStream, BUNDLED_BYTES_MAX};
 use crate::budget::WriterBudget;
 use crate::handle::{HandleExemplar, HandleSample, SeriesHandle};
 use crate::identity::StoredForm;
@@ -354,7 +355,11 @@ impl ShardWriter {
         let membership = self.session.membership();
         let (node, epoch) = membership.map_or((0, 0), |m| (m.node.0, m.epoch.0));
         let patience = ATTEMPT_TIMEOUT + ATTEMPT_TIMEOUT_PER_MIB * (batch.len() >> 20) as u32;
-        let is_packed = self.is_worth_packing(shard, &batch);
+        let level = self.packing_level(shard);
+        let may_bundle = level >= ClusterLevel::CALLS_BY_NODE && batch.len() <= BUNDLED_BYTES_MAX;
+        let is_packed = !may_bundle
+            && level >= ClusterLevel::PACKED_APPENDS
+            && batch::PACKED_BYTES.contains(&batch.len());
         let batch = if is_packed { batch::pack(&batch) } else { batch };
         let request = AppendRequest {
             sequence: 0,
@@ -367,12 +372,13 @@ impl ShardWriter {
             recoveries: Some(recoveries),
             is_scraped: origin == SampleOrigin::Scraped,
             trace_context: spans::trace_context(),
+            bundled: Vec::new(),
         };
         let append_stream = match self.stream_to(address) {
             Ok(append_stream) => append_stream,
             Err(error) => return LeaderAnswer::Final(error),
         };
-        let answer = match timeout(patience, append_stream.call(request)).await {
+        let answer = match timeout(patience, append_stream.call(request, may_bundle)).await {
             Ok(Some(answer)) => answer,
             Ok(None) => return LeaderAnswer::Retry("connection broke".to_owned()),
             Err(_) => return LeaderAnswer::Retry("timeout".to_owned()),
@@ -398,21 +404,19 @@ impl ShardWriter {
         }
     }
 
-    /// Returns whether to compress a batch. A shard with replicas spans zones, and bytes between zones cost money.
-    fn is_worth_packing(&self, shard: ShardId, batch: &[u8]) -> bool {
+    /// Returns the level whose compression a batch gets. Only a shard with replicas spans zones, where bytes cost money.
+    fn packing_level(&self, shard: ShardId) -> ClusterLevel {
         let state = self.session.state();
-        state.level >= cluster::ClusterLevel::PACKED_APPENDS
-            && batch::PACKED_BYTES.contains(&batch.len())
-            && state.shard_map.shards.get(&shard).is_some_and(|placed| placed.replicas.len() > 1)
+        let has_replicas = state.shard_map.shards.get(&shard).is_some_and(|placed| placed.replicas.len() > 1);
+        if has_replicas { state.level } else { ClusterLevel::FIRST }
     }
 
     /// Returns the new leader if `asked` stops responding and no longer leads. See [`successor`].
     async fn successor(&self, shard: ShardId, asked: &str) -> String {
         // An empty append: only a leader with a majority accepts it, and other replicas name their leader.
-        let nothing = BatchBuilder::new().finish();
-        let newest = self.session.state().shard_map.newest();
         let ask = |replica: String| {
-            let nothing = nothing.clone();
+            let nothing = BatchBuilder::new().finish();
+            let newest = self.session.state().shard_map.newest();
             async move {
                 match self
                     .attempt(&replica, shard, newest, self.recoveries(), nothing, SampleOrigin::Pushed)
@@ -424,7 +428,7 @@ impl ShardWriter {
                 }
             }
         };
-        successor(asked, self.replicas_of(shard), ask).await
+        successor(asked, || self.replicas_of(shard), ask).await
     }
 
     /// Returns the addresses of a shard's replicas.
@@ -504,7 +508,7 @@ fn encode(
     exemplars: &[&HandleExemplar],
     metadata: &[&MetricMetadata],
 ) -> (bytes::Bytes, Vec<SeriesHandle>) {
-    let mut builder = BatchBuilder::new();
+    let mut builder = BatchBuilder::with_capacity(samples.len());
     let mut declared: Vec<SeriesHandle> = Vec::new();
     for sample in samples {
         match sample.series.reference_in(shard) {

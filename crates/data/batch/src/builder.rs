@@ -58,6 +58,16 @@ impl BatchBuilder {
         Self::default()
     }
 
+    /// Returns an empty builder with room for this many samples.
+    pub fn with_capacity(samples: usize) -> Self {
+        Self {
+            slots: Vec::with_capacity(samples * 2),
+            times: Vec::with_capacity(samples * 2 + 8),
+            values: Vec::with_capacity(samples * 8),
+            ..Self::default()
+        }
+    }
+
     /// Declares a series and returns its index in this batch. Declaring it without a sample is allowed; declaring the
     /// same labels twice costs only bytes.
     pub fn declare(&mut self, labels: &LabelSet) -> u32 {
@@ -102,7 +112,7 @@ impl BatchBuilder {
         self.widen(WIDE_DELTA, start_ms, histogram);
     }
 
-    fn widen(&mut self, flags: u8, start_ms: TimestampMs, histogram: Option<&FloatHistogram>) {
+    pub(crate) fn widen(&mut self, flags: u8, start_ms: TimestampMs, histogram: Option<&FloatHistogram>) {
         let form = flags
             | if start_ms == TimestampMs::ZERO { 0 } else { WIDE_START }
             | if histogram.is_some() { WIDE_HISTOGRAM } else { 0 };

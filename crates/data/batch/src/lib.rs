@@ -17,12 +17,14 @@
 
 mod builder;
 mod error;
+mod known;
 mod outcome;
 mod packed;
 mod reader;
 
 pub use builder::BatchBuilder;
 pub use error::BatchError;
+pub use known::KnownRefs;
 pub use outcome::{BatchOutcome, ExistingSample, RefusalKind};
-pub use packed::{BaseSamples, PACKED_BYTES, pack, pack_entry, unpack, unpack_entry};
+pub use packed::{BaseSamples, PACKED_BYTES, pack, pack_all, pack_entry, unpack, unpack_all, unpack_entry};
 pub use reader::{AppendBatch, BATCH_BYTES_MAX, BatchExemplar, BatchSample, SeriesSlot, WideSample};

@@ -48,8 +48,13 @@ pub trait BaseSamples {
 
 /// Compresses an encoded batch for the request to a leader. CPU-bound.
 pub fn pack(batch: &[u8]) -> Bytes {
+    pack_all([batch])
+}
+
+/// Compresses encoded batches together, which for small ones costs less and gains more. CPU-bound.
+pub fn pack_all<'a>(batches: impl IntoIterator<Item = &'a [u8]>) -> Bytes {
     let mut streams = BatchStreams::default();
-    streams.push(batch, &[]);
+    batches.into_iter().for_each(|batch| streams.push(batch, &[]));
     streams.compress()
 }
 
@@ -58,20 +63,34 @@ pub fn pack(batch: &[u8]) -> Bytes {
 /// # Errors
 /// [`BatchError`] when the bytes are malformed, or hold more than [`BATCH_BYTES_MAX`] bytes.
 pub fn unpack(bytes: &[u8]) -> Result<Bytes, BatchError> {
+    Ok(unpack_all(bytes, 1)?.remove(0))
+}
+
+/// Returns the `count` batches that [`pack_all`] compressed.
+///
+/// # Errors
+/// [`BatchError`] when the bytes are malformed, or hold another number of batches or more than [`BATCH_BYTES_MAX`] bytes.
+pub fn unpack_all(bytes: &[u8], count: usize) -> Result<Vec<Bytes>, BatchError> {
     let streams = BatchStreams::decompress(bytes)?;
     let mut structure = ByteCursor::new(&streams.structure);
     let mut numbers = ByteCursor::new(&streams.numbers);
-    let packed = PackedBatch::read(&mut structure, 0)?;
-    packed.ages.finish()?;
-    let mut batch = Vec::with_capacity(packed.size_bytes());
-    batch.extend_from_slice(packed.front);
-    let mut codec = ValueCodec::default();
-    for tag in packed.tags {
-        batch.extend_from_slice(&codec.unpack(*tag, 0.0, &mut numbers)?.to_le_bytes());
+    let mut batches = Vec::new();
+    let mut size_bytes = 0;
+    for _ in 0..count {
+        let packed = PackedBatch::read(&mut structure, size_bytes)?;
+        size_bytes += packed.size_bytes();
+        packed.ages.finish()?;
+        let mut batch = Vec::with_capacity(packed.size_bytes());
+        batch.extend_from_slice(packed.front);
+        let mut codec = ValueCodec::default();
+        for tag in packed.tags {
+            batch.extend_from_slice(&codec.unpack(*tag, 0.0, &mut numbers)?.to_le_bytes());
+        }
+        batches.push(batch.into());
     }
     structure.finish()?;
     numbers.finish()?;
-    Ok(batch.into())
+    Ok(batches)
 }
 
 /// Compresses the encoded batches of a log entry, against the samples that the leader has applied. CPU-bound.

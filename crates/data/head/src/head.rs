@@ -161,6 +161,17 @@ impl Head {
         self.state.read().find(labels.stable_hash(), labels).is_some()
     }
 
+    /// Returns the ref of each series that it holds.
+    pub fn refs_of(&self, series: &[LabelSet]) -> Vec<Option<model::SeriesRef>> {
+        let mut refs = Vec::with_capacity(series.len());
+        for slice in series.chunks(APPLY_SLICE_SAMPLES) {
+            let state = self.state.read();
+            let find = |labels: &LabelSet| state.slots.series_ref(state.find(labels.stable_hash(), labels)?);
+            refs.extend(slice.iter().map(find));
+        }
+        refs
+    }
+
     /// Returns the exemplar counts since this head was created.
     pub fn exemplar_stats(&self) -> ExemplarStats {
         self.state.read().exemplars.stats()

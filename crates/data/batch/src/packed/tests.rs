@@ -73,6 +73,14 @@ fn a_sample_whose_base_is_gone_names_no_series_and_spoils_no_other() {
 }
 
 #[test]
+fn batches_that_were_packed_together_come_back_in_their_number() {
+    let batches = [batch(&[1.5, 2.0]), batch(&[]), batch(&[-0.0])];
+    let packed = pack_all(batches.iter().map(AsRef::as_ref));
+    assert_eq!(unpack_all(&packed, 3).unwrap(), batches);
+    assert!(unpack_all(&packed, 2).is_err() && unpack_all(&packed, 4).is_err());
+}
+
+#[test]
 fn a_writer_cannot_name_bases() {
     assert!(unpack(&pack_entry(&[batch(&[2.0])], &shard(&[1.0]))).is_err());
 }
