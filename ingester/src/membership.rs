@@ -76,7 +76,7 @@ impl GroupMembership {
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
-                () = tokio::time::sleep(round) => {}
+                () = consensus::sleep_to_tick(round) => {}
                 changed = states.changed() => if changed.is_err() { return Ok(()) },
             }
             if !self.group.is_leader() {

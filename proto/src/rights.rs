@@ -65,6 +65,7 @@ const RIGHTS: [(&[&str], &[&str]); 7] = [
             "/norn.control.v1.Digests/Get",
             "/norn.control.v1.Digests/Take",
             "/norn.raft.v1.Raft/Call",
+            "/norn.raft.v1.Raft/Heartbeats",
             "/norn.raft.v1.Raft/Stream",
         ],
     ),

@@ -24,7 +24,7 @@ pub(crate) async fn run(
     loop {
         tokio::select! {
             () = shutdown.cancelled() => return Ok(()),
-            () = tokio::time::sleep(ROUND) => {}
+            () = consensus::sleep_to_tick(ROUND) => {}
         }
         if replica.group.is_leader()
             && let Err(error) = follow(&replica, &feed).await

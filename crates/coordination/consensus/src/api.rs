@@ -144,6 +144,20 @@ pub trait RaftTransport: Send + Sync + 'static {
         messages: MessageStream,
         timeout: Duration,
     ) -> Result<ResponseStream, TransportError>;
+
+    /// Like [`RaftTransport::stream`], for at most one small message. It may travel with those of other groups.
+    ///
+    /// # Errors
+    /// See [`TransportError`]; the message may have been handled nevertheless.
+    async fn heartbeat(
+        &self,
+        to: NodeId,
+        group: GroupId,
+        message: MessageStream,
+        timeout: Duration,
+    ) -> Result<ResponseStream, TransportError> {
+        self.stream(to, group, message, timeout).await
+    }
 }
 
 /// Why a message got no response.

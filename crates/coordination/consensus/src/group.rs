@@ -60,6 +60,8 @@ pub(crate) struct RunningGroup {
     pub(crate) snapshot_receivers: Arc<SnapshotReceivers>,
     /// Node to which this node last transferred its leadership.
     pub(crate) successor: Arc<watch::Sender<Option<NodeId>>>,
+    /// The last term in which it did so.
+    pub(crate) transferred_term: Arc<AtomicU64>,
     pub(crate) log_entries_kept: u64,
     /// Entries after this index are not purged; see [`RaftGroup::keep_log_after`].
     pub(crate) log_kept_after: Arc<AtomicU64>,
@@ -302,8 +304,12 @@ impl RaftGroup {
             let leader = self.leader().filter(|leader| *leader != running.me);
             return Err(ConsensusError::NotLeader { group: running.id, leader });
         }
+        // No read relies on the lease until the Raft task says in which term it took the order.
+        running.transferred_term.store(u64::MAX, Ordering::SeqCst);
         running.raft.trigger().transfer_leader(to.0).await.map_err(|fatal| running.stopped(fatal))?;
         running.successor.send_replace(Some(to));
+        let term = running.raft.with_raft_state(|state| state.vote_ref().leader_id.term).await;
+        running.transferred_term.store(term.map_err(|fatal| running.stopped(fatal))?, Ordering::SeqCst);
         Ok(())
     }
 

@@ -207,6 +207,7 @@ impl RaftHost {
             follower_reports,
             commit_notices,
             successor: Arc::default(),
+            transferred_term: Arc::default(),
             log_entries_kept: self.config.log_entries_kept,
             log_kept_after: Arc::new(u64::MAX.into()),
             contact: Arc::new(LeaderContact::new(start)),

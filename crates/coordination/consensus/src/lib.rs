@@ -56,5 +56,6 @@ pub use export::{ExportedEntries, ExportedSnapshot};
 pub use group::RaftGroup;
 pub use host::RaftHost;
 pub use model::NodeId;
+pub use runtime::sleep_to_tick;
 pub use wal::disk::Disk;
 pub use wal::{ExecutionMode, GroupId, WalConfig, WalHealth, WalStats};

@@ -1,6 +1,6 @@
 //! The client side of messages: openraft calls it to reach another replica.
 //!
-//! Entries are sent as a stream (`pipeline`), heartbeats and votes as separate calls, so that they never wait behind
+//! Entries are sent as a stream (`pipeline`), heartbeats and votes apart from it, so that they never wait behind
 //! entries.
 
 use std::future::Future;

@@ -86,6 +86,8 @@ impl PeerClient {
         requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     ) -> RpcResult<impl Stream<Item = AppendResult> + Send + 's> {
         let GroupNetwork { transport, group, append_timeout, quorum_guard, .. } = &self.network;
+        // openraft sends each heartbeat as a stream of one message.
+        let is_single = requests.size_hint().1 == Some(1);
         let mut requests = self.until_replaced(requests);
         let Some(first) = requests.next().await else {
             return Ok(stream::empty().left_stream());
@@ -95,6 +97,7 @@ impl PeerClient {
         }
         let window = Arc::new(InFlightWindow::new());
         let vote = first.vote;
+        let is_heartbeat = is_single && first.entries.is_empty();
         let outgoing = Arc::clone(&window);
         let quorum_guard = Arc::clone(quorum_guard);
         let requests = self.network.commit_notices.merge(&first, requests);
@@ -117,7 +120,11 @@ impl PeerClient {
         let messages = messages
             .map(move |request| wire::encode_append(&request, follower_reports.report_for(target)))
             .boxed();
-        let opening = transport.stream(self.target, *group, messages, *append_timeout);
+        let opening = if is_heartbeat {
+            transport.heartbeat(self.target, *group, messages, *append_timeout)
+        } else {
+            transport.stream(self.target, *group, messages, *append_timeout)
+        };
         let answers = match tokio::time::timeout(*append_timeout, opening).await {
             Ok(Ok(answers)) => answers,
             Ok(Err(error)) => return Err(RPCError::Unreachable(Unreachable::new(&error))),

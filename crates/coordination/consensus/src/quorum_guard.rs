@@ -48,9 +48,8 @@ impl QuorumGuard {
 /// Checks for answers of a majority while the group runs.
 pub(crate) async fn watch(running: &RunningGroup, lease: Duration) {
     let mut leading_since: Option<(u64, Instant)> = None;
-    let mut ticks = tokio::time::interval(lease / 2);
     loop {
-        ticks.tick().await;
+        crate::sleep_to_tick(lease / 2).await;
         let metrics = running.raft.metrics().borrow_watched().clone();
         let has_others = metrics.membership_config.membership().voter_ids().nth(1).is_some();
         if !metrics.state.is_leader() || !has_others {

@@ -1,5 +1,6 @@
 //! Consistent reads: linearizable, or with a known maximum staleness.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::LinearizerOption;
@@ -22,7 +23,7 @@ impl RaftGroup {
     /// [`ConsensusError::NotLeader`] if no leader is known, [`ConsensusError::NoQuorum`], [`ConsensusError::Timeout`],
     /// [`ConsensusError::Unreachable`], [`ConsensusError::Stopped`].
     pub async fn read_barrier(&self) -> Result<(), ConsensusError> {
-        if self.is_alone_and_current() {
+        if self.leads_and_is_current() {
             return Ok(());
         }
         let timeout = self.inner.propose_timeout;
@@ -37,16 +38,27 @@ impl RaftGroup {
         waited.unwrap_or(Err(ConsensusError::Timeout { group: self.id(), timeout }))
     }
 
-    /// Returns whether this is the group's only replica, leads, and has applied its whole log. Then there is nothing to
-    /// ask the Raft task, and waking it takes a good part of a small query.
-    fn is_alone_and_current(&self) -> bool {
-        let metrics = self.inner.running.raft.metrics();
+    /// Returns whether this node leads under its lease and has applied its whole log. Then there is nothing to ask the Raft task,
+    /// and waking it for each shard takes most of a small query.
+    fn leads_and_is_current(&self) -> bool {
+        let running = &self.inner.running;
+        let metrics = running.raft.metrics();
         let metrics = metrics.borrow_watched();
         let is_current = metrics.last_applied.is_some_and(|applied| {
-            applied.leader_id.term == metrics.current_term && Some(applied.index) == metrics.last_log_index
+            applied.leader_id == metrics.vote.leader_id && Some(applied.index) == metrics.last_log_index
         });
-        let is_alone = metrics.membership_config.nodes().map(|(node, _)| *node).eq([metrics.id]);
-        metrics.running_state.is_ok() && metrics.state.is_leader() && is_alone && is_current
+        // A successor is elected without waiting for the lease, and a leader that no longer votes names one by itself.
+        let keeps_lease = metrics.current_term > running.transferred_term.load(Ordering::SeqCst)
+            && metrics.membership_config.voter_ids().any(|voter| voter == metrics.id);
+        let is_confirmed = || {
+            let confirmed = running.follower_reports.confirmed_at(&metrics);
+            confirmed.is_some_and(|confirmed| confirmed.elapsed() <= self.inner.election_max / 2)
+        };
+        metrics.running_state.is_ok()
+            && metrics.state.is_leader()
+            && is_current
+            && keeps_lease
+            && is_confirmed()
     }
 
     /// Returns the maximum staleness of this node's state: it holds everything acknowledged longer ago than that.

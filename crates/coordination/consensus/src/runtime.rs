@@ -13,8 +13,8 @@ use openraft::rt::deterministic_rng::DeterministicRng;
 use openraft::{AsyncRuntime, OptionalSend};
 use openraft_rt_tokio::{TokioInstant, TokioRuntime};
 
-/// Interval between common ticks: short compared to a heartbeat.
-const GRID: Duration = Duration::from_millis(25);
+/// Interval between common ticks: about that of a group's own, a fifth of a heartbeat, so that all groups use each.
+const GRID: Duration = Duration::from_millis(75);
 
 /// The runtime of all groups. Code that starts openraft tasks must run within [`RaftRuntime::scope`].
 pub(crate) type RaftRuntime = DeterministicRng<AlignedTimers>;
@@ -29,6 +29,11 @@ fn next_tick(time: TokioInstant) -> TokioInstant {
     let nanos = (time - *FIRST.get_or_init(|| time)).as_nanos();
     let late = nanos.next_multiple_of(GRID.as_nanos()) - nanos;
     time + Duration::from_nanos(u64::try_from(late).expect("it is less than the grid"))
+}
+
+/// Sleeps for this long, and then until the next common tick. For the periodic work of each group, which then wakes no thread of its own.
+pub async fn sleep_to_tick(duration: Duration) {
+    AlignedTimers::sleep_until(<TokioInstant as openraft::Instant>::now() + duration).await;
 }
 
 impl AsyncRuntime for AlignedTimers {

@@ -4,6 +4,7 @@
 //! Does not interpret the messages; `proto/norn/raft.proto` defines their envelope.
 
 mod addresses;
+mod heartbeats;
 mod service;
 mod transport;
 

@@ -9,11 +9,14 @@ use futures::stream::{self, BoxStream, StreamExt};
 use model::{ErrorKind, NodeId};
 use proto::error::status;
 use proto::raft::raft_server::Raft;
-use proto::raft::{CallRequest, CallResponse};
+use proto::raft::{CallRequest, CallResponse, Heartbeat, HeartbeatRequests, HeartbeatResponses};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::heartbeats::{HEARTBEATS_MAX, gathered};
+
 /// Passes messages to the groups of this node.
+#[derive(Clone)]
 pub struct RaftService {
     founding: u64,
     node: NodeId,
@@ -24,10 +27,11 @@ pub struct RaftService {
 #[tonic::async_trait]
 impl Raft for RaftService {
     type StreamStream = BoxStream<'static, Result<CallResponse, Status>>;
+    type HeartbeatsStream = BoxStream<'static, Result<HeartbeatResponses, Status>>;
 
     async fn call(&self, request: Request<CallRequest>) -> Result<Response<CallResponse>, Status> {
         let request = request.into_inner();
-        self.check(&request)?;
+        self.check(request.founding, request.to_node)?;
         let answer = self.host.handle(GroupId(request.group), request.kind, request.body).await;
         answered(answer).map(Response::new)
     }
@@ -40,7 +44,7 @@ impl Raft for RaftService {
         // The sender opens a stream only when its first message is ready.
         let first = requests.message().await?;
         let first = first.ok_or_else(|| status(ErrorKind::Invalid, "the stream has no messages"))?;
-        self.check(&first)?;
+        self.check(first.founding, first.to_node)?;
         // A broken stream is treated as an ended one: the sender knows which messages were answered.
         let others = requests.scan((), |(), request| ready(request.ok().map(|request| request.body)));
         let others = others.take_until(self.shutdown.clone().cancelled_owned());
@@ -52,6 +56,24 @@ impl Raft for RaftService {
         let stopping = stopping.filter(move |_| ready(shutdown.is_cancelled()));
         Ok(Response::new(answers.map(answered).chain(stopping).boxed()))
     }
+
+    async fn heartbeats(
+        &self,
+        request: Request<Streaming<HeartbeatRequests>>,
+    ) -> Result<Response<Self::HeartbeatsStream>, Status> {
+        let service = self.clone();
+        // When the stream ends, the sender goes back to `stream`, which names the reason.
+        let requests = request.into_inner().scan((), move |(), request| {
+            ready(request.ok().filter(|request| service.check(request.founding, request.to_node).is_ok()))
+        });
+        let host = Arc::clone(&self.host);
+        let answers = requests
+            .flat_map(|request| stream::iter(request.heartbeats))
+            .map(move |heartbeat| answer_heartbeat(Arc::clone(&host), heartbeat))
+            .buffer_unordered(HEARTBEATS_MAX)
+            .take_until(self.shutdown.clone().cancelled_owned());
+        Ok(Response::new(gathered(answers).map(|answers| Ok(HeartbeatResponses { answers })).boxed()))
+    }
 }
 
 impl RaftService {
@@ -62,13 +84,12 @@ impl RaftService {
         Self { founding, node, host, shutdown }
     }
 
-    fn check(&self, request: &CallRequest) -> Result<(), Status> {
-        if request.founding != self.founding {
+    fn check(&self, founding: u64, other: u64) -> Result<(), Status> {
+        if founding != self.founding {
             return Err(status(ErrorKind::Invalid, "this node belongs to another cluster"));
         }
-        if request.to_node != self.node.0 {
+        if other != self.node.0 {
             let node = self.node;
-            let other = request.to_node;
             let message = format!("this is node {node}, not node {other}: the address was reassigned");
             return Err(status(ErrorKind::Invalid, message));
         }
@@ -77,5 +98,20 @@ impl RaftService {
 }
 
 fn answered(answer: Result<Bytes, ConsensusError>) -> Result<CallResponse, Status> {
-    answer.map(|body| CallResponse { body }).map_err(|error| status(error.kind(), error.to_string()))
+    let body = answer.map_err(|error| status(error.kind(), error.to_string()))?;
+    Ok(CallResponse { body, serves_heartbeats: true })
+}
+
+async fn answer_heartbeat(host: Arc<RaftHost>, heartbeat: Heartbeat) -> Heartbeat {
+    let Heartbeat { sequence, group, body, .. } = heartbeat;
+    let answer = match host.handle_stream(GroupId(group), stream::iter([body]).boxed()).await {
+        Ok(mut answers) => answers.next().await,
+        Err(error) => Some(Err(error)),
+    };
+    let (body, refusal) = match answer {
+        Some(Ok(body)) => (body, None),
+        Some(Err(error)) => (Bytes::new(), Some(error.to_string())),
+        None => (Bytes::new(), Some("the group has stopped".to_owned())),
+    };
+    Heartbeat { sequence, group, body, refusal }
 }

@@ -1,5 +1,6 @@
 //! Sends Raft messages.
 
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -8,22 +9,44 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use consensus::{GroupId, MessageStream, RaftTransport, ResponseStream, TransportError};
-use futures::stream::{Stream, StreamExt};
+use futures::stream::{self, Stream, StreamExt};
 use model::{ErrorKind, NodeId};
+use parking_lot::Mutex;
 use proto::connect::{Channel, Connector, MESSAGE_BYTES_MAX};
 use proto::error::kind_of_status;
-use proto::raft::CallRequest;
 use proto::raft::raft_client::RaftClient;
+use proto::raft::{CallRequest, HeartbeatRequests};
 use tokio::time::error::Elapsed;
 use tonic::{Response, Status};
 
 use crate::PeerAddresses;
+use crate::heartbeats::HeartbeatLink;
+
+type HeartbeatLinks = Mutex<BTreeMap<NodeId, Arc<HeartbeatLink>>>;
 
 /// Implements the transport of the consensus crate over gRPC.
 pub struct GrpcTransport {
     founding: u64,
     connector: Connector,
     addresses: Arc<PeerAddresses>,
+    links: Arc<HeartbeatLinks>,
+}
+
+/// Removes a link when it is dropped before the answer came. The caller's own timeout just drops the call.
+struct UnansweredHeartbeat<'a> {
+    links: &'a HeartbeatLinks,
+    node: NodeId,
+    link: Option<Arc<HeartbeatLink>>,
+}
+
+impl Drop for UnansweredHeartbeat<'_> {
+    fn drop(&mut self) {
+        let Some(link) = &self.link else { return };
+        let mut links = self.links.lock();
+        if links.get(&self.node).is_some_and(|known| Arc::ptr_eq(known, link)) {
+            links.remove(&self.node);
+        }
+    }
 }
 
 /// Client for a node at one of its addresses.
@@ -38,7 +61,7 @@ impl GrpcTransport {
     /// Creates the transport to the nodes at these addresses. The `founding` hash identifies the cluster: other nodes refuse
     /// messages with a different one.
     pub fn new(founding: u64, connector: Connector, addresses: Arc<PeerAddresses>) -> Self {
-        Self { founding, connector, addresses }
+        Self { founding, connector, addresses, links: Arc::default() }
     }
 
     fn peer(&self, node: NodeId) -> Result<RaftPeer, TransportError> {
@@ -126,8 +149,40 @@ impl RaftTransport for GrpcTransport {
         let requests = OutgoingStream { head, messages };
         let answers = tokio::time::timeout(timeout, peer.client.stream(requests)).await;
         let answers = peer.outcome(answers)?;
-        Ok(answers
-            .map(move |answer| answer.map(|answer| answer.body).map_err(|status| peer.failure(&status)))
-            .boxed())
+        let links = Arc::clone(&self.links);
+        let head = HeartbeatRequests { founding: self.founding, to_node: to.0, heartbeats: Vec::new() };
+        let answers = answers.map(move |answer| {
+            let answer = answer.map_err(|status| peer.failure(&status))?;
+            if answer.serves_heartbeats {
+                let open = || Arc::new(HeartbeatLink::open(peer.client.clone(), head.clone()));
+                links.lock().entry(to).or_insert_with(open);
+            }
+            Ok(answer.body)
+        });
+        Ok(answers.boxed())
+    }
+
+    async fn heartbeat(
+        &self,
+        to: NodeId,
+        group: GroupId,
+        mut message: MessageStream,
+        timeout: Duration,
+    ) -> Result<ResponseStream, TransportError> {
+        let link = self.links.lock().get(&to).cloned();
+        let Some(link) = link else { return self.stream(to, group, message, timeout).await };
+        let Some(body) = message.next().await else { return Ok(stream::empty().boxed()) };
+        let mut unanswered =
+            UnansweredHeartbeat { links: &self.links, node: to, link: Some(Arc::clone(&link)) };
+        let answer = tokio::time::timeout(timeout, link.send(group, body.clone())).await;
+        let Some(answer) = answer.map_err(|_| TransportError::Timeout { node: to })? else {
+            drop(unanswered);
+            return self.stream(to, group, stream::iter([body]).boxed(), timeout).await;
+        };
+        unanswered.link = None;
+        match answer.refusal {
+            Some(reason) => Err(TransportError::Refused { node: to, reason }),
+            None => Ok(stream::iter([Ok(answer.body)]).boxed()),
+        }
     }
 }

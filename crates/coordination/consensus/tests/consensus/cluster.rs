@@ -297,6 +297,19 @@ async fn leadership_comes_back_when_nobody_takes_it() {
     cluster.agree_on(&["before", "after"].map(str::to_owned)).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_has_named_a_successor_no_longer_reads_under_its_lease() {
+    let cluster = TestCluster::simulate(3, 1).await;
+    cluster.propose("first").await;
+    let old = cluster.leader().await;
+    let group = &cluster.nodes[&old].group;
+    group.read_barrier().await.unwrap();
+    // It cannot know whether its order arrived, and the successor has been elected.
+    cluster.isolate(old);
+    group.transfer_leader(NodeId(old % 3 + 1)).await.unwrap();
+    assert!(group.read_barrier().await.is_err());
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_is_handed_over_and_members_change() {
     let mut cluster = TestCluster::start(3, |_| {}).await;
