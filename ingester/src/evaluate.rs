@@ -14,10 +14,7 @@ use storage::{MemoryReservation, QueryMemory, SelectRequest, SeriesSet, StorageE
 use tonic::Status;
 
 use crate::reads::HeadRead;
-use crate::store_service::on_head;
-
-/// Maximum number of heads that one select reads at a time. Their series count against the query's memory only once they are read.
-const HEADS_IN_FLIGHT_MAX: usize = 4;
+use crate::store_service::{HEADS_IN_FLIGHT_MAX, on_head};
 
 /// The heads of one request.
 pub(crate) struct HeadsOfRequest {

@@ -1,23 +1,24 @@
 //! Reads from the heads led here, and evaluations over them.
 
+mod select;
+
 use std::ops::Deref;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use futures::{Stream, StreamExt};
-use head::{Head, HeadError, HeadSelection, HeadSeries, SelectionCache};
-use model::{ErrorKind, Exemplar, LabelSet, SeriesExemplars, TimeRange, TimestampMs};
+use futures::{Stream, StreamExt, TryStreamExt};
+use head::{Head, HeadError, SelectionCache};
+use model::{ErrorKind, Exemplar, SeriesCardinality, SeriesExemplars, TimeRange, TimestampMs};
 use promql::Engine;
 use proto::convert::{cardinality_to_wire, exemplars_to_wire, metadata_to_wire};
 use proto::error::status;
-use proto::frame::FrameBuilder;
 use proto::selectors::{matchers_from_wire, selectors_from_wire};
 use proto::store::scope::Of;
 use proto::store::store_server::Store;
 use proto::store::{
     CardinalityRequest, CardinalityResponse, ChangesRequest, ChangesResponse, EvaluateFrame, EvaluateRequest,
     ExemplarsRequest, ExemplarsResponse, LabelsRequest, LimitUseRequest, LimitUseResponse, MetadataRequest,
-    MetadataResponse, Scope, SelectFrame, SelectRequest, SeriesResponse, StringsResponse,
+    MetadataResponse, Scope, SelectFrame, SelectRequest, SeriesResponse, Served, StringsResponse,
 };
 use selection::{ExternalLabels, SelectOnlyStorage};
 use service::WorkSize;
@@ -25,12 +26,15 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
+use self::select::HeadSelect;
 use crate::evaluate::HeadsOfRequest;
 use crate::limits::series_use::SeriesUse;
 use crate::reads::{HeadRead, ReadAdmission};
 
-/// How many bytes a frame gathers before it is sent.
-const FRAME_BYTES: usize = 1 << 20;
+/// How many heads one request reads at a time. Their series count against a query's memory only once they are read.
+pub(crate) const HEADS_IN_FLIGHT_MAX: usize = 4;
+/// The most entries of lists that are merged on an async thread.
+const INLINE_ENTRIES_MAX: usize = 2048;
 /// How many frames may wait for a slow reader.
 const FRAMES_MAX: usize = 4;
 /// The maximum number of series per select when the caller sets no limit.
@@ -57,16 +61,7 @@ pub(crate) struct StoreService {
 }
 
 impl StoreService {
-    /// Returns the head of the shard that a request names, once it may be read.
-    async fn head(&self, scope: Option<Scope>) -> Result<HeadRead, Status> {
-        let Scope { of, catalogue_version, .. } = scope.unwrap_or_default();
-        match of {
-            Some(Of::Shard(shard)) => self.reads.admit(shard, catalogue_version).await,
-            _ => Err(status(ErrorKind::Invalid, "the request names no shard")),
-        }
-    }
-
-    /// Returns the heads of all shards that a request names.
+    /// Returns the heads of all shards that a request names, once they may be read.
     async fn heads(&self, scope: Option<Scope>) -> Result<Vec<HeadRead>, Status> {
         let Scope { of, catalogue_version, .. } = scope.unwrap_or_default();
         let shards = match of {
@@ -74,9 +69,8 @@ impl StoreService {
             Some(Of::Shards(shards)) => shards.shards,
             _ => Vec::new(),
         };
-        if shards.is_empty() || shards.len() > self.reads.shards.list().len() {
-            let text = "the request names no shard, or one that this ingester does not have";
-            return Err(status(ErrorKind::Invalid, text));
+        if !(1..=cluster::split::SHARDS_MAX).contains(&shards.len()) {
+            return Err(status(ErrorKind::Invalid, "the request names no shard, or more than a cluster has"));
         }
         futures::future::try_join_all(
             shards.into_iter().map(|shard| self.reads.admit(shard, catalogue_version)),
@@ -122,33 +116,64 @@ async fn on<T: Send + 'static>(
     result.map_err(head_status)
 }
 
-/// Returns a sorted list over the main and the late heads of a shard. `size` is that of the work on the main head.
+/// Runs the same work on each head, as [`on_head`] does.
+async fn on_heads<T: Send + 'static>(
+    heads: Vec<(Arc<Head>, TimestampMs, WorkSize)>,
+    work: impl Fn(&Head) -> Result<T, HeadError> + Send + Sync + 'static,
+) -> Result<Vec<T>, Status> {
+    let work = Arc::new(work);
+    let mut works = Vec::with_capacity(heads.len());
+    for (head, from_ms, size) in heads {
+        let work = Arc::clone(&work);
+        works.push(async move { on_head(&head, from_ms, size, move |head| work(head)).await });
+    }
+    futures::stream::iter(works).buffered(HEADS_IN_FLIGHT_MAX).try_collect().await
+}
+
+/// Returns the main heads, for work on what they hold now, regardless of blocks.
+fn whole(reads: &[HeadRead]) -> Vec<(Arc<Head>, TimestampMs, WorkSize)> {
+    reads.iter().map(|read| (Arc::clone(&read.head), TimestampMs::MAX, WorkSize::Large)).collect()
+}
+
+fn served(reads: &[HeadRead]) -> Vec<Served> {
+    reads.iter().map(HeadRead::served).collect()
+}
+
+/// Returns one sorted list over the main and the late heads of shards.
 async fn listed<T, L>(
-    read: &HeadRead,
+    reads: &[HeadRead],
     range: TimeRange,
     limit: Option<usize>,
-    size: WorkSize,
-    list: impl Fn(&Head) -> Result<L, HeadError> + Send + 'static,
+    is_quick: impl Fn(&Head) -> bool,
+    list: impl Fn(&Head) -> Result<L, HeadError> + Send + Sync + 'static,
 ) -> Result<L, Status>
 where
     T: Clone + Ord,
     L: Deref<Target = [T]> + From<Vec<T>> + Send + 'static,
 {
-    let late = read.late_heads(range)?;
-    if late.is_empty() {
-        return on_head(&read.head, read.from_ms, size, list).await;
+    let mut heads = Vec::with_capacity(reads.len());
+    for read in reads {
+        heads.push((Arc::clone(&read.head), read.from_ms, WorkSize::small_if(is_quick(&read.head))));
+        heads.extend(
+            read.late_heads(range)?.into_iter().map(|late| (late, TimestampMs::MAX, WorkSize::Large)),
+        );
     }
-    let merge = move |main: &Head| {
-        let mut all = list(main)?.to_vec();
-        for head in &late {
-            all.extend_from_slice(&list(head)?);
-        }
+    let mut lists = on_heads(heads, list).await?;
+    if lists.len() == 1 {
+        return Ok(lists.remove(0));
+    }
+    let size = WorkSize::small_if(lists.iter().map(|list| list.len()).sum::<usize>() <= INLINE_ENTRIES_MAX);
+    let merge = move || {
+        // Most values of a label are in every shard.
+        lists.dedup_by(|next, last| **next == **last);
+        let mut all: Vec<&T> = lists.iter().flat_map(|list| list.iter()).collect();
         all.sort();
         all.dedup();
-        all.truncate(limit.unwrap_or(usize::MAX));
-        Ok(L::from(all))
+        L::from(all.into_iter().take(limit.unwrap_or(usize::MAX)).cloned().collect::<Vec<T>>())
     };
-    on_head(&read.head, read.from_ms, WorkSize::Large, merge).await
+    size.run(merge)
+        .await
+        .map_err(|error| status(ErrorKind::Internal, format!("merging lists failed: {error}")))
 }
 
 fn limit_of(limit: u64) -> Option<usize> {
@@ -163,35 +188,19 @@ impl Store for StoreService {
     async fn select(&self, request: Request<SelectRequest>) -> Result<Response<Self::SelectStream>, Status> {
         let request = request.into_inner();
         let matchers = matchers_from_wire(&request.matchers).await?;
-        let read = self.head(request.scope).await?;
+        let reads = self.heads(request.scope).await?;
         let range = TimeRange::from_ms(request.start_ms, request.end_ms);
-        let limit = limit_of(request.series_limit).unwrap_or(SERIES_MAX);
+        let heads = reads.iter().map(|read| read.heads(range)).collect::<Result<_, _>>()?;
         let (frames, stream) = mpsc::channel(FRAMES_MAX);
-        let heads = read.heads(range)?;
-        let selections = Arc::clone(&self.selections);
-        let matchers = Arc::new(matchers);
-        let newest_only = request.newest_only;
-        // The task ends when all is sent or the reader is gone. The reader merges the series of several heads.
-        tokio::spawn(async move {
-            let send_all = async {
-                for (head, from_ms) in heads {
-                    let size = WorkSize::small_if(head.selects_quickly(&matchers));
-                    let selections = Arc::clone(&selections);
-                    let matchers = Arc::clone(&matchers);
-                    let begin = move |head: &Head| {
-                        let selection =
-                            selections.selection(head, &matchers, &LabelSet::empty(), range, from_ms)?;
-                        Ok(if newest_only { selection.newest_only() } else { selection })
-                    };
-                    send_frames(&head, size, begin, limit, &frames).await?;
-                }
-                Ok(())
-            };
-            let sent: Result<(), Status> = send_all.await;
-            let last = sent.map(|()| SelectFrame { served: vec![read.served()], ..SelectFrame::default() });
-            // The reader may be gone.
-            drop(frames.send(last).await);
-        });
+        let select = HeadSelect {
+            selections: Arc::clone(&self.selections),
+            matchers: Arc::new(matchers),
+            range,
+            newest_only: request.newest_only,
+            limit: limit_of(request.series_limit).unwrap_or(SERIES_MAX),
+            frames,
+        };
+        tokio::spawn(select.send(reads, heads));
         Ok(Response::new(Box::pin(ReceiverStream::new(stream))))
     }
 
@@ -217,8 +226,7 @@ impl Store for StoreService {
             let evaluated = engine.evaluate_fragment(Arc::new(SelectOnlyStorage(data)), &fragment).await;
             let frames = evaluated.map_err(|error| status(error.kind(), error.to_string()))?;
             let mut frames = frames.unwrap_or_default();
-            let served = heads.iter().map(HeadRead::served).collect();
-            let last = EvaluateFrame { frame: frames.pop().unwrap_or_default(), served };
+            let last = EvaluateFrame { frame: frames.pop().unwrap_or_default(), served: served(&heads) };
             let frames = frames.into_iter().map(|frame| EvaluateFrame { frame, served: Vec::new() });
             Ok(frames.chain([last]).map(Ok).collect::<Vec<_>>())
         };
@@ -235,13 +243,14 @@ impl Store for StoreService {
         let request = request.into_inner();
         let selectors = selectors_from_wire(&request.selectors).await?;
         let form = request.form();
-        let read = self.head(request.scope).await?;
+        let reads = self.heads(request.scope).await?;
         let range = TimeRange::from_ms(request.start_ms, request.end_ms);
         let limit = limit_of(request.limit);
-        let size = WorkSize::small_if(read.head.lists_quickly(None, &selectors));
-        let values =
-            listed(&read, range, limit, size, move |head| head.label_names(&selectors, range, limit)).await?;
-        Ok(Response::new(StringsResponse::new(&values, form, vec![read.served()])))
+        let is_quick = |head: &Head| head.lists_quickly(None, &selectors);
+        let wanted = selectors.clone();
+        let list = move |head: &Head| head.label_names(&wanted, range, limit);
+        let values = listed(&reads, range, limit, is_quick, list).await?;
+        Ok(Response::new(StringsResponse::new(&values, form, served(&reads))))
     }
 
     async fn label_values(
@@ -251,31 +260,30 @@ impl Store for StoreService {
         let request = request.into_inner();
         let selectors = selectors_from_wire(&request.selectors).await?;
         let form = request.form();
-        let read = self.head(request.scope).await?;
+        let reads = self.heads(request.scope).await?;
         let range = TimeRange::from_ms(request.start_ms, request.end_ms);
         let limit = limit_of(request.limit);
-        let size = WorkSize::small_if(read.head.lists_quickly(Some(&request.name), &selectors));
+        let is_quick = |head: &Head| head.lists_quickly(Some(&request.name), &selectors);
         let selections = Arc::clone(&self.selections);
-        let values = listed(&read, range, limit, size, move |head| {
-            selections.label_values(head, &request.name, &selectors, range, limit)
-        })
-        .await?;
-        Ok(Response::new(StringsResponse::new(&values, form, vec![read.served()])))
+        let (name, wanted) = (request.name.clone(), selectors.clone());
+        let list = move |head: &Head| selections.label_values(head, &name, &wanted, range, limit);
+        let values = listed(&reads, range, limit, is_quick, list).await?;
+        Ok(Response::new(StringsResponse::new(&values, form, served(&reads))))
     }
 
     async fn series(&self, request: Request<LabelsRequest>) -> Result<Response<SeriesResponse>, Status> {
         let request = request.into_inner();
         let selectors = selectors_from_wire(&request.selectors).await?;
         let form = request.form();
-        let read = self.head(request.scope).await?;
+        let reads = self.heads(request.scope).await?;
         let range = TimeRange::from_ms(request.start_ms, request.end_ms);
         let limit = limit_of(request.limit);
-        let size =
-            WorkSize::small_if(matches!(selectors.as_slice(), [one] if read.head.selects_quickly(one)));
+        let is_quick = |head: &Head| matches!(selectors.as_slice(), [one] if head.selects_quickly(one));
         let selections = Arc::clone(&self.selections);
-        let list = move |head: &Head| selections.series(head, &selectors, range, limit);
-        let series = listed(&read, range, limit, size, list).await?;
-        Ok(Response::new(SeriesResponse::new(&series, form, vec![read.served()])))
+        let wanted = selectors.clone();
+        let list = move |head: &Head| selections.series(head, &wanted, range, limit);
+        let series = listed(&reads, range, limit, is_quick, list).await?;
+        Ok(Response::new(SeriesResponse::new(&series, form, served(&reads))))
     }
 
     async fn metadata(
@@ -283,10 +291,14 @@ impl Store for StoreService {
         request: Request<MetadataRequest>,
     ) -> Result<Response<MetadataResponse>, Status> {
         let request = request.into_inner();
-        let read = self.head(request.scope).await?;
+        let reads = self.heads(request.scope).await?;
         let family = (!request.family.is_empty()).then_some(request.family.as_str());
-        let metadata = read.head.metadata(family).iter().map(metadata_to_wire).collect();
-        Ok(Response::new(MetadataResponse { metadata, served: vec![read.served()] }))
+        let metadata = reads
+            .iter()
+            .flat_map(|read| read.head.metadata(family))
+            .map(|entry| metadata_to_wire(&entry))
+            .collect();
+        Ok(Response::new(MetadataResponse { metadata, served: served(&reads) }))
     }
 
     async fn cardinality(
@@ -294,14 +306,15 @@ impl Store for StoreService {
         request: Request<CardinalityRequest>,
     ) -> Result<Response<CardinalityResponse>, Status> {
         let request = request.into_inner();
-        let read = self.head(request.scope).await?;
+        let reads = self.heads(request.scope).await?;
         let entries_max = (request.entries_max as usize).min(CARDINALITY_ENTRIES_MAX);
-        // Cardinality describes what the head holds now, regardless of blocks.
-        let cardinality = on_head(&read.head, TimestampMs::MAX, WorkSize::Large, move |head| {
-            Ok(head.cardinality(entries_max))
-        })
-        .await?;
-        let served = vec![read.served()];
+        let mut cardinality = SeriesCardinality::default();
+        for part in on_heads(whole(&reads), move |head| Ok(head.cardinality(entries_max))).await? {
+            cardinality.merge(part);
+        }
+        cardinality.metrics.truncate(entries_max);
+        cardinality.pairs.truncate(entries_max);
+        let served = served(&reads);
         Ok(Response::new(CardinalityResponse { served, ..cardinality_to_wire(cardinality) }))
     }
 
@@ -310,15 +323,21 @@ impl Store for StoreService {
         request: Request<LimitUseRequest>,
     ) -> Result<Response<LimitUseResponse>, Status> {
         let LimitUseRequest { scope, values_max } = request.into_inner();
-        let read = self.head(scope).await?;
-        let series_use = Arc::clone(&self.series_use);
-        let shard = read.shard();
+        let reads = self.heads(scope).await?;
         let values_max = (values_max as usize).min(CARDINALITY_ENTRIES_MAX);
-        let answer = on_head(&read.head, TimestampMs::MAX, WorkSize::Large, move |head| {
-            Ok(series_use.answer(shard, head, values_max))
-        })
-        .await?;
-        Ok(Response::new(LimitUseResponse { served: vec![read.served()], ..answer }))
+        let mut all = LimitUseResponse::default();
+        for read in &reads {
+            let series_use = Arc::clone(&self.series_use);
+            let shard = read.shard();
+            let part =
+                on(&read.head, WorkSize::Large, move |head| Ok(series_use.answer(shard, head, values_max)))
+                    .await?;
+            all.label = part.label;
+            all.series += part.series;
+            all.values.extend(part.values);
+            all.is_total_reached |= part.is_total_reached;
+        }
+        Ok(Response::new(LimitUseResponse { served: served(&reads), ..all }))
     }
 
     async fn changes(&self, request: Request<ChangesRequest>) -> Result<Response<ChangesResponse>, Status> {
@@ -334,12 +353,9 @@ impl Store for StoreService {
         let request = request.into_inner();
         let selectors = selectors_from_wire(&request.selectors).await?;
         let range = TimeRange::from_ms(request.start_ms, request.end_ms);
-        let read = self.head(request.scope).await?;
-        // Exemplars stay while there is room, regardless of blocks.
-        let found = on_head(&read.head, TimestampMs::MAX, WorkSize::Large, move |head| {
-            Ok(head.exemplars(&selectors, range))
-        })
-        .await?;
+        let reads = self.heads(request.scope).await?;
+        let found = on_heads(whole(&reads), move |head| Ok(head.exemplars(&selectors, range))).await?;
+        let found: Vec<SeriesExemplars> = found.into_iter().flatten().collect();
         let exemplar_bytes = |exemplar: &Exemplar| exemplar.labels.as_bytes().len() + EXEMPLAR_OVERHEAD_BYTES;
         let series_bytes = |series: &SeriesExemplars| {
             let exemplars: usize = series.exemplars.iter().map(exemplar_bytes).sum();
@@ -352,56 +368,7 @@ impl Store for StoreService {
             );
             return Err(status(ErrorKind::LimitExceeded, text));
         }
-        let served = vec![read.served()];
+        let served = served(&reads);
         Ok(Response::new(ExemplarsResponse { served, ..exemplars_to_wire(&found) }))
     }
-}
-
-/// Sends a selection, a frame at a time, until all is sent or the reader is gone.
-async fn send_frames(
-    head: &Arc<Head>,
-    size: WorkSize,
-    begin: impl FnOnce(&Head) -> Result<HeadSelection, HeadError> + Send + 'static,
-    limit: usize,
-    frames: &mpsc::Sender<Result<SelectFrame, Status>>,
-) -> Result<(), Status> {
-    let mut selection = on(head, size, begin).await?;
-    let mut sent = 0;
-    loop {
-        let next = move |head: &Head| {
-            let frame = next_frame(head, &mut selection, &mut sent, limit)?;
-            Ok((frame, selection, sent))
-        };
-        let frame;
-        (frame, selection, sent) = on(head, size, next).await?;
-        let Some(frame) = frame else { return Ok(()) };
-        if frames.send(Ok(frame)).await.is_err() {
-            return Ok(());
-        }
-    }
-}
-
-/// Returns the next frame of a selection, after the series already sent; `None` at its end.
-fn next_frame(
-    head: &Head,
-    selection: &mut HeadSelection,
-    sent: &mut usize,
-    limit: usize,
-) -> Result<Option<SelectFrame>, HeadError> {
-    let mut frame = FrameBuilder::default();
-    while frame.size_bytes() < FRAME_BYTES
-        && let Some(slice) = selection.next_slice(head)?
-    {
-        *sent += slice.len();
-        if *sent > limit {
-            return Err(HeadError::TooManySeries { limit });
-        }
-        for HeadSeries { labels, chunks } in slice {
-            frame.series(labels.as_bytes());
-            for chunk in chunks {
-                frame.chunk(chunk.start_ms, chunk.end_ms, chunk.samples, &chunk.data);
-            }
-        }
-    }
-    Ok((!frame.is_empty()).then(|| frame.finish()))
 }

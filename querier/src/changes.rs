@@ -8,7 +8,6 @@
 //! Publishing a window and merging raw blocks change nothing that a query sees. Over downsampled blocks the whole range decides
 //! what is read, so their changes are not reported.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster::ControlState;
@@ -16,13 +15,14 @@ use futures::future::join_all;
 use model::{BlockMeta, ShardId, TimeRange, TimestampMs};
 use proto::connect::Channel;
 use proto::store::store_client::StoreClient;
-use proto::store::{ChangeMark, ChangesRequest, ShardChanges};
+use proto::store::{ChangeMark, ChangesRequest, Consistency, ShardChanges};
 use storage::{DataChanges, DataMark, SelectRequest, ShardMark};
 use tokio::time::{Instant, timeout_at};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::fleet::ViewTerms;
 use crate::late::LateRanges;
+use crate::nodes::NodeHeads;
 use crate::plan::HeadScope;
 use crate::reads::HeadReads;
 use crate::select::in_time;
@@ -40,7 +40,7 @@ pub(crate) async fn since(
     if selects.iter().any(|select| view.reads_slots(select)) {
         return None;
     }
-    let heads = view.plan(TimeRange::ALL).ok()?.heads;
+    let heads = crate::heads::all_heads(view).ok()?.heads;
     let shards = heads.len();
     let answers = ask(view, mark, heads, PATIENCE).await;
     if view.shards.is_none() && answers.len() == shards {
@@ -77,16 +77,13 @@ pub(crate) async fn ask(
     // Stale reads are not accepted.
     let reads = HeadReads::new(Duration::ZERO);
     let terms = ViewTerms { reads: &reads, ..view.terms() };
-    let mut by_leader: BTreeMap<Option<String>, Vec<HeadScope>> = BTreeMap::new();
-    for head in heads {
-        let leader = view.fleet.presumed_leader(head.shard);
-        by_leader.entry(leader).or_default().push(head);
-    }
     let call = &call;
-    let groups = by_leader.iter().map(|(leader, heads)| async move {
+    let groups = view.fleet.by_leader(&heads, |_| ());
+    let groups = groups.iter().map(|NodeHeads { leader, heads }| async move {
         if let Some(leader) = leader
             && let Ok(Ok(Some(answer))) =
-                timeout_at(deadline, view.fleet.ask_together(terms, leader, heads, call)).await
+                timeout_at(deadline, view.fleet.ask_together(terms, leader, heads, Consistency::Leader, call))
+                    .await
         {
             return answer;
         }
@@ -113,7 +110,11 @@ fn era(state: &ControlState) -> u64 {
     let is_left = |meta: &&BlockMeta| {
         meta.resolution_ms == 0 && meta.range.start < catalogue.retired_until_ms(meta.shard)
     };
-    let left: Vec<_> = catalogue.active().filter(is_left).map(|meta| meta.id).collect();
+    let raw_start_ms = catalogue.extent().map_or(TimestampMs::MAX, |extent| extent.raw_start_ms);
+    let retired_ms = shards.iter().map(|(_, _, _, retired_ms)| *retired_ms).max().unwrap_or(TimestampMs::MIN);
+    let retired =
+        (raw_start_ms < retired_ms).then(|| catalogue.active_in(TimeRange::new(raw_start_ms, retired_ms)));
+    let left: Vec<_> = retired.into_iter().flatten().filter(is_left).map(|meta| meta.id).collect();
     let added = [catalogue.imports_done() as u64, catalogue.restorations()];
     xxh3_64(format!("{identity:?} {shards:?} {left:?} {added:?}").as_bytes())
 }

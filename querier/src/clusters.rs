@@ -4,7 +4,7 @@
 //!    announcements (`known`) say which clusters exist, the route to each, and which data each is likely to hold. `same_labels`
 //!    chooses among clusters that hold the same data.
 //! 2. `choice` makes the sources of a query from them. Each entry is asked once (`remote`), or twice when it is slow to respond
-//!    (`hedge`). `crate::fan_out` merges the answers.
+//!    (`crate::hedge`). `crate::fan_out` merges the answers.
 //! 3. `serve` answers the queriers of other clusters in the same way; `own` is what it announces of the local cluster.
 //! 4. `pages` serves the rules and targets of all clusters.
 //! 5. `files` follows the configuration, and the files that list additional entries.
@@ -15,7 +15,6 @@
 
 mod choice;
 mod files;
-mod hedge;
 mod known;
 mod own;
 mod pages;

@@ -1,13 +1,14 @@
-//! Shards that must be read together, because series moved between them within the time for which there are samples.
+//! Shards that must be read together, because series moved between them within the time that a query reads.
 //!
-//! Outside such a family, all samples of a series are in one shard.
+//! Outside such a family, all samples of a series of that time are in one shard.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::ControlState;
-use model::{ShardId, TimestampMs};
+use model::{ShardId, TimeRange, TimestampMs};
 
 use crate::late;
+use crate::plan::with_slots;
 
 /// Shards that were split from one shard, and the times at which slots moved between them, ms.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -17,14 +18,21 @@ pub(crate) struct ShardFamily {
 }
 
 /// Returns the families of more than one shard.
-pub(crate) fn families(state: &ControlState) -> Vec<ShardFamily> {
+pub(crate) fn families(state: &ControlState, range: TimeRange) -> Vec<ShardFamily> {
     let map = &state.shard_map;
+    if map.origins.is_empty() {
+        return Vec::new();
+    }
+    let range = with_slots(state, range);
+    let is_crossed = |border_ms: &TimestampMs| range.start < *border_ms && *border_ms <= range.end;
     let mut heads: BTreeMap<ShardId, ShardId> = BTreeMap::new();
     let mut families: BTreeMap<ShardId, ShardFamily> = BTreeMap::new();
     // Parents have smaller ids than their children, so their families are already known.
     for (shard, origin) in &map.origins {
-        let Some(from_ms) =
-            map.begun_ms(*shard).filter(|from_ms| holds_before(state, origin.parent, *from_ms))
+        let Some(from_ms) = map
+            .begun_ms(*shard)
+            .filter(is_crossed)
+            .filter(|from_ms| holds_before(state, origin.parent, *from_ms))
         else {
             continue;
         };
@@ -39,9 +47,8 @@ pub(crate) fn families(state: &ControlState) -> Vec<ShardFamily> {
 
 /// Returns whether a shard, or one whose slots it has, may have samples before a time.
 fn holds_before(state: &ControlState, shard: ShardId, time_ms: TimestampMs) -> bool {
-    let has_block = |shard: ShardId| {
-        state.catalogue.active().any(|meta| meta.shard == shard && meta.range.start < time_ms)
-    };
+    let before = TimeRange::new(TimestampMs::MIN, time_ms.saturating_sub(1));
+    let has_block = |shard: ShardId| state.catalogue.active_in(before).any(|meta| meta.shard == shard);
     let oldest_in_heads_ms =
         |shard| state.catalogue.published_until_ms(shard).saturating_sub(late::window_ms(state));
     let has = |shard: ShardId| oldest_in_heads_ms(shard) < time_ms || has_block(shard);

@@ -1,12 +1,12 @@
-//! Sends requests to shards and gateways concurrently, and reports those that did not answer. `replicas` chooses the replica of
-//! a shard; this module falls back from one gateway to the next.
+//! Sends requests to shards and gateways concurrently, and reports those that did not answer. `nodes` and `replicas` choose the
+//! replica of a shard; this module falls back from one gateway to the next.
 
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::ControlState;
+use cluster::{ClusterLevel, ControlState};
 use futures::future::{join_all, try_join_all};
 use model::{ErrorKind, NodeId};
 use proto::connect::{Channel, MESSAGE_BYTES_MAX, noticing};
@@ -20,7 +20,9 @@ use tokio::sync::Notify;
 use tonic::Status;
 
 use crate::gateway_wait::GatewayWait;
+use crate::hedge::CallPace;
 use crate::metrics::QuerierMetrics;
+use crate::nodes::HEDGE_DELAY_MIN;
 use crate::owners::{BlockOwners, QueryTurn};
 use crate::plan::{ReadPlan, ShardBlock, assign};
 use crate::reads::HeadReads;
@@ -59,6 +61,8 @@ pub(crate) struct DataFleet {
     pub(crate) owners: BlockOwners,
     pub(crate) gateway_wait: GatewayWait,
     pub(crate) replicas: KnownReplicas,
+    /// Of the reads of heads.
+    pub(crate) pace: CallPace,
     /// How long a shard may be without a replica that answers.
     pub(crate) leader_patience: Duration,
 }
@@ -73,6 +77,8 @@ pub(crate) struct ViewTerms<'a> {
     pub(crate) partial: bool,
     /// Records how heads were read, and limits how stale they may be.
     pub(crate) reads: &'a HeadReads,
+    /// Notified when an ingester begins to answer.
+    pub(crate) begun: Option<&'a Arc<Notify>>,
 }
 
 /// One peer's answer, and how it read the requested heads.
@@ -80,13 +86,21 @@ pub(crate) type ServedAnswer<T> = (T, Vec<Served>);
 
 /// The answers to one request, and the missing parts if a partial response is allowed.
 pub(crate) struct PartAnswers<T> {
-    /// Blocks first, then heads in the order of shards.
+    /// Blocks first, then heads.
     pub(crate) parts: Vec<T>,
     pub(crate) warnings: Vec<String>,
 }
 
-/// The outcome for one part: its answers, a warning that it is missing, or an error.
-type PartResult<T> = Result<Result<Vec<T>, String>, StorageError>;
+impl<T> PartAnswers<T> {
+    pub(crate) fn joined(all: impl IntoIterator<Item = Self>) -> Self {
+        let mut joined = Self { parts: Vec::new(), warnings: Vec::new() };
+        for Self { parts, warnings } in all {
+            joined.parts.extend(parts);
+            joined.warnings.extend(warnings);
+        }
+        joined
+    }
+}
 
 impl DataFleet {
     pub(crate) fn new(
@@ -101,6 +115,7 @@ impl DataFleet {
             owners,
             gateway_wait: GatewayWait::default(),
             replicas: KnownReplicas::default(),
+            pace: CallPace::new(HEDGE_DELAY_MIN),
             leader_patience,
         }
     }
@@ -121,19 +136,13 @@ impl DataFleet {
         Fut: Future<Output = Result<ServedAnswer<T>, CallError>> + Send,
     {
         let partial = terms.partial;
-        let heads = plan.heads.iter().map(|head| async {
-            let answer = self.ask_head(terms, *head, &call).await.map(|part| vec![part]);
-            allow_missing(answer, partial)
-        });
+        let by_node = self.session.state().level >= ClusterLevel::CALLS_BY_NODE;
+        // A request has one start, which may depend on where blocks end.
+        let groups = self.by_leader(&plan.heads, |head| (head.from_ms, (!by_node).then_some(head.shard)));
+        let heads = groups.iter().map(|group| self.ask_heads(terms, group, &call));
         let blocks = async { allow_missing(self.ask_blocks(terms, &plan.blocks, &call).await, partial) };
         let (blocks, heads) = futures::future::try_join(blocks, try_join_all(heads)).await?;
-        let mut answers = PartAnswers { parts: Vec::new(), warnings: Vec::new() };
-        for part in std::iter::once(blocks).chain(heads) {
-            match part {
-                Ok(parts) => answers.parts.extend(parts),
-                Err(warning) => answers.warnings.push(warning),
-            }
-        }
+        let answers = PartAnswers::joined(std::iter::once(blocks).chain(heads));
         if !answers.warnings.is_empty() {
             self.metrics.partial.inc();
         }
@@ -277,15 +286,18 @@ pub(crate) fn store_client(channel: Channel) -> StoreClient<Channel> {
 }
 
 /// Turns the error of a part that does not answer into a warning, where that is allowed.
-fn allow_missing<T>(answer: Result<Vec<T>, StorageError>, partial: bool) -> PartResult<T> {
+pub(crate) fn allow_missing<T>(
+    answer: Result<Vec<T>, StorageError>,
+    partial: bool,
+) -> Result<PartAnswers<T>, StorageError> {
     match answer {
-        Ok(parts) => Ok(Ok(parts)),
+        Ok(parts) => Ok(PartAnswers { parts, warnings: Vec::new() }),
         Err(error)
             if partial
                 && matches!(error.kind, ErrorKind::Unavailable | ErrorKind::Timeout)
                 && !MemoryError::caused(&error) =>
         {
-            Ok(Err(format!("partial result: {error}")))
+            Ok(PartAnswers { parts: Vec::new(), warnings: vec![format!("partial result: {error}")] })
         }
         Err(error) => Err(error),
     }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use model::{ErrorKind, MetricMetadata, SeriesCardinality, SeriesExemplars, TimeRange};
+use model::{ErrorKind, MetricMetadata, SeriesCardinality, SeriesExemplars, TimeRange, TimestampMs};
 use proto::connect::Channel;
 use proto::convert::{cardinality_from_wire, exemplars_from_wire, metadata_from_wire};
 use proto::store::store_client::StoreClient;
@@ -23,7 +23,8 @@ const ENTRIES_MIN: usize = 1000;
 
 /// Returns a plan of all heads and no block.
 pub(crate) fn all_heads(view: &ClusterView) -> Result<ReadPlan, StorageError> {
-    Ok(ReadPlan { blocks: Vec::new(), ..view.plan(TimeRange::ALL)? })
+    // Every head answers for the end of time, and no block does.
+    view.plan(TimeRange::new(TimestampMs::MAX, TimestampMs::MAX))
 }
 
 /// Returns the exemplars of all shards, sorted by the labels of their series.

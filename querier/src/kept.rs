@@ -26,7 +26,9 @@ impl KeptSamples {
             meta.cut_index == 0
                 && end_ms.is_some_and(|end_ms| meta.range.end > end_ms.saturating_sub(kept_ms))
         };
-        let imported = view.state.catalogue.active().filter(is_imported).map(|meta| meta.shard).collect();
+        let first_ms = ends.values().min().map_or(TimestampMs::MAX, |end_ms| end_ms.saturating_sub(kept_ms));
+        let recent = view.state.catalogue.active_in(TimeRange::new(first_ms, TimestampMs::MAX));
+        let imported = recent.filter(is_imported).map(|meta| meta.shard).collect();
         Self { kept_ms, imported }
     }
 
@@ -50,7 +52,7 @@ pub(crate) fn without_blocks(view: &ClusterView, plan: &ReadPlan, range: TimeRan
     }
     let kept = KeptSamples::new(view, &plan.heads);
     let split: BTreeSet<ShardId> =
-        families(&view.state).into_iter().flat_map(|family| family.shards).collect();
+        families(&view.state, range).into_iter().flat_map(|family| family.shards).collect();
     let mut heads = plan.heads.clone();
     let mut covered = BTreeSet::new();
     for head in heads.iter_mut().filter(|head| range.start < head.from_ms && !split.contains(&head.shard)) {

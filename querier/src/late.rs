@@ -7,13 +7,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster::{ClusterLevel, ControlState};
-use model::{BlockMeta, ErrorKind, ShardId, TimeRange, TimestampMs};
+use model::{ErrorKind, ShardId, TimeRange, TimestampMs};
 use proto::store::{LateRange, ShardChanges};
-use selection::reach;
 use storage::{DataMark, StorageError};
 
 use crate::changes;
-use crate::plan::{HeadScope, ReadPlan, head_scope};
+use crate::plan::{HeadScope, ReadPlan, head_scope, with_slots};
 use crate::view::ClusterView;
 
 /// How long a shard has to answer: most elections are over by then.
@@ -74,9 +73,7 @@ pub(crate) async fn earliest_ms(view: &ClusterView) -> Option<TimestampMs> {
 /// Returns whether the blocks of a view are known to have all samples of a range that are before their seams. Where there are slots,
 /// that includes those before the range, from which an increase is measured.
 pub(crate) async fn blocks_suffice(view: &ClusterView, range: TimeRange) -> bool {
-    let is_read = |meta: &&BlockMeta| meta.range.overlaps(&reach(meta, range));
-    let coarsest = view.state.catalogue.active().filter(is_read).max_by_key(|meta| meta.resolution_ms);
-    let range = coarsest.map_or(range, |meta| reach(meta, range));
+    let range = with_slots(&view.state, range);
     let heads = behind_blocks(view, range);
     if heads.is_empty() {
         return true;

@@ -39,6 +39,8 @@ pub(crate) struct QuerierMetrics {
     reads: [Counter; 3],
     /// Attempts that were made again elsewhere or later.
     pub(crate) retries: Counter,
+    /// Reads for which followers were asked beside a slow leader.
+    pub(crate) hedged: Counter,
     /// Answers that lacked something.
     pub(crate) partial: Counter,
     /// Views that became too old while a query ran.
@@ -68,6 +70,7 @@ impl QuerierMetrics {
             queued_seconds: slice("queue_time"),
             evaluated_seconds: slice("inner_eval"),
             retries: Counter::default(),
+            hedged: Counter::default(),
             partial: Counter::default(),
             conflicts: Counter::default(),
             select_bytes: Counter::default(),
@@ -116,6 +119,11 @@ impl QuerierMetrics {
                 &self.cache_hits,
             ),
             ("norn_querier_retries", "Retried requests to shards and gateways", &self.retries),
+            (
+                "norn_querier_hedged_reads",
+                "Reads for which followers were asked beside a slow leader",
+                &self.hedged,
+            ),
             (
                 "norn_querier_partial_answers",
                 "Selects with a partial response because a shard or gateway was missing",

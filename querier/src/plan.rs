@@ -36,12 +36,21 @@ pub(crate) struct ReadPlan {
     pub(crate) blocks: Vec<ShardBlock>,
 }
 
-impl ReadPlan {
-    /// Keeps only the given shards.
-    pub(crate) fn retain(&mut self, shards: &BTreeSet<ShardId>) {
-        self.heads.retain(|head| shards.contains(&head.shard));
-        self.blocks.retain(|block| shards.contains(&block.shard));
-    }
+/// Returns the blocks that a read of a range may need, and some just before them. It is what [`selection::choose`] must be given.
+pub(crate) fn blocks_near(state: &ControlState, range: TimeRange) -> impl Iterator<Item = &BlockMeta> {
+    state.catalogue.active_in(widest_reach(state, range))
+}
+
+/// Returns the range that a read searches in the coarsest blocks.
+pub(crate) fn widest_reach(state: &ControlState, range: TimeRange) -> TimeRange {
+    let resolution_ms = state.catalogue.extent().map_or(0, |extent| extent.resolution_ms);
+    reach(&BlockMeta { resolution_ms, ..BlockMeta::default() }, range)
+}
+
+/// Returns a range with the time before it that the slots which it reads depend on.
+pub(crate) fn with_slots(state: &ControlState, range: TimeRange) -> TimeRange {
+    let read = blocks_near(state, range).filter(|meta| meta.range.overlaps(&reach(meta, range)));
+    read.max_by_key(|meta| meta.resolution_ms).map_or(range, |meta| reach(meta, range))
 }
 
 /// Returns the part of a shard that its main head answers for.
@@ -52,21 +61,29 @@ pub(crate) fn head_scope(state: &ControlState, shard: ShardId) -> HeadScope {
     HeadScope { shard, from_ms, index_min: state.catalogue.deleted_until_index(shard) }
 }
 
-/// Makes the plan for a closed range.
+/// Makes the plan for a closed range, of some shards or of all.
 ///
 /// # Errors
 /// Kind `Unavailable` before the cluster was founded and its shards were placed.
-pub(crate) fn plan(state: &ControlState, range: TimeRange) -> Result<ReadPlan, StorageError> {
+pub(crate) fn plan(
+    state: &ControlState,
+    range: TimeRange,
+    only: Option<&BTreeSet<ShardId>>,
+) -> Result<ReadPlan, StorageError> {
     if state.shard_map.shards.is_empty() {
         let text =
             "the cluster is not ready yet: its shards are not placed, or this querier does not know them";
         return Err(StorageError::new(ErrorKind::Unavailable, text));
     }
     let head = |shard| head_scope(state, shard);
-    let heads = state.shard_ids().map(head).filter(|head| head.from_ms <= range.end && !range.is_empty());
+    let shards: Vec<ShardId> =
+        only.map_or_else(|| state.shard_ids().collect(), |only| only.iter().copied().collect());
+    let heads = shards.into_iter().map(head).filter(|head| head.from_ms <= range.end && !range.is_empty());
     let block = |meta: &BlockMeta| ShardBlock { shard: meta.shard, id: meta.id };
-    let is_within = |meta: &&BlockMeta| meta.range.overlaps(&reach(meta, range));
-    let blocks = state.catalogue.active().filter(is_within).map(block);
+    let is_within = |meta: &&BlockMeta| {
+        only.is_none_or(|only| only.contains(&meta.shard)) && meta.range.overlaps(&reach(meta, range))
+    };
+    let blocks = blocks_near(state, range).filter(is_within).map(block);
     Ok(ReadPlan { heads: heads.collect(), blocks: blocks.collect() })
 }
 
@@ -113,7 +130,7 @@ mod tests {
     }
 
     fn check(state: &ControlState, range: (i64, i64), heads: &[(u32, i64)], blocks: &[u128]) {
-        let plan = plan(state, TimeRange::from_ms(range.0, range.1)).unwrap();
+        let plan = plan(state, TimeRange::from_ms(range.0, range.1), None).unwrap();
         let actual: Vec<_> = plan.heads.iter().map(|head| (head.shard.0, head.from_ms.0)).collect();
         let ids: Vec<_> = plan.blocks.iter().map(|block| block.id.0).collect();
         assert_eq!((actual.as_slice(), ids.as_slice()), (heads, blocks), "{range:?}");
@@ -128,7 +145,10 @@ mod tests {
         check(&state, (200, 900), &[(1, 200), (2, 100)], &[]);
         check(&state, (150, 140), &[], &[]);
         check(&state_with(&[]), (0, 0), &[(1, i64::MIN), (2, i64::MIN)], &[]);
-        assert_eq!(plan(&ControlState::default(), TimeRange::ALL).unwrap_err().kind, ErrorKind::Unavailable);
+        assert_eq!(
+            plan(&ControlState::default(), TimeRange::ALL, None).unwrap_err().kind,
+            ErrorKind::Unavailable
+        );
     }
 
     #[test]

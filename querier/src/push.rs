@@ -1,16 +1,16 @@
 //! Pushdown: a replica evaluates query fragments over a shard's head, and one gateway over its blocks.
 //!
-//! Shards share one request if their blocks end at the same time and they use the same ingester and gateway; the peer then
+//! Shards share one request if their blocks end at the same time and they use the same ingester or gateway; the peer then
 //! merges the states of each group. If a peer does not answer soon, the engine evaluates from samples instead, and that path
 //! reports any error.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
-use model::{ErrorKind, NodeId, TimeRange, TimestampMs};
+use model::{ErrorKind, NodeId, ShardId, TimeRange, TimestampMs};
 use proto::connect::Channel;
 use proto::error::kind_of_status;
 use proto::store::store_client::StoreClient;
@@ -22,59 +22,61 @@ use storage::{
 use tonic::Status;
 
 use crate::families::{ShardFamily, families};
-use crate::fleet::{CallError, ServedAnswer};
+use crate::fleet::{CallError, ServedAnswer, ViewTerms};
+use crate::heads::all_heads;
 use crate::kept::KeptSamples;
 use crate::late;
-use crate::plan::{HeadScope, ReadPlan};
+use crate::nodes::NodeHeads;
+use crate::plan::{HeadScope, ReadPlan, blocks_near, widest_reach};
 use crate::select::in_time;
 use crate::view::ClusterView;
 
 /// How many gateways are asked before the engine reads samples instead.
 const GATEWAYS_ASKED_MAX: usize = 2;
 
-/// Partitions the series of a view; empty before its shards are placed.
-pub(crate) fn divisions(view: &ClusterView) -> Vec<SeriesPartition> {
-    let Ok(ReadPlan { mut heads, .. }) = view.plan(TimeRange::ALL) else { return Vec::new() };
+/// Partitions the series that a view has in a range; empty before its shards are placed.
+pub(crate) fn divisions(view: &ClusterView, range: TimeRange) -> Vec<SeriesPartition> {
+    let Ok(ReadPlan { mut heads, .. }) = all_heads(view) else { return Vec::new() };
     let mut divisions = Vec::new();
-    for ShardFamily { shards, borders_ms } in families(&view.state) {
-        let members = heads.extract_if(.., |head| shards.contains(&head.shard)).collect();
-        divisions.push(of_family(view, borders_ms, members));
+    for ShardFamily { shards, borders_ms } in families(&view.state, range) {
+        let members: Vec<_> = heads.extract_if(.., |head| shards.contains(&head.shard)).collect();
+        divisions.push(of_family(view, borders_ms, &members));
     }
-    let kept = KeptSamples::new(view, &heads);
-    let seam_of = |head: &HeadScope| Seam { end_ms: head.from_ms, begin_ms: kept.begin_ms(view, head) };
-    let alike = |group: &ShardGroup, head: &HeadScope| seam_of(&group.heads[0]) == seam_of(head);
-    divisions.extend(grouped(view, heads, alike).into_iter().map(|blocks| {
-        let seam = seam_of(&blocks.heads[0]);
-        let raw = Arc::new(blocks.view.clone());
-        let mut heads = blocks.clone();
-        if seam.begin_ms < seam.end_ms {
-            heads.heads.iter_mut().for_each(|head| head.from_ms = seam.begin_ms);
-            heads.kept_until_ms = Some(seam.end_ms);
-        }
+    // A range that no block reaches needs nothing that heads have kept.
+    let kept = blocks_near(&view.state, range).next().map(|_| KeptSamples::new(view, &heads));
+    let seam_of = |head: &HeadScope| Seam {
+        end_ms: head.from_ms,
+        begin_ms: kept.as_ref().map_or(head.from_ms, |kept| kept.begin_ms(view, head)),
+    };
+    divisions.extend(view.fleet.by_leader(&heads, seam_of).into_iter().map(|mut node| {
+        let seam = seam_of(&node.heads[0]);
+        let view = Arc::new(view.only(node.heads.iter().map(|head| head.shard)));
+        node.heads.iter_mut().for_each(|head| head.from_ms = seam.begin_ms);
+        let kept_until_ms = (seam.begin_ms < seam.end_ms).then_some(seam.end_ms);
+        let heads = SpanOwner::Heads(HeadGroup { view: Arc::clone(&view), node, kept_until_ms });
         let spans: [Arc<dyn FragmentEvaluator>; 2] = [
-            Arc::new(SpanOwners(vec![SpanOwner::Blocks(Arc::new(blocks))])),
-            Arc::new(SpanOwners(vec![SpanOwner::Heads(Arc::new(heads))])),
+            Arc::new(SpanOwners(vec![SpanOwner::Blocks(Arc::clone(&view))])),
+            Arc::new(SpanOwners(vec![heads])),
         ];
-        SeriesPartition { seams: vec![seam], spans: spans.into(), raw, cluster: None }
+        SeriesPartition { seams: vec![seam], spans: spans.into(), raw: view, cluster: None }
     }));
     divisions
 }
 
 /// Builds one partition for shards between which series moved. The location of samples changes at each border, and where blocks
 /// end; between two such times each series is in one shard, in its head or in its blocks.
-fn of_family(
-    view: &ClusterView,
-    borders_ms: BTreeSet<TimestampMs>,
-    heads: Vec<HeadScope>,
-) -> SeriesPartition {
+fn of_family(view: &ClusterView, borders_ms: BTreeSet<TimestampMs>, heads: &[HeadScope]) -> SeriesPartition {
     let seams_ms: BTreeSet<TimestampMs> = heads.iter().map(|head| head.from_ms).chain(borders_ms).collect();
     let span = |start_ms: TimestampMs| -> Arc<dyn FragmentEvaluator> {
         let (recent, old): (Vec<HeadScope>, Vec<_>) =
             heads.iter().copied().partition(|head| head.from_ms <= start_ms);
-        let recent =
-            grouped(view, recent, |_, _| true).into_iter().map(|group| SpanOwner::Heads(Arc::new(group)));
-        let old = old.into_iter().flat_map(|head| grouped(view, vec![head], |_, _| true));
-        Arc::new(SpanOwners(recent.chain(old.map(|group| SpanOwner::Blocks(Arc::new(group)))).collect()))
+        let only = |heads: &[HeadScope]| Arc::new(view.only(heads.iter().map(|head| head.shard)));
+        let of_node = |node: NodeHeads| {
+            SpanOwner::Heads(HeadGroup { view: only(&node.heads), node, kept_until_ms: None })
+        };
+        let recent = view.fleet.by_leader(&recent, |_| ()).into_iter().map(of_node);
+        let old = (!old.is_empty()).then(|| SpanOwner::Blocks(only(&old)));
+        Arc::new(SpanOwners(recent.chain(old).collect()))
     };
     SeriesPartition {
         spans: std::iter::once(TimestampMs::MIN).chain(seams_ms.iter().copied()).map(span).collect(),
@@ -84,82 +86,62 @@ fn of_family(
     }
 }
 
-/// Shards that share one request; never empty.
-#[derive(Clone)]
-struct ShardGroup {
+/// Heads that share one request.
+struct HeadGroup {
     /// A view of only these shards.
-    view: ClusterView,
-    heads: Vec<HeadScope>,
+    view: Arc<ClusterView>,
+    node: NodeHeads,
     /// Where the shards' blocks end, ms, if their heads are asked for kept samples from before that.
     kept_until_ms: Option<TimestampMs>,
-    /// The presumed leader of all these shards.
-    leader: Option<String>,
-    /// Gateways for the blocks, the best one first.
-    gateways: Vec<NodeId>,
 }
 
-/// Groups the shards that use the same peers and satisfy `alike`.
-fn grouped(
-    view: &ClusterView,
-    heads: Vec<HeadScope>,
-    alike: impl Fn(&ShardGroup, &HeadScope) -> bool,
-) -> Vec<ShardGroup> {
+fn request(view: &ClusterView, fragment: Bytes, scope: Scope) -> EvaluateRequest {
+    let former = view.external.former().iter().cloned();
+    EvaluateRequest {
+        scope: Some(scope),
+        fragment,
+        external_labels: view.external.labels().clone().into_iter().collect(),
+        former_labels: former.map(|(name, value)| FormerLabel { name, value }).collect(),
+        series_limit: view.series_max as u64,
+    }
+}
+
+/// Groups the shards of a view by their first gateway; returns also all gateways for each group, the best one first.
+fn by_gateway(view: &ClusterView) -> Vec<(Vec<NodeId>, Vec<ShardId>)> {
     let none = BTreeSet::new();
-    let mut groups: Vec<ShardGroup> = Vec::new();
-    for head in heads {
-        let leader = view.fleet.presumed_leader(head.shard);
-        let gateways = view.fleet.owners.order(&view.state, &none, head.shard, view.turn);
-        let fits = |group: &&mut ShardGroup| {
-            alike(group, &head) && group.leader == leader && group.gateways.first() == gateways.first()
-        };
-        match groups.iter_mut().find(fits) {
-            Some(group) => group.heads.push(head),
-            None => {
-                let heads = vec![head];
-                groups.push(ShardGroup { view: view.clone(), heads, kept_until_ms: None, leader, gateways });
-            }
-        }
+    let mut groups = BTreeMap::new();
+    for shard in view.shards.iter().flat_map(|shards| shards.iter()) {
+        let gateways = view.fleet.owners.order(&view.state, &none, *shard, view.turn);
+        groups.entry(gateways.first().copied()).or_insert((gateways, Vec::new())).1.push(*shard);
     }
-    for group in &mut groups {
-        group.view = view.only(group.heads.iter().map(|head| head.shard));
-    }
-    groups
-}
-
-impl ShardGroup {
-    fn request(&self, fragment: Bytes, scope: Scope) -> EvaluateRequest {
-        let former = self.view.external.former().iter().cloned();
-        EvaluateRequest {
-            scope: Some(scope),
-            fragment,
-            external_labels: self.view.external.labels().clone().into_iter().collect(),
-            former_labels: former.map(|(name, value)| FormerLabel { name, value }).collect(),
-            series_limit: self.view.series_max as u64,
-        }
-    }
+    groups.into_values().collect()
 }
 
 /// One peer's result; `None` if the peer does not support the fragment.
 type PeerFrames = Option<(Vec<Bytes>, MemoryReservation)>;
 
-/// The peer that holds the samples of some shards for a time span.
+/// The peers that hold the samples of some shards for a time span.
 enum SpanOwner {
     /// A replica, in the shards' heads.
-    Heads(Arc<ShardGroup>),
-    /// The gateway that serves all blocks of the shards.
-    Blocks(Arc<ShardGroup>),
+    Heads(HeadGroup),
+    /// The gateways that serve the blocks of a view's shards.
+    Blocks(Arc<ClusterView>),
 }
 
 impl SpanOwner {
     fn name(&self) -> String {
         match self {
-            Self::Heads(group) => {
-                let leader = group.view.fleet.presumed_leader(group.heads[0].shard);
-                leader.map_or_else(|| "an ingester".to_owned(), |leader| ["ingester at ", &leader].concat())
+            Self::Heads(HeadGroup { view, node, .. }) => {
+                let state = view.fleet.session.state();
+                let leader = view.fleet.presumed_leader(&state, node.heads[0].shard);
+                leader.map_or_else(|| "an ingester".to_owned(), |leader| ["ingester at ", leader].concat())
             }
-            Self::Blocks(group) => {
-                let member = group.gateways.first().and_then(|node| group.view.state.members.get(node));
-                member.map_or_else(|| "a gateway".to_owned(), |member| format!("gateway {}", member.name))
+            Self::Blocks(view) => {
+                let name = |(gateways, _): &(Vec<NodeId>, _)| {
+                    let member = gateways.first().and_then(|node| view.state.members.get(node));
+                    member.map_or_else(|| "a gateway".to_owned(), |member| format!("gateway {}", member.name))
+                };
+                by_gateway(view).iter().map(name).collect::<Vec<_>>().join(", ")
             }
         }
     }
@@ -168,7 +150,7 @@ impl SpanOwner {
     fn has(&self, needed: TimeRange) -> Result<bool, StorageError> {
         match self {
             Self::Heads(_) => Ok(true),
-            Self::Blocks(group) => Ok(!group.view.plan(needed)?.blocks.is_empty()),
+            Self::Blocks(view) => Ok(!view.plan(needed)?.blocks.is_empty()),
         }
     }
 
@@ -180,7 +162,7 @@ impl SpanOwner {
     ) -> Result<PeerFrames, StorageError> {
         match self {
             Self::Heads(group) => from_heads(group, fragment, needed, memory).await,
-            Self::Blocks(group) => Box::pin(from_blocks(group, fragment, needed, memory)).await,
+            Self::Blocks(view) => Box::pin(from_blocks(view, fragment, needed, memory)).await,
         }
     }
 }
@@ -202,8 +184,8 @@ impl FragmentEvaluator for SpanOwners {
     ) -> Result<Option<FragmentResult>, StorageError> {
         let mut asked = Vec::new();
         for owner in &self.0 {
-            if let SpanOwner::Blocks(group) = owner
-                && !late::blocks_suffice(&group.view, needed).await
+            if let SpanOwner::Blocks(view) = owner
+                && !late::blocks_suffice(view, needed).await
             {
                 return Ok(None);
             }
@@ -223,56 +205,63 @@ impl FragmentEvaluator for SpanOwners {
 }
 
 async fn from_heads(
-    group: &ShardGroup,
+    group: &HeadGroup,
     fragment: Bytes,
     needed: TimeRange,
     memory: &QueryMemory,
 ) -> Result<PeerFrames, StorageError> {
-    let ShardGroup { view, heads, leader, .. } = group;
+    let HeadGroup { view, node, .. } = group;
     let start_ms = group.kept_until_ms.map_or(needed.start, |until_ms| needed.start.max(until_ms));
     // Imported blocks may reach beyond the seam: then no single evaluator has all samples of a series.
     if !view.plan(TimeRange::new(start_ms, needed.end))?.blocks.is_empty() {
         return Ok(None);
     }
     let call = |client: StoreClient<Channel>, scope| {
-        evaluate(client, group.request(fragment.clone(), scope), memory.clone())
+        evaluate(client, request(view, fragment.clone(), scope), memory.clone())
     };
-    let together = match leader {
-        Some(leader) if heads.len() > 1 => {
-            Box::pin(view.fleet.ask_together(view.terms(), leader, heads, &call)).await
-        }
-        _ => Ok(None),
-    };
-    if let Some(answer) = view.settle(together).await? {
-        return Ok(answer);
-    }
-    let asked = heads.iter().map(|head| view.fleet.ask_head(view.terms(), *head, &call));
-    let answers = futures::future::try_join_all(asked).await;
+    let answers =
+        Box::pin(view.fleet.ask_heads(ViewTerms { partial: false, ..view.terms() }, node, &call)).await;
     if group.kept_until_ms.is_some() && answers.as_ref().is_err_and(|error| error.kind == ErrorKind::Conflict)
     {
         // The heads kept less than expected; the view is not necessarily too old.
-        heads.iter().for_each(|head| view.fleet.replicas.forget_held(head.shard));
+        node.heads.iter().for_each(|head| view.fleet.replicas.forget_held(head.shard));
         return Ok(None);
     }
-    Ok(joined(view.settle(answers).await?))
+    Ok(joined(view.settle(answers).await?.parts))
 }
 
 async fn from_blocks(
-    group: &ShardGroup,
+    view: &ClusterView,
     fragment: Bytes,
     needed: TimeRange,
     memory: &QueryMemory,
 ) -> Result<PeerFrames, StorageError> {
-    let ShardGroup { view, gateways, .. } = group;
     if !view.fleet.gateway_wait.has_gateway(&view.state).await {
         // The engine then selects the samples itself, which waits for a gateway.
         return Ok(None);
     }
+    let mut asked = Vec::new();
+    for (gateways, shards) in by_gateway(view) {
+        let view = view.only(shards.into_iter());
+        if !view.plan(needed)?.blocks.is_empty() {
+            let fragment = fragment.clone();
+            asked.push(async move { from_gateway(&view, &gateways, fragment, needed, memory).await });
+        }
+    }
+    Ok(joined(futures::future::try_join_all(asked).await?))
+}
+
+async fn from_gateway(
+    view: &ClusterView,
+    gateways: &[NodeId],
+    fragment: Bytes,
+    needed: TimeRange,
+    memory: &QueryMemory,
+) -> Result<PeerFrames, StorageError> {
     // The gateway chooses among these. Finer blocks right before the range tell it that no slots are needed there.
-    let coarsest = view.state.catalogue.active().max_by_key(|meta| meta.resolution_ms);
-    let blocks = view.plan(coarsest.map_or(needed, |meta| selection::reach(meta, needed)))?.blocks;
+    let blocks = view.plan(widest_reach(&view.state, needed))?.blocks;
     let call = |client: StoreClient<Channel>, scope| {
-        evaluate(client, group.request(fragment.clone(), scope), memory.clone())
+        evaluate(client, request(view, fragment.clone(), scope), memory.clone())
     };
     let mut last = StorageError::new(ErrorKind::Unavailable, "no gateway is live");
     for node in gateways.iter().take(GATEWAYS_ASKED_MAX) {

@@ -24,7 +24,7 @@ use proto::error::leader_address;
 use proto::store::scope::Of;
 use proto::store::served::How;
 use proto::store::store_client::StoreClient;
-use proto::store::{Consistency, Scope, Served, ShardScope, ShardsScope};
+use proto::store::{Consistency, Scope, Served, ShardScope};
 use session::{GroupLeaders, LeaderAnswer, LeaderError};
 use storage::StorageError;
 use tokio::sync::Notify;
@@ -75,7 +75,7 @@ impl KnownReplicas {
         self.held_from_ms.lock().remove(&shard);
     }
 
-    fn note_silent(&self, address: &str) {
+    pub(crate) fn note_silent(&self, address: &str) {
         let mut silent = self.silent.lock();
         silent.retain(|_, at| at.elapsed() < SILENT_FOR);
         silent.insert(address.to_owned(), Instant::now());
@@ -94,10 +94,8 @@ impl DataFleet {
     }
 
     /// Returns the first of [`DataFleet::replicas_of`].
-    pub(crate) fn presumed_leader(&self, shard: ShardId) -> Option<String> {
-        let state = self.session.state();
-        let first = self.ranked_replicas(&state, shard).min_by_key(|(rank, _)| *rank);
-        first.map(|(_, address)| address.to_owned())
+    pub(crate) fn presumed_leader<'a>(&'a self, state: &'a ControlState, shard: ShardId) -> Option<&'a str> {
+        self.ranked_replicas(state, shard).min_by_key(|(rank, _)| *rank).map(|(_, address)| address)
     }
 
     /// Returns the addresses of a shard's replicas with their ranks; the lowest is asked first.
@@ -141,7 +139,7 @@ impl DataFleet {
             };
             let ask = |channel, consistency| {
                 let of = Of::Shard(shard_scope(terms, head, consistency, age_max));
-                call(store_client(channel), request_scope(terms.version, of))
+                call(store_client(noticing(channel, terms.begun)), request_scope(terms.version, of))
             };
             match self.ask_replicas(head.shard, &ask).await {
                 Ok((answer, served)) => {
@@ -155,45 +153,6 @@ impl DataFleet {
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
             }
-        }
-    }
-
-    /// Asks the presumed leader of several shards for all of them at once. `None` when it does not answer for them: then each
-    /// must be asked separately.
-    ///
-    /// # Errors
-    /// Errors that retrying on another replica would not fix.
-    pub(crate) async fn ask_together<T, F, Fut>(
-        &self,
-        terms: ViewTerms<'_>,
-        leader: &str,
-        heads: &[HeadScope],
-        call: &F,
-    ) -> Result<Option<T>, StorageError>
-    where
-        F: Fn(StoreClient<Channel>, Scope) -> Fut,
-        Fut: Future<Output = Result<ServedAnswer<T>, CallError>>,
-    {
-        let begun = Arc::new(Notify::new());
-        let client = store_client(noticing(self.channel(leader)?, Some(&begun)));
-        let shards = heads.iter().map(|head| shard_scope(terms, *head, Consistency::Leader, Duration::ZERO));
-        let of = Of::Shards(ShardsScope { shards: shards.collect() });
-        let answer = tokio::select! {
-            // An answer within the process is ready at once, and then needs no timer.
-            biased;
-            answer = call(client, request_scope(terms.version, of)) => answer,
-            () = late(Some(&begun)) => {
-                self.replicas.note_silent(leader);
-                return Ok(None);
-            }
-        };
-        match answer {
-            Ok((answer, served)) => {
-                self.note_served(terms.reads, &served);
-                Ok(Some(answer))
-            }
-            Err(CallError::Local(error)) => Err(error),
-            Err(CallError::Status(_)) => Ok(None),
         }
     }
 
@@ -324,7 +283,7 @@ impl DataFleet {
     }
 }
 
-fn shard_scope(
+pub(crate) fn shard_scope(
     terms: ViewTerms<'_>,
     head: HeadScope,
     consistency: Consistency,
@@ -345,7 +304,7 @@ fn no_leader(shard: ShardId, last: &str) -> StorageError {
 }
 
 /// Returns when an answer should have begun and has not; never when none is awaited.
-async fn late(begun: Option<&Notify>) {
+pub(crate) async fn late(begun: Option<&Notify>) {
     if let Some(begun) = begun
         && tokio::time::timeout(BEGIN_PATIENCE, begun.notified()).await.is_err()
     {

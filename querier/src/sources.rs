@@ -76,7 +76,7 @@ pub(crate) trait Source: Send + Sync {
     fn division(self: Arc<Self>, selects: &[SelectRequest]) -> Option<SourceDivision>;
 
     /// Returns the divisions of its shards, for a query that reads nothing else; none if this process cannot reach them.
-    fn shard_divisions(&self) -> Vec<SeriesPartition>;
+    fn shard_divisions(&self, selects: &[SelectRequest]) -> Vec<SeriesPartition>;
 
     /// Returns how its shards were read so far. A remote source reports that in warnings instead.
     fn shard_reads(&self) -> Vec<ShardRead>;

@@ -29,7 +29,7 @@ use crate::fleet::{CallError, DataFleet, PartAnswers, ServedAnswer, ViewTerms};
 use crate::late::LateRanges;
 use crate::merge::{merge_values, truncate};
 use crate::owners::QueryTurn;
-use crate::plan::{ReadPlan, plan};
+use crate::plan::{ReadPlan, blocks_near, plan};
 use crate::reads::HeadReads;
 use crate::select::{SelectedSeries, in_time, select};
 use crate::{changes, heads, kept, late, push};
@@ -136,7 +136,13 @@ impl ClusterView {
 
     /// Returns the parameters common to all requests of the view.
     pub(crate) fn terms(&self) -> ViewTerms<'_> {
-        ViewTerms { version: self.state.version, turn: self.turn, partial: self.partial, reads: &self.reads }
+        ViewTerms {
+            version: self.state.version,
+            turn: self.turn,
+            partial: self.partial,
+            reads: &self.reads,
+            begun: None,
+        }
     }
 
     /// Returns a view of only the given shards.
@@ -146,9 +152,7 @@ impl ClusterView {
 
     /// Returns the heads and blocks to read.
     pub(crate) fn plan(&self, range: TimeRange) -> Result<ReadPlan, StorageError> {
-        let mut plan = plan(&self.state, range)?;
-        self.shards.iter().for_each(|shards| plan.retain(shards));
-        Ok(plan)
+        plan(&self.state, range, self.shards.as_deref())
     }
 
     /// Asks the heads and blocks of a plan; the head alone for shards whose heads kept all of the range.
@@ -179,7 +183,7 @@ impl ClusterView {
         // Blocks next to the range matter too: where they have samples, no slots are needed.
         let is_asked =
             |meta: &&BlockMeta| self.shards.as_ref().is_none_or(|shards| shards.contains(&meta.shard));
-        let metas = self.state.catalogue.active().filter(is_asked);
+        let metas = blocks_near(&self.state, request.range).filter(is_asked);
         let chosen = choose(metas, request.range, request.resolution);
         let ids: BTreeSet<BlockId> = chosen.iter().map(|chosen| chosen.meta.id).collect();
         plan.blocks.retain(|block| ids.contains(&block.id));
@@ -188,7 +192,7 @@ impl ClusterView {
 
     /// Returns whether a select may get values of downsampled slots.
     pub(crate) fn reads_slots(&self, request: &SelectRequest) -> bool {
-        let has_slots = self.state.catalogue.active().any(|meta| meta.resolution_ms > 0);
+        let has_slots = blocks_near(&self.state, request.range).any(|meta| meta.resolution_ms > 0);
         has_slots && self.plan(request.range).is_ok_and(|mut plan| self.choose(&mut plan, request).is_some())
     }
 
@@ -338,10 +342,13 @@ impl ClusterView {
         };
         let call = |client: StoreClient<Channel>, scope: wire::Scope| {
             // Late samples among slots would be taken for slots.
-            let start_ms = match (&scope.of, coarse) {
-                (Some(Of::Shard(head)), Some(coarse)) => {
-                    base.start_ms.max(head.from_ms.min(coarse.until_ms.0))
-                }
+            let head = match &scope.of {
+                Some(Of::Shard(head)) => Some(head),
+                Some(Of::Shards(heads)) => heads.shards.first(),
+                _ => None,
+            };
+            let start_ms = match (head, coarse) {
+                (Some(head), Some(coarse)) => base.start_ms.max(head.from_ms.min(coarse.until_ms.0)),
                 _ => base.start_ms,
             };
             select(
@@ -436,8 +443,10 @@ impl Queryable for ClusterView {
         self.series_max
     }
 
-    fn divisions(&self) -> Vec<SeriesPartition> {
-        push::divisions(self)
+    fn divisions_of(&self, selects: &[SelectRequest]) -> Vec<SeriesPartition> {
+        let ranges = selects.iter().map(|select| select.range);
+        let hull = |a: TimeRange, b: TimeRange| TimeRange::new(a.start.min(b.start), a.end.max(b.end));
+        push::divisions(self, ranges.reduce(hull).unwrap_or(TimeRange::ALL))
     }
 
     fn reads(&self) -> Vec<ShardRead> {

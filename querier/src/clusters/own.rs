@@ -38,7 +38,7 @@ pub(crate) struct OwnCluster {
 
 /// Returns the earliest time that active blocks cover; `None` while there are none.
 pub(super) fn start_ms(state: &ControlState) -> Option<TimestampMs> {
-    state.catalogue.active().map(|meta| meta.range.start).min()
+    state.catalogue.extent().map(|extent| extent.range.start)
 }
 
 impl OwnCluster {

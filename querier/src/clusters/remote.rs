@@ -32,11 +32,11 @@ use tokio::sync::Notify;
 use tonic::{Response, Status, Streaming};
 
 use self::list::unpack_list;
-use super::hedge::{HedgePolicy, hedged};
 use super::known::KnownCluster;
 use super::usage::ClusterUsage;
 use super::watch::{EntryHealth, FollowedEntry, WatchedStatus as EntryStatus};
 use crate::fleet::{CallError, is_unreachable, kind_of};
+use crate::hedge::{HedgePolicy, hedged};
 use crate::select::{convert, in_time, size_bytes};
 use crate::sources::SourceTerms;
 use crate::view::PartSet;

@@ -20,9 +20,9 @@ use tokio::time::Instant;
 use tokio_util::sync::DropGuard;
 use tracing::{info, warn};
 
-use super::hedge::CallPace;
 use super::known::KnownCluster;
 use crate::callers::CalledEntry;
+use crate::hedge::CallPace;
 
 /// How long a querier may be silent: it sends a keepalive every two seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(8);

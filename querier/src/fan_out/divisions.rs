@@ -38,7 +38,7 @@ pub(super) fn of(fan_out: &FanOut, selects: &[SelectRequest]) -> Option<Vec<Seri
         && only.source.is_own()
         && checked.is_empty()
     {
-        return Some(only.source.shard_divisions());
+        return Some(only.source.shard_divisions(selects));
     }
     let parts: Vec<SourceDivision> =
         needed.iter().map(|member| Arc::clone(&member.source).division(selects)).collect::<Option<_>>()?;

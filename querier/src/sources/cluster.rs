@@ -220,7 +220,7 @@ impl Source for RemoteQuerier {
         Some(SourceDivision { label_sets, evaluator: Some(self) })
     }
 
-    fn shard_divisions(&self) -> Vec<SeriesPartition> {
+    fn shard_divisions(&self, _: &[SelectRequest]) -> Vec<SeriesPartition> {
         Vec::new()
     }
 

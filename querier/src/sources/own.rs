@@ -107,8 +107,8 @@ impl Source for OwnSource {
         Some(SourceDivision { label_sets, evaluator: Some(self) })
     }
 
-    fn shard_divisions(&self) -> Vec<SeriesPartition> {
-        self.view.divisions()
+    fn shard_divisions(&self, selects: &[SelectRequest]) -> Vec<SeriesPartition> {
+        self.view.divisions_of(selects)
     }
 
     fn shard_reads(&self) -> Vec<ShardRead> {

@@ -88,7 +88,7 @@ impl Source for RemoteReadSource {
         None
     }
 
-    fn shard_divisions(&self) -> Vec<SeriesPartition> {
+    fn shard_divisions(&self, _: &[SelectRequest]) -> Vec<SeriesPartition> {
         Vec::new()
     }
 

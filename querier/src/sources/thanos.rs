@@ -76,7 +76,7 @@ impl Source for QueriedStores {
         None
     }
 
-    fn shard_divisions(&self) -> Vec<SeriesPartition> {
+    fn shard_divisions(&self, _: &[SelectRequest]) -> Vec<SeriesPartition> {
         Vec::new()
     }
 

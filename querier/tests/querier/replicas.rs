@@ -190,3 +190,36 @@ async fn a_silent_leader_is_not_waited_for_alone() {
     }
     assert!(!follower.take_asked().is_empty());
 }
+
+#[tokio::test]
+async fn one_call_reads_all_shards_of_a_leader() {
+    let (cluster, leader, _) = without_leader(ReplicaStanding::default(), QuerierConfig::default()).await;
+    *leader.down.lock() = None;
+    cluster.control.raise_level();
+    cluster.settle().await;
+    for path in QUERIES.into_iter().chain(["series?match[]=up", "label/__name__/values", "metadata"]) {
+        leader.calls.store(0, Ordering::Relaxed);
+        cluster.data(path).await;
+        assert_eq!(leader.calls.load(Ordering::Relaxed), 1, "{path}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_is_asked_beside_a_slow_leader_but_not_for_every_call() {
+    let standing = ReplicaStanding { how: How::Follower, ..ReplicaStanding::default() };
+    let (cluster, leader, follower) = without_leader(standing, QuerierConfig::default()).await;
+    *leader.down.lock() = None;
+    cluster.control.raise_level();
+    cluster.settle().await;
+    for _ in 0..20 {
+        cluster.data(QUERIES[1]).await;
+    }
+    leader.mute.store(true, Ordering::Relaxed);
+    for is_hedged in [true, false] {
+        let (_, body) = cluster.fetch(QUERIES[1]).await;
+        assert_eq!(read_by(&body), [("ingester-2", "follower", 0.0); 2]);
+        // Once the leader is given up, each shard is asked by itself.
+        let calls = follower.calls.swap(0, Ordering::Relaxed);
+        assert_eq!(calls == 1, is_hedged, "{calls} calls: {:?}", follower.take_asked());
+    }
+}

@@ -103,7 +103,10 @@ async fn a_split_does_not_show() {
     let (whole, _) = cluster(&[], &[]).await;
     let once: &[Split] = &[(1, 3, 100_000)];
     let thrice: &[Split] = &[(1, 3, 100_000), (3, 4, 200_000), (2, 5, 200_000)];
-    let cases: [Case; 6] = [
+    let at_one_border: &[Split] = &[(1, 3, 100_000), (3, 4, 100_000), (1, 5, 100_000)];
+    let cases: [Case; 8] = [
+        (at_one_border, &[]),
+        (at_one_border, &[(1, 100_000), (4, 200_000)]),
         (once, &[]),
         (once, &[(1, 100_000)]),
         (once, &[(1, 200_000), (3, 200_000)]),
@@ -122,6 +125,8 @@ async fn a_split_does_not_show() {
                 "query_range?start=0&end=310&step=7",
                 "query_range?start=95&end=125&step=1",
                 "query?time=110",
+                "query?time=90",
+                "query_range?start=170&end=230&step=5",
             ] {
                 let path = format!("{times}&query={query}");
                 let expected = whole.data(&path).await;
@@ -137,5 +142,22 @@ async fn a_split_does_not_show() {
         for path in ["series?match[]=up", "label/i/values", "series?match[]=up&start=90&end=110"] {
             assert_eq!(split.data(path).await, whole.data(path).await, "{path}");
         }
+    }
+}
+
+#[tokio::test]
+async fn after_a_split_recent_samples_need_no_gateway() {
+    let (whole, _) = cluster(&[], &[]).await;
+    let (split, ingester) = cluster(&[(1, 3, 100_000)], &[]).await;
+    // The heads keep the end of what they have published, and no gateway has these blocks.
+    for shard in 1..=3 {
+        split.control.apply(block(u128::from(shard) + 10, shard, 100_000, 200_000));
+        ingester.shards.lock().get_mut(&shard).expect("it has all shards").dropped_until_ms = Some(0);
+    }
+    split.settle().await;
+    split.data("query?time=300&query=count_over_time(up[1s])").await;
+    for pushdown in ["true", "false"] {
+        let path = format!("query?time=210&query=sum(count_over_time(up[20s]))&pushdown={pushdown}");
+        assert_eq!(split.data(&path).await, whole.data(&path).await);
     }
 }

@@ -293,6 +293,7 @@ impl ReadStatistics {
         let is_old = answer.as_ref().is_err_and(|why| why.starts_with(WARNED));
         match answer {
             Err(why) if !is_old => {
+                assert!(!why.starts_with("400"), "an outage looks like the client's mistake: {why}");
                 self.failed += 1;
                 self.failing.get_or_insert((began, why));
             }

@@ -14,8 +14,8 @@ use storage::{FragmentEvaluator, FragmentResult, QueryMemory, StorageError};
 use tonic::{Response, Status, Streaming};
 
 use super::{RemoteClient, RemoteQuerier};
-use crate::clusters::hedge::HedgePolicy;
 use crate::fleet::CallError;
+use crate::hedge::HedgePolicy;
 use crate::select::in_time;
 use crate::sources::is_missing;
 

@@ -81,6 +81,8 @@ pub(crate) struct TestPeer {
     pub(crate) endless: Mutex<Option<UnboundedSender<&'static str>>>,
     /// The scopes of all calls.
     pub(crate) asked: Mutex<Vec<String>>,
+    /// How many calls there were.
+    pub(crate) calls: AtomicUsize,
     /// The oldest times that changes of a shard touched, in the order of changes.
     pub(crate) changes: Mutex<BTreeMap<u32, Vec<i64>>>,
     /// How many times it was restarted, which resets its count of changes.
@@ -141,6 +143,7 @@ impl TestPeer {
             Of::Shards(several) => several.shards.iter().map(shard).collect(),
             Of::Blocks(blocks) => vec![format!("blocks {}", blocks.ids.len())],
         });
+        self.calls.fetch_add(1, Ordering::Relaxed);
         let fault = self.faults.lock().pop_front();
         if let Some(status) = fault.and_then(|mut fault| fault()) {
             return Err(status);

@@ -1,5 +1,4 @@
-//! Hedged calls: asks a second querier of a cluster when the first is slower than usual or seems unreachable. The first answer
-//! wins.
+//! Hedged calls: asks a second server when the first is slower than usual or seems unreachable. The first answer wins.
 
 use std::collections::VecDeque;
 use std::future::{Future, pending};
@@ -7,9 +6,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 
-/// The minimum delay before a slow call is hedged.
+/// The minimum delay before a slow call to another cluster is hedged.
 const SILENCE_MIN: Duration = Duration::from_millis(200);
 /// One in this many calls may be hedged.
 const CALLS_PER_HEDGE: u64 = 20;
@@ -18,16 +17,25 @@ const RECENT_MAX: usize = 100;
 
 /// When a call may be hedged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum HedgePolicy {
-    /// Only when the first querier seems unreachable, because the answer is large.
+pub(crate) enum HedgePolicy {
+    /// Only when the first server seems unreachable, because the answer is large.
     WhenLost,
-    /// Also when the first querier takes longer than usual.
+    /// Also when the first server takes longer than usual.
     WhenSilent,
 }
 
-/// How long the calls to an entry take.
-#[derive(Default)]
-pub(crate) struct CallPace(Mutex<RecentCalls>);
+/// How long the calls to some servers take.
+pub(crate) struct CallPace {
+    /// The minimum delay before a call is hedged.
+    silence_min: Duration,
+    calls: Mutex<RecentCalls>,
+}
+
+impl Default for CallPace {
+    fn default() -> Self {
+        Self::new(SILENCE_MIN)
+    }
+}
 
 #[derive(Default)]
 struct RecentCalls {
@@ -38,19 +46,19 @@ struct RecentCalls {
 }
 
 impl CallPace {
-    /// Counts a call; returns how long to wait before hedging it.
-    fn begin(&self) -> Duration {
-        let mut calls = self.0.lock();
-        calls.made += 1;
-        let mut recent: Vec<Duration> = calls.recent.iter().copied().collect();
+    pub(crate) fn new(silence_min: Duration) -> Self {
+        Self { silence_min, calls: Mutex::default() }
+    }
+
+    /// Returns the 95th percentile of the latest calls.
+    fn usual(&self) -> Duration {
+        let mut recent: Vec<Duration> = self.calls.lock().recent.iter().copied().collect();
         recent.sort_unstable();
-        // The 95th percentile.
-        let usual = recent.get(recent.len() * 95 / 100).copied().unwrap_or_default();
-        usual.max(SILENCE_MIN)
+        recent.get(recent.len() * 95 / 100).copied().unwrap_or_default()
     }
 
     fn answered(&self, took: Duration) {
-        let mut calls = self.0.lock();
+        let mut calls = self.calls.lock();
         calls.recent.push_back(took);
         if calls.recent.len() > RECENT_MAX {
             calls.recent.pop_front();
@@ -59,7 +67,7 @@ impl CallPace {
 
     /// Returns whether one more call may be hedged, and counts it.
     fn may_repeat(&self) -> bool {
-        let mut calls = self.0.lock();
+        let mut calls = self.calls.lock();
         let may_repeat = (calls.made_twice + 1) * CALLS_PER_HEDGE <= calls.made;
         calls.made_twice += u64::from(may_repeat);
         may_repeat
@@ -67,8 +75,8 @@ impl CallPace {
 }
 
 /// Returns the first answer of two calls. The second call is made when the first has not begun to answer for a while, or once
-/// `lost` signals that the first querier seems unreachable.
-pub(super) async fn hedged<T, E>(
+/// `lost` signals that the first server seems unreachable.
+pub(crate) async fn hedged<T, E>(
     (pace, policy): (&CallPace, HedgePolicy),
     begun: &Notify,
     lost: impl Future<Output = ()>,
@@ -76,11 +84,13 @@ pub(super) async fn hedged<T, E>(
     second: impl Future<Output = Result<T, E>>,
 ) -> Result<T, E> {
     let asked_at = Instant::now();
+    pace.calls.lock().made += u64::from(policy == HedgePolicy::WhenSilent);
     let is_slow = async {
         if policy == HedgePolicy::WhenLost {
             return pending().await;
         }
-        sleep(pace.begin()).await;
+        sleep_until(asked_at + pace.silence_min).await;
+        sleep_until(asked_at + pace.usual()).await;
         if !pace.may_repeat() {
             pending::<()>().await;
         }
