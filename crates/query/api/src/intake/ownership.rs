@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use access::Caller;
 use bytes::BytesMut;
+use memchr::memmem::Finder;
 use model::varint::push_bytes;
 use storage::{SeriesLabels, SeriesWrite};
 
@@ -13,11 +14,19 @@ use crate::write::labels::visit_labels;
 /// In protobuf, the keys of the fields 1 and 2 with a length: a series' label and a label's name, and a label's value.
 const FIRST_FIELD: u8 = 0x0a;
 const SECOND_FIELD: u8 = 0x12;
+/// The labels of many series share an allocation of this size.
+const BUFFER_BYTES: usize = 32 << 10;
 
 /// Gives the caller's value to the series without one, and takes out those that it may not write.
 pub(super) fn keep_own(caller: &Caller, series: &mut Vec<SeriesWrite>) -> Option<PushRefusal> {
     let label = caller.own().limited()?.label();
-    let mut labeller = SeriesLabeller { caller, label, field: Vec::new(), buffer: BytesMut::new() };
+    let mut labeller = SeriesLabeller {
+        caller,
+        label,
+        name: Finder::new(label),
+        field: Vec::new(),
+        buffer: BytesMut::new(),
+    };
     let mut refusal = None;
     series.retain_mut(|one| {
         let Err(reason) = labeller.apply(&mut one.labels) else { return true };
@@ -33,6 +42,7 @@ pub(super) fn keep_own(caller: &Caller, series: &mut Vec<SeriesWrite>) -> Option
 struct SeriesLabeller<'a> {
     caller: &'a Caller,
     label: &'a str,
+    name: Finder<'a>,
     /// The label with the caller's value as a field of a series, once it is needed.
     field: Vec<u8>,
     buffer: BytesMut,
@@ -52,10 +62,18 @@ impl SeriesLabeller<'_> {
             }
             // The bytes themselves change, since the writer takes equal bytes for the same series.
             SeriesLabels::Sent(sent) => {
-                let (given, place) = find(&sent.bytes, self.label).ok_or("its labels cannot be read")?;
+                let (given, place) = match self.name.find(&sent.bytes) {
+                    Some(_) => find(&sent.bytes, self.label).ok_or("its labels cannot be read")?,
+                    None => ("", 0..0),
+                };
                 if let Some(value) = to_add(given)? {
                     self.encode_field(value);
-                    for part in [&sent.bytes[..place.start], &sent.bytes[place.end..], &self.field] {
+                    let size = sent.bytes.len() + self.field.len();
+                    if self.buffer.capacity() < size {
+                        self.buffer = BytesMut::with_capacity(size.max(BUFFER_BYTES));
+                    }
+                    // Ours comes first, so that no field that is cut short can swallow it.
+                    for part in [&self.field, &sent.bytes[..place.start], &sent.bytes[place.end..]] {
                         self.buffer.extend_from_slice(part);
                     }
                     sent.bytes = self.buffer.split().freeze();
