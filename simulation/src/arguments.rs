@@ -4,11 +4,12 @@ use std::time::Duration;
 
 /// The usage text.
 pub(crate) const USAGE: &str = "usage: simulation [--seeds N] [--from S] [--minutes M] [--until-broken]
-                  | --seed S [--trace] [--logs] | --named
+                  | --seed S [--trace] [--logs] [--large N] | --named
   --seeds N    runs N seeds that nobody chose, or those from --from S on
   --minutes M  runs seeds until M minutes are over
   --until-broken  ends with the first seed that breaks something
   --seed S     runs one seed; with --trace it prints everything that happens, with --logs what the product logs
+  --large N    with --seed: N ingesters, a multiple of 6 up to 78, grow and lose a zone
   --named      runs the seeds that found something once";
 
 /// What a run of one seed prints besides its result.
@@ -33,7 +34,7 @@ pub(crate) struct SeedRange {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum RunMode {
     /// Runs one seed in this process.
-    One { seed: u64, prints: PrintOptions },
+    One { seed: u64, prints: PrintOptions, large: Option<usize> },
     /// Runs many seeds, each in its own process.
     Many(SeedRange),
     /// Runs the seeds in `named.rs`.
@@ -51,6 +52,7 @@ pub(crate) fn read(arguments: impl Iterator<Item = String>) -> Result<RunMode, S
     let mut seeds = None;
     let mut minutes = None;
     let mut prints = PrintOptions::default();
+    let mut large = None;
     let mut named = false;
     let mut until_broken = false;
     while let Some(flag) = arguments.next() {
@@ -63,6 +65,11 @@ pub(crate) fn read(arguments: impl Iterator<Item = String>) -> Result<RunMode, S
             "--from" => first = Some(number()?),
             "--seeds" => seeds = Some(number()?),
             "--minutes" => minutes = Some(number()?),
+            "--large" => {
+                let ingesters =
+                    Some(number()?).filter(|count| count.is_multiple_of(6) && (6..=78).contains(count));
+                large = Some(ingesters.ok_or("--large needs a multiple of 6 up to 78")? as usize);
+            }
             "--trace" => prints.trace = true,
             "--logs" => prints.logs = true,
             "--named" => named = true,
@@ -71,7 +78,8 @@ pub(crate) fn read(arguments: impl Iterator<Item = String>) -> Result<RunMode, S
         }
     }
     Ok(match seed {
-        Some(seed) => RunMode::One { seed, prints },
+        Some(seed) => RunMode::One { seed, prints, large },
+        None if large.is_some() => return Err("--large needs --seed".to_owned()),
         None if named => RunMode::Named,
         None => RunMode::Many(SeedRange {
             first,
@@ -93,7 +101,7 @@ mod tests {
     #[test]
     fn says_what_is_to_be_done() {
         let prints = PrintOptions { trace: true, logs: false };
-        assert_eq!(check("--seed 7 --trace"), Ok(RunMode::One { seed: 7, prints }));
+        assert_eq!(check("--seed 7 --trace"), Ok(RunMode::One { seed: 7, prints, large: None }));
         let many = |first, count, at_most| {
             Ok(RunMode::Many(SeedRange { first, count, at_most, until_broken: false }))
         };

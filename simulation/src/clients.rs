@@ -33,10 +33,6 @@ use crate::network::MachineNumber;
 use crate::random::SplitMix;
 use crate::signals::SignalService;
 
-/// Number of series per writer.
-pub(crate) const SERIES_A_WRITER: u32 = 4;
-/// Pause between two samples of a series, ms: minimum and maximum.
-const WRITE_PAUSE_MS: (u64, u64) = (20, 250);
 /// How many of a thousand samples are written late.
 const LATE_PER_MILLE: u64 = 50;
 /// By how much, ms: minimum and maximum.
@@ -113,7 +109,7 @@ pub(crate) async fn write(
     );
     let writer = writer(&session, &context);
     session.wait_joined().await;
-    let pens = (first_series..first_series + SERIES_A_WRITER)
+    let pens = (first_series..first_series + environment.layout.series_a_writer)
         .map(|series| write_series(environment.clone(), session.clone(), writer.clone(), series));
     futures::future::join(futures::future::join_all(pens), claim.compete(session.clone())).await;
     ProcessExit::Failed
@@ -132,7 +128,8 @@ async fn write_series(
     let mut last_ms = i64::MIN;
     let mut number = 0u32;
     loop {
-        sleep(random.millis(WRITE_PAUSE_MS.0, WRITE_PAUSE_MS.1)).await;
+        let (least_ms, most_ms) = environment.layout.write_pause_ms;
+        sleep(random.millis(least_ms, most_ms)).await;
         number += 1;
         let mut time_ms = TimestampMs::now().0.max(last_ms.saturating_add(1));
         if random.chance(LATE_PER_MILLE) {

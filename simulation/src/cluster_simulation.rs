@@ -9,6 +9,7 @@
 //!    be equal.
 
 mod fault;
+mod large;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,8 +22,8 @@ use proto::control::{GroupStatus, StatusRequest};
 use tempfile::TempDir;
 use wal::memory::MemoryDisk;
 
-use crate::clients::{self, LeaseClaim, SERIES_A_WRITER};
-use crate::environment::{REPLICAS, SimulationEnvironment, address_of};
+use crate::clients::{self, LeaseClaim};
+use crate::environment::{ClusterLayout, REPLICAS, SimulationEnvironment, address_of};
 use crate::ingester::{self, IngesterStart, ProcessExit, ProcessSlot};
 use crate::invariants::InvariantChecker;
 use crate::machine::{CrashKind, SimulatedMachine};
@@ -36,6 +37,8 @@ use crate::{ambient, schedule};
 const TURN: Duration = DELAY_MIN;
 /// Number of turns between queries of the nodes' status.
 const LOOK_TURNS: u64 = 10;
+/// The most ingesters that are checked in one turn.
+const WATCHED_MAX: usize = 4;
 /// Start of the faults: the cluster is founded by then.
 const FAULTS_FROM: Duration = Duration::from_secs(2);
 /// Total duration of the faults, ms: minimum and maximum.
@@ -56,6 +59,7 @@ const MEMORY: &str = "/dev/shm";
 /// Size of a simulated cluster, and duration of its faults.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SimulationSize {
+    pub(crate) layout: ClusterLayout,
     pub(crate) ingesters: usize,
     pub(crate) writers: usize,
     pub(crate) readers: usize,
@@ -71,6 +75,7 @@ impl SimulationSize {
     pub(crate) fn draw(seed: u64) -> Self {
         let mut random = SplitMix::new(seed, "size");
         Self {
+            layout: ClusterLayout::SMALL,
             ingesters: REPLICAS + random.below(2) as usize,
             writers: 2,
             readers: 1,
@@ -170,13 +175,23 @@ impl ClusterSimulation {
             self.turn();
         }
         self.heal();
-        let series = self.size.writers * SERIES_A_WRITER as usize;
-        let healed_ms = self.wall_ms();
+        self.wait_for_writes("writes succeed again once all is healed", RECOVERY_MAX);
+        self.finish();
+    }
+
+    /// Runs until each series has a new sample.
+    fn wait_for_writes(&mut self, promise: &str, at_most: Duration) {
+        let series = self.size.writers * self.size.layout.series_a_writer as usize;
+        let since_ms = self.wall_ms();
         let silent = |simulation: &Self| {
-            let alive = simulation.environment.history.lock().alive_since(healed_ms);
+            let alive = simulation.environment.history.lock().alive_since(since_ms);
             (alive < series).then(|| format!("{alive} of {series} series have new samples"))
         };
-        self.wait("writes succeed again once all is healed", RECOVERY_MAX, silent);
+        self.wait(promise, at_most, silent);
+    }
+
+    /// Stops the writers, and checks what must hold in the end.
+    fn finish(&mut self) {
         for place in self.places.iter_mut().filter(|place| matches!(place.purpose, MachinePurpose::Writer(_)))
         {
             place.claim.forget();
@@ -287,7 +302,10 @@ impl ClusterSimulation {
     fn look(&mut self) {
         let holders = self.places.iter().filter(|place| place.claim.stands());
         self.invariants.a_right_has_one_holder_at_a_time(holders.count(), &self.environment);
+        // Each look costs by the size of the cluster, so the ingesters of a large one take turns.
+        let shifts = self.size.ingesters.div_ceil(WATCHED_MAX) as u64;
         let asks = self.turns.is_multiple_of(LOOK_TURNS);
+        let shift = self.turns / LOOK_TURNS % shifts;
         let mut ended = Vec::new();
         for place in self.places.iter_mut().filter(|place| place.purpose == MachinePurpose::Ingester) {
             if let Some(exit) = place.machine.exit() {
@@ -295,6 +313,9 @@ impl ClusterSimulation {
                 continue;
             }
             let Some(running) = place.slot.lock().clone() else { continue };
+            if place.machine.number as u64 % shifts != shift || (shifts > 1 && !asks) {
+                continue;
+            }
             let state = running.session.state();
             if state.version != place.seen_version {
                 place.seen_version = state.version;
@@ -344,7 +365,7 @@ impl ClusterSimulation {
                 place.machine.start(ingester::run(start));
             }
             MachinePurpose::Writer(writer) => {
-                let first_series = writer * SERIES_A_WRITER;
+                let first_series = writer * environment.layout.series_a_writer;
                 place.machine.start(clients::write(
                     environment,
                     number,

@@ -11,6 +11,7 @@ use model::NodeId;
 use parking_lot::Mutex;
 
 use crate::alert_history::AlertHistory;
+use crate::cluster_simulation::SimulationSize;
 use crate::history::SampleHistory;
 use crate::network::{MachineNumber, SimulatedNetwork};
 use crate::objects::SimulatedStore;
@@ -27,6 +28,30 @@ pub(crate) const OUT_OF_ORDER_MS: i64 = BLOCK_DURATION_MS / 4;
 /// Duration of a membership after its last heartbeat.
 pub(crate) const LEASE: Duration = Duration::from_secs(2);
 
+/// What differs between the usual small clusters and a large one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ClusterLayout {
+    /// Number of ingesters that found the cluster.
+    pub(crate) founders: usize,
+    /// Machines take turns among this many zones.
+    pub(crate) zones: usize,
+    pub(crate) series_a_writer: u32,
+    /// Pause between two samples of a series, ms: minimum and maximum.
+    pub(crate) write_pause_ms: (u64, u64),
+    /// How long an ingester may be unreachable before it is replaced.
+    pub(crate) replace_after: Duration,
+}
+
+impl ClusterLayout {
+    pub(crate) const SMALL: Self = Self {
+        founders: REPLICAS,
+        zones: usize::MAX,
+        series_a_writer: 4,
+        write_pause_ms: (20, 250),
+        replace_after: Duration::from_secs(5),
+    };
+}
+
 /// Given to every machine; clones share it.
 #[derive(Clone)]
 pub(crate) struct SimulationEnvironment {
@@ -38,6 +63,7 @@ pub(crate) struct SimulationEnvironment {
     pub(crate) alerts: Arc<Mutex<AlertHistory>>,
     pub(crate) violations: ViolationLog,
     pub(crate) first_ingesters: Arc<Vec<FirstIngester>>,
+    pub(crate) layout: ClusterLayout,
     pub(crate) shards: u32,
     /// Number of series above which a shard is split; 0 disables splits.
     pub(crate) split_series: u64,
@@ -66,7 +92,8 @@ pub(crate) fn address_of(machine: MachineNumber) -> String {
 
 impl SimulationEnvironment {
     /// Creates the environment of a cluster whose first ingesters run on the machines from 0 on.
-    pub(crate) fn new(seed: u64, shards: u32, split_series: u64, trace: EventTrace) -> Self {
+    pub(crate) fn new(seed: u64, size: SimulationSize, trace: EventTrace) -> Self {
+        let SimulationSize { layout, shards, split_series, .. } = size;
         let first = |machine: usize| FirstIngester {
             node: NodeId(machine as u64 + 1),
             name: format!("ingester-{machine}"),
@@ -80,7 +107,8 @@ impl SimulationEnvironment {
             history: Arc::default(),
             alerts: Arc::default(),
             violations: ViolationLog::default(),
-            first_ingesters: Arc::new((0..REPLICAS).map(first).collect()),
+            first_ingesters: Arc::new((0..layout.founders).map(first).collect()),
+            layout,
             shards,
             split_series,
         }

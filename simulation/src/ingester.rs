@@ -22,8 +22,6 @@ use crate::network::MachineNumber;
 
 /// Maximum time by which a sample may be ahead of the leader's clock.
 const FUTURE_MS_MAX: i64 = 5_000;
-/// How long an ingester may be unreachable before it is replaced.
-const REPLACE_AFTER: Duration = Duration::from_secs(5);
 /// How long all members must support a higher level before it is raised.
 const RAISE_LEVEL_AFTER: Duration = Duration::from_secs(1);
 /// Short, so that leaders change and logs are purged between rounds.
@@ -107,7 +105,7 @@ async fn process(start: IngesterStart) -> Result<ProcessExit, ::ingester::Ingest
         lease: LEASE,
         norn: Arc::new(config::NornConfig {
             cluster: config::norn::ClusterConfig {
-                replace_after_ms: Some(REPLACE_AFTER.as_millis() as u64),
+                replace_after_ms: Some(environment.layout.replace_after.as_millis() as u64),
                 raise_level_after_ms: Some(RAISE_LEVEL_AFTER.as_millis() as u64),
                 split_series: Some(environment.split_series),
                 ..Default::default()
@@ -166,7 +164,7 @@ pub(crate) fn session_config(
         seeds: environment.first_ingesters.iter().map(|first| first.grpc_address.clone()).collect(),
         role,
         name: format!("{role}-{machine}"),
-        zone: format!("zone-{machine}"),
+        zone: format!("zone-{}", machine % environment.layout.zones),
         grpc_address: if is_called { address_of(machine) } else { String::new() },
         http_address: String::new(),
         disk_id: None,

@@ -39,7 +39,7 @@ use trace::EventTrace;
 
 fn main() -> ExitCode {
     let holds = match arguments::read(std::env::args().skip(1)) {
-        Ok(RunMode::One { seed, prints }) => one(seed, prints),
+        Ok(RunMode::One { seed, prints, large }) => one(seed, prints, large),
         Ok(RunMode::Many(seeds)) => fleet::run(seeds).is_empty(),
         Ok(RunMode::Named) => fleet::run_these(&named::NAMED).is_empty(),
         Err(reason) => {
@@ -51,7 +51,7 @@ fn main() -> ExitCode {
 }
 
 /// Runs one seed in this process; returns whether everything held.
-fn one(seed: u64, prints: PrintOptions) -> bool {
+fn one(seed: u64, prints: PrintOptions, large: Option<usize>) -> bool {
     if prints.logs {
         service::logs::init("debug", "logfmt").expect("nobody else has begun to log");
     }
@@ -60,16 +60,19 @@ fn one(seed: u64, prints: PrintOptions) -> bool {
     std::fs::write(directory.path().join(rulers::RULE_FILE), rulers::RULES).expect("it is writable");
     std::env::set_current_dir(&directory).expect("it is there");
     ambient::begin(seed);
-    let size = SimulationSize::draw(seed);
-    let environment =
-        SimulationEnvironment::new(seed, size.shards, size.split_series, EventTrace::new(prints.trace));
+    let size = large.map_or_else(|| SimulationSize::draw(seed), SimulationSize::large);
+    let environment = SimulationEnvironment::new(seed, size, EventTrace::new(prints.trace));
     let violations = environment.violations.clone();
     std::panic::set_hook(Box::new(move |panic| {
         eprintln!("{panic}\n{}", std::backtrace::Backtrace::capture());
         violations.record("nothing panics", &panic);
     }));
     let mut simulation = ClusterSimulation::new(environment.clone(), size);
-    simulation.run();
+    if large.is_some() {
+        simulation.run_large()
+    } else {
+        simulation.run()
+    }
     let weeks = weeks::run(seed).unwrap_or_else(|(promise, how)| {
         environment.violations.record(promise, &how);
         String::new()

@@ -67,6 +67,8 @@ struct NetworkState {
     links: BTreeMap<(MachineNumber, MachineNumber), NetworkLink>,
     /// Pairs of client and server with an open connection.
     connected: BTreeSet<(MachineNumber, MachineNumber)>,
+    /// Number of frames that each machine has sent since they were last taken.
+    frames: BTreeMap<MachineNumber, u64>,
 }
 
 /// The network; clones share it.
@@ -81,6 +83,7 @@ impl SimulatedNetwork {
             listeners: BTreeMap::new(),
             links: BTreeMap::new(),
             connected: BTreeSet::new(),
+            frames: BTreeMap::new(),
         })))
     }
 
@@ -126,6 +129,11 @@ impl SimulatedNetwork {
             link.faults = LinkFaults::default();
             link.cut_since.send_replace(None);
         }
+    }
+
+    /// Returns how many frames each machine has sent since the last call.
+    pub(crate) fn take_frames(&self) -> BTreeMap<MachineNumber, u64> {
+        std::mem::take(&mut self.0.lock().frames)
     }
 
     fn listener(&self, address: &str) -> Option<ServiceListener> {

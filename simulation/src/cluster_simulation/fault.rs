@@ -75,7 +75,7 @@ impl ClusterSimulation {
         }
     }
 
-    fn upgrade(&mut self, number: MachineNumber, lasts: Duration) {
+    pub(super) fn upgrade(&mut self, number: MachineNumber, lasts: Duration) {
         self.places[number].level = ClusterLevel::NEWEST;
         self.crash(number, CrashKind::Kill, lasts);
     }

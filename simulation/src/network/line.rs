@@ -210,6 +210,7 @@ impl FlowSender {
         if let FlowItem::Frame(frame) = &cargo {
             let data = frame.data_ref().map(Bytes::as_ref).unwrap_or_default();
             self.network.note("frame", self.from, self.to, data);
+            *self.network.0.lock().frames.entry(self.from).or_default() += 1;
         }
         self.cargo.send((self.last, cargo)).await.is_ok()
     }
