@@ -8,7 +8,11 @@ A system is KIND=PATH, such as norn=target/release/norn. Name a kind twice to co
   norn-standalone  one process and one copy
   victoria         vminsert, three vmstorage and vmselect from the directory PATH; three copies
   victoria-2       the same with two copies
+  victoria-single  three single-node servers behind vmagent, from the directory PATH; three copies, and one server answers
   thanos           three receivers and a querier; three copies
+
+--nodes replaces the three ingesters, vmstorage or receivers; Norn then has a shard for each.
+--steady sends in real time, after a first sample of each series that is not counted; idle time then counts too.
 
 Result caches are off. Only Norn syncs a sample to disk before it acknowledges it.
 """
@@ -24,10 +28,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from local_cluster import LocalCluster
 from processes import cpu_seconds
 
 BASE_PORT = 26000
-NODES = (10, 20, 30)
 READY_SECONDS_MAX = 60
 # Neither the work of starting nor what a system stores after its acknowledgement may fall into the wrong phase.
 SETTLE_SECONDS = 10
@@ -46,47 +50,70 @@ def at(offset: int) -> str:
     return f"127.0.0.1:{BASE_PORT + offset}"
 
 
-def norn(kind: str, path: str, home: Path) -> System:
-    (home / "norn.yml").write_text("global: {scrape_interval: 1h}\n")
-    mode = ["standalone"] if kind == "norn-standalone" else ["cluster", f"--cluster.base-port={BASE_PORT + 100}"]
-    command = [path, *mode, f"--config.file={home}/norn.yml", f"--data.dir={home}/data", f"--web.listen-address={at(0)}"]
-    ports = [101, 103, 105] if kind == "norn-direct" else [0]
-    return System([command], [f"{at(0)}/-/ready"], [f"{at(port)}/api/v1/write" for port in ports], at(0))
+def norn(kind: str, path: str, home: Path, nodes: range) -> System:
+    if kind == "norn-standalone":
+        (home / "norn.yml").write_text("global: {scrape_interval: 1h}\n")
+        command = [
+            path,
+            "standalone",
+            f"--config.file={home}/norn.yml",
+            f"--data.dir={home}/data",
+            f"--web.listen-address={at(0)}",
+        ]
+        return System([command], [f"{at(0)}/-/ready"], [f"{at(0)}/api/v1/write"], at(0))
+    cluster = LocalCluster(path, home, BASE_PORT, len(nodes), {"cluster": {"shards": len(nodes)}})
+    ingesters = list(cluster.numbers)
+    names = [*ingesters, "querier-0"]
+    commands = [[path, name.split("-")[0], f"--config.file={cluster.config(name)}"] for name in names]
+    writes = [f"{cluster.address(name)}/api/v1/write" for name in (ingesters if kind == "norn-direct" else ["querier-0"])]
+    return System(commands, [f"{cluster.address(name)}/-/ready" for name in names], writes, cluster.address("querier-0"))
 
 
-def victoria(kind: str, path: str, home: Path) -> System:
+def victoria_single(_kind: str, path: str, home: Path, nodes: range) -> System:
+    servers = nodes[:3]
+    search = ["-search.latencyOffset=0s", "-search.maxSeries=2000000"]
+    commands = [
+        [f"{path}/victoria-metrics", f"-storageDataPath={home}/{n}", f"-httpListenAddr={at(n)}", *search] for n in servers
+    ]
+    copies = [f"-remoteWrite.url=http://{at(n)}/api/v1/write" for n in servers]
+    commands.append([f"{path}/vmagent", f"-httpListenAddr={at(1)}", f"-remoteWrite.tmpDataPath={home}/agent", *copies])
+    return System(commands, [f"{at(n)}/health" for n in (1, *servers)], [f"{at(1)}/api/v1/write"], at(servers[0]))
+
+
+def victoria(kind: str, path: str, home: Path, nodes: range) -> System:
     copies = f"-replicationFactor={2 if kind == 'victoria-2' else 3}"
     dedup = "-dedup.minScrapeInterval=1ms"
     commands = []
-    for n in NODES:
+    for n in nodes:
         listen = [f"-httpListenAddr={at(n)}", f"-vminsertAddr={at(n + 1)}", f"-vmselectAddr={at(n + 2)}"]
         commands.append([f"{path}/vmstorage", f"-storageDataPath={home}/{n}", dedup, *listen])
-    commands.append([f"{path}/vminsert", f"-httpListenAddr={at(1)}", copies, *(f"-storageNode={at(n + 1)}" for n in NODES)])
-    search = ["-search.latencyOffset=0s", "-search.maxSeries=2000000", *(f"-storageNode={at(n + 2)}" for n in NODES)]
+    commands.append([f"{path}/vminsert", f"-httpListenAddr={at(1)}", copies, *(f"-storageNode={at(n + 1)}" for n in nodes)])
+    search = ["-search.latencyOffset=0s", "-search.maxSeries=2000000", *(f"-storageNode={at(n + 2)}" for n in nodes)]
     commands.append([f"{path}/vmselect", f"-httpListenAddr={at(0)}", copies, dedup, *search])
-    ready = [f"{at(n)}/health" for n in (0, 1, *NODES)]
+    ready = [f"{at(n)}/health" for n in (0, 1, *nodes)]
     return System(commands, ready, [f"{at(1)}/insert/0/prometheus/api/v1/write"], f"{at(0)}/select/0/prometheus")
 
 
-def thanos(_kind: str, path: str, home: Path) -> System:
-    ring = json.dumps([{"endpoints": [at(n + 1) for n in NODES]}])
+def thanos(_kind: str, path: str, home: Path, nodes: range) -> System:
+    ring = json.dumps([{"endpoints": [at(n + 1) for n in nodes]}])
     commands = []
-    for n in NODES:
+    for n in nodes:
         listen = [f"--http-address={at(n)}", f"--grpc-address={at(n + 1)}", f"--remote-write.address={at(n + 2)}"]
         listen += [f"--receive.capnproto-address={at(n + 3)}", f"--receive.local-endpoint={at(n + 1)}"]
         copies = [f"--receive.hashrings={ring}", "--receive.replication-factor=3", f'--label=replica="{n}"']
         commands.append([path, "receive", f"--tsdb.path={home}/{n}", *listen, *copies])
-    stores = ["--query.replica-label=replica", *(f"--endpoint={at(n + 1)}" for n in NODES)]
+    stores = ["--query.replica-label=replica", *(f"--endpoint={at(n + 1)}" for n in nodes)]
     commands.append([path, "query", f"--http-address={at(0)}", f"--grpc-address={at(1)}", *stores])
-    return System(commands, [f"{at(n)}/-/ready" for n in (0, *NODES)], [f"{at(n + 2)}/api/v1/receive" for n in NODES], at(0))
+    return System(commands, [f"{at(n)}/-/ready" for n in (0, *nodes)], [f"{at(n + 2)}/api/v1/receive" for n in nodes], at(0))
 
 
-KINDS: dict[str, Callable[[str, str, Path], System]] = {
+KINDS: dict[str, Callable[[str, str, Path, range], System]] = {
     "norn": norn,
     "norn-direct": norn,
     "norn-standalone": norn,
     "victoria": victoria,
     "victoria-2": victoria,
+    "victoria-single": victoria_single,
     "thanos": thanos,
 }
 
@@ -116,9 +143,16 @@ def measure(system: System, pids: list[int], args: argparse.Namespace, start: in
     def promload(*words: object) -> Any:
         return json.loads(subprocess.check_output([args.promload, *map(str, words)]))
 
+    ingest = ["ingest", *(f"--url=http://{url}" for url in system.write_urls), "--series", args.series, "--churn", args.churn]
+    ingest += ["--concurrency", args.senders]
+    load = ["--duration", f"{args.minutes}m", "--start", start, "--rate", args.rate]
+    if args.steady:
+        start = int(time.time())
+        promload(*ingest, "--duration", "15s", "--start", start - 15)
+        time.sleep(SETTLE_SECONDS / 2)
+        load = ["--duration", f"{args.minutes}m", "--start", start, "--rate", args.series * SAMPLES_PER_MINUTE // 60]
     before = cpu_seconds(*pids)
-    load = ["--series", args.series, "--duration", f"{args.minutes}m", "--start", start, "--rate", args.rate]
-    sent = promload("ingest", *(f"--url=http://{url}" for url in system.write_urls), *load)
+    sent = promload(*ingest, *load)
     time.sleep(SETTLE_SECONDS)
     write_cpu = cpu_seconds(*pids) - before
     write_peak = peak_mb(pids)
@@ -165,12 +199,16 @@ def main() -> None:
     parser.add_argument("--series", type=int, default=100_000)
     parser.add_argument("--minutes", type=int, default=65)
     parser.add_argument("--rate", type=int, default=0, help="samples per second; 0 is as fast as they are accepted")
+    parser.add_argument("--senders", type=int, default=4, help="requests in flight")
+    parser.add_argument("--steady", action="store_true")
+    parser.add_argument("--churn", type=float, default=0, help="share of the pods that are replaced in an hour")
+    parser.add_argument("--nodes", type=int, default=3)
     parser.add_argument("systems", nargs="+", type=kind_and_path)
     args = parser.parse_args()
     start = int(time.time()) - args.minutes * 60 - 60
     for kind, path in args.systems:
         with tempfile.TemporaryDirectory() as home:
-            figures = run(KINDS[kind](kind, path, Path(home)), Path(home, "log"), args, start)
+            figures = run(KINDS[kind](kind, path, Path(home), range(10, 10 * args.nodes + 1, 10)), Path(home, "log"), args, start)
             print(json.dumps({"system": kind, "path": path, **figures}), flush=True)
 
 

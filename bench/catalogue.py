@@ -1,0 +1,124 @@
+#!/usr/bin/env python3
+"""What many blocks cost: a cluster is recovered from a manifest with generated blocks of past years, beside one without them.
+
+The blocks exist only in the manifest, and no query reaches their time. Windows are 20 seconds, so that new blocks are published.
+"""
+
+import argparse
+import json
+import random
+import shutil
+import subprocess
+import time
+from typing import Any
+
+from local_cluster import LocalCluster, local_cluster, report_of
+
+SHARDS = 3
+SERIES = 3_000
+QUERIES = 2_000
+BLOCK_MS = 7_200_000
+PARENTS = 14
+DIGITS = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
+
+
+def block_id(end_ms: int, chance: random.Random) -> str:
+    number = end_ms << 80 | chance.getrandbits(80)
+    return "".join(DIGITS[number >> shift & 31] for shift in range(125, -1, -5))
+
+
+def generated(template: dict[str, Any], count: int) -> dict[str, Any]:
+    chance = random.Random(1)
+    until_ms = int(time.time() * 1000) // BLOCK_MS * BLOCK_MS - 12 * BLOCK_MS
+    blocks = {}
+    for number in range(count):
+        end_ms = until_ms - number // SHARDS * BLOCK_MS
+        name = block_id(end_ms, chance)
+        meta = {
+            **template["meta"],
+            "id": name,
+            "shard": number % SHARDS + 1,
+            "range": {"start": end_ms - BLOCK_MS, "end": end_ms},
+        }
+        meta["parents"] = [block_id(end_ms, chance) for _ in range(PARENTS)]
+        for kind in ("series_object", "chunks_object"):
+            meta[kind] = {**meta[kind], "key": meta[kind]["key"].replace(template["meta"]["id"], name)}
+        blocks[name] = {**template, "meta": meta}
+    return blocks
+
+
+def published_until_ms(cluster: LocalCluster) -> int:
+    return min(int(shard.get("publishedUntil") or 0) for shard in cluster.ask("status/cluster")["shards"])
+
+
+def publish(cluster: LocalCluster, promload: str) -> None:
+    """Writes in real time until each shard has published a window."""
+    # After the samples of an earlier call.
+    began = int(time.time()) + 3
+    load = cluster.load(promload, "querier-0", series=SERIES, start=began, interval="1s", duration="120s", rate=SERIES)
+    try:
+        cluster.wait("new blocks", lambda: published_until_ms(cluster) > began * 1000)
+    finally:
+        load.kill()
+        load.wait()
+
+
+def measure(cluster: LocalCluster, promload: str, blocks: int) -> dict[str, float]:
+    objects = cluster.home / "objects"
+    cluster.boot()
+    publish(cluster, promload)
+    cluster.wait("manifest with a block", lambda: b"series_object" in max((objects / "manifest").glob("*.json")).read_bytes())
+    ingesters = cluster.ingesters()
+    cluster.stop()
+    for name in ingesters:
+        shutil.rmtree(cluster.home / name)
+    newest = max((objects / "manifest").glob("*.json"))
+    state = json.loads(newest.read_text())
+    known = state["catalogue"]["blocks"]
+    known.update(generated(next(iter(known.values())), blocks))
+    newest.write_text(json.dumps(state, separators=(",", ":")))
+    found = {"manifest as one object, MB": newest.stat().st_size / 1e6}
+    del state, known
+    command = [cluster.norn, "recover", "bucket", f"--objstore.dir={objects}", "--accept-missing", "--yes"]
+    subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+    began = time.monotonic()
+    cluster.boot()
+    found["seconds from the start until shards are settled"] = time.monotonic() - began
+    found["processor seconds of a new querier"] = cluster.cpu("querier-0")
+    cluster.start("scraper-0")
+    cluster.wait("scraper", lambda: cluster.get("scraper-0", "/-/ready"))
+    publish(cluster, promload)
+    before = set(objects.glob("manifest/*")) | set(objects.glob("pages/*"))
+    publish(cluster, promload)
+    new = (set(objects.glob("manifest/*")) | set(objects.glob("pages/*"))) - before
+    manifests = sum(path.parent.name == "manifest" for path in new)
+    found["upload for a manifest, kB"] = sum(path.stat().st_size for path in new) / max(manifests, 1) / 1e3
+    for name in ("ingester-0", "querier-0", "scraper-0"):
+        found[f"memory of {name}, MB"] = cluster.status(name, "RssAnon") / 1024
+    now = int(time.time()) + 6
+    report_of(cluster.load(promload, "querier-0", series=SERIES, start=now, interval="1s", duration="1s"))
+    spent = cluster.cpu("querier-0")
+    for _ in range(QUERIES):
+        cluster.ask("query", query="sum(count_over_time(up[2s]))", time=now + 1)
+    found["an instant query in the querier, ms"] = (cluster.cpu("querier-0") - spent) / QUERIES * 1e3
+    return found
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--norn", default="target/release/norn")
+    parser.add_argument("--promload", default="target/release/promload")
+    parser.add_argument("--port", type=int, default=27100)
+    parser.add_argument("--blocks", type=int, default=200_000)
+    args = parser.parse_args()
+    columns = []
+    for blocks in (0, args.blocks):
+        with local_cluster(args.norn, args.port, 3, cluster={"shards": SHARDS}, storage={"block_duration": "20s"}) as cluster:
+            columns.append(measure(cluster, args.promload, blocks))
+    print(f"| generated blocks | 0 | {args.blocks:,} |")
+    for name in columns[0]:
+        print(f"| {name} |", " | ".join(f"{column[name]:.2f}" for column in columns), "|")
+
+
+if __name__ == "__main__":
+    main()
