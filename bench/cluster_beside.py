@@ -14,11 +14,14 @@ A system is KIND=PATH, such as norn=target/release/norn. Name a kind twice to co
 --nodes replaces the three ingesters, vmstorage or receivers; Norn then has a shard for each.
 --steady sends in real time, after a first sample of each series that is not counted; idle time then counts too.
 
+BENCH_PORT moves the ports from 26000.
+
 Result caches are off. Only Norn syncs a sample to disk before it acknowledges it.
 """
 
 import argparse
 import json
+import os
 import subprocess
 import tempfile
 import time
@@ -31,7 +34,7 @@ from typing import Any
 from local_cluster import LocalCluster
 from processes import cpu_seconds
 
-BASE_PORT = 26000
+BASE_PORT = int(os.environ.get("BENCH_PORT", "26000"))
 READY_SECONDS_MAX = 60
 # Neither the work of starting nor what a system stores after its acknowledgement may fall into the wrong phase.
 SETTLE_SECONDS = 10
