@@ -17,7 +17,7 @@ VERIFY_EVERY = 100
 
 def describe(cluster: LocalCluster, began: float) -> None:
     names = cluster.ingesters()
-    series = [round(cluster.metric(name, "norn_ingester_shard_series") / 1e3) for name in names]
+    series = [round(cluster.metric(name, "prometheus_tsdb_head_series") / 1e3) for name in names]
     memory = [cluster.status(name, "RssAnon") >> 10 for name in names]
     shards = cluster.ask("status/cluster")["shards"]
     published = sum(shard.get("publishedUntil") is not None for shard in shards)
@@ -61,7 +61,7 @@ def main() -> None:
         cluster.wait("settled shards", cluster.is_settled)
         describe(cluster, began)
         names = cluster.ingesters()
-        copies = [cluster.metric(name, "norn_ingester_shard_series") for name in names]
+        copies = [cluster.metric(name, "prometheus_tsdb_head_series") for name in names]
         print(f"the fullest ingester has {max(copies) / min(copies):.2f} times the series of the emptiest")
         print(f"{sum(cluster.status(name, 'RssAnon') for name in names) * 1024 / args.series / 3:.0f} bytes a series and copy")
         print("processor seconds:", {name: round(cluster.cpu(name)) for name in cluster.processes})

@@ -69,7 +69,7 @@ service::metrics! {
         level: Gauge = "level",
         /// Raft groups with two replicas in one availability zone
         groups_sharing_zone: Gauge = "groups_sharing_zone",
-        /// Size of the control state as JSON; each member holds it, and each manifest
+        /// Size of the control state as JSON; each member but scrapers holds it
         pub(crate) state_bytes: Gauge = "state_bytes",
     }
 }
@@ -236,16 +236,39 @@ impl IngesterMetrics {
         }
     }
 
+    /// Removes the gauges of a replica that has moved away: alerts would take it for one that lags, or that leads.
+    fn forget(&self, shard: model::ShardId) {
+        for gauges in [
+            &self.shard_series,
+            &self.shard_samples,
+            &self.shard_bytes,
+            &self.shard_file_bytes,
+            &self.shard_file_failures,
+            &self.shard_late_samples,
+            &self.shard_late_bytes,
+            &self.is_leader,
+            &self.applied,
+            &self.term,
+        ] {
+            gauges.remove(&ShardLabel { shard: shard.0 });
+        }
+    }
+
     /// Keeps the gauges up to date until shutdown.
     pub(crate) async fn refresh(
         self,
         shards: Arc<HostedShards>,
         shutdown: CancellationToken,
     ) -> Result<(), crate::IngesterError> {
+        let mut shown = Vec::new();
         loop {
+            let replicas = shards.list();
+            let before =
+                std::mem::replace(&mut shown, replicas.iter().map(|replica| replica.shard).collect());
+            before.into_iter().filter(|shard| !shown.contains(shard)).for_each(|gone| self.forget(gone));
             let mut series = 0;
             let mut exemplars = Vec::new();
-            for replica in shards.list() {
+            for replica in replicas {
                 let label = ShardLabel { shard: replica.shard.0 };
                 let head = replica.head().stats();
                 let raft = replica.group.status();

@@ -1,6 +1,6 @@
 //! Ingesters that join and leave as planned: no client may notice.
 
-use crate::harness::{ClusterLoad, FaultsCluster, INGESTERS, PROCESSES, ProcessHost, tell};
+use crate::harness::{ClusterLoad, FaultsCluster, INGESTERS, PROCESSES, ProcessHost, tell, until};
 
 /// Number of ingesters that join, and that leave.
 const COMING: usize = 3;
@@ -25,6 +25,14 @@ async fn three_become_six_and_three_again_under_load() {
     for index in &new {
         cluster.caught_up(*index).await;
     }
+    let drained = cluster.process(0).api();
+    until("no gauge of a replica that has left", async || {
+        let (_, metrics) = drained.get("/metrics").await?;
+        let left =
+            metrics.lines().find(|line| line.starts_with("norn_ingester_shard_") && line.contains("{shard="));
+        left.map_or(Ok(()), |line| Err(line.to_owned()))
+    })
+    .await;
     let summary = load.finish(&cluster).await;
     tell(format_args!("faults: three ingesters joined, the first three drained: {summary}"));
     assert_eq!((summary.refusals.0.len(), summary.reads_failed), (0, 0), "nobody may notice: {summary}");
