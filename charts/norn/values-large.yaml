@@ -1,4 +1,4 @@
-# Each role has pods of its own. Calculated for ten million series at 15 s.
+# Each role has pods of its own. For ten million series at 15 s, as docs/sizing.md calculates.
 separateRoles: true
 ingester:
   replicas: 6
