@@ -485,7 +485,10 @@ async fn a_replica_stops_at_what_it_cannot_read_and_goes_on_with_a_newer_binary(
     );
     cluster.leader_other_than(&[old]).await;
     cluster.propose("after").await;
-    assert_eq!(cluster.nodes[&old].group.status().state, GroupState::Unreadable(reason.clone()));
+    // The others commit without it, so its Raft task may not have stopped yet.
+    cluster
+        .until(|| cluster.nodes[&old].group.status().state == GroupState::Unreadable(reason.clone()))
+        .await;
     cluster.kill(old, || false).await;
     assert_eq!(cluster.unreadable_reason(old).await, reason);
     cluster.old_nodes.clear();
