@@ -79,7 +79,7 @@ impl ClusterSimulation {
         self.finish();
     }
 
-    /// Prints the messages of an ingester, apart for slices without a control command: every member gets those, and windows of five
+    /// Prints the messages of an ingester, apart for slices in which no block is published: every member hears of each, and windows of five
     /// seconds have 1,440 times as many as real ones.
     fn count_messages(&mut self) {
         let ingesters = self.size.ingesters;
@@ -88,19 +88,21 @@ impl ClusterSimulation {
         let mut quiet_slices = 0;
         self.environment.network.take_frames();
         for _ in 0..SLICES {
-            let (until, version) = (self.now + SLICE, self.invariants.newest().version);
+            let (until, blocks) = (self.now + SLICE, self.invariants.newest().catalogue.block_count());
             self.wait("time passes", SLICE * 2, |simulation| (simulation.now < until).then(String::new));
-            let is_quiet = self.invariants.newest().version == version;
+            let is_quiet = self.invariants.newest().catalogue.block_count() == blocks;
             quiet_slices += u64::from(is_quiet);
             for (number, frames) in self.environment.network.take_frames().range(..ingesters) {
                 all[*number] += frames;
                 quiet[*number] += frames * u64::from(is_quiet);
             }
         }
-        for (when, frames, slices) in
-            [("in all", all, SLICES), ("between control commands", quiet, quiet_slices)]
+        for (when, frames, slices) in [("in all", all, SLICES), ("between publications", quiet, quiet_slices)]
         {
-            let rate = |frames: u64| frames * 1000 / (slices * SLICE.as_millis() as u64).max(1);
+            if slices == 0 {
+                continue;
+            }
+            let rate = |frames: u64| frames * 1000 / (slices * SLICE.as_millis() as u64);
             let mean = rate(frames.iter().sum::<u64>() / ingesters as u64);
             let most = rate(frames.into_iter().max().unwrap_or(0));
             println!("{when}, an ingester sends {mean} messages a second, the busiest {most}");
