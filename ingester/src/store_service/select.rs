@@ -17,7 +17,7 @@ use crate::reads::HeadRead;
 /// How many bytes a frame gathers before it is sent.
 const FRAME_BYTES: usize = 1 << 20;
 
-/// One select.
+/// A select over the heads of this node, whose series go to the reader in frames.
 pub(super) struct HeadSelect {
     pub(super) selections: Arc<SelectionCache>,
     pub(super) matchers: Arc<Vec<Matcher>>,

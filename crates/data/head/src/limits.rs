@@ -61,7 +61,7 @@ pub struct HeadLimits {
     pub total_max: u64,
     /// Whether the memory for heads is used up.
     pub is_full: bool,
-    /// Replaces [`crate::HeadConfig::series_max`].
+    /// How many series the head may hold; `None` leaves it at [`crate::HeadConfig::series_max`].
     pub capacity: Option<u64>,
 }
 
