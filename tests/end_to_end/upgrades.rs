@@ -173,7 +173,15 @@ async fn a_cluster_of_0_1_is_upgraded_process_by_process_and_back() {
 #[ignore = "needs the released binaries"]
 async fn a_cluster_of_0_2_is_upgraded_process_by_process_and_back() {
     let version = "0.2.0";
-    let refusal = "norn 0.3.0 or newer";
+    let refusal = "norn 0.4.0 or newer";
+    upgrade_from(&Release { version, binary: Release::binary(version), knows_key: true, refusal }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the released binaries"]
+async fn a_cluster_of_0_3_is_upgraded_process_by_process_and_back() {
+    let version = "0.3.0";
+    let refusal = "norn 0.4.0 or newer";
     upgrade_from(&Release { version, binary: Release::binary(version), knows_key: true, refusal }).await;
 }
 
@@ -230,7 +238,7 @@ async fn upgrade_from(released: &Release) {
 /// Makes sure that no process of the release before comes back to a cluster with a higher level, and that each says why.
 async fn refuses_earlier_releases(cluster: &mut LocalCluster, released: &Release) {
     let too_new =
-        format!("has level 4, which norn {} does not read: start norn 0.3.0 or newer", released.version);
+        format!("has level 5, which norn {} does not read: start norn 0.4.0 or newer", released.version);
     for (name, reason) in [("ingester-1", released.refusal), ("scraper-0", &too_new)] {
         released.roll_back(cluster, name).await;
         let refused = cluster.again(name);
