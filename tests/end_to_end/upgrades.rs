@@ -122,16 +122,21 @@ async fn upgrade(cluster: &mut LocalCluster, load: &SteadyLoad, name: &str) {
 async fn change_first_ingester(cluster: &mut LocalCluster, load: &SteadyLoad, queriers: &[String; 2]) {
     let queries = SteadyQueries::start(queriers);
     upgrade(cluster, load, NODES[0]).await;
-    until("each shard's preferred leader", async || {
-        let groups = cluster.status(NODES[1]).await?.groups;
-        let mut shards = groups.iter().filter(|group| group.group > 0);
-        let is_settled = shards.all(|group| group.leader == u64::from(group.group));
-        if is_settled { Ok(()) } else { Err(format!("{groups:?}")) }
-    })
-    .await;
+    preferred_leaders(cluster).await;
     queries
         .check(|answer| answer.contains(r#""100"]"#) && answer.contains("has no leader at the moment"))
         .await;
+}
+
+/// Waits until each ingester leads its shard.
+async fn preferred_leaders(cluster: &LocalCluster) {
+    until("each shard's preferred leader", async || {
+        let groups = cluster.status(NODES[1]).await?.groups;
+        let mut shards = groups.iter().filter(|group| group.group > 0);
+        let is_settled = groups.len() > 1 && shards.all(|group| group.leader == u64::from(group.group));
+        if is_settled { Ok(()) } else { Err(format!("{groups:?}")) }
+    })
+    .await;
 }
 
 /// Starts a stopped node with today's release and the cluster key.
@@ -183,6 +188,32 @@ async fn a_cluster_of_0_3_is_upgraded_process_by_process_and_back() {
     let version = "0.3.0";
     let refusal = "norn 0.4.0 or newer";
     upgrade_from(&Release { version, binary: Release::binary(version), knows_key: true, refusal }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the released binaries"]
+async fn leadership_is_transferred_from_0_3_and_to_it() {
+    let binary = Release::binary("0.3.0");
+    let earlier = BinaryRelease::Earlier(&binary);
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::write(dir.path().join("prometheus.yml"), "scrape_configs: []\n").expect("a file");
+    let flags = ["--config.file=prometheus.yml".to_owned()];
+    let mut cluster = LocalCluster::start_release(earlier, dir.path(), free_ports(22), &flags).await;
+    // Each ingester hands its shard on when it stops, and gets it back. The first one has only voters of 0.3.0 then, the last none.
+    for (name, release) in
+        [(NODES[0], BinaryRelease::Today), (NODES[1], BinaryRelease::Today), (NODES[2], earlier)]
+    {
+        preferred_leaders(&cluster).await;
+        cluster.stop(name).await;
+        cluster.begin_release(name, release);
+        cluster.wait_again(name).await;
+        preferred_leaders(&cluster).await;
+        let logs: String = NODES[..3].iter().map(|name| cluster.log_text(name)).collect();
+        assert!(
+            logs.contains("transferring leadership") && !logs.contains("leadership transfer failed"),
+            "{logs}"
+        );
+    }
 }
 
 async fn upgrade_from(released: &Release) {

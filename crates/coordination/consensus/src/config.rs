@@ -1,8 +1,8 @@
 //! Limits and timeouts of the host, and the openraft configuration derived from them.
 //!
-//! Timings: followers miss a leader after `election_max`; an election then takes another `election_min..election_max`.
-//! The heartbeat must be longer than a slow but normal disk sync, since followers respond after theirs. It also sets
-//! the cost of an idle group: openraft checks its clock five times per heartbeat.
+//! Followers miss a leader after the election timeout, and one of them stands within a third more. Heartbeats wait for no
+//! disk, so only the network limits the timeout: a leader accepts commands without a gap while its round trip to a majority
+//! is below half of it.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,6 +13,10 @@ use openraft::{Config, SnapshotPolicy};
 use wal::WalConfig;
 
 use crate::error::ConsensusError;
+
+/// The longest time for which a leader reads without asking its followers. They vote for no other node for at least twice as
+/// long, in all releases and whatever [`HostConfig::ELECTION_TIMEOUT`] or more they are given.
+const READ_LEASE_MAX: Duration = Duration::from_millis(325);
 
 /// The configuration of a [`crate::RaftHost`].
 #[derive(Clone, Debug)]
@@ -29,14 +33,11 @@ pub struct HostConfig {
     pub wal: WalConfig,
     /// Interval of a leader's heartbeats.
     pub heartbeat: Duration,
-    /// Minimum time without a leader before a follower asks for votes.
-    pub election_min: Duration,
-    /// Maximum of that time; also the duration of a leader's lease.
-    pub election_max: Duration,
+    /// How long after its leader's last message a follower votes for no other node. Nodes may differ in it, as long as none
+    /// has less than [`Self::ELECTION_TIMEOUT`].
+    pub election_timeout: Duration,
     /// How long [`crate::RaftGroup::propose`] waits for the outcome.
     pub propose_timeout: Duration,
-    /// How long a leader waits for the response to entries; must exceed the worst stall of a disk.
-    pub append_timeout: Duration,
     /// How long a leader waits for the response to a part of a snapshot before it asks again. An installation that
     /// takes longer continues meanwhile.
     pub snapshot_timeout: Duration,
@@ -54,6 +55,9 @@ pub struct HostConfig {
 }
 
 impl HostConfig {
+    /// The default election timeout.
+    pub const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
+
     /// Returns the default configuration of a node.
     pub fn new(node: NodeId, dir: impl Into<PathBuf>) -> Self {
         Self {
@@ -62,10 +66,8 @@ impl HostConfig {
             is_copy: false,
             wal: WalConfig::default(),
             heartbeat: Duration::from_millis(350),
-            election_min: Duration::from_millis(500),
-            election_max: Duration::from_millis(650),
+            election_timeout: Self::ELECTION_TIMEOUT,
             propose_timeout: Duration::from_secs(10),
-            append_timeout: Duration::from_secs(3),
             snapshot_timeout: Duration::from_secs(30),
             retry: (Duration::from_millis(200), Duration::from_secs(5)),
             in_flight_bytes_max: 32 << 20,
@@ -75,12 +77,16 @@ impl HostConfig {
         }
     }
 
+    /// Returns for how long after a majority confirmed it a leader reads without asking again.
+    pub(crate) fn read_lease(&self) -> Duration {
+        (self.election_timeout / 2).min(READ_LEASE_MAX)
+    }
+
     /// Returns the openraft configuration.
     pub(crate) fn raft(&self) -> Result<Arc<Config>, ConsensusError> {
         let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         let heartbeat = millis(self.heartbeat);
-        let election_min = millis(self.election_min);
-        let election_max = millis(self.election_max);
+        let election_timeout = millis(self.election_timeout);
         let retry_first = millis(self.retry.0).max(1);
         let retry_max = millis(self.retry.1).max(1);
         let config = Config {
@@ -88,18 +94,19 @@ impl HostConfig {
             heartbeat_interval: heartbeat,
             // Replication proves the same as a heartbeat, so under load most are left out.
             heartbeat_min_interval: Some(heartbeat / 6),
-            election_timeout_min: election_min,
-            election_timeout_max: election_max,
-            enable_pre_vote: Some(true),
-            // A restarted leader that resumed its term could assign lost indices to other commands: openraft 0.10 sends
-            // entries before they are on its own disk. Acknowledged commands would be lost.
+            // The maximum is the lease. The minimum only limits how long a successor waits for its log.
+            election_timeout_min: election_timeout.saturating_sub(1),
+            election_timeout_max: election_timeout,
+            // `elections` starts them.
+            enable_elect: false,
+            // A restarted leader is elected again like any other replica, when `elections` allows it.
             enable_leader_restore: Some(false),
             // A node may delete its replica just after the leader added it again. The next one starts empty, and would get no
             // entries while this leader lasts. `pipeline` keeps openraft from refilling any other follower that lost entries.
             allow_log_reversion: Some(true),
-            // A leader that can send but not receive pauses its messages, so that another one can be elected.
-            quorum_loss_probe_interval: Some(election_max * 5 / 2),
-            backoff: format!("{retry_first}ms {}ms ...{retry_max}ms", (retry_first * 2).min(retry_max)),
+            // This would silence a leader as soon as its lease is over, which slow disks cause in each election: see `quorum_guard`.
+            quorum_loss_probe_interval: None,
+            backoff: Some(format!("{retry_first}ms {}ms ...{retry_max}ms", (retry_first * 2).min(retry_max))),
             snapshot_policy: SnapshotPolicy::Never,
             // The group purges the log itself: openraft does not know which replicas still receive a snapshot.
             max_in_snapshot_log_to_keep: u64::MAX,
@@ -112,10 +119,7 @@ impl HostConfig {
             install_snapshot_timeout: millis(self.snapshot_timeout),
             ..Config::default()
         };
-        let config =
-            config.validate().map_err(|error| ConsensusError::Config { reason: error.to_string() })?;
-        assert_eq!(config.enable_leader_restore, Some(false), "a restarted leader must be elected again");
-        Ok(Arc::new(config))
+        config.validate().map(Arc::new).map_err(|error| ConsensusError::Config { reason: error.to_string() })
     }
 }
 
@@ -127,14 +131,21 @@ mod tests {
     fn the_usual_values_are_valid_and_leaders_are_not_restored() {
         let config = HostConfig::new(NodeId(1), "unused").raft().unwrap();
         assert_eq!(config.enable_leader_restore, Some(false));
-        assert_eq!(config.enable_pre_vote, Some(true));
-        assert_eq!(config.backoff, "200ms 400ms ...5000ms");
+        assert_eq!(config.backoff.as_deref(), Some("200ms 400ms ...5000ms"));
+    }
+
+    #[test]
+    fn a_longer_election_timeout_does_not_lengthen_the_read_lease() {
+        let usual = HostConfig::new(NodeId(1), "unused");
+        let longer = HostConfig { election_timeout: Duration::from_secs(10), ..usual.clone() };
+        assert_eq!(longer.read_lease(), usual.read_lease());
+        assert!(longer.read_lease() * 2 <= usual.election_timeout);
     }
 
     #[test]
     fn contradictions_are_named() {
         let mut config = HostConfig::new(NodeId(1), "unused");
-        config.election_min = Duration::from_millis(100);
+        config.election_timeout = Duration::from_millis(100);
         assert!(matches!(config.raft(), Err(ConsensusError::Config { .. })));
     }
 }

@@ -11,6 +11,8 @@ use wal::memory::MemoryDisk;
 use wal::{ExecutionMode, GroupId, Wal, WalConfig};
 
 use crate::api::{FrozenState, NewerFormat, SnapshotFiles, StateMachine, WrittenState};
+use crate::config::HostConfig;
+use crate::elections::ElectionTimer;
 use crate::machine::{self, MachineAdapter};
 use crate::runtime::RaftRuntime;
 use crate::store::LogStore;
@@ -49,7 +51,8 @@ impl StoreBuilder<TypeConfig, LogStore, MachineAdapter> for SuiteStoreBuilder {
         snapshots.list().unwrap().iter().for_each(|name| snapshots.remove(name).unwrap());
         let started =
             machine::start(Box::new(CounterMachine(0)), "suite", snapshots, 1 << 30, ExecutionMode::Threads);
-        Ok(((), LogStore::new(wal, log), started.unwrap().0))
+        let election_timer = Arc::new(ElectionTimer::new(HostConfig::ELECTION_TIMEOUT));
+        Ok(((), LogStore::new(wal, log, election_timer), started.unwrap().0))
     }
 }
 

@@ -6,7 +6,7 @@
 //! 3. So once the follower has applied what the message calls committed, its state holds everything acknowledged before
 //!    that time minus that age. Delayed messages only make the state look older.
 //!
-//! Times in messages are microseconds since the follower started the group, together with a number that identifies this
+//! All times count a suspend of the machine ([`UptimeClock`]). Those in messages are microseconds since the follower started the group, together with a number that identifies this
 //! start: times from before a restart are ignored.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -23,11 +23,14 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::types::{RaftVote, TypeConfig};
+use crate::uptime::UptimeClock;
 
 /// Maximum number of remembered times whose commits may not be applied yet.
 const PENDING_MAX: usize = 32;
 /// Minimum distance between them.
 const PENDING_SPACING: Duration = Duration::from_millis(10);
+/// A follower that answers after a silence of this length has been away.
+const ABSENCE_MIN: Duration = Duration::from_secs(1);
 
 /// Time of a follower's clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,6 +58,13 @@ pub(crate) struct LeaderReport {
     confirmation: Option<LeaderConfirmation>,
 }
 
+impl LeaderReport {
+    /// Returns whether the leader has committed an entry of its own.
+    pub(crate) fn is_confirmed(&self) -> bool {
+        self.confirmation.is_some()
+    }
+}
+
 /// When a majority last confirmed this leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LeaderConfirmation {
@@ -73,8 +83,10 @@ fn micros(duration: Duration) -> u64 {
 pub(crate) struct FollowerReports {
     newest: Mutex<BTreeMap<u64, (FollowerReport, Instant)>>,
     /// Which leader each node last confirmed, and when the confirmed message was sent.
-    confirmations: Mutex<BTreeMap<u64, (RaftVote, Instant)>>,
-    confirmed: Notify,
+    confirmations: Mutex<BTreeMap<u64, (RaftVote, Duration)>>,
+    pub(crate) clock: UptimeClock,
+    /// Wakes when a follower answers that has been away.
+    pub(crate) returned: Notify,
     metrics: OnceLock<WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>>,
 }
 
@@ -87,6 +99,9 @@ impl FollowerReports {
     /// Records the report in a follower's response.
     pub(crate) fn record_report(&self, node: u64, report: FollowerReport) {
         let mut newest = self.newest.lock();
+        if newest.get(&node).is_none_or(|(_, heard)| heard.elapsed() >= ABSENCE_MIN) {
+            self.returned.notify_one();
+        }
         let before = newest.get(&node).map(|(before, _)| before.clock);
         if before
             .is_none_or(|before| before.start != report.clock.start || before.time_us < report.clock.time_us)
@@ -95,42 +110,29 @@ impl FollowerReports {
         }
     }
 
-    /// Records that a node accepted a message that the leader with this vote sent at `sent`.
-    pub(crate) fn accepted(&self, node: u64, vote: RaftVote, sent: Instant) {
+    /// Records that a node accepted a message that the leader with this vote sent at `sent`, a time of [`Self::clock`].
+    pub(crate) fn accepted(&self, node: u64, vote: RaftVote, sent: Duration) {
         self.confirmations.lock().insert(node, (vote, sent));
-        self.confirmed.notify_waiters();
     }
 
-    /// Returns the time up to which no other node can have been elected: until then a majority followed this one.
+    /// Returns how long ago a majority last followed this leader: until then no other node can have been elected.
     ///
-    /// openraft has a similar time (`last_quorum_acked`), but mistakes a response to an old message for one to the newest if
-    /// both end at the same entry. A leader that was suspended and reads old responses on waking would trust itself.
-    pub(crate) fn confirmed_at(&self, metrics: &RaftMetrics<TypeConfig>) -> Option<Instant> {
-        let now = Instant::now();
+    /// openraft has such a time too (`last_quorum_acked`), but on a clock that stands still while the machine is suspended.
+    pub(crate) fn unconfirmed_for(&self, metrics: &RaftMetrics<TypeConfig>) -> Option<Duration> {
+        let now = self.clock.now();
         let confirmations = self.confirmations.lock();
         let time = |voter: &u64| {
             let confirmation = confirmations.get(voter).filter(|(vote, _)| *vote == metrics.vote);
             if *voter == metrics.id { Some(now) } else { confirmation.map(|(_, sent)| *sent) }
         };
         let of_majority = |voters: &BTreeSet<u64>| {
-            let mut times: Vec<Option<Instant>> = voters.iter().map(time).collect();
+            let mut times: Vec<Option<Duration>> = voters.iter().map(time).collect();
             times.sort_unstable();
             times.get(times.len().saturating_sub(1) / 2).copied().flatten()
         };
-        metrics.membership_config.membership().get_joint_config().iter().map(of_majority).min().flatten()
-    }
-
-    /// Returns once a majority has confirmed this leader within `duration`.
-    pub(crate) async fn confirmed_within(&self, duration: Duration) {
-        loop {
-            let next = self.confirmed.notified();
-            let confirmed =
-                self.metrics.get().and_then(|metrics| self.confirmed_at(&metrics.borrow_watched()));
-            if confirmed.is_some_and(|confirmed| confirmed.elapsed() <= duration) {
-                return;
-            }
-            next.await;
-        }
+        let confirmed =
+            metrics.membership_config.membership().get_joint_config().iter().map(of_majority).min();
+        Some(now.saturating_sub(confirmed.flatten()?))
     }
 
     /// Returns when this leader was last confirmed; `None` if this node does not lead, or may not know yet what its
@@ -138,8 +140,8 @@ impl FollowerReports {
     pub(crate) fn confirmation(&self, metrics: &RaftMetrics<TypeConfig>) -> Option<LeaderConfirmation> {
         // One term may have several leaders in turn, so compare leader ids, not terms.
         let committed = metrics.cluster_committed.filter(|id| id.leader_id == metrics.vote.leader_id)?;
-        let confirmed = self.confirmed_at(metrics).filter(|_| metrics.state.is_leader())?;
-        Some(LeaderConfirmation { unconfirmed_us: micros(confirmed.elapsed()), committed: committed.index })
+        let unconfirmed = self.unconfirmed_for(metrics).filter(|_| metrics.state.is_leader())?;
+        Some(LeaderConfirmation { unconfirmed_us: micros(unconfirmed), committed: committed.index })
     }
 
     /// Returns the index of the last entry that a node has confirmed to this leader.
@@ -179,7 +181,7 @@ impl FollowerReports {
 /// The follower's side: when it last heard from a leader, and how stale its state is.
 pub(crate) struct LeaderContact {
     start: u64,
-    began: Instant,
+    uptime: UptimeClock,
     seen: Mutex<ContactTimes>,
 }
 
@@ -188,15 +190,15 @@ struct ContactTimes {
     /// When a leader's message was last accepted.
     heard: Option<Instant>,
     /// Everything acknowledged before this time is applied.
-    fresh: Option<Instant>,
+    fresh: Option<Duration>,
     /// Times that become `fresh` once the entry with this index is applied.
-    pending: VecDeque<(Instant, u64)>,
+    pending: VecDeque<(Duration, u64)>,
 }
 
 impl LeaderContact {
     /// Starts a clock; `start` is unique among all starts of this replica.
     pub(crate) fn new(start: u64) -> Self {
-        Self { start, began: Instant::now(), seen: Mutex::default() }
+        Self { start, uptime: UptimeClock::default(), seen: Mutex::default() }
     }
 
     /// Records the report in a leader's message.
@@ -206,8 +208,8 @@ impl LeaderContact {
         else {
             return;
         };
-        let time = self.began
-            + Duration::from_micros(leader_report.echo.time_us.saturating_sub(confirmation.unconfirmed_us));
+        let time =
+            Duration::from_micros(leader_report.echo.time_us.saturating_sub(confirmation.unconfirmed_us));
         let pending = &mut self.seen.lock().pending;
         if pending.back().is_some_and(|(last, _)| time < *last + PENDING_SPACING) {
             return;
@@ -234,7 +236,7 @@ impl LeaderContact {
     }
 
     fn clock(&self) -> FollowerClock {
-        FollowerClock { start: self.start, time_us: micros(self.began.elapsed()) }
+        FollowerClock { start: self.start, time_us: micros(self.uptime.now()) }
     }
 
     /// Returns the time since a leader's message was last accepted.
@@ -259,7 +261,7 @@ impl LeaderContact {
             *fresh = (*fresh).max(Some(*time));
             pending.pop_front();
         }
-        fresh.map(|fresh| fresh.elapsed())
+        fresh.map(|fresh| self.uptime.since(fresh))
     }
 }
 
@@ -295,27 +297,27 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_leader_is_confirmed_by_a_majority_of_each_set_of_voters() {
         let follower_reports = FollowerReports::default();
-        let began = Instant::now();
-        let confirmed_ms = |voters: &[&[u64]]| {
+        let confirmed_seconds = |voters: &[&[u64]]| {
             let voters = voters.iter().map(|set| set.iter().copied().collect()).collect();
-            follower_reports.confirmed_at(&metrics_of_leader(voters)).map(|at| (at - began).as_millis())
+            let age = follower_reports.unconfirmed_for(&metrics_of_leader(voters));
+            age.map(|age| (follower_reports.clock.now() - age).as_secs())
         };
         let vote = from_wal_vote(wal::SavedVote { term: 3, node: 7, committed: true });
-        for (node, ms) in [(1, 10), (2, 20), (3, 30)] {
-            follower_reports.accepted(node, vote, began + Duration::from_millis(ms));
+        for (node, seconds) in [(1, 10), (2, 20), (3, 30)] {
+            follower_reports.accepted(node, vote, Duration::from_secs(seconds));
         }
         follower_reports.accepted(
             4,
             from_wal_vote(wal::SavedVote { term: 2, node: 7, committed: true }),
-            began,
+            Duration::ZERO,
         );
-        tokio::time::advance(Duration::from_millis(50)).await;
-        assert_eq!(confirmed_ms(&[&[7]]), Some(50), "alone");
-        assert_eq!(confirmed_ms(&[&[1, 7]]), Some(10));
-        assert_eq!(confirmed_ms(&[&[1, 2, 7]]), Some(20));
-        assert_eq!(confirmed_ms(&[&[1, 2, 3]]), Some(20), "node 7 no longer votes");
-        assert_eq!(confirmed_ms(&[&[1, 2, 3, 7]]), Some(20));
-        assert_eq!(confirmed_ms(&[&[2, 3, 7], &[1, 7]]), Some(10), "joint membership");
-        assert_eq!(confirmed_ms(&[&[4, 7]]), None, "confirmed in another term");
+        tokio::time::advance(Duration::from_secs(50)).await;
+        assert_eq!(confirmed_seconds(&[&[7]]), Some(50), "alone");
+        assert_eq!(confirmed_seconds(&[&[1, 7]]), Some(10));
+        assert_eq!(confirmed_seconds(&[&[1, 2, 7]]), Some(20));
+        assert_eq!(confirmed_seconds(&[&[1, 2, 3]]), Some(20), "node 7 no longer votes");
+        assert_eq!(confirmed_seconds(&[&[1, 2, 3, 7]]), Some(20));
+        assert_eq!(confirmed_seconds(&[&[2, 3, 7], &[1, 7]]), Some(10), "joint membership");
+        assert_eq!(confirmed_seconds(&[&[4, 7]]), None, "confirmed in another term");
     }
 }

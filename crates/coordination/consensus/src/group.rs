@@ -25,6 +25,7 @@ use crate::api::{
 };
 use crate::commits::CommitNotices;
 use crate::contact::{FollowerReports, LeaderContact};
+use crate::elections::ElectionTimer;
 use crate::error::ConsensusError;
 use crate::full_disk::TakenWhileFull;
 use crate::machine::{MachineAdapter, MachineHandle};
@@ -48,6 +49,7 @@ pub(crate) struct RunningGroup {
     pub(crate) raft: Raft<TypeConfig, MachineAdapter>,
     pub(crate) machine: MachineHandle,
     pub(crate) quorum_guard: Arc<QuorumGuard>,
+    pub(crate) election_timer: Arc<ElectionTimer>,
     pub(crate) wal: Arc<Wal>,
     pub(crate) log: GroupLog,
     pub(crate) taken_while_full: Arc<TakenWhileFull>,
@@ -76,7 +78,8 @@ pub(crate) struct GroupInner {
     pub(crate) in_flight: Arc<Semaphore>,
     pub(crate) in_flight_bytes_max: u32,
     pub(crate) propose_timeout: Duration,
-    pub(crate) election_max: Duration,
+    pub(crate) election_timeout: Duration,
+    pub(crate) read_lease: Duration,
     pub(crate) task: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -95,6 +98,12 @@ impl RunningGroup {
 
     pub(crate) fn stopped(&self, reason: impl ToString) -> ConsensusError {
         ConsensusError::Stopped { group: self.id, reason: reason.to_string() }
+    }
+
+    /// Returns whether the Raft task is saving its vote for another node. If it led, it no longer does, but says so only once the
+    /// disk answers, which a hung one never does.
+    fn is_voting_for_another(&self) -> bool {
+        self.election_timer.saving_for().is_some_and(|node| node != self.me)
     }
 
     pub(crate) fn write_error(
@@ -197,6 +206,9 @@ impl RaftGroup {
         if running.wal.is_out_of_space() {
             return Err(ConsensusError::DiskFull);
         }
+        if running.is_voting_for_another() {
+            return Err(ConsensusError::NotLeader { group, leader: None });
+        }
         let deadline = tokio::time::Instant::now() + *propose_timeout;
         let permits = u32::try_from(bytes).expect("checked against a u32") + PROPOSAL_OVERHEAD_BYTES;
         let waiting = Arc::clone(in_flight).acquire_many_owned(permits);
@@ -224,12 +236,13 @@ impl RaftGroup {
 
     /// Returns the leader, if known; it may already have changed.
     pub fn leader(&self) -> Option<NodeId> {
-        self.inner.leadership.borrow().leader
+        let leader = self.inner.leadership.borrow().leader;
+        leader.filter(|leader| *leader != self.inner.running.me || self.is_leader())
     }
 
     /// Returns whether this node thinks it leads. Use [`Self::read_barrier`] to be sure.
     pub fn is_leader(&self) -> bool {
-        self.inner.running.raft.is_leader()
+        self.inner.running.raft.is_leader() && !self.inner.running.is_voting_for_another()
     }
 
     /// Returns a receiver of future changes of leader or term; the current value counts as seen.

@@ -4,46 +4,41 @@
 //! 2. [`RaftHost::start_group`] starts a group: snapshot, log, then elections.
 //! 3. [`RaftHost::stop`] stops the groups and closes the log. Killing the process is as safe.
 
+mod messages;
 mod seed;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::Future;
 use std::io;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures::future::BoxFuture;
-use futures::stream::BoxStream;
 use model::{NodeId, TimestampMs};
-use openraft::raft::VoteRequest;
 use openraft::storage::RaftLogStorage;
-use openraft::{Config, Raft, Snapshot};
+use openraft::{Config, Raft};
 use parking_lot::Mutex;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tokio::sync::{Semaphore, oneshot, watch};
 use wal::disk::{Disk, LockedDirectory};
-use wal::{GroupId, Wal, WalConfig, WalError, WalHealth, WalStats};
+use wal::{ExecutionMode, GroupId, Wal, WalConfig, WalError, WalHealth, WalStats};
 
-use crate::api::{GroupLeader, MessageStream, RaftTransport, StateMachine};
+use crate::api::{GroupLeader, RaftTransport, StateMachine};
 use crate::commits::CommitNotices;
 use crate::config::HostConfig;
 use crate::contact::{FollowerReports, LeaderContact};
+use crate::elections::ElectionTimer;
 use crate::error::ConsensusError;
 use crate::group::{GroupInner, RaftGroup, RunningGroup};
 use crate::machine::{self, MachineAdapter, MachineHandle};
 use crate::network::GroupNetwork;
-use crate::pipeline;
+use crate::probes::{NodeLatency, PeerLatency, PeerProbes};
 use crate::promises::{self, VotePromises};
 use crate::quorum_guard::QuorumGuard;
-use crate::receive::{PartOutcome, SnapshotReceiver};
-use crate::rollback::{self, VoteGuard};
+use crate::receive::SnapshotReceiver;
+use crate::rollback::VoteGuard;
 use crate::runtime::RaftRuntime;
 use crate::send::{SnapshotRateLimit, SnapshotReceivers};
 use crate::snapshot;
 use crate::store::LogStore;
-use crate::types::{TypeConfig, from_wal_id, from_wal_vote};
-use crate::wire::{self, SnapshotPart, SnapshotReply};
+use crate::types::{from_wal_id, from_wal_vote};
 
 /// Directory of the log on the host's disk.
 const WAL_DIRECTORY: &str = "wal";
@@ -59,6 +54,9 @@ pub struct RaftHost {
     transport: Arc<dyn RaftTransport>,
     groups: Mutex<BTreeMap<GroupId, HostedGroup>>,
     snapshot_rate: Arc<SnapshotRateLimit>,
+    probes: Arc<PeerProbes>,
+    /// See [`NodeLatency::start`].
+    start: u64,
 }
 
 #[derive(Clone)]
@@ -94,7 +92,18 @@ impl RaftHost {
         let wal = Arc::new(wal);
         let groups = Mutex::default();
         let snapshot_rate = Arc::new(SnapshotRateLimit::new(config.snapshot_bytes_per_second));
-        Ok(Self { config, raft_config, disk, wal, transport, groups, snapshot_rate })
+        let start = start_id(config.wal.execution, GroupId::CONTROL);
+        Ok(Self {
+            config,
+            raft_config,
+            disk,
+            wal,
+            transport,
+            groups,
+            snapshot_rate,
+            probes: Arc::default(),
+            start,
+        })
     }
 
     /// Starts a group: a new one with these voters, the same on each of them; an existing one where it stopped.
@@ -126,14 +135,15 @@ impl RaftHost {
                 running.raft.trigger().elect(pre_vote).await.map_err(|fatal| running.stopped(fatal))?;
             }
             let (sender, leadership) = watch::channel(GroupLeader::default());
-            let task = tokio::spawn(crate::watch::run(running.clone(), sender, self.config.election_max));
+            let task = tokio::spawn(crate::watch::run(running.clone(), sender, self.config.election_timeout));
             let inner = GroupInner {
                 running,
                 leadership,
                 in_flight: Arc::new(Semaphore::new(self.config.in_flight_bytes_max as usize)),
                 in_flight_bytes_max: self.config.in_flight_bytes_max,
                 propose_timeout: self.config.propose_timeout,
-                election_max: self.config.election_max,
+                election_timeout: self.config.election_timeout,
+                read_lease: self.config.read_lease(),
                 task: Mutex::new(Some(task)),
             };
             let handle = RaftGroup { inner: Arc::new(inner) };
@@ -154,7 +164,7 @@ impl RaftHost {
         let (promises, adapter, machine) = self.start_machine(id, machine).await?;
         let log = self.wal.create_group(id).map_err(ConsensusError::Log)?;
         check_snapshot_covers_purged(&log, &machine)?;
-        let may_start_elections = promises.are_kept_by(&log) && !self.config.is_copy;
+        let election_timer = Arc::new(ElectionTimer::new(self.config.election_timeout));
         let quorum_guard = Arc::<QuorumGuard>::default();
         let snapshot_receivers = Arc::<SnapshotReceivers>::default();
         let follower_reports = Arc::<FollowerReports>::default();
@@ -165,15 +175,15 @@ impl RaftHost {
             transport: Arc::clone(&self.transport),
             group: id,
             me: self.config.node,
-            log: log.clone(),
-            append_timeout: self.config.append_timeout,
+            election_timeout: self.config.election_timeout,
+            probes: Arc::clone(&self.probes),
             snapshot_timeout: self.config.snapshot_timeout,
             execution,
             snapshot_rate: Arc::clone(&self.snapshot_rate),
             snapshot_receivers: Arc::clone(&snapshot_receivers),
             follower_reports: Arc::clone(&follower_reports),
         };
-        let mut store = LogStore::new(Arc::clone(&self.wal), log.clone());
+        let mut store = LogStore::new(Arc::clone(&self.wal), log.clone(), Arc::clone(&election_timer));
         let stopped = |reason: String| ConsensusError::Stopped { group: id, reason };
         if let Some(vote) = promises.missing_vote(&log.state()) {
             store.save_vote(&from_wal_vote(vote)).await.map_err(|error| stopped(error.to_string()))?;
@@ -187,17 +197,14 @@ impl RaftHost {
             Some(unreadable) => ConsensusError::Unreadable { group: id, reason: unreadable.to_string() },
             None => stopped(fatal.to_string()),
         })?;
-        raft.runtime_config().elect(may_start_elections);
         follower_reports.watch(raft.metrics());
-        // Unique even if a replica is deleted and recreated in one process, where a simulation draws the same number
-        // again.
-        let start = execution.random(u64::from(id.0)).wrapping_add(TimestampMs::now().0 as u64);
         let running = RunningGroup {
             id,
             me: self.config.node,
             raft,
             machine,
             quorum_guard,
+            election_timer,
             wal: Arc::clone(&self.wal),
             log,
             taken_while_full: Arc::default(),
@@ -210,7 +217,7 @@ impl RaftHost {
             transferred_term: Arc::default(),
             log_entries_kept: self.config.log_entries_kept,
             log_kept_after: Arc::new(u64::MAX.into()),
-            contact: Arc::new(LeaderContact::new(start)),
+            contact: Arc::new(LeaderContact::new(start_id(execution, id))),
             transport: Arc::clone(&self.transport),
             snapshots: Arc::default(),
         };
@@ -247,77 +254,24 @@ impl RaftHost {
         self.groups.lock().get(&id).map(|hosted| hosted.group.clone())
     }
 
-    /// Handles a message from another node: the server side of [`RaftTransport::call`].
+    /// Measures the round trip to each node that votes in a group with this one, and returns what is known of them.
     ///
-    /// # Errors
-    /// [`ConsensusError::UnknownGroup`], [`ConsensusError::Malformed`], [`ConsensusError::DiskFull`],
-    /// [`ConsensusError::Stopped`], [`ConsensusError::Snapshot`].
-    pub async fn handle(&self, group: GroupId, kind: u32, body: Bytes) -> Result<Bytes, ConsensusError> {
-        let hosted = self.groups.lock().get(&group).cloned();
-        let hosted = hosted.ok_or(ConsensusError::UnknownGroup { group })?;
-        let running = &hosted.group.inner.running;
-        let raft = running.raft.clone();
-        let message = IncomingMessage { running, kind, body: &body };
-        match kind {
-            wire::VOTE | wire::PRE_VOTE => {
-                let (request, _): (VoteRequest<TypeConfig>, _) =
-                    wire::decode(&body).map_err(|reason| message.malformed(reason))?;
-                if !running.promises.allow_vote(&running.log, request.vote.leader_id.term)
-                    || !running.vote_guard.allows_vote(request.last_log_id)
-                {
-                    return Err(ConsensusError::CatchingUp { group });
-                }
-                let pre = kind == wire::PRE_VOTE;
-                message
-                    .answer(|request| async move {
-                        if pre { raft.pre_vote(request).await } else { raft.vote(request).await }
-                    })
-                    .await
-            }
-            wire::TRANSFER_LEADER => {
-                message.answer(|request| async move { raft.handle_transfer_leader(request).await }).await
-            }
-            wire::APPEND => {
-                let request = pipeline::accept(running, &body)?;
-                let answer = raft.append_entries(request).await.map_err(|error| running.stopped(error))?;
-                if answer.is_success() {
-                    running.contact.accepted();
-                }
-                Ok(wire::encode(&(answer, running.contact.report(running.disk_is_full()))))
-            }
-            wire::READ_INDEX => {
-                let ((), _) = wire::decode(&body).map_err(|reason| message.malformed(reason))?;
-                let index = hosted.group.read_index().await?;
-                running.commit_notices.await_index(index);
-                Ok(wire::encode(&index))
-            }
-            wire::POSITION => {
-                let (asking, _) = wire::decode(&body).map_err(|reason| message.malformed(reason))?;
-                Ok(rollback::position(running, asking))
-            }
-            wire::SNAPSHOT => {
-                let (part, data) = wire::decode(&body).map_err(|reason| message.malformed(reason))?;
-                hosted.receive(part, data).await
-            }
-            _ => Err(message.malformed("unknown kind".to_owned())),
-        }
+    /// Call it about once a second. It takes at most the election timeout.
+    pub async fn probe_peers(&self) -> BTreeMap<NodeId, PeerLatency> {
+        let me = self.config.node;
+        let groups: Vec<RaftGroup> = self.groups.lock().values().map(|hosted| hosted.group.clone()).collect();
+        let voters = groups.iter().map(|group| group.members().voters).filter(|voters| voters.contains(&me));
+        let peers: BTreeSet<NodeId> = voters.flatten().filter(|node| *node != me).collect();
+        self.probes.probe(&*self.transport, &peers, self.config.election_timeout).await
     }
 
-    /// Handles a stream of messages from another node, in order: the server side of [`RaftTransport::stream`].
-    ///
-    /// The stream of responses ends after the first error, or after the last message.
-    ///
-    /// # Errors
-    /// [`ConsensusError::UnknownGroup`]; in the stream [`ConsensusError::Malformed`], [`ConsensusError::DiskFull`],
-    /// [`ConsensusError::Stopped`].
-    pub async fn handle_stream(
-        &self,
-        group: GroupId,
-        messages: MessageStream,
-    ) -> Result<BoxStream<'static, Result<Bytes, ConsensusError>>, ConsensusError> {
-        let hosted = self.groups.lock().get(&group).cloned();
-        let hosted = hosted.ok_or(ConsensusError::UnknownGroup { group })?;
-        Ok(pipeline::answer(hosted.group.inner.running.clone(), messages))
+    /// Returns how slow this node's disk and network are, as it tells the others.
+    pub fn own_latency(&self) -> NodeLatency {
+        NodeLatency {
+            start: self.start,
+            sync: self.wal.sync_time(),
+            round_trip: self.probes.own_round_trip(),
+        }
     }
 
     /// Returns the health of the log; after a failure the process should exit.
@@ -388,6 +342,12 @@ impl RaftHost {
     }
 }
 
+/// Returns a number that identifies a start. It is unique even if a replica is deleted and recreated in one process, where a
+/// simulation draws the same random number again.
+fn start_id(execution: ExecutionMode, group: GroupId) -> u64 {
+    execution.random(u64::from(group.0)).wrapping_add(TimestampMs::now().0 as u64)
+}
+
 fn check_snapshot_covers_purged(log: &wal::GroupLog, machine: &MachineHandle) -> Result<(), ConsensusError> {
     let purged = log.state().purged.map(from_wal_id);
     if purged.is_none() || machine.shared.newest_covering(purged).is_some() {
@@ -416,59 +376,4 @@ fn clear(directory: &dyn Disk) -> io::Result<()> {
     names.retain(|name| name != promises::FILE);
     names.iter().try_for_each(|name| directory.remove(name))?;
     snapshot::clear_files(directory)
-}
-
-struct IncomingMessage<'a> {
-    running: &'a RunningGroup,
-    kind: u32,
-    body: &'a Bytes,
-}
-
-impl IncomingMessage<'_> {
-    fn malformed(&self, reason: String) -> ConsensusError {
-        ConsensusError::Malformed { group: self.running.id, kind: self.kind, reason }
-    }
-
-    async fn answer<Q, A, E, F>(&self, ask: impl FnOnce(Q) -> F) -> Result<Bytes, ConsensusError>
-    where
-        Q: DeserializeOwned,
-        A: Serialize,
-        E: ToString,
-        F: Future<Output = Result<A, E>>,
-    {
-        let (request, _) = wire::decode(self.body).map_err(|reason| self.malformed(reason))?;
-        let answer = ask(request).await.map_err(|error| self.running.stopped(error.to_string()))?;
-        Ok(wire::encode(&answer))
-    }
-}
-
-impl HostedGroup {
-    /// Stores a part of a snapshot; once complete, installs the snapshot before responding.
-    async fn receive(&self, part: SnapshotPart, data: Bytes) -> Result<Bytes, ConsensusError> {
-        let running = &self.group.inner.running;
-        let failed = |source| ConsensusError::Snapshot { group: running.id, action: "receive", source };
-        let shared = Arc::clone(&running.machine.shared);
-        let vote = part.vote;
-        // Already installed: the response was lost, or another leader sends the same snapshot.
-        let file = match shared.newest_covering(part.snapshot.last_log_id) {
-            Some(newest) => newest,
-            None => {
-                let mut incoming = Arc::clone(&self.incoming).lock_owned().await;
-                running.admit_snapshot(incoming.files_bytes_of(part.snapshot))?;
-                let take = move || incoming.receive(&shared.snapshots, &part, &data);
-                match running.wal.execution().blocking(take).await.flatten().map_err(failed)? {
-                    PartOutcome::Wanted(place) => return Ok(wire::encode(&SnapshotReply::Wanted(place))),
-                    PartOutcome::Refused => return Ok(wire::encode(&SnapshotReply::Refused)),
-                    PartOutcome::Whole(file) => *file,
-                }
-            }
-        };
-        let snapshot = Snapshot { meta: file.meta.clone(), snapshot: file };
-        let answer: openraft::raft::SnapshotResponse<TypeConfig> = running
-            .raft
-            .install_full_snapshot(vote, snapshot)
-            .await
-            .map_err(|fatal| running.stopped(fatal))?;
-        Ok(wire::encode(&SnapshotReply::Installed(answer.vote)))
-    }
 }

@@ -9,9 +9,9 @@
 //!
 //! An acknowledged command ([`RaftGroup::propose`] returned `Ok`) is on the disks of a majority and applied here.
 //!
-//! Read in this order: [`api`], [`config`], [`group`], `members`, `reads`, `clocks`, [`host`]; then `store` (the log),
-//! `machine` (apply and snapshots), `snapshot` and `files` (on disk), `wire`, `network`, `pipeline` and `commits` (messages),
-//! `send` and `receive` (snapshot transfer), `runtime` (openraft's timers). [`offline`] repairs groups after the
+//! Read in this order: [`api`], [`config`], [`group`], `members`, `reads`, `elections`, `clocks`, [`host`]; then `store` (the log),
+//! `machine` (apply and snapshots), `snapshot` and `files` (on disk), `wire`, `layout`, `network`, `pipeline` and `commits` (messages),
+//! `send` and `receive` (snapshot transfer), `probes` (latency of peers), `runtime` (openraft's timers). [`offline`] repairs groups after the
 //! permanent loss of a quorum, `export` copies them elsewhere, and `rollback` detects disks that went back in time.
 
 pub mod api;
@@ -21,17 +21,20 @@ pub mod config;
 #[cfg(test)]
 mod conformance;
 mod contact;
+mod elections;
 mod error;
 mod export;
 mod files;
 mod full_disk;
 pub mod group;
 pub mod host;
+mod layout;
 mod machine;
 mod members;
 mod network;
 pub mod offline;
 mod pipeline;
+mod probes;
 mod promises;
 mod quorum_guard;
 mod reads;
@@ -42,6 +45,7 @@ mod send;
 mod snapshot;
 mod store;
 mod types;
+mod uptime;
 mod watch;
 mod wire;
 
@@ -56,6 +60,7 @@ pub use export::{ExportedEntries, ExportedSnapshot};
 pub use group::RaftGroup;
 pub use host::RaftHost;
 pub use model::NodeId;
+pub use probes::{NodeLatency, PeerLatency};
 pub use runtime::sleep_to_tick;
 pub use wal::disk::Disk;
 pub use wal::{ExecutionMode, GroupId, WalConfig, WalHealth, WalStats};

@@ -23,7 +23,9 @@ use wal::disk::Disk;
 
 use crate::api::{FrozenState, NewerFormat, StateMachine};
 use crate::snapshot::{SnapshotDraft, SnapshotFile, SnapshotStore};
-use crate::types::{LogId, MachineResponse, RaftEntry, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::types::{
+    LogId, MachineResponse, RaftEntry, RaftSnapshot, SnapshotMeta, StoredMembership, TypeConfig,
+};
 
 /// Maximum number of requests that wait for the thread; their entries are also in the log's cache.
 const ORDERS_MAX: usize = 64;
@@ -31,9 +33,6 @@ const ORDERS_MAX: usize = 64;
 const LOG_BYTES_PER_SNAPSHOT_BYTE: u64 = 1;
 /// Number of steps in which a frozen state is written before the thread yields.
 const STEPS_AT_ONCE: usize = 64;
-
-type RaftSnapshot =
-    Snapshot<openraft::impls::leader_id_adv::LeaderId<u64, u64>, u64, openraft::EmptyNode, SnapshotFile>;
 
 enum MachineRequest {
     Apply(RaftEntry, Option<ApplyResponder<TypeConfig>>),

@@ -1,6 +1,7 @@
 //! Members of a group and membership changes.
 //!
-//! Voters change through a joint membership, during which old and new voters must both have a majority. If a leader
+//! Voters change in one step where old and new majorities always overlap, and otherwise through a joint membership,
+//! during which old and new voters must both have a majority. If a leader
 //! dies in between, the next one finishes the change by itself ([`finish_changes`]). Nothing here waits for a node to
 //! catch up: callers check [`RaftGroup::lag_of`] before they promote a learner.
 
@@ -36,7 +37,7 @@ pub(crate) fn members_in(newest: &StoredMembership) -> GroupMembers {
     let membership = newest.membership();
     GroupMembers {
         voters: membership.voter_ids().map(NodeId).collect(),
-        learners: membership.learner_ids().map(NodeId).collect(),
+        learners: membership.non_write_voter_ids().map(NodeId).collect(),
         index: newest.log_id().map(|id| id.index),
         is_joint: membership.get_joint_config().len() > 1,
         is_committed: false,

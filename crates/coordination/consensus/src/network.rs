@@ -8,36 +8,39 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, stream};
 use model::NodeId;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
     VoteRequest, VoteResponse,
 };
-use openraft::storage::Snapshot;
 use openraft::{EmptyNode, OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use serde::de::DeserializeOwned;
-use tokio::time::Instant;
-use wal::{ExecutionMode, GroupId, GroupLog};
+use wal::{ExecutionMode, GroupId};
 
 use crate::api::{RaftTransport, TransportError};
 use crate::commits::CommitNotices;
 use crate::contact::FollowerReports;
-use crate::pipeline::silent;
+use crate::pipeline::{silent, unanswered};
+use crate::probes::PeerProbes;
 use crate::quorum_guard::QuorumGuard;
 use crate::send::{SnapshotRateLimit, SnapshotReceivers};
 use crate::snapshot::SnapshotFile;
-use crate::types::{RaftVote, TypeConfig};
+use crate::types::{RaftSnapshot, RaftVote, TypeConfig};
 use crate::wire;
+use crate::wire::votes::{TransferOrder, VoteReply, encode_vote, from_transfer_reply};
+
+/// How many election timeouts a replica with a fast disk has for a response that must be durable.
+const DURABLE_RESPONSE_TIMEOUTS: u32 = 3;
+/// How many election timeouts a slow disk adds to that at most.
+const SLOW_DISK_TIMEOUTS_MAX: u32 = 10;
 
 pub(crate) type RpcResult<T> = Result<T, RPCError<TypeConfig>>;
 /// Responses to a stream of append messages.
-type AppendResultStream<'s> = BoxStream<'s, RpcResult<StreamAppendResult<TypeConfig>>>;
-pub(crate) type RaftSnapshot =
-    Snapshot<openraft::impls::leader_id_adv::LeaderId<u64, u64>, u64, EmptyNode, SnapshotFile>;
+type AppendResultStream<'s> = BoxStream<'s, RpcResult<AppendResult<TypeConfig>>>;
 
 /// Creates clients for the other replicas of a group.
 #[derive(Clone)]
@@ -45,9 +48,9 @@ pub(crate) struct GroupNetwork {
     pub(crate) transport: Arc<dyn RaftTransport>,
     pub(crate) group: GroupId,
     pub(crate) me: NodeId,
-    pub(crate) log: GroupLog,
     pub(crate) quorum_guard: Arc<QuorumGuard>,
-    pub(crate) append_timeout: Duration,
+    pub(crate) election_timeout: Duration,
+    pub(crate) probes: Arc<PeerProbes>,
     pub(crate) snapshot_timeout: Duration,
     pub(crate) execution: ExecutionMode,
     pub(crate) snapshot_rate: Arc<SnapshotRateLimit>,
@@ -71,6 +74,23 @@ impl RaftNetworkFactory<TypeConfig> for GroupNetwork {
 }
 
 impl PeerClient {
+    /// Returns how long to wait for a response that the replica gives after a sync. It may first wait for an earlier one.
+    pub(crate) fn durable_response_timeout(&self) -> Duration {
+        let GroupNetwork { election_timeout, probes, .. } = &self.network;
+        let syncs = probes.sync_time(self.target).saturating_mul(2);
+        *election_timeout * DURABLE_RESPONSE_TIMEOUTS + syncs.min(*election_timeout * SLOW_DISK_TIMEOUTS_MAX)
+    }
+
+    async fn request_vote(
+        &self,
+        kind: u32,
+        request: &VoteRequest<TypeConfig>,
+    ) -> RpcResult<VoteResponse<TypeConfig>> {
+        let timeout = self.durable_response_timeout();
+        let reply: VoteReply = self.call(RPCTypes::Vote, kind, encode_vote(request), timeout).await?;
+        Ok(reply.into())
+    }
+
     pub(crate) async fn call<T: DeserializeOwned>(
         &self,
         action: RPCTypes,
@@ -79,7 +99,7 @@ impl PeerClient {
         timeout: Duration,
     ) -> RpcResult<T> {
         let GroupNetwork { transport, group, me, .. } = &self.network;
-        if matches!(kind, wire::APPEND | wire::SNAPSHOT) && self.network.quorum_guard.is_paused() {
+        if kind == wire::SNAPSHOT && self.network.quorum_guard.is_paused() {
             return Err(silent());
         }
         // The transport should observe the timeout, but is not trusted to.
@@ -105,20 +125,10 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> RpcResult<AppendEntriesResponse<TypeConfig>> {
-        // openraft's timeout is one heartbeat, too short for entries and their sync.
-        let timeout =
-            if request.entries.is_empty() { option.soft_ttl() } else { self.network.append_timeout };
-        let GroupNetwork { follower_reports, .. } = &self.network;
-        let body = wire::encode_append(&request, follower_reports.report_for(self.target.0));
-        let sent = Instant::now();
-        let (answer, report) = self.call(RPCTypes::AppendEntries, wire::APPEND, body, timeout).await?;
-        follower_reports.record_report(self.target.0, report);
-        if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
-            follower_reports.accepted(self.target.0, request.vote, sent);
-        }
-        Ok(answer)
+        _: RPCOption,
+    ) -> RpcResult<AppendResult<TypeConfig>> {
+        let mut answers = self.pipeline(stream::iter([request])).await?.boxed();
+        answers.next().await.unwrap_or_else(|| Err(unanswered()))
     }
 
     fn stream_append<'s, S>(
@@ -135,17 +145,17 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     async fn vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
-        self.call(RPCTypes::Vote, wire::VOTE, wire::encode(&request), option.soft_ttl()).await
+        self.request_vote(wire::VOTE, &request).await
     }
 
     async fn pre_vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
-        self.call(RPCTypes::Vote, wire::PRE_VOTE, wire::encode(&request), option.soft_ttl()).await
+        self.request_vote(wire::PRE_VOTE, &request).await
     }
 
     async fn full_snapshot(
@@ -165,9 +175,12 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> RpcResult<openraft::raft::TransferLeaderResponse<TypeConfig>> {
-        let body = wire::encode(&request);
-        self.call(RPCTypes::TransferLeader, wire::TRANSFER_LEADER, body, option.soft_ttl()).await
+        _: RPCOption,
+    ) -> RpcResult<TransferLeaderResponse<TypeConfig>> {
+        let body = wire::encode(&TransferOrder::from(request));
+        let timeout = self.durable_response_timeout();
+        self.call(RPCTypes::TransferLeader, wire::TRANSFER_LEADER, body, timeout)
+            .await
+            .map(from_transfer_reply)
     }
 }

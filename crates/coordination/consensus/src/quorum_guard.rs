@@ -1,11 +1,12 @@
 //! Pauses the messages of a leader that no majority answers.
 //!
 //! A leader that can send but not receive would otherwise prevent a new election for ever: each of its messages renews
-//! the lease at its followers, while it commits nothing. openraft pauses the heartbeats of such a leader, but not its
-//! attempts to send entries; this pauses both.
+//! the lease at its followers, while it commits nothing. openraft can pause such a leader too, but does so as
+//! soon as its lease is over: after one stall of the process, and after each election on slow disks. This waits longer.
 
 use std::time::Duration;
 
+use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -16,11 +17,11 @@ use crate::group::RunningGroup;
 const LEASES_BEFORE_PAUSE: u32 = 2;
 
 /// Length of the pause in leases: one to expire, the rest to elect another leader.
-const LEASES_OF_PAUSE: u32 = 3;
+const LEASES_OF_PAUSE: u32 = 2;
 
-/// Number of leases after a pause in which no other starts: openraft itself rarely sends to lost followers. Without this, one
-/// pause would follow the other, and no follower could ever answer.
-const LEASES_BETWEEN_PAUSES: u32 = 6;
+/// Number of leases after a pause in which no other starts. Without this, one pause would follow the other, and no follower
+/// could ever answer.
+const LEASES_BETWEEN_PAUSES: u32 = 4;
 
 /// Whether this leader currently pauses its messages.
 #[derive(Default)]
@@ -61,9 +62,10 @@ pub(crate) async fn watch(running: &RunningGroup, lease: Duration) {
             leading_since = Some((term, Instant::now()));
         }
         let since = leading_since.map_or(Duration::ZERO, |(_, since)| since.elapsed());
-        let since_confirmed =
-            running.follower_reports.confirmed_at(&metrics).map_or(since, |confirmed| confirmed.elapsed());
-        if since_confirmed > lease * LEASES_BEFORE_PAUSE && !running.quorum_guard.ended_recently(lease) {
+        let confirmed = metrics.last_quorum_acked.map(|confirmed| confirmed.into_inner().elapsed());
+        let since_confirmed = confirmed.map_or(since, |confirmed| confirmed.min(since));
+        let timeout = lease * LEASES_BEFORE_PAUSE + running.election_timer.disk_allowance();
+        if since_confirmed > timeout && !running.quorum_guard.ended_recently(lease) {
             tracing::warn!(group = %running.id, term, ?since_confirmed, "no quorum; leader pauses messages");
             running.quorum_guard.pause_for(lease * LEASES_OF_PAUSE);
         }

@@ -3,21 +3,22 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use openraft::LinearizerOption;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
+use openraft::{LinearizerOption, RaftMetrics};
 
 use crate::api::TransportError;
 use crate::error::ConsensusError;
 use crate::group::RaftGroup;
+use crate::types::TypeConfig;
 use crate::wire;
 
 impl RaftGroup {
     /// Returns once this node's state holds everything acknowledged before the call.
     ///
-    /// A leader relies on its lease: a majority confirmed it within half of the lease. Clocks may be wrong, but must
-    /// run at the right rate; a pause between checking the clock and reading does no harm, since the state only grows.
-    /// Other replicas ask the leader for the index and wait until they have applied it, which costs one message.
+    /// A leader waits until a majority has confirmed a message that it sent after the call (ReadIndex), which needs no clock.
+    /// Its lease is a shortcut: it skips that while the last confirmation is so recent that no follower can have voted for
+    /// another node. Other replicas ask the leader for the index and wait until they have applied it, which costs one message.
     ///
     /// # Errors
     /// [`ConsensusError::NotLeader`] if no leader is known, [`ConsensusError::NoQuorum`], [`ConsensusError::Timeout`],
@@ -50,15 +51,17 @@ impl RaftGroup {
         // A successor is elected without waiting for the lease, and a leader that no longer votes names one by itself.
         let keeps_lease = metrics.current_term > running.transferred_term.load(Ordering::SeqCst)
             && metrics.membership_config.voter_ids().any(|voter| voter == metrics.id);
-        let is_confirmed = || {
-            let confirmed = running.follower_reports.confirmed_at(&metrics);
-            confirmed.is_some_and(|confirmed| confirmed.elapsed() <= self.inner.election_max / 2)
-        };
         metrics.running_state.is_ok()
             && metrics.state.is_leader()
             && is_current
             && keeps_lease
-            && is_confirmed()
+            && self.holds_lease(&metrics)
+    }
+
+    /// A pause between this check and the read does no harm, since the state only grows.
+    fn holds_lease(&self, metrics: &RaftMetrics<TypeConfig>) -> bool {
+        let unconfirmed = self.inner.running.follower_reports.unconfirmed_for(metrics);
+        unconfirmed.is_some_and(|unconfirmed| unconfirmed <= self.inner.read_lease)
     }
 
     /// Returns the maximum staleness of this node's state: it holds everything acknowledged longer ago than that.
@@ -81,9 +84,12 @@ impl RaftGroup {
     /// Returns the index that must be applied before a read that starts now, if this node leads.
     pub(crate) async fn read_index(&self) -> Result<u64, ConsensusError> {
         let running = &self.inner.running;
-        let lease = self.inner.election_max;
         let group = running.id;
-        let option = LinearizerOption::new(Some(lease / 2), true).with_wait_timeout(lease);
+        let holds_lease = self.holds_lease(&running.raft.metrics().borrow_watched());
+        // With an age of zero, openraft accepts only the responses to messages that it sends from now on.
+        let confirmation_age_max = if holds_lease { self.inner.read_lease } else { Duration::ZERO };
+        let option = LinearizerOption::new(Some(confirmation_age_max), true)
+            .with_wait_timeout(self.inner.election_timeout);
         let linearizer = running.raft.get_read_linearizer(option).await.map_err(|error| match error {
             RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)) => {
                 running.not_leader(&forward)
@@ -93,14 +99,6 @@ impl RaftGroup {
             }
             RaftError::Fatal(fatal) => running.stopped(fatal),
         })?;
-        // Checked after the index is known: openraft may have accepted older responses.
-        let confirmed = running.follower_reports.confirmed_within(lease / 2);
-        let mut confirmed = std::pin::pin!(confirmed);
-        if futures::poll!(&mut confirmed).is_pending() {
-            running.raft.trigger().heartbeat().await.map_err(|fatal| running.stopped(fatal))?;
-            let waited = tokio::time::timeout(lease, confirmed).await;
-            waited.map_err(|_| ConsensusError::NoQuorum { group })?;
-        }
         Ok(linearizer.read_log_id().index())
     }
 

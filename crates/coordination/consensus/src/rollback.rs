@@ -39,7 +39,9 @@ enum LogTrust {
 /// The response to [`wire::POSITION`].
 #[derive(Serialize, Deserialize)]
 struct ReplicaPosition {
+    #[serde(with = "crate::layout")]
     last: Option<LogId>,
+    #[serde(with = "crate::layout")]
     vote: RaftVote,
     /// The last entry that the asking node confirmed to this one under that vote; `None` unless this one leads.
     confirmed_index: Option<u64>,

@@ -1,6 +1,6 @@
 //! openraft's runtime: tokio with seeded random numbers and aligned timers.
 //!
-//! Each group checks its clock several times per heartbeat. Without alignment the groups of a node would do so one
+//! Each group has timers for its heartbeats and elections. Without alignment those of a node's groups would end one
 //! after the other, and each time wake a thread, a connection and another node for one small message. Here they all
 //! wait for the next common tick, so that their messages are sent together.
 
@@ -13,7 +13,7 @@ use openraft::rt::deterministic_rng::DeterministicRng;
 use openraft::{AsyncRuntime, OptionalSend};
 use openraft_rt_tokio::{TokioInstant, TokioRuntime};
 
-/// Interval between common ticks: about that of a group's own, a fifth of a heartbeat, so that all groups use each.
+/// Interval between common ticks: a fifth of a heartbeat, so that each delays a timer little and serves many groups.
 const GRID: Duration = Duration::from_millis(75);
 
 /// The runtime of all groups. Code that starts openraft tasks must run within [`RaftRuntime::scope`].

@@ -18,9 +18,9 @@ use openraft::raft::SnapshotResponse;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::network::{PeerClient, RaftSnapshot, RpcResult};
+use crate::network::{PeerClient, RpcResult};
 use crate::snapshot::SnapshotFile;
-use crate::types::{RaftVote, TypeConfig};
+use crate::types::{RaftSnapshot, RaftVote, TypeConfig};
 use crate::wire::{self, SnapshotPart, SnapshotPosition, SnapshotReply};
 
 /// Maximum bytes of a snapshot in one message.

@@ -45,6 +45,7 @@ pub(crate) struct SnapshotStore {
 /// Follows the stream in the file.
 #[derive(Serialize, Deserialize)]
 struct SnapshotDescription {
+    #[serde(with = "crate::layout")]
     meta: SnapshotMeta,
     files: Vec<FileName>,
 }

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use wal::{GroupLog, Wal, WalError};
 
+use crate::elections::ElectionTimer;
 use crate::types::{
     LogId, RaftEntry, RaftVote, TypeConfig, from_wal_entry, from_wal_id, from_wal_vote, to_wal_entry,
     to_wal_id, to_wal_vote,
@@ -37,6 +38,7 @@ const APPEND_BYTES: u64 = 1 << 20;
 pub(crate) struct LogStore {
     log: GroupLog,
     wal: Arc<Wal>,
+    election_timer: Arc<ElectionTimer>,
 }
 
 fn to_io(error: WalError) -> io::Error {
@@ -58,8 +60,8 @@ fn bounds(range: &impl RangeBounds<u64>) -> Range<u64> {
 }
 
 impl LogStore {
-    pub(crate) fn new(wal: Arc<Wal>, log: GroupLog) -> Self {
-        Self { log, wal }
+    pub(crate) fn new(wal: Arc<Wal>, log: GroupLog, election_timer: Arc<ElectionTimer>) -> Self {
+        Self { log, wal, election_timer }
     }
 
     async fn read(&self, range: Range<u64>, bytes_max: u64) -> io::Result<Vec<RaftEntry>> {
@@ -184,7 +186,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let _ = sender.send(outcome);
         });
         self.log.save_vote(to_wal_vote(vote), done).map_err(to_io)?;
-        durable.await.map_err(io::Error::other)?.map_err(to_io)
+        self.election_timer.while_saving(vote, durable).await.map_err(io::Error::other)?.map_err(to_io)
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {

@@ -9,18 +9,20 @@ use std::io;
 use bytes::{BufMut, Bytes, BytesMut};
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::{EmptyNode, Entry, EntryPayload};
-use serde::{Deserialize, Serialize};
+
+use crate::layout::Layout;
+use crate::snapshot::SnapshotFile;
 
 const TAG_BLANK: u8 = 0;
 const TAG_COMMAND: u8 = 1;
 const TAG_MEMBERSHIP: u8 = 2;
 
 /// A proposed command, preceded by its tag.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) struct TaggedCommand(Bytes);
 
 /// Response of the state machine.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct MachineResponse(pub(crate) Bytes);
 
 mod declared {
@@ -40,11 +42,13 @@ mod declared {
 
 pub(crate) use declared::TypeConfig;
 
-pub(crate) type RaftEntry = Entry<LeaderId<u64, u64>, EntryPayload<TaggedCommand, u64, EmptyNode>>;
+pub(crate) type Membership = openraft::Membership<u64, EmptyNode>;
+pub(crate) type RaftEntry = Entry<LeaderId<u64, u64>, EntryPayload<TaggedCommand, Membership>>;
 pub(crate) type LogId = openraft::LogId<LeaderId<u64, u64>>;
 pub(crate) type RaftVote = openraft::Vote<LeaderId<u64, u64>>;
-pub(crate) type StoredMembership = openraft::StoredMembership<LeaderId<u64, u64>, u64, EmptyNode>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<LeaderId<u64, u64>, u64, EmptyNode>;
+pub(crate) type StoredMembership = openraft::StoredMembership<LeaderId<u64, u64>, Membership>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<LeaderId<u64, u64>, Membership>;
+pub(crate) type RaftSnapshot = openraft::Snapshot<LeaderId<u64, u64>, Membership, SnapshotFile>;
 
 impl TaggedCommand {
     /// Prepends the tag to a command.
@@ -74,25 +78,25 @@ impl fmt::Display for TaggedCommand {
 }
 
 /// Encodes the payload of an entry.
-pub(crate) fn encode_payload(payload: &EntryPayload<TaggedCommand, u64, EmptyNode>) -> Bytes {
+pub(crate) fn encode_payload(payload: &EntryPayload<TaggedCommand, Membership>) -> Bytes {
     match payload {
         EntryPayload::Blank => Bytes::from_static(&[TAG_BLANK]),
         EntryPayload::Normal(command) => command.0.clone(),
         EntryPayload::Membership(membership) => {
-            let bytes = postcard::to_extend(membership, vec![TAG_MEMBERSHIP]);
+            let bytes = postcard::to_extend(&membership.to_form(), vec![TAG_MEMBERSHIP]);
             Bytes::from(bytes.expect("a membership always encodes into a vector"))
         }
     }
 }
 
 /// Decodes the payload of an entry.
-pub(crate) fn decode_payload(bytes: Bytes) -> io::Result<EntryPayload<TaggedCommand, u64, EmptyNode>> {
+pub(crate) fn decode_payload(bytes: Bytes) -> io::Result<EntryPayload<TaggedCommand, Membership>> {
     let malformed = |reason: String| io::Error::new(io::ErrorKind::InvalidData, reason);
     match bytes.first() {
         Some(&TAG_BLANK) if bytes.len() == 1 => Ok(EntryPayload::Blank),
         Some(&TAG_COMMAND) => Ok(EntryPayload::Normal(TaggedCommand(bytes))),
         Some(&TAG_MEMBERSHIP) => postcard::from_bytes(&bytes[1..])
-            .map(EntryPayload::Membership)
+            .map(|form| EntryPayload::Membership(Membership::from_form(form)))
             .map_err(|error| malformed(format!("malformed membership entry: {error}"))),
         tag => Err(malformed(format!("malformed entry of tag {tag:?}"))),
     }

@@ -1,5 +1,5 @@
-//! Background tasks of a running group: publish leader changes, take due snapshots, pause a leader without a quorum,
-//! depose a leader whose successor does not take over, and finish interrupted membership changes.
+//! Background tasks of a running group: publish leader changes, start elections, take due snapshots, pause a leader without a
+//! quorum, depose a leader whose successor does not take over, and finish interrupted membership changes.
 //!
 //! The tasks end when the group stops; [`crate::RaftGroup::stop`] waits for that.
 
@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use crate::api::GroupLeader;
 use crate::group::RunningGroup;
 use crate::types::from_wal_vote;
-use crate::{members, quorum_guard, rollback};
+use crate::{elections, members, quorum_guard, rollback};
 
 /// Runs all tasks until the group stops.
 pub(crate) async fn run(running: RunningGroup, leadership: watch::Sender<GroupLeader>, lease: Duration) {
@@ -27,7 +27,8 @@ pub(crate) async fn run(running: RunningGroup, leadership: watch::Sender<GroupLe
         () = depose_if_transfer_failed(&running, lease) => {}
         () = members::finish_changes(&running, lease) => {}
         () = rollback::watch(&running, lease) => {}
-        () = allow_elections_when_caught_up(&running, lease) => {}
+        () = elections::run(&running) => {}
+        () = resume_returned_followers(&running) => {}
     }
     leadership.send_modify(|now| now.leader = None);
 }
@@ -49,7 +50,7 @@ async fn publish_leader_changes(running: &RunningGroup, leadership: &watch::Send
 }
 
 /// Turns a leader into a follower if it transferred its leadership and no node took over: it would refuse all commands for
-/// ever, and the others may lack entries that only it has.
+/// ever, and the others may lack entries that only it has. openraft does this only as part of its election timer, which is off.
 async fn depose_if_transfer_failed(running: &RunningGroup, lease: Duration) {
     let mut successors = running.successor.subscribe();
     let led = || {
@@ -73,20 +74,24 @@ async fn depose_if_transfer_failed(running: &RunningGroup, lease: Duration) {
         let vote = from_wal_vote(wal::SavedVote { term, node: successor.0, committed: false });
         let last = running.raft.with_raft_state(|state| state.log_ids.last().copied()).await;
         if let Ok(last_log_id) = last {
+            let request = VoteRequest { vote, last_log_id, leadership_transfer_from: before };
             // Fails only if the group has stopped.
-            let _ = running.raft.vote(VoteRequest { vote, last_log_id, leadership_transfer: true }).await;
+            let _ = running.raft.vote(request).await;
         }
     }
     std::future::pending().await
 }
 
-/// Lets a recreated or copied replica start elections once it holds everything that it had before.
-async fn allow_elections_when_caught_up(running: &RunningGroup, lease: Duration) {
-    while !running.promises.are_kept_by(&running.log) || !running.vote_guard.is_trusted() {
-        tokio::time::sleep(lease).await;
+/// Sends entries at once to a follower that answers a heartbeat again. Otherwise the backoff of its absence would delay them, and
+/// with them all commands if it completes the majority.
+async fn resume_returned_followers(running: &RunningGroup) {
+    loop {
+        running.follower_reports.returned.notified().await;
+        let all_followers = [];
+        if running.raft.trigger().reset_backoff(all_followers).await.is_err() {
+            return;
+        }
     }
-    running.raft.runtime_config().elect(true);
-    std::future::pending().await
 }
 
 /// Takes a snapshot whenever enough was applied since the last one.

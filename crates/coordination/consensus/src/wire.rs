@@ -5,25 +5,34 @@
 //! ```
 //! The rest of an append message is the payloads of its entries, as they are in the log; the rest of a snapshot message
 //! is a part of one of its files. Neither is copied on decoding. The rest of a response in a stream may be
-//! [`RECREATED`]. Other messages have no rest.
+//! [`RECREATED`]. A request for a vote may have one too, see [`votes`].
+//!
+//! Heads keep their bytes in all releases. Something new goes into the rest, which earlier releases ignore, or into a new
+//! kind of message, which they refuse.
+
+pub(crate) mod votes;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use openraft::raft::AppendEntriesRequest;
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::contact::LeaderReport;
+use crate::contact::{FollowerReport, LeaderReport};
 use crate::files::FileName;
+use crate::layout::Layout;
 use crate::types::{LogId, RaftEntry, RaftVote, TypeConfig, decode_payload, encode_payload};
 
 pub(crate) const VOTE: u32 = 1;
 pub(crate) const PRE_VOTE: u32 = 2;
+/// Sent only in streams.
 pub(crate) const APPEND: u32 = 3;
 pub(crate) const SNAPSHOT: u32 = 4;
 pub(crate) const TRANSFER_LEADER: u32 = 5;
 pub(crate) const READ_INDEX: u32 = 6;
 /// Asks where a replica's log ends. Releases before 0.3.0 refuse it, which counts as no answer.
 pub(crate) const POSITION: u32 = 7;
+/// Asks a node how slow it is. Releases before 0.4.0 refuse it.
+pub(crate) const PROBE: u32 = 8;
 
 /// Says that the follower replaces a deleted replica and keeps its promises. Release 0.1.0 ignores it, and never sends it.
 pub(crate) const RECREATED: &[u8] = &[1];
@@ -36,17 +45,58 @@ pub(crate) type MalformedReason = String;
 /// Head of an append message.
 #[derive(Serialize, Deserialize)]
 struct AppendHead {
+    #[serde(with = "crate::layout")]
     vote: RaftVote,
+    #[serde(with = "crate::layout")]
     previous: Option<LogId>,
+    #[serde(with = "crate::layout")]
     leader_commit: Option<LogId>,
     leader_report: LeaderReport,
-    entries: Vec<(LogId, u32)>,
+    /// The id of each entry, and the length of its payload.
+    entries: Vec<(<LogId as Layout>::Form, u32)>,
+}
+
+/// Head of the response to an append message.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct AppendReply {
+    /// The last entry that the follower now shares with the leader.
+    matched: Result<<Option<LogId> as Layout>::Form, AppendRefusal>,
+    pub(crate) report: FollowerReport,
+}
+
+/// Why a follower takes no entries.
+#[derive(Serialize, Deserialize)]
+enum AppendRefusal {
+    /// It lacks the entry that they follow.
+    Conflict(#[serde(with = "crate::layout")] LogId),
+    /// It has voted for a later leader.
+    HigherVote(#[serde(with = "crate::layout")] RaftVote),
+}
+
+impl AppendReply {
+    pub(crate) fn new(result: &AppendResult<TypeConfig>, report: FollowerReport) -> Self {
+        let matched = match result {
+            Ok(matched) => Ok(matched.to_form()),
+            Err(AppendError::Conflict { log_id, .. }) => Err(AppendRefusal::Conflict(*log_id)),
+            Err(AppendError::HigherVote(vote)) => Err(AppendRefusal::HigherVote(*vote)),
+        };
+        Self { matched, report }
+    }
+
+    pub(crate) fn result(&self) -> AppendResult<TypeConfig> {
+        match self.matched {
+            Ok(matched) => Ok(Layout::from_form(matched)),
+            Err(AppendRefusal::Conflict(log_id)) => Err(AppendError::Conflict { log_id, hint: None }),
+            Err(AppendRefusal::HigherVote(vote)) => Err(AppendError::HigherVote(vote)),
+        }
+    }
 }
 
 /// Head of a message with a part of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SnapshotPart {
     /// Vote of the leader that sends the snapshot.
+    #[serde(with = "crate::layout")]
     pub(crate) vote: RaftVote,
     /// Snapshot to which the part belongs.
     pub(crate) snapshot: SnapshotId,
@@ -60,6 +110,7 @@ pub(crate) struct SnapshotPart {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SnapshotId {
     /// Last entry that it covers.
+    #[serde(with = "crate::layout")]
     pub(crate) last_log_id: Option<LogId>,
     /// Length of the snapshot's own file.
     pub(crate) total_bytes: u64,
@@ -82,7 +133,7 @@ pub(crate) enum SnapshotReply {
     /// A leader with a later term is sending.
     Refused,
     /// Everything is installed; this is the receiver's current vote.
-    Installed(RaftVote),
+    Installed(#[serde(with = "crate::layout")] RaftVote),
 }
 
 /// Encodes a message without a rest.
@@ -122,7 +173,12 @@ pub(crate) fn encode_append(
         previous: request.prev_log_id,
         leader_commit: request.leader_commit,
         leader_report,
-        entries: request.entries.iter().zip(&payloads).map(|(entry, p)| (entry.log_id, length(p))).collect(),
+        entries: request
+            .entries
+            .iter()
+            .zip(&payloads)
+            .map(|(entry, p)| (entry.log_id.to_form(), length(p)))
+            .collect(),
     };
     let rest_bytes = payloads.iter().map(Bytes::len).sum();
     encode_with(&head, rest_bytes, |out| payloads.iter().for_each(|payload| out.put_slice(payload)))
@@ -139,7 +195,7 @@ pub(crate) fn decode_append(
             return Err("ends within an entry".to_owned());
         }
         let payload = decode_payload(rest.split_to(length as usize)).map_err(|error| error.to_string())?;
-        entries.push(RaftEntry { log_id, payload });
+        entries.push(RaftEntry { log_id: LogId::from_form(log_id), payload });
     }
     let follows = |pair: &[RaftEntry]| pair[1].log_id.index == pair[0].log_id.index + 1;
     if !rest.is_empty() || !entries.windows(2).all(follows) {
@@ -190,6 +246,23 @@ mod tests {
         assert_eq!(leader_report, LeaderReport::default());
         assert_eq!(format!("{read:?}"), format!("{:?}", request()));
         assert_eq!(read.entries, request().entries);
+    }
+
+    #[test]
+    fn appends_have_the_bytes_of_earlier_releases() {
+        let head = [3, 2, 1, 1, 3, 2, 6, 0, 0, 0, 0, 3, 3, 2, 7, 1, 3, 2, 8, 10, 3, 2, 9, 10];
+        let payloads = b"\x00\x01a command\x02\x01\x03\x01\x02\x03\x03\x01\x02\x03";
+        let expected = [&[24, 0, 0, 0], &head[..], payloads].concat();
+        assert_eq!(encode_append(&request(), LeaderReport::default()), expected);
+        for (result, expected) in [
+            (Ok(Some(id(9))), [0, 1, 3, 2, 9]),
+            (Err(AppendError::Conflict { log_id: id(6), hint: None }), [1, 0, 3, 2, 6]),
+            (Err(AppendError::HigherVote(request().vote)), [1, 1, 3, 2, 1]),
+        ] {
+            let bytes = encode(&AppendReply::new(&result, FollowerReport::default()));
+            assert_eq!(bytes, [&[9, 0, 0, 0], &expected[..], &[0; 4]].concat());
+            assert_eq!(decode::<AppendReply>(&bytes).unwrap().0.result(), result);
+        }
     }
 
     #[test]

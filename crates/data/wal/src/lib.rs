@@ -27,6 +27,7 @@ mod recovery;
 mod replay;
 mod segment;
 mod spares;
+mod sync_times;
 pub mod types;
 mod upkeep;
 mod wal;

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -24,6 +25,7 @@ use crate::mark::{DurableMark, MARK_NAME};
 use crate::queue::{AppendAdmission, CommandQueue, LogOperation};
 use crate::recovery::{RecoveredLog, recover};
 use crate::spares::SpareSegments;
+use crate::sync_times::SyncTimes;
 use crate::types::{Done, GroupId};
 use crate::upkeep::is_full;
 use crate::writer::{GroupMeta, LogWriter, first_header, start_segment};
@@ -49,6 +51,7 @@ pub(crate) struct StatCounters {
     pub(crate) durable_lsn: AtomicU64,
     pub(crate) segments: AtomicU64,
     pub(crate) spares: AtomicU64,
+    pub(crate) sync_times: SyncTimes,
 }
 
 /// Statistics of the log since it was opened.
@@ -299,6 +302,12 @@ impl Wal {
             queued_bytes: self.queue.bytes(),
             cached_bytes: read(&self.groups.cached_bytes),
         }
+    }
+
+    /// Returns how long the disk takes to make a batch durable: the median of the last few, or as long as the writer has been
+    /// waiting for it now. Zero if nothing was synced for a minute.
+    pub fn sync_time(&self) -> Duration {
+        self.stats.sync_times.current()
     }
 
     /// Stops accepting commands, and returns once everything accepted is written and the writer has ended.

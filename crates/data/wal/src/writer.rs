@@ -129,6 +129,7 @@ impl LogWriter {
         loop {
             self.keep_up().map_err(alone)?;
             let wait = self.needs_attention().then_some(IDLE_SYNC);
+            self.stats.sync_times.rest();
             let Some(commands) = self.queue.take(self.config.batch_bytes_max, wait).await else {
                 return self.sync().and_then(|()| self.sync_mark()).map_err(alone);
             };
@@ -152,6 +153,7 @@ impl LogWriter {
     }
 
     async fn cycle(&mut self, commands: Vec<QueuedCommand>) -> Result<(), (Vec<QueuedCommand>, WalError)> {
+        self.stats.sync_times.begin();
         let mut placed = Vec::new();
         if let Err(error) = self.write(&commands, &mut placed) {
             return Err((commands, error));
@@ -296,6 +298,7 @@ impl LogWriter {
             let head = self.head();
             head.file.sync().map_err(WalError::io("sync", &head.name()))?;
             self.stats.syncs.fetch_add(1, Ordering::Relaxed);
+            self.stats.sync_times.synced();
             self.durable_lsn = self.next_lsn - 1;
             self.stats.durable_lsn.store(self.durable_lsn, Ordering::Relaxed);
             self.mark.durable_upto = self.durable_lsn;

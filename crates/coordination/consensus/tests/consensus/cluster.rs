@@ -356,14 +356,14 @@ async fn a_leader_leaves_only_after_an_interrupted_change_has_ended() {
     let others = |last: u64| (1..=last).filter(|node| *node != leader).map(NodeId).collect::<BTreeSet<_>>();
 
     // The caller goes away after the first of the two steps.
-    assert!(group.change_members(&others(3), &group.members()).now_or_never().is_none());
+    assert!(group.change_members(&others(4), &group.members()).now_or_never().is_none());
     cluster.until(|| group.members().is_joint && group.members().is_committed).await;
-    let early = group.change_members(&others(4), &group.members()).await;
+    let early = group.change_members(&others(3), &group.members()).await;
     assert!(matches!(early, Err(ConsensusError::Membership { .. })), "{early:?}");
 
     let successor = cluster.nodes[&cluster.leader_other_than(&[leader]).await].group.clone();
     cluster.until(|| !successor.members().is_joint && successor.members().is_committed).await;
-    assert_eq!(successor.members().voters, others(3));
+    assert_eq!(successor.members().voters, others(4));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

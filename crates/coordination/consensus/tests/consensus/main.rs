@@ -6,5 +6,6 @@ mod cluster;
 mod old_disks;
 mod recreated;
 mod simulation;
+mod slow;
 mod support;
 mod transfers;

@@ -151,6 +151,8 @@ pub(crate) struct TestNetwork {
     snapshot_bytes: AtomicU64,
     /// Source of message delays; `None` delivers at once.
     delays: Mutex<Option<SeededRandom>>,
+    /// Added to the delay of each message.
+    pub(crate) latency: Mutex<Duration>,
 }
 
 impl TestNetwork {
@@ -161,7 +163,8 @@ impl TestNetwork {
     async fn delay(&self) {
         let micros = self.delays.lock().as_mut().map(|random| random.below(3000));
         if let Some(micros) = micros {
-            tokio::time::sleep(Duration::from_micros(micros)).await;
+            let latency = *self.latency.lock();
+            tokio::time::sleep(Duration::from_micros(micros) + latency).await;
         }
     }
 }
@@ -298,8 +301,7 @@ impl TestCluster {
     pub(crate) fn config(&self, node: u64) -> HostConfig {
         let mut config = HostConfig::new(NodeId(node), "not used");
         config.heartbeat = Duration::from_millis(100);
-        config.election_min = Duration::from_millis(300);
-        config.election_max = Duration::from_millis(600);
+        config.election_timeout = Duration::from_millis(600);
         config.retry = (Duration::from_millis(20), Duration::from_millis(200));
         config.wal = WalConfig {
             segment_bytes: 1 << 20,
@@ -374,7 +376,19 @@ impl TestCluster {
 
     /// Polls for a condition that no watch reports.
     pub(crate) async fn until(&self, holds: impl Fn() -> bool) {
+        let began = tokio::time::Instant::now();
         while !holds() {
+            let statuses = || {
+                self.nodes
+                    .values()
+                    .map(|node| (node.group.status(), node.group.members()))
+                    .collect::<Vec<_>>()
+            };
+            assert!(
+                began.elapsed() < Duration::from_secs(120),
+                "the condition never holds: {:?}",
+                statuses()
+            );
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }

@@ -39,12 +39,17 @@ async fn fill(seed: u64) {
         if new.status().applied_index >= covered {
             break;
         }
+        // After a break the newest snapshot is sent, so the log stays from that one on.
+        let status = group.status();
+        assert!(
+            number == 0 || status.purged_index < status.snapshot_index,
+            "the log stays for whoever is being filled"
+        );
         cluster.isolate_from(NEW, leader);
         let command = format!("meanwhile {number}");
         cluster.propose(&command).await;
         all.push(command);
         group.snapshot().await.unwrap();
-        assert!(group.status().purged_index <= covered, "the log stays for whoever is being filled");
         cluster.heal();
     }
     cluster.agree_on(&all).await;

@@ -1,0 +1,112 @@
+//! Measures the round trips between nodes, and tells each how slow the others' disks and networks are.
+//!
+//! A probe touches neither a group nor a disk, so its time is that of the network and of the two processes.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use futures::future::join_all;
+use model::NodeId;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use wal::GroupId;
+
+use crate::api::{RaftTransport, TransportError};
+use crate::wire;
+
+/// A round trip is the median of this many probes, so that two late ones do not count.
+const PROBES_KEPT: usize = 5;
+
+/// What a node says about itself in its response to a probe.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeLatency {
+    /// Differs between two starts of the node's process.
+    pub start: u64,
+    /// How long a sync of its log takes.
+    pub sync: Duration,
+    /// The round trip within which it reaches half of the peers that answer it.
+    pub round_trip: Duration,
+}
+
+/// What probes have shown of another node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PeerLatency {
+    /// The usual round trip to it; `None` if it did not answer the last probe within the election timeout.
+    pub round_trip: Option<Duration>,
+    /// Its last response; `None` without one, and from releases before 0.4.0.
+    pub reported: Option<NodeLatency>,
+}
+
+/// The results of this node's probes.
+#[derive(Default)]
+pub(crate) struct PeerProbes(Mutex<BTreeMap<NodeId, ProbedPeer>>);
+
+#[derive(Default)]
+struct ProbedPeer {
+    round_trips: VecDeque<Duration>,
+    latency: PeerLatency,
+}
+
+/// Returns the median; the lower one of two.
+fn lower_median(times: impl Iterator<Item = Duration>) -> Option<Duration> {
+    let mut times: Vec<Duration> = times.collect();
+    times.sort_unstable();
+    times.get(times.len().checked_sub(1)? / 2).copied()
+}
+
+impl PeerProbes {
+    /// Probes these nodes once, and forgets all others.
+    pub(crate) async fn probe(
+        &self,
+        transport: &dyn RaftTransport,
+        nodes: &BTreeSet<NodeId>,
+        timeout: Duration,
+    ) -> BTreeMap<NodeId, PeerLatency> {
+        let answers = join_all(nodes.iter().map(|node| probe_one(transport, *node, timeout))).await;
+        let mut peers = self.0.lock();
+        peers.retain(|node, _| nodes.contains(node));
+        for (node, answer) in nodes.iter().zip(answers) {
+            let peer = peers.entry(*node).or_default();
+            let Some((round_trip, reported)) = answer else {
+                peer.latency = PeerLatency::default();
+                continue;
+            };
+            if peer.round_trips.len() == PROBES_KEPT {
+                peer.round_trips.pop_front();
+            }
+            peer.round_trips.push_back(round_trip);
+            peer.latency =
+                PeerLatency { round_trip: lower_median(peer.round_trips.iter().copied()), reported };
+        }
+        peers.iter().map(|(node, peer)| (*node, peer.latency)).collect()
+    }
+
+    /// Returns [`NodeLatency::round_trip`] of this node.
+    pub(crate) fn own_round_trip(&self) -> Duration {
+        lower_median(self.0.lock().values().filter_map(|peer| peer.latency.round_trip)).unwrap_or_default()
+    }
+
+    /// Returns how long a sync takes at another node; zero if that is unknown.
+    pub(crate) fn sync_time(&self, node: NodeId) -> Duration {
+        let reported = self.0.lock().get(&node).and_then(|peer| peer.latency.reported);
+        reported.unwrap_or_default().sync
+    }
+}
+
+/// Returns the round trip and the response; `None` without an answer.
+async fn probe_one(
+    transport: &dyn RaftTransport,
+    node: NodeId,
+    timeout: Duration,
+) -> Option<(Duration, Option<NodeLatency>)> {
+    let began = Instant::now();
+    let call = transport.call(node, GroupId::CONTROL, wire::PROBE, wire::encode(&()), timeout);
+    let reported = match tokio::time::timeout(timeout, call).await.ok()? {
+        Ok(body) => wire::decode(&body).ok().map(|(reported, _)| reported),
+        // The refusal of an earlier release is a round trip too.
+        Err(TransportError::Refused { .. }) => None,
+        Err(TransportError::Unreachable { .. } | TransportError::Timeout { .. }) => return None,
+    };
+    Some((began.elapsed(), reported))
+}
