@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cluster::command::FirstIngester;
 use cluster::{ClusterSettings, SeriesLimits};
-use consensus::{Disk, WalConfig};
+use consensus::{Disk, HostConfig, WalConfig};
 use discovery::kubernetes::OwnSet;
 use object_store::ObjectStore;
 use promql::Engine;
@@ -63,6 +63,8 @@ pub struct LogConfig {
 impl IngesterConfig {
     /// How long a membership lives by default.
     pub const LEASE: Duration = Duration::from_secs(10);
+    /// How long a replica waits for its leader by default.
+    pub const ELECTION_TIMEOUT: Duration = HostConfig::ELECTION_TIMEOUT;
     /// Five minutes: a machine that restarts is back by then, and filling a replica costs more than waiting for it.
     pub const REPLACE_AFTER: Duration = Duration::from_secs(300);
     /// An hour: problems with a new release show by then, and only new features wait for the level.
@@ -73,6 +75,10 @@ impl IngesterConfig {
     pub const FUTURE_MS_MAX: i64 = 600_000;
     /// Fifteen seconds: a query that takes longer to reach the head starts again with a new view.
     pub const PUBLISH_GRACE: Duration = Duration::from_secs(15);
+
+    pub(crate) fn election_timeout(&self) -> Duration {
+        self.norn.cluster.election_timeout_ms.map_or(Self::ELECTION_TIMEOUT, Duration::from_millis)
+    }
 
     pub(crate) fn replace_after(&self) -> Duration {
         self.norn.cluster.replace_after_ms.map_or(Self::REPLACE_AFTER, Duration::from_millis)

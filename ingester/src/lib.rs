@@ -5,7 +5,7 @@
 //! 2. [`admit`] finds out which node this disk belongs to; [`IngesterRole::build`] opens the Raft host and joins the control group.
 //! 3. [`IngesterRole::start`] spawns the workers: `founder`, the control leader's duties, one host that starts the shards the
 //!    control state places here, and for each shard a proposer, a cutter and a snapshotter (`shard`); for each group the
-//!    reconciler of its members (`membership`). `pushes` receives pushed samples. `limits` keeps new series out.
+//!    reconciler of its members (`membership`), which `health` tells who should lead. `pushes` receives pushed samples. `limits` keeps new series out.
 //!    [`bucket`] guards the right to the bucket, and [`shipping`] copies the logs there.
 //! 4. Shutdown stops accepting, hands leadership over where another replica is there, and closes the log.
 //!
@@ -21,6 +21,7 @@ mod disk_reserve;
 mod error;
 mod evaluate;
 mod founder;
+mod health;
 mod ingest_service;
 mod limits;
 mod membership;

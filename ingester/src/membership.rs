@@ -2,7 +2,8 @@
 //!
 //! A reconciler of small steps, each safe by itself: a future voter starts as a learner, and votes once it has caught up; then
 //! the leader reports the voters, and a node that is no longer in the placement deletes its replica. A leader that dies between
-//! two steps leaves nothing to clean up: the next one compares the same two lists. Leadership moves to the preferred leader.
+//! two steps leaves nothing to clean up: the next one compares the same two lists. Leadership moves to the preferred leader,
+//! unless that one is slow or has failed recently.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
+use crate::health::{ClusterHealth, Fitness};
 use crate::peer_status::replicas_at;
 
 /// The interval between rounds, while there is work to do and otherwise.
@@ -56,6 +58,7 @@ pub(crate) struct GroupMembership {
     pub(crate) group: RaftGroup,
     pub(crate) feed: Arc<ControlFeed>,
     pub(crate) session: Arc<ClusterSession>,
+    pub(crate) health: Arc<ClusterHealth>,
 }
 
 /// Why a step failed.
@@ -107,7 +110,9 @@ impl GroupMembership {
         };
         let lag = |node| self.group.lag_of(node).filter(|_| is_there(node));
         let disk_is_full = status.disk_is_full;
-        let view = GroupView { name: self.name, node: self.node, state, members, lag: &lag, disk_is_full };
+        let fitness = &|node| self.health.fitness(node);
+        let view =
+            GroupView { name: self.name, node: self.node, state, members, lag: &lag, fitness, disk_is_full };
         view.next(may_give_way)
     }
 
@@ -176,6 +181,7 @@ struct GroupView<'a> {
     members: &'a GroupMembers,
     /// How many entries a member lacks; `None` when it does not answer.
     lag: &'a dyn Fn(NodeId) -> Option<u64>,
+    fitness: &'a dyn Fn(NodeId) -> Fitness,
     /// Whether this node refuses writes because its disk is full.
     disk_is_full: bool,
 }
@@ -233,18 +239,25 @@ impl GroupView<'_> {
         if !placement.settled {
             return MembershipStep::Report(placement.epoch);
         }
-        let may_lead =
-            |node: &&NodeId| self.member(**node).is_some_and(|member| member.live && !member.draining);
+        self.successor(&placement.replicas, may_give_way)
+            .map_or(MembershipStep::Rest, MembershipStep::GiveWay)
+    }
+
+    /// Returns the replica that should lead in place of this one, if any. `replicas` are in the order of preference.
+    fn successor(&self, replicas: &[NodeId], may_give_way: bool) -> Option<NodeId> {
+        let stays = |node: &NodeId| self.member(*node).is_some_and(|member| member.live && !member.draining);
+        let mut staying = replicas.iter().copied().filter(stays);
+        if (self.fitness)(self.node) == Fitness::Slow {
+            let faster =
+                staying.filter(|node| (self.fitness)(*node) < Fitness::Slow && self.has_caught_up(*node));
+            return faster.min_by_key(|node| (self.fitness)(*node));
+        }
         // Which node leads the control group makes no difference, as long as it stays.
-        if self.name == GroupName::Control && may_lead(&&self.node) {
-            return MembershipStep::Rest;
+        if !may_give_way || (self.name == GroupName::Control && stays(&self.node)) {
+            return None;
         }
-        match placement.replicas.iter().find(may_lead) {
-            Some(preferred) if *preferred != self.node && may_give_way && self.has_caught_up(*preferred) => {
-                MembershipStep::GiveWay(*preferred)
-            }
-            _ => MembershipStep::Rest,
-        }
+        let preferred = staying.find(|node| *node == self.node || (self.fitness)(*node) == Fitness::Well);
+        preferred.filter(|node| *node != self.node && self.has_caught_up(*node))
     }
 
     /// Returns the nodes that receive the log without voting: in the control group, all other ingesters.
@@ -330,7 +343,8 @@ mod tests {
         let members =
             GroupMembers { voters: nodes(voters), learners: nodes(learners), ..GroupMembers::default() };
         let lag = |node: NodeId| Some(if behind.contains(&node.0) { 1000 } else { 0 });
-        GroupView { name, node: NodeId(1), state, members: &members, lag: &lag, disk_is_full: false }
+        let fitness = &|_| Fitness::Well;
+        GroupView { name, node: NodeId(1), state, members: &members, lag: &lag, fitness, disk_is_full: false }
             .next(true)
     }
 
@@ -431,12 +445,47 @@ mod tests {
             let lag = |node: NodeId| (!behind.contains(&node.0)).then_some(0);
             let name = SHARD;
             let node = NodeId(1);
-            GroupView { name, node, state: &state, members: &members, lag: &lag, disk_is_full: true }
+            let fitness = &|_| Fitness::Well;
+            GroupView { name, node, state: &state, members: &members, lag: &lag, fitness, disk_is_full: true }
                 .next(false)
         };
         assert_eq!(next(&[]), MembershipStep::GiveWay(NodeId(2)));
         assert_eq!(next(&[2]), MembershipStep::GiveWay(NodeId(3)));
         assert_eq!(next(&[2, 3]), MembershipStep::Wait, "a learner cannot lead");
+    }
+
+    #[test]
+    fn leadership_leaves_a_slow_node_at_once_and_returns_only_to_a_well_one() {
+        use Fitness::{Recovering, Slow, Unreachable, Well};
+        let state = state();
+        let members = GroupMembers { voters: nodes(&[1, 2, 3]), ..GroupMembers::default() };
+        for (name, fitness, may_give_way, expected) in [
+            (SHARD, [Slow, Well, Well], false, Some(3)),
+            (SHARD, [Slow, Well, Recovering], false, Some(2)),
+            (SHARD, [Slow, Recovering, Unreachable], false, Some(2)),
+            (SHARD, [Slow, Slow, Unreachable], true, None),
+            (SHARD, [Well, Well, Recovering], true, None),
+            (SHARD, [Well, Well, Well], true, Some(3)),
+            (GroupName::Control, [Slow, Well, Slow], false, Some(2)),
+        ] {
+            let of_node = &|node: NodeId| fitness[node.0 as usize - 1];
+            let lag = &|_| Some(0);
+            let node = NodeId(1);
+            let view = GroupView {
+                name,
+                node,
+                state: &state,
+                members: &members,
+                lag,
+                fitness: of_node,
+                disk_is_full: false,
+            };
+            assert_eq!(
+                view.successor(&[3, 1, 2].map(NodeId), may_give_way),
+                expected.map(NodeId),
+                "{fitness:?}"
+            );
+        }
     }
 
     #[test]

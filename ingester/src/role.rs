@@ -31,6 +31,7 @@ use crate::bucket::ClusterBucket;
 use crate::digest_service::DigestService;
 use crate::disk_reserve::{DiskMetrics, DiskReserve};
 use crate::founder::ClusterFounder;
+use crate::health::{ClusterHealth, HealthMetrics, HealthWatch};
 use crate::ingest_service::IngestService;
 use crate::limits::memory::HeadsMemory;
 use crate::limits::series_use::SeriesUse;
@@ -59,6 +60,7 @@ pub struct IngesterRole {
     pushes: PushReceivers,
     node: NodeId,
     host: Arc<RaftHost>,
+    health: Arc<ClusterHealth>,
     control: ControlPlane,
     bucket: ClusterBucket,
     addresses: Arc<PeerAddresses>,
@@ -134,6 +136,7 @@ impl IngesterRole {
             wanted: watch::Sender::new(None),
             context: context.clone(),
             host: Arc::new(host),
+            health: Arc::default(),
             shards,
             chunks_dir,
             data: Arc::new(Mutex::new(data)),
@@ -222,6 +225,7 @@ impl IngesterRole {
             node: self.node,
             context: self.context.clone(),
             host: self.host.clone(),
+            health: self.health.clone(),
             control: self.control.group.clone(),
             feed: self.control.feed.clone(),
             session: self.session.clone(),
@@ -277,6 +281,7 @@ impl IngesterRole {
             group: self.control.group.clone(),
             feed: self.control.feed.clone(),
             session: self.session.clone(),
+            health: self.health.clone(),
         };
         self.context.spawn("members of the control group", membership.run(shutdown()));
         let metrics = self.metrics.cluster.clone();
@@ -288,12 +293,14 @@ impl IngesterRole {
 
     fn local_node(&self) -> LocalNode {
         let shards = self.shards.clone();
+        let health = self.health.clone();
         let data = self.data.lock();
         LocalNode {
             has_seen_cluster: data.has_seen_cluster(),
             disk_id: data.disk_id(),
             founding: self.founding,
             shards: Box::new(move || shards.list().iter().map(|replica| shard_status(replica)).collect()),
+            health: Box::new(move || health.status()),
         }
     }
 
@@ -304,6 +311,15 @@ impl IngesterRole {
 
     fn start_reports(&self) {
         let shutdown = || self.context.shutdown();
+        let health = HealthWatch {
+            node: self.node,
+            host: self.host.clone(),
+            feed: self.control.feed.clone(),
+            health: self.health.clone(),
+            metrics: HealthMetrics::default(),
+        };
+        self.context.metrics().register(|registry| health.metrics.register(registry));
+        self.context.spawn("health", health.run(shutdown()));
         let heads_memory = HeadsMemory {
             bytes_max: self.config.heads_bytes_max,
             shards: self.shards.clone(),
@@ -377,8 +393,12 @@ async fn open_host(
     data: &DataDir,
     transport: Arc<GrpcTransport>,
 ) -> Result<RaftHost, ConsensusError> {
-    let raft =
-        HostConfig { wal: config.log.wal, is_copy: data.is_copy(), ..HostConfig::new(node, data.raft_dir()) };
+    let raft = HostConfig {
+        wal: config.log.wal,
+        is_copy: data.is_copy(),
+        election_timeout: config.election_timeout(),
+        ..HostConfig::new(node, data.raft_dir())
+    };
     match &config.log.disk {
         Some(disk) => RaftHost::open_on(raft, disk.clone(), transport).await,
         None => RaftHost::open(raft, transport).await,

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::{
-    BlockStatus, BlocksPage, ClusterSource, ClusterStatus, Completeness, HaPairStatus, JobStatus,
-    MemberStatus, OtherCluster, RaftStatus, ReplicaStatus, SeriesLimits, ShardStatus,
+    BlockStatus, BlocksPage, ClusterSource, ClusterStatus, Completeness, HaPairStatus, IngesterHealth,
+    JobStatus, MemberStatus, OtherCluster, RaftStatus, ReplicaStatus, SeriesLimits, ShardStatus,
 };
 use async_trait::async_trait;
 use cluster::{BlockState, ClusterMember, ControlState, GroupPlacement, MemberRole};
@@ -15,7 +15,7 @@ use futures::future::join_all;
 use model::{NodeId, ShardId, TimestampMs};
 use proto::connect::Connector;
 use proto::control::control_client::ControlClient;
-use proto::control::{GroupStatus, MemberSoftware, StatusRequest, StatusResponse};
+use proto::control::{GroupStatus, MemberSoftware, NodeHealth, StatusRequest, StatusResponse};
 use session::ClusterSession;
 use storage::StorageError;
 
@@ -37,7 +37,8 @@ pub(crate) struct ClusterOverview {
 
 /// Returns the status of a cluster, from its control state and a fresh report of each ingester.
 pub async fn cluster_status(state: &ControlState, connector: &Connector) -> ClusterStatus {
-    let IngesterReports { mut replicas, software, next_level, warnings } = ask_all(state, connector).await;
+    let IngesterReports { mut replicas, mut health, software, next_level, warnings } =
+        ask_all(state, connector).await;
     let ingesters = state.members.values().filter(|member| member.role == MemberRole::Ingester);
     let control = ingesters.map(|member| replica(state, CONTROL_GROUP, member.node, &mut replicas)).collect();
     let settings = state.settings.as_ref();
@@ -50,7 +51,7 @@ pub async fn cluster_status(state: &ControlState, connector: &Connector) -> Clus
         members: state
             .members
             .values()
-            .map(|reported| member(reported, software.get(&reported.node)))
+            .map(|reported| member(reported, software.get(&reported.node), health.remove(&reported.node)))
             .collect(),
         control,
         shards: shards(state, &mut replicas),
@@ -77,6 +78,7 @@ type ReplicaStatuses = HashMap<(u32, NodeId), RaftStatus>;
 #[derive(Default)]
 struct IngesterReports {
     replicas: ReplicaStatuses,
+    health: HashMap<NodeId, IngesterHealth>,
     /// The release of each member, and the highest level that it reads.
     software: HashMap<NodeId, (String, u32)>,
     next_level: String,
@@ -101,6 +103,7 @@ async fn ask_all(state: &ControlState, connector: &Connector) -> IngesterReports
             Ok(status) => {
                 let of_node = |group: GroupStatus| ((group.group, ingester.node), raft(group));
                 reported.replicas.extend(status.groups.into_iter().map(of_node));
+                reported.health.extend(status.health.map(|health| (ingester.node, to_health(state, health))));
                 // Only the leader of the control group knows the members' releases.
                 if !status.software.is_empty() {
                     let of_member = |one: MemberSoftware| (NodeId(one.node), (one.release, one.level));
@@ -170,7 +173,22 @@ fn raft(group: GroupStatus) -> RaftStatus {
     }
 }
 
-fn member(member: &ClusterMember, software: Option<&(String, u32)>) -> MemberStatus {
+fn to_health(state: &ControlState, health: NodeHealth) -> IngesterHealth {
+    let duration = |seconds| Duration::try_from_secs_f64(seconds).unwrap_or_default();
+    let mut round_trips = BTreeMap::new();
+    for peer in health.round_trips {
+        if let Some(member) = state.members.get(&NodeId(peer.node)) {
+            round_trips.insert(member.name.clone(), peer.seconds.map(duration));
+        }
+    }
+    IngesterHealth { fsync: duration(health.fsync_seconds), round_trips, problems: health.problems }
+}
+
+fn member(
+    member: &ClusterMember,
+    software: Option<&(String, u32)>,
+    health: Option<IngesterHealth>,
+) -> MemberStatus {
     MemberStatus {
         node: member.node.0,
         name: member.name.clone(),
@@ -181,6 +199,7 @@ fn member(member: &ClusterMember, software: Option<&(String, u32)>) -> MemberSta
         grpc_address: member.grpc_address.clone(),
         http_address: member.http_address.clone(),
         software: software.cloned(),
+        health,
     }
 }
 

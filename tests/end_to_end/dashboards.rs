@@ -436,7 +436,7 @@ async fn the_dashboard_asks_for_what_is_there() {
 }
 
 #[test]
-fn the_alerts_of_series_limits_say_who_is_affected() {
+fn the_alerts_say_who_is_affected() {
     let tests = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/end_to_end/data/chart_alerts.yml");
     let output = Command::new(env!("CARGO_BIN_EXE_norn")).args(["test", "rules", tests]).output();
     let output = output.expect("it starts");

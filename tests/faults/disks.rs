@@ -14,6 +14,32 @@ const DAMAGED_AT: u64 = 4096 + 64;
 const EIO: i64 = 5;
 
 #[tokio::test(flavor = "multi_thread")]
+async fn leadership_leaves_a_slow_disk_which_is_named_and_returns_when_it_is_well() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let cluster = FaultsCluster::start(dir.path(), ProcessHost::local(PROCESSES)).await;
+    let load = ClusterLoad::start(&cluster);
+    load.writable_since(load.now()).await;
+    // It is the preferred leader of shard 1.
+    let slow = 0;
+    cluster.switch(slow, FaultSwitch::SyncDelayMs, 1000);
+    until("a slow disk that leads nothing, and says so", async || {
+        let status = cluster.status(slow).await?;
+        let leads = status.groups.iter().any(|group| group.state == "leader");
+        let members = cluster.api().data("/api/v1/status/cluster", &[]).await?["members"].to_string();
+        if !leads && members.contains("its disk takes") { Ok(()) } else { Err(format!("{status:?}")) }
+    })
+    .await;
+    load.writable_since(load.now()).await;
+    cluster.switch(slow, FaultSwitch::SyncDelayMs, 0);
+    until("the return of its shard", async || {
+        let state = cluster.group(slow, 1).await?.state;
+        if state == "leader" { Ok(()) } else { Err(state) }
+    })
+    .await;
+    tell(format_args!("faults: one slow disk: {}", load.finish(&cluster).await));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn slow_and_failing_disks_lose_nothing() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut cluster = FaultsCluster::start(dir.path(), ProcessHost::local(PROCESSES)).await;

@@ -89,7 +89,8 @@ impl MemControl {
     /// Returns the services, as of a node that also hosts these shards.
     pub fn routes(&self, shards: Vec<GroupStatus>) -> Routes {
         let shards = Box::new(move || shards.clone());
-        let local = LocalNode { has_seen_cluster: false, disk_id: [0; 16], founding: 0, shards };
+        let health = Box::new(Default::default);
+        let local = LocalNode { has_seen_cluster: false, disk_id: [0; 16], founding: 0, shards, health };
         self.plane.routes(local, self.replica.stop.clone())
     }
 

@@ -211,6 +211,16 @@ export interface Member {
   release?: string;
   /** The highest cluster level that it reads. */
   level?: number;
+  /** Only of an ingester that answers. */
+  health?: IngesterHealth;
+}
+
+export interface IngesterHealth {
+  fsyncSeconds: number;
+  /** The ingesters with which it shares a group. One that does not answer has no round trip. */
+  peers: { name: string; roundTripSeconds?: number }[];
+  /** What is slow or cut; each text follows the ingester's name. */
+  problems: string[];
 }
 
 export interface Shard {

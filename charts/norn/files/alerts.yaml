@@ -23,6 +23,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A replica of shard {{ $labels.shard }} lacks {{ $value }} entries and does not catch up"
+      - alert: NornIngesterUnhealthy
+        expr: max by (namespace, pod, part, peer) (norn_ingester_unhealthy) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The {{ $labels.part }} of {{ $labels.pod }}{{ with $labels.peer }} to {{ . }}{{ end }} is slow or does not work
       - alert: NornReplicasShareZone
         expr: max by (namespace) (norn_cluster_groups_sharing_zone) > 0
         for: 1h

@@ -159,7 +159,7 @@ impl IngesterRole {
         let voters = group.members().voters.into_iter().filter(may_lead);
         // One that has just restarted may need longer to catch up than the transfer waits.
         let lags = |node: &NodeId| group.lag_of(*node).is_none_or(|lag| lag > LAG_MAX);
-        let Some(next) = voters.min_by_key(lags) else { return };
+        let Some(next) = voters.min_by_key(|node| (lags(node), self.health.fitness(*node))) else { return };
         let mut leadership = group.leadership();
         if group.transfer_leader(next).await.is_ok() {
             // An error means that the group has stopped, which is as good.

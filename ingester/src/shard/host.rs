@@ -29,6 +29,7 @@ use super::replica::ShardReplica;
 use super::splitter::ShardSplitter;
 use super::{proposer, snapshotter};
 use crate::bucket::ClusterBucket;
+use crate::health::ClusterHealth;
 use crate::limits::limiter;
 use crate::membership::GroupMembership;
 use crate::metrics::IngesterMetrics;
@@ -82,6 +83,7 @@ pub(crate) struct ShardHost {
     pub(crate) node: NodeId,
     pub(crate) context: ServiceContext,
     pub(crate) host: Arc<RaftHost>,
+    pub(crate) health: Arc<ClusterHealth>,
     pub(crate) control: RaftGroup,
     pub(crate) feed: Arc<ControlFeed>,
     pub(crate) session: Arc<ClusterSession>,
@@ -240,6 +242,7 @@ impl ShardHost {
             group,
             feed: self.feed.clone(),
             session: self.session.clone(),
+            health: self.health.clone(),
         };
         self.context.spawn(format!("members of shard {shard}"), membership.run(shutdown()));
         self.context.spawn(format!("leadership of shard {shard}"), log_leaders(replica.clone(), shutdown()));

@@ -21,6 +21,20 @@ tests:
             exp_annotations: {summary: team shop has 90% of the series it may have}
           - exp_labels: {severity: warning}
             exp_annotations: {summary: The cluster has 85% of the series it may have}
+  - name: a disk and a link
+    interval: 1m
+    input_series:
+      - {series: 'norn_ingester_unhealthy{pod="a",part="disk"}', values: 1x10}
+      - {series: 'norn_ingester_unhealthy{pod="a",part="network"}', values: 0x10}
+      - {series: 'norn_ingester_unhealthy{pod="b",part="link",peer="c"}', values: 1x10}
+    alert_rule_test:
+      - alertname: NornIngesterUnhealthy
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, pod: a, part: disk}
+            exp_annotations: {summary: The disk of a is slow or does not work}
+          - exp_labels: {severity: warning, pod: b, part: link, peer: c}
+            exp_annotations: {summary: The link of b to c is slow or does not work}
   - name: refused
     interval: 1m
     input_series:

@@ -3,8 +3,8 @@
 import { Switch, TextInput } from '@mantine/core';
 import { type ReactNode, useRef, useState } from 'react';
 
-import { type Cluster, type Member, type Replica, type Shard, useApi } from '../api';
-import { bytes, count, time } from '../format';
+import { type Cluster, type IngesterHealth, type Member, type Replica, type Shard, useApi } from '../api';
+import { bytes, count, seconds, time } from '../format';
 import { Answered, Bar, Card, type Column, DataTable, Empty, Notice, Page, Pill, Stats } from '../parts';
 
 const EVERY_MS = 2000;
@@ -16,6 +16,8 @@ const MATRIX_SHARDS_MAX = 256;
 const ZONES_MAX = 5;
 /** A replica that is further behind its leader's log than this is shown as late. */
 const LAG_MAX = 100;
+/** How many round trips are shown for an ingester. */
+const PEERS_SHOWN_MAX = 3;
 
 /**
  * The replica that leads: it says so under the highest term, and a majority, itself included, follows it. One that has lost the
@@ -54,8 +56,10 @@ export default function ClusterPage() {
         {(told) => (
           <>
             <NoMajority told={told} />
+            <Problems members={told.members} />
             <Overview told={told} />
             <Members told={told} />
+            <Latencies members={told.members} />
             <Placement told={told} />
             <Shards shards={told.shards} />
             <Groups told={told} />
@@ -82,6 +86,44 @@ function NoMajority({ told }: { told: Cluster }) {
     <Notice tone="bad" title={`The control group has no leader, seen since ${time(since.current).slice(11)}`} isUrgent>
       Members are shown as they were before that. The state of replicas comes from the ingesters that answer now. Start the others again: a majority is needed.
     </Notice>
+  );
+}
+
+function Problems({ members }: { members: Member[] }) {
+  const problems = members.flatMap((member) => (member.health?.problems ?? []).map((problem) => `${member.name}: ${problem}`));
+  if (problems.length === 0) return null;
+  return (
+    <Notice tone="warn" title="A disk or a link is slow or cut">
+      {problems.map((problem) => (
+        <div key={problem}>{problem}</div>
+      ))}
+    </Notice>
+  );
+}
+
+/** Each ingester's disk, and its round trips to the others, the slowest first. */
+function Latencies({ members }: { members: Member[] }) {
+  type Row = IngesterHealth & { name: string };
+  const rows = members.flatMap(({ name, health }): Row[] => (health ? [{ name, ...health }] : []));
+  if (rows.length === 0) return null;
+  const timeOf = (peer: Row['peers'][number]) => peer.roundTripSeconds ?? Number.MAX_VALUE;
+  const slowest = (row: Row) => [...row.peers].sort((a, b) => timeOf(b) - timeOf(a)).slice(0, PEERS_SHOWN_MAX);
+  const columns: Column<Row>[] = [
+    { title: 'Ingester', cell: (row) => <strong>{row.name}</strong>, sort: (row) => row.name },
+    { title: 'fsync', isNumber: true, cell: (row) => seconds(row.fsyncSeconds), sort: (row) => row.fsyncSeconds },
+    {
+      title: 'Slowest round trips',
+      cell: (row) =>
+        slowest(row)
+          .map(({ name, roundTripSeconds }) => `${name}: ${roundTripSeconds === undefined ? 'no answer' : seconds(roundTripSeconds)}`)
+          .join(', '),
+      sort: (row) => Math.max(0, ...row.peers.map(timeOf)),
+    },
+  ];
+  return (
+    <Card title="Disks and links">
+      <DataTable label="Disks and links" rows={rows} columns={columns} id={(row) => row.name} />
+    </Card>
   );
 }
 

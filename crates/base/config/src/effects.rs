@@ -67,6 +67,7 @@ pub const SETTING_EFFECTS: &[(&str, SettingEffect)] = &[
     ("norn.cluster.shards", Restart),
     ("norn.cluster.forget_former_labels", Cluster),
     ("norn.cluster.ingesters", Restart),
+    ("norn.cluster.election_timeout", Restart),
     ("norn.cluster.replace_after", Restart),
     ("norn.cluster.raise_level_after", Restart),
     ("norn.cluster.split_series", Restart),

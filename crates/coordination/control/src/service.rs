@@ -20,7 +20,7 @@ use proto::control::control_server::{Control, ControlServer};
 use proto::control::usage_server::UsageServer;
 use proto::control::{
     GroupStatus, HeartbeatRequest, HeartbeatResponse, HoldLevelRequest, HoldLevelResponse, JoinRequest,
-    JoinResponse, MemberSoftware, ProposeRequest, ProposeResponse, StatusRequest, StatusResponse,
+    JoinResponse, MemberSoftware, NodeHealth, ProposeRequest, ProposeResponse, StatusRequest, StatusResponse,
     WatchRequest,
 };
 use proto::error::{not_leader, status};
@@ -51,6 +51,8 @@ pub struct LocalNode {
     pub founding: u64,
     /// Returns the status of the node's replicas of shards.
     pub shards: Box<dyn Fn() -> Vec<GroupStatus> + Send + Sync>,
+    /// Returns the state of the node's disk and links.
+    pub health: Box<dyn Fn() -> NodeHealth + Send + Sync>,
 }
 
 /// Answers members. The leader alone changes anything.
@@ -284,6 +286,7 @@ impl Control for ControlService {
                 String::new()
             },
             software: if leads { self.software(&state) } else { Vec::new() },
+            health: Some((self.local.health)()),
         }))
     }
 

@@ -147,6 +147,9 @@ fn write_cluster(json: &mut JsonWriter, status: &ClusterStatus) {
                     json.text("release", release);
                     json.count("level", *level);
                 }
+                if let Some(health) = &member.health {
+                    write_health(json.member("health"), health);
+                }
             });
         });
         json.member("control").array(&status.control, write_replica);
@@ -199,6 +202,21 @@ fn write_limits(json: &mut JsonWriter, limits: &SeriesLimits) {
                 json.member("labels").texts(&value.labels);
             });
         });
+    });
+}
+
+fn write_health(json: &mut JsonWriter, health: &crate::IngesterHealth) {
+    json.object(|json| {
+        json.seconds("fsyncSeconds", health.fsync);
+        json.member("peers").array(&health.round_trips, |json, (name, round_trip)| {
+            json.object(|json| {
+                json.text("name", name);
+                if let Some(round_trip) = round_trip {
+                    json.seconds("roundTripSeconds", *round_trip);
+                }
+            });
+        });
+        json.member("problems").texts(&health.problems);
     });
 }
 

@@ -80,10 +80,10 @@ pub use query_api::QueryApi;
 pub use routes::query_routes;
 pub use sources::{
     ActiveAlert, ActiveTarget, Admin, AlertList, Alertmanagers, Asked, BlockStatus, BlocksPage,
-    ClusterSource, ClusterStatus, Completeness, DeleteStatus, DroppedTarget, HaPairStatus, JobStatus,
-    LimitedValue, MemberStatus, OtherCluster, ProcessStatus, QueryLimits, QueryObserver, QueryReport,
-    RaftStatus, Reach, ReadCluster, RelabelRule, RelabelStep, ReplicaStatus, RetentionStatus, Rule,
-    RuleGroup, RuleGroups, RuleKind, RulesSource, SeriesLimits, ShardStatus, ShownConfig, Steps,
+    ClusterSource, ClusterStatus, Completeness, DeleteStatus, DroppedTarget, HaPairStatus, IngesterHealth,
+    JobStatus, LimitedValue, MemberStatus, OtherCluster, ProcessStatus, QueryLimits, QueryObserver,
+    QueryReport, RaftStatus, Reach, ReadCluster, RelabelRule, RelabelStep, ReplicaStatus, RetentionStatus,
+    Rule, RuleGroup, RuleGroups, RuleKind, RulesSource, SeriesLimits, ShardStatus, ShownConfig, Steps,
     TargetMetadata, Targets, TargetsMetadata, TargetsSource, UnappliedSetting, UsageSource, ViewSource,
     own_rules, own_targets,
 };

@@ -12,8 +12,9 @@ mod usage;
 pub use self::usage::UsageSource;
 pub use admin::{Admin, DeleteStatus};
 pub use cluster::{
-    BlockStatus, BlocksPage, ClusterSource, ClusterStatus, HaPairStatus, JobStatus, LimitedValue,
-    MemberStatus, OtherCluster, RaftStatus, ReadCluster, ReplicaStatus, SeriesLimits, ShardStatus,
+    BlockStatus, BlocksPage, ClusterSource, ClusterStatus, HaPairStatus, IngesterHealth, JobStatus,
+    LimitedValue, MemberStatus, OtherCluster, RaftStatus, ReadCluster, ReplicaStatus, SeriesLimits,
+    ShardStatus,
 };
 pub use queries::{Asked, Completeness, QueryLimits, QueryObserver, QueryReport, Reach, Steps, ViewSource};
 pub use rules::{ActiveAlert, AlertList, Alertmanagers, Rule, RuleGroup, RuleGroups, RuleKind, RulesSource};

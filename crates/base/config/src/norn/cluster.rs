@@ -1,6 +1,7 @@
 //! `norn.cluster`: members and settings of the cluster.
 
 use std::collections::HashSet;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use model::labels::quote;
@@ -10,12 +11,17 @@ use crate::check::{ConfigFaults, KeyPath, SpannedText};
 use crate::schema::{Section, Spanned};
 use crate::section;
 
+/// A shorter election timeout could end before the read lease of a leader with another setting. A longer one would outlast a
+/// membership.
+const ELECTION_TIMEOUT_MS: RangeInclusive<u64> = 1_000..=10_000;
+
 section! {
     /// Keys of `norn.cluster`.
     ClusterKeys {
         name: SpannedText,
         shards: Spanned<Option<u32>>,
         ingesters: Vec<Option<IngesterKeys>>,
+        election_timeout: SpannedText,
         replace_after: SpannedText,
         raise_level_after: SpannedText,
         split_series: Spanned<Option<u64>>,
@@ -44,6 +50,8 @@ pub struct ClusterConfig {
     pub shards: Option<u32>,
     /// The ingesters that found the cluster, names and addresses unique.
     pub ingesters: Vec<IngesterConfig>,
+    /// How long a replica waits for its leader before another is elected.
+    pub election_timeout_ms: Option<u64>,
     /// How long an ingester may be unreachable before its replicas are rebuilt on other ingesters.
     pub replace_after_ms: Option<u64>,
     /// How long all members must read a higher cluster level before it is raised.
@@ -114,6 +122,11 @@ pub(super) fn build(
         name: text(raw.name),
         shards,
         ingesters,
+        election_timeout_ms: election_timeout(
+            raw.election_timeout.as_ref(),
+            &place.key("election_timeout"),
+            faults,
+        ),
         replace_after_ms: faults.duration(&place.key("replace_after"), raw.replace_after.as_ref()),
         raise_level_after_ms: faults
             .duration(&place.key("raise_level_after"), raw.raise_level_after.as_ref()),
@@ -122,6 +135,14 @@ pub(super) fn build(
         key_file: text(raw.key_file).map(|path| base_dir.join(path)),
         tls: raw.tls.and_then(|tls| cluster_tls(tls, &place.key("tls"), base_dir, faults)),
     }
+}
+
+fn election_timeout(raw: Option<&SpannedText>, place: &KeyPath, faults: &mut ConfigFaults) -> Option<u64> {
+    let timeout_ms = faults.duration(place, raw)?;
+    if !ELECTION_TIMEOUT_MS.contains(&timeout_ms) {
+        faults.at(place, raw?, "must be from 1s to 10s");
+    }
+    Some(timeout_ms)
 }
 
 fn cluster_tls(

@@ -1,6 +1,7 @@
 //! What `norn admin` shows, as tables for people and as JSON for programs. Pure: from the cluster's status to rows.
 
 use std::io::Write;
+use std::time::Duration;
 
 use api::{ClusterStatus, HaPairStatus, MemberStatus, ReplicaStatus, ShardStatus};
 use cluster::ClusterLevel;
@@ -118,6 +119,22 @@ pub(super) fn members(status: &ClusterStatus) -> AdminTable {
         ],
         rows: status.members.iter().map(row).collect(),
     }
+}
+
+/// Returns the disk of each ingester, and its slowest link.
+pub(super) fn health(status: &ClusterStatus) -> AdminTable {
+    let millis = |time: Duration| format!("{:.1} ms", time.as_secs_f64() * 1000.0);
+    let mut rows = Vec::new();
+    for member in &status.members {
+        let Some(health) = &member.health else { continue };
+        let slowest = health.round_trips.iter().max_by_key(|(_, time)| time.unwrap_or(Duration::MAX));
+        let (peer, round_trip) = match slowest {
+            Some((peer, time)) => (peer.clone(), time.map_or("no answer".to_owned(), millis)),
+            None => Default::default(),
+        };
+        rows.push(vec![member.name.clone(), millis(health.fsync), peer, round_trip]);
+    }
+    AdminTable { heading: &["INGESTER", "FSYNC", "SLOWEST PEER", "ROUND TRIP"], rows }
 }
 
 pub(super) fn level(status: &ClusterStatus) -> AdminTable {

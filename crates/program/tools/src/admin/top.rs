@@ -67,7 +67,12 @@ fn view(status: &ClusterStatus, rate: Option<f64>) -> Result<String, EarlyStop> 
     for warning in &status.warnings {
         writeln!(out, "◆ {warning}")?;
     }
-    for table in [tables::members, tables::shards] {
+    for member in &status.members {
+        for problem in member.health.iter().flat_map(|health| &health.problems) {
+            writeln!(out, "▲ {}: {problem}", member.name)?;
+        }
+    }
+    for table in [tables::members, tables::health, tables::shards] {
         marked(table(status)).print(&mut out, OutputFormat::Table)?;
         writeln!(out)?;
     }
@@ -142,6 +147,20 @@ mod tests {
     use api::{MemberStatus, RaftStatus, ReplicaStatus};
 
     use super::*;
+
+    #[test]
+    fn a_slow_disk_and_a_cut_link_are_named() {
+        let millis = std::time::Duration::from_millis;
+        let health = api::IngesterHealth {
+            fsync: millis(800),
+            round_trips: BTreeMap::from([("b".to_owned(), None), ("c".to_owned(), Some(millis(1)))]),
+            problems: vec!["it does not reach b".to_owned()],
+        };
+        let member = MemberStatus { name: "a".to_owned(), health: Some(health), ..Default::default() };
+        let status = ClusterStatus { members: vec![member], ..Default::default() };
+        assert_eq!(tables::health(&status).rows, [["a", "800.0 ms", "b", "no answer"]]);
+        assert!(view(&status, None).is_ok_and(|text| text.contains("▲ a: it does not reach b\n")));
+    }
 
     #[test]
     fn the_replica_that_is_furthest_is_counted() {

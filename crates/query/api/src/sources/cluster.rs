@@ -28,6 +28,19 @@ pub struct MemberStatus {
     pub http_address: String,
     /// Its release, and the highest cluster level that it reads; `None` while unknown.
     pub software: Option<(String, u32)>,
+    /// The state of an ingester's disk and links; `None` if it does not report it.
+    pub health: Option<IngesterHealth>,
+}
+
+/// An ingester's disk, and its links to the ingesters with which it shares a group.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct IngesterHealth {
+    /// How long a write to its log takes to become durable.
+    pub fsync: Duration,
+    /// The round trip to each peer, by name; `None` if the peer does not answer.
+    pub round_trips: BTreeMap<String, Option<Duration>>,
+    /// What is slow or cut, for people. Each text follows the ingester's name.
+    pub problems: Vec<String>,
 }
 
 /// The state of one replica of a Raft group, as the replica reports it.

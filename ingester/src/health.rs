@@ -1,0 +1,172 @@
+//! Watches the disk of this node and its links to the other ingesters.
+//!
+//! Once a second it probes the nodes with which it shares a group. From the results it decides which nodes should lead
+//! (`records`), and tells the operator which part is slow or unreachable (`problems`).
+
+mod problems;
+mod records;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use cluster::ControlState;
+use consensus::{NodeLatency, PeerLatency, RaftHost};
+use control::ControlFeed;
+use model::NodeId;
+use parking_lot::Mutex;
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use proto::control::{NodeHealth, PeerRoundTrip};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use problems::{HealthProblem, LastingProblems};
+pub(crate) use records::Fitness;
+use records::FitnessRecords;
+
+/// The pause between two rounds of probes.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// A sync or a round trip is slow from this time on. Cloud disks and links between zones take a few milliseconds.
+const SLOW: Duration = Duration::from_millis(150);
+
+/// What this node knows of its own health and of that of its peers.
+#[derive(Default)]
+pub(crate) struct ClusterHealth {
+    records: Mutex<FitnessRecords>,
+    status: Mutex<NodeHealth>,
+}
+
+impl ClusterHealth {
+    /// Returns how fit a node is to lead, this one included.
+    pub(crate) fn fitness(&self, node: NodeId) -> Fitness {
+        self.records.lock().fitness(node, Instant::now())
+    }
+
+    /// Returns the results of the last round, for operators.
+    pub(crate) fn status(&self) -> NodeHealth {
+        self.status.lock().clone()
+    }
+}
+
+/// Bounded by the ingesters that share a group with this one.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct PeerLabel {
+    peer: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct PartLabels {
+    part: &'static str,
+    /// The other end of a link; empty for other parts.
+    peer: String,
+}
+
+service::metrics! {
+    /// Metrics of this node's disk and links.
+    pub(crate) struct HealthMetrics in "norn_ingester" {
+        /// Time to make a write to the log durable: the median of the last five, or the present wait
+        fsync: Gauge<f64, AtomicU64> = "fsync_seconds",
+        /// Round trip to another ingester, the median of the last five; absent while it does not answer
+        round_trip: Family<PeerLabel, Gauge<f64, AtomicU64>> = "peer_round_trip_seconds",
+        /// Whether the disk of this node, its network, or its link to a peer is slow or cut
+        unhealthy: Family<PartLabels, Gauge> = "unhealthy",
+    }
+}
+
+/// The worker that keeps a [`ClusterHealth`] up to date.
+pub(crate) struct HealthWatch {
+    pub(crate) node: NodeId,
+    pub(crate) host: Arc<RaftHost>,
+    pub(crate) feed: Arc<ControlFeed>,
+    pub(crate) health: Arc<ClusterHealth>,
+    pub(crate) metrics: HealthMetrics,
+}
+
+impl HealthWatch {
+    /// Runs until shutdown.
+    pub(crate) async fn run(self, shutdown: CancellationToken) -> Result<(), crate::IngesterError> {
+        shutdown.run_until_cancelled(self.watch()).await;
+        Ok(())
+    }
+
+    async fn watch(&self) {
+        let mut lasting = LastingProblems::default();
+        let mut shown_problems = Vec::new();
+        let mut shown_peers = Vec::new();
+        for part in [problems::DISK, problems::NETWORK] {
+            self.metrics.unhealthy.get_or_create(&PartLabels { part, peer: String::new() }).set(0);
+        }
+        loop {
+            let peers = self.host.probe_peers().await;
+            let own = self.host.own_latency();
+            self.health.records.lock().update(self.node, own, &peers, Instant::now());
+            let state = self.feed.state();
+            let problems = lasting.update(problems::find(own, &peers, &state));
+            *self.health.status.lock() = to_status(own, &peers, &problems);
+            self.metrics.fsync.set(own.sync.as_secs_f64());
+            shown_peers = self.show_round_trips(&shown_peers, &peers, &state);
+            self.show_changes(&shown_problems, &problems);
+            shown_problems = problems;
+            consensus::sleep_to_tick(PROBE_INTERVAL).await;
+        }
+    }
+
+    /// Sets the gauges of the peers that answer and removes those of the others; returns which are set.
+    fn show_round_trips(
+        &self,
+        before: &[PeerLabel],
+        peers: &BTreeMap<NodeId, PeerLatency>,
+        state: &ControlState,
+    ) -> Vec<PeerLabel> {
+        let mut shown = Vec::new();
+        for (node, peer) in peers {
+            if let (Some(member), Some(time)) = (state.members.get(node), peer.round_trip) {
+                let label = PeerLabel { peer: member.name.clone() };
+                self.metrics.round_trip.get_or_create(&label).set(time.as_secs_f64());
+                shown.push(label);
+            }
+        }
+        for gone in before.iter().filter(|label| !shown.contains(label)) {
+            self.metrics.round_trip.remove(gone);
+        }
+        shown
+    }
+
+    /// Logs the problems that have begun or ended, and sets their gauges.
+    fn show_changes(&self, before: &[HealthProblem], now: &[HealthProblem]) {
+        let unhealthy = &self.metrics.unhealthy;
+        for HealthProblem { part, peer, text } in now.iter().filter(|problem| !problem.is_among(before)) {
+            warn!(part, peer, problem = text, "this ingester is unhealthy");
+            unhealthy.get_or_create(&PartLabels { part, peer: peer.clone() }).set(1);
+        }
+        for HealthProblem { part, peer, .. } in before.iter().filter(|problem| !problem.is_among(now)) {
+            info!(part, peer, "this part of the ingester is healthy again");
+            let labels = PartLabels { part, peer: peer.clone() };
+            if peer.is_empty() {
+                unhealthy.get_or_create(&labels).set(0);
+            } else {
+                unhealthy.remove(&labels);
+            }
+        }
+    }
+}
+
+fn to_status(
+    own: NodeLatency,
+    peers: &BTreeMap<NodeId, PeerLatency>,
+    problems: &[HealthProblem],
+) -> NodeHealth {
+    let round_trips = peers.iter().map(|(node, peer)| PeerRoundTrip {
+        node: node.0,
+        seconds: peer.round_trip.map(|time| time.as_secs_f64()),
+    });
+    NodeHealth {
+        fsync_seconds: own.sync.as_secs_f64(),
+        round_trips: round_trips.collect(),
+        problems: problems.iter().map(|problem| problem.text.clone()).collect(),
+    }
+}
