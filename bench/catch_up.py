@@ -32,7 +32,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
-from wire import field, varint
+from wire import field, snappy, varint
 
 WAIT_SECONDS_MAX = 900
 # A late head is cut after a quiet minute, unless it is small.
@@ -92,8 +92,8 @@ def write_steady(address: str, seconds: float) -> None:
     sample = field(2, b"\x09" + struct.pack("<d", 1) + b"\x10" + varint(int(seconds * 1000)))
     name = field(1, field(1, b"__name__") + field(2, b"steady"))
     body = b"".join(field(1, name + field(1, field(1, b"i") + field(2, b"%d" % i)) + sample) for i in range(STEADY_SERIES))
-    snappy = varint(len(body)) + b"\xfc" + struct.pack("<I", len(body) - 1) + body
-    call(f"http://{address}/api/v1/write", snappy, {"Content-Encoding": "snappy", "Content-Type": "application/x-protobuf"})
+    headers = {"Content-Encoding": "snappy", "Content-Type": "application/x-protobuf"}
+    call(f"http://{address}/api/v1/write", snappy(body), headers)
 
 
 class SteadySender(threading.Thread):

@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import os
 import re
 import subprocess
 import tempfile
@@ -48,7 +49,11 @@ class LocalCluster:
     def start(self, name: str, *flags: str) -> None:
         command = [self.norn, name.split("-")[0], f"--config.file={self.config(name)}", *flags]
         with (self.home / f"{name}.log").open("a") as log:
-            self.processes[name] = subprocess.Popen(command, stdout=log, stderr=log)
+            self.processes[name] = subprocess.Popen(command, env=self.environment(name), stdout=log, stderr=log)
+
+    def environment(self, name: str) -> dict[str, str]:
+        """Returns the environment variables with which a process starts."""
+        return dict(os.environ)
 
     def boot(self, *querier_flags: str) -> None:
         for number in range(self.founders):

@@ -1,4 +1,6 @@
-"""The two pieces of protobuf's encoding with which the benchmarks write requests and blocks."""
+"""The pieces of protobuf and snappy with which the benchmarks write requests and blocks."""
+
+import struct
 
 
 def varint(number: int) -> bytes:
@@ -8,3 +10,8 @@ def varint(number: int) -> bytes:
 def field(number: int, content: bytes) -> bytes:
     """Returns a length-delimited field."""
     return varint(number << 3 | 2) + varint(len(content)) + content
+
+
+def snappy(data: bytes) -> bytes:
+    """Returns a snappy block of one literal."""
+    return varint(len(data)) + b"\xfc" + struct.pack("<I", len(data) - 1) + data
