@@ -125,7 +125,7 @@ impl SelectQuery {
         let series = match <[_; 1]>::try_from(parts.collect::<Vec<_>>()) {
             Ok([(_, series)]) => series,
             Err(parts) => {
-                let merged = tokio::task::spawn_blocking(move || merge(parts)).await;
+                let merged = service::blocking(move || merge(parts)).await;
                 merged.map_err(|e| status(ErrorKind::Internal, format!("merging blocks was aborted: {e}")))?
             }
         };

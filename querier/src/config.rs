@@ -6,6 +6,7 @@ use std::time::Duration;
 use api::{ProcessStatus, QueryLimits};
 use config::HttpClient;
 use config::norn::NornConfig;
+use http_client::StreamDialer;
 use promql::{Engine, EngineConfig};
 use remote_read::RemoteReads;
 
@@ -37,6 +38,8 @@ pub struct QuerierConfig {
     pub global: GlobalQueries,
     /// The client that forwards pushes to ingesters; it uses HTTPS if it has any TLS setting.
     pub push_client: HttpClient,
+    /// Opens its connections.
+    pub push_dialer: StreamDialer,
     /// Whose credentials a forwarded write carries.
     pub write_credentials: WriteCredentials,
 }
@@ -76,6 +79,7 @@ impl Default for QuerierConfig {
             remote_reads: Arc::default(),
             global: GlobalQueries::default(),
             push_client: HttpClient::default(),
+            push_dialer: StreamDialer::default(),
             write_credentials: WriteCredentials::Sender,
         }
     }

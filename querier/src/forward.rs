@@ -197,7 +197,7 @@ impl PushForwarder {
             session,
             role,
             was_seen: AtomicBool::new(false),
-            client: HttpClientSettings::new(client),
+            client: HttpClientSettings::dialing(client, config.push_dialer.clone()),
             write_credentials: config.write_credentials,
             scheme: if client.tls == TlsClient::default() { UrlScheme::Http } else { UrlScheme::Https },
             load: RecentLoad::default(),

@@ -5,8 +5,8 @@
 //! dependencies, follow virtual time and the seed, without knowing it. Threads without a simulation, and code before
 //! [`begin`], use the system's.
 //!
-//! Monotonic time is that of the current tokio runtime, otherwise that of the simulation. The wall clock adds the clock
-//! error of the current machine ([`set_wall_error`]).
+//! Monotonic time is that of the current tokio runtime, otherwise that of the simulation. The wall clock adds what the
+//! current machine's monotonic clock has missed, and its error ([`set_clocks`]).
 
 use std::cell::Cell;
 use std::ffi::{c_int, c_uint, c_void};
@@ -19,6 +19,19 @@ const MONOTONIC_START_NS: i64 = 1_000_000_000_000_000;
 /// Correct wall clock at the start of a simulation, ms since the epoch: a multiple of all block durations used.
 pub(crate) const WALL_START_MS: i64 = 1_800_000_000_000;
 
+/// How the clocks of a machine differ from the true time.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MachineClocks {
+    /// The error of the wall clock.
+    pub(crate) wall_error_ms: i64,
+    /// For how long the monotonic clock has stood still, in suspends.
+    pub(crate) missed: Duration,
+}
+
+impl MachineClocks {
+    pub(crate) const RIGHT: Self = Self { wall_error_ms: 0, missed: Duration::ZERO };
+}
+
 thread_local! {
     static SIMULATES: Cell<bool> = const { Cell::new(false) };
     /// Set while the clock is read, since reading tokio's clock may read this one.
@@ -26,7 +39,7 @@ thread_local! {
     static ORIGIN: Cell<Option<Instant>> = const { Cell::new(None) };
     /// Virtual time between the machines' turns.
     static ELAPSED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
-    static WALL_ERROR_MS: Cell<i64> = const { Cell::new(0) };
+    static CLOCKS: Cell<MachineClocks> = const { Cell::new(MachineClocks::RIGHT) };
     static RANDOM: Cell<u64> = const { Cell::new(0) };
 }
 
@@ -42,12 +55,27 @@ pub(crate) fn set_elapsed(elapsed: Duration) {
     ELAPSED.set(elapsed);
 }
 
-/// Sets the error of the wall clock.
-pub(crate) fn set_wall_error(error_ms: i64) {
-    WALL_ERROR_MS.set(error_ms);
+/// Sets the clocks of the machine that runs next.
+pub(crate) fn set_clocks(clocks: MachineClocks) {
+    CLOCKS.set(clocks);
 }
 
-/// Returns the virtual time since the start.
+/// Returns the true time since the start, which all machines share.
+pub(crate) fn true_elapsed() -> Duration {
+    elapsed() + CLOCKS.get().missed
+}
+
+/// Returns the true time, for what passes between machines.
+pub(crate) fn true_now() -> tokio::time::Instant {
+    tokio::time::Instant::now() + CLOCKS.get().missed
+}
+
+/// Sleeps until a true time.
+pub(crate) async fn sleep_until(time: tokio::time::Instant) {
+    tokio::time::sleep_until(time - CLOCKS.get().missed).await;
+}
+
+/// Returns the time since the start on the current machine's monotonic clock.
 pub(crate) fn elapsed() -> Duration {
     if IS_READING.replace(true) {
         return ELAPSED.get();
@@ -78,12 +106,11 @@ unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, out: *mut libc::times
         let answer = unsafe { libc::syscall(libc::SYS_clock_gettime, clock, out) };
         return c_int::try_from(answer).unwrap_or(-1);
     }
-    let elapsed_ns = i64::try_from(elapsed().as_nanos()).unwrap_or(i64::MAX);
-    let start_ns = match clock {
-        libc::CLOCK_REALTIME => (WALL_START_MS + WALL_ERROR_MS.get()) * 1_000_000,
-        _ => MONOTONIC_START_NS,
+    let (start_ns, elapsed) = match clock {
+        libc::CLOCK_REALTIME => ((WALL_START_MS + CLOCKS.get().wall_error_ms) * 1_000_000, true_elapsed()),
+        _ => (MONOTONIC_START_NS, elapsed()),
     };
-    let now_ns = start_ns + elapsed_ns;
+    let now_ns = start_ns + i64::try_from(elapsed.as_nanos()).unwrap_or(i64::MAX);
     let time = libc::timespec { tv_sec: now_ns / 1_000_000_000, tv_nsec: now_ns % 1_000_000_000 };
     // SAFETY: the caller guarantees that `out` is writable.
     unsafe { out.write(time) };
@@ -131,7 +158,7 @@ mod tests {
                 tokio::time::sleep(Duration::from_secs(5)).await;
                 began.elapsed()
             });
-            set_wall_error(-3_600_000);
+            set_clocks(MachineClocks { wall_error_ms: -3_600_000, ..MachineClocks::RIGHT });
             (TimestampMs::now().0, slept, RandomState::new().hash_one(1))
         };
         std::thread::spawn(look).join().expect("it does not panic")

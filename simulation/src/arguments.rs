@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 /// The usage text.
-pub(crate) const USAGE: &str = "usage: simulation [--seeds N] [--from S] [--minutes M] [--until-broken]
-                  | --seed S [--trace] [--logs] [--large N] | --named
+pub(crate) const USAGE: &str = "usage: simulation [--seeds N] [--from S] [--minutes M] [--until-broken] [--lasting]
+                  | --seed S [--trace] [--logs] [--lasting | --large N] | --named
   --seeds N    runs N seeds that nobody chose, or those from --from S on
   --minutes M  runs seeds until M minutes are over
   --until-broken  ends with the first seed that breaks something
   --seed S     runs one seed; with --trace it prints everything that happens, with --logs what the product logs
+  --lasting    one node, disk or link fails for long, and writes, queries and rules must go on meanwhile
   --large N    with --seed: N ingesters, a multiple of 6 up to 78, grow and lose a zone
   --named      runs the seeds that found something once";
 
@@ -17,6 +18,17 @@ pub(crate) const USAGE: &str = "usage: simulation [--seeds N] [--from S] [--minu
 pub(crate) struct PrintOptions {
     pub(crate) trace: bool,
     pub(crate) logs: bool,
+}
+
+/// What happens to the cluster of a seed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scenario {
+    /// Faults come, overlap and go.
+    ManyFaults,
+    /// One fault lasts.
+    LastingFault,
+    /// This many ingesters grow and lose a zone.
+    Large(usize),
 }
 
 /// Seeds to run.
@@ -28,13 +40,14 @@ pub(crate) struct SeedRange {
     pub(crate) at_most: Duration,
     /// Whether to stop at the first seed that fails.
     pub(crate) until_broken: bool,
+    pub(crate) scenario: Scenario,
 }
 
 /// What the command line asks for.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum RunMode {
     /// Runs one seed in this process.
-    One { seed: u64, prints: PrintOptions, large: Option<usize> },
+    One { seed: u64, prints: PrintOptions, scenario: Scenario },
     /// Runs many seeds, each in its own process.
     Many(SeedRange),
     /// Runs the seeds in `named.rs`.
@@ -52,7 +65,7 @@ pub(crate) fn read(arguments: impl Iterator<Item = String>) -> Result<RunMode, S
     let mut seeds = None;
     let mut minutes = None;
     let mut prints = PrintOptions::default();
-    let mut large = None;
+    let mut scenario = Scenario::ManyFaults;
     let mut named = false;
     let mut until_broken = false;
     while let Some(flag) = arguments.next() {
@@ -68,8 +81,10 @@ pub(crate) fn read(arguments: impl Iterator<Item = String>) -> Result<RunMode, S
             "--large" => {
                 let ingesters =
                     Some(number()?).filter(|count| count.is_multiple_of(6) && (6..=78).contains(count));
-                large = Some(ingesters.ok_or("--large needs a multiple of 6 up to 78")? as usize);
+                scenario =
+                    Scenario::Large(ingesters.ok_or("--large needs a multiple of 6 up to 78")? as usize);
             }
+            "--lasting" => scenario = Scenario::LastingFault,
             "--trace" => prints.trace = true,
             "--logs" => prints.logs = true,
             "--named" => named = true,
@@ -78,14 +93,15 @@ pub(crate) fn read(arguments: impl Iterator<Item = String>) -> Result<RunMode, S
         }
     }
     Ok(match seed {
-        Some(seed) => RunMode::One { seed, prints, large },
-        None if large.is_some() => return Err("--large needs --seed".to_owned()),
+        Some(seed) => RunMode::One { seed, prints, scenario },
+        None if matches!(scenario, Scenario::Large(_)) => return Err("--large needs --seed".to_owned()),
         None if named => RunMode::Named,
         None => RunMode::Many(SeedRange {
             first,
             count: seeds.unwrap_or(if minutes.is_some() { u64::MAX } else { 10 }),
             at_most: minutes.map_or(Duration::MAX, |minutes| Duration::from_secs(minutes * 60)),
             until_broken,
+            scenario,
         }),
     })
 }
@@ -101,9 +117,16 @@ mod tests {
     #[test]
     fn says_what_is_to_be_done() {
         let prints = PrintOptions { trace: true, logs: false };
-        assert_eq!(check("--seed 7 --trace"), Ok(RunMode::One { seed: 7, prints, large: None }));
+        let scenario = Scenario::LastingFault;
+        assert_eq!(check("--seed 7 --trace --lasting"), Ok(RunMode::One { seed: 7, prints, scenario }));
         let many = |first, count, at_most| {
-            Ok(RunMode::Many(SeedRange { first, count, at_most, until_broken: false }))
+            Ok(RunMode::Many(SeedRange {
+                first,
+                count,
+                at_most,
+                until_broken: false,
+                scenario: Scenario::ManyFaults,
+            }))
         };
         assert_eq!(check(""), many(None, 10, Duration::MAX));
         assert_eq!(check("--seeds 3 --from 5"), many(Some(5), 3, Duration::MAX));

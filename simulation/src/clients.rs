@@ -44,7 +44,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of attempts to write a sample; after that its outcome stays unknown.
 const ATTEMPTS_MAX: usize = 4;
 
-const METRIC: &str = "simulated";
+pub(crate) const METRIC: &str = "simulated";
 const SERIES_LABEL: &str = "series";
 
 /// Returns the labels of a series.
@@ -167,6 +167,7 @@ async fn write_sample(
         );
         match answer {
             Ok(outcome) if outcome.accepted + outcome.duplicate == 1 => {
+                environment.progress.note(format!("write of series {series}"));
                 let mut history = environment.history.lock();
                 history.see(&session.state());
                 history.see_clock(TimestampMs::now().0);
@@ -195,7 +196,7 @@ pub(crate) async fn read(
     level: ClusterLevel,
 ) -> ProcessExit {
     let context = ServiceContext::new("reader");
-    let signals = SignalService { seed: environment.seed };
+    let signals = SignalService::new(&environment);
     environment.network.listen(machine, &address_of(machine), Routes::new(QueryServer::new(signals)));
     let session = session(
         &environment,

@@ -10,6 +10,7 @@
 
 mod fault;
 mod large;
+mod lasting;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -31,7 +32,7 @@ use crate::network::{DELAY_MIN, MachineNumber};
 use crate::random::SplitMix;
 use crate::rulers::{self, RULE_COUNT};
 use crate::schedule::{InjectedFault, ScheduledFault};
-use crate::{ambient, schedule};
+use crate::{ambient, queriers, schedule};
 
 /// Duration of a turn: shorter than any message, so no machine can notice another's actions within it.
 const TURN: Duration = DELAY_MIN;
@@ -62,6 +63,8 @@ pub(crate) struct SimulationSize {
     pub(crate) layout: ClusterLayout,
     pub(crate) ingesters: usize,
     pub(crate) writers: usize,
+    pub(crate) queriers: usize,
+    pub(crate) gateways: usize,
     pub(crate) readers: usize,
     pub(crate) rulers: usize,
     pub(crate) shards: u32,
@@ -78,6 +81,8 @@ impl SimulationSize {
             layout: ClusterLayout::SMALL,
             ingesters: REPLICAS + random.below(2) as usize,
             writers: 2,
+            queriers: 0,
+            gateways: 0,
             readers: 1,
             rulers: 2,
             shards: 1 + random.below(2) as u32,
@@ -99,6 +104,8 @@ enum FaultEnd {
 enum MachinePurpose {
     Ingester,
     Writer(u32),
+    Querier,
+    Gateway,
     Reader,
     Ruler,
 }
@@ -135,6 +142,8 @@ impl ClusterSimulation {
     pub(crate) fn new(environment: SimulationEnvironment, size: SimulationSize) -> Self {
         let writers = (0..size.writers).map(|writer| MachinePurpose::Writer(writer as u32));
         let purposes = std::iter::repeat_n(MachinePurpose::Ingester, size.ingesters).chain(writers);
+        let purposes = purposes.chain(std::iter::repeat_n(MachinePurpose::Querier, size.queriers));
+        let purposes = purposes.chain(std::iter::repeat_n(MachinePurpose::Gateway, size.gateways));
         let purposes = purposes.chain(std::iter::repeat_n(MachinePurpose::Reader, size.readers));
         let purposes = purposes.chain(std::iter::repeat_n(MachinePurpose::Ruler, size.rulers));
         let mut places: Vec<ClusterMachine> =
@@ -192,7 +201,10 @@ impl ClusterSimulation {
 
     /// Stops the writers, and checks what must hold in the end.
     fn finish(&mut self) {
-        for place in self.places.iter_mut().filter(|place| matches!(place.purpose, MachinePurpose::Writer(_)))
+        for place in self
+            .places
+            .iter_mut()
+            .filter(|place| matches!(place.purpose, MachinePurpose::Writer(_) | MachinePurpose::Querier))
         {
             place.claim.forget();
             place.machine.crash(CrashKind::Kill, &self.environment.network, &mut self.random);
@@ -374,6 +386,8 @@ impl ClusterSimulation {
                     place.claim.clone(),
                 ));
             }
+            MachinePurpose::Querier => place.machine.start(queriers::run_querier(environment, number)),
+            MachinePurpose::Gateway => place.machine.start(queriers::run_gateway(environment, number)),
             MachinePurpose::Reader => place.machine.start(clients::read(environment, number, place.level)),
             MachinePurpose::Ruler => place.machine.start(rulers::run(environment, (number, place.lives))),
         }

@@ -15,6 +15,7 @@ use crate::cluster_simulation::SimulationSize;
 use crate::history::SampleHistory;
 use crate::network::{MachineNumber, SimulatedNetwork};
 use crate::objects::SimulatedStore;
+use crate::progress::ProgressLog;
 use crate::trace::EventTrace;
 
 /// Name of every simulated cluster.
@@ -62,6 +63,7 @@ pub(crate) struct SimulationEnvironment {
     pub(crate) history: Arc<Mutex<SampleHistory>>,
     pub(crate) alerts: Arc<Mutex<AlertHistory>>,
     pub(crate) violations: ViolationLog,
+    pub(crate) progress: ProgressLog,
     pub(crate) first_ingesters: Arc<Vec<FirstIngester>>,
     pub(crate) layout: ClusterLayout,
     pub(crate) shards: u32,
@@ -90,6 +92,11 @@ pub(crate) fn address_of(machine: MachineNumber) -> String {
     format!("machine-{machine}:1")
 }
 
+/// Returns the address of an ingester's HTTP server.
+pub(crate) fn http_address_of(machine: MachineNumber) -> String {
+    format!("machine-{machine}:2")
+}
+
 impl SimulationEnvironment {
     /// Creates the environment of a cluster whose first ingesters run on the machines from 0 on.
     pub(crate) fn new(seed: u64, size: SimulationSize, trace: EventTrace) -> Self {
@@ -107,6 +114,7 @@ impl SimulationEnvironment {
             history: Arc::default(),
             alerts: Arc::default(),
             violations: ViolationLog::default(),
+            progress: ProgressLog::default(),
             first_ingesters: Arc::new((0..layout.founders).map(first).collect()),
             layout,
             shards,

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::arguments::SeedRange;
+use crate::arguments::{Scenario, SeedRange};
 
 /// Start of the last line of a run, which lists event counts: words, each followed by a number.
 pub(crate) const REACHED: &str = "reached:";
@@ -24,7 +24,7 @@ type EventCounts = Mutex<BTreeMap<String, u64>>;
 
 /// Runs seeds on all cores; returns those that failed.
 pub(crate) fn run(seeds: SeedRange) -> Vec<u64> {
-    let SeedRange { first, count, at_most, until_broken } = seeds;
+    let SeedRange { first, count, at_most, until_broken, scenario } = seeds;
     // Short enough to read aloud.
     let first = first.unwrap_or_else(|| RandomState::new().hash_one(()) % 1_000_000_000);
     let began = Instant::now();
@@ -39,7 +39,7 @@ pub(crate) fn run(seeds: SeedRange) -> Vec<u64> {
                 break;
             }
             let seed = first.wrapping_add(number);
-            if !run_one(seed, &reached) {
+            if !run_one(seed, scenario, &reached) {
                 broken.push(seed);
                 over.fetch_or(until_broken, Ordering::Relaxed);
             }
@@ -52,7 +52,7 @@ pub(crate) fn run(seeds: SeedRange) -> Vec<u64> {
         workers.into_iter().flat_map(|worker| worker.join().expect("a worker only waits")).collect()
     });
     broken.sort_unstable();
-    conclude(next.load(Ordering::Relaxed).min(count), &broken, &reached);
+    conclude(next.load(Ordering::Relaxed).min(count), &broken, scenario, &reached);
     broken
 }
 
@@ -61,25 +61,36 @@ pub(crate) fn run_these(seeds: &[(u64, &str)]) -> Vec<u64> {
     let reached = EventCounts::default();
     let is_broken = |(seed, found): &&(u64, &str)| {
         println!("seed {seed} once found: {found}");
-        !run_one(*seed, &reached)
+        !run_one(*seed, Scenario::ManyFaults, &reached)
     };
     let broken: Vec<u64> = seeds.iter().filter(is_broken).map(|(seed, _)| *seed).collect();
-    conclude(seeds.len() as u64, &broken, &reached);
+    conclude(seeds.len() as u64, &broken, Scenario::ManyFaults, &reached);
     broken
 }
 
-fn conclude(ran: u64, broken: &[u64], reached: &EventCounts) {
+fn conclude(ran: u64, broken: &[u64], scenario: Scenario, reached: &EventCounts) {
     let reached: Vec<String> = reached.lock().iter().map(|(what, count)| format!("{what} {count}")).collect();
     println!("{REACHED} {}", reached.join(" "));
     println!("{} passed, {} failed", ran - broken.len() as u64, broken.len());
-    broken.iter().for_each(|seed| println!("replay with: cargo run -p simulation -- --seed {seed}"));
+    for seed in broken {
+        println!("replay with: cargo run -p simulation -- {}", arguments_of(*seed, scenario).join(" "));
+    }
+}
+
+/// Returns the command line that runs one seed.
+fn arguments_of(seed: u64, scenario: Scenario) -> Vec<String> {
+    let mut arguments = vec!["--seed".to_owned(), seed.to_string()];
+    if scenario == Scenario::LastingFault {
+        arguments.push("--lasting".to_owned());
+    }
+    arguments
 }
 
 /// Runs one seed and prints its output; returns whether everything held.
-fn run_one(seed: u64, reached: &EventCounts) -> bool {
+fn run_one(seed: u64, scenario: Scenario, reached: &EventCounts) -> bool {
     let program = std::env::current_exe().expect("a program that runs has a path");
     let mut command = Command::new(program);
-    command.args(["--seed", &seed.to_string()]).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command.args(arguments_of(seed, scenario)).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("a program that runs can be started again");
     // Virtual time stands still while a task never yields, so measure real time.
     let until = Instant::now() + RUN_MAX;

@@ -15,6 +15,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use cluster::{ControlState, ShardMap};
@@ -185,6 +186,31 @@ impl SampleHistory {
             true => !written.in_block && (oldest_late_ms..end_ms).contains(&time_ms),
             false => (from_ms..end_ms).contains(&time_ms),
         })
+    }
+
+    /// Compares the answer to a query of all series with the samples of that time that must be present since before `began`.
+    pub(crate) fn query(
+        &self,
+        times_ms: RangeInclusive<i64>,
+        began: LogicalTime,
+        found: &BTreeMap<SeriesNumber, Vec<(i64, f64)>>,
+    ) -> Result<(), HistoryViolation> {
+        for (&series, found) in found {
+            if let Some(pair) = found.windows(2).find(|pair| pair[0].0 >= pair[1].0) {
+                return Err(HistoryViolation::Disordered { series, time_ms: pair[1].0 });
+            }
+            for &(time_ms, read) in found {
+                let written = self.series.get(&series).and_then(|written| written.samples.get(&time_ms));
+                let written = written.ok_or(HistoryViolation::Phantom { series, time_ms })?.value;
+                if written.to_bits() != read.to_bits() {
+                    return Err(HistoryViolation::Altered { series, time_ms, written, read });
+                }
+            }
+        }
+        for shard in self.shards.1.shards.keys() {
+            self.has_all(*shard, began, found, |time_ms, _| times_ms.contains(&time_ms))?;
+        }
+        Ok(())
     }
 
     fn are_as_written(

@@ -14,10 +14,11 @@ use promql::{Engine, EngineConfig};
 use proto::connect::Connector;
 use service::ServiceContext;
 use session::{ClusterSession, SessionConfig, SessionError, ShardWriter, WriterConfig, WriterMetrics};
+use tonic::service::Routes;
 use wal::memory::MemoryDisk;
 
 use crate::alert_history::follow_book;
-use crate::environment::{CLUSTER, LEASE, SimulationEnvironment, address_of};
+use crate::environment::{CLUSTER, LEASE, SimulationEnvironment, address_of, http_address_of};
 use crate::network::MachineNumber;
 
 /// Maximum time by which a sample may be ahead of the leader's clock.
@@ -127,6 +128,8 @@ async fn process(start: IngesterStart) -> Result<ProcessExit, ::ingester::Ingest
     let itself = Connector::default();
     itself.serve_in_process(&address_of(machine), ingester.grpc_routes());
     environment.network.listen(machine, &address_of(machine), ingester.grpc_routes());
+    let http = ingester.http_routes().merge(service::http::base_routes(&context)).into_router();
+    environment.network.listen(machine, &http_address_of(machine), Routes::from(http));
     tokio::spawn(follow_book(environment.clone(), machine, itself.clone()));
     ingester.start();
     *slot.lock() = Some(RunningProcess { session, itself });
@@ -158,7 +161,7 @@ pub(crate) fn session_config(
     role: MemberRole,
     level: ClusterLevel,
 ) -> SessionConfig {
-    let is_called = matches!(role, MemberRole::Ingester | MemberRole::Querier);
+    let is_called = matches!(role, MemberRole::Ingester | MemberRole::Querier | MemberRole::Gateway);
     SessionConfig {
         cluster: CLUSTER.to_owned(),
         seeds: environment.first_ingesters.iter().map(|first| first.grpc_address.clone()).collect(),
@@ -166,7 +169,7 @@ pub(crate) fn session_config(
         name: format!("{role}-{machine}"),
         zone: format!("zone-{}", machine % environment.layout.zones),
         grpc_address: if is_called { address_of(machine) } else { String::new() },
-        http_address: String::new(),
+        http_address: if role == MemberRole::Ingester { http_address_of(machine) } else { String::new() },
         disk_id: None,
         claimed: None,
         software: MemberRelease { release: level.first_release().unwrap_or_default().to_owned(), level },

@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 use wal::memory::MemoryDisk;
 
-use crate::ambient;
+use crate::ambient::{self, MachineClocks};
 use crate::ingester::ProcessExit;
 use crate::network::{MachineNumber, SimulatedNetwork};
 use crate::random::SplitMix;
@@ -34,9 +34,11 @@ pub(crate) struct SimulatedMachine {
     pub(crate) disk: MemoryDisk,
     pub(crate) disk_is_bad: Arc<AtomicBool>,
     syncs_fail: bool,
-    pub(crate) wall_error_ms: i64,
-    /// The machine is suspended until this time, without noticing it.
+    pub(crate) clocks: MachineClocks,
+    /// The machine does nothing until this time, without noticing it.
     pub(crate) paused_until: Duration,
+    /// Whether its monotonic clock stands still meanwhile.
+    pub(crate) is_suspended: bool,
 }
 
 impl SimulatedMachine {
@@ -48,8 +50,9 @@ impl SimulatedMachine {
             disk,
             disk_is_bad: Arc::default(),
             syncs_fail: false,
-            wall_error_ms: 0,
+            clocks: MachineClocks::RIGHT,
             paused_until: Duration::ZERO,
+            is_suspended: false,
         }
     }
 
@@ -60,7 +63,7 @@ impl SimulatedMachine {
     /// Starts the machine with one process.
     pub(crate) fn start(&mut self, process: impl Future<Output = ProcessExit> + Send + 'static) {
         assert!(self.runtime.is_none(), "machine {} is up", self.number);
-        ambient::set_wall_error(self.wall_error_ms);
+        ambient::set_clocks(self.clocks);
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
         let runtime = runtime.expect("a runtime without threads and sockets needs nothing that could lack");
         let process = runtime.spawn(process);
@@ -97,21 +100,24 @@ impl SimulatedMachine {
     /// Runs the machine until a virtual time.
     pub(crate) fn run_until(&mut self, time: Duration) {
         let Some((runtime, _)) = self.runtime.as_ref().filter(|_| self.paused_until < time) else { return };
-        ambient::set_wall_error(self.wall_error_ms);
+        ambient::set_clocks(self.clocks);
         runtime.block_on(async {
-            let now = ambient::elapsed();
-            // A machine that was suspended sees its clock jump ahead.
-            if let Some(missed) = self.paused_until.checked_sub(now).filter(|missed| !missed.is_zero()) {
-                tokio::time::advance(missed).await;
+            let paused = self.paused_until.saturating_sub(ambient::true_elapsed());
+            if std::mem::take(&mut self.is_suspended) {
+                self.clocks.missed += paused;
+                ambient::set_clocks(self.clocks);
+            } else if !paused.is_zero() {
+                // A machine that was paused sees its clock jump ahead.
+                tokio::time::advance(paused).await;
             }
-            sleep_until(Instant::now() + time.saturating_sub(ambient::elapsed())).await;
+            sleep_until(Instant::now() + time.saturating_sub(ambient::true_elapsed())).await;
         });
     }
 
     /// Runs a future on the machine without advancing its time; `None` while it is down or suspended.
     pub(crate) fn look<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let (runtime, _) = self.runtime.as_ref().filter(|_| self.paused_until <= ambient::elapsed())?;
-        ambient::set_wall_error(self.wall_error_ms);
+        ambient::set_clocks(self.clocks);
         Some(runtime.block_on(work))
     }
 
@@ -122,6 +128,8 @@ impl SimulatedMachine {
         (self.disk_is_bad, self.syncs_fail) = (Arc::default(), false);
         network.disconnect(self.number);
         self.paused_until = Duration::ZERO;
+        self.is_suspended = false;
+        self.clocks.missed = Duration::ZERO;
         drop(self.runtime.take());
     }
 }

@@ -4,9 +4,9 @@
 //! `cargo run -p simulation -- --seeds 100` runs random seeds; `--seed 7` replays one exactly. Each seed runs in its
 //! own process. See `docs/simulation.md`.
 //!
-//! Read in this order: `cluster_simulation` (the sequence of events), `machine`, `network`, `ingester`, `clients` and `rulers`
-//! (the processes), `schedule` (faults), `history`, `alert_history` and `invariants` (checks), `ambient` (time and random
-//! numbers).
+//! Read in this order: `cluster_simulation` (the sequence of events), `machine`, `network`, `ingester`, `clients`, `queriers` and
+//! `rulers` (the processes), `schedule` (faults), `history`, `alert_history` and `invariants` (checks), `ambient`
+//! (time and random numbers).
 
 mod alert_history;
 mod alertmanager;
@@ -23,6 +23,8 @@ mod machine;
 mod named;
 mod network;
 mod objects;
+mod progress;
+mod queriers;
 mod random;
 mod rulers;
 mod schedule;
@@ -32,14 +34,14 @@ mod weeks;
 
 use std::process::ExitCode;
 
-use arguments::{PrintOptions, RunMode};
+use arguments::{PrintOptions, RunMode, Scenario};
 use cluster_simulation::{ClusterSimulation, SimulationSize};
 use environment::SimulationEnvironment;
 use trace::EventTrace;
 
 fn main() -> ExitCode {
     let holds = match arguments::read(std::env::args().skip(1)) {
-        Ok(RunMode::One { seed, prints, large }) => one(seed, prints, large),
+        Ok(RunMode::One { seed, prints, scenario }) => one(seed, prints, scenario),
         Ok(RunMode::Many(seeds)) => fleet::run(seeds).is_empty(),
         Ok(RunMode::Named) => fleet::run_these(&named::NAMED).is_empty(),
         Err(reason) => {
@@ -51,7 +53,7 @@ fn main() -> ExitCode {
 }
 
 /// Runs one seed in this process; returns whether everything held.
-fn one(seed: u64, prints: PrintOptions, large: Option<usize>) -> bool {
+fn one(seed: u64, prints: PrintOptions, scenario: Scenario) -> bool {
     if prints.logs {
         service::logs::init("debug", "logfmt").expect("nobody else has begun to log");
     }
@@ -60,7 +62,11 @@ fn one(seed: u64, prints: PrintOptions, large: Option<usize>) -> bool {
     std::fs::write(directory.path().join(rulers::RULE_FILE), rulers::RULES).expect("it is writable");
     std::env::set_current_dir(&directory).expect("it is there");
     ambient::begin(seed);
-    let size = large.map_or_else(|| SimulationSize::draw(seed), SimulationSize::large);
+    let size = match scenario {
+        Scenario::ManyFaults => SimulationSize::draw(seed),
+        Scenario::LastingFault => SimulationSize::lasting(seed),
+        Scenario::Large(ingesters) => SimulationSize::large(ingesters),
+    };
     let environment = SimulationEnvironment::new(seed, size, EventTrace::new(prints.trace));
     let violations = environment.violations.clone();
     std::panic::set_hook(Box::new(move |panic| {
@@ -68,10 +74,10 @@ fn one(seed: u64, prints: PrintOptions, large: Option<usize>) -> bool {
         violations.record("nothing panics", &panic);
     }));
     let mut simulation = ClusterSimulation::new(environment.clone(), size);
-    if large.is_some() {
-        simulation.run_large()
-    } else {
-        simulation.run()
+    match scenario {
+        Scenario::ManyFaults => simulation.run(),
+        Scenario::LastingFault => simulation.run_lasting(),
+        Scenario::Large(_) => simulation.run_large(),
     }
     let weeks = weeks::run(seed).unwrap_or_else(|(promise, how)| {
         environment.violations.record(promise, &how);

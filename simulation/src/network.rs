@@ -1,17 +1,20 @@
 //! The network between machines: listeners, latencies, and current faults.
 //!
-//! It forwards HTTP requests like a proxy, so real generated clients and servers use it (`line`). A message takes at
-//! least [`DELAY_MIN`]: machines can therefore run one after the other for that long without missing a message.
+//! It forwards HTTP requests like a proxy, so real generated clients and servers use it (`line`), or carries bytes
+//! (`byte_stream`). A message takes at least [`DELAY_MIN`]: machines can therefore run one after the other for that long
+//! without missing a message.
 //!
 //! A link is one direction between two machines. While it is cut, messages wait, as if TCP retransmitted them; after
 //! [`KEEPALIVE`] the connection breaks and they are lost. Raft messages may also be lost or duplicated.
 
+mod byte_stream;
 mod line;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use http_client::StreamDialer;
 use parking_lot::Mutex;
 use proto::connect::Connector;
 use tokio::runtime::Handle;
@@ -93,6 +96,14 @@ impl SimulatedNetwork {
         Connector::dialing(move |address| Ok(line::channel(network.clone(), from, address.to_owned())))
     }
 
+    /// Returns the dialer for the HTTP clients on a machine.
+    pub(crate) fn dialer(&self, from: MachineNumber) -> StreamDialer {
+        let network = self.clone();
+        StreamDialer::dialing(move |url| {
+            Ok(Box::new(byte_stream::dial(network.clone(), from, url.address.clone())))
+        })
+    }
+
     /// Serves calls to an address by services of a machine, on the current runtime.
     pub(crate) fn listen(&self, machine: MachineNumber, address: &str, routes: Routes) {
         let listener = ServiceListener { machine, handle: Handle::current(), routes: routes.prepare() };
@@ -145,7 +156,7 @@ impl SimulatedNetwork {
         let mut state = self.0.lock();
         let slow_ms = state.link(from, to).faults.slow_ms;
         let extra_ms = state.random.below(JITTER_MS + 1) + state.random.below(slow_ms + 1);
-        Instant::now() + DELAY_MIN + Duration::from_millis(extra_ms)
+        crate::ambient::true_now() + DELAY_MIN + Duration::from_millis(extra_ms)
     }
 
     /// Draws whether a fault affects a Raft message.

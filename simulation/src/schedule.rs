@@ -16,7 +16,8 @@ const LASTS_MS: (u64, u64) = (100, 5_000);
 const RULER_PAUSE_MS: (u64, u64) = (300, 2_500);
 /// Duration of such a fault, ms: minimum and maximum.
 const RULER_LASTS_MS: (u64, u64) = (500, 6_000);
-const DIRECTIONS: [LinkDirection; 3] = [LinkDirection::In, LinkDirection::Out, LinkDirection::Both];
+pub(crate) const DIRECTIONS: [LinkDirection; 3] =
+    [LinkDirection::In, LinkDirection::Out, LinkDirection::Both];
 
 /// Affected links of a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +38,8 @@ pub(crate) enum InjectedFault {
     LoseDisk(MachineNumber),
     /// The links between a machine and all others become faulty.
     Links(MachineNumber, LinkDirection, LinkFaults),
+    /// The links between an ingester and all other ingesters become faulty.
+    Peers(MachineNumber, LinkDirection, LinkFaults),
     /// The links between two machines become faulty.
     Between(MachineNumber, MachineNumber, LinkFaults),
     /// Each sync of a disk takes this long.
@@ -47,8 +50,10 @@ pub(crate) enum InjectedFault {
     FullDisk(MachineNumber),
     /// A wall clock is wrong by this many milliseconds.
     Clock(MachineNumber, i64),
-    /// A machine is suspended.
+    /// A machine does nothing, while its clocks run on.
     Pause(MachineNumber),
+    /// A machine does nothing, and its monotonic clock stands still.
+    Suspend(MachineNumber),
     /// This many of a thousand requests to the object store fail.
     Objects(u64),
     /// A machine restarts with a binary that reads all cluster levels.

@@ -5,6 +5,8 @@ use proto::query::query_server::Query;
 use proto::query::{InstantRequest, InstantResponse, ReachRequest, ReachResponse, Sample};
 use tonic::{Request, Response, Status};
 
+use crate::environment::SimulationEnvironment;
+use crate::progress::ProgressLog;
 use crate::random::SplitMix;
 
 /// Number of series that may be there.
@@ -16,7 +18,14 @@ const SIGNAL_LABEL: &str = "signal";
 
 /// The querier that rulers ask.
 pub(crate) struct SignalService {
-    pub(crate) seed: u64,
+    seed: u64,
+    progress: ProgressLog,
+}
+
+impl SignalService {
+    pub(crate) fn new(environment: &SimulationEnvironment) -> Self {
+        Self { seed: environment.seed, progress: environment.progress.clone() }
+    }
 }
 
 /// Returns whether a series is there at a time. The first one always is.
@@ -40,6 +49,7 @@ pub(crate) fn burns_throughout(seed: u64, alert: &LabelSet, from_ms: i64, until_
 impl Query for SignalService {
     async fn instant(&self, request: Request<InstantRequest>) -> Result<Response<InstantResponse>, Status> {
         let InstantRequest { time_ms, .. } = request.into_inner();
+        self.progress.note("evaluation of a rule".to_owned());
         let sample = |signal: u64| {
             let labels = LabelSet::from_pairs([(SIGNAL_LABEL, signal.to_string())]);
             Sample { labels: labels.as_bytes().to_vec().into(), time_ms, value: 1.0, ..Sample::default() }

@@ -191,17 +191,17 @@ const OWNERS: [DependencyOwner; 24] = [
     DependencyOwner { dependency: "tonic-prost*", crates: &["proto", "otlp"], roles: false },
     DependencyOwner {
         dependency: "prost",
-        crates: &["proto", "otlp", "api", "ingester", "remote_read", "remote_write", "tools"],
+        crates: &["proto", "otlp", "api", "ingester", "remote_read", "remote_write", "tools", "simulation"],
         roles: false,
     },
     DependencyOwner {
         dependency: "axum*",
-        crates: &["service", "api", "ui", "route_table", "server"],
+        crates: &["service", "api", "ui", "route_table", "server", "simulation"],
         roles: true,
     },
     DependencyOwner {
         dependency: "hyper*",
-        crates: &["http_client", "proto", "service", "tests", "promload"],
+        crates: &["http_client", "proto", "service", "tests", "promload", "simulation"],
         roles: false,
     },
     DependencyOwner { dependency: "rustls*", crates: &["http_client", "proto", "service"], roles: false },

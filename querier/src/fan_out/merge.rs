@@ -39,7 +39,7 @@ pub(super) async fn side_by_side(mut lists: Vec<Vec<PartSeries>>) -> Result<Vec<
         all.sort_by(|a, b| a.labels.cmp(&b.labels));
         all
     };
-    tokio::task::spawn_blocking(sort).await.map_err(not_merged)
+    service::blocking(sort).await.map_err(not_merged)
 }
 
 /// Merges the answers to a select. `clusters` are all that the querier knows.

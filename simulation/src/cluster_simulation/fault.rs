@@ -37,15 +37,27 @@ impl ClusterSimulation {
                 place.directory = temporary_directory();
                 return;
             }
-            InjectedFault::Links(number, direction, faults) => self.set_faults(*number, *direction, *faults),
+            InjectedFault::Links(number, direction, faults) => {
+                self.set_faults(*number, self.places.len(), *direction, *faults)
+            }
+            InjectedFault::Peers(number, direction, faults) => {
+                self.set_faults(*number, self.size.ingesters, *direction, *faults)
+            }
             InjectedFault::Between(one, other, faults) => self.set_link(*one, *other, *faults),
             InjectedFault::SlowDisk(number, delay) => {
                 self.places[*number].machine.disk.set_sync_delay(*delay)
             }
             InjectedFault::SyncFails(number) => self.places[*number].machine.fail_syncs(),
             InjectedFault::FullDisk(number) => self.places[*number].machine.set_disk_full(true),
-            InjectedFault::Clock(number, error_ms) => self.places[*number].machine.wall_error_ms = *error_ms,
+            InjectedFault::Clock(number, error_ms) => {
+                self.places[*number].machine.clocks.wall_error_ms = *error_ms
+            }
             InjectedFault::Pause(number) => self.places[*number].machine.paused_until = self.now + lasts,
+            InjectedFault::Suspend(number) => {
+                let machine = &mut self.places[*number].machine;
+                machine.paused_until = self.now + lasts;
+                machine.is_suspended = true;
+            }
             InjectedFault::Objects(per_mille) => self.environment.objects.set_failing(*per_mille),
             InjectedFault::Drain(number) => self.drain(*number, true),
         }
@@ -55,14 +67,17 @@ impl ClusterSimulation {
     pub(super) fn end(&mut self, fault: &InjectedFault) {
         match fault {
             InjectedFault::Links(number, direction, _) => {
-                self.set_faults(*number, *direction, LinkFaults::default());
+                self.set_faults(*number, self.places.len(), *direction, LinkFaults::default());
+            }
+            InjectedFault::Peers(number, direction, _) => {
+                self.set_faults(*number, self.size.ingesters, *direction, LinkFaults::default());
             }
             InjectedFault::Between(one, other, _) => self.set_link(*one, *other, LinkFaults::default()),
             InjectedFault::SlowDisk(number, _) => {
                 self.places[*number].machine.disk.set_sync_delay(Duration::ZERO)
             }
             InjectedFault::FullDisk(number) => self.places[*number].machine.set_disk_full(false),
-            InjectedFault::Clock(number, _) => self.places[*number].machine.wall_error_ms = 0,
+            InjectedFault::Clock(number, _) => self.places[*number].machine.clocks.wall_error_ms = 0,
             InjectedFault::Objects(_) => self.environment.objects.set_failing(0),
             InjectedFault::Drain(number) => self.drain(*number, false),
             // A restarted machine has a working disk.
@@ -71,7 +86,8 @@ impl ClusterSimulation {
             | InjectedFault::LoseDisk(_)
             | InjectedFault::SyncFails(_)
             | InjectedFault::Upgrade(_)
-            | InjectedFault::Pause(_) => {}
+            | InjectedFault::Pause(_)
+            | InjectedFault::Suspend(_) => {}
         }
     }
 
@@ -114,8 +130,9 @@ impl ClusterSimulation {
         self.environment.trace.note("healed", &[], &[]);
     }
 
-    fn set_faults(&mut self, number: MachineNumber, direction: LinkDirection, faults: LinkFaults) {
-        for other in (0..self.places.len()).filter(|other| *other != number) {
+    /// Sets the faults of the links between a machine and the first `others` machines.
+    fn set_faults(&self, number: MachineNumber, others: usize, direction: LinkDirection, faults: LinkFaults) {
+        for other in (0..others).filter(|other| *other != number) {
             if direction != LinkDirection::Out {
                 self.set_link(other, number, faults);
             }

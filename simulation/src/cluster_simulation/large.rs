@@ -32,7 +32,18 @@ impl SimulationSize {
         };
         let shards = (ingesters * SHARDS_PER_TEN / 10) as u32;
         let fault = Duration::from_secs(1);
-        Self { layout, ingesters, writers: ZONES, readers: 1, rulers: 1, shards, split_series: 0, fault }
+        Self {
+            layout,
+            ingesters,
+            writers: ZONES,
+            queriers: 0,
+            gateways: 0,
+            readers: 1,
+            rulers: 1,
+            shards,
+            split_series: 0,
+            fault,
+        }
     }
 }
 

@@ -13,13 +13,14 @@ use http_body::Frame;
 use http_body_util::{BodyExt, Full, StreamBody};
 use proto::connect::{Channel, ChannelError};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, timeout};
 use tonic::Status;
 use tonic::body::Body;
 use tower::util::BoxCloneSyncService;
 use tower::{ServiceExt, service_fn};
 
 use super::{CONNECT_TIMEOUT, KEEPALIVE, MachineNumber, ServiceListener, SimulatedNetwork};
+use crate::ambient::{self, sleep_until};
 
 /// Maximum number of frames in transit per flow; further sends wait.
 const FRAMES_MAX: usize = 64;
@@ -27,14 +28,14 @@ const FRAMES_MAX: usize = 64;
 const RAFT_PATH: &str = "/norn.raft.v1.Raft/Call";
 
 /// An item in transit.
-enum FlowItem {
+pub(super) enum FlowItem {
     Head(Box<http::response::Parts>),
     Frame(Frame<Bytes>),
     End,
 }
 
 /// The sending end of a flow between two machines.
-struct FlowSender {
+pub(super) struct FlowSender {
     network: SimulatedNetwork,
     from: MachineNumber,
     to: MachineNumber,
@@ -42,7 +43,7 @@ struct FlowSender {
     last: Instant,
 }
 
-struct FlowReceiver {
+pub(super) struct FlowReceiver {
     cargo: mpsc::Receiver<(Instant, FlowItem)>,
     /// Cut times of the flow's link and of the reverse link.
     links: [watch::Receiver<Option<Instant>>; 2],
@@ -82,7 +83,7 @@ async fn call(
 }
 
 /// Finds the listener and ensures a connection.
-async fn connect(
+pub(super) async fn connect(
     network: &SimulatedNetwork,
     client: MachineNumber,
     address: &str,
@@ -184,10 +185,14 @@ async fn serve(routes: tonic::service::Routes, request: Request<Body>, mut sende
     }
 }
 
-fn flow(network: &SimulatedNetwork, from: MachineNumber, to: MachineNumber) -> (FlowSender, FlowReceiver) {
+pub(super) fn flow(
+    network: &SimulatedNetwork,
+    from: MachineNumber,
+    to: MachineNumber,
+) -> (FlowSender, FlowReceiver) {
     let (cargo, received) = mpsc::channel(FRAMES_MAX);
     let links = [network.cut_since(from, to), network.cut_since(to, from)];
-    let sender = FlowSender { network: network.clone(), from, to, cargo, last: Instant::now() };
+    let sender = FlowSender { network: network.clone(), from, to, cargo, last: ambient::true_now() };
     (sender, FlowReceiver { cargo: received, links })
 }
 
@@ -205,7 +210,7 @@ impl FlowSender {
     }
 
     /// Sends one item; returns whether the receiver still exists.
-    async fn send(&mut self, cargo: FlowItem) -> bool {
+    pub(super) async fn send(&mut self, cargo: FlowItem) -> bool {
         self.last = self.network.arrival(self.from, self.to).max(self.last);
         if let FlowItem::Frame(frame) = &cargo {
             let data = frame.data_ref().map(Bytes::as_ref).unwrap_or_default();
@@ -218,7 +223,7 @@ impl FlowSender {
 
 impl FlowReceiver {
     /// Returns the next item.
-    async fn next(&mut self) -> Result<FlowItem, Status> {
+    pub(super) async fn next(&mut self) -> Result<FlowItem, Status> {
         let Self { cargo, links } = self;
         let [there, back] = links;
         let mut open = there.clone();

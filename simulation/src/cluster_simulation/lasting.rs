@@ -1,0 +1,139 @@
+//! A cluster with queriers and gateways in which one node, disk or link fails, for longer than several windows and a split.
+//! While the fault lasts, no answer may be wrong, and writes, queries and rules must go on.
+
+use std::time::Duration;
+
+use cluster::ClusterLevel;
+
+use super::{ClusterSimulation, RECOVERY_MAX, SimulationSize};
+use crate::environment::{ClusterLayout, REPLICAS};
+use crate::machine::CrashKind;
+use crate::network::LinkFaults;
+use crate::random::SplitMix;
+use crate::schedule::{DIRECTIONS, InjectedFault, LinkDirection, ScheduledFault};
+
+/// When the fault begins: before the users push more series, which makes shards split.
+const FAULT_FROM: Duration = Duration::from_secs(10);
+const FAULT_LASTS: Duration = Duration::from_secs(25);
+/// The longest time without a success.
+const GAP_MAX: Duration = Duration::from_secs(10);
+/// A machine that freezes does so for this long, once in each [`FREEZE_INTERVAL`].
+const FREEZE: Duration = Duration::from_secs(3);
+const FREEZE_INTERVAL: Duration = Duration::from_secs(8);
+/// How long a machine needs after a suspend to reach the other ingesters again.
+const RECONNECT: Duration = Duration::from_millis(500);
+
+impl SimulationSize {
+    /// Draws the size of a cluster for a lasting fault: three ingesters, or five in one of four.
+    pub(crate) fn lasting(seed: u64) -> Self {
+        let mut random = SplitMix::new(seed, "size");
+        // Nothing is rebuilt elsewhere, which would end the fault's effect.
+        let replace_after = Duration::from_secs(300);
+        let layout = ClusterLayout {
+            series_a_writer: 2,
+            write_pause_ms: (200, 600),
+            replace_after,
+            ..ClusterLayout::SMALL
+        };
+        Self {
+            layout,
+            ingesters: if random.chance(250) { REPLICAS + 2 } else { REPLICAS },
+            writers: 2,
+            queriers: 2,
+            gateways: 2,
+            readers: 1,
+            rulers: 1,
+            shards: 3,
+            split_series: random.below(2) * 6,
+            fault: FAULT_LASTS,
+        }
+    }
+}
+
+impl ClusterSimulation {
+    /// Runs one lasting fault in place of the seed's schedule.
+    pub(crate) fn run_lasting(&mut self) {
+        self.events = self.draw_lasting();
+        self.events.sort_by_key(|event| std::cmp::Reverse(event.at));
+        println!("seed {}: {:?}", self.environment.seed, self.events.last().map(|event| &event.fault));
+        for number in 0..self.places.len() {
+            self.places[number].level = ClusterLevel::NEWEST;
+            self.start(number);
+        }
+        self.wait("a new cluster does all its work", FAULT_FROM, Self::work_not_begun);
+        while self.now < FAULT_FROM + self.size.fault && self.holds() {
+            self.turn();
+            if let Some((work, at)) =
+                self.environment.progress.oldest().filter(|(_, at)| *at + GAP_MAX < self.now)
+            {
+                let how = format!("no {work} since {at:.1?}");
+                self.environment.violations.record("work goes on while one part fails", &how);
+            }
+        }
+        self.heal();
+        self.wait_for_writes("writes succeed again once all is healed", RECOVERY_MAX);
+        self.finish();
+    }
+
+    fn work_not_begun(&self) -> Option<String> {
+        let SimulationSize { writers, queriers, layout, .. } = self.size;
+        // Each series of the writers, pushes and queries at each querier, and rules.
+        let wanted = writers * layout.series_a_writer as usize + queriers * 2 + 1;
+        let kinds = self.environment.progress.kinds();
+        (kinds < wanted).then(|| format!("{kinds} of {wanted} kinds of work have succeeded"))
+    }
+
+    fn draw_lasting(&self) -> Vec<ScheduledFault> {
+        let SimulationSize { ingesters, writers, queriers, gateways, .. } = self.size;
+        let mut random = SplitMix::new(self.environment.seed, "lasting fault");
+        let one = random.below(ingesters as u64) as usize;
+        let peer = (one + 1 + random.below(ingesters as u64 - 1) as usize) % ingesters;
+        let client = ingesters + random.below((writers + queriers) as u64) as usize;
+        let querier = ingesters + writers + random.below(queriers as u64) as usize;
+        let gateway = ingesters + writers + queriers + random.below(gateways as u64) as usize;
+        let direction = *random.pick(&DIRECTIONS);
+        let cut = LinkFaults { cut: true, ..LinkFaults::default() };
+        let slow = LinkFaults { slow_ms: 100 + random.below(400), ..LinkFaults::default() };
+        let faults = match random.below(16) {
+            0 => vec![InjectedFault::Down(vec![one], CrashKind::Power)],
+            1 => vec![InjectedFault::Links(one, direction, cut)],
+            2..=3 => vec![InjectedFault::Peers(one, direction, cut)],
+            4 => vec![InjectedFault::Between(one, peer, cut)],
+            5 => vec![InjectedFault::Between(one, peer, cut), InjectedFault::Between(peer, one, cut)],
+            6 => vec![InjectedFault::Between(client, one, cut)],
+            7 => vec![InjectedFault::Between(querier, gateway, cut)],
+            8 => vec![InjectedFault::Links(one, LinkDirection::Both, slow)],
+            9 => {
+                let slow = LinkFaults { slow_ms: slow.slow_ms / 2, ..slow };
+                (0..ingesters).map(|each| InjectedFault::Peers(each, LinkDirection::Out, slow)).collect()
+            }
+            10 => vec![InjectedFault::SlowDisk(one, random.millis(200, 2000))],
+            11 => vec![InjectedFault::SlowDisk(one, FAULT_LASTS)],
+            12 => {
+                let sync = random.millis(200, 800);
+                (0..ingesters).map(|each| InjectedFault::SlowDisk(each, sync)).collect()
+            }
+            13 => return freezes(&[(InjectedFault::Pause(one), FREEZE)]),
+            _ => {
+                let reconnects = InjectedFault::Peers(one, LinkDirection::Both, cut);
+                return freezes(&[(InjectedFault::Suspend(one), FREEZE), (reconnects, FREEZE + RECONNECT)]);
+            }
+        };
+        faults.into_iter().map(|fault| ScheduledFault { at: FAULT_FROM, lasts: FAULT_LASTS, fault }).collect()
+    }
+}
+
+/// Repeats faults, each with its duration, for as long as a lasting fault would take.
+fn freezes(faults: &[(InjectedFault, Duration)]) -> Vec<ScheduledFault> {
+    let mut events = Vec::new();
+    let mut at = FAULT_FROM;
+    while at + FREEZE_INTERVAL <= FAULT_FROM + FAULT_LASTS {
+        events.extend(faults.iter().map(|(fault, lasts)| ScheduledFault {
+            at,
+            lasts: *lasts,
+            fault: fault.clone(),
+        }));
+        at += FREEZE_INTERVAL;
+    }
+    events
+}
