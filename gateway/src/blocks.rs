@@ -50,8 +50,7 @@ impl OpenBlocks {
     pub(crate) async fn check(&self, meta: &BlockMeta, place: &ObjectPlace) -> Result<(), BlockError> {
         if !place.is_contained() {
             // Open or cached data may be older than the damage.
-            let closed = self.open.lock().remove(&meta.id);
-            drop(closed);
+            self.close(meta.id);
             for (key, range) in opening_reads(meta) {
                 self.reader.forget(key, range).await;
             }
@@ -82,6 +81,16 @@ impl OpenBlocks {
         // Freeing a large index takes time, so do it without the lock.
         drop(closed);
         Ok(opened)
+    }
+
+    /// Closes a block, if it is open. It can be opened again.
+    pub(crate) fn close(&self, id: BlockId) {
+        let mut open = self.open.lock();
+        let closed = open.remove(&id);
+        self.metrics.open.set(open.len() as i64);
+        self.metrics.open_bytes.set(open.weight() as i64);
+        drop(open);
+        drop(closed);
     }
 
     /// Stores the data for opening a block in the disk cache, without opening it. Does nothing without such a cache.

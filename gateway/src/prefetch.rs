@@ -3,11 +3,13 @@
 //! Blocks published while the gateway runs are opened at once. Older ones are only fetched to the disk, newest first
 //! and up to a fraction of the cache, while queries are already answered: a start with an empty disk waits for nothing.
 //! Only blocks that this gateway owns are fetched. Failures are left to the first query.
+//!
+//! Blocks that are merged or deleted are closed, or their indexes would fill all memory for open blocks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cluster::{ClusterMember, ControlState, MemberRole, rendezvous};
+use cluster::{BlockState, ClusterMember, ControlState, MemberRole, rendezvous};
 use futures::future::join_all;
 use model::{BlockId, BlockMeta, NodeId};
 use tokio::sync::watch;
@@ -49,7 +51,7 @@ impl PrefetchWorker {
                 |member: &&ClusterMember| member.role == MemberRole::Gateway && member.name == self.name;
             state.members.values().find(is_own).map(|member| member.node)
         };
-        let state = Arc::clone(&*self.catalogue.wait_for(|state| own(state).is_some()).await?);
+        let mut state = Arc::clone(&*self.catalogue.wait_for(|state| own(state).is_some()).await?);
         // Other names belong to other nodes.
         let own = own(&state).expect("it was waited for");
         let mut known = BTreeSet::new();
@@ -64,11 +66,22 @@ impl PrefetchWorker {
                 continue;
             }
             self.catalogue.changed().await?;
-            let state = Arc::clone(&self.catalogue.borrow_and_update());
+            let before = std::mem::replace(&mut state, Arc::clone(&self.catalogue.borrow_and_update()));
+            self.close_replaced(&before, &state);
             for meta in take_new(&state, own, self.replicas, &mut known) {
                 if let Err(error) = self.blocks.get(&meta).await {
                     tracing::debug!(block = %meta.id, %error, "cannot open a new block ahead of queries");
                 }
+            }
+        }
+    }
+
+    /// Closes the blocks that stopped being active, and those that left the catalogue: an earlier query may have opened them again.
+    fn close_replaced(&self, before: &ControlState, state: &ControlState) {
+        for entry in before.catalogue.iter() {
+            let now = state.catalogue.get(entry.meta.id);
+            if now.is_none_or(|now| entry.state == BlockState::Active && now.state != BlockState::Active) {
+                self.blocks.close(entry.meta.id);
             }
         }
     }

@@ -170,6 +170,12 @@ async fn blocks_published_while_it_runs_are_opened_ahead_by_their_owner() {
         tokio::task::yield_now().await;
     }
     assert_eq!(opened(), expected);
+    // A block that leaves the active ones is closed, though there is room for it.
+    bench.tombstone(&after.iter().find(owned).expect("it owns some").meta);
+    while opened() == expected {
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(opened(), expected - 1);
     assert_eq!(bench.gateway.context.stop(std::time::Duration::from_secs(60)).await, [""; 0]);
 }
 
