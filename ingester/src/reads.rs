@@ -3,6 +3,8 @@
 //! 1. The leader answers under its lease.
 //! 2. A follower asks the leader for the commit index, and answers once it has applied up to it.
 //! 3. A replica that cannot confirm this answers from its own state, if the reader accepts a state that old.
+//!
+//! No replica answers for a time at which some of its series belong to a shard that the reader does not know.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,6 +40,8 @@ pub(crate) struct HeadRead {
     late: LateHeads,
     /// The version of the catalogue whose blocks the caller reads.
     catalogue_version: u64,
+    /// A shard that was split off this one and that the caller's shard map lacks, with its border.
+    unknown_split: Option<(ShardId, TimestampMs)>,
     replica: Arc<ShardReplica>,
     node: NodeId,
     how: How,
@@ -59,14 +63,33 @@ impl HeadRead {
         let ranges =
             late.heads().filter_map(|head| range_of(head)).chain(late.dropped_since(self.catalogue_version));
         let to_wire = |range: TimeRange| LateRange { start_ms: range.start.0, end_ms: range.end.0 };
-        ShardChanges { late: ranges.map(to_wire).collect(), ..changes }
+        // This replica does not see what changes in the new shard.
+        let border_ms = self.unknown_split.map_or(TimestampMs::MAX, |(_, border_ms)| border_ms);
+        let unchanged_until_ms = changes.unchanged_until_ms.min(border_ms.0);
+        ShardChanges { late: ranges.map(to_wire).collect(), unchanged_until_ms, ..changes }
+    }
+
+    /// Checks that the caller knows all shards that have this shard's series up to a time.
+    ///
+    /// # Errors
+    /// Kind `Conflict`: the caller needs a newer shard map.
+    pub(crate) fn check_shard_map(&self, end_ms: TimestampMs) -> Result<(), Status> {
+        let Some((new, _)) = self.unknown_split.filter(|(_, border_ms)| *border_ms <= end_ms) else {
+            return Ok(());
+        };
+        let text = format!(
+            "series of shard {} have moved to shard {new}, which the querier does not know yet",
+            self.shard()
+        );
+        Err(status(ErrorKind::Conflict, text))
     }
 
     /// Returns the late heads that may have samples of a range, the older one first.
     ///
     /// # Errors
-    /// Kind `Conflict` when such samples have moved to blocks that the caller's catalogue lacks.
+    /// Kind `Conflict` when such samples have moved to blocks that the caller's catalogue lacks, or as [`Self::check_shard_map`].
     pub(crate) fn late_heads(&self, range: TimeRange) -> Result<Vec<Arc<Head>>, Status> {
+        self.check_shard_map(range.end)?;
         let overlaps = |late: TimeRange| !late.intersect(&range).is_empty();
         if self.late.dropped_since(self.catalogue_version).is_some_and(overlaps) {
             let text =
@@ -116,7 +139,10 @@ impl ReadAdmission {
             Ok(()) => (How::Follower, Duration::ZERO),
             Err(refusal) => (How::Stale, recent_enough(&replica, &scope).ok_or(refusal)?),
         };
+        // Releases before 0.4.0 name no shard.
+        let newest = Some(ShardId(scope.newest_shard)).filter(|newest| newest.0 != 0);
         Ok(HeadRead {
+            unknown_split: newest.and_then(|newest| replica.unknown_split(newest)),
             head: replica.head(),
             from_ms: TimestampMs(scope.from_ms),
             late: replica.late(),

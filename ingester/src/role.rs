@@ -19,6 +19,7 @@ use proto::control::GroupStatus;
 use proto::control::digests_server::DigestsServer;
 use proto::ingest::ingest_server::IngestServer;
 use proto::raft::raft_server::RaftServer;
+use proto::relay::RelayService;
 use proto::store::store_server::StoreServer;
 use route_table::RouteTable;
 use service::ServiceContext;
@@ -148,7 +149,7 @@ impl IngesterRole {
         })
     }
 
-    /// Returns the gRPC services: Raft, control, appends, reads.
+    /// Returns the gRPC services: Raft, control, appends, reads, and the relay.
     pub fn grpc_routes(&self) -> Routes {
         let raft = RaftService::new(self.founding, self.node, self.host.clone(), self.context.shutdown());
         let copier = DeleteCopier::new(self.session.clone(), self.bucket.guarded(), self.chunks_dir.clone());
@@ -171,8 +172,17 @@ impl IngesterRole {
             )
             .add_service(IngestServer::new(ingest).max_decoding_message_size(limit))
             .add_service(DigestsServer::new(digests))
+            .add_service(self.relay())
             .add_service(self.pushes.otlp_service())
             .add_service(StoreServer::from_arc(self.store.clone()).max_encoding_message_size(limit))
+    }
+
+    fn relay(&self) -> RelayService {
+        let session = self.session.clone();
+        let is_peer = move |address: &str| {
+            session.state().members.values().any(|member| member.grpc_address == address)
+        };
+        RelayService::new(self.session.connector(), is_peer, self.context.shutdown())
     }
 
     /// Reloads the series limits; they apply once this node leads the control group.

@@ -307,6 +307,7 @@ impl Store for StoreService {
     ) -> Result<Response<CardinalityResponse>, Status> {
         let request = request.into_inner();
         let reads = self.heads(request.scope).await?;
+        reads.iter().try_for_each(|read| read.check_shard_map(TimestampMs::now()))?;
         let entries_max = (request.entries_max as usize).min(CARDINALITY_ENTRIES_MAX);
         let mut cardinality = SeriesCardinality::default();
         for part in on_heads(whole(&reads), move |head| Ok(head.cardinality(entries_max))).await? {
@@ -324,6 +325,7 @@ impl Store for StoreService {
     ) -> Result<Response<LimitUseResponse>, Status> {
         let LimitUseRequest { scope, values_max } = request.into_inner();
         let reads = self.heads(scope).await?;
+        reads.iter().try_for_each(|read| read.check_shard_map(TimestampMs::now()))?;
         let values_max = (values_max as usize).min(CARDINALITY_ENTRIES_MAX);
         let mut all = LimitUseResponse::default();
         for read in &reads {
@@ -354,6 +356,7 @@ impl Store for StoreService {
         let selectors = selectors_from_wire(&request.selectors).await?;
         let range = TimeRange::from_ms(request.start_ms, request.end_ms);
         let reads = self.heads(request.scope).await?;
+        reads.iter().try_for_each(|read| read.check_shard_map(range.end))?;
         let found = on_heads(whole(&reads), move |head| Ok(head.exemplars(&selectors, range))).await?;
         let found: Vec<SeriesExemplars> = found.into_iter().flatten().collect();
         let exemplar_bytes = |exemplar: &Exemplar| exemplar.labels.as_bytes().len() + EXEMPLAR_OVERHEAD_BYTES;

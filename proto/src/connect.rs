@@ -9,7 +9,7 @@ mod in_flight;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use futures::{Stream, StreamExt as _};
@@ -87,6 +87,8 @@ const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 /// Maximum size of an HTTP/2 frame. Each frame is written separately, so the default of 16 KiB makes long messages
 /// expensive; longer frames would delay heartbeats on a slow link.
 const FRAME_BYTES_MAX: u32 = 256 << 10;
+/// How long a channel is kept after it was last asked for. Pods come back under new addresses.
+const CHANNEL_IDLE_MAX: Duration = Duration::from_secs(600);
 /// The largest message either side accepts.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
@@ -126,9 +128,15 @@ type DialChannel = dyn Fn(&str) -> Result<Channel, AddressError> + Send + Sync;
 /// Returns channels by address. Clones share the channels.
 #[derive(Clone)]
 pub struct Connector {
-    channels: Arc<Mutex<HashMap<String, Channel>>>,
+    channels: Arc<Mutex<HashMap<String, KeptChannel>>>,
     dial: Arc<DialChannel>,
     has_key: bool,
+}
+
+struct KeptChannel {
+    channel: Channel,
+    /// When it was last asked for; `None` for services of this process, which are always kept.
+    used_at: Option<Instant>,
 }
 
 impl Default for Connector {
@@ -145,9 +153,14 @@ impl Connector {
         Self { has_key, ..Self::dialing(move |address| tcp(address, &credentials)) }
     }
 
-    /// Creates a connector that gets its channels from `dial` instead of TCP, once per address.
+    /// Creates a connector that gets its channels from `dial` instead of TCP.
     pub fn dialing(dial: impl Fn(&str) -> Result<Channel, AddressError> + Send + Sync + 'static) -> Self {
         Self { channels: Arc::default(), dial: Arc::new(dial), has_key: false }
+    }
+
+    /// Returns a connector with the same credentials that shares no connection with this one.
+    pub(crate) fn with_own_connections(&self) -> Self {
+        Self { channels: Arc::default(), ..self.clone() }
     }
 
     /// Returns whether calls carry a cluster key.
@@ -159,7 +172,8 @@ impl Connector {
     pub fn serve_in_process(&self, address: &str, routes: Routes) {
         let service = ServiceExt::<http::Request<Body>>::map_err(routes.prepare(), ChannelError::new);
         let channel = BoxCloneSyncService::new(CallEnd::Client.traced(service));
-        self.channels.lock().expect("no code panics under this lock").insert(address.to_owned(), channel);
+        let kept = KeptChannel { channel, used_at: None };
+        self.channels.lock().expect("no code panics under this lock").insert(address.to_owned(), kept);
     }
 
     /// Returns the channel to `host:port`; it connects when first used and reconnects by itself.
@@ -167,12 +181,19 @@ impl Connector {
     /// # Errors
     /// When the address is not `host:port`.
     pub fn channel(&self, address: &str) -> Result<Channel, AddressError> {
+        self.channel_at(address, Instant::now())
+    }
+
+    fn channel_at(&self, address: &str, now: Instant) -> Result<Channel, AddressError> {
         let mut channels = self.channels.lock().expect("no code panics under this lock");
-        if let Some(channel) = channels.get(address) {
-            return Ok(channel.clone());
+        if let Some(kept) = channels.get_mut(address) {
+            kept.used_at = kept.used_at.and(Some(now));
+            return Ok(kept.channel.clone());
         }
+        // Calls that still run have their own clone.
+        channels.retain(|_, kept| kept.used_at.is_none_or(|at| now.duration_since(at) < CHANNEL_IDLE_MAX));
         let channel = (self.dial)(address)?;
-        channels.insert(address.to_owned(), channel.clone());
+        channels.insert(address.to_owned(), KeptChannel { channel: channel.clone(), used_at: Some(now) });
         Ok(channel)
     }
 }

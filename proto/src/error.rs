@@ -70,6 +70,11 @@ pub fn kind_of_status(status: &Status) -> ErrorKind {
     named.or_else(|| first_of(status.code())).map_or(ErrorKind::Internal, |row| row.kind)
 }
 
+/// Returns whether a status comes from the transport: the peer did not answer.
+pub fn is_unreachable(status: &Status) -> bool {
+    std::error::Error::source(status).is_some()
+}
+
 /// Returns the first row with a code.
 fn first_of(code: Code) -> Option<&'static ErrorRow> {
     ERROR_TABLE.iter().find(|row| row.code == code)

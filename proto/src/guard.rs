@@ -15,7 +15,8 @@ use tracing::warn;
 
 use crate::connect::CallCredentials;
 use crate::link::PeerIdentity;
-use crate::rights::may_call;
+use crate::relay;
+use crate::rights::{INGESTER, ROLES, may_call};
 
 /// The header with the cluster key.
 pub(crate) const KEY: HeaderName = HeaderName::from_static("norn-key");
@@ -103,8 +104,9 @@ impl CallGuard {
 
     fn check(&self, request: &Request<Body>) -> Result<GrpcCaller, Status> {
         let path = request.uri().path();
-        let role = request.extensions().get::<PeerIdentity>().and_then(|peer| peer.role);
-        if let Some(role) = role.filter(|role| !may_call(role, path)) {
+        let role = role_of(request);
+        let method = path.strip_prefix(relay::PREFIX).unwrap_or(path);
+        if let Some(role) = role.filter(|role| !may_call(role, method)) {
             let who = if role.is_empty() { "a certificate without a role" } else { role };
             return Err(Status::permission_denied(format!("{who} may not call {path}")));
         }
@@ -154,6 +156,17 @@ impl CallGuard {
             let address = address.map(|address| address.to_string());
             warn!(address, method = request.uri().path(), reason = refusal.message(), "gRPC call refused");
         }
+    }
+}
+
+/// Returns the role in the caller's certificate, or that of the member for which an ingester relays the call.
+fn role_of(request: &Request<Body>) -> Option<&'static str> {
+    let role = request.extensions().get::<PeerIdentity>()?.role?;
+    match request.headers().get(relay::CALLER_ROLE) {
+        Some(named) if role == INGESTER => {
+            Some(ROLES.into_iter().find(|role| named == role).unwrap_or_default())
+        }
+        _ => Some(role),
     }
 }
 

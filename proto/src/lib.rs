@@ -15,6 +15,7 @@ pub mod key;
 mod link;
 pub mod lists;
 pub mod pack;
+pub mod relay;
 mod rights;
 pub mod selectors;
 pub mod tls;

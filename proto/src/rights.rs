@@ -4,7 +4,7 @@
 pub(crate) const ROLES: [&str; 7] =
     [INGESTER, "querier", "gateway", "scraper", "compactor", "ruler", "alertmanager"];
 /// Ingesters hold the data, so they may call everything. Operators use this role, too.
-const INGESTER: &str = "ingester";
+pub(crate) const INGESTER: &str = "ingester";
 
 /// Roles, and the methods they may call.
 const RIGHTS: [(&[&str], &[&str]); 7] = [

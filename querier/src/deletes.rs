@@ -164,8 +164,7 @@ impl Admin for SeriesDeletes {
     ) -> Result<(), StorageError> {
         let order = self.order(&selectors, range)?;
         let id = order.id;
-        let shards: Vec<ShardId> = self.fleet.session.state().shard_ids().collect();
-        if shards.is_empty() {
+        if self.fleet.session.state().shard_ids().next().is_none() {
             return Err(unavailable("the cluster is not ready yet: its shards are not placed"));
         }
         // Logged before anything happens, since a delete that fails may be done in part.
@@ -176,7 +175,10 @@ impl Admin for SeriesDeletes {
         if is_undoable {
             let change = HistoryChange::OpenDelete { order: order.clone(), at_ms };
             self.propose(&ControlCommand::ChangeHistory { change }).await?;
+            // A state that has the order also has every shard that began before it.
+            self.known(|state| state.catalogue.knows_delete(id)).await?;
         }
+        let shards: Vec<ShardId> = self.fleet.session.state().shard_ids().collect();
         let request =
             |shard: &ShardId| DeleteRequest { shard: shard.0, order: order.encode().into(), is_undoable };
         let shards =

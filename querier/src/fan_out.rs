@@ -179,7 +179,7 @@ impl FanOut {
         });
         let series = merge::side_by_side(encoded.collect::<Result<_, _>>()?).await?;
         self.check_total(request, series.chunk_by(|a, b| a.labels == b.labels).count())?;
-        warnings.extend(self.reads().iter().filter_map(ShardRead::warning));
+        warnings.extend(self.warnings());
         Ok(PartSet { series, warnings, memory, coarse })
     }
 }
@@ -256,6 +256,10 @@ impl Queryable for FanOut {
 
     fn reads(&self) -> Vec<ShardRead> {
         self.members.iter().flat_map(|member| member.source.shard_reads()).collect()
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        self.members.iter().flat_map(|member| member.source.view_warnings()).collect()
     }
 
     async fn changes(&self, since: &DataMark, selects: &[SelectRequest]) -> Option<DataChanges> {

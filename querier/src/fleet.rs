@@ -8,19 +8,19 @@ use std::time::Duration;
 
 use cluster::{ClusterLevel, ControlState};
 use futures::future::{join_all, try_join_all};
-use model::{ErrorKind, NodeId};
+use model::{ErrorKind, NodeId, ShardId};
 use proto::connect::{Channel, MESSAGE_BYTES_MAX, noticing};
-use proto::error::kind_of_status;
+use proto::error::{is_unreachable, kind_of_status};
 use proto::store::scope::Of;
 use proto::store::store_client::StoreClient;
 use proto::store::{BlockScope, Scope, Served};
-use session::ClusterSession;
+use session::{ClusterSession, PeerPath};
 use storage::{MemoryError, StorageError, admission};
 use tokio::sync::Notify;
 use tonic::Status;
 
 use crate::gateway_wait::GatewayWait;
-use crate::hedge::CallPace;
+use crate::hedge::PeerPaces;
 use crate::metrics::QuerierMetrics;
 use crate::nodes::HEDGE_DELAY_MIN;
 use crate::owners::{BlockOwners, QueryTurn};
@@ -62,7 +62,7 @@ pub(crate) struct DataFleet {
     pub(crate) gateway_wait: GatewayWait,
     pub(crate) replicas: KnownReplicas,
     /// Of the reads of heads.
-    pub(crate) pace: CallPace,
+    pub(crate) paces: PeerPaces,
     /// How long a shard may be without a replica that answers.
     pub(crate) leader_patience: Duration,
 }
@@ -72,6 +72,8 @@ pub(crate) struct DataFleet {
 pub(crate) struct ViewTerms<'a> {
     /// Version of the catalogue.
     pub(crate) version: u64,
+    /// The shard that began last in the view's shard map.
+    pub(crate) newest_shard: ShardId,
     pub(crate) turn: QueryTurn,
     /// Whether parts that do not answer become warnings.
     pub(crate) partial: bool,
@@ -115,7 +117,7 @@ impl DataFleet {
             owners,
             gateway_wait: GatewayWait::default(),
             replicas: KnownReplicas::default(),
-            pace: CallPace::new(HEDGE_DELAY_MIN),
+            paces: PeerPaces::new(HEDGE_DELAY_MIN),
             leader_patience,
         }
     }
@@ -240,13 +242,23 @@ impl DataFleet {
         let ids = blocks.iter().map(|block| block.id.to_string()).collect();
         let scope = request_scope(version, Of::Blocks(BlockScope { ids }));
         let name = || format!("gateway {} at {}", member.name, member.grpc_address);
-        let begun = Arc::new(Notify::new());
-        let client = store_client(noticing(self.channel(&member.grpc_address)?, Some(&begun)));
-        let answer = tokio::select! {
-            answer = call(client, scope) => answer,
-            () = gone(&member.grpc_address, &begun) => {
-                Err(CallError::Status(Status::unavailable("it accepts no connections")))
+        let address = &member.grpc_address;
+        let paths = self.session.paths();
+        let mut path = paths.to(address);
+        let mut may_repeat = true;
+        let answer = loop {
+            let begun = Arc::new(Notify::new());
+            let client = store_client(noticing(self.channel_of(&path)?, Some(&begun)));
+            tokio::select! {
+                biased;
+                answer = call(client, scope.clone()) => break answer,
+                () = paths.replaced(&path), if may_repeat => {}
+                () = gone(address, &begun), if path.is_direct() => {
+                    break Err(CallError::Status(Status::unavailable("it accepts no connections")));
+                }
             }
+            path = paths.to(address);
+            may_repeat = false;
         };
         match answer {
             Ok((answer, _)) => Ok(Ok(answer)),
@@ -256,6 +268,7 @@ impl DataFleet {
                 match kind_of(&status) {
                     _ if is_worth_another_try(&status) => {
                         self.owners.failed(node);
+                        paths.suspect(address);
                         Ok(Err(StorageError::new(ErrorKind::Unavailable, text)))
                     }
                     // The data may be corrupt on that machine only.
@@ -271,7 +284,11 @@ impl DataFleet {
     }
 
     pub(crate) fn channel(&self, address: &str) -> Result<Channel, StorageError> {
-        let channel = self.session.connector().channel(address);
+        self.channel_of(&self.session.paths().to(address))
+    }
+
+    pub(crate) fn channel_of(&self, path: &PeerPath) -> Result<Channel, StorageError> {
+        let channel = self.session.paths().channel(path);
         channel.map_err(|text| StorageError::new(ErrorKind::Internal, text))
     }
 }
@@ -306,11 +323,6 @@ pub(crate) fn allow_missing<T>(
 /// Returns the kind of a status; a status from the transport has a source, and means that the peer is unreachable.
 pub(crate) fn kind_of(status: &Status) -> ErrorKind {
     if is_unreachable(status) { ErrorKind::Unavailable } else { kind_of_status(status) }
-}
-
-/// Returns whether a status comes from the transport: the peer did not answer.
-pub(crate) fn is_unreachable(status: &Status) -> bool {
-    std::error::Error::source(status).is_some()
 }
 
 pub(crate) fn is_worth_another_try(status: &Status) -> bool {

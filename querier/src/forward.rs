@@ -49,6 +49,8 @@ const ANSWER_BYTES_MAX: usize = 64 << 20;
 const TIMEOUT: Duration = Duration::from_secs(40);
 /// How long a member that did not answer is asked last.
 const SILENT_FOR: Duration = Duration::from_secs(5);
+/// How long a member that kept a request for too long is asked last. Finding that out again costs more.
+const STUCK_FOR: Duration = Duration::from_secs(30);
 /// The maximum number of idle connections per member.
 const IDLE_MAX: usize = 16;
 
@@ -120,7 +122,7 @@ struct PushForwarder {
     load: RecentLoad,
     /// Idle connections, by address.
     idle: Mutex<HashMap<String, Vec<Connection>>>,
-    /// When each member last failed to answer. Old entries are removed.
+    /// Until when each member that failed to answer is asked last. Old entries are removed.
     silent: Mutex<BTreeMap<String, Instant>>,
     metrics: ForwardMetrics,
     log: LossLog,
@@ -215,7 +217,7 @@ impl PushForwarder {
         let notifies = state.leases.get(NOTIFIER_LEASE).map(|lease| lease.holder);
         let mut nodes: Vec<_> = state.live(self.role).map(|member| member.node).collect();
         let mut silent = self.silent.lock();
-        silent.retain(|_, at| at.elapsed() < SILENT_FOR);
+        silent.retain(|_, until| Instant::now() < *until);
         let rank = |node: &_| {
             let member = &state.members[node];
             (silent.contains_key(&member.http_address), notifies != Some(member.node), member.zone != *zone)
@@ -280,12 +282,12 @@ impl PushForwarder {
     }
 
     fn failed(&self, address: &str, reason: String) -> String {
-        self.note_silent(address);
+        self.ask_last(address, SILENT_FOR);
         reason
     }
 
-    fn note_silent(&self, address: &str) {
-        self.silent.lock().insert(address.to_owned(), Instant::now());
+    fn ask_last(&self, address: &str, duration: Duration) {
+        self.silent.lock().insert(address.to_owned(), Instant::now() + duration);
     }
 
     fn connection(&self, address: &str) -> Connection {

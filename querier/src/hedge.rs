@@ -1,7 +1,10 @@
 //! Hedged calls: asks a second server when the first is slower than usual or seems unreachable. The first answer wins.
+//!
+//! Each peer has its own usual time and its own budget, so a slow one neither delays nor uses up the hedges of the others.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::future::{Future, pending};
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -12,6 +15,12 @@ use tokio::time::{Instant, sleep_until};
 const SILENCE_MIN: Duration = Duration::from_millis(200);
 /// One in this many calls may be hedged.
 const CALLS_PER_HEDGE: u64 = 20;
+/// How long an unused hedge is saved, so that quiet days allow no storm. The newest one is always kept.
+const SAVED_FOR: Duration = Duration::from_secs(60);
+/// How many unused hedges are saved.
+const SAVED_MAX: usize = 100;
+/// How long a peer is remembered after the last call to it.
+const PEER_IDLE_MAX: Duration = Duration::from_secs(3600);
 /// How many call durations are kept.
 const RECENT_MAX: usize = 100;
 
@@ -24,7 +33,32 @@ pub(crate) enum HedgePolicy {
     WhenSilent,
 }
 
-/// How long the calls to some servers take.
+/// The pace of each peer, by address.
+pub(crate) struct PeerPaces {
+    silence_min: Duration,
+    /// With the time of the last call.
+    peers: Mutex<HashMap<String, (Arc<CallPace>, Instant)>>,
+}
+
+impl PeerPaces {
+    pub(crate) fn new(silence_min: Duration) -> Self {
+        Self { silence_min, peers: Mutex::default() }
+    }
+
+    pub(crate) fn get(&self, address: &str) -> Arc<CallPace> {
+        let mut peers = self.peers.lock();
+        if let Some((pace, called_at)) = peers.get_mut(address) {
+            *called_at = Instant::now();
+            return Arc::clone(pace);
+        }
+        peers.retain(|_, (_, called_at)| called_at.elapsed() < PEER_IDLE_MAX);
+        let pace = Arc::new(CallPace::new(self.silence_min));
+        peers.insert(address.to_owned(), (Arc::clone(&pace), Instant::now()));
+        pace
+    }
+}
+
+/// How long the calls to one peer take, and how many may be hedged.
 pub(crate) struct CallPace {
     /// The minimum delay before a call is hedged.
     silence_min: Duration,
@@ -40,13 +74,14 @@ impl Default for CallPace {
 #[derive(Default)]
 struct RecentCalls {
     made: u64,
-    made_twice: u64,
+    /// When each unused hedge was earned, the oldest first.
+    saved: VecDeque<Instant>,
     /// The durations of the latest calls.
     recent: VecDeque<Duration>,
 }
 
 impl CallPace {
-    pub(crate) fn new(silence_min: Duration) -> Self {
+    fn new(silence_min: Duration) -> Self {
         Self { silence_min, calls: Mutex::default() }
     }
 
@@ -55,6 +90,17 @@ impl CallPace {
         let mut recent: Vec<Duration> = self.calls.lock().recent.iter().copied().collect();
         recent.sort_unstable();
         recent.get(recent.len() * 95 / 100).copied().unwrap_or_default()
+    }
+
+    fn count_call(&self) {
+        let mut calls = self.calls.lock();
+        calls.made += 1;
+        if calls.made.is_multiple_of(CALLS_PER_HEDGE) {
+            if calls.saved.len() == SAVED_MAX {
+                calls.saved.pop_front();
+            }
+            calls.saved.push_back(Instant::now());
+        }
     }
 
     fn answered(&self, took: Duration) {
@@ -67,10 +113,11 @@ impl CallPace {
 
     /// Returns whether one more call may be hedged, and counts it.
     fn may_repeat(&self) -> bool {
-        let mut calls = self.calls.lock();
-        let may_repeat = (calls.made_twice + 1) * CALLS_PER_HEDGE <= calls.made;
-        calls.made_twice += u64::from(may_repeat);
-        may_repeat
+        let saved = &mut self.calls.lock().saved;
+        while saved.len() > 1 && saved[0].elapsed() >= SAVED_FOR {
+            saved.pop_front();
+        }
+        saved.pop_front().is_some()
     }
 }
 
@@ -84,7 +131,9 @@ pub(crate) async fn hedged<T, E>(
     second: impl Future<Output = Result<T, E>>,
 ) -> Result<T, E> {
     let asked_at = Instant::now();
-    pace.calls.lock().made += u64::from(policy == HedgePolicy::WhenSilent);
+    if policy == HedgePolicy::WhenSilent {
+        pace.count_call();
+    }
     let is_slow = async {
         if policy == HedgePolicy::WhenLost {
             return pending().await;
@@ -166,6 +215,31 @@ mod tests {
             // One call in twenty may be hedged.
             let answer = slow(&pace, &Notify::new(), after(5000, Ok(1)), after(0, Ok(2))).await;
             assert_eq!(answer, Ok(1));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn unused_hedges_expire() {
+        for (pause, expected) in [(Duration::ZERO, 10), (SAVED_FOR, 1)] {
+            let pace = CallPace::default();
+            (0..10 * CALLS_PER_HEDGE).for_each(|_| pace.count_call());
+            tokio::time::advance(pause).await;
+            assert_eq!((0..100).filter(|_| pace.may_repeat()).count(), expected);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_peer_does_not_delay_the_hedges_of_another() {
+        let paces = PeerPaces::new(SILENCE_MIN);
+        for _ in 1..CALLS_PER_HEDGE {
+            for (peer, took_ms) in [("slow:1", 5000), ("quick:1", 10)] {
+                let answer = slow(&paces.get(peer), &Notify::new(), after(took_ms, Ok(1)), pending()).await;
+                assert_eq!(answer, Ok(1));
+            }
+        }
+        for (peer, expected) in [("slow:1", Ok(1)), ("quick:1", Ok(2))] {
+            let answer = slow(&paces.get(peer), &Notify::new(), after(1000, Ok(1)), after(0, Ok(2))).await;
+            assert_eq!(answer, expected, "{peer}");
         }
     }
 

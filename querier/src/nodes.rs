@@ -71,7 +71,8 @@ impl DataFleet {
         let watched = ViewTerms { begun: Some(&begun), ..terms };
         let leader = self.ask_leader_first(watched, group, call);
         let followers = async { Box::pin(self.ask_followers(terms, group, call)).await };
-        hedged((&self.pace, HedgePolicy::WhenSilent), &begun, pending(), leader, followers).await
+        let pace = self.paces.get(group.leader.as_deref().unwrap_or_default());
+        hedged((&pace, HedgePolicy::WhenSilent), &begun, pending(), leader, followers).await
     }
 
     async fn ask_leader_first<T, F, Fut>(
@@ -149,7 +150,7 @@ impl DataFleet {
             biased;
             answer = call(client, request_scope(terms.version, of)) => answer,
             () = late(Some(&begun)) => {
-                self.replicas.note_silent(address);
+                self.note_silent(address);
                 return Ok(None);
             }
         };

@@ -51,9 +51,4 @@ impl HeadReads {
     pub(crate) fn report(&self) -> Vec<ShardRead> {
         self.shards.lock().values().map(|(_, read)| read.clone()).collect()
     }
-
-    /// Returns the warnings for the user.
-    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
-        self.report().into_iter().filter_map(|read| read.warning())
-    }
 }

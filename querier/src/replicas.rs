@@ -20,7 +20,7 @@ use futures::stream::FuturesUnordered;
 use model::{ErrorKind, NodeId, ShardId, TimestampMs};
 use parking_lot::Mutex;
 use proto::connect::{Channel, noticing};
-use proto::error::leader_address;
+use proto::error::{is_unreachable, leader_address};
 use proto::store::scope::Of;
 use proto::store::served::How;
 use proto::store::store_client::StoreClient;
@@ -31,8 +31,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::fleet::{
-    CallError, DataFleet, ServedAnswer, ViewTerms, is_unreachable, is_worth_another_try, kind_of,
-    request_scope, store_client,
+    CallError, DataFleet, ServedAnswer, ViewTerms, is_worth_another_try, kind_of, request_scope, store_client,
 };
 use crate::plan::HeadScope;
 use crate::reads::HeadReads;
@@ -75,7 +74,7 @@ impl KnownReplicas {
         self.held_from_ms.lock().remove(&shard);
     }
 
-    pub(crate) fn note_silent(&self, address: &str) {
+    fn note_silent(&self, address: &str) {
         let mut silent = self.silent.lock();
         silent.retain(|_, at| at.elapsed() < SILENT_FOR);
         silent.insert(address.to_owned(), Instant::now());
@@ -85,6 +84,12 @@ impl KnownReplicas {
 }
 
 impl DataFleet {
+    /// Notes that a replica did not answer: it is asked last for a while, and the path to it is checked.
+    pub(crate) fn note_silent(&self, address: &str) {
+        self.replicas.note_silent(address);
+        self.session.paths().suspect(address);
+    }
+
     /// Returns the replicas of a shard in the order in which they are asked: the last known leader, then live ones.
     pub(crate) fn replicas_of(&self, shard: ShardId) -> Vec<String> {
         let state = self.session.state();
@@ -228,7 +233,7 @@ impl DataFleet {
                 () = late(begun.as_deref()) => {
                     let leader = self.replicas.leaders.get(shard);
                     let silent = latest.take().or(leader);
-                    self.replicas.note_silent(silent.as_ref().unwrap_or(first));
+                    self.note_silent(silent.as_ref().unwrap_or(first));
                     begun = None;
                 }
             }
@@ -259,11 +264,17 @@ impl DataFleet {
         F: Fn(Channel) -> Fut,
         Fut: Future<Output = Result<T, CallError>>,
     {
-        let channel = match self.channel(&address) {
+        let path = self.session.paths().to(&address);
+        let channel = match self.channel_of(&path) {
             Ok(channel) => channel,
             Err(error) => return LeaderAnswer::Final(error),
         };
-        let status = match call(channel).await {
+        let answer = tokio::select! {
+            biased;
+            answer = call(channel) => answer,
+            () = self.session.paths().replaced(&path) => return LeaderAnswer::Retry("link failed".to_owned()),
+        };
+        let status = match answer {
             Ok(answer) => return LeaderAnswer::Done(answer),
             Err(CallError::Local(error)) => return LeaderAnswer::Final(error),
             Err(CallError::Status(status)) => status,
@@ -274,7 +285,7 @@ impl DataFleet {
         }
         self.metrics.retries.inc();
         if is_unreachable(&status) {
-            self.replicas.note_silent(&address);
+            self.note_silent(&address);
         }
         match leader_address(&status) {
             Some(leader) if !self.replicas.is_silent(&leader) => LeaderAnswer::Redirect(leader),
@@ -295,6 +306,7 @@ pub(crate) fn shard_scope(
         consistency: consistency.into(),
         age_ms_max: age_max.as_millis() as u64,
         seen_index: terms.reads.seen_index(head.shard).max(head.index_min),
+        newest_shard: terms.newest_shard.0,
     }
 }
 

@@ -81,6 +81,11 @@ pub(crate) trait Source: Send + Sync {
     /// Returns how its shards were read so far. A remote source reports that in warnings instead.
     fn shard_reads(&self) -> Vec<ShardRead>;
 
+    /// Returns the warnings about its view of the own cluster. A remote source has them in its answers.
+    fn view_warnings(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Returns its part in a query, for `explain`.
     fn report(&self, selects: &[SelectRequest]) -> Vec<ClusterRead>;
 }

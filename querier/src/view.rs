@@ -57,6 +57,7 @@ impl ClusterViews {
             fleet: Arc::clone(&self.fleet),
             series_max: self.series_max,
             state,
+            outdated_for: self.fleet.session.outdated_for(),
             _pin: Arc::new(pin),
             external: Arc::new(external),
             partial: completeness == Completeness::Partial,
@@ -77,6 +78,8 @@ pub(crate) struct ClusterView {
     pub(crate) fleet: Arc<DataFleet>,
     pub(crate) series_max: usize,
     pub(crate) state: Arc<ControlState>,
+    /// The age of `state`, if that is worth a warning.
+    pub(crate) outdated_for: Option<Duration>,
     /// Keeps the blocks of this version from being deleted.
     pub(crate) _pin: Arc<session::VersionPin>,
     pub(crate) external: Arc<ExternalLabels>,
@@ -138,6 +141,7 @@ impl ClusterView {
     pub(crate) fn terms(&self) -> ViewTerms<'_> {
         ViewTerms {
             version: self.state.version,
+            newest_shard: self.state.shard_map.newest(),
             turn: self.turn,
             partial: self.partial,
             reads: &self.reads,
@@ -295,7 +299,7 @@ impl ClusterView {
         if truncate(&mut values, limit) {
             warnings.push(TRUNCATED.to_owned());
         }
-        warnings.extend(self.reads.warnings());
+        warnings.extend(self.warnings());
         LabelResponse { values, warnings }
     }
 
@@ -451,6 +455,16 @@ impl Queryable for ClusterView {
 
     fn reads(&self) -> Vec<ShardRead> {
         self.reads.report()
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        let outdated = self.outdated_for.map(|age| {
+            format!(
+                "this querier's catalogue is {}s old: it cannot follow the control group, and later deletes and imports may not show",
+                age.as_secs()
+            )
+        });
+        self.reads().iter().filter_map(ShardRead::warning).chain(outdated).collect()
     }
 
     async fn label_names(&self, request: &LabelRequest) -> Result<LabelResponse<String>, StorageError> {

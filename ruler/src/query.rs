@@ -8,11 +8,11 @@ use cluster::{ClusterLevel, MemberRole, rendezvous};
 use config::rules::{PartialResponse, RuleReads, RuleScope};
 use model::varint::ByteCursor;
 use model::{ErrorKind, FloatHistogram, LabelSet, SampleValue, TimestampMs};
-use proto::connect::{Connector, MESSAGE_BYTES_MAX};
-use proto::error::{kind_of_status, row_of};
+use proto::connect::MESSAGE_BYTES_MAX;
+use proto::error::{is_unreachable, kind_of_status, row_of};
 use proto::query::query_client::QueryClient;
 use proto::query::{InstantRequest, InstantResponse, RuleScope as WireScope, RuleTenant};
-use session::ClusterSession;
+use session::{ClusterSession, PeerPath};
 use tonic::{Code, Status};
 use tracing::warn;
 
@@ -119,14 +119,27 @@ impl LiveQueriers {
     }
 
     async fn ask_one(&self, address: &str, request: InstantRequest) -> Result<InstantResponse, Status> {
-        let connector: &Connector = self.session.connector();
-        let channel =
-            connector.channel(address).map_err(|message| Status::new(Code::Unavailable, message))?;
-        let mut client = QueryClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        match tokio::time::timeout(self.timeout, client.instant(request)).await {
-            Ok(answer) => answer.map(tonic::Response::into_inner),
-            Err(_) => Err(Status::new(Code::DeadlineExceeded, "no answer in time")),
+        let paths = self.session.paths();
+        let path = paths.to(address);
+        let asked = async {
+            tokio::select! {
+                biased;
+                answer = self.ask_by(&path, request.clone()) => answer,
+                () = paths.replaced(&path) => self.ask_by(&paths.to(address), request).await,
+            }
+        };
+        let late = |_| Status::new(Code::DeadlineExceeded, "no answer in time");
+        let answer = tokio::time::timeout(self.timeout, asked).await.map_err(late)?;
+        if answer.as_ref().is_err_and(is_unreachable) {
+            paths.suspect(address);
         }
+        answer
+    }
+
+    async fn ask_by(&self, path: &PeerPath, request: InstantRequest) -> Result<InstantResponse, Status> {
+        let channel = self.session.paths().channel(path).map_err(Status::unavailable)?;
+        let mut client = QueryClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        Ok(client.instant(request).await?.into_inner())
     }
 }
 

@@ -14,6 +14,7 @@ mod crashes;
 mod disasters;
 mod disks;
 mod full_disks;
+mod half_alive;
 mod kills;
 mod membership;
 mod network;

@@ -1,7 +1,8 @@
 //! Slots that a shard handed over to other shards, and the time from which its log refuses their samples.
 //!
 //! A writer routes those samples correctly if it knows the shard that got the slots. So a batch is refused as a whole if its
-//! writer does not know that shard and the batch extends past the border; other batches need no lookup.
+//! writer does not know that shard and the batch extends past the border; other batches need no lookup. A read
+//! past the border is refused for the same reason: its reader would not ask that shard.
 
 use std::io::{self, Read, Write};
 
@@ -14,7 +15,7 @@ use model::{ShardId, TimestampMs};
 const SPLITS_MAX: usize = 64;
 
 /// The handovers, the latest last.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct HandedOver(Vec<(ShardId, TimestampMs)>);
 
 impl HandedOver {
@@ -43,6 +44,11 @@ impl HandedOver {
         let latest_ms = times.max()?;
         let is_behind = |(shard, from_ms): &(ShardId, TimestampMs)| newest < *shard && latest_ms >= *from_ms;
         self.0.iter().filter(|of| is_behind(of)).map(|(shard, _)| *shard).max()
+    }
+
+    /// Returns the first border of the shards that began after `newest`, with its shard.
+    pub(crate) fn first_unknown(&self, newest: ShardId) -> Option<(ShardId, TimestampMs)> {
+        self.0.iter().copied().filter(|(shard, _)| newest < *shard).min_by_key(|(_, from_ms)| *from_ms)
     }
 
     pub(crate) fn write(&self, out: &mut dyn Write) -> io::Result<()> {

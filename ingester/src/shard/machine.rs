@@ -56,6 +56,8 @@ pub(crate) struct SharedState {
     pub(crate) drops: watch::Sender<u64>,
     /// The limits of series that the head has.
     pub(crate) limits: ArcSwap<ShardLimits>,
+    /// The handovers, for reads.
+    pub(crate) handed_over: ArcSwap<HandedOver>,
     pub(crate) digests: HeadDigests,
     pub(crate) changes: ChangeLog,
 }
@@ -89,6 +91,7 @@ impl ShardMachine {
             late: watch::Sender::default(),
             drops: watch::Sender::new(0),
             limits: ArcSwap::default(),
+            handed_over: ArcSwap::default(),
             digests: HeadDigests::new(&chunks_dir),
             changes: ChangeLog::default(),
         });
@@ -222,7 +225,9 @@ impl StateMachine for ShardMachine {
                 self.append(stamp_ms, batches, newest, ChunkSchedule::Staggered)?
             }
             ShardCommand::HandOver { from_ms, to } => {
-                self.handed_over.apply(&self.shared.head.load(), to, from_ms)
+                let answer = self.handed_over.apply(&self.shared.head.load(), to, from_ms);
+                self.shared.handed_over.store(Arc::new(self.handed_over.clone()));
+                answer
             }
             ShardCommand::Cut { end_ms, stamp_ms } => {
                 self.cut(index, end_ms, stamp_ms);
@@ -320,6 +325,7 @@ impl StateMachine for ShardMachine {
         };
         self.deletes.restore(input)?;
         self.handed_over.restore(input)?;
+        self.shared.handed_over.store(Arc::new(self.handed_over.clone()));
         let limits = if has_limits { read_limits(input)? } else { ShardLimits::default() };
         let find = |hash| match files.find(hash)? {
             FoundFile::Path(path) => SealedFile::open(&path),

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use cluster::ShardLimits;
 use consensus::RaftGroup;
 use head::Head;
-use model::{ErrorKind, ShardId};
+use model::{ErrorKind, ShardId, TimestampMs};
 use proto::append::AppendError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -105,6 +105,11 @@ impl ShardReplica {
     /// Returns the limits of series that the head has.
     pub(crate) fn limits(&self) -> Arc<ShardLimits> {
         self.shared.limits.load_full()
+    }
+
+    /// Returns the first split of this shard that a shard map lacks whose last shard is `newest`: the new shard, and its border.
+    pub(crate) fn unknown_split(&self, newest: ShardId) -> Option<(ShardId, TimestampMs)> {
+        self.shared.handed_over.load().first_unknown(newest)
     }
 
     /// Returns the digests of the head at entries of the log.

@@ -165,3 +165,16 @@ async fn idle_connections_make_room_for_new_ones() {
         clients[index].instant(InstantRequest::default()).await.expect("it is answered");
     }
 }
+
+#[tokio::test]
+async fn channels_that_nobody_asks_for_are_dropped() {
+    let connector = Connector::default();
+    connector.serve_in_process("here:1", Routes::default());
+    let start = Instant::now();
+    for (address, age) in [("127.0.0.1:1", 0), ("127.0.0.1:2", 0), ("127.0.0.1:2", 1), ("127.0.0.1:3", 1)] {
+        connector.channel_at(address, start + CHANNEL_IDLE_MAX * age).expect("an address");
+    }
+    let mut kept: Vec<String> = connector.channels.lock().unwrap().keys().cloned().collect();
+    kept.sort();
+    assert_eq!(kept, ["127.0.0.1:2", "127.0.0.1:3", "here:1"]);
+}

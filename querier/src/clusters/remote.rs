@@ -23,6 +23,7 @@ use proto::clusters::{
 };
 use proto::connect::Channel;
 use proto::convert::matchers_to_wire;
+use proto::error::is_unreachable;
 use proto::pack::{PackableMessage, UnpackError, unpack};
 use proto::store;
 use storage::{
@@ -35,7 +36,7 @@ use self::list::unpack_list;
 use super::known::KnownCluster;
 use super::usage::ClusterUsage;
 use super::watch::{EntryHealth, FollowedEntry, WatchedStatus as EntryStatus};
-use crate::fleet::{CallError, is_unreachable, kind_of};
+use crate::fleet::{CallError, kind_of};
 use crate::hedge::{HedgePolicy, hedged};
 use crate::select::{convert, in_time, size_bytes};
 use crate::sources::SourceTerms;

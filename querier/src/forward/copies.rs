@@ -1,7 +1,8 @@
 //! Decides how many members get a forwarded request (`docs/decisions/0061-forwarded-requests.md`).
 //!
 //! Sending the same samples, alerts or silence twice changes nothing, but every copy of a write waits for the same shards. So a
-//! second member is asked only when the first one is lost, not when it is slow.
+//! second member is asked only when the first one is lost, or has kept the request for longer than a slow shard explains: a
+//! process that answers its probes may still be cut off from all shards.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -14,12 +15,14 @@ use http::StatusCode;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
-use super::{ForwardedRequest, PushForwarder, later};
+use super::{ForwardedRequest, PushForwarder, SILENT_FOR, STUCK_FOR, later};
 
 /// How many members may work on one request.
 const COPIES_MAX: usize = 2;
 /// How long a member may take to confirm that it has a request, or to answer a probe.
 const PATIENCE: Duration = Duration::from_secs(1);
+/// How long a member may work on a request before another gets it too: longer than an election, or than finding a relay.
+const WORK_PATIENCE: Duration = Duration::from_secs(6);
 /// The pause before each probe of a member that works on a request.
 const PROBE_PAUSE: Duration = Duration::from_millis(500);
 /// Any answer to this shows that the process runs.
@@ -66,7 +69,7 @@ impl PushForwarder {
         }
     }
 
-    /// Asks one member. If it falls silent, notifies `silence` and goes on waiting while it is a member.
+    /// Asks one member. If it falls silent or is stuck, notifies `silence` and goes on waiting while it is a member.
     async fn attempt(&self, address: &str, push: &ForwardedRequest, silence: &Notify) -> ForwardAttempt {
         let (receipt, received) = watch::channel(false);
         let mut answer = pin!(self.ask(address, push, receipt));
@@ -77,9 +80,9 @@ impl PushForwarder {
                 let is_copy = *received.borrow() || (answer.is_ok() && push.body.is_empty());
                 return ForwardAttempt { answer, is_copy };
             }
-            () = self.falls_silent(address, received.clone()) => {}
+            () = self.falls_silent(address, received.clone()) => self.ask_last(address, SILENT_FOR),
+            () = sleep(WORK_PATIENCE) => self.ask_last(address, STUCK_FOR),
         }
-        self.note_silent(address);
         silence.notify_one();
         let mut states = self.session.watch();
         let answer = tokio::select! {

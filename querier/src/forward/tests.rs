@@ -189,3 +189,11 @@ async fn no_third_member_gets_a_copy() {
         assert_eq!(to_notifiers.send(&order[1..], &push).await.status(), 202);
     }
 }
+
+#[tokio::test]
+async fn an_ingester_that_answers_only_its_probes_does_not_keep_a_write() {
+    let order = [slow_ingester(usize::MAX, None).await, ingester(StatusCode::ACCEPTED).await];
+    let forward = forward("");
+    assert_eq!(forward.send(&order, &a_push()).await.status(), 202);
+    assert!(forward.silent.lock().contains_key(&order[0]), "the next write goes to the other one first");
+}

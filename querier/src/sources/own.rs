@@ -115,6 +115,10 @@ impl Source for OwnSource {
         self.view.reads()
     }
 
+    fn view_warnings(&self) -> Vec<String> {
+        self.view.warnings()
+    }
+
     fn report(&self, selects: &[SelectRequest]) -> Vec<ClusterRead> {
         let read = |known: &KnownCluster| ClusterRead {
             name: known.name.clone(),

@@ -15,8 +15,8 @@ use proto::error::status;
 use proto::thanos::series_response::Result as Content;
 use proto::thanos::{Aggr, AggrChunk, Chunk, Series, SeriesBatch, SeriesRequest, SeriesResponse, ShardInfo};
 use storage::{
-    LabelRequest, Queryable, ResolutionRange, SampleSource, SelectRequest, SeriesSet, ShardRead,
-    StorageError, WantedSamples,
+    LabelRequest, Queryable, ResolutionRange, SampleSource, SelectRequest, SeriesSet, StorageError,
+    WantedSamples,
 };
 use tonic::Status;
 use xxhash_rust::xxh64::xxh64;
@@ -90,7 +90,7 @@ async fn select(
             }
             let mut set = data.select(wanted, memory).await?;
             let mut warnings = std::mem::take(&mut set.warnings);
-            warnings.extend(data.reads().iter().filter_map(ShardRead::warning));
+            warnings.extend(data.warnings());
             Ok((Vec::new(), set, warnings))
         }
     };

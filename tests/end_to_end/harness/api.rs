@@ -105,7 +105,7 @@ impl ApiClient {
         let began = Instant::now();
         loop {
             match self.data_at_once(path, parameters).await {
-                Err(reason) if reason.contains("has no leader") && began.elapsed() < HUNG => {
+                Err(reason) if is_during_election(&reason) && began.elapsed() < HUNG => {
                     tokio::time::sleep(PAUSE).await;
                 }
                 answer => return answer,
@@ -165,6 +165,11 @@ impl ApiClient {
         let data = self.data("/api/v1/query_range", &parameters).await?;
         matrix(&data)
     }
+}
+
+/// After an outage, shards may answer before the querier has joined again.
+fn is_during_election(reason: &str) -> bool {
+    reason.contains("has no leader") || reason.contains("cannot follow the control group")
 }
 
 fn matrix(data: &Value) -> Result<Vec<(ResultLabels, Vec<ResultSample>)>, String> {

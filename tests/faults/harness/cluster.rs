@@ -11,6 +11,9 @@ use proto::control::control_client::ControlClient;
 use proto::control::{GroupStatus, StatusRequest, StatusResponse};
 use proto::ingest::ingest_client::IngestClient;
 use proto::ingest::{AppendRequest, AppendResponse};
+use proto::store::scope::Of;
+use proto::store::store_client::StoreClient;
+use proto::store::{LabelsRequest, Scope, ShardScope};
 use tokio::sync::{Mutex, MutexGuard};
 
 use crate::harness::shim::{FaultSwitch, FaultSwitches};
@@ -282,6 +285,19 @@ impl FaultsCluster {
         let requests = futures::stream::iter([request]).chain(futures::stream::pending());
         let mut answers = IngestClient::new(channel).append(requests).await.expect("it runs").into_inner();
         answers.message().await.expect("it runs").expect("each request is answered")
+    }
+
+    /// Asks an ingester for the series of a shard up to a time, as a querier does.
+    pub(crate) async fn list_series(
+        &self,
+        index: usize,
+        shard: ShardScope,
+        end_ms: i64,
+    ) -> Result<(), tonic::Status> {
+        let channel = self.connector.channel(&self.nodes[index].host.grpc).expect("a valid address");
+        let scope = Some(Scope { of: Some(Of::Shard(shard)), ..Scope::default() });
+        let request = LabelsRequest { scope, end_ms, ..LabelsRequest::default() };
+        StoreClient::new(channel).series(request).await.map(drop)
     }
 
     /// Writes the configuration file of one process.

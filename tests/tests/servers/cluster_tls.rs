@@ -19,6 +19,7 @@ use tonic::service::Routes;
 
 const STATUS: &str = "/norn.control.v1.Control/Status";
 const RAFT: &str = "/norn.raft.v1.Raft/Call";
+const RELAY: &str = "/norn.relay.v1.Relay";
 const EXPORT: &str = "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export";
 
 fn files(directory: &Path, name: &str, cluster: &str) -> TlsFiles {
@@ -51,8 +52,12 @@ async fn start_behind(guard: Arc<CallGuard>) -> String {
 
 /// Returns what a server answers: [`Code::Unimplemented`] when the call gets through; `None` when there is no connection.
 async fn call(credentials: CallCredentials, address: &str, path: &str) -> Option<Code> {
+    send(credentials, address, Request::post(path)).await
+}
+
+async fn send(credentials: CallCredentials, address: &str, request: http::request::Builder) -> Option<Code> {
     let mut channel = Connector::new(credentials).channel(address).expect("an address");
-    let request = Request::post(path).header("content-type", "application/grpc").body(Body::empty());
+    let request = request.header("content-type", "application/grpc").body(Body::empty());
     poll_fn(|context| GrpcService::<Body>::poll_ready(&mut channel, context)).await.ok()?;
     let answer = GrpcService::call(&mut channel, request.expect("a request")).await.ok()?;
     answer.headers().get("grpc-status").map(|code| Code::from_bytes(code.as_bytes()))
@@ -86,6 +91,16 @@ async fn members_are_answered_by_their_roles() {
     ] {
         assert_eq!(call(who.clone(), &address, STATUS).await, status, "{who:?}");
         assert_eq!(call(who, &address, RAFT).await, raft);
+    }
+    for (who, path, named, expected, why) in [
+        ("scraper", STATUS.to_owned(), "ruler", Code::Unimplemented, "its own role counts"),
+        ("scraper", RAFT.to_owned(), "ingester", Code::PermissionDenied, "only an ingester names a role"),
+        ("ingester", RAFT.to_owned(), "scraper", Code::PermissionDenied, "a relay adds no rights"),
+        ("scraper", format!("{RELAY}{STATUS}"), "", Code::Unimplemented, "it may relay what it may call"),
+        ("scraper", format!("{RELAY}{RAFT}"), "", Code::PermissionDenied, "and nothing else"),
+    ] {
+        let request = Request::post(path).header("norn-relayed-role", named);
+        assert_eq!(send(member(&ours, who, "a"), &address, request).await, Some(expected), "{why}");
     }
     let fault = ClusterTls::open(files(&ours, "other", "a")).err().expect("it is of another cluster");
     assert!(fault.to_string().ends_with("other.pem: it does not have the name a.norn"), "{fault}");

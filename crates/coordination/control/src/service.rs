@@ -63,7 +63,7 @@ struct ControlService {
 impl ControlPlane {
     /// Returns the gRPC services for members, rulers, notifiers and queriers. Their streams end at `shutdown`.
     pub fn routes(&self, local: LocalNode, shutdown: CancellationToken) -> Routes {
-        let watchers = Watchers::new(self.feed.clone(), shutdown.clone());
+        let watchers = Watchers::new(self.feed.clone(), self.group.clone(), shutdown.clone());
         let control = ControlService { plane: self.clone(), local, watchers };
         let proposer = AlertProposer::new(self.group.clone(), self.feed.clone(), self.addresses.clone());
         let book = AlertBookService { proposer: proposer.clone(), alerts: self.alerts.clone() };
@@ -225,7 +225,7 @@ impl Control for ControlService {
         let oldest_version = self.plane.leases.oldest_version(&state).unwrap_or_default();
         self.plane.leases.note_causes(node, causes);
         let causes = if wants_causes { self.plane.leases.causes(&state) } else { Vec::new() };
-        Ok(Response::new(HeartbeatResponse { oldest_version, causes }))
+        Ok(Response::new(HeartbeatResponse { oldest_version, causes, version: state.version }))
     }
 
     type WatchStream = WatchStream;

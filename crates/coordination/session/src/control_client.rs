@@ -15,14 +15,14 @@ use proto::control::control_client::ControlClient as Generated;
 use proto::control::{
     HeartbeatRequest, HeartbeatResponse, HoldLevelRequest, JoinRequest, JoinResponse, ProposeRequest,
 };
-use proto::error::{kind_of_status, leader_address};
+use proto::error::{is_unreachable, kind_of_status, leader_address};
 use proto::notifications::notifications_client::NotificationsClient;
 use tokio::time::Instant;
 use tokio::time::error::Elapsed;
 use tonic::Status;
 
-use crate::SessionError;
 use crate::leaders::{GroupLeaders, LeaderAnswer, LeaderError};
+use crate::{PeerPaths, SessionError};
 
 /// Timeout of one attempt, after which the next ingester is asked.
 pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -31,7 +31,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Client for calls that only the leader of the control group answers.
 pub struct ControlClient {
-    connector: Connector,
+    /// Always direct, unless a session checks them.
+    pub(crate) paths: PeerPaths,
     seeds: Vec<String>,
     leader: GroupLeaders<()>,
 }
@@ -39,7 +40,7 @@ pub struct ControlClient {
 impl ControlClient {
     /// Creates a client that starts with the given addresses (`host:port`).
     pub fn new(connector: Connector, seeds: Vec<String>) -> Self {
-        Self { connector, seeds, leader: GroupLeaders::default() }
+        Self { paths: PeerPaths::new(connector), seeds, leader: GroupLeaders::default() }
     }
 
     /// Asks the leader to add the caller as a member.
@@ -199,12 +200,22 @@ impl ControlClient {
     {
         let began = Instant::now();
         let attempt = |address: String| {
-            let answer = self.connector.channel(&address).map(&call);
+            let path = self.paths.to(&address);
+            let answer = self.paths.channel(&path).map(&call);
             async move {
-                match answer {
-                    Ok(answer) => judge(tokio::time::timeout(ATTEMPT_TIMEOUT, answer).await),
-                    Err(invalid) => LeaderAnswer::Final(SessionError::Malformed(invalid.into())),
+                let answer = match answer {
+                    Ok(answer) => tokio::time::timeout(ATTEMPT_TIMEOUT, answer),
+                    Err(invalid) => return LeaderAnswer::Final(SessionError::Malformed(invalid.into())),
+                };
+                let answer = tokio::select! {
+                    biased;
+                    answer = answer => answer,
+                    () = self.paths.replaced(&path) => return LeaderAnswer::Retry("link failed".to_owned()),
+                };
+                if matches!(&answer, Ok(Err(status)) if is_unreachable(status)) {
+                    self.paths.suspect(&address);
                 }
+                judge(answer)
             }
         };
         let called = self.leader.call((), || self.candidates(state), began + CALL_TIMEOUT, attempt).await;

@@ -1,36 +1,40 @@
 //! Follows the stream of control commands and maintains a copy of the control state.
+//!
+//! Each member has its own order of the ingesters, so that members spread over them. It leaves its source when the stream breaks,
+//! when the source says that it is stale, and when it withholds a version that the control leader has named in a heartbeat.
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cluster::{ClusterLevel, ControlCommand, ControlState, MemberRole};
-use proto::connect::Connector;
 use tokio::sync::watch;
 use tonic::Status;
-use tracing::{debug, error, warn};
+use tracing::{debug, error, info, warn};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::{ControlClient, SessionConfig, SessionError, StateStream, StateStreamError, StateUpdate};
+use crate::{ClusterSession, SessionError, StateStream, StateStreamError, StateUpdate};
 
 /// Pause before the next ingester is asked for the stream.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// How long an ingester may take to accept the stream.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum time without an event; the server sends one at least this often.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
+/// How long a source may lag behind the leader. A member that leaves one that was only slow loses nothing.
+const LAG_MAX: Duration = Duration::from_secs(2);
+/// How long a new source has to catch up. While it prepares a snapshot, it sends its first event after five seconds.
+const NEW_SOURCE_GRACE: Duration = Duration::from_secs(6);
 
 /// Follows one ingester after the other, until an event needs a higher level than this binary reads; the copy then keeps its last
 /// state. Cancel-safe: events are applied completely or not at all.
-pub(crate) async fn follow(
-    client: &ControlClient,
-    connector: &Connector,
-    config: &SessionConfig,
-    state: &watch::Sender<Arc<ControlState>>,
-) -> SessionError {
-    let mut round = 0usize;
+pub(crate) async fn follow(session: &ClusterSession) -> SessionError {
+    let mut source: Option<String> = None;
     loop {
-        let present = state.borrow().clone();
-        let candidates = client.candidates(&present);
-        if let Some(address) = candidates.get(round % candidates.len().max(1)) {
-            let Err(end) = follow_one(connector, address, config, state).await;
+        let candidates = session.client.candidates(&session.state());
+        source = next_source(&session.config().name, candidates, source.as_deref());
+        if let Some(address) = &source {
+            let Err(end) = follow_one(session, address).await;
             let reason = end.to_string();
             match end {
                 StateStreamError::Unreadable(_) => return SessionError::Unreadable(reason),
@@ -40,27 +44,63 @@ pub(crate) async fn follow(
                 StateStreamError::Broken(_) => debug!(address, reason, "control stream failed"),
             }
         }
-        round += 1;
         tokio::time::sleep(RETRY_PAUSE).await;
     }
 }
 
-async fn follow_one(
-    connector: &Connector,
-    address: &str,
-    config: &SessionConfig,
-    state: &watch::Sender<Arc<ControlState>>,
-) -> Result<Infallible, StateStreamError> {
-    let channel = connector.channel(address).map_err(broken)?;
-    let from_version = state.borrow().version;
-    // Scrapers are many, and read no blocks.
-    let mut stream = match config.role {
-        MemberRole::Scraper => StateStream::of_summaries(channel, SILENCE_MAX).await?,
-        _ => StateStream::open(channel, from_version, SILENCE_MAX).await?,
-    };
+/// Returns the candidate that follows `last` in a member's order; after the last one comes the first.
+fn next_source(member: &str, candidates: Vec<String>, last: Option<&str>) -> Option<String> {
+    let seed = xxh3_64(member.as_bytes());
+    let position = |address: &str| xxh3_64_with_seed(address.as_bytes(), seed);
+    let start = last.map_or(0, |last| position(last).wrapping_add(1));
+    candidates.into_iter().min_by_key(|address| position(address).wrapping_sub(start))
+}
+
+async fn follow_one(session: &ClusterSession, address: &str) -> Result<Infallible, StateStreamError> {
+    let opened = tokio::time::timeout(OPEN_TIMEOUT, open(session, address)).await;
+    let mut stream = opened.map_err(|_| broken("no answer in time"))??;
+    let grace_end = Instant::now() + NEW_SOURCE_GRACE;
     loop {
-        absorb(stream.receive().await?, config.software.level, state)?;
+        // A snapshot that has begun is waited for, however long it takes.
+        tokio::select! {
+            biased;
+            () = stream.wait_begun() => {}
+            () = session.freshness.behind_until(|since| grace_end.max(since + LAG_MAX)) => {
+                return Err(leave_stale(session, address));
+            }
+        }
+        let update = stream.receive().await?;
+        if matches!(update, StateUpdate::Stale) {
+            if session.state().version == 0 {
+                return Err(broken("the ingester has no control state"));
+            }
+            // Without the control group's majority, all ingesters are stale.
+            if session.reaches_leader() {
+                return Err(leave_stale(session, address));
+            }
+        }
+        absorb(update, session.config().software.level, &session.state)?;
+        session.freshness.note_copy(session.state().version);
+        if session.source.borrow().as_deref() != Some(address) {
+            info!(address, role = %session.config().role, "following the control state");
+            session.source.send_replace(Some(address.to_owned()));
+        }
     }
+}
+
+async fn open(session: &ClusterSession, address: &str) -> Result<StateStream, StateStreamError> {
+    let channel = session.connector().channel(address).map_err(broken)?;
+    // Scrapers are many, and read no blocks.
+    match session.config().role {
+        MemberRole::Scraper => StateStream::of_summaries(channel, SILENCE_MAX).await,
+        _ => StateStream::open(channel, session.state().version, SILENCE_MAX).await,
+    }
+}
+
+fn leave_stale(session: &ClusterSession, address: &str) -> StateStreamError {
+    warn!(address, "this ingester's control state is behind; following another one");
+    session.metrics().stale_sources.inc();
+    broken("the ingester is behind")
 }
 
 fn broken(reason: impl ToString) -> StateStreamError {
@@ -74,7 +114,7 @@ fn absorb(
 ) -> Result<(), StateStreamError> {
     let version = state.borrow().version;
     let next = match update {
-        StateUpdate::Keepalive => return Ok(()),
+        StateUpdate::Keepalive | StateUpdate::Stale => return Ok(()),
         StateUpdate::Snapshot(snapshot) => {
             level.check_reads(snapshot.level, "", "the cluster")?;
             if snapshot.version < version {
@@ -107,4 +147,27 @@ fn absorb(
     };
     state.send_replace(Arc::new(next));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    #[test]
+    fn members_spread_over_the_ingesters_and_each_tries_all_in_turn() {
+        let candidates = || ["a:1", "b:1", "c:1"].map(str::to_owned).to_vec();
+        let mut followers: BTreeMap<String, usize> = BTreeMap::new();
+        for number in 0..300 {
+            let member = format!("scraper-{number}");
+            let first = next_source(&member, candidates(), None).unwrap();
+            let second = next_source(&member, candidates(), Some(&first)).unwrap();
+            let third = next_source(&member, candidates(), Some(&second)).unwrap();
+            assert!(first != second && second != third && third != first);
+            assert_eq!(next_source(&member, candidates(), Some(&third)).unwrap(), first);
+            *followers.entry(first).or_default() += 1;
+        }
+        assert!(followers.values().all(|count| (70..130).contains(count)), "{followers:?}");
+    }
 }

@@ -5,11 +5,12 @@
 //! 1. [`ClusterSession::new`] knows only the seeds (addresses of ingesters).
 //! 2. [`ClusterSession::run`] joins through the control leader, renews the membership, and follows the stream of commands,
 //!    so that [`ClusterSession::state`] is a complete copy of the control state that lags by one network trip.
-//! 3. [`ClusterSession::membership`] is `None` as soon as the membership may have expired: the process then stops acting,
-//!    before the cluster gives its rights to another one.
+//! 3. [`ClusterSession::membership`] is `None` as soon as the membership may have expired, or the copy has been behind for
+//!    as long: the process then stops acting, before the cluster gives its rights to another one.
 //! 4. On shutdown it leaves the cluster; the membership of a killed process expires.
 //!
-//! [`ShardWriter`] sends samples to the leaders of their shards, and [`GroupLeaders`] finds leaders. [`ClusterSession::follow_alerts`] is for notifiers and rulers.
+//! [`ShardWriter`] sends samples to the leaders of their shards, and [`GroupLeaders`] finds leaders. [`PeerPaths`] avoids
+//! broken links. [`ClusterSession::follow_alerts`] is for notifiers and rulers.
 //! An [`AlarmCheck`] reports what is wrong in a process, and [`ClusterAlarms`] makes alerts of that. Not here: the
 //! work of the roles, and listening sockets.
 
@@ -21,6 +22,7 @@ mod causes;
 mod control_client;
 mod error;
 mod follow;
+mod freshness;
 mod handle;
 mod identity;
 mod known;
@@ -28,9 +30,11 @@ mod leaders;
 mod leases;
 mod loss_log;
 mod membership;
+mod metrics;
 mod moved;
 mod notifications;
 mod parts;
+mod paths;
 mod pins;
 mod push;
 mod refusals;
@@ -50,8 +54,10 @@ pub use leaders::{GroupLeaders, LeaderAnswer, LeaderError};
 pub use leases::HeldLease;
 pub use loss_log::LossLog;
 pub use membership::{ClusterSession, LiveMembership, SessionConfig};
+pub use metrics::SessionMetrics;
 pub use notifications::{KnownAlerts, NOTIFIER_LEASE};
 pub use parts::{AppendData, PartSize, ShardPart, divide};
+pub use paths::{PeerPath, PeerPaths};
 pub use pins::VersionPin;
 pub use state_stream::{StateStream, StateStreamError, StateUpdate};
 pub use writer::{ShardAppend, ShardWriter, WriterConfig, WriterMetrics};

@@ -1,7 +1,7 @@
 //! Membership: joining, renewing, and the copy of the control state.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use alertmanager::CommandResult;
@@ -18,14 +18,18 @@ use tracing::{debug, info, warn};
 use crate::causes::{AlarmCheck, AlarmMetrics, OwnCauses};
 use crate::control_client::ControlClient;
 use crate::follow::follow;
+use crate::freshness::StateFreshness;
 use crate::notifications;
 use crate::pins::{VersionPin, VersionPins};
-use crate::{KnownAlerts, SessionError};
+use crate::{KnownAlerts, PeerPaths, SessionError, SessionMetrics};
 
 /// Heartbeats per lease: three may be lost before the holder must stop.
 const HEARTBEATS_PER_LEASE: u32 = 5;
-/// Share of a lease during which its holder may act, from sending the last successful heartbeat: 7 of 10.
+/// Share of a lease during which its holder may act, from sending the last heartbeat whose version its copy has: 7 of 10.
 const LEASE_USE: f64 = 0.7;
+/// The age from which the copy of the control state counts as outdated, unless the lease is longer: more than an election on slow
+/// disks takes.
+const STATE_AGE_MAX: Duration = Duration::from_secs(15);
 /// Maximum delay of a shutdown by leaving the cluster.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause between attempts to join.
@@ -83,13 +87,28 @@ pub struct LiveMembership {
     pub epoch: Epoch,
 }
 
+/// A membership that the control leader gave, and has not called ended.
+#[derive(Clone, Copy)]
+struct HeldMembership {
+    membership: LiveMembership,
+    /// When the request to join was sent.
+    joined_at: Instant,
+    /// When the last request that the leader answered was sent.
+    renewed_at: Instant,
+    lease: Duration,
+}
+
 /// A process's session in its cluster, shared by all its tasks.
 pub struct ClusterSession {
     config: SessionConfig,
     connector: Connector,
     pub(crate) client: ControlClient,
-    state: watch::Sender<Arc<ControlState>>,
-    held: Mutex<Option<(LiveMembership, Instant)>>,
+    pub(crate) state: watch::Sender<Arc<ControlState>>,
+    pub(crate) freshness: StateFreshness,
+    /// The address of the ingester from which the copy comes.
+    pub(crate) source: watch::Sender<Option<String>>,
+    held: Mutex<Option<HeldMembership>>,
+    metrics: OnceLock<SessionMetrics>,
     joined: watch::Sender<bool>,
     /// Set once the cluster reports that the node of this disk was removed for good.
     dismissed: watch::Sender<bool>,
@@ -111,7 +130,10 @@ impl ClusterSession {
             connector,
             client,
             state,
+            freshness: StateFreshness::default(),
+            source: watch::Sender::default(),
             held: Mutex::new(None),
+            metrics: OnceLock::new(),
             joined: watch::Sender::new(false),
             dismissed: watch::Sender::new(false),
             pins: Arc::default(),
@@ -129,7 +151,8 @@ impl ClusterSession {
     pub async fn run(self: Arc<Self>, shutdown: CancellationToken) -> Result<(), SessionError> {
         let result = tokio::select! {
             result = self.keep_membership() => result,
-            unreadable = follow(&self.client, &self.connector, &self.config, &self.state) => Err(unreadable),
+            unreadable = follow(&self) => Err(unreadable),
+            never = self.paths().run(&self) => match never {},
             () = shutdown.cancelled() => Ok(()),
         };
         if result.is_ok() {
@@ -185,17 +208,35 @@ impl ClusterSession {
         self.state.subscribe()
     }
 
-    /// Returns the membership if it is certainly still valid.
+    /// Returns the age of the copy of the control state if it is outdated, as when the control group has no majority.
+    pub fn outdated_for(&self) -> Option<Duration> {
+        let age = self.freshness.current_at()?.elapsed();
+        let lease = self.held.lock().map_or(Duration::ZERO, |held| held.lease);
+        (age > lease.max(STATE_AGE_MAX)).then_some(age)
+    }
+
+    /// Returns the membership if it is certainly still valid, and the copy of the control state is recent enough to act on.
     pub fn membership(&self) -> Option<LiveMembership> {
-        self.held.lock().filter(|(_, until)| Instant::now() < *until).map(|(membership, _)| membership)
+        self.usable().filter(|(_, until)| Instant::now() < *until).map(|(membership, _)| membership)
+    }
+
+    /// Returns the membership, and until when this process may act under it.
+    fn usable(&self) -> Option<(LiveMembership, Instant)> {
+        let held = (*self.held.lock())?;
+        let from = self.freshness.current_at().map_or(held.joined_at, |at| at.max(held.joined_at));
+        Some((held.membership, from + held.lease.mul_f64(LEASE_USE)))
+    }
+
+    /// Returns whether the control leader has answered lately.
+    pub(crate) fn reaches_leader(&self) -> bool {
+        self.held.lock().is_some_and(|held| held.renewed_at.elapsed() < held.lease / 2)
     }
 
     /// Waits until a membership is no longer valid. Returns how long ago it expired, or `None` if it ended otherwise.
     /// Cancel-safe.
     pub async fn wait_lapsed(&self, membership: LiveMembership) -> Option<Duration> {
         loop {
-            let held = *self.held.lock();
-            let (_, until) = held.filter(|(held, _)| *held == membership)?;
+            let (_, until) = self.usable().filter(|(held, _)| *held == membership)?;
             match until.checked_duration_since(Instant::now()) {
                 Some(left) if !left.is_zero() => tokio::time::sleep(left).await,
                 _ => return Some(until.elapsed()),
@@ -213,6 +254,15 @@ impl ClusterSession {
         self.own_causes.metrics.get_or_init(|| metrics.clone());
     }
 
+    /// Sets the metrics of this session. Call it before [`ClusterSession::run`].
+    pub fn set_metrics(&self, metrics: &SessionMetrics) {
+        self.metrics.get_or_init(|| metrics.clone());
+    }
+
+    pub(crate) fn metrics(&self) -> &SessionMetrics {
+        self.metrics.get_or_init(SessionMetrics::default)
+    }
+
     /// Returns the causes of alarms at all members, as of the last heartbeat. Heartbeats ask for them from the first call on.
     pub fn alarm_causes(&self) -> Vec<AlarmCause> {
         self.all_causes.lock().get_or_insert_default().clone()
@@ -226,6 +276,11 @@ impl ClusterSession {
     /// Returns the gRPC connections to other nodes.
     pub fn connector(&self) -> &Connector {
         &self.connector
+    }
+
+    /// Returns the paths to other members, which avoid links that do not work.
+    pub fn paths(&self) -> &PeerPaths {
+        &self.client.paths
     }
 
     /// Proposes a command to the control group. See [`ControlClient::propose`].
@@ -266,12 +321,12 @@ impl ClusterSession {
 
     /// Maintains a copy of the alert book and of the notifiers' state, until the future is dropped.
     pub async fn follow_alerts(&self, known: &watch::Sender<KnownAlerts>) {
-        notifications::follow(&self.client, &self.connector, &self.state, known).await;
+        notifications::follow(self, known).await;
     }
 
     /// Leaves the cluster. Best effort: otherwise the membership expires.
     async fn leave(&self) {
-        let Some((membership, _)) = self.held.lock().take() else { return };
+        let Some(HeldMembership { membership, .. }) = self.held.lock().take() else { return };
         let command = ControlCommand::Expire { node: membership.node, epoch: membership.epoch };
         match tokio::time::timeout(LEAVE_TIMEOUT, self.propose(&command)).await {
             Ok(Ok(_)) => {}
@@ -298,7 +353,8 @@ impl ClusterSession {
                 Ok(answer) => {
                     let lease = Duration::from_millis(answer.lease_ms);
                     let membership = LiveMembership { node: NodeId(answer.node), epoch: Epoch(answer.epoch) };
-                    *self.held.lock() = Some((membership, sent + lease.mul_f64(LEASE_USE)));
+                    *self.held.lock() =
+                        Some(HeldMembership { membership, joined_at: sent, renewed_at: sent, lease });
                     self.joined.send_replace(true);
                     info!(role = %config.role, name = config.name, node = answer.node, epoch = answer.epoch, "joined the cluster");
                     return Ok(lease);
@@ -308,6 +364,7 @@ impl ClusterSession {
                     return Err(error);
                 }
                 Err(error) => {
+                    self.measure_age();
                     info!(%error, seeds = ?config.seeds, "waiting for the cluster");
                     tokio::time::sleep(JOIN_PAUSE).await;
                 }
@@ -321,7 +378,7 @@ impl ClusterSession {
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            let Some((membership, _)) = *self.held.lock() else { return };
+            let Some(held @ HeldMembership { membership, .. }) = *self.held.lock() else { return };
             let sent = Instant::now();
             let oldest_version = Some(self.pins.oldest(|| self.state().version));
             let request = HeartbeatRequest {
@@ -339,7 +396,9 @@ impl ClusterSession {
                     if let Some(causes) = self.all_causes.lock().as_mut() {
                         *causes = answer.causes;
                     }
-                    *self.held.lock() = Some((membership, sent + lease.mul_f64(LEASE_USE)));
+                    *self.held.lock() = Some(HeldMembership { renewed_at: sent, ..held });
+                    self.freshness.note_leader(answer.version, sent);
+                    self.freshness.note_copy(self.state().version);
                 }
                 Err(error) if error.kind() == ErrorKind::NotFound => {
                     *self.held.lock() = None;
@@ -347,6 +406,12 @@ impl ClusterSession {
                 }
                 Err(error) => warn!(%error, "heartbeat failed"),
             }
+            self.measure_age();
         }
+    }
+
+    fn measure_age(&self) {
+        let age = self.freshness.current_at().map_or(Duration::ZERO, |at| at.elapsed());
+        self.metrics().state_age_seconds.set(age.as_secs() as i64);
     }
 }

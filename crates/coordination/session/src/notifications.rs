@@ -1,20 +1,19 @@
-//! Maintains a copy of the alert states for notifiers, from one ingester after another.
+//! Maintains a copy of the alert states for notifiers, from the ingester that is the source of the control state.
+//! Both come from one log, so the session leaves a source that is behind for both.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::ControlState;
 use proto::connect::{Connector, MESSAGE_BYTES_MAX};
 use proto::notifications::FollowRequest;
 use proto::notifications::notifications_client::NotificationsClient;
 use tokio::sync::watch;
 use tracing::{debug, warn};
 
-use crate::{AlertStates, ControlClient};
+use crate::{AlertStates, ClusterSession};
 
 /// Lease of the process that sends notifications.
 pub const NOTIFIER_LEASE: &str = "alertmanager";
-/// Pause before the next ingester is asked for the stream.
+/// Pause before the stream is asked for again.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Maximum time without a message; the server sends heartbeats more often.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
@@ -29,17 +28,12 @@ pub struct KnownAlerts {
 }
 
 /// Follows until it is dropped. The copy never goes back in time, except when the cluster is restored from its bucket.
-pub(crate) async fn follow(
-    client: &ControlClient,
-    connector: &Connector,
-    state: &watch::Sender<Arc<ControlState>>,
-    known: &watch::Sender<KnownAlerts>,
-) {
-    let mut states = state.subscribe();
+pub(crate) async fn follow(session: &ClusterSession, known: &watch::Sender<KnownAlerts>) {
+    let mut states = session.watch();
     loop {
         let recoveries = states.borrow().recoveries();
         tokio::select! {
-            () = follow_log(client, connector, state, known) => {}
+            () = follow_log(session, known) => {}
             _ = states.wait_for(|state| state.recoveries() > recoveries) => {}
         }
         // The new log begins at index 1, and would seem to lag behind the lost one.
@@ -47,28 +41,28 @@ pub(crate) async fn follow(
     }
 }
 
-/// Follows one log, from any ingester. Runs until it is dropped.
-async fn follow_log(
-    client: &ControlClient,
-    connector: &Connector,
-    state: &watch::Sender<Arc<ControlState>>,
-    known: &watch::Sender<KnownAlerts>,
-) {
-    let mut round = 0usize;
+/// Follows one log. Runs until it is dropped.
+async fn follow_log(session: &ClusterSession, known: &watch::Sender<KnownAlerts>) {
+    let mut sources = session.source.subscribe();
     let mut last_fault = String::new();
     loop {
-        let candidates = client.candidates(&state.borrow());
-        if let Some(address) = candidates.get(round % candidates.len().max(1)) {
-            match follow_one(connector, address, known).await {
-                Ok(()) => debug!(address, "alert stream ended"),
-                Err(fault) if fault == last_fault => {}
-                Err(fault) => {
-                    warn!(address, fault, "cannot follow alerts from this ingester; trying the next one");
-                    last_fault = fault;
-                }
+        let Some(address) = sources.borrow_and_update().clone() else {
+            sources.changed().await.expect("the sender lives as long as the session");
+            continue;
+        };
+        let ended = tokio::select! {
+            biased;
+            _ = sources.changed() => continue,
+            ended = follow_one(session.connector(), &address, known) => ended,
+        };
+        match ended {
+            Ok(()) => debug!(address, "alert stream ended"),
+            Err(fault) if fault == last_fault => {}
+            Err(fault) => {
+                warn!(address, fault, "cannot follow alerts; retrying");
+                last_fault = fault;
             }
         }
-        round += 1;
         tokio::time::sleep(RETRY_PAUSE).await;
     }
 }

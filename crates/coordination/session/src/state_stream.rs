@@ -14,6 +14,8 @@ use tonic::{Code, Status, Streaming};
 /// An open stream.
 pub struct StateStream {
     events: Streaming<WatchEvent>,
+    /// An event that has arrived, or the end of the stream, before [`StateStream::receive`] takes it.
+    arrived: Option<Result<WatchEvent, Status>>,
     silence_max: Duration,
 }
 
@@ -28,6 +30,8 @@ pub enum StateUpdate {
     Version(u64),
     /// Nothing has changed.
     Keepalive,
+    /// Nothing has changed at this ingester, but it has not been up to date for a while.
+    Stale,
 }
 
 /// Why a stream ended.
@@ -83,7 +87,24 @@ impl StateStream {
     ) -> Result<Self, StateStreamError> {
         let mut client = ControlClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let answer = in_time(silence_max, client.watch(request)).await;
-        Ok(Self { events: answer.map_err(StateStreamError::Broken)?.into_inner(), silence_max })
+        Ok(Self {
+            events: answer.map_err(StateStreamError::Broken)?.into_inner(),
+            arrived: None,
+            silence_max,
+        })
+    }
+
+    /// Waits until the next update begins to arrive, or the stream ends. Cancel-safe.
+    pub(crate) async fn wait_begun(&mut self) {
+        self.arrived = Some(self.next_event().await);
+    }
+
+    async fn next_event(&mut self) -> Result<WatchEvent, Status> {
+        if let Some(arrived) = self.arrived.take() {
+            return arrived;
+        }
+        let next = in_time(self.silence_max, self.events.message()).await?;
+        next.ok_or_else(|| Status::unavailable("the stream ended"))
     }
 
     /// Returns the next update. Not cancel-safe.
@@ -93,9 +114,7 @@ impl StateStream {
     pub async fn receive(&mut self) -> Result<StateUpdate, StateStreamError> {
         let mut snapshot = Vec::new();
         while snapshot.len() as u64 <= ControlState::BYTES_MAX {
-            let next = in_time(self.silence_max, self.events.message()).await;
-            let next = match next.transpose().unwrap_or_else(|| Err(Status::unavailable("the stream ended")))
-            {
+            let next = match self.next_event().await {
                 Ok(next) => next,
                 Err(status) if snapshot.is_empty() && status.code() != Code::OutOfRange => {
                     return Err(StateStreamError::Broken(status));
@@ -103,6 +122,7 @@ impl StateStream {
                 Err(status) => return Err(StateStreamError::Incomplete(status)),
             };
             match next.event {
+                None if next.is_stale => return Ok(StateUpdate::Stale),
                 None => return Ok(StateUpdate::Keepalive),
                 Some(Event::Command(command)) => return Ok(StateUpdate::Command(next.version, command)),
                 Some(Event::SnapshotPart(part)) => snapshot.extend_from_slice(&part),

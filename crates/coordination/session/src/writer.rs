@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use proto::append::AppendError;
-use proto::ingest::AppendRequest;
 use proto::ingest::append_response::Result as Answer;
+use proto::ingest::{AppendRequest, AppendResponse};
 use service::spans;
 use storage::{AppendOutcome, Appender, LimitRefusal, StorageError, WriteRequest};
 use tokio::sync::mpsc;
@@ -31,6 +31,7 @@ use crate::leaders::{GroupLeaders, LeaderAnswer, LeaderError};
 use crate::membership::ClusterSession;
 use crate::moved::moved_series;
 use crate::parts::{AppendData, ShardPart, divide};
+use crate::paths::PeerPath;
 use crate::push::PushedSeriesPlaces;
 use crate::refusals::summarize;
 use crate::successor::successor;
@@ -76,7 +77,7 @@ pub struct ShardWriter {
     session: Arc<ClusterSession>,
     config: WriterConfig,
     metrics: WriterMetrics,
-    streams: Mutex<HashMap<String, AppendStream>>,
+    streams: Mutex<HashMap<String, (PeerPath, AppendStream)>>,
     drives: mpsc::UnboundedSender<BoxFuture<'static, ()>>,
     pending_drives: Mutex<Option<mpsc::UnboundedReceiver<BoxFuture<'static, ()>>>>,
     leaders: GroupLeaders<ShardId>,
@@ -374,33 +375,24 @@ impl ShardWriter {
             trace_context: spans::trace_context(),
             bundled: Vec::new(),
         };
-        let append_stream = match self.stream_to(address) {
+        let paths = self.session.paths();
+        let path = paths.to(address);
+        let append_stream = match self.stream_to(address, &path) {
             Ok(append_stream) => append_stream,
             Err(error) => return LeaderAnswer::Final(error),
         };
-        let answer = match timeout(patience, append_stream.call(request, may_bundle)).await {
-            Ok(Some(answer)) => answer,
-            Ok(None) => return LeaderAnswer::Retry("connection broke".to_owned()),
-            Err(_) => return LeaderAnswer::Retry("timeout".to_owned()),
+        let answer = tokio::select! {
+            biased;
+            answer = timeout(patience, append_stream.call(request, may_bundle)) => answer,
+            () = paths.replaced(&path) => Ok(None),
         };
-        let refusal = |one: proto::ingest::LimitRefusal| LimitRefusal {
-            label: one.label,
-            value: one.value,
-            reason: one.reason,
-        };
-        match answer.result {
-            Some(Answer::Outcome(bytes)) => match BatchOutcome::decode(&bytes) {
-                Ok(outcome) => {
-                    let refusals = answer.refusals.into_iter().map(refusal).collect();
-                    LeaderAnswer::Done(BatchAnswer::Taken(outcome, refusals))
-                }
-                Err(fault) => {
-                    let text = format!("{address} sent a malformed outcome");
-                    LeaderAnswer::Final(StorageError::with_source(ErrorKind::Internal, text, fault))
-                }
-            },
-            Some(Answer::Failure(failure)) => judge(shard, failure.into()),
-            None => LeaderAnswer::Retry("empty response".to_owned()),
+        match answer {
+            Ok(Some(answer)) => read_answer(address, shard, answer),
+            Ok(None) => {
+                paths.suspect(address);
+                LeaderAnswer::Retry("connection broke".to_owned())
+            }
+            Err(_) => LeaderAnswer::Retry("timeout".to_owned()),
         }
     }
 
@@ -438,18 +430,22 @@ impl ShardWriter {
         nodes.iter().filter_map(|node| state.grpc_address(*node)).map(str::to_owned).collect()
     }
 
-    fn stream_to(&self, address: &str) -> Result<AppendStream, StorageError> {
+    fn stream_to(&self, address: &str, path: &PeerPath) -> Result<AppendStream, StorageError> {
         let mut streams = self.streams.lock();
-        if let Some(append_stream) = streams.get(address).filter(|append_stream| !append_stream.is_dead()) {
+        if let Some((known, append_stream)) = streams.get(address)
+            && known == path
+            && !append_stream.is_dead()
+        {
             return Ok(append_stream.clone());
         }
+        streams.retain(|_, (_, append_stream)| !append_stream.is_dead());
         let invalid = |error| StorageError::new(ErrorKind::Internal, error);
-        let channel = self.session.connector().channel(address).map_err(invalid)?;
+        let channel = self.session.paths().channel(path).map_err(invalid)?;
         let (append_stream, drive) = AppendStream::new(address.to_owned(), channel);
         self.drives
             .send(drive)
             .map_err(|_| StorageError::new(ErrorKind::Cancelled, "the writer has stopped"))?;
-        streams.insert(address.to_owned(), append_stream.clone());
+        streams.insert(address.to_owned(), (path.clone(), append_stream.clone()));
         Ok(append_stream)
     }
 }
@@ -465,6 +461,29 @@ impl Appender for ShardWriter {
         self.pushes.learn(&pushed);
         outcome.merge(appended?);
         Ok(outcome)
+    }
+}
+
+/// Decides what follows from a replica's response.
+fn read_answer(address: &str, shard: ShardId, answer: AppendResponse) -> SendAttempt {
+    let refusal = |one: proto::ingest::LimitRefusal| LimitRefusal {
+        label: one.label,
+        value: one.value,
+        reason: one.reason,
+    };
+    match answer.result {
+        Some(Answer::Outcome(bytes)) => match BatchOutcome::decode(&bytes) {
+            Ok(outcome) => {
+                let refusals = answer.refusals.into_iter().map(refusal).collect();
+                LeaderAnswer::Done(BatchAnswer::Taken(outcome, refusals))
+            }
+            Err(fault) => {
+                let text = format!("{address} sent a malformed outcome");
+                LeaderAnswer::Final(StorageError::with_source(ErrorKind::Internal, text, fault))
+            }
+        },
+        Some(Answer::Failure(failure)) => judge(shard, failure.into()),
+        None => LeaderAnswer::Retry("empty response".to_owned()),
     }
 }
 

@@ -221,6 +221,11 @@ pub trait Queryable: Send + Sync {
         Vec::new()
     }
 
+    /// Returns the warnings about what was read through this view so far, beside those of single answers.
+    fn warnings(&self) -> Vec<String> {
+        self.reads().iter().filter_map(ShardRead::warning).collect()
+    }
+
     /// Returns the changes since a mark that affect these selectors; call it before the query reads anything.
     /// Returns `None` if changes are not tracked, or if a step's result may depend on which other steps are
     /// evaluated with it, as over downsampled data.

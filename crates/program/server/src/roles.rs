@@ -29,7 +29,8 @@ use remote_write::RemoteReceivers;
 use route_table::RouteTable;
 use service::ServiceContext;
 use session::{
-    AlarmMetrics, ClusterSession, SessionConfig, SessionError, ShardWriter, WriterConfig, WriterMetrics,
+    AlarmMetrics, ClusterSession, SessionConfig, SessionError, SessionMetrics, ShardWriter, WriterConfig,
+    WriterMetrics,
 };
 use tokio::net::TcpListener;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -158,6 +159,8 @@ pub(crate) async fn build(
     if settings.access.web_config_file().is_some() || place.admission.has_file() {
         guard.close_to_exporters();
     }
+    let session_metrics = SessionMetrics::default();
+    context.metrics().register(|registry| session_metrics.register(registry));
     let builder = RoleBuilder {
         settings,
         place,
@@ -169,6 +172,7 @@ pub(crate) async fn build(
         writer: OnceLock::new(),
         first_session: OnceLock::new(),
         alarm_metrics: context.metrics().register(AlarmMetrics::register),
+        session_metrics,
         clusters: OnceLock::new(),
         reloaded: Mutex::default(),
         engine,
@@ -252,6 +256,7 @@ struct RoleBuilder<'a> {
     writer: OnceLock<Arc<ShardWriter>>,
     first_session: OnceLock<Arc<ClusterSession>>,
     alarm_metrics: AlarmMetrics,
+    session_metrics: SessionMetrics,
     /// For all roles of this process that look for targets or resources.
     clusters: OnceLock<KubernetesClusters>,
     reloaded: Mutex<ReloadableRoles>,
@@ -331,6 +336,7 @@ impl RoleBuilder<'_> {
         let role = config.role;
         let session = ClusterSession::new(config, self.connector.clone());
         session.count_alarms_in(&self.alarm_metrics);
+        session.set_metrics(&self.session_metrics);
         let gate = self.context.gate(format!("membership of the {role}"));
         let joining = session.clone();
         let shutdown = self.context.shutdown();

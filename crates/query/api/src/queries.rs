@@ -23,7 +23,7 @@ use access::Caller;
 use model::{TenantScope, TimestampMs};
 use parking_lot::Mutex;
 use promql::{Engine, QueryControl, QueryOptions, QueryResult};
-use storage::{QueryMemory, Queryable, ShardRead};
+use storage::{QueryMemory, Queryable};
 use tokio::time::Instant;
 use tracing::{Instrument as _, Span, field, info_span};
 use usage::UsageLog;
@@ -286,7 +286,7 @@ impl Queries {
             lane = GateLane::Remote;
         };
         tracked.report.reads = data.reads();
-        result.warnings.extend(tracked.report.reads.iter().filter_map(ShardRead::warning));
+        result.warnings.extend(data.warnings());
         tracked.report.succeeded = true;
         tracked.report.samples_read = result.stats.samples_read;
         tracked.report.reused_steps = result.reused_steps;

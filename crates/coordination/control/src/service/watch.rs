@@ -1,4 +1,7 @@
 //! Streams the control state to a watcher: a snapshot, in parts if it is large, and then each command; or only its summaries.
+//!
+//! A replica that is cut off from its leader, or whose disk hangs, still has a state to send. It says that this is stale, and
+//! leaves the choice to the watcher: without a majority no other replica is better.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -6,11 +9,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster::ControlState;
+use consensus::RaftGroup;
 use proto::connect::MESSAGE_BYTES_MAX;
 use proto::control::watch_event::Event;
 use proto::control::{WatchEvent, WatchRequest};
-use tokio::sync::{Semaphore, mpsc};
-use tokio::time::{sleep, timeout};
+use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -27,6 +31,10 @@ const SNAPSHOTS_MAX: usize = 2;
 const PART_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often an idle stream sends a keepalive.
 const KEEPALIVE: Duration = Duration::from_secs(5);
+/// How often an idle stream checks whether its replica is stale.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The age from which a replica calls itself stale: longer than an election, or a commit on slow disks.
+const STALENESS_MAX: Duration = Duration::from_secs(5);
 /// The pause after a summary, in which further changes gather.
 const SUMMARY_PAUSE: Duration = Duration::from_millis(50);
 /// The longest snapshot that fits into one event, beside its version.
@@ -37,6 +45,7 @@ pub(super) type WatchStream = ReceiverStream<Result<WatchEvent, Status>>;
 /// What the streams of one replica share.
 pub(super) struct Watchers {
     feed: Arc<ControlFeed>,
+    group: RaftGroup,
     snapshots: Semaphore,
     shutdown: CancellationToken,
 }
@@ -49,8 +58,8 @@ struct Watcher {
 }
 
 impl Watchers {
-    pub(super) fn new(feed: Arc<ControlFeed>, shutdown: CancellationToken) -> Arc<Self> {
-        Arc::new(Self { feed, snapshots: Semaphore::new(SNAPSHOTS_MAX), shutdown })
+    pub(super) fn new(feed: Arc<ControlFeed>, group: RaftGroup, shutdown: CancellationToken) -> Arc<Self> {
+        Arc::new(Self { feed, group, snapshots: Semaphore::new(SNAPSHOTS_MAX), shutdown })
     }
 
     /// Starts a task that ends with the stream, or with the process.
@@ -80,13 +89,9 @@ impl Watcher {
             };
             for (next, command) in commands {
                 version = next;
-                self.send(version, Some(Event::Command(command))).await?;
+                self.send(version, Event::Command(command)).await?;
             }
-            tokio::select! {
-                changed = states.changed() => changed.ok()?,
-                () = sleep(KEEPALIVE) => self.send(version, None).await?,
-                () = self.events.closed() => return None,
-            }
+            self.idle_until_changed(&mut states, version).await?;
         }
     }
 
@@ -101,17 +106,32 @@ impl Watcher {
                 sent == summary
             });
             let bytes = if is_same { Bytes::new() } else { summary.encode().into() };
-            self.send(version, Some(Event::Summary(bytes))).await?;
+            self.send(version, Event::Summary(bytes)).await?;
             sent = Some(summary);
             if !is_same {
                 sleep(SUMMARY_PAUSE).await;
             }
-            loop {
-                tokio::select! {
-                    changed = states.changed() => break changed.ok()?,
-                    () = sleep(KEEPALIVE) => self.send(version, None).await?,
-                    () = self.events.closed() => return None,
-                }
+            self.idle_until_changed(&mut states, version).await?;
+        }
+    }
+
+    /// Sends keepalives until the state changes.
+    async fn idle_until_changed(
+        &self,
+        states: &mut watch::Receiver<Arc<ControlState>>,
+        version: u64,
+    ) -> Option<()> {
+        let mut sent_at = Instant::now();
+        loop {
+            tokio::select! {
+                changed = states.changed() => return changed.ok(),
+                () = sleep(CHECK_INTERVAL) => {}
+                () = self.events.closed() => return None,
+            }
+            let is_stale = self.shared.group.staleness().is_none_or(|age| age > STALENESS_MAX);
+            if is_stale || sent_at.elapsed() >= KEEPALIVE {
+                self.events.send(Ok(WatchEvent { version, event: None, is_stale })).await.ok()?;
+                sent_at = Instant::now();
             }
         }
     }
@@ -133,7 +153,7 @@ impl Watcher {
             // A queued slice would keep the whole snapshot in memory after this turn.
             let part = Bytes::copy_from_slice(part);
             let event = if parts.len() == 0 { Event::Snapshot(part) } else { Event::SnapshotPart(part) };
-            let sent = timeout(PART_TIMEOUT, self.send(version, Some(event))).await;
+            let sent = timeout(PART_TIMEOUT, self.send(version, event)).await;
             sent.inspect_err(|_| warn!("a member stopped reading the control state; closing its stream"))
                 .ok()??;
         }
@@ -159,11 +179,11 @@ impl Watcher {
             }
             let event = self.accepts_parts.then(|| Event::SnapshotPart(Bytes::new()));
             // A watcher with a full queue has something to read.
-            drop(self.events.try_send(Ok(WatchEvent { version: 0, event })));
+            drop(self.events.try_send(Ok(WatchEvent { version: 0, event, is_stale: false })));
         }
     }
 
-    async fn send(&self, version: u64, event: Option<Event>) -> Option<()> {
-        self.events.send(Ok(WatchEvent { version, event })).await.ok()
+    async fn send(&self, version: u64, event: Event) -> Option<()> {
+        self.events.send(Ok(WatchEvent { version, event: Some(event), is_stale: false })).await.ok()
     }
 }

@@ -145,6 +145,10 @@ impl Queryable for ScopedView {
         self.all.reads()
     }
 
+    fn warnings(&self) -> Vec<String> {
+        self.all.warnings()
+    }
+
     async fn changes(&self, since: &DataMark, selects: &[SelectRequest]) -> Option<DataChanges> {
         if selects.iter().any(|select| self.exceeded_range_ms(select).is_some()) {
             return None;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::future::try_join;
-use storage::{ClusterLabels, Queryable, SeriesSet, ShardRead};
+use storage::{ClusterLabels, Queryable, SeriesSet};
 
 use super::apart::can_merge;
 use super::fragment::{FragmentError, PushdownFragment, hash_of};
@@ -68,7 +68,7 @@ impl Engine {
             let work = async {
                 let mut part = planned.evaluate(Arc::clone(&data), &budget).await?;
                 part.stats.samples_read = part.stats.samples_read.saturating_add(budget.samples_read());
-                part.warnings.extend(data.reads().iter().filter_map(ShardRead::warning));
+                part.warnings.extend(data.warnings());
                 let forms = planned.fragment.row_forms;
                 on_workers(EvalWorkers::for_bytes(part.size_bytes()), move || Ok(encode(&part, forms))).await
             };
@@ -159,9 +159,8 @@ impl PlannedFragment {
             options: &QueryOptions { timeout: Some(timeout), ..QueryOptions::default() },
         };
         let mut result = query.run().await?;
-        let reads = data.reads();
         // The warnings of the storage come first.
-        result.warnings.splice(0..0, reads.iter().filter_map(ShardRead::warning));
+        result.warnings.splice(0..0, data.warnings());
         on_workers(EvalWorkers::for_bytes(result.memory.bytes()), move || Ok(encode_whole(&result))).await
     }
 
