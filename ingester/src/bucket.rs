@@ -1,18 +1,24 @@
 //! A cluster's right to its bucket.
 //!
 //! Order: [`owner`] is the record that names the owner, `fence` decides whether this cluster may change the bucket, `store`
-//! applies that to each write and deletion, and `keeper` sends the heartbeat and reports a lost right. `manifest` writes the
-//! control state there, a large one in `pages`; [`founding`] and [`content`] read a bucket that no cluster of this process uses yet.
+//! applies that to each write and deletion, and `keeper` sends the `heartbeat` and reports a lost right. `manifest` has the
+//! control state there, a large one in `pages`, and `manifest_writer` keeps it current and intact. [`founding`] and [`content`]
+//! read a bucket that no cluster of this process uses yet.
 
 pub mod content;
 pub(crate) mod fence;
 pub mod founding;
 pub(crate) mod ha_spans;
+mod heartbeat;
 mod keeper;
 pub(crate) mod manifest;
+mod manifest_writer;
+pub(crate) mod metrics;
 pub mod owner;
 mod pages;
+pub(crate) mod rotating_key;
 mod store;
+pub(crate) mod verified;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -22,26 +28,27 @@ use cluster::ControlState;
 use consensus::RaftGroup;
 use control::{AlertFeed, ControlFeed, ControlPlane};
 use object_store::ObjectStore;
-use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
 use service::ServiceContext;
 use session::ClusterSession;
 use tokio::sync::watch;
 
 use crate::IngesterConfig;
 use crate::shard::HostedShards;
-use crate::shipping::{self, LogLabel};
+use crate::shipping;
 use fence::BucketFence;
 pub use fence::FenceError;
 use keeper::BucketKeeper;
-use manifest::{ManifestStore, ManifestWriter};
+use manifest::ManifestStore;
+use manifest_writer::ManifestWriter;
+use metrics::BucketMetrics;
 pub use store::GuardedStore;
 
 /// The longest interval of the owner's heartbeat. A takeover waits for three.
 const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// The shortest one: an election must not look like a death.
 const HEARTBEAT_INTERVAL_MIN: Duration = Duration::from_secs(1);
+/// What a recovery needs is verified once in this many shipping intervals.
+const SHIPMENTS_PER_VERIFICATION: u32 = 10;
 
 /// How an ingester uses the bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +67,12 @@ impl BucketConfig {
         let interval = self.shipping_interval.unwrap_or(HEARTBEAT_INTERVAL_MAX);
         interval.clamp(HEARTBEAT_INTERVAL_MIN, HEARTBEAT_INTERVAL_MAX)
     }
+
+    /// Returns how often manifests and shipped logs are verified: every ten minutes, or more often with a short shipping interval.
+    pub(crate) fn verification_interval(self) -> Duration {
+        let interval = self.shipping_interval.unwrap_or(Self::SHIPPING_INTERVAL);
+        interval.min(Self::SHIPPING_INTERVAL) * SHIPMENTS_PER_VERIFICATION
+    }
 }
 
 /// Checks once, and without writing, that a bucket belongs to no other cluster than that of a state.
@@ -69,20 +82,6 @@ impl BucketConfig {
 pub async fn check_owner(objects: Arc<dyn ObjectStore>, state: &ControlState) -> Result<(), FenceError> {
     let (_sender, states) = watch::channel(Arc::new(state.clone()));
     BucketFence::of_member(objects, states).check().await.map(drop)
-}
-
-service::metrics! {
-    /// Metrics of the right to the bucket, and of log shipping.
-    pub(crate) struct BucketMetrics in "norn_ingester" {
-        /// 1 while the bucket belongs to another cluster, or is newer than the disks
-        pub(crate) bucket_fenced: Gauge = "bucket_fenced",
-        /// How long a log that is led here is overdue for shipping to the bucket
-        pub(crate) shipping_delay: Family<LogLabel, Gauge> = "log_shipping_delay_seconds",
-        /// Failed rounds of log shipping; each is tried again
-        pub(crate) shipping_failures: Counter = "log_shipping_failures",
-        /// Bytes of logs, snapshots and alert states shipped to the bucket
-        pub(crate) shipped_bytes: Counter = "log_shipped_bytes",
-    }
 }
 
 /// The bucket as the workers of one ingester share it.
@@ -116,7 +115,7 @@ impl ClusterBucket {
         let interval = config.heartbeat_interval();
         let fence = BucketFence::of_ingester(objects.clone(), feed.subscribe(), control.clone(), interval);
         let fence = Arc::new(fence);
-        let manifests = Arc::new(ManifestStore::new(objects.clone(), fence.clone()));
+        let manifests = Arc::new(ManifestStore::new(objects.clone(), fence.clone(), metrics.clone()));
         Self { objects, config, fence, manifests, metrics, control, feed, spool_dir }
     }
 
@@ -134,16 +133,14 @@ impl ClusterBucket {
         alerts: Arc<AlertFeed>,
     ) {
         if self.config.is_read_only {
-            tracing::warn!("the bucket is read-only: samples written to this cluster are never published");
+            tracing::warn!(
+                "the bucket is read-only: pushes are refused, and results of scrapes and rules are never published"
+            );
             return;
         }
         let keeper = BucketKeeper { bucket: self.clone(), gate: context.gate("bucket"), session, shards };
         context.spawn("bucket keeper", keeper.run(context.shutdown()));
-        let writer = ManifestWriter {
-            group: self.control.clone(),
-            feed: self.feed.clone(),
-            manifests: self.manifests.clone(),
-        };
+        let writer = ManifestWriter { bucket: self.clone() };
         context.spawn("manifest writer", writer.run(context.shutdown()));
         context.spawn("shipper of alerts", shipping::alerts::run(self.clone(), alerts, context.shutdown()));
     }

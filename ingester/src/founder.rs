@@ -6,6 +6,7 @@ use std::time::Duration;
 use cluster::command::FirstIngester;
 use cluster::{ClusterSettings, ControlCommand, ControlState};
 use control::ControlPlane;
+use model::TimestampMs;
 use service::ReadyGate;
 use session::AlertStates;
 use tokio::time::{sleep, timeout};
@@ -106,9 +107,8 @@ impl ClusterFounder {
     async fn add_shipped(&self, manifest: &mut ControlState) -> Result<Option<AlertStates>, ShippingError> {
         let objects = &*self.bucket.objects;
         let shipped = shipping::survey(objects, manifest).await?;
-        if let Some(until_ms) = shipped.shards_at_ms.values().max() {
-            ha_spans::extend(&mut manifest.ha_pairs, *until_ms);
-        }
+        manifest.ha_pairs = shipping::replay::ha_pairs(&self.bucket, manifest, &shipped).await?;
+        ha_spans::end_elections(&mut manifest.ha_pairs, TimestampMs::now());
         let origin = shipped.origin;
         // In a drill the owner goes on: its logs may lack samples by now that only a later manifest has blocks for.
         let newest = founding::list_manifests(objects).await?.pop().map(|object| object.location);

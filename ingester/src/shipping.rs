@@ -4,8 +4,9 @@
 //! shipped: its states are, as manifests and as one object with the alert states. Before anything is shipped, the newest manifest
 //! has all that was committed by then, so a shipped head never lacks samples that the manifest has no block for.
 //!
-//! Order: `chain` names the objects, `encoding` has their bytes, `transfer` moves them, `shard` and `alerts` ship, `survey` finds what
-//! a recovery can use, and `replay` builds a shard from it. `docs/formats/bucket-state.md` specifies names and bytes.
+//! Order: `chain` names the objects, `encoding` has their bytes, `transfer` moves them, `shard` and `alerts` ship, and `verifier` reads
+//! back what they shipped. `survey` finds what a recovery can use, and `replay` builds a shard from it.
+//! `docs/formats/bucket-state.md` specifies names and bytes.
 
 pub(crate) mod alerts;
 mod chain;
@@ -14,6 +15,7 @@ pub(crate) mod replay;
 pub(crate) mod shard;
 mod survey;
 mod transfer;
+mod verifier;
 
 use std::io;
 use std::time::Duration;
@@ -22,15 +24,17 @@ use async_trait::async_trait;
 use cluster::ClusterLevel;
 use consensus::{ConsensusError, RaftGroup};
 use futures::TryStreamExt;
+use model::{ShardId, TimestampMs};
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
 use parking_lot::Mutex;
-use prometheus_client::encoding::EncodeLabelSet;
 use tokio::time::Instant;
 use tracing::warn;
 
+use crate::bucket::metrics::LogLabel;
 use crate::bucket::{ClusterBucket, FenceError};
 pub use survey::{ShippedLogs, survey};
+use verifier::LogVerifier;
 
 /// The prefix of all shipped objects.
 pub const LOGS: &str = "log";
@@ -72,12 +76,6 @@ pub enum ShippingError {
     Changed,
 }
 
-/// The log that a value belongs to: a shard's number, or `alerts`.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct LogLabel {
-    log: String,
-}
-
 /// What the leader of a group ships.
 #[async_trait]
 trait LogShipper: Send {
@@ -86,6 +84,20 @@ trait LogShipper: Send {
 
     /// Forgets what it knows of the bucket, and releases what it holds.
     fn reset(&mut self);
+
+    /// Returns the listed objects that a recovery would read; [`ShippingError::Damaged`] if one that was shipped is missing.
+    fn needed(&self, listed: Vec<ObjectMeta>) -> Result<Vec<ObjectMeta>, ShippingError>;
+
+    /// Makes the next successful round replace all that was shipped.
+    fn note_damage(&mut self);
+}
+
+/// How far a leader has shipped its log.
+#[derive(Clone, Copy)]
+struct ShippingProgress {
+    next_round: Instant,
+    /// When the last successful round began; `None` before the first, and while the shipped log is damaged.
+    shipped_ms: Option<TimestampMs>,
 }
 
 /// Runs a shipper while this node leads a group.
@@ -94,6 +106,8 @@ struct ShippingLoop<'a> {
     group: &'a RaftGroup,
     /// Also the name of its folder.
     log: String,
+    /// The shard whose blocks hold the log's older samples.
+    shard: Option<ShardId>,
     /// The wait before a new leader's first round.
     first_pause: Duration,
 }
@@ -102,33 +116,51 @@ impl ShippingLoop<'_> {
     /// Never returns.
     async fn run(&self, shipper: &mut dyn LogShipper) {
         let label = LogLabel { log: self.log.clone() };
-        let delay = self.bucket.metrics.shipping_delay.get_or_create(&label).clone();
         loop {
-            delay.set(0);
+            self.bucket.metrics.shipping_delay.get_or_create(&label).set(0);
             while !self.group.is_leader() || self.bucket.feed.state().level < ClusterLevel::OWNED_BUCKET {
                 tokio::time::sleep(WATCH_ROUND).await;
             }
-            let due = Mutex::new(Instant::now() + self.first_pause);
-            let watch = async {
-                while self.group.is_leader() {
-                    let overdue = due.lock().elapsed();
-                    delay.set(self.bucket.config.shipping_interval.map_or(0, |_| overdue.as_secs() as i64));
-                    tokio::time::sleep(WATCH_ROUND).await;
-                }
-            };
+            let progress = Mutex::new(ShippingProgress {
+                next_round: Instant::now() + self.first_pause,
+                shipped_ms: None,
+            });
             tokio::select! {
-                () = watch => {}
-                () = self.rounds(shipper, &due) => {}
+                () = self.report_while_leader(&label, &progress) => {}
+                () = self.rounds(shipper, &progress) => {}
             }
             shipper.reset();
         }
     }
 
-    async fn rounds(&self, shipper: &mut dyn LogShipper, due: &Mutex<Instant>) {
+    /// Keeps the metrics current, also while a round hangs.
+    async fn report_while_leader(&self, label: &LogLabel, progress: &Mutex<ShippingProgress>) {
+        let ClusterBucket { metrics, config, feed, .. } = self.bucket;
+        let recoverable = metrics.recoverable_time(&self.log);
+        let is_shipped = config.shipping_interval.is_some();
+        // A new leader knows nothing before its first round, and an election must not look like a loss.
+        let first_round_over = Instant::now() + self.first_pause + RETRY_PAUSE;
+        while self.group.is_leader() {
+            let ShippingProgress { next_round, shipped_ms } = *progress.lock();
+            if is_shipped {
+                metrics.shipping_delay.get_or_create(label).set(next_round.elapsed().as_secs() as i64);
+            }
+            let is_known = shipped_ms.is_some() || Instant::now() >= first_round_over;
+            if is_known && (is_shipped || self.shard.is_some()) {
+                let published_ms = self.shard.map(|shard| feed.state().catalogue.published_until_ms(shard));
+                recoverable.set(shipped_ms.or(published_ms));
+            }
+            tokio::time::sleep(WATCH_ROUND).await;
+        }
+    }
+
+    async fn rounds(&self, shipper: &mut dyn LogShipper, progress: &Mutex<ShippingProgress>) {
         tokio::time::sleep(self.first_pause).await;
+        let mut verifier = LogVerifier::new(self.bucket, self.group, &self.log);
         let mut last_fault = String::new();
         loop {
             let began = Instant::now();
+            let began_ms = TimestampMs::now();
             let outcome = match self.bucket.config.shipping_interval {
                 Some(interval) => shipper.ship().await.map(|()| interval),
                 // A log that nobody continues would be replayed long after its time.
@@ -140,8 +172,14 @@ impl ShippingLoop<'_> {
             match outcome {
                 Ok(interval) => {
                     last_fault.clear();
-                    *due.lock() = began + interval;
-                    tokio::time::sleep_until(began + interval).await;
+                    *progress.lock() =
+                        ShippingProgress { next_round: began + interval, shipped_ms: Some(began_ms) };
+                    if verifier.finds_damage(shipper, began + interval / 2).await {
+                        shipper.note_damage();
+                        *progress.lock() = ShippingProgress { next_round: Instant::now(), shipped_ms: None };
+                    } else {
+                        tokio::time::sleep_until(began + interval).await;
+                    }
                 }
                 Err(error) => {
                     shipper.reset();
@@ -160,7 +198,11 @@ impl ShippingLoop<'_> {
 
 /// Lists the objects of one log, of all clusters that owned the bucket.
 async fn list(objects: &dyn ObjectStore, log: &str) -> object_store::Result<Vec<ObjectMeta>> {
-    objects.list(Some(&Path::from(format!("{LOGS}/{log}")))).try_collect().await
+    objects.list(Some(&folder(log))).try_collect().await
+}
+
+fn folder(log: &str) -> Path {
+    Path::from(format!("{LOGS}/{log}"))
 }
 
 /// Deletes objects of one log.

@@ -61,6 +61,7 @@ mod pushdown;
 mod pushes;
 mod reads;
 mod real_programs;
+mod recoverable;
 mod recovery;
 mod refused_pushes;
 mod renames;

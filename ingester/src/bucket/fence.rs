@@ -155,6 +155,11 @@ impl BucketFence {
         checked
     }
 
+    /// Makes the next check download the newest manifest again.
+    pub(crate) fn forget_manifest(&self) {
+        *self.cached.lock() = None;
+    }
+
     /// Relies on the last check if that passed. Enough for objects that have this cluster's uuid in their names.
     pub(crate) async fn check_unless_passed(&self) -> Result<(), FenceError> {
         let has_passed = {

@@ -13,13 +13,14 @@ use model::TimestampMs;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
 
+use crate::bucket::heartbeat;
 use crate::bucket::owner::{self, BucketOwner, TakeoverError};
 use crate::bucket::pages::{self, ManifestError, PAGES};
 
 /// The prefix of manifests; each is named after the version of its control state.
 pub(crate) const MANIFESTS: &str = "manifest";
 /// The name of the mark, which saves listing an empty bucket.
-const MARK: &str = "cluster/founded";
+pub(super) const MARK: &str = "cluster/founded";
 /// The object that is written to find out whether the bucket accepts writes.
 const WRITE_PROBE: &str = "cluster/probe";
 /// The name of the note.
@@ -75,6 +76,14 @@ pub(crate) async fn mark(objects: &dyn ObjectStore, cluster: &str) -> object_sto
     objects.put(&Path::from(MARK), PutPayload::from(cluster.as_bytes().to_vec())).await.map(drop)
 }
 
+pub(super) async fn has_mark(objects: &dyn ObjectStore) -> object_store::Result<bool> {
+    match objects.head(&Path::from(MARK)).await {
+        Ok(_) => Ok(true),
+        Err(object_store::Error::NotFound { .. }) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
 /// Checks that the bucket accepts writes. A cluster that could never publish a block would look well until its disks are full.
 ///
 /// # Errors
@@ -92,9 +101,8 @@ pub(crate) async fn check_writable(objects: &dyn ObjectStore) -> object_store::R
 /// # Errors
 /// Any error from the object store; [`object_store::Error::Generic`] when the newest manifest is damaged.
 pub async fn look(objects: &dyn ObjectStore) -> object_store::Result<BucketState> {
-    match objects.head(&Path::from(MARK)).await {
-        Err(object_store::Error::NotFound { .. }) => return Ok(BucketState::Nothing),
-        marked => drop(marked?),
+    if !has_mark(objects).await? {
+        return Ok(BucketState::Nothing);
     }
     let Some(newest) = list_manifests(objects).await?.pop().map(|object| object.location) else {
         return Ok(BucketState::Nothing);
@@ -117,11 +125,15 @@ pub(crate) async fn is_approved(
     version: u64,
     owner: Option<&BucketOwner>,
 ) -> object_store::Result<bool> {
-    match objects.get(&Path::from(APPROVAL)).await {
-        Ok(note) => Ok(note.bytes().await? == approval(version, owner)),
-        Err(object_store::Error::NotFound { .. }) => Ok(false),
-        Err(error) => Err(error),
-    }
+    let note = match objects.get(&Path::from(APPROVAL)).await {
+        Err(object_store::Error::NotFound { .. }) => return Ok(false),
+        found => found?.bytes().await?,
+    };
+    let last_heartbeat = match owner {
+        Some(owner) => Some(heartbeat::read_last(objects, owner).await?),
+        None => None,
+    };
+    Ok(note == approval(version, last_heartbeat.as_ref()))
 }
 
 /// Approves that a cluster with empty disks is restored from the manifest of a version. Waits for
@@ -195,15 +207,17 @@ pub(crate) mod tests {
         let living = owner(1, "living", TimestampMs::now().saturating_sub(120_000));
         assert!(living.claim(&objects).await.expect("memory"));
         assert!(!owner(1, "second", TimestampMs(0)).claim(&objects).await.expect("memory"));
+        let mut writer = heartbeat::HeartbeatWriter::default();
         let late_heartbeat = async {
             tokio::time::sleep(interval * 2).await;
-            living.send_heartbeat(&objects, interval).await.expect("memory");
+            writer.send(&objects, &living, interval, ClusterLevel::NEWEST).await.expect("memory");
         };
         let (refused, ()) = tokio::join!(approve(&objects, 7), late_heartbeat);
         assert!(matches!(refused, Err(TakeoverError::Alive(_))), "{refused:?}");
         approve(&objects, 7).await.expect("it is silent now");
-        let silent = BucketOwner::read(&objects).await.expect("memory");
-        assert!(is_approved(&objects, 7, silent.as_ref()).await.expect("memory"));
+        assert!(is_approved(&objects, 7, Some(&living)).await.expect("memory"));
+        let path = Path::from("cluster/heartbeat/00000000000000000001/99999999999999999999.json");
+        owner(1, "living", TimestampMs::now() + 10_000).write_to(&objects, &path).await.expect("memory");
         assert!(!is_approved(&objects, 7, Some(&living)).await.expect("memory"), "another heartbeat");
     }
 

@@ -1,15 +1,20 @@
 //! Checks the right to the bucket at the start and from then on, sends the owner's heartbeat, and reports a lost right in
-//! readiness, an alarm and a metric. A bucket that does not answer is not reported here.
+//! readiness, an alarm and a metric. Missing heartbeats raise an alarm of their own, and leave the process ready.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use alerts::Alarm;
+use cluster::ClusterLevel;
+use parking_lot::Mutex;
 use service::ReadyGate;
 use session::ClusterSession;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, error};
+use tracing::{debug, error, warn};
 
+use super::heartbeat::HeartbeatWriter;
+use super::owner::HEARTBEATS_MISSED;
 use super::{ClusterBucket, FenceError};
 use crate::shard::HostedShards;
 
@@ -19,6 +24,16 @@ const FIRST_CHECK_PATIENCE: Duration = Duration::from_secs(2);
 const ELECTION_PAUSE: Duration = Duration::from_millis(100);
 /// Followers check once in this many heartbeats: they only report.
 const HEARTBEATS_PER_FOLLOWER_CHECK: u32 = 6;
+/// The alarm waits for this many more heartbeats than a takeover does, which covers a short outage of the bucket.
+const HEARTBEATS_BEFORE_ALARM: u32 = 2;
+
+/// The outcome of the latest heartbeats.
+struct HeartbeatStatus {
+    /// When the last one arrived, or when this node did not have to send any.
+    silent_since: Instant,
+    /// Why the last one failed; `None` if it arrived.
+    fault: Option<String>,
+}
 
 /// Runs on every ingester; the control group's leader sends the heartbeat.
 pub(crate) struct BucketKeeper {
@@ -33,7 +48,8 @@ impl BucketKeeper {
     pub(crate) async fn run(self, shutdown: CancellationToken) -> Result<(), crate::IngesterError> {
         let keep = async {
             self.wait_for_state().await;
-            tokio::join!(self.check_rounds(), self.report());
+            let status = Mutex::new(HeartbeatStatus { silent_since: Instant::now(), fault: None });
+            tokio::join!(self.check_rounds(&status), self.report(), self.watch_heartbeats(&status));
         };
         shutdown.run_until_cancelled(Box::pin(keep)).await;
         Ok(())
@@ -46,15 +62,19 @@ impl BucketKeeper {
         }
     }
 
-    async fn check_rounds(&self) {
+    async fn check_rounds(&self, status: &Mutex<HeartbeatStatus>) {
         let interval = self.bucket.config.heartbeat_interval();
         let mut leadership = self.bucket.control.leadership();
+        let mut writer = HeartbeatWriter::default();
         loop {
-            let pause = match self.round(interval).await {
+            let pause = match self.round(&mut writer, interval).await {
                 Ok(()) if !self.bucket.control.is_leader() => interval * HEARTBEATS_PER_FOLLOWER_CHECK,
-                Ok(()) => interval,
+                Ok(()) => {
+                    *status.lock() = HeartbeatStatus { silent_since: Instant::now(), fault: None };
+                    interval
+                }
                 Err(error) => {
-                    debug!(error = service::chain(&error), "bucket check failed");
+                    self.report_failure(service::chain(&error), status);
                     interval
                 }
             };
@@ -65,8 +85,8 @@ impl BucketKeeper {
         }
     }
 
-    async fn round(&self, interval: Duration) -> Result<(), FenceError> {
-        let ClusterBucket { objects, fence, control, .. } = &self.bucket;
+    async fn round(&self, writer: &mut HeartbeatWriter, interval: Duration) -> Result<(), FenceError> {
+        let ClusterBucket { objects, fence, control, feed, metrics, .. } = &self.bucket;
         let standings = fence.standing();
         let standing = standings.borrow().clone();
         let is_still_owner = match standing.owner.as_ref().filter(|_| standing.problem().is_none()) {
@@ -77,10 +97,47 @@ impl BucketKeeper {
             fence.check().await?;
         }
         let owner = standings.borrow().owner.clone();
-        if let Some(owner) = owner.filter(|_| control.is_leader()) {
-            owner.send_heartbeat(&**objects, interval).await?;
+        let Some(owner) = owner.filter(|_| control.is_leader()) else { return Ok(()) };
+        if !owner.is_intact(&**objects).await? {
+            metrics.report_damage(&owner.path(), "it is missing or unreadable");
+            owner.write_to(&**objects, &owner.path()).await?;
         }
-        Ok(())
+        Ok(writer.send(&**objects, &owner, interval, feed.state().level).await?)
+    }
+
+    fn must_send_heartbeats(&self) -> bool {
+        self.bucket.control.is_leader()
+            && self.bucket.feed.state().level >= ClusterLevel::OWNED_BUCKET
+            && self.bucket.fence.standing().borrow().problem().is_none()
+    }
+
+    fn report_failure(&self, error: String, status: &Mutex<HeartbeatStatus>) {
+        if !self.must_send_heartbeats() {
+            debug!(error, "bucket check failed");
+            return;
+        }
+        self.bucket.metrics.heartbeat_failures.inc();
+        if status.lock().fault.replace(error.clone()).is_none() {
+            warn!(error, "cannot send the heartbeat to the bucket; retrying");
+        }
+    }
+
+    /// Raises the alarm by the time since the last heartbeat, because a request to the bucket may hang for minutes.
+    async fn watch_heartbeats(&self, status: &Mutex<HeartbeatStatus>) {
+        let interval = self.bucket.config.heartbeat_interval();
+        let mut alarm =
+            self.session.alarm_check(Alarm::BucketHeartbeatFailing, interval * HEARTBEATS_BEFORE_ALARM);
+        loop {
+            tokio::time::sleep(interval).await;
+            let must_send = self.must_send_heartbeats();
+            let mut status = status.lock();
+            if !must_send {
+                status.silent_since = Instant::now();
+            }
+            let is_overdue = status.silent_since.elapsed() >= interval * HEARTBEATS_MISSED;
+            let cause = status.fault.as_deref().unwrap_or("the bucket does not answer");
+            alarm.report(is_overdue.then(|| cause.to_owned()));
+        }
     }
 
     async fn report(&self) {

@@ -5,37 +5,24 @@
 //! versions are deleted after each write; one that cannot be deleted stays until the next, and holds nothing up.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use cluster::ControlState;
-use consensus::RaftGroup;
-use control::ControlFeed;
+use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutMode};
 use tokio::sync::Mutex;
-use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
-use tracing::{debug, error, warn};
+use tracing::warn;
 
-use super::founding::{self, manifest_path};
+use super::FenceError;
+use super::fence::{BucketFence, BucketView};
+use super::founding::{self, MANIFESTS, MARK, manifest_path};
 use super::ha_spans;
-use super::pages::{self, PageSweeper};
-use crate::bucket::FenceError;
-use crate::bucket::fence::BucketFence;
+use super::metrics::BucketMetrics;
+use super::pages::{self, StoredManifest};
+use super::verified::VerifiedObjects;
 
 /// How many versions stay in the bucket.
 const VERSIONS_KEPT: usize = 10;
-/// The pause after a failed write.
-const RETRY_PAUSE: Duration = Duration::from_secs(5);
-/// While changes keep coming, as in an import, one manifest is written in this time.
-const WRITE_INTERVAL: Duration = Duration::from_secs(10);
-/// How many manifests are written at once after a quiet time.
-const WRITE_BURST: u32 = 10;
-/// How long a stop waits for the last manifest.
-const STOP_PATIENCE: Duration = Duration::from_secs(2);
-/// How often the pages of manifests are swept. No manifest takes this long from its first page to its root.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(3600);
-/// How often an ingester looks whether it has become the leader.
-const LEADER_ROUND: Duration = Duration::from_secs(1);
 
 /// Which changes call for a manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,13 +31,20 @@ pub(crate) enum ManifestScope {
     Lasting,
     /// Those, and changes of pushed groups.
     WithPushed,
+    /// Those of [`ManifestScope::Lasting`], and each change of an HA pair.
+    WithHaPairs,
 }
 
 impl ManifestScope {
     fn is_same(self, manifest: &ControlState, state: &ControlState) -> bool {
-        manifest.is_same_for_recovery(state)
+        let is_rest_same = match self {
+            Self::Lasting => true,
+            Self::WithPushed => manifest.pushed == state.pushed,
+            Self::WithHaPairs => manifest.ha_pairs == state.ha_pairs,
+        };
+        is_rest_same
+            && manifest.is_same_for_recovery(state)
             && ha_spans::begin_alike(&manifest.ha_pairs, &state.ha_pairs)
-            && (self == Self::Lasting || manifest.pushed == state.pushed)
     }
 }
 
@@ -60,11 +54,17 @@ pub(crate) struct ManifestStore {
     fence: Arc<BucketFence>,
     /// The newest one that this process knows. Locked during a write.
     newest: Mutex<Option<Arc<ControlState>>>,
+    is_damaged: AtomicBool,
+    metrics: BucketMetrics,
 }
 
 impl ManifestStore {
-    pub(crate) fn new(objects: Arc<dyn ObjectStore>, fence: Arc<BucketFence>) -> Self {
-        Self { objects, fence, newest: Mutex::default() }
+    pub(crate) fn new(
+        objects: Arc<dyn ObjectStore>,
+        fence: Arc<BucketFence>,
+        metrics: BucketMetrics,
+    ) -> Self {
+        Self { objects, fence, newest: Mutex::default(), is_damaged: AtomicBool::new(false), metrics }
     }
 
     /// Returns once the bucket has all that was committed before the call, with the manifest that has it. Sends the bucket no
@@ -80,12 +80,13 @@ impl ManifestStore {
             return Ok(newest.insert(found.state.clone()).clone());
         }
         if newest.is_none() || view.manifests.is_empty() {
-            let name = view.state.settings.as_ref().map_or("", |settings| settings.name.as_str());
-            founding::mark(&*self.objects, name).await?;
+            self.mark(&view.state).await?;
         }
         let path = manifest_path(view.state.version);
         let bytes = pages::prepare(&*self.objects, &view.state, view.newest.as_ref()).await?;
-        match self.objects.put_opts(&path, bytes, PutMode::Create.into()).await {
+        // A manifest of this version that does not have its state is damaged.
+        let mode = if view.manifests.contains(&path) { PutMode::Overwrite } else { PutMode::Create };
+        match self.objects.put_opts(&path, bytes, mode.into()).await {
             Ok(_) | Err(object_store::Error::AlreadyExists { .. }) => {}
             Err(error) => return Err(error.into()),
         }
@@ -101,109 +102,57 @@ impl ManifestStore {
         Ok(newest.insert(view.state).clone())
     }
 
-    async fn sweep_pages(&self, sweeper: &mut PageSweeper) -> Result<(), String> {
-        let view = self.fence.check().await.map_err(|error| service::chain(&error))?;
-        let Some(newest) = &view.newest else { return Ok(()) };
-        let lost = sweeper.sweep(&*self.objects, &view.manifests, newest).await;
-        let lost = lost.map_err(|error| service::chain(&error))?;
-        if lost > 0 {
-            error!(
-                lost,
-                "pages of the manifest were missing from the bucket, and are uploaded again; check its lifecycle rules"
-            );
+    /// Reads the newest manifest as a recovery would, and writes again what is missing or damaged.
+    pub(super) async fn verify(&self, verified: &mut VerifiedObjects) -> Result<(), FenceError> {
+        let known = self.newest.lock().await.clone();
+        self.fence.forget_manifest();
+        let view = self.fence.check().await?;
+        if let Some(reason) = root_damage(&view, known.as_deref()) {
+            self.report_damage(view.manifests.last().unwrap_or(&Path::from(MANIFESTS)), reason);
         }
-        Ok(())
-    }
-}
-
-/// Writes a manifest after each change; runs on every ingester but acts only while it is the leader.
-pub(crate) struct ManifestWriter {
-    pub(crate) group: RaftGroup,
-    pub(crate) feed: Arc<ControlFeed>,
-    pub(crate) manifests: Arc<ManifestStore>,
-}
-
-impl ManifestWriter {
-    /// Runs until shutdown.
-    pub(crate) async fn run(self, shutdown: CancellationToken) -> Result<(), crate::IngesterError> {
-        let mut written = None;
-        let work = futures::future::join(self.write_changes(&mut written), self.sweep_rounds());
-        shutdown.run_until_cancelled(Box::pin(work)).await;
-        if written.is_some_and(|written| self.is_outdated(&written)) && self.group.is_leader() {
-            let last =
-                tokio::time::timeout(STOP_PATIENCE, self.manifests.flush(ManifestScope::Lasting)).await;
-            debug!(is_written = matches!(last, Ok(Ok(_))), "final manifest flush at shutdown");
+        if let Some(newest) = &view.newest {
+            for damaged in pages::find_damaged(&*self.objects, newest, verified).await? {
+                self.report_damage(&pages::page_path(&damaged.name), &damaged.reason);
+                pages::put_page(&*self.objects, damaged.name, damaged.page).await?;
+            }
+            if !founding::has_mark(&*self.objects).await? {
+                self.report_damage(&Path::from(MARK), "it is missing");
+                self.mark(&view.state).await?;
+            }
         }
+        // A manifest has no checksum. This compares it with the control state, and replaces it if they differ.
+        *self.newest.lock().await = None;
+        self.flush(ManifestScope::Lasting).await?;
+        self.is_damaged.store(false, Ordering::Relaxed);
         Ok(())
     }
 
-    async fn sweep_rounds(&self) {
-        let mut sweeper = PageSweeper::default();
-        loop {
-            tokio::time::sleep(SWEEP_INTERVAL).await;
-            if self.group.is_leader()
-                && let Err(error) = self.manifests.sweep_pages(&mut sweeper).await
-            {
-                warn!(error, "cannot delete old pages of manifests; retrying in an hour");
-            }
-        }
+    /// Returns whether damage was found that is not repaired yet.
+    pub(super) fn is_damaged(&self) -> bool {
+        self.is_damaged.load(Ordering::Relaxed)
     }
 
-    fn is_outdated(&self, written: &ControlState) -> bool {
-        !written.is_same_for_recovery(&self.feed.state())
+    fn report_damage(&self, object: &Path, reason: &str) {
+        self.is_damaged.store(true, Ordering::Relaxed);
+        self.metrics.report_damage(object, reason);
     }
 
-    async fn write_changes(&self, written: &mut Option<Arc<ControlState>>) {
-        let mut states = self.feed.subscribe();
-        let mut pace = WritePace::new(Instant::now());
-        loop {
-            let state = states.borrow_and_update().clone();
-            let is_due = written.as_ref().is_none_or(|written| {
-                self.is_outdated(written) && (pace.allows(Instant::now()) || has_published(written, &state))
-            });
-            if is_due && state.settings.is_some() && self.group.is_leader() {
-                match self.manifests.flush(ManifestScope::Lasting).await {
-                    Ok(manifest) => {
-                        *written = Some(manifest);
-                        pace.count(Instant::now());
-                    }
-                    Err(error) => {
-                        warn!(error = service::chain(&error), "cannot write the manifest; retrying");
-                        tokio::time::sleep(RETRY_PAUSE).await;
-                        continue;
-                    }
-                }
-            }
-            if matches!(tokio::time::timeout(LEADER_ROUND, states.changed()).await, Ok(Err(_))) {
-                return;
-            }
-        }
+    async fn mark(&self, state: &ControlState) -> object_store::Result<()> {
+        founding::mark(&*self.objects, state.settings.as_ref().map_or("", |settings| &settings.name)).await
     }
 }
 
-/// Returns whether a head has published a block since a manifest. That cannot wait: the head is about to drop the samples.
-fn has_published(manifest: &ControlState, state: &ControlState) -> bool {
-    let until = |of: &ControlState, shard| of.catalogue.published_until_ms(shard);
-    state.shard_ids().any(|shard| until(state, shard) > until(manifest, shard))
-}
-
-/// A token bucket of [`WRITE_BURST`] writes that gains one each [`WRITE_INTERVAL`].
-struct WritePace {
-    full_at: Instant,
-}
-
-impl WritePace {
-    fn new(now: Instant) -> Self {
-        Self { full_at: now }
+/// Returns what is wrong with the newest manifest, apart from its pages. `known` was in the bucket before the view was taken.
+fn root_damage(view: &BucketView, known: Option<&ControlState>) -> Option<&'static str> {
+    let Some(StoredManifest { state: found, .. }) = &view.newest else {
+        return (known.is_some() || !view.manifests.is_empty()).then_some("it is missing or unreadable");
+    };
+    let known = known?;
+    if found.version < known.version {
+        return Some("a later manifest is missing");
     }
-
-    fn allows(&self, now: Instant) -> bool {
-        self.full_at <= now + WRITE_INTERVAL * (WRITE_BURST - 1)
-    }
-
-    fn count(&mut self, now: Instant) {
-        self.full_at = (self.full_at.max(now) + WRITE_INTERVAL).min(now + WRITE_INTERVAL * WRITE_BURST);
-    }
+    (found.version == known.version && !found.is_same_for_recovery(known))
+        .then_some("its content has changed")
 }
 
 #[cfg(test)]
@@ -213,21 +162,46 @@ mod tests {
     use tokio::sync::watch;
 
     use super::*;
+    use crate::bucket::founding::BucketState;
     use crate::bucket::founding::tests::founded;
+    use crate::bucket::pages::tests::large_state;
 
-    #[test]
-    fn steady_changes_get_one_manifest_in_ten_seconds() {
-        let began = Instant::now();
-        let mut pace = WritePace::new(began);
-        let mut written = Vec::new();
-        for second in 0..40 {
-            let now = began + Duration::from_secs(second);
-            if pace.allows(now) {
-                pace.count(now);
-                written.push(second);
+    #[tokio::test]
+    async fn whatever_a_recovery_could_not_read_is_written_again() {
+        let objects: Arc<dyn ObjectStore> = Arc::new(InMemory::new());
+        let state = large_state();
+        let fence = Arc::new(BucketFence::of_member(objects.clone(), watch::channel(state.clone()).1));
+        let manifests = ManifestStore::new(objects.clone(), fence.clone(), BucketMetrics::default());
+        let mut verified = VerifiedObjects::default();
+        manifests.verify(&mut verified).await.unwrap();
+        let is_recoverable = async || match founding::look(&*objects).await {
+            Ok(BucketState::Lost { state: found, .. }) => *found == *state,
+            _ => false,
+        };
+        let root = manifest_path(state.version);
+        let page = pages::page_path(&fence.check().await.unwrap().newest.unwrap().pages[3]);
+        let text =
+            String::from_utf8(objects.get(&root).await.unwrap().bytes().await.unwrap().to_vec()).unwrap();
+        let cases = [
+            (&page, Some("{}".to_owned())),
+            (&page, None),
+            (&root, Some("?".to_owned())),
+            (&root, Some(text.replace("\"replicas\":1", "\"replicas\":7"))),
+            (&root, None),
+            (&Path::from(MARK), None),
+        ];
+        for (earlier, (path, content)) in (0..).zip(cases) {
+            manifests.verify(&mut verified).await.unwrap();
+            assert_eq!(manifests.metrics.damaged_objects.get(), earlier, "nothing is damaged now");
+            match content {
+                Some(content) => drop(objects.put(path, content.into()).await.unwrap()),
+                None => objects.delete(path).await.unwrap(),
             }
+            assert!(!is_recoverable().await, "case {earlier}");
+            manifests.verify(&mut verified).await.unwrap();
+            assert!(is_recoverable().await && !manifests.is_damaged(), "case {earlier}");
+            assert_eq!(manifests.metrics.damaged_objects.get(), earlier + 1);
         }
-        assert_eq!(written, (0..=10).chain([20, 30]).collect::<Vec<_>>());
     }
 
     #[tokio::test]
@@ -238,7 +212,7 @@ mod tests {
         let mut expected = Vec::new();
         for shards in 1..=15 {
             // Each is a new process, which also deletes what the others wrote.
-            let manifests = ManifestStore::new(objects.clone(), fence.clone());
+            let manifests = ManifestStore::new(objects.clone(), fence.clone(), BucketMetrics::default());
             states.send_modify(|state| {
                 let state = Arc::make_mut(state);
                 state.shard_map = Arc::new(ShardMap::even(vec![Vec::new(); shards]));

@@ -1,8 +1,8 @@
 //! The record that names the bucket's owner.
 //!
 //! Each generation is an object of its own, created only if absent, so two clusters cannot both get it. That is the one condition
-//! that S3, MinIO and a directory all have. The highest generation owns the bucket, and overwrites its own record as a
-//! heartbeat. Records are never deleted. `docs/formats/bucket-state.md` specifies them.
+//! that S3, MinIO and a directory all have. The highest generation owns the bucket, and shows by a heartbeat that it is
+//! running. Records are never deleted. `docs/formats/bucket-state.md` specifies them.
 
 use std::time::Duration;
 
@@ -12,9 +12,11 @@ use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutPayload};
 use serde::{Deserialize, Serialize};
 
+use super::heartbeat;
+
 const OWNERS: &str = "cluster/owner";
 /// How many heartbeats must be missing before the owner counts as dead.
-const HEARTBEATS_MISSED: u32 = 3;
+pub(super) const HEARTBEATS_MISSED: u32 = 3;
 /// A heartbeat of this age is stale even if the clocks differ, so nobody waits for the next.
 const STALE_AFTER_MS: i64 = 600_000;
 /// How often a takeover looks for the next heartbeat.
@@ -29,7 +31,7 @@ pub struct BucketOwner {
     pub uuid: Option<String>,
     /// Name of the cluster, for people.
     pub name: String,
-    /// Wall clock of the last heartbeat.
+    /// Wall clock when this was written.
     pub heartbeat_ms: TimestampMs,
     /// Time between two heartbeats.
     pub heartbeat_interval_ms: u64,
@@ -58,18 +60,56 @@ fn path_of(generation: u64) -> Path {
     Path::from(format!("{OWNERS}/{generation:020}.json"))
 }
 
+/// Lists the records, oldest first.
+async fn list_records(objects: &dyn ObjectStore) -> object_store::Result<Vec<Path>> {
+    let listed = objects.list(Some(&Path::from(OWNERS))).map_ok(|object| object.location);
+    let mut paths: Vec<Path> = listed.try_collect().await?;
+    paths.sort();
+    Ok(paths)
+}
+
 impl BucketOwner {
     /// Reads the highest generation; `None` before cluster level 4.
     ///
     /// # Errors
     /// Any error from the object store; [`object_store::Error::Generic`] when the record is damaged.
     pub async fn read(objects: &dyn ObjectStore) -> object_store::Result<Option<Self>> {
-        let listed: Vec<_> = objects.list(Some(&Path::from(OWNERS))).try_collect().await?;
-        let Some(newest) = listed.into_iter().map(|object| object.location).max() else { return Ok(None) };
-        let bytes = objects.get(&newest).await?.bytes().await?;
-        serde_json::from_slice(&bytes).map(Some).map_err(|fault| object_store::Error::Generic {
+        match list_records(objects).await?.last() {
+            Some(newest) => Self::read_from(objects, newest).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// Reads the highest generation as of its last heartbeat.
+    ///
+    /// # Errors
+    /// As for [`BucketOwner::read`].
+    pub async fn read_with_heartbeat(objects: &dyn ObjectStore) -> object_store::Result<Option<Self>> {
+        match Self::read(objects).await? {
+            Some(owner) => heartbeat::read_last(objects, &owner).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// Returns the uuids of the owner and of the clusters from which it was recovered in this bucket, newest first.
+    ///
+    /// # Errors
+    /// As for [`BucketOwner::read`].
+    pub async fn read_lineage(objects: &dyn ObjectStore) -> object_store::Result<Vec<String>> {
+        let mut uuids = Vec::new();
+        for path in list_records(objects).await?.iter().rev() {
+            // A released bucket went to whichever cluster came next.
+            let Some(uuid) = Self::read_from(objects, path).await?.uuid else { break };
+            uuids.push(uuid);
+        }
+        Ok(uuids)
+    }
+
+    pub(super) async fn read_from(objects: &dyn ObjectStore, path: &Path) -> object_store::Result<Self> {
+        let bytes = objects.get(path).await?.bytes().await?;
+        serde_json::from_slice(&bytes).map_err(|fault| object_store::Error::Generic {
             store: "owner",
-            source: format!("{newest} is damaged ({fault}): delete it").into(),
+            source: format!("{path} is damaged ({fault}): delete it").into(),
         })
     }
 
@@ -83,7 +123,7 @@ impl BucketOwner {
 
     /// Writes this generation unless another cluster has; returns whether it did.
     pub(crate) async fn claim(&self, objects: &dyn ObjectStore) -> object_store::Result<bool> {
-        match objects.put_opts(&path_of(self.generation), self.encode(), PutMode::Create.into()).await {
+        match objects.put_opts(&self.path(), self.encode(), PutMode::Create.into()).await {
             Ok(_) => Ok(true),
             Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
             Err(error) => Err(error),
@@ -99,15 +139,21 @@ impl BucketOwner {
         }
     }
 
-    /// Writes the record again, with the present time.
-    pub(crate) async fn send_heartbeat(
-        &self,
-        objects: &dyn ObjectStore,
-        interval: Duration,
-    ) -> object_store::Result<()> {
-        let heartbeat_interval_ms = interval.as_millis() as u64;
-        let renewed = Self { heartbeat_ms: TimestampMs::now(), heartbeat_interval_ms, ..self.clone() };
-        objects.put(&path_of(self.generation), renewed.encode()).await.map(drop)
+    /// Returns whether the bucket has a readable record of this generation.
+    pub(super) async fn is_intact(&self, objects: &dyn ObjectStore) -> object_store::Result<bool> {
+        match objects.get(&self.path()).await {
+            Ok(found) => Ok(serde_json::from_slice::<Self>(&found.bytes().await?).is_ok()),
+            Err(object_store::Error::NotFound { .. }) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(super) async fn write_to(&self, objects: &dyn ObjectStore, path: &Path) -> object_store::Result<()> {
+        objects.put(path, self.encode()).await.map(drop)
+    }
+
+    pub(super) fn path(&self) -> Path {
+        path_of(self.generation)
     }
 
     fn encode(&self) -> PutPayload {
@@ -117,11 +163,11 @@ impl BucketOwner {
 
 /// Returns the owner, if any, once it has missed its heartbeats.
 pub(crate) async fn wait_until_dead(objects: &dyn ObjectStore) -> Result<Option<BucketOwner>, TakeoverError> {
-    let Some(owner) = BucketOwner::read(objects).await? else { return Ok(None) };
+    let Some(owner) = BucketOwner::read_with_heartbeat(objects).await? else { return Ok(None) };
     let deadline = tokio::time::Instant::now() + owner.patience(TimestampMs::now());
     while tokio::time::Instant::now() < deadline {
         tokio::time::sleep(LOOK_PAUSE).await;
-        if let Some(living) = BucketOwner::read(objects).await?.filter(|now| *now != owner) {
+        if let Some(living) = BucketOwner::read_with_heartbeat(objects).await?.filter(|now| *now != owner) {
             return Err(TakeoverError::Alive(living.name));
         }
     }

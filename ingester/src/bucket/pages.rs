@@ -10,8 +10,10 @@ use bytes::Bytes;
 use cluster::{BlockPage, ClusterLevel, ControlState};
 use futures::{StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt, PutPayload};
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
 use serde::{Deserialize, Serialize};
+
+use super::verified::VerifiedObjects;
 
 /// The prefix of pages.
 pub(crate) const PAGES: &str = "pages";
@@ -51,7 +53,7 @@ fn damaged(reason: impl ToString) -> ManifestError {
     ManifestError::Damaged(reason.to_string())
 }
 
-fn page_path(name: &str) -> Path {
+pub(super) fn page_path(name: &str) -> Path {
     Path::from(format!("{PAGES}/{name}.json"))
 }
 
@@ -69,7 +71,11 @@ async fn digested(state: &Arc<ControlState>) -> Vec<(u128, Arc<BlockPage>)> {
     off_thread(move || state.catalogue.pages().map(|page| (page.digest(), Arc::clone(page))).collect()).await
 }
 
-async fn put_page(objects: &dyn ObjectStore, name: String, page: Arc<BlockPage>) -> object_store::Result<()> {
+pub(super) async fn put_page(
+    objects: &dyn ObjectStore,
+    name: String,
+    page: Arc<BlockPage>,
+) -> object_store::Result<()> {
     objects.put(&page_path(&name), off_thread(move || page.encode()).await.into()).await.map(drop)
 }
 
@@ -160,7 +166,47 @@ async fn read_page(
     page.map(Arc::new).ok_or_else(|| damaged(format!("{path} is damaged")))
 }
 
-/// Deletes the pages that no manifest needs, and uploads lost ones again.
+/// A page of a manifest that a recovery could not read.
+pub(super) struct DamagedPage {
+    pub(super) name: String,
+    /// What it should hold.
+    pub(super) page: Arc<BlockPage>,
+    pub(super) reason: String,
+}
+
+/// Returns the pages of a manifest that are missing or damaged. Downloads only those that are not in `verified`.
+pub(super) async fn find_damaged(
+    objects: &dyn ObjectStore,
+    manifest: &StoredManifest,
+    verified: &mut VerifiedObjects,
+) -> object_store::Result<Vec<DamagedPage>> {
+    if manifest.pages.is_empty() {
+        return Ok(Vec::new());
+    }
+    verified.expire();
+    let listed = objects.list(Some(&Path::from(PAGES))).map_ok(|object| (object.location.clone(), object));
+    let mut stored: BTreeMap<Path, ObjectMeta> = listed.try_collect().await?;
+    let pages: Vec<Arc<BlockPage>> = manifest.state.catalogue.pages().cloned().collect();
+    let mut found = Vec::new();
+    for (name, page) in manifest.pages.iter().zip(pages) {
+        let object = stored.remove(&page_path(name));
+        if object.as_ref().is_some_and(|object| verified.contains(object)) {
+            continue;
+        }
+        match (read_page(objects, name, &BTreeMap::new()).await, object) {
+            (Ok(_), Some(object)) => verified.insert(object),
+            // Another ingester has just repaired it.
+            (Ok(_), None) => {}
+            (Err(ManifestError::Damaged(reason)), _) => {
+                found.push(DamagedPage { name: name.clone(), page, reason })
+            }
+            (Err(ManifestError::Store(error)), _) => return Err(error),
+        }
+    }
+    Ok(found)
+}
+
+/// Deletes the pages that no manifest needs.
 #[derive(Default)]
 pub(crate) struct PageSweeper {
     /// The pages that the last sweep found in no manifest. Their manifest may have been on its way then.
@@ -168,26 +214,16 @@ pub(crate) struct PageSweeper {
 }
 
 impl PageSweeper {
-    /// Returns how many pages of the newest manifest were lost. `manifests` are all that the bucket has.
+    /// Deletes what the last sweep found unneeded too. `manifests` are all that the bucket has.
     pub(crate) async fn sweep(
         &mut self,
         objects: &dyn ObjectStore,
         manifests: &[Path],
-        newest: &StoredManifest,
-    ) -> Result<usize, ManifestError> {
+    ) -> Result<(), ManifestError> {
         let prefix = Path::from(PAGES);
         let mut stored: BTreeSet<Path> =
             objects.list(Some(&prefix)).map_ok(|page| page.location).try_collect().await?;
-        let mut lost = 0;
-        for (name, page) in
-            newest.pages.iter().zip(newest.state.catalogue.pages().cloned().collect::<Vec<_>>())
-        {
-            if !stored.remove(&page_path(name)) {
-                put_page(objects, name.clone(), page).await?;
-                lost += 1;
-            }
-        }
-        for manifest in manifests {
+        for manifest in manifests.iter().rev() {
             if stored.is_empty() {
                 break;
             }
@@ -206,9 +242,9 @@ impl PageSweeper {
                 objects.delete(&page).await?;
             }
         }
-        Ok(lost)
+        Ok(())
     }
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -1,38 +1,54 @@
 //! Ships the alert book and the notifiers' state, with silences and the notification log, and reads them back.
 //!
-//! They are small, so each round in which they changed overwrites one object with all of them.
+//! They are small, so each round in which they changed overwrites one object with all of them. From cluster level 5 on, its
+//! key rotates.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use cluster::ClusterLevel;
 use control::AlertFeed;
 use object_store::path::Path;
-use object_store::{ObjectMeta, ObjectStoreExt};
+use object_store::{ObjectMeta, ObjectStore};
 use session::AlertStates;
 use tokio_util::sync::CancellationToken;
 
 use super::transfer::{blocking, download, upload};
-use super::{LOGS, LogShipper, ShippingError, ShippingLoop, clean_up, encoding, own_uuid};
+use super::{LOGS, LogShipper, ShippingError, ShippingLoop, clean_up, encoding, folder, list, own_uuid};
 use crate::bucket::ClusterBucket;
 use crate::bucket::manifest::ManifestScope;
+use crate::bucket::rotating_key::{self, RotatingKey};
 
 /// The name of this log.
-pub(super) const ALERTS: &str = "alerts";
+const ALERTS: &str = "alerts";
 /// A new leader waits this long: if the disks are old, a shard finds that out before the object is overwritten.
 const FIRST_PAUSE: Duration = Duration::from_secs(10);
 
 struct AlertsShipper {
     bucket: ClusterBucket,
     alerts: Arc<AlertFeed>,
-    /// What the bucket has, if that is known.
-    shipped: Option<AlertStates>,
-    /// Whether the objects of earlier clusters are deleted.
-    is_clean: bool,
+    key: RotatingKey,
+    /// What the bucket has, and where, if that is known.
+    shipped: Option<(Path, AlertStates)>,
+    /// The key whose predecessors, and the objects of earlier clusters, are deleted.
+    cleaned_for: Option<Path>,
 }
 
-pub(super) fn path_of(uuid: &str) -> Path {
-    Path::from(format!("{LOGS}/{ALERTS}/{uuid}.state"))
+fn is_shipped_by(object: &ObjectMeta, uuid: &str) -> bool {
+    let rest = object.location.filename().and_then(|name| name.strip_prefix(uuid));
+    rest.is_some_and(|rest| rest.starts_with(['.', '_']) && rest.ends_with(".state"))
+}
+
+/// Finds the object that a cluster shipped last.
+pub(super) async fn find(objects: &dyn ObjectStore, uuid: &str) -> object_store::Result<Option<ObjectMeta>> {
+    let mut listed = list(objects, ALERTS).await?;
+    listed.retain(|object| is_shipped_by(object, uuid));
+    Ok(rotating_key::written_last(listed))
+}
+
+fn missing() -> ShippingError {
+    ShippingError::Damaged { object: folder(ALERTS), reason: "the alert states are missing".to_owned() }
 }
 
 /// Runs until shutdown.
@@ -42,9 +58,20 @@ pub(crate) async fn run(
     shutdown: CancellationToken,
 ) -> Result<(), crate::IngesterError> {
     let first_pause = bucket.config.shipping_interval.unwrap_or_default().min(FIRST_PAUSE);
-    let rounds =
-        ShippingLoop { bucket: &bucket, group: &bucket.control, log: ALERTS.to_owned(), first_pause };
-    let mut shipper = AlertsShipper { bucket: bucket.clone(), alerts, shipped: None, is_clean: false };
+    let rounds = ShippingLoop {
+        bucket: &bucket,
+        group: &bucket.control,
+        log: ALERTS.to_owned(),
+        shard: None,
+        first_pause,
+    };
+    let mut shipper = AlertsShipper {
+        bucket: bucket.clone(),
+        alerts,
+        key: RotatingKey::default(),
+        shipped: None,
+        cleaned_for: None,
+    };
     shutdown.run_until_cancelled(Box::pin(rounds.run(&mut shipper))).await;
     Ok(())
 }
@@ -55,29 +82,57 @@ impl LogShipper for AlertsShipper {
         self.bucket.fence.check_unless_passed().await?;
         // Also makes sure that this replica is up to date.
         self.bucket.manifests.flush(ManifestScope::WithPushed).await?;
-        let path = path_of(&own_uuid(&self.bucket)?);
+        let uuid = own_uuid(&self.bucket)?;
         let states = self.alerts.known().states;
-        if self.shipped.as_ref() != Some(&states) {
-            let written = states.clone();
-            let directory = self.bucket.spool_dir.clone();
-            let file = blocking(move || encoding::write_alerts(written, &directory)).await?;
-            upload(&self.bucket, &path, file).await?;
-            self.shipped = Some(states);
-        }
-        if !self.is_clean {
-            self.is_clean =
-                clean_up(&self.bucket, ALERTS, &|object: &ObjectMeta| object.location != path).await;
+        let path = match &self.shipped {
+            Some((path, shipped)) if *shipped == states => path.clone(),
+            _ => self.upload(&uuid, states).await?,
+        };
+        if self.cleaned_for.as_ref() != Some(&path) {
+            // A later key may be that of a new leader.
+            let is_unneeded = |object: &ObjectMeta| !is_shipped_by(object, &uuid) || object.location < path;
+            if clean_up(&self.bucket, ALERTS, &is_unneeded).await {
+                self.cleaned_for = Some(path);
+            }
         }
         Ok(())
     }
 
     fn reset(&mut self) {
         self.shipped = None;
+        self.key.rotate();
+    }
+
+    fn needed(&self, mut listed: Vec<ObjectMeta>) -> Result<Vec<ObjectMeta>, ShippingError> {
+        listed.retain(|object| self.shipped.as_ref().is_some_and(|(path, _)| object.location == *path));
+        if listed.is_empty() { Err(missing()) } else { Ok(listed) }
+    }
+
+    fn note_damage(&mut self) {
+        self.reset();
+    }
+}
+
+impl AlertsShipper {
+    /// Writes the states, and returns their key.
+    async fn upload(&mut self, uuid: &str, states: AlertStates) -> Result<Path, ShippingError> {
+        let name = if self.bucket.feed.state().level >= ClusterLevel::ROTATING_KEYS {
+            format!("{uuid}_{:020}", self.key.next_number())
+        } else {
+            uuid.to_owned()
+        };
+        let path = Path::from(format!("{LOGS}/{ALERTS}/{name}.state"));
+        let written = states.clone();
+        let directory = self.bucket.spool_dir.clone();
+        let file = blocking(move || encoding::write_alerts(written, &directory)).await?;
+        upload(&self.bucket, &path, file).await?;
+        self.shipped = Some((path.clone(), states));
+        Ok(path)
     }
 }
 
 /// Reads the states that a cluster shipped.
 pub(crate) async fn read(bucket: &ClusterBucket, uuid: &str) -> Result<AlertStates, ShippingError> {
-    let object = bucket.objects.head(&path_of(uuid)).await?;
+    let object = find(&*bucket.objects, uuid).await?.ok_or_else(missing)?;
     download(&*bucket.objects, &object, &bucket.spool_dir, encoding::read_alerts).await
 }

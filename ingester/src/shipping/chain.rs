@@ -98,7 +98,8 @@ impl LogChain {
                 _ => {}
             }
         }
-        let (index, dropped_until_ms, snapshot) = snapshots.into_iter().max_by_key(|(index, ..)| *index)?;
+        let (index, dropped_until_ms, snapshot) =
+            snapshots.into_iter().max_by_key(|(index, dropped, _)| (*index, *dropped))?;
         ranges.sort_by_key(|(first, last, _)| (*first, *last));
         let mut last_index = index;
         let mut entries = Vec::new();

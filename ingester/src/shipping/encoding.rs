@@ -10,6 +10,8 @@ use consensus::{ExportedSnapshot, FoundFile, SnapshotFiles, StateMachine};
 use session::AlertStates;
 use tempfile::{NamedTempFile, TempPath};
 
+use crate::bucket::ha_spans::HaPairs;
+
 const VERSION: u8 = 1;
 /// Appends and chunks are compressed already; the frame is there for labels and for its checksum.
 const COMPRESSION_LEVEL: i32 = 1;
@@ -38,6 +40,11 @@ fn read_object(mut file: File) -> io::Result<impl Read> {
     }
 }
 
+/// Checks the checksum and the version of any object.
+pub(super) fn verify(file: File) -> io::Result<()> {
+    read_object(file).map(drop)
+}
+
 fn read_array<const N: usize>(input: &mut dyn Read) -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     input.read_exact(&mut bytes)?;
@@ -55,21 +62,26 @@ fn copy_sized(input: &mut dyn Read, out: &mut dyn Write) -> io::Result<()> {
     if copied == length { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
 }
 
-pub(super) fn write_entries(commands: &[(u64, Bytes)], directory: &Path) -> io::Result<File> {
+pub(super) fn write_entries(
+    commands: &[(u64, Bytes)],
+    pairs: &HaPairs,
+    directory: &Path,
+) -> io::Result<File> {
     write_object(directory, |out| {
         out.write_all(&(commands.len() as u64).to_le_bytes())?;
-        commands.iter().try_for_each(|(index, command)| {
+        for (index, command) in commands {
             out.write_all(&index.to_le_bytes())?;
-            write_sized(out, command)
-        })
+            write_sized(out, command)?;
+        }
+        out.write_all(&serde_json::to_vec(pairs)?)
     })
 }
 
-/// Passes each command with its index to `visit`, in order.
+/// Passes each command with its index to `visit`, in order. Returns the HA pairs that follow them; release 0.3.0 shipped none.
 pub(super) fn read_entries(
     file: File,
     visit: &mut dyn FnMut(u64, &[u8]) -> io::Result<()>,
-) -> io::Result<()> {
+) -> io::Result<Option<HaPairs>> {
     let mut input = read_object(file)?;
     let mut command = Vec::new();
     for _ in 0..u64::from_le_bytes(read_array(&mut input)?) {
@@ -78,7 +90,9 @@ pub(super) fn read_entries(
         copy_sized(&mut input, &mut command)?;
         visit(index, &command)?;
     }
-    Ok(())
+    let mut pairs = Vec::new();
+    input.read_to_end(&mut pairs)?;
+    if pairs.is_empty() { Ok(None) } else { Ok(Some(serde_json::from_slice(&pairs)?)) }
 }
 
 pub(super) fn write_snapshot(snapshot: &ExportedSnapshot, directory: &Path) -> io::Result<File> {
@@ -130,10 +144,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn ha_pairs_follow_the_entries_except_in_objects_of_an_earlier_release() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let pairs =
+            HaPairs::from([("eu".to_owned(), cluster::ElectedReplica::new("a", model::TimestampMs(7)))]);
+        let new = write_entries(&[(7, Bytes::from_static(b"first"))], &pairs, dir.path());
+        let old = write_object(dir.path(), |out| out.write_all(&0_u64.to_le_bytes()));
+        for (file, expected) in [(new, Some(pairs)), (old, None)] {
+            assert_eq!(read_entries(file.expect("a file"), &mut |_, _| Ok(())).expect("intact"), expected);
+        }
+    }
+
+    #[test]
     fn no_entry_of_a_damaged_object_is_replayed() {
         let dir = tempfile::tempdir().expect("a directory");
         let commands = [(7, Bytes::from_static(b"first")), (9, Bytes::new())];
-        let mut file = write_entries(&commands, dir.path()).expect("a file");
+        let mut file = write_entries(&commands, &HaPairs::new(), dir.path()).expect("a file");
         let mut written = Vec::new();
         file.rewind().and_then(|()| file.read_to_end(&mut written)).expect("a file");
         let read = |bytes: &[u8]| {

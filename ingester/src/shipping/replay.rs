@@ -1,4 +1,4 @@
-//! Builds the first state of a recovered shard from its shipped log.
+//! Builds the first state of a recovered shard from its shipped log, and the HA pairs that go with the recovered samples.
 //!
 //! Each founder of the group does so by itself. The control state fixes where the log ends, and apply is deterministic, so they
 //! all reach the same state. Nothing is stored before the state is complete: a founder that is killed starts over.
@@ -7,15 +7,16 @@ use std::collections::BTreeSet;
 use std::io;
 use std::time::Instant;
 
-use cluster::ShippedLogEnd;
+use cluster::{ControlState, ShippedLogEnd};
 use consensus::{GroupId, RaftHost, StateMachine};
-use model::{NodeId, ShardId};
-use tracing::info;
+use model::{NodeId, ShardId, TimestampMs};
+use tracing::{info, warn};
 
 use super::chain::LogChain;
 use super::transfer::{blocking, download};
-use super::{ShippingError, encoding, list};
+use super::{ShippedLogs, ShippingError, encoding, list};
 use crate::bucket::ClusterBucket;
+use crate::bucket::ha_spans::{self, HaPairs};
 use crate::shard::command::ShardCommand;
 use crate::shard::machine::SharedState;
 
@@ -82,4 +83,30 @@ async fn replay(
         (machine, applied) = download(&**objects, object, spool_dir, apply).await?;
     }
     Ok(machine)
+}
+
+/// Returns the HA pairs for a recovery: those that were shipped with the last entries. If a snapshot or a block is later, the
+/// manifest has the spans of its samples, and they are cut where the recovered samples end.
+pub(crate) async fn ha_pairs(
+    bucket: &ClusterBucket,
+    manifest: &ControlState,
+    shipped: &ShippedLogs,
+) -> Result<HaPairs, ShippingError> {
+    let published = manifest.shard_ids().map(|shard| manifest.catalogue.published_until_ms(shard));
+    let until_ms = published.chain(shipped.shards_at_ms.values().copied()).max().unwrap_or(TimestampMs::MIN);
+    let last =
+        shipped.last_entries.iter().find(|object| object.last_modified.timestamp_millis() == until_ms.0);
+    if let Some(object) = last {
+        let read = |file| encoding::read_entries(file, &mut |_, _| Ok(()));
+        match download(&*bucket.objects, object, &bucket.spool_dir, read).await {
+            Ok(Some(pairs)) => return Ok(pairs),
+            Ok(None) => {}
+            // It stops only its own shard, whose replay names the remedy.
+            Err(ShippingError::Damaged { object, reason }) => {
+                warn!(%object, reason, "cannot read the shipped HA pairs; using those of the manifest");
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(ha_spans::cut(manifest.ha_pairs.clone(), until_ms))
 }

@@ -3,7 +3,8 @@
 //! 1. Once after its start, each replica checks that the bucket has no entry that the group lacks.
 //! 2. A new leader finds the end of the log in the bucket, and keeps the entries after it.
 //! 3. Each round ships the entries applied since.
-//! 4. A snapshot follows when the head has dropped a window, or the entries cannot be continued. Older objects are then deleted.
+//! 4. A snapshot follows when the head has dropped a window, the entries cannot be continued, or a shipped object is damaged.
+//!    Older objects are then deleted.
 //!
 //! After a failed round the log is released, so an outage of the bucket does not fill the disk with it.
 
@@ -18,7 +19,7 @@ use tracing::{debug, info, warn};
 
 use super::chain::{ChainEnd, LogChain, LogPart};
 use super::transfer::{blocking, upload};
-use super::{LogShipper, ShippingError, ShippingLoop, clean_up, encoding, list, own_uuid};
+use super::{LogShipper, ShippingError, ShippingLoop, clean_up, encoding, folder, list, own_uuid};
 use crate::bucket::ClusterBucket;
 use crate::bucket::manifest::ManifestScope;
 use crate::shard::replica::ShardReplica;
@@ -42,6 +43,8 @@ struct ShardShipper {
     end: Option<ChainEnd>,
     /// Whether all objects before the chain are deleted.
     is_clean: bool,
+    /// Whether the chain in the bucket cannot be replayed.
+    is_damaged: bool,
 }
 
 /// Runs until shutdown.
@@ -51,7 +54,13 @@ pub(crate) async fn run(
     shutdown: CancellationToken,
 ) -> Result<(), crate::IngesterError> {
     let log = replica.shard.to_string();
-    let rounds = ShippingLoop { bucket: &bucket, group: &replica.group, log, first_pause: Duration::ZERO };
+    let rounds = ShippingLoop {
+        bucket: &bucket,
+        group: &replica.group,
+        log,
+        shard: Some(replica.shard),
+        first_pause: Duration::ZERO,
+    };
     let compared = CancellationToken::new();
     let mut shipper = ShardShipper {
         bucket: bucket.clone(),
@@ -59,6 +68,7 @@ pub(crate) async fn run(
         compared: compared.clone(),
         end: None,
         is_clean: false,
+        is_damaged: false,
     };
     let work =
         async { tokio::join!(compare_with_bucket(&bucket, &replica, &compared), rounds.run(&mut shipper)) };
@@ -123,7 +133,7 @@ impl LogShipper for ShardShipper {
             None => None,
         };
         let dropped_until_ms = self.replica.head().dropped_until_ms();
-        let end = match continued {
+        let end = match continued.filter(|_| !self.is_damaged) {
             Some(end) if end.dropped_until_ms >= dropped_until_ms && end.length < CHAIN_LENGTH_MAX => end,
             _ => {
                 self.is_clean = false;
@@ -131,6 +141,7 @@ impl LogShipper for ShardShipper {
             }
         };
         self.end = Some(end);
+        self.is_damaged = false;
         if !self.is_clean {
             let is_unneeded = |object: &ObjectMeta| {
                 LogPart::of(object, &uuid).is_none_or(|part| part.is_covered_by(end.snapshot_index))
@@ -144,6 +155,23 @@ impl LogShipper for ShardShipper {
         self.end = None;
         self.is_clean = false;
         self.replica.group.keep_log_after(None);
+    }
+
+    fn needed(&self, listed: Vec<ObjectMeta>) -> Result<Vec<ObjectMeta>, ShippingError> {
+        let shipped_index = self.end.map_or(0, |end| end.last_index);
+        match LogChain::find(&listed, &own_uuid(&self.bucket)?, u64::MAX) {
+            Some(chain) if chain.end.last_index >= shipped_index => {
+                Ok(std::iter::once(chain.snapshot).chain(chain.entries).collect())
+            }
+            _ => Err(ShippingError::Damaged {
+                object: folder(&self.replica.shard.to_string()),
+                reason: format!("an object up to entry {shipped_index} is missing"),
+            }),
+        }
+    }
+
+    fn note_damage(&mut self) {
+        self.is_damaged = true;
     }
 }
 
@@ -160,8 +188,12 @@ impl ShardShipper {
             };
             let last_index = entries.last_index;
             let part = LogPart::Entries { first_index, last_index, last_hash: entries.last_hash };
+            // Read after the entries, so it has the spans of all their samples.
+            let state = self.bucket.fence.current_state().await?;
             let directory = self.bucket.spool_dir.clone();
-            let file = blocking(move || encoding::write_entries(&entries.commands, &directory)).await?;
+            let file =
+                blocking(move || encoding::write_entries(&entries.commands, &state.ha_pairs, &directory))
+                    .await?;
             self.upload(part, uuid, file).await?;
             end = ChainEnd { last_index, length: end.length + 1, ..end };
             group.keep_log_after(Some(last_index));
@@ -186,8 +218,13 @@ impl ShardShipper {
     }
 
     async fn upload(&self, part: LogPart, uuid: &str, file: std::fs::File) -> Result<(), ShippingError> {
+        let scope = match part {
+            LogPart::Entries { .. } => ManifestScope::Lasting,
+            // Unlike entries, a snapshot does not bring the HA pairs along.
+            LogPart::Snapshot { .. } => ManifestScope::WithHaPairs,
+        };
         // The part may drop a published window, or hold samples of slots that a split has moved.
-        self.bucket.manifests.flush(ManifestScope::Lasting).await?;
+        self.bucket.manifests.flush(scope).await?;
         upload(&self.bucket, &part.path(self.replica.shard, uuid), file).await
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use cluster::{ClusterLevel, ControlState, RecoveryOrigin, ShardSeed, ShippedLogEnd};
 use model::{ShardId, TimestampMs};
-use object_store::ObjectStore;
+use object_store::{ObjectMeta, ObjectStore};
 
 use super::chain::LogChain;
 use super::{alerts, list};
@@ -20,6 +20,8 @@ pub struct ShippedLogs {
     pub ahead: Vec<ShardId>,
     /// When the alert states were last shipped, if ever.
     pub alerts_at_ms: Option<TimestampMs>,
+    /// The last object of entries of each shard that has one.
+    pub(super) last_entries: Vec<ObjectMeta>,
 }
 
 /// Lists the logs that belong to a manifest.
@@ -40,6 +42,7 @@ pub async fn survey(objects: &dyn ObjectStore, manifest: &ControlState) -> objec
         let mut shippers = std::iter::once(&settings.uuid).chain(seed.map(|log| &log.uuid));
         let chain = shippers.find_map(|uuid| Some((uuid.clone(), LogChain::find(&listed, uuid, u64::MAX)?)));
         found.shards_at_ms.extend(chain.as_ref().map(|(_, chain)| (shard, chain.shipped_at_ms())));
+        found.last_entries.extend(chain.as_ref().and_then(|(_, chain)| chain.entries.last().cloned()));
         let published_until_ms = manifest.catalogue.published_until_ms(shard);
         if chain.as_ref().is_some_and(|(_, chain)| chain.end.dropped_until_ms > published_until_ms) {
             found.ahead.push(shard);
@@ -47,10 +50,9 @@ pub async fn survey(objects: &dyn ObjectStore, manifest: &ControlState) -> objec
         let log = chain.map(|(uuid, chain)| ShippedLogEnd { uuid, index: chain.end.last_index });
         found.origin.shards.insert(shard, ShardSeed { published_until_ms, log });
     }
-    let listed = list(objects, alerts::ALERTS).await?;
     for uuid in std::iter::once(&settings.uuid).chain(earlier.and_then(|earlier| earlier.alerts_of.as_ref()))
     {
-        if let Some(object) = listed.iter().find(|object| object.location == alerts::path_of(uuid)) {
+        if let Some(object) = alerts::find(objects, uuid).await? {
             found.origin.alerts_of = Some(uuid.clone());
             found.alerts_at_ms = Some(TimestampMs(object.last_modified.timestamp_millis()));
             break;

@@ -19,12 +19,13 @@ pub enum Alarm {
     SamplesDropped,
     ClusterUnreachable,
     NoBlockPublished,
+    BucketHeartbeatFailing,
     DiskAlmostFull,
 }
 
 impl Alarm {
     /// All alarms.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::ControlGroupUnavailable,
         Self::RulesNotEvaluated,
         Self::RulesFailing,
@@ -33,6 +34,7 @@ impl Alarm {
         Self::SamplesDropped,
         Self::ClusterUnreachable,
         Self::NoBlockPublished,
+        Self::BucketHeartbeatFailing,
         Self::DiskAlmostFull,
     ];
     /// How long a process must be without the control group before it raises [`Alarm::ControlGroupUnavailable`].
@@ -49,6 +51,7 @@ impl Alarm {
             Self::SamplesDropped => "NornSamplesDropped",
             Self::ClusterUnreachable => "NornClusterUnreachable",
             Self::NoBlockPublished => "NornNoBlockPublished",
+            Self::BucketHeartbeatFailing => "NornBucketHeartbeatFailing",
             Self::DiskAlmostFull => "NornDiskAlmostFull",
         }
     }
@@ -59,7 +62,10 @@ impl Alarm {
     }
 
     fn severity(self) -> &'static str {
-        if matches!(self, Self::SamplesDropped | Self::ClusterUnreachable) { "warning" } else { "critical" }
+        match self {
+            Self::SamplesDropped | Self::ClusterUnreachable | Self::BucketHeartbeatFailing => "warning",
+            _ => "critical",
+        }
     }
 
     fn summary(self) -> &'static str {
@@ -74,6 +80,9 @@ impl Alarm {
             Self::SamplesDropped => "Samples are refused or dropped.",
             Self::ClusterUnreachable => "Another cluster does not answer queries.",
             Self::NoBlockPublished => "Blocks do not reach the bucket, and the disks of the ingesters fill.",
+            Self::BucketHeartbeatFailing => {
+                "The cluster's heartbeat does not reach the bucket, so a recovery would take it for dead."
+            }
             Self::DiskAlmostFull => "The disk of an ingester is almost full.",
         }
     }

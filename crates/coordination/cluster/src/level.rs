@@ -84,6 +84,8 @@ impl ClusterLevel {
     pub const PAGED_MANIFESTS: Self = Self(4);
     /// Since this level the log of a shard says how many series its head can hold, and a shard is split several times for one border.
     pub const FAST_GROWTH: Self = Self(4);
+    /// Since this level the owner's heartbeat and the shipped alert states change their keys in the bucket.
+    pub const ROTATING_KEYS: Self = Self(5);
     /// Since this level calls without the cluster key can be refused.
     pub const CLUSTER_KEY: Self = Self(1);
     /// Highest level that this binary reads.

@@ -27,6 +27,9 @@ fn runbook(alarm: Alarm) -> &'static str {
         Alarm::SamplesDropped => include_str!("../../../../docs/runbooks/NornSamplesDropped.md"),
         Alarm::ClusterUnreachable => include_str!("../../../../docs/runbooks/NornClusterUnreachable.md"),
         Alarm::NoBlockPublished => include_str!("../../../../docs/runbooks/NornNoBlockPublished.md"),
+        Alarm::BucketHeartbeatFailing => {
+            include_str!("../../../../docs/runbooks/NornBucketHeartbeatFailing.md")
+        }
         Alarm::DiskAlmostFull => include_str!("../../../../docs/runbooks/NornDiskAlmostFull.md"),
     }
 }

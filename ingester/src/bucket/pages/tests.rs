@@ -20,7 +20,7 @@ fn publish(state: &mut Arc<ControlState>, windows: Range<i64>) {
     }
 }
 
-fn large_state() -> Arc<ControlState> {
+pub(crate) fn large_state() -> Arc<ControlState> {
     let mut state = founded("own");
     state.level = ClusterLevel::PAGED_MANIFESTS;
     let mut state = Arc::new(state);
@@ -53,20 +53,20 @@ async fn a_publication_uploads_one_page_and_the_old_one_goes_after_its_manifest(
     let pages = page_count(&objects).await;
     assert!(pages > 10, "{pages}");
     publish(&mut state, 2000..2001);
-    let second = write(&objects, &state, Some(&first)).await;
+    write(&objects, &state, Some(&first)).await;
     assert_eq!(page_count(&objects).await, pages + 1);
 
     let both = [manifest_path(first.state.version), manifest_path(state.version)];
     let mut sweeper = PageSweeper::default();
     for (manifests, left) in [(&both[..], 1), (&both, 1), (&both[1..], 1), (&both[1..], 0)] {
-        assert_eq!(sweeper.sweep(&objects, manifests, &second).await.unwrap(), 0);
+        sweeper.sweep(&objects, manifests).await.unwrap();
         assert_eq!(page_count(&objects).await, pages + left);
     }
     assert!(read(&objects, &both[1], &Arc::default()).await.unwrap().state == state);
 }
 
 #[tokio::test]
-async fn a_lost_or_damaged_page_is_named_and_a_lost_one_is_uploaded_again() {
+async fn a_lost_or_damaged_page_is_named() {
     let objects = InMemory::new();
     let state = large_state();
     let stored = write(&objects, &state, None).await;
@@ -78,8 +78,6 @@ async fn a_lost_or_damaged_page_is_named_and_a_lost_one_is_uploaded_again() {
     assert_eq!(fault().await, Some(format!("{page} is damaged")));
     objects.delete(&page).await.unwrap();
     assert_eq!(fault().await, Some(format!("{page} is missing")));
-    assert_eq!(PageSweeper::default().sweep(&objects, &manifest, &stored).await.unwrap(), 1);
-    assert_eq!(fault().await, None);
 }
 
 #[tokio::test]

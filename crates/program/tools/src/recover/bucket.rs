@@ -92,7 +92,7 @@ async fn keep_disks(
 }
 
 async fn announce_wait(objects: &dyn ObjectStore, out: &mut dyn Write) -> Result<(), EarlyStop> {
-    let owner = BucketOwner::read(objects).await.map_err(store_fault)?;
+    let owner = BucketOwner::read_with_heartbeat(objects).await.map_err(store_fault)?;
     let seconds = owner.map_or(0, |owner| owner.patience(TimestampMs::now()).as_secs());
     if seconds > 0 {
         writeln!(out, "Waiting for {seconds} s without a heartbeat of the cluster that owns the bucket.")?;
@@ -124,6 +124,9 @@ fn describe(state: &ControlState, shipped: &ShippedLogs, out: &mut dyn Write) ->
         ]);
     }
     table.print(out)?;
+    if state.shard_ids().any(|shard| !shipped.shards_at_ms.contains_key(&shard)) {
+        writeln!(out, "Shards without a shipped log also lose the late samples that were in no block yet.")?;
+    }
     match shipped.alerts_at_ms {
         Some(at_ms) => writeln!(out, "Silences and alert states were last shipped at {}.", time(at_ms))?,
         None => writeln!(out, "Silences and alert states were not shipped, and are lost.")?,
