@@ -38,7 +38,7 @@ async fn a_cluster_is_recovered_from_its_backup_with_and_without_the_manifest() 
     bench.all_published().await;
     bench.run(BACKUP).expect("a backup");
     let again = bench.run(BACKUP).expect("a second backup");
-    assert!(again.contains("copied 0 blocks"), "{again}");
+    assert!(again.contains("copied 0 blocks") && again.contains("earlier ones that arrived late"), "{again}");
     fails(&bench, "backup --objstore.dir=copy --to.dir=data/objects", "not a backup");
     bench.write(7).await;
     // While windows are published and merged.
@@ -71,6 +71,16 @@ async fn a_cluster_is_recovered_from_its_backup_with_and_without_the_manifest() 
     bench.write(2).await;
     bench.published().await;
     bench.check(&bench.written, "after new samples").await;
+    // This cluster has been through no more recoveries than that of the newest backup.
+    let continued = bench.run(BACKUP).expect("the rebuilt cluster continues the backup");
+    assert!(continued.starts_with("manifest 2000000"), "{continued}");
+    restore(&mut bench);
+    bench.run("recover bucket --objstore.dir=data/objects --yes").expect("it is approved");
+    bench.restart(&[]).await;
+    assert!(
+        bench.read().await.expect("it answers").len() > bench.written.len() * 10 / 12,
+        "the newest backup"
+    );
 }
 
 #[tokio::test]

@@ -197,6 +197,11 @@ impl ControlState {
         (self.version / RECOVERY_LEAP) as u32
     }
 
+    /// Returns the version that this state would have if its cluster had been restored that often.
+    pub fn version_with_recoveries(&self, recoveries: u32) -> u64 {
+        u64::from(recoveries) * RECOVERY_LEAP + self.version % RECOVERY_LEAP
+    }
+
     /// Returns what a scraper needs: the state without its parts that grow with the data. Commands must not be applied to it.
     #[must_use]
     pub fn summary(&self) -> Self {

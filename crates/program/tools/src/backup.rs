@@ -1,7 +1,8 @@
 //! `norn backup`: copies one version of the catalogue and its blocks to another bucket, from which a cluster can be recovered.
 //!
 //! 1. Pin a version, so that the cluster deletes none of its blocks meanwhile (`pin`).
-//! 2. Check that the destination is empty or a backup of the same cluster (`destination`).
+//! 2. Check that the destination is empty, or a backup of the same cluster or of one that it was recovered from (`lineage`), and
+//!    number the backup there (`destination`).
 //! 3. Copy the objects that it lacks, checking their checksums (`copy`).
 //! 4. Write the manifest. Until then the destination is the previous backup, so the command may be killed at any time.
 //! 5. Remove earlier backups whose time is up.
@@ -10,6 +11,7 @@
 
 mod copy;
 mod destination;
+mod lineage;
 mod pin;
 
 use std::io::Write;
@@ -28,6 +30,7 @@ use crate::tools::table::time;
 use crate::tools::{EarlyStop, open_objects, ownership, print};
 use copy::CopyError;
 use destination::BackupDestination;
+use lineage::BackupOrigin;
 use pin::PinnedState;
 
 /// How many blocks are copied at once; each has one part of an object in memory.
@@ -100,7 +103,11 @@ async fn back_up(
     flags: &BackupFlags,
     out: &mut dyn Write,
 ) -> Result<(), EarlyStop> {
-    destination.claim(&state).await?;
+    let origin =
+        if flags.place.addresses.is_empty() { BackupOrigin::Manifest } else { BackupOrigin::RunningCluster };
+    let lineage =
+        lineage::read(source, &state).await.map_err(|error| FatalError::of("reading the source", &error))?;
+    state.version = destination.claim(&state, &lineage, origin).await?;
     let copied = copy_blocks(source, destination.objects(), &state, out).await?;
     if copied.damaged > 0 && copied.damaged == state.catalogue.active().count() {
         return Err(FatalError::failed(
@@ -111,17 +118,10 @@ async fn back_up(
     Arc::make_mut(&mut state.catalogue).leave_out(&copied.gone);
     let written = bucket_content::write_manifest(destination.objects(), &state).await;
     written.map_err(|error| FatalError::of("writing the manifest", &error))?;
-    let until_ms = state.shard_ids().map(|shard| state.catalogue.published_until_ms(shard));
-    let until =
-        until_ms.filter(|ms| *ms > TimestampMs::MIN).min().map(|ms| format!(", samples until {}", time(ms)));
     let CopiedBlocks { blocks, bytes, damaged, .. } = copied;
     let all = needed(&state.catalogue).count();
-    writeln!(
-        out,
-        "manifest {}: {all} blocks{}; copied {blocks} blocks, {bytes} bytes",
-        state.version,
-        until.unwrap_or_default()
-    )?;
+    writeln!(out, "manifest {}: {all} blocks; copied {blocks} blocks, {bytes} bytes", state.version)?;
+    writeln!(out, "The backup lacks the samples that are in no block yet: {}.", unpublished(&state))?;
     if damaged > 0 {
         let text = format!(
             "the backup lacks {damaged} damaged blocks: restore them, or exclude them with norn bucket forget"
@@ -129,6 +129,24 @@ async fn back_up(
         return Err(FatalError::failed(text).into());
     }
     destination.prune(flags.keep, out).await
+}
+
+/// Says which samples may be in no block of a state.
+fn unpublished(state: &ControlState) -> String {
+    // Before a shard began, another one had its series.
+    let ends = state.shard_ids().map(|shard| {
+        let begun_ms = state.shard_map.begun_ms(shard).unwrap_or(TimestampMs::MIN);
+        (state.catalogue.published_until_ms(shard).max(begun_ms), shard)
+    });
+    match ends.min() {
+        None => "all that were written".to_owned(),
+        Some((TimestampMs::MIN, shard)) => {
+            format!("all that were written to shard {shard}, and the newest and the late ones of any other")
+        }
+        Some((until_ms, _)) => {
+            format!("those from {} on, and earlier ones that arrived late", time(until_ms))
+        }
+    }
 }
 
 async fn copy_blocks(

@@ -3,12 +3,12 @@
 //! Invariant: nothing is written or deleted in a bucket that has an owner, or whose newest manifest a backup did not write.
 //! Each backup first leaves the mark `backup/<uuid of its cluster>`; a cluster that is recovered in the bucket has another uuid.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::ControlState;
+use cluster::{ClusterLevel, ControlState};
 use ingester::bucket::owner::BucketOwner;
 use ingester::bucket_content::{self, BLOCKS};
 use ingester::shipping::LOGS;
@@ -17,12 +17,11 @@ use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutPayload};
 use server::fault::FatalError;
 
+use super::lineage::{self, BackupOrigin, identity};
 use crate::tools::EarlyStop;
 use crate::tools::inventory::{BucketInventory, needed, objects_of};
 use crate::tools::table::time;
 
-/// The prefix of the marks.
-const MARKS: &str = "backup";
 /// The prefix of what `norn recover bucket` writes.
 const RECOVERY: &str = "recovery";
 
@@ -33,13 +32,8 @@ fn failed(error: object_store::Error) -> FatalError {
     FatalError::of("the bucket of the backup", &error)
 }
 
-/// Returns the name and the uuid of a cluster.
-fn identity(state: &ControlState) -> (&str, &str) {
-    state.settings.as_ref().map_or(("", ""), |settings| (&settings.name, &settings.uuid))
-}
-
-fn mark_of(state: &ControlState) -> Path {
-    Path::from(format!("{MARKS}/{}", identity(state).1))
+fn refusal(content: &str) -> FatalError {
+    FatalError::usage(format!("the destination holds {content}: choose another directory, bucket or prefix"))
 }
 
 impl BackupDestination {
@@ -51,46 +45,68 @@ impl BackupDestination {
         &*self.0
     }
 
-    /// Marks the bucket as a backup of a cluster, unless it holds something else.
-    pub(super) async fn claim(&self, state: &ControlState) -> Result<(), FatalError> {
-        if let Some(content) = self.other_content(state).await.map_err(failed)? {
-            return Err(FatalError::usage(format!(
-                "the destination holds {content}: choose another directory, bucket or prefix"
-            )));
+    /// Marks the bucket as a backup of a cluster, unless it holds something else. Returns the version for the backup's manifest.
+    pub(super) async fn claim(
+        &self,
+        state: &ControlState,
+        lineage: &BTreeSet<String>,
+        origin: BackupOrigin,
+    ) -> Result<u64, FatalError> {
+        if let Some(content) = self.cluster_content().await.map_err(failed)? {
+            return Err(refusal(&content));
         }
-        let name = PutPayload::from(identity(state).0.to_owned());
-        self.0.put(&mark_of(state), name).await.map(drop).map_err(failed)
+        let marks = lineage::marks(&*self.0).await.map_err(failed)?;
+        let newest = bucket_content::newest_manifest(&*self.0).await.map_err(failed)?;
+        if let Some(newest) = &newest {
+            check_same_cluster(newest, &marks, state, lineage)?;
+        } else if marks.is_empty() && bucket_content::has_objects(&*self.0, BLOCKS).await.map_err(failed)? {
+            return Err(refusal("blocks that no backup wrote"));
+        }
+        if origin == BackupOrigin::Manifest
+            && let Some(version) = self.later_backup(state).await.map_err(failed)?
+        {
+            return Err(refusal(&format!("a later backup, with manifest {version}")));
+        }
+        for uuid in lineage.difference(&marks) {
+            let name = PutPayload::from(identity(state).0.to_owned());
+            self.0.put(&lineage::mark_path(uuid), name).await.map_err(failed)?;
+        }
+        if let Some(newest) = &newest {
+            return Ok(lineage::version_after(newest, state));
+        }
+        // Another cluster began a backup here and finished none. It must not continue this one.
+        for uuid in marks.difference(lineage) {
+            self.0.delete(&lineage::mark_path(uuid)).await.map_err(failed)?;
+        }
+        Ok(state.version)
     }
 
-    async fn other_content(&self, state: &ControlState) -> object_store::Result<Option<String>> {
-        let has = async |prefix| bucket_content::has_objects(&*self.0, prefix).await;
-        if has(RECOVERY).await? {
+    /// Says what shows that a cluster uses the bucket.
+    async fn cluster_content(&self) -> object_store::Result<Option<String>> {
+        if bucket_content::has_objects(&*self.0, RECOVERY).await? {
             return Ok(Some("a recovered cluster".to_owned()));
         }
         if let Some(owner) = BucketOwner::read(&*self.0).await? {
             return Ok(Some(format!("the cluster {:?}, not a backup", owner.name)));
         }
         // A recovery would replay them on an older manifest.
-        if has(LOGS).await? {
-            return Ok(Some("the shipped logs of a cluster, not a backup".to_owned()));
-        }
-        let Some(there) = bucket_content::newest_manifest(&*self.0).await? else {
-            let is_foreign = has(BLOCKS).await? && !has(MARKS).await?;
-            return Ok(is_foreign.then(|| "blocks that no backup wrote".to_owned()));
-        };
-        let (name, uuid) = identity(&there);
-        match self.0.head(&mark_of(&there)).await {
-            Err(object_store::Error::NotFound { .. }) => {
-                return Ok(Some(format!("the cluster {name:?}, not a backup")));
+        let has_logs = bucket_content::has_objects(&*self.0, LOGS).await?;
+        Ok(has_logs.then(|| "the shipped logs of a cluster, not a backup".to_owned()))
+    }
+
+    /// Returns the version of the newest backup, if it was made after one of this state or of a later state of its cluster.
+    async fn later_backup(&self, state: &ControlState) -> object_store::Result<Option<u64>> {
+        let manifests = bucket_content::manifests(&*self.0).await?;
+        let Some((newest, _)) = manifests.last() else { return Ok(None) };
+        for (version, _) in manifests.iter().rev() {
+            let there = bucket_content::read_manifest(&*self.0, *version).await?;
+            if identity(&there).1 == identity(state).1 {
+                let own_version = state.version_with_recoveries(there.recoveries());
+                let is_outdated = own_version < *version || (own_version == *version && version != newest);
+                return Ok(is_outdated.then_some(*newest));
             }
-            marked => drop(marked?),
         }
-        let is_recovered = name == identity(state).0 && state.recoveries() > there.recoveries();
-        if uuid != identity(state).1 && !is_recovered {
-            return Ok(Some(format!("a backup of another cluster, {name:?} with the id {uuid}")));
-        }
-        Ok((there.version > state.version)
-            .then(|| format!("a later backup, with manifest {}", there.version)))
+        Ok(None)
     }
 
     /// Removes the manifests that were superseded at least `keep` ago, then the objects that no other manifest needs.
@@ -120,5 +136,81 @@ impl BackupDestination {
             self.0.delete(&Path::from(*key)).await.map_err(failed)?;
         }
         Ok(writeln!(out, "removed {superseded} earlier manifests and {} objects", unneeded.len())?)
+    }
+}
+
+/// Checks that a backup wrote the newest manifest, and that its cluster and that of `state` descend from the same one.
+fn check_same_cluster(
+    newest: &ControlState,
+    marks: &BTreeSet<String>,
+    state: &ControlState,
+    lineage: &BTreeSet<String>,
+) -> Result<(), FatalError> {
+    let (name, uuid) = identity(newest);
+    // A state that was rebuilt from blocks has no uuid, and so no mark.
+    if !uuid.is_empty() && !marks.contains(uuid) {
+        return Err(refusal(&format!("the cluster {name:?}, not a backup")));
+    }
+    // Before level 4, a bucket had no records of its owners.
+    let may_be_recovered = newest.level < ClusterLevel::OWNED_BUCKET
+        && name == identity(state).0
+        && state.recoveries() > newest.recoveries();
+    if marks.is_disjoint(lineage) && !may_be_recovered {
+        return Err(refusal(&format!("a backup of another cluster, {name:?} with the id {uuid}")));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster::ClusterSettings;
+    use object_store::memory::InMemory;
+
+    use super::*;
+
+    const LEAP: u64 = 1_000_000_000;
+
+    /// Backs up a state of the first of these clusters, which descends from the others; returns the manifest's version.
+    async fn back_up(
+        to: &BackupDestination,
+        uuids: &str,
+        version: u64,
+        origin: BackupOrigin,
+    ) -> Result<u64, String> {
+        let mut state = ControlState::default();
+        state.version = version;
+        state.level = ClusterLevel::NEWEST;
+        let uuid = uuids[..1].to_owned();
+        state.settings = Some(Arc::new(ClusterSettings { uuid, ..ClusterSettings::default() }));
+        let lineage = uuids.chars().map(String::from).collect();
+        state.version = to.claim(&state, &lineage, origin).await.map_err(|error| error.to_string())?;
+        bucket_content::write_manifest(to.objects(), &state).await.unwrap();
+        Ok(state.version)
+    }
+
+    #[tokio::test]
+    async fn backups_go_on_through_restores_and_never_go_back() {
+        use BackupOrigin::{Manifest, RunningCluster};
+        let destination = BackupDestination::new(Arc::new(InMemory::new()));
+        destination.0.put(&lineage::mark_path("x"), PutPayload::new()).await.unwrap();
+        for (what, uuids, version, origin, expected) in [
+            ("the first", "a", 20, Manifest, Ok(20)),
+            ("unchanged", "a", 20, Manifest, Ok(20)),
+            ("an older manifest", "a", 19, Manifest, Err("a later backup")),
+            ("a stranger that began a backup here", "x", 30, RunningCluster, Err("another cluster")),
+            ("a recovered stranger", "yz", 5 * LEAP, RunningCluster, Err("another cluster")),
+            ("recovered", "ba", LEAP + 90, Manifest, Ok(LEAP + 90)),
+            ("the bucket of the lost cluster", "a", 20, Manifest, Err("a later backup")),
+            ("restored from the first", "ca", LEAP + 30, Manifest, Ok(2 * LEAP + 30)),
+            ("its next", "ca", LEAP + 40, Manifest, Ok(2 * LEAP + 40)),
+            ("its older manifest", "ca", LEAP + 35, Manifest, Err("a later backup")),
+            ("its disks went back", "ca", LEAP + 35, RunningCluster, Ok(3 * LEAP + 35)),
+            ("rebuilt from blocks", "dc", LEAP + 5, Manifest, Ok(4 * LEAP + 5)),
+        ] {
+            match (back_up(&destination, uuids, version, origin).await, expected) {
+                (Err(text), Err(expected)) => assert!(text.contains(expected), "{what}: {text}"),
+                (found, expected) => assert_eq!(found.ok(), expected.ok(), "{what}"),
+            }
+        }
     }
 }
