@@ -3,23 +3,25 @@
 //! - `metrics` counts them, and logs those that are not stored; `otlp_service` is OpenTelemetry's gRPC.
 //! - `ha_pairs` elects one replica among Prometheus servers that send the same series; `standbys` notices those whose series differ.
 //! - `groups` keeps what batch jobs push in the control state, and `sampler` stores it periodically, as if it were scraped.
+//! - `read_only` refuses all pushes to a cluster with a read-only bucket.
 
 mod groups;
 mod ha_pairs;
 mod metrics;
 mod otlp_service;
+mod read_only;
 mod sampler;
 mod standbys;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::{Intake, OtlpReceiver};
+use api::{Intake, OtlpReceiver, PushedGroups};
 use cluster::ClusterLevel;
 use config::OtlpConfig;
 use config::norn::HaPairLabels;
 use consensus::{ConsensusError, RaftGroup};
-use control::ControlFeed;
+use control::{ControlFeed, ControlPlane};
 use model::TimestampMs;
 use route_table::RouteTable;
 use service::ServiceContext;
@@ -31,7 +33,9 @@ use self::groups::PushedGroupsPort;
 use self::ha_pairs::HaPairsPort;
 use self::metrics::{PushMetrics, PushReporter};
 use self::otlp_service::OtlpService;
+use self::read_only::ReadOnlyPorts;
 use self::sampler::PushedGroupSampler;
+use crate::IngesterConfig;
 use crate::shard::HostedShards;
 
 /// For how long a push asks again while the control group has no leader.
@@ -66,45 +70,51 @@ impl Default for PushConfig {
 /// The receivers of all push protocols.
 pub(crate) struct PushReceivers {
     intake: Arc<Intake>,
+    /// Stores also in a read-only cluster, which shows its recovered groups.
+    sampler_intake: Arc<Intake>,
     pairs: Arc<HaPairsPort>,
+    groups: Arc<dyn PushedGroups>,
     otlp: OtlpReceiver,
     otlp_service: OtlpService,
     control: RaftGroup,
     feed: Arc<ControlFeed>,
-    session: Arc<ClusterSession>,
-    writer: Arc<ShardWriter>,
     sample_interval: Duration,
 }
 
 impl PushReceivers {
     pub(crate) fn new(
-        config: PushConfig,
+        ingester: &IngesterConfig,
         context: &ServiceContext,
-        control: RaftGroup,
-        feed: Arc<ControlFeed>,
+        plane: &ControlPlane,
         session: Arc<ClusterSession>,
         writer: Arc<ShardWriter>,
         shards: Arc<HostedShards>,
     ) -> Self {
+        let config = ingester.pushes.clone();
+        let control = plane.group.clone();
+        let feed = plane.feed.clone();
         let metrics = PushMetrics::default();
         context.metrics().register(|registry| metrics.register(registry));
+        let reporter = Arc::new(PushReporter::new(metrics));
         let pairs = Arc::new(HaPairsPort::new(control.clone(), session.clone(), shards, config.ha_pairs));
-        let intake = Intake::new(writer.clone(), pairs.clone(), Arc::new(PushReporter::new(metrics)));
-        let follower = session.clone();
-        let stores_deltas = move || follower.state().level >= ClusterLevel::DELTAS;
+        let sampler_intake = Intake::new(writer.clone(), pairs.clone(), reporter.clone());
+        let mut intake = sampler_intake.clone();
+        let mut groups: Arc<dyn PushedGroups> = Arc::new(PushedGroupsPort {
+            control: control.clone(),
+            feed: feed.clone(),
+            session: session.clone(),
+            appender: writer,
+        });
+        if ingester.bucket.is_read_only {
+            let ports = Arc::new(ReadOnlyPorts::new(groups));
+            intake = Intake::new(ports.clone(), ports.clone(), reporter);
+            groups = ports;
+        }
+        let stores_deltas = move || session.state().level >= ClusterLevel::DELTAS;
         let otlp = OtlpReceiver::new(intake.clone(), config.otlp, stores_deltas);
         let otlp_service = OtlpService { receiver: otlp.clone(), pool: config.request_pool };
-        Self {
-            intake,
-            pairs,
-            otlp,
-            otlp_service,
-            control,
-            feed,
-            session,
-            writer,
-            sample_interval: config.sample_interval,
-        }
+        let sample_interval = config.sample_interval;
+        Self { intake, sampler_intake, pairs, groups, otlp, otlp_service, control, feed, sample_interval }
     }
 
     pub(crate) fn set_ha_pair_labels(&self, labels: HaPairLabels) {
@@ -113,13 +123,7 @@ impl PushReceivers {
 
     /// Returns the HTTP write APIs.
     pub(crate) fn http_routes(&self) -> RouteTable {
-        let groups = PushedGroupsPort {
-            control: self.control.clone(),
-            feed: self.feed.clone(),
-            session: self.session.clone(),
-            appender: self.writer.clone(),
-        };
-        api::push_routes(&self.intake, &self.otlp, Arc::new(groups))
+        api::push_routes(&self.intake, &self.otlp, self.groups.clone())
     }
 
     /// Returns the gRPC service of OpenTelemetry.
@@ -132,7 +136,7 @@ impl PushReceivers {
         PushedGroupSampler {
             control: self.control.clone(),
             feed: self.feed.clone(),
-            intake: self.intake.clone(),
+            intake: self.sampler_intake.clone(),
             interval: self.sample_interval,
         }
     }

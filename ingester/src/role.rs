@@ -110,15 +110,7 @@ impl IngesterRole {
         let metrics = IngesterMetrics::default();
         context.metrics().register(|registry| metrics.register(registry));
         let shards = Arc::<HostedShards>::default();
-        let pushes = PushReceivers::new(
-            config.pushes.clone(),
-            context,
-            control.group.clone(),
-            control.feed.clone(),
-            session.clone(),
-            writer,
-            shards.clone(),
-        );
+        let pushes = PushReceivers::new(&config, context, &control, session.clone(), writer, shards.clone());
         let series_use = SeriesUse::new(shards.clone(), metrics.limits.clone());
         let store = Arc::new(StoreService {
             reads: ReadAdmission { node, shards: shards.clone(), addresses: addresses.clone() },

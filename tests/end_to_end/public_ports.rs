@@ -115,7 +115,7 @@ async fn with_a_client_ca_the_port_for_other_clusters_answers_only_callers_with_
 }
 
 /// Sends metrics as an exporter of OpenTelemetry does.
-async fn export(address: &str) -> Result<(), Code> {
+pub(crate) async fn export(address: &str) -> Result<(), Code> {
     let channel = Connector::default().channel(address).expect("an address");
     MetricsServiceClient::new(channel).export(exported()).await.map(drop).map_err(|status| status.code())
 }

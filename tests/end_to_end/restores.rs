@@ -27,14 +27,38 @@ async fn write(norn: &NornProcess, name: &str, time_ms: i64) {
     RemoteWriter::new(&norn.address).write(&request).await.expect("acknowledged");
 }
 
+async fn check_pushes_are_refused(drill: &NornProcess, otlp_address: &str) {
+    let mut answers = Vec::new();
+    for labels in [&[][..], &[("cluster", "eu"), ("__replica__", "a")]] {
+        let written = [series("kept", labels, vec![(now_ms() + 1000, 1.0)])];
+        answers.push(RemoteWriter::new(&drill.address).write(&written).await.expect_err("it is refused"));
+    }
+    let client = reqwest::Client::new();
+    let url = |path: &str| format!("http://{}{path}", drill.address);
+    let otlp = client.post(url("/api/v1/otlp/v1/metrics")).header("content-type", "application/x-protobuf");
+    for request in [
+        otlp.body(prost::Message::encode_to_vec(&crate::pushes::exported())),
+        client.put(url("/metrics/job/batch")).body("kept 1\n"),
+        client.delete(url("/metrics/job/batch")),
+    ] {
+        let response = request.send().await.expect("an answer");
+        answers.push(format!("{} {}", response.status().as_u16(), response.text().await.expect("a body")));
+    }
+    for answer in answers {
+        assert!(answer.starts_with("503 ") && answer.contains("read-only bucket"), "{answer}");
+    }
+    assert_eq!(crate::public_ports::export(otlp_address).await, Err(tonic::Code::Unavailable));
+    drill.api().data("/api/v1/metrics", &[]).await.expect("groups are still listed");
+}
+
 #[tokio::test]
-async fn a_drill_keeps_the_labels_of_production_and_is_neither_backed_up_nor_imported_into() {
+async fn a_drill_keeps_the_labels_of_production_and_takes_no_push_backup_or_import() {
     let dir = tempfile::tempdir().expect("a directory");
     let dir = dir.path();
     fs::write(dir.join("norn.yml"), "global: {external_labels: {site: a}}\n").expect("a file");
     fs::write(dir.join("bucket.yml"), "{type: FILESYSTEM, config: {directory: data/objects}}\n")
         .expect("a file");
-    let port = free_ports(3);
+    let port = free_ports(4);
     let listen = |port: u16| format!("--grpc.listen-address=127.0.0.1:{port}");
     let norn =
         NornProcess::standalone(dir, port, &["--config.file=norn.yml", SHIP_EACH_SECOND, &listen(port + 1)])
@@ -42,9 +66,13 @@ async fn a_drill_keeps_the_labels_of_production_and_is_neither_backed_up_nor_imp
     let time_ms = now_ms();
     write(&norn, "kept", time_ms).await;
     shipped(&dir.join("data/objects/log/1"), async || write_filler(&norn).await).await;
-    let flags = ["--storage.read-only-bucket", "--objstore.config-file=bucket.yml", &listen(port + 2)];
+    let otlp_address = format!("127.0.0.1:{}", port + 3);
+    let otlp_flag = format!("--otlp.listen-address={otlp_address}");
+    let flags =
+        ["--storage.read-only-bucket", "--objstore.config-file=bucket.yml", &listen(port + 2), &otlp_flag];
     let mut drill = begin(dir, "drill", &flags);
     drill.ready().await;
+    check_pushes_are_refused(&drill, &otlp_address).await;
 
     let export =
         format!("export tsdb --url=http://{} --start={} --output=tsdb", norn.address, time_ms / 1000);
