@@ -44,3 +44,4 @@ pub use data_dir::{DataDir, NodeIdentity};
 pub use error::IngesterError;
 pub use pushes::PushConfig;
 pub use role::IngesterRole;
+pub use settings::SettingsRequest;

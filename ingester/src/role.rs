@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use cluster::{GroupName, SeriesLimits, WantedSettings, planner};
+use cluster::{GroupName, SeriesLimits, planner};
 use consensus::{ConsensusError, GroupId, GroupState, HostConfig, RaftHost, WalHealth};
 use control::{ControlConfig, ControlFeed, ControlPlane, DutyConfig, LocalNode};
 use head::SelectionCache;
@@ -45,7 +45,7 @@ use crate::shard::replica::ShardReplica;
 use crate::shard::{HostedShards, ShardHost};
 use crate::store_service::{SELECTION_CACHE_BYTES_MAX, StoreService};
 use crate::unreadable::UnreadableReplicas;
-use crate::{DataDir, IngesterConfig, IngesterError, NodeIdentity};
+use crate::{DataDir, IngesterConfig, IngesterError, NodeIdentity, SettingsRequest};
 use peers::{GrpcTransport, PeerAddresses, RaftService};
 
 /// How often the log's health is checked.
@@ -66,7 +66,7 @@ pub struct IngesterRole {
     /// The series limits from the current configuration.
     limits: Arc<ArcSwap<SeriesLimits>>,
     /// The changeable settings from the current configuration.
-    wanted: watch::Sender<Option<WantedSettings>>,
+    wanted: watch::Sender<Option<SettingsRequest>>,
     series_use: Arc<SeriesUse>,
     store: Arc<StoreService>,
     metrics: IngesterMetrics,
@@ -179,7 +179,7 @@ impl IngesterRole {
 
     /// Asks for settings of the cluster; they apply once the ingesters agree on them. A read-only cluster shows another
     /// one, and keeps that one's settings.
-    pub fn want_settings(&self, wanted: WantedSettings) {
+    pub fn want_settings(&self, wanted: SettingsRequest) {
         if !self.config.bucket.is_read_only {
             self.wanted.send_replace(Some(wanted));
         }

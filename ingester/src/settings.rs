@@ -1,9 +1,10 @@
 //! Reports the changeable settings of this ingester's file to the control group, which changes them once the ingesters agree.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{ControlCommand, WantedSettings};
+use cluster::{ClusterSettings, ControlCommand, WantedSettings};
 use session::ClusterSession;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -12,10 +13,32 @@ use tracing::debug;
 /// The pause after a report, so that its effect is seen before the next one, or before it is retried.
 const REPORT_PAUSE: Duration = Duration::from_millis(200);
 
-/// Reports until shutdown. `wanted` is `None` while this node has no file.
+/// What the configuration of an ingester says about the changeable settings.
+#[derive(Clone, Debug)]
+pub struct SettingsRequest {
+    /// `None` keeps those in force.
+    pub external_labels: Option<BTreeMap<String, String>>,
+    /// Whether the cluster forgets its former labels.
+    pub forgets_former_labels: bool,
+    /// `None` keeps the window in force, and `Some(None)` asks for the default.
+    pub out_of_order_window_ms: Option<Option<i64>>,
+}
+
+impl SettingsRequest {
+    /// Completes the request with the settings in force.
+    fn complete(self, in_force: &ClusterSettings) -> WantedSettings {
+        WantedSettings {
+            external_labels: self.external_labels.unwrap_or_else(|| in_force.external_labels.clone()),
+            forgets_former_labels: self.forgets_former_labels,
+            out_of_order_window_ms: self.out_of_order_window_ms.unwrap_or(in_force.given_window_ms()),
+        }
+    }
+}
+
+/// Reports until shutdown. `wanted` is `None` while this node asks for nothing.
 pub(crate) async fn report(
     session: Arc<ClusterSession>,
-    mut wanted: watch::Receiver<Option<WantedSettings>>,
+    mut wanted: watch::Receiver<Option<SettingsRequest>>,
     shutdown: CancellationToken,
 ) -> Result<(), crate::IngesterError> {
     let mut states = session.watch();
@@ -23,7 +46,9 @@ pub(crate) async fn report(
     let follow = async {
         loop {
             let state = states.borrow_and_update().clone();
-            let own = wanted.borrow_and_update().clone();
+            let request = wanted.borrow_and_update().clone();
+            let own =
+                request.zip(state.settings.as_deref()).map(|(request, in_force)| request.complete(in_force));
             let node = session.config().claimed;
             let due = own.filter(|own| node.is_some_and(|node| state.awaits_settings_of(node, own)));
             let Some(own) = due else {

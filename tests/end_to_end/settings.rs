@@ -157,3 +157,25 @@ async fn settings_change_only_when_the_ingesters_agree() {
     let yaml = until_not_applied(&api, &[]).await;
     assert!(yaml.contains("cluster: us") && yaml.contains("out_of_order_time_window: 1h"), "{yaml}");
 }
+
+#[tokio::test]
+async fn a_process_without_a_configuration_asks_for_no_change() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let configure = |text: &str| fs::write(dir.path().join("norn.yml"), text).expect("a file");
+    let port = free_ports(1);
+    configure("{global: {external_labels: {cluster: eu}}, storage: {tsdb: {out_of_order_time_window: 1h}}}");
+    let mut norn = NornProcess::standalone(dir.path(), port, &["--config.file=norn.yml"]).await;
+    let api = norn.api();
+    until_not_applied(&api, &[]).await;
+    norn.kill();
+    let mut norn = NornProcess::standalone(dir.path(), port, &[]).await;
+    // A request to change them would be listed until it is in force.
+    let yaml = until_not_applied(&api, &[]).await;
+    assert!(yaml.contains("cluster: eu") && yaml.contains("out_of_order_time_window: 1h"), "{yaml}");
+    until_found(&api, "up{cluster=\"eu\"}").await;
+    norn.kill();
+    configure("{}");
+    let _norn = NornProcess::standalone(dir.path(), port, &["--config.file=norn.yml"]).await;
+    let yaml = until_not_applied(&api, &[]).await;
+    assert!(!yaml.contains("cluster: eu") && !yaml.contains("out_of_order_time_window: 1h"), "{yaml}");
+}

@@ -1,6 +1,7 @@
 //! Teams that share one Norn by `norn.access_file`. That their answers are right is shown by `differential::tenants`.
 
 mod alerts;
+mod label;
 mod leaks;
 mod limits;
 mod operator;

@@ -2,7 +2,7 @@
 //!
 //! An admitted request has its [`Caller`] among its extensions. Without the file, all are admitted and have none.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use ::access::{AccessControl, AccessRefusal, Caller, Credentials, NEEDS_ACCESS_FILE, Need, Right};
 use axum::body::Body;
@@ -14,15 +14,20 @@ use discovery::{Config, FollowedTenants};
 use route_table::Access;
 use service::ServiceContext;
 use service::http::{HttpAccess, HttpCredentials};
+use session::ClusterSession;
 use tonic::Status;
 use tonic::service::Routes;
 
 use crate::fault::FatalError;
+use crate::settings::ProcessMode;
+use crate::tenant_label::TenantLabelCheck;
 
 /// Decides who may do what in this process.
 #[derive(Clone)]
 pub(crate) struct Admission {
     control: Option<Arc<AccessControl>>,
+    /// Set once the roles are built, if the process has an access file and belongs to a cluster.
+    label_check: Arc<OnceLock<TenantLabelCheck>>,
     /// Checks TLS, passwords and the token of Norn's own processes.
     pub(crate) http: HttpAccess,
 }
@@ -37,10 +42,39 @@ impl Admission {
         http: HttpAccess,
         context: &ServiceContext,
     ) -> Result<Self, FatalError> {
-        let Some(file) = config.norn.access_file.clone() else { return Ok(Self { control: None, http }) };
+        let Some(file) = config.norn.access_file.clone() else {
+            return Ok(Self { control: None, label_check: Arc::default(), http });
+        };
         let control = AccessControl::open(file, config.global.external_labels.clone(), context);
         let control = control.map_err(|error| FatalError::usage(format!("norn.access_file: {error}")))?;
-        Ok(Self { control: Some(Arc::new(control)), http: http.left_to_routes() })
+        Ok(Self {
+            control: Some(Arc::new(control)),
+            label_check: Arc::default(),
+            http: http.left_to_routes(),
+        })
+    }
+
+    /// Checks the label of tenants against the cluster's external labels from now on.
+    pub(crate) fn follow_labels(
+        &self,
+        session: Arc<ClusterSession>,
+        mode: ProcessMode,
+        context: &ServiceContext,
+    ) {
+        if let Some(tenants) = self.tenants() {
+            self.label_check
+                .get_or_init(|| TenantLabelCheck { tenants, session })
+                .clone()
+                .start(mode, context);
+        }
+    }
+
+    fn check_label(&self, caller: Caller) -> Result<Option<Caller>, AccessRefusal> {
+        let check = self.label_check.get().filter(|_| caller.tenant().is_some());
+        match check.and_then(TenantLabelCheck::refusal) {
+            Some(reason) => Err(AccessRefusal::Unavailable(reason)),
+            None => Ok(Some(caller)),
+        }
     }
 
     pub(crate) fn has_file(&self) -> bool {
@@ -89,7 +123,7 @@ impl Admission {
             HttpCredentials::Token(token) => Credentials::Token(token),
             HttpCredentials::Wrong => Credentials::Wrong,
         };
-        control.admit(credentials, need, headers).await.map(Some)
+        self.check_label(control.admit(credentials, need, headers).await?)
     }
 
     /// Makes OpenTelemetry's exporters send the credentials and headers of HTTP as metadata.
@@ -107,7 +141,9 @@ impl Admission {
     /// if the port is open on purpose.
     pub(crate) fn for_other_clusters(&self, routes: Routes) -> Routes {
         let Some(control) = self.control.clone() else { return routes };
-        let guard = async |State(control): State<Arc<AccessControl>>, request: Request, next: Next| {
+        let guard = async |State((admission, control)): State<(Self, Arc<AccessControl>)>,
+                           request: Request,
+                           next: Next| {
             let Some(names) = proto::certificate_names(request.extensions()) else {
                 return next.run(request).await;
             };
@@ -116,10 +152,12 @@ impl Admission {
             let need = if is_scoped { Need::Some(Right::Read) } else { Need::All(Right::Read) };
             // Thanos names a tenant of its own in every call, so headers do not count.
             let admitted = control.admit(Credentials::Certificate(&names), need, &HeaderMap::new()).await;
-            call(admitted.map(Some), request, next).await
+            call(admitted.and_then(|caller| admission.check_label(caller)), request, next).await
         };
-        Routes::from(routes.into_axum_router().layer(middleware::from_fn_with_state(control, guard)))
-            .prepare()
+        Routes::from(
+            routes.into_axum_router().layer(middleware::from_fn_with_state((self.clone(), control), guard)),
+        )
+        .prepare()
     }
 }
 

@@ -33,6 +33,7 @@ mod runbooks;
 mod self_watch;
 pub mod settings;
 pub mod signals;
+mod tenant_label;
 pub mod web_access;
 
 use std::collections::BTreeMap;

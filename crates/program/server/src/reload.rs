@@ -256,6 +256,7 @@ impl ConfigReloader {
         if self.is_agent {
             crate::agent::check(&config)?;
         }
+        crate::tenant_label::check_config(&self.roles.tenants, &config)?;
         let rules = self.roles.ruler.as_ref().map(|_| {
             let config = roles::ruler::with_file(&self.ruler, &config);
             RuleFiles::read(config).map_err(|fault| format!("rules: {fault}"))
@@ -289,7 +290,6 @@ impl ConfigReloader {
         if let Some(ingester) = &self.roles.ingester {
             ingester.set_limits(roles::ingester::series_limits(config.norn.limits.as_ref()));
             ingester.set_ha_pair_labels(config.norn.ha_pairs.clone().unwrap_or_default());
-            ingester.want_settings(roles::ingester::wanted_settings(&config));
         }
         if let Some(log) = &self.roles.query_log {
             log.write_to(config.global.query_log.clone());
@@ -308,6 +308,9 @@ impl ConfigReloader {
         settings::set_log_level(config.log_level, self.usual_log_level);
         settings::report(&config);
         self.report.loaded(&config);
+        if let Some(ingester) = &self.roles.ingester {
+            ingester.want_settings(self.report.given().request(&config));
+        }
         self.global = config.global;
         self.jobs = config.scrape_configs;
         self.remote_write = config.remote_write;

@@ -79,6 +79,8 @@ pub(crate) struct ReloadableRoles {
     pub(crate) session: Option<Arc<ClusterSession>>,
     /// The ingester, whose series limits and cluster settings may change.
     pub(crate) ingester: Option<Arc<IngesterRole>>,
+    /// Their label must not become an external one.
+    pub(crate) tenants: discovery::FollowedTenants,
     pub(crate) query_log: Option<Arc<QueryLog>>,
     /// The engine, whose cost limits may change.
     pub(crate) engine: Option<Engine>,
@@ -205,9 +207,7 @@ pub(crate) async fn build(
             builder.roles_answer.cancel();
         }
     }
-    built.reloaded = builder.reloaded.into_inner().expect("no code panics under this lock");
-    built.reloaded.ingester = built.ingester.clone();
-    built.reloaded.session = builder.first_session.into_inner();
+    built.reloaded = builder.finish(built.ingester.clone());
     Ok(built)
 }
 
@@ -260,6 +260,17 @@ struct RoleBuilder<'a> {
 }
 
 impl RoleBuilder<'_> {
+    /// Connects what needs the finished roles, and returns those that a reload concerns.
+    fn finish(self, ingester: Option<Arc<IngesterRole>>) -> ReloadableRoles {
+        let admission = &self.place.admission;
+        let session = self.first_session.into_inner();
+        if let Some(session) = &session {
+            admission.follow_labels(Arc::clone(session), self.settings.mode, self.context);
+        }
+        let roles = self.reloaded.into_inner().expect("no code panics under this lock");
+        ReloadableRoles { ingester, session, tenants: admission.tenants(), ..roles }
+    }
+
     async fn part(&self, role: MemberRole) -> Result<BuiltRole, FatalError> {
         match role {
             MemberRole::Ingester => ingester::build(self).await,

@@ -2,6 +2,7 @@
 //!
 //! A flag overrides the file. Nothing is opened here but the configuration files; the error for a missing setting names its key.
 
+mod given;
 mod in_force;
 pub(crate) mod launcher_jobs;
 mod node;
@@ -34,6 +35,7 @@ use crate::cli::{
 use crate::client::read_http_config;
 use crate::fault::FatalError;
 use crate::features::FeatureFlags;
+pub(crate) use given::GivenSettings;
 pub(crate) use node::NodeSettings;
 pub use retention::selector_rules;
 pub(crate) use retention::{DownsamplingSettings, RetentionSettings};

@@ -207,6 +207,10 @@ fn node(
         format!("--log.level={}", flags.process.logs.level.as_str()),
         format!("--log.format={}", flags.process.logs.format.as_str()),
     ];
+    // With the generated file, ingesters would ask the cluster to drop its external labels.
+    if role == MemberRole::Ingester && flags.config_file.is_none() {
+        arguments.retain(|argument| !argument.starts_with("--config.prometheus-file="));
+    }
     arguments.extend(flags.process.query.arguments());
     arguments.extend(flags.process.alerts.arguments());
     arguments.extend(FeatureFlags::new(&flags.process.features).flag());
@@ -447,6 +451,15 @@ mod tests {
         ] {
             let command = plan.command_line("norn", name).expect("it is planned");
             assert_eq!(command.contains(flag), is_given, "{flag} in {command}");
+        }
+    }
+
+    #[test]
+    fn ingesters_get_only_a_prometheus_file_of_the_user() {
+        for (line, is_given) in [("norn cluster", false), ("norn cluster --config.file=Cargo.toml", true)] {
+            let command =
+                plan(line).expect("a plan").command_line("norn", "ingester-0").expect("it is planned");
+            assert_eq!(command.contains("--config.prometheus-file="), is_given, "{command}");
         }
     }
 

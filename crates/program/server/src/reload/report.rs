@@ -18,7 +18,7 @@ use session::ClusterSession;
 use tracing::{info, warn};
 
 use super::unapplied::{self, LoadedSettings, REASONS};
-use crate::settings::ProcessSettings;
+use crate::settings::{GivenSettings, ProcessSettings};
 
 /// How long the ingesters may take to agree before that is logged: they reload one after the other.
 const AGREEMENT_PATIENCE: Duration = Duration::from_secs(10);
@@ -57,6 +57,7 @@ impl SettingsReport {
             current: settings.config.clone(),
             block_duration_flag_ms: settings.cluster.block_duration_flag_ms,
             mode: settings.mode,
+            given: GivenSettings::from_settings(settings),
         };
         let memory = Mutex::new(ReportMemory { settings: loaded, in_force: None, logged: Vec::new() });
         let report = Arc::new(Self { session, shown: Arc::clone(&settings.shown), counts, memory });
@@ -81,11 +82,16 @@ impl SettingsReport {
 
     /// Notes a configuration that was loaded.
     pub(super) fn loaded(&self, config: &Config) {
-        self.memory.lock().settings.current = config.clone();
+        self.memory.lock().settings.load(config.clone());
         self.update();
         let mut shown = self.shown.write();
         shown.loaded_ms = TimestampMs::now();
         shown.is_outdated = false;
+    }
+
+    /// Returns which settings of the cluster the loaded configurations have given.
+    pub(super) fn given(&self) -> GivenSettings {
+        self.memory.lock().settings.given
     }
 
     /// Notes that a configuration was refused.

@@ -9,7 +9,7 @@ use discovery::Config;
 use model::labels::quote;
 use model::time::format_duration_ms;
 
-use crate::settings::ProcessMode;
+use crate::settings::{GivenSettings, ProcessMode};
 
 /// The process must restart.
 const RESTART: &str = "restart";
@@ -24,12 +24,15 @@ const OTHER_FILE: &str = "other_file";
 /// All values of [`UnappliedSetting::reason`].
 pub(super) const REASONS: [&str; 5] = [RESTART, BOOTSTRAP, AGREEMENT, LEVEL, OTHER_FILE];
 
+const LABELS_KEY: &str = "global.external_labels";
+
 /// What the files and flags of a process say.
 pub(super) struct LoadedSettings {
     pub(super) started: Config,
     pub(super) current: Config,
     pub(super) block_duration_flag_ms: Option<u64>,
     pub(super) mode: ProcessMode,
+    pub(super) given: GivenSettings,
 }
 
 /// A setting that the cluster keeps. Its values are YAML; `None` if the key is not set.
@@ -40,6 +43,12 @@ struct ClusterValue {
 }
 
 impl LoadedSettings {
+    /// Replaces the current configuration.
+    pub(super) fn load(&mut self, config: Config) {
+        self.given.note(&config);
+        self.current = config;
+    }
+
     /// Returns the settings that are not in force.
     pub(super) fn unapplied(&self, state: &ControlState) -> Vec<UnappliedSetting> {
         let mut found = Vec::new();
@@ -78,7 +87,7 @@ impl LoadedSettings {
                 Some((_, SettingEffect::Restart)) if own.is_some() => {
                     add(key, BOOTSTRAP, format!("{has}, which was set at bootstrap and can only be raised"));
                 }
-                Some((_, SettingEffect::Cluster)) if self.asks_cluster(own.as_deref()) => {
+                Some((_, SettingEffect::Cluster)) if self.asks_cluster(key, own.as_deref()) => {
                     let (reason, remedy) = obstacle(state);
                     add(key, reason, format!("{has}: {remedy}"));
                 }
@@ -109,10 +118,14 @@ impl LoadedSettings {
     }
 
     /// Returns whether this process's value of a changeable setting of the cluster is meant to be in force.
-    fn asks_cluster(&self, own: Option<&str>) -> bool {
-        // An ingester without the key asks for the default. Gateways and compactors are usually not reloaded.
-        self.runs_any(&[MemberRole::Ingester])
-            || (own.is_some() && !self.runs_any(&[MemberRole::Gateway, MemberRole::Compactor]))
+    fn asks_cluster(&self, key: &str, own: Option<&str>) -> bool {
+        if self.runs_any(&[MemberRole::Ingester]) {
+            let asks_for_default =
+                if key == LABELS_KEY { self.given.has_labels } else { self.given.has_window };
+            return own.is_some() || asks_for_default;
+        }
+        // Gateways and compactors are usually not reloaded.
+        own.is_some() && !self.runs_any(&[MemberRole::Gateway, MemberRole::Compactor])
     }
 
     fn differing(&self, state: &ControlState) -> impl Iterator<Item = ClusterValue> {
@@ -149,11 +162,7 @@ impl LoadedSettings {
         let has_forgotten = forgets.as_ref().map(|_| settings.former_labels().is_empty().to_string());
         let value = |key, own, in_force| ClusterValue { key, own, in_force };
         vec![
-            value(
-                "global.external_labels",
-                yaml_of(&config.global.external_labels),
-                yaml_of(external_labels),
-            ),
+            value(LABELS_KEY, yaml_of(&config.global.external_labels), yaml_of(external_labels)),
             value(
                 window_key,
                 config.out_of_order_window_ms().map(format_duration_ms),
@@ -239,7 +248,16 @@ mod tests {
 
     fn reloaded(text: &str, role: MemberRole) -> LoadedSettings {
         let mode = ProcessMode::Role(role);
-        LoadedSettings { started: parse(""), current: parse(text), block_duration_flag_ms: None, mode }
+        let given = GivenSettings::default();
+        let mut settings = LoadedSettings {
+            started: parse(""),
+            current: parse(""),
+            block_duration_flag_ms: None,
+            mode,
+            given,
+        };
+        settings.load(parse(text));
+        settings
     }
 
     fn reasons(settings: &LoadedSettings, level: u32) -> Vec<(&'static str, &'static str)> {
@@ -277,6 +295,7 @@ mod tests {
         let expected = [("global.evaluation_interval", RESTART), ("global.external_labels", LEVEL)];
         assert_eq!(reasons(&reloaded(text, MemberRole::Ingester), 3), expected);
         assert_eq!(reasons(&reloaded("global: {external_labels: {a: b}}", MemberRole::Gateway), 4), []);
+        assert_eq!(reasons(&reloaded("", MemberRole::Ingester), 4), [], "it asks for no change");
         let flagged =
             LoadedSettings { block_duration_flag_ms: Some(1000), ..reloaded("", MemberRole::Ruler) };
         assert_eq!(reasons(&flagged, 4), [("norn.storage.block_duration", BOOTSTRAP)]);

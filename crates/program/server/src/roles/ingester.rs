@@ -5,10 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::ingester::{DataDir, IngesterConfig, IngesterRole, LogConfig, PushConfig};
-use cluster::{ClusterSettings, MemberRole, SeriesLimits, WantedSettings};
+use cluster::{ClusterSettings, MemberRole, SeriesLimits};
 use config::ValueSources;
 use config::discovery::KubernetesServer;
-use discovery::Config;
 use discovery::kubernetes::OwnSet;
 use proto::guard::KeylessCalls;
 use session::SessionConfig;
@@ -17,7 +16,7 @@ use tracing::{info, warn};
 
 use super::{BuiltRole, RoleBuilder};
 use crate::fault::FatalError;
-use crate::settings::{ProcessMode, ProcessSettings};
+use crate::settings::{GivenSettings, ProcessMode, ProcessSettings};
 use crate::{access, listen, memory};
 
 pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalError> {
@@ -75,7 +74,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     };
     let ingester = IngesterRole::build(config, identity, data, builder.context, session, writer).await;
     let ingester = Arc::new(ingester.map_err(|error| FatalError::of("ingester", &error))?);
-    ingester.want_settings(wanted_settings(&settings.config));
+    ingester.want_settings(GivenSettings::from_settings(settings).request(&settings.config));
     serve_otlp(builder, ingester.otlp_routes()).await?;
     Ok(BuiltRole {
         http: ingester.http_routes(),
@@ -94,15 +93,6 @@ pub(crate) fn series_limits(config: Option<&config::norn::SeriesLimits>) -> Seri
         overrides: config.overrides.clone(),
         total: config.series_total,
     })
-}
-
-/// Returns the settings of a configuration that the cluster can change.
-pub(crate) fn wanted_settings(config: &Config) -> WantedSettings {
-    WantedSettings {
-        external_labels: config.global.external_labels.clone(),
-        forgets_former_labels: config.norn.cluster.forgets_former_labels,
-        out_of_order_window_ms: config.out_of_order_window_ms().map(|ms| ms as i64),
-    }
 }
 
 /// Returns the settings for founding the cluster, in case this node founds it.
