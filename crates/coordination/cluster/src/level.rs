@@ -86,6 +86,8 @@ impl ClusterLevel {
     pub const FAST_GROWTH: Self = Self(4);
     /// Since this level ingesters relay calls, and members give a relayed call the rights of its first caller.
     pub const RELAYS: Self = Self(5);
+    /// Since this level the owner's heartbeat and the shipped alert states change their keys in the bucket.
+    pub const ROTATING_KEYS: Self = Self(5);
     /// Since this level calls without the cluster key can be refused.
     pub const CLUSTER_KEY: Self = Self(1);
     /// Highest level that this binary reads.
