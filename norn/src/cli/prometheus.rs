@@ -61,10 +61,8 @@ const SWITCHES: [&str; 9] = [
 ];
 
 /// Flags that change what is promised to others, with what to do instead.
-const REFUSED: [(&str, &str); 1] = [(
-    "storage.agent.*",
-    "an agent has no write-ahead log: remove the flag, and size queue_config for outages",
-)];
+const REFUSED: [(&str, &str); 1] =
+    [("storage.agent.*", "an agent has no write-ahead log: remove the flag, and give it memory for outages")];
 
 /// Removes the flags without effect from the command line of a command that runs a process, and returns their names.
 ///
@@ -147,11 +145,11 @@ mod tests {
         for (line, expected) in [
             (
                 "--storage.agent.path a",
-                "--storage.agent.path: an agent has no write-ahead log: remove the flag, and size queue_config for outages",
+                "--storage.agent.path: an agent has no write-ahead log: remove the flag, and give it memory for outages",
             ),
             (
                 "--storage.agent.no-lockfile",
-                "--storage.agent.no-lockfile: an agent has no write-ahead log: remove the flag, and size queue_config for outages",
+                "--storage.agent.no-lockfile: an agent has no write-ahead log: remove the flag, and give it memory for outages",
             ),
         ] {
             assert_eq!(taken(line), Err(expected.to_owned()));

@@ -20,7 +20,7 @@ pub(crate) const AUTHORIZATION_ELSEWHERE: &str =
 const METADATA_INTERVAL_MS: u64 = 60_000;
 /// The maximum number of connections per receiver.
 const SHARDS_MAX: u64 = 1_000;
-/// The maximum number of samples that one connection may queue, and that one request may have.
+/// The maximum of `capacity`, and of the samples of one request.
 const SAMPLES_MAX: u64 = 1_000_000;
 
 /// Version of the protocol.
@@ -65,7 +65,7 @@ pub struct RemoteWrite {
 /// Size and timing of the send queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RemoteWriteQueue {
-    /// The maximum number of queued samples per connection.
+    /// The queue has room for at least this many samples per connection.
     pub capacity: usize,
     /// The maximum number of connections.
     pub shards_max: usize,

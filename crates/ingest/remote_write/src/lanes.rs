@@ -2,11 +2,19 @@
 //!
 //! So the samples of a series arrive in order, even with several concurrent requests. A request takes complete lanes:
 //! few large requests under load, many small ones otherwise. Pure: times are arguments.
+//!
+//! One limit on memory holds for all lanes together. Items in flight do not count: the size and number of requests bound them.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use config::RemoteWriteQueue;
 use model::{Exemplar, LabelSet, SampleValue, TimestampMs};
+
+/// The memory of a waiting float sample whose labels are shared.
+const ITEM_BYTES: usize = size_of::<QueuedItem>();
+/// A lane grows and shrinks by this many items, so that a long one is never copied and returns its memory.
+const CHUNK_ITEMS: usize = 1024;
 
 /// A sample or exemplar to send.
 #[derive(Clone, Debug, PartialEq)]
@@ -33,29 +41,97 @@ pub enum RemoteValue {
     Exemplar(Exemplar),
 }
 
+/// An item with the memory that it takes while it waits.
+#[derive(Debug)]
+pub(super) struct QueuedItem {
+    item: RemoteItem,
+    bytes: usize,
+}
+
+impl QueuedItem {
+    /// Measures an item. Items of a series share their labels, so only the first one has `label_bytes`.
+    pub(super) fn new(item: RemoteItem, label_bytes: usize) -> Self {
+        let value_bytes = match &item.what {
+            RemoteValue::Sample { value: SampleValue::Float(_), .. } => 0,
+            RemoteValue::Sample { value: SampleValue::Histogram(histogram), .. } => histogram.size_bytes(),
+            RemoteValue::Exemplar(exemplar) => exemplar.labels.as_bytes().len(),
+        };
+        Self { item, bytes: ITEM_BYTES + label_bytes + value_bytes }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn is_exemplar(&self) -> bool {
+        matches!(self.item.what, RemoteValue::Exemplar(_))
+    }
+}
+
 /// Moves exemplars after the samples of their series, as remote write 2.0 requires. Samples of a series keep their
 /// order.
-pub(super) fn join_exemplars(items: &mut [RemoteItem]) {
-    if items.iter().any(|item| matches!(item.what, RemoteValue::Exemplar(_))) {
-        items.sort_by(|one, other| one.labels.cmp(&other.labels));
+pub(super) fn join_exemplars(items: &mut [QueuedItem]) {
+    if items.iter().any(QueuedItem::is_exemplar) {
+        items.sort_by(|one, other| one.item.labels.cmp(&other.item.labels));
     }
 }
 
 #[derive(Default)]
 struct SendLane {
-    waiting: VecDeque<RemoteItem>,
-    /// When the oldest waiting item arrived.
+    /// The waiting items, the oldest first. No chunk is empty.
+    chunks: VecDeque<VecDeque<QueuedItem>>,
+    waiting: usize,
+    /// When the lane stopped being empty.
     since: Option<Instant>,
-    /// Whether a request with its items is in flight.
-    is_busy: bool,
+    /// How many of its items are in a request.
+    in_flight: usize,
+}
+
+impl SendLane {
+    fn push_back(&mut self, item: QueuedItem, now: Instant) {
+        match self.chunks.back_mut().filter(|chunk| chunk.len() < CHUNK_ITEMS) {
+            Some(chunk) => chunk.push_back(item),
+            None => self.chunks.push_back([item].into()),
+        }
+        self.waiting += 1;
+        self.since.get_or_insert(now);
+    }
+
+    fn push_front(&mut self, item: QueuedItem, now: Instant) {
+        match self.chunks.front_mut().filter(|chunk| chunk.len() < CHUNK_ITEMS) {
+            Some(chunk) => chunk.push_front(item),
+            None => self.chunks.push_front([item].into()),
+        }
+        self.waiting += 1;
+        self.since.get_or_insert(now);
+    }
+
+    /// Removes the oldest item if a request has room for it.
+    fn pop_front(&mut self, room: usize) -> Option<QueuedItem> {
+        let chunk = self.chunks.front_mut()?;
+        // Remote write 2.0 accepts exemplars only together with a sample of their series.
+        if room == 0 && !chunk.front()?.is_exemplar() {
+            return None;
+        }
+        let item = chunk.pop_front();
+        if chunk.is_empty() {
+            self.chunks.pop_front();
+        }
+        self.waiting -= 1;
+        if self.waiting == 0 {
+            self.since = None;
+        }
+        item
+    }
 }
 
 /// The send queue of one receiver.
 pub(super) struct SendQueue {
     lanes: Vec<SendLane>,
-    capacity: usize,
-    batch_max: usize,
-    batch_deadline: Duration,
+    config: RemoteWriteQueue,
+    /// The memory of the waiting items.
+    bytes: usize,
+    bytes_max: usize,
     /// Where the search for a batch begins, so that no lane starves.
     next: usize,
 }
@@ -64,152 +140,132 @@ pub(super) struct SendQueue {
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct SendBatch {
     pub(super) items: Vec<RemoteItem>,
-    /// To be given back to [`SendQueue::done`].
-    pub(super) lanes: Vec<usize>,
+    lanes: Vec<usize>,
 }
 
 impl SendQueue {
-    /// Creates `count` lanes that hold `capacity` items each.
-    pub(super) fn new(count: usize, capacity: usize, batch_max: usize, batch_deadline: Duration) -> Self {
-        let lanes = std::iter::repeat_with(SendLane::default).take(count.max(1)).collect();
-        Self { lanes, capacity, batch_max, batch_deadline, next: 0 }
+    /// Creates an empty queue; the arguments are those of [`SendQueue::configure`].
+    pub(super) fn new(config: RemoteWriteQueue, memory_bytes: usize) -> Self {
+        let mut queue = Self { lanes: Vec::new(), config, bytes: 0, bytes_max: 0, next: 0 };
+        queue.configure(config, memory_bytes);
+        queue
+    }
+
+    /// Changes the settings and keeps all items, even beyond a lower limit. The limit is `memory_bytes`, or room for
+    /// `capacity` times `max_shards` samples if that is more.
+    pub(super) fn configure(&mut self, config: RemoteWriteQueue, memory_bytes: usize) {
+        self.config = config;
+        self.bytes_max = memory_bytes.max((config.capacity * config.shards_max).saturating_mul(ITEM_BYTES));
+        self.redivide();
+    }
+
+    /// Changes the number of lanes to the configured one. Does nothing while a request is in flight, since later samples of
+    /// its series could overtake it in their new lane.
+    fn redivide(&mut self) {
+        if self.lanes.len() == self.config.shards_max || self.in_flight() > 0 {
+            return;
+        }
+        let empty = std::iter::repeat_with(SendLane::default).take(self.config.shards_max).collect();
+        for lane in std::mem::replace(&mut self.lanes, empty) {
+            let Some(since) = lane.since else { continue };
+            for queued in lane.chunks.into_iter().flatten() {
+                self.lane_of(&queued).push_back(queued, since);
+            }
+        }
+    }
+
+    fn lane_of(&mut self, queued: &QueuedItem) -> &mut SendLane {
+        let index = queued.item.labels.stable_hash() % self.lanes.len() as u64;
+        &mut self.lanes[index as usize]
     }
 
     /// Adds an item; returns whether there was room.
-    pub(super) fn push(&mut self, item: RemoteItem, now: Instant) -> bool {
-        let count = self.lanes.len() as u64;
-        let lane = &mut self.lanes[(item.labels.stable_hash() % count) as usize];
-        if lane.waiting.len() >= self.capacity {
+    pub(super) fn push(&mut self, queued: QueuedItem, now: Instant) -> bool {
+        if self.bytes + queued.bytes > self.bytes_max {
             return false;
         }
-        lane.since.get_or_insert(now);
-        lane.waiting.push_back(item);
+        self.bytes += queued.bytes;
+        self.lane_of(&queued).push_back(queued, now);
         true
     }
 
     /// Returns how many items wait.
     pub(super) fn len(&self) -> usize {
-        self.lanes.iter().map(|lane| lane.waiting.len()).sum()
+        self.lanes.iter().map(|lane| lane.waiting).sum()
+    }
+
+    /// Returns how many items are in requests.
+    pub(super) fn in_flight(&self) -> usize {
+        self.lanes.iter().map(|lane| lane.in_flight).sum()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn bytes_max(&self) -> usize {
+        self.bytes_max
     }
 
     fn idle(&self) -> impl Iterator<Item = &SendLane> {
-        self.lanes.iter().filter(|lane| !lane.is_busy)
+        self.lanes.iter().filter(|lane| lane.in_flight == 0)
     }
 
     /// Returns when there will be something to send: at once, when a request would be full; `None` while nothing waits that
     /// could be sent.
     pub(super) fn due(&self, now: Instant) -> Option<Instant> {
-        let waiting: usize = self.idle().map(|lane| lane.waiting.len()).sum();
+        if self.lanes.len() != self.config.shards_max {
+            return None;
+        }
+        let waiting: usize = self.idle().map(|lane| lane.waiting).sum();
         let first = self.idle().filter_map(|lane| lane.since).min()?;
-        Some(if waiting >= self.batch_max { now } else { first + self.batch_deadline })
+        let is_full = waiting >= self.config.samples_per_send_max;
+        Some(if is_full { now } else { first + Duration::from_millis(self.config.batch_deadline_ms) })
     }
 
-    /// Takes the items of one request, if there is something to send.
+    /// Takes the items of one request, if there is something to send. The batch goes back to [`SendQueue::done`] or
+    /// [`SendQueue::put_back`].
     pub(super) fn take(&mut self, now: Instant) -> Option<SendBatch> {
         self.due(now).filter(|due| *due <= now)?;
         let mut batch = SendBatch::default();
+        let batch_max = self.config.samples_per_send_max;
         let count = self.lanes.len();
-        for at in (0..count).map(|offset| (self.next + offset) % count) {
-            let room = self.batch_max.saturating_sub(batch.items.len());
-            let lane = &mut self.lanes[at];
-            if room == 0 {
+        let start = self.next;
+        for at in (0..count).map(|offset| (start + offset) % count) {
+            if batch.items.len() >= batch_max {
                 self.next = at;
                 break;
             }
-            if lane.is_busy || lane.waiting.is_empty() {
+            let lane = &mut self.lanes[at];
+            if lane.in_flight > 0 || lane.waiting == 0 {
                 continue;
             }
-            let mut taken = lane.waiting.len().min(room);
-            // Remote write 2.0 accepts exemplars only together with a sample of their series.
-            while lane.waiting.get(taken).is_some_and(|item| matches!(item.what, RemoteValue::Exemplar(_))) {
-                taken += 1;
+            while let Some(queued) = lane.pop_front(batch_max.saturating_sub(batch.items.len())) {
+                lane.in_flight += 1;
+                self.bytes -= queued.bytes;
+                batch.items.push(queued.item);
             }
-            batch.items.extend(lane.waiting.drain(..taken));
-            lane.since = (!lane.waiting.is_empty()).then_some(now);
-            lane.is_busy = true;
             batch.lanes.push(at);
         }
         Some(batch)
     }
 
-    /// Lets lanes be sent again.
-    pub(super) fn done(&mut self, lanes: &[usize]) {
-        lanes.iter().for_each(|at| self.lanes[*at].is_busy = false);
+    /// Lets the lanes of a batch be sent again.
+    pub(super) fn done(&mut self, batch: &SendBatch) {
+        batch.lanes.iter().for_each(|at| self.lanes[*at].in_flight = 0);
+        self.redivide();
+    }
+
+    /// Returns the items of a batch to the front of their lanes, even beyond the limit.
+    pub(super) fn put_back(&mut self, mut batch: SendBatch, now: Instant) {
+        while let Some(item) = batch.items.pop() {
+            let queued = QueuedItem::new(item, 0);
+            self.bytes += queued.bytes;
+            self.lane_of(&queued).push_front(queued, now);
+        }
+        self.done(&batch);
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const DEADLINE: Duration = Duration::from_secs(5);
-
-    fn item(series: usize, time_ms: i64) -> RemoteItem {
-        let labels = LabelSet::from_pairs([("series", series.to_string())]);
-        RemoteItem {
-            labels,
-            what: RemoteValue::Sample {
-                time_ms: TimestampMs(time_ms),
-                start_ms: TimestampMs(0),
-                value: SampleValue::Float(0.0),
-            },
-        }
-    }
-
-    #[test]
-    fn a_request_waits_until_it_is_full_or_late() {
-        let now = Instant::now();
-        let mut lanes = SendQueue::new(4, 10, 3, DEADLINE);
-        assert_eq!((lanes.due(now), lanes.take(now)), (None, None));
-        assert!(lanes.push(item(1, 1), now));
-        assert_eq!((lanes.due(now), lanes.take(now)), (Some(now + DEADLINE), None));
-        let late = lanes.take(now + DEADLINE).expect("it waited long enough");
-        assert_eq!(late.items, [item(1, 1)]);
-        lanes.done(&late.lanes);
-        (2..6).for_each(|series| assert!(lanes.push(item(series, 1), now)));
-        assert_eq!(lanes.take(now).map_or(0, |batch| batch.items.len()), 3);
-    }
-
-    #[test]
-    fn a_series_is_in_one_request_at_a_time() {
-        let now = Instant::now();
-        let mut lanes = SendQueue::new(4, 10, 2, DEADLINE);
-        (0..5).for_each(|time_ms| assert!(lanes.push(item(1, time_ms), now)));
-        let first = lanes.take(now).expect("it is full");
-        assert_eq!(first.items, [item(1, 0), item(1, 1)]);
-        assert_eq!(lanes.take(now + DEADLINE), None, "its lane is busy");
-        lanes.done(&first.lanes);
-        assert_eq!(lanes.take(now).map(|batch| batch.items), Some(vec![item(1, 2), item(1, 3)]));
-        assert_eq!(lanes.len(), 1);
-    }
-
-    #[test]
-    fn exemplars_stay_with_their_samples() {
-        let now = Instant::now();
-        let mut lanes = SendQueue::new(1, 10, 2, DEADLINE);
-        let exemplar = Exemplar { labels: LabelSet::empty(), value: 1.0, time_ms: TimestampMs(1) };
-        let exemplar = RemoteItem { what: RemoteValue::Exemplar(exemplar), ..item(1, 1) };
-        let all = [item(1, 0), item(1, 1), exemplar.clone(), exemplar, item(1, 2)];
-        all.iter().for_each(|item| assert!(lanes.push(item.clone(), now)));
-        assert_eq!(lanes.take(now).map(|batch| batch.items), Some(all[..4].to_vec()));
-    }
-
-    #[test]
-    fn exemplars_that_come_last_join_their_samples() {
-        let exemplar = |series| {
-            let exemplar = Exemplar { labels: LabelSet::empty(), value: 1.0, time_ms: TimestampMs(1) };
-            RemoteItem { what: RemoteValue::Exemplar(exemplar), ..item(series, 1) }
-        };
-        let mut items = [item(2, 1), item(1, 2), item(1, 1), exemplar(1), exemplar(2)];
-        join_exemplars(&mut items);
-        assert_eq!(items, [item(1, 2), item(1, 1), exemplar(1), item(2, 1), exemplar(2)]);
-    }
-
-    #[test]
-    fn what_finds_no_room_is_refused() {
-        let now = Instant::now();
-        let mut lanes = SendQueue::new(1, 2, 5, DEADLINE);
-        let taken: Vec<bool> = (0..3).map(|time_ms| lanes.push(item(1, time_ms), now)).collect();
-        assert_eq!(taken, [true, true, false]);
-    }
-}
+mod tests;

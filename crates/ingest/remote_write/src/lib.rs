@@ -9,14 +9,17 @@
 //! 3. A request is retried until the receiver gives a final answer (`send`). Samples that find the queue full meanwhile
 //!    are dropped and counted.
 //!
-//! Queue settings and metrics are Prometheus's. Samples wait in memory alone: an outage of the receiver loses
-//! the samples beyond the queue's capacity, and a restart loses the whole queue.
+//! Queue settings and metrics are Prometheus's, but memory limits the queue. A `reload` keeps it, and a restart loses it.
+//! See `docs/decisions/0083-remote-write-queue.md`.
 
 mod encode;
+mod endpoint;
 mod forward;
+mod inflow;
 mod lanes;
 mod metrics;
 mod receiver;
+mod reload;
 mod send;
 
 use std::sync::{Arc, OnceLock};
@@ -28,9 +31,10 @@ use selection::ExternalLabels;
 use service::ServiceContext;
 use tokio_util::sync::CancellationToken;
 
+use endpoint::RemoteEndpoint;
 pub use forward::ForwardingAppender;
 pub use lanes::{RemoteItem, RemoteValue};
-use metrics::RemoteMetrics;
+use metrics::{RemoteLabel, RemoteMetrics};
 use receiver::RemoteReceiver;
 
 /// Invalid configuration of a receiver.
@@ -51,6 +55,8 @@ pub struct RemoteReceivers {
     running: RwLock<Vec<RunningReceiver>>,
     /// `None` for no external labels.
     external: Option<Box<dyn Fn() -> ExternalLabels + Send + Sync>>,
+    /// The memory of all queues together; each gets an equal part.
+    memory_bytes: usize,
 }
 
 #[derive(Clone)]
@@ -60,38 +66,56 @@ struct RunningReceiver {
     stop: CancellationToken,
 }
 
-impl RunningReceiver {
-    fn is_one_of(&self, others: &[Self]) -> bool {
-        others.iter().any(|other| Arc::ptr_eq(&self.receiver, &other.receiver))
-    }
-}
-
 impl RemoteReceivers {
-    /// Creates them without a receiver. `external` returns the labels in force; it is asked at each push.
-    pub fn new(external: impl Fn() -> ExternalLabels + Send + Sync + 'static) -> Self {
-        Self { external: Some(Box::new(external)), ..Self::default() }
+    /// Creates them without a receiver. Their queues share `memory_bytes`. `external` returns the labels in force; it is asked
+    /// at each push.
+    pub fn new(memory_bytes: usize, external: impl Fn() -> ExternalLabels + Send + Sync + 'static) -> Self {
+        Self { external: Some(Box::new(external)), memory_bytes, ..Self::default() }
     }
 
-    /// Sets the receivers. Unchanged receivers continue undisturbed; removed ones get a short time to flush
-    /// their queues.
+    /// Sets the receivers. Changed ones keep their queues; removed ones get a short time to flush them.
     ///
     /// # Errors
     /// When the configuration of a receiver is invalid. Then nothing changes.
     pub fn set(&self, context: &ServiceContext, configs: &[RemoteWrite]) -> Result<(), RemoteWriteError> {
         let mut running = self.running.write();
-        let make = |config: &RemoteWrite| {
-            if let Some(same) = running.iter().find(|one| one.receiver.is_for(config)) {
-                return Ok(same.clone());
-            }
-            let metrics = self.metrics.get_or_init(|| context.metrics().register(RemoteMetrics::register));
-            let receiver = Arc::new(RemoteReceiver::new(config.clone(), metrics)?);
-            Ok(RunningReceiver { receiver, stop: context.shutdown().child_token() })
-        };
-        let wanted = configs.iter().map(make).collect::<Result<Vec<_>, RemoteWriteError>>()?;
-        for new in wanted.iter().filter(|one| !one.is_one_of(&running)) {
-            context.spawn("remote write", Arc::clone(&new.receiver).run(new.stop.clone()));
+        if running.is_empty() && configs.is_empty() {
+            return Ok(());
         }
-        running.iter().filter(|one| !one.is_one_of(&wanted)).for_each(|gone| gone.stop.cancel());
+        let metrics = self.metrics.get_or_init(|| context.metrics().register(RemoteMetrics::register));
+        let old: Vec<RemoteWrite> =
+            running.iter().map(|one| one.receiver.endpoint().config.clone()).collect();
+        let predecessors = reload::predecessors(&old, configs);
+        let mut endpoints = Vec::new();
+        for (config, predecessor) in configs.iter().zip(&predecessors) {
+            endpoints.push(match predecessor.filter(|index| old[*index] == *config) {
+                Some(index) => running[index].receiver.endpoint(),
+                None => Arc::new(RemoteEndpoint::new(config.clone(), metrics)?),
+            });
+        }
+        let memory_bytes = self.memory_bytes / configs.len().max(1);
+        let mut wanted = Vec::new();
+        for (endpoint, predecessor) in endpoints.into_iter().zip(&predecessors) {
+            if let Some(index) = *predecessor {
+                running[index].receiver.configure(endpoint, memory_bytes);
+                wanted.push(running[index].clone());
+            } else {
+                let receiver = Arc::new(RemoteReceiver::new(endpoint, memory_bytes));
+                let stop = context.shutdown().child_token();
+                context.spawn("remote write", Arc::clone(&receiver).run(stop.clone()));
+                wanted.push(RunningReceiver { receiver, stop });
+            }
+        }
+        let labels: Vec<RemoteLabel> = configs.iter().map(RemoteLabel::from_config).collect();
+        for (index, config) in old.iter().enumerate() {
+            if !predecessors.contains(&Some(index)) {
+                running[index].stop.cancel();
+            }
+            let label = RemoteLabel::from_config(config);
+            if !labels.contains(&label) {
+                metrics.remove_gauges(&label);
+            }
+        }
         *running = wanted;
         Ok(())
     }

@@ -19,6 +19,10 @@ const SCRAPED_SERIES_PERCENT: u64 = 25;
 const SCRAPED_BODIES_PERCENT: u64 = 15;
 /// Twice the largest body; more would only serve targets that never end their answer.
 const SCRAPED_BODIES_BYTES_MAX: u64 = 1 << 30;
+/// The memory limit of the queues of remote write, in percent. They are nearly empty while the receivers are healthy.
+const REMOTE_WRITE_PERCENT: u64 = 10;
+/// The same in an agent, which has no other copy of its samples, and no heads or queries.
+const AGENT_REMOTE_WRITE_PERCENT: u64 = 30;
 /// The default memory limit of a gateway's caches, in percent: with that of queries it leaves a fifth.
 const GATEWAY_CACHES_PERCENT: u64 = 40;
 /// The same beside heads in one process.
@@ -45,6 +49,11 @@ pub(crate) fn for_scraped_series_bytes(is_alone: bool) -> u64 {
 /// Returns the memory limit of the bodies that a scraper receives.
 pub(crate) fn for_scraped_bodies_bytes() -> u64 {
     share_bytes(SCRAPED_BODIES_PERCENT).min(SCRAPED_BODIES_BYTES_MAX)
+}
+
+/// Returns the memory limit of all queues of remote write together.
+pub(crate) fn for_remote_write_bytes(is_agent: bool) -> u64 {
+    share_bytes(if is_agent { AGENT_REMOTE_WRITE_PERCENT } else { REMOTE_WRITE_PERCENT })
 }
 
 /// Returns the default memory limit of a gateway's indexes and pages together.

@@ -315,7 +315,9 @@ impl RoleBuilder<'_> {
             return Ok(Arc::clone(known));
         }
         let session = self.lent_session();
-        let remotes = Arc::new(RemoteReceivers::new(move || session::external_labels(&session.state())));
+        let memory_bytes = crate::memory::for_remote_write_bytes(self.settings.is_agent) as usize;
+        let external = move || session::external_labels(&session.state());
+        let remotes = Arc::new(RemoteReceivers::new(memory_bytes, external));
         let set = remotes.set(self.context, &self.settings.config.remote_write);
         set.map_err(|error| FatalError::usage(format!("remote_write: {error}")))?;
         self.reloaded().remotes = Some(Arc::clone(&remotes));

@@ -13,11 +13,12 @@ use session::ClusterSession;
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The counters of samples that are not stored or not forwarded, each with the labels of those of its series that are no loss.
-const LOST_SAMPLES: [(&str, &[&str]); 5] = [
+const LOST_SAMPLES: [(&str, &[&str]); 6] = [
     ("norn_ingester_samples_total", &["result=\"accepted\"", "result=\"duplicate\""]),
     ("norn_push_samples_refused_total", &["reason=\"ha_standby\""]),
     ("norn_querier_pushes_refused_total", &[]),
     ("norn_scraper_samples_dropped_total", &[]),
+    ("prometheus_remote_storage_samples_dropped_total", &[]),
     ("prometheus_remote_storage_samples_failed_total", &[]),
 ];
 /// How many checks back losses are counted: two minutes.
@@ -148,6 +149,13 @@ mod tests {
         assert_eq!(lack_of_space(9 << 20, 100 << 20).as_deref(), Some("has 9 of 100 MiB free"));
         assert_eq!(lack_of_space(10 << 20, 100 << 20), None);
         assert_eq!(lack_of_space(50 << 30, 1000 << 30), None);
+    }
+
+    #[test]
+    fn samples_that_remote_write_drops_raise_the_alarm() {
+        let series = "prometheus_remote_storage_samples_dropped_total{remote_name=\"0\"}";
+        let cause = RecentLosses::default().update(&format!("{series} 5000\n"));
+        assert_eq!(cause, Some(format!("{series} rose by 5000 in two minutes")));
     }
 
     #[test]
