@@ -5,6 +5,7 @@ use std::path::Path;
 
 use tests::s3::MemS3;
 
+use crate::harness::relay::{LinkQuality, NetworkRelay};
 use crate::harness::{ApiClient, NornProcess, RemoteWriter, ScrapeTarget, free_ports, now_ms, series, until};
 
 /// Starts a command with `norn.yml`, and does not wait for it.
@@ -145,9 +146,77 @@ async fn an_agent_sends_what_it_scrapes_and_stores_nothing() {
     shows(&centre, "/api/v1/query?query=edge", "\"cluster\":\"spoke\"").await;
     shows(&agent, "/api/v1/targets", &target.address).await;
     shows(&agent, "/api/v1/status/tsdb", "\"numSeries\":0").await;
-    for path in ["/api/v1/query", "/api/v1/write", "/metrics/job/a", "/v1/metrics"] {
+    for path in
+        ["/api/v1/query", "/prometheus/api/v1/query", "/api/v1/write", "/metrics/job/a", "/v1/metrics"]
+    {
         assert_eq!(agent.api().post(path, &[]).await.expect("an answer").0, 422, "{path}");
     }
     assert_eq!(reload(&agent, dir.path(), &format!("{text}rule_files: [a]")).await, 500);
     assert_eq!(reload(&agent, dir.path(), "").await, 500);
+}
+
+#[tokio::test]
+async fn what_an_agent_queued_in_an_outage_arrives_after_a_reload() {
+    let centre_dir = configured("");
+    let centre = start(centre_dir.path(), "standalone", &[]);
+    let broken = NetworkRelay::start(&centre.address).await;
+    broken.set(LinkQuality::Cut);
+    let page: String = (0..500).map(|pod| format!("edge{{pod=\"{pod}\"}} 1\n")).collect();
+    let target = ScrapeTarget::start(&page).await;
+    let text = format!(
+        "global: {{scrape_interval: 1s}}\n\
+         scrape_configs: [{{job_name: a, static_configs: [{{targets: ['{}']}}]}}]\n\
+         remote_write: [{{url: 'http://{}/api/v1/write', queue_config: {{capacity: 10, max_shards: 1, max_samples_per_send: 50}}}}]\n",
+        target.address, broken.address
+    );
+    let dir = configured(&text);
+    let mut agent = start(dir.path(), "standalone", &["--agent"]);
+    agent.ready().await;
+    until("a queue with a scrape, and a request that fails", async || {
+        let (_, metrics) = agent.api().get("/metrics").await?;
+        let value = |name| {
+            let line = metrics.lines().find(|line| line.starts_with(name));
+            line.and_then(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).unwrap_or(0)
+        };
+        let is_queued = value("prometheus_remote_storage_samples_pending") >= 450
+            && value("prometheus_remote_storage_samples_retried_total") > 0
+            && value("norn_remote_write_queue_remaining_seconds") >= 600;
+        if is_queued { Ok(()) } else { Err(metrics) }
+    })
+    .await;
+    // Without the job, only what was queued can arrive.
+    let repaired = format!(
+        "remote_write: [{{url: 'http://{}/api/v1/write', queue_config: {{max_shards: 3, batch_send_deadline: 100ms}}}}]\n",
+        centre.address
+    );
+    assert_eq!(reload(&agent, dir.path(), &repaired).await, 200);
+    until("every sample of each scrape", async || {
+        let query = "sum(count_over_time(edge[5m])) / sum(sum_over_time(up[5m]))";
+        let found = centre.api().instant(query, None).await?;
+        if found.first().is_some_and(|(_, per_scrape)| *per_scrape == 500.0) {
+            Ok(())
+        } else {
+            Err(format!("{found:?}"))
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_reload_fails_if_it_cannot_put_an_access_file_into_force() {
+    let dir = configured("");
+    fs::write(dir.path().join("access.yml"), "grants: [{anonymous: true, tenants: all, may: [read, admin]}]")
+        .expect("a file");
+    let protected = "norn: {access_file: access.yml}";
+    let mut norn = start(dir.path(), "standalone", &[]);
+    norn.ready().await;
+    assert_eq!(reload(&norn, dir.path(), protected).await, 500);
+    shows(&norn, "/metrics", "prometheus_config_last_reload_successful 0").await;
+    norn.kill();
+    let mut norn = start(dir.path(), "standalone", &[]);
+    norn.ready().await;
+    assert_eq!(reload(&norn, dir.path(), protected).await, 200);
+    assert_eq!(reload(&norn, dir.path(), "norn: {access_file: other.yml}").await, 500);
+    fs::write(dir.path().join("access.yml"), "grants: []").expect("a file");
+    assert_eq!(reload(&norn, dir.path(), protected).await, 500);
 }

@@ -144,6 +144,12 @@ fn tenants(raw: &FileKeys, faults: &mut ConfigFaults) -> Tenants {
         default_limits: limits(raw.default_limits.as_ref(), &root.key("default_limits"), faults),
         ..Tenants::default()
     };
+    if raw.label.as_ref().is_some_and(|label| label.value.is_empty()) {
+        faults.add(
+            &root.key("label"),
+            "is empty: name the label that tenants own, or remove the key for namespace",
+        );
+    }
     if tenants.label.starts_with("__") {
         faults.add(&root.key("label"), "names that begin with __ are reserved: write one like namespace");
     }
@@ -154,6 +160,12 @@ fn tenants(raw: &FileKeys, faults: &mut ConfigFaults) -> Tenants {
         keys.report(&place, faults);
         if !is_tenant_name(name) {
             faults.add(&place, format!("is not the name of a tenant, {NAME_RULE}"));
+        }
+        if keys.values.as_ref().is_some_and(Vec::is_empty) {
+            faults.add(
+                &place.key("values"),
+                "is empty: list some, or remove the key so that the tenant owns its name",
+            );
         }
         let values = Some(texts(keys.values))
             .filter(|values| !values.is_empty())

@@ -265,7 +265,7 @@ pub(crate) fn build(
         ha_pairs: raw.ha_pairs.map(|raw| ha_pairs::build(raw, &place.key("ha_pairs"), faults)),
         operator,
         counts_usage: raw.usage.unwrap_or_default(),
-        access_file: text(raw.access_file).map(|path| base_dir.join(path)),
+        access_file: protecting_file(raw.access_file, &place.key("access_file"), base_dir, faults),
         alertmanager_file: text(alertmanager.config_file).map(|path| base_dir.join(path)),
         cluster: cluster::build(raw.cluster.unwrap_or_default(), &place.key("cluster"), base_dir, faults),
         node: node(raw.node.unwrap_or_default(), &place.key("node"), faults),
@@ -373,6 +373,22 @@ fn given(value: Option<SpannedText>) -> Option<SpannedText> {
 
 pub(crate) fn text(value: Option<SpannedText>) -> Option<String> {
     given(value).map(|value| value.value)
+}
+
+/// Reads the name of a file without which something is open to all. An empty name is a fault, since it usually comes from a
+/// template's unset variable.
+fn protecting_file(
+    value: Option<SpannedText>,
+    place: &KeyPath,
+    base_dir: &Path,
+    faults: &mut ConfigFaults,
+) -> Option<PathBuf> {
+    let name = value?;
+    if name.value.trim().is_empty() {
+        faults.at(place, &name, "is empty: name a file, or remove the key to run without this protection");
+        return None;
+    }
+    Some(base_dir.join(name.value))
 }
 
 /// Checks a count, which must be at least one.

@@ -4,6 +4,7 @@
 //! says which keys a reload applies, and [`report`] tells the operator of the others. The Alertmanager of this process has a file
 //! of its own, which is reloaded at the same times.
 
+mod access_file;
 mod alertmanager;
 mod report;
 mod unapplied;
@@ -30,6 +31,7 @@ use tokio_util::sync::CancellationToken;
 use tracer::SpanExporter;
 use tracing::{error, info};
 
+use self::access_file::AccessFileInForce;
 use self::alertmanager::AlertmanagerFile;
 use self::report::SettingsReport;
 use crate::cli::LogLevel;
@@ -81,6 +83,7 @@ pub(crate) struct ConfigReloader {
     node_file: Option<PathBuf>,
     launcher_jobs: Option<PathBuf>,
     is_agent: bool,
+    access_file: AccessFileInForce,
     alertmanager: Option<AlertmanagerFile>,
     /// Global settings currently in effect.
     global: ScrapeDefaults,
@@ -129,6 +132,7 @@ pub(crate) fn prepare(
         node_file: settings.node_file.clone(),
         launcher_jobs: settings.launcher_jobs.clone(),
         is_agent: settings.is_agent,
+        access_file: AccessFileInForce::from_config(&settings.config),
         alertmanager,
         global: settings.config.global.clone(),
         jobs: settings.config.scrape_configs.clone(),
@@ -231,7 +235,7 @@ impl ConfigReloader {
         match alertmanager {
             Some(outcome) if self.file.is_none() => outcome,
             // Each file is applied if it is valid, even if the other one is not.
-            outcome => self.reload_own().and(outcome.unwrap_or(Ok(()))),
+            outcome => self.reload_own().and(outcome.unwrap_or(Ok(()))).and(self.access_file.check_content()),
         }
     }
 
@@ -253,6 +257,7 @@ impl ConfigReloader {
         }
         let added = settings::launcher_jobs::add(&mut config, self.launcher_jobs.as_deref());
         added.map_err(|fault| fault.to_string())?;
+        self.access_file.check_name(&config)?;
         if self.is_agent {
             crate::agent::check(&config)?;
         }

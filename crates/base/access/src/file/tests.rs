@@ -19,6 +19,8 @@ fn faults_name_their_place_and_remedy() {
         (String::new(), "grants: missing"),
         (format!("lable: a\n{GRANT}"), "did you mean \"label\"?"),
         (format!("label: cluster\n{GRANT}"), "is an external label"),
+        (format!("label:\n{GRANT}"), "label: is empty"),
+        (format!("tenants: {{a: {{values: []}}}}\n{GRANT}"), "values: is empty"),
         (format!("label: __name__\n{GRANT}"), "reserved"),
         (
             format!("tenants: {{a: {{values: [x]}}, b: {{values: [x]}}}}\n{GRANT}"),

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use model::labels::quote;
 
-use super::{HostPart, SHARDS_MAX, check_address, count, given, text};
+use super::{HostPart, SHARDS_MAX, check_address, count, given, protecting_file, text};
 use crate::check::{ConfigFaults, KeyPath, SpannedText};
 use crate::schema::{Section, Spanned};
 use crate::section;
@@ -119,7 +119,7 @@ pub(super) fn build(
             .duration(&place.key("raise_level_after"), raw.raise_level_after.as_ref()),
         split_series: raw.split_series.and_then(|series| series.value),
         forgets_former_labels: raw.forget_former_labels.unwrap_or(false),
-        key_file: text(raw.key_file).map(|path| base_dir.join(path)),
+        key_file: protecting_file(raw.key_file, &place.key("key_file"), base_dir, faults),
         tls: raw.tls.and_then(|tls| cluster_tls(tls, &place.key("tls"), base_dir, faults)),
     }
 }

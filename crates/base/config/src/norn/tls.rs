@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::text;
+use super::{protecting_file, text};
 use crate::check::{ConfigFaults, KeyPath, SpannedText};
 use crate::schema::Section;
 use crate::section;
@@ -85,12 +85,13 @@ pub(super) fn listener(
 ) -> Option<ListenerTls> {
     let raw = raw?;
     raw.report(place, faults);
-    if raw.cert_file.is_none() && raw.key_file.is_none() {
+    if text(raw.cert_file.clone()).is_none() && text(raw.key_file.clone()).is_none() {
         faults.add(&place.key("cert_file"), "missing: name a file in PEM");
     }
     let (certificate_file, private_key_file) =
         identity(raw.cert_file, raw.key_file, place, base_dir, faults)?;
-    let client_authorities_file = file(raw.client_ca_file, base_dir);
+    let client_authorities_file =
+        protecting_file(raw.client_ca_file, &place.key("client_ca_file"), base_dir, faults);
     Some(ListenerTls { certificate_file, private_key_file, client_authorities_file })
 }
 

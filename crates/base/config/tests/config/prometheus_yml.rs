@@ -22,6 +22,25 @@ fn faults(text: &str) -> Vec<String> {
 }
 
 #[test]
+fn an_empty_access_setting_is_a_fault() {
+    for (keys, place) in [
+        ("access_file: EMPTY", "norn.access_file"),
+        ("cluster: {key_file: EMPTY}", "norn.cluster.key_file"),
+        ("global: {tls: {cert_file: EMPTY, key_file: EMPTY}}", "norn.global.tls.cert_file"),
+        (
+            "global: {tls: {cert_file: a, key_file: b, client_ca_file: EMPTY}}",
+            "norn.global.tls.client_ca_file",
+        ),
+    ] {
+        for empty in ["", "''", "null"] {
+            let text = format!("norn:\n  {}\n", keys.replace("EMPTY", empty));
+            let found = faults(&text);
+            assert!(found.iter().any(|fault| fault.contains(place)), "{text}: {found:?}");
+        }
+    }
+}
+
+#[test]
 fn the_file_that_comes_with_prometheus_is_accepted() {
     let config = parse(
         r#"# my global config
