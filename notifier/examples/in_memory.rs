@@ -22,8 +22,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let setup = NotifierSetup::read(Path::new(file), &|name| std::env::var(name).ok())?;
     let context = ServiceContext::new("alertmanager");
     let listener = TcpListener::bind(("127.0.0.1", port.parse()?)).await?;
-    let config =
-        NotifierConfig { external_url: format!("http://127.0.0.1:{port}"), version: "example".to_owned() };
+    let config = NotifierConfig {
+        external_url: format!("http://127.0.0.1:{port}"),
+        version: "example".to_owned(),
+        tenants: None,
+    };
     let notifier = NotifierRole::new(config, &context, Arc::new(MemoryBook::default()), setup);
     let router =
         base_routes(&context).merge(notifier.http_routes()).merge(notifier.retired_routes()).into_router();

@@ -23,6 +23,7 @@ use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode, Uri, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
+use discovery::FollowedTenants;
 use jiff::Timestamp;
 use model::TimestampMs;
 use parking_lot::Mutex;
@@ -50,6 +51,7 @@ pub(crate) struct AlertmanagerApi {
     pub(crate) book: Arc<dyn NotifierBook>,
     pub(crate) view: watch::Receiver<BookView>,
     pub(crate) setup: watch::Receiver<Arc<NotifierSetup>>,
+    pub(crate) tenants: FollowedTenants,
     pub(crate) external_url: String,
     pub(crate) version: String,
     pub(crate) started_at: TimestampMs,
@@ -75,7 +77,7 @@ impl AlertmanagerApi {
     fn snapshot(&self) -> (NotifierSnapshot, Arc<SilenceIndex>) {
         let (view, silences) = self.indexed_view();
         let setup = Arc::clone(&self.setup.borrow());
-        (NotifierSnapshot::new(view, setup, TimestampMs::now()), silences)
+        (NotifierSnapshot::new(view, setup, &self.tenants, TimestampMs::now()), silences)
     }
 
     /// Returns the present view with its silences. Compiles new patterns: not for the async threads.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alertmanager::{LastSteps, SilenceIndex};
-use discovery::OperatorFollower;
+use discovery::{FollowedTenants, OperatorFollower};
 use model::TimestampMs;
 use route_table::RouteTable;
 use service::{BlockingLimit, ServiceContext};
@@ -34,6 +34,8 @@ pub struct NotifierConfig {
     pub external_url: String,
     /// The release of this program.
     pub version: String,
+    /// The tenants of the access file, who cannot inhibit one another's alerts.
+    pub tenants: FollowedTenants,
 }
 
 /// One replica of the built-in Alertmanager.
@@ -75,6 +77,7 @@ impl NotifierRole {
             book: Arc::clone(&self.book),
             view: self.book.follow(),
             setup: self.setup.subscribe(),
+            tenants: self.config.tenants.clone(),
             external_url: self.config.external_url.clone(),
             version: self.config.version.clone(),
             started_at: self.started_at,
@@ -95,6 +98,7 @@ impl NotifierRole {
         let worker = NotifierWorker {
             book: Arc::clone(&self.book),
             setup: self.setup.subscribe(),
+            tenants: self.config.tenants.clone(),
             external_url: self.config.external_url.clone(),
             metrics: self.metrics.clone(),
             log_writer: LogWriter::new(Arc::clone(&self.book)),

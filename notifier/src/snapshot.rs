@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
-use alertmanager::{LastSteps, PlannerInput, PostedAlert, SilenceIndex};
-use model::TimestampMs;
+use access::Tenants;
+use alertmanager::{AlertOwners, LastSteps, PlannerInput, PostedAlert, SilenceIndex};
+use discovery::FollowedTenants;
+use model::{LabelSet, TimestampMs};
 
 use crate::book::BookView;
 use crate::setup::NotifierSetup;
@@ -15,10 +17,26 @@ pub(crate) struct NotifierSnapshot {
     pub(crate) now: TimestampMs,
     /// Among alerts with the same labels, a firing one wins, and then one from the cluster's own rules.
     pub(crate) alerts: Vec<Arc<PostedAlert>>,
+    /// `None` without an access file.
+    owners: Option<TenantOwners>,
+}
+
+#[derive(Debug)]
+struct TenantOwners(Arc<Tenants>);
+
+impl AlertOwners for TenantOwners {
+    fn owner<'a>(&'a self, labels: &'a LabelSet) -> Option<&'a str> {
+        self.0.alert_owner(labels.get(self.0.label()))
+    }
 }
 
 impl NotifierSnapshot {
-    pub(crate) fn new(view: BookView, setup: Arc<NotifierSetup>, now: TimestampMs) -> Self {
+    pub(crate) fn new(
+        view: BookView,
+        setup: Arc<NotifierSetup>,
+        tenants: &FollowedTenants,
+        now: TimestampMs,
+    ) -> Self {
         let (over, firing): (Vec<_>, Vec<_>) = view.ruled.iter().partition(|alert| alert.is_resolved(now));
         let mut all: Vec<&Arc<PostedAlert>> =
             over.into_iter().chain(view.state.alerts()).chain(firing).collect();
@@ -26,7 +44,8 @@ impl NotifierSnapshot {
         all.sort_by(|left, right| left.labels.cmp(&right.labels));
         let same = all.chunk_by(|left, right| left.labels == right.labels);
         let alerts = same.filter_map(|same| same.last().copied().cloned()).collect();
-        Self { view, setup, now, alerts }
+        let owners = tenants.as_ref().map(|tenants| TenantOwners(Arc::clone(&tenants.borrow())));
+        Self { view, setup, now, alerts, owners }
     }
 
     /// Calls a function with the inputs of a plan.
@@ -43,6 +62,7 @@ impl NotifierSnapshot {
             state: &self.view.state,
             silences,
             alerts: &alerts,
+            owners: self.owners.as_ref().map(|owners| owners as _),
             steps,
             now: self.now,
         })

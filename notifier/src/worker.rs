@@ -11,6 +11,7 @@ use alertmanager::receivers::DeliveryVerdict;
 use alertmanager::{
     AlertmanagerCommand, LastSteps, LogEntry, LogKey, PostedAlert, SilenceIndex, SilenceState, plan,
 };
+use discovery::FollowedTenants;
 use model::{LabelSet, TimestampMs};
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
@@ -38,6 +39,7 @@ pub(crate) type FailureReasons = Arc<DeliveryReport>;
 pub(crate) struct NotifierWorker {
     pub(crate) book: Arc<dyn NotifierBook>,
     pub(crate) setup: watch::Receiver<Arc<NotifierSetup>>,
+    pub(crate) tenants: FollowedTenants,
     pub(crate) external_url: String,
     pub(crate) metrics: NotifierMetrics,
     pub(crate) log_writer: Arc<LogWriter>,
@@ -195,6 +197,7 @@ impl NotifierWorker {
         let mut silences = std::mem::take(&mut self.silences);
         let mut steps = std::mem::take(&mut self.steps);
         let mut queues = std::mem::take(&mut self.queues);
+        let tenants = self.tenants.clone();
         let filled_at = Instant::now();
         let unlogged: Vec<(LogKey, LogEntry)> = self.unlogged.clone().into_iter().collect();
         let planned = service::blocking(move || {
@@ -203,7 +206,7 @@ impl NotifierWorker {
                 let _ = Arc::make_mut(&mut view.state).apply(AlertmanagerCommand::Log(unlogged));
             }
             silences.refresh(&view.state);
-            let snapshot = NotifierSnapshot::new(view, setup, now);
+            let snapshot = NotifierSnapshot::new(view, setup, &tenants, now);
             let plan = snapshot.look(&silences, &steps, plan);
             steps.note(&plan);
             let round = Arc::new(PlannedRound { snapshot, plan });

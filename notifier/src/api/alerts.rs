@@ -77,7 +77,7 @@ fn listed(api: &AlertmanagerApi, caller: Caller, parameters: &QueryParameters) -
     let filter = AlertFilter::read(caller, parameters)?;
     let (snapshot, silences) = api.snapshot();
     let mut found = snapshot.look(&silences, &LastSteps::default(), |look| {
-        let inhibitors = InhibitionIndex::new(&look.config.inhibit_rules, look.alerts);
+        let inhibitors = InhibitionIndex::new(&look.config.inhibit_rules, look.alerts, look.owners);
         let hiding = HidingState { silences: &silences, inhibitors, at: look.now };
         let mut found: Vec<(AlertFingerprint, Value)> = Vec::new();
         for alert in look.alerts {

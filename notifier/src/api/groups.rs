@@ -43,7 +43,7 @@ fn groups(
     with_muted: bool,
     external_url: &str,
 ) -> Vec<Value> {
-    let inhibitors = InhibitionIndex::new(&look.config.inhibit_rules, look.alerts);
+    let inhibitors = InhibitionIndex::new(&look.config.inhibit_rules, look.alerts, look.owners);
     let hiding = HidingState { silences: look.silences, inhibitors, at: look.now };
     let mut found = Vec::new();
     let mut receivers: HashMap<usize, Vec<&str>> = HashMap::new();

@@ -13,13 +13,17 @@ use super::{AlertmanagerApi, answer, time};
 
 /// The release whose API this is; `amtool` warns when it is not its own.
 const ALERTMANAGER_VERSION: &str = "0.34.0";
+/// The configuration for callers without the right `admin`. Grafana's alerting pages fail unless it has a route with a receiver.
+const HIDDEN_CONFIG: &str =
+    "route:\n  receiver: hidden-without-admin\nreceivers:\n- name: hidden-without-admin\n";
 
 pub(super) async fn status(
     State(api): State<Arc<AlertmanagerApi>>,
     ApiCaller(caller): ApiCaller,
 ) -> Response {
     // Clients ask for the version, so everybody gets the rest.
-    let original = if caller.is_admin() { api.setup.borrow().config.shown.clone() } else { String::new() };
+    let original =
+        if caller.is_admin() { api.setup.borrow().config.shown.clone() } else { HIDDEN_CONFIG.to_owned() };
     answer(&json!({
         // There is no gossip: replicas agree by the book.
         "cluster": { "peers": [], "status": "disabled" },

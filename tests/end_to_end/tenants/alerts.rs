@@ -7,7 +7,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use super::{TenantClient, configure, start_standalone};
-use crate::harness::until;
+use crate::harness::{InboxAnswers, WebhookInbox, until};
 use crate::real_programs::{ALERTMANAGER, required_path};
 
 /// Silences an alert until the year 2100, and returns the id.
@@ -66,6 +66,57 @@ async fn amtool_of_one_tenant_cannot_touch_the_silence_of_another() {
         let active: Vec<_> =
             alerts.as_array().into_iter().flatten().map(|alert| &alert["labels"]["namespace"]).collect();
         if active == ["zebra"] { Ok(()) } else { Err(alerts.to_string()) }
+    })
+    .await;
+}
+
+async fn post_alert(client: &TenantClient, labels: Value) {
+    until("an accepted alert", async || {
+        let (status, text) = client.api.post_json("/api/v2/alerts", &json!([{"labels": labels}])).await?;
+        if status == 200 { Ok(()) } else { Err(text) }
+    })
+    .await;
+}
+
+/// Returns the first failure of a notification that a caller sees.
+async fn first_failure(client: &TenantClient) -> String {
+    until("a failed notification", async || {
+        let plan = client.api.json("/api/v2/alerts/plan").await?;
+        plan["groups"][0]["failures"][0]["reason"].as_str().map(str::to_owned).ok_or_else(|| plan.to_string())
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_tenant_sees_its_failed_notification_and_only_the_platform_inhibits_others() {
+    let dir = tempfile::tempdir().expect("a directory");
+    configure(dir.path(), "", "", "");
+    let pager = WebhookInbox::start().await;
+    pager.answer(InboxAnswers::Fails);
+    let routes = json!({
+        "route": {"receiver": "pager", "group_by": ["alertname"], "group_wait": "0s", "group_interval": "1s"},
+        "receivers": [{"name": "pager", "webhook_configs": [{"url": format!("http://{}/", pager.address)}]}],
+        "inhibit_rules": [{"source_matchers": ["severity=critical"], "target_matchers": ["severity=warning"]}],
+    });
+    fs::write(dir.path().join("alertmanager.yml"), routes.to_string()).expect("a file");
+    let norn = start_standalone(dir.path()).await;
+    let [own, other, root] = TenantClient::all(&norn.address);
+    post_alert(&other, json!({"alertname": "Down", "severity": "critical"})).await;
+    post_alert(&own, json!({"alertname": "Down", "severity": "warning"})).await;
+    until("one notification with both alerts", async || {
+        let has_both = pager.got().iter().any(|request| request.body["alerts"][1].is_object());
+        if has_both { Ok(()) } else { Err(format!("{:?}", pager.got())) }
+    })
+    .await;
+    assert!(first_failure(&own).await.contains("hidden"));
+    assert!(!first_failure(&root).await.contains("hidden"));
+
+    let alerts = own.api.json("/api/v2/alerts").await.expect("its alerts");
+    assert_eq!(alerts[0]["status"]["state"], "active", "{alerts}");
+    post_alert(&root, json!({"alertname": "NodeDown", "severity": "critical"})).await;
+    until("the platform to inhibit the warning", async || {
+        let alerts = own.api.json("/api/v2/alerts").await?;
+        if alerts[0]["status"]["state"] == "suppressed" { Ok(()) } else { Err(alerts.to_string()) }
     })
     .await;
 }

@@ -2,22 +2,34 @@
 //!
 //! For each rule the alerts that can hide others are found once, by the labels that both must share, and ordered in time; each of the
 //! others is then one look-up and one binary search.
+//!
+//! With tenants, an alert hides only alerts of its own tenant. The platform's alerts may hide all.
 
 use std::collections::{BTreeSet, HashMap};
+use std::fmt::Debug;
 
 use model::{LabelSet, TimestampMs};
 
 use crate::alert::{AlertFingerprint, PostedAlert};
 use crate::file::{AlertMatcher, InhibitRule};
 
+/// Says which tenant an alert belongs to.
+pub trait AlertOwners: Debug {
+    /// Returns the tenant of an alert; `None` if the alert is the platform's.
+    fn owner<'a>(&'a self, labels: &'a LabelSet) -> Option<&'a str>;
+}
+
 /// The alerts that hide others, rule by rule.
 #[derive(Debug)]
 pub struct InhibitionIndex<'a> {
     rules: Vec<(&'a InhibitRule, ByEqual<'a>)>,
+    owners: Option<&'a dyn AlertOwners>,
 }
 
 /// The alerts that can hide others, by the values of the labels that both must share.
-type ByEqual<'a> = HashMap<Vec<&'a str>, InhibitingAlerts>;
+type ByEqual<'a> = HashMap<Vec<&'a str>, ByOwner<'a>>;
+/// The same by tenant; `None` is the platform.
+type ByOwner<'a> = HashMap<Option<&'a str>, InhibitingAlerts>;
 
 #[derive(Debug)]
 struct InhibitingAlerts {
@@ -33,32 +45,41 @@ struct InhibitingAlerts {
 struct InhibitorTimeline(Vec<(TimestampMs, Option<AlertFingerprint>)>);
 
 impl<'a> InhibitionIndex<'a> {
-    /// Finds the alerts that hide others.
-    pub fn new(rules: &'a [InhibitRule], alerts: &[&'a PostedAlert]) -> Self {
-        let of_rule = |rule: &'a InhibitRule| {
-            let mut sources: HashMap<Vec<&'a str>, Vec<&'a PostedAlert>> = HashMap::new();
+    /// Finds the alerts that hide others. Without `owners`, all alerts are the platform's.
+    pub fn new(
+        rules: &'a [InhibitRule],
+        alerts: &[&'a PostedAlert],
+        owners: Option<&'a dyn AlertOwners>,
+    ) -> Self {
+        let mut indexed = Vec::new();
+        for rule in rules {
+            let mut sources: HashMap<_, Vec<&'a PostedAlert>> = HashMap::new();
             for &alert in alerts.iter().filter(|alert| AlertMatcher::all_match(&rule.source, &alert.labels)) {
-                sources.entry(shared(rule, &alert.labels)).or_default().push(alert);
+                let owner = owners.and_then(|owners| owners.owner(&alert.labels));
+                sources.entry((shared(rule, &alert.labels), owner)).or_default().push(alert);
             }
-            let by_equal: ByEqual<'a> = sources
-                .into_iter()
-                .map(|(key, sources)| (key, InhibitingAlerts::new(rule, sources)))
-                .collect();
-            (rule, by_equal)
-        };
-        Self { rules: rules.iter().map(of_rule).collect() }
+            let mut by_equal = ByEqual::new();
+            for ((values, owner), sources) in sources {
+                by_equal.entry(values).or_default().insert(owner, InhibitingAlerts::new(rule, sources));
+            }
+            indexed.push((rule, by_equal));
+        }
+        Self { rules: indexed, owners }
     }
 
     /// Returns an alert that hides one with these labels at a time: that of the first rule, the one with the smallest fingerprint.
     pub fn inhibited_by(&self, labels: &LabelSet, at: TimestampMs) -> Option<AlertFingerprint> {
+        let owner = self.owners.and_then(|owners| owners.owner(labels));
         self.rules.iter().find_map(|(rule, by_equal)| {
-            let inhibitors = by_equal.get(&shared(rule, labels))?;
+            let by_owner = by_equal.get(&shared(rule, labels))?;
             if !AlertMatcher::all_match(&rule.target, labels) {
                 return None;
             }
             let is_source = AlertMatcher::all_match(&rule.source, labels);
-            let timeline = if is_source { &inhibitors.not_targets } else { &inhibitors.all };
-            timeline.smallest_at(at)
+            let allowed = [by_owner.get(&None), by_owner.get(&owner)].into_iter().flatten();
+            let timelines =
+                allowed.map(|sources| if is_source { &sources.not_targets } else { &sources.all });
+            timelines.filter_map(|timeline| timeline.smallest_at(at)).min()
         })
     }
 }
@@ -157,7 +178,7 @@ mod tests {
                 .collect();
             let rules = rules();
             let listed: Vec<&PostedAlert> = alerts.iter().collect();
-            let index = InhibitionIndex::new(&rules, &listed);
+            let index = InhibitionIndex::new(&rules, &listed, None);
             for alert in &alerts {
                 for at in (-1..7).map(TimestampMs) {
                     prop_assert_eq!(index.inhibited_by(&alert.labels, at), expected(&alerts, &alert.labels, at));
@@ -166,12 +187,34 @@ mod tests {
         }
     }
 
+    /// Alerts belong to the tenant that their number names; 0 is the platform.
+    #[derive(Debug)]
+    struct OwnedByNumber;
+
+    impl AlertOwners for OwnedByNumber {
+        fn owner<'a>(&'a self, labels: &'a LabelSet) -> Option<&'a str> {
+            Some(labels.get("number")).filter(|number| *number != "0")
+        }
+    }
+
+    #[test]
+    fn a_tenant_hides_only_its_own_alerts_and_the_platform_hides_all() {
+        let rules = rules();
+        for (owner, expected) in [(0, [true, true, true]), (1, [false, true, false])] {
+            let source = alert("source", owner, 0, 9);
+            let index = InhibitionIndex::new(&rules, &[&source], Some(&OwnedByNumber));
+            let targets = [0, 1, 2].map(|owner| alert("target", owner, 0, 9));
+            let hidden = targets.map(|target| index.inhibited_by(&target.labels, TimestampMs(1)).is_some());
+            assert_eq!(hidden, expected, "a source of {owner}");
+        }
+    }
+
     #[test]
     fn many_sources_hide_many_targets() {
         let sources: Vec<PostedAlert> = (0..10_000).map(|number| alert("source", number, 10, 20)).collect();
         let rules = rules();
         let listed: Vec<&PostedAlert> = sources.iter().collect();
-        let index = InhibitionIndex::new(&rules, &listed);
+        let index = InhibitionIndex::new(&rules, &listed, None);
         let target = alert("target", 0, 0, 30).labels;
         for at in [9, 10, 20].map(TimestampMs) {
             let smallest = expected(&sources, &target, at);

@@ -30,7 +30,7 @@ pub use alert::{AlertAnnotations, AlertFingerprint, PostedAlert};
 pub use calendar::{is_within, muting_intervals};
 pub use command::{AlertmanagerCommand, COMMAND_BYTES_MAX, VERSION};
 pub use error::{InputError, MessageError, StateError};
-pub use inhibition::InhibitionIndex;
+pub use inhibition::{AlertOwners, InhibitionIndex};
 pub use log::{LogEntry, LogKey};
 pub use planner::{
     AlertGroup, AlertStatus, DueNotification, GroupedAlert, LastSteps, NotificationPlan, NotificationReason,

@@ -20,7 +20,7 @@ use self::group::GroupDraft;
 pub use self::steps::LastSteps;
 use crate::alert::{AlertFingerprint, PostedAlert};
 use crate::file::AlertmanagerConfig;
-use crate::inhibition::InhibitionIndex;
+use crate::inhibition::{AlertOwners, InhibitionIndex};
 use crate::log::{LogEntry, LogKey};
 use crate::routing::RoutingTree;
 use crate::silence::SilenceId;
@@ -40,6 +40,8 @@ pub struct PlannerInput<'a> {
     pub silences: &'a SilenceIndex,
     /// All alerts, from any sender; their labels are unique.
     pub alerts: &'a [&'a PostedAlert],
+    /// Which tenants they belong to; `None` without tenants.
+    pub owners: Option<&'a dyn AlertOwners>,
     /// The steps that are already done, as far as the caller knows.
     pub steps: &'a LastSteps,
     /// Time for which to plan.
@@ -159,7 +161,7 @@ pub struct DueNotification {
 
 /// Makes the plan for a time.
 pub fn plan(look: &PlannerInput<'_>) -> NotificationPlan {
-    let inhibitors = InhibitionIndex::new(&look.config.inhibit_rules, look.alerts);
+    let inhibitors = InhibitionIndex::new(&look.config.inhibit_rules, look.alerts, look.owners);
     let mut members: HashMap<(usize, LabelSet), Vec<usize>> = HashMap::new();
     for (place, alert) in look.alerts.iter().enumerate() {
         for route in look.routes.of_alert(&alert.labels) {

@@ -69,6 +69,16 @@ impl Tenants {
         self.owners.get(value).map(String::as_str).or_else(unlisted)
     }
 
+    /// Returns the tenant of an alert with this value of the label, `""` for none; `None` if the alert is the platform's.
+    pub fn alert_owner<'a>(&'a self, value: &'a str) -> Option<&'a str> {
+        let is_platform_namespace = self.label == NAMESPACE_LABEL && self.platform_namespaces.contains(value);
+        if value.is_empty() || is_platform_namespace {
+            return None;
+        }
+        // The rules of a namespace can give alerts a value that no tenant owns.
+        Some(self.owner(value).unwrap_or(value))
+    }
+
     /// Returns the tenant of a namespace: the owner of that value, or with another label also the tenant of that name.
     pub(crate) fn of_namespace<'a>(&'a self, namespace: &'a str) -> Option<&'a str> {
         self.owner(namespace).or((self.label != NAMESPACE_LABEL).then_some(namespace))
@@ -106,6 +116,25 @@ pub(crate) const NAME_RULE: &str = "expected up to 150 letters, digits and !-_.*
 #[cfg(test)]
 mod tests {
     use crate::file::tests::policy;
+
+    #[test]
+    fn only_alerts_without_the_label_or_from_its_namespaces_are_the_platforms() {
+        for (label, value, expected) in [
+            ("namespace", "", None),
+            ("namespace", "monitoring", None),
+            ("namespace", "pay-dev", Some("payments")),
+            ("namespace", "payments", Some("payments")),
+            ("namespace", "no name", Some("no name")),
+            ("tenant_id", "monitoring", Some("monitoring")),
+        ] {
+            let text = format!(
+                "{{label: {label}, platform_namespaces: [monitoring], tenants: {{payments: {{values: [pay, pay-dev]}}}}, \
+                 grants: [{{user: a, tenants: all, may: [read]}}]}}"
+            );
+            let tenants = policy(&text).expect("a valid file").tenants;
+            assert_eq!(tenants.alert_owner(value), expected, "{label} {value}");
+        }
+    }
 
     #[test]
     fn a_namespace_is_confined_to_a_value_of_its_tenant() {

@@ -113,6 +113,7 @@ impl PlannerWorld {
             state: &self.state,
             silences: &self.silences,
             alerts: &alerts,
+            owners: None,
             steps: &self.steps,
             now: TimestampMs(now),
         };
@@ -348,6 +349,7 @@ fn an_end_that_comes_late_for_its_step_is_told_by_the_next_one() {
             state: &world.state,
             silences: &world.silences,
             alerts: &[&over],
+            owners: None,
             steps: &world.steps,
             now: TimestampMs(now),
         })

@@ -97,6 +97,7 @@ fn sent(state: &mut AlertmanagerState, now_ms: i64) -> Vec<Value> {
         state,
         silences: &silences,
         alerts: &alerts,
+        owners: None,
         steps: &steps,
         now,
     };

@@ -39,6 +39,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     let config = NotifierConfig {
         external_url: external_url(&settings.external_url, &builder.place.http_address),
         version: env!("CARGO_PKG_VERSION").to_owned(),
+        tenants: builder.place.admission.tenants(),
     };
     let book = ClusterBook::new(
         session,

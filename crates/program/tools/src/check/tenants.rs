@@ -21,15 +21,9 @@ pub(crate) fn check(config: &Config) -> Result<Vec<String>, String> {
     Ok(policy.warnings)
 }
 
-/// Lists where alerts of one tenant can hide those of another, or be sent together with them.
+/// Lists where alerts of one tenant can be sent together with those of another.
 fn mixes(routing: &AlertmanagerConfig, label: &str) -> Vec<String> {
     let mut found = Vec::new();
-    for (index, rule) in routing.inhibit_rules.iter().enumerate() {
-        let is_apart = rule.equal.iter().any(|name| name == label) || fixes(&rule.source, label);
-        if !is_apart {
-            found.push(format!("inhibit_rules[{index}]: an alert of one tenant can hide those of others: add {label} to equal"));
-        }
-    }
     mixed_routes(&routing.route, "route", label, &mut found);
     found
 }
@@ -63,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn routes_and_inhibitions_without_the_label_are_named() {
+    fn routes_without_the_label_are_named() {
         let text = "
 receivers: [{name: r}]
 route:
@@ -73,13 +67,10 @@ route:
     - {group_by: [alertname]}
     - {matchers: [team=a], routes: [{group_by: [alertname]}]}
     - {matchers: [severity=page]}
-inhibit_rules:
-  - {source_matchers: [severity=page], equal: [team]}
-  - {source_matchers: [severity=page], equal: [alertname]}
 ";
         let sources = ValueSources { base_dir: std::path::Path::new(""), variable: &|_| None };
         let found = mixes(&alertmanager::file::parse(text, sources).expect("a valid file"), "team");
         let places: Vec<_> = found.iter().filter_map(|line| line.split(':').next()).collect();
-        assert_eq!(places, ["inhibit_rules[1]", "route.routes[0].group_by"]);
+        assert_eq!(places, ["route.routes[0].group_by"]);
     }
 }
