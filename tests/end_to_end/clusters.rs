@@ -193,6 +193,10 @@ async fn clusters_are_one_and_a_missing_one_is_named() {
 
     let answer = reqwest::get(format!("{}/api/v1/query?query=up&partial_response=true", api.url())).await;
     assert_eq!(answer.expect("it answers").headers()["cache-control"], "no-store");
+    let url = format!("{}/api/v1/query?query=count(served_total)&partial_response=true", api.url());
+    let answer =
+        reqwest::Client::new().get(url).header("FromAlert", "true").send().await.expect("it answers");
+    assert_eq!(answer.status(), 503, "an alert rule of Grafana gets no partial answer");
 
     world.relays[1].set(LinkQuality::Open(Duration::from_millis(30)));
     until("the cluster again", async || {

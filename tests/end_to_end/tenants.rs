@@ -3,6 +3,7 @@
 mod alerts;
 mod leaks;
 mod limits;
+mod mimir;
 mod operator;
 mod usage;
 mod writes;

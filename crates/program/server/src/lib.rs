@@ -25,6 +25,7 @@ mod guard;
 mod launcher;
 mod listen;
 mod memory;
+mod mimir_prefix;
 mod process;
 mod reload;
 mod request_pool;

@@ -13,11 +13,13 @@ use std::os::fd::AsFd as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use axum::Router;
 use axum::http::StatusCode;
 use block::ObjectStoreConfig;
 use cluster::MemberRole;
 use object_store::ObjectStore;
 use proto::guard::CallGuard;
+use route_table::RouteTable;
 use service::ServiceContext;
 use service::http::HttpSite;
 use tokio::net::TcpListener;
@@ -32,6 +34,7 @@ use crate::clusters_port::ClustersPort;
 use crate::data_dir::DataDir;
 use crate::fault::FatalError;
 use crate::guard::RouteGuard;
+use crate::mimir_prefix::PrefixedPaths;
 use crate::settings::{self, ProcessMode, ProcessSettings};
 use crate::signals::StopSignals;
 use crate::web_access::WebAccess;
@@ -114,9 +117,7 @@ async fn serve(mut settings: ProcessSettings) -> Result<(), FatalError> {
     context.spawn("configuration", reloader.run(hangups, context.shutdown()));
     let routes = service::http::base_routes(&context).merge(reload_route).merge(crate::runbooks::routes());
     let routes = routes.merge(std::mem::take(&mut built.http));
-    let routes = api::with_openapi(routes, &settings.external_url, settings.cors_origin.clone());
-    let router = guard.protect(routes);
-    let router = if settings.is_agent { crate::agent::restrict(router) } else { router };
+    let router = router(routes, &guard, &settings);
     context.spawn("http server", service::http::serve(&context, http, router, site));
     drop(early);
     answer_calls(&context, grpc, built.grpc.take(), &built.guard);
@@ -130,6 +131,14 @@ async fn serve(mut settings: ProcessSettings) -> Result<(), FatalError> {
     }
     stop(&context, built.ingester.as_deref(), &mut signals).await;
     Ok(())
+}
+
+/// Returns the router that serves the routes of a process.
+fn router(routes: RouteTable, guard: &Arc<RouteGuard>, settings: &ProcessSettings) -> Router {
+    let routes = api::with_openapi(routes, &settings.external_url, settings.cors_origin.clone());
+    let prefixed = PrefixedPaths::from_routes(&routes);
+    let router = guard.protect(routes);
+    prefixed.add_to(if settings.is_agent { crate::agent::restrict(router) } else { router })
 }
 
 /// Stops the roles in order, or at once after another signal.

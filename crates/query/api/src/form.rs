@@ -14,7 +14,7 @@ use storage::{RequestMemory, StorageError};
 use crate::{ApiError, read_body};
 
 /// The largest form body, as in Go's `ParseForm`.
-const FORM_BYTES_MAX: usize = 10 << 20;
+pub(crate) const FORM_BYTES_MAX: usize = 10 << 20;
 /// Maximum number of parameters of one request.
 const PARAMS_MAX: usize = 10_000;
 

@@ -32,6 +32,7 @@ mod intake;
 mod joins;
 mod json_writer;
 mod labels;
+mod mimir;
 mod notifications;
 mod openapi;
 mod origin;

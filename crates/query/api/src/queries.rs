@@ -6,8 +6,8 @@
 //! 3. However it ends - result, error, timeout, cancelled by id, or dropped because its caller went away - its
 //!    permit is released and its entry removed.
 //!
-//! Queries, reads of labels and the queries of rules each have their own `gate`, where tenants take `turns`. Every view is
-//! `scoped` to its caller here, so no handler can forget that.
+//! Queries, reads of labels, the queries of rules and those of Grafana's alerts each have their own `gate`, where tenants take
+//! `turns`. Every view is `scoped` to its caller here, so no handler can forget that.
 
 mod gate;
 mod noting;
@@ -100,6 +100,8 @@ pub struct Queries {
     /// Apart from `gate`, so that a dashboard's slow queries do not block the editor's completion.
     label_gate: QueryGate,
     rule_gate: QueryGate,
+    /// For Grafana's alerts. Any client can claim to be one, so they get none of the places or memory of rules.
+    alert_gate: QueryGate,
     active: Mutex<RunningQueries>,
     ended: Mutex<Ended>,
 }
@@ -162,6 +164,7 @@ impl Queries {
             gate: QueryGate::new(&ports.limits, false),
             label_gate: QueryGate::new(&ports.limits, false),
             rule_gate: QueryGate::new(&ports.limits, true),
+            alert_gate: QueryGate::new(&ports.limits, false),
             ports,
             active: Mutex::default(),
             ended: Mutex::default(),
@@ -199,14 +202,9 @@ impl Queries {
         options: QueryOptions,
         run: impl Fn(Arc<dyn Queryable>, QueryOptions) -> F,
     ) -> Result<(QueryResult, QueryReport), ApiError> {
-        self.run_at(
-            (&self.gate, &reach.caller),
-            asked.into(),
-            || self.ports.views.view_of(&reach),
-            options,
-            run,
-        )
-        .await
+        let gate = if reach.is_from_alert { &self.alert_gate } else { &self.gate };
+        self.run_at((gate, &reach.caller), asked.into(), || self.ports.views.view_of(&reach), options, run)
+            .await
     }
 
     /// Runs the query of a rule with a view of the caller's. No other query takes its place or its memory.

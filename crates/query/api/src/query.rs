@@ -133,12 +133,17 @@ fn asked(params: &Params, engine: &Engine, grid: Grid) -> Result<(QueryOptions, 
 
 /// Reads `partial_response`, as in Thanos, and `clusters` (specific to Norn): names of clusters with commas between
 /// them.
+///
+/// Grafana's alert rules send the header `FromAlert`, and the same parameters as its panels. They ignore warnings, so they get
+/// a complete answer or an error.
 pub(crate) fn reach(params: &Params) -> Reach {
+    let is_from_alert = parse_bool(params.header("FromAlert")) == Some(true);
     let completeness = match parse_bool(params.get("partial_response")) {
+        _ if is_from_alert => Completeness::Exact,
         Some(true) => Completeness::Partial,
         _ => Completeness::Strict,
     };
-    Reach { clusters: clusters(params), ..Reach::new(&params.caller, completeness) }
+    Reach { clusters: clusters(params), is_from_alert, ..Reach::new(&params.caller, completeness) }
 }
 
 /// Returns the names of the clusters that are asked; none for all.

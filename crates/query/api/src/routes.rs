@@ -14,8 +14,8 @@ use crate::query_api::QueryApi;
 use crate::search::SearchSubject;
 use crate::{
     active, admin, changes, cluster, deletes, exemplars, explain, features, federate, ha_pairs, hints, joins,
-    labels, notifications, own_metrics, query, read, rules, search, status, stores, syntax, targets, tenant,
-    tsdb, usage_report,
+    labels, mimir, notifications, own_metrics, query, read, rules, search, status, stores, syntax, targets,
+    tenant, tsdb, usage_report,
 };
 
 const INSTANT_OPTIONS: &[Parameter] = &[
@@ -63,7 +63,12 @@ pub fn query_routes(api: QueryApi) -> RouteTable {
     let cors = from_fn_with_state(api.status.external.origins.clone(), cross_origin);
     let api = Arc::new(api);
     let groups = [queries, series, targets_and_rules, statuses, cluster_statuses, administration];
-    RouteTable::new(groups.iter().flat_map(|group| group(&api))).wrap(|_, route| route.layer(cors.clone()))
+    let alerts =
+        Endpoint::new(Read, "/api/v1/alerts", "List alerts").serve(route(&api, rules::alerts, Object));
+    RouteTable::new(groups.iter().flat_map(|group| group(&api)))
+        .merge(mimir::without_uploads(alerts))
+        .merge(mimir::ruler_routes())
+        .wrap(|_, route| route.layer(cors.clone()))
 }
 
 fn queries(api: &Arc<QueryApi>) -> Vec<Route> {
@@ -176,7 +181,6 @@ fn targets_and_rules(api: &Arc<QueryApi>) -> Vec<Route> {
                 Text("group_next_token"),
             ])
             .serve(route(api, rules::rules, Object)),
-        Endpoint::new(Read, "/api/v1/alerts", "List alerts").serve(route(api, rules::alerts, Object)),
         Endpoint::new(Inspect, "/api/v1/alertmanagers", "List discovered Alertmanagers").serve(route(
             api,
             rules::alertmanagers,

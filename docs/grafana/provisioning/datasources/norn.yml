@@ -13,6 +13,6 @@ datasources:
       prometheusVersion: 3.5.0
       # The smallest interval of your scrape jobs.
       timeInterval: 15s
-      # Panels show what is there, with a warning, while a cluster is away. For Grafana's own alert rules, add a data source with
-      # partial_response=false. Leave incrementalQuerying off: it would keep the holes, and Norn reuses earlier steps itself.
+      # Panels show what is there, with a warning, while a cluster is away. Grafana's own alert rules get an error
+      # instead. Leave incrementalQuerying off: it would keep the holes, and Norn reuses earlier steps itself.
       customQueryParameters: partial_response=true

@@ -32,12 +32,20 @@ pub struct Reach {
     /// Whether the caller is another system. It gets only local data: two systems that read each other would loop
     /// forever.
     pub is_own: bool,
+    /// Whether an alert rule of Grafana asks. Such queries do not wait behind dashboards.
+    pub is_from_alert: bool,
 }
 
 impl Reach {
     /// Returns the scope of a request for all clusters.
     pub fn new(caller: &Caller, completeness: Completeness) -> Self {
-        Self { caller: caller.clone(), completeness, clusters: Vec::new(), is_own: false }
+        Self {
+            caller: caller.clone(),
+            completeness,
+            clusters: Vec::new(),
+            is_own: false,
+            is_from_alert: false,
+        }
     }
 
     /// Returns the scope for requests from another system.

@@ -67,6 +67,22 @@ async fn beyond_the_places_queries_wait_and_beyond_the_queue_they_are_refused() 
 }
 
 #[tokio::test]
+async fn alerts_of_grafana_have_places_of_their_own() {
+    let (routes, _) = hanging(1, 0);
+    let from_alert = |query: &str| {
+        let request = Request::get(format!("/api/v1/query?query={query}")).header("FromAlert", "true");
+        ask(&routes, request.body(Body::empty()).expect("a sound request"))
+    };
+    let mut dashboard = get(&routes, "query?query=up").boxed_local();
+    assert!(futures::poll!(&mut dashboard).is_pending());
+    assert_eq!(get(&routes, "query?query=1").await.0, 503);
+    assert_eq!(from_alert("1").await.0, 200);
+    let mut alert = from_alert("up").boxed_local();
+    assert!(futures::poll!(&mut alert).is_pending());
+    assert_eq!(from_alert("1").await.0, 503, "these places are limited too");
+}
+
+#[tokio::test]
 async fn a_place_is_free_when_its_caller_goes_away() {
     let (routes, counts) = hanging(1, 9);
     let mut gone = get(&routes, "query?query=up").boxed_local();
