@@ -4,6 +4,7 @@ mod alerts;
 mod label;
 mod leaks;
 mod limits;
+mod mimir;
 mod operator;
 mod usage;
 mod writes;
