@@ -2,7 +2,8 @@
 //!
 //! Each is its length, its encoding and its data; one that is absent has the length 0 and nothing else. Histograms have no
 //! minimum and maximum. A float counter has two more samples: before the others the first raw one, and after them, at the
-//! time of the last one, the last raw value.
+//! time of the last one, the last raw value. In an hour, Thanos leaves out of the counter every point that is NaN, as the total
+//! becomes after two infinite samples.
 
 use model::varint::ByteCursor;
 use model::{Samples, TimestampMs};
@@ -25,7 +26,8 @@ pub struct AggregateChunk {
     pub min: Samples,
     /// Empty for histograms.
     pub max: Samples,
-    /// The first raw value plus all increases up to the end of each slot, as if there had been no reset.
+    /// The first raw value plus all increases up to the end of each slot, as if there had been no reset; NaN where that is
+    /// unknown.
     pub counter: Samples,
     /// The first raw sample; unknown for histograms, and in blocks of old releases.
     pub first: Option<(TimestampMs, f64)>,
@@ -46,8 +48,12 @@ impl AggregateChunk {
         }
         match next_part(&mut cursor)? {
             Some((ChunkEncoding::Xor, data)) => chunk.read_float_counter(data)?,
+            None if !chunk.min.is_empty() => {
+                chunk.count.timestamps.iter().for_each(|time_ms| chunk.counter.push(*time_ms, f64::NAN));
+            }
             part => chunk.counter = decoded(part)?,
         }
+        chunk.repair_extremes();
         let times = &chunk.count.timestamps;
         let is_complete = |column: &Samples| column.timestamps == *times;
         let has_extremes = is_complete(&chunk.min) && is_complete(&chunk.max);
@@ -77,20 +83,39 @@ impl AggregateChunk {
         let mut all = Samples::default();
         xor::decode(data, &mut all)?;
         let mut points: Vec<(TimestampMs, f64)> = all.timestamps.into_iter().zip(all.floats).collect();
-        let slots = self.count.len();
-        if points.len() > slots
-            && matches!(points[..], [.., (last_ms, _), (again_ms, _)] if last_ms == again_ms)
-        {
-            self.last = points.pop().map(|(_, value)| value);
+        let times = &self.count.timestamps;
+        // Where the chunk has one sample, its time is there three times; twice in old releases, which wrote no first one.
+        if matches!(points[..], [.., (last_ms, _), (again_ms, _)] if last_ms == again_ms) {
+            let (time_ms, value) = points.remove(points.len() - 1);
+            self.last = (times.last() == Some(&time_ms)).then_some(value);
         }
-        if points.len() > slots {
-            self.first = Some(points.remove(0));
+        let has_first = match points[..] {
+            [(first_ms, _), (again_ms, _), ..] if first_ms == again_ms => true,
+            [(first_ms, _), ..] => times.binary_search(&first_ms).is_err(),
+            [] => false,
+        };
+        if has_first {
+            self.first = Some(points.remove(0)).filter(|(first_ms, _)| Some(first_ms) <= times.first());
         }
         if !points.is_sorted_by(|a, b| a.0 < b.0) {
             return Err(ChunkFault::Malformed("timestamps do not ascend"));
         }
-        points.into_iter().for_each(|(time_ms, value)| self.counter.push(time_ms, value));
+        for time_ms in times {
+            let found = points.binary_search_by_key(time_ms, |point| point.0);
+            self.counter.push(*time_ms, found.map_or(f64::NAN, |at| points[at].1));
+        }
         Ok(())
+    }
+
+    /// Thanos starts the extremes at the largest finite values, and leaves them there if a slot has only NaN or one infinity.
+    fn repair_extremes(&mut self) {
+        let extremes = self.min.floats.iter_mut().zip(&mut self.max.floats);
+        for ((min, max), sum) in extremes.zip(&self.sum.floats) {
+            if !sum.is_finite() && (*min == f64::MAX || *max == f64::MIN) {
+                *min = *sum;
+                *max = *sum;
+            }
+        }
     }
 }
 
@@ -124,6 +149,10 @@ mod tests {
     fn encoded(slots: &[(i64, f64)], counter: &[(i64, f64)]) -> Vec<u8> {
         let mut data = Vec::new();
         for column in [slots, slots, slots, slots, counter] {
+            if column.is_empty() {
+                data.push(0);
+                continue;
+            }
             let part = xor::encode(&samples(column), 0..column.len());
             push_unsigned(&mut data, part.len() as u64);
             data.push(ChunkEncoding::Xor.code());
@@ -145,9 +174,31 @@ mod tests {
     }
 
     #[test]
-    fn a_chunk_that_is_cut_or_uneven_is_refused() {
+    fn a_chunk_that_is_cut_or_out_of_order_is_refused() {
         let good = encoded(&[(9, 5.0)], &[(9, 5.0)]);
         assert!((0..good.len()).all(|end| AggregateChunk::decode(AGGREGATES_CODE, &good[..end]).is_err()));
-        assert!(AggregateChunk::decode(AGGREGATES_CODE, &encoded(&[(9, 5.0)], &[(8, 5.0)])).is_err());
+        assert!(
+            AggregateChunk::decode(AGGREGATES_CODE, &encoded(&[(9, 5.0)], &[(9, 5.0), (8, 5.0)])).is_err()
+        );
+    }
+
+    #[test]
+    fn totals_that_thanos_left_out_are_unknown() {
+        let slots = [(9, 5.0), (19, f64::INFINITY), (24, 8.0)];
+        for (counter, known, first, last) in [
+            (&[(1, 2.0), (9, 5.0), (24, 8.0), (24, 1.0)][..], [true, false, true], true, Some(1.0)),
+            (&[(1, 2.0), (9, 5.0), (12, 6.0), (12, 6.0)], [true, false, false], true, None),
+            (&[(21, 2.0), (24, 8.0), (24, 1.0)], [false, false, true], false, Some(1.0)),
+            (&[], [false; 3], false, None),
+        ] {
+            let chunk =
+                AggregateChunk::decode(AGGREGATES_CODE, &encoded(&slots, counter)).expect("undamaged");
+            let found: Vec<bool> = chunk.counter.floats.iter().map(|total| !total.is_nan()).collect();
+            assert_eq!(
+                (&found[..], chunk.first.is_some(), chunk.last),
+                (&known[..], first, last),
+                "{counter:?}"
+            );
+        }
     }
 }

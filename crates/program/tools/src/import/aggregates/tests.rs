@@ -125,3 +125,12 @@ fn a_replica_fills_the_gaps_of_another() {
     let halves = merged(vec![("a", replica(1, 250..1000)), ("a", replica(1, 0..250))], SLOT_MS);
     assert_eq!(halves.count.floats.iter().sum::<f64>(), 50.0);
 }
+
+#[test]
+fn a_slot_without_a_total_shows_its_average() {
+    let mut chunk =
+        chunk_of(&[(3, 1.0), (110, 2.0), (120, 4.0), (210, f64::INFINITY), (220, 1.0), (310, 7.0)]);
+    chunk.counter.floats[1..].fill(f64::NAN);
+    let points = plain(&of_chunks(vec![chunk], SLOT_MS, RANGE).points);
+    assert_eq!(points, [(3, 1.0), (99, 1.0), (199, 3.0), (299, f64::INFINITY), (310, 7.0)]);
+}
