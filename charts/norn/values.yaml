@@ -24,7 +24,7 @@ externalLabels: {}
 # -- How often targets are scraped, unless their job says otherwise
 scrapeInterval: 30s
 
-# -- How long samples are kept: as they came, and reduced to five minutes and to an hour [default: the retention in force, at first 15d]
+# -- How long samples are kept: raw, and downsampled to five minutes and to an hour, which is done only if those are kept longer [default: the retention in force, at first 15d]
 retention:
   raw: ""
   5m: ""

@@ -126,7 +126,7 @@ async fn assess_deletes(
     for delete in unknown {
         let Some(request) = state.catalogue.delete(delete) else { continue };
         let deletes = [JobDelete { order: request.order.clone(), inputs: vec![block] }];
-        let erase = JobErase::new(state, &deletes, entry.meta.resolution_ms)?;
+        let erase = JobErase::new(state, &deletes)?;
         let samples = read_index(reader, move |reader| reader.erased_samples(&erase)).await?;
         debug!(%block, %delete, samples, "counted the samples that a delete removes from a block");
         found.push(DeleteAssessment { block, delete, samples });

@@ -31,7 +31,7 @@ pub struct CompactorConfig {
     pub spool_dir: PathBuf,
     /// Maximum size of a block; larger merges are split.
     pub split: SplitLimits,
-    /// Age at which samples are downsampled.
+    /// When samples are downsampled.
     pub downsampling: DownsampleRules,
     /// The time in which each block is verified once; `None` for never.
     pub scrub_interval: Option<Duration>,
@@ -48,7 +48,7 @@ impl CompactorConfig {
         let deletion_delay = Self::DELETION_DELAY;
         let interval = Self::INTERVAL;
         let split = SplitLimits::DEFAULT;
-        let downsampling = DownsampleRules::DEFAULT;
+        let downsampling = DownsampleRules::default();
         Self {
             objects,
             retention,

@@ -41,16 +41,16 @@ fn compile(state: &ControlState, order: &DeleteOrder) -> Result<Arc<SeriesDelete
 }
 
 impl JobErase {
-    /// Compiles the deletes of a claim for inputs of one resolution.
-    pub(crate) fn new(
-        state: &ControlState,
-        deletes: &[JobDelete],
-        resolution_ms: i64,
-    ) -> Result<Self, CompactorError> {
+    /// Compiles the deletes of a claim.
+    pub(crate) fn new(state: &ControlState, deletes: &[JobDelete]) -> Result<Self, CompactorError> {
         let mut of_block: BTreeMap<BlockId, Vec<Arc<SeriesDelete>>> = BTreeMap::new();
         for JobDelete { order, inputs } in deletes {
-            let delete = compile(state, order)?.at_resolution(resolution_ms);
-            inputs.iter().for_each(|input| of_block.entry(*input).or_default().push(Arc::clone(&delete)));
+            let delete = compile(state, order)?;
+            for input in inputs {
+                let entry = state.catalogue.get(*input).ok_or(CompactorError::InputGone { block: *input })?;
+                let range = state.catalogue.deleted_range(&entry.meta, order);
+                of_block.entry(*input).or_default().push(delete.with_range(range));
+            }
         }
         let deletes = of_block.into_iter().map(|(block, all)| (block, DeleteSet::new(all))).collect();
         Ok(Self { deletes, expiry: None })

@@ -2,7 +2,8 @@
 //!
 //! **Merging** is done by every compactor: each claims jobs in the catalogue ([`plan::merges`] lists the possible jobs,
 //! `merge` runs one). A commit replaces the inputs with the outputs in one command, so each version of the catalogue
-//! has either. **Downsampling** uses the same kind of job, but keeps the inputs ([`plan::downsamplings`]).
+//! has either. **Downsampling** uses the same kind of job, but keeps the inputs, and replaces older slots
+//! ([`plan::downsamplings`]).
 //!
 //! **Deletes of series** are applied by every merge; [`plan::rewrites`] selects blocks to rewrite for them. All
 //! compactors share the work of counting the deleted samples (`assess`).

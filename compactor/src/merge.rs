@@ -278,11 +278,10 @@ impl MergeWorker {
         inputs: Vec<BlockMeta>,
     ) -> Result<MergedBlock, CompactorError> {
         let reader = self.reader();
-        let resolution_ms = inputs.first().map_or(0, |input| input.resolution_ms);
         let stored = |meta| StoredBlock { reader: Arc::clone(&reader), meta };
         let inputs: Vec<StoredBlock> = inputs.into_iter().map(stored).collect();
         let state = self.session.state();
-        let erase = JobErase::new(&state, &claim.deletes, resolution_ms)?;
+        let erase = JobErase::new(&state, &claim.deletes)?;
         let erase = Arc::new(erase.with_expiry(&state, claim.order.expiry)?);
         drop(state);
         let dir = &self.config.spool_dir;

@@ -9,10 +9,12 @@ mod merge;
 mod retention;
 mod rewrite;
 mod round;
+#[cfg(test)]
+mod slot_tests;
 
 pub use cluster::RetentionRules;
 pub use configured::ConfiguredRetention;
-pub use downsample::{DownsampleRules, FIVE_MINUTES_MS, HOUR_MS, downsamplings};
+pub use downsample::{DownsampleAge, DownsampleRules, FIVE_MINUTES_MS, HOUR_MS, downsamplings};
 pub use expiry::{expired_share, expiries, selector_rules_change};
 pub use merge::{MergeRules, merges};
 pub use retention::{ExpiredBlocks, discarded, dropped_share, expired};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use block::BlockDeletions;
 use cluster::{ControlState, DeleteId, DeleteOrder};
-use model::{BlockId, BlockMeta, ErrorKind, LabelSet, TimeRanges};
+use model::{BlockId, BlockMeta, BlockRange, ErrorKind, LabelSet, TimeRanges};
 use parking_lot::Mutex;
 use proto::error::status;
 use selection::{DeleteSet, SeriesDelete};
@@ -16,6 +16,8 @@ use tonic::Status;
 pub(crate) struct AskedBlock {
     pub(crate) meta: BlockMeta,
     pub(crate) deletes: DeleteSet,
+    /// See [`cluster::Catalogue::only_copy`].
+    pub(crate) only_copy: Option<BlockRange>,
 }
 
 impl BlockDeletions for BlockDeletes {
@@ -44,12 +46,16 @@ impl CompiledDeletes {
     /// Kind `Internal` if this version cannot read a selector.
     #[allow(clippy::result_large_err, reason = "tonic's own error type")]
     pub(crate) fn asked(&self, state: &ControlState, meta: &BlockMeta) -> Result<AskedBlock, Status> {
-        let at_resolution = |order| -> Result<_, Status> {
-            Ok(self.compiled(state, order)?.at_resolution(meta.resolution_ms))
-        };
-        let deletes: Vec<Arc<SeriesDelete>> =
-            state.catalogue.deletes_of(meta.id).map(at_resolution).collect::<Result<_, _>>()?;
-        Ok(AskedBlock { meta: meta.clone(), deletes: DeleteSet::new(deletes) })
+        let catalogue = &state.catalogue;
+        let mut deletes = Vec::new();
+        for order in catalogue.deletes_of(meta.id) {
+            deletes.push(self.compiled(state, order)?.with_range(catalogue.deleted_range(meta, order)));
+        }
+        Ok(AskedBlock {
+            meta: meta.clone(),
+            deletes: DeleteSet::new(deletes),
+            only_copy: catalogue.only_copy(meta),
+        })
     }
 
     #[allow(clippy::result_large_err, reason = "tonic's own error type")]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use block::{BlockSeries, SelectedSeries};
 use model::BlockId;
-use selection::{ExternalLabels, PartSeries, SeriesSelector, choose, coarse_of, merge_series};
+use selection::{ExternalLabels, PartSeries, SeriesSelector, choose, coarse_of, is_needed, merge_series};
 use storage::{QueryMemory, SelectRequest, SeriesSet, StorageError};
 
 use crate::blocks::OpenBlocks;
@@ -36,7 +36,8 @@ impl SeriesSelector for BlocksOfRequest {
             series_max: self.series_max,
             bytes_max: self.bytes_max,
         };
-        let chosen = choose(self.asked.iter().map(|asked| &asked.meta), request.range, request.resolution);
+        let needed = self.asked.iter().filter(|asked| is_needed(&asked.meta, asked.only_copy, request));
+        let chosen = choose(needed.map(|asked| &asked.meta), request.range, request.resolution);
         let coarse = coarse_of(&chosen);
         let ids: BTreeSet<BlockId> = chosen.iter().map(|chosen| chosen.meta.id).collect();
         let asked = self.asked.iter().filter(|asked| ids.contains(&asked.meta.id)).cloned().collect();

@@ -226,7 +226,7 @@ impl StoreService {
         let union = Arc::new(Mutex::new(SortedUnion::new(query.limit, bytes_of)));
         let in_flight = blocks_in_flight(&asked);
         let are_few = asked.len() <= INLINE_BLOCKS_MAX;
-        let answers = stream::iter(asked).map(|AskedBlock { meta, deletes }| {
+        let answers = stream::iter(asked).map(|AskedBlock { meta, deletes, .. }| {
             let query = Arc::clone(&query);
             let faults = self.faults();
             let union = Arc::clone(&union);

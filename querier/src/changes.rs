@@ -37,7 +37,7 @@ pub(crate) async fn since(
     mark: &DataMark,
     selects: &[SelectRequest],
 ) -> Option<DataChanges> {
-    if selects.iter().any(|select| view.reads_slots(select)) {
+    if selects.iter().any(|select| crate::slots::are_read(view, select)) {
         return None;
     }
     let heads = crate::heads::all_heads(view).ok()?.heads;

@@ -82,6 +82,15 @@ pub(crate) async fn blocks_suffice(view: &ClusterView, range: TimeRange) -> bool
     heads.iter().all(|head| ranges.has(head.shard, range) == Some(false))
 }
 
+/// Returns whether a shard of a view has said that it has late samples in a range, before a time. Asks nobody.
+pub(crate) fn is_known_before(view: &ClusterView, range: TimeRange, until_ms: TimestampMs) -> bool {
+    let range = TimeRange::new(range.start, range.end.min(until_ms.saturating_sub(1)));
+    let has_some = |ranges: &LateRanges| {
+        behind_blocks(view, range).iter().any(|head| ranges.has(head.shard, range) == Some(true))
+    };
+    view.late.get().is_some_and(has_some)
+}
+
 /// Adds to a plan the heads that have late samples of its range. Returns a warning for each shard that did not answer.
 ///
 /// # Errors

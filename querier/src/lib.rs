@@ -57,6 +57,7 @@ mod role;
 mod rules;
 mod select;
 mod silence;
+mod slots;
 mod sources;
 mod targets;
 mod thanos;

@@ -16,8 +16,8 @@ use proto::error::kind_of_status;
 use proto::store::store_client::StoreClient;
 use proto::store::{EvaluateRequest, FormerLabel, Scope};
 use storage::{
-    FragmentEvaluator, FragmentResult, MemoryError, MemoryReservation, QueryMemory, Seam, SeriesPartition,
-    StorageError,
+    FragmentEvaluator, FragmentResult, MemoryError, MemoryReservation, QueryMemory, ResolutionRange, Seam,
+    SeriesPartition, StorageError,
 };
 use tonic::Status;
 
@@ -25,11 +25,11 @@ use crate::families::{ShardFamily, families};
 use crate::fleet::{CallError, ServedAnswer, ViewTerms};
 use crate::heads::all_heads;
 use crate::kept::KeptSamples;
-use crate::late;
 use crate::nodes::NodeHeads;
 use crate::plan::{HeadScope, ReadPlan, blocks_near, widest_reach};
 use crate::select::in_time;
 use crate::view::ClusterView;
+use crate::{late, slots};
 
 /// How many gateways are asked before the engine reads samples instead.
 const GATEWAYS_ASKED_MAX: usize = 2;
@@ -185,7 +185,7 @@ impl FragmentEvaluator for SpanOwners {
         let mut asked = Vec::new();
         for owner in &self.0 {
             if let SpanOwner::Blocks(view) = owner
-                && !late::blocks_suffice(view, needed).await
+                && !gateways_suffice(view, needed).await
             {
                 return Ok(None);
             }
@@ -202,6 +202,12 @@ impl FragmentEvaluator for SpanOwners {
             origin: String::new(),
         }))
     }
+}
+
+/// Returns whether gateways find all samples of a range by themselves: they know no late heads, and choose blocks by time alone.
+async fn gateways_suffice(view: &ClusterView, needed: TimeRange) -> bool {
+    slots::hidden(view, needed, ResolutionRange::default()).is_empty()
+        && late::blocks_suffice(view, needed).await
 }
 
 async fn from_heads(

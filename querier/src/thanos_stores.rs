@@ -8,6 +8,7 @@
 //! 4. A store that does not answer is not missed while its replica does (`twins`).
 
 mod endpoint;
+mod finest;
 mod lists;
 mod queried;
 mod samples;

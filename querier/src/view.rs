@@ -8,8 +8,8 @@ use api::{Completeness, TRUNCATED, ViewSource};
 use async_trait::async_trait;
 use cluster::ControlState;
 use model::{
-    BlockId, BlockMeta, ErrorKind, LabelSet, MatchOp, Matcher, MetricMetadata, SeriesCardinality,
-    SeriesExemplars, ShardId, TimeRange,
+    ErrorKind, LabelSet, MatchOp, Matcher, MetricMetadata, SeriesCardinality, SeriesExemplars, ShardId,
+    TimeRange,
 };
 use proto::connect::Channel;
 use proto::convert::matchers_to_wire;
@@ -17,11 +17,10 @@ use proto::lists::{JoinedList, ListError};
 use proto::store::scope::Of;
 use proto::store::store_client::StoreClient;
 use proto::store::{self as wire, LabelsRequest};
-use selection::{ExternalLabels, PartSeries, choose, coarse_of, merge_parts, merge_series};
+use selection::{ExternalLabels, PartSeries, merge_parts, merge_series};
 use storage::{
     DataChanges, DataMark, DownsampledSpan, LabelRequest, LabelResponse, MemoryReservation, QueryMemory,
-    Queryable, ResolutionRange, SelectRequest, SeriesPartition, SeriesSet, ShardRead, StorageError,
-    WantedSamples,
+    Queryable, SelectRequest, SeriesPartition, SeriesSet, ShardRead, StorageError, WantedSamples,
 };
 use tokio::sync::OnceCell;
 
@@ -29,10 +28,11 @@ use crate::fleet::{CallError, DataFleet, PartAnswers, ServedAnswer, ViewTerms};
 use crate::late::LateRanges;
 use crate::merge::{merge_values, truncate};
 use crate::owners::QueryTurn;
-use crate::plan::{ReadPlan, blocks_near, plan};
+use crate::plan::{ReadPlan, plan};
 use crate::reads::HeadReads;
 use crate::select::{SelectedSeries, in_time, select};
-use crate::{changes, heads, kept, late, push};
+use crate::slots::SelectPlan;
+use crate::{changes, heads, kept, late, push, slots};
 
 /// Pins the control state as it is when a query asks for a view.
 #[derive(Clone)]
@@ -90,12 +90,12 @@ pub(crate) struct ClusterView {
 }
 
 /// The series that heads and blocks returned for a selector.
-struct FoundParts {
+pub(crate) struct FoundParts {
     /// One list per answer, without external labels.
-    lists: Vec<Vec<PartSeries>>,
-    warnings: Vec<String>,
-    memory: MemoryReservation,
-    coarse: Option<DownsampledSpan>,
+    pub(crate) lists: Vec<Vec<PartSeries>>,
+    pub(crate) warnings: Vec<String>,
+    pub(crate) memory: MemoryReservation,
+    pub(crate) coarse: Option<DownsampledSpan>,
 }
 
 /// The series of a selector as they are encoded: sorted, each label set once, external labels on them.
@@ -176,24 +176,6 @@ impl ClusterView {
             answer = self.fleet.ask(self.terms(), plan, &call).await;
         }
         self.settle(answer).await
-    }
-
-    /// Keeps only the blocks that a select reads; returns their downsampled span. Gateways choose in the same way.
-    fn choose(&self, plan: &mut ReadPlan, request: &SelectRequest) -> Option<DownsampledSpan> {
-        // Blocks next to the range matter too: where they have samples, no slots are needed.
-        let is_asked =
-            |meta: &&BlockMeta| self.shards.as_ref().is_none_or(|shards| shards.contains(&meta.shard));
-        let metas = blocks_near(&self.state, request.range).filter(is_asked);
-        let chosen = choose(metas, request.range, request.resolution);
-        let ids: BTreeSet<BlockId> = chosen.iter().map(|chosen| chosen.meta.id).collect();
-        plan.blocks.retain(|block| ids.contains(&block.id));
-        coarse_of(&chosen)
-    }
-
-    /// Returns whether a select may get values of downsampled slots.
-    pub(crate) fn reads_slots(&self, request: &SelectRequest) -> bool {
-        let has_slots = blocks_near(&self.state, request.range).any(|meta| meta.resolution_ms > 0);
-        has_slots && self.plan(request.range).is_ok_and(|mut plan| self.choose(&mut plan, request).is_some())
     }
 
     /// Adds to a peer's limit error the flag that sets the limit.
@@ -304,31 +286,25 @@ impl ClusterView {
         request.series_limit.unwrap_or(usize::MAX).min(self.series_max)
     }
 
-    /// Plans a select; also returns the span of the slots that it reads, and the resolution to ask for.
-    async fn plan_select(
+    /// Fetches the series that match a selector from what a plan names, and from the heads with late samples.
+    pub(crate) async fn fetch(
         &self,
         request: &SelectRequest,
-    ) -> Result<(ReadPlan, Option<DownsampledSpan>, ResolutionRange), StorageError> {
-        let mut plan = self.plan(request.range)?;
-        let coarse = self.choose(&mut plan, request);
-        let Some(slots) = coarse else { return Ok((plan, coarse, request.resolution)) };
-        // The slots may all be before the range.
-        let TimeRange { start, end } = request.range;
-        let of_slots = TimeRange::new(start, end.min(slots.until_ms.saturating_sub(1)).max(start));
-        if late::blocks_suffice(self, of_slots).await {
-            return Ok((plan, coarse, request.resolution));
-        }
-        // Slots lack the late samples, or count them already: only raw samples can be merged with them.
-        let resolution = ResolutionRange { preferred_ms: 0, ..request.resolution };
-        let mut plan = self.plan(request.range)?;
-        let coarse = self.choose(&mut plan, &SelectRequest { resolution, ..request.clone() });
-        Ok((plan, coarse, resolution))
+        mut plan: SelectPlan,
+        memory: &QueryMemory,
+    ) -> Result<FoundParts, StorageError> {
+        plan.warnings.extend(late::add_heads(self, &mut plan.reads, request.range).await?);
+        self.fetch_planned(request, plan, memory).await
     }
 
-    /// Fetches the series that match a selector.
-    async fn find(&self, request: &SelectRequest, memory: &QueryMemory) -> Result<FoundParts, StorageError> {
-        let (mut plan, coarse, resolution) = self.plan_select(request).await?;
-        let missing = late::add_heads(self, &mut plan, request.range).await?;
+    /// Fetches the series that match a selector from what a plan names.
+    pub(crate) async fn fetch_planned(
+        &self,
+        request: &SelectRequest,
+        plan: SelectPlan,
+        memory: &QueryMemory,
+    ) -> Result<FoundParts, StorageError> {
+        let SelectPlan { reads: plan, coarse, resolution, warnings: missing } = plan;
         let base = wire::SelectRequest {
             scope: None,
             matchers: matchers_to_wire(&self.external.localize(&request.matchers)),
@@ -390,7 +366,7 @@ impl ClusterView {
         request: &SelectRequest,
         memory: &QueryMemory,
     ) -> Result<PartSet, StorageError> {
-        let FoundParts { lists, warnings, memory, coarse } = self.find(request, memory).await?;
+        let FoundParts { lists, warnings, memory, coarse } = slots::find(self, request, memory).await?;
         let series = merge_parts(lists, &self.external, &request.matchers).await?;
         self.count(request, series.len(), &memory)?;
         Ok(PartSet { series, warnings, memory, coarse })
@@ -415,7 +391,7 @@ impl ClusterView {
 #[async_trait]
 impl Queryable for ClusterView {
     async fn select(&self, request: &SelectRequest, memory: &QueryMemory) -> Result<SeriesSet, StorageError> {
-        let FoundParts { lists, warnings, memory, coarse } = self.find(request, memory).await?;
+        let FoundParts { lists, warnings, memory, coarse } = slots::find(self, request, memory).await?;
         if self.shards.is_some() {
             self.external.check_divisible(lists.iter().flatten().map(|series| &series.labels))?;
         }

@@ -8,7 +8,7 @@ mod promise;
 mod store;
 
 use cluster::{ControlCommand, DeleteId, HistoryChange};
-use compactor::plan::{ConfiguredRetention, HOUR_MS};
+use compactor::plan::{ConfiguredRetention, DownsampleRules, HOUR_MS};
 use model::{BlockId, TimeRange};
 
 use crate::random::SplitMix;
@@ -40,9 +40,11 @@ struct WeeksSimulation {
 
 /// Runs a seed; returns event counts (words, each followed by a number), or the promise that was broken and how.
 pub(crate) fn run(seed: u64) -> Result<String, BrokenPromise> {
+    let downsampling =
+        if seed.is_multiple_of(2) { DownsampleRules::default() } else { DownsampleRules::EARLY };
     let mut simulation = WeeksSimulation {
         random: SplitMix::new(seed, "weeks"),
-        store: ModelStore::new(),
+        store: ModelStore::new(downsampling),
         promise: HistoryPromise::default(),
         configured: ConfiguredRetention::default(),
         deletes: Vec::new(),
@@ -125,7 +127,7 @@ impl WeeksSimulation {
             ConfiguredRetention { raw_ms, five_minutes_ms, hour_ms, ..ConfiguredRetention::default() };
     }
 
-    /// Deletes whole hours, since a slot that is deleted in part stays.
+    /// Deletes whole hours, since a slot that is deleted in part may stay.
     fn delete(&mut self) {
         let id = DeleteId(self.deletes.len() as u128);
         let series = self.random.chance(700).then(|| self.random.below(SERIES));

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use crate::harness::{ApiClient, NornProcess, RemoteWriter, ResultSample, free_ports, now_ms, series, until};
+use crate::long_views::norn;
 
 const HOUR_MS: i64 = 3_600_000;
 /// A window of the test's cluster: what is reduced is the first one.
@@ -93,9 +94,9 @@ async fn slots_answer_as_their_samples_do() {
     let dir = tempfile::tempdir().expect("a directory");
     let port = free_ports(1);
     let flags = ["--storage.block-duration=12h", "--downsampling.5m-after=1h", "--downsampling.1h-after=12h"];
-    let norn = NornProcess::standalone(dir.path(), port, &flags).await;
+    let server = NornProcess::standalone(dir.path(), port, &flags).await;
     let first_ms = (now_ms() - HOURS * HOUR_MS).div_euclid(WINDOW_MS) * WINDOW_MS;
-    let remote = RemoteWriter::new(&norn.address);
+    let remote = RemoteWriter::new(&server.address);
     for hour in 0..HOURS {
         let samples = |name: &str| -> Vec<ResultSample> {
             let start_ms = first_ms + hour * HOUR_MS;
@@ -106,14 +107,14 @@ async fn slots_answer_as_their_samples_do() {
         let request: Vec<_> = names.map(|name| series(name, &[("job", "a")], samples(name))).into();
         remote.write(&request).await.expect("acknowledged");
     }
-    let bench = DownsampledCluster { api: norn.api(), first_ms };
+    let bench = DownsampledCluster { api: server.api(), first_ms };
     let expected = bench.raw_answers().await.expect("it answers");
     assert!(expected.values().all(|values| values.len() == 7), "{expected:?}");
     until("a window in slots of an hour", async || {
         let counts = [bench.points("0s").await?, bench.points("5m").await?, bench.points("1h").await?];
         match counts {
             [1440, 144, 12] => Ok(()),
-            other => Err(format!("{other:?}; {}", norn.log_text())),
+            other => Err(format!("{other:?}; {}", server.log_text())),
         }
     })
     .await;
@@ -138,7 +139,88 @@ async fn slots_answer_as_their_samples_do() {
                 );
             }
         }
-        let chosen = bench.ask(query, &[]).await.expect("it answers");
+        let by_default = bench.ask(query, &[]).await.expect("it answers");
+        assert_eq!(bits(&by_default), bits(&expected[query]), "{query} by default");
+        let chosen = bench.ask(query, &[("max_source_resolution", "auto")]).await.expect("it answers");
         assert!(!is_exact || chosen == expected[query], "{query} as the engine chooses: {chosen:?}");
     }
+}
+
+/// Waits until a query has one value, with and without pushdown, and says whether that is approximate.
+async fn expect_value(api: &ApiClient, query: &str, resolution: &str, expected: (&str, bool)) {
+    for pushdown in ["true", "false"] {
+        let parameters = [("query", query), ("max_source_resolution", resolution), ("pushdown", pushdown)];
+        until(&format!("{expected:?} for {parameters:?}"), async || {
+            let (_, text) = api.ask("/api/v1/query", &parameters).await?;
+            let answer: Value = serde_json::from_str(&text).map_err(|error| error.to_string())?;
+            let value = answer["data"]["result"][0]["value"][1].as_str().unwrap_or_default();
+            let is_approximate = answer["infos"].to_string().contains("approximate");
+            ((value, is_approximate) == expected).then_some(()).ok_or(text.clone())
+        })
+        .await;
+    }
+}
+
+/// Returns the ids of the active raw blocks that begin before a time.
+async fn raw_blocks(api: &ApiClient, before_ms: i64) -> Result<Vec<String>, String> {
+    let data = api.data("/api/v1/status/blocks", &[]).await?;
+    let is_meant = |block: &&Value| {
+        block["resolution"] == 0
+            && block["tombstoned"].is_null()
+            && block["minTime"].as_i64() < Some(before_ms)
+    };
+    let blocks = data["blocks"].as_array().into_iter().flatten().filter(is_meant);
+    Ok(blocks.filter_map(|block| block["id"].as_str().map(str::to_owned)).collect())
+}
+
+async fn delete_at(api: &ApiClient, time_ms: i64) {
+    let time = seconds(time_ms);
+    let parameters = [("match[]", "old"), ("start", &*time), ("end", &*time)];
+    assert_eq!(api.post("/api/v1/admin/tsdb/delete_series", &parameters).await.expect("it answers").0, 204);
+}
+
+#[tokio::test]
+async fn slots_follow_their_raw_samples_and_answer_only_for_what_is_gone() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let port = free_ports(2);
+    let grpc = format!("127.0.0.1:{}", port + 1);
+    let listen = format!("--grpc.listen-address={grpc}");
+    let flags =
+        ["--storage.block-duration=8s", "--downsampling.5m-after=10m", "--web.enable-admin-api", &listen];
+    let server = NornProcess::standalone(dir.path(), port, &flags).await;
+    let api = server.api();
+    let remote = RemoteWriter::new(&server.address);
+    let now_ms = now_ms();
+    remote
+        .write(&[series("recent", &[], vec![(now_ms - 60_000, 1.0), (now_ms, 1.0)])])
+        .await
+        .expect("acknowledged");
+    until("a block", async || raw_blocks(&api, now_ms).await?.pop().ok_or_else(String::new)).await;
+    // The samples are on the border of a slot, and their block ends within it.
+    let first_ms = now_ms / HOUR_MS * HOUR_MS - HOUR_MS;
+    let samples = vec![(first_ms, 1.0), (first_ms + 1000, 999.0), (first_ms + 2000, 2.0)];
+    remote.write(&[series("old", &[], samples)]).await.expect("acknowledged");
+    let total = |name: &str| format!("sum(sum_over_time({name}[20m] @ {}))", seconds(first_ms + 600_000));
+    expect_value(&api, &total("old"), "5m", ("1002", true)).await;
+    expect_value(&api, &total("old"), "", ("1002", false)).await;
+
+    delete_at(&api, first_ms + 1000).await;
+    assert_eq!(api.post("/api/v1/admin/tsdb/clean_tombstones", &[]).await.expect("it answers").0, 204);
+    expect_value(&api, &total("old"), "5m", ("3", true)).await;
+
+    until("the raw samples to be forgotten", async || {
+        let Some(id) = raw_blocks(&api, first_ms + 600_000).await?.pop() else { return Ok(()) };
+        Err(norn(&["bucket", "forget", &id, &format!("--cluster.address={grpc}")], dir.path()).1)
+    })
+    .await;
+    expect_value(&api, &total("old"), "", ("3", true)).await;
+    remote.write(&[series("new", &[], vec![(first_ms + 500, 40.0)])]).await.expect("acknowledged");
+    expect_value(&api, &total("new"), "5m", ("40", true)).await;
+    expect_value(&api, &total("new"), "", ("40", false)).await;
+    expect_value(&api, &total("old"), "", ("3", true)).await;
+
+    delete_at(&api, first_ms + 2000).await;
+    let deletes = api.data("/api/v1/admin/tsdb/deletes", &[]).await.expect("it answers");
+    let last = deletes.as_array().and_then(|all| all.last()).expect("a delete");
+    assert_eq!(last["keptDownsampled"].as_array().map(Vec::len), Some(1), "{deletes}");
 }

@@ -18,7 +18,7 @@ use session::SessionConfig;
 use super::*;
 use crate::assess::BlockAssessor;
 use crate::metrics::CompactorMetrics;
-use crate::plan::{ConfiguredRetention, DownsampleRules};
+use crate::plan::{ConfiguredRetention, DownsampleAge, DownsampleRules};
 use crate::repair::RepairWorker;
 use crate::retention::RetentionWorker;
 
@@ -590,7 +590,7 @@ async fn slots_are_not_made_again_and_again_of_what_is_deleted() {
     delete(&bench, 1, ".*", 0, WINDOW_MS - 1);
     let mut worker = bench.worker("c-0").await;
     worker.merger.config.downsampling =
-        DownsampleRules { five_minutes_after_ms: Some(1), hour_after_ms: None };
+        DownsampleRules { five_minutes: DownsampleAge::After(1), hour: DownsampleAge::Never };
     let merger = worker.merger.metrics.clone();
     let context = worker.start();
     let of_first = |state: &ControlState| {

@@ -1,40 +1,70 @@
 //! Plans downsampling: a pure function of the catalogue.
 //!
-//! 1. Raw blocks are downsampled to slots of five minutes once hardly any new samples will arrive, and those to slots
-//!    of an hour later. Age is measured against the newest published block of the shard, so no clock is needed.
+//! 1. Raw blocks are downsampled to slots of five minutes, and those to slots of an hour. By default that happens shortly before a
+//!    block expires, and only if a coarser resolution is kept longer. Age is measured against the blocks, so no clock is needed.
 //! 2. Each part of a block that no coarser block covers is one job. Small outputs are merged like raw blocks.
 //! 3. Times with samples in several blocks wait until these are merged, since slots need all samples.
 //! 4. No slots are made that retention would delete at once.
 //! 5. A block may start or end within a slot, as imported ones do. Its windows are widened to whole slots, and a slot that
 //!    it shares with other blocks is a job that reads all of them.
-//! 6. A late block is downsampled whole, although its time has slots; the merge of overlaps then joins old and new slots.
+//! 6. A late block is downsampled whole, although its time has slots. The window is widened over old slots that can be made again,
+//!    so that the commit replaces them. Other old slots are merged with the new ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::job::JOB_INPUTS_MAX;
 use cluster::{BlockEntry, BlockState, Catalogue, DownsamplingOrder, JobOrder};
 use model::{BlockId, BlockMeta, BlockRange, ShardId, TimeRanges, TimestampMs};
+use selection::in_whole_slots;
 
 use super::RetentionRules;
+use super::retention::of_coarser;
 
 /// Length of the finer slots: five minutes, in ms.
 pub const FIVE_MINUTES_MS: i64 = 300_000;
 /// Length of the coarser slots: one hour, in ms.
 pub const HOUR_MS: i64 = 3_600_000;
 
-/// Age at which samples are downsampled.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// How long before its expiry a block is downsampled: two windows of a head, and at most a tenth of its retention.
+const LEAD_MS_MAX: i64 = 4 * HOUR_MS;
+const LEAD_PART: i64 = 10;
+
+/// When a resolution is built.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum DownsampleAge {
+    /// Shortly before the finer data expires, if a coarser resolution is kept longer.
+    #[default]
+    BeforeExpiry,
+    /// At this age in ms, or as with `BeforeExpiry` if that comes first.
+    After(i64),
+    /// Not at all.
+    Never,
+}
+
+/// When samples are downsampled.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DownsampleRules {
-    /// Age at which raw samples are downsampled to five minutes, ms; `None` disables it.
-    pub five_minutes_after_ms: Option<i64>,
-    /// Age at which slots of five minutes are downsampled to an hour, ms; `None` disables it.
-    pub hour_after_ms: Option<i64>,
+    /// From raw samples to five minutes.
+    pub five_minutes: DownsampleAge,
+    /// From five minutes to an hour.
+    pub hour: DownsampleAge,
 }
 
 impl DownsampleRules {
-    /// The defaults of Thanos: forty hours and ten days.
-    pub const DEFAULT: Self =
-        Self { five_minutes_after_ms: Some(40 * HOUR_MS), hour_after_ms: Some(240 * HOUR_MS) };
+    /// The ages of Thanos: forty hours and ten days.
+    pub const EARLY: Self =
+        Self { five_minutes: DownsampleAge::After(40 * HOUR_MS), hour: DownsampleAge::After(240 * HOUR_MS) };
+
+    /// Returns the resolution that is made of another, and when.
+    fn next(self, resolution_ms: i64) -> Option<(i64, DownsampleAge)> {
+        match (resolution_ms, self.five_minutes, self.hour) {
+            // Hours are made of five minutes, so early hours need those as early.
+            (0, DownsampleAge::BeforeExpiry, DownsampleAge::After(_)) => Some((FIVE_MINUTES_MS, self.hour)),
+            (0, ..) => Some((FIVE_MINUTES_MS, self.five_minutes)),
+            (FIVE_MINUTES_MS, ..) => Some((HOUR_MS, self.hour)),
+            _ => None,
+        }
+    }
 }
 
 /// Returns the possible jobs, oldest first, without inputs in `taken`. Each block is in at most one of them.
@@ -46,55 +76,114 @@ pub fn downsamplings(
 ) -> Vec<JobOrder> {
     let busy = catalogue.jobs().flat_map(|(_, job)| job.order.inputs.iter().copied());
     let mut busy: BTreeSet<BlockId> = busy.chain(taken.iter().copied()).collect();
-    let is_intact = |entry: &BlockEntry| entry.state == BlockState::Active && entry.set_aside.is_none();
-    let steps =
-        [(0, FIVE_MINUTES_MS, rules.five_minutes_after_ms), (FIVE_MINUTES_MS, HOUR_MS, rules.hour_after_ms)];
-    let newest_ms = catalogue.iter().map(|entry| entry.meta.range.end).max().unwrap_or(TimestampMs::MIN);
-    let is_kept = |meta: &BlockMeta, resolution_ms: i64| {
-        let kept_ms = retention.of_resolution(resolution_ms);
-        kept_ms.is_none_or(|kept_ms| meta.range.end.saturating_add(kept_ms) > newest_ms)
-    };
-    let shards = ShardBlocks::all(catalogue);
+    let newest_ms = catalogue.age_reference_ms(TimestampMs::MAX);
+    let planner =
+        DownsamplePlanner { catalogue, rules, retention, newest_ms, shards: ShardBlocks::all(catalogue) };
     let mut found: Vec<(BlockRange, JobOrder)> = Vec::new();
     for entry in catalogue.iter().filter(|entry| is_intact(entry)) {
-        let meta = &entry.meta;
-        let Some((_, resolution_ms, Some(after_ms))) = steps.iter().find(|step| step.0 == meta.resolution_ms)
+        let Some(resolution_ms) =
+            planner.due_resolution(&entry.meta).filter(|_| !busy.contains(&entry.meta.id))
         else {
             continue;
         };
-        let resolution_ms = *resolution_ms;
-        let end_ms = in_whole_slots(meta.range, resolution_ms).end;
-        let is_old = end_ms.saturating_add(*after_ms) <= catalogue.published_until_ms(meta.shard);
-        if !is_old || busy.contains(&meta.id) {
-            continue;
-        }
-        let shard = &shards[&meta.shard];
-        let Some(window) = next_window(shard, entry, resolution_ms) else { continue };
-        // Slots that retention deletes at once are still made if slots of an hour need them.
-        let is_wanted = is_kept(meta, resolution_ms)
-            || is_kept(meta, HOUR_MS) && catalogue.is_unreduced_in(meta.id, window);
-        // Slots of an hour would hide raw samples beside the block that have no slots of five minutes yet.
-        let is_widened = window.start < meta.range.start || meta.range.end < window.end;
-        let is_pending = |other: &BlockMeta| {
-            other.resolution_ms < meta.resolution_ms && catalogue.is_unreduced_in(other.id, window)
-        };
-        if !is_wanted || is_widened && shard.overlapping(window).any(is_pending) {
-            continue;
-        }
-        let inputs = shard.inputs(window, meta);
-        let is_free =
-            |id: &BlockId| !busy.contains(id) && catalogue.get(*id).is_some_and(|entry| is_intact(entry));
-        if inputs.len() <= JOB_INPUTS_MAX && inputs.iter().all(is_free) {
+        let Some((window, inputs)) = planner.job(entry, resolution_ms) else { continue };
+        if inputs.iter().all(|id| !busy.contains(id)) {
             busy.extend(&inputs);
             let downsample = Some(DownsamplingOrder { resolution_ms, window });
-            found.push((
-                window,
-                JobOrder { inputs, level: meta.level.max(1), outputs: 1, downsample, expiry: None },
-            ));
+            let level = entry.meta.level.max(1);
+            found.push((window, JobOrder { inputs, level, outputs: 1, downsample, expiry: None }));
         }
     }
     found.sort_by_key(|(window, order)| (*window, order.inputs[0]));
     found.into_iter().map(|(_, order)| order).filter(|order| !catalogue.awaits_delete(order)).collect()
+}
+
+fn is_intact(entry: &BlockEntry) -> bool {
+    entry.state == BlockState::Active && entry.set_aside.is_none()
+}
+
+struct DownsamplePlanner<'a> {
+    catalogue: &'a Catalogue,
+    rules: DownsampleRules,
+    retention: RetentionRules,
+    /// The end of the newest block, against which retention measures age.
+    newest_ms: TimestampMs,
+    shards: BTreeMap<ShardId, ShardBlocks<'a>>,
+}
+
+impl DownsamplePlanner<'_> {
+    /// Returns the resolution to which a block is to be downsampled by now.
+    fn due_resolution(&self, meta: &BlockMeta) -> Option<i64> {
+        let (resolution_ms, age) = self.rules.next(meta.resolution_ms)?;
+        let end_ms = in_whole_slots(meta.range, resolution_ms).end;
+        let published_ms = self.catalogue.published_until_ms(meta.shard);
+        let is_due = match age {
+            DownsampleAge::Never => false,
+            DownsampleAge::After(after_ms) if end_ms.saturating_add(after_ms) <= published_ms => true,
+            DownsampleAge::After(_) | DownsampleAge::BeforeExpiry => {
+                end_ms <= published_ms && self.is_about_to_expire(meta)
+            }
+        };
+        is_due.then_some(resolution_ms)
+    }
+
+    /// Returns whether a block expires soon, and a coarser resolution is to outlive it.
+    fn is_about_to_expire(&self, meta: &BlockMeta) -> bool {
+        let Some(kept_ms) = self.retention.of_resolution(meta.resolution_ms) else { return false };
+        let lead_ms = LEAD_MS_MAX.min(kept_ms / LEAD_PART);
+        of_coarser(self.retention, meta.resolution_ms).is_some_and(|coarser_ms| coarser_ms > kept_ms)
+            && meta.range.end.saturating_add(kept_ms - lead_ms) <= self.newest_ms
+    }
+
+    fn is_kept(&self, meta: &BlockMeta, resolution_ms: i64) -> bool {
+        let kept_ms = self.retention.of_resolution(resolution_ms);
+        kept_ms.is_none_or(|kept_ms| meta.range.end.saturating_add(kept_ms) > self.newest_ms)
+    }
+
+    /// Returns the window and the inputs of a block's next job.
+    fn job(&self, entry: &BlockEntry, resolution_ms: i64) -> Option<(BlockRange, Vec<BlockId>)> {
+        let meta = &entry.meta;
+        let window = next_window(&self.shards[&meta.shard], entry, resolution_ms)?;
+        // Slots that retention deletes at once are still made if slots of an hour need them.
+        let is_wanted = self.is_kept(meta, resolution_ms)
+            || self.is_kept(meta, HOUR_MS) && self.catalogue.is_unreduced_in(meta.id, window);
+        if !is_wanted {
+            return None;
+        }
+        let widened = self.over_old_slots(meta, window, resolution_ms);
+        [widened, window].into_iter().find_map(|window| Some((window, self.inputs(meta, window)?)))
+    }
+
+    /// Widens a window over the slots of its time that can be made again. Those of other series are left out, since the job has one
+    /// output.
+    fn over_old_slots(&self, meta: &BlockMeta, window: BlockRange, resolution_ms: i64) -> BlockRange {
+        let mut widened = window;
+        for old in self.shards[&meta.shard].overlapping(window) {
+            if old.resolution_ms == resolution_ms
+                && old.sort_range == meta.sort_range
+                && self.catalogue.can_replace(old)
+            {
+                widened = BlockRange::new(widened.start.min(old.range.start), widened.end.max(old.range.end));
+            }
+        }
+        widened
+    }
+
+    /// Returns the inputs for a window of a block; `None` if it cannot be downsampled now.
+    fn inputs(&self, meta: &BlockMeta, window: BlockRange) -> Option<Vec<BlockId>> {
+        let shard = &self.shards[&meta.shard];
+        // Slots of an hour would hide raw samples beside the block that have no slots of five minutes yet.
+        let is_widened = window.start < meta.range.start || meta.range.end < window.end;
+        let is_pending = |other: &BlockMeta| {
+            other.resolution_ms < meta.resolution_ms && self.catalogue.is_unreduced_in(other.id, window)
+        };
+        if is_widened && shard.overlapping(window).any(is_pending) {
+            return None;
+        }
+        let inputs = shard.inputs(window, meta);
+        let is_readable = |id: &BlockId| self.catalogue.get(*id).is_some_and(|entry| is_intact(entry));
+        (inputs.len() <= JOB_INPUTS_MAX && inputs.iter().all(is_readable)).then_some(inputs)
+    }
 }
 
 /// The active blocks of one shard, indexed by time: each of thousands of blocks is compared with those that overlap it.
@@ -141,12 +230,6 @@ impl<'a> ShardBlocks<'a> {
             series = hull;
         }
     }
-}
-
-/// Widens a range to whole slots.
-fn in_whole_slots(range: BlockRange, resolution_ms: i64) -> BlockRange {
-    let end_ms = range.end.saturating_add(resolution_ms - 1).align_down(resolution_ms);
-    BlockRange::new(range.start.align_down(resolution_ms), end_ms)
 }
 
 /// Returns the window of a block that is downsampled next.
@@ -197,8 +280,10 @@ mod tests {
     use super::*;
     use crate::plan::tests::{block, empty_state, join};
 
-    const RULES: DownsampleRules =
-        DownsampleRules { five_minutes_after_ms: Some(4 * HOUR_MS), hour_after_ms: Some(8 * HOUR_MS) };
+    const RULES: DownsampleRules = DownsampleRules {
+        five_minutes: DownsampleAge::After(4 * HOUR_MS),
+        hour: DownsampleAge::After(8 * HOUR_MS),
+    };
 
     /// Publishes windows of two hours to shard 1.
     fn state(windows: std::ops::Range<i64>) -> ControlState {
@@ -252,9 +337,11 @@ mod tests {
     fn blocks_are_reduced_once_they_are_old_and_once() {
         let mut state = state(0..5);
         assert_eq!(planned(&state, RULES), [(0, 0, 2), (0, 2, 4), (0, 4, 6)]);
-        let never = DownsampleRules { five_minutes_after_ms: None, hour_after_ms: None };
+        let never = DownsampleRules { five_minutes: DownsampleAge::Never, hour: DownsampleAge::Never };
         assert_eq!(planned(&state, never), []);
-        assert_eq!(planned(&state, DownsampleRules::DEFAULT), []);
+        assert_eq!(planned(&state, DownsampleRules::default()), []);
+        let hours_only = DownsampleRules { five_minutes: DownsampleAge::BeforeExpiry, ..RULES };
+        assert_eq!(planned(&state, hours_only), [(0, 0, 2)]);
         let order = all(&state, RULES).remove(0);
         let taken: BTreeSet<BlockId> = order.inputs.iter().copied().collect();
         assert_eq!(downsamplings(&state.catalogue, RULES, RetentionRules::default(), &taken).len(), 2);
@@ -264,6 +351,29 @@ mod tests {
         let order = all(&state, RULES).remove(0);
         run(&mut state, &order);
         assert_eq!(planned(&state, RULES), [(0, 2, 4), (0, 4, 6)]);
+    }
+
+    #[test]
+    fn by_default_only_what_outlives_a_block_is_built_and_shortly_before_it_expires() {
+        let state = state(0..25);
+        for (hours, expected_ends) in [
+            ([0, 0, 0], &[][..]),
+            ([10, 10, 10], &[]),
+            ([10, 5, 8], &[]),
+            ([0, 10, 0], &[]),
+            ([53, 0, 0], &[]),
+            ([52, 0, 0], &[2]),
+            ([50, 99, 50], &[2, 4]),
+            ([50, 10, 99], &[2, 4]),
+        ] {
+            let [raw_ms, five_minutes_ms, hour_ms] =
+                hours.map(|hours| (hours > 0).then_some(hours * HOUR_MS));
+            let retention = RetentionRules { raw_ms, five_minutes_ms, hour_ms, size_bytes: None };
+            let planned =
+                downsamplings(&state.catalogue, DownsampleRules::default(), retention, &BTreeSet::new());
+            let ends = planned.iter().map(|order| order.downsample.expect("slots").window.end.0 / HOUR_MS);
+            assert_eq!(ends.collect::<Vec<_>>(), expected_ends, "{hours:?}");
+        }
     }
 
     #[test]
@@ -346,7 +456,7 @@ mod tests {
         assert_eq!(planned(&state, RULES), [(0, 0, 2)]);
         let first = all(&state, RULES).remove(0);
         run(&mut state, &first);
-        let only_raw = DownsampleRules { hour_after_ms: None, ..RULES };
+        let only_raw = DownsampleRules { hour: DownsampleAge::Never, ..RULES };
         assert_eq!(planned(&state, only_raw), [(0, 4, 8)], "the hours between belong to both");
         let rest = all(&state, only_raw).remove(0);
         run(&mut state, &rest);

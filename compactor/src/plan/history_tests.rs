@@ -23,20 +23,32 @@ pub(super) struct HistoryBench {
     pub(super) worker: (NodeId, Epoch),
     pub(super) fence: LeaseFence,
     pub(super) samples: BTreeMap<BlockId, BTreeSet<(&'static str, i64)>>,
+    pub(super) downsampling: DownsampleRules,
     imported: BTreeSet<(&'static str, i64)>,
 }
 
 impl HistoryBench {
     pub(super) fn new() -> Self {
+        Self::at_level(ClusterLevel::NEWEST)
+    }
+
+    pub(super) fn at_level(level: ClusterLevel) -> Self {
         let mut state = empty_state();
-        state.level = ClusterLevel::NEWEST;
+        state.level = level;
         state.apply(ControlCommand::PlaceShards { map: ShardMap::even(vec![vec![NodeId(1)]]) });
         let meta = Box::new(block(1, NOW_MS.0 - HOUR_MS, NOW_MS.0));
         assert_eq!(state.apply(ControlCommand::PublishBlock { meta }), ControlResponse::Done);
         let worker = join(&mut state, "worker");
         let fence = lease(&mut state);
         let samples = BTreeMap::from([(BlockId(1), BTreeSet::new())]);
-        Self { state, worker, fence, samples, imported: BTreeSet::new() }
+        Self {
+            state,
+            worker,
+            fence,
+            samples,
+            downsampling: DownsampleRules::EARLY,
+            imported: BTreeSet::new(),
+        }
     }
 
     pub(super) fn apply(&mut self, command: ControlCommand) {
@@ -111,7 +123,7 @@ impl HistoryBench {
         self.count_series();
         let catalogue = &self.state.catalogue;
         let rules = MergeRules { block_duration_ms: 2 * HOUR_MS, retention, split: SplitLimits::DEFAULT };
-        let downsamplings = downsamplings(catalogue, DownsampleRules::DEFAULT, retention, &BTreeSet::new());
+        let downsamplings = downsamplings(catalogue, self.downsampling, retention, &BTreeSet::new());
         // Compactors work side by side, so a rewrite may come before a downsampling.
         let expiries = expiries(catalogue, NOW_MS, &[]);
         if let Some(order) = merges(catalogue, rules).into_iter().chain(expiries).chain(downsamplings).next()
@@ -136,9 +148,13 @@ impl HistoryBench {
 #[test]
 fn imports_reach_the_slots_whenever_they_come() {
     let hours_only = RetentionRules { five_minutes_ms: Some(14 * DAY_MS), ..RAW_FOR_A_WEEK };
-    for rules in [RAW_FOR_A_WEEK, hours_only] {
+    let ages = [DownsampleRules::EARLY, DownsampleRules::default()];
+    for (rules, downsampling) in
+        [RAW_FOR_A_WEEK, hours_only].into_iter().flat_map(|rules| ages.map(|age| (rules, age)))
+    {
         for steps in 0..12 {
             let mut bench = HistoryBench::new();
+            bench.downsampling = downsampling;
             bench.import("eu", 137, 2 * HOUR_MS);
             bench.import("eu", 2 * HOUR_MS + 20 * 60_000, 4 * HOUR_MS - 90_000);
             for (source, start_ms, end_ms) in [
@@ -155,7 +171,12 @@ fn imports_reach_the_slots_whenever_they_come() {
             let all = bench.imported.len();
             let five_minutes = if rules == hours_only { all } else { 0 };
             let missing = [0, FIVE_MINUTES_MS, HOUR_MS].map(|resolution_ms| bench.missing(resolution_ms));
-            assert_eq!(missing, [all, five_minutes, 0], "{steps} steps between imports, {rules:?}");
+            let hours = if rules == hours_only || downsampling == DownsampleRules::EARLY { 0 } else { all };
+            assert_eq!(
+                missing,
+                [all, five_minutes, hours],
+                "{steps} steps between imports, {rules:?}, {downsampling:?}"
+            );
         }
     }
 }

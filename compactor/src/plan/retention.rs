@@ -15,14 +15,14 @@ pub struct ExpiredBlocks {
     /// Blocks above the size limit, oldest first.
     pub by_size: Vec<BlockId>,
     /// Blocks older than their retention that are kept until coarser slots with a longer retention cover all their
-    /// samples. The size limit may delete waiting blocks.
+    /// samples, and older slots are replaced. The size limit may delete waiting blocks.
     pub awaited: Vec<BlockId>,
     /// Retired blocks that these rules keep, coarsest first.
     pub revived: Vec<BlockId>,
 }
 
 /// Returns the longest retention of the coarser resolutions, ms; `None` for the coarsest.
-fn of_coarser(rules: RetentionRules, resolution_ms: i64) -> Option<i64> {
+pub(super) fn of_coarser(rules: RetentionRules, resolution_ms: i64) -> Option<i64> {
     let coarser = [FIVE_MINUTES_MS, HOUR_MS].into_iter().filter(|coarser| *coarser > resolution_ms);
     coarser.map(|coarser| rules.of_resolution(coarser).unwrap_or(i64::MAX)).max()
 }
@@ -44,7 +44,10 @@ pub fn expired(catalogue: &Catalogue, now_ms: TimestampMs, rules: RetentionRules
         let is_awaited = || {
             let kept_ms = of_coarser(rules, meta.resolution_ms).filter(|ms| !is_old(*ms));
             let kept = kept_ms.map(|ms| BlockRange::new(until_ms.saturating_sub(ms), meta.range.end));
-            kept.is_some_and(|kept| catalogue.is_unreduced_in(meta.id, kept))
+            kept.is_some_and(|kept| {
+                catalogue.is_unreduced_in(meta.id, kept)
+                    || !entry.is_retired && catalogue.has_unmerged_slots(meta)
+            })
         };
         match retention_ms.filter(|ms| is_old(*ms)) {
             Some(ms) if !is_awaited() => expired.by_time.push((meta.id, ms)),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use access::Caller;
 use api::{Asked, Completeness, Reach, Steps};
 use model::{ErrorKind, LabelSet, TimestampMs};
-use promql::{QueryOptions, QueryResult, QueryValue};
+use promql::{QueryOptions, QueryResult, QueryValue, SourceResolution};
 use proto::convert::histogram_to_prometheus;
 use proto::error::status;
 use proto::prometheus::{Label, Sample, TimeSeries};
@@ -38,8 +38,10 @@ impl QueryTerms {
         QueryOptions {
             timeout: positive(self.timeout_seconds).map(Duration::from_secs),
             lookback_ms: positive(self.lookback_seconds).map(|_| self.lookback_seconds.saturating_mul(1000)),
-            resolution_max_ms: positive(self.resolution_seconds)
-                .map(|_| self.resolution_seconds.saturating_mul(1000)),
+            resolution: match self.resolution_seconds {
+                ..=0 => SourceResolution::Finest,
+                seconds => SourceResolution::AtMost(seconds.saturating_mul(1000)),
+            },
             ..QueryOptions::default()
         }
     }

@@ -14,7 +14,7 @@ use selection::{ReplicaDedup, SeriesKind, ending_at, merge_replicas};
 use storage::{MemoryError, MemoryReservation, QueryMemory, QuerySeries, SelectRequest, StorageError};
 
 use super::endpoint::{FollowedSource, StoreEndpoint};
-use super::{samples, twins};
+use super::{finest, samples, twins};
 use crate::clusters::ClusterUsage;
 use crate::decoded::{DecodedSamples, SAMPLE_BYTES};
 use crate::sources::{is_missing, partial_warning};
@@ -137,9 +137,16 @@ impl FollowedSource {
             response_batch_size: BATCH_SERIES,
             ..SeriesRequest::default()
         };
-        let ask = |address: String| self.receive(address, wire.clone(), memory);
+        let ask = |address: String| {
+            let receive = move |request| self.receive(address.clone(), request, memory);
+            finest::receive(wire.clone(), request.resolution.coarsest_ms, receive)
+        };
         let (parts, mut warnings) = self.ask_all((completeness, request.range), may_have, ask).await?;
         warnings.iter().for_each(|warning| usage.lacks(warning));
+        if parts.iter().flat_map(ReceivedSeries::chunks).any(|chunk| chunk.raw.is_none()) {
+            let name = &self.config.name;
+            warnings.push(format!("thanos {name:?}: the result is approximate: downsampled data was read"));
+        }
         let mut found: BTreeMap<LabelSet, ReplicaChunks> = BTreeMap::new();
         let mut held = memory.empty();
         for part in parts {
@@ -215,10 +222,16 @@ impl FollowedSource {
 }
 
 /// The series that one store sent.
-struct ReceivedSeries {
-    series: Vec<(LabelSet, Vec<AggrChunk>)>,
-    warnings: Vec<String>,
-    memory: MemoryReservation,
+pub(super) struct ReceivedSeries {
+    pub(super) series: Vec<(LabelSet, Vec<AggrChunk>)>,
+    pub(super) warnings: Vec<String>,
+    pub(super) memory: MemoryReservation,
+}
+
+impl ReceivedSeries {
+    pub(super) fn chunks(&self) -> impl Iterator<Item = &AggrChunk> {
+        self.series.iter().flat_map(|(_, chunks)| chunks)
+    }
 }
 
 /// Returns whether the query asks for too much, which no other store makes up for.

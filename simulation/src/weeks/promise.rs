@@ -130,7 +130,7 @@ impl HistoryPromise {
                 if !is_deleted
                     && !is_expired
                     && fate.forgotten_ms.is_none()
-                    && !held.readable.contains(sample)
+                    && !held.read_by_default.contains(sample)
                 {
                     return broken(STAYS, "not readable");
                 }

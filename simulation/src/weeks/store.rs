@@ -25,6 +25,7 @@ pub(super) struct ModelStore {
     index: u64,
     worker: (NodeId, Epoch),
     fence: LeaseFence,
+    downsampling: DownsampleRules,
     /// The commit of the claimed job, and its abort.
     job: Option<(ControlCommand, ControlCommand)>,
 }
@@ -32,8 +33,10 @@ pub(super) struct ModelStore {
 /// The samples up to a resolution.
 #[derive(Default)]
 pub(super) struct StoreContents {
-    /// What queries read.
+    /// What queries can read.
     pub(super) readable: BTreeSet<Sample>,
+    /// What they read unless they ask for downsampled data.
+    pub(super) read_by_default: BTreeSet<Sample>,
     /// What they would read if everything were undone that can be.
     pub(super) restorable: BTreeSet<Sample>,
 }
@@ -44,7 +47,7 @@ fn masks(order: &DeleteOrder, (series, time_ms): &Sample) -> bool {
 }
 
 impl ModelStore {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(downsampling: DownsampleRules) -> Self {
         let mut state = ControlState::default();
         let settings = ClusterSettings {
             name: "weeks".to_owned(),
@@ -83,6 +86,7 @@ impl ModelStore {
             index: 0,
             worker: (node, member_epoch),
             fence: LeaseFence { lease, epoch },
+            downsampling,
             job: None,
         }
     }
@@ -170,9 +174,7 @@ impl ModelStore {
         let rules = MergeRules { block_duration_ms: WINDOW_MS, retention, split: SplitLimits::DEFAULT };
         let merge = plan::merges(catalogue, rules).into_iter().next();
         let downsampling = || {
-            plan::downsamplings(catalogue, DownsampleRules::DEFAULT, retention, &BTreeSet::new())
-                .into_iter()
-                .next()
+            plan::downsamplings(catalogue, self.downsampling, retention, &BTreeSet::new()).into_iter().next()
         };
         merge.or_else(downsampling).or_else(|| plan::rewrites(catalogue, &[]).into_iter().next())
     }
@@ -246,6 +248,11 @@ impl ModelStore {
             .filter(|entry| entry.is_needed() && entry.meta.resolution_ms <= resolution_ms_max)
         {
             let orders: Vec<&DeleteOrder> = catalogue.deletes_of(entry.meta.id).collect();
+            let needed = if entry.meta.resolution_ms == 0 {
+                Some(entry.meta.range)
+            } else {
+                catalogue.only_copy(&entry.meta)
+            };
             for sample in self.objects.get(&entry.meta.id).into_iter().flatten() {
                 let masking = || orders.iter().filter(|order| masks(order, sample));
                 if masking().all(|order| catalogue.is_undoable(order.id)) {
@@ -253,6 +260,9 @@ impl ModelStore {
                 }
                 if entry.state == BlockState::Active && masking().next().is_none() {
                     contents.readable.insert(*sample);
+                    if needed.is_some_and(|times| times.contains(TimestampMs(sample.1))) {
+                        contents.read_by_default.insert(*sample);
+                    }
                 }
             }
         }

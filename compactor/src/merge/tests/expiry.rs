@@ -19,8 +19,6 @@ impl MergeBench {
     async fn counting_worker(&self, name: &str, rules: Vec<SelectorRule>) -> SteppedCompactor {
         let mut worker = self.worker(name).await;
         worker.retention.config.selector_rules = rules;
-        worker.merger.config.downsampling =
-            DownsampleRules { five_minutes_after_ms: None, hour_after_ms: None };
         let config = worker.merger.config.clone();
         let assessor = BlockAssessor { config, session: Arc::clone(&worker.merger.session) };
         worker.context.spawn("assess", assessor.run(worker.context.shutdown()));

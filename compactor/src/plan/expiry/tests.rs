@@ -24,7 +24,7 @@ fn rules(days_of_sources: &[(&str, i64)]) -> Vec<SelectorRule> {
 
 impl HistoryBench {
     /// Sets rules whose wait ends now.
-    fn set_rules(&mut self, days_of_sources: &[(&str, i64)]) {
+    pub(in crate::plan) fn set_rules(&mut self, days_of_sources: &[(&str, i64)]) {
         let yesterday_ms = NOW_MS.saturating_sub(DAY_MS);
         let command = selector_rules_change(&self.state, &rules(days_of_sources), yesterday_ms, &self.fence);
         self.apply(command.expect("the rules differ"));

@@ -18,6 +18,7 @@ mod imports;
 mod jobs;
 mod late;
 mod losses;
+mod only_copy;
 mod pages;
 mod rebuild;
 mod retention;
@@ -80,8 +81,8 @@ pub struct BlockEntry {
     /// Windows in which a downsampling found no samples in the block, so that no slots are made for them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub without_samples: Vec<BlockRange>,
-    /// Whether coarser blocks of its time may lack its samples. It is then downsampled whole, and the new slots are merged
-    /// with the old ones. Level 4.
+    /// Whether coarser blocks of its time may lack its samples, or keep deleted ones. It is then downsampled whole, and the new
+    /// slots replace the old ones or are merged with them. Level 4.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_late: bool,
     /// Whether its tombstone can still be taken back; its objects are not deleted meanwhile. Level 4.
@@ -93,6 +94,9 @@ pub struct BlockEntry {
     /// How many of its series belong to each retention rule; `None` until they are counted. Level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub series_by_rule: Option<Vec<u64>>,
+    /// See [`Catalogue::only_copy`]. Level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    only_copy: Option<BlockRange>,
 }
 
 impl BlockEntry {
@@ -122,6 +126,7 @@ impl BlockEntry {
             is_retired: false,
             kept_for: None,
             series_by_rule: None,
+            only_copy: None,
         }
     }
 }
@@ -170,6 +175,9 @@ pub struct Catalogue {
     /// The retention rules in force. Level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     selector_retention: Option<Arc<SelectorRetention>>,
+    /// Whether blocks of slots say when they are the only copy of their samples. Level 5.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    notes_only_copies: bool,
 }
 
 fn is_zero(count: &u64) -> bool {

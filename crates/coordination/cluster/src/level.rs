@@ -84,6 +84,8 @@ impl ClusterLevel {
     pub const PAGED_MANIFESTS: Self = Self(4);
     /// Since this level the log of a shard says how many series its head can hold, and a shard is split several times for one border.
     pub const FAST_GROWTH: Self = Self(4);
+    /// Since this level the catalogue notes where slots are the only copy of their samples, and a downsampling replaces the others.
+    pub const REPLACED_SLOTS: Self = Self(5);
     /// Since this level calls without the cluster key can be refused.
     pub const CLUSTER_KEY: Self = Self(1);
     /// Highest level that this binary reads.

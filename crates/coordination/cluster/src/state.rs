@@ -159,7 +159,15 @@ impl ControlState {
     /// Applies a command. The version grows even if the command is refused.
     pub fn apply(&mut self, command: ControlCommand) -> ControlResponse {
         self.version += 1;
-        self.execute(command).unwrap_or_else(ControlResponse::Refused)
+        let response = self.execute(command);
+        // The level is reached by a raise, a bootstrap or a recovery.
+        if response.is_ok()
+            && self.level >= ClusterLevel::REPLACED_SLOTS
+            && self.catalogue.lacks_only_copies()
+        {
+            Arc::make_mut(&mut self.catalogue).note_only_copies();
+        }
+        response.unwrap_or_else(ControlResponse::Refused)
     }
 
     /// Returns the live members of a role, ordered by id.

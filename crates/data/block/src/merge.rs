@@ -14,6 +14,7 @@
 
 mod batches;
 mod input;
+mod overlap;
 mod rows;
 mod split;
 mod write;

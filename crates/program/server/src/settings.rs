@@ -35,8 +35,8 @@ use crate::client::read_http_config;
 use crate::fault::FatalError;
 use crate::features::FeatureFlags;
 pub(crate) use node::NodeSettings;
+pub(crate) use retention::RetentionSettings;
 pub use retention::selector_rules;
-pub(crate) use retention::{DownsamplingSettings, RetentionSettings};
 pub use unused::read_for;
 
 /// The length of a window by default.
@@ -102,7 +102,7 @@ pub(crate) struct ProcessSettings {
     pub(crate) connections_max: Option<u32>,
     pub(crate) data_dir: PathBuf,
     pub(crate) retention: RetentionSettings,
-    pub(crate) downsampling: DownsamplingSettings,
+    pub(crate) downsampling: compactor::plan::DownsampleRules,
     /// `None` for roles that touch no objects.
     pub(crate) objects: Option<ObjectStoreConfig>,
     pub(crate) bucket: BucketConfig,
@@ -364,7 +364,7 @@ fn merge(
         cache_dir: norn.gateway.cache_path.clone().unwrap_or_else(|| data_dir.join("cache")),
         data_dir,
         retention: RetentionSettings::new(&storage.retention, &config, objects.as_ref()),
-        downsampling: DownsamplingSettings::new(storage.downsampling, &config),
+        downsampling: retention::downsampling(storage.downsampling, &config),
         objects,
         bucket: bucket_use(storage.bucket, norn),
         query: process.query.clone(),

@@ -71,6 +71,12 @@ pub(crate) async fn list(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, 
                         json.text(key, &time);
                     }
                 }
+                let interval =
+                    |range: &model::TimeRange| Some(format!("{}/{}", text(range.start)?, text(range.end)?));
+                let kept: Vec<String> = delete.kept.iter().filter_map(interval).collect();
+                if !kept.is_empty() {
+                    json.member("keptDownsampled").texts(&kept);
+                }
             });
         });
     }))

@@ -26,7 +26,7 @@ use crate::explain::QueryExplanation;
 use crate::value::QueryResult;
 pub use estimate::CostEstimate;
 pub use observer::SelectObserver;
-pub use options::{CostLimits, EngineConfig, QueryOptions};
+pub use options::{CostLimits, EngineConfig, QueryOptions, SourceResolution};
 pub(crate) use planning::STEPS_MAX;
 use reuse::ResultCache;
 pub(crate) use run::{PlannedQuery, SelectedSets, StopOnDrop, select};

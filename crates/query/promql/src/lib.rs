@@ -40,7 +40,9 @@ mod value;
 
 pub use ast::Expr;
 pub use control::QueryControl;
-pub use engine::{CostEstimate, CostLimits, Engine, EngineConfig, QueryOptions, SelectObserver};
+pub use engine::{
+    CostEstimate, CostLimits, Engine, EngineConfig, QueryOptions, SelectObserver, SourceResolution,
+};
 pub use error::{ParseError, QueryError};
 pub use exec::NodeStats;
 pub use explain::{EvaluatedBy, ExplainedNode, ExplainedSelect, QueryExplanation};

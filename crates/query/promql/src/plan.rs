@@ -20,8 +20,9 @@ use storage::{DownsampledSpan, SelectRequest};
 pub(crate) use self::node::NodePlan;
 pub(crate) use self::slot_borders::{SlotBorders, without_overhang};
 use crate::ast::{AtModifier, DurationSpec, Expr, ExprNode, NodeId, NodeKind, RangeMode, SubqueryExpr};
-use crate::engine::EngineConfig;
+use crate::engine::{EngineConfig, SourceResolution};
 use crate::error::QueryError;
+pub(crate) use slots::AUTO_STEP_MS_MIN;
 
 /// Maximum number of steps of a subquery.
 const SUBQUERY_STEPS_MAX: i64 = 10_000_000;
@@ -131,8 +132,7 @@ pub(crate) struct QueryPlan {
     pub(crate) query_end_ms: TimestampMs,
     /// How far back instant selectors look.
     pub(crate) lookback_ms: i64,
-    /// How coarse samples may be, when the query says so itself.
-    pub(crate) resolution_max_ms: Option<i64>,
+    pub(crate) resolution: SourceResolution,
     /// Added to each select. The text stays as it is: `info` selects series that it does not name, and `absent` takes its labels
     /// from it.
     pub(crate) scope: TenantScope,
@@ -157,13 +157,13 @@ impl QueryPlan {
         expr: &Expr,
         query: StepGrid,
         query_end_ms: TimestampMs,
-        (lookback_ms, resolution_max_ms): (i64, Option<i64>),
+        (lookback_ms, resolution): (i64, SourceResolution),
         config: &EngineConfig,
     ) -> Result<Self, QueryError> {
         let nodes = node::plans(expr, query, query_end_ms);
         let scope = config.scope.clone();
         let mut plan =
-            Self { nodes, selects: Vec::new(), query, query_end_ms, lookback_ms, resolution_max_ms, scope };
+            Self { nodes, selects: Vec::new(), query, query_end_ms, lookback_ms, resolution, scope };
         for (id, node) in expr.nodes().rev() {
             modifier::check(expr, node)?;
             plan.reference(expr, id, node)?;

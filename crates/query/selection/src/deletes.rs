@@ -21,14 +21,9 @@ pub struct SeriesDelete {
 }
 
 impl SeriesDelete {
-    /// Returns the delete as it applies to a block of a resolution: unchanged for raw samples (0), and narrowed to
-    /// whole slots otherwise. A partly deleted slot was computed from all its samples, which cannot be undone.
-    pub fn at_resolution(self: &Arc<Self>, resolution_ms: i64) -> Arc<Self> {
-        if resolution_ms <= 0 {
-            return Arc::clone(self);
-        }
-        let range = self.range.whole_slots(resolution_ms);
-        Arc::new(Self { range, ..Self::clone(self) })
+    /// Returns the delete with another range: in a downsampled block it removes whole slots.
+    pub fn with_range(self: &Arc<Self>, range: TimeRange) -> Arc<Self> {
+        if range == self.range { Arc::clone(self) } else { Arc::new(Self { range, ..Self::clone(self) }) }
     }
 
     /// Returns whether a selector matches a series; its labels are as stored, without external labels.
@@ -98,19 +93,6 @@ mod tests {
             assert_eq!(!deletes.of(&plain).is_empty(), of_plain, "{op:?} {value:?}");
             assert_eq!(!deletes.of(&own).is_empty(), of_own, "{op:?} {value:?}");
         }
-    }
-
-    #[test]
-    fn of_slots_only_whole_ones_go() {
-        let labels = LabelSet::from_pairs([("a", "b")]);
-        let delete = delete(&[], 100, 899);
-        let times = |resolution_ms| {
-            let deletes = DeleteSet::new(vec![delete.at_resolution(resolution_ms)]);
-            deletes.of(&labels).as_slice().to_vec()
-        };
-        assert_eq!(times(0), [TimeRange::from_ms(100, 899)]);
-        assert_eq!(times(300), [TimeRange::from_ms(300, 899)]);
-        assert_eq!(times(1000), []);
     }
 
     #[test]

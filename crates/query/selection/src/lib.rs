@@ -20,5 +20,7 @@ pub use external::ExternalLabels;
 pub use merge::{PartSeries, merge_attached, merge_parts, merge_series};
 pub use port::{SelectOnlyStorage, SeriesSelector};
 pub use replicas::{ReplicaDedup, SeriesKind, chain, ending_at, merge_replicas};
-pub use resolution::{ChosenBlock, CoveredElsewhere, choose, coarse_of, reach};
+pub use resolution::{
+    ChosenBlock, CoveredElsewhere, choose, coarse_of, in_whole_slots, is_needed, reach, slots_beneath,
+};
 pub use seams::{SamplePart, seamed};

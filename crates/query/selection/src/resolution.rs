@@ -2,13 +2,16 @@
 //! function of their entries in the catalogue, so that the caller and the process that answers choose alike.
 //!
 //! At each time and for each series one resolution answers: the coarsest up to the preferred resolution that has a
-//! block there, else the finest above it. So gaps in coarse data are filled by finer blocks, and nothing is counted
-//! twice.
+//! block there, else the finest above it. So gaps in coarse data are filled by finer blocks. A finer block answers
+//! for every slot that it touches, so nothing is counted twice.
+//!
+//! Slots above the preferred resolution are needed only where they are the only copy of their samples ([`is_needed`]). There they
+//! may also have series that the finer blocks of the same time lack, which [`slots_beneath`] finds.
 
 use std::collections::BTreeMap;
 
 use model::{BlockMeta, BlockRange, LabelSet, ShardId, SortRange, TimeRange, TimeRanges, uncovered};
-use storage::{DownsampledSpan, ResolutionRange};
+use storage::{DownsampledSpan, ResolutionRange, SelectRequest};
 
 /// A block to read, and the part of it that other blocks answer for.
 #[derive(Clone, Debug)]
@@ -43,6 +46,49 @@ impl CoveredElsewhere {
 pub fn reach(meta: &BlockMeta, range: TimeRange) -> TimeRange {
     let slack_ms = if range.is_empty() { 0 } else { meta.resolution_ms.saturating_mul(2) };
     TimeRange { start: range.start.saturating_sub(slack_ms), ..range }
+}
+
+/// Returns whether a select may need a block. `only_copy` are the times at which its slots may have samples that no finer block has.
+pub fn is_needed(meta: &BlockMeta, only_copy: Option<BlockRange>, request: &SelectRequest) -> bool {
+    meta.resolution_ms <= request.resolution.preferred_ms.max(0)
+        || only_copy.is_some_and(|times| times.overlaps(&reach(meta, request.range)))
+}
+
+/// Returns the blocks of slots that [`choose`] leaves out at some time of a range for a finer block, although they may be the only
+/// copy of other samples. `only_copy` is as for [`is_needed`].
+pub fn slots_beneath<'a>(
+    blocks: &[&'a BlockMeta],
+    only_copy: impl Fn(&BlockMeta) -> Option<BlockRange>,
+    range: TimeRange,
+    resolution: ResolutionRange,
+) -> Vec<&'a BlockMeta> {
+    let mut shards: BTreeMap<ShardId, Vec<&BlockMeta>> = BTreeMap::new();
+    blocks.iter().for_each(|meta| shards.entry(meta.shard).or_default().push(meta));
+    let mut beneath = Vec::new();
+    for slots in blocks {
+        let is_fallback = resolution.preferred_ms.max(0) < slots.resolution_ms
+            && slots.resolution_ms <= resolution.coarsest_ms;
+        let Some(times) = is_fallback.then(|| only_copy(slots)).flatten() else { continue };
+        let times = times.closed().intersect(&reach(slots, range));
+        let hides = |finer: &&BlockMeta| {
+            finer.resolution_ms < slots.resolution_ms
+                && finer.range.overlaps(&times)
+                && finer.sort_range.overlaps(&slots.sort_range)
+        };
+        if shards[&slots.shard].iter().any(hides) {
+            beneath.push(*slots);
+        }
+    }
+    beneath
+}
+
+/// Widens a range to whole slots; a resolution of 0 leaves it as it is.
+pub fn in_whole_slots(range: BlockRange, resolution_ms: i64) -> BlockRange {
+    let slot_ms = resolution_ms.max(1);
+    BlockRange::new(
+        range.start.align_down(slot_ms),
+        range.end.saturating_add(slot_ms - 1).align_down(slot_ms),
+    )
 }
 
 /// Chooses among blocks of any shards; see the module. The result is ordered by shard, then by preference of
@@ -89,10 +135,13 @@ pub fn coarse_of(chosen: &[ChosenBlock<'_>]) -> Option<DownsampledSpan> {
 /// Chooses a block unless others answer for all of it.
 fn choose_one<'a>(meta: &'a BlockMeta, range: TimeRange, answered: &[&BlockMeta]) -> Option<ChosenBlock<'a>> {
     let held = reach(meta, range).intersect(&meta.range.closed());
-    let meets =
-        |other: &&&BlockMeta| other.range.overlaps(&held) && other.sort_range.overlaps(&meta.sort_range);
-    let others: Vec<(BlockRange, SortRange)> =
-        answered.iter().filter(meets).map(|other| (other.range, other.sort_range.clone())).collect();
+    let mut others: Vec<(BlockRange, SortRange)> = Vec::new();
+    for other in answered {
+        let times = in_whole_slots(other.range, meta.resolution_ms);
+        if times.overlaps(&held) && other.sort_range.overlaps(&meta.sort_range) {
+            others.push((times, other.sort_range.clone()));
+        }
+    }
     let left = uncovered(held, &meta.sort_range, &others);
     let first = left.as_slice().first()?;
     let last = left.as_slice().last()?;
@@ -182,6 +231,31 @@ mod tests {
         assert_eq!(shown(&blocks, (5, 4), 10, 10), []);
         let both = [block(1, 10, (0, 50), SortRange::ALL), block(2, 0, (0, 50), SortRange::ALL)];
         assert_eq!(shown(&both, (55, 60), 0, i64::MAX), [], "samples are there, and none is in the range");
+    }
+
+    #[test]
+    fn a_slot_that_a_finer_block_touches_is_not_read_as_well() {
+        let blocks = [block(1, 10, (0, 50), SortRange::ALL), block(2, 0, (13, 44), SortRange::ALL)];
+        assert_eq!(shown(&blocks, (0, 60), 0, i64::MAX), [(2, (13, 43)), (1, (0, 9))]);
+    }
+
+    #[test]
+    fn slots_beneath_a_finer_block_count_only_where_they_are_the_only_copy() {
+        let blocks = [block(1, 10, (0, 100), SortRange::ALL), block(2, 0, (50, 100), SortRange::ALL)];
+        let blocks: Vec<&BlockMeta> = blocks.iter().collect();
+        for (only_copy, range, preferred_ms, coarsest_ms, expected) in [
+            (None, (0, 99), 0, i64::MAX, 0),
+            (Some((0, 50)), (0, 99), 0, i64::MAX, 0),
+            (Some((0, 100)), (0, 99), 0, i64::MAX, 1),
+            (Some((0, 100)), (0, 49), 0, i64::MAX, 0),
+            (Some((0, 100)), (0, 99), 10, i64::MAX, 0),
+            (Some((0, 100)), (0, 99), 0, 0, 0),
+        ] {
+            let times = only_copy.map(|(start, end)| BlockRange::from_ms(start, end));
+            let resolution = ResolutionRange { preferred_ms, coarsest_ms };
+            let found = slots_beneath(&blocks, |_| times, TimeRange::from_ms(range.0, range.1), resolution);
+            assert_eq!(found.len(), expected, "{only_copy:?} {range:?} {resolution:?}");
+        }
     }
 
     fn split() -> impl Strategy<Value = SortRange> {

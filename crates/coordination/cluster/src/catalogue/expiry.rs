@@ -92,7 +92,7 @@ impl Catalogue {
     pub(super) fn keep_expired(&mut self, id: BlockId, keep_ms: i64, at_ms: TimestampMs, version: u64) {
         let keep = format_duration_ms(keep_ms.max(0) as u64);
         let reason = format!("rewritten without the series that retention rules keep for {keep} or less");
-        self.retire(&[id], at_ms, &reason, version);
+        self.retire_rewritten(&[id], at_ms, &reason, version);
         let entry = Arc::make_mut(self.blocks.get_mut(&id).expect("the commit checked its input"));
         entry.is_retired = false;
         entry.kept_for = Some(KeepReason::Expired { keep_ms });

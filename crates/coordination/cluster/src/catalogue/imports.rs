@@ -132,7 +132,9 @@ impl Catalogue {
                 _ => self.admit_slots(&meta),
             };
             // Earlier deletes concern only what existed then.
-            self.blocks.insert(meta.id, Arc::new(BlockEntry { is_late, ..BlockEntry::active(meta) }));
+            let only_copy = (self.notes_only_copies && meta.resolution_ms > 0).then_some(meta.range);
+            let entry = BlockEntry { is_late, only_copy, ..BlockEntry::active(meta) };
+            self.blocks.insert(entry.meta.id, Arc::new(entry));
         }
         Ok(())
     }

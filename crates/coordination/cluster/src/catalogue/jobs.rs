@@ -72,8 +72,8 @@ impl Catalogue {
         self.jobs.insert(id, CompactionJob { order, outputs, lease, deletes });
     }
 
-    /// Replaces a job's inputs with its outputs, or adds the outputs of a downsampling. Repeating it changes nothing.
-    /// `version` is the state's version from this command on.
+    /// Replaces a job's inputs with its outputs, or adds the outputs of a downsampling in place of older slots. Repeating it
+    /// changes nothing. `version` is the state's version from this command on.
     ///
     /// # Errors
     /// [`StateError::Fenced`] if the claim with this epoch has ended; [`StateError::Conflict`] if an input is no longer
@@ -95,6 +95,9 @@ impl Catalogue {
         self.check_outputs(job, &outputs).map_err(StateError::Conflict)?;
         let since = self.deletes_since(job).map_err(StateError::Conflict)?;
         let job = self.jobs.remove(&id).expect("it is held");
+        // First, so that finer blocks which only these slots covered become late.
+        self.tombstone(&self.replaced_by(&job.order), at_ms, &format!("replaced by job {id}"), version);
+        let only_copy = self.merged_only_copy(&job.order.inputs).filter(|_| job.order.downsample.is_none());
         let is_late = level >= ClusterLevel::LATE_BLOCKS && self.pass_late(&job.order, &outputs);
         if let Some(expiry) = job.order.expiry {
             self.keep_expired(job.order.inputs[0], expiry.keep_ms, at_ms, version);
@@ -110,8 +113,11 @@ impl Catalogue {
             let concerning =
                 since.iter().filter(|id| range_of(id).is_some_and(|range| meta.range.overlaps(&range)));
             let deletes = concerning.map(|id| (*id, None)).collect();
-            let entry = BlockEntry { deletes, is_late, ..BlockEntry::active(meta) };
+            let entry = BlockEntry { deletes, is_late, only_copy, ..BlockEntry::active(meta) };
             self.blocks.insert(entry.meta.id, Arc::new(entry));
+        }
+        if job.order.downsample.is_some() {
+            since.iter().for_each(|delete| self.outdate_cut_slots(*delete));
         }
         self.prune_deletes();
         Ok(())

@@ -7,6 +7,12 @@ use super::*;
 impl Catalogue {
     /// Tombstones active and retired blocks for good, and marks orphans; see `tombstone`.
     pub(crate) fn discard(&mut self, ids: &[BlockId], at_ms: TimestampMs, reason: &str, version: u64) {
+        self.pass_only_copy(ids);
+        self.remove(ids, at_ms, reason, version);
+    }
+
+    /// Like `discard`, but leaves the notes of only copies alone.
+    fn remove(&mut self, ids: &[BlockId], at_ms: TimestampMs, reason: &str, version: u64) {
         for id in ids {
             let Some(entry) = self.blocks.get_mut(id) else { continue };
             let entry = Arc::make_mut(entry);
@@ -22,6 +28,18 @@ impl Catalogue {
 
     /// Tombstones active blocks so that they can be revived; ignores others.
     pub(crate) fn retire(&mut self, ids: &[BlockId], at_ms: TimestampMs, reason: &str, version: u64) {
+        self.pass_only_copy(ids);
+        self.retire_rewritten(ids, at_ms, reason, version);
+    }
+
+    /// Like `retire`, for blocks whose remaining samples are in other blocks of the same resolution.
+    pub(super) fn retire_rewritten(
+        &mut self,
+        ids: &[BlockId],
+        at_ms: TimestampMs,
+        reason: &str,
+        version: u64,
+    ) {
         let active =
             || ids.iter().filter_map(|id| self.get(*id)).filter(|entry| entry.state == BlockState::Active);
         // Slots that are made while such a block is away lack its samples.
@@ -29,7 +47,7 @@ impl Catalogue {
             active().filter(|entry| !self.unreduced(entry).is_empty()).map(|entry| entry.meta.id).collect();
         let ids: Vec<BlockId> = active().map(|entry| entry.meta.id).collect();
         self.set_late(&unreduced, true);
-        self.discard(&ids, at_ms, reason, version);
+        self.remove(&ids, at_ms, reason, version);
         for id in &ids {
             Arc::make_mut(self.blocks.get_mut(id).expect("it was just found")).is_retired = true;
         }

@@ -1,11 +1,11 @@
-//! Keeps slots complete: readers use slots instead of finer blocks, and retention deletes finer blocks that have slots.
+//! Keeps slots complete: readers may use slots instead of finer blocks, and retention deletes finer blocks that have slots.
 //!
 //! Invariant: if a finer block and a block of slots are active for the same series and shard, the slots cover all
 //! samples of the finer block in their range, unless it is marked as late. So
 //! - a downsampling reads all active blocks of its window (`check_whole`);
 //! - slots are not merged across a gap that is not downsampled yet (`hides`);
-//! - new samples in the time of slots end these slots, so that they are made again (`outdate_slots`). If the finer
-//!   samples behind them are gone, the slots stay and the new block is late;
+//! - new samples in the time of slots end these slots, so that they are made again (`outdate_slots`). If they are the
+//!   only copy of any samples (`only_copy`), the slots stay and the new block is late;
 //! - the mark passes to the outputs of merges, and to coarser blocks, until all resolutions have the samples (`pass_late`).
 
 use model::{SortRange, TimeRanges, TimestampMs, uncovered};
@@ -35,6 +35,19 @@ impl Catalogue {
     pub fn is_unreduced_in(&self, id: BlockId, window: BlockRange) -> bool {
         self.get(id)
             .is_some_and(|entry| self.unreduced(entry).as_slice().iter().any(|left| window.overlaps(left)))
+    }
+
+    /// Returns whether old and new slots above a block still wait for their merge.
+    pub fn has_unmerged_slots(&self, meta: &BlockMeta) -> bool {
+        let is_whole = |other: &&BlockMeta| self.get(other.id).is_some_and(|entry| entry.set_aside.is_none());
+        let coarser = self.meeting(meta.range, meta).filter(|other| other.resolution_ms > meta.resolution_ms);
+        let coarser: Vec<&BlockMeta> = coarser.filter(is_whole).collect();
+        let overlap = |a: &BlockMeta, b: &BlockMeta| {
+            a.resolution_ms == b.resolution_ms
+                && a.range.overlaps(&b.range.closed())
+                && a.sort_range.overlaps(&b.sort_range)
+        };
+        coarser.iter().enumerate().any(|(at, a)| coarser[..at].iter().any(|b| overlap(a, b)))
     }
 
     /// Returns a finer block that the merged slots would seem to cover although they do not.
@@ -104,8 +117,12 @@ impl Catalogue {
                 |other: &BlockMeta| other.resolution_ms == slots.resolution_ms && other.id != slots.id;
             self.is_late(slots.id) || self.meeting(slots.range, slots).any(is_like)
         };
+        let can_be_made_again = |slots: &BlockMeta| match self.notes_only_copies {
+            true => self.only_copy(slots).is_none(),
+            false => slots.range.start >= retired_ms,
+        };
         let outdated = self.meeting(raw.range, raw);
-        let outdated = outdated.filter(|meta| meta.resolution_ms > 0 && meta.range.start >= retired_ms);
+        let outdated = outdated.filter(|meta| meta.resolution_ms > 0 && can_be_made_again(meta));
         let outdated = outdated.filter(|meta| !(notes_late && has_late_samples(meta)));
         let ids: Vec<BlockId> = outdated.map(|meta| meta.id).collect();
         self.tombstone(&ids, at_ms, &format!("samples came with block {}", raw.id), version);

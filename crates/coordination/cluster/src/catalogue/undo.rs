@@ -163,5 +163,6 @@ impl Catalogue {
             }
         }
         self.tombstone(&emptied, at_ms, &format!("emptied by delete {id}"), version);
+        self.outdate_cut_slots(id);
     }
 }

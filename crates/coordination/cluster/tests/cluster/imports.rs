@@ -326,3 +326,23 @@ fn a_forgotten_unit_is_imported_again() {
     assert_ne!(import(&mut state, member, &unit().source, 0), first);
     assert_eq!(state.catalogue.imports_done(), 2, "caches of results see both");
 }
+
+#[test]
+fn imported_slots_are_the_only_copy_and_that_is_stored_from_level_5_on() {
+    let mut state = founded();
+    state.level = cluster::ClusterLevel(4);
+    let member = join(&mut state);
+    let text = |state: &ControlState| String::from_utf8(state.encode()).expect("JSON");
+    let early = import(&mut state, member, "early", 100);
+    assert!(!text(&state).contains("only_cop"), "{}", text(&state));
+    state.level = cluster::ClusterLevel::REPLACED_SLOTS;
+    let later = import(&mut state, member, "later", 100);
+    let stored = text(&state);
+    assert_eq!(stored.matches(r#""only_copy":{"start":1000,"end":2000}"#).count(), 2, "{stored}");
+    assert!(stored.contains(r#""notes_only_copies":true"#), "{stored}");
+    let copy = ControlState::decode(stored.as_bytes()).expect("its own encoding");
+    for id in [early, later] {
+        let meta = &copy.catalogue.get(id).expect("imported").meta;
+        assert_eq!(copy.catalogue.only_copy(meta), Some(unit().range));
+    }
+}

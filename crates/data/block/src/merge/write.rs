@@ -10,7 +10,7 @@ use model::{BlockId, BlockRange, LabelSet, Samples, TimestampMs};
 use tokio::sync::mpsc;
 
 use super::rows::OutputRows;
-use super::{MergedBlock, RowChunks};
+use super::{MergedBlock, RowChunks, overlap};
 use crate::build::{self, BlockSpec, RowOrder, RowsHash};
 use crate::chunks::{self, clip_chunks, join_value, merge_chunks};
 use crate::erase::BlockDeletions;
@@ -143,8 +143,13 @@ impl MergeWork {
         if is_merge {
             self.check_parts(labels, &parts)?;
         }
-        let made =
-            if is_merge { self.merge_row(windows, &parts) } else { self.downsample_row(windows, &parts) };
+        let made = match is_merge {
+            false => self.downsample_row(windows, &parts),
+            true if self.of_ms > 0 && overlap::has_shared_slots(&parts, self.of_ms) => {
+                overlap::fullest_slots(&parts, self.of_ms).and_then(|parts| self.merge_row(windows, &parts))
+            }
+            true => self.merge_row(windows, &parts),
+        };
         let made = made.map_err(|error| {
             let is_damaged = |(_, columns): &&(u16, RowColumns)| {
                 let mut samples = Samples::default();

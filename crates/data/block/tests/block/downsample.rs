@@ -169,6 +169,29 @@ async fn steps_give_what_one_step_gives() {
 }
 
 #[tokio::test]
+async fn of_two_slots_of_one_series_the_one_with_more_samples_stays() {
+    for (full_id, sparse_id) in [(11, 12), (12, 11)] {
+        let store = TestStore::new();
+        let raw = store.raw(0).await;
+        let full = store.downsample(full_id, FIVE_MINUTES_MS, &[&raw]).await.expect("undamaged");
+        // These have one sample in the first slot, and a value that the others never have.
+        let mut few = series(BlockRange::from_ms(0, 1));
+        few.iter_mut().for_each(|one| one.samples[0].1 = (-1e9f64).to_bits());
+        let built = build_plain(&BlockSpec { id: BlockId(2), ..spec(raw.range) }, &few).expect("valid");
+        upload(&*store.0, &built).await.expect("the name is free");
+        let sparse = store.downsample(sparse_id, FIVE_MINUTES_MS, &[&built.meta]).await.expect("undamaged");
+        let merged = store.merge(20, &[&full, &sparse]).await;
+        for aggregate in AGGREGATES {
+            assert_eq!(
+                store.read(&merged, aggregate).await,
+                store.read(&full, aggregate).await,
+                "{aggregate:?}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_query_reads_the_columns_that_it_needs() {
     let store = TestStore::new();
     let raw = store.raw(0).await;

@@ -127,10 +127,10 @@ pub(crate) struct RetentionFlags {
 /// When samples are downsampled: for compactors.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub(crate) struct DownsamplingFlags {
-    /// Age at which raw samples are downsampled to 5m; 0d disables it [default: 40h]
+    /// Age at which raw samples are downsampled to 5m; 0d disables it [default: shortly before they expire, if downsampled data is kept longer]
     #[arg(long = "downsampling.5m-after", value_name = "DURATION", value_parser = duration_or_zero)]
     pub(crate) five_minutes_after: Option<Duration>,
-    /// Age at which 5m data is downsampled to 1h; 0d disables it [default: 10d]
+    /// Age at which 5m data is downsampled to 1h; 0d disables it [default: shortly before it expires, if 1h data is kept longer]
     #[arg(long = "downsampling.1h-after", value_name = "DURATION", value_parser = duration_or_zero)]
     pub(crate) hour_after: Option<Duration>,
 }
@@ -185,6 +185,17 @@ pub(crate) struct QueryFlags {
     /// Push parts of queries down to where the samples are stored; a request can opt out with pushdown=false
     #[arg(long = "query.pushdown", value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
     pub(crate) pushdown: bool,
+    /// Use max_source_resolution=auto for requests without that parameter: long graphs read downsampled data where it exists
+    #[arg(
+        long = "query.auto-downsampling",
+        value_name = "BOOL",
+        default_value_t = false,
+        action = clap::ArgAction::Set,
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true"
+    )]
+    pub(crate) auto_downsampling: bool,
 }
 
 impl QueryFlags {
@@ -208,6 +219,7 @@ impl QueryFlags {
             ("query.max-memory-bytes", self.memory_bytes_max),
             ("query.max-total-memory-bytes", self.memory_bytes_total_max),
         ];
+        arguments.extend(self.auto_downsampling.then(|| "--query.auto-downsampling".to_owned()));
         arguments.extend(sizes.iter().filter_map(|(name, size)| Some(format!("--{name}={}", (*size)?))));
         arguments
     }

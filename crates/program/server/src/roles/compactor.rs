@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use ::compactor::plan::DownsampleRules;
 use ::compactor::{Compactor, CompactorConfig};
 use ::ingester::bucket::GuardedStore;
 use cluster::MemberRole;
@@ -10,7 +9,7 @@ use route_table::RouteTable;
 
 use super::{BuiltRole, RoleBuilder, StartRole};
 use crate::fault::FatalError;
-use crate::settings::{DownsamplingSettings, RetentionSettings, selector_rules};
+use crate::settings::{RetentionSettings, selector_rules};
 
 /// The compactor of a read-only cluster: its retention would hide blocks, and its merges could not be stored.
 struct IdleCompactor;
@@ -22,17 +21,11 @@ impl StartRole for IdleCompactor {
 pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalError> {
     let session = builder.session(builder.session_config(MemberRole::Compactor));
     let RetentionSettings { configured, scrub_interval_ms } = builder.settings.retention;
-    let signed = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
-    let DownsamplingSettings { five_minutes_after_ms, hour_after_ms } = builder.settings.downsampling;
-    let downsampling = DownsampleRules {
-        five_minutes_after_ms: five_minutes_after_ms.map(signed),
-        hour_after_ms: hour_after_ms.map(signed),
-    };
     let spool_dir = builder.settings.data_dir.join("compactor");
     let objects = GuardedStore::of_member(builder.objects(), session.watch());
     let config = CompactorConfig {
         selector_rules: selector_rules(&builder.settings.config.norn)?,
-        downsampling,
+        downsampling: builder.settings.downsampling,
         scrub_interval: scrub_interval_ms.map(Duration::from_millis),
         ..CompactorConfig::new(objects, configured, spool_dir)
     };

@@ -87,6 +87,7 @@ pub(super) fn engine(settings: &ProcessSettings) -> EngineConfig {
         per_step_stats: settings.features.per_step_stats(),
         parser: settings.features.parser(),
         pushdown: query.pushdown,
+        auto_downsampling: query.auto_downsampling,
         result_cache_bytes_max: query.result_cache_bytes_max,
         ..EngineConfig::default()
     }

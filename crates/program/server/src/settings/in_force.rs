@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use compactor::plan::DownsampleAge;
 use model::time::format_duration_ms;
 
 use super::ProcessSettings;
@@ -15,6 +16,11 @@ impl ProcessSettings {
         // In flags, zero means "for ever" or "never".
         let duration = |ms: Option<u64>| format_duration_ms(ms.unwrap_or_default());
         let or_zero = |ms: Option<u64>| if ms.is_none() { "0d".to_owned() } else { duration(ms) };
+        let age = |age: DownsampleAge| match age {
+            DownsampleAge::BeforeExpiry => String::new(),
+            DownsampleAge::After(after_ms) => duration(Some(after_ms.unsigned_abs())),
+            DownsampleAge::Never => or_zero(None),
+        };
         let data_dir = self.data_dir.display().to_string();
         let memory_total = self.query.memory_bytes_total_max.unwrap_or_else(memory::for_queries_bytes);
         let interval = self.reload_interval.map(|interval| interval.as_millis() as u64);
@@ -25,8 +31,8 @@ impl ProcessSettings {
         let known = [
             ("config.auto-reload-interval", duration(interval)),
             ("data.dir", data_dir.clone()),
-            ("downsampling.1h-after", or_zero(self.downsampling.hour_after_ms)),
-            ("downsampling.5m-after", or_zero(self.downsampling.five_minutes_after_ms)),
+            ("downsampling.1h-after", age(self.downsampling.hour)),
+            ("downsampling.5m-after", age(self.downsampling.five_minutes)),
             ("query.max-memory-bytes", self.query.memory_bytes_max.unwrap_or(memory_total / 2).to_string()),
             ("query.max-total-memory-bytes", memory_total.to_string()),
             ("storage.block-duration", duration(Some(self.cluster.block_duration_ms))),

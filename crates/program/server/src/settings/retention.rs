@@ -2,7 +2,7 @@
 
 use block::ObjectStoreConfig;
 use cluster::{MatcherText, SelectorRule};
-use compactor::plan::ConfiguredRetention;
+use compactor::plan::{ConfiguredRetention, DownsampleAge, DownsampleRules};
 use config::NornConfig;
 use discovery::Config;
 use promql::ParserOptions;
@@ -14,9 +14,6 @@ use crate::fault::FatalError;
 
 /// The time in which each block is verified once by default.
 const SCRUB_INTERVAL_MS: u64 = 30 * 86_400_000;
-/// When samples are downsampled to five minutes and to an hour: forty hours and ten days, as in Thanos.
-const DOWNSAMPLE_5M_AFTER_MS: u64 = 40 * 3_600_000;
-const DOWNSAMPLE_1H_AFTER_MS: u64 = 10 * 86_400_000;
 
 /// How long samples are kept, and how often they are verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,13 +21,6 @@ pub(crate) struct RetentionSettings {
     pub(crate) configured: ConfiguredRetention,
     /// `None` for never.
     pub(crate) scrub_interval_ms: Option<u64>,
-}
-
-/// When samples are downsampled to slots, ms; `None` for never.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct DownsamplingSettings {
-    pub(crate) five_minutes_after_ms: Option<u64>,
-    pub(crate) hour_after_ms: Option<u64>,
 }
 
 impl RetentionSettings {
@@ -94,15 +84,16 @@ fn part_of_disk(percentage: f64, objects: &ObjectStoreConfig) -> Option<u64> {
     Some((disk.f_blocks as f64 * disk.f_frsize as f64 * percentage / 100.0) as u64)
 }
 
-impl DownsamplingSettings {
-    pub(super) fn new(flags: DownsamplingFlags, config: &Config) -> Self {
-        let storage = &config.norn.storage;
-        let after = |given: Option<u64>, default: u64| Some(given.unwrap_or(default)).filter(|ms| *ms > 0);
-        let five_minutes = ms(flags.five_minutes_after).or(storage.downsample_5m_after_ms);
-        let hour = ms(flags.hour_after).or(storage.downsample_1h_after_ms);
-        Self {
-            five_minutes_after_ms: after(five_minutes, DOWNSAMPLE_5M_AFTER_MS),
-            hour_after_ms: after(hour, DOWNSAMPLE_1H_AFTER_MS),
-        }
+/// Returns when samples are downsampled.
+pub(super) fn downsampling(flags: DownsamplingFlags, config: &Config) -> DownsampleRules {
+    let storage = &config.norn.storage;
+    let age = |given_ms: Option<u64>| match given_ms {
+        None => DownsampleAge::BeforeExpiry,
+        Some(0) => DownsampleAge::Never,
+        Some(after_ms) => DownsampleAge::After(i64::try_from(after_ms).unwrap_or(i64::MAX)),
+    };
+    DownsampleRules {
+        five_minutes: age(ms(flags.five_minutes_after).or(storage.downsample_5m_after_ms)),
+        hour: age(ms(flags.hour_after).or(storage.downsample_1h_after_ms)),
     }
 }

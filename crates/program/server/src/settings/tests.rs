@@ -33,9 +33,7 @@ fn flags_win_over_the_file_and_the_file_over_defaults() {
     assert_eq!(made.cluster.block_duration_ms, BLOCK_DURATION_MS);
     assert_eq!(made.cluster.out_of_order_window_ms, BLOCK_DURATION_MS / 4);
     assert_eq!(made.retention.configured, none);
-    let five_minutes_after_ms = Some(144_000_000);
-    let hour_after_ms = Some(864_000_000);
-    assert_eq!(made.downsampling, DownsamplingSettings { five_minutes_after_ms, hour_after_ms });
+    assert_eq!(made.downsampling, compactor::plan::DownsampleRules::default());
     let text =
         "norn:\n  storage: {retention_time: 3d, retention_5m: 90d, retention_size: 10GB, undo_window: 3d}\n";
     let line = "norn standalone --config.file=FILE --retention.resolution-1h=0d";
@@ -208,8 +206,6 @@ fn documented_defaults_are_in_force() {
         ("storage.retention_time", settings.retention.status().summary),
         ("storage.undo_window", settings.retention.status().flags["retention.undo-window"].clone()),
         ("storage.scrub_interval", after(settings.retention.scrub_interval_ms)),
-        ("storage.downsample_5m_after", after(settings.downsampling.five_minutes_after_ms)),
-        ("storage.downsample_1h_after", after(settings.downsampling.hour_after_ms)),
         ("global.allow_unauthenticated", settings.config.norn.global.allows_unauthenticated.to_string()),
         ("usage", settings.config.norn.counts_usage.to_string()),
         ("gateway.cache_size", size(gateway.cache_size_bytes)),

@@ -58,7 +58,12 @@ fn list(data: &Value) -> AdminTable {
         let texts = ["id", "state", "requestTime", "undoUntil", "start", "end"].into_iter();
         let texts = texts.map(|key| delete[key].as_str().unwrap_or("-").to_owned());
         let selectors: Vec<&str> = items(&delete["selectors"]).filter_map(Value::as_str).collect();
-        texts.chain([selectors.join(" or ")]).collect()
+        let mut selected = selectors.join(" or ");
+        let kept: Vec<&str> = items(&delete["keptDownsampled"]).filter_map(Value::as_str).collect();
+        if !kept.is_empty() {
+            selected = format!("{selected} (downsampled data keeps samples in {})", kept.join(" and "));
+        }
+        texts.chain([selected]).collect()
     };
     let heading = &["ID", "STATE", "REQUESTED", "UNDO UNTIL", "START", "END", "SELECTORS"];
     AdminTable { heading, rows: items(data).map(row).collect() }

@@ -50,6 +50,7 @@ pub(crate) fn table(flags: &ExportTableFlags) -> Result<(), FatalError> {
         for group in overlapping(choose(state.catalogue.active(), export.range, ResolutionRange::default())) {
             export.write(group).await?;
         }
+        warn_of_hidden_slots(&state, export.range);
         let TableExport { table, progress, samples, slots, .. } = export;
         table.finish()?;
         file.as_file().sync_all().map_err(cannot)?;
@@ -68,6 +69,19 @@ pub(crate) fn table(flags: &ExportTableFlags) -> Result<(), FatalError> {
         }
         Ok(())
     })
+}
+
+/// Names the blocks that may have series which the finer blocks of the same time lack.
+fn warn_of_hidden_slots(state: &ControlState, range: TimeRange) {
+    let blocks: Vec<_> = state.catalogue.active_in(range).collect();
+    let only_copy = |meta: &model::BlockMeta| state.catalogue.only_copy(meta);
+    for meta in selection::slots_beneath(&blocks, only_copy, range, ResolutionRange::default()) {
+        eprintln!(
+            "warning: from {} to {}, series that exist only downsampled were left out where finer blocks exist; norn export tsdb has them",
+            time(meta.range.start),
+            time(meta.range.end)
+        );
+    }
 }
 
 /// Opens the bucket and reads its newest manifest.
@@ -175,7 +189,7 @@ impl<'a> TableExport<'a> {
         for order in self.state.catalogue.deletes_of(meta.id) {
             let delete = session::compile_delete(self.state, order)
                 .map_err(|reason| FatalError::failed(format!("delete {}: {reason}", order.id)))?;
-            deletes.push(Arc::new(delete).at_resolution(meta.resolution_ms));
+            deletes.push(Arc::new(delete).with_range(self.state.catalogue.deleted_range(meta, order)));
         }
         let reader = BlockReader::open(self.reader.clone(), meta.clone()).await?;
         Ok(SourceBlock { chosen, reader, deletes: DeleteSet::new(deletes) })

@@ -150,8 +150,8 @@ impl ImportWork {
             ),
             (
                 span(self.open_units().filter(differs)),
-                "the cluster has data of another resolution; until retention deletes the finer data, queries show the \
-                 coarser data only with long steps or max_source_resolution",
+                "the cluster has data of another resolution; until retention deletes the finer data, queries of that \
+                 time read both, and are slower",
             ),
         ];
         let mut warnings: Vec<String> =

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use promql::{CostLimits, Engine, QueryOptions};
+use promql::{CostLimits, Engine, QueryOptions, SourceResolution};
 
 use crate::ApiError;
 use crate::params::NANOS_PER_MS;
@@ -22,7 +22,7 @@ pub(crate) fn options(params: &Params, engine: &Engine) -> Result<QueryOptions, 
         lookback_ms,
         timeout: timeout(params, engine)?,
         pushdown: pushdown(params),
-        resolution_max_ms: resolution_max_ms(params)?,
+        resolution: resolution(params, engine)?,
         use_start_timestamps: use_start_timestamps(params)?,
         cost: cost(params, engine)?,
         use_cache: uses_cache(params),
@@ -88,20 +88,20 @@ fn use_start_timestamps(params: &Params) -> Result<Option<bool>, ApiError> {
     parse_bool(text).map(Some).ok_or_else(fault)
 }
 
-/// Reads `max_source_resolution`, as in Thanos: `auto` or nothing leaves the choice to the engine.
-fn resolution_max_ms(params: &Params) -> Result<Option<i64>, ApiError> {
+/// Reads `max_source_resolution`, as in Thanos: `auto` leaves the choice to the engine.
+fn resolution(params: &Params, engine: &Engine) -> Result<SourceResolution, ApiError> {
     const NAME: &str = "max_source_resolution";
-    if matches!(params.get(NAME), "" | "auto") {
-        return Ok(None);
+    if params.get(NAME) == "auto" {
+        return Ok(SourceResolution::Auto);
     }
-    let resolution_ms = params.duration_ns(NAME)?.map(|ns| ns / NANOS_PER_MS);
-    if resolution_ms.is_some_and(|ms| ms < 0) {
-        return Err(ApiError::parameter(
-            NAME,
-            "negative resolutions are not accepted. Try a positive duration",
-        ));
+    match params.duration_ns(NAME)?.map(|ns| ns / NANOS_PER_MS) {
+        None if engine.config().auto_downsampling => Ok(SourceResolution::Auto),
+        None => Ok(SourceResolution::Finest),
+        Some(..0) => {
+            Err(ApiError::parameter(NAME, "negative resolutions are not accepted. Try a positive duration"))
+        }
+        Some(resolution_ms) => Ok(SourceResolution::AtMost(resolution_ms)),
     }
-    Ok(resolution_ms)
 }
 
 /// Reads `nocache`, as in VictoriaMetrics, and the header that Thanos's frontend honours: whether all steps are

@@ -19,6 +19,8 @@ pub struct DeleteStatus {
     pub requested_ms: TimestampMs,
     /// When it becomes final; `None` if it is.
     pub undo_until_ms: Option<TimestampMs>,
+    /// The intervals in which downsampled data keeps its samples, because they also hold others and cannot be made again.
+    pub kept: Vec<TimeRange>,
 }
 
 /// Changes stored data.

@@ -37,6 +37,8 @@ pub struct EngineConfig {
     pub annotations_max: usize,
     /// Whether parts of queries are evaluated by the processes that hold the data.
     pub pushdown: bool,
+    /// Whether a request without `max_source_resolution` gets [`SourceResolution::Auto`].
+    pub auto_downsampling: bool,
     /// Size of the cache of range query results, in bytes; 0 disables it.
     pub result_cache_bytes_max: u64,
     /// See [`QueryOptions::implied_labels`].
@@ -62,6 +64,7 @@ impl Default for EngineConfig {
             parser: ParserOptions::default(),
             annotations_max: 10,
             pushdown: true,
+            auto_downsampling: false,
             result_cache_bytes_max: 0,
             implied_labels: LabelSet::default(),
             scope: TenantScope::All,
@@ -92,6 +95,18 @@ impl CostLimits {
     }
 }
 
+/// Which resolution a query reads, where several exist.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum SourceResolution {
+    /// Raw samples, and downsampled data only where nothing finer is left.
+    #[default]
+    Finest,
+    /// Like `Finest`, but downsampled data is preferred where it fits the steps and windows.
+    Auto,
+    /// The coarsest resolution up to this one, in milliseconds, and never a coarser one; 0 for raw samples only.
+    AtMost(i64),
+}
+
 /// Options that one query may set for itself.
 #[derive(Clone, Debug, Default)]
 pub struct QueryOptions {
@@ -101,9 +116,8 @@ pub struct QueryOptions {
     pub timeout: Option<Duration>,
     /// Overrides the engine's setting.
     pub pushdown: Option<bool>,
-    /// The coarsest resolution allowed, in milliseconds; 0 for raw samples only. Without it, the engine chooses
-    /// by steps and windows, and uses coarser data where there is nothing finer.
-    pub resolution_max_ms: Option<i64>,
+    /// Whether downsampled data may be read where raw samples exist.
+    pub resolution: SourceResolution,
     /// Overrides the engine's setting.
     pub use_start_timestamps: Option<bool>,
     /// Labels that binary operators take a series to have where it lacks their names. For a query over one cluster these are its

@@ -84,6 +84,6 @@ impl Engine {
         options: &QueryOptions,
     ) -> Result<QueryPlan, QueryError> {
         let lookback_ms = options.lookback_ms.unwrap_or(self.config.lookback_ms);
-        QueryPlan::new(expr, grid, end_ms, (lookback_ms, options.resolution_max_ms), &self.config)
+        QueryPlan::new(expr, grid, end_ms, (lookback_ms, options.resolution), &self.config)
     }
 }

@@ -162,7 +162,7 @@ impl QueryRun<'_> {
         let timeout = self.timeout.saturating_sub(spare);
         PushdownFragment {
             query: (*text).to_owned(),
-            settings: FragmentSettings::of(config, plan.lookback_ms, plan.resolution_max_ms),
+            settings: FragmentSettings::of(config, plan.lookback_ms, plan.resolution),
             grid: plan.query,
             end_ms: plan.query_end_ms,
             tasks: Vec::new(),

@@ -294,18 +294,19 @@ impl<'a> Evaluator<'a> {
         Ok((value, meter.into_memory()))
     }
 
-    /// Returns all annotations, with one for each selector whose samples are coarser than the query asks for.
+    /// Returns all annotations, with one for each selector that read downsampled data.
     pub(super) fn into_annotations(mut self) -> QueryAnnotations {
         for (id, node) in self.expr.nodes() {
             let Some(select) = self.plan[id].select else { continue };
             let Some(coarse) = self.sets.get(select).and_then(|set| set.coarse) else { continue };
-            if coarse.resolution_ms > self.plan.selects[select].resolution.preferred_ms {
-                let resolution = model::time::format_duration_ms(coarse.resolution_ms.unsigned_abs());
-                let text =
-                    "finer samples are gone for a part of the range, which was read at a resolution of";
-                let place = AnnotationPlace { node: id, span: node.span };
-                self.annotations.add(AnnotationLevel::Info, format!("{text} {resolution}"), place);
-            }
+            let text = if coarse.resolution_ms > self.plan.selects[select].resolution.preferred_ms {
+                "the result is approximate: finer samples are gone for a part of the range, which was read at a resolution of"
+            } else {
+                "the result is approximate: as max_source_resolution allows, a part of the range was read at a resolution of"
+            };
+            let resolution = model::time::format_duration_ms(coarse.resolution_ms.unsigned_abs());
+            let place = AnnotationPlace { node: id, span: node.span };
+            self.annotations.add(AnnotationLevel::Info, format!("{text} {resolution}"), place);
         }
         self.annotations
     }

@@ -109,7 +109,8 @@ mod tests {
         ] {
             let expr = parse(query).expect(query);
             let grid = StepGrid { start_ms: TimestampMs::ZERO, step_ms: 0, steps: 1 };
-            let plan = QueryPlan::new(&expr, grid, grid.start_ms, (300_000, None), &EngineConfig::default());
+            let own = (300_000, crate::SourceResolution::Finest);
+            let plan = QueryPlan::new(&expr, grid, grid.start_ms, own, &EngineConfig::default());
             let plan = plan.expect(query);
             let places: Vec<usize> = plan.nodes.iter().filter_map(|node| node.select).collect();
             assert_eq!(places, expected, "{query}");

@@ -1,9 +1,8 @@
-//! Chooses downsampled data for each selector: the aggregate that represents a slot's samples, and the coarsest
-//! resolution that is as good as raw samples.
+//! Chooses downsampled data for each selector: the aggregate that represents a slot's samples, and the resolution to prefer.
 //!
-//! Slots answer as raw samples do if steps and windows begin and end at their borders, as Grafana's do, or if a slot is
-//! too short to be seen. An instant query asks for the state at one time, so it prefers raw samples; so does every
-//! function that no aggregate answers exactly.
+//! By default that is raw samples. A query that leaves the choice to the engine gets slots if its steps and windows begin and end at
+//! their borders, as Grafana's do, or if a slot is too short to be seen. Even then an instant query prefers raw samples, since it
+//! asks for the state at one time; so does every function that no aggregate answers exactly.
 
 use model::SlotAggregate;
 use storage::{DownsampledSpan, ResolutionRange};
@@ -11,10 +10,13 @@ use storage::{DownsampledSpan, ResolutionRange};
 use super::slot_borders::OVERHANG_MS_MAX;
 use super::{NodePlan, QueryPlan};
 use crate::ast::{Expr, NodeId, NodeKind};
+use crate::engine::SourceResolution;
 use crate::function::FunctionKind;
 
 /// How many slots a step and a window have at least.
 const SLOTS_MIN: i64 = 5;
+/// With shorter steps, [`SourceResolution::Auto`] reads what [`SourceResolution::Finest`] reads.
+pub(crate) const AUTO_STEP_MS_MIN: i64 = SLOTS_MIN * DownsampledSpan::FINE_MS;
 /// An error of one part in this many of a window or step is not seen.
 const UNSEEN_PARTS: i64 = 100;
 
@@ -74,8 +76,12 @@ fn ask(kind: FunctionKind) -> SlotRequest {
 impl QueryPlan {
     /// Returns how coarse the samples of a selector may be.
     pub(super) fn resolution_of(&self, expr: &Expr, id: NodeId) -> ResolutionRange {
-        if let Some(coarsest_ms) = self.resolution_max_ms {
-            return ResolutionRange { preferred_ms: coarsest_ms, coarsest_ms };
+        match self.resolution {
+            SourceResolution::Finest => return ResolutionRange::default(),
+            SourceResolution::AtMost(coarsest_ms) => {
+                return ResolutionRange { preferred_ms: coarsest_ms, coarsest_ms };
+            }
+            SourceResolution::Auto => {}
         }
         let node = &self[id];
         let may_use_slots = matches!(expr.node(id).kind, NodeKind::Selector(_)) && node.slots.exact;
@@ -84,7 +90,7 @@ impl QueryPlan {
         ResolutionRange { preferred_ms: fitting.unwrap_or(0), ..ResolutionRange::default() }
     }
 
-    /// Returns whether slots of a length give a selector the answer of raw samples.
+    /// Returns whether slots of a length give a selector nearly the answer of raw samples.
     fn fits(&self, node: &NodePlan, slot_ms: i64) -> bool {
         let NodePlan { grid, reference, is_ranged, slots, .. } = node;
         let step_ms = self.query.step_ms.min(grid.step_ms);
@@ -117,15 +123,18 @@ mod tests {
         let expr = crate::parser::parse_with(query, crate::ParserOptions::everything()).expect("a query");
         let steps = if step_minutes == 0 { 1 } else { 10 };
         let grid = StepGrid { start_ms: TimestampMs(0), step_ms: step_minutes * MINUTE_MS, steps };
-        let plan =
-            |max_ms| QueryPlan::new(&expr, grid, grid.end_ms(), (300_000, max_ms), &config).expect("a plan");
-        let selects = plan(None).selects;
+        let plan = |resolution| {
+            QueryPlan::new(&expr, grid, grid.end_ms(), (300_000, resolution), &config).expect("a plan")
+        };
+        let selects = plan(SourceResolution::Auto).selects;
         let found: Vec<(SlotAggregate, i64)> =
             selects.iter().map(|one| (one.aggregate, one.resolution.preferred_ms / MINUTE_MS)).collect();
         assert_eq!(found, expected, "{query}");
         assert!(selects.iter().all(|one| one.resolution.coarsest_ms == i64::MAX));
         let forced = ResolutionRange { preferred_ms: 7, coarsest_ms: 7 };
-        assert!(plan(Some(7)).selects.iter().all(|one| one.resolution == forced));
+        assert!(plan(SourceResolution::AtMost(7)).selects.iter().all(|one| one.resolution == forced));
+        let finest = plan(SourceResolution::default()).selects;
+        assert!(finest.iter().all(|one| one.resolution == ResolutionRange::default()), "{query}");
     }
 
     #[test]

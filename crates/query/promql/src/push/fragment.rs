@@ -16,10 +16,10 @@ use storage::ClusterLabels;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::ast::{Expr, NodeId};
-use crate::engine::{EngineConfig, STEPS_MAX};
+use crate::engine::{EngineConfig, STEPS_MAX, SourceResolution};
 use crate::exec::RowForms;
 use crate::parser::{FeatureGate, ParserOptions};
-use crate::plan::{NodeTask, ResultForm, StepGrid};
+use crate::plan::{AUTO_STEP_MS_MIN, NodeTask, ResultForm, StepGrid};
 
 /// Changes whenever the meaning of a fragment, of its states or of any function changes: two processes of different
 /// versions do not share the work on one query.
@@ -29,6 +29,9 @@ const CLUSTERS_VERSION: u64 = 5;
 /// The version of fragments with a tenant's scope: that of clusters, and then the scope. It is no flag, since earlier releases
 /// ignore unknown flags and would answer with all series.
 const SCOPED_VERSION: u64 = 6;
+/// The version of fragments with long steps that want the finest data: that of clusters, and then whether a scope follows. Earlier
+/// releases decline it, where they would choose downsampled data by themselves.
+const FINEST_VERSION: u64 = 7;
 /// The flag of [`RowForms::All`], after those of the settings. Earlier releases ignore it, and answer with raw floats.
 const ALL_ROW_FORMS: u64 = 1 << 5;
 /// More nodes than any query has that a person or a program writes; bounds what a peer can ask for.
@@ -67,13 +70,13 @@ pub(crate) struct FragmentSettings {
     pub(crate) delayed_name_removal: bool,
     pub(crate) use_start_timestamps: bool,
     pub(crate) parser: ParserOptions,
-    pub(crate) resolution_max_ms: Option<i64>,
+    pub(crate) resolution: SourceResolution,
 }
 
 impl FragmentSettings {
     /// Copies the settings from a configuration and a query's own lookback and resolution. All fields are named
     /// here, so that a new one cannot be forgotten.
-    pub(crate) fn of(config: &EngineConfig, lookback_ms: i64, resolution_max_ms: Option<i64>) -> Self {
+    pub(crate) fn of(config: &EngineConfig, lookback_ms: i64, resolution: SourceResolution) -> Self {
         let EngineConfig {
             lookback_ms: _,
             samples_max: _,
@@ -86,6 +89,7 @@ impl FragmentSettings {
             parser,
             annotations_max: _,
             pushdown: _,
+            auto_downsampling: _,
             per_step_stats: _,
             scrape_interval_ms: _,
             result_cache_bytes_max: _,
@@ -94,14 +98,7 @@ impl FragmentSettings {
             // A field of the fragment itself.
             scope: _,
         } = *config;
-        Self {
-            lookback_ms,
-            subquery_step_ms,
-            delayed_name_removal,
-            use_start_timestamps,
-            parser,
-            resolution_max_ms,
-        }
+        Self { lookback_ms, subquery_step_ms, delayed_name_removal, use_start_timestamps, parser, resolution }
     }
 
     /// Returns a configuration with these settings.
@@ -112,7 +109,7 @@ impl FragmentSettings {
             delayed_name_removal,
             use_start_timestamps,
             parser,
-            resolution_max_ms: _,
+            resolution: _,
         } = *self;
         EngineConfig {
             lookback_ms,
@@ -137,12 +134,7 @@ impl FragmentSettings {
         flags.iter().rev().fold(0, |bits, flag| bits << 1 | u64::from(*flag))
     }
 
-    fn from_flags(
-        lookback_ms: i64,
-        subquery_step_ms: i64,
-        flags: u64,
-        resolution_max_ms: Option<i64>,
-    ) -> Self {
+    fn from_flags(lookback_ms: i64, subquery_step_ms: i64, flags: u64, resolution: SourceResolution) -> Self {
         let is_set = |bit: u32| flags >> bit & 1 == 1;
         let gate = |bit| if is_set(bit) { FeatureGate::Open } else { FeatureGate::Closed };
         let parser = ParserOptions {
@@ -152,21 +144,14 @@ impl FragmentSettings {
         };
         let delayed_name_removal = is_set(0);
         let use_start_timestamps = is_set(4);
-        Self {
-            lookback_ms,
-            subquery_step_ms,
-            delayed_name_removal,
-            use_start_timestamps,
-            parser,
-            resolution_max_ms,
-        }
+        Self { lookback_ms, subquery_step_ms, delayed_name_removal, use_start_timestamps, parser, resolution }
     }
 }
 
 /// Why bytes are not a fragment that can be evaluated here.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FragmentError {
-    #[error("the fragment has version {found}, this process evaluates {VERSION} to {SCOPED_VERSION}")]
+    #[error("the fragment has version {found}, this process evaluates {VERSION} to {FINEST_VERSION}")]
     Version { found: u64 },
     #[error("the fragment is damaged: {0}")]
     Read(#[from] ReadError),
@@ -186,7 +171,10 @@ impl PushdownFragment {
             || !self.cluster.is_empty()
             || self.tasks.iter().any(|task| task.form != ResultForm::Merged);
         let mut out = Vec::with_capacity(self.query.len() + 64);
+        let needs_finest =
+            self.settings.resolution == SourceResolution::Finest && self.grid.step_ms >= AUTO_STEP_MS_MIN;
         let version = match self.scope {
+            _ if needs_finest => FINEST_VERSION,
             TenantScope::Values(_) => SCOPED_VERSION,
             TenantScope::All if is_for_clusters => CLUSTERS_VERSION,
             TenantScope::All => VERSION,
@@ -198,8 +186,13 @@ impl PushdownFragment {
         push_signed(&mut out, self.settings.subquery_step_ms);
         let row_forms = if self.row_forms == RowForms::All { ALL_ROW_FORMS } else { 0 };
         push_unsigned(&mut out, self.settings.flags() | row_forms);
-        // A resolution is never negative, so this says that there is none.
-        push_signed(&mut out, self.settings.resolution_max_ms.unwrap_or(-1));
+        let resolution_ms = match self.settings.resolution {
+            SourceResolution::AtMost(resolution_ms) => resolution_ms,
+            SourceResolution::Auto => -1,
+            // Earlier releases read any negative number as `Auto`.
+            SourceResolution::Finest => -2,
+        };
+        push_signed(&mut out, resolution_ms);
         push_signed(&mut out, self.grid.start_ms.0);
         push_signed(&mut out, self.grid.step_ms);
         push_unsigned(&mut out, self.grid.steps as u64);
@@ -216,6 +209,9 @@ impl PushdownFragment {
         if version >= CLUSTERS_VERSION {
             self.push_cluster(&mut out);
         }
+        if version == FINEST_VERSION {
+            out.push(u8::from(self.scope.limited().is_some()));
+        }
         if let Some(scope) = self.scope.limited() {
             push_values(&mut out, scope.label(), scope.values());
         }
@@ -231,7 +227,7 @@ impl PushdownFragment {
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, FragmentError> {
         let mut cursor = ByteCursor::new(bytes);
         let version = cursor.unsigned()?;
-        if !(VERSION..=SCOPED_VERSION).contains(&version) {
+        if !(VERSION..=FINEST_VERSION).contains(&version) {
             return Err(FragmentError::Version { found: version });
         }
         let query = cursor.text()?.to_owned();
@@ -239,9 +235,12 @@ impl PushdownFragment {
         let lookback_ms = cursor.signed()?;
         let subquery_step_ms = cursor.signed()?;
         let flags = cursor.unsigned()?;
-        let resolution_ms = cursor.signed()?;
-        let resolution_max_ms = (resolution_ms >= 0).then_some(resolution_ms);
-        let settings = FragmentSettings::from_flags(lookback_ms, subquery_step_ms, flags, resolution_max_ms);
+        let resolution = match cursor.signed()? {
+            ..=-2 => SourceResolution::Finest,
+            -1 => SourceResolution::Auto,
+            resolution_ms => SourceResolution::AtMost(resolution_ms),
+        };
+        let settings = FragmentSettings::from_flags(lookback_ms, subquery_step_ms, flags, resolution);
         let start_ms = TimestampMs(cursor.signed()?);
         let step_ms = cursor.signed()?;
         let steps = cursor.unsigned()? as usize;
@@ -267,7 +266,8 @@ impl PushdownFragment {
         let is_for_clusters = version >= CLUSTERS_VERSION;
         let cluster =
             if is_for_clusters { read_cluster(&mut cursor, &mut tasks)? } else { ClusterLabels::new() };
-        let scope = if version == SCOPED_VERSION { read_scope(&mut cursor)? } else { TenantScope::All };
+        let has_scope = version == SCOPED_VERSION || version == FINEST_VERSION && cursor.byte()? != 0;
+        let scope = if has_scope { read_scope(&mut cursor)? } else { TenantScope::All };
         Ok(Self {
             query,
             settings,
@@ -341,7 +341,7 @@ mod tests {
                 delayed_name_removal: true,
                 use_start_timestamps: false,
                 parser,
-                resolution_max_ms: Some(300_000),
+                resolution: SourceResolution::AtMost(300_000),
             },
             grid: StepGrid { start_ms: TimestampMs(-7), step_ms: 15_000, steps: 241 },
             end_ms: TimestampMs(1 << 41),
@@ -389,7 +389,23 @@ mod tests {
         let scope = TenantScope::of("team", ["", "a"].map(str::to_owned).into()).expect("values");
         let scoped = PushdownFragment { scope, ..fragment() };
         assert_eq!(scoped.encode()[0], 6, "release 0.2.0 declines this version");
-        for sent in [fragment(), for_clusters, whole, scoped] {
+        let reading = |resolution, step_ms, mut sent: PushdownFragment| {
+            sent.settings.resolution = resolution;
+            sent.grid.step_ms = step_ms;
+            sent
+        };
+        let resolutions = [
+            reading(SourceResolution::Auto, AUTO_STEP_MS_MIN, fragment()),
+            reading(SourceResolution::Finest, AUTO_STEP_MS_MIN - 1, fragment()),
+            reading(SourceResolution::Finest, AUTO_STEP_MS_MIN, fragment()),
+            reading(SourceResolution::Finest, AUTO_STEP_MS_MIN, scoped.clone()),
+        ];
+        assert_eq!(
+            resolutions.each_ref().map(|sent| sent.encode()[0]),
+            [4, 4, 7, 7],
+            "release 0.3.0 declines 7"
+        );
+        for sent in [fragment(), for_clusters, whole, scoped].into_iter().chain(resolutions) {
             let bytes = sent.encode();
             assert_eq!(PushdownFragment::decode(&bytes).expect("reads"), sent);
             for end in 0..bytes.len() {
@@ -401,9 +417,9 @@ mod tests {
         hostile.settings.subquery_step_ms = 0;
         assert!(matches!(PushdownFragment::decode(&hostile.encode()), Err(FragmentError::Read(_))));
         let mut later = bytes.to_vec();
-        later[0] = SCOPED_VERSION as u8 + 1;
+        later[0] = FINEST_VERSION as u8 + 1;
         let refused = PushdownFragment::decode(&later);
-        assert!(matches!(refused, Err(FragmentError::Version { found }) if found == SCOPED_VERSION + 1));
+        assert!(matches!(refused, Err(FragmentError::Version { found }) if found == FINEST_VERSION + 1));
     }
 
     /// Clusters of two releases read one another's fragments: add cases, but never change these bytes.

@@ -94,7 +94,7 @@ impl Engine {
         if hash_of(&expr) != fragment.tree_hash {
             return Ok(None);
         }
-        let own = (config.lookback_ms, fragment.settings.resolution_max_ms);
+        let own = (config.lookback_ms, fragment.settings.resolution);
         let whole = QueryPlan::new(&expr, fragment.grid, fragment.end_ms, own, &config)?;
         let engine = Self { config: Arc::new(config), ..self.clone() };
         if !fits(&expr, &whole, &fragment.tasks, &engine) {

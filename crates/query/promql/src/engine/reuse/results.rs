@@ -7,6 +7,7 @@ use model::{TenantScope, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use storage::DataMark;
 
+use crate::engine::SourceResolution;
 use crate::plan::QueryPlan;
 use crate::value::MatrixSeries;
 
@@ -22,7 +23,7 @@ pub(super) struct ResultKey {
     /// How long after a multiple of `step_ms` each step is.
     phase_ms: i64,
     lookback_ms: i64,
-    resolution_max_ms: Option<i64>,
+    resolution: SourceResolution,
     use_start_timestamps: bool,
     /// About how many steps there are, in eighths of a doubling: a query of an hour does not cut the results of a day short.
     length: u32,
@@ -36,7 +37,7 @@ impl ResultKey {
             step_ms: plan.query.step_ms,
             phase_ms: plan.query.start_ms.phase_ms(plan.query.step_ms),
             lookback_ms: plan.lookback_ms,
-            resolution_max_ms: plan.resolution_max_ms,
+            resolution: plan.resolution,
             use_start_timestamps,
             length: ((plan.query.steps as f64).log2() * 8.0) as u32,
         }
@@ -177,7 +178,7 @@ mod tests {
             step_ms: 1,
             phase_ms: 0,
             lookback_ms: 0,
-            resolution_max_ms: None,
+            resolution: SourceResolution::Finest,
             use_start_timestamps: false,
             length: 0,
         };

@@ -93,7 +93,14 @@ mod tests {
         let grid = StepGrid { start_ms: TimestampMs(1_000_000), step_ms: 10_000, steps: 20 };
         let check = |query: &str, until_ms, expected| {
             let expr = parsed(query);
-            let plan = QueryPlan::new(&expr, grid, grid.end_ms(), (60_000, None), &config).expect(query);
+            let plan = QueryPlan::new(
+                &expr,
+                grid,
+                grid.end_ms(),
+                (60_000, crate::SourceResolution::Finest),
+                &config,
+            )
+            .expect(query);
             let found = before(&expr, &plan, &config, until_ms, 20).expect(query);
             assert_eq!(found, expected, "{query} {until_ms}");
         };
