@@ -88,6 +88,8 @@ impl ClusterLevel {
     pub const RELAYS: Self = Self(5);
     /// Since this level the owner's heartbeat and the shipped alert states change their keys in the bucket.
     pub const ROTATING_KEYS: Self = Self(5);
+    /// Since this level the catalogue notes where slots are the only copy of their samples, and a downsampling replaces the others.
+    pub const REPLACED_SLOTS: Self = Self(5);
     /// Since this level calls without the cluster key can be refused.
     pub const CLUSTER_KEY: Self = Self(1);
     /// Highest level that this binary reads.
