@@ -9,7 +9,7 @@ use cluster::{ControlState, MemberRole};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
-use session::ClusterSession;
+use session::{ClusterSession, PeerPaths};
 use tokio::time::Instant;
 
 use crate::silence::takes_connections;
@@ -29,12 +29,14 @@ pub(crate) struct GatewayWait {
 
 impl GatewayWait {
     /// Returns whether `state` has a gateway that is worth asking.
-    pub(crate) async fn has_gateway(&self, state: &ControlState) -> bool {
+    pub(crate) async fn has_gateway(&self, state: &ControlState, paths: &PeerPaths) -> bool {
         let found = if self.has_reached_one.load(Ordering::Relaxed) {
             state.live(MemberRole::Gateway).next().is_some()
         } else {
-            let probes: FuturesUnordered<_> =
-                state.live(MemberRole::Gateway).map(|member| may_answer(&member.grpc_address)).collect();
+            let probes: FuturesUnordered<_> = state
+                .live(MemberRole::Gateway)
+                .map(|member| may_answer(&member.grpc_address, paths))
+                .collect();
             probes.any(std::future::ready).await
         };
         if found {
@@ -46,7 +48,7 @@ impl GatewayWait {
 
     /// Returns once there is a gateway, or the outage has lasted for [`WAIT_MAX`].
     pub(crate) async fn wait(&self, session: &ClusterSession) {
-        while !self.has_gateway(&session.state()).await {
+        while !self.has_gateway(&session.state(), session.paths()).await {
             let since = *self.missing_since.lock().get_or_insert_with(|| {
                 tracing::warn!(
                     seconds_max = WAIT_MAX.as_secs(),
@@ -62,10 +64,12 @@ impl GatewayWait {
     }
 }
 
-/// Only a gateway that is called by IP and port is probed.
-async fn may_answer(address: &str) -> bool {
-    match address.parse() {
-        Ok(address) => takes_connections(address).await,
-        Err(_) => true,
+/// Only a gateway that is called directly, by IP and port, is probed.
+async fn may_answer(address: &str, paths: &PeerPaths) -> bool {
+    let Ok(socket) = address.parse() else { return true };
+    let may_answer = !paths.to(address).is_direct() || takes_connections(socket).await;
+    if !may_answer {
+        paths.suspect(address);
     }
+    may_answer
 }

@@ -236,7 +236,7 @@ async fn from_blocks(
     needed: TimeRange,
     memory: &QueryMemory,
 ) -> Result<PeerFrames, StorageError> {
-    if !view.fleet.gateway_wait.has_gateway(&view.state).await {
+    if !view.fleet.gateway_wait.has_gateway(&view.state, view.fleet.session.paths()).await {
         // The engine then selects the samples itself, which waits for a gateway.
         return Ok(None);
     }

@@ -126,8 +126,10 @@ fn calls_go_around_broken_links() {
         let options = ClusterOptions { block_duration: "10s", ..ClusterOptions::default() };
         let cluster = FaultsCluster::start_as(options, dir.path(), hosts.clone()).await;
         let api = cluster.api();
-        let old_ms = now_ms();
+        let old_ms = now_ms() - 60_000;
         write(&hosts[0].http, "old", old_ms).await;
+        write(&hosts[0].http, "new", now_ms()).await;
+        cluster.published(old_ms).await;
 
         let control_leader = cluster.leader(CONTROL).await;
         let shard_leader = cluster.leader(1).await;
@@ -141,7 +143,6 @@ fn calls_go_around_broken_links() {
             write(&host.http, &metric, time_ms).await;
             check_count(&api, &metric, time_ms).await;
         }
-        cluster.published(old_ms).await;
         // Heads keep nothing this old, so the gateway is read.
         let samples = until("an exact answer", async || api.raw("old[1d]", old_ms).await).await;
         assert_eq!(samples.len(), SERIES);
