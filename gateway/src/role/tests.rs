@@ -184,7 +184,9 @@ impl GatewayBench {
 
     /// Tombstones a block under a lease, like a compactor.
     fn tombstone(&self, meta: &BlockMeta) {
-        self.found();
+        if self.catalogue.borrow().settings.is_none() {
+            self.found();
+        }
         let (node, epoch) = self.join(MemberRole::Compactor, "c1");
         let lease = "retention".to_owned();
         let acquire = ControlCommand::AcquireLease { lease: lease.clone(), node, member_epoch: epoch };
