@@ -48,7 +48,7 @@ mod tests {
     const FIVE_MINUTES_MS: i64 = DownsampledSpan::FINE_MS;
 
     /// Answers like a store that has hours of three days, five minutes of the last two, and raw samples of the last.
-    async fn store(request: SeriesRequest) -> Result<ReceivedSeries, StorageError> {
+    async fn store(request: SeriesRequest, memory: &QueryMemory) -> Result<ReceivedSeries, StorageError> {
         let mut chunks = Vec::new();
         for (day, finest_ms) in [(0, HOUR_MS), (1, FIVE_MINUTES_MS), (2, 0)] {
             let min_time = day * DAY_MS;
@@ -59,7 +59,7 @@ mod tests {
                 chunks.push(AggrChunk { min_time, max_time, raw, ..AggrChunk::default() });
             }
         }
-        let memory = QueryMemory::unlimited().empty();
+        let memory = memory.empty();
         Ok(ReceivedSeries { series: vec![(LabelSet::default(), chunks)], warnings: Vec::new(), memory })
     }
 
@@ -78,7 +78,9 @@ mod tests {
                 max_resolution_window: preferred_ms,
                 ..SeriesRequest::default()
             };
-            let received = receive(request, coarsest_ms, store).await.expect("it answers");
+            let memory = QueryMemory::unlimited();
+            let received =
+                receive(request, coarsest_ms, |request| store(request, &memory)).await.expect("it answers");
             let days = received.chunks().map(|chunk| (chunk.min_time / DAY_MS, chunk.raw.is_some()));
             assert_eq!(days.collect::<Vec<_>>(), expected, "{first_day} {preferred_ms} {coarsest_ms}");
         }
