@@ -30,6 +30,7 @@ mod pod_watch;
 mod pushes;
 mod reads;
 mod role;
+mod sample_times_service;
 mod settings;
 mod shard;
 pub mod shipping;

@@ -43,6 +43,7 @@ pub(crate) struct CutterMetrics {
 pub(crate) struct IngesterMetrics {
     pub(crate) cutter: CutterMetrics,
     samples: Family<ResultLabel, Counter>,
+    skipped_markers: Counter,
     pub(crate) late_deferred: Counter,
     shard_late_samples: Family<ShardLabel, Gauge>,
     shard_late_bytes: Family<ShardLabel, Gauge>,
@@ -174,6 +175,11 @@ impl IngesterMetrics {
             self.samples.clone(),
         );
         own.register(
+            "markers_skipped",
+            "Staleness markers that shards led here did not store, because their series continue",
+            self.skipped_markers.clone(),
+        );
+        own.register(
             "blocks_published",
             "Blocks this node built, uploaded and published",
             self.cutter.published.clone(),
@@ -227,6 +233,7 @@ impl IngesterMetrics {
             ("too_new", outcome.too_new),
             ("over_limit", outcome.over_limit),
         ];
+        self.skipped_markers.inc_by(outcome.skipped_markers);
         self.appended.appended.inc_by(outcome.accepted);
         self.appended.out_of_order.inc_by(outcome.out_of_order);
         self.appended.too_old.inc_by(outcome.too_old);

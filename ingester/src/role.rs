@@ -19,6 +19,7 @@ use proto::control::GroupStatus;
 use proto::control::digests_server::DigestsServer;
 use proto::ingest::ingest_server::IngestServer;
 use proto::raft::raft_server::RaftServer;
+use proto::store::recent_samples_server::RecentSamplesServer;
 use proto::store::store_server::StoreServer;
 use route_table::RouteTable;
 use service::ServiceContext;
@@ -39,6 +40,7 @@ use crate::metrics::{ClusterMetrics, IngesterMetrics};
 use crate::pod_watch::PodWatch;
 use crate::pushes::PushReceivers;
 use crate::reads::ReadAdmission;
+use crate::sample_times_service::SampleTimesService;
 use crate::shard::delete_copies::DeleteCopier;
 use crate::shard::late_budget::LateBudget;
 use crate::shard::replica::ShardReplica;
@@ -163,6 +165,7 @@ impl IngesterRole {
             shutdown: self.context.shutdown(),
         };
         let digests = DigestService { shards: self.shards.clone(), addresses: self.addresses.clone() };
+        let times = SampleTimesService(self.store.clone());
         let limit = MESSAGE_BYTES_MAX;
         self.control
             .routes(self.local_node(), self.context.shutdown())
@@ -171,6 +174,7 @@ impl IngesterRole {
             )
             .add_service(IngestServer::new(ingest).max_decoding_message_size(limit))
             .add_service(DigestsServer::new(digests))
+            .add_service(RecentSamplesServer::new(times).max_encoding_message_size(limit))
             .add_service(self.pushes.otlp_service())
             .add_service(StoreServer::from_arc(self.store.clone()).max_encoding_message_size(limit))
     }

@@ -19,7 +19,7 @@ const RIGHTS: [(&[&str], &[&str]); 7] = [
             "/norn.control.v1.Control/Status",
         ],
     ),
-    (&["scraper", "ruler"], &["/norn.ingest.v1.Ingest/Append"]),
+    (&["scraper", "ruler"], &["/norn.ingest.v1.Ingest/Append", "/norn.store.v1.RecentSamples/Times"]),
     (
         &["querier"],
         &[

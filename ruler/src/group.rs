@@ -19,6 +19,7 @@ use tracing::warn;
 
 use crate::RulerError;
 use crate::alerting::{GroupAlerts, LeftAlerts};
+use crate::endings::{GroupEndings, is_named_by};
 use crate::load::LoadedGroup;
 use crate::metrics::GroupMetrics;
 use crate::query::{LiveQueriers, QuerySample};
@@ -47,6 +48,9 @@ pub(crate) struct GroupEvaluator {
     alerts: GroupAlerts,
     previous: Vec<HashSet<LabelSet>>,
     inherited: HashSet<LabelSet>,
+    /// The rules, by index, of which another ruler may have left series open.
+    unlisted: Vec<usize>,
+    endings: GroupEndings,
     log: LossLog,
 }
 
@@ -68,13 +72,13 @@ pub(crate) enum EvaluationEnd {
 
 impl GroupEvaluator {
     pub(crate) fn new(
-        group: Arc<LoadedGroup>,
-        session: Arc<ClusterSession>,
+        endings: GroupEndings,
         queriers: LiveQueriers,
-        appender: Arc<dyn Appender>,
         (metrics, status): (GroupMetrics, SharedStatus),
         alerts: GroupAlerts,
     ) -> Self {
+        let GroupEndings { group, session, appender, .. } = endings.clone();
+        let unlisted = (0..group.rules.len()).collect();
         let previous = vec![HashSet::new(); group.rules.len()];
         let inherited = HashSet::new();
         Self {
@@ -87,6 +91,8 @@ impl GroupEvaluator {
             alerts,
             previous,
             inherited,
+            unlisted,
+            endings,
             log: LossLog::default(),
         }
     }
@@ -95,13 +101,18 @@ impl GroupEvaluator {
     pub(crate) fn forget(&mut self) {
         self.previous.iter_mut().for_each(HashSet::clear);
         self.inherited.clear();
+        self.unlisted = (0..self.group.rules.len()).collect();
         drop(self.alerts.leave());
         self.status.forget_alerts();
     }
 
     /// Takes over the state of a replaced group: its series end unless these rules keep writing them.
     pub(crate) fn inherit(&mut self, left: GroupMemory) {
-        self.inherited = left.series;
+        let is_named_here = |labels: &LabelSet| self.group.rules.iter().any(|rule| is_named_by(rule, labels));
+        let (named_here, of_removed_rules) = left.series.into_iter().partition(is_named_here);
+        // A removed rule may have moved to another group.
+        self.endings.end_removed(of_removed_rules, Vec::new());
+        self.inherited = named_here;
         self.alerts.inherit(left.alerts);
     }
 
@@ -128,24 +139,24 @@ impl GroupEvaluator {
 
     /// Ends the series and alerts of a group whose rules are gone.
     pub(crate) async fn end_all(&self, left: GroupMemory) {
-        self.end(left.series, TimestampMs::now() - self.group.query_offset_ms).await;
+        self.endings.end_removed(left.series, self.unlisted.clone());
         self.alerts.drop_from_book(&left.alerts).await;
     }
 
-    /// Writes staleness markers.
-    async fn end(&self, series: HashSet<LabelSet>, time_ms: TimestampMs) {
-        let markers = series.into_iter().map(|labels| (labels, SampleValue::Float(stale_nan()))).collect();
-        // Refused markers are not an error: another rule may write the same series by now.
-        if let Err(error) = self.append(markers, time_ms).await {
-            let file = &self.group.file;
-            let group = &self.group.name;
-            warn!(
-                file,
-                group,
-                error = chain(&error),
-                "cannot write staleness markers for a changed rule group"
-            );
+    /// Ends the series of earlier workers and rulers that an evaluation did not write. Those of a rule that `failed` stay, as its own do.
+    async fn end_former(&mut self, failed: &[&RuleConfig], slot_ms: TimestampMs) {
+        let rules = &self.group.rules;
+        let has_run = |index: &mut usize| failed.iter().all(|rule| rule.name() != rules[*index].name());
+        let unlisted = self.unlisted.extract_if(.., has_run).collect();
+        self.endings.end_vanished(unlisted, slot_ms);
+        let mut vanished = HashSet::new();
+        for labels in self.inherited.extract_if(|labels| !failed.iter().any(|rule| is_named_by(rule, labels)))
+        {
+            if !self.previous.iter().any(|written| written.contains(&labels)) {
+                vanished.insert(labels);
+            }
         }
+        self.endings.end_now(vanished, slot_ms).await;
     }
 
     /// Sends the firing alerts one last time, because this process has lost the cluster.
@@ -173,7 +184,7 @@ impl GroupEvaluator {
         let began = Instant::now();
         let began_ms = TimestampMs::now();
         let mut samples = 0;
-        let mut is_whole = true;
+        let mut failed = Vec::new();
         let queriers = self.queriers.clone();
         for run in &group.inputs.independent {
             if self.session.membership() != Some(membership) {
@@ -186,19 +197,16 @@ impl GroupEvaluator {
                 if self.session.membership() != Some(membership) {
                     return EvaluationEnd::Stopped;
                 }
-                match self.apply(&group.rules[answer.index], answer, slot_ms, membership).await {
+                let rule = &group.rules[answer.index];
+                match self.apply(rule, answer, slot_ms, membership).await {
                     // A rule at a limit has run to its end, so `previous` has all its series.
                     Ok(series) | Err(RulerError::SeriesRefused { series, .. }) => samples += series,
                     Err(RulerError::Deposed) => return EvaluationEnd::Stopped,
-                    Err(_) => is_whole = false,
+                    Err(_) => failed.push(rule),
                 }
             }
         }
-        if is_whole && !self.inherited.is_empty() {
-            let mut left = std::mem::take(&mut self.inherited);
-            left.retain(|labels| !self.previous.iter().any(|written| written.contains(labels)));
-            self.end(left, slot_ms - group.query_offset_ms).await;
-        }
+        self.end_former(&failed, slot_ms).await;
         match self.alerts.commit_slots(slot_ms).await {
             Ok(()) => {}
             Err(RulerError::Deposed) => return EvaluationEnd::Stopped,

@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::alerting::GroupAlerts;
+use crate::endings::GroupEndings;
 use crate::gaps::DataGaps;
 use crate::group::{GroupEvaluator, GroupMemory};
 use crate::load::{LoadedGroup, NamedFile, resolve};
@@ -177,15 +178,17 @@ impl GroupWorkers {
             settings: config.alerts.clone(),
         };
         let alerts = GroupAlerts::new(notices, gaps.clone(), metrics.alerts.clone());
-        let evaluator = GroupEvaluator::new(
-            Arc::clone(&group),
-            Arc::clone(session),
-            queriers,
-            Arc::clone(appender),
-            (metrics.group(&group), status.clone()),
-            alerts,
-        );
         let schedule = GroupSchedule::new(&group.file, &group.name, group.interval_ms);
+        let endings = GroupEndings {
+            group: Arc::clone(&group),
+            schedule,
+            context: context.clone(),
+            session: Arc::clone(session),
+            appender: Arc::clone(appender),
+            failures: metrics.failed_endings.clone(),
+        };
+        let evaluator =
+            GroupEvaluator::new(endings, queriers, (metrics.group(&group), status.clone()), alerts);
         let token = CancellationToken::new();
         let (send_alerts, left) = oneshot::channel();
         let life = WorkerLife { shutdown: context.shutdown(), retired: token.clone(), former, send_alerts };

@@ -16,12 +16,13 @@
 //!
 //! Invariants: nothing is written without a live membership that holds the lease; a rule whose query fails, or whose
 //! result breaks a limit, writes nothing; series that vanish from a rule's result get a staleness marker at that time. A
-//! hand-over writes no staleness markers, and resets no alert. Source of all behaviour: Prometheus 3, `rules/`.
+//! hand-over ends only the series that vanished meanwhile (`endings`), and resets no alert. Source of all behaviour: Prometheus 3, `rules/`.
 
 mod alerting;
 mod checks;
 mod config;
 mod doubts;
+mod endings;
 mod error;
 mod expand;
 mod gaps;

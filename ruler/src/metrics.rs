@@ -38,6 +38,7 @@ pub(crate) struct RulerMetrics {
     rule_durations: Histogram,
     group_durations: Histogram,
     pub(crate) alerts: AlertMetrics,
+    pub(crate) failed_endings: Counter,
 }
 
 /// Metrics shared by all alerting rules.
@@ -86,10 +87,16 @@ impl RulerMetrics {
             rule_durations: Histogram::new(DURATION_BUCKETS),
             group_durations: Histogram::new(DURATION_BUCKETS),
             alerts: AlertMetrics::default(),
+            failed_endings: Counter::default(),
         }
     }
 
     pub(crate) fn register(&self, registry: &mut Registry) {
+        registry.register(
+            "norn_ruler_series_endings_failed",
+            "Failures to find or to end the series that a rule group no longer writes",
+            self.failed_endings.clone(),
+        );
         let own = registry.sub_registry_with_prefix("norn_ruler");
         own.register("groups_held", "Rule groups that this process evaluates", self.held.clone());
         own.register(

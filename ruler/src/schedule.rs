@@ -30,6 +30,10 @@ impl GroupSchedule {
         now_ms - since + self.interval_ms
     }
 
+    pub(crate) fn is_slot(&self, time_ms: TimestampMs) -> bool {
+        (time_ms - self.offset_ms).phase_ms(self.interval_ms) == 0
+    }
+
     /// Returns the newest slot that is due, and how many slots before it, from `slot_ms` on, were missed.
     pub(crate) fn due(&self, slot_ms: TimestampMs, now_ms: TimestampMs) -> (TimestampMs, u64) {
         let missed = ((now_ms - slot_ms) / self.interval_ms).max(0);

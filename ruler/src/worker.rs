@@ -17,7 +17,7 @@ use crate::schedule::GroupSchedule;
 use crate::turn::{GroupTurn, live_rulers, turn};
 
 /// How long a free group is left to the ruler that should have it: a heartbeat and an election.
-const TAKE_LATER_GRACE: Duration = Duration::from_secs(5);
+pub(crate) const TAKE_LATER_GRACE: Duration = Duration::from_secs(5);
 /// The pause while there is no membership, and after an attempt that failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// How late a lapsed membership may be noticed for its alerts still to be sent one last time: the cluster gives the group to no
@@ -56,15 +56,12 @@ impl GroupWorker {
     /// Runs until shutdown, or until the group is retired. An evaluation in progress is dropped then.
     pub(crate) async fn run(mut self, life: WorkerLife) -> Result<(), Infallible> {
         let WorkerLife { shutdown, retired, former, send_alerts } = life;
-        let turns = async {
-            if let Some(former) = former {
-                // A worker that ended without sending its state left nothing.
-                self.evaluator.inherit(former.await.unwrap_or_default());
-            }
-            self.run_turns().await;
-        };
+        // Also if this worker is retired already, so that it passes the state on. One that ended without sending its state left nothing.
+        if let Some(former) = former {
+            self.evaluator.inherit(former.await.unwrap_or_default());
+        }
         let was_retired = tokio::select! {
-            () = turns => false,
+            () = self.run_turns() => false,
             () = shutdown.cancelled() => false,
             () = retired.cancelled() => true,
         };

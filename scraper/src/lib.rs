@@ -11,8 +11,8 @@
 //!    `reading`) with the state of earlier scrapes (`series_cache`, `families`), and pushes them to the `write_buffer`,
 //!    which appends them in order, together with those of other targets, and waits during elections within limits.
 //!    Other systems get the same samples (`remote_write`).
-//! 4. Series that disappear get a staleness marker; so do all series of a target that fails or is removed. If another
-//!    scraper takes over a target, there are no markers.
+//! 4. Series that disappear get a staleness marker; so do all series of a target that fails. Those of a removed target
+//!    wait for a successor, and a scraper that takes a target over ends what vanished meanwhile (`endings`, `removed_targets`).
 //!
 //! Not here: the formats and relabeling (`scrape`), where samples go (`session::ShardWriter`), how targets are found (the crate
 //! `discovery`) and asked (`http_client`).
@@ -23,6 +23,7 @@ mod collect;
 mod config_types;
 mod conversion;
 mod discovery;
+mod endings;
 mod error;
 mod failure_log;
 mod families;
@@ -33,6 +34,7 @@ mod ownership;
 mod populate;
 mod reading;
 mod reconciler;
+mod removed_targets;
 mod report;
 mod role;
 mod schedule;

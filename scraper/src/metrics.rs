@@ -80,6 +80,7 @@ pub(crate) struct ScraperMetrics {
     dropped: Family<DropLabels, Counter>,
     pub(crate) waiting_samples: Gauge,
     pub(crate) fenced: Counter,
+    pub(crate) failed_endings: Counter,
 }
 
 impl ScraperMetrics {
@@ -101,6 +102,7 @@ impl ScraperMetrics {
             dropped: Family::default(),
             waiting_samples: Gauge::default(),
             fenced: Counter::default(),
+            failed_endings: Counter::default(),
         };
         metrics.register_prometheus(registry);
         metrics.register_own(registry);
@@ -159,6 +161,11 @@ impl ScraperMetrics {
     }
 
     fn register_own(&self, registry: &mut Registry) {
+        registry.register(
+            "norn_scraper_series_endings_failed",
+            "Targets whose series got their staleness markers too early, or not at all, after a removal or a takeover",
+            self.failed_endings.clone(),
+        );
         let registry = registry.sub_registry_with_prefix("norn_scraper");
         registry.register(
             "samples_dropped",

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use model::TimestampMs;
 use service::{ReadyGate, ServiceContext};
 use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinError, JoinSet};
@@ -16,12 +17,14 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 
+use crate::endings;
 use crate::ownership::TargetOwnership;
+use crate::removed_targets::RemovedTargets;
 use crate::role::ScraperShared;
 use crate::status::{ReportedTargets, StatusBoard, TargetStatus};
 use crate::target::ScrapeTarget;
 use crate::target_list::TargetList;
-use crate::target_loop::{self, LoopEnd};
+use crate::target_loop::{self, LoopEnd, OpenSeries};
 
 /// Interval for checking the membership; well below the safety margin of a lease.
 const LEASE_CHECK: Duration = Duration::from_secs(1);
@@ -34,11 +37,15 @@ pub(crate) struct LoopReconciler {
     gate: ReadyGate,
     loops: JoinSet<()>,
     running: HashMap<u64, RunningLoop>,
+    removed: RemovedTargets,
     /// The plan that was carried out last.
     carried_out: Option<(TargetOwnership, Arc<TargetList>)>,
     /// No loop scrapes before this time, since the previous owner of its target may still do so.
     scrapes_from: Instant,
 }
+
+/// The series of loops that were told to end, by the identity of their targets.
+type ReplacedLoops = HashMap<u64, oneshot::Receiver<OpenSeries>>;
 
 struct RunningLoop {
     end: oneshot::Sender<LoopEnd>,
@@ -59,6 +66,7 @@ impl LoopReconciler {
             targets,
             loops: JoinSet::new(),
             running: HashMap::new(),
+            removed: RemovedTargets::default(),
             carried_out: None,
             scrapes_from: Instant::now(),
         }
@@ -106,10 +114,17 @@ impl LoopReconciler {
         if self.carried_out.as_ref().is_some_and(is_carried_out) {
             return;
         }
-        let before = self.carried_out.take().map(|(ownership, _)| ownership).unwrap_or_default();
+        let (before, targets_before) = self.carried_out.take().unwrap_or_default();
         self.scrapes_from = self.scrapes_from.max(Instant::now() + ownership.hand_over_wait(&before));
-        self.end_superfluous(&ownership, &targets);
-        self.start_missing(&ownership, &targets);
+        let replaced = self.end_superfluous(&ownership, &targets);
+        self.start_missing(&ownership, &targets, replaced);
+        self.removed.update(&targets_before.targets, &targets.targets, TimestampMs::now());
+        if ownership != before {
+            // Their former owner may have left before it ended their series.
+            for target in self.removed.taken_over(&before, &ownership) {
+                endings::end_unlisted(&self.shared, target, Vec::new());
+            }
+        }
         self.show(&ownership, &targets);
         info!(owned = self.running.len(), known = targets.targets.len(), "targets assigned");
         if ownership.is_member() {
@@ -120,10 +135,11 @@ impl LoopReconciler {
         self.carried_out = Some((ownership, targets));
     }
 
-    fn end_superfluous(&mut self, ownership: &TargetOwnership, targets: &TargetList) {
+    /// Ends loops; returns where the series of those arrive that a new loop replaces.
+    fn end_superfluous(&mut self, ownership: &TargetOwnership, targets: &TargetList) -> ReplacedLoops {
         let known: HashMap<u64, &Arc<ScrapeTarget>> =
             targets.targets.iter().map(|target| (target.identity, target)).collect();
-        // If the settings of a target change but not its labels, restart its loop without markers.
+        // If the settings of a target change but not its labels, a new loop replaces its loop.
         let stays = |identity: &u64, running: &RunningLoop| {
             let known = known.get(identity);
             known.is_some_and(|known| known.is_scraped_like(&running.status.target))
@@ -135,16 +151,30 @@ impl LoopReconciler {
             .filter(|(identity, running)| !stays(identity, running))
             .map(|(identity, _)| *identity)
             .collect();
+        let mut replaced = ReplacedLoops::new();
         for identity in superfluous {
             let Some(running) = self.running.remove(&identity) else { continue };
-            let removed = !known.contains_key(&identity) && ownership.is_member();
-            let end = if removed { LoopEnd::Removed } else { LoopEnd::HandedOver };
+            let end = if !known.contains_key(&identity) && ownership.is_member() {
+                LoopEnd::Removed
+            } else if ownership.owns(identity) {
+                let (sender, receiver) = oneshot::channel();
+                replaced.insert(identity, receiver);
+                LoopEnd::Replaced(sender)
+            } else {
+                LoopEnd::HandedOver
+            };
             // The loop may have ended by itself.
-            let _ = running.end.send(end);
+            drop(running.end.send(end));
         }
+        replaced
     }
 
-    fn start_missing(&mut self, ownership: &TargetOwnership, targets: &TargetList) {
+    fn start_missing(
+        &mut self,
+        ownership: &TargetOwnership,
+        targets: &TargetList,
+        mut replaced: ReplacedLoops,
+    ) {
         for target in ownership.owned(&targets.targets) {
             if let Some(running) = self.running.get(&target.identity) {
                 running.status.set_origin(&target.origin);
@@ -152,7 +182,14 @@ impl LoopReconciler {
             }
             let status = Arc::new(TargetStatus::new(target.clone()));
             let (end, ended) = oneshot::channel();
-            self.loops.spawn(target_loop::run(self.shared.clone(), status.clone(), self.scrapes_from, ended));
+            let former = replaced.remove(&target.identity);
+            self.loops.spawn(target_loop::run(
+                self.shared.clone(),
+                status.clone(),
+                self.scrapes_from,
+                former,
+                ended,
+            ));
             self.running.insert(target.identity, RunningLoop { end, status });
         }
     }

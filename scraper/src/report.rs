@@ -4,7 +4,7 @@ use model::labels::METRIC_NAME;
 use model::{LabelSet, TimestampMs};
 use session::{HandleSample, SeriesHandle};
 
-use crate::collect::{ScrapeCounts, markers};
+use crate::collect::ScrapeCounts;
 use crate::status::TargetHealth;
 use crate::target::ScrapeTarget;
 
@@ -76,12 +76,12 @@ impl ReportSeries {
             .collect()
     }
 
-    /// Returns staleness markers for the report series.
-    pub(crate) fn markers(&self, time_ms: TimestampMs) -> impl Iterator<Item = HandleSample> {
+    /// Returns all report series.
+    pub(crate) fn all(&self) -> Vec<SeriesHandle> {
         let mut all = vec![&self.up, &self.duration, &self.scraped, &self.kept, &self.added];
         if let Some(extra) = &self.extra {
             all.extend([&extra.timeout, &extra.sample_limit, &extra.body_bytes]);
         }
-        markers(all.into_iter().cloned().collect(), time_ms)
+        all.into_iter().cloned().collect()
     }
 }

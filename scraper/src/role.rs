@@ -9,12 +9,13 @@ use discovery::{DiscoverySet, OperatorFollower, OperatorJobs, ScrapeConfig};
 use proto::scrape::scrape_server::ScrapeServer;
 use remote_write::RemoteReceivers;
 use service::ServiceContext;
-use session::{ClusterSession, ShardWriter};
+use session::{ClusterSession, LossLog, ShardWriter};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
 use crate::discovery as follow;
+use crate::endings::{LOOKUPS_AT_ONCE_MAX, WAITING_SERIES_MAX};
 use crate::failure_log::FailureLogs;
 use crate::metrics::ScraperMetrics;
 use crate::reconciler::LoopReconciler;
@@ -27,6 +28,7 @@ use crate::{ScraperConfig, ScraperError};
 
 /// Shared by the loops of all targets.
 pub(crate) struct ScraperShared {
+    pub(crate) context: ServiceContext,
     pub(crate) session: Arc<ClusterSession>,
     pub(crate) buffer: Arc<WriteBuffer>,
     /// Remote write to other systems.
@@ -42,6 +44,11 @@ pub(crate) struct ScraperShared {
     pub(crate) stores_samples: bool,
     /// Memory for cached series.
     pub(crate) series: Arc<SeriesRoom>,
+    /// Space for series that wait for their staleness markers.
+    pub(crate) waiting_series: Arc<Semaphore>,
+    /// Limits the concurrent lookups of series that other scrapers left open.
+    pub(crate) lookups: Semaphore,
+    pub(crate) endings_log: LossLog,
     pub(crate) failures: FailureLogs,
     /// Whether to accept Zstandard, see [`ScraperConfig::asks_for_zstd`].
     pub(crate) asks_for_zstd: bool,
@@ -83,6 +90,7 @@ impl Scraper {
             config.retry_for,
         );
         let shared = Arc::new(ScraperShared {
+            context: context.clone(),
             session,
             buffer,
             remotes: config.remotes,
@@ -93,6 +101,9 @@ impl Scraper {
             bodies_bytes_max: config.bodies_bytes_max,
             stores_samples: config.stores_samples,
             series: SeriesRoom::new(config.series_bytes_max),
+            waiting_series: Arc::new(Semaphore::new(WAITING_SERIES_MAX)),
+            lookups: Semaphore::new(LOOKUPS_AT_ONCE_MAX),
+            endings_log: LossLog::default(),
             failures: FailureLogs::default(),
             asks_for_zstd: config.asks_for_zstd,
         });

@@ -27,6 +27,11 @@ impl ScrapeSchedule {
         now_ms.saturating_add(interval - passed)
     }
 
+    /// Returns the last planned time up to `time_ms`.
+    pub(crate) fn planned_before(&self, time_ms: TimestampMs) -> TimestampMs {
+        self.next_after(time_ms).saturating_sub(i64::try_from(self.interval_ms).unwrap_or(i64::MAX))
+    }
+
     /// Returns the planned time after the given one; starts again if the clock was set back.
     pub(crate) fn following(&self, planned_ms: TimestampMs, now_ms: TimestampMs) -> TimestampMs {
         let set_back = planned_ms.ms_since(now_ms) > self.interval_ms as i64;

@@ -1,19 +1,23 @@
 //! Scrapes one target as long as this process owns it.
 //!
 //! Life cycle: 1. wait for the next planned time; 2. send the request, if this process still owns the target; 3. collect
-//! samples on a CPU thread; 4. pass them to the write buffer; repeat until the reconciler ends the loop. If the target is
-//! removed, the loop leaves staleness markers; if another scraper takes over, it does not.
+//! samples on a CPU thread; 4. pass them to the write buffer; repeat until the reconciler ends the loop.
+//!
+//! No series stays open when a loop ends. A loop that replaces it gets the list, another scraper finds the series in the shards, and those of a
+//! removed target get staleness markers (`endings`).
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Instant;
 
 use model::TimestampMs;
-use session::AppendData;
+use session::{AppendData, SeriesHandle};
 use tokio::sync::oneshot;
 use tracing::{Instrument as _, Span, debug, field, info_span};
 
 use crate::ScraperError;
 use crate::collect::{ScrapeCounts, TargetMemory, collect, markers, remote_items};
+use crate::endings;
 use crate::fetch::{ScrapeResponse, TargetClient};
 use crate::metrics::DropReason;
 use crate::ownership::TargetOwnership;
@@ -24,12 +28,26 @@ use crate::status::{LastScrape, TargetHealth, TargetStatus};
 use crate::target::ScrapeTarget;
 
 /// Why a loop ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LoopEnd {
     /// Another scraper takes over, or this process is no longer a member.
     HandedOver,
+    /// The target's settings changed, and a new loop in this process gets its series.
+    Replaced(oneshot::Sender<OpenSeries>),
     /// The target was removed.
     Removed,
+}
+
+/// The series of a target that earlier loops wrote and did not end.
+pub(crate) struct OpenSeries {
+    listed: Vec<SeriesHandle>,
+    /// Whether there may be others, which only the shards know.
+    is_incomplete: bool,
+}
+
+impl OpenSeries {
+    fn unknown() -> Self {
+        Self { listed: Vec::new(), is_incomplete: true }
+    }
 }
 
 /// State of the loop.
@@ -40,34 +58,49 @@ struct TargetLoop {
     report: ReportSeries,
     /// `None` only while a CPU thread uses it.
     known: Option<Box<TargetMemory>>,
+    /// The next scrape ends those that it lacks.
+    inherited: Option<OpenSeries>,
     last_start: Option<Instant>,
 }
 
-/// Scrapes from `scrapes_from` on until it is signalled to end. A dropped sender counts as a hand-over.
+/// Scrapes from `scrapes_from` on until it is signalled to end. A dropped sender counts as a hand-over. `replaced` brings the series of the
+/// loop that this one replaces.
 pub(crate) async fn run(
     shared: Arc<ScraperShared>,
     status: Arc<TargetStatus>,
     scrapes_from: tokio::time::Instant,
+    replaced: Option<oneshot::Receiver<OpenSeries>>,
     mut end: oneshot::Receiver<LoopEnd>,
 ) {
-    tokio::select! {
-        biased;
-        _ = &mut end => return,
-        () = tokio::time::sleep_until(scrapes_from) => {}
-    }
-    let target_loop = TargetLoop {
+    let inherited = match replaced {
+        Some(replaced) => replaced.await.unwrap_or_else(|_| OpenSeries::unknown()),
+        None => OpenSeries::unknown(),
+    };
+    let mut target_loop = TargetLoop {
         fetcher: TargetClient::new(&status.target, &shared),
         report: ReportSeries::new(&status.target),
         known: Some(TargetMemory::new(shared.series.clone())),
+        inherited: Some(inherited),
         last_start: None,
         shared,
         status,
     };
-    target_loop.run(end).await;
+    let reason = tokio::select! {
+        biased;
+        reason = &mut end => reason.ok(),
+        () = tokio::time::sleep_until(scrapes_from) => target_loop.scrape_until(end).await,
+    };
+    match reason.unwrap_or(LoopEnd::HandedOver) {
+        LoopEnd::HandedOver => {}
+        // The next loop is gone if the process stops.
+        LoopEnd::Replaced(next_loop) => drop(next_loop.send(target_loop.take_open())),
+        LoopEnd::Removed => target_loop.end_all(),
+    }
 }
 
 impl TargetLoop {
-    async fn run(mut self, mut end: oneshot::Receiver<LoopEnd>) {
+    /// Scrapes until it is signalled to end, and returns why.
+    async fn scrape_until(&mut self, mut end: oneshot::Receiver<LoopEnd>) -> Option<LoopEnd> {
         let target = self.status.target.clone();
         let schedule = ScrapeSchedule::new(target.interval_ms, target.identity);
         let mut planned = schedule.next_after(TimestampMs::now());
@@ -93,9 +126,7 @@ impl TargetLoop {
             self.finish(answer, &target, time_ms, started).instrument(span).await;
             planned = schedule.following(planned, TimestampMs::now());
         };
-        if reason == Ok(LoopEnd::Removed) {
-            self.leave_markers();
-        }
+        reason.ok()
     }
 
     /// Checks the latest control state; a busy reconciler may not have ended this loop yet.
@@ -150,6 +181,9 @@ impl TargetLoop {
         }
         self.status.set(LastScrape { health, error: reason, time_ms, duration_seconds });
         collected.samples.extend(self.report.samples(target, time_ms, health, duration_seconds, counts));
+        if let Some(inherited) = self.inherited.take() {
+            self.end_inherited(inherited, &mut collected, time_ms);
+        }
         self.push(collected);
     }
 
@@ -178,22 +212,45 @@ impl TargetLoop {
             }
             Err(fault) => {
                 self.known = Some(TargetMemory::new(self.shared.series.clone()));
+                // The list of series was lost with the cache.
+                self.inherited.get_or_insert_with(OpenSeries::unknown).is_incomplete = true;
                 let error = ScraperError::Internal(format!("collecting samples failed: {fault}"));
                 (AppendData::default(), ScrapeCounts::default(), Err(error))
             }
         }
     }
 
-    /// Ends all series of the target.
-    fn leave_markers(&self) {
-        let Some(known) = &self.known else { return };
-        // A target that was never scraped has no series.
-        if self.last_start.is_none() {
-            return;
+    /// Ends the series of earlier loops that a scrape lacks.
+    fn end_inherited(&self, inherited: OpenSeries, scraped: &mut AppendData, time_ms: TimestampMs) {
+        let OpenSeries { listed: mut vanished, is_incomplete } = inherited;
+        if !vanished.is_empty() {
+            let mut seen: HashSet<u64> = scraped.samples.iter().map(|sample| sample.series.hash()).collect();
+            vanished.retain(|series| seen.insert(series.hash()));
+            scraped.samples.extend(markers(vanished, time_ms));
         }
-        let time_ms = TimestampMs::now();
-        let samples = markers(known.series.current(), time_ms).chain(self.report.markers(time_ms)).collect();
-        self.push(AppendData { samples, ..AppendData::default() });
+        if is_incomplete {
+            let continued = scraped.samples.iter().map(|sample| sample.series.clone()).collect();
+            endings::end_vanished(&self.shared, &self.status.target, continued, time_ms);
+        }
+    }
+
+    /// Returns the series that this loop and earlier ones have not ended.
+    fn take_open(&mut self) -> OpenSeries {
+        if let Some(inherited) = self.inherited.take() {
+            return inherited;
+        }
+        let mut listed = self.report.all();
+        listed.extend(self.known.iter().flat_map(|known| known.series.current()));
+        OpenSeries { listed, is_incomplete: false }
+    }
+
+    /// Ends all series of the target.
+    fn end_all(&mut self) {
+        let OpenSeries { listed, is_incomplete } = self.take_open();
+        if is_incomplete {
+            endings::end_unlisted(&self.shared, &self.status.target, listed.clone());
+        }
+        endings::end_listed(&self.shared, &self.status.target, listed);
     }
 
     /// Passes a scrape on to the shards, and to other systems.

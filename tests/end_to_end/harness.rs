@@ -19,7 +19,7 @@ pub(crate) use load::SteadyLoad;
 pub(crate) use local_cluster::{ListedProcess, LocalCluster, NO_SCRAPES};
 pub(crate) use ports::free_ports;
 pub(crate) use process::recovered::{SHIP_EACH_SECOND, recover_bucket};
-pub(crate) use process::{BinaryRelease, NornProcess};
+pub(crate) use process::{BinaryRelease, NornProcess, send_signal};
 pub(crate) use remote::{RemoteWriter, WrittenSeries, request, series};
 pub(crate) use target::ScrapeTarget;
 pub(crate) use wait::until;

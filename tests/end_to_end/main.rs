@@ -72,6 +72,7 @@ mod rule_scope;
 mod rules;
 mod s3;
 mod same_alerts;
+mod series_endings;
 mod series_limits;
 mod settings;
 mod sources;

@@ -30,6 +30,10 @@ impl RunningProgram {
             Command::new(program).args(arguments).current_dir(dir).stdout(Stdio::null()).stderr(log).spawn();
         Self(started.unwrap_or_else(|error| panic!("cannot start {program}: {error}; see CONTRIBUTING.md")))
     }
+
+    pub(crate) fn pid(&self) -> u32 {
+        self.0.id()
+    }
 }
 
 impl Drop for RunningProgram {

@@ -7,7 +7,7 @@
 //!
 //! It has blocks, one of them merged, a head and its log, a delete, native histograms and a pushed group. From release 0.2.0 on the cluster level
 //! is raised first, and series are limited, so that everything new is in it. From level 4 on it also has an HA pair, a delta, a late
-//! sample, a delete that can be undone, retention rules and usage.
+//! sample, a delete that can be undone, retention rules and usage. From level 5 on it has the strict rules, a second worker's delta and a skipped marker.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -132,14 +132,14 @@ async fn write(norn: &NornProcess, step: i64) {
     until("an acknowledgement", async || remote.write_request(&request).await).await;
 }
 
-/// Sends a sample of an HA pair, and a delta.
-async fn write_pair_and_delta(norn: &NornProcess) {
+/// Sends a sample of an HA pair, and a delta of each of some workers.
+async fn write_pair_and_delta(norn: &NornProcess, workers: i64) {
     let paired = series("paired", &[("cluster", "pair"), ("__replica__", "a")], vec![(START_MS, 1.0)]);
     RemoteWriter::new(&norn.address).write(&[paired]).await.expect("acknowledged");
     let nanos = |time_ms: i64| (time_ms * 1_000_000).to_string();
-    let point =
-        json!({"startTimeUnixNano": nanos(START_MS), "timeUnixNano": nanos(START_MS + 1000), "asInt": "3"});
-    let sum = json!({"aggregationTemporality": 1, "isMonotonic": true, "dataPoints": [point]});
+    let point = |start_ms| json!({"startTimeUnixNano": nanos(start_ms), "timeUnixNano": nanos(START_MS + 1000), "asInt": "3"});
+    let points: Vec<Value> = (0..workers).map(|worker| point(START_MS + worker)).collect();
+    let sum = json!({"aggregationTemporality": 1, "isMonotonic": true, "dataPoints": points});
     let request =
         json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": [{"name": "delta", "sum": sum}]}]}]});
     let answer = norn.api().post_json("/api/v1/otlp/v1/metrics", &request).await;
@@ -186,7 +186,7 @@ async fn stores_a_directory() {
     let push = reqwest::Client::new().post(format!("http://{}/metrics/job/batch", norn.address));
     assert!(push.body("pushed 3\n").send().await.expect("an answer").status().is_success());
     if level >= 4 {
-        write_pair_and_delta(&norn).await;
+        write_pair_and_delta(&norn, if level >= 5 { 2 } else { 1 }).await;
     }
     for step in 0..STEPS {
         write(&norn, step).await;
@@ -207,6 +207,15 @@ async fn stores_a_directory() {
         let late = series("late", &[], vec![(START_MS + 1, 1.0)]);
         RemoteWriter::new(&norn.address).write(&[late]).await.expect("acknowledged");
         administer(&api, "delete_series", &[("match[]", "deleted"), ("start", "1750000100")]).await;
+    }
+    if level >= 5 {
+        let step_ms = START_MS + (STEPS - 2) * STEP_MS;
+        for sample in [(step_ms - 2, 1.0), (step_ms + 1, 1.0), (step_ms - 1, model::stale_nan())] {
+            RemoteWriter::new(&norn.address)
+                .write(&[series("late", &[], vec![sample])])
+                .await
+                .expect("acknowledged");
+        }
     }
     let mut answers = json!({});
     for query in QUERIES.into_iter().chain(LEVEL_4_QUERIES.into_iter().filter(|_| level >= 4)) {

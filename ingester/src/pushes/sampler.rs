@@ -1,9 +1,9 @@
 //! Periodically stores what batch jobs pushed, like a Prometheus that scrapes a Pushgateway with `honor_labels`.
 //!
-//! Only the leader of the control group does this. A series that is no longer pushed gets a staleness marker from the ingester
-//! that stored it last; if the leader changes in between, the series ends after the query lookback.
+//! Only the leader of the control group does this. A series that is no longer pushed gets a staleness marker. The other ingesters remember
+//! the groups of the last ticks, so that a new leader ends what the former one may have left open.
 
-use std::collections::HashSet;
+use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +18,52 @@ use storage::{SeriesWrite, WriteRequest};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
+/// How many ticks' groups a follower remembers: the former leader's last tick, and those during an election.
+const REMEMBERED_TICKS: usize = 4;
+/// With more open series than this, markers that could not be stored are given up.
+const OPEN_SERIES_MAX: usize = 500_000;
+
+/// The series that may need a staleness marker at the next tick.
+#[derive(Default)]
+struct OpenSeries {
+    /// Those that this ingester has stored and not ended.
+    stored: HashSet<LabelSet>,
+    /// The groups at the last ticks without leadership, the oldest first.
+    followed: VecDeque<Vec<Arc<PushedGroup>>>,
+}
+
+impl OpenSeries {
+    /// Notes the groups at a tick at which another ingester stores them.
+    fn follow(&mut self, groups: Vec<Arc<PushedGroup>>) {
+        if self.followed.len() == REMEMBERED_TICKS {
+            self.followed.pop_front();
+            // The leaders since have ended them.
+            self.stored.clear();
+        }
+        self.followed.push_back(groups);
+    }
+
+    /// Returns the samples of a tick with markers for the series that are gone, the series that are not, and the refusal of repeated ones.
+    /// The markers come again at the next tick, unless `stored` is replaced.
+    fn sample(
+        &mut self,
+        groups: &[Arc<PushedGroup>],
+        time_ms: TimestampMs,
+    ) -> (WriteRequest, HashSet<LabelSet>, Option<PushRefusal>) {
+        for followed in self.followed.drain(..) {
+            self.stored.extend(sample(&followed, time_ms).1);
+        }
+        let (mut request, current, repeated) = sample(groups, time_ms);
+        let ended = self.stored.difference(&current).cloned();
+        request.series.extend(ended.map(|labels| series(labels, time_ms, model::stale_nan())));
+        (request, current, repeated)
+    }
+
+    fn is_empty(&self) -> bool {
+        self.stored.is_empty() && self.followed.iter().all(Vec::is_empty)
+    }
+}
+
 /// The worker; runs on every ingester but acts only while it leads the control group.
 pub(crate) struct PushedGroupSampler {
     pub(super) control: RaftGroup,
@@ -31,28 +77,26 @@ impl PushedGroupSampler {
     pub(crate) async fn run(self, shutdown: CancellationToken) -> Result<(), crate::IngesterError> {
         let mut ticks = tokio::time::interval(self.interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut stored = HashSet::new();
+        let mut open = OpenSeries::default();
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
                 _ = ticks.tick() => {}
             }
+            let groups: Vec<Arc<PushedGroup>> = self.feed.state().pushed.iter().cloned().collect();
             if !self.control.is_leader() {
-                stored.clear();
+                open.follow(groups);
                 continue;
             }
-            let state = self.feed.state();
-            if state.pushed.iter().next().is_none() && stored.is_empty() {
+            if groups.is_empty() && open.is_empty() {
                 continue;
             }
-            let groups: Vec<Arc<PushedGroup>> = state.pushed.iter().cloned().collect();
             // A former leader must not decide the timestamp.
             let Ok(time_ms) = self.control.now_ms().await else { continue };
-            let read = tokio::task::spawn_blocking(move || sample(&groups, time_ms)).await;
-            let Ok((mut request, current, repeated)) = read else { continue };
-            let ended = stored.difference(&current).cloned();
-            request.series.extend(ended.map(|labels| series(labels, time_ms, model::stale_nan())));
-            stored = current;
+            let mut taken = std::mem::take(&mut open);
+            let read = tokio::task::spawn_blocking(move || (taken.sample(&groups, time_ms), taken)).await;
+            let Ok(((request, current, repeated), taken)) = read else { continue };
+            open = taken;
             let samples = request.series.len() as u64;
             let pushed = self
                 .intake
@@ -61,7 +105,13 @@ impl PushedGroupSampler {
             if let PushVerdict::Later(example) | PushVerdict::Failed(example) = pushed.fate {
                 let refusal = PushRefusal { reason: RefusalReason::Unavailable, samples, example };
                 self.intake.count_lost(Protocol::Pushgateway, &refusal);
+                // The markers are sent again. While shards are away, this list must not grow with every new push.
+                if open.stored.len() <= OPEN_SERIES_MAX {
+                    open.stored.extend(current);
+                    continue;
+                }
             }
+            open.stored = current;
         }
     }
 }
@@ -129,6 +179,27 @@ mod tests {
     use model::pushed::PushedFamily;
 
     use super::*;
+
+    #[test]
+    fn a_new_leader_ends_the_series_of_groups_that_were_deleted_lately() {
+        let group = |job: &str| {
+            Arc::new(PushedGroup {
+                labels: [("job".to_owned(), job.to_owned())].into(),
+                ..PushedGroup::default()
+            })
+        };
+        let mut open = OpenSeries::default();
+        open.follow(vec![group("long ago"), group("deleted"), group("stays")]);
+        for _ in 1..REMEMBERED_TICKS {
+            open.follow(vec![group("deleted"), group("stays")]);
+        }
+        open.follow(vec![group("stays")]);
+        let (request, current, _) = open.sample(&[group("stays")], TimestampMs(7));
+        let markers = request.series.iter().filter(|series| model::is_stale(series.samples[0].1));
+        let ended: Vec<String> =
+            markers.map(|series| series.labels.decode().unwrap().get("job").to_owned()).collect();
+        assert_eq!((ended, current.len()), (vec!["deleted".to_owned(); 2], 2));
+    }
 
     #[test]
     fn each_series_is_sampled_once() {

@@ -30,6 +30,7 @@ const KIND_LIMIT: u8 = 7;
 const KIND_LATE_WINDOW: u8 = 8;
 /// A late cut, or with a version after it a late drop.
 const KIND_LATE_HEAD: u8 = 9;
+const KIND_STRICT_RULES: u8 = 10;
 
 /// Version, kind and end of a drop; what it keeps may follow.
 const DROP_BYTES: usize = 10;
@@ -81,6 +82,8 @@ pub(crate) enum ShardCommand {
         /// Counted from the newest sample, ms.
         window_ms: i64,
     },
+    /// Switches on the strict rules of appends from here on; see [`head::Head::enable_strict_rules`].
+    StrictRules,
     /// Freezes the late head, so that it can become blocks.
     LateCut {
         /// The leader's clock, ms.
@@ -155,6 +158,10 @@ impl ShardCommand {
             Self::LateWindow { window_ms } => {
                 out.put_u8(KIND_LATE_WINDOW);
                 out.put_i64_le(*window_ms);
+            }
+            Self::StrictRules => {
+                out.put_u8(KIND_STRICT_RULES);
+                out.put_i64_le(0);
             }
             Self::LateCut { stamp_ms } => {
                 out.put_u8(KIND_LATE_HEAD);
@@ -233,6 +240,9 @@ impl ShardCommand {
         if matches!(bytes.get(1), Some(&(KIND_LATE_WINDOW | KIND_LATE_HEAD))) {
             check(ClusterLevel::LATE_SAMPLES, "an entry about late samples")?;
         }
+        if bytes.get(1) == Some(&KIND_STRICT_RULES) {
+            check(ClusterLevel::STRICT_APPENDS, "the strict rules of appends")?;
+        }
         if bytes.get(1) == Some(&KIND_DROP) && bytes.len() > DROP_BYTES {
             check(ClusterLevel::KEPT_SAMPLES, "a drop that keeps samples")?;
         }
@@ -284,6 +294,7 @@ impl ShardCommand {
                 Some(Self::Drop { end_ms: time_ms, keep_from_ms: TimestampMs(input.get_i64_le()) })
             }
             KIND_LATE_WINDOW if input.is_empty() => Some(Self::LateWindow { window_ms: time_ms.0 }),
+            KIND_STRICT_RULES if input.is_empty() && time_ms == TimestampMs::ZERO => Some(Self::StrictRules),
             KIND_LATE_HEAD if input.is_empty() => Some(Self::LateCut { stamp_ms: time_ms }),
             KIND_LATE_HEAD if input.len() == 8 => {
                 Some(Self::LateDrop { cut_at_ms: time_ms, version: input.get_u64_le() })

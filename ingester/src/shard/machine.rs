@@ -10,7 +10,7 @@ use batch::{AppendBatch, BatchError, BatchOutcome};
 use bytes::Bytes;
 use cluster::{ClusterLevel, ShardLimits};
 use consensus::{FoundFile, FrozenState, NewerFormat, SnapshotFiles, StateMachine};
-use head::{ChunkSchedule, Head, HeadConfig, HeadLimits, SealedFile};
+use head::{ChunkSchedule, Head, HeadConfig, HeadLimits, RecentDeltas, SealedFile};
 use model::{BlockRange, ShardId, TimestampMs};
 use selection::ExternalLabels;
 use tokio::sync::watch;
@@ -29,6 +29,8 @@ const SNAPSHOT_FORMAT: u8 = 4;
 const SNAPSHOT_FORMAT_LIMITS: u8 = 5;
 /// The version of a snapshot that has limits, a late window, and late heads.
 const SNAPSHOT_FORMAT_LATE: u8 = 6;
+/// The version of a snapshot that also has the state of the strict rules.
+const SNAPSHOT_FORMAT_STRICT: u8 = 7;
 /// The longest limits that a snapshot may hold; longer ones are damaged.
 const LIMITS_BYTES_MAX: u32 = 16 << 20;
 
@@ -158,6 +160,13 @@ impl ShardMachine {
         }
     }
 
+    /// Does nothing before the late window, without which no snapshot could record the rules.
+    fn enable_strict_rules(&self) {
+        if self.shared.late.borrow().window_ms.is_some() {
+            self.shared.head.load().enable_strict_rules();
+        }
+    }
+
     /// Returns the main head, then the late ones.
     fn heads(&self) -> Vec<Arc<Head>> {
         let late = self.shared.late.borrow();
@@ -236,6 +245,10 @@ impl StateMachine for ShardMachine {
                 self.set_late_window(window_ms);
                 Bytes::new()
             }
+            ShardCommand::StrictRules => {
+                self.enable_strict_rules();
+                Bytes::new()
+            }
             ShardCommand::LateCut { stamp_ms } => {
                 let until_ms = self.shared.head.load().sealed_until_ms();
                 self.shared.late.send_modify(|late| late.cut(index, stamp_ms, until_ms));
@@ -272,7 +285,9 @@ impl StateMachine for ShardMachine {
     fn freeze(&mut self, mut out: Box<dyn Write + Send>) -> io::Result<Box<dyn FrozenState>> {
         let limits = self.shared.limits.load();
         let late = self.shared.late.borrow().clone();
+        let strict = self.shared.head.load().strict_state();
         let format = match late.window_ms {
+            Some(_) if strict.is_some() => SNAPSHOT_FORMAT_STRICT,
             Some(_) => SNAPSHOT_FORMAT_LATE,
             None if **limits != ShardLimits::default() => SNAPSHOT_FORMAT_LIMITS,
             None => SNAPSHOT_FORMAT,
@@ -292,6 +307,9 @@ impl StateMachine for ShardMachine {
             out.write_all(&limits)?;
         }
         let mut between = Vec::new();
+        if let Some(recent_deltas) = strict {
+            recent_deltas.write(&mut between)?;
+        }
         if format >= SNAPSHOT_FORMAT_LATE {
             late.write(&mut between)?;
         }
@@ -302,7 +320,9 @@ impl StateMachine for ShardMachine {
     fn restore(&mut self, input: &mut dyn Read, files: &dyn SnapshotFiles) -> io::Result<()> {
         let mut header = [0; 34];
         input.read_exact(&mut header)?;
-        let has_late = header[0] == SNAPSHOT_FORMAT_LATE && self.level >= ClusterLevel::LATE_SAMPLES;
+        let is_strict = header[0] == SNAPSHOT_FORMAT_STRICT && self.level >= ClusterLevel::STRICT_APPENDS;
+        let has_late =
+            is_strict || (header[0] == SNAPSHOT_FORMAT_LATE && self.level >= ClusterLevel::LATE_SAMPLES);
         let has_limits =
             has_late || (header[0] == SNAPSHOT_FORMAT_LIMITS && self.level >= ClusterLevel::SERIES_LIMITS);
         if (header[0] != SNAPSHOT_FORMAT && !has_limits) || header[1] > 1 {
@@ -330,6 +350,9 @@ impl StateMachine for ShardMachine {
             head.map(Arc::new).map_err(io::Error::other)
         };
         let head = read_head(self.config, input)?;
+        if is_strict {
+            head.restore_strict_state(RecentDeltas::read(input)?);
+        }
         let late = has_late.then(|| LateHeads::read(input, |input| read_head(HeadConfig::LATE, input)));
         let late = late.transpose()?.unwrap_or_default();
         if let Some(window_ms) = late.window_ms {
@@ -461,6 +484,56 @@ pub(super) mod tests {
             log.apply(&ShardCommand::Append { stamp_ms: TimestampMs(90_000), batches, newest: ShardId(1) });
         let outcomes = super::super::command::decode_outcomes(answer).expect("outcomes");
         BatchOutcome::decode(&outcomes[0]).expect("an outcome").first_refusal.map(|(_, kind)| kind)
+    }
+
+    /// Appends a sample of one series, or a delta if it has a start.
+    fn append_value(log: &mut TestLog, start_ms: Option<i64>, time_ms: i64, value: f64) -> BatchOutcome {
+        let mut builder = BatchBuilder::new();
+        let name = if start_ms.is_some() { "total" } else { "gauge" };
+        let index = builder.declare(&LabelSet::from_pairs([("__name__", name)]));
+        builder.push_declared(index, TimestampMs(time_ms), value);
+        if let Some(start_ms) = start_ms {
+            builder.widen_last_as_delta(TimestampMs(start_ms), None);
+        }
+        let batches = vec![builder.finish()];
+        let answer =
+            log.apply(&ShardCommand::Append { stamp_ms: TimestampMs(9000), batches, newest: ShardId(1) });
+        let outcomes = super::super::command::decode_outcomes(answer).expect("outcomes");
+        BatchOutcome::decode(&outcomes[0]).expect("an outcome")
+    }
+
+    #[test]
+    fn strict_rules_hold_from_their_entry_on_also_after_a_restart_and_in_late_heads() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let config =
+            HeadConfig { out_of_order_window_ms: 300, future_ms_max: 0, series_max: 9, exemplars_max: 0 };
+        let machine = |level| {
+            ShardMachine::new(config, level, 1000, dir.path().to_owned(), ExternalLabels::default()).0
+        };
+        let before = ClusterLevel(ClusterLevel::STRICT_APPENDS.0 - 1);
+        let entry = ShardCommand::StrictRules.encode();
+        assert_eq!(entry.as_ref(), [1, 10, 0, 0, 0, 0, 0, 0, 0, 0]);
+        assert!(machine(before).apply(1, &entry).is_err());
+        let mut log = TestLog(machine(ClusterLevel::NEWEST), 0);
+        log.apply(&ShardCommand::LateWindow { window_ms: 9000 });
+        log.apply(&ShardCommand::Drop { end_ms: TimestampMs(1000), keep_from_ms: TimestampMs(1000) });
+        append_value(&mut log, None, 500, 1.0);
+        assert_eq!(append_value(&mut log, None, 450, model::stale_nan()).accepted, 1);
+        assert_eq!(snapshot(&mut log.0)[0], SNAPSHOT_FORMAT_LATE);
+        log.apply(&ShardCommand::StrictRules);
+        assert_eq!(append_value(&mut log, Some(1010), 2000, 1.0).accepted, 1);
+        let written = snapshot(&mut log.0);
+        let refused = machine(before).restore(&mut written.as_slice(), &NoFiles);
+        assert!(refused.is_err_and(|error| error.to_string().contains("unknown format 7")));
+        let mut restored = TestLog(machine(ClusterLevel::NEWEST), log.1);
+        restored.0.restore(&mut written.as_slice(), &NoFiles).expect("as written");
+        for log in [&mut log, &mut restored] {
+            log.apply(&ShardCommand::StrictRules);
+            assert_eq!(append_value(log, None, 480, model::stale_nan()).skipped_markers, 1);
+            assert_eq!(append_value(log, Some(1010), 2000, 1.0).duplicate, 1);
+            assert_eq!(append_value(log, Some(1020), 2000, 1.0).accepted, 1);
+        }
+        assert!(snapshot(&mut log.0) == snapshot(&mut restored.0));
     }
 
     #[test]

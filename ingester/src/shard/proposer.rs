@@ -62,7 +62,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Brings the log's late window in line with the control state, and returns the time for the next entry.
+/// Brings the log's late window and rules in line with the control state, and returns the time for the next entry.
 async fn prepare(replica: &ShardReplica, feed: &ControlFeed) -> Result<TimestampMs, ConsensusError> {
     let state = feed.state();
     let settings = state.settings.as_ref().filter(|_| state.level >= ClusterLevel::LATE_SAMPLES);
@@ -70,6 +70,10 @@ async fn prepare(replica: &ShardReplica, feed: &ControlFeed) -> Result<Timestamp
         && replica.late().window_ms != Some(window_ms)
     {
         replica.group.propose(ShardCommand::LateWindow { window_ms }.encode()).await?;
+    }
+    // After the late window: the snapshot format of the strict rules includes it.
+    if settings.is_some() && state.level >= ClusterLevel::STRICT_APPENDS && !replica.head().is_strict() {
+        replica.group.propose(ShardCommand::StrictRules.encode()).await?;
     }
     replica.group.now_ms().await
 }

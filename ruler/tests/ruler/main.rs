@@ -439,6 +439,25 @@ async fn rules_change_while_the_ruler_runs() {
     stop(context).await;
 }
 
+#[tokio::test]
+async fn a_failing_rule_does_not_keep_the_former_series_of_other_rules() {
+    let rules = |version: &str| {
+        format!(
+            "groups:\n- name: g\n  rules:\n  - {{record: r, expr: up, labels: {{v: {version}}}}}\n  - {{record: bad, expr: wrong}}\n"
+        )
+    };
+    let mut bench = RulerBench::new(&rules("a"));
+    bench.add_querier("q", |query, _| match query {
+        "wrong" => Err(status(ErrorKind::Invalid, "broken")),
+        _ => Ok(vec![(set(&[]), 1.0)]),
+    });
+    let (context, ruler) = bench.start("r").await;
+    bench.wrote("r{v=\"a\"}", false).await;
+    bench.replace(&ruler, &rules("b"));
+    bench.wrote("r{v=\"a\"}", true).await;
+    stop(context).await;
+}
+
 fn now_ms() -> i64 {
     model::TimestampMs::now().0
 }

@@ -259,15 +259,18 @@ async fn a_removed_target_ends_all_its_series() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_target_that_is_scraped_differently_leaves_no_markers() {
-    let cluster = ScraperCluster::start();
+async fn a_target_that_is_scraped_differently_ends_only_the_series_that_change() {
+    let cluster = ScraperCluster::with_shards(1);
     let target = HttpTarget::start(TargetPage::text("m 1\n")).await;
     let running = cluster.scraper("scraper-0", &job("node", &target, "")).await;
     cluster.find(|record| record.series.starts_with("m{")).await;
     let keep = ", metric_relabel_configs: [{target_label: added, replacement: x}]";
     running.scraper.reload(jobs(&job("node", &target, keep)), ScrapeDefaults::default());
-    let next = cluster.find(|record| record.is_stale() || record.series.starts_with("m{added=")).await;
-    assert!(!next.is_stale(), "{next:?}");
+    let is_meant = |record: &AppendedSample| record.is_stale() || record.series.starts_with("m{added=");
+    let new = cluster.find(is_meant).await;
+    let old = cluster.find(is_meant).await;
+    assert!(!new.is_stale() && old.is_stale() && old.series.starts_with("m{instance="), "{new:?} {old:?}");
+    assert_eq!(new.time_ms, old.time_ms, "no sum has both, or neither");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -84,6 +84,10 @@ impl ClusterLevel {
     pub const PAGED_MANIFESTS: Self = Self(4);
     /// Since this level the log of a shard says how many series its head can hold, and a shard is split several times for one border.
     pub const FAST_GROWTH: Self = Self(4);
+    /// Since this level shards skip needless staleness markers, refuse deleted samples that come again, and tell deltas apart by their starts.
+    pub const STRICT_APPENDS: Self = Self(5);
+    /// Since this level ingesters tell writers when series had their last samples.
+    pub const SAMPLE_TIMES: Self = Self(5);
     /// Since this level calls without the cluster key can be refused.
     pub const CLUSTER_KEY: Self = Self(1);
     /// Highest level that this binary reads.

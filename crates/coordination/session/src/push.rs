@@ -135,14 +135,17 @@ fn mark_deltas(samples: &mut [HandleSample]) {
     }
 }
 
-/// Sets the start timestamps of one series' samples, matched by time.
+/// Sets the start timestamps of one series' samples, matched by time. Deltas of several workers can share a time, and are matched in order.
 fn set_starts(samples: &mut [HandleSample], starts: &[(TimestampMs, TimestampMs)]) {
     if starts.is_empty() {
         return;
     }
-    for sample in samples {
-        if let Ok(at) = starts.binary_search_by_key(&sample.time_ms, |(time_ms, _)| *time_ms) {
-            sample.wide.get_or_insert_default().start_ms = starts[at].1;
+    for same_time in samples.chunk_by_mut(|one, next| one.time_ms == next.time_ms) {
+        let first = starts.partition_point(|(time_ms, _)| *time_ms < same_time[0].time_ms);
+        for (sample, (time_ms, start_ms)) in same_time.iter_mut().zip(&starts[first..]) {
+            if *time_ms == sample.time_ms {
+                sample.wide.get_or_insert_default().start_ms = *start_ms;
+            }
         }
     }
 }
@@ -152,6 +155,20 @@ mod tests {
     use model::{LabelSet, SeriesRef, ShardId};
 
     use super::*;
+
+    #[test]
+    fn deltas_that_share_a_time_keep_their_own_starts() {
+        let series = SeriesHandle::new(LabelSet::from_pairs([("__name__", "m")]));
+        let sample = |time_ms| HandleSample::float(series.clone(), TimestampMs(time_ms), 1.0);
+        let mut samples = [10, 20, 20, 30].map(sample);
+        let starts = [(20, 1), (20, 2), (30, 3)]
+            .map(|(time_ms, start_ms)| (TimestampMs(time_ms), TimestampMs(start_ms)));
+        set_starts(&mut samples, &starts);
+        assert_eq!(
+            samples.map(|sample| sample.wide.map(|wide| wide.start_ms.0)),
+            [None, Some(1), Some(2), Some(3)]
+        );
+    }
 
     #[test]
     fn a_known_series_is_hashed_anew_when_its_label_becomes_the_clusters() {

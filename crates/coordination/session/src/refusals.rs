@@ -16,6 +16,7 @@ fn refusal_text(kind: RefusalKind, sample: &HandleSample, existing: Option<Exist
         RefusalKind::OverLabelLimit => "the limit of series for a label's value is reached",
         RefusalKind::OverTotal => "the limit of all series is reached",
         RefusalKind::HeadsFull => "there is no memory for new series",
+        RefusalKind::Deleted => "out of order sample: the series' samples at this time were deleted",
     };
     text.to_owned()
 }
@@ -57,7 +58,7 @@ pub(crate) fn summarize(
     });
     AppendOutcome {
         accepted: outcome.accepted,
-        duplicate: outcome.duplicate,
+        duplicate: outcome.duplicate + outcome.skipped_markers,
         conflicting: outcome.conflicting,
         out_of_order: outcome.out_of_order,
         too_old: outcome.too_old,

@@ -7,6 +7,8 @@ use model::varint::{ByteCursor, push_signed, push_unsigned};
 use crate::BatchError;
 
 const VERSION: u8 = 2;
+/// The version of an outcome with skipped markers, which only shards at cluster level 5 have.
+const VERSION_MARKERS: u8 = 3;
 
 /// Why a sample was refused permanently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -27,6 +29,8 @@ pub enum RefusalKind {
     OverTotal,
     /// The memory for heads is full, and the series is new or the sample is a histogram much wider than its last.
     HeadsFull,
+    /// The series had a sample at that time, which was deleted.
+    Deleted,
 }
 
 /// The stored sample that a refused one conflicts with.
@@ -55,7 +59,7 @@ const EXISTING_FLOAT: u8 = 1;
 const EXISTING_HISTOGRAM: u8 = 2;
 
 /// Codes in the bytes, from 1; 0 stands for none.
-const REFUSALS: [RefusalKind; 8] = [
+const REFUSALS: [RefusalKind; 9] = [
     RefusalKind::Conflicting,
     RefusalKind::OutOfOrder,
     RefusalKind::TooOld,
@@ -64,6 +68,7 @@ const REFUSALS: [RefusalKind; 8] = [
     RefusalKind::OverLabelLimit,
     RefusalKind::OverTotal,
     RefusalKind::HeadsFull,
+    RefusalKind::Deleted,
 ];
 
 /// The outcome of each sample of a batch. The counts and `unknown_samples` together are all samples.
@@ -73,9 +78,11 @@ pub struct BatchOutcome {
     pub accepted: u64,
     /// Already there with the same bits: success.
     pub duplicate: u64,
+    /// Staleness markers that were not stored because their series continues: success.
+    pub skipped_markers: u64,
     /// Refused as [`RefusalKind::Conflicting`].
     pub conflicting: u64,
-    /// Refused as [`RefusalKind::OutOfOrder`].
+    /// Refused as [`RefusalKind::OutOfOrder`] or [`RefusalKind::Deleted`].
     pub out_of_order: u64,
     /// Refused as [`RefusalKind::TooOld`].
     pub too_old: u64,
@@ -106,7 +113,7 @@ impl BatchOutcome {
     pub fn refuse(&mut self, position: u32, kind: RefusalKind) {
         *match kind {
             RefusalKind::Conflicting => &mut self.conflicting,
-            RefusalKind::OutOfOrder => &mut self.out_of_order,
+            RefusalKind::OutOfOrder | RefusalKind::Deleted => &mut self.out_of_order,
             RefusalKind::TooOld => &mut self.too_old,
             RefusalKind::TooNew => &mut self.too_new,
             RefusalKind::OverLimit
@@ -137,7 +144,10 @@ impl BatchOutcome {
     /// Returns the bytes that [`BatchOutcome::decode`] reads; `docs/formats/batch.md`.
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(32 + self.declared_refs.len() * 3 + self.unknown_samples.len() * 2);
-        out.push(VERSION);
+        out.push(if self.skipped_markers == 0 { VERSION } else { VERSION_MARKERS });
+        if self.skipped_markers > 0 {
+            push_unsigned(&mut out, self.skipped_markers);
+        }
         self.counts().iter().for_each(|count| push_unsigned(&mut out, *count));
         push_unsigned(&mut out, self.declared_refs.len() as u64);
         let mut last = 0;
@@ -176,10 +186,11 @@ impl BatchOutcome {
     /// [`BatchError`] with the location when the bytes are not an outcome.
     pub fn decode(bytes: &[u8]) -> Result<Self, BatchError> {
         let mut cursor = ByteCursor::new(bytes);
-        match cursor.byte()? {
-            VERSION => {}
+        let skipped_markers = match cursor.byte()? {
+            VERSION => 0,
+            VERSION_MARKERS => cursor.unsigned()?,
             version => return Err(BatchError::UnknownVersion { version }),
-        }
+        };
         let mut counts = [0; 7];
         for count in &mut counts {
             *count = cursor.unsigned()?;
@@ -206,6 +217,7 @@ impl BatchOutcome {
         Ok(Self {
             accepted,
             duplicate,
+            skipped_markers,
             conflicting,
             out_of_order,
             too_old,

@@ -152,6 +152,7 @@ fn outcome() -> impl Strategy<Value = BatchOutcome> {
         |(counts, declared_refs, unknown_samples, refusal)| BatchOutcome {
             accepted: counts[0],
             duplicate: counts[1],
+            skipped_markers: counts[1] % 3,
             conflicting: counts[2],
             out_of_order: counts[3],
             too_old: counts[4],

@@ -1,6 +1,6 @@
-//! Adds deltas to their series, which is stored as a running total. The only state is the series' own samples.
+//! Adds deltas to their series, which is stored as a running total. The total's only state is the series' own samples.
 //!
-//! Invariants: a delta that was counted has a sample at its end, so the same one again is a duplicate; a total that starts, or
+//! Invariants: a delta that was counted has a sample at its end, so one without is new; a total that starts, or
 //! continues after a pause, has a *baseline* sample before it, so that `increase` sees the first delta.
 //!
 //! Reasons: `docs/decisions/0051-otlp-deltas.md`.
@@ -11,6 +11,7 @@ use batch::{ExistingSample, RefusalKind};
 use model::histogram::EXPONENTIAL_SCHEMA_MIN;
 use model::{FloatHistogram, SampleValue, Samples, SeriesRef, TimeRange, TimestampMs};
 
+use crate::recent_deltas::fingerprint;
 use crate::series::ChunkCopies;
 use crate::state::{HeadState, SampleVerdict};
 
@@ -28,22 +29,48 @@ impl HeadState {
         interval: TimeRange,
         delta: SampleValue,
     ) -> Option<SampleVerdict> {
+        let series_hash = self.slots.by_ref(series)?.hash;
+        if delta.is_stale() {
+            return self.append_value(stamp_ms, series, interval.end, delta);
+        }
+        if !self.is_strict {
+            return self.count_delta(stamp_ms, series, interval, &delta);
+        }
+        if self.is_deleted(series, interval.end) {
+            return Some(SampleVerdict::Refused(RefusalKind::Deleted));
+        }
+        let fingerprint = fingerprint(series_hash, interval, &delta);
+        if self.recent_deltas.contains(fingerprint) {
+            return Some(SampleVerdict::Duplicate);
+        }
+        let verdict = self.count_delta(stamp_ms, series, interval, &delta)?;
+        if matches!(verdict, SampleVerdict::Accepted) {
+            Arc::make_mut(&mut self.recent_deltas).insert(fingerprint, interval.end);
+        }
+        Some(verdict)
+    }
+
+    /// Adds a delta that is not known to be a retry.
+    fn count_delta(
+        &mut self,
+        stamp_ms: TimestampMs,
+        series: SeriesRef,
+        interval: TimeRange,
+        delta: &SampleValue,
+    ) -> Option<SampleVerdict> {
         let end_ms = interval.end;
         let newest = self.newest_sample(series)?;
-        if delta.is_stale() {
-            return self.append_value(stamp_ms, series, end_ms, delta);
-        }
         if self.is_too_new(stamp_ms, end_ms) {
             return Some(SampleVerdict::Refused(RefusalKind::TooNew));
         }
         if newest.as_ref().is_some_and(|(newest_ms, _)| end_ms <= *newest_ms) {
-            return self.add_late_delta(stamp_ms, series, end_ms, &delta);
+            return self.add_late_delta(stamp_ms, series, end_ms, delta);
         }
         if end_ms < self.sealed_until_ms {
             return Some(SampleVerdict::Refused(RefusalKind::TooOld));
         }
         let start_ms = interval.start.clamp(end_ms.saturating_sub(INTERVAL_MS_MAX), end_ms);
-        self.append_total(stamp_ms, series, TimeRange::new(start_ms, end_ms), &delta)
+        self.append_total(stamp_ms, series, TimeRange::new(start_ms, end_ms), delta)
     }
 
     /// Appends the total with a delta that ends after the newest sample, and a baseline if one is needed.
@@ -56,6 +83,8 @@ impl HeadState {
     ) -> Option<SampleVerdict> {
         let newest = self.newest_sample(series)?;
         let newest_ms = newest.as_ref().map_or(TimestampMs::MIN, |(newest_ms, _)| *newest_ms);
+        // A total that was deleted starts again: readers would see neither its baseline nor where its amount comes from.
+        let newest = newest.filter(|_| !(self.is_strict && self.is_deleted(series, newest_ms)));
         // Not at the start itself: that is the end of the previous delta, which may still come.
         let baseline_ms = start_ms.max(newest_ms).saturating_add(1).max(self.sealed_until_ms);
         let Some((total, before)) = newest.and_then(|(_, before)| Some((sum(&before, delta)?, before)))
@@ -85,21 +114,35 @@ impl HeadState {
         let earlier =
             self.read_series(series, TimeRange::new(end_ms.saturating_sub(INTERVAL_MS_MAX), end_ms))?;
         let last = earlier.len().checked_sub(1);
-        if let Some(at) = last.filter(|at| earlier.timestamps[*at] == end_ms) {
-            let before = at.checked_sub(1).map(|before| earlier.value(before));
-            return Some(judge_repeated(before.as_ref(), &earlier.value(at), delta));
+        let at_end = last.filter(|at| earlier.timestamps[*at] == end_ms);
+        if let Some(at) = at_end {
+            if !self.is_strict {
+                let before = at.checked_sub(1).map(|before| earlier.value(before));
+                return Some(judge_repeated(before.as_ref(), &earlier.value(at), delta));
+            }
+            // It may be a retry or another worker's. A refusal neither counts twice nor loses it silently.
+            if self.recent_deltas.may_have_forgotten(end_ms) {
+                return Some(conflict_with(&earlier.value(at)));
+            }
         }
         // Whether a delta from before the cut was counted is known only to blocks.
         if end_ms < self.sealed_until_ms {
             return Some(SampleVerdict::Refused(RefusalKind::TooOld));
         }
-        let mark = match last {
-            Some(before) => earlier.value(before),
-            None => self.read_series(series, TimeRange::new(end_ms, TimestampMs::MAX))?.value(0),
-        };
-        match self.append_value(stamp_ms, series, end_ms, mark)? {
-            SampleVerdict::Accepted => {}
-            refused => return Some(refused),
+        if at_end.is_none() {
+            let mut mark = match last {
+                Some(before) => earlier.value(before),
+                None => self.read_series(series, TimeRange::new(end_ms, TimestampMs::MAX))?.value(0),
+            };
+            // A copy of a staleness marker could be skipped, and one of a deleted total would bring it back.
+            let is_deleted = last.is_some_and(|before| self.is_deleted(series, earlier.timestamps[before]));
+            if self.is_strict && (mark.is_stale() || is_deleted) {
+                mark = zero_like(delta);
+            }
+            match self.append_value(stamp_ms, series, end_ms, mark)? {
+                SampleVerdict::Accepted => {}
+                refused => return Some(refused),
+            }
         }
         let (newest_ms, _) = self.newest_sample(series)??;
         self.append_total(stamp_ms, series, TimeRange::new(newest_ms, newest_ms.saturating_add(1)), delta)
@@ -112,7 +155,7 @@ impl HeadState {
     }
 
     /// Decodes the samples of a series in a range, without those that were dropped.
-    fn read_series(&self, series: SeriesRef, range: TimeRange) -> Option<Samples> {
+    pub(crate) fn read_series(&self, series: SeriesRef, range: TimeRange) -> Option<Samples> {
         let range = TimeRange::new(range.start.max(self.dropped_until_ms), range.end);
         let series = self.slots.by_ref(series)?;
         let mut samples = Samples::default();
@@ -127,7 +170,7 @@ impl HeadState {
     }
 }
 
-/// Judges a delta whose end has a sample. It is a duplicate unless the total rose there by another amount.
+/// Judges a delta whose end has a sample, before the rules are strict. It is a duplicate unless the total rose there by another amount.
 fn judge_repeated(before: Option<&SampleValue>, stored: &SampleValue, delta: &SampleValue) -> SampleVerdict {
     let amount = |value: &SampleValue| match value {
         SampleValue::Float(float) => *float,
@@ -136,8 +179,11 @@ fn judge_repeated(before: Option<&SampleValue>, stored: &SampleValue, delta: &Sa
     let is_other = before.map(amount).is_some_and(|before| {
         before.is_finite() && ![before + amount(delta), before, 0.0].contains(&amount(stored))
     });
+    if is_other { conflict_with(stored) } else { SampleVerdict::Duplicate }
+}
+
+fn conflict_with(stored: &SampleValue) -> SampleVerdict {
     match stored {
-        _ if !is_other => SampleVerdict::Duplicate,
         SampleValue::Float(float) => SampleVerdict::Conflicting(ExistingSample::Float(*float)),
         SampleValue::Histogram(_) => SampleVerdict::Conflicting(ExistingSample::Histogram),
     }

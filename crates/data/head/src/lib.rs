@@ -14,8 +14,8 @@
 //!
 //! Not here: the log, clocks, blocks, and external labels, which belong to the cluster.
 //!
-//! Read in this order: `state` (the rules) with `deltas`, `series` with `schedule`, `chunk_log`, `spool` and `late`, `limits`, `exemplars`, `slots`, `index` with `postings` and
-//! `matching`, `look`, `label_table`, `tombstones`, `selection` with `selected_labels` and `selection_cache`, `read`, `window`, `handoff`, `matched`, `freeze`, `snapshot`.
+//! Read in this order: `state` (the rules) with `strict`, `deltas` and `recent_deltas`, `series` with `schedule`, `chunk_log`, `spool` and `late`, `limits`, `exemplars`, `slots`, `index` with `postings` and
+//! `matching`, `look`, `label_table`, `tombstones`, `selection` with `selected_labels` and `selection_cache`, `read`, `sample_times`, `window`, `handoff`, `matched`, `freeze`, `snapshot`.
 
 mod bases;
 mod blocks;
@@ -41,6 +41,8 @@ mod metadata;
 mod postings;
 mod quick;
 mod read;
+mod recent_deltas;
+mod sample_times;
 mod schedule;
 mod selected_labels;
 mod selection;
@@ -50,6 +52,7 @@ mod slots;
 mod snapshot;
 mod spool;
 mod state;
+mod strict;
 mod tombstones;
 mod window;
 
@@ -61,6 +64,8 @@ pub use limits::HeadLimits;
 pub use makeup::SeriesBreakdown;
 pub use matched::DeletedRanges;
 pub use read::RESULTS_MAX;
+pub use recent_deltas::RecentDeltas;
+pub use sample_times::{SampleTimes, TimesFilter};
 pub use schedule::ChunkSchedule;
 pub use selection::{HeadSelection, HeadSeries};
 pub use selection_cache::SelectionCache;

@@ -29,7 +29,7 @@ impl Head {
             [] => self.state.try_read().is_some_and(|state| {
                 let index = &state.index;
                 let values = |name| index.name_id(name).map_or(0, |id| index.pairs_of_name(id).len());
-                name.map_or_else(|| index.name_ids_len(), values) <= TEXTS_MAX
+                state.tombstones.is_empty() && name.map_or_else(|| index.name_ids_len(), values) <= TEXTS_MAX
             }),
             [matchers] => self.selects_quickly(matchers),
             _ => false,

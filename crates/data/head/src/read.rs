@@ -1,5 +1,7 @@
 //! The head's labels as queries see them.
 
+use std::sync::Arc;
+
 use model::{LabelSet, Matcher, MetricMetadata, SeriesExemplars, SeriesRef, TimeRange, TimestampMs};
 use roaring::RoaringBitmap;
 
@@ -14,7 +16,7 @@ pub const RESULTS_MAX: usize = 5_000_000;
 
 impl Head {
     /// Returns the names of labels, sorted, at most `limit`: of series that satisfy a selector and may have a sample in
-    /// `range`; without selectors of all series, when the head has samples in `range`.
+    /// `range`; without selectors of all series that are not deleted, when the head has samples in `range`.
     ///
     /// # Errors
     /// [`HeadError::LimitExceeded`] for more than [`RESULTS_MAX`].
@@ -25,7 +27,7 @@ impl Head {
         limit: Option<usize>,
     ) -> Result<Vec<String>, HeadError> {
         let names = self.look(|look| {
-            let found = find(look, selectors, range)?;
+            let found = find_labelled(look, selectors, range)?;
             if let MatchedSeries::Some(found) = &found
                 && found.len() <= STEP_ITEMS as u64
             {
@@ -56,7 +58,7 @@ impl Head {
     ) -> Result<Vec<String>, HeadError> {
         let values = self.look(|look| {
             let Some(name) = look.state().index.name_id(name) else { return Ok(Vec::new()) };
-            let found = find(look, selectors, range)?;
+            let found = find_labelled(look, selectors, range)?;
             let pairs = look.state().index.pairs_of_name(name).to_vec();
             let mut values = Vec::new();
             match found {
@@ -209,6 +211,29 @@ fn find(
         found |= matching::select(view, matchers)?;
     }
     keep_in_range(view, found, range).map(MatchedSeries::Some)
+}
+
+/// Finds the series whose labels are listed: those of [`find`], less those whose samples in the range are deleted.
+fn find_labelled(
+    view: &mut impl SteppedView,
+    selectors: &[Vec<Matcher>],
+    range: TimeRange,
+) -> Result<MatchedSeries, ViewInvalidated> {
+    let found = find(view, selectors, range)?;
+    if matches!(found, MatchedSeries::Some(_)) || view.state().tombstones.is_empty() {
+        return Ok(found);
+    }
+    let tombstones = Arc::clone(&view.state().tombstones);
+    let mut listed = view.state().index.all().clone();
+    for (position, series) in tombstones.series().enumerate() {
+        if !is_listed(view.state(), series, range) {
+            listed.remove(series.0 as u32);
+        }
+        if position % STEP_ITEMS == STEP_ITEMS - 1 {
+            view.pause()?;
+        }
+    }
+    Ok(MatchedSeries::Some(listed))
 }
 
 /// Returns whether the head may have a sample in a range.

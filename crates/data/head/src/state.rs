@@ -28,7 +28,7 @@ use crate::series::MemSeries;
 use crate::slots::SeriesSlots;
 use crate::spool::ChunkSpool;
 use crate::tombstones::HeadTombstones;
-use crate::{HeadConfig, HeadError, matching};
+use crate::{HeadConfig, HeadError, RecentDeltas, matching};
 
 /// Everything that a head holds.
 #[derive(Debug)]
@@ -37,6 +37,10 @@ pub(crate) struct HeadState {
     pub(crate) limits: HeadLimits,
     /// See [`crate::Head::set_late_window`].
     pub(crate) late_window_ms: Option<i64>,
+    /// See [`crate::Head::enable_strict_rules`].
+    pub(crate) is_strict: bool,
+    /// Empty until the rules are strict. Shared with snapshots, and copied if it changes meanwhile.
+    pub(crate) recent_deltas: Arc<RecentDeltas>,
     /// Samples of the batch being applied that belong in the late head.
     pub(crate) handoff: Vec<HandoffSample>,
     pub(crate) slots: SeriesSlots,
@@ -74,6 +78,8 @@ pub(crate) struct HeadState {
 pub(crate) enum SampleVerdict {
     Accepted,
     Duplicate,
+    /// A staleness marker of a series that continues.
+    SkippedMarker,
     Conflicting(ExistingSample),
     Refused(RefusalKind),
     /// Before the last cut, and within the late window.
@@ -85,6 +91,7 @@ impl SampleVerdict {
         match self {
             Self::Accepted => outcome.accepted += 1,
             Self::Duplicate => outcome.duplicate += 1,
+            Self::SkippedMarker => outcome.skipped_markers += 1,
             Self::Conflicting(existing) => outcome.conflict(position, existing),
             Self::Refused(kind) => outcome.refuse(position, kind),
             // The late head counts it.
@@ -95,6 +102,7 @@ impl SampleVerdict {
 
 /// A sample to append: a float, or any kind. Floats have a separate code path that ignores other kinds.
 trait IncomingSample {
+    fn is_marker(&self) -> bool;
     fn is_same(&self, known: &SampleValue) -> bool;
     fn is_too_wide(&self, series: &MemSeries, limits: &HeadLimits) -> bool;
     fn append(
@@ -108,6 +116,10 @@ trait IncomingSample {
 }
 
 impl IncomingSample for f64 {
+    fn is_marker(&self) -> bool {
+        model::is_stale(*self)
+    }
+
     fn is_same(&self, known: &SampleValue) -> bool {
         SampleValue::Float(*self).is_same(known)
     }
@@ -147,6 +159,10 @@ impl AnySample {
 }
 
 impl IncomingSample for AnySample {
+    fn is_marker(&self) -> bool {
+        self.value.is_stale()
+    }
+
     fn is_same(&self, known: &SampleValue) -> bool {
         self.value.is_same(known)
     }
@@ -176,6 +192,8 @@ impl HeadState {
             config,
             limits: HeadLimits::default(),
             late_window_ms: None,
+            is_strict: false,
+            recent_deltas: Arc::new(RecentDeltas::new(TimestampMs::MIN)),
             handoff: Vec::new(),
             slots: SeriesSlots::default(),
             index: HeadIndex::default(),
@@ -252,6 +270,8 @@ impl HeadState {
 
     /// Appends a sample that another head has set aside; adds its series if it is new here.
     pub(crate) fn take_over(&mut self, from: &Self, handed: HandoffSample, outcome: &mut BatchOutcome) {
+        // A late head follows the rules of its main head, so it needs no state of its own for them.
+        self.is_strict = from.is_strict;
         let source = from.slots.by_ref(handed.series).expect("nothing is dropped before the handoff");
         let pairs = || source.pairs.iter().map(|pair| from.index.pair_bytes(*pair));
         let is_same = |slot: &u32| {
@@ -386,6 +406,9 @@ impl HeadState {
         time_ms: TimestampMs,
         sample: impl IncomingSample,
     ) -> Option<SampleVerdict> {
+        if sample.is_marker() && self.is_strict && self.continues_at(series_ref, time_ms) {
+            return Some(SampleVerdict::SkippedMarker);
+        }
         let is_in_window = time_ms >= self.window_start_ms(stamp_ms);
         let series = self.slots.by_ref_mut(series_ref)?;
         if time_ms > stamp_ms.saturating_add(self.config.future_ms_max) {
@@ -393,8 +416,12 @@ impl HeadState {
         }
         let is_in_order_only = self.late_window_ms.unwrap_or(self.config.out_of_order_window_ms) <= 0;
         let is_late = series.newest_ms().is_some_and(|newest_ms| time_ms <= newest_ms);
+        let is_masked = || self.tombstones.of(series_ref).is_some_and(|ranges| ranges.contains(time_ms));
         if is_late && time_ms >= self.dropped_until_ms {
             match series.find(time_ms, &mut self.store) {
+                Some(_) if self.is_strict && is_masked() => {
+                    return Some(SampleVerdict::Refused(RefusalKind::Deleted));
+                }
                 Some(known) if sample.is_same(&known) => return Some(SampleVerdict::Duplicate),
                 // Without an out-of-order window, Prometheus compares only with the newest sample.
                 Some(_) if is_in_order_only && series.newest_ms() > Some(time_ms) => {
@@ -424,7 +451,6 @@ impl HeadState {
             return Some(SampleVerdict::Refused(RefusalKind::TooOld));
         }
         // Readers would skip it. Logs from before the late window accepted it, and must replay as they were applied.
-        let is_masked = || self.tombstones.of(series_ref).is_some_and(|ranges| ranges.contains(time_ms));
         if is_late && (self.late_window_ms.is_some() || self.config == HeadConfig::LATE) && is_masked() {
             return Some(SampleVerdict::Refused(RefusalKind::OutOfOrder));
         }
@@ -462,9 +488,15 @@ impl HeadState {
         let mut table = LabelTable::default();
         table.resume(&self.index);
         let mut deleted = Vec::new();
+        let mut without_samples = Vec::new();
         for slot in found {
             let series = self.slots.get(slot).expect("postings hold slots of series");
+            let series_ref = self.slots.series_ref(slot).expect("it has a series");
             let Some(held) = series.held(self.dropped_until_ms).map(|held| held.intersect(&range)) else {
+                // Its samples are in a late head. A range that masks nothing takes its labels off this head's lists.
+                if self.is_strict {
+                    without_samples.push((series_ref, TimeRange::new(TimestampMs::MIN, TimestampMs::MIN)));
+                }
                 continue;
             };
             if let Some(accepts) = accepts {
@@ -474,10 +506,11 @@ impl HeadState {
                 }
             }
             if !held.is_empty() {
-                deleted.push((self.slots.series_ref(slot).expect("it has a series"), held));
+                deleted.push((series_ref, held));
             }
         }
         let count = deleted.len();
+        deleted.append(&mut without_samples);
         Arc::make_mut(&mut self.tombstones).add(deleted)?;
         Ok(count)
     }

@@ -2,8 +2,8 @@
 //! them; the window's block is written without those that were deleted before its cut.
 //!
 //! The rules are Prometheus's (`tsdb/head.go`, `Delete`): a delete reaches from a series' first to its newest sample at most,
-//! so whatever comes later is kept. A sample that comes late, to a time that was deleted, is a duplicate, conflicting or
-//! accepted as without the delete, and is not seen in any case.
+//! so whatever comes later is kept. A sample that comes late, to a time that was deleted, would not be seen, and is refused
+//! (`state`).
 //!
 //! A block is named by the log index of its window's cut, and must be the same whichever replica writes it and when. So
 //! a delete from a frozen window affects readers only; for the block, the catalogue records it.
@@ -72,6 +72,15 @@ impl HeadTombstones {
     pub(crate) fn of(&self, series: SeriesRef) -> Option<&TimeRanges> {
         // Nearly always there is none at all.
         if self.all.is_empty() { None } else { self.all.get(&series) }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// Returns the series that have deleted ranges, in any order.
+    pub(crate) fn series(&self) -> impl Iterator<Item = SeriesRef> {
+        self.all.keys().copied()
     }
 
     /// Returns the ranges of a series that the frozen window's block omits.

@@ -21,9 +21,12 @@ pub(super) struct ValuesVersion {
 }
 
 impl ValuesVersion {
-    /// Returns `None` when there are no values to list.
+    /// Returns `None` when there are no values to list, or deletes may hide some.
     fn of(state: &HeadState, name: &str, range: TimeRange) -> Option<Self> {
-        let name = state.index.name_id(name).filter(|_| has_samples_in(state, range))?;
+        let name = state
+            .index
+            .name_id(name)
+            .filter(|_| has_samples_in(state, range) && state.tombstones.is_empty())?;
         Some(Self { frees: state.index.frees(), values: state.index.pairs_of_name(name).len() })
     }
 }

@@ -13,4 +13,5 @@ mod replicas;
 mod rules;
 mod selection_cache;
 mod snapshots;
+mod strict;
 mod support;

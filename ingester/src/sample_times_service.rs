@@ -1,0 +1,48 @@
+//! Tells scrapers and rulers when series had their last samples, so that they can end those that a predecessor left open.
+
+use std::sync::Arc;
+
+use head::{Head, SampleTimes, TimesFilter};
+use model::{TimeRange, TimestampMs};
+use proto::selectors::selectors_from_wire;
+use proto::store::recent_samples_server::RecentSamples;
+use proto::store::{Consistency, SeriesTimes, ShardScope, TimesRequest, TimesResponse};
+use service::WorkSize;
+use tonic::{Request, Response, Status};
+
+use crate::store_service::{StoreService, on_head};
+
+/// The most times of one series in an answer.
+const TIMES_MAX: u32 = 64;
+
+/// The gRPC service. It admits reads as the service of queriers does.
+pub(crate) struct SampleTimesService(pub(crate) Arc<StoreService>);
+
+#[tonic::async_trait]
+impl RecentSamples for SampleTimesService {
+    async fn times(&self, request: Request<TimesRequest>) -> Result<Response<TimesResponse>, Status> {
+        let request = request.into_inner();
+        let selectors = selectors_from_wire(&request.selectors).await?;
+        let scope = ShardScope {
+            shard: request.shard,
+            consistency: Consistency::Replica.into(),
+            // A replica that lags would report series as idle that are not. None has seen this index, so none answers unconfirmed.
+            seen_index: u64::MAX,
+            ..ShardScope::default()
+        };
+        let read = self.0.reads.admit(scope, 0).await?;
+        let filter = TimesFilter {
+            range: TimeRange::from_ms(request.start_ms, request.end_ms),
+            only_idle: request.only_idle,
+            times_max: request.times_max.min(TIMES_MAX) as usize,
+        };
+        let work = move |head: &Head| head.sample_times(&selectors, filter);
+        let found = on_head(&read.head, TimestampMs::MAX, WorkSize::Large, work).await?;
+        Ok(Response::new(TimesResponse { series: found.into_iter().map(times_to_wire).collect() }))
+    }
+}
+
+fn times_to_wire(series: SampleTimes) -> SeriesTimes {
+    let times_ms = series.times_ms.iter().map(|time_ms| time_ms.0).collect();
+    SeriesTimes { labels: series.labels.as_bytes().to_vec().into(), times_ms }
+}

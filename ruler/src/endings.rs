@@ -1,0 +1,188 @@
+//! Ends the series that a group no longer writes, unless another group or ruler continues them.
+//!
+//! Each ending is a task that first waits for a successor ([`marker_delay`]). Then it writes staleness markers:
+//! - for the series that this process has a list of;
+//! - for those that another ruler left open. They have the name of a rule, their last samples are at slots of the group, and nobody has
+//!   continued them.
+//!
+//! A process that stops abandons its endings. Every ruler looks for the series of a removed group, so one of them is enough.
+
+use std::collections::{BTreeSet, HashSet};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use config::rules::RuleConfig;
+use model::labels::METRIC_NAME;
+use model::{LabelSet, Matcher, TimeRange, TimestampMs, stale_nan};
+use prometheus_client::metrics::counter::Counter;
+use service::{ServiceContext, chain};
+use session::{ClusterSession, SampleTimesError, marker_delay};
+use storage::{Appender, SeriesWrite, WriteRequest};
+use tracing::warn;
+
+use crate::load::LoadedGroup;
+use crate::schedule::GroupSchedule;
+use crate::turn::live_rulers;
+use crate::worker::TAKE_LATER_GRACE;
+
+/// How far back the samples of another ruler are looked for: the default lookback, and two intervals of that length.
+const LOOKUP_RANGE_MS: i64 = 900_000;
+/// The names of the series that alerting rules write, and the label that names the rule.
+const ALERT_METRICS: [&str; 2] = ["ALERTS", "ALERTS_FOR_STATE"];
+const ALERT_NAME: &str = "alertname";
+
+/// Ends series of one group.
+#[derive(Clone)]
+pub(crate) struct GroupEndings {
+    pub(crate) group: Arc<LoadedGroup>,
+    pub(crate) schedule: GroupSchedule,
+    pub(crate) context: ServiceContext,
+    pub(crate) session: Arc<ClusterSession>,
+    pub(crate) appender: Arc<dyn Appender>,
+    pub(crate) failures: Counter,
+}
+
+/// Returns whether a series has the name that a rule gives to its series.
+pub(crate) fn is_named_by(rule: &RuleConfig, labels: &LabelSet) -> bool {
+    match rule {
+        RuleConfig::Recording(rule) => labels.metric_name() == rule.record,
+        RuleConfig::Alerting(rule) => {
+            ALERT_METRICS.contains(&labels.metric_name()) && labels.get(ALERT_NAME) == rule.alert
+        }
+    }
+}
+
+impl GroupEndings {
+    /// Ends the series of rules that were removed just now: the `listed` ones, and those that another ruler left open of the rules with the
+    /// indices `unlisted`.
+    pub(crate) fn end_removed(&self, listed: HashSet<LabelSet>, unlisted: Vec<usize>) {
+        let now_ms = TimestampMs::now();
+        // A group that replaces this one has its first slot within an interval.
+        self.end_later(listed, unlisted, now_ms, now_ms + self.group.interval_ms);
+    }
+
+    /// Ends the series that another ruler left open of some rules, and that their first evaluation here lacks.
+    pub(crate) fn end_vanished(&self, rules: Vec<usize>, slot_ms: TimestampMs) {
+        self.end_later(HashSet::new(), rules, slot_ms, slot_ms);
+    }
+
+    /// Ends series as of `end_ms`, once a successor has had an interval from `successor_ms` on.
+    fn end_later(
+        &self,
+        listed: HashSet<LabelSet>,
+        unlisted: Vec<usize>,
+        end_ms: TimestampMs,
+        successor_ms: TimestampMs,
+    ) {
+        if listed.is_empty() && unlisted.is_empty() {
+            return;
+        }
+        let delay =
+            marker_delay(&self.session.state(), successor_ms, self.group.interval_ms, TimestampMs::now());
+        let ending = self.clone().wait_and_end(listed, unlisted, end_ms, delay);
+        let shutdown = self.context.shutdown();
+        self.context.spawn(format!("staleness markers of rule group {}", self.group.key()), async move {
+            shutdown.run_until_cancelled(ending).await;
+            Ok::<(), Infallible>(())
+        });
+    }
+
+    /// Writes staleness markers at once. They are dated `end_ms`, less the group's offset.
+    pub(crate) async fn end_now(&self, series: HashSet<LabelSet>, end_ms: TimestampMs) {
+        if series.is_empty() {
+            return;
+        }
+        let samples = vec![(end_ms - self.group.query_offset_ms, stale_nan())];
+        let marker = |labels| SeriesWrite { samples: samples.clone(), ..SeriesWrite::new(labels) };
+        let request = WriteRequest { series: series.into_iter().map(marker).collect(), metadata: Vec::new() };
+        // Refused markers are not an error: another rule may write the same series by now.
+        if let Err(error) = self.appender.append(request).await {
+            self.note_failure(&chain(&error));
+        }
+    }
+
+    async fn wait_and_end(
+        self,
+        mut series: HashSet<LabelSet>,
+        unlisted: Vec<usize>,
+        end_ms: TimestampMs,
+        delay: Option<Duration>,
+    ) {
+        let Some(mut delay) = delay else { return self.end_now(series, end_ms).await };
+        // The ruler that should have a renamed group may not know it yet.
+        if live_rulers(&self.session.state()).len() > 1 {
+            delay += TAKE_LATER_GRACE;
+        }
+        tokio::time::sleep(delay).await;
+        let marker_ms = end_ms - self.group.query_offset_ms;
+        match self.find_left_open(&unlisted, marker_ms).await {
+            Ok(left_open) => series.extend(left_open),
+            Err(error) => self.note_failure(&error.to_string()),
+        }
+        if let Err(error) = self.remove_continued(&mut series, marker_ms).await {
+            self.note_failure(&error.to_string());
+        }
+        self.end_now(series, end_ms).await;
+    }
+
+    /// Asks the shards for the series of some rules that were written last at a slot before `marker_ms`.
+    async fn find_left_open(
+        &self,
+        rules: &[usize],
+        marker_ms: TimestampMs,
+    ) -> Result<Vec<LabelSet>, SampleTimesError> {
+        let selectors: Vec<Vec<Matcher>> =
+            rules.iter().flat_map(|index| selectors(&self.group.rules[*index])).collect();
+        if selectors.is_empty() {
+            return Ok(Vec::new());
+        }
+        let range = TimeRange::new(marker_ms.saturating_sub(LOOKUP_RANGE_MS), marker_ms.saturating_sub(1));
+        let is_slot = |time_ms: &TimestampMs| self.schedule.is_slot(*time_ms + self.group.query_offset_ms);
+        let mut idle = self.session.idle_series(&selectors, range).await?;
+        idle.retain(|series| series.times_ms.iter().all(is_slot));
+        Ok(idle.into_iter().map(|series| series.labels).collect())
+    }
+
+    /// Removes the series that have samples from `marker_ms` on. The shards would skip their markers, but remote write passes these on, and a
+    /// Prometheus refuses a whole request for one of them.
+    async fn remove_continued(
+        &self,
+        series: &mut HashSet<LabelSet>,
+        marker_ms: TimestampMs,
+    ) -> Result<(), SampleTimesError> {
+        let names: BTreeSet<&str> = series.iter().map(LabelSet::metric_name).collect();
+        let selectors: Vec<_> =
+            names.into_iter().map(|name| vec![Matcher::equal(METRIC_NAME, name)]).collect();
+        if selectors.is_empty() {
+            return Ok(());
+        }
+        let written =
+            self.session.written_series(&selectors, TimeRange::new(marker_ms, TimestampMs::MAX)).await?;
+        let written: HashSet<LabelSet> = written.into_iter().collect();
+        let external = session::external_labels(&self.session.state());
+        series.retain(|labels| !written.contains(&external.canonical(labels)));
+        Ok(())
+    }
+
+    fn note_failure(&self, error: &str) {
+        self.failures.inc();
+        warn!(
+            file = self.group.file,
+            group = self.group.name,
+            error,
+            "cannot end the former series of a rule group"
+        );
+    }
+}
+
+/// Returns selectors for the series that [`is_named_by`] a rule.
+fn selectors(rule: &RuleConfig) -> Vec<Vec<Matcher>> {
+    match rule {
+        RuleConfig::Recording(rule) => vec![vec![Matcher::equal(METRIC_NAME, rule.record.as_str())]],
+        RuleConfig::Alerting(rule) => {
+            let alert = Matcher::equal(ALERT_NAME, rule.alert.as_str());
+            ALERT_METRICS.iter().map(|name| vec![Matcher::equal(METRIC_NAME, *name), alert.clone()]).collect()
+        }
+    }
+}

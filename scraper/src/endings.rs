@@ -1,0 +1,245 @@
+//! Ends the series that no scrape loop writes any more.
+//!
+//! Each ending is a task that first waits for a successor ([`marker_delay`]). Then it writes staleness markers:
+//! - for the listed series of a removed target. The shards skip those that another target continues;
+//! - for the series that an earlier scraper of a target left open. They have the target's labels, their last samples have the times of its
+//!   `up`, and nobody has continued them.
+//!
+//! A process that stops abandons its endings. The other scrapers remember removed targets for that case (`removed_targets`).
+
+use std::collections::HashSet;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::labels::METRIC_NAME;
+use model::{LabelSet, Matcher, TimeRange, TimestampMs};
+use session::{AppendData, SampleTimesError, SeriesHandle, marker_delay};
+use tracing::warn;
+
+use crate::collect::{markers, remote_items};
+use crate::role::ScraperShared;
+use crate::schedule::ScrapeSchedule;
+use crate::status::TargetStatus;
+use crate::target::ScrapeTarget;
+
+/// How many listed series may wait for their markers. A lookup that waits counts as one.
+pub(crate) const WAITING_SERIES_MAX: usize = 2_000_000;
+/// How many targets are looked up in the shards at a time.
+pub(crate) const LOOKUPS_AT_ONCE_MAX: usize = 4;
+/// How far back the samples of an earlier scraper are looked for: the default lookback, and two intervals of that length.
+const LOOKUP_RANGE_MS: i64 = 900_000;
+/// How long after its planned time a scrape usually begins at most.
+const PUNCTUAL_MS_MAX: i64 = 100;
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Ends the listed series of a target that was removed just now.
+pub(crate) fn end_listed(shared: &Arc<ScraperShared>, target: &Arc<ScrapeTarget>, series: Vec<SeriesHandle>) {
+    let count = u32::try_from(series.len()).unwrap_or(u32::MAX);
+    let now_ms = TimestampMs::now();
+    let markers = marker_data(series, now_ms);
+    // Other systems cannot wait: a Prometheus refuses a whole request for one marker that a successor has overtaken.
+    shared.remotes.push(|| remote_items(&markers), &[]);
+    if !shared.stores_samples || count == 0 {
+        return;
+    }
+    let Some(delay) = delay_of(shared, target, successor_ms(target, now_ms)) else {
+        return store(shared, target, markers);
+    };
+    let Ok(permit) = shared.waiting_series.clone().try_acquire_many_owned(count) else {
+        note_failure(shared, target, "too many series wait for their markers, so these end at once");
+        return store(shared, target, markers);
+    };
+    let target = target.clone();
+    spawn_after(shared.clone(), delay, move |shared| async move {
+        store(&shared, &target, markers);
+        drop(permit);
+    });
+}
+
+/// Ends the series that an earlier scraper of a removed target left open, other than the `listed` ones.
+pub(crate) fn end_unlisted(
+    shared: &Arc<ScraperShared>,
+    target: &Arc<ScrapeTarget>,
+    listed: Vec<SeriesHandle>,
+) {
+    let now_ms = TimestampMs::now();
+    end_left_open(shared, target, listed, now_ms, successor_ms(target, now_ms));
+}
+
+/// Ends the series that an earlier scraper of a target left open, and that this one's first scrape lacks.
+pub(crate) fn end_vanished(
+    shared: &Arc<ScraperShared>,
+    target: &Arc<ScrapeTarget>,
+    scraped: Vec<SeriesHandle>,
+    scrape_ms: TimestampMs,
+) {
+    end_left_open(shared, target, scraped, scrape_ms, scrape_ms);
+}
+
+/// Looks for series that were left open once a successor has had an interval from `successor_ms` on, and ends all but the `excepted` ones.
+fn end_left_open(
+    shared: &Arc<ScraperShared>,
+    target: &Arc<ScrapeTarget>,
+    excepted: Vec<SeriesHandle>,
+    marker_ms: TimestampMs,
+    successor_ms: TimestampMs,
+) {
+    let Some(delay) = delay_of(shared, target, successor_ms).filter(|_| shared.stores_samples) else {
+        return;
+    };
+    let Ok(permit) = shared.waiting_series.clone().try_acquire_owned() else {
+        return note_failure(shared, target, "too many series wait for their markers");
+    };
+    let target = target.clone();
+    spawn_after(shared.clone(), delay, move |shared| async move {
+        match find_left_open(&shared, &target, &excepted, marker_ms).await {
+            Ok(series) if series.is_empty() => {}
+            Ok(series) => {
+                let data = marker_data(series, marker_ms);
+                shared.remotes.push(|| remote_items(&data), &[]);
+                store(&shared, &target, data);
+            }
+            Err(error) => note_failure(&shared, &target, &error.to_string()),
+        }
+        drop(permit);
+    });
+}
+
+/// Asks the shards for the series that an earlier scraper wrote last before `marker_ms`.
+async fn find_left_open(
+    shared: &ScraperShared,
+    target: &ScrapeTarget,
+    excepted: &[SeriesHandle],
+    marker_ms: TimestampMs,
+) -> Result<Vec<SeriesHandle>, SampleTimesError> {
+    let _turn = shared.lookups.acquire().await.expect("the semaphore is never closed");
+    let external = session::external_labels(&shared.session.state());
+    let labels = external.canonical(&target.labels);
+    let range = TimeRange::new(marker_ms.saturating_sub(LOOKUP_RANGE_MS), marker_ms.saturating_sub(1));
+    let up = labels.to_builder().set(METRIC_NAME, "up").build();
+    let scrapes_ms = shared.session.sample_times(&up, range).await?;
+    if scrapes_ms.is_empty() {
+        return Ok(Vec::new());
+    }
+    let schedule = ScrapeSchedule::new(target.interval_ms, target.identity);
+    let mut left_open = HashSet::new();
+    for series in shared.session.idle_series(&[selector(target, &labels)], range).await? {
+        if was_scraped(&series.times_ms, &scrapes_ms, schedule) {
+            left_open.insert(series.labels);
+        }
+    }
+    // A continued series looks idle while its samples wait for a shard, and in the shard that had it before a split.
+    if !left_open.is_empty() {
+        for series in excepted {
+            left_open.remove(&external.canonical(&series.labels()));
+        }
+    }
+    Ok(left_open.into_iter().map(SeriesHandle::new).collect())
+}
+
+/// Returns matchers for the labels that the series of a target have, or usually keep if the job can change them.
+fn selector(target: &ScrapeTarget, labels: &LabelSet) -> Vec<Matcher> {
+    let keeps_all = !target.job.honor_labels && target.job.metric_relabel.is_empty();
+    let kept = labels.iter().filter(|(name, _)| keeps_all || matches!(*name, "job" | "instance"));
+    kept.map(|(name, value)| Matcher::equal(name, value)).collect()
+}
+
+/// Returns whether the last samples of a series come from consecutive scrapes. Rules and pushes can write series with a target's labels too, but
+/// at other times.
+///
+/// A scraper that leaves may have stored its last scrapes in some shards only, so `scrapes_ms`, the times of `up`, can lack them.
+fn was_scraped(times_ms: &[TimestampMs], scrapes_ms: &[TimestampMs], schedule: ScrapeSchedule) -> bool {
+    let (Some(first_ms), Some(last_ms)) = (times_ms.first(), times_ms.last()) else { return false };
+    if scrapes_ms.iter().any(|scrape_ms| first_ms < scrape_ms && scrape_ms < last_ms) {
+        return false;
+    }
+    let mut has_known_scrape = false;
+    let mut is_punctual = schedule.planned_before(*last_ms) <= schedule.next_after(*first_ms);
+    for time_ms in times_ms {
+        let planned_ms = schedule.planned_before(*time_ms);
+        if scrapes_ms.contains(time_ms) {
+            has_known_scrape = true;
+        } else if scrapes_ms.iter().any(|scrape_ms| schedule.planned_before(*scrape_ms) == planned_ms) {
+            return false;
+        }
+        is_punctual &= time_ms.ms_since(planned_ms) <= PUNCTUAL_MS_MAX;
+    }
+    has_known_scrape || is_punctual
+}
+
+/// Returns by when a target that replaces a removed one should have had its first scrape.
+fn successor_ms(target: &ScrapeTarget, removed_ms: TimestampMs) -> TimestampMs {
+    removed_ms.saturating_add(i64::try_from(target.interval_ms).unwrap_or(i64::MAX))
+}
+
+fn delay_of(shared: &ScraperShared, target: &ScrapeTarget, successor_ms: TimestampMs) -> Option<Duration> {
+    let interval_ms = i64::try_from(target.interval_ms).unwrap_or(i64::MAX);
+    marker_delay(&shared.session.state(), successor_ms, interval_ms, TimestampMs::now())
+}
+
+/// Runs an ending after a delay, unless the process stops first.
+fn spawn_after<F: Future<Output = ()> + Send>(
+    shared: Arc<ScraperShared>,
+    delay: Duration,
+    ending: impl FnOnce(Arc<ScraperShared>) -> F + Send + 'static,
+) {
+    let context = shared.context.clone();
+    let shutdown = context.shutdown();
+    let delayed = async move {
+        tokio::time::sleep(delay).await;
+        ending(shared).await;
+    };
+    context.spawn("staleness markers of a target", async move {
+        shutdown.run_until_cancelled(delayed).await;
+        Ok::<(), Infallible>(())
+    });
+}
+
+fn marker_data(series: Vec<SeriesHandle>, time_ms: TimestampMs) -> AppendData {
+    AppendData { samples: markers(series, time_ms).collect(), ..AppendData::default() }
+}
+
+/// Queues markers under a status of their own, so that their outcome does not replace that of the target's last scrape.
+fn store(shared: &ScraperShared, target: &Arc<ScrapeTarget>, markers: AppendData) {
+    shared.buffer.push(&Arc::new(TargetStatus::new(target.clone())), markers);
+}
+
+fn note_failure(shared: &ScraperShared, target: &ScrapeTarget, reason: &str) {
+    shared.metrics.failed_endings.inc();
+    if shared.endings_log.take_turn("scrape", "ending", LOG_INTERVAL) {
+        warn!(url = %target.url, reason, "cannot end the series of a target on time; this is logged once a minute");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_series_with_the_times_of_consecutive_scrapes_are_the_targets() {
+        let scrapes_ms = [1000, 2000, 3001, 4000].map(TimestampMs);
+        for (times_ms, expected) in [
+            (&[3001, 4000][..], true),
+            (&[1000, 2000], true),
+            (&[4000], true),
+            (&[3500], false),
+            (&[3000, 4000], false),
+            (&[2000, 4000], false),
+            (&[], false),
+            // The last scrapes did not reach the shard of `up`.
+            (&[4000, 5300], true),
+            (&[5010, 6000], true),
+            (&[5010], true),
+            (&[5300], false),
+            (&[5000, 9000], false),
+        ] {
+            let times_ms: Vec<TimestampMs> = times_ms.iter().copied().map(TimestampMs).collect();
+            assert_eq!(
+                was_scraped(&times_ms, &scrapes_ms, ScrapeSchedule::new(1000, 0)),
+                expected,
+                "{times_ms:?}"
+            );
+        }
+    }
+}
