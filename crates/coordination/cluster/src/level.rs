@@ -90,6 +90,10 @@ impl ClusterLevel {
     pub const ROTATING_KEYS: Self = Self(5);
     /// Since this level the catalogue notes where slots are the only copy of their samples, and a downsampling replaces the others.
     pub const REPLACED_SLOTS: Self = Self(5);
+    /// Since this level shards skip needless staleness markers, refuse deleted samples that come again, and tell deltas apart by their starts.
+    pub const STRICT_APPENDS: Self = Self(5);
+    /// Since this level ingesters tell writers when series had their last samples.
+    pub const SAMPLE_TIMES: Self = Self(5);
     /// Since this level calls without the cluster key can be refused.
     pub const CLUSTER_KEY: Self = Self(1);
     /// Highest level that this binary reads.
