@@ -1,4 +1,4 @@
-"""Upgrades from the packaged chart of 0.2.0. A file answers `lookup` in place of the API server; scenarios.py asks a real one."""
+"""Upgrades from the packaged charts of releases. A file answers `lookup` in place of the API server; scenarios.py asks a real one."""
 
 import json
 import shutil
@@ -27,6 +27,8 @@ class Upgrade(unittest.TestCase):
         directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
         shutil.unpack_archive(CHART.parent / "released/norn-0.2.0.tgz", directory)
         self.old = directory / "norn"
+        shutil.unpack_archive(CHART.parent / "released/norn-0.3.0.tgz", directory / "0.3.0")
+        self.last = directory / "0.3.0/norn"
         self.new = directory / "new"
         shutil.copytree(CHART, self.new)
         sets = self.new / "templates/_sets.tpl"
@@ -45,6 +47,16 @@ class Upgrade(unittest.TestCase):
         for names in ([], ["eks"], ["eks", "large", "minio"]):
             before = Release(BUCKET, *(preset(name, self.old) for name in names), chart=self.old)
             self.assert_applies(before, self.upgrade(before, BUCKET, *map(preset, names)))
+
+    def test_the_values_of_0_3_change_nothing_immutable_and_no_setting(self) -> None:
+        shutil.copy(self.last / "values.yaml", self.new)
+        for names in ([], ["eks"], ["eks", "large", "minio"]):
+            values = [BUCKET, *(preset(name, self.last) for name in names)]
+            before = Release(*values, chart=self.last)
+            after = self.upgrade(before, *values)
+            self.assert_applies(before, after)
+            for name in ("norn.yml", "objstore.yml"):
+                self.assertEqual(after.file(name), before.file(name))
 
     def test_reused_values_lack_the_new_defaults(self) -> None:
         shutil.copy(self.old / "values.yaml", self.new)

@@ -1,9 +1,9 @@
 //! Members of a group and membership changes.
 //!
 //! Voters change in one step where old and new majorities always overlap, and otherwise through a joint membership,
-//! during which old and new voters must both have a majority. If a leader
-//! dies in between, the next one finishes the change by itself ([`finish_changes`]). Nothing here waits for a node to
-//! catch up: callers check [`RaftGroup::lag_of`] before they promote a learner.
+//! during which old and new voters must both have a majority. If a leader dies in between, the next one finishes the
+//! change by itself ([`finish_changes`]). Nothing here waits for a node to catch up: callers check
+//! [`RaftGroup::lag_of`] before they promote a learner.
 
 use std::collections::BTreeSet;
 use std::future::Future;
