@@ -28,7 +28,7 @@ const SEED: u64 = 59;
 enum Change {
     /// Adds or removes a `labeldrop`.
     Relabel,
-    /// Sets or lifts a `sample_limit` that fails every scrape.
+    /// Sets or lifts a `body_size_limit` that fails every scrape. With a `sample_limit`, Prometheus 3.5 leaves some series without a marker.
     Limit,
     /// Replaces the targets of both jobs. The series of one job stay the same.
     ReplacePods,
@@ -68,7 +68,7 @@ impl Setup {
             "rule_files": [rules],
             "scrape_configs": [
                 {"job_name": "queues", "static_configs": targets("queues"), "metric_relabel_configs": dropped,
-                 "sample_limit": usize::from(self.is_limited)},
+                 "body_size_limit": if self.is_limited { "1B" } else { "1MB" }},
                 {"job_name": "volumes", "static_configs": targets("volumes"),
                  "metric_relabel_configs": [{"action": "labeldrop", "regex": "pod|instance"}]},
             ],
