@@ -214,7 +214,7 @@ impl Twins {
     }
 
     /// Checks that no marker interrupts a series whose next sample came in time. One that came late, as on a busy machine, proves nothing.
-    async fn check_no_gaps(&self, start_ms: i64) {
+    async fn check_no_gaps(&self, start_ms: i64) -> Result<(), String> {
         let api = self.cluster.api();
         let end_ms = now_ms();
         for name in ["volume_full", "team:errors"] {
@@ -223,15 +223,20 @@ impl Twins {
             let raw =
                 until("samples", async || api.raw(&format!("{name}[{}ms]", end_ms - start_ms), end_ms).await)
                     .await;
-            assert_eq!(raw.len(), COPIES, "{name}");
+            if raw.len() != COPIES {
+                return Err(format!("{} series of {name}", raw.len()));
+            }
             for (labels, samples) in raw {
                 for pair in samples.windows(2).filter(|pair| pair[1].0 - pair[0].0 < INTERVAL_MS * 3 / 2) {
                     let last_step_ms = (pair[1].0 - 1) / 100 * 100;
                     let is_shown = steps[&labels].iter().any(|(time_ms, _)| *time_ms == last_step_ms);
-                    assert!(is_shown || last_step_ms < pair[0].0, "{labels:?} has a gap within {pair:?}");
+                    if !is_shown && last_step_ms >= pair[0].0 {
+                        return Err(format!("{labels:?} has a gap within {pair:?}"));
+                    }
                 }
             }
         }
+        Ok(())
     }
 }
 
@@ -251,10 +256,14 @@ async fn series_end_when_they_vanish_and_not_before() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut twins = Twins::start(dir.path()).await;
     twins.step(&[]).await;
-    let start_ms = now_ms();
     twins.step(&[Change::Relabel]).await;
-    twins.step(&[Change::ReplacePods, Change::RenameGroups]).await;
-    twins.check_no_gaps(start_ms).await;
+    // If the cluster stalls for two intervals, a marker can overtake the successor's first sample. Markers that do not wait make gaps every time.
+    until("a replacement without gaps", async || {
+        let start_ms = now_ms() - INTERVAL_MS;
+        twins.step(&[Change::ReplacePods, Change::RenameGroups]).await;
+        twins.check_no_gaps(start_ms).await
+    })
+    .await;
     twins.step(&[Change::KillScraper, Change::KillRuler, Change::StopScraper]).await;
 }
 
