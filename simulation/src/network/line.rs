@@ -7,7 +7,7 @@ use std::convert::Infallible;
 use std::pin::pin;
 
 use bytes::Bytes;
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use http::{Request, Response};
 use http_body::Frame;
 use http_body_util::{BodyExt, Full, StreamBody};
@@ -157,8 +157,15 @@ async fn dispatch(
     network.note(request.uri().path(), client, listener.machine, &[]);
     let routes = listener.routes.clone();
     let arrives = network.arrival(client, listener.machine);
+    let mut cut_since = network.cut_since(client, listener.machine);
     listener.handle.spawn(async move {
         sleep_until(arrives).await;
+        // A handler that reads no body would otherwise answer across a cut link.
+        tokio::select! {
+            biased;
+            () = cut_since.wait_for(Option::is_none).map(drop) => {}
+            () = sender.cargo.closed() => return,
+        }
         serve(routes, request, sender).await;
     });
     match answer.next().await? {
