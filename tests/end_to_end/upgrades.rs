@@ -270,12 +270,16 @@ async fn upgrade_from(released: &Release) {
 async fn refuses_earlier_releases(cluster: &mut LocalCluster, released: &Release) {
     let too_new =
         format!("has level 5, which norn {} does not read: start norn 0.4.0 or newer", released.version);
-    for (name, reason) in [("ingester-1", released.refusal), ("scraper-0", &too_new)] {
+    // A member joins and asks for the state at the same time, and stops at the first refusal.
+    let unreadable = format!("needs cluster level 5, and norn {} reads up to", released.version);
+    for (name, reasons) in
+        [("ingester-1", vec![released.refusal]), ("scraper-0", vec![too_new.as_str(), unreadable.as_str()])]
+    {
         released.roll_back(cluster, name).await;
         let refused = cluster.again(name);
         until("a refusal", async || {
             let text = refused.log_text();
-            if text.contains(reason) { Ok(()) } else { Err(text) }
+            if reasons.iter().any(|reason| text.contains(reason)) { Ok(()) } else { Err(text) }
         })
         .await;
         refused.kill();
