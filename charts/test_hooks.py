@@ -24,6 +24,11 @@ class Hooks(unittest.TestCase):
                     self.assertIn(("Secret", volume["secret"]["secretName"]), early)
             self.assertEqual(release.file("norn.yml", "norn-preflight"), release.file("norn.yml"))
 
+    def test_rule_files_are_named_since_their_volume_has_directories_too(self) -> None:
+        release = Release(BUCKET, {"ruleFiles": {"a.yml": {"groups": []}, "b": {"groups": []}}})
+        config = release.file("prometheus.yml", "norn-preflight-prometheus")
+        self.assertEqual(config["rule_files"], ["/etc/norn/rules/a.yml", "/etc/norn/rules/b"])
+
     def test_a_class_is_checked_once_it_should_exist(self) -> None:
         for create in (False, True):
             release = Release(BUCKET, preset("eks"), {"storageClass": {"create": create}})

@@ -233,7 +233,8 @@ prefix: {{ . | quote }}
 {{- with .Values.externalLabels }}{{ $_ := set $global "external_labels" . }}{{ end -}}
 {{- $global = mergeOverwrite $global (default dict $user.global) -}}
 {{- $rules := list -}}
-{{- if .Values.ruleFiles }}{{ $rules = list "/etc/norn/rules/*" }}{{ end -}}
+{{- /* By name: a pattern would also match the directories that the kubelet keeps in a ConfigMap's volume. */}}
+{{- range $name, $_ := .Values.ruleFiles }}{{ $rules = append $rules (print "/etc/norn/rules/" $name) }}{{ end -}}
 {{- $own := dict "global" $global "scrape_configs" (concat $jobs (default list $user.scrape_configs)) -}}
 {{- with concat $rules (default list $user.rule_files) }}{{ $_ := set $own "rule_files" . }}{{ end -}}
 {{- /* Here and not in norn.yml: this file is followed without a restart. */}}
