@@ -205,7 +205,15 @@ pub(crate) async fn read(
         &context,
     );
     session.wait_joined().await;
-    let mut random = SplitMix::new(environment.seed, &format!("reader {machine}"));
+    let loops = (0..environment.layout.reads_at_once)
+        .map(|number| read_shards(&environment, &session, machine + number * 1000));
+    futures::future::join_all(loops).await;
+    ProcessExit::Failed
+}
+
+/// Reads one shard after the other, for ever.
+async fn read_shards(environment: &SimulationEnvironment, session: &ClusterSession, reader: usize) {
+    let mut random = SplitMix::new(environment.seed, &format!("reader {reader}"));
     let mut leaders = BTreeMap::new();
     loop {
         sleep(random.millis(READ_PAUSE_MS.0, READ_PAUSE_MS.1)).await;
@@ -214,7 +222,7 @@ pub(crate) async fn read(
             continue;
         }
         let shard = *random.pick(&shards);
-        read_shard(&environment, &session, shard, &mut leaders, &mut random).await;
+        read_shard(environment, session, shard, &mut leaders, &mut random).await;
     }
 }
 

@@ -39,6 +39,8 @@ pub(crate) struct ClusterLayout {
     pub(crate) series_a_writer: u32,
     /// Pause between two samples of a series, ms: minimum and maximum.
     pub(crate) write_pause_ms: (u64, u64),
+    /// How many reads each reader has in flight.
+    pub(crate) reads_at_once: usize,
     /// How long an ingester may be unreachable before it is replaced.
     pub(crate) replace_after: Duration,
 }
@@ -49,6 +51,7 @@ impl ClusterLayout {
         zones: usize::MAX,
         series_a_writer: 4,
         write_pause_ms: (20, 250),
+        reads_at_once: 1,
         replace_after: Duration::from_secs(5),
     };
 }

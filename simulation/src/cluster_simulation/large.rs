@@ -28,6 +28,7 @@ impl SimulationSize {
             zones: ZONES,
             series_a_writer: (ingesters * SERIES_EACH / ZONES) as u32,
             write_pause_ms: (400, 1000),
+            reads_at_once: 1,
             replace_after: Duration::from_secs(300),
         };
         let shards = (ingesters * SHARDS_PER_TEN / 10) as u32;

@@ -32,6 +32,8 @@ impl SimulationSize {
         let layout = ClusterLayout {
             series_a_writer: 2,
             write_pause_ms: (200, 600),
+            // A leader that wakes from a suspend could give a stale answer only for a moment, and some read must meet it.
+            reads_at_once: 8,
             replace_after,
             ..ClusterLayout::SMALL
         };
