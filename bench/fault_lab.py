@@ -11,7 +11,7 @@ import time
 from collections.abc import Iterable
 from pathlib import Path
 
-from local_cluster import PORTS_EACH, LocalCluster
+from local_cluster import PORTS_EACH, ZONES, LocalCluster
 
 QUERIERS = ["querier-0", "querier-1", "querier-2"]
 # How many pieces of data may be on their way in each direction of a connection.
@@ -52,7 +52,7 @@ class FaultLab(LocalCluster):
             if name not in self.processes:
                 self.start(name)
         self.wait("ready processes", lambda: all(self.get(name, "/-/ready") for name in self.names))
-        self.wait("shard led by each ingester", lambda: self.shard_leaders() == set(self.ingesters()))
+        self.wait("spread leaders", lambda: len(leaders := self.shard_leaders()) >= ZONES and "ingester-0" in leaders)
 
     def stop(self) -> None:
         super().stop()
