@@ -24,13 +24,13 @@ const WRITE_INTERVAL: Duration = Duration::from_secs(10);
 /// How many manifests are written at once after a quiet time.
 const WRITE_BURST: u32 = 10;
 /// How long a stop waits for the last manifest.
-const STOP_PATIENCE: Duration = Duration::from_secs(2);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often the pages of manifests are swept. No manifest takes this long from its first page to its root.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3600);
 /// How often an ingester looks whether it has become the leader.
 const LEADER_ROUND: Duration = Duration::from_secs(1);
 
-/// The worker.
+/// The worker that writes the manifest to the bucket.
 pub(super) struct ManifestWriter {
     pub(super) bucket: ClusterBucket,
 }
@@ -47,7 +47,7 @@ impl ManifestWriter {
         shutdown.run_until_cancelled(Box::pin(work)).await;
         if written.is_some_and(|written| self.is_outdated(&written)) && self.is_in_charge() {
             let last =
-                tokio::time::timeout(STOP_PATIENCE, self.bucket.manifests.flush(ManifestScope::Lasting))
+                tokio::time::timeout(FLUSH_TIMEOUT, self.bucket.manifests.flush(ManifestScope::Lasting))
                     .await;
             debug!(is_written = matches!(last, Ok(Ok(_))), "final manifest flush at shutdown");
         }

@@ -22,7 +22,7 @@ const COPIES_MAX: usize = 2;
 /// How long a member may take to confirm that it has a request, or to answer a probe.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// How long a member may work on a request before another gets it too: longer than an election, or than finding a relay.
-const WORK_PATIENCE: Duration = Duration::from_secs(6);
+const RESPONSE_WAIT: Duration = Duration::from_secs(6);
 /// The pause before each probe of a member that works on a request.
 const PROBE_PAUSE: Duration = Duration::from_millis(500);
 /// Any answer to this shows that the process runs.
@@ -81,7 +81,7 @@ impl PushForwarder {
                 return ForwardAttempt { answer, is_copy };
             }
             () = self.falls_silent(address, received.clone()) => self.ask_last(address, SILENT_FOR),
-            () = sleep(WORK_PATIENCE) => self.ask_last(address, STUCK_FOR),
+            () = sleep(RESPONSE_WAIT) => self.ask_last(address, STUCK_FOR),
         }
         silence.notify_one();
         let mut states = self.session.watch();
