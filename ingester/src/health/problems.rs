@@ -13,7 +13,7 @@ use super::SLOW;
 pub(super) const DISK: &str = "disk";
 pub(super) const NETWORK: &str = "network";
 const LINK: &str = "link";
-/// A problem is reported once it was found in this many rounds in a row.
+/// A problem is reported once it was found in this many rounds in a row, and until it was missing in as many.
 const ROUNDS_MIN: usize = 3;
 
 /// A part that is slow or cut.
@@ -33,19 +33,27 @@ impl HealthProblem {
     }
 }
 
-/// Leaves out problems that pass by themselves, such as one long sync.
+/// Leaves out problems that pass by themselves, such as one long sync, and keeps one through a lucky round.
 #[derive(Default)]
 pub(super) struct LastingProblems {
-    earlier_rounds: VecDeque<Vec<HealthProblem>>,
+    /// The newest first.
+    rounds: VecDeque<Vec<HealthProblem>>,
+    reported: Vec<HealthProblem>,
 }
 
 impl LastingProblems {
     /// Takes in the problems of a round, and returns those that have lasted.
     pub(super) fn update(&mut self, found: Vec<HealthProblem>) -> Vec<HealthProblem> {
-        self.earlier_rounds.resize(ROUNDS_MIN - 1, Vec::new());
-        let mut lasting = found.clone();
-        lasting.retain(|problem| self.earlier_rounds.iter().all(|round| problem.is_among(round)));
-        self.earlier_rounds.push_front(found);
+        self.rounds.push_front(found);
+        self.rounds.resize(ROUNDS_MIN, Vec::new());
+        let mut lasting = Vec::new();
+        for problem in self.rounds.iter().flatten() {
+            let is_in_all = self.rounds.iter().all(|round| problem.is_among(round));
+            if (is_in_all || problem.is_among(&self.reported)) && !problem.is_among(&lasting) {
+                lasting.push(problem.clone());
+            }
+        }
+        self.reported.clone_from(&lasting);
         lasting
     }
 }
@@ -121,11 +129,12 @@ mod tests {
     }
 
     #[test]
-    fn a_problem_is_reported_from_its_third_round_on() {
+    fn a_problem_begins_and_ends_with_the_third_round_in_a_row() {
         let disk = HealthProblem { part: DISK, peer: String::new(), text: String::new() };
         let mut lasting = LastingProblems::default();
-        let reported = [1, 1, 0, 1, 1, 1, 1, 0].map(|found| lasting.update(vec![disk.clone(); found]).len());
-        assert_eq!(reported, [0, 0, 0, 0, 0, 1, 1, 0]);
+        let reported =
+            [1, 1, 0, 1, 1, 1, 0, 1, 0, 0, 0].map(|found| lasting.update(vec![disk.clone(); found]).len());
+        assert_eq!(reported, [0, 0, 0, 0, 0, 1, 1, 1, 1, 1, 0]);
     }
 
     #[tokio::test]

@@ -1,4 +1,5 @@
 //! A cluster with queriers and gateways in which one node, disk or link fails, for longer than several windows and a split.
+//! In some seeds a node is down while another is slow.
 //! While the fault lasts, no answer may be wrong, and writes, queries and rules must go on.
 
 use std::time::Duration;
@@ -15,6 +16,7 @@ use crate::schedule::{DIRECTIONS, InjectedFault, LinkDirection, ScheduledFault};
 /// When the fault begins: before the users push more series, which makes shards split.
 const FAULT_FROM: Duration = Duration::from_secs(10);
 const FAULT_LASTS: Duration = Duration::from_secs(25);
+const SECOND_FAULT_AFTER: Duration = Duration::from_secs(8);
 /// The longest time without a success.
 const GAP_MAX: Duration = Duration::from_secs(10);
 /// A machine that freezes does so for this long, once in each [`FREEZE_INTERVAL`].
@@ -96,6 +98,11 @@ impl ClusterSimulation {
         let direction = *random.pick(&DIRECTIONS);
         let cut = LinkFaults { cut: true, ..LinkFaults::default() };
         let slow = LinkFaults { slow_ms: 100 + random.below(400), ..LinkFaults::default() };
+        let mut second = SplitMix::new(self.environment.seed, "second fault");
+        if second.chance(100) {
+            let sync = second.millis(200, 1000);
+            return down_and_slow(peer, InjectedFault::SlowDisk(one, sync), second.chance(500));
+        }
         let faults = match random.below(16) {
             0 => vec![InjectedFault::Down(vec![one], CrashKind::Power)],
             1 => vec![InjectedFault::Links(one, direction, cut)],
@@ -123,6 +130,20 @@ impl ClusterSimulation {
         };
         faults.into_iter().map(|fault| ScheduledFault { at: FAULT_FROM, lasts: FAULT_LASTS, fault }).collect()
     }
+}
+
+/// One ingester is down, as for a restart, while another is slow. The second fault begins once the first has been noticed.
+fn down_and_slow(down: usize, slow: InjectedFault, is_down_first: bool) -> Vec<ScheduledFault> {
+    let down = InjectedFault::Down(vec![down], CrashKind::Power);
+    let (first, second) = if is_down_first { (down, slow) } else { (slow, down) };
+    vec![
+        ScheduledFault { at: FAULT_FROM, lasts: FAULT_LASTS, fault: first },
+        ScheduledFault {
+            at: FAULT_FROM + SECOND_FAULT_AFTER,
+            lasts: FAULT_LASTS - SECOND_FAULT_AFTER,
+            fault: second,
+        },
+    ]
 }
 
 /// Repeats faults, each with its duration, for as long as a lasting fault would take.

@@ -3,7 +3,8 @@
 //! openraft's own timer is off. Its timeout is fixed, so where saving a vote takes longer than that, each election is
 //! overtaken by the next. This timer waits for the election timeout after the last message of a leader, and adapts:
 //!
-//! - It stands still while a vote is saved, and then allows for the other replicas' disks to be as slow.
+//! - It stands still while a vote is saved, and then allows for the disks that a majority needs: as slow as probes found them,
+//!   and at least as slow as this replica's.
 //! - It doubles with each further term that passes without a working leader.
 //!
 //! An attempt begins with a pre-vote, so one that comes too early disturbs nobody. Safety does not depend on this timer.
@@ -38,8 +39,8 @@ struct TimerState {
     restarted: Instant,
     /// The node for which a vote is being saved. The Raft task does nothing else meanwhile.
     saving_for: Option<NodeId>,
-    /// How long saving the last vote took; zero once a leader works.
-    save_time: Duration,
+    /// How long saving the last vote took; `None` once a leader works.
+    save_time: Option<Duration>,
     /// The term of the last saved vote.
     term: u64,
     /// How many terms have begun since a leader worked.
@@ -51,7 +52,7 @@ impl ElectionTimer {
         let state = TimerState {
             restarted: Instant::now(),
             saving_for: None,
-            save_time: Duration::ZERO,
+            save_time: None,
             term: 0,
             terms_without_leader: 0,
         };
@@ -66,7 +67,7 @@ impl ElectionTimer {
         let mut state = self.state.lock();
         state.saving_for = None;
         state.restarted = Instant::now();
-        state.save_time = began.elapsed();
+        state.save_time = Some(began.elapsed());
         state.terms_without_leader += u32::from(vote.leader_id.term > state.term);
         state.term = vote.leader_id.term;
         outcome
@@ -85,18 +86,22 @@ impl ElectionTimer {
     /// Returns to the usual timeout: the leader has committed an entry of its own.
     pub(crate) fn leader_works(&self) {
         let mut state = self.state.lock();
-        state.save_time = Duration::ZERO;
+        state.save_time = None;
         state.terms_without_leader = 0;
     }
 
-    /// Returns how long another replica may take to save a vote of the current election: it may wait for one sync before its own.
-    pub(crate) fn disk_allowance(&self) -> Duration {
-        (self.state.lock().save_time * 2).min(self.timeout * DISK_ALLOWANCE_TIMEOUTS_MAX)
+    /// Returns how long other replicas may take to save the votes of the current election; zero without one.
+    ///
+    /// A voter saves twice, for the candidate and for the leader that it became, and each time may wait for an earlier sync.
+    pub(crate) fn disk_allowance(&self, majority_sync_time: Duration) -> Duration {
+        let Some(save_time) = self.state.lock().save_time else { return Duration::ZERO };
+        let allowance = (save_time * 2).max(majority_sync_time.saturating_mul(4));
+        allowance.min(self.timeout * DISK_ALLOWANCE_TIMEOUTS_MAX)
     }
 
     /// Returns the time until an election is due; zero if it is.
-    fn remaining(&self, jitter: Duration) -> Duration {
-        let disk_allowance = self.disk_allowance();
+    fn remaining(&self, jitter: Duration, majority_sync_time: Duration) -> Duration {
+        let disk_allowance = self.disk_allowance(majority_sync_time);
         let state = self.state.lock();
         if state.saving_for.is_some() {
             return self.timeout;
@@ -120,7 +125,7 @@ pub(crate) async fn run(running: &RunningGroup) {
             if running.follower_reports.confirmation(&running.raft.metrics().borrow_watched()).is_some() {
                 timer.leader_works();
             }
-            let remaining = timer.remaining(jitter);
+            let remaining = timer.remaining(jitter, running.majority_sync_time());
             if remaining.is_zero() {
                 break;
             }
@@ -144,7 +149,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_timer_allows_for_slow_disks_and_failed_terms_until_a_leader_works() {
         let timer = ElectionTimer::new(Duration::from_secs(1));
-        let remaining_ms = || timer.remaining(Duration::ZERO).as_millis();
+        let remaining_ms = || timer.remaining(Duration::ZERO, Duration::ZERO).as_millis();
         assert_eq!(remaining_ms(), 1000);
         for (term, save_ms, expected_ms) in
             [(1, 0, 1000), (1, 800, 2600), (2, 0, 2000), (3, 0, 4000), (4, 0, 4000), (4, 60_000, 14_000)]
@@ -157,5 +162,14 @@ mod tests {
         assert_eq!(remaining_ms(), 1000);
         tokio::time::advance(Duration::from_secs(1)).await;
         assert_eq!(remaining_ms(), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_fast_candidate_waits_for_the_slow_voter_that_it_needs() {
+        let timer = ElectionTimer::new(Duration::from_secs(1));
+        let remaining_ms = || timer.remaining(Duration::ZERO, Duration::from_secs(1)).as_millis();
+        assert_eq!(remaining_ms(), 1000, "a dead leader is missed as early as ever");
+        timer.while_saving(&RaftVote::new(1, 1), std::future::ready(())).await;
+        assert_eq!(remaining_ms(), 5000);
     }
 }

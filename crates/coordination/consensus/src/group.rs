@@ -29,6 +29,7 @@ use crate::elections::ElectionTimer;
 use crate::error::ConsensusError;
 use crate::full_disk::TakenWhileFull;
 use crate::machine::{MachineAdapter, MachineHandle};
+use crate::probes::PeerProbes;
 use crate::promises::VotePromises;
 use crate::quorum_guard::QuorumGuard;
 use crate::rollback::VoteGuard;
@@ -50,6 +51,7 @@ pub(crate) struct RunningGroup {
     pub(crate) machine: MachineHandle,
     pub(crate) quorum_guard: Arc<QuorumGuard>,
     pub(crate) election_timer: Arc<ElectionTimer>,
+    pub(crate) probes: Arc<PeerProbes>,
     pub(crate) wal: Arc<Wal>,
     pub(crate) log: GroupLog,
     pub(crate) taken_while_full: Arc<TakenWhileFull>,
@@ -90,6 +92,12 @@ pub struct RaftGroup {
 }
 
 impl RunningGroup {
+    /// Returns how long a sync takes at the slowest other voter that a majority needs.
+    pub(crate) fn majority_sync_time(&self) -> Duration {
+        let voters = self.raft.metrics().borrow_watched().membership_config.voter_ids().map(NodeId).collect();
+        self.probes.majority_sync_time(self.me, &voters)
+    }
+
     /// Converts openraft's error; a leader without a lease does not count as one.
     pub(crate) fn not_leader(&self, forward: &ForwardToLeader<TypeConfig>) -> ConsensusError {
         let leader = forward.leader_id.map(NodeId).filter(|leader| *leader != self.me);

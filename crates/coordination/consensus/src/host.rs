@@ -205,6 +205,7 @@ impl RaftHost {
             machine,
             quorum_guard,
             election_timer,
+            probes: Arc::clone(&self.probes),
             wal: Arc::clone(&self.wal),
             log,
             taken_while_full: Arc::default(),

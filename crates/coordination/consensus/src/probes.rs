@@ -92,6 +92,21 @@ impl PeerProbes {
         let reported = self.0.lock().get(&node).and_then(|peer| peer.latency.reported);
         reported.unwrap_or_default().sync
     }
+
+    /// Returns how long a sync takes at the slowest node that `me` needs for a majority of these voters; zero if too few answer.
+    pub(crate) fn majority_sync_time(&self, me: NodeId, voters: &BTreeSet<NodeId>) -> Duration {
+        let peers = self.0.lock();
+        let mut times = Vec::new();
+        for voter in voters {
+            if *voter == me {
+                times.push(Duration::ZERO);
+            } else if let Some(peer) = peers.get(voter).filter(|peer| peer.latency.round_trip.is_some()) {
+                times.push(peer.latency.reported.unwrap_or_default().sync);
+            }
+        }
+        times.sort_unstable();
+        times.get(voters.len() / 2).copied().unwrap_or_default()
+    }
 }
 
 /// Returns the round trip and the response; `None` without an answer.
@@ -109,4 +124,29 @@ async fn probe_one(
         Err(TransportError::Unreachable { .. } | TransportError::Timeout { .. }) => return None,
     };
     Some((began.elapsed(), reported))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_disk_counts_only_if_the_majority_needs_it() {
+        for (peers_ms, expected_ms) in [
+            ([Some(2), Some(900)], 2),
+            ([None, Some(900)], 900),
+            ([Some(700), Some(900)], 700),
+            ([None, None], 0),
+        ] {
+            let probes = PeerProbes::default();
+            for (node, ms) in [NodeId(2), NodeId(3)].into_iter().zip(peers_ms) {
+                let reported =
+                    ms.map(|ms| NodeLatency { sync: Duration::from_millis(ms), ..NodeLatency::default() });
+                let latency = PeerLatency { round_trip: ms.map(|_| Duration::ZERO), reported };
+                probes.0.lock().insert(node, ProbedPeer { latency, ..ProbedPeer::default() });
+            }
+            let time = probes.majority_sync_time(NodeId(1), &[1, 2, 3].map(NodeId).into());
+            assert_eq!(time.as_millis(), expected_ms, "{peers_ms:?}");
+        }
+    }
 }

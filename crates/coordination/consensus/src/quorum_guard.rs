@@ -64,7 +64,8 @@ pub(crate) async fn watch(running: &RunningGroup, lease: Duration) {
         let since = leading_since.map_or(Duration::ZERO, |(_, since)| since.elapsed());
         let confirmed = metrics.last_quorum_acked.map(|confirmed| confirmed.into_inner().elapsed());
         let since_confirmed = confirmed.map_or(since, |confirmed| confirmed.min(since));
-        let timeout = lease * LEASES_BEFORE_PAUSE + running.election_timer.disk_allowance();
+        let disk_allowance = running.election_timer.disk_allowance(running.majority_sync_time());
+        let timeout = lease * LEASES_BEFORE_PAUSE + disk_allowance;
         if since_confirmed > timeout && !running.quorum_guard.ended_recently(lease) {
             tracing::warn!(group = %running.id, term, ?since_confirmed, "no quorum; leader pauses messages");
             running.quorum_guard.pause_for(lease * LEASES_OF_PAUSE);

@@ -91,7 +91,9 @@ impl RaftPeer {
 
     fn failure(&self, status: &Status) -> TransportError {
         let node = self.node;
-        let kind = kind_of_status(status);
+        // A status has a source only if it arose in this process: the connection broke, and the node has said nothing.
+        let is_broken = std::error::Error::source(status).is_some();
+        let kind = if is_broken { ErrorKind::Unavailable } else { kind_of_status(status) };
         // An invalid message means that the address now belongs to another node or cluster.
         if matches!(kind, ErrorKind::Unavailable | ErrorKind::Invalid) {
             self.addresses.failed(node);

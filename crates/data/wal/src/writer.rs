@@ -36,6 +36,12 @@ use crate::{ExecutionMode, WalConfig, WalHealth};
 /// How long the mark, and writes that no caller waits for, may stay without a sync.
 pub(crate) const IDLE_SYNC: Duration = Duration::from_secs(1);
 
+/// A slow disk spends at most about one part in this many on the mark. With a sync of a second, the mark would otherwise be due in
+/// each cycle, and double the time of every append and vote.
+const MARK_SYNC_SHARE: u32 = 10;
+/// The longest time between two syncs of the mark.
+const MARK_SYNC_INTERVAL_MAX: Duration = Duration::from_secs(30);
+
 /// How many entries the cache holds at most. Entries that are purged leave the cache but not its queue, so bytes
 /// alone would not bound that.
 const CACHED_ENTRIES_MAX: usize = 1 << 16;
@@ -85,7 +91,8 @@ pub(crate) struct LogWriter {
     pub(crate) free_after: Option<u64>,
     pub(crate) cached: VecDeque<(Arc<GroupState>, u64, u64)>,
     pub(crate) mark_is_dirty: bool,
-    pub(crate) mark_synced: Instant,
+    /// The mark is not synced before this time.
+    pub(crate) mark_due: Instant,
     /// When the disk was last found full.
     pub(crate) full_since: Option<Instant>,
     /// See [`crate::Wal::set_room`].
@@ -107,6 +114,11 @@ pub(crate) fn start_segment(
     disk.rename(&spare_name, &segment_name(header.epoch))?;
     let capacity = file.length()?;
     Ok(Arc::new(LogSegment { epoch: header.epoch, seed: seed_of(header.epoch, header.salt), capacity, file }))
+}
+
+/// Returns how long the mark waits for its next sync after one that took this long.
+fn mark_sync_interval(sync_time: Duration) -> Duration {
+    sync_time.saturating_mul(MARK_SYNC_SHARE).clamp(IDLE_SYNC, MARK_SYNC_INTERVAL_MAX)
 }
 
 /// Returns the header of the first segment of a new log.
@@ -306,16 +318,17 @@ impl LogWriter {
             self.mark_is_dirty = true;
         }
         self.durable_command = self.written_command;
-        if self.mark_is_dirty && self.mark_synced.elapsed() >= IDLE_SYNC {
+        if self.mark_is_dirty && Instant::now() >= self.mark_due {
             self.sync_mark()?;
         }
         Ok(())
     }
 
     pub(crate) fn sync_mark(&mut self) -> Result<(), WalError> {
+        let began = Instant::now();
         self.mark.sync().map_err(WalError::io("sync", MARK_NAME))?;
         self.mark_is_dirty = false;
-        self.mark_synced = Instant::now();
+        self.mark_due = Instant::now() + mark_sync_interval(began.elapsed());
         Ok(())
     }
 
