@@ -15,6 +15,8 @@ const STEP_MS: i64 = 30_000;
 const HOURS: i64 = 24 + 4;
 /// Raw samples are extrapolated over one interval of a window, and slots are not.
 const NEAR: f64 = 0.005;
+/// Series whose samples are all on borders of slots, or some of them, with their intervals.
+const ON_BORDERS: [(&str, i64); 3] = [("hourly", HOUR_MS), ("every_5m", 300_000), ("every_minute", 60_000)];
 const RESOLUTIONS: [&str; 3] = ["0s", "5m", "1h"];
 
 /// Whole numbers, so that sums have no last digit to argue about.
@@ -52,8 +54,18 @@ struct DownsampledCluster {
 impl DownsampledCluster {
     /// Returns the values of a question at the ends of the window's hours, in the order of series and time.
     async fn ask(&self, query: &str, parameters: &[(&str, &str)]) -> Result<Vec<f64>, String> {
-        let start = seconds(self.first_ms + 6 * HOUR_MS - 1);
-        let end = seconds(self.first_ms + WINDOW_MS - 1);
+        self.ask_before(query, 1, parameters).await
+    }
+
+    /// Like [`Self::ask`], with steps this long before the full hour.
+    async fn ask_before(
+        &self,
+        query: &str,
+        before_ms: i64,
+        parameters: &[(&str, &str)],
+    ) -> Result<Vec<f64>, String> {
+        let start = seconds(self.first_ms + 6 * HOUR_MS - before_ms);
+        let end = seconds(self.first_ms + WINDOW_MS - before_ms);
         let mut all = vec![("query", query), ("start", &*start), ("end", &*end), ("step", "1h")];
         all.extend(parameters);
         let data = self.api.data("/api/v1/query_range", &all).await?;
@@ -104,7 +116,14 @@ async fn slots_answer_as_their_samples_do() {
             times.map(|time_ms| (time_ms + 17, value(name, time_ms / STEP_MS))).collect()
         };
         let names = ["requests_total", "temperature", "steps"];
-        let request: Vec<_> = names.map(|name| series(name, &[("job", "a")], samples(name))).into();
+        let mut request: Vec<_> = names.map(|name| series(name, &[("job", "a")], samples(name))).into();
+        for (name, interval_ms) in ON_BORDERS {
+            let times =
+                (first_ms + hour * HOUR_MS..first_ms + (hour + 1) * HOUR_MS).step_by(interval_ms as usize);
+            let samples: Vec<_> =
+                times.map(|time_ms| (time_ms, value("temperature", time_ms / 60_000))).collect();
+            request.push(series(name, &[], samples));
+        }
         remote.write(&request).await.expect("acknowledged");
     }
     let bench = DownsampledCluster { api: server.api(), first_ms };
@@ -143,6 +162,28 @@ async fn slots_answer_as_their_samples_do() {
         assert_eq!(bits(&by_default), bits(&expected[query]), "{query} by default");
         let chosen = bench.ask(query, &[("max_source_resolution", "auto")]).await.expect("it answers");
         assert!(!is_exact || chosen == expected[query], "{query} as the engine chooses: {chosen:?}");
+    }
+    samples_on_borders_count_where_raw_ones_do(&bench).await;
+}
+
+/// The last step is at the end of the downsampled window, and reads the sample on it from the next block.
+async fn samples_on_borders_count_where_raw_ones_do(bench: &DownsampledCluster) {
+    for (name, _) in ON_BORDERS {
+        for template in ["M", "sum_over_time(M[1h])", "count_over_time(M[2h])", "max(max_over_time(M[1h]))"] {
+            let query = template.replace('M', name);
+            for before_ms in [0, 1] {
+                let raw = [("max_source_resolution", "0s")];
+                let expected = bench.ask_before(&query, before_ms, &raw).await.expect("it answers");
+                assert!(before_ms == 1 || expected.len() == 7, "{query}: {expected:?}");
+                for (resolution, pushdown) in
+                    [("5m", "true"), ("5m", "false"), ("1h", "true"), ("1h", "false")]
+                {
+                    let parameters = [("max_source_resolution", resolution), ("pushdown", pushdown)];
+                    let found = bench.ask_before(&query, before_ms, &parameters).await.expect("it answers");
+                    assert_eq!(found, expected, "{query} at {resolution}, {before_ms} ms before the hour");
+                }
+            }
+        }
     }
 }
 

@@ -1,5 +1,8 @@
 //! Slots: the samples of one series as one value for each stretch of time, in seven columns.
 //!
+//! A slot includes its start, as blocks do, while a window of PromQL includes its end. So a sample exactly on a border stays apart
+//! from the rest of its slot, at its own time, and readers count it with the slot before.
+//!
 //! [`of_samples`] builds them from raw samples and [`of_slots`] from finer slots, both in two independent
 //! passes: `totals` adds up, `thin` keeps what counters need. [`view()`] converts them for queries. All of it
 //! is a pure function of one series; the columns are specified in `docs/formats/downsampled.md`.
@@ -74,6 +77,11 @@ pub(crate) fn slot_end(time_ms: TimestampMs, resolution_ms: i64) -> TimestampMs 
     time_ms - time_ms.phase_ms(resolution_ms) + (resolution_ms - 1)
 }
 
+/// Returns the time of the point that stands for a sample: its own on a border, else the end of its slot.
+fn point_time(time_ms: TimestampMs, resolution_ms: i64) -> TimestampMs {
+    if time_ms.phase_ms(resolution_ms) == 0 { time_ms } else { slot_end(time_ms, resolution_ms) }
+}
+
 /// Builds slots from raw samples.
 pub(crate) fn of_samples(samples: &Samples, resolution_ms: i64) -> SlotColumns {
     let mut slots = SlotColumns::default();
@@ -86,7 +94,7 @@ pub(crate) fn of_samples(samples: &Samples, resolution_ms: i64) -> SlotColumns {
         }
     }
     totals.finish(&mut slots);
-    thin(samples, resolution_ms, &mut slots);
+    thin(samples, samples, resolution_ms, &mut slots);
     slots
 }
 
@@ -109,14 +117,17 @@ pub(crate) fn of_slots(finer: &SlotColumns, resolution_ms: i64) -> SlotColumns {
         }
     }
     totals.finish(&mut slots);
-    thin(&view::thinned(finer), resolution_ms, &mut slots);
+    thin(&view::thinned(finer), &finer.last, resolution_ms, &mut slots);
     slots
 }
 
-fn thin(samples: &Samples, resolution_ms: i64, slots: &mut SlotColumns) {
+/// Thins samples. One on a border stays apart only if `last` has it: slots of earlier releases may have a raised counter there.
+fn thin(samples: &Samples, last: &Samples, resolution_ms: i64, slots: &mut SlotColumns) {
     let mut thinner = SlotThinner::new(resolution_ms);
     for (at, time_ms) in samples.timestamps.iter().enumerate() {
-        thinner.push(*time_ms, samples.value(at), samples.hidden(at), slots);
+        let is_apart = time_ms.phase_ms(resolution_ms) == 0 && last.timestamps.binary_search(time_ms).is_ok();
+        thinner.go_to(if is_apart { *time_ms } else { slot_end(*time_ms, resolution_ms) }, slots);
+        thinner.push(*time_ms, samples.value(at), samples.hidden(at));
     }
     thinner.finish(slots);
 }

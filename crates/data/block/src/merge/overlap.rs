@@ -31,10 +31,15 @@ pub(super) fn fullest_slots(parts: &RowChunks, slot_ms: i64) -> Result<RowChunks
         let counted = columns.iter().filter(|(content, _)| *content == ColumnContent::Count);
         let chunks: Vec<_> = counted.flat_map(|(_, chunks)| chunks.iter().cloned()).collect();
         chunk::read_merged(&chunks, TimestampMs::MIN, TimestampMs::MAX, &mut counts)?;
+        // A sample on a border has a count of its own.
+        let mut by_slot: BTreeMap<BlockRange, f64> = BTreeMap::new();
         for (time_ms, count) in counts.timestamps.iter().zip(&counts.floats) {
-            let best = fullest.entry(BlockRange::window_of(*time_ms, slot_ms)).or_insert((input, *count));
-            if *count > best.1 {
-                *best = (input, *count);
+            *by_slot.entry(BlockRange::window_of(*time_ms, slot_ms)).or_default() += count;
+        }
+        for (slot, count) in by_slot {
+            let best = fullest.entry(slot).or_insert((input, count));
+            if count > best.1 {
+                *best = (input, count);
             }
         }
     }

@@ -87,7 +87,7 @@ fn check_counter(raw: &Samples, slots: &SlotColumns, resolution_ms: i64) {
     let thin = points(&view::thinned(slots));
     assert_eq!(rise(&thin), rise(&raw), "of all: {thin:?} of {raw:?}");
     let ends: std::collections::BTreeSet<i64> =
-        raw.iter().map(|(time_ms, _, _)| slot_end(TimestampMs(*time_ms), resolution_ms).0).collect();
+        raw.iter().map(|(time_ms, _, _)| point_time(TimestampMs(*time_ms), resolution_ms).0).collect();
     for start in &ends {
         for end in ends.iter().filter(|end| *end >= start) {
             // From the last sample of one slot to the last of another.
@@ -105,7 +105,7 @@ fn check_counter(raw: &Samples, slots: &SlotColumns, resolution_ms: i64) {
 fn naive(raw: &Samples, resolution_ms: i64) -> Vec<(i64, [f64; 4])> {
     let mut slots = std::collections::BTreeMap::<i64, Vec<f64>>::new();
     for (time_ms, value) in raw.timestamps.iter().zip(&raw.floats).filter(|(_, value)| !is_stale(**value)) {
-        slots.entry(slot_end(*time_ms, resolution_ms).0).or_default().push(*value);
+        slots.entry(point_time(*time_ms, resolution_ms).0).or_default().push(*value);
     }
     let total = |(end_ms, values): (i64, Vec<f64>)| {
         let min = values.iter().copied().fold(f64::NAN, f64::min);
@@ -123,7 +123,7 @@ fn totals(slots: &SlotColumns) -> Vec<(i64, [f64; 4])> {
 }
 
 fn last_of_slots(raw: &Samples, resolution_ms: i64) -> Vec<(i64, SampleValue)> {
-    let ends = (0..raw.len()).map(|at| (slot_end(raw.timestamps[at], resolution_ms).0, raw.value(at)));
+    let ends = (0..raw.len()).map(|at| (point_time(raw.timestamps[at], resolution_ms).0, raw.value(at)));
     ends.collect::<std::collections::BTreeMap<_, _>>().into_iter().collect()
 }
 
@@ -222,12 +222,12 @@ fn numbers_that_are_none_count_and_hide_no_other() {
     [f64::NAN, 2.0, -1.0, f64::NAN]
         .iter()
         .enumerate()
-        .for_each(|(at, value)| raw.push(TimestampMs(at as i64), *value));
-    raw.push(TimestampMs(10), f64::INFINITY);
-    raw.push(TimestampMs(11), 1.0);
-    raw.push(TimestampMs(20), 1e100);
-    raw.push(TimestampMs(21), 1.0);
-    raw.push(TimestampMs(22), -1e100);
+        .for_each(|(at, value)| raw.push(TimestampMs(at as i64 + 1), *value));
+    raw.push(TimestampMs(11), f64::INFINITY);
+    raw.push(TimestampMs(12), 1.0);
+    raw.push(TimestampMs(21), 1e100);
+    raw.push(TimestampMs(22), 1.0);
+    raw.push(TimestampMs(23), -1e100);
     let slots = of_samples(&raw, FINE_MS);
     assert_eq!((slots.count.floats[0], slots.min.floats[0], slots.max.floats[0]), (4.0, -1.0, 2.0));
     assert!(slots.sum.floats[0].is_nan());
@@ -236,7 +236,7 @@ fn numbers_that_are_none_count_and_hide_no_other() {
 
 #[test]
 fn a_query_gets_what_it_asked_for() {
-    let raw = floats(&[(200, 5), (1, 6), (1, 1), (1, 4), (1, 2), (11, 2), (1, 9)]);
+    let raw = floats(&[(201, 5), (1, 6), (1, 1), (1, 4), (1, 2), (11, 2), (1, 9)]);
     let slots = of_samples(&raw, FINE_MS);
     let bounds = [0, 10, 30].map(TimestampMs);
     let values = slots.values(&bounds);
@@ -260,7 +260,7 @@ fn a_query_gets_what_it_asked_for() {
         assert_eq!((read.as_slice(), samples.hidden.as_slice()), (expected, hidden), "{aggregate:?}");
     };
     check(SlotAggregate::Last, &[(9, 2.0), (19, 9.0)], &[]);
-    let thinned = [(0, 5.0), (3, 10.0), (9, 2.0), (19, 9.0)];
+    let thinned = [(1, 5.0), (4, 10.0), (9, 2.0), (19, 9.0)];
     check(SlotAggregate::Counter, &thinned, &[]);
     check(SlotAggregate::Resets, &thinned, &[0, 0, 1, 0]);
     check(SlotAggregate::Count, &[(9, 5.0), (19, 2.0)], &[4, 1]);
@@ -268,4 +268,28 @@ fn a_query_gets_what_it_asked_for() {
     check(SlotAggregate::Average, &[(9, 18.0), (19, 11.0)], &[4, 1]);
     check(SlotAggregate::Min, &[(9, 1.0), (19, 2.0)], &[]);
     check(SlotAggregate::Max, &[(9, 6.0), (19, 9.0)], &[]);
+}
+
+#[test]
+fn a_sample_on_a_border_stays_apart_unless_finer_slots_have_counted_it() {
+    let mut raw = Samples::default();
+    [(55, 1.0), (60, 2.0), (65, 3.0), (70, 4.0)]
+        .iter()
+        .for_each(|(at, value)| raw.push(TimestampMs(*at), *value));
+    let fine = of_samples(&raw, FINE_MS);
+    let sums = |slots: &SlotColumns| -> Vec<(i64, f64)> {
+        slots.sum.timestamps.iter().map(|time| time.0).zip(slots.sum.floats.clone()).collect()
+    };
+    assert_eq!(sums(&fine), [(59, 1.0), (60, 2.0), (69, 3.0), (70, 4.0)]);
+    assert_eq!(sums(&of_slots(&fine, COARSE_MS)), [(59, 1.0), (60, 2.0), (119, 7.0)]);
+
+    // As releases before 0.4.0 wrote it.
+    let mut earlier = SlotColumns::default();
+    earlier.counter.push(TimestampMs(60), 2.0);
+    for (column, value) in [(&mut earlier.last, 3.0), (&mut earlier.count, 2.0), (&mut earlier.sum, 5.0)] {
+        column.push(TimestampMs(69), value);
+    }
+    let hours = of_slots(&earlier, COARSE_MS);
+    assert_eq!(sums(&hours), [(119, 5.0)]);
+    assert_eq!((&hours.counter.timestamps[..], hours.last.len()), (&[TimestampMs(60)][..], 1));
 }

@@ -27,7 +27,9 @@ struct CounterReset {
 /// The thinning state of one series.
 pub(super) struct SlotThinner {
     resolution_ms: i64,
+    /// The end of this slot and of the one before. A sample that stays apart is a slot of its own here.
     end_ms: TimestampMs,
+    previous_end_ms: TimestampMs,
     is_new: bool,
     /// The last sample; none when it is of the other kind.
     sample: Option<TimedValue>,
@@ -48,6 +50,7 @@ impl SlotThinner {
         Self {
             resolution_ms,
             end_ms: TimestampMs::MIN,
+            previous_end_ms: TimestampMs::MIN,
             is_new: true,
             sample: None,
             before_slot: None,
@@ -59,19 +62,16 @@ impl SlotThinner {
         }
     }
 
-    /// Adds the next sample; `hidden` is the number of invisible resets between it and the previous one.
-    pub(super) fn push(
-        &mut self,
-        time_ms: TimestampMs,
-        value: SampleValue,
-        hidden: u32,
-        slots: &mut SlotColumns,
-    ) {
-        let end_ms = slot_end(time_ms, self.resolution_ms);
+    /// Moves on to the slot with this end, unless it is the present one.
+    pub(super) fn go_to(&mut self, end_ms: TimestampMs, slots: &mut SlotColumns) {
         if end_ms != self.end_ms {
             self.finish(slots);
-            self.end_ms = end_ms;
+            self.previous_end_ms = std::mem::replace(&mut self.end_ms, end_ms);
         }
+    }
+
+    /// Adds the next sample to the slot; `hidden` is the number of invisible resets between it and the previous one.
+    pub(super) fn push(&mut self, time_ms: TimestampMs, value: SampleValue, hidden: u32) {
         if value.is_stale() {
             self.marker = Some(value);
             return;
@@ -84,7 +84,7 @@ impl SlotThinner {
             self.is_new = true;
         }
         // A rate has no slot to start from after an empty one.
-        let previous_slot_ms = end_ms.saturating_sub(2 * self.resolution_ms);
+        let previous_slot_ms = self.end_ms.saturating_sub(2 * self.resolution_ms);
         let follows_gap = self.sample.as_ref().is_some_and(|sample| sample.time_ms <= previous_slot_ms);
         if std::mem::take(&mut self.is_new) || follows_gap {
             self.first = Some(point.clone());
@@ -123,7 +123,7 @@ impl SlotThinner {
             let reset = self.reset.take().map(|reset| [reset.before, reset.after]);
             let points = self.first.take().into_iter().chain(reset.into_iter().flatten()).chain([sample]);
             // A reset at a slot's first sample drops from the last sample of an earlier slot.
-            let before_ms = self.end_ms - self.resolution_ms;
+            let before_ms = self.previous_end_ms;
             self.write(points.filter(|point| point.time_ms > before_ms).collect(), marker.is_none(), slots);
         }
         if let Some(marker) = marker {

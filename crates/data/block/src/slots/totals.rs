@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use model::{FloatHistogram, TimestampMs};
 
-use super::{SlotColumns, slot_end};
+use super::{SlotColumns, point_time};
 
 /// The totals of some floats of a slot.
 #[derive(Clone, Copy, Debug)]
@@ -131,7 +131,7 @@ impl SlotAdder {
     }
 
     fn go_to(&mut self, time_ms: TimestampMs, slots: &mut SlotColumns) {
-        let end_ms = slot_end(time_ms, self.resolution_ms);
+        let end_ms = point_time(time_ms, self.resolution_ms);
         if end_ms != self.end_ms {
             self.finish(slots);
             self.end_ms = end_ms;

@@ -252,7 +252,7 @@ fn each_newest(
         // Within a slot, the state at its start is the newest that is known.
         let was_newest_at_border = |borders: SlotBorders| {
             let border_ms = borders.at_or_before(end.saturating_add(1));
-            (border_ms.saturating_sub(reference.range_ms)..border_ms).contains(&time_ms) && border_ms < end
+            border_ms.saturating_sub(reference.range_ms) < time_ms && time_ms <= border_ms && border_ms < end
         };
         if time_ms > end.saturating_sub(reference.range_ms) || borders.is_some_and(was_newest_at_border) {
             visit(step, newest);

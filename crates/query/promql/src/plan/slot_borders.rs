@@ -12,7 +12,7 @@ const FINE_MS: i64 = DownsampledSpan::FINE_MS;
 /// so that a window reaches the last sample before its step; the previous slot holds the same sample.
 pub(super) const OVERHANG_MS_MAX: i64 = 120_000;
 /// This many points in a row, five minutes apart, are more than two slots of an hour leave around their border.
-const FINE_RUN: usize = 7;
+const FINE_RUN: i64 = 7;
 
 /// Where one series has slots, and how long they are.
 #[derive(Clone, Copy, Debug)]
@@ -24,19 +24,15 @@ impl SlotBorders {
         let mut span = selected?;
         let slot_ms = span.resolution_ms;
         let before = |until_ms: TimestampMs| &times[..times.partition_point(|time_ms| *time_ms < until_ms)];
-        let ends_slot = |time_ms: &TimestampMs| time_ms.phase_ms(FINE_MS) == FINE_MS - 1;
         let last_ms = before(span.until_ms).iter().copied().rfind(ends_slot)?;
         let raw_ms = last_ms.align_down(slot_ms).saturating_add(2 * slot_ms);
         if times.last().is_some_and(|time_ms| *time_ms >= raw_ms) {
             span.until_ms = span.until_ms.min(raw_ms);
         }
-        if slot_ms > FINE_MS {
-            let is_fine = |run: &&[TimestampMs]| {
-                run.windows(2).all(|pair| pair[1].ms_since(pair[0]) == FINE_MS) && ends_slot(&run[0])
-            };
-            if let Some(run) = before(span.longest_until_ms).windows(FINE_RUN).find(is_fine) {
-                span.longest_until_ms = run[1].align_down(slot_ms);
-            }
+        if slot_ms > FINE_MS
+            && let Some(fine_ms) = first_fine_run(before(span.longest_until_ms))
+        {
+            span.longest_until_ms = fine_ms.align_down(slot_ms);
         }
         Some(Self(span))
     }
@@ -57,6 +53,30 @@ impl SlotBorders {
     pub(crate) fn at_or_before(&self, time_ms: TimestampMs) -> TimestampMs {
         self.slot_ms(time_ms).map_or(time_ms, |slot_ms| time_ms.align_down(slot_ms))
     }
+
+    /// Returns where points are divided for a window that begins or ends right before a time: after the border of its slot, since a
+    /// sample on a border counts with the slot before.
+    pub(crate) fn division(&self, time_ms: TimestampMs) -> TimestampMs {
+        self.at_or_before(time_ms).saturating_add(1).min(time_ms)
+    }
+}
+
+fn ends_slot(time_ms: &TimestampMs) -> bool {
+    time_ms.phase_ms(FINE_MS) == FINE_MS - 1
+}
+
+/// Returns the second of the first [`FINE_RUN`] points that end slots of five minutes in a row.
+fn first_fine_run(times: &[TimestampMs]) -> Option<TimestampMs> {
+    let mut previous_ms = TimestampMs::MIN;
+    let mut length = 0;
+    for time_ms in times.iter().copied().filter(ends_slot) {
+        length = if time_ms == previous_ms.saturating_add(FINE_MS) { length + 1 } else { 1 };
+        previous_ms = time_ms;
+        if length == FINE_RUN {
+            return Some(time_ms.saturating_sub((FINE_RUN - 2) * FINE_MS));
+        }
+    }
+    None
 }
 
 /// Returns a range without the little by which it exceeds whole slots, unless the windows would then leave gaps between

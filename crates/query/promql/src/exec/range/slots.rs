@@ -1,7 +1,7 @@
 //! Windows over downsampled data: whole slots.
 //!
 //! Both borders of a window move back to borders of slots, so windows that meet still meet and every slot is in one of
-//! them. A window within one slot becomes the newest whole slot. A function of changes also gets the last point before the
+//! them. A sample on a border is a point of its own, and in the window that ends there. A window within one slot becomes the newest whole slot. A function of changes also gets the last point before the
 //! window: a slot's point is its end, and without that base the change within the first slot would be lost.
 
 use std::ops::Range;
@@ -64,13 +64,17 @@ impl SlotWindows {
         let after_ms = window_end_ms.saturating_add(1);
         let slot_ms = self.borders.slot_ms(after_ms.saturating_sub(self.range_ms))?;
         let end_ms = self.borders.at_or_before(after_ms);
-        let mut start_ms = self.borders.at_or_before(after_ms.saturating_sub(self.trimmed_ms)).min(end_ms);
+        let first_ms = after_ms.saturating_sub(self.trimmed_ms);
+        let mut start_ms = self.borders.at_or_before(first_ms).min(end_ms);
+        let until_ms = self.borders.division(after_ms);
+        let mut from_ms = self.borders.division(first_ms).min(until_ms);
         if start_ms == end_ms && self.slot_use != SlotUse::Total {
-            start_ms =
-                end_ms.saturating_sub(self.borders.slot_ms(end_ms.saturating_sub(1)).unwrap_or(slot_ms));
+            let newest_ms = self.borders.slot_ms(end_ms.saturating_sub(1)).unwrap_or(slot_ms);
+            start_ms = end_ms.saturating_sub(newest_ms);
+            from_ms = until_ms.saturating_sub(newest_ms);
         }
         let position = |border_ms: TimestampMs| times.partition_point(|time_ms| *time_ms < border_ms);
-        let mut seen = position(start_ms)..position(end_ms);
+        let mut seen = position(from_ms)..position(until_ms);
         if self.slot_use == SlotUse::Changes && !seen.is_empty() {
             let is_several = seen.len() > 1;
             if seen.start > 0 && times[seen.start - 1] >= start_ms.saturating_sub(slot_ms) {
