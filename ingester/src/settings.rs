@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{ClusterSettings, ControlCommand, WantedSettings};
+use cluster::{ClusterLevel, ClusterSettings, ControlCommand, WantedSettings};
+use model::TimestampMs;
 use session::ClusterSession;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -59,8 +60,13 @@ pub(crate) async fn report(
                 }
             };
             if let Some(member) = session.membership() {
-                let command =
-                    ControlCommand::WantSettings { node: member.node, epoch: member.epoch, wanted: own };
+                let at_ms = (state.level >= ClusterLevel::LABEL_BORDERS).then(TimestampMs::now);
+                let command = ControlCommand::WantSettings {
+                    node: member.node,
+                    epoch: member.epoch,
+                    wanted: own,
+                    at_ms,
+                };
                 if let Err(error) = session.propose(&command).await {
                     debug!(%error, "cannot report settings; retrying");
                 }

@@ -27,6 +27,8 @@ pub struct ScraperConfig {
     pub global: ScrapeDefaults,
     /// The section `norn`, as the process started with it.
     pub norn: Arc<NornConfig>,
+    /// The availability zone of this process, for its metrics; empty if unknown. Ownership follows the zone of its membership.
+    pub zone: String,
     /// Confines the monitors of tenants.
     pub tenants: FollowedTenants,
     /// Kubernetes API servers used by this process, with the metrics of discovery.
@@ -55,6 +57,7 @@ impl ScraperConfig {
             jobs,
             global,
             norn: Arc::default(),
+            zone: String::new(),
             tenants: None,
             clusters: KubernetesClusters::default(),
             waiting_samples_max: WAITING_SAMPLES_MAX,

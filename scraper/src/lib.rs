@@ -1,6 +1,7 @@
 //! The scraper: discovers targets, scrapes those it owns, and appends their samples.
 //!
-//! Stateless: every live scraper knows all targets, and each target belongs to exactly one of them, by rendezvous hash.
+//! Stateless: every live scraper knows all targets, and each target belongs to exactly one of them, by rendezvous hash
+//! within its zone.
 //!
 //! Life cycle of a target:
 //! 1. `discovery` follows the jobs and discovered targets; `target_list` builds the list of targets, relabelled
@@ -47,6 +48,7 @@ mod target;
 mod target_list;
 mod target_loop;
 mod write_buffer;
+mod zone_counts;
 
 pub use check::{CheckedTarget, check_discovery};
 pub use config_types::ScraperConfig;

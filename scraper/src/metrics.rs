@@ -35,6 +35,11 @@ struct DropLabels {
     reason: &'static str,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct TrafficLabels {
+    target_zone: &'static str,
+}
+
 /// Why scraped samples were dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DropReason {
@@ -78,6 +83,8 @@ pub(crate) struct ScraperMetrics {
     out_of_bounds: Counter,
     over_limit: Counter,
     dropped: Family<DropLabels, Counter>,
+    response_bytes: Family<TrafficLabels, Counter>,
+    pub(crate) zone_aware: Gauge,
     pub(crate) waiting_samples: Gauge,
     pub(crate) fenced: Counter,
     pub(crate) failed_endings: Counter,
@@ -100,6 +107,8 @@ impl ScraperMetrics {
             out_of_bounds: Counter::default(),
             over_limit: Counter::default(),
             dropped: Family::default(),
+            response_bytes: Family::default(),
+            zone_aware: Gauge::default(),
             waiting_samples: Gauge::default(),
             fenced: Counter::default(),
             failed_endings: Counter::default(),
@@ -177,6 +186,16 @@ impl ScraperMetrics {
             "Samples refused by a limit on series",
             self.over_limit.clone(),
         );
+        registry.register(
+            "response_bytes",
+            "Bytes of scrape responses as they were sent, by whether the target is in this scraper's zone",
+            self.response_bytes.clone(),
+        );
+        registry.register(
+            "zone_aware",
+            "Whether targets are scraped from their own zones",
+            self.zone_aware.clone(),
+        );
         registry.register("waiting_samples", "Samples waiting to be appended", self.waiting_samples.clone());
         registry.register(
             "fenced_scrapes",
@@ -214,6 +233,16 @@ impl ScraperMetrics {
             _ => return,
         };
         counter.inc();
+    }
+
+    /// Counts the body of a response, given the zones of this scraper and of the target.
+    pub(crate) fn count_bytes(&self, own_zone: &str, zone: &str, bytes: usize) {
+        let target_zone = match (own_zone, zone) {
+            ("", _) | (_, "") => "unknown",
+            _ if own_zone == zone => "same",
+            _ => "other",
+        };
+        self.response_bytes.get_or_create(&TrafficLabels { target_zone }).inc_by(bytes as u64);
     }
 
     /// Counts duplicate samples in a response.

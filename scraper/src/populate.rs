@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use config::http_url::path_and_query;
 use config::{HistogramRules, HttpUrl, UrlScheme};
-use discovery::{ScrapeConfig, TargetGroup};
+use discovery::{ScrapeConfig, TargetGroup, ZONE_LABEL};
 use model::time::{format_duration_ms, parse_duration_ms};
 use model::{LabelSet, LabelSetBuilder};
 use scrape::{RelabelResult, relabel};
@@ -27,6 +27,13 @@ const UNIX_SOCKET: &str = "__unix_socket__";
 const NATIVE_HISTOGRAMS: &str = "__scrape_native_histograms__";
 const ALWAYS_CLASSIC: &str = "__always_scrape_classic_histograms__";
 const CLASSIC_TO_CUSTOM: &str = "__convert_classic_histograms_to_nhcb__";
+/// The discovered labels that name a target's zone, in the order in which they count.
+const ZONE_SOURCES: [&str; 4] = [
+    ZONE_LABEL,
+    "__meta_kubernetes_endpointslice_endpoint_zone",
+    "__meta_kubernetes_node_label_topology_kubernetes_io_zone",
+    "__meta_ec2_availability_zone",
+];
 
 /// Result for a discovered target.
 #[derive(Clone, Debug)]
@@ -141,11 +148,21 @@ fn populate(job: &ScrapeJob, origin: TargetOrigin) -> Result<PopulatedTarget, St
         origin,
         labels: public,
         url,
+        zone: zone(&all, &discovered).into(),
         interval_ms,
         timeout_ms,
         histograms,
         over_target_limit: None,
     })))
+}
+
+/// Returns the zone that relabelling set, or else the discovered one.
+fn zone<'a>(relabelled: &'a LabelSet, discovered: &'a LabelSet) -> &'a str {
+    let candidates = [relabelled.get(ZONE_LABEL)].into_iter();
+    candidates
+        .chain(ZONE_SOURCES.map(|name| discovered.get(name)))
+        .find(|zone| !zone.is_empty())
+        .unwrap_or("")
 }
 
 /// Parses interval and timeout, which relabelling may have changed.

@@ -4,7 +4,7 @@
 //! without a message. The plan is pure ([`TargetOwnership`]); it is carried out by starting missing loops and ending
 //! superfluous ones.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 
 use crate::endings;
-use crate::ownership::TargetOwnership;
+use crate::ownership::{HAND_OVER_WAIT, TargetOwnership};
 use crate::removed_targets::RemovedTargets;
 use crate::role::ScraperShared;
 use crate::status::{ReportedTargets, StatusBoard, TargetStatus};
@@ -117,7 +117,8 @@ impl LoopReconciler {
         let (before, targets_before) = self.carried_out.take().unwrap_or_default();
         self.scrapes_from = self.scrapes_from.max(Instant::now() + ownership.hand_over_wait(&before));
         let replaced = self.end_superfluous(&ownership, &targets);
-        self.start_missing(&ownership, &targets, replaced);
+        let of_peers = owned_by_live_peers(&targets_before, &before, &ownership);
+        self.start_missing(&ownership, &targets, replaced, &of_peers);
         self.removed.update(&targets_before.targets, &targets.targets, TimestampMs::now());
         if ownership != before {
             // Their former owner may have left before it ended their series.
@@ -126,7 +127,9 @@ impl LoopReconciler {
             }
         }
         self.show(&ownership, &targets);
-        info!(owned = self.running.len(), known = targets.targets.len(), "targets assigned");
+        let by_zone = ownership.uses_zones();
+        self.shared.metrics.zone_aware.set(by_zone.into());
+        info!(owned = self.running.len(), known = targets.targets.len(), by_zone, "targets assigned");
         if ownership.is_member() {
             self.gate.open();
         } else {
@@ -142,8 +145,7 @@ impl LoopReconciler {
         // If the settings of a target change but not its labels, a new loop replaces its loop.
         let stays = |identity: &u64, running: &RunningLoop| {
             let known = known.get(identity);
-            known.is_some_and(|known| known.is_scraped_like(&running.status.target))
-                && ownership.owns(*identity)
+            known.is_some_and(|known| known.is_scraped_like(&running.status.target) && ownership.owns(known))
         };
         let superfluous: Vec<u64> = self
             .running
@@ -156,7 +158,7 @@ impl LoopReconciler {
             let Some(running) = self.running.remove(&identity) else { continue };
             let end = if !known.contains_key(&identity) && ownership.is_member() {
                 LoopEnd::Removed
-            } else if ownership.owns(identity) {
+            } else if known.get(&identity).is_some_and(|known| ownership.owns(known)) {
                 let (sender, receiver) = oneshot::channel();
                 replaced.insert(identity, receiver);
                 LoopEnd::Replaced(sender)
@@ -174,7 +176,9 @@ impl LoopReconciler {
         ownership: &TargetOwnership,
         targets: &TargetList,
         mut replaced: ReplacedLoops,
+        of_peers: &HashSet<u64>,
     ) {
+        let handed_over = self.scrapes_from.max(Instant::now() + HAND_OVER_WAIT);
         for target in ownership.owned(&targets.targets) {
             if let Some(running) = self.running.get(&target.identity) {
                 running.status.set_origin(&target.origin);
@@ -186,7 +190,7 @@ impl LoopReconciler {
             self.loops.spawn(target_loop::run(
                 self.shared.clone(),
                 status.clone(),
-                self.scrapes_from,
+                if of_peers.contains(&target.identity) { handed_over } else { self.scrapes_from },
                 former,
                 ended,
             ));
@@ -196,7 +200,7 @@ impl LoopReconciler {
 
     /// Publishes the owned targets, and a share of the dropped ones, so that each is shown by one scraper.
     fn show(&self, ownership: &TargetOwnership, targets: &TargetList) {
-        let dropped = targets.dropped.iter().filter(|dropped| ownership.owns(dropped.identity));
+        let dropped = targets.dropped.iter().filter(|dropped| ownership.owns_in(dropped.identity, ""));
         let active = self.running.iter().map(|(identity, running)| (*identity, running.status.clone()));
         self.board.show(ReportedTargets { active: active.collect(), dropped: dropped.cloned().collect() });
         let mut owned: HashMap<&str, usize> = HashMap::new();
@@ -209,4 +213,19 @@ impl LoopReconciler {
             self.shared.metrics.set_targets(&job.job_name, *discovered, owned);
         }
     }
+}
+
+/// Returns the targets of the former plan whose owners still run, and so may still scrape them.
+fn owned_by_live_peers(
+    targets: &TargetList,
+    before: &TargetOwnership,
+    now: &TargetOwnership,
+) -> HashSet<u64> {
+    let mut identities = HashSet::new();
+    for target in &targets.targets {
+        if before.owner(target.identity, &target.zone).is_some_and(|owner| now.is_live_peer(owner)) {
+            identities.insert(target.identity);
+        }
+    }
+    identities
 }

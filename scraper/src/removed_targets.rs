@@ -52,6 +52,6 @@ impl RemovedTargets {
         now: &TargetOwnership,
     ) -> impl Iterator<Item = &Arc<ScrapeTarget>> {
         let targets = self.0.values().map(|removed| &removed.target);
-        targets.filter(|target| now.owns(target.identity) && !before.owns(target.identity))
+        targets.filter(|target| now.owns(target) && !before.owns(target))
     }
 }

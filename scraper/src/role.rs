@@ -24,12 +24,14 @@ use crate::series_room::SeriesRoom;
 use crate::status::StatusBoard;
 use crate::target_list::TargetList;
 use crate::write_buffer::WriteBuffer;
-use crate::{ScraperConfig, ScraperError};
+use crate::{ScraperConfig, ScraperError, zone_counts};
 
 /// Shared by the loops of all targets.
 pub(crate) struct ScraperShared {
     pub(crate) context: ServiceContext,
     pub(crate) session: Arc<ClusterSession>,
+    /// See [`ScraperConfig::zone`].
+    pub(crate) zone: String,
     pub(crate) buffer: Arc<WriteBuffer>,
     /// Remote write to other systems.
     pub(crate) remotes: Arc<RemoteReceivers>,
@@ -92,6 +94,7 @@ impl Scraper {
         let shared = Arc::new(ScraperShared {
             context: context.clone(),
             session,
+            zone: config.zone,
             buffer,
             remotes: config.remotes,
             metrics,
@@ -151,6 +154,12 @@ impl Scraper {
         let discoveries = DiscoverySet::new(self.clusters.clone());
         let list = follow::run(discoveries, jobs, others, self.targets.clone(), self.context.shutdown());
         self.context.spawn("discovery", list);
+        let counting = zone_counts::report(self.shared.session.clone(), self.targets.subscribe());
+        let shutdown = self.context.shutdown();
+        self.context.spawn("counts of targets", async move {
+            shutdown.run_until_cancelled(counting).await;
+            Ok::<(), ScraperError>(())
+        });
         let reconciler = LoopReconciler::new(
             self.shared.clone(),
             self.board.clone(),

@@ -44,6 +44,8 @@ pub(crate) struct ScrapeTarget {
     pub(crate) labels: LabelSet,
     /// URL of the metrics.
     pub(crate) url: HttpUrl,
+    /// Availability zone; empty if unknown.
+    pub(crate) zone: Box<str>,
     /// Time between two scrapes.
     pub(crate) interval_ms: u64,
     /// Timeout of a scrape.
@@ -68,6 +70,7 @@ impl ScrapeTarget {
     pub(crate) fn is_scraped_like(&self, other: &Self) -> bool {
         self.job == other.job
             && (self.interval_ms, self.timeout_ms) == (other.interval_ms, other.timeout_ms)
+            && self.zone == other.zone
             && self.histograms == other.histograms
             && self.over_target_limit == other.over_target_limit
     }

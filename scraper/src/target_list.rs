@@ -212,6 +212,23 @@ scrape_configs:
     }
 
     #[test]
+    fn the_zone_comes_from_relabeling_or_else_from_discovery() {
+        let text = r#"
+scrape_configs:
+  - job_name: a
+    static_configs:
+      - targets: ["a:1"]
+      - {targets: ["b:1"], labels: {__meta_ec2_availability_zone: x}}
+      - {targets: ["c:1"], labels: {__meta_ec2_availability_zone: x, rack: y}}
+    relabel_configs:
+      - {source_labels: [rack], regex: (.+), target_label: __zone__}
+      - {regex: __meta_.*, action: labeldrop}
+"#;
+        let zones: Vec<String> = list(text).targets.iter().map(|target| target.zone.to_string()).collect();
+        assert_eq!(zones, ["", "x", "y"]);
+    }
+
+    #[test]
     fn what_makes_no_target_is_left_out() {
         let list = list(
             r#"

@@ -136,7 +136,7 @@ impl TargetLoop {
         if !ownership.is_member() {
             self.shared.metrics.fenced.inc();
         }
-        ownership.owns(target.identity)
+        ownership.owns(target)
     }
 
     fn observe_interval(&mut self, target: &ScrapeTarget, started: Instant) {
@@ -153,6 +153,9 @@ impl TargetLoop {
         time_ms: TimestampMs,
         started: Instant,
     ) {
+        if let Ok(response) = &answer {
+            self.shared.metrics.count_bytes(&self.shared.zone, &target.zone, response.body.len());
+        }
         let (mut collected, counts, result) = self.collect(answer, target.clone(), time_ms).await;
         let duration_seconds = started.elapsed().as_secs_f64();
         self.shared.metrics.count_repeated(counts.repeated);

@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::TimestampMs;
+use scraper::ScraperConfig;
+use session::WriterConfig;
 
 use crate::support::target::{HttpTarget, TargetPage};
-use crate::support::{AppendedSample, RunningScraper, ScraperCluster};
+use crate::support::{AppendedSample, RunningScraper, ScraperCluster, jobs};
 
 /// Ports are random, and so are the owners: with this many, each of two scrapers almost certainly has some.
 const TARGETS: usize = 32;
@@ -101,4 +103,44 @@ async fn without_a_lease_nothing_is_scraped() {
     }
     assert_eq!(urls(&cluster, &running).await, BTreeSet::new());
     running.context.stop(std::time::Duration::from_secs(60)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn targets_are_scraped_from_their_zone_and_from_others_once_it_has_no_scraper() {
+    let cluster = ScraperCluster::start();
+    let (all, _) = targets().await;
+    let zones = ["a", "b", "c"];
+    let mut groups = Vec::new();
+    for (target, zone) in all.iter().zip(zones.iter().cycle()) {
+        groups
+            .push(format!("{{targets: ['{}'], labels: {{__zone__: {zone}, zone: {zone}}}}}", target.address));
+    }
+    let text = format!(
+        "scrape_configs: [{{job_name: node, scrape_interval: 1s, static_configs: [{}]}}]",
+        groups.join(", ")
+    );
+    let mut scrapers = Vec::new();
+    for zone in zones {
+        let config = ScraperConfig { zone: zone.to_owned(), ..ScraperConfig::new(jobs(&text)) };
+        scrapers.push(cluster.scraper_with(zone, config, WriterConfig::default()).await);
+    }
+    let mut at_home = BTreeSet::new();
+    while at_home.len() < TARGETS {
+        let record = cluster.find(|record| record.series.starts_with("up{")).await;
+        let zone = zones[scrapers.iter().position(|one| one.node == record.node).expect("one of them")];
+        if record.series.contains(&format!("zone=\"{zone}\"")) {
+            at_home.insert(record.series);
+        }
+    }
+    for (running, count) in scrapers.iter().zip([11, 11, 10]) {
+        assert_eq!(urls(&cluster, running).await.len(), count);
+    }
+
+    let dead = scrapers.pop().expect("there are three");
+    cluster.expire(dead.node);
+    drop(dead.scraper);
+    let (owners, _) = owners_settle(&cluster, &scrapers.iter().map(|one| one.node).collect()).await;
+    for (series, node) in owners.iter().filter(|(series, _)| series.contains("zone=\"a\"")) {
+        assert_eq!(*node, scrapers[0].node, "{series}");
+    }
 }

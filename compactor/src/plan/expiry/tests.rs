@@ -231,7 +231,8 @@ fn rules_are_set_at_their_level_and_again_for_new_external_labels() {
     assert_eq!(change(&bench, &configured), None);
     let settings = std::sync::Arc::make_mut(bench.state.settings.as_mut().expect("it is founded"));
     settings.external_labels.insert("site".into(), "b".into());
-    settings.earlier_labels = Some(EarlierLabels { founding: BTreeMap::new(), former: Vec::new() });
+    settings.earlier_labels =
+        Some(EarlierLabels { founding: BTreeMap::new(), former: Vec::new(), borders: Vec::new() });
     let command = change(&bench, &configured).expect("selectors may match other series now");
     bench.apply(command);
     let set = bench.state.catalogue.selector_retention().expect("they are set");

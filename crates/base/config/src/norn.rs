@@ -60,6 +60,7 @@ section! {
     NodeKeys {
         name: SpannedText,
         zone: SpannedText,
+        zone_aware_scraping: bool,
         grpc_listen_address: SpannedText,
         http_listen_address: SpannedText,
         otlp_listen_address: SpannedText,
@@ -171,6 +172,8 @@ pub struct NodeConfig {
     pub name: Option<String>,
     /// The availability zone.
     pub zone: Option<String>,
+    /// Whether scrapers share targets without regard to zones.
+    pub ignores_target_zones: bool,
     /// Where gRPC is served, `host:port`; an empty host means all addresses.
     pub grpc_listen_address: Option<String>,
     /// Where HTTP is served, `host:port`; an empty host means all addresses.
@@ -303,6 +306,7 @@ fn node(raw: NodeKeys, place: &KeyPath, faults: &mut ConfigFaults) -> NodeConfig
     NodeConfig {
         name: text(raw.name),
         zone: text(raw.zone),
+        ignores_target_zones: raw.zone_aware_scraping == Some(false),
         grpc_listen_address,
         http_listen_address,
         otlp_listen_address,

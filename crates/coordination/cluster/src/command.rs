@@ -19,6 +19,7 @@ use crate::limits::SeriesLimits;
 use crate::member::MemberRole;
 use crate::placement::GroupName;
 use crate::pushed::PushedChange;
+use crate::scrape_zones::TargetCounts;
 use crate::settings::WantedSettings;
 use crate::shard_map::ShardMap;
 use crate::state::{ClusterSettings, ControlState, StateError};
@@ -316,6 +317,9 @@ pub enum ControlCommand {
         epoch: Epoch,
         /// What its file says.
         wanted: WantedSettings,
+        /// Wall clock of the proposer, for the borders of new labels. Level 5.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        at_ms: Option<TimestampMs>,
     },
     /// Sets the limits on the number of series.
     SetSeriesLimits {
@@ -330,6 +334,11 @@ pub enum ControlCommand {
         epoch: Epoch,
         /// `true` if no series can be added.
         full: bool,
+    },
+    /// Reports, as a scraper, how many targets each zone has. Level 5.
+    ReportTargets {
+        /// The targets that it has discovered.
+        counts: TargetCounts,
     },
     /// Requires the cluster key on all calls between members, since each member sends it. Level 1.
     RequireKey {

@@ -94,6 +94,10 @@ impl ClusterLevel {
     pub const STRICT_APPENDS: Self = Self(5);
     /// Since this level ingesters tell writers when series had their last samples.
     pub const SAMPLE_TIMES: Self = Self(5);
+    /// Since this level targets are scraped from their own zone, and the state has their numbers.
+    pub const SCRAPE_ZONES: Self = Self(5);
+    /// Since this level writers leave a new external label out of series only from a sample time on.
+    pub const LABEL_BORDERS: Self = Self(5);
     /// Since this level calls without the cluster key can be refused.
     pub const CLUSTER_KEY: Self = Self(1);
     /// Highest level that this binary reads.

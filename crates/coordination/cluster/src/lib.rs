@@ -15,7 +15,7 @@
 //! 7. The [`level`] only grows, and the log has no entry of a higher level.
 //!
 //! Read in this order: [`command`], [`level`], [`member`], [`placement`], [`shard_map`], [`split`], [`catalogue`], [`job`], [`delete`],
-//! [`retention`], [`selector_retention`], [`history`], [`import`], [`lease`], [`pushed`], [`ha_pair`], [`limits`], [`settings`], [`state`], then the pure planners [`planner`], [`growth`] and [`rendezvous`].
+//! [`retention`], [`selector_retention`], [`history`], [`import`], [`lease`], [`pushed`], [`ha_pair`], [`limits`], [`scrape_zones`], [`settings`], [`state`], then the pure planners [`planner`], [`growth`] and [`rendezvous`].
 
 pub mod catalogue;
 pub mod command;
@@ -36,6 +36,7 @@ pub mod pushed;
 pub mod recovery;
 pub mod rendezvous;
 pub mod retention;
+pub mod scrape_zones;
 pub mod selector_retention;
 pub mod settings;
 pub mod shard_map;
@@ -62,8 +63,9 @@ pub use placement::{GroupName, GroupPlacement};
 pub use pushed::{GroupPush, PushedChange, PushedGroups};
 pub use recovery::{RecoveryOrigin, ShardSeed, ShippedLogEnd};
 pub use retention::{ClusterRetention, RetentionRules};
+pub use scrape_zones::TargetCounts;
 pub use selector_retention::{ExpiryOrder, ExpiryProgress, RuleSamples, SelectorRetention, SelectorRule};
-pub use settings::{EarlierLabels, WantedSettings};
+pub use settings::{EarlierLabels, LabelBorder, WantedSettings};
 pub use shard_map::ShardMap;
 pub use split::{ShardRouter, SplitOrigin};
 pub use state::{ClusterSettings, ControlState, StateError, SurveyedBlock};

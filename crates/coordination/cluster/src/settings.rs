@@ -2,11 +2,14 @@
 //!
 //! Each ingester reports what its file says. The settings change when all live ingesters ask for the same, and these are more
 //! than half of all ingesters. Two such sets always overlap, so restarts and elections alone never change them back.
+//!
+//! Queries use new external labels at once. Writers leave one out of series only from a [`LabelBorder`] on, so that all values
+//! for one timestamp meet in one series, whenever they arrive.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::{Epoch, NodeId};
+use model::{Epoch, NodeId, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -20,6 +23,8 @@ pub const FORMER_LABELS_MAX: usize = 64;
 pub const OUT_OF_ORDER_PART: i64 = 4;
 /// How late a sample may be unless the user says otherwise: a sender may be away for a day.
 pub const LATE_WINDOW_MS: i64 = 24 * 3_600_000;
+/// How far ahead of a change its [`LabelBorder`] lies, or a quarter of a window if that is less. By then every writer knows it.
+const BORDER_DELAY_MS: i64 = 300_000;
 
 /// The changeable settings, as one ingester's file has them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +44,18 @@ pub struct EarlierLabels {
     pub founding: BTreeMap<String, String>,
     /// Names and values that it no longer has, the oldest first. On a series they still mean this cluster.
     pub former: Vec<(String, String)>,
+    /// For the present and former labels that were added from level 5 on, in the order of their changes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub borders: Vec<LabelBorder>,
+}
+
+/// The sample time from which writers leave a label of the cluster out of series.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LabelBorder {
+    /// The label's name and value.
+    pub label: (String, String),
+    /// Earlier samples keep the label.
+    pub from_ms: TimestampMs,
 }
 
 impl ClusterSettings {
@@ -51,6 +68,11 @@ impl ClusterSettings {
     /// Returns [`EarlierLabels::former`].
     pub fn former_labels(&self) -> &[(String, String)] {
         self.earlier_labels.as_ref().map_or(&[], |earlier| &earlier.former)
+    }
+
+    /// Returns [`EarlierLabels::borders`].
+    pub fn label_borders(&self) -> &[LabelBorder] {
+        self.earlier_labels.as_ref().map_or(&[], |earlier| &earlier.borders)
     }
 
     /// Returns [`crate::DeleteOrder::labels`] for a delete that is requested now.
@@ -70,20 +92,51 @@ impl ClusterSettings {
         self.given_window_ms().unwrap_or(LATE_WINDOW_MS)
     }
 
-    /// Returns the settings after a change.
-    fn changed_to(&self, wanted: &WantedSettings) -> Self {
+    fn has_label(&self, label: &(String, String)) -> bool {
+        self.external_labels.get(&label.0) == Some(&label.1) || self.former_labels().contains(label)
+    }
+
+    /// Returns what is remembered after the labels have changed to these at a time, which is `None` before level 5.
+    fn earlier_labels_after(
+        &self,
+        labels: &BTreeMap<String, String>,
+        at_ms: Option<TimestampMs>,
+    ) -> EarlierLabels {
+        let mut borders = self.label_borders().to_vec();
+        let mut former = self.former_labels().to_vec();
+        former.extend(self.external_labels.clone());
+        former.retain(|(name, value)| !value.is_empty() && labels.get(name) != Some(value));
+        if let Some(at_ms) = at_ms {
+            // No series has lost a label that goes before its border, so a corrected typo leaves no trace.
+            former.retain(|label| {
+                !borders.iter().any(|border| border.label == *label && at_ms < border.from_ms)
+            });
+            let from_ms =
+                at_ms.saturating_add(BORDER_DELAY_MS.min(self.block_duration_ms / OUT_OF_ORDER_PART));
+            for label in labels.clone() {
+                if !label.1.is_empty() && !self.has_label(&label) {
+                    borders.push(LabelBorder { label, from_ms });
+                }
+            }
+        }
+        former.drain(..former.len().saturating_sub(FORMER_LABELS_MAX));
+        EarlierLabels { founding: self.founding_labels().clone(), former, borders }
+    }
+
+    /// Returns the settings after a change at a time.
+    fn changed_to(&self, wanted: &WantedSettings, at_ms: Option<TimestampMs>) -> Self {
         let mut next = self.clone();
         if wanted.external_labels != self.external_labels {
-            let mut former = self.former_labels().to_vec();
-            former.extend(self.external_labels.clone());
-            former
-                .retain(|(name, value)| !value.is_empty() && wanted.external_labels.get(name) != Some(value));
-            former.drain(..former.len().saturating_sub(FORMER_LABELS_MAX));
-            next.earlier_labels = Some(EarlierLabels { founding: self.founding_labels().clone(), former });
+            next.earlier_labels = Some(self.earlier_labels_after(&wanted.external_labels, at_ms));
             next.external_labels = wanted.external_labels.clone();
         }
-        if let Some(earlier) = next.earlier_labels.as_mut().filter(|_| wanted.forgets_former_labels) {
-            earlier.former.clear();
+        if let Some(EarlierLabels { former, borders, .. }) = &mut next.earlier_labels {
+            if wanted.forgets_former_labels {
+                former.clear();
+            }
+            borders.retain(|LabelBorder { label, .. }| {
+                wanted.external_labels.get(&label.0) == Some(&label.1) || former.contains(label)
+            });
         }
         if wanted.out_of_order_window_ms != self.given_window_ms() {
             next.out_of_order_is_set = wanted.out_of_order_window_ms.is_some();
@@ -108,6 +161,7 @@ impl ControlState {
         node: NodeId,
         epoch: Epoch,
         wanted: WantedSettings,
+        at_ms: Option<TimestampMs>,
     ) -> Result<ControlResponse, StateError> {
         self.check_membership(node, epoch)?;
         if self.live(MemberRole::Ingester).all(|member| member.node != node) {
@@ -121,14 +175,14 @@ impl ControlState {
             self.wanted_settings.remove(&node);
         }
         if let (Some(agreed), Some(settings)) = (self.agreed_settings(), &self.settings) {
-            self.settings = Some(Arc::new(settings.changed_to(agreed)));
+            self.settings = Some(Arc::new(settings.changed_to(agreed, at_ms)));
             self.wanted_settings.clear();
         }
         Ok(ControlResponse::Done)
     }
 
     fn is_change(&self, wanted: &WantedSettings) -> bool {
-        self.settings.as_deref().is_some_and(|settings| settings.changed_to(wanted) != *settings)
+        self.settings.as_deref().is_some_and(|settings| settings.changed_to(wanted, None) != *settings)
     }
 
     fn agreed_settings(&self) -> Option<&WantedSettings> {

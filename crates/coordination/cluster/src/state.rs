@@ -18,6 +18,7 @@ use crate::member::{ClusterMember, MemberRole};
 use crate::placement::{GroupName, GroupPlacement};
 use crate::pushed::{PushedChange, PushedGroups};
 use crate::retention::ClusterRetention;
+use crate::scrape_zones::{TargetCounts, ZONES_MAX};
 use crate::settings::{EarlierLabels, WantedSettings};
 use crate::shard_map::ShardMap;
 
@@ -144,6 +145,9 @@ pub struct ControlState {
     /// Limits on the number of series.
     #[serde(default, skip_serializing_if = "has_no_limits")]
     pub series_limits: Arc<SeriesLimits>,
+    /// The numbers of scrape targets by zone. Level 5.
+    #[serde(default, skip_serializing_if = "TargetCounts::is_empty")]
+    pub target_counts: TargetCounts,
     next_node: u64,
     last_epoch: u64,
 }
@@ -266,6 +270,14 @@ impl ControlState {
 
     fn change_pushed(&mut self, change: PushedChange) -> Result<ControlResponse, StateError> {
         Arc::make_mut(&mut self.pushed).apply(change).map(|()| ControlResponse::Done)
+    }
+
+    fn report_targets(&mut self, counts: TargetCounts) -> Result<ControlResponse, StateError> {
+        if counts.by_zone.len() > ZONES_MAX {
+            return Err(StateError::Limit(format!("targets are counted in at most {ZONES_MAX} zones")));
+        }
+        self.target_counts = counts;
+        Ok(ControlResponse::Done)
     }
 
     /// Ends the leases and jobs of a membership, and its say in the settings.

@@ -69,6 +69,11 @@ impl SeriesHandle {
         )
     }
 
+    /// Returns whether the series had a label before it got its form.
+    pub(crate) fn was_sent_with(&self, (name, value): &(String, String)) -> bool {
+        self.0.labels.decode().is_ok_and(|labels| labels.get(name) == value)
+    }
+
     /// Returns the handle of this series in a form; `None` if it is this one. Reads the labels once for each form.
     pub(crate) fn in_form(&self, form: &StoredForm) -> Option<Self> {
         if self.0.unaltered_by.load(Ordering::Relaxed) == form.id {

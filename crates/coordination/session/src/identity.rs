@@ -1,18 +1,37 @@
 //! The cluster's labels as writers and readers of series need them, from the control state.
 //!
-//! What the canonical form of a series is, says [`ExternalLabels::canonical`].
+//! [`ExternalLabels::canonical`] says what the canonical form of a series is. A sample is stored in the form of its own time, which still has
+//! the labels whose [`LabelBorder`] is later.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
-use cluster::{ClusterLevel, ControlState, DeleteOrder, InvalidDelete};
-use model::LabelSet;
+use cluster::{ClusterLevel, ControlState, DeleteOrder, InvalidDelete, LabelBorder};
+use model::{LabelSet, TimestampMs};
 use selection::{ExternalLabels, SeriesDelete};
+
+use crate::handle::HandleSample;
+use crate::parts::AppendData;
 
 /// Returns the external labels of a cluster, with the former ones; none before it was founded.
 pub fn external_labels(state: &ControlState) -> ExternalLabels {
     let Some(settings) = &state.settings else { return ExternalLabels::default() };
     ExternalLabels::new(&settings.external_labels).with_former(settings.former_labels().iter().cloned())
+}
+
+/// Returns the labels that writers leave out of the samples of a time. While a cluster may have members that count two forms of a
+/// series twice, there are none.
+pub fn omitted_labels(state: &ControlState, time_ms: TimestampMs) -> ExternalLabels {
+    let settings = state.settings.as_ref().filter(|_| state.level >= ClusterLevel::CANONICAL_SERIES);
+    let Some(settings) = settings else { return ExternalLabels::default() };
+    let mut labels = settings.external_labels.clone();
+    let mut former = settings.former_labels().to_vec();
+    for LabelBorder { label, .. } in settings.label_borders().iter().filter(|border| time_ms < border.from_ms)
+    {
+        labels.retain(|name, value| (name, &*value) != (&label.0, &label.1));
+        former.retain(|other| other != label);
+    }
+    ExternalLabels::new(&labels).with_former(former)
 }
 
 /// Returns the labels that the selectors of a delete refer to; `None` for those that the cluster was founded with.
@@ -40,15 +59,6 @@ pub(crate) struct StoredForm {
 }
 
 impl StoredForm {
-    /// Returns the form for a cluster. While it may have members that count two forms of a series twice, that is the form
-    /// as sent.
-    pub(crate) fn of(state: &ControlState) -> Self {
-        if state.level < ClusterLevel::CANONICAL_SERIES {
-            return Self::default();
-        }
-        Self::without(external_labels(state))
-    }
-
     pub(crate) fn without(external: ExternalLabels) -> Self {
         if external.is_empty() {
             return Self::default();
@@ -64,5 +74,99 @@ impl StoredForm {
             Some(omitted) => omitted.canonical(&labels),
             None => labels,
         }
+    }
+}
+
+/// The forms of the samples from some time on.
+pub(crate) struct StoredForms<'a> {
+    state: &'a ControlState,
+    /// The form of that time.
+    pub(crate) first: StoredForm,
+    /// The later borders in order, each with the form that begins there.
+    later: Vec<(TimestampMs, StoredForm)>,
+}
+
+impl<'a> StoredForms<'a> {
+    /// `oldest_ms` is called only if the form depends on the time.
+    pub(crate) fn new(state: &'a ControlState, oldest_ms: impl FnOnce() -> Option<TimestampMs>) -> Self {
+        let mut times: Vec<TimestampMs> = borders(state).iter().map(|border| border.from_ms).collect();
+        let oldest_ms = if times.is_empty() { None } else { oldest_ms() }.unwrap_or(TimestampMs::MAX);
+        times.retain(|from_ms| oldest_ms < *from_ms);
+        times.sort_unstable();
+        times.dedup();
+        let form = |time_ms| StoredForm::without(omitted_labels(state, time_ms));
+        let later = times.into_iter().map(|from_ms| (from_ms, form(from_ms))).collect();
+        Self { state, first: form(oldest_ms), later }
+    }
+
+    /// Gives each sample and exemplar the form of its time. Their handles must have no later form.
+    pub(crate) fn apply(&self, data: &mut AppendData) {
+        for sample in &mut data.samples {
+            if let Some(altered) = sample.series.in_form(self.at(sample.time_ms)) {
+                sample.series = altered;
+            }
+            self.start_delta_at_border(sample);
+        }
+        for exemplar in &mut data.exemplars {
+            if let Some(altered) = exemplar.series.in_form(self.at(exemplar.exemplar.time_ms)) {
+                exemplar.series = altered;
+            }
+        }
+    }
+
+    fn at(&self, time_ms: TimestampMs) -> &StoredForm {
+        self.later.iter().rfind(|(from_ms, _)| *from_ms <= time_ms).map_or(&self.first, |(_, form)| form)
+    }
+
+    /// A total starts again in a new form, with a zero after its first delta's start. That must not lie among the samples of the old form.
+    fn start_delta_at_border(&self, sample: &mut HandleSample) {
+        let Some(wide) = sample.wide.as_mut().filter(|wide| wide.is_delta) else { return };
+        for LabelBorder { label, from_ms } in borders(self.state) {
+            if wide.start_ms < *from_ms && *from_ms <= sample.time_ms && sample.series.was_sent_with(label) {
+                wide.start_ms = from_ms.saturating_sub(1);
+            }
+        }
+    }
+}
+
+fn borders(state: &ControlState) -> &[LabelBorder] {
+    state.settings.as_ref().map_or(&[], |settings| settings.label_borders())
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster::{ClusterSettings, EarlierLabels};
+
+    use super::*;
+    use crate::handle::{SeriesHandle, WideValue};
+
+    #[test]
+    fn a_sample_has_the_form_of_its_time_and_a_delta_starts_in_it() {
+        let label = ("cluster".to_owned(), "eu".to_owned());
+        let borders = vec![LabelBorder { label: label.clone(), from_ms: TimestampMs(100) }];
+        let settings = ClusterSettings {
+            external_labels: [label].into(),
+            earlier_labels: Some(EarlierLabels { founding: [].into(), former: Vec::new(), borders }),
+            ..ClusterSettings::default()
+        };
+        let mut state = ControlState::default();
+        state.level = ClusterLevel::LABEL_BORDERS;
+        state.settings = Some(Arc::new(settings));
+        let mut data = AppendData::default();
+        for value in ["eu", "us"] {
+            let series = SeriesHandle::new(LabelSet::from_pairs([("__name__", "m"), ("cluster", value)]));
+            for time_ms in [99, 100] {
+                let wide = WideValue { start_ms: TimestampMs(90), histogram: None, is_delta: true };
+                let float = HandleSample::float(series.clone(), TimestampMs(time_ms), 1.0);
+                data.samples.push(HandleSample { wide: Some(Box::new(wide)), ..float });
+            }
+        }
+        StoredForms::new(&state, || Some(TimestampMs(99))).apply(&mut data);
+        let mut stored = Vec::new();
+        for HandleSample { series, wide, .. } in &data.samples {
+            stored.push(format!("{} from {}", series.labels(), wide.as_ref().expect("a delta").start_ms.0));
+        }
+        let other = r#"m{cluster="us"} from 90"#;
+        assert_eq!(stored, [r#"m{cluster="eu"} from 90"#, "m from 99", other, other]);
     }
 }

@@ -51,7 +51,7 @@ pub use causes::{AlarmCheck, AlarmMetrics, bounded_causes};
 pub use control_client::ControlClient;
 pub use error::SessionError;
 pub use handle::{HandleExemplar, HandleSample, SeriesHandle, WideValue};
-pub use identity::{compile_delete, external_labels, labels_of_delete};
+pub use identity::{compile_delete, external_labels, labels_of_delete, omitted_labels};
 pub use leaders::{GroupLeaders, LeaderAnswer, LeaderError};
 pub use leases::HeldLease;
 pub use loss_log::LossLog;

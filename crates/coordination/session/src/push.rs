@@ -5,12 +5,13 @@
 
 use std::sync::Arc;
 
+use cluster::ControlState;
 use model::{FloatHistogram, TimestampMs};
 use parking_lot::Mutex;
 use storage::{AppendOutcome, SeriesWrite, WriteRequest};
 
 use crate::handle::{HandleExemplar, HandleSample, SeriesHandle, SeriesPlace, WideValue};
-use crate::identity::StoredForm;
+use crate::identity::{StoredForm, StoredForms};
 use crate::known::{KnownPlace, KnownSeries, LabelsFingerprint, fingerprint};
 use crate::parts::AppendData;
 
@@ -39,9 +40,22 @@ pub(crate) struct PushedSeries {
 }
 
 impl PushedSeriesPlaces {
+    /// Like [`Self::resolve`], with each sample in the form of its time.
+    pub(crate) fn resolve_by_time(
+        &self,
+        request: WriteRequest,
+        state: &ControlState,
+        outcome: &mut AppendOutcome,
+    ) -> (AppendData, Vec<PushedSeries>) {
+        let forms = StoredForms::new(state, || request.series.iter().filter_map(oldest_ms).min());
+        let (mut data, pushed) = self.resolve(request, &forms.first, state.recoveries(), outcome);
+        forms.apply(&mut data);
+        (data, pushed)
+    }
+
     /// Resolves pushed series to handles; counts those whose labels cannot be stored. Also returns the others, for
     /// [`Self::learn`].
-    pub(crate) fn resolve(
+    fn resolve(
         &self,
         request: WriteRequest,
         form: &StoredForm,
@@ -108,6 +122,12 @@ impl PushedSeriesPlaces {
         let mut known = self.known.lock();
         learned.for_each(|pushed| known.learn(pushed.fingerprint, &pushed.handle));
     }
+}
+
+fn oldest_ms(series: &SeriesWrite) -> Option<TimestampMs> {
+    let floats = series.samples.iter().map(|(time_ms, _)| *time_ms);
+    let histograms = series.histograms.iter().map(|(time_ms, _)| *time_ms);
+    floats.chain(histograms).chain(series.exemplars.iter().map(|exemplar| exemplar.time_ms)).min()
 }
 
 /// Appends the samples of one series.

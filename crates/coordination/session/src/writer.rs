@@ -26,7 +26,7 @@ use tracing::{Instrument as _, field, info_span};
 use crate::append_stream::{AppendStream, BUNDLED_BYTES_MAX};
 use crate::budget::WriterBudget;
 use crate::handle::{HandleExemplar, HandleSample, SeriesHandle};
-use crate::identity::StoredForm;
+use crate::identity::StoredForms;
 use crate::leaders::{GroupLeaders, LeaderAnswer, LeaderError};
 use crate::membership::ClusterSession;
 use crate::moved::moved_series;
@@ -147,15 +147,12 @@ impl ShardWriter {
         }
     }
 
-    /// Gives the series of data their canonical form. Callers that keep handles call this before [`divide`].
+    /// Gives the series of data the form in which they are stored. Callers that keep handles call this before [`divide`].
     pub fn canonicalize(&self, data: &mut AppendData) {
-        let form = StoredForm::of(&self.session.state());
-        let of_samples = data.samples.iter_mut().map(|sample| &mut sample.series);
-        for series in of_samples.chain(data.exemplars.iter_mut().map(|exemplar| &mut exemplar.series)) {
-            if let Some(altered) = series.in_form(&form) {
-                *series = altered;
-            }
-        }
+        let state = self.session.state();
+        let times = data.samples.iter().map(|sample| sample.time_ms);
+        let times = times.chain(data.exemplars.iter().map(|of| of.exemplar.time_ms));
+        StoredForms::new(&state, || times.min()).apply(data);
     }
 
     /// Appends to all shards that own something of the data.
@@ -454,8 +451,7 @@ impl ShardWriter {
 impl Appender for ShardWriter {
     async fn append(&self, request: WriteRequest) -> Result<AppendOutcome, StorageError> {
         let mut outcome = AppendOutcome::default();
-        let form = StoredForm::of(&self.session.state());
-        let (data, pushed) = self.pushes.resolve(request, &form, self.recoveries(), &mut outcome);
+        let (data, pushed) = self.pushes.resolve_by_time(request, &self.session.state(), &mut outcome);
         let appended = self.append_everywhere(data).await;
         // Even a failed append may have stored some series and returned their locations.
         self.pushes.learn(&pushed);

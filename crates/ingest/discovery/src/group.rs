@@ -10,6 +10,8 @@ use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
 
 /// The label with a target's address.
 pub(crate) const ADDRESS: &str = "__address__";
+/// The label with a target's availability zone.
+pub const ZONE_LABEL: &str = "__zone__";
 
 /// The maximum number of targets per list, and half the maximum number of objects: each takes a thousand bytes or more once it
 /// is a target of the scraper.

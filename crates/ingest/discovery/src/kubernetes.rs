@@ -7,7 +7,7 @@
 //! 3. A `KubernetesFinder` joins the objects of a role with what they refer to (`related`), and makes groups of them
 //!    (`targets`). Only groups whose objects changed are rebuilt.
 //!
-//! In addition, `own_set` tells an ingester whether its pod comes back after a stop, and `new_secret` stores a new cluster key.
+//! In addition, `zones` finds the zones of pods, `own_set` tells an ingester whether its pod comes back after a stop, and `new_secret` stores a new cluster key.
 //!
 //! Source of all labels: Prometheus `discovery/kubernetes/`.
 
@@ -23,6 +23,7 @@ mod own_set;
 mod related;
 mod targets;
 mod watch;
+mod zones;
 
 pub(crate) use client::{in_time, reason};
 pub(crate) use cluster::KubernetesCluster;
@@ -35,6 +36,7 @@ pub use new_secret::make_secret;
 pub(crate) use objects::{Metadata, ObjectKind};
 pub use own_set::{AfterStop, OwnSet};
 pub(crate) use watch::{ObjectWatch, WatchScope, WatchState, state_of};
+pub use zones::ZoneLookup;
 
 #[cfg(test)]
 mod tests;

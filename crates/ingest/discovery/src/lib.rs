@@ -22,7 +22,7 @@ mod sink;
 
 pub use discoveries::{DiscoverySet, FoundTargets};
 pub use error::DiscoveryError;
-pub use group::TargetGroup;
+pub use group::{TargetGroup, ZONE_LABEL};
 pub use operator::{AlertmanagerResources, FollowedTenants, OperatorFollower, OperatorJobs};
 pub use providers::DiscoveryConfig;
 pub use providers::dns::services;

@@ -106,7 +106,7 @@ impl ScraperCluster {
                 seeds: vec![INGESTER.to_owned()],
                 role: MemberRole::Scraper,
                 name: name.to_owned(),
-                zone: String::new(),
+                zone: config.zone.clone(),
                 grpc_address: address.clone(),
                 http_address: String::new(),
                 disk_id: None,

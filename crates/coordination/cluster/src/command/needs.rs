@@ -22,7 +22,9 @@ impl ControlCommand {
                 ClusterLevel::IMPORTED_SLOTS
             }
             Self::ClaimJob { order, .. } if order.expiry.is_some() => ClusterLevel::SELECTOR_RETENTION,
+            Self::ReportTargets { .. } => ClusterLevel::SCRAPE_ZONES,
             Self::RequireKey { .. } => ClusterLevel::CLUSTER_KEY,
+            Self::WantSettings { at_ms: Some(_), .. } => ClusterLevel::LABEL_BORDERS,
             Self::WantSettings { .. } => ClusterLevel::CHANGEABLE_SETTINGS,
             Self::SetSeriesLimits { .. } | Self::ReportHeads { .. } => ClusterLevel::SERIES_LIMITS,
             Self::RetireBlocks { .. } | Self::ReviveBlocks { .. } => ClusterLevel::RETIRED_BLOCKS,

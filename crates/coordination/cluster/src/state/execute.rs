@@ -11,7 +11,7 @@ impl ControlState {
             Restore { state, uuid, ingesters } => self.restore(*state, uuid, ingesters),
             RaiseLevel { level, newest_member, .. } => self.raise_level(level, newest_member),
             RequireKey { newest_member } => self.require_key(newest_member),
-            WantSettings { node, epoch, wanted } => self.want_settings(node, epoch, wanted),
+            WantSettings { node, epoch, wanted, at_ms } => self.want_settings(node, epoch, wanted, at_ms),
             SetSeriesLimits { limits } => self.set_series_limits(limits),
 
             Join { name, role, zone, grpc_address, http_address, disk_id, claimed } => {
@@ -22,6 +22,7 @@ impl ControlState {
             Drain { node, draining } => self.drain(node, draining),
             Forget { node, epoch } => self.forget(node, epoch),
             ReportHeads { node, epoch, full } => self.report_heads(node, epoch, full),
+            ReportTargets { counts } => self.report_targets(counts),
             AcquireLease { lease, node, member_epoch } => self.acquire(lease, node, member_epoch),
             ReleaseLease { fence } => self.release(&fence),
 

@@ -4,7 +4,7 @@ use cluster::settings::FORMER_LABELS_MAX;
 use cluster::{
     ClusterLevel, ClusterSettings, ControlCommand, ControlResponse, ControlState, MemberRole, WantedSettings,
 };
-use model::{Epoch, NodeId};
+use model::{Epoch, NodeId, TimestampMs};
 
 use crate::state::{founded, join, joined};
 
@@ -35,7 +35,7 @@ fn named(value: &str) -> WantedSettings {
 /// Reports as an ingester does, and returns the settings in force.
 fn report(state: &mut ControlState, (node, epoch): Membership, wanted: &WantedSettings) -> ClusterSettings {
     if state.awaits_settings_of(node, wanted) {
-        let command = ControlCommand::WantSettings { node, epoch, wanted: wanted.clone() };
+        let command = ControlCommand::WantSettings { node, epoch, wanted: wanted.clone(), at_ms: None };
         assert_eq!(state.apply(command), ControlResponse::Done);
     }
     assert!(!state.awaits_settings_of(node, wanted), "one report is enough");
@@ -68,7 +68,7 @@ fn only_current_ingesters_of_a_cluster_at_level_4_have_a_say() {
     let current = start(&mut state, "i");
     let querier = joined(state.apply(join("q", MemberRole::Querier, "")));
     for (node, epoch) in [ended, querier] {
-        let command = ControlCommand::WantSettings { node, epoch, wanted: named("eu") };
+        let command = ControlCommand::WantSettings { node, epoch, wanted: named("eu"), at_ms: None };
         assert_eq!(command.needs().0, ClusterLevel(4));
         assert!(matches!(state.apply(command), ControlResponse::Refused(_)));
     }
@@ -108,4 +108,29 @@ fn a_window_that_is_set_keeps_its_meaning_even_if_it_equals_the_default() {
         let settings = report(&mut state, one, &wanted);
         assert_eq!((settings.out_of_order_window_ms, settings.late_window_ms()), (open_ms, late_ms));
     }
+}
+
+#[test]
+fn a_new_label_has_a_border_and_one_that_goes_before_it_leaves_no_trace() {
+    let (mut state, [(node, epoch)]) = cluster_of(["i"]);
+    let mut change = |wanted: WantedSettings, at_ms: i64| {
+        let command = ControlCommand::WantSettings { node, epoch, wanted, at_ms: Some(TimestampMs(at_ms)) };
+        assert_eq!(command.needs().0, ClusterLevel::LABEL_BORDERS);
+        assert_eq!(state.apply(command), ControlResponse::Done);
+        let settings = state.settings.clone().expect("founded");
+        let former: Vec<&str> = settings.former_labels().iter().map(|(_, value)| value.as_str()).collect();
+        let borders = settings.label_borders().iter();
+        let borders: Vec<String> =
+            borders.map(|one| format!("{} from {}", one.label.1, one.from_ms.0)).collect();
+        format!("former: {}; {}", former.join(", "), borders.join(", "))
+    };
+    assert_eq!(change(named("eu"), 1000), "former: ; eu from 1250");
+    assert_eq!(change(named("typo"), 2000), "former: eu; eu from 1250, typo from 2250");
+    assert_eq!(change(named("eu"), 2249), "former: ; eu from 1250");
+    assert_eq!(change(named("us"), 3000), "former: eu; eu from 1250, us from 3250");
+    assert_eq!(change(named("eu"), 3250), "former: us; eu from 1250, us from 3250");
+    assert_eq!(
+        change(WantedSettings { forgets_former_labels: true, ..named("eu") }, 4000),
+        "former: ; eu from 1250"
+    );
 }

@@ -47,6 +47,7 @@ pub(crate) fn check_command(
         ControlCommand::RequestDelete { .. } | ControlCommand::CleanDeletes { .. } => {
             check_role(caller, MemberRole::Querier)
         }
+        ControlCommand::ReportTargets { .. } => check_role(caller, MemberRole::Scraper),
         ControlCommand::ChangeHistory { change } => check_role(caller, role_of_change(change)),
         ControlCommand::ClaimJob { .. }
         | ControlCommand::CommitJob { .. }

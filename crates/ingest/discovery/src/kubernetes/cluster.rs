@@ -20,6 +20,8 @@ pub struct KubernetesClusters {
     /// Locked while a client is made, so that each is made once.
     known: Arc<tokio::sync::Mutex<HashMap<KubernetesServer, Weak<KubernetesCluster>>>>,
     metrics: DiscoveryMetrics,
+    /// The server whose targets get the zones of their nodes.
+    pub(crate) zoned_server: Option<KubernetesServer>,
 }
 
 /// An API server with its client and watches.
@@ -34,6 +36,12 @@ impl KubernetesClusters {
     /// Makes an empty set, and registers the metrics of everything that discovers with it.
     pub fn register(registry: &mut Registry) -> Self {
         Self { metrics: DiscoveryMetrics::register(registry), ..Self::default() }
+    }
+
+    /// Gives the targets of this server the label [`crate::ZONE_LABEL`], which needs the right to list and watch nodes.
+    #[must_use]
+    pub fn with_zones_of(self, server: KubernetesServer) -> Self {
+        Self { zoned_server: Some(server), ..self }
     }
 
     pub(crate) fn metrics(&self) -> &DiscoveryMetrics {

@@ -18,6 +18,7 @@ use super::objects::{
 use super::related::RelatedObjects;
 use super::targets;
 use super::watch::{ObjectKey, ObjectWatch, WatchScope, WatchState, WatchedObjects, state_of};
+use super::zones::ZonedNode;
 use crate::group::TargetGroup;
 use crate::sink::FinderOutput;
 
@@ -46,7 +47,11 @@ impl KubernetesFinder {
             }
             tokio::time::sleep(CONNECT_PAUSE).await;
         };
+        let is_zoned = self.clusters.zoned_server.as_ref() == Some(&self.discovery.server);
         let mut view = DiscoveryView::new(self.discovery, &cluster);
+        if is_zoned {
+            view.watch_zones(&cluster);
+        }
         loop {
             match view.state() {
                 // Without nodes or namespaces, no target has all of its labels.
@@ -91,6 +96,8 @@ struct DiscoveryView {
     places: Vec<NamespaceWatches>,
     nodes: Option<Arc<ObjectWatch<LabelFacts>>>,
     namespaces: Option<Arc<ObjectWatch<LabelFacts>>>,
+    /// The zones of all nodes, whatever the selectors say.
+    zones: Option<Arc<ObjectWatch<String>>>,
     /// The state of the watches of nodes and namespaces.
     changes: Vec<watch::Receiver<WatchState>>,
     made: HashMap<ObjectKey, MadeGroup>,
@@ -114,7 +121,17 @@ impl DiscoveryView {
         let attach = discovery.attach;
         let nodes = attach.node.then(|| watch.start::<Node>(Some(KubernetesRole::Node)));
         let namespaces = attach.namespace.then(|| watch.start::<Namespace>(None));
-        Self { places, nodes, namespaces, changes, made: HashMap::new(), discovery }
+        Self { places, nodes, namespaces, zones: None, changes, made: HashMap::new(), discovery }
+    }
+
+    /// Adds the zones of nodes, if the targets are on nodes. Targets wait for them, so that all scrapers know the same.
+    fn watch_zones(&mut self, cluster: &KubernetesCluster) {
+        use KubernetesRole::{EndpointSlice, Endpoints, Pod};
+        if matches!(self.discovery.role, Pod | Endpoints | EndpointSlice) {
+            let watch = cluster.watch::<ZonedNode>(WatchScope::of(None));
+            self.changes.push(watch.changes());
+            self.zones = Some(watch);
+        }
     }
 
     /// Returns whether targets can be made: everything was listed once, except for inaccessible namespaces. The fault is why
@@ -155,6 +172,7 @@ impl DiscoveryView {
                 replica_sets: place.replica_sets.as_ref().map(|watch| watch.objects()),
                 jobs: place.jobs.as_ref().map(|watch| watch.objects()),
                 nodes: nodes.clone(),
+                zones: self.zones.as_ref().map(|watch| watch.objects()),
                 namespaces: namespaces.clone(),
             };
             let mut remake = GroupRebuild { before: &mut before, made: &mut self.made, groups: &mut groups };
@@ -237,6 +255,7 @@ struct ReferencedObjects {
     replica_sets: Option<WatchedObjects<OwnerFacts>>,
     jobs: Option<WatchedObjects<OwnerFacts>>,
     nodes: Option<WatchedObjects<LabelFacts>>,
+    zones: Option<WatchedObjects<String>>,
     namespaces: Option<WatchedObjects<LabelFacts>>,
 }
 
@@ -247,7 +266,8 @@ impl ReferencedObjects {
 
     fn of_pod(&self, key: &ObjectKey, pod: &PodFacts) -> RelatedObjects {
         let makers = vec![self.maker(&key.0, pod)];
-        RelatedObjects { nodes: vec![find(&self.nodes, "", &pod.node)], makers, ..self.of(key) }
+        let zones = vec![find(&self.zones, "", &pod.node)];
+        RelatedObjects { nodes: vec![find(&self.nodes, "", &pod.node)], zones, makers, ..self.of(key) }
     }
 
     fn maker(&self, namespace: &str, pod: &PodFacts) -> Option<Arc<OwnerFacts>> {
@@ -268,6 +288,7 @@ impl ReferencedObjects {
         RelatedObjects {
             service: find(&self.services, &key.0, &object.service),
             nodes: object.endpoints.iter().map(|endpoint| find(&self.nodes, "", &endpoint.node)).collect(),
+            zones: object.endpoints.iter().map(|endpoint| find(&self.zones, "", &endpoint.node)).collect(),
             makers: pods.iter().map(|pod| self.maker(&key.0, pod.as_ref()?)).collect(),
             pods,
             ..self.of(key)

@@ -9,7 +9,7 @@ use kube::{Client, Error};
 
 use super::client::{connect, in_time, reason};
 use super::objects::Metadata;
-use super::own_set::{FORBIDDEN, ZONE_LABEL};
+use super::zones::{FORBIDDEN, NODE_ZONE_LABEL};
 use crate::lenient::lenient;
 
 const DEFAULT_CLASS_ANNOTATION: &str = "storageclass.kubernetes.io/is-default-class";
@@ -102,7 +102,7 @@ impl ClusterInventory {
     pub async fn zones(&self, selector: &str) -> Result<BTreeSet<String>, InventoryError> {
         let nodes =
             self.list("/api/v1/nodes", selector).await?.into_iter().filter(|node| !node.spec.unschedulable);
-        Ok(nodes.filter_map(|mut node| node.metadata.labels.remove(ZONE_LABEL)).collect())
+        Ok(nodes.filter_map(|mut node| node.metadata.labels.remove(NODE_ZONE_LABEL)).collect())
     }
 
     async fn list(&self, path: &str, selector: &str) -> Result<Vec<InventoryObject>, InventoryError> {

@@ -6,32 +6,23 @@
 //! kubelet of a live node corrects it within ten seconds.
 
 use std::net::IpAddr;
-use std::time::Duration;
 
-use backon::{ConstantBuilder, Retryable as _};
 use config::discovery::KubernetesServer;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{GetParams, Patch, PatchParams};
 use kube::core::Request;
 use kube::{Client, Error};
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::IgnoredAny;
 use serde_json::json;
 
 use super::client::{connect, in_time, reason};
-use super::objects::{Node, Pod};
+use super::objects::Pod;
+use super::zones::{NOT_FOUND, ZoneLookup, get};
 use crate::DiscoveryError;
 use crate::lenient::lenient;
 
 /// What `kubectl describe pod` shows beside the condition that is not met.
 const REASON: &str = "NornCannotReachPod";
-/// The label of nodes with their availability zone.
-pub(super) const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
-/// The status that an API server returns if the object does not exist.
-const NOT_FOUND: u16 = 404;
-pub(super) const FORBIDDEN: u16 = 403;
-/// An ingester waits for its zone before it starts, but must also start while the API server is down.
-const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The fate of a pod that stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,28 +76,12 @@ impl OwnSet {
         }
     }
 
-    /// Returns the availability zone of the node that this process's pod runs on, empty when the node names none. Needed before
-    /// Kubernetes 1.35, which passes it to pods in a label.
+    /// Returns the availability zone of this process's pod: see [`ZoneLookup::zone_of_pod`].
     ///
     /// # Errors
     /// When the request to the API server fails.
     pub async fn zone(&self) -> Result<String, DiscoveryError> {
-        let pods = format!("/api/v1/namespaces/{}/pods", self.namespace);
-        let look_up = || async {
-            let pod: Pod = self.get(&pods, &self.pod).await?;
-            self.get::<Node>("/api/v1/nodes", &pod.spec.node_name).await
-        };
-        let attempts = look_up
-            .retry(ConstantBuilder::new().with_delay(RETRY_PAUSE).without_max_times())
-            .when(
-                |error| !matches!(error, Error::Api(status) if [FORBIDDEN, NOT_FOUND].contains(&status.code)),
-            )
-            .notify(|error, _| tracing::warn!(error = reason(error), "zone lookup failed; retrying"));
-        match tokio::time::timeout(RETRY_TIME_MAX, attempts).await {
-            Ok(Ok(mut node)) => Ok(node.metadata.labels.remove(ZONE_LABEL).unwrap_or_default()),
-            Ok(Err(error)) => Err(DiscoveryError::Request(reason(&error))),
-            Err(_) => Err(DiscoveryError::Request("no answer in time".to_owned())),
-        }
+        ZoneLookup(self.client.clone()).zone_of_pod(&self.pod).await
     }
 
     /// Returns whether a pod is known to have another address than this one, which DNS may still give for it.
@@ -114,15 +89,10 @@ impl OwnSet {
     /// # Errors
     /// When the request to the API server fails.
     pub async fn has_moved(&self, pod: &str, from: IpAddr) -> Result<bool, DiscoveryError> {
-        let pod = self.get(&format!("/api/v1/namespaces/{}/pods", self.namespace), pod).await;
+        let pod = get(&self.client, &format!("/api/v1/namespaces/{}/pods", self.namespace), pod).await;
         let pod: Pod = pod.map_err(|error| DiscoveryError::Request(reason(&error)))?;
         // A pod may have one address of each family.
         Ok(pod.status.pod_ip.parse().is_ok_and(|now: IpAddr| now.is_ipv4() == from.is_ipv4() && now != from))
-    }
-
-    async fn get<T: DeserializeOwned>(&self, path: &str, name: &str) -> Result<T, Error> {
-        let request = Request::new(path).get(name, &GetParams::default()).map_err(Error::BuildRequest)?;
-        in_time(self.client.request(request)).await
     }
 
     /// Has Services stop sending clients to a pod, until its kubelet says that it is ready.
@@ -171,6 +141,7 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
+    use crate::kubernetes::zones::NODE_ZONE_LABEL;
 
     async fn own_set(api: &KubeApi, pod: &str) -> OwnSet {
         let url = HttpUrl::parse(&api.url()).expect("a URL");
@@ -218,7 +189,7 @@ mod tests {
         );
         let set = own_set(&api, "db-0").await;
         assert!(set.zone().await.is_err(), "there is no such node");
-        api.put("nodes", json!({"metadata": {"name": "n1", "labels": {(ZONE_LABEL): "eu-west-1a"}}}));
+        api.put("nodes", json!({"metadata": {"name": "n1", "labels": {(NODE_ZONE_LABEL): "eu-west-1a"}}}));
         assert_eq!(set.zone().await.as_deref(), Ok("eu-west-1a"));
         api.set_failing(true);
         let asked = api.requests().len();

@@ -11,6 +11,8 @@ pub(crate) struct RelatedObjects {
     pub(crate) service: Option<Arc<LabelFacts>>,
     /// The node of each endpoint, or of the pod.
     pub(crate) nodes: Vec<Option<Arc<LabelFacts>>>,
+    /// The zone of each of those nodes.
+    pub(crate) zones: Vec<Option<Arc<String>>>,
     /// The pod of each endpoint.
     pub(crate) pods: Vec<Option<Arc<PodFacts>>>,
     /// The replica set or the job that made each of the pods, or a pod that has targets of its own.
@@ -18,11 +20,17 @@ pub(crate) struct RelatedObjects {
 }
 
 impl RelatedObjects {
+    /// Returns the zone of an endpoint, or of the pod; empty if it is unknown.
+    pub(crate) fn zone(&self, index: usize) -> &str {
+        self.zones.get(index).and_then(Option::as_deref).map_or("", String::as_str)
+    }
+
     /// Returns whether these are the same objects, unchanged.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         same(self.namespace.as_ref(), other.namespace.as_ref())
             && same(self.service.as_ref(), other.service.as_ref())
             && all_same(&self.nodes, &other.nodes)
+            && self.zones == other.zones
             && all_same(&self.pods, &other.pods)
             && all_same(&self.makers, &other.makers)
     }

@@ -8,7 +8,7 @@ use tracing::warn;
 use super::AttachMetadata;
 use super::facts::{ContainerFacts, LabelFacts, NAMESPACE, OwnerFacts, PodFacts, ServiceEndpoints};
 use super::related::RelatedObjects;
-use crate::group::{ADDRESS, LabelMap, TargetGroup, TargetTotals, is_ipv6, join_host_port};
+use crate::group::{ADDRESS, LabelMap, TargetGroup, TargetTotals, ZONE_LABEL, is_ipv6, join_host_port};
 
 /// The only container label that endpoint targets do not get.
 const CONTAINER_ID: &str = "__meta_kubernetes_pod_container_id";
@@ -32,6 +32,7 @@ pub(crate) fn of_pod(pod: &PodFacts, related: &RelatedObjects, attach: AttachMet
     for attached in related.nodes.iter().flatten().chain(&related.namespace) {
         labels.add(&attached.labels);
     }
+    labels.set(ZONE_LABEL, related.zone(0));
     let maker = related.makers.first().and_then(Option::as_deref);
     add_makers(&mut labels, pod, maker, attach);
     let mut targets = Vec::new();
@@ -126,6 +127,7 @@ fn endpoint_targets(
         let pod = related.pods.get(index).and_then(Option::as_ref).map(|pod| {
             let mut labels = LabelMap::default();
             labels.add(&pod.labels);
+            labels.set(ZONE_LABEL, related.zone(index));
             let maker = related.makers.get(index).and_then(Option::as_deref);
             add_makers(&mut labels, pod, maker, attach);
             (pod, labels.build())
@@ -138,6 +140,7 @@ fn endpoint_targets(
                 target.add(port_labels);
                 let address = number.map_or_else(|| address.clone(), |port| join_host_port(address, port));
                 target.set(ADDRESS, address);
+                target.set(ZONE_LABEL, related.zone(index));
                 if let Some(node) = node {
                     target.add(&node.labels);
                 }

@@ -35,7 +35,11 @@ fn discovery(api: &KubeApi, role: KubernetesRole) -> KubernetesDiscovery {
 
 impl TestDiscovery {
     fn start(discovery: KubernetesDiscovery) -> Self {
-        let discoveries = DiscoverySet::new(KubernetesClusters::default());
+        Self::start_with(discovery, KubernetesClusters::default())
+    }
+
+    fn start_with(discovery: KubernetesDiscovery, clusters: KubernetesClusters) -> Self {
+        let discoveries = DiscoverySet::new(clusters);
         let mut followed = Self { discoveries, discovery: DiscoveryConfig::Kubernetes(discovery) };
         followed.discoveries.follow([&followed.discovery]);
         followed
@@ -377,4 +381,34 @@ async fn targets_of_services_name_what_made_their_pods() {
         let targets = TestDiscovery::start(found).until("one target", |targets| targets.len() == 1).await;
         assert_eq!(targets[0].get("__meta_kubernetes_pod_deployment_name"), "web", "{role:?}");
     }
+}
+
+#[tokio::test]
+async fn pods_and_endpoints_get_the_zones_of_their_nodes_and_no_other_label_of_them() {
+    let api = KubeApi::start().await.expect("a port");
+    let node = |zone: &str| json!({"metadata": {"name": "n1", "labels": {(zones::NODE_ZONE_LABEL): zone}}});
+    let mut web = pod("web", "10.0.0.1");
+    web["spec"]["nodeName"] = json!("n1");
+    api.put("pods", web);
+    let addresses = json!([
+        {"ip": "10.0.0.1", "nodeName": "n1", "targetRef": {"kind": "Pod", "namespace": "shop", "name": "web"}},
+        {"ip": "10.1.0.1", "targetRef": {"kind": "Node", "name": "n1"}},
+    ]);
+    let subsets = json!([{"addresses": addresses, "ports": [{"port": 9100}]}]);
+    api.put("endpoints", json!({"metadata": {"name": "web", "namespace": "shop"}, "subsets": subsets}));
+    for (role, count) in [(KubernetesRole::Pod, 1), (KubernetesRole::Endpoints, 3)] {
+        let discovery = discovery(&api, role);
+        let clusters = KubernetesClusters::default().with_zones_of(discovery.server.clone());
+        let mut followed = TestDiscovery::start_with(discovery, clusters);
+        for zone in ["a", "b"] {
+            api.put("nodes", node(zone));
+            let is_zoned = |target: &LabelSet| target.get(crate::ZONE_LABEL) == zone;
+            let targets = followed.until(zone, |all| all.len() == count && all.iter().all(is_zoned)).await;
+            assert_eq!(targets[0].get("__meta_kubernetes_node_name"), "");
+        }
+    }
+    let lookup = ZoneLookup::connect(&discovery(&api, KubernetesRole::Pod).server).await.expect("a client");
+    assert_eq!(lookup.check_nodes_are_listed().await, Ok(()));
+    api.forbid("nodes");
+    assert!(lookup.check_nodes_are_listed().await.is_err());
 }

@@ -394,7 +394,7 @@ pub struct RoleFlags {
     /// Name of this process, unique within its role [default: norn.node.name]
     #[arg(long = "node.name", value_name = "NAME")]
     pub(crate) node_name: Option<String>,
-    /// Availability zone; the replicas of a shard are spread across zones [default: norn.node.zone]
+    /// Availability zone; the replicas of a shard are spread across zones, and scrapers prefer targets in their own [default: norn.node.zone]
     #[arg(long = "node.zone", value_name = "ZONE")]
     pub(crate) node_zone: Option<String>,
     /// Host that this process advertises to the cluster [default: norn.node.advertise_address]

@@ -229,6 +229,7 @@ mod tests {
             uuid: String::new(),
             external_labels: [("cluster".to_owned(), "eu".to_owned())].into(),
             earlier_labels: Some(cluster::EarlierLabels {
+                borders: Vec::new(),
                 founding: BTreeMap::new(),
                 former: vec![("cluster".to_owned(), "old".to_owned())],
             }),

@@ -1,10 +1,17 @@
 //! The scraper of this process.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use ::scraper::{Scraper, ScraperConfig};
 use cluster::MemberRole;
+use config::ValueSources;
+use config::discovery::KubernetesServer;
+use discovery::DiscoveryError;
+use discovery::kubernetes::ZoneLookup;
 use route_table::RouteTable;
+use session::SessionConfig;
+use tracing::warn;
 
 use super::{BuiltRole, RoleBuilder};
 use crate::fault::FatalError;
@@ -12,16 +19,36 @@ use crate::memory;
 use crate::settings::ProcessMode;
 
 pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalError> {
-    let session = builder.session(builder.session_config(MemberRole::Scraper));
-    let writer = builder.writer(&session);
     let settings = &builder.settings.config;
+    let mut zone = builder.settings.node.zone.clone();
+    let mut uses_zones = !settings.norn.node.ignores_target_zones;
+    let mut clusters = builder.clusters();
+    if let Some(server) = own_api_server(builder.settings.mode) {
+        match find_zone(&server, &builder.settings.node.name, &mut zone).await {
+            Ok(()) if zone.is_empty() => {}
+            Ok(()) => clusters = clusters.with_zones_of(server),
+            Err(error) if uses_zones => {
+                warn!(
+                    %error,
+                    "zones are not known, so all scrapers ignore them: let this one get its pod, and get, list and watch nodes"
+                );
+                uses_zones = false;
+            }
+            Err(_) => {}
+        }
+    }
+    let member_zone = if uses_zones { zone.clone() } else { String::new() };
+    let session =
+        builder.session(SessionConfig { zone: member_zone, ..builder.session_config(MemberRole::Scraper) });
+    let writer = builder.writer(&session);
     let is_alone =
         builder.settings.mode == ProcessMode::Role(MemberRole::Scraper) || builder.settings.is_agent;
     let config = ScraperConfig {
         global: settings.global.clone(),
         norn: Arc::new(settings.norn.clone()),
         tenants: builder.place.admission.tenants(),
-        clusters: builder.clusters(),
+        zone,
+        clusters,
         remotes: builder.remotes()?,
         series_bytes_max: usize::try_from(memory::for_scraped_series_bytes(is_alone)).unwrap_or(usize::MAX),
         bodies_bytes_max: memory::for_scraped_bodies_bytes() as usize,
@@ -39,4 +66,20 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         role: Box::new(scraper),
         ingester: None,
     })
+}
+
+/// Returns the API server of this process's pod, if it shares targets with other scrapers.
+fn own_api_server(mode: ProcessMode) -> Option<KubernetesServer> {
+    let variable = |name: &str| std::env::var(name).ok();
+    let server = KubernetesServer::own(ValueSources { base_dir: Path::new("."), variable: &variable });
+    (mode != ProcessMode::Standalone && server != KubernetesServer::NotInCluster).then_some(server)
+}
+
+/// Fills in the zone of a pod unless it is known, and checks that the zones of targets can be found.
+async fn find_zone(server: &KubernetesServer, pod: &str, zone: &mut String) -> Result<(), DiscoveryError> {
+    let lookup = ZoneLookup::connect(server).await?;
+    if zone.is_empty() {
+        *zone = lookup.zone_of_pod(pod).await?;
+    }
+    if zone.is_empty() { Ok(()) } else { lookup.check_nodes_are_listed().await }
 }
