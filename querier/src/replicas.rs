@@ -9,7 +9,7 @@
 //! While a replica is silent, another is asked too. The silent one is then asked last for a while, so that not every query has
 //! to discover the failure.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -197,7 +197,7 @@ impl DataFleet {
     }
 
     /// Asks the leader, and then one replica after the other: the next one when one refuses, or does not begin to answer in
-    /// time. The first answer wins.
+    /// time. While only silent ones are left, those that refused are asked again: they may have elected a leader. The first answer wins.
     async fn ask_replicas<T, F, Fut>(&self, shard: ShardId, ask: &F) -> Result<T, NoAnswer>
     where
         T: Send,
@@ -211,23 +211,30 @@ impl DataFleet {
         // A replica that is not the leader may still be up to date, so the first one is tried again.
         let mut others: Vec<&String> = replicas.iter().skip(1).chain([first]).collect();
         others.sort_by_key(|address| self.replicas.is_silent(address));
-        let mut others = others.into_iter();
+        let mut others = VecDeque::from(others);
+        let mut refusing = Vec::new();
         let mut last = String::new();
         let mut latest = None;
-        let mut running = FuturesUnordered::<BoxFuture<'_, Result<T, NoAnswer>>>::new();
+        let mut running = FuturesUnordered::<BoxFuture<'_, (Option<&String>, Result<T, NoAnswer>)>>::new();
         let mut begun = Some(Arc::new(Notify::new()));
         let leader_begun = begun.clone();
         running.push(Box::pin(async move {
             let led = |channel| ask(noticing(channel, leader_begun.as_ref()), Consistency::Leader);
             let attempt = |address: String| self.ask_one(shard, address, &led);
-            self.replicas.leaders.follow(shard, first.clone(), &attempt).await
+            (None, self.replicas.leaders.follow(shard, first.clone(), &attempt).await)
         }));
         loop {
             tokio::select! {
                 biased;
                 answer = running.next() => match answer {
-                    Some(Err(NoAnswer::NoLeader(reason))) => last = reason,
-                    Some(answer) => return answer,
+                    Some((address, Err(NoAnswer::NoLeader(reason)))) => {
+                        last = reason;
+                        refusing.extend(address);
+                        if address.is_some() && address == latest.as_ref() {
+                            begun = None;
+                        }
+                    }
+                    Some((_, answer)) => return answer,
                     None => return Err(NoAnswer::NoLeader(last)),
                 },
                 () = late(begun.as_deref()) => {
@@ -236,18 +243,24 @@ impl DataFleet {
                     self.note_silent(silent.as_ref().unwrap_or(first));
                     begun = None;
                 }
+                () = tokio::time::sleep(RETRY_PAUSE), if begun.is_none() && !refusing.is_empty() => {
+                    others.extend(refusing.drain(..));
+                }
             }
             if !running.is_empty() && begun.is_some() {
                 continue;
             }
-            let next = others.next();
+            let next = others.pop_front();
             begun = next.map(|_| Arc::new(Notify::new()));
             latest = next.cloned();
             running.extend(next.map(|address| -> BoxFuture<'_, _> {
                 let begun = begun.clone();
                 Box::pin(async move {
                     let call = |channel| ask(noticing(channel, begun.as_ref()), Consistency::Replica);
-                    self.ask_one(shard, address.clone(), &call).await.without_redirect(address)
+                    (
+                        Some(address),
+                        self.ask_one(shard, address.clone(), &call).await.without_redirect(address),
+                    )
                 })
             }));
         }

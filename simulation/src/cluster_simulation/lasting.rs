@@ -19,6 +19,9 @@ const FAULT_LASTS: Duration = Duration::from_secs(25);
 const SECOND_FAULT_AFTER: Duration = Duration::from_secs(8);
 /// The longest time without a success.
 const GAP_MAX: Duration = Duration::from_secs(10);
+/// Where several parts fail and a majority needs a slow disk, Norn is only promised to stay up. An election then adds
+/// this many syncs in a row.
+const SLOW_SYNCS_MAX: u32 = 6;
 /// A machine that freezes does so for this long, once in each [`FREEZE_INTERVAL`].
 const FREEZE: Duration = Duration::from_secs(3);
 const FREEZE_INTERVAL: Duration = Duration::from_secs(8);
@@ -59,7 +62,10 @@ impl ClusterSimulation {
     pub(crate) fn run_lasting(&mut self) {
         self.events = self.draw_lasting();
         self.events.sort_by_key(|event| std::cmp::Reverse(event.at));
-        println!("seed {}: {:?}", self.environment.seed, self.events.last().map(|event| &event.fault));
+        let faults: Vec<&InjectedFault> =
+            self.events.iter().rev().take(2).map(|event| &event.fault).collect();
+        println!("seed {}: {faults:?}", self.environment.seed);
+        let gap_max = gap_max(&faults);
         for number in 0..self.places.len() {
             self.places[number].level = ClusterLevel::NEWEST;
             self.start(number);
@@ -68,7 +74,7 @@ impl ClusterSimulation {
         while self.now < FAULT_FROM + self.size.fault && self.holds() {
             self.turn();
             if let Some((work, at)) =
-                self.environment.progress.oldest().filter(|(_, at)| *at + GAP_MAX < self.now)
+                self.environment.progress.oldest().filter(|(_, at)| *at + gap_max < self.now)
             {
                 let how = format!("no {work} since {at:.1?}");
                 self.environment.violations.record("work goes on while one part fails", &how);
@@ -130,6 +136,19 @@ impl ClusterSimulation {
         };
         faults.into_iter().map(|fault| ScheduledFault { at: FAULT_FROM, lasts: FAULT_LASTS, fault }).collect()
     }
+}
+
+/// Returns the longest time without a success under faults, of which the first two are enough.
+fn gap_max(faults: &[&InjectedFault]) -> Duration {
+    let mut gap = GAP_MAX;
+    for fault in faults {
+        if let InjectedFault::SlowDisk(_, sync) = fault
+            && faults.len() > 1
+        {
+            gap = GAP_MAX + *sync * SLOW_SYNCS_MAX;
+        }
+    }
+    gap
 }
 
 /// One ingester is down, as for a restart, while another is slow. The second fault begins once the first has been noticed.

@@ -15,6 +15,9 @@ use crate::group::RunningGroup;
 use crate::types::from_wal_vote;
 use crate::{elections, members, quorum_guard, rollback};
 
+/// How many more leases a transfer may take on slow disks.
+const SLOW_TRANSFER_LEASES_MAX: u32 = 5;
+
 /// Runs all tasks until the group stops.
 pub(crate) async fn run(running: RunningGroup, leadership: watch::Sender<GroupLeader>, lease: Duration) {
     let snapshots = take_due_snapshots(&running);
@@ -62,6 +65,11 @@ async fn depose_if_transfer_failed(running: &RunningGroup, lease: Duration) {
         let successor = *successors.borrow_and_update();
         let before = led();
         tokio::time::sleep(lease).await;
+        // Where the majority is slow, the successor is still saving its vote, and another candidate would only delay it.
+        tokio::time::sleep(
+            running.majority_sync_time().saturating_mul(2).min(lease * SLOW_TRANSFER_LEASES_MAX),
+        )
+        .await;
         let Some(successor) = successor else {
             continue;
         };
