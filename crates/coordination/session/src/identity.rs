@@ -101,12 +101,14 @@ impl<'a> StoredForms<'a> {
 
     /// Gives each sample and exemplar the form of its time. Their handles must have no later form.
     pub(crate) fn apply(&self, data: &mut AppendData) {
+        let mut markers = Vec::new();
         for sample in &mut data.samples {
             if let Some(altered) = sample.series.in_form(self.at(sample.time_ms)) {
                 sample.series = altered;
             }
-            self.start_delta_at_border(sample);
+            markers.extend(self.restart_total(sample));
         }
+        data.samples.splice(..0, markers);
         for exemplar in &mut data.exemplars {
             if let Some(altered) = exemplar.series.in_form(self.at(exemplar.exemplar.time_ms)) {
                 exemplar.series = altered;
@@ -118,14 +120,24 @@ impl<'a> StoredForms<'a> {
         self.later.iter().rfind(|(from_ms, _)| *from_ms <= time_ms).map_or(&self.first, |(_, form)| form)
     }
 
-    /// A total starts again in a new form, with a zero after its first delta's start. That must not lie among the samples of the old form.
-    fn start_delta_at_border(&self, sample: &mut HandleSample) {
-        let Some(wide) = sample.wide.as_mut().filter(|wide| wide.is_delta) else { return };
+    /// Makes a total of deltas start from zero where its form changes; returns the staleness marker that must precede the sample.
+    ///
+    /// The zero follows the delta's start, which must not lie among the samples of the old form. The marker ends a total that the
+    /// new form has from before: a sender that was renamed together with the cluster would otherwise jump back to it.
+    fn restart_total(&self, sample: &mut HandleSample) -> Option<HandleSample> {
+        let wide = sample.wide.as_mut().filter(|wide| wide.is_delta)?;
+        // For this long after the border a marker is not late.
+        let open_ms = self.state.settings.as_ref()?.out_of_order_window_ms;
+        let mut marker_ms = None;
         for LabelBorder { label, from_ms } in borders(self.state) {
-            if wide.start_ms < *from_ms && *from_ms <= sample.time_ms && sample.series.was_sent_with(label) {
-                wide.start_ms = from_ms.saturating_sub(1);
+            let is_near = wide.start_ms < *from_ms || sample.time_ms.ms_since(*from_ms) < open_ms;
+            if *from_ms <= sample.time_ms && is_near && sample.series.was_sent_with(label) {
+                let before_ms = from_ms.saturating_sub(1);
+                wide.start_ms = wide.start_ms.max(before_ms);
+                marker_ms = marker_ms.max((sample.time_ms.ms_since(*from_ms) < open_ms).then_some(before_ms));
             }
         }
+        Some(HandleSample::float(sample.series.clone(), marker_ms?, model::stale_nan()))
     }
 }
 
@@ -147,6 +159,7 @@ mod tests {
         let settings = ClusterSettings {
             external_labels: [label].into(),
             earlier_labels: Some(EarlierLabels { founding: [].into(), former: Vec::new(), borders }),
+            out_of_order_window_ms: 50,
             ..ClusterSettings::default()
         };
         let mut state = ControlState::default();
@@ -162,6 +175,9 @@ mod tests {
             }
         }
         StoredForms::new(&state, || Some(TimestampMs(99))).apply(&mut data);
+        let marker = data.samples.remove(0);
+        assert_eq!((marker.series.labels().to_string(), marker.time_ms.0), ("m".to_owned(), 99));
+        assert!(model::is_stale(marker.value));
         let mut stored = Vec::new();
         for HandleSample { series, wide, .. } in &data.samples {
             stored.push(format!("{} from {}", series.labels(), wide.as_ref().expect("a delta").start_ms.0));
