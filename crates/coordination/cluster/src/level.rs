@@ -98,6 +98,8 @@ impl ClusterLevel {
     pub const SCRAPE_ZONES: Self = Self(5);
     /// Since this level writers leave a new external label out of series only from a sample time on.
     pub const LABEL_BORDERS: Self = Self(5);
+    /// Since this level the epochs after a recovery depend on the new cluster's id.
+    pub const SPREAD_EPOCHS: Self = Self(5);
     /// Since this level calls without the cluster key can be refused.
     pub const CLUSTER_KEY: Self = Self(1);
     /// Highest level that this binary reads.

@@ -41,7 +41,14 @@ impl ControlState {
         if self.settings.is_none() {
             // Members that are still running may have seen later versions of the lost cluster than its last manifest.
             let version = lost.version + RECOVERY_LEAP;
-            let last_epoch = lost.last_epoch + RECOVERY_LEAP;
+            // Epochs name blocks, so two restores of one backup must not count through the same ones.
+            let is_spread = lost.level >= crate::ClusterLevel::SPREAD_EPOCHS;
+            let spread = if is_spread {
+                xxhash_rust::xxh3::xxh3_64(uuid.as_bytes()) % (1000 * RECOVERY_LEAP)
+            } else {
+                0
+            };
+            let last_epoch = lost.last_epoch + RECOVERY_LEAP + spread;
             *self = Self { version, last_epoch, settings: None, ..lost };
             for node in std::mem::take(&mut self.members).into_keys() {
                 self.take_rights(node);
