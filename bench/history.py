@@ -162,6 +162,8 @@ class Norn:
         flags += [f"--web.listen-address={self.http}", f"--grpc.listen-address={self.grpc}", f"--otlp.listen-address={self.otlp}"]
         # Thanos's Querier keeps no results either.
         flags += ["--query.result-cache-size=0B"]
+        # As Thanos is set up here, it builds downsampled data early and prefers it.
+        flags += ["--query.auto-downsampling", "--downsampling.5m-after=40h", "--downsampling.1h-after=10d"]
         return self.lab.server(self.name, f"http://{self.http}/-/ready", self.lab.args.norn, "standalone", *flags)
 
     def take(self, bucket: str, start: int) -> tuple[float, float, float]:

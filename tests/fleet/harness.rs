@@ -8,6 +8,9 @@ mod ports;
 #[path = "../end_to_end/harness/process.rs"]
 #[allow(dead_code, reason = "the end-to-end tests start more kinds of processes")]
 mod process;
+#[path = "../end_to_end/differential/random.rs"]
+#[allow(dead_code, reason = "the differential tests draw more kinds of values")]
+mod random;
 #[path = "../end_to_end/harness/relay.rs"]
 mod relay;
 #[path = "../end_to_end/harness/remote.rs"]
@@ -18,7 +21,8 @@ mod wait;
 
 pub(crate) use api::{ApiClient, ResultLabels, ResultSample};
 pub(crate) use ports::free_ports;
-pub(crate) use process::NornProcess;
+pub(crate) use process::{BinaryRelease, NornProcess};
+pub(crate) use random::RandomNumbers;
 pub(crate) use relay::{LinkQuality, NetworkRelay};
 pub(crate) use remote::{RemoteWriter, WrittenSeries, series};
 pub(crate) use wait::until;

@@ -4,6 +4,8 @@
 //!
 //! Order of reading: [`fault`], [`operation`], [`schedule`], [`fleet`], [`configuration`], [`step`], [`promise`], [`reference`].
 //! The load is in [`target`], [`ledger`], [`history`] and [`dashboards`]; notifications arrive at [`receivers`].
+//!
+//! The [`lifetime`] test shares the harness.
 
 mod configuration;
 mod dashboards;
@@ -12,6 +14,7 @@ mod fleet;
 mod harness;
 mod history;
 mod ledger;
+mod lifetime;
 mod operation;
 mod promise;
 mod receivers;

@@ -1,13 +1,9 @@
 //! The steps of a run, drawn from a seed or read from text, and what each means for a cluster.
 
-#[path = "../end_to_end/differential/random.rs"]
-#[allow(dead_code, reason = "the differential tests draw more kinds of values")]
-mod random;
-
 use std::fmt;
 
-use self::random::RandomNumbers;
 use crate::fault::{BUCKET, Fault, PROMETHEUS_PAIR, Part, Site, catalogue};
+use crate::harness::RandomNumbers;
 use crate::operation::{Operation, OperationKind};
 
 /// Every drawn schedule begins with the faults that must not touch alerts at all.

@@ -1,0 +1,99 @@
+#!/usr/bin/env python3
+"""Counts the scraped bytes that cross zones, and what becomes of the targets of a zone whose scrapers die.
+
+    bench/scrape_zones.py [--norn PATH] [--targets 3000] [--interval 15]
+
+Two scrapers in each of three zones share targets that one HTTP server stands for. After three intervals those of one zone are killed.
+The server notes each request. The exit status is 1 if a target was scraped twice in an interval, or did not resume.
+"""
+
+import argparse
+import json
+import re
+import sys
+import threading
+import time
+from collections import defaultdict
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from itertools import pairwise
+
+from local_cluster import ZONES, LocalCluster, local_cluster
+
+SCRAPERS = [f"scraper-{number}" for number in range(2 * ZONES)]
+PAGE = b"# TYPE temperature gauge\ntemperature 21\n"
+LEASE_SECONDS = 10
+
+# The times of the requests for each path.
+requests: defaultdict[str, list[float]] = defaultdict(list)
+
+
+class Target(BaseHTTPRequestHandler):
+    def do_GET(self) -> None:
+        requests[self.path].append(time.monotonic())
+        self.send_response(200)
+        self.send_header("Content-Type", "text/plain; version=0.0.4")
+        self.end_headers()
+        self.wfile.write(PAGE)
+
+    def log_message(self, *_: object) -> None:
+        pass
+
+
+class TargetServer(ThreadingHTTPServer):
+    request_queue_size = 4096
+
+
+def scraped_bytes(cluster: LocalCluster) -> tuple[float, float]:
+    """Returns the bytes from other zones, and all bytes."""
+    pages = "".join(cluster.get(name, "/metrics") for name in SCRAPERS)
+    counts = re.findall(r'^norn_scraper_response_bytes_total{target_zone="(\w+)"} (\S+)$', pages, re.MULTILINE)
+    return sum(float(count) for zone, count in counts if zone != "same"), sum(float(count) for _, count in counts)
+
+
+def start_scrapers(cluster: LocalCluster, address: str, args: argparse.Namespace) -> None:
+    groups = []
+    for number in range(args.targets):
+        labels = {"__metrics_path__": f"/{number}", "instance": str(number), "__zone__": f"zone-{number % ZONES}"}
+        groups.append({"targets": [address], "labels": labels})
+    job = {"job_name": "pods", "scrape_interval": f"{args.interval}s", "static_configs": groups}
+    path = cluster.home / "prometheus.yml"
+    path.write_text(json.dumps({"scrape_configs": [job]}))
+    for name in SCRAPERS:
+        cluster.start(name, f"--config.prometheus-file={path}")
+    cluster.wait("ready scrapers", lambda: all(cluster.get(name, "/-/ready") for name in SCRAPERS))
+    owned = "prometheus_target_scrape_pool_targets"
+    cluster.wait("shared targets", lambda: sum(cluster.metric(name, owned) for name in SCRAPERS) == args.targets)
+    time.sleep(args.interval)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--norn", default="target/release/norn")
+    parser.add_argument("--targets", type=int, default=3000)
+    parser.add_argument("--interval", type=int, default=15, help="seconds")
+    parser.add_argument("--port", type=int, default=19700, help="the first of 30 ports")
+    args = parser.parse_args()
+    server = TargetServer(("127.0.0.1", 0), Target)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    with local_cluster(args.norn, args.port, ZONES) as cluster:
+        cluster.boot()
+        start_scrapers(cluster, f"127.0.0.1:{server.server_port}", args)
+        requests.clear()
+        before = scraped_bytes(cluster)
+        time.sleep(3 * args.interval)
+        crossed, total = (now - earlier for now, earlier in zip(scraped_bytes(cluster), before))
+        killed = time.monotonic()
+        for name in SCRAPERS[::ZONES]:
+            cluster.processes[name].kill()
+        time.sleep(LEASE_SECONDS + 3 * args.interval)
+    server.shutdown()
+    resumed = [next((at - killed for at in times if at > killed + 1), None) for times in requests.values()]
+    waits = [wait for wait in resumed if wait is not None]
+    twice = sum(later - earlier < args.interval / 2 for times in requests.values() for earlier, later in pairwise(times))
+    print("| bytes that cross zones | targets that resumed | the last after, s | scraped twice |\n|---|---|---|---|")
+    print(f"| {100 * crossed / total:.1f} % | {len(waits)} of {args.targets} | {max(waits):.1f} | {twice} |")
+    sys.exit(0 if twice == 0 and len(waits) == args.targets else 1)
+
+
+if __name__ == "__main__":
+    main()
