@@ -185,7 +185,7 @@ impl FragmentEvaluator for SpanOwners {
         let mut asked = Vec::new();
         for owner in &self.0 {
             if let SpanOwner::Blocks(view) = owner
-                && !gateways_suffice(view, needed).await
+                && !gateways_suffice(view, &fragment, needed).await
             {
                 return Ok(None);
             }
@@ -205,8 +205,9 @@ impl FragmentEvaluator for SpanOwners {
 }
 
 /// Returns whether gateways find all samples of a range by themselves: they know no late heads, and choose blocks by time alone.
-async fn gateways_suffice(view: &ClusterView, needed: TimeRange) -> bool {
+async fn gateways_suffice(view: &ClusterView, fragment: &[u8], needed: TimeRange) -> bool {
     slots::hidden(view, needed, ResolutionRange::default()).is_empty()
+        && !(slots::are_outdated(view, needed) && promql::prefers_slots(fragment))
         && late::blocks_suffice(view, needed).await
 }
 

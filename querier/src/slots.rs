@@ -45,6 +45,13 @@ pub(crate) fn hidden(view: &ClusterView, range: TimeRange, resolution: Resolutio
     slots_beneath(&near, |meta| catalogue.only_copy(meta), range, resolution)
 }
 
+/// Returns whether slots of a range lack samples of a finer block. They may wait for long, as for a delete that can be cancelled.
+pub(crate) fn are_outdated(view: &ClusterView, range: TimeRange) -> bool {
+    let catalogue = &view.state.catalogue;
+    let is_late = |meta: &BlockMeta| catalogue.get(meta.id).is_some_and(|entry| entry.is_late);
+    catalogue.extent().is_some_and(|extent| extent.resolution_ms > 0) && blocks(view, range).any(is_late)
+}
+
 /// Returns whether a select may get values of downsampled slots.
 pub(crate) fn are_read(view: &ClusterView, request: &SelectRequest) -> bool {
     blocks(view, request.range).any(|meta| meta.resolution_ms > 0)
@@ -75,7 +82,8 @@ async fn misses_late_samples(view: &ClusterView, plan: &SelectPlan, range: TimeR
 /// Plans a select, without the series that only hidden slots have.
 async fn plan(view: &ClusterView, request: &SelectRequest) -> Result<SelectPlan, StorageError> {
     let plan = plan_by_time(view, request)?;
-    if !misses_late_samples(view, &plan, request.range).await {
+    let is_outdated = plan.coarse.is_some() && are_outdated(view, request.range);
+    if !is_outdated && !misses_late_samples(view, &plan, request.range).await {
         return Ok(plan);
     }
     // Slots lack the late samples, or count them already: only raw samples can be merged with them.

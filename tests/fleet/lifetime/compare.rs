@@ -69,8 +69,8 @@ impl Life {
         if self.cluster.is_upgraded() {
             let steps = [self.model.history_border_ms(1), self.model.history_border_ms(4), SLOT_MS];
             self.compare_query(&reference, &OVER_SLOTS, steps, &[pushdown]).await;
-            // Slots that lack samples are built again, which takes a moment.
             let of_slots = [pushdown, ("max_source_resolution", "5m")];
+            // Slots may come back from a retention later than raw samples.
             let what = format!("slots with all samples after {}", self.step);
             until(&what, async || self.check_query(&reference, &OVER_SLOTS, steps, &of_slots).await).await;
         }

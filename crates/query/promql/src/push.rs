@@ -34,6 +34,7 @@ pub(crate) use self::apart::ClusterKeys;
 use self::fragment::PushdownFragment;
 pub(crate) use self::mark::{NodeToPush, is_per_series, pushable};
 use self::matched::{SeriesBounds, least_matched, matched};
+pub use self::fragment::prefers_slots;
 pub use self::report::{PushReport, PushedRun};
 use self::runs::{Cuts, SpanPlan};
 use crate::ast::Expr;

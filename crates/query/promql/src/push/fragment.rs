@@ -37,6 +37,16 @@ const ALL_ROW_FORMS: u64 = 1 << 5;
 /// More nodes than any query has that a person or a program writes; bounds what a peer can ask for.
 const TASKS_MAX: usize = 10_000;
 
+/// Returns whether an encoded fragment may read downsampled data where finer data exists.
+pub fn prefers_slots(fragment: &[u8]) -> bool {
+    let Ok(fragment) = PushdownFragment::decode(fragment) else { return false };
+    match fragment.settings.resolution {
+        SourceResolution::Finest => false,
+        SourceResolution::Auto => true,
+        SourceResolution::AtMost(resolution_ms) => resolution_ms > 0,
+    }
+}
+
 /// A request to evaluate parts of a query, or all of it.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct PushdownFragment {
