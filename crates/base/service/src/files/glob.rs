@@ -9,6 +9,9 @@ use super::GlobError;
 
 /// Returns the files that match a pattern, sorted; empty if nothing matches or a folder does not exist.
 ///
+/// The folders that the kubelet keeps in the volume of a `ConfigMap` or Secret are left out. Any other folder that matches is
+/// returned and fails when it is read, as in Prometheus: skipping it would silently leave out the files inside.
+///
 /// # Errors
 /// When the pattern is invalid, or an existing folder cannot be read.
 pub fn expand(pattern: &Path) -> Result<Vec<PathBuf>, GlobError> {
@@ -35,9 +38,15 @@ pub fn expand(pattern: &Path) -> Result<Vec<PathBuf>, GlobError> {
         }
         found = next;
     }
-    found.retain(|path| path.exists());
+    found.retain(|path| path.exists() && !is_kubelet_folder(path));
     found.sort();
     Ok(found)
+}
+
+/// These are `..data` and the dated folder that it links to. Kubernetes allows no key that begins with two dots.
+fn is_kubelet_folder(path: &Path) -> bool {
+    // During an update they come and go, so what is no file counts.
+    path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"..")) && !path.is_file()
 }
 
 /// Returns the names in a folder; empty if it does not exist or is not a folder.
@@ -165,6 +174,20 @@ mod tests {
         for pattern in ["[", "[]", "[a", "[a-", "[a-]", "[-a]", "\\", "[\\"] {
             assert_eq!(matches(pattern, "a"), None, "{pattern}");
         }
+    }
+
+    #[test]
+    fn a_mounted_config_map_has_only_its_keys() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name: &str| dir.path().join(name);
+        fs::create_dir(path("..2026_01_01_00_00_00.1")).unwrap();
+        fs::write(path("..2026_01_01_00_00_00.1/a.yml"), "").unwrap();
+        std::os::unix::fs::symlink("..2026_01_01_00_00_00.1", path("..data")).unwrap();
+        std::os::unix::fs::symlink("..data/a.yml", path("a.yml")).unwrap();
+        assert_eq!(expand(&path("*")).unwrap(), [path("a.yml")]);
+        assert_eq!(expand(&path("..data/*")).unwrap(), [path("..data/a.yml")]);
+        fs::create_dir(path("more")).unwrap();
+        assert_eq!(expand(&path("*")).unwrap(), [path("a.yml"), path("more")]);
     }
 
     #[test]
