@@ -153,7 +153,7 @@ impl AccessControl {
     ) -> Result<Caller, AccessRefusal> {
         let in_force = self.in_force.get();
         let AccessPolicy { tenants, grants, .. } = &in_force.policy;
-        let Identity { name, grantees, namespace } = in_force.identify(credentials).await?;
+        let Identity { name, grantees, namespace } = in_force.identify(credentials, headers).await?;
         let everything = matches!(credentials, Credentials::Process).then(|| Grant {
             name: String::new(),
             tenants: GrantedTenants::All,
@@ -253,7 +253,11 @@ impl AccessControl {
 }
 
 impl PolicyInForce {
-    async fn identify(&self, credentials: Credentials<'_>) -> Result<Identity, AccessRefusal> {
+    async fn identify(
+        &self,
+        credentials: Credentials<'_>,
+        headers: &HeaderMap,
+    ) -> Result<Identity, AccessRefusal> {
         let (name, grantees) = match credentials {
             Credentials::None => ("a caller without credentials".to_owned(), vec![Grantee::Anonymous]),
             Credentials::Process => ("Norn".to_owned(), Vec::new()),
@@ -270,7 +274,7 @@ impl PolicyInForce {
                 let hash = format!("{:x}", Sha256::digest(token));
                 let grantee = Grantee::TokenHash(hash.clone());
                 let Some(grants) = self.policy.grants.get(&grantee) else {
-                    return jwt::verify(token, &self.issuers).await;
+                    return jwt::verify_request(token, headers, &self.issuers).await;
                 };
                 let name = grants.iter().map(|grant| grant.name.as_str()).find(|name| !name.is_empty());
                 (format!("token {}", name.unwrap_or(&hash[..8])), vec![grantee])

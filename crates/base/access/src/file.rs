@@ -58,6 +58,7 @@ section! {
     IssuerKeys {
         url: SpannedText,
         audience: SpannedText,
+        audience_claim: SpannedText,
         groups_claim: String = "groups",
         jwks_file: SpannedText,
         http_config: HttpKeys,
@@ -263,5 +264,12 @@ fn issuer(
             config::http_client::build(http, &place, ValueSources { base_dir, variable: &|_| None }, faults);
         KeySource::Discovery { document, client: Box::new(client) }
     };
-    Some(IssuerConfig { name, url: url?, audience: audience?, groups_claim: raw.groups_claim, keys })
+    Some(IssuerConfig {
+        name,
+        url: url?,
+        audience: audience?,
+        audience_claim: given(raw.audience_claim),
+        groups_claim: raw.groups_claim,
+        keys,
+    })
 }

@@ -37,6 +37,8 @@ pub(crate) struct IssuerConfig {
     /// The claim `iss` of its tokens, exactly.
     pub(crate) url: String,
     pub(crate) audience: String,
+    /// A claim that may have the audience in place of `aud`, as `client_id` does in Cognito's access tokens.
+    pub(crate) audience_claim: Option<String>,
     pub(crate) groups_claim: String,
     pub(crate) keys: KeySource,
 }

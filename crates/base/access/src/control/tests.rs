@@ -11,7 +11,13 @@ shared: [""]
 tenants: {payments: {values: [pay, pay-dev]}}
 issuers:
   sso: {url: "https://sso.invalid", audience: norn, jwks_file: keys.json}
+  keycloak: {url: "https://keycloak.invalid", audience: grafana, audience_claim: azp, groups_claim: realm_access.roles, jwks_file: keys.json}
+  cognito: {url: "https://cognito.invalid", audience: grafana, audience_claim: client_id, groups_claim: "cognito:groups", jwks_file: keys.json}
+  entra: {url: "https://entra.invalid", audience: grafana, groups_claim: roles, jwks_file: keys.json}
 grants:
+  - {issuer: keycloak, group: shop, tenants: [shop], may: [read]}
+  - {issuer: cognito, group: shop, tenants: [shop], may: [read]}
+  - {issuer: entra, group: shop, tenants: [shop], may: [read]}
   - {user: ann, tenants: [payments], may: [read, write]}
   - {user: ann, tenants: [shop], may: [read]}
   - {user: grafana, tenants: by_header, may: [read]}
@@ -150,6 +156,42 @@ async fn only_signed_current_tokens_for_norn_are_accepted() {
         ("unsigned", unsigned, "401"),
     ] {
         assert_eq!(bench.outcome(Credentials::Token(&token), READ, &[]).await, expected, "{what}");
+    }
+}
+
+#[tokio::test]
+async fn the_tokens_that_grafana_forwards_are_accepted() {
+    let bench = Bench::new();
+    let token = |key: &EncodingKey, issuer: &str, mut claims: Value| {
+        claims["iss"] = json!(format!("https://{issuer}.invalid"));
+        claims["exp"] = json!(get_current_timestamp() + 600);
+        encode(&Header::new(Algorithm::ES256), &claims, key).expect("a token")
+    };
+    let signed = |issuer, claims| token(&bench.key, issuer, claims);
+    let keycloak = |client: &str| {
+        signed("keycloak", json!({"aud": "account", "azp": client, "realm_access": {"roles": ["shop"]}}))
+    };
+    let cognito = |client: &str| signed("cognito", json!({"client_id": client, "cognito:groups": ["shop"]}));
+    let graph = signed("sts", json!({"aud": "00000003-0000-0000-c000-000000000000"}));
+    let user = json!({"aud": "grafana", "roles": ["shop"]});
+    let entra = signed("entra", user.clone());
+    let of_other_client = signed("entra", json!({"aud": "other", "azp": "grafana", "roles": ["shop"]}));
+    for (what, bearer, id_token, expected) in [
+        ("Keycloak", &*keycloak("grafana"), "stale", "|shop"),
+        ("another client of Keycloak", &keycloak("other"), "", "401"),
+        ("Cognito", &cognito("grafana"), "stale", "|shop"),
+        ("another client of Cognito", &cognito("other"), "", "401"),
+        ("Entra", &graph, &entra, "|shop"),
+        ("an opaque access token", "opaque", &entra, "|shop"),
+        ("an ID token of another client", &graph, &of_other_client, "401"),
+        ("an ID token of another key", &graph, &token(&new_key(), "entra", user), "401"),
+        ("a token of the file decides alone", "test", &entra, "403"),
+    ] {
+        let outcome = bench.outcome(Credentials::Token(bearer), READ, &[("x-id-token", id_token)]).await;
+        assert_eq!(outcome, expected, "{what}");
+    }
+    for credentials in [Credentials::None, Credentials::Wrong] {
+        assert_eq!(bench.outcome(credentials, READ, &[("x-id-token", &entra)]).await, "401");
     }
 }
 
