@@ -25,6 +25,7 @@ async fn data_sources_are_answered_and_uploads_are_refused() {
         (Method::POST, "/prometheus/api/v1/write", "", 404, "only the query API"),
         (Method::POST, "/api/v1/alerts", "", 200, "success"),
         (Method::POST, "/api/v1/alerts", upload, 400, "--alertmanager.config-file"),
+        (Method::POST, "/api/v1/alerts", r#"[{"labels": {"alertname": "A"}}]"#, 400, "/api/v2/alerts"),
         (Method::GET, "/prometheus/config/v1/rules", "", 400, "PrometheusRule"),
         (Method::POST, "/prometheus/config/v1/rules/team", "name: group\n", 400, "PrometheusRule"),
         (Method::DELETE, "/api/v1/rules/team/group", "", 400, "PrometheusRule"),

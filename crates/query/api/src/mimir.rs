@@ -1,4 +1,5 @@
-//! Refuses what Mimir's tools upload, rules and Alertmanager configurations, with a line that says where Norn takes them from.
+//! Refuses what Mimir's tools upload, rules and Alertmanager configurations, and alerts for Alertmanager's removed API v1, with a
+//! line that says where Norn takes them.
 
 use axum::extract::Request;
 use axum::middleware::{Next, from_fn};
@@ -27,6 +28,7 @@ const RULER_REFUSAL: &str = "Mimir's ruler API is not supported: Norn reads rule
 const ALERTMANAGER_KEYS: [&str; 4] = ["alertmanager_config", "template_files", "route", "receivers"];
 const ALERTMANAGER_REFUSAL: &str = "an Alertmanager configuration cannot be uploaded: Norn reads it from the file of \
                                     --alertmanager.config-file and from AlertmanagerConfig resources";
+const ALERTS_REFUSAL: &str = "this path only lists alerts: post alerts to /api/v2/alerts, since Alertmanager's API v1 is not supported";
 
 /// Returns the routes of Mimir's ruler. They answer 400, since mimirtool takes 404 for a tenant without rules.
 pub(crate) fn ruler_routes() -> RouteTable {
@@ -36,7 +38,7 @@ pub(crate) fn ruler_routes() -> RouteTable {
     }))
 }
 
-/// Makes Prometheus's list of alerts refuse an Alertmanager configuration, which Mimir accepts at the same path.
+/// Makes Prometheus's list of alerts refuse what Mimir and old Alertmanagers accept at the same path.
 pub(crate) fn without_uploads(alerts: Route) -> RouteTable {
     RouteTable::new([alerts]).wrap(|_, route| route.layer(from_fn(refuse_upload)))
 }
@@ -47,25 +49,27 @@ async fn refuse_upload(request: Request, next: Next) -> Response {
     }
     let (head, body) = request.into_parts();
     match read_body(body, FORM_BYTES_MAX, &request_memory(&head.extensions)).await {
-        Ok(body) if is_alertmanager_config(&body) => {
-            refuse(&ApiError::BadData(ALERTMANAGER_REFUSAL.to_owned()))
-        }
-        Ok(body) => next.run(Request::from_parts(head, body.into())).await,
+        Ok(body) => match upload_refusal(&body) {
+            Some(refusal) => refuse(&ApiError::BadData(refusal.to_owned())),
+            None => next.run(Request::from_parts(head, body.into())).await,
+        },
         Err(error) => refuse(&StorageError::from(error).into()),
     }
 }
 
-/// Looks for the keys in YAML and JSON. The content type does not help: curl calls any body a form.
-fn is_alertmanager_config(body: &[u8]) -> bool {
+/// Returns why a body is refused, by its keys in YAML or JSON. The content type does not help: curl calls any body a form.
+fn upload_refusal(body: &[u8]) -> Option<&'static str> {
     let text = String::from_utf8_lossy(body);
     let text = text.trim_start_matches('\u{feff}').trim_start();
+    if text.starts_with('[') {
+        return Some(ALERTS_REFUSAL);
+    }
     let separators: &[char] = if text.starts_with('{') { &['{', ','] } else { &['\n'] };
     let entries = text.split(separators).filter_map(|entry| entry.split_once(':'));
-    // A list is not a configuration, whatever keys its items have.
-    !text.starts_with('[')
-        && entries
-            .map(|(key, _)| key.trim().trim_matches(['"', '\'']))
-            .any(|key| ALERTMANAGER_KEYS.contains(&key))
+    entries.map(|(key, _)| key.trim().trim_matches(['"', '\''])).find_map(|key| match key {
+        "labels" => Some(ALERTS_REFUSAL),
+        _ => ALERTMANAGER_KEYS.contains(&key).then_some(ALERTMANAGER_REFUSAL),
+    })
 }
 
 #[cfg(test)]
@@ -73,17 +77,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn configurations_are_told_from_other_bodies() {
+    fn uploads_are_told_from_other_bodies() {
+        let config = Some(ALERTMANAGER_REFUSAL);
         for (body, expected) in [
-            ("template_files: {}\nalertmanager_config: |\n  route:\n    receiver: a\n", true),
-            ("# Ours.\r\nglobal: {}\r\nroute:\r\n  receiver: a\r\n", true),
-            (r#"{"global": {}, "alertmanager_config": "route: {}"}"#, true),
-            ("", false),
-            ("{}", false),
-            ("clusters=eu&route=a:b", false),
-            ("[{\"labels\": {\n\"route\": \"/\"}}]", false),
+            ("template_files: {}\nalertmanager_config: |\n  route:\n    receiver: a\n", config),
+            ("# Ours.\r\nglobal: {}\r\nroute:\r\n  receiver: a\r\n", config),
+            (r#"{"global": {}, "alertmanager_config": "route: {}"}"#, config),
+            ("", None),
+            ("{}", None),
+            ("clusters=eu&route=a:b", None),
+            (" [{\"labels\": {\n\"route\": \"/\"}}]", Some(ALERTS_REFUSAL)),
+            (r#"{"labels": {"route": "/"}}"#, Some(ALERTS_REFUSAL)),
         ] {
-            assert_eq!(is_alertmanager_config(body.as_bytes()), expected, "{body}");
+            assert_eq!(upload_refusal(body.as_bytes()), expected, "{body}");
         }
     }
 }
