@@ -5,7 +5,8 @@
 //! 2. The query is split into parts that yield individual series (`promql::SeriesPart`). Each is evaluated at both times and
 //!    some earlier ones, and [`suspects`] finds the labels of the series that changed unlike the others.
 //! 3. The whole query is evaluated again without a suspect's series. It is named only if most of the change is gone then.
-//!    This holds for any query: sums, ratios, quantiles, maxima.
+//!    This holds for any query: sums, ratios, quantiles, maxima. The rest must also have moved less in proportion, or the largest
+//!    group would be blamed whenever everything rises.
 //!
 //! Without a spike, or without a suspect that passes, no cause is named. `tests/routes/incidents.rs` measures the method.
 
@@ -55,6 +56,10 @@ const SELECTORS_MAX: usize = 32;
 const SHARE_MIN: f64 = 0.5;
 /// Further causes are named when they have this share of the first one's score: the data cannot tell them apart.
 const TIE_SHARE: f64 = 0.95;
+/// Beside a cause, another value of its label is named when it has this share of the change: two nodes may fail at once.
+const SIBLING_SHARE_MIN: f64 = 0.2;
+/// The other series moved alike when their change, in proportion to their size, is at least this share of the suspect's.
+const ALIKE_SHARE_MIN: f64 = 0.5;
 const LIMIT_DEFAULT: usize = 20;
 
 /// The two times to compare.
@@ -64,6 +69,25 @@ struct Comparison {
     baseline_ms: TimestampMs,
     before_ms: TimestampMs,
     after_ms: TimestampMs,
+}
+
+/// What some series add to a movement.
+#[derive(Clone, Copy)]
+struct Contribution {
+    /// How much of the movement is gone without them, from 0 to 1.
+    share: f64,
+    /// Whether the other series moved about as much, in proportion to their size.
+    is_alike: bool,
+}
+
+impl Contribution {
+    fn from_movements(whole: &Movement, rest: &Movement) -> Self {
+        let share = (1.0 - rest.change() / whole.change()).clamp(0.0, 1.0);
+        // Their share of the line before it moved. That is about 0 in a ratio or a quantile, which no series enlarges.
+        let size = 1.0 - rest.values[0].unwrap_or(0.0) / whole.values[0].unwrap_or(0.0);
+        let is_part = size > 0.0 && size < 1.0;
+        Self { share, is_alike: is_part && (1.0 - share) / (1.0 - size) >= ALIKE_SHARE_MIN * share / size }
+    }
 }
 
 /// The series of one part of the query. The last two times of its tracks are those compared.
@@ -253,37 +277,47 @@ impl Investigation {
         movement: &Movement,
     ) -> Result<Vec<Cause>, ApiError> {
         let parts = Arc::clone(parts);
-        let mut shares: BTreeMap<(String, String), f64> = BTreeMap::new();
+        let mut contributions: BTreeMap<(String, String), Contribution> = BTreeMap::new();
         let mut causes: Vec<Cause> = Vec::new();
+        let mut minor = Vec::new();
         for mut cause in off_thread(move || ranked_suspects(&parts)).await? {
-            if causes.first().is_some_and(|first| cause.suspect.score < TIE_SHARE * first.suspect.score) {
-                break;
+            if let Some(first) = causes.first()
+                && cause.suspect.score < TIE_SHARE * first.suspect.score
+                && !cause.suspect.is_sibling(&first.suspect)
+            {
+                continue;
             }
+            let mut is_alike = false;
             // A selector cannot leave out a pair of labels. But what is gone without each of them has both.
             for (name, value) in cause.suspect.labels.iter() {
                 let label = (name.to_owned(), value.to_owned());
-                let share = match shares.get(&label) {
-                    Some(share) => *share,
-                    None => self.share_of(name, value, compared, movement).await?,
+                let found = match contributions.get(&label) {
+                    Some(found) => *found,
+                    None => self.contribution(name, value, compared, movement).await?,
                 };
-                shares.insert(label, share);
-                cause.share = cause.share.min(share);
+                contributions.insert(label, found);
+                cause.share = cause.share.min(found.share);
+                is_alike |= found.is_alike;
             }
-            if cause.share >= SHARE_MIN {
+            if cause.share >= SHARE_MIN && !is_alike {
                 causes.push(cause);
+            } else if cause.share >= SIBLING_SHARE_MIN {
+                minor.push(cause);
             }
         }
+        minor.retain(|cause| causes.first().is_some_and(|first| cause.suspect.is_sibling(&first.suspect)));
+        causes.extend(minor);
         Ok(causes)
     }
 
-    /// Returns how much of a movement is gone when the series with a label are left out, from 0 to 1.
-    async fn share_of(
+    /// Evaluates the query without the series that have a label.
+    async fn contribution(
         &mut self,
         name: &str,
         value: &str,
         compared: Comparison,
         movement: &Movement,
-    ) -> Result<f64, ApiError> {
+    ) -> Result<Contribution, ApiError> {
         let excluded = Matcher::new(MatchOp::NotEqual, name, value).expect("only a pattern can be invalid");
         let selectors = self.expr.nodes().filter_map(|(id, node)| match &node.kind {
             NodeKind::Selector(selector) => Some((id, &selector.matchers)),
@@ -295,8 +329,7 @@ impl Investigation {
         let graph = self.at_both(&without.to_string(), compared).await?;
         let track = graph.get(&movement.line.measure).and_then(|tracks| tracks.get(&movement.line.labels));
         let values = track.map_or([None; 2], |track| [track[0], track[1]]);
-        let left = Movement { values, ..movement.clone() }.change();
-        Ok((1.0 - left / movement.change()).clamp(0.0, 1.0))
+        Ok(Contribution::from_movements(movement, &Movement { values, ..movement.clone() }))
     }
 
     async fn at_both(

@@ -135,6 +135,11 @@ impl EmptyQuery<'_> {
         name: &Matcher,
     ) -> Result<Vec<Hint>, ApiError> {
         let names = self.values(METRIC_NAME, Vec::new()).await?;
+        if names.is_empty() {
+            let text =
+                "There are no recent series at all. After a start, wait for the first scrape.".to_owned();
+            return Ok(vec![Hint { text, query: self.expr.to_string(), time_ms: None }]);
+        }
         let mut hints = Vec::new();
         // A function without its parentheses is read as a metric.
         if self.expr.unwrap_parens(self.expr.root()) == selector && matchers.len() == 1 {
@@ -200,7 +205,7 @@ impl EmptyQuery<'_> {
         });
         for (id, selector) in ranges.take(SELECTORS_MAX) {
             let text = self.expr.text_of(id);
-            if self.number(&format!("count(count_over_time({text}) > 1)")).await?.is_some() {
+            if self.has_two_samples(&text).await? {
                 continue;
             }
             let times = self.sample_times(id, selector).await?;
@@ -213,13 +218,22 @@ impl EmptyQuery<'_> {
             let mut gaps_ms: Vec<i64> = times.windows(2).map(|pair| pair[1] - pair[0]).collect();
             gaps_ms.sort_unstable();
             let Some(&gap_ms) = gaps_ms.get(gaps_ms.len().saturating_sub(1) / 2) else { continue };
-            let Some(range_ms) = RANGES_MS.into_iter().find(|ms| 2 * ms >= 7 * gap_ms) else { continue };
             let about = format_duration_ms((gap_ms.unsigned_abs() + 500).max(1000) / 1000 * 1000);
-            let text = format!("{text} has fewer than two samples per series: they are about {about} apart.");
-            let query = self.expr.with_range(id, range_ms).to_string();
-            return Ok(vec![Hint { text, query, time_ms: None }]);
+            let mut reason = format!("they are about {about} apart");
+            for range_ms in RANGES_MS.into_iter().filter(|ms| 2 * ms >= 7 * gap_ms) {
+                let longer = self.expr.with_range(id, range_ms);
+                if self.has_two_samples(&longer.text_of(id)).await? {
+                    let text = format!("{text} has fewer than two samples per series: {reason}.");
+                    return Ok(vec![Hint { text, query: longer.to_string(), time_ms: None }]);
+                }
+                reason = format!("they came about every {about}, and have stopped");
+            }
         }
         Ok(Vec::new())
+    }
+
+    async fn has_two_samples(&self, range: &str) -> Result<bool, ApiError> {
+        Ok(self.number(&format!("count(count_over_time({range}) > 1)")).await?.is_some())
     }
 
     /// Names the labels that keep the two sides of an operator apart.

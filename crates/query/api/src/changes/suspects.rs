@@ -36,6 +36,14 @@ pub(super) struct Suspect {
     pub(super) score: f64,
 }
 
+impl Suspect {
+    /// Returns whether both are values of the same single label.
+    pub(super) fn is_sibling(&self, other: &Self) -> bool {
+        let names = [self, other].map(|one| one.labels.iter().map(|(name, _)| name).collect::<Vec<_>>());
+        names[0].len() == 1 && names[0] == names[1]
+    }
+}
+
 /// The surprises of some series.
 #[derive(Clone, Copy, Default)]
 struct Tally {

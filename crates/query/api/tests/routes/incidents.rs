@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use axum::Router;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::fleet::{self, Dice, Metric, Pod, STEP_MS, STEPS};
 use crate::insight::data_of;
@@ -258,6 +258,65 @@ async fn a_surge_of_all_series_gets_a_cause_in_at_most_one_of_twenty_graphs() {
     }
     println!("{} of 20 surges got a cause: {named:#?}", named.len());
     assert!(named.len() <= 1);
+}
+
+/// Returns the labels of the causes at step 120.
+async fn causes(scene: &Scene, router: &Router) -> Vec<Value> {
+    let answer = scene.click(router, 120).await;
+    assert!(answer["line"].is_object(), "no spike: {answer}");
+    answer["causes"].as_array().expect("a list").iter().map(|cause| cause["labels"].clone()).collect()
+}
+
+/// Returns a sum of requests, whose pods have no label but their name and one of four nodes. `load` has a factor for each node,
+/// and one more for the incident.
+fn four_nodes(seed: u64, load: [(f64, f64); 4]) -> Scene {
+    let mut scene = Scene::new(seed * KINDS.len() as u64);
+    scene.query = "sum(rate(requests_total[20s]))".to_owned();
+    for (at, pod) in scene.pods.iter_mut().enumerate() {
+        pod.labels.retain(|name, _| name == "pod");
+        pod.labels.insert("node".to_owned(), format!("n{}", at % 4));
+        let (size, surge) = load[at % 4];
+        pod.load.fill(size);
+        pod.load[100..125].fill(size * surge);
+    }
+    scene
+}
+
+#[tokio::test]
+async fn the_largest_group_is_a_cause_only_if_the_others_rose_less() {
+    for seed in 0..4 {
+        for (others, expected) in [(1.5, vec![]), (1.0, vec![json!({"node": "n0"})])] {
+            let mut scene = four_nodes(seed, [(2000.0, 1.5), (10.0, others), (3.0, others), (3.0, others)]);
+            let router = scene.routes();
+            assert_eq!(causes(&scene, &router).await, expected, "seed {seed}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn two_nodes_that_fail_at_once_are_both_named() {
+    let mut scene = four_nodes(0, [(200.0, 9.0), (200.0, 6.0), (200.0, 1.0), (200.0, 1.0)]);
+    let router = scene.routes();
+    assert_eq!(causes(&scene, &router).await, [json!({"node": "n0"}), json!({"node": "n1"})]);
+}
+
+#[tokio::test]
+async fn a_label_that_comes_by_a_join_is_found() {
+    let mut scene = four_nodes(0, [(200.0, 1.0), (200.0, 9.0), (200.0, 1.0), (200.0, 1.0)]);
+    let mut series = Vec::new();
+    for pod in &mut scene.pods {
+        let node = pod.labels.remove("node").expect("a node");
+        series.extend(pod.series(&mut scene.dice, Metric::Requests));
+        // The gauge `queued` serves as the info metric.
+        pod.labels.insert("node".to_owned(), node);
+        pod.load.fill(1.0);
+        series.extend(pod.series(&mut scene.dice, Metric::Queue));
+    }
+    let router = routes(Memory::of(series));
+    for rates in ["rate(requests_total[20s])", "sum by (pod) (rate(requests_total[20s]))"] {
+        scene.query = format!("sum({rates} * on (pod) group_left (node) queued)");
+        assert_eq!(causes(&scene, &router).await, [json!({"node": "n1"})], "{rates}");
+    }
 }
 
 #[tokio::test]

@@ -81,6 +81,12 @@ async fn an_empty_result_has_a_reason_and_a_way_out() {
             "up[5s] has fewer than two samples per series: they are about 10s apart.",
             "rate(up[1m])",
         ),
+        (
+            "rate(up[1m])",
+            "1055",
+            "up[1m] has fewer than two samples per series: they came about every 10s, and have stopped.",
+            "rate(up[2m])",
+        ),
         ("rate(up[1m])", "5", "up has only one recent sample. Wait for the next scrape.", "up"),
         (
             "sum(http_requests_total / up)",
@@ -98,6 +104,8 @@ async fn an_empty_result_has_a_reason_and_a_way_out() {
     let time = hints[0]["time"].as_i64().expect("a time");
     assert!((1000..1300).contains(&time), "{hints}");
     assert_eq!(data("query_hints", &[("query", "up"), ("time", "500")]).await, json!([]));
+    let hints = data_of(&routes(Memory::of(Vec::new())), "query_hints", &[("query", "up")]).await;
+    assert!(hints[0]["text"].as_str().is_some_and(|text| text.contains("first scrape")), "{hints}");
 }
 
 #[tokio::test]
