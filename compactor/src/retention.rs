@@ -3,8 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{BlockState, Catalogue, ClusterLevel, ControlCommand, ControlState, HistoryChange, LeaseFence};
+use cluster::{
+    BlockState, Catalogue, ClusterLevel, ControlCommand, ControlState, HistoryChange, LeaseFence,
+    RetentionRules,
+};
 use futures::{FutureExt, StreamExt, stream};
+use model::time::format_duration_ms;
 use model::{BlockId, BlockMeta, TimestampMs};
 use session::{ClusterSession, SessionError};
 use tokio_util::sync::CancellationToken;
@@ -19,6 +23,15 @@ use crate::{CompactorConfig, CompactorError, plan};
 const LEASE: &str = "compactor/retention";
 /// Maximum number of concurrent deletions.
 const DELETES_MAX: usize = 8;
+
+/// Returns the limits for the log, such as `raw 15d, 5m 90d, 1h unlimited`.
+fn describe(rules: &RetentionRules) -> String {
+    let [raw, five_minutes, hour] = [rules.raw_ms, rules.five_minutes_ms, rules.hour_ms].map(|age_ms| {
+        age_ms.map_or_else(|| "unlimited".to_owned(), |ms| format_duration_ms(ms.unsigned_abs()))
+    });
+    let size = rules.size_bytes.map(|bytes| format!(", at most {bytes} bytes")).unwrap_or_default();
+    format!("raw {raw}, 5m {five_minutes}, 1h {hour}{size}")
+}
 
 /// Worker for retention and garbage collection.
 pub(crate) struct RetentionWorker {
@@ -161,7 +174,8 @@ impl RetentionWorker {
                 info!(blocks = ids.len(), first = %ids[0], reason, "tombstoned blocks");
             }
             ControlCommand::ChangeHistory { change: HistoryChange::SetRetention { rules, undo_ms, .. } } => {
-                info!(?rules, undo_ms, before = ?state.retention.map(|set| set.rules), "retention set");
+                let before = state.retention.map(|set| describe(&set.rules));
+                info!(retention = describe(rules), undo_ms, before, "retention set");
             }
             ControlCommand::ChangeHistory {
                 change: HistoryChange::SetSelectorRules { rules, from_ms, .. },

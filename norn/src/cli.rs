@@ -21,7 +21,7 @@ use tools::ToolCommand;
 /// What `norn --help` says beyond the commands.
 const EXAMPLES: &str = "\
 Examples:
-  norn standalone                                   scrape itself, store in ./data, listen on http://127.0.0.1:9090
+  norn standalone                                   scrape itself, store in ./data, listen on 0.0.0.0:9090
   norn standalone --config.file=prometheus.yml      use an existing Prometheus configuration unchanged
   norn cluster                                      run a nine-process cluster on this machine
   norn query 'sum by (job) (up)'                    run a query
@@ -95,6 +95,10 @@ fn parser() -> Command {
 pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<CommandLine, NoCommand> {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     let command = arguments.get(1).and_then(|command| command.to_str()).unwrap_or_default();
+    if is_server_flag(command) {
+        let advice = format!("missing command: to run like Prometheus, write norn standalone {command}");
+        return Err(NoCommand::Fault(FatalError::usage(advice)));
+    }
     let (arguments, of_prometheus) = if ServerCommand::has_subcommand(command) {
         prometheus::take(arguments)?
     } else {
@@ -107,6 +111,11 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Com
     let definition = root.find_subcommand(name).expect("the parser knew it");
     let ignored = IgnoredFlags { of_prometheus, of_other_roles: foreign_flags(definition, given) };
     Ok(CommandLine { command, shown: shown(definition, given), ignored })
+}
+
+/// Returns whether an argument looks like a flag of Prometheus, which needs no command before it.
+fn is_server_flag(argument: &str) -> bool {
+    ["--config.", "--storage.", "--web."].iter().any(|prefix| argument.starts_with(prefix))
 }
 
 /// Returns the flags on the command line that only other roles use.
@@ -223,6 +232,10 @@ mod tests {
                 "unknown flag --web.listen-adress: did you mean --web.listen-address?",
             ),
             ("norn standalone --qqqq", "unknown flag --qqqq: see norn --help and norn <command> --help"),
+            (
+                "norn --config.file=a",
+                "missing command: to run like Prometheus, write norn standalone --config.file=a",
+            ),
             ("norn standalone now", "unexpected \"now\": see norn <command> --help"),
             ("norn ingester", "missing --config.file <FILE>: see norn <command> --help"),
             (

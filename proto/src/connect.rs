@@ -135,7 +135,7 @@ pub struct Connector {
 
 struct KeptChannel {
     channel: Channel,
-    /// When it was last asked for; `None` for services of this process, which are always kept.
+    /// When it was last asked for; `None` for services of this process and redirects, which are always kept.
     used_at: Option<Instant>,
 }
 
@@ -171,7 +171,11 @@ impl Connector {
     /// Serves calls to `address` with `routes` within this process from now on.
     pub fn serve_in_process(&self, address: &str, routes: Routes) {
         let service = ServiceExt::<http::Request<Body>>::map_err(routes.prepare(), ChannelError::new);
-        let channel = BoxCloneSyncService::new(CallEnd::Client.traced(service));
+        self.redirect(address, BoxCloneSyncService::new(CallEnd::Client.traced(service)));
+    }
+
+    /// Sends calls to `address` over `channel` from now on.
+    pub fn redirect(&self, address: &str, channel: Channel) {
         let kept = KeptChannel { channel, used_at: None };
         self.channels.lock().expect("no code panics under this lock").insert(address.to_owned(), kept);
     }

@@ -23,9 +23,9 @@ pub struct CheckedTarget {
     pub error: Option<String>,
 }
 
-/// Returns all discovered targets of a job, without duplicates. Discoveries that do not respond within `timeout` find
-/// nothing.
-pub async fn check_discovery(config: ScrapeConfig, timeout: Duration) -> Vec<CheckedTarget> {
+/// Returns all discovered targets of a job, without duplicates, and how many discoveries failed or did not respond within
+/// `timeout`.
+pub async fn check_discovery(config: ScrapeConfig, timeout: Duration) -> (Vec<CheckedTarget>, usize) {
     let mut discoveries = DiscoverySet::new(KubernetesClusters::default());
     discoveries.follow(&config.discoveries);
     let all_answered = async {
@@ -33,13 +33,17 @@ pub async fn check_discovery(config: ScrapeConfig, timeout: Duration) -> Vec<Che
             discoveries.changed().await;
         }
     };
-    // Ignore discoveries that did not respond in time.
     let _ = tokio::time::timeout(timeout, all_answered).await;
     let mut groups: Vec<Arc<TargetGroup>> =
         config.static_configs.iter().map(|group| Arc::new(TargetGroup::from(group))).collect();
+    let mut failed = 0;
     for discovery in &config.discoveries {
-        if let FoundTargets::Groups(found) = discoveries.found(discovery) {
-            groups.extend(found.iter().cloned());
+        match discoveries.found(discovery) {
+            FoundTargets::Groups(found) => {
+                groups.extend(found.iter().cloned());
+                failed += usize::from(discoveries.is_failing(discovery));
+            }
+            FoundTargets::Waiting => failed += 1,
         }
     }
     let job = ScrapeJob::new(&Arc::new(config));
@@ -59,7 +63,7 @@ pub async fn check_discovery(config: ScrapeConfig, timeout: Duration) -> Vec<Che
             }
         }
     }
-    checked
+    (checked, failed)
 }
 
 /// Returns a target's labels after relabeling, as `promtool` shows them.

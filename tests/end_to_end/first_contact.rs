@@ -1,4 +1,4 @@
-//! Tools that start before they can reach their server.
+//! Tools whose first contact is not the usual one: a server that has not started, a standalone, a discovery that fails.
 
 use std::process::Stdio;
 
@@ -35,5 +35,34 @@ async fn tools_retry_until_the_server_is_reachable() {
         });
         let status = tool.wait().await.expect("it ends");
         assert!(status.success(), "{command}: {:?}", errors.next_line().await);
+    }
+}
+
+#[tokio::test]
+async fn admin_reaches_the_ingester_of_a_standalone() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let port = free_ports(2);
+    let grpc = format!("127.0.0.1:{}", port + 1);
+    let _norn = NornProcess::standalone(dir.path(), port, &[&format!("--grpc.listen-address={grpc}")]).await;
+    let mut tool = Command::new(env!("CARGO_BIN_EXE_norn"));
+    tool.args(["admin", "members", "--cluster.address", &grpc]).current_dir(dir.path());
+    let output = tool.output().await.expect("it runs");
+    let said = String::from_utf8([output.stdout, output.stderr].concat()).expect("text");
+    assert!(
+        output.status.success() && !said.contains("does not report") && !said.contains("no answer"),
+        "{said}"
+    );
+}
+
+#[tokio::test]
+async fn check_sd_fails_when_a_file_of_targets_is_refused() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let config = "scrape_configs: [{job_name: a, file_sd_configs: [{files: [targets.yml]}]}]\n";
+    std::fs::write(dir.path().join("norn.yml"), config).expect("a file");
+    for (targets, is_valid) in [("[{targets: ['127.0.0.1:1']}]", true), ("[{target: 1}]", false)] {
+        std::fs::write(dir.path().join("targets.yml"), targets).expect("a file");
+        let mut tool = Command::new(env!("CARGO_BIN_EXE_norn"));
+        let output = tool.args(["check", "sd", "norn.yml", "a"]).current_dir(dir.path()).output().await;
+        assert_eq!(output.expect("it runs").status.success(), is_valid, "{targets}");
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -30,6 +31,7 @@ pub struct DiscoverySet {
 
 struct RunningFinder {
     found: Arc<Mutex<FoundTargets>>,
+    is_failing: Arc<AtomicBool>,
     /// Ends the finder with this entry.
     _task: AbortOnDropHandle<()>,
 }
@@ -61,6 +63,11 @@ impl DiscoverySet {
         self.running.get(discovery).map_or_else(FoundTargets::default, |running| running.found.lock().clone())
     }
 
+    /// Returns whether the last search of a followed configuration failed, wholly or in part.
+    pub fn is_failing(&self, discovery: &DiscoveryConfig) -> bool {
+        self.running.get(discovery).is_some_and(|running| running.is_failing.load(Ordering::SeqCst))
+    }
+
     /// Waits until the found targets have changed since the last call. Cancel-safe.
     pub async fn changed(&mut self) {
         self.seen.changed().await.expect("the sender is kept beside the receiver");
@@ -72,6 +79,7 @@ impl DiscoverySet {
         let mechanism = discovery.mechanism();
         let mut sink =
             FinderOutput::new(found.clone(), self.changes.clone(), self.metrics.clone(), mechanism, place);
+        let is_failing = sink.failing_flag();
         let discovery = discovery.clone();
         let clusters = self.clusters.clone();
         let task = tokio::spawn(async move {
@@ -81,6 +89,6 @@ impl DiscoverySet {
                 tokio::time::sleep(RESTART_PAUSE).await;
             }
         });
-        RunningFinder { found, _task: AbortOnDropHandle::new(task) }
+        RunningFinder { found, is_failing, _task: AbortOnDropHandle::new(task) }
     }
 }

@@ -1,6 +1,7 @@
 //! Receives the results and errors of a finder.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -27,7 +28,7 @@ pub(crate) struct FinderOutput {
     mechanism: &'static str,
     /// The name of the configuration, for messages.
     place: String,
-    is_failing: bool,
+    is_failing: Arc<AtomicBool>,
 }
 
 impl FinderOutput {
@@ -40,7 +41,12 @@ impl FinderOutput {
     ) -> Self {
         // Shown as zero from the start.
         drop(metrics.failing.get_or_create(&MechanismLabel { mechanism }));
-        Self { found, changes, metrics, mechanism, place, is_failing: false }
+        Self { found, changes, metrics, mechanism, place, is_failing: Arc::default() }
+    }
+
+    /// Returns a flag that is set while the last search has failed.
+    pub(crate) fn failing_flag(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.is_failing)
     }
 
     /// Replaces everything that was found before. `fault` explains why some groups are stale or missing.
@@ -54,7 +60,7 @@ impl FinderOutput {
     }
 
     fn recovered(&mut self) {
-        if std::mem::take(&mut self.is_failing) {
+        if self.is_failing.swap(false, Ordering::SeqCst) {
             self.metrics.failing.get_or_create(&MechanismLabel { mechanism: self.mechanism }).dec();
             info!(mechanism = self.mechanism, place = self.place, "service discovery recovered");
         }
@@ -94,7 +100,7 @@ impl FinderOutput {
     fn note_failure(&mut self, reason: &str) {
         let mechanism = MechanismLabel { mechanism: self.mechanism };
         self.metrics.failures.get_or_create(&mechanism).inc();
-        if !std::mem::replace(&mut self.is_failing, true) {
+        if !self.is_failing.swap(true, Ordering::SeqCst) {
             self.metrics.failing.get_or_create(&mechanism).inc();
             warn!(
                 mechanism = self.mechanism,
@@ -108,7 +114,7 @@ impl FinderOutput {
 
 impl Drop for FinderOutput {
     fn drop(&mut self) {
-        if self.is_failing {
+        if self.is_failing.load(Ordering::SeqCst) {
             self.metrics.failing.get_or_create(&MechanismLabel { mechanism: self.mechanism }).dec();
         }
     }

@@ -91,7 +91,7 @@ fn discovery(flags: &CheckSdFlags) -> Result<(), FatalError> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime =
         runtime.map_err(|error| FatalError::failed(format!("cannot start the runtime: {error}")))?;
-    let found = runtime.block_on(scraper::check_discovery(jobs.swap_remove(job), flags.timeout));
+    let (found, failed) = runtime.block_on(scraper::check_discovery(jobs.swap_remove(job), flags.timeout));
     let print = |target: &scraper::CheckedTarget| {
         let mut object = json!({"discoveredLabels": target.discovered, "labels": target.labels});
         if let Some(error) = &target.error {
@@ -102,5 +102,10 @@ fn discovery(flags: &CheckSdFlags) -> Result<(), FatalError> {
     let found: Vec<Value> = found.iter().map(print).collect();
     // The reader may have closed the pipe.
     let _ = writeln!(std::io::stdout().lock(), "{:#}", Value::Array(found));
+    if failed > 0 {
+        let text =
+            format!("targets may be missing: {failed} of the job's discoveries failed or exceeded --timeout");
+        return Err(FatalError::failed(text));
+    }
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::time::Duration;
 
-use cluster::{ControlCommand, ControlResponse, ControlState};
+use cluster::{ControlCommand, ControlResponse, ControlState, MemberRole};
 use config::NornConfig;
 use proto::connect::{CallCredentials, Connector};
 use server::fault::FatalError;
@@ -104,7 +104,7 @@ impl ClusterContact {
 
     async fn ask(&self, address: &str) -> Result<ControlState, Status> {
         let channel = self.connector.channel(address).map_err(Status::invalid_argument)?;
-        let first = async { StateStream::open(channel, 0, ANSWER_TIMEOUT).await?.receive().await };
+        let first = async { StateStream::open(channel.clone(), 0, ANSWER_TIMEOUT).await?.receive().await };
         let state = match first.await {
             Ok(StateUpdate::Snapshot(state)) => *state,
             Ok(_) => ControlState::default(),
@@ -117,6 +117,10 @@ impl ClusterContact {
             return Err(Status::unavailable(
                 "the cluster is not bootstrapped, or its shards are not placed yet",
             ));
+        }
+        // A standalone's ingester has only a name inside its process, and no port.
+        for ingester in state.live(MemberRole::Ingester).filter(|member| !member.grpc_address.contains(':')) {
+            self.connector.redirect(&ingester.grpc_address, channel.clone());
         }
         Ok(state)
     }

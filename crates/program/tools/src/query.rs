@@ -9,7 +9,7 @@ mod print;
 
 use std::io::{IsTerminal as _, Write};
 
-use server::client::ServerAddress;
+use server::client::{ServerAddress, ServerError};
 use server::fault::FatalError;
 
 use crate::cli::{EvaluateFlags, QueryOutput};
@@ -83,7 +83,7 @@ async fn once(flags: &EvaluateFlags, server: &ServerAddress, out: &mut dyn Write
             server.ask("/api/v1/query_range", &parameters).await
         }
     };
-    let answer = QueryAnswer::read(&body.map_err(FatalError::from)?);
+    let answer = QueryAnswer::read(&body.map_err(|error| with_advice(error, flags))?);
     let answer = answer.map_err(|reason| FatalError::failed(format!("{}: {reason}", flags.url)))?;
     let is_watched = flags.watch.is_some();
     answer.notices.iter().filter(|_| !is_watched).for_each(|notice| eprintln!("{notice}"));
@@ -105,6 +105,14 @@ async fn once(flags: &EvaluateFlags, server: &ServerAddress, out: &mut dyn Write
             Ok(out.write_all(plot::draw(&answer.series, &frame).as_bytes())?)
         }
     }
+}
+
+/// Names the flag that helps when a part of the data does not answer.
+fn with_advice(mut error: ServerError, flags: &EvaluateFlags) -> FatalError {
+    if error.status == Some(503) && flags.partial_response != Some(true) {
+        error.text.push_str("; if a cluster or shard is down, --partial-response returns the rest");
+    }
+    error.into()
 }
 
 /// Asks why the result is empty; only Norn servers support that.

@@ -48,7 +48,7 @@ impl DueRaise<'_> {
     pub(crate) fn command(&self, state: &ControlState, leases: &LeaseTable) -> Option<ControlCommand> {
         let level = readable(state, leases).ok()?;
         let release = level.first_release().unwrap_or_default().to_owned();
-        info!(%level, release, "all members support a higher cluster level: raising it; earlier releases can no longer join");
+        info!(%level, needs_release = release, "all members support a higher cluster level: raising it");
         // A refused command would stay in the log, while the level admits releases that cannot read it.
         Some(ControlCommand::RaiseLevel { level, release, newest_member: Epoch(u64::MAX) })
     }

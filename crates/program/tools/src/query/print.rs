@@ -38,9 +38,9 @@ pub(super) fn csv(series: &[ResultSeries], out: &mut dyn Write) -> io::Result<()
     let names: BTreeSet<&str> =
         series.iter().flat_map(|one| one.labels.iter().map(|(name, _)| name)).collect();
     let heading = ["time"].into_iter().chain(names.iter().copied()).chain(["value"]);
-    writeln!(out, "{}", heading.map(cell).collect::<Vec<_>>().join(","))?;
+    writeln!(out, "{}", heading.map(text_cell).collect::<Vec<_>>().join(","))?;
     for one in series {
-        let labels: Vec<String> = names.iter().map(|name| cell(one.labels.get(name))).collect();
+        let labels: Vec<String> = names.iter().map(|name| text_cell(one.labels.get(name))).collect();
         for (time_ms, value) in &one.samples {
             let cells = [&[seconds(*time_ms)], &labels[..], &[cell(value)]].concat();
             writeln!(out, "{}", cells.join(","))?;
@@ -51,6 +51,13 @@ pub(super) fn csv(series: &[ResultSeries], out: &mut dyn Write) -> io::Result<()
 
 fn seconds(time_ms: TimestampMs) -> String {
     (time_ms.seconds()).to_string()
+}
+
+/// Puts an apostrophe before a text that a spreadsheet would run as a formula. Whoever writes a series chooses its labels.
+fn text_cell(text: &str) -> String {
+    // Bucket bounds, such as `-0.5` and `+Inf`, stay numbers for programs.
+    let is_formula = text.starts_with(['=', '+', '-', '@', '\t', '\r']) && text.parse::<f64>().is_err();
+    if is_formula { cell(&format!("'{text}")) } else { cell(text) }
 }
 
 /// Quotes a cell that has a comma, a quote or a line end, as RFC 4180 says.
@@ -83,6 +90,12 @@ mod tests {
         let mut out = Vec::new();
         print(&series, &mut out).expect("memory");
         String::from_utf8(out).expect("text")
+    }
+
+    #[test]
+    fn a_label_is_never_a_formula() {
+        let cells = ["=1+1", "@SUM(A1,B1)", "-1+1", "-0.5", "+Inf", "a=b"].map(text_cell);
+        assert_eq!(cells, ["'=1+1", "\"'@SUM(A1,B1)\"", "'-1+1", "-0.5", "+Inf", "a=b"]);
     }
 
     #[test]
