@@ -54,6 +54,10 @@ def find(tree: Any, key: str) -> Iterator[Any]:
         yield from find(child, key)
 
 
+def address(objects: list[Object]) -> str:
+    return f"http://norn:{specs(objects, 'Service')['norn']['ports'][0]['port']}"
+
+
 def write_rules(objects: list[Object], folder: Path) -> list[str]:
     rules = {folder / f"{name}.rules": spec for name, spec in specs(objects, "PrometheusRule").items()}
     for path, spec in rules.items():
@@ -77,7 +81,9 @@ def check_norn(objects: list[Object], values: Path, norn: str, folder: Path) -> 
     run(norn, "check", "config", "--syntax-only", folder / "norn.yml", *folder.glob("prometheus.yml"))
     run(norn, "check", "alertmanager-config", folder / "alertmanager.yml")
     run(norn, "check", "rules", *write_rules(objects, folder))
-    assert 9090 in find(specs(objects, "Service")["norn"], "port"), "Grafana and the autoscalers ask norn:9090"
+    given = [yaml.safe_load(path.read_text()) for path in (STACK / "values.yaml", values)]
+    sources = [one for layer in given for one in find(layer, "datasources")][-1]
+    assert set(find(sources, "url")) == {address(objects)}, "the data sources do not lead to Norn's Service"
     named = set(re.findall(r"/etc/norn/secrets/[\w-]+", values.read_text()))
     assert named <= set(find(objects, "mountPath")), f"not all of {named} are mounted"
     # Helm cannot pass a values file to a subchart, so the stack repeats some.
@@ -99,7 +105,7 @@ def check_upstream(objects: list[Object]) -> None:
     assert not list(filter(unscraped.match, alerts)), "there are alerts for programs that are not scraped"
     texts = files(objects)
     sources = yaml.safe_load(texts["datasource.yaml"])["datasources"]
-    assert {one["type"]: one["url"] for one in sources} == dict.fromkeys(["prometheus", "alertmanager"], "http://norn:9090")
+    assert {one["type"]: one["url"] for one in sources} == dict.fromkeys(["prometheus", "alertmanager"], address(objects))
     config = yaml.safe_load(texts.get("prometheus.yml", texts["norn.yml"]))
     assert sources[0]["jsonData"]["timeInterval"] == config["global"]["scrape_interval"]
     assert {"norn.json", "nodes.json", "kubelet.json", "k8s-resources-pod.json"} <= dashboards(objects).keys()
@@ -120,6 +126,9 @@ def check_recipe(objects: list[Object], values: Path) -> None:
             assert settings["server"]["root_url"] == "https://" + specs(objects, "Ingress")["stack-grafana"]["tls"][0]["hosts"][0]
             assert settings["auth.generic_oauth"].getboolean("role_attribute_strict")
             assert {"name": "grafana-oidc", "key": "client-secret"} in find(objects, "secretKeyRef")
+        case "values-argocd":
+            assert {"name": "grafana-admin", "key": "admin-password"} in find(objects, "secretKeyRef")
+            assert "stack-grafana" not in specs(objects, "Secret"), "a password is still generated"
         case "values-etcd":
             assert "/etc/norn/secrets/etcd-client/tls.key" in find(objects, "keyFile")
             assert "etcdNoLeader" in find(objects, "alert")
@@ -129,6 +138,14 @@ def check_recipe(objects: list[Object], values: Path) -> None:
             assert yaml.safe_load(files(objects)["config.yaml"])["rules"] == next(find(parse(values.read_text()), "custom"))
         case "values-keda":
             assert list(find(objects, "serverAddress")) == ["http://norn.monitoring:9090"]
+
+
+def check_address_warning(chart: Path) -> None:
+    """The notes name the values to correct when Norn's address has changed, and only then."""
+    moved = ["--set", "norn.service.port=9100", "--set", "prometheus-adapter.enabled=true"]
+    for flags, expected in [([], 0), (moved, 3), ([*moved, "-f", str(STACK / "values-eks-network-policy.yaml")], 0)]:
+        notes = run("helm", "install", "stack", chart, "--dry-run=client", "--set", "norn.objectStore.bucket=blocks", *flags)
+        assert len(re.findall(r"--set \S+9100", notes.rpartition("NOTES:")[2])) == expected, flags
 
 
 def main() -> None:
@@ -147,6 +164,8 @@ def main() -> None:
         if options.package:
             check_upstream(objects)
             check_recipe(objects, values)
+    with tempfile.TemporaryDirectory() as folder:
+        check_address_warning(options.package or without_upstream(Path(folder)))
     if options.package:
         assert "name: servicemonitors.monitoring.coreos.com" in run("helm", "show", "crds", options.package)
     print(f"stack: {len(cases)} passed, 0 failed")

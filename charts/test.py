@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
 """Renders the chart with a real Helm, and holds what comes out against Kubernetes's schemas and the rules below.
 
-usage: test.py [NORN]     with the program, it checks the configuration files as well
+usage: test.py [NORN]     with the program, it checks the configuration files, and starts what is rendered
 
 Needs the packages in requirements.txt beside this file.
 """
-import copy, pathlib, re, subprocess, sys, tempfile, unittest
+import copy, os, pathlib, re, subprocess, sys, tempfile, unittest
 from collections.abc import Iterator
 
 import helm_python, kubernetes_validate, yaml
@@ -14,7 +14,7 @@ from rendering import BUCKET, CHART, SPOKE, merged, objects, preset, render
 
 TREE = CHART.parent.parent
 # Tests of single features, in files beside this one.
-SUITES = ["test_hooks", "test_modes", "test_platform", "test_tenants", "test_upgrade"]
+SUITES = ["test_hooks", "test_modes", "test_platform", "test_start", "test_tenants", "test_upgrade"]
 VERSIONS = ["1.33", "1.35", "1.37"]
 PORT_NAME_LENGTH_MAX = 15
 # Kinds that are not Kubernetes's own: their schemas are not at hand.
@@ -58,6 +58,13 @@ REFUSED = [
     ({"mode": "spoke"}, "remote_write is missing"),
     ({**SPOKE, "ruleFiles": {"a.yml": {"groups": []}}}, "ruleFiles has no effect in mode spoke"),
     ({**BUCKET, "mode": "hub"}, "objectStore has no effect in mode hub"),
+    ({"mode": "readonly"}, "objectStore.bucket is missing"),
+    ({**BUCKET, "mode": "readonly", "ruleFiles": {"a.yml": {"groups": []}}}, "ruleFiles has no effect in mode readonly"),
+    ({**BUCKET, "mode": "readonly", "recovery": {"takeOverBucket": True}}, "takeOverBucket has no effect in mode readonly"),
+    ({**BUCKET, "ingester": {"extraArgs": {"web.route-prefix": "/a"}}}, "give it only to the querier"),
+    ({**BUCKET, "querier": {"autoscaling": {"enabled": True}}}, "set separateRoles"),
+    ({**BUCKET, "ingester": {"autoscaling": {"enabled": True}}}, "autoscaling"),
+    ({"mode": "hub", "querier": {"autoscaling": {"enabled": True, "maxReplicas": 1}}}, "below the minimum of 2"),
     ({"mode": "single", "separateRoles": True}, "separateRoles has no effect"),
     ({"objectStore": {"configSecret": "s", "prefix": "p"}}, "exclude one another"),
     ({"objectStore": {"bucket": "b", "extraConfig": {"secret_key": "MARKER"}}}, "existingSecret"),
@@ -242,6 +249,8 @@ def retention_rule_faults() -> Iterator[str]:
 
 def main():
     norn = sys.argv[1] if len(sys.argv) > 1 else None
+    if norn:
+        os.environ["NORN"] = norn
     found = []
     # An Alertmanager in the pods of all roles.
     values = {"as it stands": BUCKET, "with an Alertmanager": {**BUCKET, "alertmanager": {"existingSecret": "own"}}}
@@ -257,6 +266,10 @@ def main():
         values[file.name] = merged(needs.get(file.name, BUCKET), yaml.safe_load(file.read_text()))
     values["one pod with everything"] = merged(values["beside other clusters"], values["with an Alertmanager"], preset("single"))
     values["with a class and claims"] = merged(BUCKET, preset("eks"), {"storageClass": {"create": True}, "ephemeralClaims": True})
+    values["with autoscalers"] = merged(BUCKET, preset("large"), {
+        "querier": {"autoscaling": {"enabled": True}},
+        "gateway": {"autoscaling": {"enabled": True, "maxReplicas": 4, "behavior": {"scaleDown": {"selectPolicy": "Disabled"}}}},
+        "scraper": {"autoscaling": {"enabled": True, "metrics": [{"type": "Resource", "resource": {"name": "cpu", "target": {"type": "Utilization"}}}]}}})
     grants = [{"anonymous": True, "tenants": "all", "may": ["read"]}]
     values["with tenants"] = {**BUCKET, "usage": True, "access": {"grants": grants, "default_limits": {"samples_per_second": 1000000}}}
     for place, given in values.items():

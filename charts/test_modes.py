@@ -30,6 +30,27 @@ class Modes(unittest.TestCase):
         self.assertIn("emptyDir", release.mounts("norn-standalone")["/data"])
         self.assertNotIn("rule_selector", release.file("norn.yml")["norn"]["operator"])
 
+    def test_a_read_only_pod_keeps_no_volume_and_adds_no_samples(self) -> None:
+        release = Release(BUCKET, preset("readonly"), {"doctor": {"enabled": False}})
+        self.assertIn("ephemeral", release.mounts("norn-standalone")["/data"])
+        self.assertEqual(list(release.named("Service", "ClusterRole")), ["norn", "norn-clusters"])
+        config = release.file("norn.yml")
+        self.assertFalse(config["scrape_configs"])
+        self.assertNotIn("operator", config["norn"])
+
+    def test_an_autoscaler_alone_sets_the_number_of_pods(self) -> None:
+        scaled = {role: {"autoscaling": {"enabled": True}} for role in ("querier", "gateway", "scraper", "compactor", "ruler")}
+        release = Release(BUCKET, preset("large"), scaled)
+        workloads = release.named(*WORKLOADS)
+        autoscalers = release.named("HorizontalPodAutoscaler")
+        self.assertEqual(autoscalers.keys(), {name for name, one in workloads.items() if "replicas" not in one["spec"]})
+        self.assertEqual(len(autoscalers), len(scaled))
+        for one in autoscalers.values():
+            target = one["spec"]["scaleTargetRef"]
+            self.assertEqual(workloads[target["name"]]["kind"], target["kind"])
+            self.assertEqual(one["spec"]["metrics"][0]["containerResource"]["container"], release.args(target["name"])[0])
+        self.assertEqual([autoscalers["norn-querier"]["spec"][key] for key in ("minReplicas", "maxReplicas")], [4, 12])
+
     def test_adding_a_cluster_restarts_nothing(self) -> None:
         clusters = [{"name": "us", "addresses": ["us:9096"]}]
         for values in (BUCKET, preset("single"), preset("hub")):
@@ -46,6 +67,28 @@ class Additions(unittest.TestCase):
         args = Release(preset("hub"), {"querier": {"extraArgs": flags}}).args("norn-querier")
         for flag, value in flags.items():
             self.assertEqual([arg for arg in args if arg.startswith(f"--{flag}=")], [f"--{flag}={value}"])
+
+    def test_whatever_leads_to_a_querier_follows_its_path(self) -> None:
+        monitoring = {"dataSource": {"enabled": True}}
+        values = {"querier": {"extraArgs": {"web.external-url": "https://a/ui/"}}, "ingress": {"enabled": True}}
+        release = Release(BUCKET, preset("eks"), values, {"metaMonitoring": monitoring})
+        [source] = release.file("norn-data-source.yaml", "norn-data-source")["datasources"]
+        self.assertEqual(source["url"], "http://norn.monitoring:9090/ui")
+        self.assertIn("/ui/-/ready", release.named("Ingress")["norn"]["metadata"]["annotations"].values())
+        rules = release.file("prometheus.yml", "norn-prometheus")["scrape_configs"][0]["relabel_configs"]
+        paths = [(rule["regex"], rule["replacement"]) for rule in rules if rule.get("target_label") == "__metrics_path__"]
+        self.assertEqual(paths, [("http-querier", "/ui/metrics")])
+        monitor = Release(BUCKET, values, {"metaMonitoring": {"serviceMonitor": {"enabled": True}}}).named("ServiceMonitor")
+        paths = [(one["port"], one["path"]) for one in monitor["norn"]["spec"]["endpoints"] if "path" in one]
+        self.assertEqual(paths, [("http-querier", "/ui/metrics")])
+
+    def test_no_pod_names_the_label_that_auto_mode_refuses(self) -> None:
+        for provisioner, is_named in (("ebs.csi.aws.com", True), ("ebs.csi.eks.amazonaws.com", False)):
+            release = Release(BUCKET, preset("eks"), {"storageClass": {"provisioner": provisioner}})
+            for name in release.named(*WORKLOADS, "Job", "Pod"):
+                affinity = str(release.pod(name)["affinity"])
+                self.assertEqual("eks.amazonaws.com/capacityType" in affinity, is_named, name)
+                self.assertIn("karpenter.sh/capacity-type", affinity)
 
     def test_sidecars_and_volumes_follow_their_role(self) -> None:
         sidecar = {"name": "proxy", "image": "proxy"}

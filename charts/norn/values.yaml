@@ -3,7 +3,7 @@
 # As it stands: three pods with all roles, for a million series. values-large.yaml gives each role pods of its own.
 
 # -- cluster; single: one pod, which needs no bucket; hub: only queriers, over otherClusters; spoke: one pod that scrapes and sends by
-# remote write. Each has a file values-MODE.yaml. Samples do not move when the mode of a release changes
+# remote write; readonly: one pod that reads a dead cluster's bucket. Each has a file values-MODE.yaml. Samples do not move when the mode of a release changes
 mode: cluster
 
 image:
@@ -59,7 +59,7 @@ objectStore:
 storageClass:
   create: false
   name: gp3
-  # -- ebs.csi.eks.amazonaws.com with EKS Auto Mode
+  # -- ebs.csi.eks.amazonaws.com with EKS Auto Mode, also without `create`: pods then do not name the label of managed node groups
   provisioner: ebs.csi.aws.com
   parameters: {type: gp3, encrypted: "true"}
 
@@ -118,7 +118,7 @@ scrape:
 prometheusConfig: {}
 # -- Files of recording and alerting rules by name, each {groups: [...]}
 ruleFiles: {}
-# -- Secrets of this namespace, each mounted at /etc/norn/secrets/NAME in scrapers, rulers and queriers
+# -- Secrets of this namespace, each mounted at /etc/norn/secrets/NAME in scrapers, rulers and queriers; those that access.issuers name, in all roles
 secrets: []
 
 # Which resources of prometheus-operator are read. As in its Prometheus resource: {} is all, null is none; no namespace selector
@@ -182,6 +182,14 @@ extraVolumeMounts: []
 #   topologySpreadConstraints       replace the chart's; one without labelSelector gets that of the pods
 #   preStopSeconds                  how long a stopping pod goes on serving, until load balancers have dropped it [default: 5]
 #   terminationGracePeriodSeconds   [default: preStopSeconds and 295 for ingesters, 55 for others]
+# Queriers, gateways, scrapers, compactors and rulers with pods of their own also take:
+#   autoscaling.enabled             a HorizontalPodAutoscaler sets the number of pods. Enabling it later leaves one pod for a moment
+#   autoscaling.minReplicas         [default: replicas]
+#   autoscaling.maxReplicas         [default: three times the minimum]
+#   autoscaling.targetCPUUtilizationPercentage   of the container's request [default: 70]
+#   autoscaling.metrics             replace that target
+#   autoscaling.behavior            [default: after ten quiet minutes, one pod goes every five]
+# A path in web.external-url or web.route-prefix of the querier, or of standalone, moves its routes, probes and data source.
 ingester:
   # -- At least 3. Raise and lower it as you like: replicas move before a pod goes
   replicas: 3
@@ -235,9 +243,9 @@ ruler:
   resources:
     requests: {cpu: 50m, memory: 128Mi}
     limits: {memory: 512Mi}
-# The one process of the modes single and spoke. It takes the keys of a role, except replicas.
+# The one process of the modes single, spoke and readonly. It takes the keys of a role, except replicas.
 standalone:
-  # -- Mode single. With a bucket it also holds gateway.cacheSize
+  # -- Modes single and readonly. With a bucket it also holds gateway.cacheSize
   persistentVolume: {size: 20Gi, storageClass: ""}
   resources:
     requests: {cpu: 100m, memory: 512Mi}

@@ -37,6 +37,12 @@ norn:
     - {role: pod, label: "app.kubernetes.io/name={{ include "norn.name" . }},app.kubernetes.io/instance={{ .Release.Name }}"}
   relabel_configs:
   - {source_labels: [__meta_kubernetes_pod_container_port_name], regex: http-.+, action: keep}
+  {{- with include "norn.routePrefix" . }}
+  - source_labels: [__meta_kubernetes_pod_container_port_name]
+    regex: {{ include "norn.portName" (include "norn.frontRole" $) }}
+    target_label: __metrics_path__
+    replacement: {{ print . "/metrics" | quote }}
+  {{- end }}
   - {source_labels: [__meta_kubernetes_namespace], target_label: namespace}
   - {source_labels: [__meta_kubernetes_pod_name], target_label: pod}
   - {source_labels: [__meta_kubernetes_pod_container_name], target_label: container}

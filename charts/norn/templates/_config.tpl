@@ -28,13 +28,13 @@ norn:
     {{- end }}
     {{- end }}
   {{- end }}
-  {{- if has $mode (list "cluster" "single") }}
+  {{- if has $mode (list "cluster" "single" "readonly") }}
   storage:
     path: /data
     {{- with .Values.recovery.logShippingInterval }}
     log_shipping_interval: {{ . }}
     {{- end }}
-    {{- if .Values.recovery.readOnlyBucket }}
+    {{- if include "norn.isReadOnly" . }}
     read_only_bucket: true
     {{- end }}
     {{- with .Values.retention.raw | default (include "norn.retentionFloor" .) }}
@@ -68,7 +68,7 @@ norn:
   usage: true
   {{- end }}
   {{- include "norn.global" . | nindent 2 }}
-  {{- if ne $mode "hub" }}
+  {{- if include "norn.discovers" . }}
   {{- include "norn.operator" . | nindent 2 }}
   {{- end }}
 {{- end }}
@@ -218,7 +218,7 @@ prefix: {{ . | quote }}
 {{- $jobs := list -}}
 {{- $defaults := fromYaml (tpl (.Files.Get "files/scrape-jobs.yaml") .) -}}
 {{- with $defaults.Error }}{{ fail . }}{{ end -}}
-{{- range $key := eq (include "norn.mode" .) "hub" | ternary list (list "norn" "apiserver" "kubelet" "annotations" "blackboxExporter") }}
+{{- range $key := include "norn.discovers" . | empty | ternary list (list "norn" "apiserver" "kubelet" "annotations" "blackboxExporter") }}
 {{- /* A ServiceMonitor finds Norn as well, and Norn reads those. */}}
 {{- if and (index $.Values.scrape $key) (not (and (eq $key "norn") $.Values.metaMonitoring.serviceMonitor.enabled)) }}
 {{- range index $defaults $key }}
@@ -233,7 +233,7 @@ prefix: {{ . | quote }}
 {{- with .Values.externalLabels }}{{ $_ := set $global "external_labels" . }}{{ end -}}
 {{- $global = mergeOverwrite $global (default dict $user.global) -}}
 {{- $rules := list -}}
-{{- /* By name: a pattern would also match the directories that the kubelet keeps in a ConfigMap's volume. */}}
+{{- /* By name: for images before 0.4.0, a pattern also matches the directories that the kubelet keeps in a ConfigMap's volume. */}}
 {{- range $name, $_ := .Values.ruleFiles }}{{ $rules = append $rules (print "/etc/norn/rules/" $name) }}{{ end -}}
 {{- $own := dict "global" $global "scrape_configs" (concat $jobs (default list $user.scrape_configs)) -}}
 {{- with concat $rules (default list $user.rule_files) }}{{ $_ := set $own "rule_files" . }}{{ end -}}

@@ -39,8 +39,10 @@ node.zone: $(ZONE)
 {{- end }}
 {{- if eq $mode "spoke" }}
 agent: null
-{{- else if eq $mode "single" }}
+{{- else if eq .role "standalone" }}
+{{- if eq $mode "single" }}
 otlp.listen-address: ":4317"
+{{- end }}
 # For commands that run in the pod.
 grpc.listen-address: 127.0.0.1:9095
 {{- else if eq .role "ingester" }}
@@ -55,9 +57,13 @@ grpc.listen-address: ":{{ add .port 5 }}"
 {{- if and (has .role (list "alertmanager" "standalone")) (include "norn.alertmanagerSecret" .root) }}
 alertmanager.config-file: {{ include "norn.alertmanagerFile" .root }}
 {{- end }}
-{{- if and (has .role (list "ruler" "alertmanager" "standalone")) (not (hasKey (default dict (index $values .role).extraArgs) "web.external-url")) }}
+{{- $hasExternalUrl := hasKey (default dict (index $values .role).extraArgs) "web.external-url" }}
+{{- if and (has .role (list "ruler" "alertmanager" "standalone")) (not $hasExternalUrl) }}
 # Links in alerts lead to the page.
 web.external-url: {{ include "norn.url" .root }}
+web.route-prefix: /
+{{- else if and $hasExternalUrl (ne .role (include "norn.frontRole" .root)) }}
+# Queriers call this role without a path.
 web.route-prefix: /
 {{- end }}
 {{- if or $ownWeb $values.web.configSecret }}
@@ -81,6 +87,7 @@ web.enable-admin-api: null
 {{- $portName := $isAdmin | ternary "admin" (include "norn.portName" .role) -}}
 {{- $isCalled := and (include "norn.isCluster" .root) (not (has .role (list "compactor" "alertmanager"))) -}}
 {{- $flags := include "norn.flags" (dict "root" .root "component" .component "role" .role "port" $port "isCalled" $isCalled) | fromYaml -}}
+{{- $prefix := eq .role (include "norn.frontRole" .root) | ternary (include "norn.routePrefix" .root) "" -}}
 {{- range $flag, $value := $role.extraArgs }}{{ $_ := set $flags $flag $value }}{{ end -}}
 name: {{ .role }}
 {{ include "norn.containerBasics" .root }}
@@ -130,7 +137,7 @@ startupProbe:
       - /norn
       - check
       - ready
-      - --url={{ include "norn.scheme" .root }}://127.0.0.1:{{ $port }}
+      - --url={{ include "norn.scheme" .root }}://127.0.0.1:{{ $port }}{{ $prefix }}
       {{- if $values.web.configSecret }}
       - --http.config.file=/etc/norn/config/http-client.yml
       {{- end }}
@@ -138,12 +145,12 @@ startupProbe:
   timeoutSeconds: 5
   failureThreshold: 1000000
 livenessProbe:
-  httpGet: {path: /-/healthy, port: {{ $portName }}, scheme: {{ include "norn.scheme" .root | upper }}}
+  httpGet: {path: {{ print $prefix "/-/healthy" | quote }}, port: {{ $portName }}, scheme: {{ include "norn.scheme" .root | upper }}}
   periodSeconds: 10
   timeoutSeconds: 5
   failureThreshold: 6
 readinessProbe:
-  httpGet: {path: /-/ready, port: {{ $portName }}, scheme: {{ include "norn.scheme" .root | upper }}}
+  httpGet: {path: {{ print $prefix "/-/ready" | quote }}, port: {{ $portName }}, scheme: {{ include "norn.scheme" .root | upper }}}
   periodSeconds: 5
   timeoutSeconds: 3
   failureThreshold: 3

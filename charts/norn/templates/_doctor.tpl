@@ -36,6 +36,7 @@
 - --alertmanager.config-file={{ include "norn.alertmanagerFile" . }}
 {{- end }}
 {{- $claiming := include "norn.sets" . | fromJsonArray }}
+{{- if eq (include "norn.mode" .) "readonly" }}{{ $claiming = list "standalone" }}{{ end }}
 {{- if $values.minio.enabled }}{{ $claiming = append $claiming "minio" }}{{ end }}
 {{- if and $values.ephemeralClaims (include "norn.isCluster" .) }}{{ $claiming = concat $claiming (list "gateway" "compactor") }}{{ end }}
 {{- /* The release itself may bring a class, and installed sets have their volumes. */}}
@@ -86,7 +87,7 @@
 {{- define "norn.installedArgs" }}
 {{- $values := .root.Values }}
 {{- $skip := append .skip "rules" }}
-{{- if $values.recovery.readOnlyBucket }}{{ $skip = append $skip "bucket" }}{{ end }}
+{{- if include "norn.isReadOnly" .root }}{{ $skip = append $skip "bucket" }}{{ end }}
 {{- include "norn.doctorArgs" (dict "root" .root "skip" $skip) }}
 {{- if $values.alertmanager.existingSecret }}
 - --alertmanager.config-file={{ include "norn.alertmanagerFile" .root }}

@@ -21,7 +21,7 @@ spec:
   serviceAccountName: {{ .account | default (include "norn.account" (dict "root" .root "role" "ingester")) }}
   automountServiceAccountToken: {{ not (empty .account) }}
   {{- include "norn.podBasics" (dict "root" .root "values" $main) | nindent 2 }}
-  {{- with ($main.affinity).nodeAffinity }}
+  {{- with (include "norn.affinity" (dict "root" .root "values" $main) | fromJson).nodeAffinity }}
   affinity: {nodeAffinity: {{ toJson . }}}
   {{- end }}
   containers:

@@ -13,6 +13,16 @@ What runs in each mode. A role is a container, a component a workload.
 {{ if eq (include "norn.mode" .) "cluster" }}true{{ end }}
 {{- end }}
 
+{{/* Not empty if it starts from the bucket of another cluster, and writes nothing to it. */}}
+{{- define "norn.isReadOnly" -}}
+{{ if or (eq (include "norn.mode" .) "readonly") .Values.recovery.readOnlyBucket }}true{{ end }}
+{{- end }}
+
+{{/* Not empty if it looks for targets and for resources of prometheus-operator. */}}
+{{- define "norn.discovers" -}}
+{{ if not (has (include "norn.mode" .) (list "hub" "readonly")) }}true{{ end }}
+{{- end }}
+
 {{- define "norn.hasBucket" -}}
 {{ if or .Values.objectStore.bucket .Values.objectStore.configSecret }}true{{ end }}
 {{- end }}
@@ -24,7 +34,7 @@ What runs in each mode. A role is a container, a component a workload.
 
 {{/* The component whose placement and identity the Jobs share. */}}
 {{- define "norn.mainComponent" -}}
-{{ get (dict "cluster" "ingester" "hub" "querier" "single" "standalone" "spoke" "standalone") (include "norn.mode" .) }}
+{{ get (dict "cluster" "ingester" "hub" "querier" "single" "standalone" "spoke" "standalone" "readonly" "standalone") (include "norn.mode" .) }}
 {{- end }}
 
 {{/* Which roles run, as JSON; an Alertmanager only with a configuration. */}}
@@ -35,6 +45,11 @@ What runs in each mode. A role is a container, a component a workload.
 {{- if include "norn.alertmanagerSecret" . }}{{ $roles = append $roles "alertmanager" }}{{ end -}}
 {{- end -}}
 {{ toJson $roles }}
+{{- end }}
+
+{{/* The roles that have workloads of their own, as JSON. */}}
+{{- define "norn.components" -}}
+{{ .Values.separateRoles | ternary (include "norn.roles" .) (list (include "norn.mainComponent" .) | toJson) }}
 {{- end }}
 
 {{/* The components that are StatefulSets, as JSON. */}}
@@ -69,7 +84,13 @@ app.kubernetes.io/component: {{ .root.Values.separateRoles | ternary .role (incl
 {{- if has $mode (list "hub" "spoke") -}}
   {{- $_ := merge $unused (dict "objectStore" (include "norn.hasBucket" .) "ruleFiles" $values.ruleFiles "alertmanager" (include "norn.alertmanagerSecret" .) "seriesLimits" (or $values.seriesLimits.label $values.seriesLimits.total)) -}}
 {{- end -}}
-{{- if eq $mode "hub" }}{{ $_ := set $unused "prometheusConfig.scrape_configs" $values.prometheusConfig.scrape_configs }}{{ end -}}
+{{- if eq $mode "readonly" -}}
+  {{- if not (include "norn.hasBucket" .) }}{{ fail "objectStore.bucket is missing: name the bucket, and the prefix, of the cluster whose history is read" }}{{ end -}}
+  {{- /* What it recorded or sent would have the labels of the bucket's cluster. */ -}}
+  {{- $_ := merge $unused (dict "ruleFiles" $values.ruleFiles "alertmanager" (include "norn.alertmanagerSecret" .) "externalLabels" $values.externalLabels "minio.enabled" $values.minio.enabled "recovery.takeOverBucket" $values.recovery.takeOverBucket) -}}
+  {{- range list "rule_files" "scrape_config_files" "remote_write" }}{{ $_ := set $unused (print "prometheusConfig." .) (get $values.prometheusConfig .) }}{{ end -}}
+{{- end -}}
+{{- if not (include "norn.discovers" .) }}{{ $_ := set $unused "prometheusConfig.scrape_configs" $values.prometheusConfig.scrape_configs }}{{ end -}}
 {{- if eq $mode "spoke" -}}
   {{- $_ := set $unused "otherClusters" (include "norn.global" .) -}}
   {{- if not $values.prometheusConfig.remote_write }}{{ fail "prometheusConfig.remote_write is missing: a spoke stores nothing, so give it the url of the central Norn" }}{{ end -}}
@@ -77,6 +98,10 @@ app.kubernetes.io/component: {{ .root.Values.separateRoles | ternary .role (incl
 {{- range $key, $value := $unused }}{{ if $value }}{{ fail (printf "%s has no effect in mode %s: remove it" $key $mode) }}{{ end }}{{ end -}}
 {{- range $key := list "bucket" "endpoint" "region" "prefix" "insecure" "extraConfig" -}}
   {{- if and $store.configSecret (get $store $key) }}{{ fail (printf "objectStore.%s and objectStore.configSecret exclude one another" $key) }}{{ end -}}
+{{- end -}}
+{{- range $role := include "norn.roles" . | fromJsonArray -}}
+  {{- $prefix := get ((index $values $role).extraArgs | default dict) "web.route-prefix" | toString | trimAll "/" -}}
+  {{- if and $prefix (ne $role (include "norn.frontRole" $)) }}{{ fail (printf "%s.extraArgs has a web.route-prefix, but queriers call this role without one: give it only to the querier" $role) }}{{ end -}}
 {{- end -}}
 {{- if and $values.minio.enabled $store.endpoint }}{{ fail "objectStore.endpoint and minio.enabled exclude one another" }}{{ end -}}
 {{- if and $values.minio.enabled (not $store.bucket) }}{{ fail "minio.enabled needs objectStore.bucket" }}{{ end -}}

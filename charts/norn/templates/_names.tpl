@@ -70,9 +70,21 @@ default
 {{- end }}
 {{- end }}
 
+{{/* The role behind the address for everybody. */}}
+{{- define "norn.frontRole" -}}
+{{ include "norn.containerOf" (dict "root" . "role" "querier") }}
+{{- end }}
+
+{{/* The path below which that role serves all routes, such as /metrics-ui; usually empty. Other roles have none. */}}
+{{- define "norn.routePrefix" -}}
+{{- $flags := (index .Values (include "norn.frontRole" .)).extraArgs | default dict -}}
+{{- $path := hasKey $flags "web.route-prefix" | ternary (get $flags "web.route-prefix") (urlParse (get $flags "web.external-url")).path -}}
+{{ with trimAll "/" $path }}/{{ . }}{{ end }}
+{{- end }}
+
 {{/* The address for everybody. */}}
 {{- define "norn.url" -}}
-{{ include "norn.scheme" . }}://{{ default (include "norn.fullname" .) .Values.service.name }}.{{ .Release.Namespace }}:{{ .Values.service.port }}
+{{ include "norn.scheme" . }}://{{ default (include "norn.fullname" .) .Values.service.name }}.{{ .Release.Namespace }}:{{ .Values.service.port }}{{ include "norn.routePrefix" . }}
 {{- end }}
 
 {{- define "norn.alertmanagerFile" -}}

@@ -20,12 +20,31 @@ imagePullSecrets: {{ toJson . }}
 {{- end }}
 {{- end }}
 
+{{/*
+A role's affinity as JSON. Takes root and its values. EKS Auto Mode, known by its provisioner, makes no node for a pod that names the
+label of managed node groups, even to avoid it.
+*/}}
+{{- define "norn.affinity" -}}
+{{- $affinity := deepCopy (.values.affinity | default dict) -}}
+{{- if eq (toString (.root.Values.storageClass).provisioner) "ebs.csi.eks.amazonaws.com" -}}
+  {{- range (($affinity.nodeAffinity).requiredDuringSchedulingIgnoredDuringExecution).nodeSelectorTerms -}}
+    {{- $kept := list -}}
+    {{- range .matchExpressions -}}
+      {{- if not (and (eq .key "eks.amazonaws.com/capacityType") (eq .operator "NotIn")) }}{{ $kept = append $kept . }}{{ end -}}
+    {{- end -}}
+    {{- /* An empty term would match no node. */ -}}
+    {{- if $kept }}{{ $_ := set . "matchExpressions" $kept }}{{ end -}}
+  {{- end -}}
+{{- end -}}
+{{ toJson $affinity }}
+{{- end }}
+
 {{/* How the pods of a component keep apart. Takes root, component, its values and keepsPlacement. */}}
 {{- define "norn.spread" -}}
 {{- $peers := dict "matchLabels" (set (include "norn.selector" .root | fromYaml) "app.kubernetes.io/component" .component) -}}
 {{- $zones := dict "topologyKey" "topology.kubernetes.io/zone" "maxSkew" 1 "whenUnsatisfiable" (.values.zoneSpread | default "ScheduleAnyway") -}}
 {{- $nodes := dict "topologyKey" "kubernetes.io/hostname" "maxSkew" 1 "whenUnsatisfiable" "ScheduleAnyway" -}}
-{{- $affinity := deepCopy (.values.affinity | default dict) -}}
+{{- $affinity := include "norn.affinity" . | fromJson -}}
 {{- if and (eq $zones.whenUnsatisfiable "DoNotSchedule") (not .keepsPlacement) -}}
   {{- with .values.minZones }}{{ $_ := set $zones "minDomains" . }}{{ end -}}
   {{- if .values.onePerNode -}}

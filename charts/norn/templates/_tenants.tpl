@@ -12,7 +12,7 @@
 {{- define "norn.checkOwnGrant" -}}
 {{- $client := .Values.web.configSecret | empty | ternary dict .Values.web.client -}}
 {{- $user := ($client.basic_auth).username -}}
-{{- $isGranted := or $client.authorization ($client.basic_auth).username_file (eq (include "norn.mode" .) "hub") -}}
+{{- $isGranted := or $client.authorization ($client.basic_auth).username_file (not (include "norn.discovers" .)) -}}
 {{- range .Values.access.grants -}}
 {{- $isOwn := $user | empty | ternary .anonymous (eq (toString .user) (toString $user)) -}}
 {{- if and $isOwn (eq (toString .tenants) "all") (has "read" (.may | default list)) }}{{ $isGranted = true }}{{ end -}}

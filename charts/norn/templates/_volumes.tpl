@@ -8,9 +8,9 @@
 {{- end }}
 {{- end }}
 
-{{/* The value `secrets`. Takes root and optional. A volume's name, unlike a Secret's, has no dots and at most 63 characters. */}}
+{{/* The value `secrets`. Takes root, optional, and names if not all are wanted. A volume's name, unlike a Secret's, has no dots and at most 63 characters. */}}
 {{- define "norn.secretMounts" }}
-{{- range .root.Values.secrets }}
+{{- range hasKey . "names" | ternary .names .root.Values.secrets }}
 - name: secret-{{ regexMatch `^[^.]{1,56}$` . | ternary . (sha256sum . | trunc 16) }}
   path: /etc/norn/secrets/{{ . }}
   source: {secret: {secretName: {{ . }}{{ if $.optional }}, optional: true{{ end }}}}
@@ -81,6 +81,12 @@
 {{- end }}
 {{- if has .role (list "scraper" "ruler" "querier" "alertmanager" "standalone") }}
 {{- include "norn.secretMounts" (dict "root" .root) }}
+{{- else }}
+{{- /* Every role reads the access file, and with it the files of its issuers. */}}
+{{- $issuers := toJson (.root.Values.access).issuers }}
+{{- $names := list }}
+{{- range .root.Values.secrets }}{{ if contains (printf "secrets/%s/" .) $issuers }}{{ $names = append $names . }}{{ end }}{{ end }}
+{{- include "norn.secretMounts" (dict "root" .root "names" $names) }}
 {{- end }}
 {{- end }}
 

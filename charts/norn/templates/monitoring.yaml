@@ -30,6 +30,9 @@ spec:
   endpoints:
     {{- range $role := include "norn.roles" $ | fromJsonArray }}
     - port: http-{{ $role }}
+      {{- with and (eq $role (include "norn.frontRole" $)) (include "norn.routePrefix" $) }}
+      path: {{ print . "/metrics" | quote }}
+      {{- end }}
       {{- with $.Values.metaMonitoring.serviceMonitor.interval }}
       interval: {{ . }}
       {{- end }}

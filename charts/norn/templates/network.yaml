@@ -40,7 +40,9 @@ apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
   {{- include "norn.metadata" (dict "root" $ "name" $name "component" "querier") | nindent 2 }}
-  {{- with .annotations }}
+  {{- with deepCopy (.annotations | default dict) }}
+  {{- $check := "alb.ingress.kubernetes.io/healthcheck-path" }}
+  {{- if eq (get . $check | toString) "/-/ready" }}{{ $_ := set . $check (print (include "norn.routePrefix" $) "/-/ready") }}{{ end }}
   annotations:
     {{- toYaml . | nindent 4 }}
   {{- end }}

@@ -23,7 +23,7 @@ metadata:
     {{- toYaml . | nindent 4 }}
   {{- end }}
 {{- end }}
-{{- if ne (include "norn.mode" .) "hub" }}
+{{- if include "norn.discovers" . }}
 ---
 # What scrapers, rulers and Alertmanagers look at to find targets, rules and routes. Not nodes/proxy, which runs commands in pods.
 apiVersion: rbac.authorization.k8s.io/v1

@@ -12,7 +12,7 @@ metadata:
   selector:
     {{- include "norn.selectorOf" (dict "root" . "role" "querier") | nindent 4 }}
   ports:
-    - {name: http, port: {{ $service.port }}, targetPort: {{ include "norn.portName" (include "norn.containerOf" (dict "root" . "role" "querier")) }}}
+    - {name: http, port: {{ $service.port }}, targetPort: {{ include "norn.portName" (include "norn.frontRole" .) }}}
 {{- if has (include "norn.mode" .) (list "cluster" "single") }}
 ---
 # Straight to the ingesters, for those who write much.

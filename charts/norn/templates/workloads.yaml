@@ -1,6 +1,6 @@
 {{- $name := include "norn.fullname" . }}
 {{- $all := include "norn.roles" . | fromJsonArray }}
-{{- $components := .Values.separateRoles | ternary $all (list (include "norn.mainComponent" .)) }}
+{{- $components := include "norn.components" . | fromJsonArray }}
 {{- if .Values.adminApi.enabled }}{{ $components = append $components "admin" }}{{ end }}
 {{- range $component := $components }}
 {{- $values := index $.Values $component }}
@@ -18,7 +18,9 @@ metadata:
   annotations: {norn/placement-rules: "true"}
   {{- end }}
 spec:
+  {{- if not ($values.autoscaling).enabled }}
   replicas: {{ $values.replicas | default 1 }}
+  {{- end }}
   minReadySeconds: {{ eq $component "ingester" | ternary 10 0 }}
   selector:
     matchLabels:
@@ -31,7 +33,7 @@ spec:
   # Ingesters wait for one another, at the first start as after a loss of power everywhere.
   podManagementPolicy: Parallel
   {{- include "norn.claimTemplates" $set | nindent 2 }}
-  {{- else if eq $component "standalone" }}
+  {{- else if eq (include "norn.mode" $) "spoke" }}
   # Two spokes at once would send each series twice.
   strategy: {type: Recreate}
   {{- else }}
