@@ -111,6 +111,11 @@ export function ago(text: string, nowMs = Date.now()): string {
   return past < 1000 ? 'just now' : `${duration(Math.floor(past / 1000) * 1000)} ago`;
 }
 
+/** Writes the characters that reverse the direction of the text after them as PromQL's escapes. */
+export function withVisibleControls(text: string): string {
+  return text.replace(/[\u202a-\u202e\u2066-\u2069]/g, (control) => `\\u${control.codePointAt(0)!.toString(16)}`);
+}
+
 /** A name as it may stand in a selector. */
 export function quoted(value: string): string {
   return `"${value.replace(/\\/g, '\\\\').replace(/"/g, '\\"').replace(/\n/g, '\\n')}"`;
@@ -129,7 +134,7 @@ export function selector(metric: Labels): string {
   const pairs = Object.entries(labels).map(([label, value]) => `${labelName(label)}=${quoted(value)}`);
   if (name !== undefined && !PLAIN_METRIC.test(name)) pairs.unshift(quoted(name));
   const plain = name !== undefined && PLAIN_METRIC.test(name) ? name : '';
-  return plain && pairs.length === 0 ? plain : `${plain}{${pairs.join(', ')}}`;
+  return plain && pairs.length === 0 ? plain : `${plain}{${withVisibleControls(pairs.join(', '))}}`;
 }
 
 export function plural(number: number, one: string, many = `${one}s`): string {

@@ -4,7 +4,7 @@ import { Alert, Loader } from '@mantine/core';
 import { Component, createContext, type ReactNode, useContext, useState } from 'react';
 
 import { ApiError, type Labels } from './api';
-import { count, time } from './format';
+import { count, time, withVisibleControls } from './format';
 
 export { type Column, DataTable } from './table';
 
@@ -134,13 +134,15 @@ export function Pill({ tone = '', children }: { tone?: 'good' | 'bad' | 'warn' |
 /** More characters than this of one text are shown on demand. */
 const TEXT_MAX = 240;
 
-/** A text that may be long: its beginning, and a way to the rest. */
-export function Long({ text }: { text: string }) {
+const beginning = (text: string, length: number) => text.slice(0, length);
+
+/** A text that may be long: its beginning, and a way to the rest. `show` renders so many of its characters. */
+export function Long({ text, show = beginning }: { text: string; show?: (text: string, length: number) => ReactNode }) {
   const [isWhole, setIsWhole] = useState(false);
-  if (isWhole || text.length <= TEXT_MAX * 1.2) return text;
+  if (isWhole || text.length <= TEXT_MAX * 1.2) return show(text, text.length);
   return (
     <>
-      {text.slice(0, TEXT_MAX)}…{' '}
+      {show(text, TEXT_MAX)}…{' '}
       <button type="button" className="plain-button" onClick={() => setIsWhole(true)}>
         {count(text.length - TEXT_MAX)} more characters
       </button>
@@ -154,7 +156,7 @@ export function LabelList({ labels, without = [] }: { labels: Labels; without?: 
     <>
       {shown.map(([name, value]) => (
         <span className="label" key={name}>
-          {name}=&quot;<Long text={value} />&quot;
+          {name}=&quot;<Long text={withVisibleControls(value)} />&quot;
         </span>
       ))}
     </>

@@ -20,6 +20,17 @@ const lines = (page) => page.getByRole('group', { name: 'Lines' }).getByRole('bu
 const parameter = (page, name, value) => page.waitForURL((url) => url.searchParams.get(name) === value);
 
 await play({
+  async 'keep the text of labels harmless in a legend and in CSV'(page, look) {
+    const expr = 'label_replace(label_replace(vector(-1), "agent", "=1+1", "", ""), "b", "x\\u202ey", "", "")';
+    await openNow(page, { expr, tab: 'graph' });
+    await lines(page).filter({ hasText: 'b="x\\u202ey"' }).waitFor();
+    await look('controls');
+    await openNow(page, { expr, tab: 'table' });
+    const saved = page.waitForEvent('download');
+    await page.getByRole('button', { name: 'Save as CSV' }).click();
+    assert.match(readFileSync(await (await saved).path(), 'utf8'), /Z,'=1\+1,x.y,-1\n$/);
+  },
+
   async 'find the cause wherever in the spike the click lands'(page, look) {
     await open(page, REQUESTS);
     const compared = new Set();

@@ -78,4 +78,15 @@ await play({
     await page.waitForURL(/health=err/);
     await page.locator('tbody tr').nth(1).waitFor({ state: 'detached' });
   },
+
+  async 'follow a long link in a description, and still reach Silence'(page, look) {
+    const link = `https://grafana.example/d/${'a164a7f0'.repeat(40)}?orgId=1`;
+    const labels = { alertname: 'Linked', pod: 'checkout-7d9f8b6c5-x2k4q' };
+    await post('api/v2/alerts', [{ endsAt, labels, annotations: { description: `See ${link}.`, trace: 'f'.repeat(200) } }]);
+    await page.goto(`${norn}/alerts?${new URLSearchParams({ filter: 'alertname="Linked"' })}`);
+    assert.equal(await page.getByRole('link', { name: /^https:/ }).getAttribute('href'), link);
+    await look('long-link');
+    const silence = await page.getByRole('link', { name: 'Silence', exact: true }).boundingBox();
+    assert.ok(silence.x + silence.width <= 1440, `Silence is at ${silence.x}`);
+  },
 });

@@ -15,9 +15,29 @@ const ROWS = 10;
 /** How many severities a line names. */
 const SEVERITIES_MAX = 4;
 
+/** A link in a sentence, without the punctuation after it. */
+const LINK = /(https?:\/\/[^\s<>"]*[^\s<>".,;:!?)\]'])/;
+/** How many characters of a link are shown. */
+const LINK_CHARS_MAX = 48;
+
+/** The first `length` characters of a text, with its links. A link that is cut still leads to its whole address. */
+function withLinks(text: string, length: number) {
+  let start = 0;
+  return text.split(LINK).map((part, at) => {
+    const shown = part.slice(0, Math.max(0, length - start));
+    start += part.length;
+    if (at % 2 === 0 || shown === '') return shown;
+    return (
+      <a key={start} href={part} title={part} target="_blank" rel="noreferrer">
+        {shown.length > LINK_CHARS_MAX ? `${shown.slice(0, LINK_CHARS_MAX)}…` : shown}
+      </a>
+    );
+  });
+}
+
 /** An annotation; one that is a link, such as runbook_url, by its name. */
 function annotation(name: string, text: string) {
-  if (!/^https?:\/\/\S+$/.test(text)) return <Long text={text} />;
+  if (!/^https?:\/\/\S+$/.test(text)) return <Long text={text} show={withLinks} />;
   return (
     <a href={text} target="_blank" rel="noreferrer">
       {name}
@@ -38,7 +58,7 @@ const COLUMNS: Column<Triaged>[] = [
     sort: (alert) => alert.rank,
   },
   { title: 'Active since', isNumber: true, cell: (alert) => ago(alert.activeAt ?? ''), sort: (alert) => Date.parse(alert.activeAt ?? '') },
-  { title: 'Annotations', cell: (alert) => Object.entries(alert.annotations).map(([name, text]) => <div key={name}>{annotation(name, text)}</div>) },
+  { title: 'Annotations', cell: (alert) => Object.entries(alert.annotations).map(([name, text]) => <div key={name} className="annotation">{annotation(name, text)}</div>) },
   { title: 'Value', isNumber: true, cell: (alert) => alert.value && String(Number(alert.value.replace('Inf', 'Infinity'))), sort: (alert) => Number(alert.value) },
 ];
 

@@ -3,6 +3,7 @@
 import { Link } from 'react-router';
 
 import { type LimitedValue, type Limits, useApi } from '../api';
+import { mayRead, useCaller } from '../caller';
 import { count, duration, labelName, quoted } from '../format';
 import { Answered, Bar, Card, type Column, DataTable, Empty, Notice, Page, Pill, Stats } from '../parts';
 
@@ -12,8 +13,9 @@ const CLOSE = 0.8;
 
 export default function LimitsPage() {
   const limits = useApi<Limits>('status/limits', {}, EVERY_MS);
+  const hasCardinality = mayRead(useCaller(), 'all tenants');
   return (
-    <Page title="Series limits" aside={<Link to="/cardinality">Explore cardinality</Link>}>
+    <Page title="Series limits" aside={hasCardinality && <Link to="/cardinality">Explore cardinality</Link>}>
       <Answered of={limits}>
         {(told) => {
           const full = told.fullIngesters.length > 0 && (
@@ -32,7 +34,7 @@ export default function LimitsPage() {
             );
           }
           const refusing = told.values.filter((one) => one.refuses).length;
-          const some = refusing === 0 ? 'nobody' : count(refusing);
+          const some = refusing === 0 ? 'none' : count(refusing);
           return (
             <>
               {full}
@@ -44,12 +46,12 @@ export default function LimitsPage() {
               <Stats
                 of={[
                   ['Series', told.limit ? `${count(told.series)} of ${count(told.limit)}` : count(told.series)],
-                  ['Refused new series', full || told.totalReached ? 'everybody' : some],
+                  ['Refused new series', full || told.totalReached ? 'all' : some],
                 ]}
               />
               {told.label && (
                 <Card title={`By ${told.label}`} aside="Series that exist go on at the limit; new ones are refused">
-                  <DataTable label={`Series by ${told.label}`} rows={told.values} id={(one) => one.value} columns={columns(told.label)} />
+                  <DataTable label={`Series by ${told.label}`} rows={told.values} id={(one) => one.value} columns={columns(told.label, hasCardinality)} />
                 </Card>
               )}
             </>
@@ -60,7 +62,7 @@ export default function LimitsPage() {
   );
 }
 
-function columns(label: string): Column<LimitedValue>[] {
+function columns(label: string, hasCardinality: boolean): Column<LimitedValue>[] {
   const share = (one: LimitedValue) => (one.limit ? one.series / one.limit : 0);
   const all = (one: LimitedValue) => `{${labelName(label)}=${quoted(one.value)}}`;
   return [
@@ -99,9 +101,13 @@ function columns(label: string): Column<LimitedValue>[] {
       cell: (one) =>
         one.metrics.slice(0, 2).map((metric) => (
           <div key={metric.name}>
-            <Link className="mono" to={`/cardinality?${new URLSearchParams({ metric: metric.name })}`}>
-              {metric.name}
-            </Link>{' '}
+            {hasCardinality ? (
+              <Link className="mono" to={`/cardinality?${new URLSearchParams({ metric: metric.name })}`}>
+                {metric.name}
+              </Link>
+            ) : (
+              <span className="mono">{metric.name}</span>
+            )}{' '}
             {Math.round((100 * metric.value) / Math.max(one.series, 1))} %
           </div>
         )),

@@ -117,6 +117,12 @@ export function Changes({ click, changes, name, unit, onClick, onNarrow }: Chang
   );
 }
 
+/** Two values of one label are other series, so their shares add up. Other causes are other names for about the same series. */
+function areSiblings(one: Cause, other: Cause): boolean {
+  const [names, otherNames] = [Object.keys(one.labels), Object.keys(other.labels)];
+  return names.length === 1 && otherNames.length === 1 && names[0] === otherNames[0];
+}
+
 function Verdict({ found: { line, causes, parts }, click, onNarrow }: { found: Findings; click: Click; onNarrow: ChangesProps['onNarrow'] }) {
   if (!line) {
     return (
@@ -147,7 +153,7 @@ function Verdict({ found: { line, causes, parts }, click, onNarrow }: { found: F
     <ul className="shared" aria-label="Likely causes">
       {causes.map((cause, at) => (
         <li key={cause.query}>
-          <h2>{at === 0 ? 'Likely cause' : 'Or'}</h2>
+          <h2>{at === 0 ? 'Likely cause' : areSiblings(cause, causes[0]!) ? 'And' : 'Or'}</h2>
           <button type="button" className="plain-button" title="Graph only these series" onClick={() => onNarrow(cause.query)}>
             <LabelList labels={cause.labels} />
           </button>{' '}

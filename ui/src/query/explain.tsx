@@ -11,7 +11,7 @@ export default function Explain({ explanation }: { explanation: Explanation }) {
   const slowest = Math.max(...nodes.map((node) => node.stats?.wallSeconds ?? 0));
   const columns: Column<[ExplainNode, number]>[] = [
     {
-      title: 'Node',
+      title: 'Expression',
       cell: ([node, depth]) => (
         <span style={{ display: 'flex', gap: 6, minWidth: 280, paddingLeft: depth * 16 }}>
           {depth > 0 && <span aria-hidden="true">└</span>}
@@ -24,8 +24,8 @@ export default function Explain({ explanation }: { explanation: Explanation }) {
     },
     { title: 'Evaluated', cell: ([node]) => <Pill tone={node.evaluatedBy.startsWith('storage') ? 'good' : ''}>{where(node)}</Pill> },
     { title: 'Series', isNumber: true, cell: ([node]) => (node.stats ? count(node.stats.series) : '') },
-    { title: 'Out', isNumber: true, cell: ([node]) => (node.stats ? count(node.stats.samples) : '') },
-    { title: 'Read', isNumber: true, cell: ([node]) => (node.stats ? count(node.stats.samplesRead) : '') },
+    { title: 'Samples returned', isNumber: true, cell: ([node]) => (node.stats ? count(node.stats.samples) : '') },
+    { title: 'Samples read', isNumber: true, cell: ([node]) => (node.stats ? count(node.stats.samplesRead) : '') },
     { title: 'Memory', isNumber: true, cell: ([node]) => (node.stats ? bytes(node.stats.memoryBytes) : '') },
     {
       title: 'Time',
@@ -41,8 +41,8 @@ export default function Explain({ explanation }: { explanation: Explanation }) {
   ];
   return (
     <div style={{ display: 'grid', gap: '1rem', gridTemplateColumns: 'minmax(0, 1fr)' }}>
-      <Card title="Nodes">
-        <DataTable label="Nodes" rows={ordered(nodes, explanation.root)} columns={columns} id={([node]) => String(node.id)} />
+      <Card title="Evaluation">
+        <DataTable label="Evaluation" rows={ordered(nodes, explanation.root)} columns={columns} id={([node]) => String(node.id)} />
       </Card>
       {pushed.length > 0 && (
         <Card title="Pushdown">
@@ -52,7 +52,7 @@ export default function Explain({ explanation }: { explanation: Explanation }) {
             id={(_, at) => String(at)}
             columns={[
               { title: 'By', cell: (run) => run.owner, sort: (run) => run.owner },
-              { title: 'Nodes', cell: (run) => run.nodes.map((part) => nodes[part.node]?.text ?? part.node).join(', ') },
+              { title: 'Expressions', cell: (run) => run.nodes.map((part) => nodes[part.node]?.text ?? part.node).join(', ') },
               { title: 'Series', isNumber: true, cell: (run) => count(run.series), sort: (run) => run.series },
               { title: 'Samples read', isNumber: true, cell: (run) => count(run.samplesRead), sort: (run) => run.samplesRead },
               { title: 'Response size', isNumber: true, cell: (run) => bytes(run.bytes), sort: (run) => run.bytes },

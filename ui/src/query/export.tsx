@@ -26,11 +26,16 @@ function cell(text: string): string {
   return /[",\r\n]/.test(text) ? `"${text.replace(/"/g, '""')}"` : text;
 }
 
+/** Puts an apostrophe before a text that a spreadsheet would run as a formula. Bucket bounds, such as +Inf, stay numbers. */
+function asText(text: string): string {
+  return /^[=+\-@\t\r]/.test(text) && !/^[+-](Inf|\d*\.?\d+(e[+-]?\d+)?)$/i.test(text) ? `'${text}` : text;
+}
+
 export function csvOf(sampled: Sampled[]): string {
   const names = [...new Set(sampled.flatMap((one) => Object.keys(one.metric)))].sort();
-  const lines = [['time', ...names, 'value']];
+  const lines = [['time', ...names.map(asText), 'value']];
   for (const { metric, points } of sampled) {
-    const labels = names.map((name) => metric[name] ?? '');
+    const labels = names.map((name) => asText(metric[name] ?? ''));
     for (const [seconds, value] of points) {
       const text = typeof value === 'string' ? value : `{count:${value.count}, sum:${value.sum}}`;
       lines.push([new Date(seconds * 1000).toISOString(), ...labels, text]);
