@@ -155,6 +155,10 @@ fn describe(error: &Error, text: &str) -> ConfigError {
         _ if quoted::is_indented_too_little(error) => {
             "a quoted text goes on here: close its quote above, or indent this line".to_owned()
         }
+        // The library wraps this error in those of the aliases that led to it.
+        _ if error.to_string().contains("budget breached: RecordedAnchor") => {
+            "YAML aliases expand too far".to_owned()
+        }
         Error::DuplicateMappingKey { key: Some(key), .. } => format!("key {key:?} is given twice"),
         Error::Unexpected { expected: "sequence start", .. } => of_key("a list, each item behind a dash"),
         Error::Unexpected { expected: "mapping start", .. } => of_key("a mapping of keys to values"),

@@ -218,3 +218,14 @@ fn the_object_store_may_have_nested_settings() {
                     ca_file: \"/ca.pem\"\n  secret_key: 007\n  sse_config:\n    type: \"SSE-S3\"\nprefix: \"\"\n";
     assert_eq!(objstore.thanos_yaml(), expected);
 }
+
+#[test]
+fn aliases_that_expand_too_far_are_named() {
+    let mut text = "a0: &a0 [x, x, x, x, x, x, x, x, x]\n".to_owned();
+    for level in 1..9 {
+        let aliases = vec![format!("*a{}", level - 1); 9].join(", ");
+        text += &format!("a{level}: &a{level} [{aliases}]\n");
+    }
+    let error = config::read_yaml::<serde::de::IgnoredAny>(&text).expect_err("it has millions of values");
+    assert!(error.to_string().ends_with("YAML aliases expand too far"), "{error}");
+}
