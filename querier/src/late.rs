@@ -1,4 +1,4 @@
-//! Finds the shards whose late heads have samples of a time that blocks answer for (decision 0049).
+//! Finds the shards whose late heads have samples of a time that blocks answer for (`docs/design/shards.md#late-samples`).
 //!
 //! The catalogue cannot say that: a late sample is readable as soon as it is acknowledged. So a view asks the leaders, once, when
 //! it first needs such a time. Their answers come with those about changes.

@@ -2,7 +2,7 @@
 //! series of its own, with an out-of-order window and without.
 //!
 //! Both servers must answer with the same status, ours with a text that begins with theirs, and hold the same samples in the
-//! end. Where Norn differs on purpose (decision 0012), the case says what it does instead, and that is checked.
+//! end. Where Norn differs on purpose (`docs/design/shards.md#append-rules`), the case says what it does instead, and that is checked.
 
 use std::fs;
 

@@ -1,5 +1,5 @@
 {{/*
-What a StatefulSet keeps from its creation: docs/decisions/0073-what-a-statefulset-keeps.md. All take root and component.
+What a StatefulSet keeps from its creation: docs/design/program.md#upgrading-statefulsets. All take root and component.
 */}}
 
 {{/* The StatefulSet called `name` as JSON; {} if there is none, or if Helm has no cluster to ask. */}}

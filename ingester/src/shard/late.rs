@@ -1,4 +1,4 @@
-//! The late heads of a shard: samples from before the last cut, until blocks hold them (decision 0049).
+//! The late heads of a shard: samples from before the last cut, until blocks hold them (`docs/design/shards.md#late-samples`).
 //!
 //! Life cycle of a late head, each step an entry of the log:
 //! 1. the first late sample creates it, and further ones fill it;

@@ -1,4 +1,4 @@
-//! Decides how many members get a forwarded request (`docs/decisions/0061-forwarded-requests.md`).
+//! Decides how many members get a forwarded request (`docs/design/ingestion.md#forwarding`).
 //!
 //! Sending the same samples, alerts or silence twice changes nothing, but every copy of a write waits for the same shards. So a
 //! second member is asked only when the first one is lost, or has kept the request for longer than a slow shard explains: a

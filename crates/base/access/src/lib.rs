@@ -6,7 +6,7 @@
 //! 3. Handlers restrict what they read and write to the caller's scopes, and count it in the tenant's `account`.
 //!
 //! Not here: passwords and certificates, which the servers check, and the enforcement itself. Reasons:
-//! `docs/decisions/0075-tenants.md`.
+//! `docs/design/program.md#tenants`.
 
 mod account;
 mod caller;

@@ -1,4 +1,4 @@
-//! Retention by selector: rules that keep some series for less time than their blocks (decision 0076).
+//! Retention by selector: rules that keep some series for less time than their blocks (`docs/design/deletes.md#retention-rules`).
 //!
 //! Life cycle:
 //! 1. the compactor with the retention lease sets the rules; they remove nothing for a day;

@@ -1,4 +1,4 @@
-//! The settings that can change, and how ingesters with different files agree on them (decision 0047).
+//! The settings that can change, and how ingesters with different files agree on them (`docs/design/control-state.md#settings`).
 //!
 //! Each ingester reports what its file says. The settings change when all live ingesters ask for the same, and these are more
 //! than half of all ingesters. Two such sets always overlap, so restarts and elections alone never change them back.

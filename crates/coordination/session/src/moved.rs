@@ -1,7 +1,7 @@
 //! Finds the series that a split moves to a new shard, or that are stored in a new form.
 //!
 //! They are new to that shard, so its limits would refuse them, though they exist. A writer knows where each of its series
-//! was stored last, and declares those of the parent in a batch without samples, which limits let pass (decision 0031).
+//! was stored last, and declares those of the parent in a batch without samples, which limits let pass (`docs/design/shards.md#series-limits`).
 
 use cluster::{ShardMap, SplitOrigin};
 use model::ShardId;

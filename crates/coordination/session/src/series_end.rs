@@ -3,7 +3,7 @@
 //! Its staleness markers are dated when it leaves, and written about two intervals later. By then a successor has
 //! written a later sample of each series that it continues, and the shard skips that series' marker.
 //!
-//! Reasons: `docs/decisions/0082-ending-series.md`.
+//! Reasons: `docs/design/ingestion.md#ending-series`.
 
 use std::time::Duration;
 

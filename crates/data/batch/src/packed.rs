@@ -4,7 +4,7 @@
 //! own, so that each is compressed by its own statistics.
 //!
 //! In the log a value is the difference from its *base*: an earlier sample of its series, named by its time.
-//! The leader has applied that sample, so every replica has it when it applies the entry (decision 0035).
+//! The leader has applied that sample, so every replica has it when it applies the entry (`docs/design/shards.md#delta-encoded-log-entries`).
 //!
 //! Invariants: values come back bit for bit; each stream, and the unpacked batch, has at most [`BATCH_BYTES_MAX`].
 

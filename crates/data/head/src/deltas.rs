@@ -3,7 +3,7 @@
 //! Invariants: a delta that was counted has a sample at its end, so one without is new; a total that starts, or
 //! continues after a pause, has a *baseline* sample before it, so that `increase` sees the first delta.
 //!
-//! Reasons: `docs/decisions/0051-otlp-deltas.md`.
+//! Reasons: `docs/design/ingestion.md#opentelemetry-deltas`.
 
 use std::sync::Arc;
 

@@ -4,7 +4,7 @@
 //! - A deleted sample that comes again is refused. Readers would not see it, so it is no duplicate.
 //! - Deltas that end in the same millisecond are told apart (`recent_deltas`).
 //!
-//! Reasons: `docs/decisions/0082-ending-series.md`.
+//! Reasons: `docs/design/ingestion.md#ending-series`.
 
 use std::sync::Arc;
 

@@ -10,7 +10,7 @@
 //!    are dropped and counted.
 //!
 //! Queue settings and metrics are Prometheus's, but memory limits the queue. A `reload` keeps it, and a restart loses it.
-//! See `docs/decisions/0083-remote-write-queue.md`.
+//! See `docs/design/ingestion.md#the-remote-write-queue`.
 
 mod encode;
 mod endpoint;

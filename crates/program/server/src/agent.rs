@@ -1,7 +1,7 @@
 //! Agent mode: a standalone process that scrapes and sends to `remote_write`, and stores no sample.
 //!
 //! Its ingester only holds the control group, and its querier only shows targets and status. What would need stored samples is
-//! refused, in the configuration and over HTTP. See `docs/decisions/0072-agent-mode.md`.
+//! refused, in the configuration and over HTTP. See `docs/design/ingestion.md#agent-mode`.
 
 use axum::Router;
 use axum::extract::Request;

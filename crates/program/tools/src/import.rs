@@ -7,8 +7,8 @@
 //!    them all in one command.
 //!
 //! The catalogue records which units are done, so an import may be killed at any point and repeated: finished units
-//! are skipped, and unfinished ones are redone under other names. A block that cannot be read stops no other unit. The decisions
-//! are in `docs/decisions/0018-import-and-export.md` and `0058-a-bucket-of-thanos-moves-in.md`.
+//! are skipped, and unfinished ones are redone under other names. A block that cannot be read stops no other unit. The reasons
+//! are in `docs/design/blocks.md#import` and `docs/design/blocks.md#downsampled-blocks-of-thanos`.
 
 mod aggregates;
 mod control;

@@ -6,7 +6,7 @@
 //!
 //! A label that only names this cluster, as it is called now or was called before, is no part of a series' identity. The
 //! *canonical* form of a series lacks it ([`ExternalLabels::canonical`]), and that form is hashed and stored. Series that were
-//! stored with such a label read as if they had none (decision 0048).
+//! stored with such a label read as if they had none (`docs/design/shards.md#series-identity`).
 
 use std::collections::BTreeMap;
 

@@ -3,7 +3,7 @@
 //! Invariants: spans do not overlap, and a time never passes from one replica to another. Spans of different replicas are more
 //! than [`CLOCK_MARGIN_MS`] apart. Only the elected replica claims time after the last span; any replica may claim an earlier gap.
 //!
-//! Reasons: `docs/decisions/0050-ha-pairs-by-sample-time.md`.
+//! Reasons: `docs/design/ingestion.md#failover-by-sample-time`.
 
 use model::{TimeRange, TimeRanges, TimestampMs};
 use serde::{Deserialize, Serialize};

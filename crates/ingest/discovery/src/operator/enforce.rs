@@ -1,6 +1,6 @@
 //! `enforced_namespace_label`: confines the samples and rules of a resource to its namespace.
 //!
-//! The behaviour is that of prometheus-operator's `pkg/namespacelabeler`, except for the default exemption (decision 0074).
+//! The behaviour is that of prometheus-operator's `pkg/namespacelabeler`, except for the default exemption (`docs/design/program.md#the-enforced-namespace-label`).
 
 use config::operator::{EnforcedKind, EnforcedLimits, ExcludedResource};
 use model::Matcher;

@@ -1,7 +1,7 @@
 //! HA pairs: keeps only the samples that the replica of a pair may store, and takes the replica's label out of their series.
 //!
 //! Each series is judged by its own labels, since a relay mixes senders in one request, and each sample by its own time. Not
-//! here: the election. Reasons: `docs/decisions/0046-ha-pairs-per-series.md`, `0050-ha-pairs-by-sample-time.md`.
+//! here: the election. Reasons: `docs/design/ingestion.md#identifying-a-pair`, `docs/design/ingestion.md#failover-by-sample-time`.
 
 use std::collections::HashMap;
 use std::ops::Range;
