@@ -184,7 +184,7 @@ def upgrade(site: Site) -> None:
         " --set objectStore.bucket=BUCKET --set objectStore.region=REGION"
     )
     with samples_survive():
-        site.run(commands("kubernetes/operate.md", "Upgrade from 0.2.0"))
+        site.run(commands("kubernetes/operate.md", "Grow, shrink, upgrade"))
 
 
 SCENARIOS: dict[str, Callable[[Site], None]] = {one.__name__: one for one in (eks, install, single, fleet, upgrade)}
