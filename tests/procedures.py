@@ -1,0 +1,223 @@
+#!/usr/bin/env python3
+"""Follows the manual's procedures and runbooks with real processes, taking each file and command from its page.
+
+usage: tests/procedures.py NORN [PROCEDURE...]
+
+The pages use fixed ports, so each procedure runs in a network namespace of its own, and all run at once. Needs ip and curl.
+"""
+
+import json
+import os
+import re
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import textwrap
+import threading
+import time
+from collections.abc import Callable
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+
+from examples import yaml_blocks
+from tour import HUNG_SECONDS, PROCESS_ROW
+
+DOCS = Path(__file__).resolve().parent.parent / "docs"
+SERVERS: list[subprocess.Popen[bytes]] = []
+
+
+def section(page: str, heading: str) -> str:
+    return (DOCS / page).read_text().split(f"\n## {heading}\n")[1].split("\n##")[0]
+
+
+def commands(page: str, heading: str) -> list[str]:
+    """Returns the indented commands of a section, without the output shown below them."""
+    return re.findall(r"(?m)^ {4,}(?:\$ )?((?:norn|curl|mv) .*)", section(page, heading))
+
+
+def write_files(page: str, heading: str) -> None:
+    """Writes the section's YAML examples, each under the name in its first line."""
+    for block in yaml_blocks(section(page, heading)):
+        Path(block.split()[1]).write_text(block)
+
+
+def until(what: str, holds: Callable[[], object]) -> None:
+    deadline = time.monotonic() + HUNG_SECONDS
+    while not holds():
+        if time.monotonic() > deadline:
+            raise SystemExit(f"waited in vain for {what}")
+        time.sleep(1)
+
+
+def run(command: str, shown: str = "") -> str:
+    """Repeats a command until it succeeds and its output matches the pattern `shown`."""
+    print(f"$ {command}", flush=True)
+    deadline = time.monotonic() + HUNG_SECONDS
+    while True:
+        ended = subprocess.run(command, shell=True, capture_output=True, text=True, timeout=HUNG_SECONDS, check=False)
+        if ended.returncode == 0 and re.search(shown, ended.stdout, re.DOTALL):
+            return ended.stdout
+        if time.monotonic() > deadline:
+            raise SystemExit(f"`{command}` should succeed and print {shown!r}, but printed:\n{ended.stdout}{ended.stderr}")
+        time.sleep(1)
+
+
+def start(command: str) -> subprocess.Popen[bytes]:
+    print(f"$ {command}", flush=True)
+    with Path("servers.log").open("a") as log:
+        SERVERS.append(subprocess.Popen(shlex.split(command), stdout=log, stderr=log))
+    return SERVERS[-1]
+
+
+def stop(server: subprocess.Popen[bytes]) -> None:
+    server.send_signal(signal.SIGINT)
+    server.wait(HUNG_SECONDS)
+
+
+def page_someone() -> None:
+    received: list[str] = []
+
+    class Pager(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            message = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+            received.extend(alert["annotations"].get("summary") for alert in message["alerts"])
+            self.send_response(200)
+            self.end_headers()
+
+    threading.Thread(target=HTTPServer(("127.0.0.1", 5001), Pager).serve_forever, daemon=True).start()
+    write_files("alerts.md", "Page someone")
+    check_rules, check_alertmanager, _ = commands("alerts.md", "Checking and testing rules")
+    run(check_rules)
+    run(check_alertmanager)
+    start(commands("alerts.md", "Page someone")[0])
+    until("the page", lambda: "node on 127.0.0.1:9100 does not answer" in received)
+
+
+def join_clusters() -> None:
+    write_files("clusters.md", "Join two clusters")
+    us, eu, query = commands("clusters.md", "Join two clusters")
+    start(us)
+    start(eu)
+    run(query, r'(?=.*cluster="eu")(?=.*cluster="us")')
+
+
+def run_runbooks() -> None:
+    """Runs what the runbooks ask of a cluster. Commands about one block are in `restore_backup`."""
+    for runbook in sorted((DOCS / "runbooks").glob("*.md")):
+        for command in re.findall(r"(?m)^ {4,}(?:kubectl exec .* -- /)?((?:norn|curl) .*)", runbook.read_text()):
+            if " BLOCK " not in command:
+                run(command.replace("norn.monitoring", "127.0.0.1"))
+
+
+def lose_nodes() -> None:
+    # All three shards have a leader and three live replicas.
+    settled = r"\A(?!.*(dead|none))(.*?settled){3}"
+    start("norn cluster")
+    until("the cluster", lambda: "ready in" in Path("servers.log").read_text())
+    run("norn query 'count(up)'", r"\{\} +\d")
+    run_runbooks()
+
+    members, shards = commands("operations/a-node-dies.md", "Look")
+    os.kill(int(dict(PROCESS_ROW.findall(Path("servers.log").read_text()))["ingester-1"]), signal.SIGKILL)
+    run(members, r"ingester-1 [^\n]*dead")
+    run(shards, r"\A(?!.*none).*degraded")
+    run("norn query 'count(up)'", r"\{\} +\d")
+    restart, lag = commands("operations/a-node-dies.md", "Start it again")
+    ingester = start(restart)
+    run(shards, settled)
+    run(lag, "BEHIND")
+
+    ingester.kill()
+    ingester.wait()
+    move, restart, shards, verify = commands("operations/replace-a-node.md", "The same name, an empty disk")
+    run(move)
+    start(restart)
+    run(shards, settled)
+    run(verify, r"(ingester-1 [^\n]* [0-9a-f]{32}.*){3}")
+
+    adding = section("operations/grow-and-shrink.md", "Add an ingester")
+    run(textwrap.dedent(re.findall(r"(?ms)^ +cat > .*?^ +END\n", adding)[0]))
+    add, shards = commands("operations/grow-and-shrink.md", "Add an ingester")
+    start(add)
+    run(shards, "ingester-3")
+    run(commands("operations/grow-and-shrink.md", "Remove an ingester")[0], "is drained")
+    run(shards, r"\A(?!.*ingester-2)")
+
+
+def restore_backup() -> None:
+    page = "operations/backup.md"
+    for name in ("bucket", "backup"):
+        Path(name).mkdir()
+        Path(f"{name}.yml").write_text(f"{{type: FILESYSTEM, config: {{directory: {name}}}}}")
+    Path("prometheus.yml").write_text(
+        'scrape_configs: [{job_name: kept, scrape_interval: 1s, static_configs: [{targets: ["127.0.0.1:9090"]}]}]'
+    )
+    standalone = "norn standalone --objstore.config-file=bucket.yml --grpc.listen-address=127.0.0.1:9095 --web.enable-admin-api"
+    server = start(f"{standalone} --config.file=prometheus.yml --storage.block-duration=10s")
+    run("norn bucket ls --cluster.address=127.0.0.1:9095", "active")
+    run(commands(page, "Make a backup")[0], r"copied \d+ blocks")
+    run(commands(page, "Verify a backup")[0])
+
+    stop(server)
+    shutil.rmtree("data")
+    shutil.rmtree("bucket")
+    Path("bucket").mkdir()
+    for command in commands(page, "Restore everything"):
+        run(command)
+    # Its own scrapes now have another job, so only the backup can answer.
+    start(standalone)
+    query = """norn query 'count_over_time(up{job="kept"}[1h])'"""
+    run(query, r'job="kept"\} +\d')
+
+    preview, delete = commands("operations/undo.md", "Delete series")
+    run(preview.replace('http_requests_total{env="test"}', 'up{job="kept"}'))
+    run(delete.replace('http_requests_total{env="test"}', 'up{job="kept"}'))
+    run(query, r'\A(?!.*job="kept"\} +\d)')
+    listing, cancel = commands("operations/undo.md", "Cancel a delete")
+    run(cancel.replace(" ID ", f" {run(listing, 'undoable').splitlines()[1].split()[0]} "))
+    run(query, r'job="kept"\} +\d')
+
+    # Each attempt chooses anew, since the compactor may merge the block meanwhile.
+    block = "$(norn bucket ls --cluster.address=127.0.0.1:9095 | awk '/ active/ {print $1; exit}')"
+    for command in re.findall(r"(?m)^ {4,}(norn .*)", (DOCS / "runbooks/NornBlockDamaged.md").read_text()):
+        run(command.replace("BLOCK", block))
+
+
+PROCEDURES = {procedure.__name__: procedure for procedure in (page_someone, join_clusters, lose_nodes, restore_backup)}
+
+
+def follow(name: str) -> None:
+    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    with tempfile.TemporaryDirectory() as home:
+        Path(home, "norn").symlink_to(Path(sys.argv[1]).resolve(strict=True))
+        os.environ["PATH"] = f"{home}:{os.environ['PATH']}"
+        os.chdir(home)
+        Path("servers.log").touch()
+        try:
+            PROCEDURES[name]()
+        except BaseException:
+            print(*Path("servers.log").read_text().splitlines()[-40:], sep="\n")
+            raise
+        finally:
+            for server in SERVERS:
+                stop(server)
+
+
+def main() -> None:
+    if sys.argv[2:3] == ["--isolated"]:
+        return follow(sys.argv[3])
+    names = sys.argv[2:] or list(PROCEDURES)
+    if len(sys.argv) < 2 or not PROCEDURES.keys() >= set(names):
+        raise SystemExit(__doc__)
+    isolated = ["unshare", "--map-root-user", "--net", sys.executable, *sys.argv[:2], "--isolated"]
+    running = {name: subprocess.Popen([*isolated, name]) for name in names}
+    failed = [name for name, process in running.items() if process.wait()]
+    if failed:
+        raise SystemExit(f"the manual cannot be followed: {', '.join(failed)}")
+
+
+if __name__ == "__main__":
+    main()
