@@ -10,6 +10,7 @@ set -a
 : "${NORN_TEST_PROMETHEUS:=$cache/norn-peers/usr/bin/prometheus}"
 : "${NORN_TEST_ALERTMANAGER:=$cache/norn-peers}"
 : "${NORN_TEST_MINIO:=$cache/norn-minio/bin/minio}"
+: "${NORN_TEST_PYTHON:=$cache/norn-frames/bin/python}"
 : "${NORN_TEST_RELEASED:=$cache/norn-released}"
 : "${NORN_TEST_PROMQL_SCRIPTS:=$outside/conformance/prometheus-3.16}"
 : "${NORN_TEST_PARSER_CORPUS:=$outside/conformance/promql/parser_corpus.jsonl}"
@@ -82,6 +83,8 @@ install_peers() {
     [ -x "$NORN_TEST_PROMETHEUS" ] || bench/get-peers "$cache/norn-peers" prometheus
     [ -x "$NORN_TEST_ALERTMANAGER/usr/bin/amtool" ] || bench/get-peers "$cache/norn-peers" prometheus-alertmanager
     conda_program "$NORN_TEST_MINIO" minio-server
+    # In a subshell, so that this Python stays out of PATH.
+    (python_packages norn-frames tests/requirements.txt)
     [ -d ui/node_modules ] || node_packages
 }
 

@@ -29,6 +29,7 @@ mod clusters_tls;
 mod compaction;
 mod configurations;
 mod dashboards;
+mod data_frames;
 mod deletes;
 mod differential;
 mod discovery;

@@ -41,6 +41,7 @@ const LAYERS: [&[&str]; 12] = [
         "alerts",
         "aws_identity",
         "usage",
+        "sample_table",
     ],
     &[
         "head",
@@ -152,8 +153,8 @@ const OWNERS: [DependencyOwner; 24] = [
     DependencyOwner { dependency: "aws-*", crates: &["aws_identity"], roles: false },
     DependencyOwner { dependency: "regex*", crates: &["model"], roles: false },
     DependencyOwner { dependency: "openraft*", crates: &["consensus"], roles: false },
-    DependencyOwner { dependency: "parquet*", crates: &["block"], roles: false },
-    DependencyOwner { dependency: "arrow*", crates: &["block"], roles: false },
+    DependencyOwner { dependency: "parquet*", crates: &["block", "sample_table"], roles: false },
+    DependencyOwner { dependency: "arrow*", crates: &["sample_table"], roles: false },
     DependencyOwner { dependency: "fst", crates: &["block"], roles: false },
     DependencyOwner {
         dependency: "object_store",

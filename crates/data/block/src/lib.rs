@@ -34,7 +34,6 @@ mod order;
 mod place;
 mod range;
 mod reader;
-mod sample_table;
 mod section;
 mod series;
 mod slots;
@@ -60,6 +59,5 @@ pub use merge::{
 pub use place::ObjectPlace;
 pub use range::{ObjectStoreReader, RangeReader, coalesce, read_exact, slice};
 pub use reader::{BlockReader, BlockSeries, SelectLimits, SelectedSeries};
-pub use sample_table::{SampleTable, TableRow, TableSeries};
 pub use upload::{delete, delete_orphan, upload, upload_merged};
 pub use verify::{BlockVerification, verify};

@@ -7,7 +7,7 @@ use axum::body::Bytes;
 use config::http_url::escape_query;
 use config::{HttpClient, HttpUrl, ValueSources};
 use http::Method;
-use http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use http::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use http_client::{HttpClientError, HttpClientSettings, HttpRequestHead, HttpSession};
 
 use crate::cli::HttpFlags;
@@ -81,6 +81,17 @@ impl ServerAddress {
     /// Sends a request with parameters as a form.
     pub async fn ask(&self, path: &str, parameters: &[(&str, &str)]) -> Result<Vec<u8>, ServerError> {
         let headers = [(CONTENT_TYPE, "application/x-www-form-urlencoded")];
+        self.post(path, &headers, form(parameters).into_bytes()).await
+    }
+
+    /// Like [`Self::ask`], and asks for an answer of this media type.
+    pub async fn ask_for(
+        &self,
+        media_type: &'static str,
+        path: &str,
+        parameters: &[(&str, &str)],
+    ) -> Result<Vec<u8>, ServerError> {
+        let headers = [(CONTENT_TYPE, "application/x-www-form-urlencoded"), (ACCEPT, media_type)];
         self.post(path, &headers, form(parameters).into_bytes()).await
     }
 

@@ -27,7 +27,9 @@ pub(crate) use tools::{
     CheckConfigFlags, CheckMetricsFlags, CheckRulesFlags, CheckSdFlags, CheckServerFlags,
     CheckWebConfigFlags, DumpFlags, InspectFlags, LintScope, LsFlags, OutputFormat, PlaceFlags, VerifyFlags,
 };
-pub(crate) use transfer::{ExportBlocksFlags, ExportFlags, ExportTableFlags, ExportTextFlags, ImportFlags};
+pub(crate) use transfer::{
+    ExportBlocksFlags, ExportFlags, ExportTableFlags, ExportTextFlags, ImportFlags, LabelsLayout,
+};
 
 /// A command that does one job and exits.
 #[derive(Debug, Subcommand)]

@@ -11,6 +11,7 @@ mod bucket;
 mod openmetrics;
 mod remote;
 mod rows;
+mod table_file;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

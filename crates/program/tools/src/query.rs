@@ -1,14 +1,16 @@
 //! `norn query`: an expression, evaluated by a querier or any other server that speaks Prometheus's API, in the terminal.
 //!
 //! An instant query prints a table. A range is drawn ([`plot`]) on a terminal, and is a table elsewhere. `--watch` redraws the
-//! result in place. An empty result is explained if the server supports that.
+//! result in place. An empty result is explained if the server supports that. Arrow and Parquet ([`table`]) are for data frames.
 
 mod answer;
 mod plot;
 mod print;
+mod table;
 
 use std::io::{IsTerminal as _, Write};
 
+use sample_table::{ARROW_MEDIA_TYPE, TableFormat};
 use server::client::ServerAddress;
 use server::fault::FatalError;
 
@@ -28,6 +30,14 @@ const STEPS: i64 = 240;
 /// # Errors
 /// One line: the server does not answer, or refuses the query.
 pub(crate) fn run(flags: &EvaluateFlags) -> Result<(), FatalError> {
+    if matches!(flags.output, Some(QueryOutput::Arrow | QueryOutput::Parquet)) {
+        if flags.watch.is_some() {
+            return Err(FatalError::usage("--watch cannot show Arrow or Parquet"));
+        }
+        if std::io::stdout().is_terminal() {
+            return Err(FatalError::usage("Arrow and Parquet are binary: redirect the output to a file"));
+        }
+    }
     let server = ServerAddress::new(&flags.url, &flags.http)?.retrying_first_contact();
     crate::tools::print(async |out| show(flags, &server, out).await)
 }
@@ -64,52 +74,87 @@ async fn show(flags: &EvaluateFlags, server: &ServerAddress, out: &mut dyn Write
 
 /// Evaluates and prints.
 async fn once(flags: &EvaluateFlags, server: &ServerAddress, out: &mut dyn Write) -> Result<(), EarlyStop> {
-    let seconds = |time_ms: TimestampMs| time_ms.seconds().to_string();
-    let end = seconds(flags.time_ms);
-    let range = flags.range.map(|range| {
-        let range_ms = range.as_millis() as i64;
-        let step_ms = flags.step.map_or((range_ms / STEPS).max(1), |step| step.as_millis() as i64);
-        (flags.time_ms - range_ms, step_ms)
-    });
-    let partial =
-        flags.partial_response.map(|is_on| ("partial_response", if is_on { "true" } else { "false" }));
-    let common: Vec<(&str, &str)> = [("query", &*flags.query)].into_iter().chain(partial).collect();
-    let body = match range {
-        None => server.ask("/api/v1/query", &[common, vec![("time", &*end)]].concat()).await,
-        Some((start_ms, step_ms)) => {
-            let start = seconds(start_ms);
-            let step = (step_ms as f64 / 1000.0).to_string();
-            let parameters = [common, vec![("start", &*start), ("end", &*end), ("step", &*step)]].concat();
-            server.ask("/api/v1/query_range", &parameters).await
-        }
-    };
-    let answer = QueryAnswer::read(&body.map_err(FatalError::from)?);
-    let answer = answer.map_err(|reason| FatalError::failed(format!("{}: {reason}", flags.url)))?;
-    let is_watched = flags.watch.is_some();
-    answer.notices.iter().filter(|_| !is_watched).for_each(|notice| eprintln!("{notice}"));
-    if answer.series.is_empty() && !is_watched {
-        hints(flags, server, &end).await.iter().for_each(|hint| eprintln!("{hint}"));
-    }
-    let is_drawn = range.is_some() && std::io::stdout().is_terminal();
+    let is_drawn = flags.range.is_some() && std::io::stdout().is_terminal();
     let usual = if is_drawn { QueryOutput::Plot } else { QueryOutput::Table };
     match flags.output.unwrap_or(usual) {
-        QueryOutput::Json => print_json(out, &answer.data),
-        QueryOutput::Csv => Ok(print::csv(&answer.series, out)?),
-        QueryOutput::Table if range.is_some() => Ok(print::samples(&answer.series, out)?),
-        QueryOutput::Table => Ok(print::values(&answer.series, out)?),
+        QueryOutput::Arrow => write_table(flags, server, TableFormat::Arrow, out).await,
+        QueryOutput::Parquet => write_table(flags, server, TableFormat::Parquet, out).await,
+        QueryOutput::Json => print_json(out, &read_json(flags, server).await?.data),
+        QueryOutput::Csv => Ok(print::csv(&read_json(flags, server).await?.series, out)?),
+        QueryOutput::Table => {
+            let print = if flags.range.is_some() { print::samples } else { print::values };
+            Ok(print(&read_json(flags, server).await?.series, out)?)
+        }
         QueryOutput::Plot => {
-            let Some((start_ms, step_ms)) = range else {
+            let Some((start_ms, step_ms)) = start_and_step(flags) else {
                 return Err(FatalError::usage("--output=plot needs --range").into());
             };
+            let answer = read_json(flags, server).await?;
             let frame = PlotFrame::of_terminal(start_ms, flags.time_ms, step_ms, usize::from(flags.lines));
             Ok(out.write_all(plot::draw(&answer.series, &frame).as_bytes())?)
         }
     }
 }
 
+/// Evaluates, and writes warnings and hints to standard error.
+async fn read_json(flags: &EvaluateFlags, server: &ServerAddress) -> Result<QueryAnswer, FatalError> {
+    let answer = QueryAnswer::read(&evaluate(flags, server, "application/json").await?);
+    let answer = answer.map_err(|reason| FatalError::failed(format!("{}: {reason}", flags.url)))?;
+    let is_watched = flags.watch.is_some();
+    answer.notices.iter().filter(|_| !is_watched).for_each(|notice| eprintln!("{notice}"));
+    if answer.series.is_empty() && !is_watched {
+        hints(flags, server).await.iter().for_each(|hint| eprintln!("{hint}"));
+    }
+    Ok(answer)
+}
+
+async fn write_table(
+    flags: &EvaluateFlags,
+    server: &ServerAddress,
+    format: TableFormat,
+    out: &mut dyn Write,
+) -> Result<(), EarlyStop> {
+    let body = evaluate(flags, server, ARROW_MEDIA_TYPE).await?;
+    let has_rows = table::write(&body, format, &flags.url, out)?;
+    if !has_rows {
+        hints(flags, server).await.iter().for_each(|hint| eprintln!("{hint}"));
+    }
+    Ok(())
+}
+
+/// Sends the instant or range query, and returns the body of the answer.
+async fn evaluate(
+    flags: &EvaluateFlags,
+    server: &ServerAddress,
+    media_type: &'static str,
+) -> Result<Vec<u8>, FatalError> {
+    let end = flags.time_ms.seconds().to_string();
+    let partial =
+        flags.partial_response.map(|is_on| ("partial_response", if is_on { "true" } else { "false" }));
+    let common: Vec<(&str, &str)> = [("query", &*flags.query)].into_iter().chain(partial).collect();
+    let body = match start_and_step(flags) {
+        None => server.ask_for(media_type, "/api/v1/query", &[common, vec![("time", &*end)]].concat()).await,
+        Some((start_ms, step_ms)) => {
+            let start = start_ms.seconds().to_string();
+            let step = (step_ms as f64 / 1000.0).to_string();
+            let parameters = [common, vec![("start", &*start), ("end", &*end), ("step", &*step)]].concat();
+            server.ask_for(media_type, "/api/v1/query_range", &parameters).await
+        }
+    };
+    Ok(body?)
+}
+
+/// Returns the first step of a range query and the distance of its steps, in ms.
+fn start_and_step(flags: &EvaluateFlags) -> Option<(TimestampMs, i64)> {
+    let range_ms = flags.range?.as_millis() as i64;
+    let step_ms = flags.step.map_or((range_ms / STEPS).max(1), |step| step.as_millis() as i64);
+    Some((flags.time_ms - range_ms, step_ms))
+}
+
 /// Asks why the result is empty; only Norn servers support that.
-async fn hints(flags: &EvaluateFlags, server: &ServerAddress, end: &str) -> Vec<String> {
-    let body = server.ask("/api/v1/query_hints", &[("query", &flags.query), ("time", end)]).await;
+async fn hints(flags: &EvaluateFlags, server: &ServerAddress) -> Vec<String> {
+    let end = flags.time_ms.seconds().to_string();
+    let body = server.ask("/api/v1/query_hints", &[("query", &flags.query), ("time", &end)]).await;
     let told: serde_json::Value =
         body.ok().and_then(|body| serde_json::from_slice(&body).ok()).unwrap_or_default();
     let line = |hint: &serde_json::Value| {

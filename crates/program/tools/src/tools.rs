@@ -21,7 +21,6 @@ use std::io::{self, Write};
 use server::fault::FatalError;
 
 use crate::cli::{BlockCommand, BlockFlags, BucketCommand, BucketFlags};
-pub(crate) use dump::histogram_value;
 pub(crate) use place::open_objects;
 
 /// Runs `norn bucket`.
@@ -69,6 +68,12 @@ impl From<io::Error> for EarlyStop {
 
 impl From<block::BlockError> for EarlyStop {
     fn from(error: block::BlockError) -> Self {
+        Self::Fault(FatalError::failed(service::chain(&error)))
+    }
+}
+
+impl From<sample_table::TableError> for EarlyStop {
+    fn from(error: sample_table::TableError) -> Self {
         Self::Fault(FatalError::failed(service::chain(&error)))
     }
 }

@@ -20,6 +20,7 @@ use crate::ApiError;
 use crate::json_writer::JsonWriter;
 use crate::origin::RequestOrigin;
 use crate::params::Params;
+use crate::query::arrow::ResultTable;
 use crate::query::reach;
 use crate::query_api::QueryApi;
 use crate::sources::Completeness;
@@ -30,6 +31,8 @@ pub(crate) const INLINE_WEIGHT_MAX: usize = 2048;
 const GZIP_BYTES_MIN: usize = 1400;
 /// About how many bytes an element takes, to reserve the buffer in one piece.
 pub(crate) const BYTES_PER_ELEMENT: usize = 32;
+/// The request headers that choose the form of an answer.
+pub(crate) const VARY: &str = "Accept, Accept-Encoding";
 
 type WriteData = Box<dyn FnOnce(&mut JsonWriter) + Send>;
 
@@ -38,16 +41,26 @@ type BoxedHandler = Arc<dyn Fn(Params) -> BoxFuture<'static, Result<ApiAnswer, A
 
 /// A result that is not yet written.
 pub(crate) struct ApiAnswer {
-    weight: usize,
-    write: WriteData,
+    data: AnswerData,
     warnings: Vec<String>,
     infos: Vec<String>,
+}
+
+enum AnswerData {
+    Json { weight: usize, write: WriteData },
+    Arrow(Box<ResultTable>),
 }
 
 impl ApiAnswer {
     /// Creates an answer from a closure that writes its `data`; `weight` is about how many elements that has.
     pub(crate) fn new(weight: usize, write: impl FnOnce(&mut JsonWriter) + Send + 'static) -> Self {
-        Self { weight, write: Box::new(write), warnings: Vec::new(), infos: Vec::new() }
+        let data = AnswerData::Json { weight, write: Box::new(write) };
+        Self { data, warnings: Vec::new(), infos: Vec::new() }
+    }
+
+    /// Creates an answer that is an Arrow stream, without the envelope.
+    pub(crate) fn from_table(table: ResultTable) -> Self {
+        Self { data: AnswerData::Arrow(Box::new(table)), warnings: Vec::new(), infos: Vec::new() }
     }
 
     /// Adds warnings and infos to the answer.
@@ -60,20 +73,20 @@ impl ApiAnswer {
         self.warnings.extend(warning);
         self
     }
+}
 
-    fn encode(self) -> Vec<u8> {
-        let mut json = JsonWriter::with_capacity(256 + self.weight * BYTES_PER_ELEMENT);
-        json.raw("{\"status\":\"success\",\"data\":");
-        (self.write)(&mut json);
-        for (key, notices) in [("warnings", &self.warnings), ("infos", &self.infos)] {
-            if !notices.is_empty() {
-                json.key(1, key);
-                json.texts(notices);
-            }
+fn envelope(weight: usize, write: WriteData, warnings: &[String], infos: &[String]) -> Vec<u8> {
+    let mut json = JsonWriter::with_capacity(256 + weight * BYTES_PER_ELEMENT);
+    json.raw("{\"status\":\"success\",\"data\":");
+    write(&mut json);
+    for (key, notices) in [("warnings", warnings), ("infos", infos)] {
+        if !notices.is_empty() {
+            json.key(1, key);
+            json.texts(notices);
         }
-        json.raw("}");
-        json.finish()
     }
+    json.raw("}");
+    json.finish()
 }
 
 /// Serves a handler for GET and POST alike.
@@ -151,15 +164,19 @@ fn answering(methods: &[Method], handler: BoxedHandler) -> Handlers {
 }
 
 async fn respond(answer: ApiAnswer, takes_gzip: bool) -> Response {
-    let encode = move |answer: ApiAnswer| {
-        let body = answer.encode();
+    let ApiAnswer { data, warnings, infos } = answer;
+    let (weight, write) = match data {
+        AnswerData::Json { weight, write } => (weight, write),
+        AnswerData::Arrow(table) => {
+            return table.respond(warnings, infos, takes_gzip).await.unwrap_or_else(|error| refuse(&error));
+        }
+    };
+    let encode = move || {
+        let body = envelope(weight, write, &warnings, &infos);
         if takes_gzip && body.len() >= GZIP_BYTES_MIN { (compress(&body), true) } else { (body, false) }
     };
-    let encoded = if answer.weight <= INLINE_WEIGHT_MAX {
-        Ok(encode(answer))
-    } else {
-        tokio::task::spawn_blocking(move || encode(answer)).await
-    };
+    let encoded =
+        if weight <= INLINE_WEIGHT_MAX { Ok(encode()) } else { tokio::task::spawn_blocking(encode).await };
     match encoded {
         Ok((body, is_gzip)) => {
             let mut response = json_response(StatusCode::OK, body);
@@ -200,7 +217,7 @@ fn json_response(status: StatusCode, body: Vec<u8>) -> Response {
     let mut response = Response::new(body.into());
     *response.status_mut() = status;
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    response.headers_mut().insert(header::VARY, HeaderValue::from_static("Accept-Encoding"));
+    response.headers_mut().insert(header::VARY, HeaderValue::from_static(VARY));
     response
 }
 

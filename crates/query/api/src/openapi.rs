@@ -81,6 +81,10 @@ fn operation(route: &Route, path: &str, method: &str) -> Value {
     let Endpoint { summary, required, optional, .. } = route.endpoint;
     let id = format!("{method}-{}", path.trim_matches('/').replace(['/', '{', '}'], "-"));
     let mut operation = json!({"summary": summary, "operationId": id, "responses": responses(route.reply)});
+    if matches!(route.endpoint.path, "/api/v1/query" | "/api/v1/query_range") {
+        let stream = json!({"schema": {"type": "string", "format": "binary"}});
+        operation["responses"]["200"]["content"][sample_table::ARROW_MEDIA_TYPE] = stream;
+    }
     let parameters: Vec<(String, Value)> = required.iter().chain(optional).map(schema).collect();
     let required: Vec<String> = required.iter().map(|parameter| schema(parameter).0).collect();
     if method == "get" {

@@ -1,5 +1,6 @@
 //! The endpoints `query` and `query_range`.
 
+pub(crate) mod arrow;
 pub(crate) mod cost;
 mod options;
 mod result;
@@ -17,6 +18,7 @@ use crate::params::{NANOS_PER_MS, Params, parse_bool, parse_duration_ns};
 use crate::query_api::QueryApi;
 use crate::sources::{Asked, Completeness, QueryReport, Reach, Steps};
 use crate::{ApiError, TRUNCATED, explain};
+use arrow::ResultTable;
 use cost::When;
 pub(crate) use options::options;
 use result::write_value;
@@ -41,6 +43,32 @@ struct ResultExtras {
     estimate: Option<CostEstimate>,
 }
 
+impl ResultExtras {
+    /// Returns the name and the JSON of each part that was requested.
+    fn to_json(&self, result: &QueryResult, query: &str) -> Vec<(&'static str, String)> {
+        let mut parts = Vec::new();
+        if !matches!(self.stats, Stats::None) {
+            parts.push(("stats", json_text(|json| write_stats(json, result, &self.report, self.stats))));
+        }
+        if let Some(estimate) = &self.estimate {
+            parts.push(("cost", json_text(|json| cost::write(json, estimate, &result.stats))));
+        }
+        if let Some(explanation) = &result.explanation {
+            let text = json_text(|json| {
+                explain::write(json, query, explanation, &result.pushed.runs, result.reused_steps)
+            });
+            parts.push(("explain", text));
+        }
+        parts
+    }
+}
+
+fn json_text(write: impl FnOnce(&mut JsonWriter)) -> String {
+    let mut json = JsonWriter::default();
+    write(&mut json);
+    String::from_utf8(json.finish()).expect("JSON is UTF-8")
+}
+
 /// `/api/v1/query`: `query`, and optional `time`, `timeout`, `lookback_delta`, `limit`, `stats`, `cost`,
 /// `max_series`, `max_samples_read`, `max_query_duration`, `max_source_resolution`.
 pub(crate) async fn instant(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
@@ -55,7 +83,7 @@ pub(crate) async fn instant(served: Arc<QueryApi>, params: Params) -> Result<Api
     let asked = Asked { text: query, steps: Some(steps) };
     let (result, report) = queries.run(asked, reach(&params), options, run).await?;
     let beside = ResultExtras { stats, report, estimate };
-    Ok(answer(result, limit, query.to_owned(), beside)?.with_warning(stats_warning(&params)))
+    Ok(answer(result, limit, &params, beside)?.with_warning(stats_warning(&params)))
 }
 
 /// `/api/v1/query_range`: `query`, `start`, `end`, `step`, and the options of `query`.
@@ -73,7 +101,7 @@ pub(crate) async fn range(served: Arc<QueryApi>, params: Params) -> Result<ApiAn
     let asked = Asked { text: query, steps: Some(Steps { start_ms, end_ms, step_ms }) };
     let (result, report) = queries.run(asked, reach(&params), options, run).await?;
     let beside = ResultExtras { stats, report, estimate };
-    Ok(answer(result, limit, query.to_owned(), beside)?.with_warning(stats_warning(&params)))
+    Ok(answer(result, limit, &params, beside)?.with_warning(stats_warning(&params)))
 }
 
 /// Returns the first step, the last possible one and their distance, in ms.
@@ -155,13 +183,18 @@ pub(crate) fn clusters(params: &Params) -> Vec<String> {
 fn answer(
     mut result: QueryResult,
     limit: Option<usize>,
-    query: String,
-    ResultExtras { stats, report, estimate }: ResultExtras,
+    params: &Params,
+    extras: ResultExtras,
 ) -> Result<ApiAnswer, ApiError> {
     let mut warnings = std::mem::take(&mut result.warnings);
     let infos = std::mem::take(&mut result.infos);
     if limit.is_some_and(|limit| truncate(&mut result.value, limit)) {
         warnings.push(TRUNCATED.to_owned());
+    }
+    let query = params.get("query").to_owned();
+    if arrow::is_accepted(params.headers("Accept")) {
+        let extras = extras.to_json(&result, &query);
+        return Ok(ApiAnswer::from_table(ResultTable { result, extras }).with_notices(warnings, infos));
     }
     let weight = match &result.value {
         QueryValue::Scalar { .. } | QueryValue::String { .. } => 1,
@@ -176,17 +209,9 @@ fn answer(
         let _held = text;
         json.raw("{");
         write_value(json, &result.value);
-        if !matches!(stats, Stats::None) {
-            json.raw(",\"stats\":");
-            write_stats(json, &result, &report, stats);
-        }
-        if let Some(estimate) = &estimate {
-            json.raw(",\"cost\":");
-            cost::write(json, estimate, &result.stats);
-        }
-        if let Some(explanation) = &result.explanation {
-            json.raw(",\"explain\":");
-            explain::write(json, &query, explanation, &result.pushed.runs, result.reused_steps);
+        for (key, text) in extras.to_json(&result, &query) {
+            json.key(1, key);
+            json.raw(&text);
         }
         json.raw("}");
     };

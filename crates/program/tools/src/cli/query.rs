@@ -19,6 +19,10 @@ pub(crate) enum QueryOutput {
     Csv,
     /// A line chart of a range.
     Plot,
+    /// An Arrow IPC stream with one row per sample, one column per label.
+    Arrow,
+    /// The same table as a Parquet file.
+    Parquet,
 }
 
 /// Flags of `norn query`.

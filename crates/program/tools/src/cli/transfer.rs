@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use model::TimestampMs;
 use server::cli::{HttpFlags, duration, time_ms};
 
@@ -99,6 +99,15 @@ pub struct ExportBlocksFlags {
     pub(crate) block_duration: Duration,
 }
 
+/// How an exported table holds labels.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum LabelsLayout {
+    /// The metric name, and the other labels as one JSON object.
+    Json,
+    /// One column per label, as in the results of queries.
+    Columns,
+}
+
 /// `norn export parquet`.
 #[derive(Args, Clone, Debug)]
 pub struct ExportTableFlags {
@@ -120,6 +129,9 @@ pub struct ExportTableFlags {
     /// File to write
     #[arg(long = "output", value_name = "FILE")]
     pub(crate) output: PathBuf,
+    /// Labels as one JSON column, or as one column each
+    #[arg(long = "layout", value_enum, default_value = "json")]
+    pub(crate) layout: LabelsLayout,
 }
 
 /// Reads a label: a name, `=`, a value.

@@ -4,26 +4,25 @@
 //! 2. Blocks are chosen as for a query that prefers raw samples, so each time is written once, at its finest resolution.
 //! 3. Blocks that overlap are read together, some metrics at a time; [`super::rows`] merges them series by series.
 //!
-//! The file gets its name when it is complete.
+//! A column for each label takes one more pass over the blocks' indexes, since a Parquet file begins with its columns fixed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::Arc;
 
-use block::{
-    BlockError, BlockReader, NoDeletions, ObjectStoreReader, SampleTable, SelectLimits, TableSeries,
-};
+use block::{BlockError, BlockReader, NoDeletions, ObjectStoreReader, SelectLimits};
 use cluster::ControlState;
 use ingester::founding::{self, BucketState};
 use model::labels::METRIC_NAME;
 use model::{LabelSet, MatchOp, Matcher, ShardId, TimeRange, TimestampMs};
 use object_store::ObjectStore;
+use sample_table::TableLayout;
 use selection::{ChosenBlock, DeleteSet, ExternalLabels, choose};
 use server::fault::FatalError;
 use storage::{QueryMemory, ResolutionRange};
 
 use super::rows::{SeriesChunks, aggregates_of};
-use crate::cli::{ExportTableFlags, PlaceFlags};
+use super::table_file::TableFile;
+use crate::cli::{ExportTableFlags, LabelsLayout, PlaceFlags};
 use crate::progress::Progress;
 use crate::tools::table::time;
 use crate::tools::{self, EarlyStop, open_objects};
@@ -39,22 +38,19 @@ const BATCH_METRICS_MAX: usize = 200;
 pub(crate) fn table(flags: &ExportTableFlags) -> Result<(), FatalError> {
     tools::print(async |out| {
         let (objects, state) = open(flags).await?;
-        let cannot = |error: std::io::Error| {
-            FatalError::usage(format!("cannot write {}: {error}", flags.output.display()))
+        let mut export = TableExport::new(flags, objects, &state)?;
+        let chosen = choose(state.catalogue.active(), export.range, ResolutionRange::default());
+        let layout = match flags.layout {
+            LabelsLayout::Json => TableLayout::json(),
+            LabelsLayout::Columns => export.label_columns(&chosen).await?,
         };
-        let dir = flags.output.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        let permissions = std::os::unix::fs::PermissionsExt::from_mode(0o666);
-        let file = tempfile::Builder::new().permissions(permissions).tempfile_in(dir).map_err(cannot)?;
-        let mut export =
-            TableExport::new(flags, objects, &state, SampleTable::create(file.reopen().map_err(cannot)?)?)?;
-        for group in overlapping(choose(state.catalogue.active(), export.range, ResolutionRange::default())) {
-            export.write(group).await?;
+        let mut file = TableFile::create(&flags.output, layout)?;
+        for group in overlapping(chosen) {
+            export.write(group, &mut file).await?;
         }
         warn_of_hidden_slots(&state, export.range);
-        let TableExport { table, progress, samples, slots, .. } = export;
-        table.finish()?;
-        file.as_file().sync_all().map_err(cannot)?;
-        file.persist(&flags.output).map_err(|error| cannot(error.error))?;
+        let TableExport { progress, samples, slots, .. } = export;
+        file.finish()?;
         progress.finish();
         let seconds = progress.elapsed().as_secs_f64();
         writeln!(out, "{samples} samples and {slots} rows of downsampled data, in {seconds:.1} s")?;
@@ -142,7 +138,6 @@ struct TableExport<'a> {
     /// Of series with their external labels; one without matchers for all.
     selectors: Vec<Vec<Matcher>>,
     range: TimeRange,
-    table: SampleTable,
     progress: Progress,
     samples: u64,
     slots: u64,
@@ -153,7 +148,6 @@ impl<'a> TableExport<'a> {
         flags: &ExportTableFlags,
         objects: Arc<dyn ObjectStore>,
         state: &'a ControlState,
-        table: SampleTable,
     ) -> Result<Self, FatalError> {
         let parse = |text: &String| {
             promql::parse_selector(text)
@@ -176,11 +170,26 @@ impl<'a> TableExport<'a> {
             external,
             selectors,
             range,
-            table,
             progress: Progress::of_samples(0),
             samples: 0,
             slots: 0,
         })
+    }
+
+    /// Returns the selectors for the stored labels.
+    fn local_selectors(&self) -> Vec<Vec<Matcher>> {
+        self.selectors.iter().map(|matchers| self.external.localize(matchers)).collect()
+    }
+
+    /// Returns the layout with a column for each label that a selected series has.
+    async fn label_columns(&self, chosen: &[ChosenBlock<'_>]) -> Result<TableLayout, EarlyStop> {
+        let local = self.local_selectors();
+        let mut names: BTreeSet<String> = self.external.names().map(str::to_owned).collect();
+        for block in chosen {
+            let reader = BlockReader::open(self.reader.clone(), block.meta.clone()).await?;
+            names.extend(reader.label_names(&local, &TimeRange::ALL)?.iter().map(str::to_owned));
+        }
+        Ok(TableLayout::from_label_names(names.iter().map(String::as_str))?.with_histograms().with_slots())
     }
 
     async fn open(&self, chosen: ChosenBlock<'a>) -> Result<SourceBlock<'a>, EarlyStop> {
@@ -196,27 +205,22 @@ impl<'a> TableExport<'a> {
     }
 
     /// Writes a group of blocks of one resolution.
-    async fn write(&mut self, group: Vec<ChosenBlock<'a>>) -> Result<(), EarlyStop> {
+    async fn write(&mut self, group: Vec<ChosenBlock<'a>>, file: &mut TableFile) -> Result<(), EarlyStop> {
         let resolution_ms = group[0].meta.resolution_ms;
         let what = format!("at {}", time(group[0].meta.range.start));
         let mut blocks = Vec::new();
         for chosen in group {
             blocks.push(self.open(chosen).await?);
         }
-        let local: Vec<Vec<Matcher>> =
-            self.selectors.iter().map(|matchers| self.external.localize(matchers)).collect();
+        let local = self.local_selectors();
         for metrics in batches(&blocks, &local)? {
             for (labels, chunks) in self.read(&blocks, &local, &metrics).await? {
-                let others: BTreeMap<&str, &str> =
-                    labels.iter().filter(|(name, _)| *name != METRIC_NAME).collect();
-                let others = serde_json::to_string(&others).expect("all keys are text");
-                let series = TableSeries::new(labels.metric_name(), &others, resolution_ms);
                 let rows = chunks
                     .rows(self.range, resolution_ms)
                     .map_err(|error| FatalError::of(&labels.to_string(), &error))?;
                 *(if resolution_ms == 0 { &mut self.samples } else { &mut self.slots }) += rows.len() as u64;
                 self.progress.add(rows.len() as u64, &what);
-                rows.into_iter().try_for_each(|row| self.table.push(&series, row))?;
+                file.append(&labels, &rows)?;
             }
         }
         Ok(())

@@ -1,10 +1,8 @@
 //! Decodes the chunks of one series into rows of the exported table: one for each sample, or for each slot.
 
-use block::TableRow;
 use chunk::{ChunkError, EncodedChunk};
 use model::{Samples, SlotAggregate, TimeRange, TimestampMs};
-
-use crate::tools::histogram_value;
+use sample_table::{SlotTotals, TableRow};
 
 /// What a row needs of a slot. The thinned counter has the last sample also where a staleness marker ends the slot.
 const OF_SLOTS: [SlotAggregate; 4] =
@@ -37,8 +35,8 @@ impl SeriesChunks {
         let row_of = |at: usize| TableRow {
             time_ms: points.timestamps[at],
             value: float(&points, at),
-            histogram: points.histogram(at).map(|histogram| histogram_value(histogram).to_string()),
-            ..TableRow::default()
+            histogram: points.histogram(at).cloned(),
+            slot: None,
         };
         if resolution_ms == 0 {
             return Ok((0..points.len()).filter(is_live).map(row_of).collect());
@@ -52,14 +50,14 @@ impl SeriesChunks {
             let last = (until(time_ms.saturating_sub(resolution_ms))..until(*time_ms)).rfind(is_live);
             let of =
                 |column: &Samples| column.timestamps.binary_search(time_ms).ok().map(|at| column.floats[at]);
-            TableRow {
-                time_ms: *time_ms,
-                count: Some(i64::from(sums.hidden(at)) + 1),
+            let totals = SlotTotals {
+                resolution_ms,
+                count: i64::from(sums.hidden(at)) + 1,
                 sum: float(&sums, at),
                 min: of(&least),
                 max: of(&greatest),
-                ..last.map(row_of).unwrap_or_default()
-            }
+            };
+            TableRow { time_ms: *time_ms, slot: Some(totals), ..last.map(row_of).unwrap_or_default() }
         };
         Ok(sums.timestamps.iter().enumerate().map(slot).collect())
     }

@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use block::{BlockReader, BlockSeries, ObjectStoreConfig, ObjectStoreReader};
 use model::float::format_plain;
-use model::histogram::HistogramSpan;
 use model::labels::METRIC_NAME;
-use model::{BlockId, BlockMeta, FloatHistogram, Matcher, Samples, TimeRange, TimestampMs};
+use model::{BlockId, BlockMeta, Matcher, Samples, TimeRange, TimestampMs};
+use sample_table::histogram_value;
 use serde_json::{Value, json};
 use server::fault::FatalError;
 
@@ -110,25 +110,4 @@ fn value(samples: &Samples, at: usize) -> Value {
         None if model::is_stale(samples.floats[at]) => "stale".into(),
         None => format_plain(samples.floats[at]).into(),
     }
-}
-
-/// Returns a histogram as a JSON object.
-pub(crate) fn histogram_value(histogram: &FloatHistogram) -> Value {
-    let text = |value: f64| Value::from(format_plain(value));
-    let texts = |values: &[f64]| values.iter().map(|value| text(*value)).collect::<Vec<_>>();
-    let spans = |spans: &[HistogramSpan]| {
-        spans.iter().map(|span| json!([span.offset, span.length])).collect::<Vec<_>>()
-    };
-    json!({
-        "count": text(histogram.count),
-        "sum": text(histogram.sum),
-        "schema": histogram.schema,
-        "zero_threshold": text(histogram.zero_threshold),
-        "zero_count": text(histogram.zero_count),
-        "positive_spans": spans(&histogram.positive_spans),
-        "positive_buckets": texts(&histogram.positive_buckets),
-        "negative_spans": spans(&histogram.negative_spans),
-        "negative_buckets": texts(&histogram.negative_buckets),
-        "custom_bounds": texts(&histogram.custom_bounds),
-    })
 }

@@ -4,16 +4,20 @@ use promql::{MatrixSeries, QueryValue, VectorSample};
 
 use crate::json_writer::{JsonWriter, write_histogram};
 
-/// Writes `"resultType":...,"result":...` without the object's brackets.
-pub(super) fn write_value(json: &mut JsonWriter, value: &QueryValue) {
-    let kind = match value {
+/// Returns Prometheus's name for the type of a value.
+pub(super) fn result_type(value: &QueryValue) -> &'static str {
+    match value {
         QueryValue::Scalar { .. } => "scalar",
         QueryValue::String { .. } => "string",
         QueryValue::Vector(_) => "vector",
         QueryValue::Matrix(_) => "matrix",
-    };
+    }
+}
+
+/// Writes `"resultType":...,"result":...` without the object's brackets.
+pub(super) fn write_value(json: &mut JsonWriter, value: &QueryValue) {
     json.key(0, "resultType");
-    json.text(kind);
+    json.text(result_type(value));
     json.key(1, "result");
     match value {
         QueryValue::Scalar { time_ms, value } => {

@@ -1,6 +1,7 @@
 //! The routes against data in memory.
 
 mod admin;
+mod arrow;
 mod cluster;
 mod explain;
 mod fleet;

@@ -469,7 +469,7 @@ impl RulesSource for ThreeRules {
     }
 }
 
-fn routes_of(queries: Arc<Queries>, admin: Option<Arc<dyn Admin>>) -> Router {
+pub(crate) fn routes_of(queries: Arc<Queries>, admin: Option<Arc<dyn Admin>>) -> Router {
     api::query_routes(QueryApi {
         usage: None,
         admin,
