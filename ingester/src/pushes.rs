@@ -16,10 +16,11 @@ mod standbys;
 use std::sync::Arc;
 use std::time::Duration;
 
+use access::FollowedTenants;
 use api::{Intake, OtlpReceiver, PushedGroups};
 use cluster::ClusterLevel;
-use config::OtlpConfig;
 use config::norn::HaPairLabels;
+use config::{OtlpConfig, RelabelRule};
 use consensus::{ConsensusError, RaftGroup};
 use control::{ControlFeed, ControlPlane};
 use model::TimestampMs;
@@ -54,6 +55,8 @@ pub struct PushConfig {
     pub sample_interval: Duration,
     /// The memory for requests by OpenTelemetry's gRPC. Those by HTTP get theirs from the server.
     pub request_pool: Arc<RequestPool>,
+    /// Says whose pushed series and groups are.
+    pub tenants: FollowedTenants,
 }
 
 impl Default for PushConfig {
@@ -63,6 +66,7 @@ impl Default for PushConfig {
             ha_pairs: HaPairLabels::default(),
             sample_interval: Duration::from_secs(60),
             request_pool: RequestPool::new(usize::MAX),
+            tenants: None,
         }
     }
 }
@@ -79,6 +83,7 @@ pub(crate) struct PushReceivers {
     control: RaftGroup,
     feed: Arc<ControlFeed>,
     sample_interval: Duration,
+    tenants: FollowedTenants,
 }
 
 impl PushReceivers {
@@ -97,7 +102,16 @@ impl PushReceivers {
         context.metrics().register(|registry| metrics.register(registry));
         let reporter = Arc::new(PushReporter::new(metrics));
         let pairs = Arc::new(HaPairsPort::new(control.clone(), session.clone(), shards, config.ha_pairs));
-        let sampler_intake = Intake::new(writer.clone(), pairs.clone(), reporter.clone());
+        let states = session.watch();
+        let marks_owners = move || states.borrow().level >= ClusterLevel::OWNER_MARKS;
+        let sampler_intake = Intake::new(
+            writer.clone(),
+            pairs.clone(),
+            reporter.clone(),
+            config.tenants.clone(),
+            marks_owners,
+        );
+        sampler_intake.set_relabel_rules(ingester.norn.push_relabel.as_deref().unwrap_or_default());
         let mut intake = sampler_intake.clone();
         let mut groups: Arc<dyn PushedGroups> = Arc::new(PushedGroupsPort {
             control: control.clone(),
@@ -107,14 +121,30 @@ impl PushReceivers {
         });
         if ingester.bucket.is_read_only {
             let ports = Arc::new(ReadOnlyPorts::new(groups));
-            intake = Intake::new(ports.clone(), ports.clone(), reporter);
+            intake = Intake::new(ports.clone(), ports.clone(), reporter, None, || false);
             groups = ports;
         }
         let stores_deltas = move || session.state().level >= ClusterLevel::DELTAS;
         let otlp = OtlpReceiver::new(intake.clone(), config.otlp, stores_deltas);
         let otlp_service = OtlpService { receiver: otlp.clone(), pool: config.request_pool };
         let sample_interval = config.sample_interval;
-        Self { intake, sampler_intake, pairs, groups, otlp, otlp_service, control, feed, sample_interval }
+        Self {
+            intake,
+            sampler_intake,
+            pairs,
+            groups,
+            otlp,
+            otlp_service,
+            control,
+            feed,
+            sample_interval,
+            tenants: config.tenants,
+        }
+    }
+
+    /// The other intake is the same, or refuses everything.
+    pub(crate) fn set_relabel_rules(&self, rules: &[RelabelRule]) {
+        self.sampler_intake.set_relabel_rules(rules);
     }
 
     pub(crate) fn set_ha_pair_labels(&self, labels: HaPairLabels) {
@@ -138,6 +168,7 @@ impl PushReceivers {
             feed: self.feed.clone(),
             intake: self.sampler_intake.clone(),
             interval: self.sample_interval,
+            tenants: self.tenants.clone(),
         }
     }
 }

@@ -194,6 +194,11 @@ impl IngesterRole {
         self.pushes.set_ha_pair_labels(labels);
     }
 
+    /// Reloads the rules by which pushed series are relabeled.
+    pub fn set_push_relabel_rules(&self, rules: &[config::RelabelRule]) {
+        self.pushes.set_relabel_rules(rules);
+    }
+
     /// Asks for settings of the cluster; they apply once the ingesters agree on them. A read-only cluster shows another
     /// one, and keeps that one's settings.
     pub fn want_settings(&self, wanted: SettingsRequest) {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use access::FollowedTenants;
 use api::{ProcessStatus, QueryLimits};
 use config::HttpClient;
 use config::norn::NornConfig;
@@ -28,6 +29,8 @@ pub struct QuerierConfig {
     pub staleness_max: Duration,
     /// The section `norn`, as the process started with it.
     pub norn: Arc<NornConfig>,
+    /// For the limits of the tenants' rules.
+    pub tenants: FollowedTenants,
     /// Whether series may be deleted over HTTP.
     pub admin_api: AdminApi,
     /// The process status that is served over HTTP.
@@ -74,6 +77,7 @@ impl Default for QuerierConfig {
             leader_patience: Duration::from_secs(5),
             staleness_max: Duration::from_secs(5),
             norn: Arc::default(),
+            tenants: None,
             admin_api: AdminApi::Off,
             status: ProcessStatus::default(),
             remote_reads: Arc::default(),

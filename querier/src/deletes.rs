@@ -21,6 +21,7 @@ use cluster::{
     ClusterLevel, ClusterRetention, ControlCommand, ControlState, DeleteId, DeleteOrder, HistoryChange,
     MatcherText, MemberRole, ShardDelete, StateError, delete,
 };
+use config::norn::BlockedQuery;
 use model::{ErrorKind, Matcher, NodeId, ShardId, TimeRange, TimestampMs};
 use proto::ingest::ingest_client::IngestClient;
 use proto::ingest::{DeleteRequest, DeleteResponse};
@@ -31,6 +32,7 @@ use storage::StorageError;
 use tonic::Request;
 
 use crate::fleet::DataFleet;
+use crate::query_blocks;
 
 /// How long a shard's leader may take to write the matching samples of its head to a block.
 const COPY_PATIENCE: Duration = Duration::from_secs(120);
@@ -41,7 +43,7 @@ const REACH_ATTEMPT: Duration = Duration::from_secs(2);
 /// The pause before a querier that did not answer is asked again.
 const REACH_PAUSE: Duration = Duration::from_millis(200);
 
-/// Implements the API's interface for deleting series.
+/// Implements the API's interface for deleting series and blocking queries.
 pub(crate) struct SeriesDeletes {
     pub(crate) fleet: Arc<DataFleet>,
     pub(crate) now_ms: fn() -> TimestampMs,
@@ -199,6 +201,30 @@ impl Admin for SeriesDeletes {
             );
         }
         Ok(())
+    }
+
+    async fn block_query(&self, block: BlockedQuery) -> Result<(), StorageError> {
+        if self.fleet.session.state().level < ClusterLevel::BLOCKED_QUERIES {
+            return Err(unavailable(
+                "blocking through the API needs cluster level 5: finish the upgrade (norn admin level), or use norn.blocked_queries",
+            ));
+        }
+        let block = query_blocks::to_stored(block);
+        self.fleet.session.propose(&ControlCommand::BlockQuery { block: block.clone() }).await?;
+        tracing::info!(pattern = block.pattern, reason = block.reason, "query blocked");
+        self.known(|state| state.query_blocks.contains(&block)).await.map(drop)
+    }
+
+    async fn unblock_query(&self, pattern: &str) -> Result<(), StorageError> {
+        let is_blocked =
+            |state: &ControlState| state.query_blocks.iter().any(|block| block.pattern == pattern);
+        if !is_blocked(&self.fleet.session.state()) {
+            let message = format!("no query was blocked through the API with the pattern {pattern:?}");
+            return Err(StorageError::new(ErrorKind::NotFound, message));
+        }
+        self.propose(&ControlCommand::UnblockQuery { pattern: pattern.to_owned() }).await?;
+        tracing::info!(pattern, "query unblocked");
+        self.known(|state| !is_blocked(state)).await.map(drop)
     }
 
     fn deletes(&self) -> Vec<DeleteStatus> {

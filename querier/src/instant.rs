@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Once};
 
-use access::Caller;
+use access::{Caller, FollowedTenants};
 use api::{ApiError, Asked, Queries, Steps};
 use model::{ErrorKind, TenantScope, TimestampMs};
 use promql::{QueryOptions, QueryValue, VectorSample};
@@ -23,13 +23,14 @@ pub(crate) struct InstantService {
     pub(crate) session: Arc<ClusterSession>,
     pub(crate) clusters: Arc<ClusterSet>,
     pub(crate) scope_warning: Once,
+    pub(crate) tenants: FollowedTenants,
 }
 
 #[tonic::async_trait]
 impl Query for InstantService {
     async fn instant(&self, request: Request<InstantRequest>) -> Result<Response<InstantResponse>, Status> {
         let mut request = request.into_inner();
-        let caller = &caller(request.tenant.take())
+        let caller = &caller(request.tenant.take(), &self.tenants)
             .ok_or_else(|| status(ErrorKind::Invalid, "the rule's tenant has no values"))?;
         let reach = RuleReach {
             caller,
@@ -62,9 +63,10 @@ impl Query for InstantService {
     }
 }
 
-fn caller(tenant: Option<RuleTenant>) -> Option<Caller> {
+fn caller(tenant: Option<RuleTenant>, tenants: &FollowedTenants) -> Option<Caller> {
     let Some(RuleTenant { name, label, values }) = tenant else { return Some(Caller::UNRESTRICTED) };
-    Some(Caller::of_rule(&name, TenantScope::of(&label, values.into_iter().collect())?))
+    let tenants = tenants.as_ref().map(|tenants| Arc::clone(&tenants.borrow()));
+    Some(Caller::of_rule(&name, TenantScope::of(&label, values.into_iter().collect())?, tenants.as_deref()))
 }
 
 #[allow(clippy::result_large_err, reason = "tonic's own error type")]

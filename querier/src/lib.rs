@@ -49,6 +49,7 @@ mod overview;
 mod owners;
 mod plan;
 mod push;
+mod query_blocks;
 mod query_log;
 mod reads;
 mod replicas;

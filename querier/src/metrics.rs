@@ -32,6 +32,7 @@ struct ReadLabels {
 pub(crate) struct QuerierMetrics {
     running: Gauge,
     failed: Counter,
+    blocked: Counter,
     samples: Counter,
     cache_hits: Counter,
     queued_seconds: Histogram,
@@ -65,6 +66,7 @@ impl QuerierMetrics {
             reads: ["leader", "follower", "stale"].map(read),
             running: Gauge::default(),
             failed: Counter::default(),
+            blocked: Counter::default(),
             samples: Counter::default(),
             cache_hits: Counter::default(),
             queued_seconds: slice("queue_time"),
@@ -117,6 +119,11 @@ impl QuerierMetrics {
                 "norn_query_result_cache_hits",
                 "Range queries that reused steps from the result cache",
                 &self.cache_hits,
+            ),
+            (
+                "norn_querier_queries_blocked",
+                "Queries that were refused because they are blocked",
+                &self.blocked,
             ),
             ("norn_querier_retries", "Retried requests to shards and gateways", &self.retries),
             (
@@ -194,6 +201,7 @@ impl QueryObserver for QuerierMetrics {
 
     fn finished(&self, report: &QueryReport) {
         self.running.dec();
+        self.blocked.inc_by(u64::from(report.is_blocked));
         self.samples.inc_by(report.samples_read);
         self.cache_hits.inc_by(u64::from(report.reused_steps > 0));
         self.queued_seconds.observe(report.queued.as_secs_f64());

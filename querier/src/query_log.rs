@@ -152,7 +152,11 @@ fn date(time_ms: TimestampMs) -> String {
 pub(crate) struct NotedQueries {
     pub(crate) metrics: QuerierMetrics,
     pub(crate) log: Arc<QueryLog>,
+    pub(crate) warnings: session::LossLog,
 }
+
+/// Blocked queries are logged at most this often: dashboards keep sending them.
+const BLOCKED_LOG_INTERVAL: std::time::Duration = std::time::Duration::from_secs(60);
 
 impl QueryObserver for NotedQueries {
     fn started(&self) {
@@ -162,6 +166,14 @@ impl QueryObserver for NotedQueries {
     fn finished(&self, report: &QueryReport) {
         self.metrics.finished(report);
         self.log.note(report);
+        if report.is_blocked && self.warnings.take_turn("query", "blocked", BLOCKED_LOG_INTERVAL) {
+            tracing::warn!(
+                query = &*report.text,
+                caller = report.caller,
+                error = report.error,
+                "query refused; this is logged once a minute"
+            );
+        }
     }
 }
 

@@ -10,13 +10,13 @@ use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use alerts::Alarm;
-use api::{Queries, QueryApi, QueryPorts, RulesSource, TargetsSource};
+use api::{BlockList, Queries, QueryApi, QueryPorts, RulesSource, TargetsSource};
 use model::TimestampMs;
 use proto::clusters::clusters_server::ClustersServer;
 use proto::query::query_server::QueryServer;
 use route_table::RouteTable;
 use service::ServiceContext;
-use session::ClusterSession;
+use session::{ClusterSession, LossLog};
 use tonic::service::Routes;
 
 use crate::clusters::{
@@ -36,7 +36,7 @@ use crate::thanos::ThanosServices;
 use crate::thanos_stores::ThanosStores;
 use crate::usage_sender::UsageSender;
 use crate::view::ClusterViews;
-use crate::{QuerierConfig, QuerierError, forward};
+use crate::{QuerierConfig, QuerierError, forward, query_blocks};
 
 /// How often the other clusters are checked for the alarm.
 const CLUSTER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -114,10 +114,11 @@ impl QuerierRole {
             usage: usage.as_ref().map(|sender| Arc::clone(&sender.log)),
             engine,
             views: Arc::clone(&clusters) as _,
-            observer: Arc::new(NotedQueries { metrics, log: Arc::clone(&log) }),
+            observer: Arc::new(NotedQueries { metrics, log: Arc::clone(&log), warnings: LossLog::default() }),
             limits: config.queries.clone(),
             now_ms: TimestampMs::now,
         });
+        queries.blocks().set_configured(config.norn.blocked_queries.as_deref().unwrap_or_default());
         let deletes =
             Arc::new(SeriesDeletes { fleet, now_ms: TimestampMs::now, orders: AtomicU64::default() });
         let queries = Arc::new(queries);
@@ -128,6 +129,11 @@ impl QuerierRole {
     /// Returns the list of remote clusters, for reloads.
     pub fn cluster_list(&self) -> Arc<ClusterList> {
         Arc::clone(&self.cluster_list)
+    }
+
+    /// Returns the list of blocked queries, for reloads.
+    pub fn block_list(&self) -> Arc<BlockList> {
+        Arc::clone(self.queries.blocks())
     }
 
     /// Returns this querier's query log.
@@ -173,6 +179,7 @@ impl QuerierRole {
             session: Arc::clone(&self.session),
             clusters: Arc::clone(&self.clusters),
             scope_warning: Once::new(),
+            tenants: self.config.tenants.clone(),
         };
         Some(Routes::new(QueryServer::new(service)))
     }
@@ -246,6 +253,12 @@ impl QuerierRole {
         if let Some(sender) = self.usage.clone() {
             self.context.spawn("usage", sender.run(self.context.shutdown()));
         }
+        let following = query_blocks::follow(Arc::clone(&self.session), self.block_list());
+        let shutdown = self.context.shutdown();
+        self.context.spawn("blocked queries", async move {
+            shutdown.run_until_cancelled(following).await;
+            Ok::<(), Infallible>(())
+        });
         self.check_clusters();
     }
 

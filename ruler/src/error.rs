@@ -48,6 +48,9 @@ pub enum RulerError {
         /// How many series the result has.
         series: usize,
     },
+    /// The rule's tenant writes faster than its limit allows, so the result is not stored.
+    #[error("{0}")]
+    TenantRate(String),
     /// The results could not be stored.
     #[error("the result could not be stored")]
     Append(#[source] StorageError),

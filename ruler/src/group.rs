@@ -9,6 +9,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Instant;
 
+use access::FollowedTenants;
 use config::rules::{AlertingRule, RecordingRule, RuleConfig};
 use futures::StreamExt as _;
 use model::{Epoch, LabelSet, SampleValue, TimestampMs, stale_nan};
@@ -46,6 +47,7 @@ pub(crate) struct GroupEvaluator {
     pub(crate) metrics: GroupMetrics,
     pub(crate) status: SharedStatus,
     alerts: GroupAlerts,
+    tenants: FollowedTenants,
     previous: Vec<HashSet<LabelSet>>,
     inherited: HashSet<LabelSet>,
     /// The rules, by index, of which another ruler may have left series open.
@@ -76,6 +78,7 @@ impl GroupEvaluator {
         queriers: LiveQueriers,
         (metrics, status): (GroupMetrics, SharedStatus),
         alerts: GroupAlerts,
+        tenants: FollowedTenants,
     ) -> Self {
         let GroupEndings { group, session, appender, .. } = endings.clone();
         let unlisted = (0..group.rules.len()).collect();
@@ -89,6 +92,7 @@ impl GroupEvaluator {
             metrics,
             status,
             alerts,
+            tenants,
             previous,
             inherited,
             unlisted,
@@ -273,6 +277,12 @@ impl GroupEvaluator {
         slot_ms: TimestampMs,
     ) -> Result<usize, RulerError> {
         let named = self.name(answer?, rule).await?;
+        if let (Some(tenants), Some(owner)) = (&self.tenants, &self.group.owner)
+            && !named.is_empty()
+            && let Some(message) = tenants.borrow().exceeds_cluster_rate(&owner.tenant, named.len() as u64)
+        {
+            return Err(RulerError::TenantRate(message));
+        }
         self.store(index, named, slot_ms - self.group.query_offset_ms).await
     }
 

@@ -37,6 +37,7 @@ pub(crate) struct WorkerPorts {
     pub(crate) metrics: RulerMetrics,
     pub(crate) senders: Arc<AlertSenders>,
     pub(crate) gaps: DataGaps,
+    pub(crate) tenants: access::FollowedTenants,
 }
 
 /// One worker for each rule group.
@@ -156,13 +157,18 @@ impl GroupWorkers {
             return RunningGroup { group, status, worker: None };
         }
         let former = former.map(RetireSignal::hand_over);
-        let WorkerPorts { context, session, appender, metrics, senders, gaps } = &self.ports;
+        let WorkerPorts { context, session, appender, metrics, senders, gaps, tenants } = &self.ports;
         if group.reads.scope.is_none() && group.reads.partial_response.is_some() {
             warn!(
                 file = group.file,
                 group = group.name,
                 "partial_response_strategy does not make rules read other clusters: set scope to all or own"
             );
+        }
+        if let Some(tenants) = tenants.as_ref().filter(|_| group.owner.is_none()) {
+            for warning in crate::unsafe_joins(&group.rules, config.syntax.parser, tenants.borrow().label()) {
+                warn!(file = group.file, group = group.name, warning, "a tenant can make a rule fail");
+            }
         }
         let queriers = LiveQueriers {
             session: Arc::clone(session),
@@ -187,8 +193,13 @@ impl GroupWorkers {
             appender: Arc::clone(appender),
             failures: metrics.failed_endings.clone(),
         };
-        let evaluator =
-            GroupEvaluator::new(endings, queriers, (metrics.group(&group), status.clone()), alerts);
+        let evaluator = GroupEvaluator::new(
+            endings,
+            queriers,
+            (metrics.group(&group), status.clone()),
+            alerts,
+            tenants.clone(),
+        );
         let token = CancellationToken::new();
         let (send_alerts, left) = oneshot::channel();
         let life = WorkerLife { shutdown: context.shutdown(), retired: token.clone(), former, send_alerts };

@@ -124,9 +124,11 @@ pub(crate) fn resolve(file: &NamedFile, config: &RulerConfig) -> impl Iterator<I
     let millis = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
     let interval = millis(config.evaluation_interval);
     let offset = millis(config.query_offset);
+    let interval_ms_min =
+        file.owner.as_ref().and_then(|owner| owner.limits.rule_interval_ms_min).unwrap_or(0).max(1);
     file.file.groups.iter().map(move |group| LoadedGroup {
         file: file.name.clone(),
-        interval_ms: group.interval_ms.map_or(interval, |ms| ms as i64).max(1),
+        interval_ms: group.interval_ms.map_or(interval, |ms| ms as i64).max(interval_ms_min as i64),
         query_offset_ms: group.query_offset_ms.map_or(offset, |ms| ms as i64),
         limit: group.limit,
         reads: group.reads.or(config.norn.rules),

@@ -80,6 +80,7 @@ impl RulerRole {
             metrics,
             senders: Arc::clone(&senders),
             gaps: DataGaps::default(),
+            tenants: operator.as_ref().and_then(OperatorFollower::tenants),
         };
         let groups = Arc::new(GroupWorkers::new(ports, first.config.clone()));
         let context = context.clone();

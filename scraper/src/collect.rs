@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use access::Tenants;
 use model::{SampleValue, TimestampMs, stale_nan};
 use remote_write::{RemoteItem, RemoteValue};
 use scrape::ExpositionFormat;
@@ -77,6 +78,7 @@ pub(crate) fn collect(
     target: &ScrapeTarget,
     time_ms: TimestampMs,
     known: &mut TargetMemory,
+    tenants: Option<&Tenants>,
 ) -> (AppendData, ScrapeCounts, Result<(), ScraperError>) {
     known.series.begin();
     known.families.begin();
@@ -84,6 +86,7 @@ pub(crate) fn collect(
     let result = answer.and_then(|answer| read(answer, target, &mut reading));
     let mut collected = reading.collected;
     let mut counts = reading.counts;
+    let result = result.and_then(|()| check_rate(target, tenants, counts.kept));
     let vanished = match &result {
         Ok(()) => {
             collected.metadata = known.families.take_changed();
@@ -100,6 +103,14 @@ pub(crate) fn collect(
     };
     collected.samples.extend(markers(vanished, time_ms));
     (collected, counts, result)
+}
+
+/// Takes the samples of a tenant's monitor from its rate.
+fn check_rate(target: &ScrapeTarget, tenants: Option<&Tenants>, samples: u64) -> Result<(), ScraperError> {
+    let (Some(tenants), Some(tenant)) = (tenants, &target.job.tenant) else { return Ok(()) };
+    tenants
+        .exceeds_cluster_rate(&tenant.name, samples)
+        .map_or(Ok(()), |message| Err(ScraperError::TenantRate(message)))
 }
 
 fn read(

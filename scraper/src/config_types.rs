@@ -29,7 +29,7 @@ pub struct ScraperConfig {
     pub norn: Arc<NornConfig>,
     /// The availability zone of this process, for its metrics; empty if unknown. Ownership follows the zone of its membership.
     pub zone: String,
-    /// Confines the monitors of tenants.
+    /// Confines and limits the monitors of tenants.
     pub tenants: FollowedTenants,
     /// Kubernetes API servers used by this process, with the metrics of discovery.
     pub clusters: KubernetesClusters,

@@ -52,6 +52,9 @@ pub enum ScraperError {
     /// More samples than the job allows.
     #[error("sample limit exceeded")]
     SampleLimit,
+    /// The monitor's tenant writes faster than its limit allows.
+    #[error("{0}")]
+    TenantRate(String),
     /// A native histogram exceeds the bucket limit of the job, even at the coarsest resolution.
     #[error("histogram bucket limit exceeded")]
     BucketLimit,

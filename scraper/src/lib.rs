@@ -47,6 +47,7 @@ mod status;
 mod target;
 mod target_list;
 mod target_loop;
+mod tenants;
 mod write_buffer;
 mod zone_counts;
 

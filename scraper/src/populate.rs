@@ -123,6 +123,7 @@ fn populate(job: &ScrapeJob, origin: TargetOrigin) -> Result<PopulatedTarget, St
         return Err(format!("{} is not a valid hostname", model::labels::quote(&address)));
     }
     let (interval_ms, timeout_ms) = timing(&labels)?;
+    let interval_ms = interval_ms.max(config.tenant.as_ref().map_or(0, |tenant| tenant.interval_ms_min));
     let histograms = histograms(&labels, config.histograms)?;
     if labels.get("instance").is_empty() {
         labels.set("instance", &address);

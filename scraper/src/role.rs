@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use config::ScrapeDefaults;
 use discovery::kubernetes::KubernetesClusters;
-use discovery::{DiscoverySet, OperatorFollower, OperatorJobs, ScrapeConfig};
+use discovery::{DiscoverySet, FollowedTenants, OperatorFollower, OperatorJobs, ScrapeConfig};
 use proto::scrape::scrape_server::ScrapeServer;
 use remote_write::RemoteReceivers;
 use service::ServiceContext;
@@ -52,6 +52,7 @@ pub(crate) struct ScraperShared {
     pub(crate) lookups: Semaphore,
     pub(crate) endings_log: LossLog,
     pub(crate) failures: FailureLogs,
+    pub(crate) tenants: FollowedTenants,
     /// Whether to accept Zstandard, see [`ScraperConfig::asks_for_zstd`].
     pub(crate) asks_for_zstd: bool,
 }
@@ -108,6 +109,7 @@ impl Scraper {
             lookups: Semaphore::new(LOOKUPS_AT_ONCE_MAX),
             endings_log: LossLog::default(),
             failures: FailureLogs::default(),
+            tenants: config.tenants.clone(),
             asks_for_zstd: config.asks_for_zstd,
         });
         Ok(Self {

@@ -10,6 +10,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Instant;
 
+use cluster::ClusterLevel;
 use model::TimestampMs;
 use session::{AppendData, SeriesHandle};
 use tokio::sync::oneshot;
@@ -26,6 +27,7 @@ use crate::role::ScraperShared;
 use crate::schedule::ScrapeSchedule;
 use crate::status::{LastScrape, TargetHealth, TargetStatus};
 use crate::target::ScrapeTarget;
+use crate::tenants::mark_owner;
 
 /// Why a loop ends.
 pub(crate) enum LoopEnd {
@@ -202,8 +204,9 @@ impl TargetLoop {
         if self.status.take_lost() {
             known.forget_sent();
         }
+        let tenants = self.shared.tenants.as_ref().map(|tenants| Arc::clone(&tenants.borrow()));
         let work = tokio::task::spawn_blocking(move || {
-            let done = collect(answer, &target, time_ms, &mut known);
+            let done = collect(answer, &target, time_ms, &mut known, tenants.as_deref());
             let families = (!done.0.metadata.is_empty()).then(|| known.families.all());
             (known, done, families)
         });
@@ -257,8 +260,13 @@ impl TargetLoop {
     }
 
     /// Passes a scrape on to the shards, and to other systems.
-    fn push(&self, scraped: AppendData) {
+    fn push(&self, mut scraped: AppendData) {
         self.shared.remotes.push(|| remote_items(&scraped), &scraped.metadata);
+        if let Some(tenants) = &self.shared.tenants
+            && self.shared.session.state().level >= ClusterLevel::OWNER_MARKS
+        {
+            mark_owner(&mut scraped, &self.status.target, &tenants.borrow());
+        }
         if self.shared.stores_samples {
             self.shared.buffer.push(&self.status, scraped);
         }

@@ -7,7 +7,8 @@
 //!
 //! It has blocks, one of them merged, a head and its log, a delete, native histograms and a pushed group. From release 0.2.0 on the cluster level
 //! is raised first, and series are limited, so that everything new is in it. From level 4 on it also has an HA pair, a delta, a late
-//! sample, a delete that can be undone, retention rules and usage. From level 5 on it has the strict rules, a second worker's delta and a skipped marker.
+//! sample, a delete that can be undone, retention rules and usage. From level 5 on it has the strict rules, a second worker's delta, a skipped marker,
+//! a blocked query, and a tenant's metadata and exemplar.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -152,15 +153,25 @@ async fn administer(api: &ApiClient, action: &str, parameters: &[(&str, &str)]) 
     assert!((200..300).contains(&status), "{text}");
 }
 
+async fn write_as_tenant_and_block(norn: &NornProcess) {
+    let headers = [("x-scope-orgid".parse().expect("a name"), "a".parse().expect("a value"))];
+    let client = reqwest::Client::builder().default_headers(headers.into_iter().collect()).build();
+    let writer = RemoteWriter::over(norn.api().url(), client.expect("a client"));
+    let write = crate::tenants::described_write("of a", 1, START_MS + (STEPS - 2) * STEP_MS);
+    writer.write_request(&write).await.expect("acknowledged");
+    let blocked = norn.api().post("/api/v1/admin/blocked_queries", &[("pattern", "blocked")]).await;
+    assert_eq!(blocked.expect("an answer").0, 200);
+}
+
 /// Returns the section `norn`, with the keys that a release knows.
 fn section_of(release: &str) -> String {
     let limits = "limits: {label: kind, series: 1000, series_total: 5000}";
+    let since_0_3 = "usage: true, storage: {retention_rules: [{match: deleted, keep: 50y}]}";
     match release {
         "0.1.0" => String::new(),
         "0.2.0" => format!("norn: {{{limits}}}\n"),
-        _ => format!(
-            "norn: {{{limits}, usage: true, storage: {{retention_rules: [{{match: deleted, keep: 50y}}]}}}}\n"
-        ),
+        "0.3.0" => format!("norn: {{{limits}, {since_0_3}}}\n"),
+        _ => format!("norn: {{{limits}, {since_0_3}, access_file: access.yml}}\n"),
     }
 }
 
@@ -173,6 +184,8 @@ async fn stores_a_directory() {
     let version = String::from_utf8(version).expect("text");
     let release = version.split_whitespace().last().expect("a version");
     let dir = tempfile::tempdir().expect("a directory");
+    let grants = "grants: [{anonymous: true, tenants: all, may: [read, write, admin]}]\n";
+    fs::write(dir.path().join("access.yml"), grants).expect("a file");
     let norn = start(BinaryRelease::Earlier(&binary), dir.path(), &section_of(release)).await;
     let api = norn.api();
     let mut level = 0;
@@ -209,6 +222,7 @@ async fn stores_a_directory() {
         administer(&api, "delete_series", &[("match[]", "deleted"), ("start", "1750000100")]).await;
     }
     if level >= 5 {
+        write_as_tenant_and_block(&norn).await;
         let step_ms = START_MS + (STEPS - 2) * STEP_MS;
         for sample in [(step_ms - 2, 1.0), (step_ms + 1, 1.0), (step_ms - 1, model::stale_nan())] {
             RemoteWriter::new(&norn.address)

@@ -1,21 +1,28 @@
 //! Teams that share one Norn by `norn.access_file`. That their answers are right is shown by `differential::tenants`.
 
 mod alerts;
+mod brake;
 mod label;
 mod leaks;
 mod limits;
 mod mimir;
 mod operator;
+mod resource_limits;
+mod survival;
+mod twin;
 mod usage;
 mod writes;
 
 use std::fs;
 use std::path::Path;
 
+use proto::prometheus::{Exemplar, Label, MetricMetadata, WriteRequest};
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 
 use crate::differential::FEATURES;
-use crate::harness::{ApiClient, LocalCluster, NornProcess, RemoteWriter, free_ports, until};
+use crate::harness::{
+    ApiClient, LocalCluster, NornProcess, RemoteWriter, free_ports, request, series, until,
+};
 
 /// The tokens are `token-a` of the tenant `a`, `token-b` of `zebra`, and `token-root`.
 pub(crate) const GRANTS: &str = "
@@ -60,6 +67,15 @@ impl TenantClient {
         request.send().await.expect("an answer").status().as_u16()
     }
 
+    /// Waits until the cluster has the newest level. The caller must be an admin.
+    async fn until_newest_level(&self) {
+        until("the newest level", async || {
+            let level = self.api.data("/api/v1/status/cluster", &[]).await?["level"].take();
+            if level == cluster::ClusterLevel::NEWEST.0 { Ok(()) } else { Err(level.to_string()) }
+        })
+        .await;
+    }
+
     /// Waits until a query has these values, in ascending order.
     async fn until_values(&self, query: &str, expected: &[f64]) {
         until(&format!("{query} to be {expected:?}"), async || {
@@ -68,6 +84,23 @@ impl TenantClient {
         })
         .await;
     }
+}
+
+/// Returns a write of `count` series `queue_length` with the value 1, whose help and exemplars have a text.
+pub(crate) fn described_write(text: &str, count: usize, time_ms: i64) -> WriteRequest {
+    let one = |id: usize| series("queue_length", &[("id", &id.to_string())], vec![(time_ms, 1.0)]);
+    let mut write = request(&(0..count).map(one).collect::<Vec<_>>());
+    for series in &mut write.timeseries {
+        let labels = vec![Label { name: "trace_id".to_owned(), value: text.to_owned() }];
+        series.exemplars.push(Exemplar { labels, value: 1.0, timestamp: time_ms });
+    }
+    let metric_family_name = "queue_length".to_owned();
+    write.metadata.push(MetricMetadata {
+        metric_family_name,
+        help: text.to_owned(),
+        ..MetricMetadata::default()
+    });
+    write
 }
 
 /// Writes the files of [`FLAGS`]. `norn` holds further keys of that section, `access` further keys or grants.

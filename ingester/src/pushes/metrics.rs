@@ -9,8 +9,8 @@ use prometheus_client::metrics::family::Family;
 use session::LossLog;
 use tracing::info;
 
-/// A standby is dropped all the time, by design.
-const STANDBY_LOG_INTERVAL: Duration = Duration::from_secs(3600);
+/// A standby, and what relabeling drops, are dropped all the time, by design.
+const INTENDED_LOG_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// The protocol by which the samples came.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -39,6 +39,8 @@ service::metrics! {
         requests: Family<RequestLabel, Counter> = "requests",
         /// Samples and histograms stored, or stored already
         samples: Family<ProtocolLabel, Counter> = "samples",
+        /// Samples and histograms that norn.push_relabel_configs dropped
+        dropped: Family<ProtocolLabel, Counter> = "samples_dropped",
         /// Samples and histograms that are not stored, by reason; all but ha_standby are lost
         refused: Family<RefusalLabel, Counter> = "samples_refused",
     }
@@ -61,6 +63,7 @@ impl PushReporter {
     pub(super) fn new(metrics: PushMetrics) -> Self {
         // `increase` misses the first refusal of a counter that did not start at zero.
         for protocol in Protocol::ALL {
+            metrics.dropped.get_or_create(&ProtocolLabel { protocol: protocol.as_str() }).inc_by(0);
             for reason in RefusalReason::ALL {
                 metrics.count_refused(protocol, reason, 0);
             }
@@ -76,7 +79,7 @@ impl PushObserver for PushReporter {
         let reason = refusal.reason.as_str();
         if refusal.reason != RefusalReason::HaStandby {
             self.log.warn(origin, reason, refusal.samples, || refusal.example.clone());
-        } else if self.log.take_turn(origin, reason, STANDBY_LOG_INTERVAL) {
+        } else if self.log.take_turn(origin, reason, INTENDED_LOG_INTERVAL) {
             let example = LossLog::shorten(&refusal.example);
             info!(
                 origin,
@@ -93,6 +96,13 @@ impl PushObserver for PushReporter {
             self.refused(protocol, refusal);
         }
         let protocol = protocol.as_str();
+        if pushed.dropped > 0 && self.log.take_turn(protocol, "relabeling", INTENDED_LOG_INTERVAL) {
+            info!(
+                origin = protocol,
+                samples = pushed.dropped,
+                "dropping samples by norn.push_relabel_configs"
+            );
+        }
         let result = match pushed.fate {
             PushVerdict::Stored => "stored",
             PushVerdict::Refused(_) => "refused",
@@ -102,5 +112,6 @@ impl PushObserver for PushReporter {
         };
         self.metrics.requests.get_or_create(&RequestLabel { protocol, result }).inc();
         self.metrics.samples.get_or_create(&ProtocolLabel { protocol }).inc_by(pushed.stored());
+        self.metrics.dropped.get_or_create(&ProtocolLabel { protocol }).inc_by(pushed.dropped);
     }
 }

@@ -7,7 +7,9 @@ use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use access::{FollowedTenants, Tenants};
 use api::{Intake, Protocol, PushRefusal, PushVerdict, RefusalReason};
+use cluster::ClusterLevel;
 use consensus::RaftGroup;
 use control::ControlFeed;
 use model::labels::METRIC_NAME;
@@ -70,6 +72,7 @@ pub(crate) struct PushedGroupSampler {
     pub(super) feed: Arc<ControlFeed>,
     pub(super) intake: Arc<Intake>,
     pub(super) interval: Duration,
+    pub(super) tenants: FollowedTenants,
 }
 
 impl PushedGroupSampler {
@@ -93,9 +96,11 @@ impl PushedGroupSampler {
             }
             // A former leader must not decide the timestamp.
             let Ok(time_ms) = self.control.now_ms().await else { continue };
+            let metadata = self.metadata(&groups);
             let mut taken = std::mem::take(&mut open);
             let read = tokio::task::spawn_blocking(move || (taken.sample(&groups, time_ms), taken)).await;
-            let Ok(((request, current, repeated), taken)) = read else { continue };
+            let Ok(((mut request, current, repeated), taken)) = read else { continue };
+            request.metadata = metadata;
             open = taken;
             let samples = request.series.len() as u64;
             let pushed = self
@@ -114,6 +119,34 @@ impl PushedGroupSampler {
             open.stored = current;
         }
     }
+
+    fn metadata(&self, groups: &[Arc<PushedGroup>]) -> Vec<MetricMetadata> {
+        let tenants = self.tenants.as_ref().filter(|_| self.feed.state().level >= ClusterLevel::OWNER_MARKS);
+        let tenants = tenants.map(|tenants| Arc::clone(&tenants.borrow()));
+        let mut metadata = Vec::new();
+        for group in groups {
+            let owner = tenants.as_deref().and_then(|tenants| owning_value(group, tenants));
+            for (name, family) in &group.families {
+                let mut entry = MetricMetadata {
+                    family: name.clone(),
+                    metric_type: family.metric_type,
+                    help: family.help.clone(),
+                    unit: String::new(),
+                };
+                if let Some(value) = owner {
+                    batch::owners::mark_metadata(&mut entry, value);
+                }
+                metadata.push(entry);
+            }
+        }
+        metadata
+    }
+}
+
+/// Returns a group's value of the tenants' label, unless the group is the platform's.
+fn owning_value<'a>(group: &'a PushedGroup, tenants: &Tenants) -> Option<&'a str> {
+    let value = group.labels.get(tenants.label())?;
+    tenants.alert_owner(value).map(|_| value.as_str())
 }
 
 pub(super) fn series(labels: LabelSet, time_ms: TimestampMs, value: f64) -> SeriesWrite {
@@ -163,14 +196,6 @@ pub(super) fn sample(
             }
         }
     }
-    let families = groups.iter().flat_map(|group| &group.families);
-    let metadata = families.map(|(name, family)| MetricMetadata {
-        family: name.clone(),
-        metric_type: family.metric_type,
-        help: family.help.clone(),
-        unit: String::new(),
-    });
-    request.metadata = metadata.collect();
     (request, current, repeated)
 }
 

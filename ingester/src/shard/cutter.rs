@@ -232,6 +232,8 @@ impl WindowCutter {
         id: BlockId,
         window: SealedWindow,
     ) -> Result<MergedBlock, block::BlockError> {
+        let mut metadata = head.metadata(None);
+        batch::owners::unmark_metadata(&mut metadata);
         let spec = BlockSpec {
             id,
             shard: self.replica.shard,
@@ -242,7 +244,7 @@ impl WindowCutter {
             resolution_ms: 0,
             sort_range: model::SortRange::ALL,
             external_labels: self.settings.founding_labels().clone(),
-            metadata: head.metadata(None),
+            metadata,
         };
         let spool_dir = self.spool_dir.clone();
         let build = move || {

@@ -359,7 +359,9 @@ impl ClustersApi for ClustersService {
             let family = Some(family.as_str()).filter(|family| !family.is_empty());
             async move { view.metadata(family).await }
         };
-        let found = self.read(scope, run).await?;
+        let mut found = self.read(scope, run).await?;
+        // The caller may be of a release that knows no marks.
+        batch::owners::unmark_metadata(&mut found.values);
         let metadata = found.values.iter().map(metadata_to_wire).collect();
         Ok(listed(&MetadataResponse { metadata, served: Vec::new() }, found.warnings))
     }

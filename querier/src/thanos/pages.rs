@@ -250,7 +250,8 @@ impl Metadata for ThanosServices {
         let family = Some(metric.as_str()).filter(|family| !family.is_empty());
         let run = async |data: Arc<dyn Queryable>| Ok(data.metadata(family).await?);
         let found = self.queries.read_own(&caller, completeness, run).await;
-        let LabelResponse { values, warnings } = found.map_err(|error| refuse(&error))?;
+        let LabelResponse { mut values, warnings } = found.map_err(|error| refuse(&error))?;
+        batch::owners::unmark_metadata(&mut values);
         let mut families: BTreeMap<String, Vec<Entry>> = BTreeMap::new();
         for entry in values {
             families.entry(entry.family.clone()).or_default().push(entry);

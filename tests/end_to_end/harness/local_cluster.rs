@@ -237,6 +237,17 @@ impl LocalCluster {
         session::ControlClient::new(self.connector.clone(), vec![self.node("ingester-0").grpc.clone()])
     }
 
+    /// Returns the control state of the first ingester.
+    pub(crate) async fn control_state(&self) -> Result<Box<cluster::ControlState>, String> {
+        let channel = self.connector.channel(&self.node("ingester-0").grpc)?;
+        let first =
+            async { session::StateStream::open(channel, 0, super::wait::HUNG).await?.receive().await };
+        match first.await.map_err(|error| error.to_string())? {
+            session::StateUpdate::Snapshot(state) => Ok(state),
+            _ => Err("no snapshot came first".to_owned()),
+        }
+    }
+
     /// Asks an ingester what it knows of its groups.
     pub(crate) async fn status(&self, name: &str) -> Result<StatusResponse, String> {
         let channel = self.connector.channel(&self.node(name).grpc)?;

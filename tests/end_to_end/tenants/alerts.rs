@@ -70,7 +70,7 @@ async fn amtool_of_one_tenant_cannot_touch_the_silence_of_another() {
     .await;
 }
 
-async fn post_alert(client: &TenantClient, labels: Value) {
+pub(super) async fn post_alert(client: &TenantClient, labels: Value) {
     until("an accepted alert", async || {
         let (status, text) = client.api.post_json("/api/v2/alerts", &json!([{"labels": labels}])).await?;
         if status == 200 { Ok(()) } else { Err(text) }

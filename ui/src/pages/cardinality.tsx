@@ -98,7 +98,7 @@ interface Compared {
 async function countBy(label: string, selector: string, { since, clusters }: Compared, signal: AbortSignal) {
   const counted = async (offset: string) => {
     const query = `count by (${labelName(label)}) (${selector}${offset})`;
-    const answer = await ask<{ result: VectorSample[] }>('query', { query, clusters }, { signal, method: 'POST' });
+    const answer = await ask<{ result: VectorSample[] }>('query', { query, clusters, count_usage: 'false' }, { signal, method: 'POST' });
     return new Map(answer.data.result.map((one) => [one.metric[label] ?? '', Number(one.value?.[1])]));
   };
   const [now, then] = await Promise.all([counted(''), since ? counted(` offset ${since}`) : new Map<string, number>()]);

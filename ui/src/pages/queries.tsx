@@ -1,12 +1,14 @@
-// The queries that run or wait at this querier, how to stop one, and what the last ones cost.
+// The queries that run or wait at this querier, how to stop or block one, and what the last ones cost.
 
 import { Button } from '@mantine/core';
 import { useMutation, useQueryClient } from '@tanstack/react-query';
+import { type ReactNode, useState } from 'react';
 import { Link } from 'react-router';
 
 import { type ActiveQuery, ask, type QueryCost, useApi } from '../api';
 import { ago, bytes, count, seconds } from '../format';
 import { Answered, Card, type Column, DataTable, Empty, Fault, Long, Page, Pill, Stats } from '../parts';
+import { BlockedQueries, BlockForm, useBlocks } from './blocked';
 
 const EVERY_MS = 1000;
 const COSTS_EVERY_MS = 10_000;
@@ -18,6 +20,10 @@ export default function QueriesPage() {
     mutationFn: (id: number) => ask(`status/active_queries/${id}/cancel`, {}, { method: 'POST' }),
     onSettled: () => client.invalidateQueries({ queryKey: ['status/active_queries'] }),
   });
+  const blocked = useBlocks();
+  const [toBlock, setToBlock] = useState<string | null>(null);
+  const blockButton = (query: string) =>
+    blocked && <Button size="compact-sm" variant="default" onClick={() => setToBlock(query)}>Block…</Button>;
   const columns: Column<ActiveQuery>[] = [
     { title: 'Query', cell: (query) => <span className="mono"><Long text={query.query} /></span> },
     { title: 'State', cell: (query) => <Pill tone={query.state === 'running' ? 'good' : 'warn'}>{query.state}</Pill>, sort: (query) => query.state },
@@ -27,9 +33,12 @@ export default function QueriesPage() {
     {
       title: 'Actions',
       cell: (query) => (
-        <Button size="compact-sm" variant="default" onClick={() => cancel.mutate(query.id)} aria-label={`Cancel query ${query.id}`}>
-          Cancel
-        </Button>
+        <>
+          <Button size="compact-sm" variant="default" onClick={() => cancel.mutate(query.id)} aria-label={`Cancel query ${query.id}`}>
+            Cancel
+          </Button>{' '}
+          {blockButton(query.query)}
+        </>
       ),
     },
   ];
@@ -37,6 +46,7 @@ export default function QueriesPage() {
     <Page title="Query activity">
       {cancel.error && <Fault error={cancel.error} title="The query was not cancelled" />}
       <div role="status" aria-live="polite" className="visually-hidden">{cancel.isSuccess ? 'The query was cancelled.' : ''}</div>
+      {blocked && toBlock !== null && <BlockForm key={toBlock} query={toBlock} isChangeable={blocked.changeable} onClose={() => setToBlock(null)} />}
       <Answered of={active}>
         {(queries) => (
           <>
@@ -59,13 +69,14 @@ export default function QueriesPage() {
           </>
         )}
       </Answered>
-      <Costs />
+      {blocked && blocked.blocks.length > 0 && <BlockedQueries blocks={blocked.blocks} />}
+      <Costs action={blocked && blockButton} />
     </Page>
   );
 }
 
 /** The queries that ended lately, the dearest first: each leads to where its time goes. */
-function Costs() {
+function Costs({ action }: { action: ((query: string) => ReactNode) | undefined }) {
   const costs = useApi<QueryCost[]>('status/top_queries', {}, COSTS_EVERY_MS);
   const explain = (query: string) => `/query?${new URLSearchParams({ 'g0.expr': query, 'g0.tab': 'explain' })}`;
   const columns: Column<QueryCost>[] = [
@@ -79,6 +90,7 @@ function Costs() {
     { title: 'Memory', isNumber: true, cell: (cost) => bytes(cost.peakMemoryBytes), sort: (cost) => cost.peakMemoryBytes },
     { title: 'Last', cell: (cost) => ago(cost.lastTime), sort: (cost) => cost.lastTime },
   ];
+  if (action) columns.push({ title: 'Actions', cell: (cost) => action(cost.query) });
   return (
     <Answered of={costs}>
       {(all) => (

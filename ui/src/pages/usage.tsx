@@ -102,7 +102,7 @@ function Report({ of }: { of: Counted }) {
         </Card>
       )}
       {of.relabelConfig && (
-        <Card title="Drop the unread metrics" aside="For metric_relabel_configs or write_relabel_configs">
+        <Card title="Drop the unread metrics" aside="For metric_relabel_configs if they are scraped, for norn.push_relabel_configs if they are pushed">
           <Yaml of={of.relabelConfig} label="Relabeling rule" />
         </Card>
       )}

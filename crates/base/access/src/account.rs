@@ -1,4 +1,4 @@
-//! The limits of a tenant, and what it uses in this process. Nothing here is shared between processes.
+//! The limits of a tenant, and what it uses in this process. Only the rate for the cluster is shared between processes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,6 +11,8 @@ use prometheus_client::metrics::family::Family;
 use tokio::time::Instant;
 use tracing::warn;
 
+use crate::rate::{RateBucket, SharedRate};
+
 /// Tenants with an account of their own. A caller with `by_header` can invent names; further ones share one account.
 const ACCOUNTS_MAX: usize = 10_000;
 /// The name of that account, which no tenant can have.
@@ -20,7 +22,7 @@ const BURST_SECONDS: f64 = 10.0;
 /// Refusals of one kind are logged at most this often.
 const LOG_PAUSE: Duration = Duration::from_secs(60);
 
-/// The limits of a tenant in each process; `None` for the default.
+/// The limits of a tenant; `None` for the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TenantLimits {
     /// Queries that run at once; by default half of `--query.max-concurrency`.
@@ -31,8 +33,18 @@ pub struct TenantLimits {
     pub query_memory_bytes: Option<u64>,
     /// The length of time that one selector reads.
     pub query_range_ms: Option<u64>,
-    /// Pushed samples.
+    /// Samples that are pushed to one process.
     pub samples_per_second: Option<u64>,
+    /// Samples of pushes, monitors and recording rules, in the whole cluster.
+    pub cluster_samples_per_second: Option<u64>,
+    /// Rules in all its `PrometheusRule`s.
+    pub rules: Option<usize>,
+    /// The length of time that one selector of a rule reads.
+    pub rule_range_ms: Option<u64>,
+    /// The shortest interval of its rule groups.
+    pub rule_interval_ms_min: Option<u64>,
+    /// The shortest interval of its monitors.
+    pub scrape_interval_ms_min: Option<u64>,
 }
 
 impl TenantLimits {
@@ -43,6 +55,13 @@ impl TenantLimits {
             query_memory_bytes: self.query_memory_bytes.or(defaults.query_memory_bytes),
             query_range_ms: self.query_range_ms.or(defaults.query_range_ms),
             samples_per_second: self.samples_per_second.or(defaults.samples_per_second),
+            cluster_samples_per_second: self
+                .cluster_samples_per_second
+                .or(defaults.cluster_samples_per_second),
+            rules: self.rules.or(defaults.rules),
+            rule_range_ms: self.rule_range_ms.or(defaults.rule_range_ms),
+            rule_interval_ms_min: self.rule_interval_ms_min.or(defaults.rule_interval_ms_min),
+            scrape_interval_ms_min: self.scrape_interval_ms_min.or(defaults.scrape_interval_ms_min),
         }
     }
 }
@@ -60,18 +79,34 @@ pub enum TenantLimit {
     QueryRange,
     /// It pushed faster than its rate allows.
     SamplesPerSecond,
+    /// See [`TenantLimits::cluster_samples_per_second`].
+    ClusterSamplesPerSecond,
+    /// See [`TenantLimits::rules`].
+    Rules,
+    /// See [`TenantLimits::rule_range_ms`].
+    RuleRange,
+    /// See [`TenantLimits::rule_interval_ms_min`].
+    MinRuleInterval,
+    /// See [`TenantLimits::scrape_interval_ms_min`].
+    MinScrapeInterval,
     /// Its share of the named table.
     Table(&'static str),
 }
 
 impl TenantLimit {
-    fn as_str(self) -> &'static str {
+    /// Returns its key in the access file, or the name of the table.
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::RunningQueries => "running_queries",
             Self::QueuedQueries => "queued_queries",
             Self::QueryMemory => "query_memory",
             Self::QueryRange => "query_range",
             Self::SamplesPerSecond => "samples_per_second",
+            Self::ClusterSamplesPerSecond => "cluster_samples_per_second",
+            Self::Rules => "rules",
+            Self::RuleRange => "rule_range",
+            Self::MinRuleInterval => "min_rule_interval",
+            Self::MinScrapeInterval => "min_scrape_interval",
             Self::Table(name) => name,
         }
     }
@@ -111,10 +146,10 @@ impl LogThrottle {
 /// What one tenant uses. It outlives reloads of the file.
 #[derive(Debug)]
 pub(crate) struct TenantAccount {
-    name: String,
+    pub(crate) name: String,
     pub(crate) memory_used: Arc<AtomicU64>,
-    /// Samples written beyond the rate, and when that was computed.
-    backlog: Mutex<(f64, Instant)>,
+    pushed: Mutex<RateBucket>,
+    pub(crate) cluster_rate: Mutex<SharedRate>,
     pub(crate) written: Counter,
     pub(crate) read: Counter,
     pub(crate) query_seconds: Counter<f64, AtomicU64>,
@@ -123,14 +158,23 @@ pub(crate) struct TenantAccount {
 }
 
 impl TenantAccount {
-    /// Takes samples from the rate. A push is admitted whole while any of the burst is left, so that none is too large for ever.
+    /// Takes pushed samples from the rate of this process.
     pub(crate) fn admits(&self, samples: u64, per_second: u64) -> bool {
-        let rate = per_second as f64;
-        let mut backlog = self.backlog.lock();
-        let left = (backlog.0 - backlog.1.elapsed().as_secs_f64() * rate).max(0.0);
-        let is_admitted = left < rate * BURST_SECONDS;
-        *backlog = (if is_admitted { left + samples as f64 } else { left }, Instant::now());
-        is_admitted
+        self.pushed.lock().admits(samples, per_second as f64, BURST_SECONDS)
+    }
+
+    /// Takes samples from the rate for the cluster. If that is used up, counts the refusal and returns its message.
+    pub(crate) fn exceeds_cluster_rate(&self, samples: u64, per_second: u64) -> Option<String> {
+        if self.cluster_rate.lock().admits(samples, per_second) {
+            return None;
+        }
+        let message = format!(
+            "tenant {:?} pushes, scrapes and records more than the {per_second} samples a second that its limit \
+             cluster_samples_per_second in norn.access_file allows: write fewer, or raise the limit",
+            self.name
+        );
+        self.count_refusal(TenantLimit::ClusterSamplesPerSecond, &message);
+        Some(message)
     }
 
     pub(crate) fn count_refusal(&self, limit: TenantLimit, message: &str) {
@@ -149,7 +193,20 @@ pub(crate) struct TenantAccounts {
     by_name: Mutex<HashMap<String, Arc<TenantAccount>>>,
 }
 
+/// A process has one set of accounts, whatever they hold.
+impl PartialEq for TenantAccounts {
+    fn eq(&self, other: &Self) -> bool {
+        std::ptr::eq(self, other)
+    }
+}
+
+impl Eq for TenantAccounts {}
+
 impl TenantAccounts {
+    pub(crate) fn all(&self) -> Vec<Arc<TenantAccount>> {
+        self.by_name.lock().values().cloned().collect()
+    }
+
     pub(crate) fn of(&self, tenant: &str) -> Arc<TenantAccount> {
         let mut by_name = self.by_name.lock();
         if let Some(known) = by_name.get(tenant) {
@@ -164,7 +221,8 @@ impl TenantAccounts {
         TenantAccount {
             name: name.to_owned(),
             memory_used: Arc::default(),
-            backlog: Mutex::new((0.0, Instant::now())),
+            pushed: Mutex::new(RateBucket::new()),
+            cluster_rate: Mutex::new(SharedRate::new()),
             written: self.metrics.written.get_or_create_owned(&label),
             read: self.metrics.read.get_or_create_owned(&label),
             query_seconds: self.metrics.query_seconds.get_or_create_owned(&label),

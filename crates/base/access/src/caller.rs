@@ -9,7 +9,7 @@ use model::TenantScope;
 use storage::TenantMemory;
 
 use crate::account::TenantAccount;
-use crate::{TABLE_SHARE, TenantLimit, TenantLimits};
+use crate::{TABLE_SHARE, TenantLimit, TenantLimits, Tenants};
 
 /// The headers by which clients of Mimir and of Thanos choose tenants.
 pub const TENANT_HEADERS: [&str; 2] = ["X-Scope-OrgID", "THANOS-TENANT"];
@@ -30,6 +30,7 @@ pub(crate) struct KnownCaller {
     /// What a series without the label gets; `None` with several tenants.
     pub(crate) default_value: Option<String>,
     pub(crate) is_admin: bool,
+    pub(crate) is_rule: bool,
     pub(crate) limits: TenantLimits,
     pub(crate) account: Option<Arc<TenantAccount>>,
 }
@@ -43,6 +44,7 @@ impl KnownCaller {
             readable: TenantScope::All,
             default_value: None,
             is_admin: false,
+            is_rule: false,
             limits: TenantLimits::default(),
             account: None,
         }
@@ -69,16 +71,35 @@ impl Caller {
         extensions.get().cloned().unwrap_or(Self::UNRESTRICTED)
     }
 
-    /// Returns a rule of a tenant as the caller of its query. The tenant's limits do not apply: they must not cost an alert.
-    pub fn of_rule(tenant: &str, readable: TenantScope) -> Self {
-        let tenants = vec![tenant.into()];
+    /// Returns a rule of a tenant as the caller of its query. Of the limits in `tenants` only the range for rules applies: its
+    /// dashboards must not cost a tenant an alert.
+    pub fn of_rule(tenant: &str, readable: TenantScope, tenants: Option<&Tenants>) -> Self {
+        let rule_range_ms = tenants.and_then(|tenants| tenants.limits(tenant).rule_range_ms);
         KnownCaller {
-            tenants,
+            tenants: vec![tenant.into()],
             own: readable.clone(),
             readable,
+            is_rule: true,
+            limits: TenantLimits { rule_range_ms, ..TenantLimits::default() },
+            account: rule_range_ms.and(tenants).map(|tenants| tenants.accounts.of(tenant)),
             ..KnownCaller::of_all_tenants("rule".to_owned())
         }
         .into()
+    }
+
+    /// Returns the longest time that one of its selectors may read, and the limit that says so.
+    pub fn range_limit(&self) -> Option<(u64, TenantLimit)> {
+        let known = self.0.as_ref()?;
+        if known.is_rule {
+            Some((known.limits.rule_range_ms?, TenantLimit::RuleRange))
+        } else {
+            Some((known.limits.query_range_ms?, TenantLimit::QueryRange))
+        }
+    }
+
+    /// Returns the value that it gives to what it writes without the label; `None` unless it has exactly one tenant.
+    pub fn default_value(&self) -> Option<&str> {
+        self.0.as_ref()?.default_value.as_deref()
     }
 
     /// Returns the name for logs, such as `user grafana`; `None` without an access file.
@@ -127,7 +148,7 @@ impl Caller {
         };
         let label = own.label();
         let tenants = || self.tenants().join("|");
-        match self.0.as_ref().and_then(|known| known.default_value.as_deref()) {
+        match self.default_value() {
             Some(value) if given.is_empty() => Ok(Some(value)),
             None if given.is_empty() => Err(ForeignValue(format!(
                 "the label {label} is missing: set it, or choose one of the tenants {} with {}",
@@ -154,8 +175,15 @@ impl Caller {
         Ok(())
     }
 
-    /// Takes pushed samples from the tenant's rate; returns the message for the sender if it is used up.
-    pub fn exceeds_rate(&self, samples: impl FnOnce() -> u64) -> Option<String> {
+    /// Takes pushed samples from the tenant's rates; returns the message for the sender if one is used up.
+    pub fn exceeds_rate(&self, samples: impl Fn() -> u64) -> Option<String> {
+        self.exceeds_process_rate(&samples).or_else(|| {
+            let per_second = self.limits().cluster_samples_per_second?;
+            self.account()?.exceeds_cluster_rate(samples(), per_second)
+        })
+    }
+
+    fn exceeds_process_rate(&self, samples: impl Fn() -> u64) -> Option<String> {
         let per_second = self.limits().samples_per_second?;
         let tenant = self.tenant()?;
         (!self.account()?.admits(samples(), per_second)).then(|| {
@@ -195,9 +223,10 @@ impl Caller {
         }
     }
 
-    /// Counts a query that has ended.
+    /// Counts a query that has ended, unless it is a rule's.
     pub fn count_query(&self, samples_read: u64, ran: Duration) {
-        if let Some(account) = self.account() {
+        if let Some(account) = self.account().filter(|_| self.0.as_ref().is_some_and(|known| !known.is_rule))
+        {
             account.read.inc_by(samples_read);
             account.query_seconds.inc_by(ran.as_secs_f64());
         }

@@ -75,7 +75,7 @@ struct PolicyInForce {
 pub struct AccessControl {
     in_force: Arc<FollowedValue<PolicyInForce>>,
     tenants: watch::Receiver<Arc<Tenants>>,
-    accounts: TenantAccounts,
+    accounts: Arc<TenantAccounts>,
     metrics: AccessMetrics,
     log: LogThrottle,
 }
@@ -95,10 +95,13 @@ impl AccessControl {
         let (publish, tenants) = watch::channel(Arc::<Tenants>::default());
         // Fetched keys outlive a reload: their issuer may be down.
         let known = Mutex::new(HashMap::<String, Arc<Issuer>>::new());
+        let accounts = Arc::<TenantAccounts>::default();
+        let kept_accounts = Arc::clone(&accounts);
         let read = move |files: &mut FollowedFiles| {
             let policy = AccessPolicy::read(&file, &external_labels, files);
             valid.set(i64::from(policy.is_ok()));
-            let policy = policy?;
+            let mut policy = policy?;
+            Arc::make_mut(&mut policy.tenants).accounts = Arc::clone(&kept_accounts);
             policy.warnings.iter().for_each(|warning| warn!(warning, "access file"));
             let mut known = known.lock();
             let issuers = policy.issuers.iter().map(|config| {
@@ -113,7 +116,6 @@ impl AccessControl {
         };
         let in_force = Arc::new(FollowedValue::new::<AccessFileError>("access file", read)?);
         context.spawn("access file", Arc::clone(&in_force).follow(context.shutdown()));
-        let accounts = TenantAccounts::default();
         context.metrics().register(|registry| {
             metrics.register(registry);
             accounts.metrics.register(registry);
@@ -246,6 +248,7 @@ impl AccessControl {
             readable,
             default_value,
             is_admin: false,
+            is_rule: false,
             limits: tenants.limits(first),
             account: Some(self.accounts.of(first)),
         }))

@@ -19,7 +19,7 @@ use service::files::FollowedFiles;
 use crate::TenantLimits;
 use crate::grants::Grants;
 use crate::keys::{IssuerConfig, KeySource, parse_keys};
-use crate::tenants::{ListedTenant, NAME_RULE, NAMESPACE_LABEL, Tenants, is_tenant_name};
+use crate::tenants::{ListedTenant, NAME_RULE, NAMESPACE_LABEL, PLATFORM_VALUE, Tenants, is_tenant_name};
 
 /// Values of one tenant, and shared ones: each query carries them all as a matcher.
 const VALUES_MAX: usize = 1000;
@@ -50,6 +50,11 @@ section! {
         query_memory: SpannedText,
         query_range: SpannedText,
         samples_per_second: u64,
+        cluster_samples_per_second: u64,
+        rules: u32,
+        rule_range: SpannedText,
+        min_rule_interval: SpannedText,
+        min_scrape_interval: SpannedText,
     }
 }
 
@@ -173,7 +178,12 @@ fn tenants(raw: &FileKeys, faults: &mut ConfigFaults) -> Tenants {
         check_size(&values.iter().cloned().collect(), &place.key("values"), faults);
         for value in &values {
             let other = tenants.owners.insert(value.clone(), name.clone()).filter(|other| other != name);
-            if value.is_empty() {
+            if value == PLATFORM_VALUE {
+                faults.add(
+                    &place.key("values"),
+                    format!("{PLATFORM_VALUE} is the value of Norn's own metrics"),
+                );
+            } else if value.is_empty() {
                 faults.add(
                     &place.key("values"),
                     "nobody can own series without the label: list \"\" under shared",
@@ -210,12 +220,22 @@ fn limits(raw: Option<&LimitKeys>, place: &KeyPath, faults: &mut ConfigFaults) -
         query_memory_bytes: faults.size(&place.key("query_memory"), raw.query_memory.as_ref()),
         query_range_ms: faults.duration(&place.key("query_range"), raw.query_range.as_ref()),
         samples_per_second: raw.samples_per_second,
+        cluster_samples_per_second: raw.cluster_samples_per_second,
+        rules: raw.rules.map(|count| count as usize),
+        rule_range_ms: faults.duration(&place.key("rule_range"), raw.rule_range.as_ref()),
+        rule_interval_ms_min: faults
+            .duration(&place.key("min_rule_interval"), raw.min_rule_interval.as_ref()),
+        scrape_interval_ms_min: faults
+            .duration(&place.key("min_scrape_interval"), raw.min_scrape_interval.as_ref()),
     };
     for (key, limit) in [
         ("running_queries", raw.running_queries.map(u64::from)),
         ("query_memory", limits.query_memory_bytes),
         ("query_range", limits.query_range_ms),
         ("samples_per_second", limits.samples_per_second),
+        ("cluster_samples_per_second", limits.cluster_samples_per_second),
+        ("rules", raw.rules.map(u64::from)),
+        ("rule_range", limits.rule_range_ms),
     ] {
         if limit == Some(0) {
             faults.add(&place.key(key), "0 would refuse everything: leave the key out for no limit");

@@ -15,6 +15,7 @@ mod file;
 mod grants;
 mod jwt;
 mod keys;
+mod rate;
 mod refusal;
 mod tenants;
 
@@ -24,7 +25,7 @@ pub use control::{AccessControl, Credentials, Need};
 pub use file::{AccessFileError, AccessPolicy};
 pub use grants::Right;
 pub use refusal::AccessRefusal;
-pub use tenants::{NamespaceOwner, Tenants};
+pub use tenants::{FollowedTenants, NamespaceOwner, PLATFORM_VALUE, Tenants};
 
 /// One tenant may fill one in this many places of a table that all share, such as that of silences.
 pub const TABLE_SHARE: usize = 10;

@@ -1,15 +1,25 @@
-//! Which tenant owns which values of the label, and which Kubernetes namespaces. Pure.
+//! Which tenant owns which values of the label, and which Kubernetes namespaces; and the limits of their monitors and rules.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
 
 use model::TenantScope;
+use tokio::sync::watch;
 
-use crate::TenantLimits;
+use crate::account::TenantAccounts;
+use crate::{TenantLimit, TenantLimits};
 
 /// The longest name of a tenant, as in Mimir.
 const NAME_BYTES_MAX: usize = 150;
 /// The label that Kubernetes's conventions give a namespace.
 pub(crate) const NAMESPACE_LABEL: &str = "namespace";
+
+/// The value that keeps Norn's own metrics from being shared. No tenant can own it.
+pub const PLATFORM_VALUE: &str = "<platform>";
+
+/// The tenants of `norn.access_file`, now and after each change; `None` without that file.
+pub type FollowedTenants = Option<watch::Receiver<Arc<Tenants>>>;
 
 /// The tenants of an access file. One that it does not list owns its name, unless a listed one does.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,6 +32,8 @@ pub struct Tenants {
     /// The listed tenant of each value.
     pub(crate) owners: HashMap<String, String>,
     pub(crate) default_limits: TenantLimits,
+    /// Those of this process; they outlive reloads of the file.
+    pub(crate) accounts: Arc<TenantAccounts>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,6 +54,8 @@ pub struct NamespaceOwner {
     pub value: String,
     /// What rules read: that value, and the shared ones.
     pub readable: TenantScope,
+    /// The limits of the tenant.
+    pub limits: TenantLimits,
 }
 
 impl Tenants {
@@ -59,8 +73,45 @@ impl Tenants {
         }
     }
 
-    pub(crate) fn limits(&self, tenant: &str) -> TenantLimits {
+    /// Returns the limits of a tenant, listed or not.
+    pub fn limits(&self, tenant: &str) -> TenantLimits {
         self.listed.get(tenant).map_or(self.default_limits, |listed| listed.limits)
+    }
+
+    /// Returns whether every tenant reads the series without the label.
+    pub fn shares_unlabeled_series(&self) -> bool {
+        self.shared.contains("")
+    }
+
+    /// Takes scraped or recorded samples from a tenant's rate for the cluster; returns the message for the team if it is used up.
+    pub fn exceeds_cluster_rate(&self, tenant: &str, samples: u64) -> Option<String> {
+        let per_second = self.limits(tenant).cluster_samples_per_second?;
+        self.accounts.of(tenant).exceeds_cluster_rate(samples, per_second)
+    }
+
+    /// Counts and logs a resource that a limit refused or changed.
+    pub fn count_refusal(&self, tenant: &str, limit: TenantLimit, message: &str) {
+        self.accounts.of(tenant).count_refusal(limit, message);
+    }
+
+    /// Returns the samples a second that tenants with a rate for the cluster offer to this process, given the time since the last
+    /// call. `of_others` returns what each other process has reported of a tenant.
+    pub fn share_rates(
+        &self,
+        elapsed: Duration,
+        of_others: impl Fn(&str) -> Vec<u64>,
+    ) -> BTreeMap<String, u64> {
+        let mut demands = BTreeMap::new();
+        for account in self.accounts.all() {
+            let Some(per_second) = self.limits(&account.name).cluster_samples_per_second else { continue };
+            let mut rate = account.cluster_rate.lock();
+            rate.set_others(of_others(&account.name));
+            let demand = rate.measure(elapsed, per_second);
+            if demand > 0 {
+                demands.insert(account.name.clone(), demand);
+            }
+        }
+        demands
     }
 
     /// Returns the name of the tenant that a value belongs to; `None` if nobody can own it.
@@ -72,7 +123,7 @@ impl Tenants {
     /// Returns the tenant of an alert with this value of the label, `""` for none; `None` if the alert is the platform's.
     pub fn alert_owner<'a>(&'a self, value: &'a str) -> Option<&'a str> {
         let is_platform_namespace = self.label == NAMESPACE_LABEL && self.platform_namespaces.contains(value);
-        if value.is_empty() || is_platform_namespace {
+        if value.is_empty() || value == PLATFORM_VALUE || is_platform_namespace {
             return None;
         }
         // The rules of a namespace can give alerts a value that no tenant owns.
@@ -96,6 +147,7 @@ impl Tenants {
         let readable = self.shared.iter().cloned().chain([value.clone()]).collect();
         Some(NamespaceOwner {
             tenant: tenant.unwrap_or(namespace).to_owned(),
+            limits: self.limits(tenant.unwrap_or(namespace)),
             label: self.label.clone(),
             value,
             readable: TenantScope::of(&self.label, readable)

@@ -106,15 +106,19 @@ pub const SETTING_EFFECTS: &[(&str, SettingEffect)] = &[
     ("norn.rules", Reload),
     ("norn.access_file", Restart),
     ("norn.usage", Restart),
+    ("norn.blocked_queries", Reload),
+    ("norn.push_relabel_configs", Reload),
 ];
 
 /// Keys that count in either of two files. `norn cluster` passes the last one on as a flag.
-const IN_EITHER_FILE: [&str; 6] = [
+const IN_EITHER_FILE: [&str; 8] = [
     "norn.limits",
     "norn.ha_pairs",
     "norn.rules",
     "norn.access_file",
     "norn.usage",
+    "norn.blocked_queries",
+    "norn.push_relabel_configs",
     "norn.alertmanager.config_file",
 ];
 
@@ -137,6 +141,8 @@ impl<D> Config<D> {
         self.norn.ha_pairs = own.ha_pairs.or(self.norn.ha_pairs.take());
         self.norn.rules = own.rules.or(self.norn.rules);
         self.norn.access_file = own.access_file.or(self.norn.access_file.take());
+        self.norn.blocked_queries = own.blocked_queries.or(self.norn.blocked_queries.take());
+        self.norn.push_relabel = own.push_relabel.or(self.norn.push_relabel.take());
         self.norn.counts_usage |= own.counts_usage;
         self.shown_node = Some(node.shown);
     }

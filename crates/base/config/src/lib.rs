@@ -61,7 +61,7 @@ pub use otlp::OtlpConfig;
 pub use relabel::{RelabelAction, RelabelRule};
 pub use remote_read::RemoteRead;
 pub use remote_write::{RemoteWrite, RemoteWriteMessage, RemoteWriteQueue};
-pub use scrape_config::{ScrapeConfig, ScrapeLimits, StaticConfig};
+pub use scrape_config::{JobTenant, ScrapeConfig, ScrapeLimits, StaticConfig};
 pub use scrape_types::{EscapingScheme, NameValidation, ScrapeProtocol};
 pub use text::{decode, read_text};
 pub use tracing::{TracingConfig, TracingProtocol};

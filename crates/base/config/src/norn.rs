@@ -1,5 +1,6 @@
 //! Norn's own section: the node, its cluster, its disks. Everything is optional; each role reports the keys that it needs.
 
+mod blocked_queries;
 mod cluster;
 mod global;
 mod ha_pairs;
@@ -16,9 +17,12 @@ use crate::ValueSources;
 use crate::check::{ConfigFaults, KeyPath, SpannedText};
 use crate::objstore::{self, ObjstoreSource};
 use crate::operator::{self, OperatorConfig};
+use crate::relabel::{self, RelabelRule};
 use crate::rules::RuleReads;
 use crate::schema::{Parameters, Section};
+use crate::scrape_types::NameValidation;
 use crate::section;
+pub use blocked_queries::BlockedQuery;
 pub use cluster::{ClusterConfig, ClusterTlsConfig, IngesterConfig};
 pub use global::{ClusterAddress, GlobalConfig, RemoteCluster, ThanosDedup, ThanosSource, parse_clusters};
 pub use ha_pairs::{HaPairLabels, PAIR_LABELS_MAX};
@@ -52,6 +56,8 @@ section! {
         rules: RulesKeys,
         access_file: SpannedText,
         usage: bool,
+        blocked_queries: Vec<Option<blocked_queries::BlockedQueryKeys>>,
+        push_relabel_configs: Vec<Option<crate::raw::Relabel>>,
     }
 }
 
@@ -150,6 +156,10 @@ pub struct NornConfig {
     pub access_file: Option<PathBuf>,
     /// Whether queriers note which metrics are read.
     pub counts_usage: bool,
+    /// Queries that are refused.
+    pub blocked_queries: Option<Vec<BlockedQuery>>,
+    /// Applied to pushed series.
+    pub push_relabel: Option<Vec<RelabelRule>>,
 }
 
 /// Limits on the number of series; 0 means unlimited.
@@ -267,6 +277,12 @@ pub(crate) fn build(
         rules: RuleReads::read(rules.scope, rules.partial_response_strategy, &place.key("rules"), faults),
         ha_pairs: raw.ha_pairs.map(|raw| ha_pairs::build(raw, &place.key("ha_pairs"), faults)),
         operator,
+        blocked_queries: raw
+            .blocked_queries
+            .map(|raw| blocked_queries::build(raw, &place.key("blocked_queries"), faults)),
+        push_relabel: raw.push_relabel_configs.map(|raw| {
+            relabel::build_all(Some(raw), NameValidation::Utf8, &place.key("push_relabel_configs"), faults)
+        }),
         counts_usage: raw.usage.unwrap_or_default(),
         access_file: protecting_file(raw.access_file, &place.key("access_file"), base_dir, faults),
         alertmanager_file: text(alertmanager.config_file).map(|path| base_dir.join(path)),

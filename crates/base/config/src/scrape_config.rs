@@ -46,6 +46,15 @@ pub struct StaticConfig {
     pub labels: BTreeMap<String, String>,
 }
 
+/// The tenant of a job that is made from its monitor.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JobTenant {
+    /// The name under which the job's samples count.
+    pub name: String,
+    /// The shortest interval that relabeling can give a target; 0 for any.
+    pub interval_ms_min: u64,
+}
+
 /// A validated job, including the global defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScrapeConfig<D = NoDiscovery> {
@@ -95,6 +104,8 @@ pub struct ScrapeConfig<D = NoDiscovery> {
     pub static_configs: Vec<StaticConfig>,
     /// Service discoveries for further targets.
     pub discoveries: Vec<D>,
+    /// `None` for the jobs of the platform, such as those of the file.
+    pub tenant: Option<JobTenant>,
 }
 
 /// Turns all scrape configurations into typed ones.
@@ -181,6 +192,7 @@ fn build<D: Discovery>(
             faults,
         ),
         discoveries,
+        tenant: None,
     }
 }
 

@@ -5,6 +5,8 @@
 
 mod needs;
 
+use std::collections::BTreeMap;
+
 use model::{BlockId, BlockMeta, Epoch, NodeId, ShardId, TimestampMs};
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +21,7 @@ use crate::limits::SeriesLimits;
 use crate::member::MemberRole;
 use crate::placement::GroupName;
 use crate::pushed::PushedChange;
+use crate::query_blocks::QueryBlock;
 use crate::scrape_zones::TargetCounts;
 use crate::settings::WantedSettings;
 use crate::shard_map::ShardMap;
@@ -339,6 +342,25 @@ pub enum ControlCommand {
     ReportTargets {
         /// The targets that it has discovered.
         counts: TargetCounts,
+    },
+    /// Reports how fast tenants write through a member, in place of its last report. Level 5.
+    ReportRates {
+        /// Member that reports.
+        node: NodeId,
+        /// Refused unless this is the member's current epoch.
+        epoch: Epoch,
+        /// Samples a second by tenant, refused ones included.
+        rates: BTreeMap<String, u64>,
+    },
+    /// Makes all queriers refuse some queries. Level 5.
+    BlockQuery {
+        /// Replaces a block with the same pattern.
+        block: QueryBlock,
+    },
+    /// Removes a block; repeating it changes nothing. Level 5.
+    UnblockQuery {
+        /// The pattern of the block.
+        pattern: String,
     },
     /// Requires the cluster key on all calls between members, since each member sends it. Level 1.
     RequireKey {

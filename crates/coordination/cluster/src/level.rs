@@ -98,6 +98,12 @@ impl ClusterLevel {
     pub const SCRAPE_ZONES: Self = Self(5);
     /// Since this level writers leave a new external label out of series only from a sample time on.
     pub const LABEL_BORDERS: Self = Self(5);
+    /// Since this level writers mark the metadata and exemplars of tenants with their owner.
+    pub const OWNER_MARKS: Self = Self(5);
+    /// Since this level members report how fast tenants write through them.
+    pub const TENANT_RATES: Self = Self(5);
+    /// Since this level the state has the queries that were blocked through the API.
+    pub const BLOCKED_QUERIES: Self = Self(5);
     /// Since this level calls without the cluster key can be refused.
     pub const CLUSTER_KEY: Self = Self(1);
     /// Highest level that this binary reads.

@@ -17,6 +17,7 @@ use crate::limits::SeriesLimits;
 use crate::member::{ClusterMember, MemberRole};
 use crate::placement::{GroupName, GroupPlacement};
 use crate::pushed::{PushedChange, PushedGroups};
+use crate::query_blocks::QueryBlock;
 use crate::retention::ClusterRetention;
 use crate::scrape_zones::{TargetCounts, ZONES_MAX};
 use crate::settings::{EarlierLabels, WantedSettings};
@@ -28,6 +29,7 @@ mod founding;
 mod history;
 mod jobs;
 mod leases;
+mod limits;
 mod members;
 mod placements;
 mod rebuild;
@@ -148,6 +150,12 @@ pub struct ControlState {
     /// The numbers of scrape targets by zone. Level 5.
     #[serde(default, skip_serializing_if = "TargetCounts::is_empty")]
     pub target_counts: TargetCounts,
+    /// The samples a second that tenants with a rate for the cluster send to each live member. Level 5.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub tenant_rates: BTreeMap<NodeId, Arc<BTreeMap<String, u64>>>,
+    /// Queries that were blocked through the API, the oldest first. Level 5.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub query_blocks: Arc<Vec<QueryBlock>>,
     next_node: u64,
     last_epoch: u64,
 }
@@ -280,9 +288,10 @@ impl ControlState {
         Ok(ControlResponse::Done)
     }
 
-    /// Ends the leases and jobs of a membership, and its say in the settings.
+    /// Ends the leases and jobs of a membership, its say in the settings, and its share of the tenants' rates.
     fn take_rights(&mut self, node: NodeId) {
         self.wanted_settings.remove(&node);
+        self.tenant_rates.remove(&node);
         self.leases.retain(|_, lease| lease.holder != node);
         if self.catalogue.jobs().any(|(_, job)| job.lease.holder == node) {
             Arc::make_mut(&mut self.catalogue).abort_jobs_of(node);

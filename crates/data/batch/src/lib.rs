@@ -19,6 +19,7 @@ mod builder;
 mod error;
 mod known;
 mod outcome;
+pub mod owners;
 mod packed;
 mod reader;
 

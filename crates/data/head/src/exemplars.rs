@@ -1,4 +1,6 @@
-//! The exemplars of one head: a ring in which new ones evict the oldest, of any series.
+//! The exemplars of one head: a ring in which a new one evicts the oldest of the owner that holds the most.
+//!
+//! Without tenants all have the same owner ([`batch::owners`]), so the oldest of any series goes.
 //!
 //! Exemplars of one series are linked in the order in which they came, which is that of their times. A series is known here
 //! as long as it has an exemplar, also when it has left the head. Like everything in the head, the content is a function of
@@ -6,10 +8,14 @@
 //!
 //! Not here: blocks. An exemplar is gone once it is evicted.
 
+mod queues;
+
 use std::collections::{HashMap, HashSet};
 
+use batch::owners::{exemplar_owner, unmarked_exemplar};
 use model::{Exemplar, LabelSet, SeriesExemplars, TimeRange};
 
+use self::queues::OwnerQueues;
 use crate::blocks::SharedBlocks;
 
 /// Counts of exemplars since the process started.
@@ -32,7 +38,10 @@ pub struct ExemplarStats {
 struct ExemplarSlot {
     /// Shares its bytes with the key in `by_series`: labels may be far longer than an exemplar.
     series: LabelSet,
+    /// With the mark of its owner, which snapshots keep.
     exemplar: Exemplar,
+    /// Grows with each exemplar that is stored.
+    sequence: u64,
     /// The position of the next exemplar of the same series.
     next: Option<u32>,
 }
@@ -47,18 +56,16 @@ struct ExemplarChain {
 /// The exemplars alone; a clone keeps them as they are and costs next to nothing.
 #[derive(Clone, Debug)]
 pub(crate) struct ExemplarRing {
-    /// Grows to the maximum number of entries; then the entry at `at` is the oldest.
+    /// Grows to the maximum number of entries.
     places: SharedBlocks<ExemplarSlot>,
-    at: u32,
 }
 
 impl ExemplarRing {
     /// Iterates over all exemplars with the labels of their series, from old to new.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&LabelSet, &Exemplar)> {
-        let count = self.places.len();
-        let at = self.at as usize;
-        let places = (at..count).chain(0..at.min(count)).filter_map(|at| self.places.get(at));
-        places.map(|place| (&place.series, &place.exemplar))
+        let mut places: Vec<_> = (0..self.places.len()).filter_map(|at| self.places.get(at)).collect();
+        places.sort_by_key(|place| place.sequence);
+        places.into_iter().map(|place| (&place.series, &place.exemplar))
     }
 }
 
@@ -68,6 +75,8 @@ pub(crate) struct ExemplarStore {
     max: u32,
     ring: ExemplarRing,
     by_series: HashMap<LabelSet, ExemplarChain>,
+    queues: OwnerQueues,
+    sequence: u64,
     appended: u64,
     out_of_order: u64,
     size_bytes: usize,
@@ -84,13 +93,22 @@ fn series_bytes(series: &LabelSet) -> usize {
 impl ExemplarStore {
     /// Creates a ring for at most `max` exemplars; 0 keeps none.
     pub(crate) fn new(max: u32) -> Self {
-        let ring = ExemplarRing { places: SharedBlocks::new(), at: 0 };
-        Self { max, ring, by_series: HashMap::new(), appended: 0, out_of_order: 0, size_bytes: 0 }
+        let ring = ExemplarRing { places: SharedBlocks::new() };
+        Self {
+            max,
+            ring,
+            by_series: HashMap::new(),
+            queues: OwnerQueues::default(),
+            sequence: 0,
+            appended: 0,
+            out_of_order: 0,
+            size_bytes: 0,
+        }
     }
 
     /// Stores an exemplar, unless its labels are too long, it is there already, or its series has a later one.
     pub(crate) fn push(&mut self, series: &LabelSet, exemplar: &Exemplar) {
-        if self.max == 0 || !exemplar.has_short_labels() {
+        if self.max == 0 || !unmarked_exemplar(exemplar).has_short_labels() {
             return;
         }
         let newest = self.by_series.get(series).and_then(|ends| self.ring.places.get(ends.newest as usize));
@@ -114,15 +132,18 @@ impl ExemplarStore {
     fn put(&mut self, series: &LabelSet, exemplar: Exemplar) {
         let series = self.by_series.get_key_value(series).map_or(series, |(known, _)| known).clone();
         self.size_bytes += exemplar_bytes(&exemplar);
-        let place = ExemplarSlot { series: series.clone(), exemplar, next: None };
-        let at = self.ring.at;
-        if (at as usize) < self.ring.places.len() {
+        let owner = exemplar_owner(&exemplar);
+        let is_full = self.ring.places.len() >= self.max as usize;
+        let at = if is_full { self.queues.evict_for(owner) } else { self.ring.places.len() as u32 };
+        self.queues.push(owner, at);
+        self.sequence += 1;
+        let place = ExemplarSlot { series: series.clone(), exemplar, sequence: self.sequence, next: None };
+        if is_full {
             self.forget(at);
             *self.ring.places.get_mut(at as usize) = place;
         } else {
             self.ring.places.push(place);
         }
-        self.ring.at = (at + 1) % self.max;
         match self.by_series.get_mut(&series) {
             Some(ends) => {
                 let before = std::mem::replace(&mut ends.newest, at);
@@ -135,20 +156,28 @@ impl ExemplarStore {
         }
     }
 
-    /// Unlinks the exemplar at a position from its series. It is the oldest of all, and so of its series.
+    /// Unlinks the exemplar at a position from its series.
     fn forget(&mut self, at: u32) {
-        let ExemplarSlot { series, exemplar, next } =
-            self.ring.places.get(at as usize).expect("the ring is full");
+        let places = &mut self.ring.places;
+        let ExemplarSlot { series, exemplar, next, .. } = places.get(at as usize).expect("the ring is full");
         self.size_bytes -= exemplar_bytes(exemplar);
-        match *next {
-            None => {
-                self.size_bytes -= series_bytes(series);
-                self.by_series.remove(series);
+        let next = *next;
+        let ends = self.by_series.get_mut(series).expect("a series is known while it has exemplars");
+        if ends.oldest != at {
+            // The series has older exemplars of another owner, as after an upgrade.
+            let next_of = |position: &u32| places.get(*position as usize)?.next;
+            let before = std::iter::successors(Some(ends.oldest), next_of)
+                .find(|position| next_of(position) == Some(at));
+            let before = before.expect("an exemplar is in the chain of its series");
+            if next.is_none() {
+                ends.newest = before;
             }
-            Some(next) => {
-                let ends = self.by_series.get_mut(series).expect("a series is known while it has exemplars");
-                ends.oldest = next;
-            }
+            places.get_mut(before as usize).next = next;
+        } else if let Some(next) = next {
+            ends.oldest = next;
+        } else {
+            self.size_bytes -= series_bytes(series);
+            self.by_series.remove(series);
         }
     }
 
@@ -164,7 +193,7 @@ impl ExemplarStore {
         let chain = std::iter::successors(oldest, |p| p.next.as_ref().and_then(place));
         let exemplars = chain.map(|place| &place.exemplar);
         let exemplars: Vec<_> =
-            exemplars.filter(|exemplar| range.contains(exemplar.time_ms)).cloned().collect();
+            exemplars.filter(|exemplar| range.contains(exemplar.time_ms)).map(unmarked_exemplar).collect();
         (!exemplars.is_empty()).then(|| SeriesExemplars { labels: labels.clone(), exemplars })
     }
 
@@ -307,6 +336,35 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn the_largest_owner_loses_its_oldest(
+            max in 1usize..8,
+            pushed in prop::collection::vec((0u8..3, prop::sample::select(vec!["", "a", "b"])), 0..60),
+        ) {
+            let mut ring = ExemplarStore::new(max as u32);
+            let mut model = Vec::<(u8, &str, i64)>::new();
+            for (time_ms, (name, owner)) in (0..).zip(pushed) {
+                let mut marked = exemplar(&"x".repeat(120), 1.0, time_ms);
+                batch::owners::mark_exemplar(&mut marked, owner);
+                ring.push(&series(&name.to_string()), &marked);
+                if model.len() == max {
+                    let held = |one: &&str| (model.iter().filter(|known| known.1 == *one).count(), *one == owner);
+                    let loser = ["", "a", "b"].into_iter().max_by_key(held);
+                    model.remove(model.iter().position(|known| Some(known.1) == loser).unwrap());
+                }
+                model.push((name, owner, time_ms));
+                if time_ms % 7 == 0 {
+                    ring = ring.without(&HashSet::new());
+                }
+            }
+            for name in 0..3 {
+                let expected = model.iter().filter(|known| known.0 == name);
+                let expected: Vec<_> = expected.map(|known| exemplar(&"x".repeat(120), 1.0, known.2)).collect();
+                let found = ring.of(&series(&name.to_string()), TimeRange::ALL);
+                prop_assert_eq!(found.map(|found| found.exemplars).unwrap_or_default(), expected);
+            }
+        }
+
         #[test]
         fn the_newest_are_kept(max in 1u32..8, pushed in prop::collection::vec((0u8..4, 0i64..30), 0..60)) {
             let mut ring = ExemplarStore::new(max);

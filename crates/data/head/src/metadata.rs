@@ -2,14 +2,20 @@
 //!
 //! Targets may disagree, so a family may have several entries; the oldest makes room for new ones. Families beyond the limit
 //! and texts that are too long are ignored: metadata is a help to people, and no sample depends on it.
+//!
+//! A family that is marked with an owner ([`batch::owners`]) is a family of its own, so no tenant replaces the entries of another.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
+use batch::owners::{OWNER_SEPARATOR, split_family};
 use model::MetricMetadata;
 
 /// Maximum number of families that are remembered.
 const FAMILIES_MAX: usize = 65_536;
+/// Maximum number of families of one owner.
+const OWNER_FAMILIES_MAX: usize = FAMILIES_MAX / 10;
 /// Maximum number of entries of one family that are remembered.
 const FAMILY_ENTRIES_MAX: usize = 4;
 /// The longest entry that is remembered, its texts together. With the limits above, hostile input can take 1 GiB.
@@ -22,6 +28,7 @@ const ENTRY_OVERHEAD_BYTES: usize = 320;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MetadataTable {
     families: BTreeMap<Box<str>, Vec<MetricMetadata>>,
+    families_by_owner: BTreeMap<Box<str>, usize>,
     size_bytes: usize,
 }
 
@@ -34,7 +41,9 @@ impl MetadataTable {
     /// Returns whether an entry changes nothing: it is known, too long, or one family too many.
     pub(crate) fn ignores(&self, metadata: &MetricMetadata) -> bool {
         let entry_bytes = metadata.family.len() + metadata.help.len() + metadata.unit.len();
-        let is_full = self.families.len() >= FAMILIES_MAX;
+        let of_owner = split_family(&metadata.family).1.and_then(|owner| self.families_by_owner.get(owner));
+        let is_full =
+            self.families.len() >= FAMILIES_MAX || of_owner.is_some_and(|count| *count >= OWNER_FAMILIES_MAX);
         let entries = self.families.get(&*metadata.family);
         entry_bytes > ENTRY_BYTES_MAX || entries.map_or(is_full, |entries| entries.contains(metadata))
     }
@@ -44,6 +53,9 @@ impl MetadataTable {
             return;
         }
         let entries = self.families.entry(metadata.family.as_str().into()).or_default();
+        if let Some(owner) = split_family(&metadata.family).1.filter(|_| entries.is_empty()) {
+            *self.families_by_owner.entry(owner.into()).or_default() += 1;
+        }
         if entries.len() >= FAMILY_ENTRIES_MAX {
             self.size_bytes -= held_bytes(&entries.remove(0));
         }
@@ -69,7 +81,13 @@ impl MetadataTable {
             }
             self.families.remove(&family);
             self.size_bytes -= bytes;
+            if let Some(count) =
+                split_family(&family).1.and_then(|owner| self.families_by_owner.get_mut(owner))
+            {
+                *count -= 1;
+            }
         }
+        self.families_by_owner.retain(|_, count| *count > 0);
     }
 
     /// Returns roughly how much memory it takes.
@@ -77,12 +95,13 @@ impl MetadataTable {
         self.size_bytes
     }
 
-    /// Returns the entries of one family, or of all, families in order.
+    /// Returns the entries of one family with all its owners, or of all families, in order.
     pub(crate) fn get(&self, family: Option<&str>) -> Vec<MetricMetadata> {
-        match family {
-            Some(family) => self.families.get(family).cloned().unwrap_or_default(),
-            None => self.iter().cloned().collect(),
-        }
+        let Some(family) = family else { return self.iter().cloned().collect() };
+        let marked = format!("{family}{OWNER_SEPARATOR}");
+        let from_family = self.families.range::<str, _>((Bound::Included(family), Bound::Unbounded));
+        let found = from_family.take_while(|(name, _)| name.as_ref() == family || name.starts_with(&marked));
+        found.flat_map(|(_, entries)| entries).cloned().collect()
     }
 
     /// Iterates over all entries: families in order, the entries of each from old to new.
@@ -115,6 +134,18 @@ mod tests {
         assert_eq!(table.get(None).len(), 4, "a text that is too long is ignored");
         assert!(table.get(Some("down")).is_empty());
         assert_eq!(table.size_bytes(), 4 * held_bytes(&entry("up", "1")));
+    }
+
+    #[test]
+    fn an_owner_neither_replaces_nor_crowds_out_another() {
+        let mut table = MetadataTable::default();
+        table.insert(&entry("up\0b", "of b"));
+        (0..9).for_each(|help| table.insert(&entry("up\0a", &help.to_string())));
+        (0..FAMILIES_MAX).for_each(|i| table.insert(&entry(&format!("up{i}\0a"), "")));
+        table.insert(&entry("new\0b", "of b"));
+        let help: Vec<String> = table.get(Some("up")).into_iter().map(|entry| entry.help).collect();
+        assert_eq!(help, ["5", "6", "7", "8", "of b"]);
+        assert_eq!((table.get(Some("new")).len(), table.families.len()), (1, OWNER_FAMILIES_MAX + 2));
     }
 
     #[test]

@@ -17,6 +17,7 @@ mod enforce;
 mod files;
 mod identity;
 mod keys;
+mod limits;
 mod resources;
 mod secrets;
 mod translate;
@@ -25,7 +26,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use access::{NamespaceOwner, Tenants};
+pub use access::FollowedTenants;
+use access::{NamespaceOwner, TenantLimit};
 use config::discovery::KubernetesServer;
 use config::operator::{EnforcedKind, EnforcedLimits, OperatorConfig, ResourceSelection};
 use config::{ScrapeDefaults, ValueSources};
@@ -41,6 +43,7 @@ use crate::metrics::{DiscoveryMetrics, ResourceKind};
 use crate::{DiscoveryConfig, ScrapeConfig};
 pub use alertmanager::AlertmanagerResources;
 use enforce::NamespaceEnforcer;
+use limits::{LimitNotice, TenantUse};
 use resources::{
     NamespaceLabels, OperatorResource, PodMonitor, Probe, PrometheusRule, ResourceFacts,
     ScrapeConfigResource, ServiceMonitor,
@@ -65,9 +68,6 @@ pub struct OperatorFollower {
     tenants: FollowedTenants,
 }
 
-/// The tenants of `norn.access_file`, now and after each change; `None` without that file.
-pub type FollowedTenants = Option<watch::Receiver<Arc<Tenants>>>;
-
 fn owner_of(tenants: &FollowedTenants, resource: &ResourceFacts) -> Option<NamespaceOwner> {
     tenants.as_ref()?.borrow().confinement(&resource.namespace)
 }
@@ -77,6 +77,8 @@ struct TranslatedResource<T> {
     made: Vec<T>,
     /// Warnings about parts of the resource that have no effect.
     warnings: Vec<String>,
+    /// `None` unless the limits of a tenant apply.
+    of_tenant: Option<TenantUse>,
 }
 
 /// Translates a resource, or returns why it is invalid.
@@ -106,6 +108,11 @@ impl OperatorFollower {
         Self { tenants, ..self }
     }
 
+    /// Returns the tenants to which it confines resources.
+    pub fn tenants(&self) -> FollowedTenants {
+        self.tenants.clone()
+    }
+
     /// Keeps the jobs in line with the resources, until it is dropped. `global` supplies the settings that they leave out.
     pub fn run(
         self,
@@ -133,10 +140,13 @@ impl OperatorFollower {
                     let mut jobs = translate(resource, secrets)?;
                     files::check(&mut jobs, &resource.namespace, &file_namespaces)?;
                     enforcer.apply_to_jobs(kind, resource, &mut jobs);
-                    let narrowed = owner_of(&tenants, resource)
-                        .and_then(|owner| confine::jobs(&owner, &resource.namespace, &mut jobs));
+                    let owner = owner_of(&tenants, resource);
+                    let narrowed =
+                        owner.as_ref().and_then(|owner| confine::jobs(owner, &resource.namespace, &mut jobs));
                     let mut translated = jobs_of(jobs, &global.borrow(), &server, &enforced)?;
                     translated.warnings.extend(narrowed);
+                    translated.of_tenant =
+                        owner.map(|owner| TenantUse::from_jobs(owner, resource, &mut translated.made));
                     identity::check(&translated.made, &resource.namespace, &file_namespaces)?;
                     Ok(translated)
                 })
@@ -184,8 +194,9 @@ impl OperatorFollower {
             let mut groups = translate::rule_groups(resource);
             enforcer.apply_to_rules(resource, &mut groups)?;
             let owner = owner_of(&tenants, resource).inspect(|owner| confine::rules(owner, &mut groups));
+            let of_tenant = owner.clone().map(|owner| TenantUse::from_rules(owner, resource, &groups));
             let made = vec![read(&file, &serde_json::json!({ "groups": groups }).to_string(), owner)?];
-            Ok(TranslatedResource { made, warnings: Vec::new() })
+            Ok(TranslatedResource { made, warnings: Vec::new(), of_tenant })
         };
         follower.follow::<PrometheusRule>(&self.config.rules, Box::new(translate));
         // Rules do not depend on the `global` section.
@@ -219,10 +230,15 @@ struct ResourceFollower<T> {
     rejected: ResourceMessages,
     /// Warnings about parts of resources that have no effect.
     warned: ResourceMessages,
+    /// What teams were told about their limits.
+    limited: BTreeMap<ResourceKey, LimitNotice>,
 }
 
+/// Kind, namespace and name of a resource.
+type ResourceKey = (&'static str, String, String);
+
 /// Messages by kind, namespace and name of a resource.
-type ResourceMessages = BTreeMap<(&'static str, String, String), String>;
+type ResourceMessages = BTreeMap<ResourceKey, String>;
 
 impl<T> ResourceFollower<T> {
     fn new(cluster: Arc<KubernetesCluster>, config: &OperatorConfig, metrics: DiscoveryMetrics) -> Self {
@@ -238,6 +254,7 @@ impl<T> ResourceFollower<T> {
             secrets: ReadSecrets::default(),
             rejected: ResourceMessages::new(),
             warned: ResourceMessages::new(),
+            limited: BTreeMap::new(),
         }
     }
 
@@ -332,6 +349,7 @@ impl<T> ResourceFollower<T> {
     async fn make(&mut self) -> Arc<[T]> {
         let namespaces = self.namespaces.as_ref().map(|watch| watch.objects());
         let mut made = Vec::new();
+        let mut uses = Vec::new();
         let mut rejected = ResourceMessages::new();
         let mut warned = ResourceMessages::new();
         for followed in &self.followed {
@@ -351,7 +369,8 @@ impl<T> ResourceFollower<T> {
                 let key = (followed.kind, namespace.clone(), name.clone());
                 match (followed.translate)(resource, &self.secrets) {
                     Ok(translated) => {
-                        made.extend(translated.made);
+                        made.push((key.clone(), translated.made));
+                        uses.extend(translated.of_tenant.map(|used| (key.clone(), used)));
                         if !translated.warnings.is_empty() {
                             warned.insert(key, translated.warnings.join("; "));
                         }
@@ -360,13 +379,40 @@ impl<T> ResourceFollower<T> {
                 }
             }
         }
+        self.tell_limited(limits::notices(uses)).await;
+        for (key, notice) in self.limited.iter().filter(|(_, notice)| notice.limit == TenantLimit::Rules) {
+            rejected.insert(key.clone(), notice.message.clone());
+        }
+        made.retain(|(key, _)| !rejected.contains_key(key));
         self.tell_rejected(rejected).await;
         for (key, warning) in warned.iter().filter(|(key, warning)| self.warned.get(key) != Some(warning)) {
             let (kind, namespace, name) = key;
             warn!(kind, namespace, name, warning, "ignoring part of a resource");
         }
         self.warned = warned;
-        made.into()
+        made.into_iter().flat_map(|(_, made)| made).collect()
+    }
+
+    /// Counts each new notice, and reports it on its resource unless that is rejected.
+    async fn tell_limited(&mut self, notices: BTreeMap<ResourceKey, LimitNotice>) {
+        for (key, notice) in notices.iter().filter(|(key, notice)| self.limited.get(key) != Some(notice)) {
+            let (kind, namespace, name) = key;
+            if let Some(tenants) = &self.tenants {
+                let message = format!("{kind} {namespace}/{name}: {}", notice.message);
+                tenants.borrow().count_refusal(&notice.tenant, notice.limit, &message);
+            }
+            if notice.limit != TenantLimit::Rules {
+                self.write_event(key, "TenantLimit", format!("{kind} {name:?}: {}", notice.message)).await;
+            }
+        }
+        self.limited = notices;
+    }
+
+    async fn write_event(&self, (kind, namespace, name): &ResourceKey, reason_code: &str, message: String) {
+        let Some(followed) = self.followed.iter().find(|followed| followed.kind == *kind) else { return };
+        if let Some(resource) = followed.watch.objects().get(&(namespace.clone(), name.clone())) {
+            resources::tell(&self.cluster, followed.api_version, kind, resource, reason_code, message).await;
+        }
     }
 
     /// Logs, counts and reports on the resources themselves why they are left out; once for each reason.
@@ -380,13 +426,8 @@ impl<T> ResourceFollower<T> {
             if self.rejected.get(key) != Some(reason) {
                 let (kind, namespace, name) = key;
                 warn!(kind, namespace, name, reason, "ignoring an invalid resource");
-                let Some(followed) = self.followed.iter().find(|followed| followed.kind == *kind) else {
-                    continue;
-                };
-                let objects = followed.watch.objects();
-                if let Some(resource) = objects.get(&(namespace.clone(), name.clone())) {
-                    resources::tell(&self.cluster, followed.api_version, kind, resource, reason).await;
-                }
+                let message = format!("{kind} {name:?} was rejected due to invalid configuration: {reason}");
+                self.write_event(key, "InvalidConfiguration", message).await;
             }
         }
         self.rejected = rejected;
@@ -425,7 +466,11 @@ fn jobs_of(
             objects.server = server.clone();
         }
     }
-    Ok(TranslatedResource { made: file.jobs.into_iter().map(Arc::new).collect(), warnings: file.warnings })
+    Ok(TranslatedResource {
+        made: file.jobs.into_iter().map(Arc::new).collect(),
+        warnings: file.warnings,
+        of_tenant: None,
+    })
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ use route_table::{Access, RouteTable};
 use storage::RequestPool;
 
 use crate::admission::Admission;
+use crate::own_metrics;
 use crate::settings::ProcessSettings;
 
 /// The header that says where a browser's request comes from (W3C, Fetch Metadata).
@@ -46,7 +47,13 @@ impl RouteGuard {
 
     /// Returns the router that serves each route under its access rule.
     pub(crate) fn protect(self: &Arc<Self>, routes: RouteTable) -> Router {
-        let guarded = routes.wrap(|endpoint, route| {
+        let guarded = routes.wrap(|endpoint, mut route| {
+            if endpoint.path == own_metrics::PATH {
+                route = route.layer(middleware::from_fn_with_state(
+                    self.admission.tenants(),
+                    own_metrics::label_answer,
+                ));
+            }
             route.layer(middleware::from_fn_with_state((endpoint.access, Arc::clone(self)), guard))
         });
         guarded.into_router()

@@ -26,6 +26,7 @@ mod launcher;
 mod listen;
 mod memory;
 mod mimir_prefix;
+mod own_metrics;
 mod process;
 mod reload;
 mod request_pool;
@@ -35,6 +36,7 @@ mod self_watch;
 pub mod settings;
 pub mod signals;
 mod tenant_label;
+mod tenant_rates;
 pub mod web_access;
 
 use std::collections::BTreeMap;

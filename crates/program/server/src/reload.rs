@@ -295,6 +295,10 @@ impl ConfigReloader {
         if let Some(ingester) = &self.roles.ingester {
             ingester.set_limits(roles::ingester::series_limits(config.norn.limits.as_ref()));
             ingester.set_ha_pair_labels(config.norn.ha_pairs.clone().unwrap_or_default());
+            ingester.set_push_relabel_rules(config.norn.push_relabel.as_deref().unwrap_or_default());
+        }
+        if let Some(list) = &self.roles.block_list {
+            list.set_configured(config.norn.blocked_queries.as_deref().unwrap_or_default());
         }
         if let Some(log) = &self.roles.query_log {
             log.write_to(config.global.query_log.clone());

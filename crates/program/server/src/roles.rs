@@ -83,6 +83,7 @@ pub(crate) struct ReloadableRoles {
     /// Their label must not become an external one.
     pub(crate) tenants: discovery::FollowedTenants,
     pub(crate) query_log: Option<Arc<QueryLog>>,
+    pub(crate) block_list: Option<Arc<api::BlockList>>,
     /// The engine, whose cost limits may change.
     pub(crate) engine: Option<Engine>,
     /// The querier's remote read endpoints.
@@ -271,6 +272,9 @@ impl RoleBuilder<'_> {
         let session = self.first_session.into_inner();
         if let Some(session) = &session {
             admission.follow_labels(Arc::clone(session), self.settings.mode, self.context);
+            if let Some(tenants) = admission.tenants() {
+                crate::tenant_rates::start(tenants, Arc::clone(session), self.context);
+            }
         }
         let roles = self.reloaded.into_inner().expect("no code panics under this lock");
         ReloadableRoles { ingester, session, tenants: admission.tenants(), ..roles }

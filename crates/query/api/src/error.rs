@@ -55,6 +55,14 @@ pub enum ApiError {
         /// Names the tenant, the limit and the setting.
         message: String,
     },
+    /// An operator has blocked the query.
+    #[error("the query is blocked by {setting}: {reason}")]
+    Blocked {
+        /// Where the block was made.
+        setting: &'static str,
+        /// The operator's words.
+        reason: String,
+    },
     /// The request changes stored data, but the admin API is disabled.
     #[error("admin APIs disabled")]
     AdminDisabled,
@@ -92,7 +100,7 @@ impl ApiError {
     /// Returns the kind of the error, which says what the caller can do about it.
     pub fn kind(&self) -> ErrorKind {
         match self {
-            Self::BadData(_) | Self::Parameter { .. } => ErrorKind::Invalid,
+            Self::BadData(_) | Self::Parameter { .. } | Self::Blocked { .. } => ErrorKind::Invalid,
             Self::Query(error) => error.kind(),
             Self::Storage(error) => error.kind,
             Self::QueueTimeout { .. } | Self::TenantLimit { limit: TenantLimit::RunningQueries, .. } => {

@@ -7,14 +7,16 @@
 mod ownership;
 mod pairs;
 mod refusals;
+mod relabeling;
 mod senders;
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
-use access::Caller;
+use access::{Caller, FollowedTenants};
 use axum::response::{IntoResponse, Response};
+use config::RelabelRule;
 use http::{HeaderValue, StatusCode, header};
 use model::{ErrorKind, MetricMetadata};
 use parking_lot::Mutex;
@@ -77,17 +79,37 @@ pub struct Intake {
     observer: Arc<dyn PushObserver>,
     slots: Semaphore,
     reported: StoredMetadata,
+    relabel_rules: Mutex<Arc<[RelabelRule]>>,
+    tenants: FollowedTenants,
+    /// Returns whether the cluster's level allows marks of owners.
+    marks_owners: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl Intake {
-    /// Creates an intake that writes to an appender.
+    /// Creates an intake that writes to an appender. `marks_owners` says whether that takes the marks of [`batch::owners`].
     pub fn new(
         appender: Arc<dyn Appender>,
         pairs: Arc<dyn HaPairs>,
         observer: Arc<dyn PushObserver>,
+        tenants: FollowedTenants,
+        marks_owners: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Arc<Self> {
         let slots = Semaphore::new(REQUESTS_MAX);
-        Arc::new(Self { appender, pairs, observer, slots, reported: StoredMetadata::default() })
+        Arc::new(Self {
+            appender,
+            pairs,
+            observer,
+            slots,
+            reported: StoredMetadata::default(),
+            relabel_rules: Mutex::default(),
+            tenants,
+            marks_owners: Box::new(marks_owners),
+        })
+    }
+
+    /// Replaces the rules by which all pushed series are relabeled.
+    pub fn set_relabel_rules(&self, rules: &[RelabelRule]) {
+        *self.relabel_rules.lock() = rules.into();
     }
 
     /// Waits until one more request may be decoded.
@@ -133,8 +155,10 @@ impl Intake {
         protocol: Protocol,
         caller: &Caller,
         mut request: WriteRequest,
-        left_out: Vec<PushRefusal>,
+        mut left_out: Vec<PushRefusal>,
     ) -> Result<Pushed, StorageError> {
+        // Before the election, so that the series of both replicas of a pair stay the same as the stored ones.
+        let unwanted = self.relabel(&mut request.series, &mut left_out).await?;
         let dropped = match protocol {
             // Groups are sampled by one ingester, whatever labels they have.
             Protocol::Pushgateway => DroppedSeries::default(),
@@ -148,6 +172,9 @@ impl Intake {
             // Not 429, on which Prometheus drops the samples.
             return Err(StorageError::new(ErrorKind::Unavailable, message));
         }
+        if caller.tenant().is_some() && (self.marks_owners)() {
+            ownership::mark_owner(caller, &mut request);
+        }
         let mut pushed = match dropped.refusals.first() {
             None => self.append(protocol, request).await?,
             Some(refusal) if request.series.is_empty() => {
@@ -158,15 +185,35 @@ impl Intake {
                 Pushed { fate, ..self.append(protocol, request).await? }
             }
         };
-        // The elected replica has sent the same samples. A sender treats a count of zero as a failure.
-        pushed.samples += dropped.standby.samples;
-        pushed.histograms += dropped.standby.histograms;
-        pushed.exemplars += dropped.standby.exemplars;
+        // Neither is a loss, and a sender treats a count of zero as a failure.
+        for points in [&dropped.standby, &unwanted] {
+            pushed.samples += points.samples;
+            pushed.histograms += points.histograms;
+            pushed.exemplars += points.exemplars;
+        }
+        pushed.dropped = unwanted.samples + unwanted.histograms;
         pushed.refusals.extend(dropped.refusals.into_iter().chain(left_out));
         if let Some(message) = refusals::message(&pushed.refusals) {
             pushed.fate = PushVerdict::Refused(message);
         }
         Ok(pushed)
+    }
+
+    /// Relabels series, and returns what the rules dropped.
+    async fn relabel(
+        &self,
+        series: &mut Vec<SeriesWrite>,
+        left_out: &mut Vec<PushRefusal>,
+    ) -> Result<PointCounts, StorageError> {
+        let rules = Arc::clone(&self.relabel_rules.lock());
+        if rules.is_empty() {
+            return Ok(PointCounts::default());
+        }
+        let tenants = self.tenants.as_ref().map(|tenants| Arc::clone(&tenants.borrow()));
+        let relabeled = relabeling::apply(rules, tenants, std::mem::take(series)).await?;
+        *series = relabeled.kept;
+        left_out.extend(relabeled.refusal);
+        Ok(relabeled.dropped)
     }
 
     async fn append(&self, protocol: Protocol, mut request: WriteRequest) -> Result<Pushed, StorageError> {
@@ -191,6 +238,7 @@ impl Intake {
             samples,
             histograms: histogram_count,
             exemplars: sent.exemplars,
+            dropped: 0,
             refusals: refusals::of_append(&outcome, sent.samples + sent.histograms),
             fate: PushVerdict::Stored,
         })
@@ -252,7 +300,7 @@ impl PointCounts {
     }
 }
 
-/// The outcome of a push. To the sender, the points of an HA pair's standby count as stored.
+/// The outcome of a push. To the sender, the points of an HA pair's standby and those that relabeling drops count as stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pushed {
     /// Samples that are stored, or were already; with remote write 1.0 histograms among them.
@@ -261,6 +309,8 @@ pub struct Pushed {
     pub histograms: u64,
     /// Exemplars that were passed on; their individual outcome is not reported.
     pub exemplars: u64,
+    /// Samples and histograms that relabeling dropped.
+    pub dropped: u64,
     /// What is not stored, and will not be sent again.
     pub refusals: Vec<PushRefusal>,
     /// The verdict for the sender.
@@ -312,7 +362,7 @@ impl Pushed {
     /// Returns how many samples and histograms of this push are stored, or were already.
     pub fn stored(&self) -> u64 {
         let standby = self.refusals.iter().filter(|refusal| refusal.reason == RefusalReason::HaStandby);
-        self.samples + self.histograms - standby.map(|refusal| refusal.samples).sum::<u64>()
+        self.samples + self.histograms - self.dropped - standby.map(|refusal| refusal.samples).sum::<u64>()
     }
 
     /// Returns how many samples are lost.

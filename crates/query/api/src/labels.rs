@@ -56,7 +56,8 @@ pub(crate) async fn metadata(served: Arc<QueryApi>, params: Params) -> Result<Ap
     let entries_max = count(&params, "limit_per_metric")?;
     let family = Some(params.get("metric")).filter(|family| !family.is_empty());
     let run = async |data: Arc<dyn storage::Queryable>| Ok(data.metadata(family).await?);
-    let LabelResponse { values, warnings } = served.queries.read(reach(&params), run).await?;
+    let LabelResponse { mut values, warnings } = served.queries.read(reach(&params), run).await?;
+    batch::owners::unmark_metadata(&mut values);
     let mut families: BTreeMap<String, Vec<MetricMetadata>> = BTreeMap::new();
     for entry in values {
         let entries = families.entry(entry.family.clone()).or_default();

@@ -12,6 +12,7 @@
 
 mod active;
 mod admin;
+mod blocked_queries;
 mod body;
 mod changes;
 mod cluster;
@@ -76,7 +77,7 @@ pub use intake::{
 pub use openapi::with_openapi;
 pub use origin::RequestOrigin;
 pub use pushed::{PUSH_GROUP_ENDPOINT, PUSHED_GROUPS_ENDPOINT, PushedGroups};
-pub use queries::{ActiveQuery, Queries, QueryPorts};
+pub use queries::{ActiveQuery, BlockList, Queries, QueryPorts};
 pub use query_api::QueryApi;
 pub use routes::query_routes;
 pub use sources::{

@@ -1,6 +1,6 @@
 //! The queries of one process: admission, queueing, tracking and cancellation.
 //!
-//! 1. A query is entered in the list of active ones, and waits for a permit to run. The wait counts against the
+//! 1. A query is entered in the list of active ones. Unless it is `blocked`, it waits for a permit to run. The wait counts against the
 //!    query's timeout, and the queue is bounded.
 //! 2. It runs with a view of the data, and again with a fresh one when the view became too old meanwhile.
 //! 3. However it ends - result, error, timeout, cancelled by id, or dropped because its caller went away - its
@@ -9,6 +9,7 @@
 //! Queries, reads of labels, the queries of rules and those of Grafana's alerts each have their own `gate`, where tenants take
 //! `turns`. Every view is `scoped` to its caller here, so no handler can forget that.
 
+mod blocked;
 mod gate;
 mod noting;
 mod scoped;
@@ -28,6 +29,7 @@ use tokio::time::Instant;
 use tracing::{Instrument as _, Span, field, info_span};
 use usage::UsageLog;
 
+pub use self::blocked::BlockList;
 use self::gate::{GateLane, QueryGate};
 use self::scoped::ScopedView;
 use crate::ApiError;
@@ -102,6 +104,7 @@ pub struct Queries {
     rule_gate: QueryGate,
     /// For Grafana's alerts. Any client can claim to be one, so they get none of the places or memory of rules.
     alert_gate: QueryGate,
+    blocks: Arc<BlockList>,
     active: Mutex<RunningQueries>,
     ended: Mutex<Ended>,
 }
@@ -166,6 +169,7 @@ impl Queries {
             rule_gate: QueryGate::new(&ports.limits, true),
             alert_gate: QueryGate::new(&ports.limits, false),
             ports,
+            blocks: Arc::default(),
             active: Mutex::default(),
             ended: Mutex::default(),
         }
@@ -174,6 +178,11 @@ impl Queries {
     /// Returns the engine that evaluates the queries.
     pub fn engine(&self) -> &Engine {
         &self.ports.engine
+    }
+
+    /// Returns the list of blocked queries.
+    pub fn blocks(&self) -> &Arc<BlockList> {
+        &self.blocks
     }
 
     /// Returns a memory budget for a read of a caller that is not evaluated.
@@ -203,6 +212,8 @@ impl Queries {
         run: impl Fn(Arc<dyn Queryable>, QueryOptions) -> F,
     ) -> Result<(QueryResult, QueryReport), ApiError> {
         let gate = if reach.is_from_alert { &self.alert_gate } else { &self.gate };
+        let observer = self.usage_observer(&reach.caller, "query").filter(|_| reach.counts_usage);
+        let options = QueryOptions { observer, ..options };
         self.run_at((gate, &reach.caller), asked.into(), || self.ports.views.view_of(&reach), options, run)
             .await
     }
@@ -218,7 +229,9 @@ impl Queries {
         view: impl Fn() -> Arc<dyn Queryable>,
         run: impl Fn(Arc<dyn Queryable>, QueryOptions) -> F,
     ) -> Result<QueryResult, ApiError> {
-        Ok(self.run_at((&self.rule_gate, caller), asked, view, QueryOptions::default(), run).await?.0)
+        let options =
+            QueryOptions { observer: self.usage_observer(caller, "rule"), ..QueryOptions::default() };
+        Ok(self.run_at((&self.rule_gate, caller), asked, view, options, run).await?.0)
     }
 
     async fn run_at<F: Future<Output = Result<QueryResult, ApiError>>>(
@@ -234,13 +247,19 @@ impl Queries {
         let control =
             self.engine().for_rules(gate.is_for_rules).for_tenant(caller.memory()).control(Some(timeout));
         let view = || ScopedView::around(view(), caller, self.ports.now_ms);
-        let observer = self.usage_observer(caller, if gate.is_for_rules { "rule" } else { "query" });
-        let options = QueryOptions { observer, ..options };
         let span = span_of(asked);
         let answer = async {
             let mut tracked = self.track(caller, asked.text, &control);
             tracked.report.steps = asked.steps;
-            let answer = self.run_tracked(&mut tracked, (gate, timeout), view, (options, control), run).await;
+            let answer = match self.blocks.check(asked.text, caller, gate.is_for_rules) {
+                Ok(()) => {
+                    self.run_tracked(&mut tracked, (gate, timeout), view, (options, control), run).await
+                }
+                Err(refusal) => {
+                    tracked.report.is_blocked = true;
+                    Err(refusal)
+                }
+            };
             if let Err(error) = &answer {
                 count_refusal(caller, error);
                 let reason = error.to_string();

@@ -132,7 +132,7 @@ fn asked(params: &Params, engine: &Engine, grid: Grid) -> Result<(QueryOptions, 
 }
 
 /// Reads `partial_response`, as in Thanos, and `clusters` (specific to Norn): names of clusters with commas between
-/// them.
+/// them. With `count_usage=false`, a query that only inspects metrics does not count as their reader.
 ///
 /// Grafana's alert rules send the header `FromAlert`, and the same parameters as its panels. They ignore warnings, so they get
 /// a complete answer or an error.
@@ -143,7 +143,13 @@ pub(crate) fn reach(params: &Params) -> Reach {
         Some(true) => Completeness::Partial,
         _ => Completeness::Strict,
     };
-    Reach { clusters: clusters(params), is_from_alert, ..Reach::new(&params.caller, completeness) }
+    let counts_usage = parse_bool(params.get("count_usage")) != Some(false);
+    Reach {
+        clusters: clusters(params),
+        is_from_alert,
+        counts_usage,
+        ..Reach::new(&params.caller, completeness)
+    }
 }
 
 /// Returns the names of the clusters that are asked; none for all.

@@ -13,9 +13,9 @@ use crate::external::cross_origin;
 use crate::query_api::QueryApi;
 use crate::search::SearchSubject;
 use crate::{
-    active, admin, changes, cluster, deletes, exemplars, explain, features, federate, ha_pairs, hints, joins,
-    labels, mimir, notifications, own_metrics, query, read, rules, search, status, stores, syntax, targets,
-    tenant, tsdb, usage_report,
+    active, admin, blocked_queries, changes, cluster, deletes, exemplars, explain, features, federate,
+    ha_pairs, hints, joins, labels, mimir, notifications, own_metrics, query, read, rules, search, status,
+    stores, syntax, targets, tenant, tsdb, usage_report,
 };
 
 const INSTANT_OPTIONS: &[Parameter] = &[
@@ -23,6 +23,7 @@ const INSTANT_OPTIONS: &[Parameter] = &[
     Text("timeout"),
     Count("limit"),
     Text("lookback_delta"),
+    Text("count_usage"),
     Text("stats"),
     Text("cost"),
     Count("max_series"),
@@ -34,6 +35,7 @@ const RANGE_OPTIONS: &[Parameter] = &[
     Count("limit"),
     Text("lookback_delta"),
     Text("nocache"),
+    Text("count_usage"),
     Text("stats"),
     Text("cost"),
     Count("max_series"),
@@ -62,7 +64,8 @@ const SEARCHED: &[Parameter] = &[
 pub fn query_routes(api: QueryApi) -> RouteTable {
     let cors = from_fn_with_state(api.status.external.origins.clone(), cross_origin);
     let api = Arc::new(api);
-    let groups = [queries, series, targets_and_rules, statuses, cluster_statuses, administration];
+    let groups =
+        [queries, series, targets_and_rules, statuses, cluster_statuses, administration, query_blocks];
     let alerts =
         Endpoint::new(Read, "/api/v1/alerts", "List alerts").serve(route(&api, rules::alerts, Object));
     RouteTable::new(groups.iter().flat_map(|group| group(&api)))
@@ -280,6 +283,23 @@ fn cluster_statuses(api: &Arc<QueryApi>) -> Vec<Route> {
         Endpoint::new(Read, "/api/v1/status/top_queries", "List the cost of recent queries")
             .accepts(&[Count("limit")])
             .serve(route(api, active::top, List)),
+    ]
+}
+
+fn query_blocks(api: &Arc<QueryApi>) -> Vec<Route> {
+    vec![
+        Endpoint::new(Inspect, "/api/v1/status/blocked_queries", "List blocked queries").serve(route(
+            api,
+            blocked_queries::list,
+            Object,
+        )),
+        Endpoint::new(Admin, "/api/v1/admin/blocked_queries", "Block a query")
+            .requires(&[Text("pattern")])
+            .accepts(&[Text("regex"), Text("reason"), Text("tenant"), Text("include_rules")])
+            .serve(post_route(api, blocked_queries::block, Object)),
+        Endpoint::new(Admin, "/api/v1/admin/blocked_queries/remove", "Unblock a query")
+            .requires(&[Text("pattern")])
+            .serve(post_route(api, blocked_queries::unblock, Object)),
     ]
 }
 

@@ -136,7 +136,8 @@ async fn search(served: &QueryApi, sought: SearchSubject, params: &Params) -> Re
     let mut families = Families::default();
     if sought == SearchSubject::MetricNames && flag(params, "include_metadata", false)? {
         let run = async |data: Arc<dyn Queryable>| Ok(data.metadata(None).await?);
-        let metadata = served.queries.read(reach(params), run).await?;
+        let mut metadata = served.queries.read(reach(params), run).await?;
+        batch::owners::unmark_metadata(&mut metadata.values);
         families = Families::new(metadata.values);
         warnings.extend(metadata.warnings);
         warnings.sort();

@@ -172,6 +172,7 @@ const SPECIAL: &[(&str, &str)] = &[
     ("queue_config", "queue_config: {capacity: 7}"),
     ("remote_read", "remote_read: [{url: 'http://a'}]"),
     ("remote_write", "remote_write: [{url: 'http://a'}]"),
+    ("blocked_queries", "blocked_queries: [{pattern: a}]"),
     ("retention_rules", "retention_rules: [{match: a, keep: 7d}]"),
     ("runtime", "runtime: {log_level: debug}"),
     ("scrape_configs", "scrape_configs: [{job_name: a}]"),

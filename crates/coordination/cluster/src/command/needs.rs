@@ -23,6 +23,8 @@ impl ControlCommand {
             }
             Self::ClaimJob { order, .. } if order.expiry.is_some() => ClusterLevel::SELECTOR_RETENTION,
             Self::ReportTargets { .. } => ClusterLevel::SCRAPE_ZONES,
+            Self::ReportRates { .. } => ClusterLevel::TENANT_RATES,
+            Self::BlockQuery { .. } | Self::UnblockQuery { .. } => ClusterLevel::BLOCKED_QUERIES,
             Self::RequireKey { .. } => ClusterLevel::CLUSTER_KEY,
             Self::WantSettings { at_ms: Some(_), .. } => ClusterLevel::LABEL_BORDERS,
             Self::WantSettings { .. } => ClusterLevel::CHANGEABLE_SETTINGS,

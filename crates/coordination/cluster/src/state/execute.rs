@@ -23,6 +23,9 @@ impl ControlState {
             Forget { node, epoch } => self.forget(node, epoch),
             ReportHeads { node, epoch, full } => self.report_heads(node, epoch, full),
             ReportTargets { counts } => self.report_targets(counts),
+            ReportRates { node, epoch, rates } => self.report_rates(node, epoch, rates),
+            BlockQuery { block } => self.block_query(block),
+            UnblockQuery { pattern } => Ok(self.unblock_query(&pattern)),
             AcquireLease { lease, node, member_epoch } => self.acquire(lease, node, member_epoch),
             ReleaseLease { fence } => self.release(&fence),
 

@@ -36,7 +36,7 @@ pub(crate) fn check_command(
         None => Ok(()),
     };
     match command {
-        ControlCommand::Expire { node, .. } => of_node(node),
+        ControlCommand::Expire { node, .. } | ControlCommand::ReportRates { node, .. } => of_node(node),
         ControlCommand::AcquireLease { lease, node, .. } => {
             of_node(node)?;
             check_role(caller, role_of_lease(lease))
@@ -44,9 +44,10 @@ pub(crate) fn check_command(
         ControlCommand::ReleaseLease { fence: LeaseFence { lease, .. } } => {
             check_role(caller, role_of_lease(lease))
         }
-        ControlCommand::RequestDelete { .. } | ControlCommand::CleanDeletes { .. } => {
-            check_role(caller, MemberRole::Querier)
-        }
+        ControlCommand::RequestDelete { .. }
+        | ControlCommand::CleanDeletes { .. }
+        | ControlCommand::BlockQuery { .. }
+        | ControlCommand::UnblockQuery { .. } => check_role(caller, MemberRole::Querier),
         ControlCommand::ReportTargets { .. } => check_role(caller, MemberRole::Scraper),
         ControlCommand::ChangeHistory { change } => check_role(caller, role_of_change(change)),
         ControlCommand::ClaimJob { .. }

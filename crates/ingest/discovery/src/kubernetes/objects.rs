@@ -32,6 +32,7 @@ lenient! {
         namespace: String,
         uid: String,
         resource_version: String,
+        creation_timestamp: String,
         labels: BTreeMap<String, String>,
         annotations: BTreeMap<String, String>,
         owner_references: Vec<Owner>,

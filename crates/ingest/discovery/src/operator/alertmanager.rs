@@ -68,7 +68,7 @@ impl OperatorFollower {
             let text = translate(resource, secrets, rights)?.to_string();
             let warnings = check(&current.borrow(), &text)?;
             let name = format!("{}/{}", resource.namespace, resource.name);
-            Ok(TranslatedResource { made: vec![(name, Secret::new(text))], warnings })
+            Ok(TranslatedResource { made: vec![(name, Secret::new(text))], warnings, of_tenant: None })
         };
         follower.follow::<AlertmanagerConfigResource>(&self.config.alertmanager_configs, Box::new(translate));
         let publish =

@@ -20,6 +20,8 @@ pub(super) struct ResourceFacts {
     pub(super) namespace: String,
     pub(super) name: String,
     pub(super) uid: String,
+    /// RFC 3339 in UTC, so that texts sort by time.
+    pub(super) created: String,
     pub(super) labels: BTreeMap<String, String>,
     /// The value of [`RULE_SCOPE_ANNOTATION`].
     pub(super) rule_scope: Option<String>,
@@ -58,11 +60,20 @@ macro_rules! resource {
             }
 
             fn into_facts(self) -> ResourceFacts {
-                let Metadata { namespace, name, uid, labels, mut annotations, .. } = self.metadata;
+                let Metadata {
+                    namespace,
+                    name,
+                    uid,
+                    creation_timestamp: created,
+                    labels,
+                    mut annotations,
+                    ..
+                } = self.metadata;
                 let rule_scope = annotations.remove(RULE_SCOPE_ANNOTATION);
                 // One that is nested too deeply to be read must not fail the whole list.
                 let spec = self.spec.and_then(|spec| serde_json::from_str(spec.get()).ok());
-                ResourceFacts { namespace, name, uid, labels, rule_scope, spec: spec.unwrap_or_default() }
+                let spec = spec.unwrap_or_default();
+                ResourceFacts { namespace, name, uid, created, labels, rule_scope, spec }
             }
         }
     };
@@ -96,13 +107,14 @@ impl ObjectKind for NamespaceLabels {
     }
 }
 
-/// Writes an event on a resource that is left out. Without permission to write events, the log and the metric still report it.
+/// Writes an event on a resource that is left out or limited. Without permission to write events, the log and the metric still report it.
 pub(super) async fn tell(
     cluster: &KubernetesCluster,
     api_version: &str,
     kind: &str,
     resource: &ResourceFacts,
-    fault: &str,
+    reason_code: &str,
+    message: String,
 ) {
     let now = Some(Time(Timestamp::from(model::TimestampMs::now())));
     let event = Event {
@@ -120,11 +132,8 @@ pub(super) async fn tell(
             ..ObjectReference::default()
         },
         type_: Some("Warning".to_owned()),
-        reason: Some("InvalidConfiguration".to_owned()),
-        message: Some(format!(
-            "{kind} {:?} was rejected due to invalid configuration: {fault}",
-            resource.name
-        )),
+        reason: Some(reason_code.to_owned()),
+        message: Some(message),
         source: Some(EventSource { component: Some("norn".to_owned()), host: None }),
         first_timestamp: now.clone(),
         last_timestamp: now,

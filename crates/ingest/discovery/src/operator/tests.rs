@@ -368,6 +368,7 @@ fn rules_read_and_write_only_their_namespace() {
             namespace: namespace.to_owned(),
             name: "n".to_owned(),
             uid: "u".to_owned(),
+            created: String::new(),
             labels: BTreeMap::new(),
             rule_scope: Some("all".to_owned()),
             spec: json!({"groups": [{"name": "g", "rules": [rule]}]}),

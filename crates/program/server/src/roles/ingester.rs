@@ -68,6 +68,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
             ha_pairs: settings.config.norn.ha_pairs.clone().unwrap_or_default(),
             sample_interval: Duration::from_millis(settings.config.global.scrape_interval_ms),
             request_pool: Arc::clone(&builder.place.request_pool),
+            tenants: builder.place.admission.tenants(),
         },
         engine: builder.engine.clone(),
         log: LogConfig::default(),

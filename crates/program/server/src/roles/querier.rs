@@ -39,6 +39,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         staleness_max: query.staleness_max,
         admin_api: if settings.admin_api { AdminApi::On } else { AdminApi::Off },
         norn: Arc::new(settings.config.norn.clone()),
+        tenants: builder.place.admission.tenants(),
         status: status(builder),
         remote_reads,
         global: GlobalQueries { standing: settings.standing, patience: query.cluster_timeout },
@@ -51,6 +52,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     let log = querier.query_log();
     log.write_to(settings.config.global.query_log.clone());
     builder.reloaded().query_log = Some(log);
+    builder.reloaded().block_list = Some(querier.block_list());
     builder.reloaded().cluster_list = Some(querier.cluster_list());
     builder.reloaded().engine = Some(builder.engine.clone());
     let http = match settings.mode {

@@ -1,11 +1,12 @@
-//! Checks `norn.access_file`, and whether the built-in Alertmanager keeps tenants apart.
+//! Checks `norn.access_file`, and whether the built-in Alertmanager and the rule files keep tenants apart.
 
 use ::access::AccessPolicy;
 use alertmanager::file::{AlertMatcher, AlertRoute, AlertmanagerConfig, GroupBy};
 use config::ValueSources;
 use discovery::Config;
 use model::MatchOp;
-use service::files::FollowedFiles;
+use ruler::RuleSyntax;
+use service::files::{FollowedFiles, expand};
 
 /// Reads the access file of a configuration, if it has one. Returns warnings.
 pub(crate) fn check(config: &Config) -> Result<Vec<String>, String> {
@@ -18,7 +19,23 @@ pub(crate) fn check(config: &Config) -> Result<Vec<String>, String> {
         alertmanager::file::parse(&config::read_text(file).ok()?, sources).ok()
     });
     policy.warnings.extend(routing.iter().flat_map(|routing| mixes(routing, policy.tenants.label())));
+    policy.warnings.extend(unsafe_joins(config, policy.tenants.label()));
     Ok(policy.warnings)
+}
+
+/// Lists the rules that a tenant can make fail. Files that are invalid have their own check.
+fn unsafe_joins(config: &Config, label: &str) -> Vec<String> {
+    let syntax = RuleSyntax::default();
+    let mut found = Vec::new();
+    for path in config.rule_files.iter().flat_map(|pattern| expand(pattern).unwrap_or_default()) {
+        let Ok(text) = config::read_text(&path) else { continue };
+        let Ok(file) = ruler::parse_rules(&path, &text, syntax) else { continue };
+        for group in &file.groups {
+            let warnings = ruler::unsafe_joins(&group.rules, syntax.parser, label);
+            found.extend(warnings.iter().map(|warning| format!("{}: {warning}", path.display())));
+        }
+    }
+    found
 }
 
 /// Lists where alerts of one tenant can be sent together with those of another.

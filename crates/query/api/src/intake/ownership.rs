@@ -1,12 +1,14 @@
 //! Makes the label of tenants true on pushed series: an own value passes, a missing one is filled in, any other is refused.
+//! Also marks a tenant's metadata and exemplars as its own.
 
 use std::ops::Range;
 
 use access::Caller;
+use batch::owners::{mark_exemplar, mark_metadata};
 use bytes::BytesMut;
 use memchr::memmem::Finder;
 use model::varint::push_bytes;
-use storage::{SeriesLabels, SeriesWrite};
+use storage::{SeriesLabels, SeriesWrite, WriteRequest};
 
 use super::{PointCounts, PushRefusal, RefusalReason};
 use crate::write::labels::visit_labels;
@@ -16,6 +18,30 @@ const FIRST_FIELD: u8 = 0x0a;
 const SECOND_FIELD: u8 = 0x12;
 /// The labels of many series share an allocation of this size.
 const BUFFER_BYTES: usize = 32 << 10;
+/// The metadata of a caller of several tenants is stored for each of their values. With more it counts as the platform's.
+const METADATA_COPIES_MAX: usize = 16;
+
+/// Keeps a tenant's metadata and exemplars from replacing those of others.
+pub(super) fn mark_owner(caller: &Caller, request: &mut WriteRequest) {
+    let (Some(tenant), Some(own)) = (caller.tenant(), caller.own().limited()) else { return };
+    for exemplar in request.series.iter_mut().flat_map(|series| &mut series.exemplars) {
+        mark_exemplar(exemplar, tenant);
+    }
+    let values: Vec<&str> = match caller.default_value() {
+        Some(value) => vec![value],
+        None if own.values().len() <= METADATA_COPIES_MAX => {
+            own.values().iter().map(String::as_str).collect()
+        }
+        None => return,
+    };
+    for entry in std::mem::take(&mut request.metadata) {
+        for value in &values {
+            let mut marked = entry.clone();
+            mark_metadata(&mut marked, value);
+            request.metadata.push(marked);
+        }
+    }
+}
 
 /// Gives the caller's value to the series without one, and takes out those that it may not write.
 pub(super) fn keep_own(caller: &Caller, series: &mut Vec<SeriesWrite>) -> Option<PushRefusal> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use access::{Caller, TenantLimit};
 use async_trait::async_trait;
+use batch::owners::split_family;
 use model::labels::METRIC_NAME;
 use model::time::format_duration_ms;
 use model::{
@@ -54,9 +55,9 @@ impl ScopedView {
     }
 
     /// Returns the tenant's limit on the range if a select exceeds it.
-    fn exceeded_range_ms(&self, select: &SelectRequest) -> Option<u64> {
+    fn exceeded_range_ms(&self, select: &SelectRequest) -> Option<(u64, TenantLimit)> {
         let length_ms = u64::try_from(select.range.end.ms_since(select.range.start)).unwrap_or_default();
-        self.caller.limits().query_range_ms.filter(|limit_ms| length_ms > *limit_ms)
+        self.caller.range_limit().filter(|(limit_ms, _)| length_ms > *limit_ms)
     }
 }
 
@@ -65,13 +66,14 @@ impl ScopedView {
 #[async_trait]
 impl Queryable for ScopedView {
     async fn select(&self, request: &SelectRequest, memory: &QueryMemory) -> Result<SeriesSet, StorageError> {
-        if let Some((limit_ms, tenant)) = self.exceeded_range_ms(request).zip(self.caller.tenant()) {
+        if let Some(((limit_ms, limit), tenant)) = self.exceeded_range_ms(request).zip(self.caller.tenant()) {
             let message = format!(
-                "a selector reads more than the {} that the limit query_range of tenant {tenant:?} in norn.access_file allows: \
+                "a selector reads more than the {} that the limit {} of tenant {tenant:?} in norn.access_file allows: \
                  take a shorter range, or raise the limit",
-                format_duration_ms(limit_ms)
+                format_duration_ms(limit_ms),
+                limit.as_str()
             );
-            self.caller.count_refusal(TenantLimit::QueryRange, &message);
+            self.caller.count_refusal(limit, &message);
             return Err(StorageError::new(ErrorKind::LimitExceeded, message));
         }
         let mut request = request.clone();
@@ -105,7 +107,11 @@ impl Queryable for ScopedView {
             .iter()
             .flat_map(|name| FAMILY_SUFFIXES.iter().filter_map(|suffix| name.strip_suffix(suffix)));
         let families: HashSet<&str> = families.collect();
-        found.values.retain(|entry| families.contains(entry.family.as_str()));
+        found.values.retain(|entry| {
+            let (family, owner) = split_family(&entry.family);
+            families.contains(family)
+                && owner.is_none_or(|value| self.caller.readable().contains(|_| Some(value)))
+        });
         found.warnings.extend(names.warnings);
         found.warnings.sort();
         found.warnings.dedup();

@@ -1,6 +1,7 @@
-//! The port for admin operations that change stored data.
+//! The port for admin operations that change stored data, or block queries.
 
 use async_trait::async_trait;
+use config::norn::BlockedQuery;
 use model::{Matcher, TimeRange, TimestampMs};
 use storage::StorageError;
 
@@ -50,4 +51,16 @@ pub trait Admin: Send + Sync {
     /// # Errors
     /// Kind `Unavailable` when the cluster does not answer.
     async fn clean_tombstones(&self) -> Result<(), StorageError>;
+
+    /// Makes all queriers of the cluster refuse some queries. It replaces a block with the same pattern.
+    ///
+    /// # Errors
+    /// Kind `LimitExceeded` when there are too many blocks; `Unavailable` when the cluster does not answer, or its level is too low.
+    async fn block_query(&self, block: BlockedQuery) -> Result<(), StorageError>;
+
+    /// Removes a block that [`Admin::block_query`] added.
+    ///
+    /// # Errors
+    /// Kind `NotFound` when none has that pattern; `Unavailable` when the cluster does not answer.
+    async fn unblock_query(&self, pattern: &str) -> Result<(), StorageError>;
 }

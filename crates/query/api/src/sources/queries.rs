@@ -34,6 +34,8 @@ pub struct Reach {
     pub is_own: bool,
     /// Whether an alert rule of Grafana asks. Such queries do not wait behind dashboards.
     pub is_from_alert: bool,
+    /// Whether the metrics that it selects count as read.
+    pub counts_usage: bool,
 }
 
 impl Reach {
@@ -45,6 +47,7 @@ impl Reach {
             clusters: Vec::new(),
             is_own: false,
             is_from_alert: false,
+            counts_usage: true,
         }
     }
 
@@ -136,6 +139,8 @@ pub struct QueryReport {
     pub tenant: Option<Arc<str>>,
     /// Why it has no result; `None` also when its caller went away.
     pub error: Option<String>,
+    /// Whether it was refused because an operator has blocked it.
+    pub is_blocked: bool,
     /// Whether it has a result; neither a failed query nor one whose caller went away does.
     pub succeeded: bool,
 }

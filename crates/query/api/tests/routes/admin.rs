@@ -48,6 +48,14 @@ impl Admin for Notes {
     async fn clean_tombstones(&self) -> Result<(), StorageError> {
         self.note("clean".to_owned())
     }
+
+    async fn block_query(&self, block: config::norn::BlockedQuery) -> Result<(), StorageError> {
+        self.note(format!("block {}", block.pattern))
+    }
+
+    async fn unblock_query(&self, pattern: &str) -> Result<(), StorageError> {
+        self.note(format!("unblock {pattern}"))
+    }
 }
 
 /// Sends a request and checks what was asked for, the status, and the error's type and text; both empty for none.

@@ -95,7 +95,8 @@ impl PushedGroups for OneGroup {
 
 /// Returns all routes over an appender, of a cluster that cannot store deltas yet.
 fn routes(kept: &Arc<Kept>, groups: &Arc<OneGroup>) -> axum::Router {
-    let intake = Intake::new(Arc::clone(kept) as Arc<dyn Appender>, Arc::new(OnlyA), Arc::new(Silent));
+    let intake =
+        Intake::new(Arc::clone(kept) as Arc<dyn Appender>, Arc::new(OnlyA), Arc::new(Silent), None, || true);
     let otlp = OtlpReceiver::new(Arc::clone(&intake), config::OtlpConfig::default(), || false);
     api::push_routes(&intake, &otlp, Arc::clone(groups) as Arc<dyn PushedGroups>).into_router()
 }

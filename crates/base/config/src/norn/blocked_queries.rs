@@ -1,0 +1,73 @@
+//! `norn.blocked_queries`: queries that queriers refuse.
+
+use model::Regexp;
+
+use super::text;
+use crate::check::{ConfigFaults, KeyPath, SpannedText};
+use crate::schema::Section;
+use crate::section;
+
+section! {
+    /// One of `norn.blocked_queries`. The first three keys are Mimir's.
+    BlockedQueryKeys {
+        pattern: SpannedText,
+        regex: bool,
+        reason: SpannedText,
+        tenant: SpannedText,
+        include_rules: bool,
+    }
+}
+
+/// The maximum number of entries: every query is compared with each.
+const ENTRIES_MAX: usize = 1000;
+
+/// Queries that are refused.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BlockedQuery {
+    /// The text of a query, or the source of `regex`.
+    pub pattern: String,
+    /// Matches the whole text of a query; `None` if `pattern` is that text.
+    pub regex: Option<Regexp>,
+    /// What the sender is told; may be empty.
+    pub reason: String,
+    /// Blocks only the queries of this tenant.
+    pub tenant: Option<String>,
+    /// Whether the queries of Norn's rules are refused too.
+    pub includes_rules: bool,
+}
+
+pub(super) fn build(
+    raw: Vec<Option<BlockedQueryKeys>>,
+    place: &KeyPath,
+    faults: &mut ConfigFaults,
+) -> Vec<BlockedQuery> {
+    let items = faults.items(place, Some(raw), "blocked query");
+    if items.len() > ENTRIES_MAX {
+        faults.add(
+            place,
+            format!("{} entries, expected at most {ENTRIES_MAX}: join some by regex", items.len()),
+        );
+    }
+    items.into_iter().filter_map(|(place, raw)| entry(raw, &place, faults)).collect()
+}
+
+fn entry(raw: BlockedQueryKeys, place: &KeyPath, faults: &mut ConfigFaults) -> Option<BlockedQuery> {
+    raw.report(place, faults);
+    let place = place.key("pattern");
+    let Some(pattern) = text(raw.pattern.clone()) else {
+        faults.add(&place, "missing: write a query, or a regular expression with regex: true");
+        return None;
+    };
+    let mut regex = None;
+    if raw.regex == Some(true) {
+        let compile = |text: &str| Regexp::for_matching(text).map_err(|error| error.to_string());
+        regex = Some(faults.convert(&place, raw.pattern.as_ref(), compile)?);
+    }
+    Some(BlockedQuery {
+        pattern,
+        regex,
+        reason: text(raw.reason).unwrap_or_default(),
+        tenant: text(raw.tenant),
+        includes_rules: raw.include_rules.unwrap_or_default(),
+    })
+}

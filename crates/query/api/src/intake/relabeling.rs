@@ -1,0 +1,79 @@
+//! Applies `norn.push_relabel_configs` to pushed series.
+//!
+//! No rule takes a series away from its tenant: a `labelkeep` that forgets their label would share it with all.
+
+use std::sync::Arc;
+
+use access::Tenants;
+use config::RelabelRule;
+use model::ErrorKind;
+use scrape::{RelabelResult, relabel};
+use storage::{SeriesWrite, StorageError};
+
+use super::{PointCounts, PushRefusal, RefusalReason};
+
+/// More series than this are relabeled off the async threads.
+const INLINE_SERIES_MAX: usize = 100;
+
+/// The series of a push after relabeling.
+#[derive(Default)]
+pub(super) struct RelabeledSeries {
+    pub(super) kept: Vec<SeriesWrite>,
+    /// What the rules dropped, as the operator wants.
+    pub(super) dropped: PointCounts,
+    /// The series that lost their names.
+    pub(super) refusal: Option<PushRefusal>,
+}
+
+pub(super) async fn apply(
+    rules: Arc<[RelabelRule]>,
+    tenants: Option<Arc<Tenants>>,
+    series: Vec<SeriesWrite>,
+) -> Result<RelabeledSeries, StorageError> {
+    if series.len() <= INLINE_SERIES_MAX {
+        return Ok(relabel_all(&rules, tenants.as_deref(), series));
+    }
+    let relabeled =
+        tokio::task::spawn_blocking(move || relabel_all(&rules, tenants.as_deref(), series)).await;
+    relabeled.map_err(|error| StorageError::new(ErrorKind::Internal, format!("relabeling failed: {error}")))
+}
+
+fn relabel_all(
+    rules: &[RelabelRule],
+    tenants: Option<&Tenants>,
+    series: Vec<SeriesWrite>,
+) -> RelabeledSeries {
+    let mut result = RelabeledSeries::default();
+    for mut one in series {
+        let Ok(sent) = one.labels.decode() else {
+            // The writer refuses it, and says why.
+            result.kept.push(one);
+            continue;
+        };
+        let mut builder = sent.to_builder();
+        if relabel(&mut builder, rules) == RelabelResult::Drop {
+            result.dropped.add(&one);
+            continue;
+        }
+        if let Some(label) = tenants.map(Tenants::label).filter(|label| !sent.get(label).is_empty()) {
+            builder.set(label, sent.get(label));
+        }
+        let labels = builder.build();
+        if labels.metric_name().is_empty() {
+            let points = PointCounts::of(&one);
+            let refusal = result.refusal.get_or_insert_with(|| PushRefusal {
+                reason: RefusalReason::Invalid,
+                samples: 0,
+                example: format!("{sent} has no metric name after norn.push_relabel_configs"),
+            });
+            refusal.samples += points.samples + points.histograms;
+            continue;
+        }
+        // The writer finds known series faster by the bytes that were sent.
+        if labels != sent {
+            one.labels = labels.into();
+        }
+        result.kept.push(one);
+    }
+    result
+}

@@ -1,0 +1,95 @@
+//! The queries that an operator has blocked, in the configuration file or through the API.
+
+use std::sync::Arc;
+
+use access::Caller;
+use config::norn::BlockedQuery;
+use parking_lot::Mutex;
+
+use crate::ApiError;
+
+/// The blocks in force in one process.
+#[derive(Debug, Default)]
+pub struct BlockList {
+    configured: Mutex<Arc<[BlockedQuery]>>,
+    added: Mutex<Arc<[BlockedQuery]>>,
+}
+
+impl BlockList {
+    /// Replaces the blocks of `norn.blocked_queries`.
+    pub fn set_configured(&self, blocks: &[BlockedQuery]) {
+        *self.configured.lock() = blocks.into();
+    }
+
+    /// Replaces the blocks that were added through the API.
+    pub fn set_added(&self, blocks: Vec<BlockedQuery>) {
+        *self.added.lock() = blocks.into();
+    }
+
+    /// Returns the blocks by their source, as the API names it.
+    pub(crate) fn by_source(&self) -> [(&'static str, Arc<[BlockedQuery]>); 2] {
+        [("config", Arc::clone(&self.configured.lock())), ("api", Arc::clone(&self.added.lock()))]
+    }
+
+    /// Refuses a query that is blocked.
+    pub(super) fn check(&self, text: &str, caller: &Caller, is_rule: bool) -> Result<(), ApiError> {
+        for (source, blocks) in self.by_source() {
+            let mut in_force = blocks.iter().filter(|block| block.includes_rules || !is_rule);
+            if let Some(block) = in_force.find(|block| is_blocked_by(block, text, caller)) {
+                let setting =
+                    if source == "api" { "/api/v1/admin/blocked_queries" } else { "norn.blocked_queries" };
+                let reason = if block.reason.is_empty() { "no reason was given" } else { &block.reason };
+                return Err(ApiError::Blocked { setting, reason: reason.to_owned() });
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_blocked_by(block: &BlockedQuery, text: &str, caller: &Caller) -> bool {
+    if block.tenant.as_deref().is_some_and(|tenant| !caller.tenants().iter().any(|own| **own == *tenant)) {
+        return false;
+    }
+    match &block.regex {
+        Some(regex) => regex.is_match(text.trim()),
+        None => without_layout(&block.pattern).eq(without_layout(text)),
+    }
+}
+
+/// Leaves out white space, except in strings.
+fn without_layout(text: &str) -> impl Iterator<Item = char> {
+    let mut open_quote = None;
+    let mut is_escaped = false;
+    text.chars().filter(move |letter| {
+        match open_quote {
+            None if matches!(letter, '"' | '\'' | '`') => open_quote = Some(*letter),
+            Some(quote) if quote == *letter && !is_escaped => open_quote = None,
+            _ => {}
+        }
+        is_escaped = *letter == '\\' && !is_escaped && open_quote != Some('`');
+        open_quote.is_some() || !letter.is_whitespace()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use model::Regexp;
+
+    use super::*;
+
+    #[test]
+    fn a_text_matches_in_any_layout_and_a_pattern_only_as_a_whole() {
+        for (pattern, is_regex, text, expected) in [
+            ("sum(rate(a[5m]))", false, " sum (\n rate(a[5m])\n)", true),
+            ("sum(rate(a[5m]))", false, "sum(rate(a[5m])) > 1", false),
+            (r#"a{b="c\" d"}"#, false, r#"a{ b = "c\" d" }"#, true),
+            (r#"a{b="c\" d"}"#, false, r#"a{b="c\"d"}"#, false),
+            (r".*\[365d\].*", true, "sum(\nrate(a[365d])\n)", true),
+            ("up", true, "count(up)", false),
+        ] {
+            let regex = is_regex.then(|| Regexp::for_matching(pattern).unwrap());
+            let block = BlockedQuery { pattern: pattern.to_owned(), regex, ..BlockedQuery::default() };
+            assert_eq!(is_blocked_by(&block, text, &Caller::UNRESTRICTED), expected, "{pattern} {text}");
+        }
+    }
+}

@@ -1,0 +1,92 @@
+// The queries that an operator has blocked, and the form that blocks one more.
+
+import { Button, Checkbox, Textarea, TextInput } from '@mantine/core';
+import { useMutation, useQuery, useQueryClient } from '@tanstack/react-query';
+import { useState } from 'react';
+
+import { ask } from '../api';
+import { useCaller } from '../caller';
+import { Card, type Column, DataTable, Fault, Long } from '../parts';
+
+const PATH = 'status/blocked_queries';
+const EVERY_MS = 10_000;
+/** The server lists 1,024 bytes of a query, less a character that would be split. */
+const CUT_BYTES = 1021;
+
+interface Block {
+  source: 'config' | 'api';
+  pattern: string;
+  regex: boolean;
+  reason: string;
+  includeRules: boolean;
+  tenant?: string;
+}
+
+/** Returns the blocks; undefined until they are known, and for a caller that may not see them. */
+export function useBlocks() {
+  const caller = useCaller();
+  return useQuery({
+    queryKey: [PATH],
+    queryFn: ({ signal }) => ask<{ changeable: boolean; blocks: Block[] }>(PATH, {}, { signal }),
+    enabled: caller?.admin === true,
+    refetchInterval: EVERY_MS,
+  }).data?.data;
+}
+
+export function BlockForm({ query, isChangeable, onClose }: { query: string; isChangeable: boolean; onClose: () => void }) {
+  const client = useQueryClient();
+  const isCut = new TextEncoder().encode(query).length >= CUT_BYTES;
+  const [pattern, setPattern] = useState(isCut ? `${query.trimStart().replace(/[\\.+*?()|[\]{}^$]/g, '\\$&')}.*` : query);
+  const [isRegex, setIsRegex] = useState(isCut);
+  const [includesRules, setIncludesRules] = useState(false);
+  const [reason, setReason] = useState('');
+  const block = useMutation({
+    mutationFn: () => ask('admin/blocked_queries', { pattern, regex: String(isRegex), include_rules: String(includesRules), reason }, { method: 'POST' }),
+    onSuccess: async () => {
+      await client.invalidateQueries({ queryKey: [PATH] });
+      onClose();
+    },
+  });
+  return (
+    <Card title="Block a query" aside={isChangeable ? 'All queriers of this cluster will refuse it' : 'This needs --web.enable-admin-api; or list the query in norn.blocked_queries'}>
+      {block.error && <Fault error={block.error} title="The query was not blocked" />}
+      <div className="toolbar">
+        <Textarea className="grow" label="Query" value={pattern} onChange={(e) => setPattern(e.currentTarget.value)} />
+        <TextInput className="grow" autoFocus label="Reason" placeholder="what its sender is told" value={reason} onChange={(e) => setReason(e.currentTarget.value)} />
+      </div>
+      <div className="toolbar">
+        <Checkbox label="Regular expression" checked={isRegex} onChange={(e) => setIsRegex(e.currentTarget.checked)} />
+        <Checkbox label="In rules too" checked={includesRules} onChange={(e) => setIncludesRules(e.currentTarget.checked)} />
+        <Button disabled={!isChangeable} loading={block.isPending} onClick={() => block.mutate()}>Block</Button>
+        <Button variant="default" onClick={onClose}>Close</Button>
+      </div>
+    </Card>
+  );
+}
+
+export function BlockedQueries({ blocks }: { blocks: Block[] }) {
+  const client = useQueryClient();
+  const unblock = useMutation({
+    mutationFn: (pattern: string) => ask('admin/blocked_queries/remove', { pattern }, { method: 'POST' }),
+    onSettled: () => client.invalidateQueries({ queryKey: [PATH] }),
+  });
+  const columns: Column<Block>[] = [
+    { title: 'Query', cell: (block) => <span className="mono"><Long text={block.pattern} /></span> },
+    { title: 'Matched as', cell: (block) => (block.regex ? 'regular expression' : 'text') },
+    { title: 'Applies to', cell: (block) => `${block.includeRules ? 'queries and rules' : 'queries'}${block.tenant ? ` of ${block.tenant}` : ''}` },
+    { title: 'Reason', cell: (block) => block.reason },
+    {
+      title: 'Actions',
+      cell: (block) =>
+        block.source === 'config' ? 'in norn.blocked_queries' : (
+          <Button size="compact-sm" variant="default" onClick={() => unblock.mutate(block.pattern)}>Unblock</Button>
+        ),
+    },
+  ];
+  return (
+    <Card title="Blocked queries">
+      {unblock.error && <Fault error={unblock.error} title="The query was not unblocked" />}
+      <DataTable label="Blocked queries" rows={blocks} columns={columns} id={(block) => String(blocks.indexOf(block))} />
+    </Card>
+  );
+}
