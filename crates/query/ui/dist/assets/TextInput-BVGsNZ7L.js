@@ -1,1 +1,0 @@
-import{rt as e,st as t}from"./index-XS0P2URD.js";import{t as n}from"./InputBase-DLuMtVHj.js";import{A as r}from"./api-x7VBQjTD.js";var i=r(),a=e(e=>{let r=t([`Input`,`InputWrapper`,`TextInput`],null,e);return(0,i.jsx)(n,{component:`input`,...r,__staticSelector:`TextInput`})});a.classes=n.classes,a.displayName=`@mantine/core/TextInput`;export{a as t};
