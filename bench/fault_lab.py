@@ -24,6 +24,7 @@ class Switch(enum.IntEnum):
     SYNC_MS = 0
     WALL_AHEAD_MS = 1
     MONOTONIC_BEHIND_MS = 2
+    BUCKET_MS = 3
 
 
 class FaultLab(LocalCluster):

@@ -1,16 +1,18 @@
-/* Preloaded into each process of fault_lab.py. A file with three numbers switches its faults while it runs. */
+/* Preloaded into each process of fault_lab.py. A file with four numbers switches its faults while it runs. */
 #define _GNU_SOURCE
 #include <arpa/inet.h>
 #include <dlfcn.h>
 #include <fcntl.h>
+#include <stdarg.h>
 #include <stdint.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/mman.h>
 #include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
 
-enum { SYNC_MS, WALL_AHEAD_MS, MONOTONIC_BEHIND_MS, SWITCHES };
+enum { SYNC_MS, WALL_AHEAD_MS, MONOTONIC_BEHIND_MS, BUCKET_MS, SWITCHES };
 
 static const int64_t all_off[SWITCHES];
 static const volatile int64_t *switches = all_off;
@@ -35,6 +37,17 @@ int fsync(int file) {
 }
 
 int fdatasync(int file) { return fsync(file); }
+
+/* The bucket is the directory "objects". Each read or write of an object opens one file, which stands for its round trip. */
+int open64(const char *path, int flags, ...) {
+    va_list more;
+    va_start(more, flags);
+    int mode = va_arg(more, int);
+    va_end(more);
+    int64_t ms = switches[BUCKET_MS];
+    if (ms > 0 && strstr(path, "/objects/")) usleep(ms * 1000);
+    return syscall(SYS_openat, AT_FDCWD, path, flags, mode);
+}
 
 int clock_gettime(clockid_t clock, struct timespec *time) {
     int result = system_clock ? system_clock(clock, time) : syscall(SYS_clock_gettime, clock, time);

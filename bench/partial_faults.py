@@ -163,6 +163,11 @@ def slow_disks(lab: FaultLab, sync_ms: int) -> None:
         lab.switch(name, Switch.SYNC_MS, sync_ms)
 
 
+def slow_bucket(lab: FaultLab, _: Users) -> None:
+    for name in lab.names:
+        lab.switch(name, Switch.BUCKET_MS, 2000)
+
+
 def lose_majority(lab: FaultLab, _: Users) -> None:
     victims = lab.ingesters()[: lab.founders // 2 + 1]
     for name in victims:
@@ -202,6 +207,7 @@ FAULTS: dict[str, Callable[[FaultLab, Users], object]] = {
     "isolated": lambda lab, _: lab.cut(VICTIM, lab.names),
     "wall-clock-1h": lambda lab, _: lab.switch(VICTIM, Switch.WALL_AHEAD_MS, 3_600_000),
     "one-disk-1s": lambda lab, _: lab.switch(VICTIM, Switch.SYNC_MS, 1000),
+    "bucket-2s": slow_bucket,
     "majority-down-15s": lose_majority,
     "one-node-200ms": lambda lab, _: lab.delay(VICTIM, 200),
     "one-node-400ms": lambda lab, _: lab.delay(VICTIM, 400),
