@@ -113,6 +113,7 @@ class FaultLab(LocalCluster):
         for name in self.processes:
             self.switch(name, Switch.SYNC_MS, 0)
             self.switch(name, Switch.WALL_AHEAD_MS, 0)
+            self.switch(name, Switch.BUCKET_MS, 0)
 
     async def run_relay(self) -> None:
         server = await asyncio.start_server(self.serve, "127.0.0.1", self.relay_port, backlog=1024)

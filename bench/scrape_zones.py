@@ -8,39 +8,41 @@ The server notes each request. The exit status is 1 if a target was scraped twic
 """
 
 import argparse
+import asyncio
 import json
 import re
+import resource
+import socket
 import sys
 import threading
 import time
 from collections import defaultdict
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import pairwise
 
 from local_cluster import ZONES, LocalCluster, local_cluster
 
 SCRAPERS = [f"scraper-{number}" for number in range(2 * ZONES)]
 PAGE = b"# TYPE temperature gauge\ntemperature 21\n"
+RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Type: text/plain; version=0.0.4\r\nContent-Length: %d\r\n\r\n%s" % (len(PAGE), PAGE)
 LEASE_SECONDS = 10
 
 # The times of the requests for each path.
-requests: defaultdict[str, list[float]] = defaultdict(list)
+requests: defaultdict[bytes, list[float]] = defaultdict(list)
 
 
-class Target(BaseHTTPRequestHandler):
-    def do_GET(self) -> None:
-        requests[self.path].append(time.monotonic())
-        self.send_response(200)
-        self.send_header("Content-Type", "text/plain; version=0.0.4")
-        self.end_headers()
-        self.wfile.write(PAGE)
-
-    def log_message(self, *_: object) -> None:
-        pass
+async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    try:
+        while True:
+            request = await reader.readuntil(b"\r\n\r\n")
+            requests[request.split()[1]].append(time.monotonic())
+            writer.write(RESPONSE)
+    except (asyncio.IncompleteReadError, ConnectionError):
+        writer.close()
 
 
-class TargetServer(ThreadingHTTPServer):
-    request_queue_size = 4096
+async def serve(listener: socket.socket) -> None:
+    server = await asyncio.start_server(answer, sock=listener, backlog=4096)
+    await server.serve_forever()
 
 
 def scraped_bytes(cluster: LocalCluster) -> tuple[float, float]:
@@ -73,11 +75,14 @@ def main() -> None:
     parser.add_argument("--interval", type=int, default=15, help="seconds")
     parser.add_argument("--port", type=int, default=19700, help="the first of 30 ports")
     args = parser.parse_args()
-    server = TargetServer(("127.0.0.1", 0), Target)
-    threading.Thread(target=server.serve_forever, daemon=True).start()
+    # Each target keeps a connection.
+    files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    listener = socket.create_server(("127.0.0.1", 0))
+    threading.Thread(target=asyncio.run, args=(serve(listener),), daemon=True).start()
     with local_cluster(args.norn, args.port, ZONES) as cluster:
         cluster.boot()
-        start_scrapers(cluster, f"127.0.0.1:{server.server_port}", args)
+        start_scrapers(cluster, f"127.0.0.1:{listener.getsockname()[1]}", args)
         requests.clear()
         before = scraped_bytes(cluster)
         time.sleep(3 * args.interval)
@@ -86,7 +91,6 @@ def main() -> None:
         for name in SCRAPERS[::ZONES]:
             cluster.processes[name].kill()
         time.sleep(LEASE_SECONDS + 3 * args.interval)
-    server.shutdown()
     resumed = [next((at - killed for at in times if at > killed + 1), None) for times in requests.values()]
     waits = [wait for wait in resumed if wait is not None]
     twice = sum(later - earlier < args.interval / 2 for times in requests.values() for earlier, later in pairwise(times))

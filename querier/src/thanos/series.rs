@@ -27,6 +27,8 @@ use super::{MessageStream, ThanosServices, completeness, matchers, refuse, wire_
 const CHUNK_SAMPLES: usize = 120;
 /// A message is sent once it holds this many bytes of chunks and labels.
 const MESSAGE_BYTES: usize = 1 << 20;
+const COARSER_THAN_ASKED: &str =
+    "the result is approximate: only downsampled data is left of a part of its time";
 
 /// Series ready to send: without replica labels, and only those of the requested shard.
 struct SentSeries {
@@ -91,6 +93,9 @@ async fn select(
             let mut set = data.select(wanted, memory).await?;
             let mut warnings = std::mem::take(&mut set.warnings);
             warnings.extend(data.warnings());
+            if set.coarse.is_some_and(|slots| slots.resolution_ms > resolution.preferred_ms) {
+                warnings.push(COARSER_THAN_ASKED.to_owned());
+            }
             Ok((Vec::new(), set, warnings))
         }
     };

@@ -32,9 +32,9 @@ use storage::{
 
 pub(crate) use self::apart::ClusterKeys;
 use self::fragment::PushdownFragment;
+pub use self::fragment::prefers_slots;
 pub(crate) use self::mark::{NodeToPush, is_per_series, pushable};
 use self::matched::{SeriesBounds, least_matched, matched};
-pub use self::fragment::prefers_slots;
 pub use self::report::{PushReport, PushedRun};
 use self::runs::{Cuts, SpanPlan};
 use crate::ast::Expr;
