@@ -8,7 +8,7 @@
 //! It has blocks, one of them merged, a head and its log, a delete, native histograms and a pushed group. From release 0.2.0 on the cluster level
 //! is raised first, and series are limited, so that everything new is in it. From level 4 on it also has an HA pair, a delta, a late
 //! sample, a delete that can be undone, retention rules and usage. From level 5 on it has the strict rules, a second worker's delta, a skipped marker,
-//! a blocked query, and a tenant's metadata and exemplar.
+//! a blocked query, a tenant's metadata and exemplar, the border of an external label, and a downsampled sample on a slot's border.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -40,6 +40,9 @@ const QUERIES: [&str; 5] = [
     "histogram_quantile(0.9, histogram)",
 ];
 const LEVEL_4_QUERIES: [&str; 3] = ["paired", "delta_total", "late"];
+/// Asked of downsampled data. Its sample is on the border of a slot, [`BORDER_MS`].
+const ON_BORDER_QUERY: &str = "sum_over_time(on_border[5m] @ 1749999600)";
+const BORDER_MS: i64 = 1_749_999_600_000;
 const DATA: &str = "data.tar.zst";
 const ANSWERS: &str = "answers.json";
 
@@ -72,7 +75,8 @@ async fn ask(api: &ApiClient, query: &str) -> Result<Value, String> {
     let end = (START_MS + STEPS * STEP_MS) / 1000;
     let start = start.to_string();
     let end = end.to_string();
-    let parameters = [("query", query), ("start", &start), ("end", &end), ("step", "5")];
+    let mut parameters = vec![("query", query), ("start", &start), ("end", &end), ("step", "5")];
+    parameters.extend((query == ON_BORDER_QUERY).then_some(("max_source_resolution", "5m")));
     let mut data = api.data("/api/v1/query_range", &parameters).await?;
     let result = data["result"].as_array_mut().ok_or("no result")?;
     result.sort_by_key(|series| series["metric"].to_string());
@@ -163,15 +167,50 @@ async fn write_as_tenant_and_block(norn: &NornProcess) {
     assert_eq!(blocked.expect("an answer").0, 200);
 }
 
+/// Writes a sample on a border and one after it, and returns the answer once it comes from their slot.
+async fn downsample_a_border(norn: &NornProcess) -> Value {
+    let on_border = series("on_border", &[], vec![(BORDER_MS, 1.0), (BORDER_MS + 1000, 10.0)]);
+    RemoteWriter::new(&norn.address).write(&[on_border]).await.expect("acknowledged");
+    let api = norn.api();
+    until("a slot", async || {
+        let parameters = [("query", ON_BORDER_QUERY), ("max_source_resolution", "5m")];
+        let (_, text) = api.ask("/api/v1/query", &parameters).await?;
+        if text.contains("approximate") { Ok(()) } else { Err(text) }
+    })
+    .await;
+    ask(&api, ON_BORDER_QUERY).await.expect("an answer")
+}
+
+/// Adds an external label, and takes it back until it has become a former one.
+async fn leave_a_former_label(norn: &NornProcess, dir: &Path) {
+    let path = dir.join("still.yml");
+    let before = fs::read_to_string(&path).expect("a file");
+    let reload = async |config: &str, site: bool| {
+        fs::write(&path, config).expect("a file");
+        norn.signal("HUP");
+        until("the labels of the file", async || {
+            let shown = norn.api().data("/api/v1/status/config", &[]).await?;
+            if shown["yaml"].to_string().contains("site") == site { Ok(()) } else { Err(shown.to_string()) }
+        })
+        .await;
+    };
+    reload(&before.replace("cluster: stored", "cluster: stored, site: a"), true).await;
+    let border_ms = crate::harness::now_ms() + 7000;
+    until("its border", async || (crate::harness::now_ms() > border_ms).then_some(()).ok_or_else(String::new)).await;
+    reload(&before, false).await;
+}
+
 /// Returns the section `norn`, with the keys that a release knows.
 fn section_of(release: &str) -> String {
     let limits = "limits: {label: kind, series: 1000, series_total: 5000}";
-    let since_0_3 = "usage: true, storage: {retention_rules: [{match: deleted, keep: 50y}]}";
+    let rules = "retention_rules: [{match: deleted, keep: 50y}]";
     match release {
         "0.1.0" => String::new(),
         "0.2.0" => format!("norn: {{{limits}}}\n"),
-        "0.3.0" => format!("norn: {{{limits}, {since_0_3}}}\n"),
-        _ => format!("norn: {{{limits}, {since_0_3}, access_file: access.yml}}\n"),
+        "0.3.0" => format!("norn: {{{limits}, usage: true, storage: {{{rules}}}}}\n"),
+        _ => format!(
+            "norn: {{{limits}, usage: true, storage: {{{rules}, downsample_5m_after: 1s}}, access_file: access.yml}}\n"
+        ),
     }
 }
 
@@ -216,6 +255,11 @@ async fn stores_a_directory() {
         if merged { Ok(()) } else { Err(blocks.to_string()) }
     })
     .await;
+    let mut answers = json!({});
+    if level >= 5 {
+        answers[ON_BORDER_QUERY] = downsample_a_border(&norn).await;
+        leave_a_former_label(&norn, dir.path()).await;
+    }
     if level >= 4 {
         let late = series("late", &[], vec![(START_MS + 1, 1.0)]);
         RemoteWriter::new(&norn.address).write(&[late]).await.expect("acknowledged");
@@ -231,7 +275,6 @@ async fn stores_a_directory() {
                 .expect("acknowledged");
         }
     }
-    let mut answers = json!({});
     for query in QUERIES.into_iter().chain(LEVEL_4_QUERIES.into_iter().filter(|_| level >= 4)) {
         answers[query] = ask(&api, query).await.expect("an answer");
     }
