@@ -1,6 +1,6 @@
 // The queries that an operator has blocked, and the form that blocks one more.
 
-import { Button, Checkbox, Textarea, TextInput } from '@mantine/core';
+import { Button, Switch, Textarea, TextInput } from '@mantine/core';
 import { useMutation, useQuery, useQueryClient } from '@tanstack/react-query';
 import { useState } from 'react';
 
@@ -55,8 +55,8 @@ export function BlockForm({ query, isChangeable, onClose }: { query: string; isC
         <TextInput className="grow" autoFocus label="Reason" placeholder="what its sender is told" value={reason} onChange={(e) => setReason(e.currentTarget.value)} />
       </div>
       <div className="toolbar">
-        <Checkbox label="Regular expression" checked={isRegex} onChange={(e) => setIsRegex(e.currentTarget.checked)} />
-        <Checkbox label="In rules too" checked={includesRules} onChange={(e) => setIncludesRules(e.currentTarget.checked)} />
+        <Switch label="Regular expression" checked={isRegex} onChange={(e) => setIsRegex(e.currentTarget.checked)} />
+        <Switch label="In rules too" checked={includesRules} onChange={(e) => setIncludesRules(e.currentTarget.checked)} />
         <Button disabled={!isChangeable} loading={block.isPending} onClick={() => block.mutate()}>Block</Button>
         <Button variant="default" onClick={onClose}>Close</Button>
       </div>
