@@ -1,1 +1,0 @@
-import{ct as e,it as t}from"./index-BGAX3wOV.js";import{t as n}from"./InputBase-Ce97d8M8.js";import{A as r}from"./api-x7VBQjTD.js";var i=r(),a=t(t=>{let r=e([`Input`,`InputWrapper`,`TextInput`],null,t);return(0,i.jsx)(n,{component:`input`,...r,__staticSelector:`TextInput`})});a.classes=n.classes,a.displayName=`@mantine/core/TextInput`;export{a as t};
