@@ -208,6 +208,7 @@ fn documented_defaults_are_in_force() {
         ("storage.undo_window", settings.retention.status().flags["retention.undo-window"].clone()),
         ("storage.scrub_interval", after(settings.retention.scrub_interval_ms)),
         ("global.allow_unauthenticated", settings.config.norn.global.allows_unauthenticated.to_string()),
+        ("node.zone_aware_scraping", (!settings.config.norn.node.ignores_target_zones).to_string()),
         ("usage", settings.config.norn.counts_usage.to_string()),
         ("gateway.cache_size", size(gateway.cache_size_bytes)),
         ("gateway.replication_factor", gateway.norn.gateway.replication_factor.to_string()),
