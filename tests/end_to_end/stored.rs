@@ -196,7 +196,10 @@ async fn leave_a_former_label(norn: &NornProcess, dir: &Path) {
     };
     reload(&before.replace("cluster: stored", "cluster: stored, site: a"), true).await;
     let border_ms = crate::harness::now_ms() + 7000;
-    until("its border", async || (crate::harness::now_ms() > border_ms).then_some(()).ok_or_else(String::new)).await;
+    until("its border", async || {
+        (crate::harness::now_ms() > border_ms).then_some(()).ok_or_else(String::new)
+    })
+    .await;
     reload(&before, false).await;
 }
 
