@@ -104,7 +104,9 @@ def measure(norn: str, home: Path, args: argparse.Namespace, end: int, expected:
     command = [norn, "standalone", data, f"--grpc.listen-address={grpc}", f"--otlp.listen-address={otlp}"]
     with running(command, address, home) as pid:
         publish_a_block(address)
-        subprocess.run([norn, "import", "tsdb", home / "blocks", data, f"--cluster.address={grpc}"], check=True, capture_output=True)
+        subprocess.run(
+            [norn, "import", "tsdb", home / "blocks", data, f"--cluster.address={grpc}"], check=True, capture_output=True
+        )
         blocks = [block for block in settled_blocks(address, pid) if not block.get("tombstoned")]
         found = graphs(address, end, args.interval)
     differing = 0

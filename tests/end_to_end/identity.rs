@@ -33,8 +33,10 @@ const STEPS: i64 = 60;
 const ROUND_STEPS: i64 = 10;
 const PODS: usize = 24;
 const INGESTERS: [&str; 3] = ["ingester-0", "ingester-1", "ingester-2"];
-/// The values of `cluster` and `site` that the cluster may have.
-const EXTERNAL: [(&str, &str); 5] = [("", ""), ("eu", ""), ("us", ""), ("us", "a"), ("", "a")];
+/// The values of `cluster` and `site` that the cluster may have; it is founded with the first. The label `us` is new, so its border
+/// comes after all samples of the history.
+const EXTERNAL: [(&str, &str); 6] = [("eu", "a"), ("", ""), ("eu", ""), ("", "a"), ("us", ""), ("us", "a")];
+const WITHOUT_NEW_LABEL: usize = 4;
 
 /// A sample that has not been sent yet.
 struct DelayedSample {
@@ -65,8 +67,11 @@ impl IdentityRun {
         // A scrape would store samples of now, and so close the windows that are yet to be written.
         let jobs = crate::harness::NO_SCRAPES.to_owned();
         // Ingesters take from the start how often they store pushed groups.
-        fs::write(dir.join("prometheus.yml"), format!("global: {{scrape_interval: 1s}}\n{jobs}"))
-            .expect("a file");
+        let external = labels_of(&[("cluster", EXTERNAL[0].0), ("site", EXTERNAL[0].1)]);
+        let global = serde_json::json!({"scrape_interval": "1s", "external_labels": external});
+        let mut model = NaiveModel::default();
+        model.set_external(external);
+        fs::write(dir.join("prometheus.yml"), format!("global: {global}\n{jobs}")).expect("a file");
         let flags = ["--config.file=prometheus.yml", "--web.enable-admin-api"].map(str::to_owned);
         let mut cluster = LocalCluster::start(&dir, &flags).await;
         let flags = ["--query.pushdown=false".to_owned()];
@@ -76,7 +81,7 @@ impl IdentityRun {
             dir,
             queriers: Queriers { pushing: cluster.api(), central: ApiClient::new(&central) },
             cluster,
-            model: NaiveModel::default(),
+            model,
             delayed: Vec::new(),
             start_ms: (now_ms() - (STEPS + 4) * STEP_MS) / WINDOW_MS * WINDOW_MS,
             jobs,
@@ -86,12 +91,11 @@ impl IdentityRun {
         }
     }
 
-    /// Returns the labels of a pod in a random form. Clean pods only name the cluster as it is or was called.
+    /// Returns the labels of a pod in a random form. Clean pods only name the cluster as it was called at first.
     fn labels(&mut self, pod: usize) -> ResultLabels {
         let kind = ["clean", "mixed"][pod % 2];
         let value = self.random.pick(&["", "", "eu", "us", "other"]);
-        let is_own = self.model.own.contains(&("cluster".to_owned(), value.to_owned()));
-        let cluster = if is_own || kind == "mixed" { value } else { "" };
+        let cluster = if value == EXTERNAL[0].0 || kind == "mixed" { value } else { "" };
         let pod = pod.to_string();
         labels_of(&[("cluster", cluster), ("instance", &pod), ("job", "app"), ("kind", kind)])
     }
@@ -104,7 +108,9 @@ impl IdentityRun {
                 let sample = SentSample { labels: self.labels(pod), time_ms, value };
                 let delay_ms = if self.random.percent(30) { self.random.between(0, DELAY_MS_MAX) } else { 0 };
                 // Imported blocks beside a head keep it from evaluating, so only the first window has them.
-                let ways = if time_ms < self.start_ms + WINDOW_MS { 4 } else { 3 };
+                // An import leaves a new label out at once.
+                let may_import = model::label(&sample.labels, "cluster") != "us";
+                let ways = if may_import && time_ms < self.start_ms + WINDOW_MS { 4 } else { 3 };
                 let entrance = Entrance::ALL[self.random.below(ways)];
                 self.delayed.push(DelayedSample { due_ms: time_ms + delay_ms, entrance, sample });
             }
@@ -144,8 +150,11 @@ impl IdentityRun {
     }
 
     /// Gives the cluster other external labels by a reload, and waits until writers and readers know them.
-    async fn rename(&mut self) {
-        let all = EXTERNAL.map(|(cluster, site)| labels_of(&[("cluster", cluster), ("site", site)]));
+    async fn rename(&mut self, choices: &[(&str, &str)]) {
+        let all: Vec<ResultLabels> = choices
+            .iter()
+            .map(|(cluster, site)| labels_of(&[("cluster", cluster), ("site", site)]))
+            .collect();
         let others: Vec<&ResultLabels> =
             all.iter().filter(|labels| **labels != self.model.external).collect();
         let external = self.random.pick(&others).clone();
@@ -162,6 +171,12 @@ impl IdentityRun {
                 if seen == self.changes { Ok(()) } else { Err(log) }
             })
             .await;
+        }
+        // The new label is forgotten again, unless this machine is so slow that it has lasted until its border.
+        let config = self.queriers.pushing.data("/api/v1/status/config", &[]).await.expect("it answers");
+        let is_former = config["formerExternalLabels"].to_string().contains(r#""us""#);
+        if !is_former && model::label(&self.model.external, "cluster") != "us" {
+            self.model.own.remove(&("cluster".to_owned(), "us".to_owned()));
         }
     }
 
@@ -191,7 +206,8 @@ impl IdentityRun {
                     self.delete(clock_ms).await;
                 }
                 self.queriers.check(&self.model, self.start_ms).await;
-                self.rename().await;
+                // Rules leave a new label out at once, so the cluster has none when they begin.
+                self.rename(if step < STEPS { &EXTERNAL } else { &EXTERNAL[..WITHOUT_NEW_LABEL] }).await;
                 self.queriers.check(&self.model, self.start_ms).await;
             }
         }
@@ -230,7 +246,7 @@ impl IdentityRun {
             target.address
         );
         for _ in 0..2 {
-            self.rename().await;
+            self.rename(&EXTERNAL[..WITHOUT_NEW_LABEL]).await;
             self.check_live(now_ms() + 1000).await;
         }
     }

@@ -64,12 +64,13 @@ impl Life {
         let times_ms: Vec<i64> = (self.senders.next_ms..now_ms()).step_by(INTERVAL_MS as usize).collect();
         if let Some(last_ms) = times_ms.last() {
             self.senders.next_ms = last_ms + INTERVAL_MS;
-            let all = ModelSeries::plain().map(|series| self.to_send(series, times_ms.clone())).collect();
+            let all =
+                ModelSeries::plain().map(|series| self.label_as_sender(series, times_ms.clone())).collect();
             self.write(all).await;
             for replica in self.senders.ha_replicas.chars() {
                 let shift_ms = if replica == 'b' { -1000 } else { 0 };
                 let shifted = times_ms.iter().map(|time_ms| time_ms + shift_ms).collect();
-                let mut sent = self.to_send(ModelSeries::OF_HA_PAIR, shifted);
+                let mut sent = self.label_as_sender(ModelSeries::OF_HA_PAIR, shifted);
                 sent.labels.insert("__replica__".to_owned(), replica.to_string());
                 self.write(vec![sent]).await;
             }
@@ -102,7 +103,7 @@ impl Life {
     pub(super) async fn retry_writes(&mut self) {
         let keys = self.model.writes.keys().copied().filter(|key| self.model.is_sure(*key)).collect();
         for (series, time_ms) in self.some_keys(keys) {
-            let sent = self.to_send(series, vec![time_ms]);
+            let sent = self.label_as_sender(series, vec![time_ms]);
             self.write(vec![sent]).await;
         }
         self.retry_deltas().await;
@@ -121,7 +122,7 @@ impl Life {
         let is_deleted = |key: &SampleKey| key.1 > since_ms && self.model.shown(*key).next().is_none();
         let keys = self.model.writes.keys().copied().filter(is_deleted).collect();
         for (series, time_ms) in self.some_keys(keys) {
-            let sent = self.to_send(series, vec![time_ms]);
+            let sent = self.label_as_sender(series, vec![time_ms]);
             self.write(vec![sent]).await;
         }
     }
@@ -150,13 +151,13 @@ impl Life {
     async fn write_to_some(&mut self, count: usize, times_ms: &[i64]) {
         for _ in 0..count {
             let series = ModelSeries(self.random.below(ModelSeries::plain().count()));
-            let sent = self.to_send(series, times_ms.to_vec());
+            let sent = self.label_as_sender(series, times_ms.to_vec());
             self.write(vec![sent]).await;
         }
     }
 
     /// A sender that names the cluster does so by a present or a former label.
-    fn to_send(&mut self, series: ModelSeries, times_ms: Vec<i64>) -> SentSeries {
+    fn label_as_sender(&mut self, series: ModelSeries, times_ms: Vec<i64>) -> SentSeries {
         let mut labels = series.labels();
         if series.names_cluster() {
             let names = &self.model.cluster_names;
