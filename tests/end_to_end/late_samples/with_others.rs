@@ -139,7 +139,8 @@ async fn an_increase_over_slots_begins_at_a_late_sample_before_its_window() {
     until("slots in place of samples", async || {
         let data = ask("minutes_total[25m]", "false").await?;
         let points = data["result"][0]["values"].as_array().map_or(0, Vec::len);
-        (1..10).contains(&points).then_some(()).ok_or(data.to_string())
+        // Each slot gives its last sample, and the one on its border.
+        (1..=10).contains(&points).then_some(()).ok_or(data.to_string())
     })
     .await;
     write((7..10).collect()).await;

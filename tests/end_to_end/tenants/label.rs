@@ -23,7 +23,7 @@ async fn tenants_are_refused_until_their_label_is_stored_again() {
     let mut norn = NornProcess::start(dir.path(), "tenants", &address, &flags.map(str::to_owned));
     not_ready(&norn, "\"team\" of norn.access_file is a former external label").await;
     let [a, zebra, root] = TenantClient::all(&address);
-    metric(&root.api, "norn_access_label_conflict", |value| value == 1.0).await;
+    metric(&root.api, "norn_access_label_conflict{team=\"<platform>\"}", |value| value == 1.0).await;
     let salary = [series("salary", &[], vec![(now_ms(), 1.0)])];
     let refusal = a.writer.write(&salary).await.expect_err("it would lose its label");
     assert!(refusal.starts_with("503 ") && refusal.contains("forget_former_labels"), "{refusal}");
