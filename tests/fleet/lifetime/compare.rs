@@ -42,6 +42,9 @@ const QUERIES: [CheckedQuery; 5] = [
     }),
 ];
 const OVER_SLOTS: CheckedQuery = query("sum by (g) (sum_over_time(m[5m]))", "m", SLOT_MS, sum);
+/// Without the series whose senders name the cluster: a slot of two stored forms is only approximate.
+const OVER_EXACT_SLOTS: CheckedQuery =
+    query("sum by (g) (sum_over_time(m{i!~'0|4|8'}[5m]))", "m", SLOT_MS, sum);
 
 /// The raw samples of one comparison, and the tenant that asks.
 struct Reference<'a> {
@@ -72,7 +75,11 @@ impl Life {
             let of_slots = [pushdown, ("max_source_resolution", "5m")];
             // Slots may come back from a retention later than raw samples.
             let what = format!("slots with all samples after {}", self.step);
-            until(&what, async || self.check_query(&reference, &OVER_SLOTS, steps, &of_slots).await).await;
+            let mut in_one_form = samples.clone();
+            in_one_form.retain(|series, _| !series.names_cluster());
+            let reference = Reference { samples: &in_one_form, team };
+            until(&what, async || self.check_query(&reference, &OVER_EXACT_SLOTS, steps, &of_slots).await)
+                .await;
         }
         let ends_ms = [end_ms, end_ms - self.random.between(0, 100_000), self.model.history_border_ms(2)];
         let stop_ms = ends_ms[self.random.below(3)];

@@ -17,6 +17,9 @@ use crate::state::{HeadState, SampleVerdict};
 
 /// How far before a delta's end its baseline can be. Some senders name the start of their process in each delta.
 const INTERVAL_MS_MAX: i64 = 600_000;
+/// How much later than otherwise a total's zero is at most. Another stored form of the series may have had the previous total, whose
+/// overtaken deltas lie just after its end. Readers merge the forms, and a zero among those would hide one or count it again.
+const ZERO_DELAY_MS_MAX: i64 = 100;
 /// Beyond this many exponential buckets, a total gets a coarser schema. OpenTelemetry's SDKs keep 160 on each side.
 const TOTAL_BUCKETS_MAX: usize = 320;
 
@@ -90,7 +93,9 @@ impl HeadState {
         let Some((total, before)) = newest.and_then(|(_, before)| Some((sum(&before, delta)?, before)))
         else {
             // Without the zero, a total that starts again above the old one would not show its reset.
-            let zero_ms = baseline_ms.min(end_ms);
+            let delay_ms_max = if self.is_strict { ZERO_DELAY_MS_MAX } else { 0 };
+            let delay_ms = (end_ms.ms_since(baseline_ms) / 4).clamp(0, delay_ms_max);
+            let zero_ms = baseline_ms.saturating_add(delay_ms).min(end_ms);
             self.append_value(stamp_ms, series, zero_ms, zero_like(delta))?;
             return self.append_value(stamp_ms, series, end_ms.max(zero_ms.saturating_add(1)), delta.clone());
         };

@@ -111,6 +111,21 @@ fn a_delta_between_a_marker_and_the_next_total_counts() {
 }
 
 #[test]
+fn a_total_starts_after_the_deltas_of_workers_in_another_form_of_its_series() {
+    let head = strict_head();
+    for worker in 0..20 {
+        apply(&head, "old_form", Some(worker), 10_000, 1.0);
+    }
+    apply(&head, "new_form", Some(10_000), 20_000, 1.0);
+    let selected = head.select(&[], TimeRange::ALL, TimestampMs::MIN, 10).expect("nothing is dropped");
+    let chunks: Vec<_> = selected.into_iter().flat_map(|series| series.chunks).collect();
+    let mut merged = Samples::default();
+    chunk::read_merged(&chunks, TimestampMs::MIN, TimestampMs::MAX, &mut merged).expect("undamaged");
+    let rise = |pair: &[f64]| if pair[1] < pair[0] { pair[1] } else { pair[1] - pair[0] };
+    assert_eq!(merged.floats.windows(2).map(rise).sum::<f64>(), 21.0, "{:?}", merged.floats);
+}
+
+#[test]
 fn deleted_series_leave_the_lists_until_they_are_written_again() {
     let head = strict_head();
     let cache = SelectionCache::new(1 << 20);
