@@ -24,7 +24,9 @@ impl Catalogue {
             let is_replaced = |id: &BlockId| {
                 let parent = catalogue.get(*id).map(|entry| &entry.meta);
                 parent.is_some_and(|parent| {
+                    // What a rewrite removed may have been brought back since, which only the lost catalogue knew.
                     parent.resolution_ms == meta.resolution_ms
+                        && parent.samples <= meta.samples
                         && meta.sort_range.hull(&parent.sort_range) == meta.sort_range
                 })
             };

@@ -45,6 +45,16 @@ fn merged_blocks_replace_their_parents_and_slots_do_not() {
 }
 
 #[test]
+fn a_block_stays_beside_a_rewrite_that_may_have_been_undone() {
+    let mut original = block(1, 1, (0, 20), (0, 9));
+    let mut rewrite = block(2, 1, (0, 20), (0, 9));
+    original.meta.samples = rewrite.meta.samples + 1;
+    rewrite.meta.parents = vec![original.meta.id];
+    let state = rebuilt(&[original, rewrite]).expect("one shard");
+    assert_eq!(state.catalogue.active().map(|meta| meta.id.0).collect::<Vec<_>>(), [1, 2]);
+}
+
+#[test]
 fn blocks_of_late_samples_wait_for_slots_of_their_own() {
     let named = |time_ms: u128| block(time_ms << 80, 1, (0, 20), (0, 9));
     let mut slots = block(1, 1, (0, 20), (0, 9));
