@@ -70,21 +70,28 @@ impl Life {
         }
         // Earlier releases have known faults there.
         if self.cluster.is_upgraded() {
-            let steps = [self.model.history_border_ms(1), self.model.history_border_ms(4), SLOT_MS];
-            self.compare_query(&reference, &OVER_SLOTS, steps, &[pushdown]).await;
-            let of_slots = [pushdown, ("max_source_resolution", "5m")];
-            // Slots may come back from a retention later than raw samples.
-            let what = format!("slots with all samples after {}", self.step);
-            let mut in_one_form = samples.clone();
-            in_one_form.retain(|series, _| !series.names_cluster());
-            let reference = Reference { samples: &in_one_form, team };
-            until(&what, async || self.check_query(&reference, &OVER_EXACT_SLOTS, steps, &of_slots).await)
-                .await;
+            self.compare_slots(&reference, pushdown).await;
         }
         let ends_ms = [end_ms, end_ms - self.random.between(0, 100_000), self.model.history_border_ms(2)];
         let stop_ms = ends_ms[self.random.below(3)];
         let start_ms = stop_ms - [8000, 25_000, 70_000][self.random.below(3)];
         self.compare_part(&reference, start_ms, stop_ms).await;
+    }
+
+    /// Compares a query over the time that is downsampled, by default and from slots.
+    async fn compare_slots(&mut self, reference: &Reference<'_>, pushdown: (&str, &str)) {
+        let steps = [self.model.history_border_ms(1), self.model.history_border_ms(4), SLOT_MS];
+        self.compare_query(reference, &OVER_SLOTS, steps, &[pushdown]).await;
+        if self.model.slots_may_have_deleted {
+            return;
+        }
+        let mut in_one_form = reference.samples.clone();
+        in_one_form.retain(|series, _| !series.names_cluster());
+        let reference = Reference { samples: &in_one_form, team: reference.team };
+        let of_slots = [pushdown, ("max_source_resolution", "5m")];
+        // Slots may come back from a retention later than raw samples.
+        let what = format!("slots with all samples after {}", self.step);
+        until(&what, async || self.check_query(&reference, &OVER_EXACT_SLOTS, steps, &of_slots).await).await;
     }
 
     /// Reads everything. What a retention had removed comes back some time after that was corrected, so that is waited for.

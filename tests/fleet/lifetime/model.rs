@@ -101,6 +101,8 @@ pub(super) struct SampleModel {
     pub(super) is_expiring: bool,
     /// Late samples that were written before this time are in blocks.
     pub(super) late_published_ms: i64,
+    /// Whether a rebuild from blocks may have brought deleted samples back in slots alone.
+    pub(super) slots_may_have_deleted: bool,
 }
 
 impl SampleModel {
@@ -115,6 +117,7 @@ impl SampleModel {
             totals: ModelSeries::deltas().map(|series| (series, 0.0)).collect(),
             is_expiring: false,
             late_published_ms: 0,
+            slots_may_have_deleted: false,
         }
     }
 

@@ -73,6 +73,7 @@ impl Life {
             write.sent_as = None;
         }
         model.undoable.clear();
+        model.slots_may_have_deleted |= !model.deleted.is_empty();
         self.recover(&PROCESSES, &["--from-blocks"]).await;
 
         let present = self.cluster.labels.clone();
@@ -127,7 +128,9 @@ impl Life {
                     .extend((index > *first_indexes.entry((name, shard)).or_insert(index)).then_some(name));
             }
             let late = self.cluster.gauges("norn_ingester_shard_late_samples").await?;
-            let is_empty = late.iter().all(|(name, _, samples)| refreshed.contains(name) && *samples == 0.0);
+            // Right after a start there are no gauges yet.
+            let is_empty = !late.is_empty()
+                && late.iter().all(|(name, _, samples)| refreshed.contains(name) && *samples == 0.0);
             self.write_current().await;
             is_empty.then_some(()).ok_or_else(|| format!("{late:?}"))
         })
