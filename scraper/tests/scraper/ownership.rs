@@ -108,6 +108,7 @@ async fn without_a_lease_nothing_is_scraped() {
 #[tokio::test(flavor = "multi_thread")]
 async fn targets_are_scraped_from_their_zone_and_from_others_once_it_has_no_scraper() {
     let cluster = ScraperCluster::start();
+    cluster.raise_level();
     let (all, _) = targets().await;
     let zones = ["a", "b", "c"];
     let mut groups = Vec::new();

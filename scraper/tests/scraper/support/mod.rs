@@ -182,6 +182,11 @@ impl ScraperCluster {
         self.control.plane.group.stop().await;
     }
 
+    /// Raises the cluster's level to the newest.
+    pub(crate) fn raise_level(&self) {
+        self.control.raise_level();
+    }
+
     /// Ends a membership as the control group does when its lease lapsed.
     pub(crate) fn expire(&self, node: u64) {
         self.control.expire(NodeId(node));
