@@ -101,7 +101,7 @@ pub(super) struct SampleModel {
     pub(super) is_expiring: bool,
     /// Late samples that were written before this time are in blocks.
     pub(super) late_published_ms: i64,
-    /// Whether a rebuild from blocks may have brought deleted samples back in slots alone.
+    /// Whether a rebuild from blocks may have brought deleted or expired samples back in slots alone.
     pub(super) slots_may_have_deleted: bool,
 }
 

@@ -12,6 +12,12 @@ use model::{BlockMeta, HashSlot, ShardId, TimestampMs};
 use super::{ClusterSettings, ControlState};
 use crate::{Catalogue, ClusterLevel, ClusterRetention, RebuildError, RetentionRules, ShardMap};
 
+/// How many parents are tried, in all, for shards that came from a split and have no block yet.
+const GUESSES_MAX: usize = 10_000;
+
+/// A block that has series, with the lowest and the highest of their slots.
+type FilledBlock<'a> = (&'a BlockMeta, &'a RangeInclusive<HashSlot>);
+
 /// A block in a bucket.
 #[derive(Clone, Debug)]
 pub struct SurveyedBlock {
@@ -35,11 +41,7 @@ impl ControlState {
         let metas: Vec<BlockMeta> = blocks.iter().map(|block| block.meta.clone()).collect();
         let newest = metas.iter().max_by_key(|meta| meta.range.end).ok_or(RebuildError::NoBlocks)?;
         let last = metas.iter().map(|meta| meta.shard.0).fold(1, u32::max).min(u32::from(SLOT_COUNT));
-        // Fewer initial shards mean more splits; more mean shards without blocks.
-        let mut counts = (1..=last).rev().chain(last + 1..=u32::from(SLOT_COUNT));
-        let (shards, map) = counts
-            .find_map(|count| Some((count, fitting_map(blocks, count, last)?)))
-            .ok_or(RebuildError::NoShardMap)?;
+        let (shards, map) = find_map(blocks, last).ok_or(RebuildError::NoShardMap)?;
         let settings = ClusterSettings {
             name: String::new(),
             uuid: String::new(),
@@ -74,25 +76,66 @@ impl ControlState {
     }
 }
 
-/// Returns the map of a cluster that began with `count` shards and split up to shard `last`, if it fits the blocks.
-fn fitting_map(blocks: &[SurveyedBlock], count: u32, last: u32) -> Option<ShardMap> {
-    let mut map = ShardMap::even(vec![Vec::new(); count as usize]);
-    let filled = || blocks.iter().filter_map(|block| Some((&block.meta, block.slots.as_ref()?)));
-    for shard in (count + 1..=last).map(ShardId) {
-        let own = filled().filter(|(meta, _)| meta.shard == shard);
-        // Slots may begin before the shard did, so raw samples tell its beginning best.
-        let (first, slots) =
-            own.min_by_key(|(meta, _)| meta.range.start.saturating_add((meta.resolution_ms - 1).max(0)))?;
-        let parent = map.shard_of_slot(*slots.start())?;
-        map.split(parent, shard, Vec::new()).ok()?;
-        map.begin(shard, first.range.start).ok()?;
+/// Returns the number of initial shards, and a map up to shard `last` that fits the blocks.
+fn find_map(blocks: &[SurveyedBlock], last: u32) -> Option<(u32, ShardMap)> {
+    let filled: Vec<FilledBlock> =
+        blocks.iter().filter_map(|block| Some((&block.meta, block.slots.as_ref()?))).collect();
+    // A map that needs no guess is the likelier one.
+    for mut guesses_left in [0, GUESSES_MAX] {
+        // Fewer initial shards mean more splits; more mean shards without blocks.
+        for count in (1..=last).rev().chain(last + 1..=u32::from(SLOT_COUNT)) {
+            let initial = ShardMap::even(vec![Vec::new(); count as usize]);
+            if let Some(map) = replay_splits(&filled, initial, count + 1..=last, &mut guesses_left) {
+                return Some((count, map));
+            }
+        }
     }
-    let fits = |(meta, slots): (&BlockMeta, &RangeInclusive<HashSlot>)| {
-        let from_ms =
-            map.begun_ms(meta.shard).map_or(meta.range.start, |begun_ms| begun_ms.max(meta.range.start));
-        let owner = |slot: &HashSlot| map.shard_of_slot(*slot).map(|shard| map.owner_at(shard, from_ms));
-        [slots.start(), slots.end()].into_iter().all(|slot| owner(slot) == Some(meta.shard))
-    };
-    let is_fitting = filled().all(fits);
-    is_fitting.then_some(map)
+    None
+}
+
+/// Adds shards to a map by splits; returns it if it then fits the blocks. A shard without blocks may have any parent, so each is tried.
+fn replay_splits(
+    blocks: &[FilledBlock],
+    mut map: ShardMap,
+    shards: RangeInclusive<u32>,
+    guesses_left: &mut usize,
+) -> Option<ShardMap> {
+    let last = *shards.end();
+    for shard in shards.map(ShardId) {
+        if let Some((first, slots)) = first_block(blocks, shard) {
+            let parent = map.shard_of_slot(*slots.start())?;
+            map = with_split(map, parent, shard, first.range.start)?;
+            continue;
+        }
+        // It began no later than the next one.
+        let (next, _) = (shard.0..=last).find_map(|later| first_block(blocks, ShardId(later)))?;
+        for parent in (1..shard.0).map(ShardId) {
+            *guesses_left = guesses_left.checked_sub(1)?;
+            let Some(guess) = with_split(map.clone(), parent, shard, next.range.start) else { continue };
+            if let Some(found) = replay_splits(blocks, guess, shard.0 + 1..=last, guesses_left) {
+                return Some(found);
+            }
+        }
+        return None;
+    }
+    blocks.iter().all(|block| fits(&map, block)).then_some(map)
+}
+
+fn first_block<'a>(blocks: &[FilledBlock<'a>], shard: ShardId) -> Option<FilledBlock<'a>> {
+    let own = blocks.iter().copied().filter(|(meta, _)| meta.shard == shard);
+    // Slots may begin before the shard did, so raw samples tell its beginning best.
+    own.min_by_key(|(meta, _)| meta.range.start.saturating_add((meta.resolution_ms - 1).max(0)))
+}
+
+fn with_split(mut map: ShardMap, parent: ShardId, shard: ShardId, from_ms: TimestampMs) -> Option<ShardMap> {
+    map.split(parent, shard, Vec::new()).ok()?;
+    map.begin(shard, from_ms).ok()?;
+    Some(map)
+}
+
+fn fits(map: &ShardMap, (meta, slots): &FilledBlock) -> bool {
+    let from_ms =
+        map.begun_ms(meta.shard).map_or(meta.range.start, |begun_ms| begun_ms.max(meta.range.start));
+    let owner = |slot: &HashSlot| map.shard_of_slot(*slot).map(|shard| map.owner_at(shard, from_ms));
+    [slots.start(), slots.end()].into_iter().all(|slot| owner(slot) == Some(meta.shard))
 }

@@ -32,6 +32,19 @@ fn splits_and_empty_shards_are_found_again() {
 }
 
 #[test]
+fn a_split_shard_without_blocks_gets_a_parent_that_fits() {
+    let blocks = [
+        block(1, 1, (0, 10), (5, 2040)),
+        block(2, 2, (0, 10), (2050, 4000)),
+        block(3, 1, (10, 20), (5, 2040)),
+        block(4, 4, (10, 20), (2600, 3000)),
+    ];
+    let state = rebuilt(&blocks).expect("two shards, and two splits of the second");
+    let runs = [(0, 1), (2048, 2), (2560, 4), (3072, 3)].map(|(slot, shard)| (slot, ShardId(shard)));
+    assert_eq!(state.shard_map.runs, runs);
+}
+
+#[test]
 fn merged_blocks_replace_their_parents_and_slots_do_not() {
     let derived = |id, parents: &[u128], resolution_ms| {
         let mut block = block(id, 1, (0, 20), (0, 9));
