@@ -176,7 +176,7 @@ extraVolumeMounts: []
 
 # Each role takes, wherever it runs:
 #   resources, extraEnv, extraVolumes, extraVolumeMounts, extraContainers (sidecars), initContainers
-#   extraArgs                       flags without dashes, as a map; they replace the chart's own
+#   extraArgs                       flags without dashes, as a map, with null for one that takes no value; they replace the chart's own
 # and for its pods, where without separateRoles only the ingester's count:
 #   replicas, podAnnotations, podLabels, nodeSelector, tolerations, affinity, priorityClassName
 #   topologySpreadConstraints       replace the chart's; one without labelSelector gets that of the pods
