@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::Write;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cluster::{ControlState, GroupPlacement};
 use futures::future::join_all;
@@ -20,6 +20,9 @@ use crate::tools::EarlyStop;
 
 /// How long one replica may take: it reads all that its head holds.
 const DIGEST_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long a shard may be without a leader, as during an election or a transfer.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
+const LEADER_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) async fn run(
     admin: &AdminClient<'_>,
@@ -73,14 +76,18 @@ async fn digests(
     placement: &GroupPlacement,
 ) -> Result<(u64, Vec<(NodeId, DigestAnswer)>), FatalError> {
     let mut last = "no replica is known".to_owned();
-    for node in &placement.replicas {
-        match take(state, connector, shard, *node).await {
-            Ok(index) => {
-                let ask = async |node: &NodeId| (*node, get(state, connector, shard, *node, index).await);
-                return Ok((index, join_all(placement.replicas.iter().map(ask)).await));
+    let deadline = Instant::now() + LEADER_TIMEOUT;
+    while Instant::now() < deadline {
+        for node in &placement.replicas {
+            match take(state, connector, shard, *node).await {
+                Ok(index) => {
+                    let ask = async |node: &NodeId| (*node, get(state, connector, shard, *node, index).await);
+                    return Ok((index, join_all(placement.replicas.iter().map(ask)).await));
+                }
+                Err(reason) => last = reason,
             }
-            Err(reason) => last = reason,
         }
+        tokio::time::sleep(LEADER_RETRY_INTERVAL).await;
     }
     Err(FatalError::failed(format!("shard {shard} has no leader to compare its replicas: {last}")))
 }
