@@ -153,7 +153,8 @@ mod tests {
     #[test]
     fn targets_stay_in_their_zone_unless_it_has_no_scrapers_or_too_few() {
         let even = [("a", 1000), ("b", 1000), ("c", 1000)];
-        let cases: [(&[&str], &[(&str, usize)], _, _); 7] = [
+        type ZoneTargets = (&'static str, usize);
+        let cases: [(&[&str], &[ZoneTargets], _, _); 7] = [
             (&["a", "b", "c"], &even, 0..1, 1000),
             (&["a", "a", "b", "c"], &even, 0..1, 1000),
             (&["a", "b"], &even, 33..34, 1550),
