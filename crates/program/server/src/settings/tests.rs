@@ -170,8 +170,11 @@ fn retention_rules_are_parsed_or_refused_in_one_line() {
 #[test]
 fn documented_defaults_are_in_force() {
     let text = "norn: {cluster: {ingesters: [{name: a, address: 'a:1'}]}, node: {name: a, advertise_address: a}, \
-                    objstore: {type: FILESYSTEM, config: {directory: a}}}";
+                    objstore: {type: FILESYSTEM, config: {directory: a}}, \
+                    blocked_queries: [{pattern: a}], push_relabel_configs: [{target_label: a}]}";
     let settings = settings("norn ingester --config.file=FILE", text).expect("valid");
+    let blocked = &settings.config.norn.blocked_queries.as_ref().expect("one is given")[0];
+    let relabel = &settings.config.norn.push_relabel.as_ref().expect("one is given")[0];
     let gateway = gateway::GatewayConfig::default();
     let cluster = settings.cluster;
     let node = settings.node;
@@ -210,6 +213,12 @@ fn documented_defaults_are_in_force() {
         ("global.allow_unauthenticated", settings.config.norn.global.allows_unauthenticated.to_string()),
         ("node.zone_aware_scraping", (!settings.config.norn.node.ignores_target_zones).to_string()),
         ("usage", settings.config.norn.counts_usage.to_string()),
+        ("blocked_queries[].regex", blocked.regex.is_some().to_string()),
+        ("blocked_queries[].include_rules", blocked.includes_rules.to_string()),
+        ("push_relabel_configs[].action", relabel.action.as_str().to_owned()),
+        ("push_relabel_configs[].separator", relabel.separator.clone()),
+        ("push_relabel_configs[].regex", relabel.regex.as_str().to_owned()),
+        ("push_relabel_configs[].replacement", relabel.replacement.clone()),
         ("gateway.cache_size", size(gateway.cache_size_bytes)),
         ("gateway.replication_factor", gateway.norn.gateway.replication_factor.to_string()),
     ]);
