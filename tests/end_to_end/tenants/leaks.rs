@@ -265,6 +265,11 @@ async fn no_call_with_a_tenants_certificate_shows_another_tenant() {
     let [own, other, _] = TenantClient::all(&norn.address);
     leave_marker(&other).await;
     own.until_values("own", &[1.0]).await;
+    until("the platform's rule, which a tenant sees once it has an alert", async || {
+        let rules = own.api.json("/api/v1/rules").await?.to_string();
+        if rules.contains("Scraped") { Ok(()) } else { Err(rules) }
+    })
+    .await;
     let [own, hub, stranger] = ["own", "hub", "stranger"].map(|name| {
         let identity = Some((dir.join(format!("{name}.pem")), dir.join(format!("{name}.key"))));
         let files =
