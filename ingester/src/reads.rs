@@ -6,6 +6,7 @@
 //!
 //! No replica answers for a time at which some of its series belong to a shard that the reader does not know.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use model::{ErrorKind, NodeId, ShardId, TimeRange, TimestampMs};
 use proto::error::{not_leader, status};
 use proto::store::served::How;
 use proto::store::{ChangeMark, Consistency, LateRange, Served, ShardChanges, ShardScope};
+use tokio::time::timeout;
 use tonic::Status;
 
 use crate::shard::HostedShards;
@@ -22,8 +24,8 @@ use crate::shard::late::{LateHeads, range_of};
 use crate::shard::replica::ShardReplica;
 use peers::PeerAddresses;
 
-/// How long a replica may take to confirm that it may answer: a querier then tries another one, and soon does so anyway.
-const BARRIER_PATIENCE: Duration = Duration::from_millis(500);
+/// How long a replica may take to confirm that it may answer, besides the time of the network. A querier then tries another one.
+const BARRIER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Admits reads to the heads on this node.
 pub(crate) struct ReadAdmission {
@@ -156,12 +158,16 @@ impl ReadAdmission {
 
     /// Returns once a replica holds everything that was acknowledged before the call.
     async fn confirm_current(&self, replica: &ShardReplica) -> Result<(), Status> {
-        let barrier = tokio::time::timeout(BARRIER_PATIENCE, replica.group.read_barrier()).await;
-        let silent = |_| {
+        let mut barrier = pin!(replica.group.read_barrier());
+        let mut passed = timeout(BARRIER_TIMEOUT, &mut barrier).await;
+        if passed.is_err() {
+            passed = timeout(replica.group.barrier_network_time(), barrier).await;
+        }
+        let Ok(passed) = passed else {
             let text = format!("shard {} cannot confirm that this replica is up to date", replica.shard);
-            status(ErrorKind::Unavailable, text)
+            return Err(status(ErrorKind::Unavailable, text));
         };
-        barrier.map_err(silent)?.map_err(|error| consensus_status(&error, |node| self.addresses.get(node)))
+        passed.map_err(|error| consensus_status(&error, |node| self.addresses.get(node)))
     }
 }
 

@@ -87,6 +87,12 @@ impl PeerProbes {
         lower_median(self.0.lock().values().filter_map(|peer| peer.latency.round_trip)).unwrap_or_default()
     }
 
+    /// Returns the longest round trip to those of these nodes that answer.
+    pub(crate) fn longest_round_trip(&self, nodes: impl Iterator<Item = NodeId>) -> Duration {
+        let peers = self.0.lock();
+        nodes.filter_map(|node| peers.get(&node)?.latency.round_trip).max().unwrap_or_default()
+    }
+
     /// Returns how long a sync takes at another node; zero if that is unknown.
     pub(crate) fn sync_time(&self, node: NodeId) -> Duration {
         let reported = self.0.lock().get(&node).and_then(|peer| peer.latency.reported);

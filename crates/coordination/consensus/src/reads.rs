@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use model::NodeId;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::{LinearizerOption, RaftMetrics};
@@ -13,7 +14,19 @@ use crate::group::RaftGroup;
 use crate::types::TypeConfig;
 use crate::wire;
 
+/// A follower asks the leader, which waits for a heartbeat under way and for one of its own. Then the commit has to arrive.
+const BARRIER_ROUND_TRIPS: u32 = 4;
+
 impl RaftGroup {
+    /// Returns how long [`Self::read_barrier`] may wait for the network, by the round trips that probes have measured.
+    pub fn barrier_network_time(&self) -> Duration {
+        let running = &self.inner.running;
+        let metrics = running.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        running.probes.longest_round_trip(metrics.membership_config.voter_ids().map(NodeId))
+            * BARRIER_ROUND_TRIPS
+    }
+
     /// Returns once this node's state holds everything acknowledged before the call.
     ///
     /// A leader waits until a majority has confirmed a message that it sent after the call (ReadIndex), which needs no clock.
@@ -89,7 +102,7 @@ impl RaftGroup {
         // With an age of zero, openraft accepts only the responses to messages that it sends from now on.
         let confirmation_age_max = if holds_lease { self.inner.read_lease } else { Duration::ZERO };
         let option = LinearizerOption::new(Some(confirmation_age_max), true)
-            .with_wait_timeout(self.inner.election_timeout);
+            .with_wait_timeout(self.inner.election_timeout + self.barrier_network_time());
         let linearizer = running.raft.get_read_linearizer(option).await.map_err(|error| match error {
             RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)) => {
                 running.not_leader(&forward)
