@@ -20,7 +20,7 @@ use proto::store::scope::Of;
 use proto::store::store_client::StoreClient;
 use proto::store::{Consistency, Scope, SelectRequest, ShardScope};
 use service::ServiceContext;
-use session::{ClusterSession, LiveMembership, ShardWriter};
+use session::{ClusterSession, LiveMembership, ShardWriter, WriterConfig};
 use storage::{Appender, SeriesWrite, WriteRequest};
 use tokio::time::{sleep, timeout};
 use tonic::Status;
@@ -107,7 +107,8 @@ pub(crate) async fn write(
         session_config(&environment, machine, MemberRole::Scraper, level),
         &context,
     );
-    let writer = writer(&session, &context);
+    let config = WriterConfig { deadline: Duration::from_secs(5), ..WriterConfig::default() };
+    let writer = writer(&session, config, &context);
     session.wait_joined().await;
     let pens = (first_series..first_series + environment.layout.series_a_writer)
         .map(|series| write_series(environment.clone(), session.clone(), writer.clone(), series));

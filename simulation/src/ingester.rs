@@ -96,7 +96,7 @@ async fn process(start: IngesterStart) -> Result<ProcessExit, ::ingester::Ingest
     let identity = ::ingester::admit(&mut data, &own, &environment.first_ingesters, &connector).await?;
     let own = SessionConfig { disk_id: Some(data.disk_id()), claimed: Some(identity.node), ..own };
     let session = session(&environment, machine, own, &context);
-    let writer = writer(&session, &context);
+    let writer = writer(&session, WriterConfig::default(), &context);
     let config = IngesterConfig {
         name: format!("ingester-{machine}"),
         first_ingesters: environment.first_ingesters.to_vec(),
@@ -189,8 +189,11 @@ pub(crate) fn session(
 }
 
 /// Creates the writer of a process and starts it.
-pub(crate) fn writer(session: &Arc<ClusterSession>, context: &ServiceContext) -> Arc<ShardWriter> {
-    let config = WriterConfig { deadline: Duration::from_secs(5), ..WriterConfig::default() };
+pub(crate) fn writer(
+    session: &Arc<ClusterSession>,
+    config: WriterConfig,
+    context: &ServiceContext,
+) -> Arc<ShardWriter> {
     let writer = ShardWriter::new(session.clone(), config, WriterMetrics::default());
     let run = writer.clone().run(context.shutdown());
     context.spawn("writer", async move {

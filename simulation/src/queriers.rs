@@ -152,6 +152,7 @@ impl QuerierUsers {
             let answer: QueryAnswer = serde_json::from_slice(&body).expect("a successful answer is a matrix");
             // An answer with a warning has said that it may lack something.
             if !answer.warnings.is_empty() {
+                tracing::debug!(machine, warnings = ?answer.warnings, "a user's answer has warnings");
                 environment.trace.note("warning", &[*machine as u64], answer.warnings.concat().as_bytes());
                 continue;
             }
@@ -170,6 +171,10 @@ impl QuerierUsers {
         let status = response.status();
         let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.ok()?;
         let is_success = matches!(status, StatusCode::OK | StatusCode::NO_CONTENT);
+        if !is_success {
+            let error = String::from_utf8_lossy(&body);
+            tracing::debug!(machine = self.machine, %status, %error, "a user's request failed");
+        }
         let detail = if is_success { &[][..] } else { &body[..] };
         self.environment.trace.note(
             "answer to a user",

@@ -17,11 +17,14 @@ use crate::schedule::{DIRECTIONS, InjectedFault, LinkDirection, ScheduledFault};
 const FAULT_FROM: Duration = Duration::from_secs(10);
 const FAULT_LASTS: Duration = Duration::from_secs(25);
 const SECOND_FAULT_AFTER: Duration = Duration::from_secs(8);
+/// Longer than the gap that two faults may cause, so that a cluster that stays down is noticed.
+const SECOND_FAULT_LASTS: Duration = Duration::from_secs(24);
 /// The longest time without a success.
 const GAP_MAX: Duration = Duration::from_secs(10);
-/// Where several parts fail and a majority needs a slow disk, Norn is only promised to stay up. An election then adds
-/// this many syncs in a row.
-const SLOW_SYNCS_MAX: u32 = 6;
+/// Where several parts fail and a majority needs a slow disk, Norn is only promised to stay up. After an election that disk
+/// saves a vote and the leader, finds the end of the common log, and takes the missing entries and a write. Each of these five
+/// steps waits for a sync under way, and for its own.
+const SLOW_SYNCS_MAX: u32 = 10;
 /// A machine that freezes does so for this long, once in each [`FREEZE_INTERVAL`].
 const FREEZE: Duration = Duration::from_secs(3);
 const FREEZE_INTERVAL: Duration = Duration::from_secs(8);
@@ -66,12 +69,14 @@ impl ClusterSimulation {
             self.events.iter().rev().take(2).map(|event| &event.fault).collect();
         println!("seed {}: {faults:?}", self.environment.seed);
         let gap_max = gap_max(&faults);
+        let ends = self.events.iter().map(|event| event.at + event.lasts);
+        let end = ends.fold(FAULT_FROM + FAULT_LASTS, Duration::max);
         for number in 0..self.places.len() {
             self.places[number].level = ClusterLevel::NEWEST;
             self.start(number);
         }
         self.wait("a new cluster does all its work", FAULT_FROM, Self::work_not_begun);
-        while self.now < FAULT_FROM + self.size.fault && self.holds() {
+        while self.now < end && self.holds() {
             self.turn();
             if let Some((work, at)) =
                 self.environment.progress.oldest().filter(|(_, at)| *at + gap_max < self.now)
@@ -108,6 +113,14 @@ impl ClusterSimulation {
         if second.chance(100) {
             let sync = second.millis(200, 1000);
             return down_and_slow(peer, InjectedFault::SlowDisk(one, sync), second.chance(500));
+        }
+        if second.chance(100) {
+            let far = LinkFaults { slow_ms: 100 + second.below(300), ..LinkFaults::default() };
+            return down_and_slow(
+                peer,
+                InjectedFault::Links(one, LinkDirection::Both, far),
+                second.chance(500),
+            );
         }
         let faults = match random.below(16) {
             0 => vec![InjectedFault::Down(vec![one], CrashKind::Power)],
@@ -156,12 +169,8 @@ fn down_and_slow(down: usize, slow: InjectedFault, is_down_first: bool) -> Vec<S
     let down = InjectedFault::Down(vec![down], CrashKind::Power);
     let (first, second) = if is_down_first { (down, slow) } else { (slow, down) };
     vec![
-        ScheduledFault { at: FAULT_FROM, lasts: FAULT_LASTS, fault: first },
-        ScheduledFault {
-            at: FAULT_FROM + SECOND_FAULT_AFTER,
-            lasts: FAULT_LASTS - SECOND_FAULT_AFTER,
-            fault: second,
-        },
+        ScheduledFault { at: FAULT_FROM, lasts: SECOND_FAULT_AFTER + SECOND_FAULT_LASTS, fault: first },
+        ScheduledFault { at: FAULT_FROM + SECOND_FAULT_AFTER, lasts: SECOND_FAULT_LASTS, fault: second },
     ]
 }
 
