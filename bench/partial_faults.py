@@ -213,6 +213,7 @@ FAULTS: dict[str, Callable[[FaultLab, Users], object]] = {
     "one-node-400ms": lambda lab, _: lab.delay(VICTIM, 400),
     "all-disks-400ms": lambda lab, _: slow_disks(lab, 400),
     "all-disks-800ms": lambda lab, _: slow_disks(lab, 800),
+    "all-disks-3s": lambda lab, _: slow_disks(lab, 3000),
     "one-link": lambda lab, _: cut_link(lab, is_one_way=False),
     "one-link-one-way": lambda lab, _: cut_link(lab, is_one_way=True),
     "cut-from-peers": lambda lab, _: lab.cut(VICTIM, lab.ingesters()),

@@ -19,7 +19,7 @@ use service::spans;
 use storage::{AppendOutcome, Appender, LimitRefusal, StorageError, WriteRequest};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument as _, field, info_span};
 
@@ -36,7 +36,8 @@ use crate::push::PushedSeriesPlaces;
 use crate::refusals::summarize;
 use crate::successor::successor;
 
-/// Timeout of one attempt, after which another replica is asked.
+/// Timeout of the first attempt, after which another replica is asked. It doubles each time that it is reached, so that a
+/// batch is acknowledged however slow the disks are.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 /// What each full MiB of a batch adds to it. A leader goes on with a batch whose attempt has ended, so a retry doubles its work.
 const ATTEMPT_TIMEOUT_PER_MIB: Duration = Duration::from_secs(1);
@@ -313,8 +314,11 @@ impl ShardWriter {
         let shards = self.session.state().shard_map.shards.len();
         let room = timeout_at(deadline, self.budget.take(shard, shards, batch.len())).await;
         let _room = room.map_err(|_| buffers_full(shard)).inspect_err(fail)?;
+        let attempt_timeout =
+            &Mutex::new(ATTEMPT_TIMEOUT + ATTEMPT_TIMEOUT_PER_MIB * (batch.len() >> 20) as u32);
         let attempt = |address: String| {
             let batch = batch.clone();
+            let timeout = *attempt_timeout.lock();
             async move {
                 if self.recoveries() != recoveries {
                     return LeaderAnswer::Done(BatchAnswer::Misplaced(shard));
@@ -322,6 +326,10 @@ impl ShardWriter {
                 let answer = tokio::select! {
                     answer = self.attempt(&address, shard, newest, recoveries, batch, origin) => answer,
                     leader = self.successor(shard, &address) => LeaderAnswer::Redirect(leader),
+                    () = sleep(timeout) => {
+                        *attempt_timeout.lock() = timeout * 2;
+                        LeaderAnswer::Retry("timeout".to_owned())
+                    }
                 };
                 if matches!(answer, LeaderAnswer::Redirect(_) | LeaderAnswer::Retry(_)) {
                     self.metrics.retries.inc();
@@ -352,7 +360,6 @@ impl ShardWriter {
     ) -> SendAttempt {
         let membership = self.session.membership();
         let (node, epoch) = membership.map_or((0, 0), |m| (m.node.0, m.epoch.0));
-        let patience = ATTEMPT_TIMEOUT + ATTEMPT_TIMEOUT_PER_MIB * (batch.len() >> 20) as u32;
         let level = self.packing_level(shard);
         let may_bundle = level >= ClusterLevel::CALLS_BY_NODE && batch.len() <= BUNDLED_BYTES_MAX;
         let is_packed = !may_bundle
@@ -380,17 +387,14 @@ impl ShardWriter {
         };
         let answer = tokio::select! {
             biased;
-            answer = timeout(patience, append_stream.call(request, may_bundle)) => answer,
-            () = paths.replaced(&path) => Ok(None),
+            answer = append_stream.call(request, may_bundle) => answer,
+            () = paths.replaced(&path) => None,
         };
-        match answer {
-            Ok(Some(answer)) => read_answer(address, shard, answer),
-            Ok(None) => {
-                paths.suspect(address);
-                LeaderAnswer::Retry("connection broke".to_owned())
-            }
-            Err(_) => LeaderAnswer::Retry("timeout".to_owned()),
-        }
+        let Some(answer) = answer else {
+            paths.suspect(address);
+            return LeaderAnswer::Retry("connection broke".to_owned());
+        };
+        read_answer(address, shard, answer)
     }
 
     /// Returns the level whose compression a batch gets. Only a shard with replicas spans zones, where bytes cost money.
