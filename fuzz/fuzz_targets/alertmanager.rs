@@ -3,8 +3,7 @@
 
 #![no_main]
 
-use alertmanager::file::{AlertMatcher, parse_matchers};
-use alertmanager::{AlertmanagerCommand, AlertmanagerState};
+use alertmanager_state::{AlertMatcher, AlertmanagerCommand, AlertmanagerState, parse_matchers};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {

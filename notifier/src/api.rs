@@ -17,13 +17,14 @@ mod tests;
 
 use std::sync::Arc;
 
-use alertmanager::{AlertFingerprint, InhibitionIndex, PostedAlert, SilenceIndex, message};
+use access::FollowedTenants;
+use alertmanager::{InhibitionIndex, SilenceIndex, message};
+use alertmanager_state::{AlertFingerprint, PostedAlert};
 use axum::Json;
 use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode, Uri, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use discovery::FollowedTenants;
 use jiff::Timestamp;
 use model::TimestampMs;
 use parking_lot::Mutex;

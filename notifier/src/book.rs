@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use alertmanager::{AlertmanagerCommand, AlertmanagerState, CommandResult, PostedAlert, StateError};
+use alertmanager_state::{AlertmanagerCommand, AlertmanagerState, CommandResult, PostedAlert, StateError};
 use async_trait::async_trait;
 use model::{ErrorKind, TimestampMs};
 use tokio::sync::watch;

@@ -16,7 +16,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use alertmanager::{AlertmanagerCommand, CommandResult};
+use alertmanager_state::{AlertmanagerCommand, CommandResult};
 use alerts::Alarm;
 use async_trait::async_trait;
 use model::TimestampMs;

@@ -10,7 +10,7 @@ use alertmanager::message::NotificationMessage;
 use alertmanager::receivers::{
     self, DeliveryVerdict, HttpMessage, Integration, OutgoingMessage, ReceiverInput,
 };
-use alertmanager::{LogEntry, LogKey};
+use alertmanager_state::{LogEntry, LogKey};
 use config::SecretSource;
 use futures::FutureExt as _;
 use http::{HeaderMap, HeaderValue, Method};

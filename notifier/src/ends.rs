@@ -7,7 +7,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use alertmanager::PostedAlert;
+use alertmanager_state::PostedAlert;
 use model::{LabelSet, TimestampMs};
 
 use crate::book::BookView;
@@ -55,7 +55,7 @@ impl RuledEnds {
 
 #[cfg(test)]
 mod tests {
-    use alertmanager::AlertAnnotations;
+    use alertmanager_state::AlertAnnotations;
 
     use super::*;
 

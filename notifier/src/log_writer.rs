@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use alertmanager::{AlertmanagerCommand, LogEntry, LogKey};
+use alertmanager_state::{AlertmanagerCommand, LogEntry, LogKey};
 use parking_lot::Mutex;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
@@ -62,7 +62,7 @@ impl LogWriter {
 
 #[cfg(test)]
 mod tests {
-    use alertmanager::CommandResult;
+    use alertmanager_state::CommandResult;
     use async_trait::async_trait;
     use model::TimestampMs;
     use tokio::sync::{Semaphore, watch};

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use discovery::{AlertmanagerResources, OperatorFollower};
+use operator::{AlertmanagerResources, OperatorFollower};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::info;

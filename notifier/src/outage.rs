@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use alertmanager::PostedAlert;
+use alertmanager_state::PostedAlert;
 use alerts::Alarm;
 use model::TimestampMs;
 

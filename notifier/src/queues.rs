@@ -5,7 +5,8 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
-use alertmanager::{LogKey, NotificationPlan};
+use alertmanager::NotificationPlan;
+use alertmanager_state::LogKey;
 use model::TimestampMs;
 use tokio::time::Instant;
 

@@ -4,9 +4,10 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use access::FollowedTenants;
 use alertmanager::{LastSteps, SilenceIndex};
-use discovery::{FollowedTenants, OperatorFollower};
 use model::TimestampMs;
+use operator::OperatorFollower;
 use route_table::RouteTable;
 use service::{BlockingLimit, ServiceContext};
 use tokio::sync::watch;

@@ -7,8 +7,8 @@ use alertmanager::RoutingTree;
 use alertmanager::file::{AlertmanagerConfig, AlertmanagerPart};
 use alertmanager::receivers::{IntegrationConfig, ReceiverConfig};
 use config::{ConfigError, ValueSources};
-use discovery::AlertmanagerResources;
 use http_client::HttpClientSettings;
+use operator::AlertmanagerResources;
 use templates::{EscapeMode, TemplateError, TemplateSet};
 
 /// Why a setup cannot be used.

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use access::Tenants;
-use alertmanager::{AlertOwners, LastSteps, PlannerInput, PostedAlert, SilenceIndex};
-use discovery::FollowedTenants;
+use access::{FollowedTenants, Tenants};
+use alertmanager::{AlertOwners, LastSteps, PlannerInput, SilenceIndex};
+use alertmanager_state::PostedAlert;
 use model::{LabelSet, TimestampMs};
 
 use crate::book::BookView;

@@ -7,11 +7,10 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use access::FollowedTenants;
 use alertmanager::receivers::DeliveryVerdict;
-use alertmanager::{
-    AlertmanagerCommand, LastSteps, LogEntry, LogKey, PostedAlert, SilenceIndex, SilenceState, plan,
-};
-use discovery::FollowedTenants;
+use alertmanager::{LastSteps, SilenceIndex, plan};
+use alertmanager_state::{AlertmanagerCommand, LogEntry, LogKey, PostedAlert, SilenceState};
 use model::{LabelSet, TimestampMs};
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use alertmanager::{AlertmanagerCommand, PostedAlert as NotifiedAlert};
+use alertmanager_state::{AlertmanagerCommand, PostedAlert as NotifiedAlert};
 use alerts::{BookCommand, GroupRight, RuleAlert, RuleChange, RuleId, RuleMemory};
 use cluster::{ClusterLevel, StateError};
 use config::rules::{AlertingRule, RuleConfig};

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use discovery::OperatorFollower;
+use operator::OperatorFollower;
 use parking_lot::Mutex;
 use proto::connect::MESSAGE_BYTES_MAX;
 use proto::rules::rules_server::RulesServer;

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use access::FollowedTenants;
 use config::ScrapeDefaults;
 use config::norn::NornConfig;
+use discovery::ScrapeConfig;
 use discovery::kubernetes::KubernetesClusters;
-use discovery::{FollowedTenants, ScrapeConfig};
 use remote_write::RemoteReceivers;
 
 /// How many samples may wait for an append, over all targets: about 100 MB.

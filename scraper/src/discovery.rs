@@ -5,7 +5,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use discovery::{DiscoverySet, OperatorJobs, ScrapeConfig};
+use discovery::{DiscoverySet, ScrapeConfig};
+use operator::OperatorJobs;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

@@ -3,9 +3,11 @@
 use std::num::NonZero;
 use std::sync::Arc;
 
+use access::FollowedTenants;
 use config::ScrapeDefaults;
 use discovery::kubernetes::KubernetesClusters;
-use discovery::{DiscoverySet, FollowedTenants, OperatorFollower, OperatorJobs, ScrapeConfig};
+use discovery::{DiscoverySet, ScrapeConfig};
+use operator::{OperatorFollower, OperatorJobs};
 use proto::scrape::scrape_server::ScrapeServer;
 use remote_write::RemoteReceivers;
 use service::ServiceContext;

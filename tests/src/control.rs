@@ -7,7 +7,7 @@ use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use alertmanager::AlertmanagerState;
+use alertmanager_state::AlertmanagerState;
 use cluster::{
     ClusterLevel, ClusterSettings, ControlCommand, ControlResponse as Answer, ControlState, MemberRelease,
     MemberRole,

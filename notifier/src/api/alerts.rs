@@ -3,10 +3,8 @@
 use std::sync::Arc;
 
 use access::Caller;
-use alertmanager::file::AlertMatcher;
-use alertmanager::{
-    ALERTS_MAX, AlertFingerprint, AlertmanagerCommand, InhibitionIndex, LastSteps, PostedAlert,
-};
+use alertmanager::{InhibitionIndex, LastSteps};
+use alertmanager_state::{ALERTS_MAX, AlertFingerprint, AlertMatcher, AlertmanagerCommand, PostedAlert};
 use axum::extract::{Query, Request, State};
 use axum::response::{IntoResponse, Response};
 use model::labels::quote;

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 
 use access::Caller;
-use alertmanager::{PostedAlert, SilenceDraft, SilenceMatcher};
+use alertmanager_state::{PostedAlert, SilenceDraft, SilenceMatcher};
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use model::MatchOp;

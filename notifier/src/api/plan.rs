@@ -8,10 +8,8 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use access::Caller;
-use alertmanager::{
-    AlertFingerprint, AlertGroup, AlertStatus, GroupedAlert, LastSteps, LogKey, NotificationPlan,
-    PlannerInput, plan,
-};
+use alertmanager::{AlertGroup, AlertStatus, GroupedAlert, LastSteps, NotificationPlan, PlannerInput, plan};
+use alertmanager_state::{AlertFingerprint, LogKey};
 use axum::extract::State;
 use axum::response::Response;
 use serde_json::{Value, json};

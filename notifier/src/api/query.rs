@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use alertmanager::file::{AlertMatcher, AlertmanagerConfig, parse_matcher};
+use alertmanager::file::AlertmanagerConfig;
 use alertmanager::receivers::ReceiverConfig;
+use alertmanager_state::{AlertMatcher, parse_matcher};
 use model::{MatchOp, Regexp};
 
 use super::fault::ApiFault;

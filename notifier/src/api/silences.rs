@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use access::Caller;
-use alertmanager::file::AlertMatcher;
-use alertmanager::{
-    AlertmanagerCommand, CommandResult, SILENCES_MAX, SilenceDraft, SilenceId, SilenceMatcher, SilenceState,
-    StoredSilence,
+use alertmanager_state::{
+    AlertMatcher, AlertmanagerCommand, CommandResult, SILENCES_MAX, SilenceDraft, SilenceId, SilenceMatcher,
+    SilenceState, StoredSilence,
 };
 use axum::extract::{Path, Query, Request, State};
 use axum::http::HeaderMap;

@@ -51,7 +51,7 @@ fn normal(value: &mut Value, is_present: &dyn Fn(&str) -> bool) {
             if is_present(text) {
                 *text = PRESENT.to_owned();
             }
-            if text.parse::<alertmanager::SilenceId>().is_ok() {
+            if text.parse::<alertmanager_state::SilenceId>().is_ok() {
                 *text = "id".to_owned();
             }
             // Go's own error text follows this part.

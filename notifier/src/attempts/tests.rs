@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-use alertmanager::{LogEntry, LogKey, NotificationReason};
+use alertmanager::NotificationReason;
+use alertmanager_state::{LogEntry, LogKey};
 
 use super::*;
 use crate::answer::DeliveryAnswer;

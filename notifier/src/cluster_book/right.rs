@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use alertmanager::AlertmanagerCommand;
+use alertmanager_state::AlertmanagerCommand;
 use cluster::{ClusterLevel, ControlState};
 use model::TimestampMs;
 use session::{HeldLease, NOTIFIER_LEASE};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use alertmanager::PostedAlert;
+use alertmanager_state::PostedAlert;
 use alerts::{AlertBookState, GroupBook};
 use model::TimestampMs;
 

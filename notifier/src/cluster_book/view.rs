@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use alertmanager::PostedAlert;
+use alertmanager_state::PostedAlert;
 use alerts::Alarm;
 use cluster::MemberRole;
 use model::TimestampMs;

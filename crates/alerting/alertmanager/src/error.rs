@@ -1,34 +1,6 @@
-//! Why a command, an alert or a silence was refused, or a message was not built.
+//! Why a message was not built.
 
-use std::borrow::Cow;
 use std::path::PathBuf;
-
-use model::labels::quote;
-use model::varint::ReadError;
-
-use crate::silence::SilenceId;
-
-/// An error of the state. After a refusal nothing has changed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum StateError {
-    /// The bytes are not a valid command.
-    #[error("malformed Alertmanager command: {0}")]
-    Malformed(#[from] ReadError),
-    /// A newer release wrote the command.
-    #[error("unsupported Alertmanager command version {0}")]
-    Version(u8),
-    /// No silence has this id.
-    #[error("silence {0} not found")]
-    UnknownSilence(SilenceId),
-    /// A limit was reached.
-    #[error("{what} would exceed the limit of {limit}")]
-    Full {
-        /// The kind of item whose limit was reached.
-        what: Cow<'static, str>,
-        /// The maximum number of such items.
-        limit: usize,
-    },
-}
 
 /// Why no message can be built for a notification.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -54,36 +26,4 @@ pub enum MessageError {
     /// A mail has this many senders.
     #[error("must be exactly one 'from' address (got: {0})")]
     Senders(usize),
-}
-
-/// Why a matcher, a posted alert or a silence is not valid; in Alertmanager's words where it has some.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum InputError {
-    /// A matcher cannot be read, or a set of them would match every alert.
-    #[error("{0}")]
-    Matcher(String),
-    /// This text is not the id of a silence.
-    #[error("{} is not a UUID", quote(.0))]
-    Id(String),
-    /// The named part is missing.
-    #[error("at least one {0} required")]
-    Missing(&'static str),
-    /// An alert ends before it starts.
-    #[error("start time must be before end time")]
-    AlertTimes,
-    /// A silence ends before it starts.
-    #[error("end time must not be before start time")]
-    SilenceTimes,
-    /// The size of an alert, and the limit.
-    #[error("an alert has {0} bytes of labels and annotations, more than the {1} allowed")]
-    AlertSize(usize, usize),
-    /// The size of a silence, and the limit.
-    #[error("silence exceeded maximum size: {0} bytes (limit: {1} bytes)")]
-    SilenceSize(usize, usize),
-    /// How many matchers one alert would be tested with, and the limit.
-    #[error(
-        "an alert would be tested with up to {0} matchers of silences (limit: {1}): \
-         expire silences, or add a matcher with a value that few other silences have"
-    )]
-    TooManyMatchers(usize, usize),
 }

@@ -7,7 +7,6 @@
 
 mod inhibition;
 mod intervals;
-pub mod matchers;
 mod part;
 mod routes;
 #[cfg(test)]
@@ -16,6 +15,7 @@ mod tests;
 use std::collections::{BTreeMap, HashSet};
 use std::path::PathBuf;
 
+use alertmanager_state::{AlertMatcher, parse_matchers};
 use config::schema::{
     ConfigFaults, FileKind, KeyPath, Section, Show, ShownValue, SpannedText, YamlValue, patterns, read_file,
 };
@@ -27,7 +27,6 @@ use self::inhibition::InhibitKeys;
 pub use self::inhibition::InhibitRule;
 use self::intervals::NamedIntervalsKeys;
 pub use self::intervals::{DayRange, NumberRange, TimeInterval};
-pub use self::matchers::{AlertMatcher, ParsedMatchers, parse_matcher, parse_matchers};
 pub use self::part::AlertmanagerPart;
 use self::routes::RouteKeys;
 pub use self::routes::{AlertRoute, GroupBy};

@@ -8,10 +8,10 @@
 use std::collections::{BTreeSet, HashMap};
 use std::fmt::Debug;
 
+use alertmanager_state::{AlertFingerprint, AlertMatcher, PostedAlert};
 use model::{LabelSet, TimestampMs};
 
-use crate::alert::{AlertFingerprint, PostedAlert};
-use crate::file::{AlertMatcher, InhibitRule};
+use crate::file::InhibitRule;
 
 /// Says which tenant an alert belongs to.
 pub trait AlertOwners: Debug {
@@ -131,7 +131,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::alert::AlertAnnotations;
+    use alertmanager_state::AlertAnnotations;
 
     /// A rule by which the kinds `source` and `both` hide the kinds `target` and `both`.
     fn rules() -> [InhibitRule; 1] {

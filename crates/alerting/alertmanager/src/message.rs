@@ -4,11 +4,11 @@
 
 use std::collections::BTreeMap;
 
+use alertmanager_state::{AlertFingerprint, PostedAlert};
 use jiff::Timestamp;
 use model::{LabelSet, TimestampMs};
 use serde::Serialize;
 
-use crate::alert::{AlertFingerprint, PostedAlert};
 use crate::file::AlertmanagerConfig;
 use crate::planner::{AlertGroup, DueNotification, NotificationPlan, NotificationReason, PlannerInput};
 use crate::routing::RoutingTree;

@@ -14,18 +14,15 @@ mod told;
 
 use std::collections::{HashMap, HashSet};
 
+use alertmanager_state::{AlertFingerprint, AlertmanagerState, LogEntry, LogKey, PostedAlert, SilenceId};
 use model::{LabelSet, TimestampMs};
 
 use self::group::GroupDraft;
 pub use self::steps::LastSteps;
-use crate::alert::{AlertFingerprint, PostedAlert};
 use crate::file::AlertmanagerConfig;
 use crate::inhibition::{AlertOwners, InhibitionIndex};
-use crate::log::{LogEntry, LogKey};
 use crate::routing::RoutingTree;
-use crate::silence::SilenceId;
 use crate::silence_index::SilenceIndex;
-use crate::state::AlertmanagerState;
 
 /// The inputs of a plan.
 #[derive(Clone, Copy, Debug)]

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use alertmanager_state::AlertMatcher;
 use model::LabelSet;
 use model::labels::quote;
 
-use crate::file::{AlertMatcher, AlertRoute, AlertmanagerConfig, GroupBy};
+use crate::file::{AlertRoute, AlertmanagerConfig, GroupBy};
 
 /// How long a new group waits for more alerts, unless configured.
 const GROUP_WAIT_MS: u64 = 30_000;

@@ -7,13 +7,12 @@ mod lookup;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use alertmanager_state::{
+    AlertMatcher, AlertmanagerState, InputError, SilenceDraft, SilenceId, SilenceMatcher, StoredSilence,
+};
 use model::{LabelSet, TimestampMs};
 
 use self::lookup::{CompiledSet, SetLookup};
-use crate::InputError;
-use crate::file::AlertMatcher;
-use crate::silence::{SilenceDraft, SilenceId, SilenceMatcher, StoredSilence};
-use crate::state::AlertmanagerState;
 
 /// The maximum number of matchers of silences that one alert may have to be tested with. Every plan tests every alert.
 const TESTED_MATCHERS_MAX: usize = 2000;
@@ -115,7 +114,7 @@ mod tests {
     use model::MatchOp::{self, Equal, NotEqual, NotRegex, Regex};
 
     use super::*;
-    use crate::command::AlertmanagerCommand;
+    use alertmanager_state::AlertmanagerCommand;
 
     const NOW: TimestampMs = TimestampMs(5);
     const END: TimestampMs = TimestampMs(10);

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::Extensions;
+use memory::TenantMemory;
 use model::TenantScope;
-use storage::TenantMemory;
 
 use crate::account::TenantAccount;
 use crate::{TABLE_SHARE, TenantLimit, TenantLimits, Tenants};

@@ -1,6 +1,6 @@
 //! The entries of the control group's log. The first byte tells the kind: see `docs/formats/control-state.md`.
 
-use alertmanager::AlertmanagerCommand;
+use alertmanager_state::AlertmanagerCommand;
 use alerts::BookCommand;
 use bytes::{Buf, BufMut};
 use cluster::{ClusterLevel, ControlCommand};
@@ -61,7 +61,7 @@ impl<'a> ControlEntry<'a> {
         let entry = match bytes {
             [b'{', ..] => Self::State(Box::new(ControlCommand::decode(bytes).map_err(unreadable)?)),
             [alerts::VERSION, ..] => Self::Book(BookCommand::decode(bytes).map_err(unreadable)?),
-            [alertmanager::VERSION, ..] => {
+            [alertmanager_state::VERSION, ..] => {
                 Self::Alertmanager(AlertmanagerCommand::decode(bytes).map_err(unreadable)?)
             }
             [RESTORED_ALERTS, command @ ..] => Self::RestoredAlerts(command),

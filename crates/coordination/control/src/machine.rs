@@ -6,7 +6,7 @@
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
-use alertmanager::answer;
+use alertmanager_state::answer;
 use alerts::{BookCommand, BookError, GroupRight};
 use bytes::Bytes;
 use cluster::{ClusterLevel, ControlCommand, ControlResponse, ControlState, LeaseFence, StateError};
@@ -169,7 +169,7 @@ fn refusal(error: &BookError) -> StateError {
 mod tests {
     use std::sync::mpsc;
 
-    use alertmanager::{AlertmanagerCommand, CommandResult, SilenceDraft, SilenceId, StateError};
+    use alertmanager_state::{AlertmanagerCommand, CommandResult, SilenceDraft, SilenceId, StateError};
     use cluster::{ClusterSettings, ControlCommand, MemberRole};
     use model::{Epoch, TimestampMs};
 

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use alertmanager::AlertmanagerState;
+use alertmanager_state::AlertmanagerState;
 use alerts::{AlertBookState, BookCommand, GroupBook};
 
 /// Both states. Clones share everything.
@@ -40,8 +40,8 @@ impl AlertStates {
     /// If the bytes are malformed, or the command does not fit these states.
     pub fn apply(&mut self, command: &[u8]) -> Result<(), AlertCommandError> {
         use AlertCommandError::{Malformed, Refused};
-        if command.first() == Some(&alertmanager::VERSION) {
-            let command = alertmanager::AlertmanagerCommand::decode(command)
+        if command.first() == Some(&alertmanager_state::VERSION) {
+            let command = alertmanager_state::AlertmanagerCommand::decode(command)
                 .map_err(|fault| Malformed(fault.into()))?;
             let applied = Arc::make_mut(&mut self.alertmanager).apply(command);
             return applied.map(drop).map_err(|fault| Refused(fault.into()));

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use alertmanager::{CommandResult, answer};
+use alertmanager_state::{CommandResult, answer};
 use alerts::{AlertBookState, BookCommand, GroupBook};
 use cluster::{ControlCommand, ControlResponse, ControlState, MemberRole};
 use model::ErrorKind;
@@ -134,8 +134,8 @@ impl ControlClient {
     pub async fn change_notifications(
         &self,
         state: &ControlState,
-        command: &alertmanager::AlertmanagerCommand,
-    ) -> Result<(u64, Result<CommandResult, alertmanager::StateError>), SessionError> {
+        command: &alertmanager_state::AlertmanagerCommand,
+    ) -> Result<(u64, Result<CommandResult, alertmanager_state::StateError>), SessionError> {
         let request = proto::notifications::ChangeRequest { command: command.encode().into() };
         let call = |channel: Channel| {
             let request = request.clone();

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use alertmanager::CommandResult;
+use alertmanager_state::CommandResult;
 use alerts::{Alarm, BookCommand, GroupBook};
 use cluster::{ControlCommand, ControlResponse, ControlState, MemberRelease, MemberRole};
 use model::{Epoch, ErrorKind, NodeId};
@@ -314,8 +314,8 @@ impl ClusterSession {
     /// As [`ControlClient::change_notifications`].
     pub async fn change_notifications(
         &self,
-        command: &alertmanager::AlertmanagerCommand,
-    ) -> Result<(u64, Result<CommandResult, alertmanager::StateError>), SessionError> {
+        command: &alertmanager_state::AlertmanagerCommand,
+    ) -> Result<(u64, Result<CommandResult, alertmanager_state::StateError>), SessionError> {
         self.client.change_notifications(&self.state(), command).await
     }
 

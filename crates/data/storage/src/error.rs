@@ -1,5 +1,6 @@
 //! The one error of the ports.
 
+use memory::{MemoryError, RequestMemoryError};
 use model::ErrorKind;
 
 /// An error from a port: a kind that says what the caller can do, and a message that names the location.
@@ -51,5 +52,30 @@ impl StorageError {
         source: impl Into<Box<dyn std::error::Error + Send + Sync>>,
     ) -> Self {
         Self { kind, message: message.into(), source: Some(source.into()) }
+    }
+}
+
+impl From<MemoryError> for StorageError {
+    fn from(error: MemoryError) -> Self {
+        Self::with_source(error.kind(), error.to_string(), error)
+    }
+}
+
+impl From<RequestMemoryError> for StorageError {
+    fn from(error: RequestMemoryError) -> Self {
+        Self::new(ErrorKind::Unavailable, error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusals_name_their_flag_and_are_told_apart() {
+        let error = StorageError::from(MemoryError::Query { bytes_max: 7 });
+        assert!(error.message.contains("7 bytes of memory that --query.max-memory-bytes allows"), "{error}");
+        assert!(MemoryError::caused(&error));
+        assert!(!MemoryError::caused(&StorageError::new(ErrorKind::LimitExceeded, "x")));
     }
 }

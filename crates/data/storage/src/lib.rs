@@ -11,17 +11,18 @@ pub mod admission;
 pub mod append;
 pub mod changes;
 pub mod error;
-pub mod memory;
 pub mod push;
 pub mod query;
 pub mod reads;
-pub mod request_memory;
 pub mod series_labels;
 
 pub use append::{AppendOutcome, Appender, LIMIT_REFUSALS_MAX, LimitRefusal, SeriesWrite, WriteRequest};
 pub use changes::{DataChanges, DataMark, ShardMark};
 pub use error::StorageError;
-pub use memory::{MemoryError, MemoryPool, MemoryReservation, QueryMemory, TenantMemory};
+pub use memory::{
+    GrowingReservation, MemoryError, MemoryPool, MemoryReservation, QueryMemory, RequestMemory,
+    RequestMemoryError, RequestPool, RequestPoolUsage, TenantMemory,
+};
 pub use model::Samples;
 pub use push::{ClusterLabels, FragmentEvaluator, FragmentResult, Seam, SeriesPartition};
 pub use query::{
@@ -29,7 +30,4 @@ pub use query::{
     SelectRequest, SeriesSet, WantedSamples,
 };
 pub use reads::{ClusterRead, ReadBy, ShardRead};
-pub use request_memory::{
-    GrowingReservation, RequestMemory, RequestMemoryError, RequestPool, RequestPoolUsage,
-};
 pub use series_labels::{InvalidLabels, SentLabels, SeriesLabels};

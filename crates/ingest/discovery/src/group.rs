@@ -122,7 +122,7 @@ impl<N: Into<String>, V: Into<String>> FromIterator<(N, V)> for LabelMap {
 }
 
 /// Turns any text into a valid part of a label name (Prometheus `util/strutil`, `SanitizeLabelName`).
-pub(crate) fn sanitized(text: &str) -> String {
+pub fn sanitized(text: &str) -> String {
     text.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect()
 }
 

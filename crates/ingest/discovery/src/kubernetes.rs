@@ -25,17 +25,16 @@ mod targets;
 mod watch;
 mod zones;
 
-pub(crate) use client::{in_time, reason};
-pub(crate) use cluster::KubernetesCluster;
-pub use cluster::KubernetesClusters;
+pub use client::{in_time, reason};
+pub use cluster::{KubernetesCluster, KubernetesClusters};
 pub(crate) use finder::KubernetesFinder;
 pub use inventory::{ClusterInventory, InventoryError, VolumeClass};
 pub(crate) use keys::KubernetesKeys;
 pub use keys::{AttachMetadata, KubernetesDiscovery, NamespaceSelection, ResourceSelector};
 pub use new_secret::make_secret;
-pub(crate) use objects::{Metadata, ObjectKind};
+pub use objects::{Metadata, ObjectKind};
 pub use own_set::{AfterStop, OwnSet};
-pub(crate) use watch::{ObjectWatch, WatchScope, WatchState, state_of};
+pub use watch::{ObjectWatch, WatchScope, WatchState, state_of};
 pub use zones::ZoneLookup;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Finds targets: those of `*_sd_configs`, and the resources of prometheus-operator.
+//! Finds the targets of `*_sd_configs`.
 //!
 //! 1. [`DiscoverySet`] runs one finder for each configuration in use; jobs with equal ones share it.
 //! 2. A finder (each of `providers` has one, beside its keys) hands everything it knows to its `sink`: all
@@ -6,7 +6,8 @@
 //! 3. When a finder fails, its last targets stay. The first failure and the first success after it are logged; a metric shows
 //!    the failure in between.
 //!
-//! Not here: relabeling, and what a target is for a scraper. Source of labels, defaults and messages: Prometheus `discovery/`.
+//! Not here: relabeling, what a target is for a scraper, and the resources of prometheus-operator (the crate `operator`).
+//! Source of labels, defaults and messages: Prometheus `discovery/`.
 
 mod discoveries;
 mod error;
@@ -15,15 +16,13 @@ pub mod kubernetes;
 mod lenient;
 mod list;
 mod metrics;
-mod operator;
 mod providers;
 mod refresh;
 mod sink;
 
 pub use discoveries::{DiscoverySet, FoundTargets};
 pub use error::DiscoveryError;
-pub use group::{TargetGroup, ZONE_LABEL};
-pub use operator::{AlertmanagerResources, FollowedTenants, OperatorFollower, OperatorJobs};
+pub use group::{TargetGroup, ZONE_LABEL, sanitized};
 pub use providers::DiscoveryConfig;
 pub use providers::dns::services;
 pub use providers::file::read as read_target_file;

@@ -97,7 +97,8 @@ macro_rules! providers {
                 match self { $(Self::$variant(one) => one.run(clusters, sink).boxed().await,)* }
             }
 
-            pub(crate) fn missing_credentials(&self) -> Option<&'static str> {
+            /// Returns what the author of an operator resource must change if this would use the process's cloud identity.
+            pub fn missing_credentials(&self) -> Option<&'static str> {
                 match self { $(Self::$variant(one) => one.missing_credentials(),)* }
             }
         }

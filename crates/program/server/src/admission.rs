@@ -4,13 +4,15 @@
 
 use std::sync::{Arc, OnceLock};
 
-use ::access::{AccessControl, AccessRefusal, Caller, Credentials, NEEDS_ACCESS_FILE, Need, Right};
+use ::access::{
+    AccessControl, AccessRefusal, Caller, Credentials, FollowedTenants, NEEDS_ACCESS_FILE, Need, Right,
+};
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Response};
-use discovery::{Config, FollowedTenants};
+use discovery::Config;
 use route_table::Access;
 use service::ServiceContext;
 use service::http::{HttpAccess, HttpCredentials};

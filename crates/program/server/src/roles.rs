@@ -81,7 +81,7 @@ pub(crate) struct ReloadableRoles {
     /// The ingester, whose series limits and cluster settings may change.
     pub(crate) ingester: Option<Arc<IngesterRole>>,
     /// Their label must not become an external one.
-    pub(crate) tenants: discovery::FollowedTenants,
+    pub(crate) tenants: ::access::FollowedTenants,
     pub(crate) query_log: Option<Arc<QueryLog>>,
     pub(crate) block_list: Option<Arc<api::BlockList>>,
     /// The engine, whose cost limits may change.

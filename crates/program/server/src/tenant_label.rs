@@ -7,9 +7,9 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::access::Tenants;
+use ::access::{FollowedTenants, Tenants};
 use cluster::{ClusterSettings, MemberRole};
-use discovery::{Config, FollowedTenants};
+use discovery::Config;
 use model::labels::quote;
 use prometheus_client::metrics::gauge::Gauge;
 use service::{ReadyGate, ServiceContext};

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use alertmanager_state::AlertMatcher;
 use config::schema::{ConfigFaults, KeyPath, Section, SpannedText};
 use config::section;
 
-use super::{AlertMatcher, MatcherTexts, WrittenMatchers, label_names};
+use super::{MatcherTexts, WrittenMatchers, label_names};
 
 section! {
     /// One of `inhibit_rules`.

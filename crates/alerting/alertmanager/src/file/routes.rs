@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use alertmanager_state::AlertMatcher;
 use config::schema::{ConfigFaults, KeyPath, RawLabels, Section, SpannedText, check_labels};
 use config::{NameValidation, section};
 use model::labels::quote;
 
-use super::{AlertMatcher, MatcherTexts, TimeInterval, WrittenMatchers, label_names};
+use super::{MatcherTexts, TimeInterval, WrittenMatchers, label_names};
 use crate::receivers::ReceiverConfig;
 
 /// The value of `group_by` that means all labels.

@@ -3,13 +3,12 @@
 use std::cmp::Ordering;
 use std::collections::HashSet;
 
+use alertmanager_state::{AlertFingerprint, LogEntry, LogKey, MessagePlace, PostedAlert, compare_labels};
 use model::{LabelSet, TimestampMs};
 
 use super::{AlertGroup, AlertStatus, GroupedAlert, PlannerInput};
-use crate::alert::{AlertFingerprint, MessagePlace, PostedAlert, compare_labels};
 use crate::calendar::muting_intervals;
 use crate::inhibition::InhibitionIndex;
-use crate::log::{LogEntry, LogKey};
 use crate::routing::CompiledRoute;
 
 /// A group with the inputs of its notifications.

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use alertmanager_state::{AlertAnnotations, AlertmanagerCommand, SilenceDraft, SilenceMatcher};
 use model::MatchOp;
 use proptest::prelude::*;
 
 use super::*;
-use crate::silence::{SilenceDraft, SilenceMatcher};
-use crate::{AlertAnnotations, AlertmanagerCommand};
 
 const GROUP_WAIT: i64 = 7;
 const GROUP_INTERVAL: i64 = 10;

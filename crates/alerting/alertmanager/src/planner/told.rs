@@ -1,13 +1,11 @@
 //! Decides which notifications a group's receiver needs, from its entries in the log.
 
+use alertmanager_state::{AlertFingerprint, LogEntry, LogKey, sorted_fingerprints};
 use model::TimestampMs;
 use sha2::{Digest, Sha256};
 
 use super::group::GroupDraft;
 use super::{DueNotification, NotificationReason, PlannerInput};
-use crate::alert::AlertFingerprint;
-use crate::log::{LogEntry, LogKey};
-use crate::state::sorted;
 
 /// The notifications and log entries that are due for one group.
 #[derive(Default)]
@@ -29,7 +27,7 @@ pub(super) fn find(look: &PlannerInput<'_>, draft: &GroupDraft<'_>, group: usize
     let (resolved, firing): (Vec<usize>, Vec<usize>) =
         draft.shown.iter().partition(|place| draft.is_resolved(look.alerts[**place]));
     let fingerprints = |places: &[usize]| {
-        sorted(places.iter().map(|place| AlertFingerprint::of(&look.alerts[*place].labels)))
+        sorted_fingerprints(places.iter().map(|place| AlertFingerprint::of(&look.alerts[*place].labels)))
     };
     let entry =
         LogEntry { firing: fingerprints(&firing), resolved: fingerprints(&resolved), flushed_at, expires_at };
@@ -99,7 +97,7 @@ fn without_hidden(
     flushed_at: TimestampMs,
 ) -> Option<LogEntry> {
     let ended = draft.hidden.iter().map(|place| look.alerts[*place]).filter(|alert| draft.is_resolved(alert));
-    let ended = sorted(ended.map(|alert| AlertFingerprint::of(&alert.labels)));
+    let ended = sorted_fingerprints(ended.map(|alert| AlertFingerprint::of(&alert.labels)));
     let mut entry = before?.clone();
     let known = entry.firing.len();
     entry.firing.retain(|alert| ended.binary_search(alert).is_err());

@@ -3,16 +3,14 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use alertmanager_state::{AlertAnnotations, AlertmanagerCommand, AlertmanagerState, PostedAlert};
 use model::LabelSet;
 use serde_json::{Value, json};
 
 use super::*;
 use crate::file::AlertmanagerConfig;
 use crate::message::NotificationMessage;
-use crate::{
-    AlertAnnotations, AlertmanagerCommand, AlertmanagerState, LastSteps, PlannerInput, PostedAlert,
-    RoutingTree, SilenceIndex, plan,
-};
+use crate::{LastSteps, PlannerInput, RoutingTree, SilenceIndex, plan};
 
 const CONFIG: &str = include_str!("../../tests/recorded/receivers.yml");
 const FIRING: &str = include_str!("../../tests/recorded/firing.json");

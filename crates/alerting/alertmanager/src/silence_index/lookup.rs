@@ -6,10 +6,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use alertmanager_state::{AlertMatcher, SilenceId};
 use model::{LabelSet, MatchOp, TimestampMs};
-
-use crate::file::AlertMatcher;
-use crate::silence::SilenceId;
 
 /// The maximum number of values under which one pattern is filed: a few character classes can stand for thousands.
 const PATTERN_VALUES_MAX: usize = 64;

@@ -24,7 +24,7 @@ use crate::{AlertFeed, ControlFeed};
 /// storm may not queue more than the size of one command.
 const IN_FLIGHT_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 const _: () =
-    assert!(alertmanager::COMMAND_BYTES_MAX <= IN_FLIGHT_BYTES_MAX, "a longer one would wait for ever");
+    assert!(alertmanager_state::COMMAND_BYTES_MAX <= IN_FLIGHT_BYTES_MAX, "a longer one would wait for ever");
 
 /// Proposes commands about alerts and usage, which may come in bursts.
 pub(crate) struct AlertProposer {

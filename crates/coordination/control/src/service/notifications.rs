@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use alertmanager::{AlertmanagerCommand, COMMAND_BYTES_MAX};
+use alertmanager_state::{AlertmanagerCommand, COMMAND_BYTES_MAX};
 use bytes::Bytes;
 use futures::stream::{BoxStream, StreamExt};
 use model::ErrorKind;

@@ -1,6 +1,6 @@
 //! Which commands a member may propose, when members present certificates: those of its role, and leases only for itself.
 
-use alertmanager::AlertmanagerCommand;
+use alertmanager_state::AlertmanagerCommand;
 use cluster::{ControlCommand, ControlState, HistoryChange, LeaseFence, MemberRole};
 use model::NodeId;
 use proto::guard::GrpcCaller;

@@ -96,13 +96,13 @@ async fn send(
 }
 
 /// Waits for an answer, but not for ever.
-pub(crate) async fn in_time<T>(answer: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+pub async fn in_time<T>(answer: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     let answer = tokio::time::timeout(ANSWER_TIMEOUT, answer).await;
     answer.unwrap_or_else(|_| Err(Error::Service("no answer in time".into())))
 }
 
 /// Describes in one line why a request failed.
-pub(crate) fn reason(error: &Error) -> String {
+pub fn reason(error: &Error) -> String {
     match error {
         Error::Api(status) => format!("{} {}: {}", status.code, status.reason, status.message),
         Error::Service(error) => chain(error.as_ref()),

@@ -12,7 +12,8 @@ use prometheus_client::registry::Registry;
 use super::client::connect;
 use super::objects::ObjectKind;
 use super::watch::{ObjectWatch, WatchScope};
-use crate::metrics::DiscoveryMetrics;
+use crate::DiscoveryError;
+use crate::metrics::{DiscoveryMetrics, ResourceKind};
 
 /// The Kubernetes API servers that this process uses; clones share them.
 #[derive(Clone, Debug, Default)]
@@ -25,9 +26,9 @@ pub struct KubernetesClusters {
 }
 
 /// An API server with its client and watches.
-pub(crate) struct KubernetesCluster {
+pub struct KubernetesCluster {
     /// Its namespace is that of this process, or of the kubeconfig.
-    pub(crate) client: Client,
+    pub client: Client,
     watches: Mutex<HashMap<(TypeId, WatchScope), Weak<dyn Any + Send + Sync>>>,
     metrics: DiscoveryMetrics,
 }
@@ -52,12 +53,12 @@ impl KubernetesClusters {
     ///
     /// # Errors
     /// When the server's address is unknown, or a file cannot be read.
-    pub(crate) async fn get(&self, server: &KubernetesServer) -> Result<Arc<KubernetesCluster>, String> {
+    pub async fn get(&self, server: &KubernetesServer) -> Result<Arc<KubernetesCluster>, DiscoveryError> {
         let mut known = self.known.lock().await;
         if let Some(cluster) = known.get(server).and_then(Weak::upgrade) {
             return Ok(cluster);
         }
-        let client = connect(server).await?;
+        let client = connect(server).await.map_err(DiscoveryError::NoCluster)?;
         let metrics = self.metrics.clone();
         let cluster = Arc::new(KubernetesCluster { client, watches: Mutex::default(), metrics });
         known.retain(|_, cluster| cluster.strong_count() > 0);
@@ -67,8 +68,13 @@ impl KubernetesClusters {
 }
 
 impl KubernetesCluster {
+    /// Sets the metric of how many resources of a kind are ignored because they are invalid.
+    pub fn set_rejected_resources(&self, resource: &'static str, count: usize) {
+        self.metrics.rejected.get_or_create(&ResourceKind { resource }).set(count as i64);
+    }
+
     /// Returns the watch of these objects; starts it if it is not running yet.
-    pub(crate) fn watch<K: ObjectKind>(&self, scope: WatchScope) -> Arc<ObjectWatch<K::Facts>> {
+    pub fn watch<K: ObjectKind>(&self, scope: WatchScope) -> Arc<ObjectWatch<K::Facts>> {
         let mut watches = self.watches.lock();
         watches.retain(|_, watch| watch.strong_count() > 0);
         let key = (TypeId::of::<K>(), scope);

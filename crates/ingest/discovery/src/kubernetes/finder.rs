@@ -43,7 +43,7 @@ impl KubernetesFinder {
         let cluster = loop {
             match self.clusters.get(&self.discovery.server).await {
                 Ok(cluster) => break cluster,
-                Err(reason) => sink.failed(&reason),
+                Err(error) => sink.failed(&error.to_string()),
             }
             tokio::time::sleep(CONNECT_PAUSE).await;
         };

@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-use crate::lenient::lenient;
+use crate::lenient::{lenient, or_default};
 
 /// A kind of objects, with the path of its collection.
-pub(crate) trait ObjectKind: for<'de> Deserialize<'de> + 'static {
+pub trait ObjectKind: for<'de> Deserialize<'de> + 'static {
     /// The facts kept of an object.
     type Facts: PartialEq + Send + Sync + 'static;
     /// The name for metrics and messages.
@@ -19,24 +19,42 @@ pub(crate) trait ObjectKind: for<'de> Deserialize<'de> + 'static {
     /// The collection, like `pods`.
     const PLURAL: &'static str;
 
+    /// Returns the metadata that all objects have.
     fn metadata(&self) -> &Metadata;
 
     /// Extracts the facts to keep.
     fn into_facts(self) -> Self::Facts;
 }
 
+/// The metadata common to all objects.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Metadata {
+    /// Unique among the objects of its kind and namespace.
+    #[serde(deserialize_with = "or_default")]
+    pub name: String,
+    /// Empty for an object of the whole cluster.
+    #[serde(deserialize_with = "or_default")]
+    pub namespace: String,
+    /// Differs between objects that had the same name.
+    #[serde(deserialize_with = "or_default")]
+    pub uid: String,
+    #[serde(deserialize_with = "or_default")]
+    pub(crate) resource_version: String,
+    /// In the format of RFC 3339.
+    #[serde(deserialize_with = "or_default")]
+    pub creation_timestamp: String,
+    /// What selectors match.
+    #[serde(deserialize_with = "or_default")]
+    pub labels: BTreeMap<String, String>,
+    /// Notes that selectors do not see.
+    #[serde(deserialize_with = "or_default")]
+    pub annotations: BTreeMap<String, String>,
+    #[serde(deserialize_with = "or_default")]
+    pub(crate) owner_references: Vec<Owner>,
+}
+
 lenient! {
-    /// The metadata common to all objects.
-    Metadata {
-        name: String,
-        namespace: String,
-        uid: String,
-        resource_version: String,
-        creation_timestamp: String,
-        labels: BTreeMap<String, String>,
-        annotations: BTreeMap<String, String>,
-        owner_references: Vec<Owner>,
-    }
     /// The owner of an object.
     Owner { kind: String, name: String, controller: bool, }
 

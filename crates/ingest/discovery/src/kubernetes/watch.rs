@@ -21,15 +21,15 @@ pub(crate) type WatchedObjects<F> = Arc<BTreeMap<ObjectKey, Arc<F>>>;
 
 /// Status of a watch.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct WatchState {
+pub struct WatchState {
     /// Whether all objects were listed once.
-    pub(crate) is_complete: bool,
+    pub is_complete: bool,
     /// Why the watch is currently failing.
-    pub(crate) fault: Option<Arc<str>>,
+    pub fault: Option<Arc<str>>,
 }
 
 /// Returns the state of several watches together: complete when all are, with the first fault.
-pub(crate) fn state_of(changes: &mut [watch::Receiver<WatchState>]) -> WatchState {
+pub fn state_of(changes: &mut [watch::Receiver<WatchState>]) -> WatchState {
     let states = changes.iter_mut().map(|changes| changes.borrow_and_update().clone());
     let none = WatchState { is_complete: true, fault: None };
     // Every state is read; otherwise those after the first would count as changed again.
@@ -40,7 +40,7 @@ pub(crate) fn state_of(changes: &mut [watch::Receiver<WatchState>]) -> WatchStat
 }
 
 /// The watched objects. Dropping the last handle ends the watch.
-pub(crate) struct ObjectWatch<F> {
+pub struct ObjectWatch<F> {
     objects: Arc<Mutex<WatchedObjects<F>>>,
     /// Also marked as changed when objects changed.
     state: watch::Sender<WatchState>,
@@ -49,7 +49,7 @@ pub(crate) struct ObjectWatch<F> {
 
 /// Which objects are watched.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct WatchScope {
+pub struct WatchScope {
     /// `None` for all.
     pub(crate) namespace: Option<String>,
     /// Selectors, empty for all.
@@ -59,7 +59,7 @@ pub(crate) struct WatchScope {
 
 impl WatchScope {
     /// Returns the scope of all objects of a namespace, or of all there are.
-    pub(crate) fn of(namespace: Option<String>) -> Self {
+    pub fn of(namespace: Option<String>) -> Self {
         Self { namespace, label: String::new(), field: String::new() }
     }
 }
@@ -90,12 +90,12 @@ impl<F: PartialEq + Send + Sync + 'static> ObjectWatch<F> {
     }
 
     /// Returns the objects as they are now.
-    pub(crate) fn objects(&self) -> WatchedObjects<F> {
+    pub fn objects(&self) -> WatchedObjects<F> {
         self.objects.lock().clone()
     }
 
     /// Returns a receiver that is marked whenever objects or state change.
-    pub(crate) fn changes(&self) -> watch::Receiver<WatchState> {
+    pub fn changes(&self) -> watch::Receiver<WatchState> {
         self.state.subscribe()
     }
 }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use cluster::MemberRole;
-use discovery::OperatorFollower;
 use notifier::{ClusterBook, NotifierConfig, NotifierRole, NotifierSetup};
+use operator::OperatorFollower;
 use service::ServiceContext;
 
 use super::{BuiltRole, RoleBuilder, StartRole};

@@ -6,7 +6,8 @@ use std::time::Duration;
 use ::ruler::{AlertSettings, AlertmanagerAccess, RuleSyntax, RulerConfig, RulerRole};
 use alerts::AlertTimes;
 use cluster::MemberRole;
-use discovery::{Config, OperatorFollower};
+use discovery::Config;
+use operator::OperatorFollower;
 use remote_write::ForwardingAppender;
 use route_table::RouteTable;
 

@@ -1,7 +1,8 @@
 //! Checks `norn.access_file`, and whether the built-in Alertmanager and the rule files keep tenants apart.
 
 use ::access::AccessPolicy;
-use alertmanager::file::{AlertMatcher, AlertRoute, AlertmanagerConfig, GroupBy};
+use alertmanager::file::{AlertRoute, AlertmanagerConfig, GroupBy};
+use alertmanager_state::AlertMatcher;
 use config::ValueSources;
 use discovery::Config;
 use model::MatchOp;

@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use access::{NamespaceOwner, TenantLimit};
 use config::JobTenant;
+use discovery::ScrapeConfig;
 use model::time::{format_duration_ms, parse_duration_ms};
 use serde_json::Value;
 
 use super::ResourceKey;
 use super::resources::ResourceFacts;
-use crate::ScrapeConfig;
 
 /// What a resource takes of its tenant's limits.
 pub(super) struct TenantUse {

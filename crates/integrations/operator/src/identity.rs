@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use crate::ScrapeConfig;
+use discovery::ScrapeConfig;
 
 /// Checks that the discoveries of a namespace bring their own credentials, unless it may use those of this process.
 ///

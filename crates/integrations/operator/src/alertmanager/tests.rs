@@ -6,10 +6,10 @@ use ::alertmanager::file::AlertmanagerConfig;
 use ::tests::kube_api::KubeApi;
 use config::operator::OperatorConfig;
 use config::{ValueSources, YamlTree};
+use discovery::kubernetes::KubernetesClusters;
 
 use super::*;
-use crate::kubernetes::KubernetesClusters;
-use crate::operator::tests::{HUNG, operator_config, resource, selection};
+use crate::tests::{HUNG, operator_config, resource, selection};
 
 fn sources() -> ValueSources<'static> {
     ValueSources { base_dir: Path::new("/"), variable: &|_| None }

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use ::alertmanager::file::AlertMatcher;
+use alertmanager_state::AlertMatcher;
 use config::Secret;
 use config::operator::MatcherStrategy;
 use model::MatchOp;
@@ -51,8 +51,7 @@ impl OperatorFollower {
         check: impl Fn(&F, &str) -> Result<Vec<String>, String> + Send + Sync + 'static,
         resources: watch::Sender<Option<AlertmanagerResources>>,
     ) {
-        let metrics = self.clusters.metrics().clone();
-        let mut follower = ResourceFollower::new(self.connect().await, &self.config, metrics);
+        let mut follower = ResourceFollower::new(self.connect().await, &self.config);
         let own_namespace = follower.namespace.clone();
         let trusted = self.config.file_namespaces.clone().unwrap_or_else(|| vec![own_namespace.clone()]);
         let strategy = self.config.matcher_strategy;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use discovery::kubernetes::{KubernetesCluster, Metadata, ObjectKind, in_time, reason};
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use k8s_openapi::jiff::Timestamp;
@@ -11,8 +12,6 @@ use serde::Deserialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
 use tracing::debug;
-
-use crate::kubernetes::{KubernetesCluster, Metadata, ObjectKind, in_time, reason};
 
 /// The facts kept of a resource.
 #[derive(Clone, Debug, PartialEq)]

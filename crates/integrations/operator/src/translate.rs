@@ -4,12 +4,12 @@
 
 use config::discovery::KubernetesRole;
 use config::operator::{LabelOperator, LabelSelector};
+use discovery::sanitized;
 use serde_json::{Map, Value, json};
 
 use super::keys::{convert, is_blank};
 use super::resources::ResourceFacts;
 use super::secrets::ReadSecrets;
-use crate::group::sanitized;
 
 /// Keys of a resource that its jobs have as they are.
 const JOB_KEYS: [&str; 14] = [

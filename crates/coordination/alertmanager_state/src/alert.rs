@@ -184,14 +184,15 @@ impl PostedAlert {
 /// The sort key of an alert in messages: job, instance, the number of labels, then label by label. Alerts without a job or an
 /// instance come last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct MessagePlace<'a> {
+pub struct MessagePlace<'a> {
     job: (bool, &'a str),
     instance: (bool, &'a str),
     labels: &'a LabelSet,
 }
 
 impl<'a> MessagePlace<'a> {
-    pub(crate) fn of(labels: &'a LabelSet) -> Self {
+    /// Returns the key of the alert with these labels.
+    pub fn of(labels: &'a LabelSet) -> Self {
         let value = |name| {
             let value = labels.get(name);
             (value.is_empty(), value)
@@ -215,7 +216,7 @@ impl PartialOrd for MessagePlace<'_> {
 
 /// Orders label sets as Go's `LabelSet.Before`: fewer labels first; then by the first name that only one has, or whose values
 /// differ.
-pub(crate) fn compare_labels(left: &LabelSet, right: &LabelSet) -> Ordering {
+pub fn compare_labels(left: &LabelSet, right: &LabelSet) -> Ordering {
     let by_count = left.len().cmp(&right.len());
     if by_count.is_ne() {
         return by_count;

@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
+use discovery::kubernetes::{KubernetesCluster, in_time, reason};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::Api;
 use serde_json::Value;
 use tracing::warn;
-
-use crate::kubernetes::{KubernetesCluster, in_time, reason};
 
 /// Kind of object that contains a text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -141,8 +140,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::kubernetes::KubernetesClusters;
-    use crate::operator::tests::operator_config;
+    use crate::tests::operator_config;
+    use discovery::kubernetes::KubernetesClusters;
 
     #[tokio::test]
     async fn a_secret_outlasts_an_outage_but_not_its_deletion() {

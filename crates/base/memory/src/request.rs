@@ -1,4 +1,4 @@
-//! Memory of incoming requests: their bodies, and what is decoded from them. Queries have [their own](crate::memory).
+//! Memory of incoming requests: their bodies, and what is decoded from them. Queries have [their own](crate::MemoryPool).
 //!
 //! - A request may hold at most as much of the pool as it leaves free. So large requests are refused before small ones.
 //! - One request at a time may go on outside the pool, bounded only by the limits of its protocol. So any valid request
@@ -7,10 +7,7 @@
 
 use std::sync::Arc;
 
-use model::ErrorKind;
 use parking_lot::Mutex;
-
-use crate::StorageError;
 
 /// A request is refused because others hold the memory that it needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -20,12 +17,6 @@ use crate::StorageError;
 )]
 pub struct RequestMemoryError {
     bytes_max: usize,
-}
-
-impl From<RequestMemoryError> for StorageError {
-    fn from(error: RequestMemoryError) -> Self {
-        Self::new(ErrorKind::Unavailable, error.to_string())
-    }
 }
 
 /// The memory of all requests of a process.

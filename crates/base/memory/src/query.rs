@@ -14,8 +14,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use model::ErrorKind;
 
-use crate::StorageError;
-
 /// Queries that hold less than this may take the last part of the pool.
 const SMALL_QUERY_BYTES: u64 = 16 << 20;
 /// The last part of the pool: one in this many bytes.
@@ -67,14 +65,8 @@ impl MemoryError {
     }
 
     /// Returns whether an error was caused by a memory limit of this process.
-    pub fn caused(error: &StorageError) -> bool {
-        error.source.as_ref().is_some_and(|source| source.is::<Self>())
-    }
-}
-
-impl From<MemoryError> for StorageError {
-    fn from(error: MemoryError) -> Self {
-        Self::with_source(error.kind(), error.to_string(), error)
+    pub fn caused(error: &impl std::error::Error) -> bool {
+        error.source().is_some_and(|source| source.is::<Self>())
     }
 }
 
@@ -374,13 +366,5 @@ mod tests {
         assert!(small.reserve(1).is_err(), "it is not small any more");
         drop(held);
         small.reserve(1).unwrap();
-    }
-
-    #[test]
-    fn refusals_name_their_flag_and_are_told_apart() {
-        let error = StorageError::from(MemoryError::Query { bytes_max: 7 });
-        assert!(error.message.contains("7 bytes of memory that --query.max-memory-bytes allows"), "{error}");
-        assert!(MemoryError::caused(&error));
-        assert!(!MemoryError::caused(&StorageError::new(ErrorKind::LimitExceeded, "x")));
     }
 }

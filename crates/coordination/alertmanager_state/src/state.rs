@@ -16,7 +16,7 @@ pub use self::snapshot::StateSnapshot;
 use crate::alert::{AlertFingerprint, PostedAlert};
 use crate::command::AlertmanagerCommand;
 use crate::error::StateError;
-use crate::log::{LogEntry, LogKey};
+use crate::log::{LogEntry, LogKey, sorted_fingerprints};
 use crate::silence::{SilenceDraft, SilenceId, SilenceState, StoredSilence};
 
 /// The maximum number of posted alerts, including resolved ones that are not notified yet.
@@ -246,8 +246,8 @@ impl AlertmanagerState {
         if let Some(entry) = self.log.get_mut(key) {
             let before = alerts_of(entry);
             let entry = Arc::make_mut(entry);
-            entry.firing = sorted(entry.firing.iter().copied().chain(firing));
-            entry.resolved = sorted(entry.resolved.iter().copied().chain(resolved));
+            entry.firing = sorted_fingerprints(entry.firing.iter().copied().chain(firing));
+            entry.resolved = sorted_fingerprints(entry.resolved.iter().copied().chain(resolved));
             self.logged_alerts += alerts_of(entry) - before;
         }
         Ok(CommandResult::Done)
@@ -272,14 +272,6 @@ fn is_abandoned(alert: &PostedAlert, at: TimestampMs) -> bool {
 
 fn alerts_of(entry: &LogEntry) -> usize {
     entry.firing.len() + entry.resolved.len()
-}
-
-/// Returns the fingerprints of alerts, sorted as the log has them.
-pub(crate) fn sorted(alerts: impl Iterator<Item = AlertFingerprint>) -> Vec<AlertFingerprint> {
-    let mut all: Vec<AlertFingerprint> = alerts.collect();
-    all.sort_unstable();
-    all.dedup();
-    all
 }
 
 #[cfg(test)]

@@ -26,22 +26,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-pub use access::FollowedTenants;
-use access::{NamespaceOwner, TenantLimit};
+use access::{FollowedTenants, NamespaceOwner, TenantLimit};
 use config::discovery::KubernetesServer;
 use config::operator::{EnforcedKind, EnforcedLimits, OperatorConfig, ResourceSelection};
 use config::{ScrapeDefaults, ValueSources};
+use discovery::kubernetes::{
+    KubernetesCluster, KubernetesClusters, ObjectWatch, WatchScope, WatchState, state_of,
+};
+use discovery::{DiscoveryConfig, ScrapeConfig};
 use futures::future::BoxFuture;
 use futures::future::select_all;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use crate::kubernetes::{
-    KubernetesCluster, KubernetesClusters, ObjectWatch, WatchScope, WatchState, state_of,
-};
-use crate::metrics::{DiscoveryMetrics, ResourceKind};
-use crate::{DiscoveryConfig, ScrapeConfig};
-pub use alertmanager::AlertmanagerResources;
+pub use self::alertmanager::AlertmanagerResources;
 use enforce::NamespaceEnforcer;
 use limits::{LimitNotice, TenantUse};
 use resources::{
@@ -124,8 +122,7 @@ impl OperatorFollower {
                 dyn Fn(&ResourceFacts, &ReadSecrets) -> Result<Vec<serde_json::Value>, String> + Send + Sync,
             >;
             let config = &self.config;
-            let metrics = self.clusters.metrics().clone();
-            let mut follower = ResourceFollower::new(self.connect().await, config, metrics);
+            let mut follower = ResourceFollower::new(self.connect().await, config);
             let own_namespace = || vec![follower.namespace.clone()];
             let file_namespaces = config.file_namespaces.clone().unwrap_or_else(own_namespace);
             let enforcer = NamespaceEnforcer::new(&config.enforced, &follower.namespace);
@@ -184,8 +181,7 @@ impl OperatorFollower {
         read: fn(&str, &str, Option<NamespaceOwner>) -> Result<T, String>,
         rules: watch::Sender<Arc<[T]>>,
     ) {
-        let metrics = self.clusters.metrics().clone();
-        let mut follower = ResourceFollower::new(self.connect().await, &self.config, metrics);
+        let mut follower = ResourceFollower::new(self.connect().await, &self.config);
         let enforcer = NamespaceEnforcer::new(&self.config.enforced, &follower.namespace);
         follower.tenants = self.tenants.clone();
         let tenants = self.tenants.clone();
@@ -208,7 +204,10 @@ impl OperatorFollower {
         loop {
             match self.clusters.get(&self.config.server).await {
                 Ok(cluster) => return cluster,
-                Err(reason) => warn!(reason, "cannot find the API server with the operator's resources"),
+                Err(error) => warn!(
+                    reason = error.to_string(),
+                    "cannot find the API server with the operator's resources"
+                ),
             }
             tokio::time::sleep(CONNECT_PAUSE).await;
         }
@@ -217,7 +216,6 @@ impl OperatorFollower {
 
 struct ResourceFollower<T> {
     cluster: Arc<KubernetesCluster>,
-    metrics: DiscoveryMetrics,
     namespace: String,
     followed: Vec<FollowedKind<T>>,
     namespaces: Option<Arc<ObjectWatch<BTreeMap<String, String>>>>,
@@ -241,12 +239,11 @@ type ResourceKey = (&'static str, String, String);
 type ResourceMessages = BTreeMap<ResourceKey, String>;
 
 impl<T> ResourceFollower<T> {
-    fn new(cluster: Arc<KubernetesCluster>, config: &OperatorConfig, metrics: DiscoveryMetrics) -> Self {
+    fn new(cluster: Arc<KubernetesCluster>, config: &OperatorConfig) -> Self {
         let namespace = config.namespace.clone();
         Self {
             namespace: namespace.unwrap_or_else(|| cluster.client.default_namespace().to_owned()),
             cluster,
-            metrics,
             followed: Vec::new(),
             namespaces: None,
             changes: Vec::new(),
@@ -419,8 +416,7 @@ impl<T> ResourceFollower<T> {
     async fn tell_rejected(&mut self, rejected: ResourceMessages) {
         for kind in self.followed.iter().map(|followed| followed.kind) {
             let count = rejected.keys().filter(|(of, ..)| *of == kind).count();
-            let gauge = ResourceKind { resource: kind };
-            self.metrics.rejected.get_or_create(&gauge).set(count as i64);
+            self.cluster.set_rejected_resources(kind, count);
         }
         for (key, reason) in &rejected {
             if self.rejected.get(key) != Some(reason) {

@@ -32,12 +32,20 @@ pub struct LogEntry {
 
 impl LogEntry {
     /// Returns whether all of these alerts were notified as firing.
-    pub(crate) fn has_all_firing(&self, alerts: &[AlertFingerprint]) -> bool {
+    pub fn has_all_firing(&self, alerts: &[AlertFingerprint]) -> bool {
         alerts.iter().all(|alert| self.firing.binary_search(alert).is_ok())
     }
 
     /// Returns whether all of these alerts were notified as resolved.
-    pub(crate) fn has_all_resolved(&self, alerts: &[AlertFingerprint]) -> bool {
+    pub fn has_all_resolved(&self, alerts: &[AlertFingerprint]) -> bool {
         alerts.iter().all(|alert| self.resolved.binary_search(alert).is_ok())
     }
+}
+
+/// Returns the fingerprints of alerts, sorted as the log has them.
+pub fn sorted_fingerprints(alerts: impl Iterator<Item = AlertFingerprint>) -> Vec<AlertFingerprint> {
+    let mut all: Vec<AlertFingerprint> = alerts.collect();
+    all.sort_unstable();
+    all.dedup();
+    all
 }

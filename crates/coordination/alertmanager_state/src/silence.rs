@@ -8,7 +8,7 @@ use model::labels::quote;
 use model::{MatchOp, TimestampMs};
 
 use crate::InputError;
-use crate::file::AlertMatcher;
+use crate::matchers::AlertMatcher;
 
 /// The maximum size of all texts of one silence.
 pub(crate) const SILENCE_BYTES_MAX: usize = 16 << 10;

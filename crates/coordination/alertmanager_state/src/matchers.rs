@@ -34,7 +34,7 @@ pub struct ParsedMatchers {
     /// In the order of the text.
     pub matchers: Vec<AlertMatcher>,
     /// Says how to write the text so that the strict grammar reads the same.
-    pub(crate) warning: Option<String>,
+    pub warning: Option<String>,
 }
 
 impl AlertMatcher {
