@@ -7,7 +7,7 @@ use model::LabelSet;
 
 fuzz_target!(|input: (bool, &[u8])| {
     let (is_v2, message) = input;
-    let Some(request) = api::decoded_for_fuzzing(is_v2, message) else { return };
+    let Some(request) = intake::decoded_for_fuzzing(is_v2, message) else { return };
     for series in request.series {
         if let Ok(labels) = series.labels.decode() {
             assert_eq!(LabelSet::from_bytes(labels.as_bytes()).as_ref(), Ok(&labels));

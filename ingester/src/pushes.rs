@@ -17,18 +17,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use access::FollowedTenants;
-use api::{Intake, OtlpReceiver, PushedGroups};
 use cluster::ClusterLevel;
 use config::norn::HaPairLabels;
 use config::{OtlpConfig, RelabelRule};
 use consensus::{ConsensusError, RaftGroup};
 use control::{ControlFeed, ControlPlane};
+use intake::{Intake, OtlpReceiver, PushedGroups};
 use model::TimestampMs;
 use route_table::RouteTable;
 use service::ServiceContext;
-use session::{ClusterSession, ShardWriter};
+use session::ClusterSession;
 use storage::{RequestPool, StorageError};
 use tokio::time::Instant;
+use writer::ShardWriter;
 
 use self::groups::PushedGroupsPort;
 use self::ha_pairs::HaPairsPort;
@@ -153,7 +154,7 @@ impl PushReceivers {
 
     /// Returns the HTTP write APIs.
     pub(crate) fn http_routes(&self) -> RouteTable {
-        api::push_routes(&self.intake, &self.otlp, self.groups.clone())
+        intake::push_routes(&self.intake, &self.otlp, self.groups.clone())
     }
 
     /// Returns the gRPC service of OpenTelemetry.

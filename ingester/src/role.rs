@@ -24,10 +24,11 @@ use proto::store::recent_samples_server::RecentSamplesServer;
 use proto::store::store_server::StoreServer;
 use route_table::RouteTable;
 use service::ServiceContext;
-use session::{ClusterSession, ShardWriter};
+use session::ClusterSession;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
+use writer::ShardWriter;
 
 use crate::bucket::ClusterBucket;
 use crate::digest_service::DigestService;

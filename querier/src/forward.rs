@@ -89,10 +89,10 @@ pub(crate) fn routes(
 ) -> RouteTable {
     let forwarder = PushForwarder::new(session, MemberRole::Ingester, config);
     context.metrics().register(|registry| forwarder.metrics.register(registry));
-    let samples = api::REMOTE_WRITE_ENDPOINTS.into_iter().chain(api::OTLP_ENDPOINTS);
+    let samples = intake::REMOTE_WRITE_ENDPOINTS.into_iter().chain(intake::OTLP_ENDPOINTS);
     let routes = samples.map(|endpoint| endpoint.serve(post(push))).chain([
-        api::PUSHED_GROUPS_ENDPOINT.serve(get(push)),
-        api::PUSH_GROUP_ENDPOINT.serve(on(&[Method::PUT, Method::POST, Method::DELETE], push)),
+        intake::PUSHED_GROUPS_ENDPOINT.serve(get(push)),
+        intake::PUSH_GROUP_ENDPOINT.serve(on(&[Method::PUT, Method::POST, Method::DELETE], push)),
     ]);
     RouteTable::with_state(Arc::new(forwarder), routes)
 }
@@ -148,8 +148,8 @@ async fn push(State(forward): State<Arc<PushForwarder>>, request: Request) -> Re
         }
         name_tenants(&mut parts.headers, &caller);
     }
-    let memory = api::request_memory(&parts.extensions);
-    let body = match api::read_body(body, BODY_BYTES_MAX, &memory).await {
+    let memory = request_body::request_memory(&parts.extensions);
+    let body = match request_body::read_body(body, BODY_BYTES_MAX, &memory).await {
         Ok(body) => body,
         Err(error) if error.kind() == ErrorKind::Unavailable => return later(&error.to_string()),
         Err(error) => {

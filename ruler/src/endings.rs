@@ -17,9 +17,10 @@ use model::labels::METRIC_NAME;
 use model::{LabelSet, Matcher, TimeRange, TimestampMs, stale_nan};
 use prometheus_client::metrics::counter::Counter;
 use service::{ServiceContext, chain};
-use session::{ClusterSession, SampleTimesError, marker_delay};
+use session::{ClusterSession, SampleTimesError};
 use storage::{Appender, SeriesWrite, WriteRequest};
 use tracing::warn;
+use writer::marker_delay;
 
 use crate::load::LoadedGroup;
 use crate::schedule::GroupSchedule;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use access::Tenants;
 use model::{SampleValue, TimestampMs, stale_nan};
-use remote_write::{RemoteItem, RemoteValue};
+use remote_write_client::{RemoteItem, RemoteValue};
 use scrape::ExpositionFormat;
-use session::{AppendData, HandleSample, SeriesHandle};
+use writer::{AppendData, HandleSample, SeriesHandle};
 
 use crate::ScraperError;
 use crate::body;

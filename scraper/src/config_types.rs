@@ -8,7 +8,7 @@ use config::ScrapeDefaults;
 use config::norn::NornConfig;
 use discovery::ScrapeConfig;
 use discovery::kubernetes::KubernetesClusters;
-use remote_write::RemoteReceivers;
+use remote_write_client::RemoteReceivers;
 
 /// How many samples may wait for an append, over all targets: about 100 MB.
 const WAITING_SAMPLES_MAX: usize = 4_000_000;

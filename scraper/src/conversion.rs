@@ -8,7 +8,7 @@ use std::sync::Arc;
 use model::{FloatHistogram, TimestampMs};
 use scrape::SampleExemplar;
 use scrape::classic::{ClassicHistogram, ClassicPart};
-use session::SeriesHandle;
+use writer::SeriesHandle;
 
 /// Prefix of the keys of converted histograms; no target's key has it, since names are UTF-8.
 const KEY_MARK: u8 = 0xff;

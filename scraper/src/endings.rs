@@ -14,8 +14,9 @@ use std::time::Duration;
 
 use model::labels::METRIC_NAME;
 use model::{LabelSet, Matcher, TimeRange, TimestampMs};
-use session::{AppendData, SampleTimesError, SeriesHandle, marker_delay};
+use session::SampleTimesError;
 use tracing::warn;
+use writer::{AppendData, SeriesHandle, marker_delay};
 
 use crate::collect::{markers, remote_items};
 use crate::role::ScraperShared;

@@ -11,11 +11,11 @@
 //! 3. A loop (`target_loop`) requests the metrics once per interval (`fetch`), converts them to samples (`collect`,
 //!    `reading`) with the state of earlier scrapes (`series_cache`, `families`), and pushes them to the `write_buffer`,
 //!    which appends them in order, together with those of other targets, and waits during elections within limits.
-//!    Other systems get the same samples (`remote_write`).
+//!    Other systems get the same samples (`remote_write_client`).
 //! 4. Series that disappear get a staleness marker; so do all series of a target that fails. Those of a removed target
 //!    wait for a successor, and a scraper that takes a target over ends what vanished meanwhile (`endings`, `removed_targets`).
 //!
-//! Not here: the formats and relabeling (`scrape`), where samples go (`session::ShardWriter`), how targets are found (the crate
+//! Not here: the formats and relabeling (`scrape`), where samples go (`writer`), how targets are found (the crate
 //! `discovery`) and asked (`http_client`).
 
 mod body;

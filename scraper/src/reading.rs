@@ -9,7 +9,7 @@ use scrape::classic::{ClassicPart, whole_labels};
 use scrape::{
     ExposedSample, ExpositionEntry, ExpositionFormat, ExpositionParser, HistogramForm, SampleExemplar,
 };
-use session::{AppendData, HandleExemplar, HandleSample, SeriesHandle, WideValue};
+use writer::{AppendData, HandleExemplar, HandleSample, SeriesHandle, WideValue};
 
 use crate::ScraperError;
 use crate::collect::{ScrapeCounts, TargetMemory};

@@ -2,7 +2,7 @@
 
 use model::labels::METRIC_NAME;
 use model::{LabelSet, TimestampMs};
-use session::{HandleSample, SeriesHandle};
+use writer::{HandleSample, SeriesHandle};
 
 use crate::collect::ScrapeCounts;
 use crate::status::TargetHealth;

@@ -9,12 +9,13 @@ use discovery::kubernetes::KubernetesClusters;
 use discovery::{DiscoverySet, ScrapeConfig};
 use operator::{OperatorFollower, OperatorJobs};
 use proto::scrape::scrape_server::ScrapeServer;
-use remote_write::RemoteReceivers;
+use remote_write_client::RemoteReceivers;
 use service::ServiceContext;
-use session::{ClusterSession, LossLog, ShardWriter};
+use session::{ClusterSession, LossLog};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
+use writer::ShardWriter;
 
 use crate::discovery as follow;
 use crate::endings::{LOOKUPS_AT_ONCE_MAX, WAITING_SERIES_MAX};

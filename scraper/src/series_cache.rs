@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
 use scrape::SampleExemplar;
-use session::SeriesHandle;
+use writer::SeriesHandle;
 
 use crate::conversion::HistogramPart;
 use crate::series_room::{SeriesRoom, SeriesShare};

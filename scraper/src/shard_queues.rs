@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use cluster::ShardMap;
 use model::ShardId;
-use session::{AppendData, PartSize, ShardPart, divide};
 use tokio::time::Instant;
+use writer::{AppendData, PartSize, ShardPart, divide};
 
 use crate::status::ScrapeReport;
 
@@ -198,7 +198,7 @@ impl ShardQueues {
 #[cfg(test)]
 mod tests {
     use model::{LabelSet, NodeId, TimestampMs};
-    use session::{HandleSample, SeriesHandle};
+    use writer::{HandleSample, SeriesHandle};
 
     use super::*;
     use crate::status::TargetStatus;

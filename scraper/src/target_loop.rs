@@ -12,9 +12,9 @@ use std::time::Instant;
 
 use cluster::ClusterLevel;
 use model::TimestampMs;
-use session::{AppendData, SeriesHandle};
 use tokio::sync::oneshot;
 use tracing::{Instrument as _, Span, debug, field, info_span};
+use writer::{AppendData, SeriesHandle};
 
 use crate::ScraperError;
 use crate::collect::{ScrapeCounts, TargetMemory, collect, markers, remote_items};

@@ -2,7 +2,7 @@
 
 use access::Tenants;
 use batch::owners::{mark_exemplar, mark_metadata};
-use session::AppendData;
+use writer::AppendData;
 
 use crate::target::ScrapeTarget;
 

@@ -14,12 +14,13 @@ use std::time::Duration;
 use model::{ErrorKind, LabelSet, ShardId};
 use parking_lot::Mutex;
 use proto::error::row_of;
-use session::{AppendData, ClusterSession, LossLog, ShardAppend, ShardWriter};
+use session::{ClusterSession, LossLog};
 use storage::{AppendOutcome, LimitRefusal, StorageError};
 use tokio::sync::Notify;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use writer::{AppendData, ShardAppend, ShardWriter};
 
 use crate::metrics::{DropReason, ScraperMetrics};
 use crate::shard_queues::{ShardQueues, WaitingPart, parts_of};

@@ -20,11 +20,12 @@ use proto::store::scope::Of;
 use proto::store::store_client::StoreClient;
 use proto::store::{Consistency, Scope, SelectRequest, ShardScope};
 use service::ServiceContext;
-use session::{ClusterSession, LiveMembership, ShardWriter};
+use session::{ClusterSession, LiveMembership};
 use storage::{Appender, SeriesWrite, WriteRequest};
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tonic::service::Routes;
+use writer::ShardWriter;
 
 use crate::environment::{SimulationEnvironment, address_of};
 use crate::history::SeriesNumber;

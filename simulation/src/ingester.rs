@@ -13,9 +13,10 @@ use parking_lot::Mutex;
 use promql::{Engine, EngineConfig};
 use proto::connect::Connector;
 use service::ServiceContext;
-use session::{ClusterSession, SessionConfig, SessionError, ShardWriter, WriterConfig, WriterMetrics};
+use session::{ClusterSession, SessionConfig, SessionError};
 use tonic::service::Routes;
 use wal::memory::MemoryDisk;
+use writer::{ShardWriter, WriterConfig, WriterMetrics};
 
 use crate::alert_history::follow_book;
 use crate::environment::{CLUSTER, LEASE, SimulationEnvironment, address_of, http_address_of};

@@ -73,7 +73,7 @@ impl PushedGroupsPort {
 }
 
 #[async_trait::async_trait]
-impl api::PushedGroups for PushedGroupsPort {
+impl intake::PushedGroups for PushedGroupsPort {
     async fn groups(&self) -> Result<Vec<Arc<PushedGroup>>, StorageError> {
         // Another ingester may have accepted the push that its sender now looks for.
         despite_election(|| self.control.read_barrier()).await?;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::{HaSender, HaVerdict};
 use arc_swap::ArcSwap;
 use cluster::{ClusterLevel, ControlCommand, ControlResponse, ElectedReplica, HaReport};
 use config::norn::HaPairLabels;
 use consensus::RaftGroup;
+use intake::{HaSender, HaVerdict};
 use model::{ErrorKind, LabelSet, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use session::{ClusterSession, SessionError};
@@ -188,7 +188,7 @@ fn recency(elected: &ElectedReplica) -> (Option<u64>, TimestampMs) {
 }
 
 #[async_trait::async_trait]
-impl api::HaPairs for HaPairsPort {
+impl intake::HaPairs for HaPairsPort {
     fn labels(&self) -> Arc<HaPairLabels> {
         self.labels.load_full()
     }

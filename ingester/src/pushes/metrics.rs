@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::{Protocol, PushObserver, PushRefusal, PushVerdict, Pushed, RefusalReason};
+use intake::{Protocol, PushObserver, PushRefusal, PushVerdict, Pushed, RefusalReason};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;

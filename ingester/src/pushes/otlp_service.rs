@@ -9,16 +9,17 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use api::{BodyError, Compression, OtlpReceiver, PushVerdict};
 use axum::body::Body;
 use axum::http::{HeaderValue, Request, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use intake::{OtlpReceiver, PushVerdict};
 use model::ErrorKind;
 use otlp::wire::ExportMetricsServiceResponse;
 use proto::connect::MESSAGE_BYTES_MAX;
 use proto::guard::{OTLP_SERVICE, otlp_method};
+use request_body::{BodyError, Compression};
 use storage::{RequestMemory, RequestPool, StorageError};
 use tonic::server::NamedService;
 use tonic::{Code, Status};
@@ -72,7 +73,7 @@ impl OtlpService {
             return Err(Status::unimplemented("unknown method: this service has only Export"));
         }
         let caller = access::Caller::of_request(request.extensions());
-        api::warn_of_tenant(|name| caller.name().is_none() && request.headers().contains_key(name));
+        access::warn_of_tenant(|name| caller.name().is_none() && request.headers().contains_key(name));
         let memory = self.pool.request();
         let message = read_message(request, &memory).await.inspect_err(|status| {
             let kind = match status.code() {
@@ -99,7 +100,8 @@ async fn read_message(request: Request<Body>, memory: &RequestMemory) -> Result<
     let announced =
         Compression::of_name(encoding).map_err(|error| Status::unimplemented(error.to_string()))?;
     let bytes_max = PREFIX_BYTES + MESSAGE_BYTES_MAX;
-    let body = api::read_prefixed_body(request.into_body(), announced_bytes, bytes_max, memory).await;
+    let body =
+        request_body::read_prefixed_body(request.into_body(), announced_bytes, bytes_max, memory).await;
     let body = body.map_err(|error| match error {
         BodyError::TooLarge(_) => Status::out_of_range(error.to_string()),
         BodyError::Unreadable(reason) => Status::invalid_argument(reason),

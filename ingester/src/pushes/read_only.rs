@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::{HaPairs, HaSender, HaVerdict, PushedGroups};
 use async_trait::async_trait;
 use config::norn::HaPairLabels;
+use intake::{HaPairs, HaSender, HaVerdict, PushedGroups};
 use model::pushed::{GroupLabels, OtherFamilies, PushedFamily, PushedGroup};
 use model::{ErrorKind, TimeRange};
 use session::LossLog;

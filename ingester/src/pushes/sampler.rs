@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use access::{FollowedTenants, Tenants};
-use api::{Intake, Protocol, PushRefusal, PushVerdict, RefusalReason};
 use cluster::ClusterLevel;
 use consensus::RaftGroup;
 use control::ControlFeed;
+use intake::{Intake, Protocol, PushRefusal, PushVerdict, RefusalReason};
 use model::labels::METRIC_NAME;
 use model::pushed::PushedGroup;
 use model::{LabelSet, MetricMetadata, SampleValue, TimestampMs};

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use api::BodyError;
 use axum::body::Bytes;
 use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode, header};
@@ -11,6 +10,7 @@ use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
 use model::TimestampMs;
 use model::labels::quote;
+use request_body::BodyError;
 use serde_json::{Map, Value};
 use storage::RequestMemory;
 
@@ -42,8 +42,8 @@ pub(crate) struct ReceivedRequest {
 
 pub(crate) async fn receive(request: Request) -> Result<ReceivedRequest, BodyError> {
     let (parts, body) = request.into_parts();
-    let memory = api::request_memory(&parts.extensions);
-    let body = api::read_body(body, super::BODY_BYTES_MAX, &memory).await?;
+    let memory = request_body::request_memory(&parts.extensions);
+    let body = request_body::read_body(body, super::BODY_BYTES_MAX, &memory).await?;
     Ok(ReceivedRequest { headers: parts.headers, body, memory })
 }
 

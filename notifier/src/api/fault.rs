@@ -1,9 +1,9 @@
 //! The error responses of the API.
 
-use api::BodyError;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use model::ErrorKind;
+use request_body::BodyError;
 use serde_json::json;
 use tokio::task::JoinError;
 

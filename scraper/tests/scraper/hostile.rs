@@ -149,7 +149,7 @@ async fn new_series_are_left_out_when_memory_is_full() {
     );
     let jobs = crate::support::jobs(&config);
     let config = scraper::ScraperConfig { series_bytes_max: 1, ..scraper::ScraperConfig::new(jobs) };
-    let running = cluster.scraper_with("scraper-0", config, session::WriterConfig::default()).await;
+    let running = cluster.scraper_with("scraper-0", config, writer::WriterConfig::default()).await;
     cluster.find(|record| record.series.starts_with("first{")).await;
     target.say(TargetPage::text("first 2\nsecond 1\n"));
     let known = cluster.find(|record| record.series.starts_with("first{") && record.value == 2.0).await;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::TimestampMs;
 use scraper::ScraperConfig;
-use session::WriterConfig;
+use writer::WriterConfig;
 
 use crate::support::target::{HttpTarget, TargetPage};
 use crate::support::{AppendedSample, RunningScraper, ScraperCluster, jobs};

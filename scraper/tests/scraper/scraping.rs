@@ -7,9 +7,9 @@ use std::time::Duration;
 use config::ScrapeDefaults;
 use model::MetricType;
 use scraper::ScraperConfig;
-use session::WriterConfig;
 use tokio::net::TcpSocket;
 use tonic::Code;
+use writer::WriterConfig;
 
 use crate::support::target::{HttpTarget, TargetPage};
 use crate::support::{AppendedSample, ScraperCluster, jobs};

@@ -4,9 +4,9 @@ use axum::Router;
 use axum::http::HeaderMap;
 use axum::routing::get;
 use scraper::ScraperConfig;
-use session::WriterConfig;
 use tokio::net::UnixListener;
 use tokio_util::task::AbortOnDropHandle;
+use writer::WriterConfig;
 
 use crate::support::{ScraperCluster, jobs};
 

@@ -13,6 +13,7 @@ mod caller;
 mod control;
 mod file;
 mod grants;
+mod ignored_header;
 mod jwt;
 mod keys;
 mod rate;
@@ -24,6 +25,7 @@ pub use caller::{Caller, ForeignValue, NEEDS_ACCESS_FILE, TENANT_HEADERS};
 pub use control::{AccessControl, Credentials, Need};
 pub use file::{AccessFileError, AccessPolicy};
 pub use grants::Right;
+pub use ignored_header::warn_of_tenant;
 pub use refusal::AccessRefusal;
 pub use tenants::{FollowedTenants, NamespaceOwner, PLATFORM_VALUE, Tenants};
 

@@ -1,5 +1,4 @@
-//! The part of a process in its cluster: joins, renews its membership, follows the control state, and appends to
-//! shards.
+//! The part of a process in its cluster: joins, renews its membership, and follows the control state.
 //!
 //! Life cycle:
 //! 1. [`ClusterSession::new`] knows only the seeds (addresses of ingesters).
@@ -9,48 +8,35 @@
 //!    as long: the process then stops acting, before the cluster gives its rights to another one.
 //! 4. On shutdown it leaves the cluster; the membership of a killed process expires.
 //!
-//! [`ShardWriter`] sends samples to the leaders of their shards, and [`GroupLeaders`] finds leaders. [`PeerPaths`] avoids
-//! broken links. [`ClusterSession::follow_alerts`] is for notifiers and rulers.
+//! [`GroupLeaders`] finds leaders, and [`PeerPaths`] avoids broken links. [`ClusterSession::follow_alerts`] is for notifiers and rulers.
 //! An [`AlarmCheck`] reports what is wrong in a process, and [`ClusterAlarms`] makes alerts of that. Not here: the
-//! work of the roles, and listening sockets.
+//! work of the roles, listening sockets, and sending samples (the crate `writer`).
 
 mod alarms;
 mod alert_states;
-mod append_stream;
-mod budget;
 mod causes;
 mod control_client;
 mod error;
 mod follow;
 mod freshness;
-mod handle;
 mod identity;
-mod known;
 mod leaders;
 mod leases;
 mod loss_log;
 mod membership;
 mod metrics;
-mod moved;
 mod notifications;
-mod parts;
 mod paths;
 mod pins;
-mod push;
-mod refusals;
 mod sample_times;
-mod series_end;
 mod state_stream;
-mod successor;
 mod usage_client;
-mod writer;
 
 pub use alarms::ClusterAlarms;
 pub use alert_states::{AlertCommandError, AlertStates};
 pub use causes::{AlarmCheck, AlarmMetrics, bounded_causes};
 pub use control_client::ControlClient;
 pub use error::SessionError;
-pub use handle::{HandleExemplar, HandleSample, SeriesHandle, WideValue};
 pub use identity::{compile_delete, external_labels, labels_of_delete, omitted_labels};
 pub use leaders::{GroupLeaders, LeaderAnswer, LeaderError};
 pub use leases::HeldLease;
@@ -58,10 +44,7 @@ pub use loss_log::LossLog;
 pub use membership::{ClusterSession, LiveMembership, SessionConfig};
 pub use metrics::SessionMetrics;
 pub use notifications::{KnownAlerts, NOTIFIER_LEASE};
-pub use parts::{AppendData, PartSize, ShardPart, divide};
 pub use paths::{PeerPath, PeerPaths};
 pub use pins::VersionPin;
 pub use sample_times::{SampleTimesError, SeriesTimes};
-pub use series_end::marker_delay;
 pub use state_stream::{StateStream, StateStreamError, StateUpdate};
-pub use writer::{ShardAppend, ShardWriter, WriterConfig, WriterMetrics};

@@ -114,7 +114,7 @@ impl Admission {
                 let message = "a querier forwarded a tenant's request to a member without norn.access_file: give all roles that file";
                 return Err(AccessRefusal::Unavailable(message.to_owned()));
             }
-            api::warn_of_tenant(|name| headers.contains_key(name));
+            ::access::warn_of_tenant(|name| headers.contains_key(name));
             return Ok(None);
         };
         let sent = self.http.credentials(headers).await;

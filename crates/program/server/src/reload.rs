@@ -22,7 +22,7 @@ use discovery::{AlertingConfig, Config, ScrapeConfig};
 use model::TimestampMs;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use remote_write::RemoteReceivers;
+use remote_write_client::RemoteReceivers;
 use route_table::{Access, Endpoint, RouteTable, any, on};
 use ruler::{RuleFiles, RulerConfig};
 use tokio::signal::unix::Signal;

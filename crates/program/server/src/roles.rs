@@ -25,17 +25,15 @@ use promql::Engine;
 use proto::connect::Connector;
 use proto::guard::CallGuard;
 use remote_read::RemoteReads;
-use remote_write::RemoteReceivers;
+use remote_write_client::RemoteReceivers;
 use route_table::RouteTable;
 use service::ServiceContext;
-use session::{
-    AlarmMetrics, ClusterSession, SessionConfig, SessionError, SessionMetrics, ShardWriter, WriterConfig,
-    WriterMetrics,
-};
+use session::{AlarmMetrics, ClusterSession, SessionConfig, SessionError, SessionMetrics};
 use tokio::net::TcpListener;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::service::Routes;
 use tracing::warn;
+use writer::{ShardWriter, WriterConfig, WriterMetrics};
 
 use crate::fault::FatalError;
 use crate::settings::{ProcessMode, ProcessSettings, STANDALONE};

@@ -3,6 +3,7 @@
 use access::TenantLimit;
 use model::ErrorKind;
 use promql::QueryError;
+use request_body::BodyError;
 use storage::{MemoryError, RequestMemoryError, StorageError};
 
 /// Why a request has no result.
@@ -88,6 +89,12 @@ impl From<QueryError> for ApiError {
 impl From<RequestMemoryError> for ApiError {
     fn from(error: RequestMemoryError) -> Self {
         Self::Storage(error.into())
+    }
+}
+
+impl From<BodyError> for ApiError {
+    fn from(error: BodyError) -> Self {
+        StorageError::new(error.kind(), error.to_string()).into()
     }
 }
 

@@ -9,9 +9,10 @@ use std::convert::Infallible;
 use axum::body::{Body, Bytes};
 use http::header;
 use http::request::Parts;
-use storage::{RequestMemory, StorageError};
+use request_body::read_body;
+use storage::RequestMemory;
 
-use crate::{ApiError, read_body};
+use crate::ApiError;
 
 /// The largest form body, as in Go's `ParseForm`.
 pub(crate) const FORM_BYTES_MAX: usize = 10 << 20;
@@ -33,7 +34,7 @@ pub(crate) async fn read(parts: &Parts, body: Body, memory: &RequestMemory) -> R
         let body = read_body(body, FORM_BYTES_MAX, memory).await?;
         // The pairs are a copy.
         memory.reserve(body.len())?;
-        Ok::<_, StorageError>(body)
+        Ok::<_, ApiError>(body)
     };
     match &*media_type {
         "application/x-www-form-urlencoded" => {

@@ -5,12 +5,12 @@ use axum::extract::Request;
 use axum::middleware::{Next, from_fn};
 use axum::response::Response;
 use http::Method;
+use request_body::{read_body, request_memory};
 use route_table::{Access, Endpoint, Route, RouteTable, any};
-use storage::StorageError;
 
+use crate::ApiError;
 use crate::endpoint::refuse;
 use crate::form::FORM_BYTES_MAX;
-use crate::{ApiError, read_body, request_memory};
 
 /// Mimir's ruler API, with the older paths of Cortex. `/api/v1/rules` itself is Prometheus's list of rules.
 const RULER_PATHS: [&str; 6] = [
@@ -53,7 +53,7 @@ async fn refuse_upload(request: Request, next: Next) -> Response {
             Some(refusal) => refuse(&ApiError::BadData(refusal.to_owned())),
             None => next.run(Request::from_parts(head, body.into())).await,
         },
-        Err(error) => refuse(&StorageError::from(error).into()),
+        Err(error) => refuse(&error.into()),
     }
 }
 

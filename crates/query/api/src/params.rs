@@ -11,9 +11,10 @@ use axum::extract::{FromRequestParts as _, RawPathParams, Request};
 use http::HeaderMap;
 use model::{Matcher, TimeRange, TimestampMs};
 use promql::ParserOptions;
+use request_body::request_memory;
 use storage::RequestMemory;
 
-use crate::{ApiError, form, request_memory};
+use crate::{ApiError, form};
 
 pub(crate) const NANOS_PER_MS: i64 = 1_000_000;
 

@@ -21,13 +21,14 @@ use proto::prometheus::read_request::ResponseType;
 use proto::prometheus::{
     Label, QueryResult, ReadQuery, ReadRequest, ReadResponse, Sample, TimeSeries, label_matcher,
 };
+use request_body::{read_body, request_memory};
 use route_table::{Handlers, post};
 use storage::{MemoryReservation, QuerySeries, Queryable, ResolutionRange, SelectRequest, WantedSamples};
 
+use crate::ApiError;
 use crate::params::parsing::{off_thread, reserve_matchers};
 use crate::query_api::QueryApi;
 use crate::sources::Completeness;
-use crate::{ApiError, read_body, request_memory};
 
 /// The largest request, compressed and decompressed alike.
 const BODY_BYTES_MAX: usize = 1 << 20;
@@ -57,8 +58,7 @@ fn refuse(error: &ApiError) -> Response {
 async fn answer(served: &Arc<QueryApi>, request: Request) -> Result<Response, ApiError> {
     let request_memory = request_memory(request.extensions());
     let caller = access::Caller::of_request(request.extensions());
-    let body = read_body(request.into_body(), BODY_BYTES_MAX, &request_memory).await;
-    let body = body.map_err(storage::StorageError::from)?;
+    let body = read_body(request.into_body(), BODY_BYTES_MAX, &request_memory).await?;
     let (queries, form) = off_thread(move || decode(&body)).await?.map_err(ApiError::BadData)?;
     reserve_matchers(queries.iter().flat_map(|query| &query.matchers), &request_memory)?;
     served.queries.note_usage(&caller, "remote read", queries.iter().map(|query| &query.matchers));

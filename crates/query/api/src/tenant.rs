@@ -1,33 +1,11 @@
-//! `/api/v1/status/caller` (specific to Norn), and the warning for a tenant header that no access file gives a meaning.
+//! `/api/v1/status/caller` (specific to Norn).
 
-use std::sync::{Arc, Once};
-
-use access::TENANT_HEADERS;
+use std::sync::Arc;
 
 use crate::ApiError;
 use crate::endpoint::ApiAnswer;
 use crate::params::Params;
 use crate::query_api::QueryApi;
-
-/// Clients send the header with every request, and one line in the log is enough.
-static WARNING: Once = Once::new();
-
-/// Logs a warning for the first request of this process that names a tenant.
-///
-/// `has_header` returns whether the request has a header of that name, in any case.
-pub fn warn_of_tenant(has_header: impl Fn(&str) -> bool) {
-    if WARNING.is_completed() {
-        return;
-    }
-    if let Some(header) = TENANT_HEADERS.into_iter().find(|name| has_header(name)) {
-        WARNING.call_once(|| {
-            tracing::warn!(
-                header,
-                "tenant header ignored: all clients write and read the same series; give teams their own with norn.access_file"
-            );
-        });
-    }
-}
 
 /// Returns `admin`; with an access file `name`; and for a caller of some tenants `tenants`, `label` and the `values` that it reads.
 /// A caller that is no admin cannot ask for the cluster's status, so it gets the names of the `clusters` here.

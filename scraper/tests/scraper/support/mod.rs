@@ -19,10 +19,11 @@ use proto::scrape::scrape_client::ScrapeClient;
 use proto::scrape::{RelabelStep, RelabelStepsRequest, TargetsRequest, TargetsResponse};
 use scraper::{Scraper, ScraperConfig};
 use service::ServiceContext;
-use session::{ClusterSession, SessionConfig, ShardWriter, WriterConfig, WriterMetrics};
+use session::{ClusterSession, SessionConfig};
 use tests::control::{LONG_LEASE, MemControl};
 use tokio::sync::{Mutex, mpsc};
 use tonic::Code;
+use writer::{ShardWriter, WriterConfig, WriterMetrics};
 
 /// Address of the fake ingester.
 const INGESTER: &str = "ingester-0:1";

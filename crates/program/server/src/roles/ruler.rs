@@ -8,7 +8,7 @@ use alerts::AlertTimes;
 use cluster::MemberRole;
 use discovery::Config;
 use operator::OperatorFollower;
-use remote_write::ForwardingAppender;
+use remote_write_client::ForwardingAppender;
 use route_table::RouteTable;
 
 use super::{BuiltRole, RoleBuilder};

@@ -11,4 +11,3 @@ mod requests;
 mod searches;
 mod support;
 mod turns;
-mod writes;

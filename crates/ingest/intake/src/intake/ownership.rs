@@ -11,7 +11,7 @@ use model::varint::push_bytes;
 use storage::{SeriesLabels, SeriesWrite, WriteRequest};
 
 use super::{PointCounts, PushRefusal, RefusalReason};
-use crate::write::labels::visit_labels;
+use crate::remote_write::labels::visit_labels;
 
 /// In protobuf, the keys of the fields 1 and 2 with a length: a series' label and a label's name, and a label's value.
 const FIRST_FIELD: u8 = 0x0a;

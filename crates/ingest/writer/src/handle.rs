@@ -7,7 +7,7 @@ use model::{Exemplar, FloatHistogram, LabelSet, SeriesRef, ShardId, TimestampMs}
 use parking_lot::Mutex;
 use storage::SeriesLabels;
 
-use crate::identity::StoredForm;
+use crate::forms::StoredForm;
 
 /// Handle of a series for writers. Cheap to clone; all clones share the reference once it is known.
 ///

@@ -7,8 +7,8 @@ use axum::body::{Body, Bytes, HttpBody as _};
 use flate2::read::{MultiGzDecoder, ZlibDecoder};
 use futures::StreamExt as _;
 use http::Extensions;
+use memory::{RequestMemory, RequestMemoryError};
 use model::ErrorKind;
-use storage::{RequestMemory, RequestMemoryError, StorageError};
 
 /// How long a body may take to arrive, since its beginning holds memory.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -39,12 +39,6 @@ impl BodyError {
             Self::TooLarge(_) | Self::Unreadable(_) => ErrorKind::Invalid,
             Self::Late | Self::Memory(_) => ErrorKind::Unavailable,
         }
-    }
-}
-
-impl From<BodyError> for StorageError {
-    fn from(error: BodyError) -> Self {
-        Self::new(error.kind(), error.to_string())
     }
 }
 
@@ -79,7 +73,10 @@ impl Compression {
     }
 
     /// Decompresses a message, up to a limit.
-    pub(crate) fn decompress(
+    ///
+    /// # Errors
+    /// If it is corrupt or too large, or other requests hold the memory.
+    pub fn decompress(
         self,
         bytes: Bytes,
         bytes_max: usize,
@@ -143,7 +140,10 @@ pub async fn read_prefixed_body(
 }
 
 /// Reads a decompressor's output, up to a limit.
-pub(crate) fn decompress(
+///
+/// # Errors
+/// If it is corrupt or too large, or other requests hold the memory.
+pub fn decompress(
     mut reader: impl Read,
     bytes_max: usize,
     memory: &RequestMemory,

@@ -18,11 +18,12 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::response::Response;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
+use request_body::{read_body, request_memory};
 use route_table::{Access, Endpoint, RouteTable, post};
 use storage::StorageError;
 
+use crate::body_error;
 use crate::intake::{Intake, Protocol, Pushed, answer, decode_off_thread};
-use crate::{read_body, request_memory};
 use decode::{DecodedWrite, Message, decode};
 
 /// Served by ingesters, and forwarded by queriers.
@@ -81,7 +82,7 @@ fn set_written_headers(pushed: &Pushed, headers: &mut HeaderMap) {
 async fn receive(intake: &Intake, message: Message, request: Request) -> Result<Pushed, StorageError> {
     let memory = request_memory(request.extensions());
     let caller = access::Caller::of_request(request.extensions());
-    let body = read_body(request.into_body(), BODY_BYTES_MAX, &memory).await?;
+    let body = read_body(request.into_body(), BODY_BYTES_MAX, &memory).await.map_err(body_error)?;
     let _slot = intake.slot().await;
     let DecodedWrite { request, invalid } = if body.len() <= INLINE_BYTES_MAX {
         decode(message, &body, &memory)?

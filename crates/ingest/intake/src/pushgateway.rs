@@ -20,11 +20,12 @@ use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, Method, StatusCode, header};
 use model::ErrorKind;
 use model::pushed::{GROUPS_BYTES_MAX, GROUPS_MAX, GroupLabels, OtherFamilies, PushedFamily, PushedGroup};
+use request_body::{BodyError, decompress, read_body, request_memory};
 use route_table::{Access, Endpoint, RouteTable, get, on};
 use storage::{RequestMemory, StorageError};
 use tokio::task::{JoinError, spawn_blocking};
 
-use crate::body::{BodyError, decompress, read_body, request_memory};
+use crate::body_error;
 use crate::intake::{Intake, Protocol, answer, with_pause};
 
 /// Maximum body size; the stored part is smaller still.
@@ -173,13 +174,13 @@ async fn try_change(groups: &Groups, request: Request) -> Result<StatusCode, Ref
         return Ok(StatusCode::ACCEPTED);
     }
     let memory = request_memory(&parts.extensions);
-    let body = read_body(body, BODY_BYTES_MAX, &memory).await.map_err(StorageError::from)?;
+    let body = read_body(body, BODY_BYTES_MAX, &memory).await.map_err(body_error)?;
     let headers = parts.headers;
     let group = labels.clone();
     let families = spawn_blocking(move || {
         let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
         let format = read::format(content_type.unwrap_or_default());
-        let body = decompressed(&headers, body, &memory).map_err(StorageError::from)?;
+        let body = decompressed(&headers, body, &memory).map_err(body_error)?;
         memory.reserve(PARSED_BYTES_PER_BYTE * body.len()).map_err(StorageError::from)?;
         read::families(format, &body, &group).map_err(Refusal::from)
     });

@@ -8,7 +8,7 @@ use config::norn::{HaPairLabels, PAIR_LABELS_MAX};
 use memchr::memmem::Finder;
 use storage::SeriesLabels;
 
-use crate::write::labels::visit_labels;
+use crate::remote_write::labels::visit_labels;
 
 /// What the replicas of one HA pair have in common. It displays as the pair's name in the control state.
 #[derive(Clone, Copy, Debug)]
@@ -134,7 +134,7 @@ mod tests {
     use model::LabelSet;
 
     use super::*;
-    use crate::write::labels::tests::series;
+    use crate::remote_write::labels::tests::series;
 
     fn check(names: &HaPairLabels, pairs: &[(&str, &str)], expected: Option<(&str, &str)>) {
         for labels in [series(pairs), LabelSet::from_pairs(pairs.iter().copied()).into()] {

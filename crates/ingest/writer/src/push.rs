@@ -10,8 +10,8 @@ use model::{FloatHistogram, TimestampMs};
 use parking_lot::Mutex;
 use storage::{AppendOutcome, SeriesWrite, WriteRequest};
 
+use crate::forms::{StoredForm, StoredForms};
 use crate::handle::{HandleExemplar, HandleSample, SeriesHandle, SeriesPlace, WideValue};
-use crate::identity::{StoredForm, StoredForms};
 use crate::known::{KnownPlace, KnownSeries, LabelsFingerprint, fingerprint};
 use crate::parts::AppendData;
 

@@ -1,16 +1,16 @@
-//! Remote write against an appender in memory: bytes of the wire in, samples and statuses out.
+//! The push protocols against an appender in memory: bytes of the wire in, samples and statuses out.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use api::{
-    HaPairs, HaSender, HaVerdict, Intake, OtlpReceiver, Protocol, PushObserver, PushRefusal, Pushed,
-    PushedGroups,
-};
 use async_trait::async_trait;
 use axum::body::Body;
 use config::norn::HaPairLabels;
 use http::{Request, header};
+use intake::{
+    HaPairs, HaSender, HaVerdict, Intake, OtlpReceiver, Protocol, PushObserver, PushRefusal, Pushed,
+    PushedGroups,
+};
 use model::pushed::{GroupLabels, OtherFamilies, PushedFamily, PushedGroup};
 use model::{ErrorKind, LabelSet, TimeRange, TimeRanges, TimestampMs};
 use storage::{AppendOutcome, Appender, SeriesLabels, StorageError, WriteRequest};
@@ -98,7 +98,7 @@ fn routes(kept: &Arc<Kept>, groups: &Arc<OneGroup>) -> axum::Router {
     let intake =
         Intake::new(Arc::clone(kept) as Arc<dyn Appender>, Arc::new(OnlyA), Arc::new(Silent), None, || true);
     let otlp = OtlpReceiver::new(Arc::clone(&intake), config::OtlpConfig::default(), || false);
-    api::push_routes(&intake, &otlp, Arc::clone(groups) as Arc<dyn PushedGroups>).into_router()
+    intake::push_routes(&intake, &otlp, Arc::clone(groups) as Arc<dyn PushedGroups>).into_router()
 }
 
 #[async_trait]

@@ -12,8 +12,8 @@ use model::{SeriesRef, ShardId};
 use storage::SeriesLabels;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
+use crate::forms::StoredForm;
 use crate::handle::{SeriesHandle, SeriesPlace};
-use crate::identity::StoredForm;
 
 /// The number of series at which a generation may end, and at which it must.
 const GENERATION_SERIES: RangeInclusive<usize> = 1_000_000..=7_000_000;

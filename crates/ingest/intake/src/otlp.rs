@@ -17,14 +17,15 @@ use http::{HeaderMap, StatusCode, header};
 use otlp::wire::{ExportMetricsPartialSuccess, ExportMetricsServiceRequest, ExportMetricsServiceResponse};
 use prost::Message as _;
 use proto::connect::MESSAGE_BYTES_MAX;
+use request_body::{Compression, read_body, request_memory};
 use route_table::{Access, Endpoint, RouteTable, post};
 use storage::{RequestMemory, SeriesWrite, StorageError};
 
-use crate::body::{Compression, read_body, request_memory};
+use crate::body_error;
 use crate::intake::{
     Intake, Protocol, PushRefusal, PushVerdict, Pushed, RefusalReason, answer, decode_off_thread, with_pause,
 };
-use crate::write::BODY_BYTES_MAX;
+use crate::remote_write::BODY_BYTES_MAX;
 
 /// Served by ingesters, and forwarded by queriers.
 pub const OTLP_ENDPOINTS: [Endpoint; 3] = [
@@ -91,7 +92,8 @@ impl OtlpReceiver {
         memory: &RequestMemory,
     ) -> Result<ExportMetricsServiceResponse, Pushed> {
         let decode = move |memory: &RequestMemory| {
-            otlp::from_protobuf(&compression.decompress(message, MESSAGE_BYTES_MAX, memory)?, memory)
+            let message = compression.decompress(message, MESSAGE_BYTES_MAX, memory).map_err(body_error)?;
+            otlp::from_protobuf(&message, memory)
         };
         self.receive(caller, Box::new(decode), memory).await
     }
@@ -156,10 +158,10 @@ async fn export(State(receiver): State<OtlpReceiver>, request: Request) -> Respo
     let memory = request_memory(&parts.extensions);
     let body = match read_body(body, BODY_BYTES_MAX, &memory).await {
         Ok(body) => body,
-        Err(error) => return refuse(form, &receiver.intake.refuse(Protocol::Otlp, &error.into())),
+        Err(error) => return refuse(form, &receiver.intake.refuse(Protocol::Otlp, &body_error(error))),
     };
     let decode = move |memory: &RequestMemory| {
-        let body = compression.decompress(body, BODY_BYTES_MAX, memory)?;
+        let body = compression.decompress(body, BODY_BYTES_MAX, memory).map_err(body_error)?;
         match form {
             Form::Protobuf => otlp::from_protobuf(&body, memory),
             Form::Json => otlp::from_json(&body, memory),
