@@ -12,6 +12,7 @@
 
 mod append_stream;
 mod budget;
+mod encode;
 mod forms;
 mod handle;
 mod known;
