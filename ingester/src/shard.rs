@@ -1,6 +1,6 @@
 //! One replica of one shard, and the host of all of them on this node.
 //!
-//! Order: [`command`] is what the log holds, [`machine`] applies it to the head, [`deletes`] and [`handover`] among them,
+//! Order: [`command`] is what the log holds, [`machine`] applies it to the head, [`deletes`] and [`handover`] among them, and answers with [`outcomes`],
 //! [`replica`] is the handle others use, [`proposer`] gathers appends into entries, [`cutter`] turns windows into blocks,
 //! [`late`], [`late_budget`] and [`late_cutter`] do the same for samples from before the last cut,
 //! [`snapshotter`] with [`frozen`] lets the log be shortened, [`splitter`] gives slots to a new shard, [`digests`] show whether replicas are
@@ -21,6 +21,7 @@ pub(crate) mod late;
 pub(crate) mod late_budget;
 pub(crate) mod late_cutter;
 pub(crate) mod machine;
+pub(crate) mod outcomes;
 pub(crate) mod pace;
 pub(crate) mod proposer;
 pub(crate) mod replica;

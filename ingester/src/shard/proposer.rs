@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use super::outcomes::{decode_misplaced, decode_outcomes};
 use batch::{BatchOutcome, KnownRefs};
 use bytes::Bytes;
 use cluster::ClusterLevel;
@@ -20,7 +21,7 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::{Span, info_span};
 
-use super::command::{BATCHES_MAX, ShardCommand, decode_misplaced, decode_outcomes};
+use super::command::{BATCHES_MAX, ShardCommand};
 use super::pace::{ENOUGH_BYTES, EntryPace};
 use super::replica::{BatchSubmission, ShardReplica};
 use peers::PeerAddresses;

@@ -1,5 +1,6 @@
 //! Late samples through the state machine of a shard.
 
+use crate::shard::outcomes::decode_outcomes;
 use batch::{BatchBuilder, BatchOutcome, RefusalKind};
 use bytes::Bytes;
 use cluster::{ClusterLevel, DeleteId, DeleteOrder, MatcherText, SeriesLimits, ShardLimits};
@@ -11,7 +12,7 @@ use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::shard::command::{ShardCommand, decode_outcomes};
+use crate::shard::command::ShardCommand;
 use crate::shard::machine::tests::{NoFiles, SnapshotStream};
 use crate::shard::machine::{ShardMachine, SharedState};
 

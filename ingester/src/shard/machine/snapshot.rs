@@ -1,0 +1,131 @@
+//! Writes and reads the snapshot of a shard, in the oldest format that holds its state. The bytes are specified in
+//! `docs/formats/shard-log.md`.
+
+use std::io::{self, Read, Write};
+use std::sync::Arc;
+
+use cluster::{ClusterLevel, ShardLimits};
+use consensus::{FoundFile, FrozenState, NewerFormat, SnapshotFiles};
+use head::{Head, HeadConfig, RecentDeltas, SealedFile};
+use model::{BlockRange, TimestampMs};
+
+use super::{SealedWindow, ShardMachine};
+use crate::shard::frozen::{FrozenHeads, HeadImage};
+use crate::shard::late::LateHeads;
+
+/// The version of the snapshot's own header.
+pub(super) const SNAPSHOT_FORMAT: u8 = 4;
+/// The version of a snapshot that has limits of series.
+const SNAPSHOT_FORMAT_LIMITS: u8 = 5;
+/// The version of a snapshot that has limits, a late window, and late heads.
+pub(super) const SNAPSHOT_FORMAT_LATE: u8 = 6;
+/// The version of a snapshot that also has the state of the strict rules.
+const SNAPSHOT_FORMAT_STRICT: u8 = 7;
+/// The longest limits that a snapshot may hold; longer ones are damaged.
+const LIMITS_BYTES_MAX: u32 = 16 << 20;
+
+impl ShardMachine {
+    /// Writes the header now; the result writes the heads step by step.
+    pub(super) fn begin_snapshot(&self, mut out: Box<dyn Write + Send>) -> io::Result<Box<dyn FrozenState>> {
+        let limits = self.shared.limits.load();
+        let late = self.shared.late.borrow().clone();
+        let strict = self.shared.head.load().strict_state();
+        let format = match late.window_ms {
+            Some(_) if strict.is_some() => SNAPSHOT_FORMAT_STRICT,
+            Some(_) => SNAPSHOT_FORMAT_LATE,
+            None if **limits != ShardLimits::default() => SNAPSHOT_FORMAT_LIMITS,
+            None => SNAPSHOT_FORMAT,
+        };
+        out.write_all(&[format, u8::from(self.sealed.is_some())])?;
+        let numbers = self.sealed.map_or([0; 4], |SealedWindow { range, cut_index, cut_at_ms }| {
+            [range.start.0, range.end.0, cut_index as i64, cut_at_ms.0]
+        });
+        for number in numbers {
+            out.write_all(&number.to_le_bytes())?;
+        }
+        self.deletes.write(&mut *out)?;
+        self.handed_over.write(&mut *out)?;
+        if format >= SNAPSHOT_FORMAT_LIMITS {
+            let limits = limits.encode();
+            out.write_all(&(limits.len() as u32).to_le_bytes())?;
+            out.write_all(&limits)?;
+        }
+        let mut between = Vec::new();
+        if let Some(recent_deltas) = strict {
+            recent_deltas.write(&mut between)?;
+        }
+        if format >= SNAPSHOT_FORMAT_LATE {
+            late.write(&mut between)?;
+        }
+        let images = late.heads().map(|head| HeadImage::new(head, &self.chunks_dir)).collect();
+        Ok(Box::new(FrozenHeads::new(out, &self.shared.head.load_full(), between, images)))
+    }
+
+    /// Replaces the whole state.
+    pub(super) fn read_snapshot(
+        &mut self,
+        input: &mut dyn Read,
+        files: &dyn SnapshotFiles,
+    ) -> io::Result<()> {
+        let mut header = [0; 34];
+        input.read_exact(&mut header)?;
+        let is_strict = header[0] == SNAPSHOT_FORMAT_STRICT && self.level >= ClusterLevel::STRICT_APPENDS;
+        let has_late =
+            is_strict || (header[0] == SNAPSHOT_FORMAT_LATE && self.level >= ClusterLevel::LATE_SAMPLES);
+        let has_limits =
+            has_late || (header[0] == SNAPSHOT_FORMAT_LIMITS && self.level >= ClusterLevel::SERIES_LIMITS);
+        if (header[0] != SNAPSHOT_FORMAT && !has_limits) || header[1] > 1 {
+            let what = format!(
+                "a shard snapshot of the unknown format {}: start the release that wrote it",
+                header[0]
+            );
+            return Err(io::Error::other(NewerFormat(what)));
+        }
+        let number = |at: usize| i64::from_le_bytes(header[at..at + 8].try_into().expect("eight bytes"));
+        let sealed = SealedWindow {
+            range: BlockRange::from_ms(number(2), number(10)),
+            cut_index: number(18) as u64,
+            cut_at_ms: TimestampMs(number(26)),
+        };
+        self.deletes.restore(input)?;
+        self.handed_over.restore(input)?;
+        self.shared.handed_over.store(Arc::new(self.handed_over.clone()));
+        let limits = if has_limits { read_limits(input)? } else { ShardLimits::default() };
+        let find = |hash| match files.find(hash)? {
+            FoundFile::Path(path) => SealedFile::open(&path),
+            FoundFile::Memory(bytes) => Ok(SealedFile::in_memory(bytes)),
+        };
+        let read_head = |config, input: &mut dyn Read| {
+            let head = Head::read_snapshot(config, Some(&self.chunks_dir), input, &find);
+            head.map(Arc::new).map_err(io::Error::other)
+        };
+        let head = read_head(self.config, input)?;
+        if is_strict {
+            head.restore_strict_state(RecentDeltas::read(input)?);
+        }
+        let late = has_late.then(|| LateHeads::read(input, |input| read_head(HeadConfig::LATE, input)));
+        let late = late.transpose()?.unwrap_or_default();
+        if let Some(window_ms) = late.window_ms {
+            head.set_late_window(window_ms);
+        }
+        self.shared.head.store(head);
+        self.shared.late.send_replace(late);
+        self.shared.changes.replaced();
+        self.limit(limits);
+        self.sealed = (header[1] == 1).then_some(sealed);
+        self.shared.sealed.send_replace(self.sealed);
+        Ok(())
+    }
+}
+
+fn read_limits(input: &mut dyn Read) -> io::Result<ShardLimits> {
+    let mut length = [0; 4];
+    input.read_exact(&mut length)?;
+    let length = u32::from_le_bytes(length);
+    if length > LIMITS_BYTES_MAX {
+        return Err(io::Error::other(format!("a shard snapshot with limits of {length} bytes")));
+    }
+    let mut bytes = vec![0; length as usize];
+    input.read_exact(&mut bytes)?;
+    ShardLimits::decode(&bytes).map_err(io::Error::other)
+}

@@ -1,0 +1,209 @@
+//! Entries and snapshots of a shard, applied to a machine without Raft.
+
+use batch::{BatchBuilder, BatchOutcome};
+use cluster::SeriesLimits;
+use consensus::FoundFile;
+use model::LabelSet;
+
+use super::snapshot::{SNAPSHOT_FORMAT, SNAPSHOT_FORMAT_LATE};
+use super::*;
+use crate::shard::outcomes::decode_outcomes;
+
+/// Applies entries, one per call, and knows the log's index.
+struct TestLog(ShardMachine, u64);
+
+impl TestLog {
+    fn apply(&mut self, command: &ShardCommand) -> Bytes {
+        self.1 += 1;
+        self.0.apply(self.1, &command.encode()).expect("of this release")
+    }
+
+    /// Appends a sample; returns whether it was accepted.
+    fn append(&mut self, time_ms: i64) -> bool {
+        let mut builder = BatchBuilder::new();
+        let index = builder.declare(&LabelSet::from_pairs([("__name__", "up")]));
+        builder.push_declared(index, TimestampMs(time_ms), 1.0);
+        let batches = vec![builder.finish()];
+        let answer =
+            self.apply(&ShardCommand::Append { stamp_ms: TimestampMs(10_000), batches, newest: ShardId(1) });
+        let outcomes = decode_outcomes(answer).expect("outcomes");
+        BatchOutcome::decode(&outcomes[0]).expect("an outcome").accepted == 1
+    }
+
+    fn cut(&mut self, end_ms: i64) -> Option<BlockRange> {
+        self.apply(&ShardCommand::Cut { end_ms: TimestampMs(end_ms), stamp_ms: TimestampMs(0) });
+        self.0.sealed.map(|sealed| sealed.range)
+    }
+}
+
+#[test]
+fn a_window_that_was_abandoned_goes_on_where_it_was_cut() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let config =
+        HeadConfig { out_of_order_window_ms: 300, future_ms_max: 0, series_max: 9, exemplars_max: 0 };
+    let (machine, _shared) = ShardMachine::new(
+        config,
+        ClusterLevel::NEWEST,
+        1000,
+        dir.path().to_owned(),
+        ExternalLabels::default(),
+    );
+    let mut log = TestLog(machine, 0);
+    assert!(log.append(100) && log.append(200));
+    assert_eq!(log.cut(201), Some(BlockRange::from_ms(0, 201)));
+    assert!(log.append(300), "its writer goes on, while the block is built or later");
+    assert!(!log.append(150), "what is cut is cut");
+    log.apply(&ShardCommand::Drop { end_ms: TimestampMs(201), keep_from_ms: TimestampMs(150) });
+    assert_eq!(log.cut(1000), Some(BlockRange::from_ms(201, 1000)), "blocks do not overlap");
+    log.apply(&ShardCommand::Drop { end_ms: TimestampMs(1000), keep_from_ms: TimestampMs(1000) });
+    assert!(log.append(1500));
+    assert_eq!(log.cut(2000), Some(BlockRange::from_ms(1000, 2000)));
+}
+
+pub(crate) struct NoFiles;
+
+impl SnapshotFiles for NoFiles {
+    fn find(&self, _: u128) -> io::Result<FoundFile> {
+        Err(io::ErrorKind::NotFound.into())
+    }
+}
+
+/// Collects a snapshot.
+#[derive(Clone, Default)]
+pub(crate) struct SnapshotStream(pub(crate) Arc<parking_lot::Mutex<Vec<u8>>>);
+
+impl Write for SnapshotStream {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.lock().extend_from_slice(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn snapshot(machine: &mut ShardMachine) -> Vec<u8> {
+    let stream = SnapshotStream::default();
+    let mut frozen = machine.freeze(Box::new(stream.clone())).expect("memory takes it");
+    while frozen.step().expect("memory takes it") {}
+    stream.0.lock().clone()
+}
+
+/// Appends a sample of a series of a team, and returns whether it was accepted.
+fn append_of_team(log: &mut TestLog, team: &str, name: &str) -> Option<batch::RefusalKind> {
+    let mut builder = BatchBuilder::new();
+    let labels = [("__name__", name), ("team", team)];
+    let index = builder.declare(&LabelSet::from_pairs(labels));
+    builder.push_declared(index, TimestampMs(10_000 + log.1 as i64), 1.0);
+    let batches = vec![builder.finish()];
+    let answer =
+        log.apply(&ShardCommand::Append { stamp_ms: TimestampMs(90_000), batches, newest: ShardId(1) });
+    let outcomes = decode_outcomes(answer).expect("outcomes");
+    BatchOutcome::decode(&outcomes[0]).expect("an outcome").first_refusal.map(|(_, kind)| kind)
+}
+
+/// Appends a sample of one series, or a delta if it has a start.
+fn append_value(log: &mut TestLog, start_ms: Option<i64>, time_ms: i64, value: f64) -> BatchOutcome {
+    let mut builder = BatchBuilder::new();
+    let name = if start_ms.is_some() { "total" } else { "gauge" };
+    let index = builder.declare(&LabelSet::from_pairs([("__name__", name)]));
+    builder.push_declared(index, TimestampMs(time_ms), value);
+    if let Some(start_ms) = start_ms {
+        builder.widen_last_as_delta(TimestampMs(start_ms), None);
+    }
+    let batches = vec![builder.finish()];
+    let answer =
+        log.apply(&ShardCommand::Append { stamp_ms: TimestampMs(9000), batches, newest: ShardId(1) });
+    let outcomes = decode_outcomes(answer).expect("outcomes");
+    BatchOutcome::decode(&outcomes[0]).expect("an outcome")
+}
+
+#[test]
+fn strict_rules_hold_from_their_entry_on_also_after_a_restart_and_in_late_heads() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let config =
+        HeadConfig { out_of_order_window_ms: 300, future_ms_max: 0, series_max: 9, exemplars_max: 0 };
+    let machine =
+        |level| ShardMachine::new(config, level, 1000, dir.path().to_owned(), ExternalLabels::default()).0;
+    let before = ClusterLevel(ClusterLevel::STRICT_APPENDS.0 - 1);
+    let entry = ShardCommand::StrictRules.encode();
+    assert_eq!(entry.as_ref(), [1, 10, 0, 0, 0, 0, 0, 0, 0, 0]);
+    assert!(machine(before).apply(1, &entry).is_err());
+    let mut log = TestLog(machine(ClusterLevel::NEWEST), 0);
+    log.apply(&ShardCommand::LateWindow { window_ms: 9000 });
+    log.apply(&ShardCommand::Drop { end_ms: TimestampMs(1000), keep_from_ms: TimestampMs(1000) });
+    append_value(&mut log, None, 500, 1.0);
+    assert_eq!(append_value(&mut log, None, 450, model::stale_nan()).accepted, 1);
+    assert_eq!(snapshot(&mut log.0)[0], SNAPSHOT_FORMAT_LATE);
+    log.apply(&ShardCommand::StrictRules);
+    assert_eq!(append_value(&mut log, Some(1010), 2000, 1.0).accepted, 1);
+    let written = snapshot(&mut log.0);
+    let refused = machine(before).restore(&mut written.as_slice(), &NoFiles);
+    assert!(refused.is_err_and(|error| error.to_string().contains("unknown format 7")));
+    let mut restored = TestLog(machine(ClusterLevel::NEWEST), log.1);
+    restored.0.restore(&mut written.as_slice(), &NoFiles).expect("as written");
+    for log in [&mut log, &mut restored] {
+        log.apply(&ShardCommand::StrictRules);
+        assert_eq!(append_value(log, None, 480, model::stale_nan()).skipped_markers, 1);
+        assert_eq!(append_value(log, Some(1010), 2000, 1.0).duplicate, 1);
+        assert_eq!(append_value(log, Some(1020), 2000, 1.0).accepted, 1);
+    }
+    assert!(snapshot(&mut log.0) == snapshot(&mut restored.0));
+}
+
+#[test]
+fn limits_hold_from_their_entry_on_also_after_a_restart() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let config =
+        HeadConfig { out_of_order_window_ms: 300, future_ms_max: 0, series_max: 9, exemplars_max: 0 };
+    let machine =
+        |level| ShardMachine::new(config, level, 1000, dir.path().to_owned(), ExternalLabels::default()).0;
+    let mut log = TestLog(machine(ClusterLevel::NEWEST), 0);
+    assert_eq!(snapshot(&mut log.0)[0], SNAPSHOT_FORMAT, "without limits the first release reads it");
+    assert_eq!(append_of_team(&mut log, "a", "x"), None);
+    assert_eq!(append_of_team(&mut log, "a", "y"), None);
+    let limits = SeriesLimits { label: "team".to_owned(), series: 1, ..SeriesLimits::default() };
+    let limits =
+        ShardLimits { limits: Arc::new(limits), slots: model::ids::SLOT_COUNT, ..ShardLimits::default() };
+    log.apply(&ShardCommand::Limit { stamp_ms: TimestampMs(0), limits });
+    let written = snapshot(&mut log.0);
+    let refused = machine(ClusterLevel(1)).restore(&mut written.as_slice(), &NoFiles);
+    assert!(refused.is_err_and(|error| error.to_string().contains("unknown format 5")));
+    let mut restored = TestLog(machine(ClusterLevel::NEWEST), log.1);
+    restored.0.restore(&mut written.as_slice(), &NoFiles).expect("as written");
+    for log in [&mut log, &mut restored] {
+        let over = Some(batch::RefusalKind::OverLabelLimit);
+        assert_eq!(append_of_team(log, "a", "x"), None, "what is there goes on");
+        assert_eq!(append_of_team(log, "a", "z"), over);
+        assert_eq!(append_of_team(log, "b", "z"), None, "others do not notice");
+    }
+}
+
+#[test]
+fn series_that_a_split_moves_pass_limits_until_the_head_is_at_its_maximum() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let config =
+        HeadConfig { out_of_order_window_ms: 300, future_ms_max: 0, series_max: 20, exemplars_max: 0 };
+    let external = ExternalLabels::default();
+    let machine = ShardMachine::new(config, ClusterLevel::NEWEST, 1000, dir.path().to_owned(), external).0;
+    let mut log = TestLog(machine, 0);
+    let limits = SeriesLimits { label: "team".to_owned(), series: 1, total: 1, ..SeriesLimits::default() };
+    let limits = ShardLimits {
+        limits: Arc::new(limits),
+        slots: model::ids::SLOT_COUNT,
+        is_full: true,
+        capacity: None,
+    };
+    log.apply(&ShardCommand::Limit { stamp_ms: TimestampMs(0), limits });
+    assert_eq!(append_of_team(&mut log, "a", "moved_0"), Some(batch::RefusalKind::HeadsFull));
+    let mut builder = BatchBuilder::new();
+    for number in 0..21 {
+        builder.declare(&LabelSet::from_pairs([("__name__", &*format!("moved_{number}")), ("team", "a")]));
+    }
+    let batches = vec![builder.finish()];
+    log.apply(&ShardCommand::Append { stamp_ms: TimestampMs(0), batches, newest: ShardId(1) });
+    assert_eq!(append_of_team(&mut log, "a", "moved_0"), None);
+    assert_eq!(append_of_team(&mut log, "a", "moved_19"), None);
+    assert_eq!(append_of_team(&mut log, "a", "moved_20"), Some(batch::RefusalKind::OverLimit));
+}
