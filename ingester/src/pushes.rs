@@ -118,7 +118,7 @@ impl PushReceivers {
             control: control.clone(),
             feed: feed.clone(),
             session: session.clone(),
-            appender: writer,
+            writer,
         });
         if ingester.bucket.is_read_only {
             let ports = Arc::new(ReadOnlyPorts::new(groups));

@@ -133,12 +133,10 @@ impl SeriesUse {
         let label = &limits.limits.label;
         let mut general = general_reason(&limits, replica.head().stats().series);
         let mut refused = BTreeMap::<&str, u64>::new();
-        for sample in batch.samples() {
-            if let SeriesSlot::Declared(index) = sample.series
-                && outcome.declared_refs.get(index as usize) == Some(&None)
-            {
+        for index in counted_series(&batch) {
+            if outcome.declared_refs.get(index) == Some(&None) {
                 let is_by_value = general.is_none() && !label.is_empty();
-                let labels = &batch.declared()[index as usize];
+                let labels = &batch.declared()[index];
                 *refused.entry(if is_by_value { labels.get(label) } else { "" }).or_default() += 1;
             }
         }
@@ -279,6 +277,20 @@ fn describe(makeup: &SeriesBreakdown, limited: &str, text: &mut String) {
 
 fn to_wire(counts: Vec<NameCount>) -> Vec<store::NameCount> {
     counts.into_iter().map(|count| store::NameCount { name: count.name, series: count.series }).collect()
+}
+
+/// Returns the indexes of declared series, each as often as an outcome counts its refusal: once for each sample, or once in a reservation.
+fn counted_series(batch: &AppendBatch) -> Vec<usize> {
+    if batch.is_reservation() {
+        return (0..batch.declared().len()).collect();
+    }
+    let mut indexes = Vec::new();
+    for sample in batch.samples() {
+        if let SeriesSlot::Declared(index) = sample.series {
+            indexes.push(index as usize);
+        }
+    }
+    indexes
 }
 
 #[cfg(test)]

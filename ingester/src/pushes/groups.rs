@@ -11,26 +11,25 @@ use cluster::{ControlCommand, ControlState, GroupPush, PushedChange, SeriesLimit
 use consensus::RaftGroup;
 use control::ControlFeed;
 use model::pushed::{GroupLabels, OtherFamilies, PushedFamily, PushedGroup};
-use model::{ErrorKind, TimestampMs};
+use model::{ErrorKind, LabelSet, TimestampMs};
 use session::ClusterSession;
-use storage::{Appender, StorageError, WriteRequest};
+use storage::StorageError;
 use tracing::warn;
+use writer::ShardWriter;
 
-use super::sampler::{sample, series};
+use super::sampler::sample;
 use super::{despite_election, now_ms};
 
 /// How long a push waits for shards to reserve its new series. It covers an election; a job that ends soon must not
 /// lose its metrics to a longer outage of a shard, so the push is then accepted unchecked.
 const RESERVE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How far in the future the samples that reserve series are: a day, which no shard accepts.
-const RESERVE_AHEAD_MS: i64 = 86_400_000;
 
 /// Implements the interface behind Pushgateway's API.
 pub(super) struct PushedGroupsPort {
     pub(super) control: RaftGroup,
     pub(super) feed: Arc<ControlFeed>,
     pub(super) session: Arc<ClusterSession>,
-    pub(super) appender: Arc<dyn Appender>,
+    pub(super) writer: Arc<ShardWriter>,
 }
 
 impl PushedGroupsPort {
@@ -58,12 +57,12 @@ impl PushedGroupsPort {
         };
         let at_ms = push.at_ms;
         // A panic has been logged.
-        let request = service::blocking(move || reservations(group, &known, at_ms)).await.ok()?;
-        if request.series.is_empty() {
+        let series = service::blocking(move || new_series(group, &known, at_ms)).await.ok()?;
+        if series.is_empty() {
             return None;
         }
-        let appended = tokio::time::timeout(RESERVE_TIMEOUT, self.appender.append(request)).await;
-        let Ok(Ok(outcome)) = appended else {
+        let reserved = tokio::time::timeout(RESERVE_TIMEOUT, self.writer.reserve(series, at_ms)).await;
+        let Ok(Ok(outcome)) = reserved else {
             warn!(group = ?push.labels, "a shard is unavailable; push accepted without a check of series limits");
             return None;
         };
@@ -116,14 +115,11 @@ fn may_share_series(one: &GroupLabels, other: &GroupLabels) -> bool {
     one.iter().all(|(name, value)| other.get(name).is_none_or(|other| other == value))
 }
 
-/// Returns a sample for each series of a group that no known group has. The shard creates the series and refuses the sample.
-/// One that it stored would show a push that may yet be refused, or as a staleness marker end a series that exists.
-fn reservations(group: PushedGroup, known: &[Arc<PushedGroup>], at_ms: TimestampMs) -> WriteRequest {
+/// Returns the series of a group that no known group has.
+fn new_series(group: PushedGroup, known: &[Arc<PushedGroup>], at_ms: TimestampMs) -> Vec<LabelSet> {
     let (_, pushed, _) = sample(&[Arc::new(group)], at_ms);
     let (_, stored, _) = sample(known, at_ms);
-    let time_ms = at_ms.saturating_add(RESERVE_AHEAD_MS);
-    let new = pushed.difference(&stored).map(|labels| series(labels.clone(), time_ms, 0.0));
-    WriteRequest { series: new.collect(), metadata: Vec::new() }
+    pushed.difference(&stored).cloned().collect()
 }
 
 #[cfg(test)]
@@ -142,11 +138,8 @@ mod tests {
             PushedGroup { labels: labels(&[("job", "a")]), families, ..PushedGroup::default() }
         };
         let known = [Arc::new(group("x{job=\"a\"} 1\n"))];
-        let request = reservations(group("x{job=\"a\"} 2\nx{job=\"a\",y=\"z\"} 3\n"), &known, TimestampMs(7));
-        assert_eq!(request.series.len(), 1);
-        let reserved = &request.series[0];
-        assert_eq!(reserved.labels.decode().unwrap().to_string(), "x{job=\"a\", y=\"z\"}");
-        assert!(reserved.samples[0].0 > TimestampMs(7 + crate::IngesterConfig::FUTURE_MS_MAX));
+        let series = new_series(group("x{job=\"a\"} 2\nx{job=\"a\",y=\"z\"} 3\n"), &known, TimestampMs(7));
+        assert_eq!(series, [LabelSet::from_pairs([("__name__", "x"), ("job", "a"), ("y", "z")])]);
     }
 
     #[test]

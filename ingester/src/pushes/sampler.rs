@@ -149,7 +149,7 @@ fn owning_value<'a>(group: &'a PushedGroup, tenants: &Tenants) -> Option<&'a str
     tenants.alert_owner(value).map(|_| value.as_str())
 }
 
-pub(super) fn series(labels: LabelSet, time_ms: TimestampMs, value: f64) -> SeriesWrite {
+fn series(labels: LabelSet, time_ms: TimestampMs, value: f64) -> SeriesWrite {
     SeriesWrite { samples: vec![(time_ms, value)], ..SeriesWrite::new(labels) }
 }
 

@@ -117,6 +117,10 @@ impl ShardMachine {
                 "a batch that this release does not know ({fault}): start the release that wrote it"
             ))
         })?;
+        if batches.iter().any(AppendBatch::is_reservation) {
+            let readable = self.level.check_reads(ClusterLevel::RESERVATIONS, "", "a reservation of series");
+            readable.map_err(|error| NewerFormat(error.to_string()))?;
+        }
         let head = self.shared.head.load();
         let apply = |batch: &AppendBatch| match self.handed_over.misplaced(batch, newest) {
             Some(shard) => encode_misplaced(shard),

@@ -100,6 +100,8 @@ impl ClusterLevel {
     pub const LABEL_BORDERS: Self = Self(5);
     /// Since this level the epochs after a recovery depend on the new cluster's id.
     pub const SPREAD_EPOCHS: Self = Self(5);
+    /// Since this level a batch can be a reservation of series.
+    pub const RESERVATIONS: Self = Self(5);
     /// Since this level writers mark the metadata and exemplars of tenants with their owner.
     pub const OWNER_MARKS: Self = Self(5);
     /// Since this level members report how fast tenants write through them.

@@ -5,8 +5,8 @@ use model::varint::{push_bytes, push_signed, push_unsigned};
 use model::{Exemplar, FloatHistogram, LabelSet, MetricMetadata, SeriesRef, TimestampMs};
 
 use crate::reader::{
-    RUN_DECLARED, RUN_REF, TIMES_EACH, TIMES_EQUAL, VERSION, VERSION_EXEMPLARS, VERSION_WIDE, WIDE_DELTA,
-    WIDE_HISTOGRAM, WIDE_START, metric_type_code,
+    RUN_DECLARED, RUN_REF, TIMES_EACH, TIMES_EQUAL, VERSION, VERSION_EXEMPLARS, VERSION_RESERVATION,
+    VERSION_WIDE, WIDE_DELTA, WIDE_HISTOGRAM, WIDE_START, metric_type_code,
 };
 
 /// The maximum size of the version, the counts and the lengths.
@@ -208,21 +208,34 @@ impl BatchBuilder {
     }
 
     /// Returns the bytes of the batch.
-    pub fn finish(mut self) -> Bytes {
-        self.end_run();
-        let mut out = Vec::with_capacity(self.size_bytes());
+    pub fn finish(self) -> Bytes {
         let version = match (self.exemplars.is_empty(), self.wide.is_empty()) {
             (true, true) => VERSION,
             (true, false) => VERSION_WIDE,
             (false, _) => VERSION_EXEMPLARS,
         };
+        self.finish_as(version)
+    }
+
+    /// Returns the bytes of a reservation of the declared series. Needs cluster level 5.
+    ///
+    /// # Panics
+    /// When the batch has samples or exemplars.
+    pub fn finish_reservation(self) -> Bytes {
+        assert!(self.values.is_empty() && self.exemplars.is_empty(), "a reservation only declares series");
+        self.finish_as(VERSION_RESERVATION)
+    }
+
+    fn finish_as(mut self, version: u8) -> Bytes {
+        self.end_run();
+        let mut out = Vec::with_capacity(self.size_bytes());
         out.push(version);
         push_unsigned(&mut out, self.declared.count);
         push_unsigned(&mut out, self.metadata.count);
         push_unsigned(&mut out, self.samples() as u64);
         push_unsigned(&mut out, self.runs.count);
         push_unsigned(&mut out, self.slots.len() as u64);
-        if version != VERSION {
+        if matches!(version, VERSION_WIDE | VERSION_EXEMPLARS) {
             push_unsigned(&mut out, self.wide.len() as u64);
         }
         if version == VERSION_EXEMPLARS {

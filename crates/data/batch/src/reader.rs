@@ -16,6 +16,8 @@ pub(crate) const VERSION: u8 = 1;
 pub(crate) const VERSION_WIDE: u8 = 2;
 /// The version of batches with exemplars: they have two more columns, the first of which may be empty.
 pub(crate) const VERSION_EXEMPLARS: u8 = 3;
+/// The version of reservations: they have the columns of [`VERSION`], and no samples.
+pub(crate) const VERSION_RESERVATION: u8 = 4;
 pub(crate) const WIDE_START: u8 = 1;
 pub(crate) const WIDE_HISTOGRAM: u8 = 2;
 pub(crate) const WIDE_DELTA: u8 = 4;
@@ -98,6 +100,7 @@ pub struct AppendBatch {
     samples: Vec<BatchSample>,
     wide: Vec<WideSample>,
     exemplars: Vec<BatchExemplar>,
+    is_reservation: bool,
 }
 
 impl AppendBatch {
@@ -111,13 +114,17 @@ impl AppendBatch {
             return Err(BatchError::TooLarge { size_bytes: bytes.len(), max_bytes: BATCH_BYTES_MAX });
         }
         let mut cursor = ByteCursor::new(bytes);
-        let columns = match cursor.byte()? {
-            version @ (VERSION | VERSION_WIDE | VERSION_EXEMPLARS) => version,
+        let (columns, is_reservation) = match cursor.byte()? {
+            version @ (VERSION | VERSION_WIDE | VERSION_EXEMPLARS) => (version, false),
+            VERSION_RESERVATION => (VERSION, true),
             version => return Err(BatchError::UnknownVersion { version }),
         };
         let declared = cursor.count(DECLARED_BYTES_MIN)?;
         let metadata = cursor.count(METADATA_BYTES_MIN)?;
         let samples = cursor.count(SAMPLE_BYTES_MIN)?;
+        if is_reservation && samples > 0 {
+            return Err(cursor.malformed("a reservation has samples").into());
+        }
         let runs = cursor.count(RUN_BYTES_MIN)?;
         let slots_bytes = cursor.count(1)?;
         let wide_bytes = if columns >= VERSION_WIDE { cursor.count(1)? } else { 0 };
@@ -128,7 +135,12 @@ impl AppendBatch {
         let (samples, wide) =
             read_samples(&mut cursor, samples, runs, [slots_bytes, wide_bytes], declared.len())?;
         cursor.finish()?;
-        Ok(Self { declared, metadata, samples, wide, exemplars })
+        Ok(Self { declared, metadata, samples, wide, exemplars, is_reservation })
+    }
+
+    /// Returns whether the batch asks for room for its declared series, within the limits, before they have samples.
+    pub fn is_reservation(&self) -> bool {
+        self.is_reservation
     }
 
     /// Returns the declared series; a sample's [`SeriesSlot::Declared`] is an index into these.

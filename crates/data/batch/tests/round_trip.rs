@@ -307,6 +307,22 @@ fn golden_bytes() {
 }
 
 #[test]
+fn a_reservation_has_golden_bytes_and_no_samples() {
+    let labels = LabelSet::from_pairs([("a", "b")]);
+    let mut builder = BatchBuilder::new();
+    let index = builder.declare(&labels);
+    let bytes = builder.clone().finish_reservation();
+    assert_eq!(hex(&bytes), "04010000000004016101620000");
+    let reservation = AppendBatch::decode(&bytes).expect("as written");
+    assert!(reservation.is_reservation());
+    assert_eq!(reservation.declared(), [labels]);
+    builder.push_declared(index, TimestampMs(1), 1.0);
+    let mut with_sample = builder.finish().to_vec();
+    with_sample[0] = bytes[0];
+    assert!(AppendBatch::decode(&with_sample).is_err());
+}
+
+#[test]
 fn a_strange_version_is_refused() {
     assert_eq!(AppendBatch::decode(&[9]), Err(BatchError::UnknownVersion { version: 9 }));
     assert_eq!(BatchOutcome::decode(&[9]), Err(BatchError::UnknownVersion { version: 9 }));

@@ -224,10 +224,20 @@ impl HeadState {
             }
         }
         let mut refusals = SeriesRefusals::default();
-        let declare =
-            |(index, labels)| self.declare(labels, batch).inspect_err(|kind| refusals.add(index, *kind)).ok();
-        let declared_refs = (0..).zip(batch.declared()).map(declare).collect();
-        (BatchOutcome { declared_refs, ..BatchOutcome::default() }, refusals)
+        let declared_refs = Vec::with_capacity(batch.declared().len());
+        let mut outcome = BatchOutcome { declared_refs, ..BatchOutcome::default() };
+        for (index, labels) in (0..).zip(batch.declared()) {
+            let declared = self.declare(labels, batch);
+            if let Err(kind) = declared {
+                refusals.add(index, kind);
+                // A reservation has no samples to refuse, so its outcome counts series.
+                if batch.is_reservation() {
+                    outcome.refuse(index, kind);
+                }
+            }
+            outcome.declared_refs.push(declared.ok());
+        }
+        (outcome, refusals)
     }
 
     /// Stores a batch's exemplars of known series.
@@ -248,8 +258,8 @@ impl HeadState {
         if self.index.all().len() >= self.limits.capacity.unwrap_or(self.config.series_max) {
             return Err(RefusalKind::OverLimit);
         }
-        // A batch without samples declares series that a split has moved here: they are not new.
-        if !batch.samples().is_empty() {
+        // Any other batch without samples declares series that a split has moved here: they are not new.
+        if batch.is_reservation() || !batch.samples().is_empty() {
             self.limits.check(&self.index, labels)?;
         }
         Ok(self.add(hash, labels))

@@ -6,7 +6,7 @@
 //! 3. [`ShardWriter`] turns parts into a batch (`encode`), and `send` delivers it to the shard's leader over an `append_stream`.
 //! 4. The outcome gives the handles their references, and `refusals` explains what was not stored.
 //!
-//! A writer that leaves ends its series after [`marker_delay`].
+//! [`ShardWriter::reserve`] adds series before they have samples. A writer that leaves ends its series after [`marker_delay`].
 //!
 //! Not here: the push protocols (the crate `intake`), and the rules by which a shard accepts a sample (the crate `head`).
 

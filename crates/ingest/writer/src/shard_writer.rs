@@ -1,6 +1,7 @@
 //! Appends samples to their shards, and repeats what a shard could not take: series whose references it has dropped, and samples
 //! that belong to a newer shard.
 
+mod reserve;
 mod send;
 
 use std::collections::{HashMap, HashSet};
@@ -132,9 +133,7 @@ impl ShardWriter {
         let mut total = AppendOutcome::default();
         let mut rest = data;
         loop {
-            let unplaced =
-                |_| StorageError::new(ErrorKind::Unavailable, "the cluster has not placed its shards yet");
-            let parts = divide(&self.session.state().shard_map, rest).map_err(unplaced)?;
+            let parts = divide(&self.session.state().shard_map, rest).map_err(|_| unplaced())?;
             let appends = parts
                 .iter()
                 .map(|part| self.append_parts(part.shard, vec![part], SampleOrigin::Pushed, deadline));
@@ -272,6 +271,10 @@ impl Appender for ShardWriter {
         outcome.merge(appended?);
         Ok(outcome)
     }
+}
+
+fn unplaced() -> StorageError {
+    StorageError::new(ErrorKind::Unavailable, "the cluster has not placed its shards yet")
 }
 
 /// Remembers where a shard stores the series that a batch declared.

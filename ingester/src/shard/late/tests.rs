@@ -1,6 +1,5 @@
 //! Late samples through the state machine of a shard.
 
-use crate::shard::outcomes::decode_outcomes;
 use batch::{BatchBuilder, BatchOutcome, RefusalKind};
 use bytes::Bytes;
 use cluster::{ClusterLevel, DeleteId, DeleteOrder, MatcherText, SeriesLimits, ShardLimits};
@@ -15,6 +14,7 @@ use super::*;
 use crate::shard::command::ShardCommand;
 use crate::shard::machine::tests::{NoFiles, SnapshotStream};
 use crate::shard::machine::{ShardMachine, SharedState};
+use crate::shard::outcomes::decode_outcomes;
 
 const NOW_MS: TimestampMs = TimestampMs(10_000);
 

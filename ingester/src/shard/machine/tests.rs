@@ -207,3 +207,35 @@ fn series_that_a_split_moves_pass_limits_until_the_head_is_at_its_maximum() {
     assert_eq!(append_of_team(&mut log, "a", "moved_19"), None);
     assert_eq!(append_of_team(&mut log, "a", "moved_20"), Some(batch::RefusalKind::OverLimit));
 }
+
+#[test]
+fn a_reservation_adds_series_within_the_limits_and_stores_no_sample() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let config =
+        HeadConfig { out_of_order_window_ms: 300, future_ms_max: 0, series_max: 99, exemplars_max: 0 };
+    let machine =
+        |level| ShardMachine::new(config, level, 1000, dir.path().to_owned(), ExternalLabels::default()).0;
+    let mut log = TestLog(machine(ClusterLevel::NEWEST), 0);
+    let limits = SeriesLimits { label: "team".to_owned(), series: 1, ..SeriesLimits::default() };
+    let limits =
+        ShardLimits { limits: Arc::new(limits), slots: model::ids::SLOT_COUNT, ..ShardLimits::default() };
+    log.apply(&ShardCommand::Limit { stamp_ms: TimestampMs(0), limits });
+    let mut builder = BatchBuilder::new();
+    for number in 0..30 {
+        builder.declare(&LabelSet::from_pairs([("__name__", &*format!("job_{number}")), ("team", "a")]));
+    }
+    let batches = vec![builder.finish_reservation()];
+    let append = ShardCommand::Append { stamp_ms: TimestampMs(0), batches, newest: ShardId(1) };
+    let entry = append.encode_at(ClusterLevel::NEWEST, &**log.0.shared.head.load());
+    let before = ClusterLevel(ClusterLevel::RESERVATIONS.0 - 1);
+    assert!(machine(before).apply(1, &entry).is_err());
+    log.1 += 1;
+    let answer = log.0.apply(log.1, &entry).expect("of this release");
+    let outcome = BatchOutcome::decode(&decode_outcomes(answer).expect("outcomes")[0]).expect("an outcome");
+    assert_eq!(outcome.first_refusal, Some((1, batch::RefusalKind::OverLabelLimit)));
+    assert_eq!((outcome.over_limit, outcome.refused()), (29, 29));
+    let stats = log.0.shared.head.load().stats();
+    assert_eq!((stats.series, stats.samples), (1, 0));
+    assert_eq!(append_of_team(&mut log, "a", "job_0"), None);
+    assert_eq!(append_of_team(&mut log, "a", "job_1"), Some(batch::RefusalKind::OverLabelLimit));
+}

@@ -1,0 +1,139 @@
+//! Reserves series: their shards add them without samples, within the limits of series.
+//!
+//! No sample could do that. One that is stored would show data that its sender may yet withdraw, and a staleness marker would end
+//! a series that exists.
+
+use std::collections::BTreeMap;
+
+use batch::BatchBuilder;
+use bytes::Bytes;
+use cluster::{ClusterLevel, ControlState};
+use futures::future::try_join_all;
+use model::{ErrorKind, LabelSet, ShardId, TimestampMs};
+use session::omitted_labels;
+use storage::{AppendOutcome, Appender, SeriesWrite, StorageError, WriteRequest};
+use tokio::time::Instant;
+
+use super::send::{BatchAnswer, SampleOrigin};
+use super::{ShardWriter, unplaced};
+use crate::forms::StoredForm;
+use crate::refusals::summarize;
+
+/// A shard's series are sent in batches of about this size, which fills a log entry.
+const RESERVATION_BYTES: usize = 1 << 20;
+/// No shard accepts a sample that is this far in the future.
+const DAY_MS: i64 = 86_400_000;
+
+impl ShardWriter {
+    /// Adds series to the shards that own them at a time. [`AppendOutcome::over_limit`] counts those that a limit refused.
+    ///
+    /// # Errors
+    /// Fails like [`Appender::append`]; some series may have been added.
+    pub async fn reserve(
+        &self,
+        series: Vec<LabelSet>,
+        time_ms: TimestampMs,
+    ) -> Result<AppendOutcome, StorageError> {
+        let state = self.session.state();
+        if state.level < ClusterLevel::RESERVATIONS {
+            return self.append(future_samples(series, time_ms)).await;
+        }
+        let deadline = Instant::now() + self.config.deadline;
+        let newest = state.shard_map.newest();
+        let recoveries = state.recoveries();
+        let mut sends = Vec::new();
+        for (shard, batch) in reservations(&state, series, time_ms)? {
+            sends.push(self.send(shard, newest, recoveries, batch, SampleOrigin::Pushed, deadline));
+        }
+        let mut total = AppendOutcome::default();
+        for answer in try_join_all(sends).await? {
+            // No split misplaces a batch without samples.
+            let BatchAnswer::Taken(outcome, refusals) = answer else {
+                return Err(StorageError::new(ErrorKind::Unavailable, "the cluster was restored meanwhile"));
+            };
+            total.merge(summarize(&outcome, &[], refusals));
+        }
+        Ok(total)
+    }
+}
+
+/// Divides series among shards, each in the form in which its samples of that time are stored.
+fn reservations(
+    state: &ControlState,
+    series: Vec<LabelSet>,
+    time_ms: TimestampMs,
+) -> Result<Vec<(ShardId, Bytes)>, StorageError> {
+    let form = StoredForm::without(omitted_labels(state, time_ms));
+    let router = state.shard_map.router();
+    let mut open = BTreeMap::<ShardId, BatchBuilder>::new();
+    let mut batches = Vec::new();
+    for labels in series {
+        let labels = form.apply(labels);
+        let shard = router.shard_of(labels.stable_hash(), time_ms).ok_or_else(unplaced)?;
+        let builder = open.entry(shard).or_default();
+        if builder.size_bytes() >= RESERVATION_BYTES {
+            batches.push((shard, std::mem::take(builder).finish_reservation()));
+        }
+        builder.declare(&labels);
+    }
+    for (shard, builder) in open {
+        batches.push((shard, builder.finish_reservation()));
+    }
+    Ok(batches)
+}
+
+/// Returns what stands in for a reservation below level 5: a shard adds each series, and then refuses its sample as too new.
+fn future_samples(series: Vec<LabelSet>, time_ms: TimestampMs) -> WriteRequest {
+    let mut request = WriteRequest { series: Vec::new(), metadata: Vec::new() };
+    for labels in series {
+        let samples = vec![(time_ms.saturating_add(DAY_MS), 0.0)];
+        request.series.push(SeriesWrite { samples, ..SeriesWrite::new(labels) });
+    }
+    request
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use batch::AppendBatch;
+    use cluster::{ClusterSettings, ShardMap};
+    use model::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn each_series_is_reserved_once_in_its_shard_and_its_stored_form() {
+        let mut state = ControlState::default();
+        state.level = ClusterLevel::RESERVATIONS;
+        let external_labels = [("cluster".to_owned(), "eu".to_owned())].into();
+        state.settings = Some(Arc::new(ClusterSettings { external_labels, ..ClusterSettings::default() }));
+        let mut sent = Vec::new();
+        let mut stored = Vec::new();
+        for number in 0..400 {
+            let name = format!("m{number}_{}", "x".repeat(8000));
+            sent.push(LabelSet::from_pairs([("__name__", &*name), ("cluster", "eu")]));
+            stored.push(LabelSet::from_pairs([("__name__", &*name)]));
+        }
+        assert!(reservations(&state, sent.clone(), TimestampMs(7)).is_err(), "there are no shards yet");
+        state.shard_map = ShardMap::even(vec![vec![NodeId(1)]; 2]).into();
+        let batches = reservations(&state, sent, TimestampMs(7)).expect("shards are placed");
+        assert_eq!(batches.len(), 4, "each shard has 1.5 MiB");
+        let mut reserved = Vec::new();
+        for (shard, bytes) in batches {
+            let batch = AppendBatch::decode(&bytes).expect("a batch");
+            assert!(batch.is_reservation());
+            assert!(batch.declared().iter().all(|labels| state.shard_map.shard_of(labels) == Some(shard)));
+            reserved.extend_from_slice(batch.declared());
+        }
+        reserved.sort();
+        stored.sort();
+        assert!(reserved == stored);
+    }
+
+    #[test]
+    fn below_level_5_a_sample_of_the_next_day_reserves_a_series() {
+        let request = future_samples(vec![LabelSet::from_pairs([("__name__", "m")])], TimestampMs(7));
+        assert_eq!(request.series[0].samples, [(TimestampMs(86_400_007), 0.0)]);
+    }
+}
