@@ -25,10 +25,15 @@ use sizes::{LongFunction, SizeLimits};
 
 const ROLES: [&str; 7] = ["scraper", "ingester", "gateway", "querier", "compactor", "ruler", "notifier"];
 
-/// Lowest first; a crate may import only crates of lower layers.
-const LAYERS: [&[&str]; 12] = [
+/// The folders of `crates/`, lowest first; no crate may import one of a higher group.
+const GROUPS: [&str; 8] =
+    ["base", "data", "coordination", "ingest", "query", "alerting", "integrations", "program"];
+
+/// A finer order of all crates, lowest first; a crate may import only crates of lower layers.
+const LAYERS: [&[&str]; 13] = [
     &["route_table"],
     &["model", "service"],
+    &["memory"],
     &[
         "proto",
         "chunk",
@@ -42,6 +47,7 @@ const LAYERS: [&[&str]; 12] = [
         "aws_identity",
         "usage",
         "sample_table",
+        "request_body",
     ],
     &[
         "head",
@@ -54,11 +60,11 @@ const LAYERS: [&[&str]; 12] = [
         "selection",
         "ui",
         "http_client",
-        "alertmanager",
+        "alertmanager_state",
     ],
-    &["access"],
-    &["api", "session", "peers", "discovery", "remote_read", "remote_write", "tracer"],
-    &["control"],
+    &["access", "alertmanager"],
+    &["api", "intake", "session", "peers", "discovery", "remote_read", "remote_write_client", "tracer"],
+    &["control", "writer", "operator"],
     &ROLES,
     &["server"],
     &["tools"],
@@ -67,7 +73,7 @@ const LAYERS: [&[&str]; 12] = [
 ];
 
 /// Edges that the layers forbid and that stand nevertheless, each for a reason.
-const EXCEPTIONS: [LayerException; 10] = [
+const EXCEPTIONS: [LayerException; 11] = [
     LayerException {
         from: "config",
         to: "discovery",
@@ -88,6 +94,12 @@ const EXCEPTIONS: [LayerException; 10] = [
     },
     LayerException {
         from: "discovery",
+        to: "tests",
+        kind: DependencyKind::Dev,
+        reason: "its tests need a Kubernetes API server, as the end-to-end tests do",
+    },
+    LayerException {
+        from: "operator",
         to: "tests",
         kind: DependencyKind::Dev,
         reason: "its tests need a Kubernetes API server, as the end-to-end tests do",
@@ -131,15 +143,22 @@ const EXCEPTIONS: [LayerException; 10] = [
 ];
 
 /// Edges that the layers would allow and that must not be: what a crate must not know.
-const FORBIDDEN: [(&str, &str, &str); 13] = [
+const FORBIDDEN: [(&str, &str, &str); 20] = [
     ("control", "head", "the control group keeps no samples"),
     ("control", "block", "the control group keeps no samples"),
     ("api", "head", "the HTTP API sees data only through the storage ports"),
     ("api", "block", "the HTTP API sees data only through the storage ports"),
     ("api", "service", "the HTTP API does not know which process it runs in"),
     ("api", "cluster", "the HTTP API does not know which process it runs in"),
-    ("session", "head", "a session routes samples, it keeps none"),
-    ("session", "block", "a session routes samples, it keeps none"),
+    ("intake", "head", "the push protocols write only through the storage ports"),
+    ("intake", "block", "the push protocols write only through the storage ports"),
+    ("intake", "service", "the push protocols do not know which process they run in"),
+    ("intake", "cluster", "the push protocols do not know which process they run in"),
+    ("ingester", "api", "the write path does not need the query API"),
+    ("session", "head", "a session keeps no samples"),
+    ("session", "block", "a session keeps no samples"),
+    ("writer", "head", "a writer routes samples, it keeps none"),
+    ("writer", "block", "a writer routes samples, it keeps none"),
     ("promql", "chunk", "the engine sees data only through the storage ports"),
     ("promql", "proto", "wire types do not travel inward"),
     ("cluster", "proto", "the control state is pure: commands come in its own encoding"),
@@ -192,12 +211,22 @@ const OWNERS: [DependencyOwner; 24] = [
     DependencyOwner { dependency: "tonic-prost*", crates: &["proto", "otlp"], roles: false },
     DependencyOwner {
         dependency: "prost",
-        crates: &["proto", "otlp", "api", "ingester", "remote_read", "remote_write", "tools", "simulation"],
+        crates: &[
+            "proto",
+            "otlp",
+            "api",
+            "intake",
+            "ingester",
+            "remote_read",
+            "remote_write_client",
+            "tools",
+            "simulation",
+        ],
         roles: false,
     },
     DependencyOwner {
         dependency: "axum*",
-        crates: &["service", "api", "ui", "route_table", "server", "simulation"],
+        crates: &["service", "api", "intake", "request_body", "ui", "route_table", "server", "simulation"],
         roles: true,
     },
     DependencyOwner {
@@ -209,12 +238,21 @@ const OWNERS: [DependencyOwner; 24] = [
     DependencyOwner { dependency: "hickory*", crates: &["discovery"], roles: false },
     DependencyOwner { dependency: "lettre", crates: &["alertmanager", "notifier"], roles: false },
     DependencyOwner { dependency: "reqwest", crates: &["promload"], roles: false },
-    DependencyOwner { dependency: "kube*", crates: &["discovery"], roles: false },
+    DependencyOwner { dependency: "kube*", crates: &["discovery", "operator"], roles: false },
     DependencyOwner { dependency: "serde-saphyr", crates: &["config"], roles: false },
     DependencyOwner { dependency: "tracing-subscriber", crates: &["service"], roles: false },
     DependencyOwner {
         dependency: "prometheus-client",
-        crates: &["service", "access", "session", "discovery", "remote_write", "tracer", "server"],
+        crates: &[
+            "service",
+            "access",
+            "session",
+            "writer",
+            "discovery",
+            "remote_write_client",
+            "tracer",
+            "server",
+        ],
         roles: true,
     },
     DependencyOwner { dependency: "clap", crates: &["norn", "server", "tools", "promload"], roles: false },
@@ -252,6 +290,7 @@ fn assert_none(faults: &[String]) {
 #[test]
 fn crates_import_only_what_lies_below_them() {
     let rules = LayerRules {
+        groups: &GROUPS,
         layers: &LAYERS,
         exceptions: &EXCEPTIONS,
         forbidden: &FORBIDDEN,
@@ -261,6 +300,15 @@ fn crates_import_only_what_lies_below_them() {
     let packages = graph::packages(&metadata());
     assert!(packages.len() > 20, "cargo metadata lists all crates, got {}", packages.len());
     assert_none(&graph::check(&packages, &rules));
+}
+
+#[test]
+fn roles_that_know_no_receivers_link_no_mail_library() {
+    let packages = graph::packages(&metadata());
+    assert!(graph::linked(&packages, "notifier").contains("lettre"));
+    for role in ["compactor", "gateway", "ingester"] {
+        assert!(!graph::linked(&packages, role).contains("lettre"), "{role} links lettre");
+    }
 }
 
 #[test]

@@ -1,8 +1,5 @@
 //! The entries of a shard's log. Little endian; documented in `docs/formats/shard-log.md`.
 
-#[cfg(test)]
-mod tests;
-
 use batch::{BaseSamples, PACKED_BYTES};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use cluster::{ClusterLevel, ShardLimits};
@@ -356,3 +353,6 @@ pub(super) fn take_list(input: &mut Bytes) -> Option<Vec<Bytes>> {
     };
     (0..count).map(take).collect()
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,8 +1,6 @@
 //! A shard's state machine: log entries in, head and outcomes out. Deterministic: no clock, no randomness.
 
 mod snapshot;
-#[cfg(test)]
-pub(super) mod tests;
 
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
@@ -292,3 +290,6 @@ impl StateMachine for ShardMachine {
         self.read_snapshot(input, files)
     }
 }
+
+#[cfg(test)]
+pub(super) mod tests;

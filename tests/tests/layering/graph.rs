@@ -1,7 +1,10 @@
-//! Checks the graph of the workspace's crates against layers, exceptions, forbidden edges and owners.
+//! Checks the graph of the workspace's crates against groups, layers, exceptions, forbidden edges and owners.
 //!
 //! Pure but for its input: what `cargo metadata --no-deps` prints. Production and build dependencies count everywhere;
 //! development dependencies count between our own crates, since they too can make a crate impossible to build alone.
+
+use std::collections::BTreeSet;
+use std::path::Path;
 
 use serde_json::Value;
 
@@ -24,6 +27,8 @@ pub(crate) struct CrateDependency {
 #[derive(Clone, Debug)]
 pub(crate) struct WorkspaceCrate {
     pub(crate) name: String,
+    /// Its folder in `crates/`; `None` for a crate elsewhere.
+    pub(crate) group: Option<String>,
     pub(crate) dependencies: Vec<CrateDependency>,
 }
 
@@ -46,6 +51,7 @@ pub(crate) struct DependencyOwner {
 
 /// Rules that the dependency graph must keep.
 pub(crate) struct LayerRules<'a> {
+    pub(crate) groups: &'a [&'a str],
     pub(crate) layers: &'a [&'a [&'a str]],
     pub(crate) exceptions: &'a [LayerException],
     pub(crate) forbidden: &'a [(&'a str, &'a str, &'a str)],
@@ -56,6 +62,7 @@ pub(crate) struct LayerRules<'a> {
 /// Reads what cargo printed.
 pub(crate) fn packages(metadata: &Value) -> Vec<WorkspaceCrate> {
     let text = |value: &Value| value.as_str().expect("cargo metadata names every package").to_owned();
+    let root = text(&metadata["workspace_root"]);
     let dependency = |value: &Value| CrateDependency {
         name: text(&value["name"]),
         kind: match value["kind"].as_str() {
@@ -67,9 +74,30 @@ pub(crate) fn packages(metadata: &Value) -> Vec<WorkspaceCrate> {
     };
     let package = |value: &Value| WorkspaceCrate {
         name: text(&value["name"]),
+        group: group_of(&text(&value["manifest_path"]), &root),
         dependencies: value["dependencies"].as_array().into_iter().flatten().map(dependency).collect(),
     };
     metadata["packages"].as_array().into_iter().flatten().map(package).collect()
+}
+
+fn group_of(manifest: &str, root: &str) -> Option<String> {
+    let within = Path::new(manifest).strip_prefix(Path::new(root).join("crates")).ok()?;
+    Some(within.iter().next()?.to_string_lossy().into_owned())
+}
+
+/// Returns what a crate links: its dependencies, and those of each of our crates among them.
+pub(crate) fn linked<'a>(packages: &'a [WorkspaceCrate], name: &'a str) -> BTreeSet<&'a str> {
+    let mut found = BTreeSet::new();
+    let mut pending = vec![name];
+    while let Some(name) = pending.pop() {
+        let Some(package) = packages.iter().find(|package| package.name == name) else { continue };
+        for dependency in &package.dependencies {
+            if dependency.kind == DependencyKind::Normal && found.insert(dependency.name.as_str()) {
+                pending.push(&dependency.name);
+            }
+        }
+    }
+    found
 }
 
 /// Returns every breach of the rules, one sentence each.
@@ -77,10 +105,9 @@ pub(crate) fn check(packages: &[WorkspaceCrate], rules: &LayerRules<'_>) -> Vec<
     let mut faults = check_table(packages, rules);
     for package in packages {
         for dependency in &package.dependencies {
-            let fault = if packages.iter().any(|other| other.name == dependency.name) {
-                check_edge(&package.name, dependency, rules)
-            } else {
-                check_owner(&package.name, dependency, rules)
+            let fault = match packages.iter().find(|other| other.name == dependency.name) {
+                Some(imported) => check_edge(package, imported, dependency.kind, rules),
+                None => check_owner(&package.name, dependency, rules),
             };
             faults.extend(fault);
         }
@@ -88,7 +115,7 @@ pub(crate) fn check(packages: &[WorkspaceCrate], rules: &LayerRules<'_>) -> Vec<
     faults
 }
 
-/// Holds the table against the crates: each crate has one layer, and each name of the table is a crate.
+/// Holds the table against the crates: each crate has one layer and a known group, and each name of the table is a crate.
 fn check_table(packages: &[WorkspaceCrate], rules: &LayerRules<'_>) -> Vec<String> {
     let listed: Vec<_> = rules.layers.iter().flat_map(|layer| layer.iter().copied()).collect();
     let mut faults = Vec::new();
@@ -97,6 +124,9 @@ fn check_table(packages: &[WorkspaceCrate], rules: &LayerRules<'_>) -> Vec<Strin
             0 => faults.push(format!("crate {} stands in no layer", package.name)),
             1 => {}
             _ => faults.push(format!("crate {} stands in several layers", package.name)),
+        }
+        if package.group.is_some() && group_rank(package, rules).is_none() {
+            faults.push(format!("crate {} lies in an unknown group", package.name));
         }
     }
     for name in listed {
@@ -118,21 +148,42 @@ fn layer_of(name: &str, rules: &LayerRules<'_>) -> Option<usize> {
     rules.layers.iter().position(|layer| layer.contains(&name)).map(|index| index + 1)
 }
 
-fn check_edge(from: &str, dependency: &CrateDependency, rules: &LayerRules<'_>) -> Option<String> {
-    let to = dependency.name.as_str();
+fn group_rank(package: &WorkspaceCrate, rules: &LayerRules<'_>) -> Option<usize> {
+    let group = package.group.as_deref()?;
+    rules.groups.iter().position(|known| *known == group)
+}
+
+fn check_edge(
+    importer: &WorkspaceCrate,
+    imported: &WorkspaceCrate,
+    kind: DependencyKind,
+    rules: &LayerRules<'_>,
+) -> Option<String> {
+    let from = importer.name.as_str();
+    let to = imported.name.as_str();
     let forbidden = rules.forbidden.iter().find(|(a, b, _)| (*a, *b) == (from, to));
-    if let Some((_, _, reason)) = forbidden.filter(|_| dependency.kind != DependencyKind::Dev) {
+    if let Some((_, _, reason)) = forbidden.filter(|_| kind != DependencyKind::Dev) {
         return Some(format!("{from} must not import {to}: {reason}"));
+    }
+    if rules.exceptions.iter().any(|e| e.from == from && e.to == to && e.kind == kind) {
+        return None;
+    }
+    if let (Some(own), Some(other)) = (group_rank(importer, rules), group_rank(imported, rules))
+        && own < other
+    {
+        let groups = rules.groups;
+        return Some(format!(
+            "{}/{from} imports {}/{to}: no edge runs to a higher group",
+            groups[own], groups[other]
+        ));
     }
     let from_layer = layer_of(from, rules)?;
     let to_layer = layer_of(to, rules)?;
-    let excepted = |e: &LayerException| e.from == from && e.to == to && e.kind == dependency.kind;
-    if to_layer < from_layer || rules.exceptions.iter().any(excepted) {
+    if to_layer < from_layer {
         return None;
     }
     Some(format!(
-        "{from} (layer {from_layer}) imports {to} (layer {to_layer}, {:?}): edges go strictly down",
-        dependency.kind
+        "{from} (layer {from_layer}) imports {to} (layer {to_layer}, {kind:?}): edges go strictly down"
     ))
 }
 
@@ -167,12 +218,13 @@ mod tests {
     fn package(name: &str, dependencies: &[(&str, DependencyKind)]) -> WorkspaceCrate {
         let dependencies =
             dependencies.iter().map(|(name, kind)| CrateDependency { name: (*name).into(), kind: *kind });
-        WorkspaceCrate { name: name.into(), dependencies: dependencies.collect() }
+        WorkspaceCrate { name: name.into(), group: None, dependencies: dependencies.collect() }
     }
 
     /// Checks three crates low < mid, peer < top with the given edges from `from`.
     fn check_one(from: &str, edges: &[(&str, DependencyKind)], expected: &[&str]) {
         let rules = LayerRules {
+            groups: &[],
             layers: &[&["low"], &["mid", "peer"], &["top"]],
             exceptions: &EXCEPTIONS,
             forbidden: &[("top", "low", "it must not know")],
@@ -196,6 +248,38 @@ mod tests {
         check_one("mid", &[("peer", DependencyKind::Normal)], &["mid (layer 2) imports peer (layer 2"]);
         check_one("mid", &[("peer", DependencyKind::Build)], &["imports peer (layer 2, Build)"]);
         check_one("low", &[("low", DependencyKind::Dev)], &["low (layer 1) imports low"]);
+    }
+
+    #[test]
+    fn no_edge_runs_to_a_higher_group() {
+        let rules = LayerRules {
+            groups: &["base", "query"],
+            layers: &[&["low"], &["top"]],
+            exceptions: &[],
+            forbidden: &[],
+            owners: &[],
+            roles: &[],
+        };
+        for (low_group, top_group, expected) in [
+            ("base", "query", None),
+            ("base", "base", None),
+            ("query", "base", Some("base/top imports query/low: no edge runs to a higher group")),
+            ("base", "misc", Some("crate top lies in an unknown group")),
+        ] {
+            let mut packages = [package("low", &[]), package("top", &[("low", DependencyKind::Normal)])];
+            packages[0].group = Some(low_group.to_owned());
+            packages[1].group = Some(top_group.to_owned());
+            assert_eq!(check(&packages, &rules), expected.as_slice());
+        }
+    }
+
+    #[test]
+    fn a_crate_links_what_its_dependencies_link() {
+        let packages = [
+            package("top", &[("low", DependencyKind::Normal), ("fixtures", DependencyKind::Dev)]),
+            package("low", &[("mail", DependencyKind::Normal)]),
+        ];
+        assert_eq!(linked(&packages, "top"), ["low", "mail"].into());
     }
 
     #[test]
@@ -240,6 +324,7 @@ mod tests {
     fn the_table_and_the_crates_are_the_same() {
         let exceptions = [LayerException { from: "a", to: "b", kind: DependencyKind::Dev, reason: "" }];
         let rules = LayerRules {
+            groups: &[],
             layers: &[&["a", "b"], &["b", "gone"]],
             exceptions: &exceptions,
             forbidden: &[],
@@ -260,9 +345,11 @@ mod tests {
 
     #[test]
     fn reads_what_cargo_prints() {
-        let metadata = serde_json::json!({"packages": [{"name": "a", "dependencies": [
+        let metadata = serde_json::json!({"workspace_root": "/norn", "packages": [{
+            "name": "a", "manifest_path": "/norn/crates/base/a/Cargo.toml", "dependencies": [
             {"name": "x", "kind": null}, {"name": "y", "kind": "dev"}, {"name": "z", "kind": "build"}]}]});
         let packages = packages(&metadata);
+        assert_eq!(packages[0].group.as_deref(), Some("base"));
         let kinds: Vec<_> = packages[0].dependencies.iter().map(|d| (d.name.as_str(), d.kind)).collect();
         assert_eq!(
             kinds,
