@@ -306,7 +306,7 @@ fn crates_import_only_what_lies_below_them() {
 fn roles_that_know_no_receivers_link_no_mail_library() {
     let packages = graph::packages(&metadata());
     assert!(graph::linked(&packages, "notifier").contains("lettre"));
-    for role in ["compactor", "gateway", "ingester"] {
+    for role in ["compactor", "gateway", "ingester", "querier"] {
         assert!(!graph::linked(&packages, role).contains("lettre"), "{role} links lettre");
     }
 }

@@ -127,11 +127,11 @@ fn shared<'l>(rule: &InhibitRule, labels: &'l LabelSet) -> Vec<&'l str> {
 
 #[cfg(test)]
 mod tests {
+    use alertmanager_state::AlertAnnotations;
     use model::MatchOp;
     use proptest::prelude::*;
 
     use super::*;
-    use alertmanager_state::AlertAnnotations;
 
     /// A rule by which the kinds `source` and `both` hide the kinds `target` and `both`.
     fn rules() -> [InhibitRule; 1] {

@@ -111,10 +111,10 @@ fn sets_of(id: SilenceId, draft: &SilenceDraft, compiled: &[Arc<[AlertMatcher]>]
 mod tests {
     use std::collections::BTreeMap;
 
+    use alertmanager_state::AlertmanagerCommand;
     use model::MatchOp::{self, Equal, NotEqual, NotRegex, Regex};
 
     use super::*;
-    use alertmanager_state::AlertmanagerCommand;
 
     const NOW: TimestampMs = TimestampMs(5);
     const END: TimestampMs = TimestampMs(10);

@@ -137,11 +137,11 @@ async fn read(
 #[cfg(test)]
 mod tests {
     use ::tests::kube_api::KubeApi;
+    use discovery::kubernetes::KubernetesClusters;
     use serde_json::json;
 
     use super::*;
     use crate::tests::operator_config;
-    use discovery::kubernetes::KubernetesClusters;
 
     #[tokio::test]
     async fn a_secret_outlasts_an_outage_but_not_its_deletion() {
