@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use access::{FollowedTenants, Tenants};
-use api::{Intake, Protocol, PushRefusal, PushVerdict, RefusalReason};
 use cluster::ClusterLevel;
 use consensus::RaftGroup;
 use control::ControlFeed;
+use intake::{Intake, Protocol, PushRefusal, PushVerdict, RefusalReason};
 use model::labels::METRIC_NAME;
 use model::pushed::PushedGroup;
 use model::{LabelSet, MetricMetadata, SampleValue, TimestampMs};
@@ -149,7 +149,7 @@ fn owning_value<'a>(group: &'a PushedGroup, tenants: &Tenants) -> Option<&'a str
     tenants.alert_owner(value).map(|_| value.as_str())
 }
 
-pub(super) fn series(labels: LabelSet, time_ms: TimestampMs, value: f64) -> SeriesWrite {
+fn series(labels: LabelSet, time_ms: TimestampMs, value: f64) -> SeriesWrite {
     SeriesWrite { samples: vec![(time_ms, value)], ..SeriesWrite::new(labels) }
 }
 

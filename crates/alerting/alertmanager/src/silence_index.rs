@@ -7,13 +7,12 @@ mod lookup;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use alertmanager_state::{
+    AlertMatcher, AlertmanagerState, InputError, SilenceDraft, SilenceId, SilenceMatcher, StoredSilence,
+};
 use model::{LabelSet, TimestampMs};
 
 use self::lookup::{CompiledSet, SetLookup};
-use crate::InputError;
-use crate::file::AlertMatcher;
-use crate::silence::{SilenceDraft, SilenceId, SilenceMatcher, StoredSilence};
-use crate::state::AlertmanagerState;
 
 /// The maximum number of matchers of silences that one alert may have to be tested with. Every plan tests every alert.
 const TESTED_MATCHERS_MAX: usize = 2000;
@@ -112,10 +111,10 @@ fn sets_of(id: SilenceId, draft: &SilenceDraft, compiled: &[Arc<[AlertMatcher]>]
 mod tests {
     use std::collections::BTreeMap;
 
+    use alertmanager_state::AlertmanagerCommand;
     use model::MatchOp::{self, Equal, NotEqual, NotRegex, Regex};
 
     use super::*;
-    use crate::command::AlertmanagerCommand;
 
     const NOW: TimestampMs = TimestampMs(5);
     const END: TimestampMs = TimestampMs(10);

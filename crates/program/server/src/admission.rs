@@ -4,13 +4,15 @@
 
 use std::sync::{Arc, OnceLock};
 
-use ::access::{AccessControl, AccessRefusal, Caller, Credentials, NEEDS_ACCESS_FILE, Need, Right};
+use ::access::{
+    AccessControl, AccessRefusal, Caller, Credentials, FollowedTenants, NEEDS_ACCESS_FILE, Need, Right,
+};
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Response};
-use discovery::{Config, FollowedTenants};
+use discovery::Config;
 use route_table::Access;
 use service::ServiceContext;
 use service::http::{HttpAccess, HttpCredentials};
@@ -112,7 +114,7 @@ impl Admission {
                 let message = "a querier forwarded a tenant's request to a member without norn.access_file: give all roles that file";
                 return Err(AccessRefusal::Unavailable(message.to_owned()));
             }
-            api::warn_of_tenant(|name| headers.contains_key(name));
+            ::access::warn_of_tenant(|name| headers.contains_key(name));
             return Ok(None);
         };
         let sent = self.http.credentials(headers).await;

@@ -11,9 +11,10 @@ use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::shard::command::{ShardCommand, decode_outcomes};
+use crate::shard::command::ShardCommand;
 use crate::shard::machine::tests::{NoFiles, SnapshotStream};
 use crate::shard::machine::{ShardMachine, SharedState};
+use crate::shard::outcomes::decode_outcomes;
 
 const NOW_MS: TimestampMs = TimestampMs(10_000);
 

@@ -6,8 +6,9 @@ use std::time::Duration;
 use ::ruler::{AlertSettings, AlertmanagerAccess, RuleSyntax, RulerConfig, RulerRole};
 use alerts::AlertTimes;
 use cluster::MemberRole;
-use discovery::{Config, OperatorFollower};
-use remote_write::ForwardingAppender;
+use discovery::Config;
+use operator::OperatorFollower;
+use remote_write_client::ForwardingAppender;
 use route_table::RouteTable;
 
 use super::{BuiltRole, RoleBuilder};

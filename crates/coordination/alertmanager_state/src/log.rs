@@ -1,0 +1,51 @@
+//! The notification log: the last notification sent to each receiver for each group.
+
+use model::TimestampMs;
+
+use crate::alert::AlertFingerprint;
+
+/// Identifies the log entry of one integration of a receiver for one group.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct LogKey {
+    /// The group's key, such as `{}/{team="a"}:{alertname="x"}`.
+    pub group: String,
+    /// The receiver's name.
+    pub receiver: String,
+    /// The kind of integration, such as `webhook`.
+    pub integration: String,
+    /// Which of the receiver's integrations of this kind.
+    pub index: u32,
+}
+
+/// The contents of the last notification, with the alerts in order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogEntry {
+    /// The alerts that were notified as firing.
+    pub firing: Vec<AlertFingerprint>,
+    /// The alerts that were notified as resolved.
+    pub resolved: Vec<AlertFingerprint>,
+    /// The time for which the group was flushed: the next flush is `group_interval` later.
+    pub flushed_at: TimestampMs,
+    /// When the entry expires.
+    pub expires_at: TimestampMs,
+}
+
+impl LogEntry {
+    /// Returns whether all of these alerts were notified as firing.
+    pub fn has_all_firing(&self, alerts: &[AlertFingerprint]) -> bool {
+        alerts.iter().all(|alert| self.firing.binary_search(alert).is_ok())
+    }
+
+    /// Returns whether all of these alerts were notified as resolved.
+    pub fn has_all_resolved(&self, alerts: &[AlertFingerprint]) -> bool {
+        alerts.iter().all(|alert| self.resolved.binary_search(alert).is_ok())
+    }
+}
+
+/// Returns the fingerprints of alerts, sorted as the log has them.
+pub fn sorted_fingerprints(alerts: impl Iterator<Item = AlertFingerprint>) -> Vec<AlertFingerprint> {
+    let mut all: Vec<AlertFingerprint> = alerts.collect();
+    all.sort_unstable();
+    all.dedup();
+    all
+}
