@@ -8,7 +8,7 @@
 //! It has blocks, one of them merged, a head and its log, a delete, native histograms and a pushed group. From release 0.2.0 on the cluster level
 //! is raised first, and series are limited, so that everything new is in it. From level 4 on it also has an HA pair, a delta, a late
 //! sample, a delete that can be undone, retention rules and usage. From level 5 on it has the strict rules, a second worker's delta, a skipped marker,
-//! a blocked query, a tenant's metadata and exemplar, the border of an external label, and a downsampled sample on a slot's border.
+//! a blocked query, a reservation, a tenant's metadata and exemplar, the border of an external label, and a downsampled sample on a slot's border.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -151,6 +151,11 @@ async fn write_pair_and_delta(norn: &NornProcess, workers: i64) {
     assert_eq!(answer.map(|(status, _)| status), Ok(200));
 }
 
+async fn push_group(norn: &NornProcess, job: &str) {
+    let push = reqwest::Client::new().post(format!("http://{}/metrics/job/{job}", norn.address));
+    assert!(push.body("pushed 3\n").send().await.expect("an answer").status().is_success());
+}
+
 async fn administer(api: &ApiClient, action: &str, parameters: &[(&str, &str)]) {
     let (status, text) =
         api.post(&format!("/api/v1/admin/tsdb/{action}"), parameters).await.expect("an answer");
@@ -238,8 +243,7 @@ async fn stores_a_directory() {
         })
         .await;
     }
-    let push = reqwest::Client::new().post(format!("http://{}/metrics/job/batch", norn.address));
-    assert!(push.body("pushed 3\n").send().await.expect("an answer").status().is_success());
+    push_group(&norn, "batch").await;
     if level >= 4 {
         write_pair_and_delta(&norn, if level >= 5 { 2 } else { 1 }).await;
     }
@@ -270,6 +274,8 @@ async fn stores_a_directory() {
     }
     if level >= 5 {
         write_as_tenant_and_block(&norn).await;
+        // No snapshot follows, so its reservation stays in the log.
+        push_group(&norn, "reserved").await;
         let step_ms = START_MS + (STEPS - 2) * STEP_MS;
         for sample in [(step_ms - 2, 1.0), (step_ms + 1, 1.0), (step_ms - 1, model::stale_nan())] {
             RemoteWriter::new(&norn.address)
