@@ -158,7 +158,7 @@ async fn what_jobs_push_survives_the_node_and_ends_when_deleted() {
     let pushed =
         job(&address, Method::PUT, path, "# TYPE backup_bytes gauge\nbackup_bytes{disk=\"a\"} 5\n").await;
     assert_eq!(pushed, Ok((200, String::new())));
-    let api = cluster.api();
+    let api = cluster.api().retrying_elections();
     let stored = async |at_least_ms: i64| {
         until("the job's metric", async || {
             let query = "timestamp(backup_bytes{job=\"backup\",instance=\"db\",disk=\"a\"})";

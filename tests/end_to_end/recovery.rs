@@ -132,7 +132,7 @@ async fn all_disks_are_lost_under_load() {
     let dir = tempfile::tempdir().expect("a directory");
     let inbox = WebhookInbox::start().await;
     let mut cluster = start_alerting_cluster(dir.path(), &inbox).await;
-    let api = cluster.api();
+    let api = cluster.api().retrying_elections();
     let remote = cluster.remote("ingester-0");
     let alert = |name: &str| json!([{ "labels": { "alertname": name }, "endsAt": "2100-01-01T00:00:00Z" }]);
     post(&api, "/api/v2/alerts", alert("Before")).await;

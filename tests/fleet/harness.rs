@@ -43,8 +43,9 @@ static CLIENT: LazyLock<reqwest::Client> = LazyLock::new(|| {
     reqwest::Client::builder().no_proxy().timeout(Duration::from_secs(150)).build().expect("a client")
 });
 
+/// Returns a client that waits for elections, which the schedule of faults causes at any time.
 pub(crate) fn api_at(address: &str) -> ApiClient {
-    ApiClient::over(&format!("http://{address}"), CLIENT.clone())
+    ApiClient::over(&format!("http://{address}"), CLIENT.clone()).retrying_elections()
 }
 
 pub(crate) fn writer_to(address: &str) -> RemoteWriter {

@@ -18,16 +18,22 @@ pub(crate) type ResultLabels = BTreeMap<String, String>;
 pub(crate) struct ApiClient {
     base: String,
     client: reqwest::Client,
+    retries_elections: bool,
 }
 
 impl ApiClient {
     pub(crate) fn new(address: &str) -> Self {
-        Self { base: format!("http://{address}"), client: reqwest::Client::new() }
+        Self::over(&format!("http://{address}"), reqwest::Client::new())
     }
 
     /// Makes one by a URL, for a client of its own.
     pub(crate) fn over(url: &str, client: reqwest::Client) -> Self {
-        Self { base: url.to_owned(), client }
+        Self { base: url.to_owned(), client, retries_elections: false }
+    }
+
+    /// Makes [`ApiClient::data`] ask again while a group has no leader. Only for tests whose faults cause that.
+    pub(crate) fn retrying_elections(self) -> Self {
+        Self { retries_elections: true, ..self }
     }
 
     /// Returns the URL that its paths follow.
@@ -98,14 +104,14 @@ impl ApiClient {
         serde_json::from_str(&text).map_err(|error| format!("{path}: {status} {error}: {text}"))
     }
 
-    /// Returns the `data` of an API path, or the whole answer as the error.
-    ///
-    /// Asks again while a shard elects its leader: on a busy machine that happens at any time, and no test that asks here is about it.
+    /// Returns the `data` of an API path. An answer that failed or has a warning is the error.
     pub(crate) async fn data(&self, path: &str, parameters: &[(&str, &str)]) -> Result<Value, String> {
         let began = Instant::now();
         loop {
             match self.data_at_once(path, parameters).await {
-                Err(reason) if is_during_election(&reason) && began.elapsed() < HUNG => {
+                Err(reason)
+                    if self.retries_elections && is_during_election(&reason) && began.elapsed() < HUNG =>
+                {
                     tokio::time::sleep(PAUSE).await;
                 }
                 answer => return answer,

@@ -16,6 +16,10 @@ use crate::harness::{ApiClient, BinaryRelease, NornProcess, RemoteWriter, free_p
 /// The processes that the table must show: ingesters, scrapers, querier, gateway, compactor, ruler.
 const PROCESSES: usize = 9;
 
+/// By default a shard that is slow for a second answers from old data, with a warning, and a busy machine can be that slow. Tests
+/// want exact answers and assert no speed, so their queries wait for a leader, and fail if there is none within five seconds.
+const NO_STALE_READS: &str = "--query.max-staleness=0s";
+
 /// A configuration of a cluster that scrapes nobody, not even itself: where windows are short, samples of now would have those cut that
 /// a test has not written yet.
 pub(crate) const NO_SCRAPES: &str = "scrape_configs: [{job_name: norn}]\n";
@@ -66,6 +70,10 @@ impl LocalCluster {
         arguments.push(format!("--cluster.base-port={}", first + 1));
         arguments.push(format!("--data.dir={}", dir.join("data").display()));
         arguments.extend(more.iter().cloned());
+        let sets_staleness = more.iter().any(|flag| flag.starts_with("--query.max-staleness="));
+        if matches!(release, BinaryRelease::Today) && !sets_staleness {
+            arguments.push(NO_STALE_READS.to_owned());
+        }
         recovered::lose_first_cluster(release, dir, &address, &arguments).await;
         let mut launcher = NornProcess::start_release(release, dir, "launcher", &address, &arguments);
         until("the cluster's readiness", async || launcher.still_runs_without("ready in")).await;
