@@ -149,7 +149,7 @@ const FORBIDDEN: [(&str, &str, &str); 13] = [
 
 /// Who may use which heavy dependency in production code. A name that ends in `*` stands for all that begin so.
 const OWNERS: [DependencyOwner; 24] = [
-    DependencyOwner { dependency: "jsonwebtoken", crates: &["access"], roles: false },
+    DependencyOwner { dependency: "jsonwebtoken", crates: &["access", "http_client"], roles: false },
     DependencyOwner { dependency: "aws-*", crates: &["aws_identity"], roles: false },
     DependencyOwner { dependency: "regex*", crates: &["model"], roles: false },
     DependencyOwner { dependency: "openraft*", crates: &["consensus"], roles: false },

@@ -1,12 +1,11 @@
 //! A JWT assertion by which a client identifies itself, signed with its RSA key (RFC 7519 and 7523).
 
+use std::error::Error;
 use std::hash::{BuildHasher, RandomState};
 
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use config::http_client::{OauthConfig, SignatureAlgorithm, SignedAssertion};
+use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use model::TimestampMs;
-use rustls::SignatureScheme;
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
@@ -39,48 +38,74 @@ pub(crate) fn signed(assertion: &SignedAssertion, from: &OauthConfig, key: &str)
             claims[name] = json!(value);
         }
     }
-    let mut header = json!({ "alg": assertion.algorithm.as_str(), "typ": "JWT" });
-    if !assertion.key_id.is_empty() {
-        header["kid"] = json!(assertion.key_id);
-    }
-    sign(&header, &claims, assertion.algorithm, key)
+    let mut header = Header::new(match assertion.algorithm {
+        SignatureAlgorithm::Rs256 => Algorithm::RS256,
+        SignatureAlgorithm::Rs384 => Algorithm::RS384,
+        SignatureAlgorithm::Rs512 => Algorithm::RS512,
+    });
+    header.kid = Some(assertion.key_id.clone()).filter(|id| !id.is_empty());
+    sign(&header, &claims, key).map_err(|error| format!("client_certificate_key: {error}"))
 }
 
-fn sign(header: &Value, claims: &Value, algorithm: SignatureAlgorithm, key: &str) -> Result<String, String> {
-    let fault = |error: &dyn std::fmt::Display| format!("client_certificate_key: {error}");
-    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|error| fault(&error))?;
-    let key = any_supported_type(&key).map_err(|error| fault(&error))?;
-    let scheme = match algorithm {
-        SignatureAlgorithm::Rs256 => SignatureScheme::RSA_PKCS1_SHA256,
-        SignatureAlgorithm::Rs384 => SignatureScheme::RSA_PKCS1_SHA384,
-        SignatureAlgorithm::Rs512 => SignatureScheme::RSA_PKCS1_SHA512,
+/// Signs with the first private key of a PEM file, which may be in PKCS #1 or PKCS #8.
+fn sign(header: &Header, claims: &Value, pem: &str) -> Result<String, Box<dyn Error>> {
+    let key = PrivateKeyDer::from_pem_slice(pem.as_bytes())?;
+    let is_rsa = any_supported_type(&key)?.algorithm() == rustls::SignatureAlgorithm::RSA;
+    let pkcs1 = match &key {
+        PrivateKeyDer::Pkcs1(key) => Some(key.secret_pkcs1_der()),
+        PrivateKeyDer::Pkcs8(key) if is_rsa => unwrap_pkcs8(key.secret_pkcs8_der()),
+        _ => None,
     };
-    let signer = key.choose_scheme(&[scheme]).ok_or_else(|| fault(&"it is not an RSA key"))?;
-    let [header, claims] = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
-    let text = format!("{header}.{claims}");
-    let signature = signer.sign(text.as_bytes()).map_err(|error| fault(&error))?;
-    Ok(format!("{text}.{}", URL_SAFE_NO_PAD.encode(signature)))
+    let key = EncodingKey::from_rsa_der(pkcs1.ok_or("it is not an RSA key")?);
+    Ok(jsonwebtoken::encode(header, claims, &key)?)
+}
+
+/// Returns the key inside a `PrivateKeyInfo` (RFC 5208, section 5). `jsonwebtoken` does this only with a further ASN.1 library.
+fn unwrap_pkcs8(der: &[u8]) -> Option<&[u8]> {
+    let (fields, _) = split_der(der)?;
+    let (_version, fields) = split_der(fields)?;
+    let (_algorithm, fields) = split_der(fields)?;
+    split_der(fields).map(|(key, _attributes)| key)
+}
+
+/// Returns the content of the first DER element, and the bytes after it. Two bytes hold the length of any key.
+fn split_der(der: &[u8]) -> Option<(&[u8], &[u8])> {
+    match der {
+        [_tag, 0x82, high, low, rest @ ..] => rest.split_at_checked(u16::from_be_bytes([*high, *low]).into()),
+        [_tag, 0x81, length, rest @ ..] | [_tag, length @ ..=0x7f, rest @ ..] => {
+            rest.split_at_checked((*length).into())
+        }
+        _ => None,
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const PKCS8: &str = include_str!("../tests/pki/rsa.key.pem");
+    /// openssl rsa -traditional -in rsa.key.pem
+    const PKCS1: &str = include_str!("../tests/pki/rsa.pkcs1.key.pem");
+    const CERTIFICATE: &str = include_str!("../tests/pki/client.pem");
+
     #[test]
-    fn signatures_are_those_of_openssl() {
-        let key = include_str!("../tests/pki/rsa.key.pem");
-        let signed = sign(&json!({}), &json!({"a": 1}), SignatureAlgorithm::Rs256, key).expect("an RSA key");
-        // printf e30.eyJhIjoxfQ | openssl dgst -sha256 -sign rsa.key.pem | basenc --base64url -w0
-        assert_eq!(
-            signed,
-            concat!(
-                "e30.eyJhIjoxfQ.",
-                "XCXYrJeT53x55TBYRTr3ba-wjc4uaSEuM6KV2WPiFdoItV6BQbVthsHBy1Ip5cDxiflSAzh_nFPYDh4gIjR4dbcDjf_0CrG6v1arTlMZnb_zLxNIR3Ato6tVEBwKrmkFSQBMe-riEODY71qUh4SNKsuDa6L76zrysyPMMXHEGncTpBIVdYivpQhcVosow_-EvQRG_AMUb2WwyTaHH4HiJRw9peYYEcucOpCwa8S932sJ2Ola46Ff76jZJM2HnsONJa5_Djkxp5qPocHWxNm5kiiBlRmLlHkQgr0L4b1gEHcR0ovQIDr-NRR5NjKVwuwmZv4Sx-XqR2MNnau7VTh_vg"
-            )
+    fn signatures_are_those_of_openssl_for_every_form_of_key() {
+        // printf eyJ0eXAiOiJKV1QiLCJhbGciOiJSUzI1NiJ9.eyJhIjoxfQ | openssl dgst -sha256 -sign rsa.key.pem | basenc --base64url -w0
+        let expected = concat!(
+            "eyJ0eXAiOiJKV1QiLCJhbGciOiJSUzI1NiJ9.eyJhIjoxfQ.",
+            "TpxglEQdn0Ym48-cYNK2-vkD9G5hGLPXuPN9iaqXwp97TWNMtFnBFMeorh5a7hI6qGDtCvgjxGpXdLos0O5Fo-hMGdGWwtYysP55wsoMx9TEF77cPYQhW5qrewyg2XuqOMysrtFU31MABGaIzHD8HVk7I2IbFMROVI3iWm9mJvktArlTyKgJ0nRGHLtwUi6mowu7c20bxj82UApyQLN7gAxad1TvhEV-awtQk7QPg23emSGru5ITbA-rVZj5EugvqGUAsvtKyVE1X7X9Ri2ZRZ30GcZutpEATDh69cnL8H8eKNbLsIK95gzo9tzGmxxhhySYpCttwX2KuFGKc_KnOQ"
         );
-        let other = include_str!("../tests/pki/client.key.pem");
-        let is_rsa = sign(&json!({}), &json!({}), SignatureAlgorithm::Rs256, other);
-        assert!(is_rsa.is_err_and(|error| error.contains("not an RSA key")));
-        assert!(sign(&json!({}), &json!({}), SignatureAlgorithm::Rs512, "none").is_err());
+        for key in [PKCS8, PKCS1, &format!("A comment\n{CERTIFICATE}{PKCS8}"), &PKCS8.replace('\n', "\r\n")] {
+            let signed = sign(&Header::new(Algorithm::RS256), &json!({"a": 1}), key).expect("an RSA key");
+            assert_eq!(signed, expected);
+        }
+    }
+
+    #[test]
+    fn other_keys_are_refused() {
+        let header = Header::new(Algorithm::RS512);
+        let signed = sign(&header, &json!({}), include_str!("../tests/pki/client.key.pem"));
+        assert!(signed.is_err_and(|error| error.to_string().contains("not an RSA key")));
+        assert!(sign(&header, &json!({}), "none").is_err());
     }
 }
