@@ -14,7 +14,7 @@
 //!
 //! Not here: the log, clocks, blocks, and external labels, which belong to the cluster.
 //!
-//! Read in this order: `state` (the rules) with `strict`, `deltas` and `recent_deltas`, `series` with `schedule`, `chunk_log`, `spool` and `late`, `limits`, `exemplars`, `slots`, `index` with `postings` and
+//! Read in this order: `state`, `state::append` (the rules) with `strict`, `deltas` and `recent_deltas`, `series` with `schedule`, `chunk_log`, `spool` and `late`, `limits`, `exemplars`, `slots`, `index` with `postings` and
 //! `matching`, `look`, `label_table`, `tombstones`, `selection` with `selected_labels` and `selection_cache`, `read`, `sample_times`, `window`, `handoff`, `matched`, `freeze`, `snapshot`.
 
 mod bases;

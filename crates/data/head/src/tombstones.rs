@@ -3,7 +3,7 @@
 //!
 //! The rules are Prometheus's (`tsdb/head.go`, `Delete`): a delete reaches from a series' first to its newest sample at most,
 //! so whatever comes later is kept. A sample that comes late, to a time that was deleted, would not be seen, and is refused
-//! (`state`).
+//! (`state::append`).
 //!
 //! A block is named by the log index of its window's cut, and must be the same whichever replica writes it and when. So
 //! a delete from a frozen window affects readers only; for the block, the catalogue records it.

@@ -4,31 +4,24 @@
 //! process restarted by hand has the same addresses.
 
 mod clusters;
+mod files;
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use cluster::MemberRole;
-use model::time::format_duration_ms;
 
+pub(super) use self::files::quoted;
+use self::files::{objstore, scrape_itself, section};
 use crate::cli::{ClusterFlags, is_foreign_flag};
 use crate::fault::FatalError;
 use crate::features::FeatureFlags;
 use crate::launcher::doors::WebAccess;
-use crate::memory;
-use crate::settings::launcher_jobs::JOB;
 
 /// The directory under the data directory that holds all of a local cluster's processes.
 pub(crate) const DIRECTORY: &str = "cluster";
-/// The directory under [`DIRECTORY`] that is the object store: not the one of `norn standalone`, which is another cluster.
-const OBJECTS: &str = "objects";
 /// The file under [`DIRECTORY`] with the cluster key.
 pub(crate) const KEY: &str = "key";
-/// The name under which the local cluster is founded.
-const CLUSTER_NAME: &str = "local";
-/// One shard per ingester: fewer, larger groups are cheaper than many small ones.
-const SHARDS: u32 = 3;
 /// The processes of every local cluster, in the order of the table. Ingesters come first: the others call them.
 const PROCESSES: [(MemberRole, &str); 9] = [
     (MemberRole::Ingester, "ingester-0"),
@@ -247,88 +240,6 @@ fn node(
     }
 }
 
-/// Writes the section `norn` of one node's configuration.
-fn section(flags: &ClusterFlags, node: &PlannedProcess, nodes: &[PlannedProcess], objstore: &str) -> String {
-    let mut text =
-        format!("# Written by norn cluster at every start.\nnorn:\n  cluster:\n    name: {CLUSTER_NAME}\n");
-    let key = flags.key_file.clone().unwrap_or_else(|| node.directory.with_file_name(KEY));
-    let _ = writeln!(text, "    key_file: {}", quoted(&key.display().to_string()));
-    let _ = writeln!(text, "    shards: {SHARDS}\n    ingesters:");
-    for ingester in nodes.iter().filter(|node| node.role == Some(MemberRole::Ingester)) {
-        let address = ingester.grpc_address.as_deref().unwrap_or_default();
-        let _ = writeln!(text, "      - {{name: {}, address: {}}}", ingester.name, quoted(address));
-    }
-    let _ = writeln!(text, "  node:\n    name: {}\n    zone: {}", node.name, node.name);
-    if let Some(address) = &node.grpc_address {
-        let _ = writeln!(text, "    grpc_listen_address: {}", quoted(address));
-    }
-    if let Some(address) = &node.otlp_address {
-        let _ = writeln!(text, "    otlp_listen_address: {}", quoted(address));
-    }
-    let _ = writeln!(text, "    http_listen_address: {}", quoted(&node.http_address));
-    let _ = writeln!(
-        text,
-        "  storage:\n    path: {}",
-        quoted(&node.directory.join("data").display().to_string())
-    );
-    if node.role == Some(MemberRole::Ingester) {
-        let ingesters = nodes.iter().filter(|node| node.role == Some(MemberRole::Ingester)).count() as u64;
-        let _ = writeln!(text, "    heads_memory: {}B", memory::for_heads_bytes() / ingesters);
-    }
-    if flags.storage.bucket.is_read_only {
-        let _ = writeln!(text, "    read_only_bucket: true");
-    }
-    let retention = &flags.storage.retention;
-    if let Some(bytes) = retention.size_bytes {
-        let _ = writeln!(text, "    retention_size: {bytes}B");
-    }
-    for (key, value) in [
-        ("block_duration", flags.storage.block_duration),
-        ("log_shipping_interval", flags.storage.bucket.log_shipping_interval),
-        ("retention_time", retention.time),
-        ("retention_5m", retention.five_minutes),
-        ("retention_1h", retention.hour),
-        ("undo_window", retention.undo_window),
-        ("scrub_interval", retention.scrub_interval),
-        ("downsample_5m_after", flags.storage.downsampling.five_minutes_after),
-        ("downsample_1h_after", flags.storage.downsampling.hour_after),
-    ] {
-        if let Some(value) = value {
-            let _ = writeln!(text, "    {key}: {}", format_duration_ms(value.as_millis() as u64));
-        }
-    }
-    text + objstore
-}
-
-fn objstore(flags: &ClusterFlags, directory: &Path) -> Result<String, FatalError> {
-    Ok(match &flags.storage.objstore_file {
-        Some(file) => format!("  objstore_file: {}\n", quoted(&absolute(file)?.display().to_string())),
-        None => {
-            let directory = quoted(&directory.join(OBJECTS).display().to_string());
-            format!("  objstore:\n    type: FILESYSTEM\n    config:\n      directory: {directory}\n")
-        }
-    })
-}
-
-/// Writes a configuration that scrapes every process of the cluster, whatever other jobs there are.
-fn scrape_itself(nodes: &[PlannedProcess], doors: Option<&WebAccess>) -> String {
-    let mut text = format!(
-        "# Written by norn cluster at every start.\nscrape_configs:\n  - job_name: {JOB}\n    scrape_interval: 15s\n    \
-         scrape_timeout: 10s\n"
-    );
-    let _ = writeln!(text, "    scheme: {}", scheme(doors));
-    for line in doors.map(WebAccess::client_config).unwrap_or_default().lines() {
-        let _ = writeln!(text, "    {line}");
-    }
-    text.push_str("    static_configs:\n");
-    for node in nodes {
-        let address = quoted(&crate::listen::reachable(&node.http_address));
-        let path = quoted(&format!("{}/metrics", node.route_prefix));
-        let _ = writeln!(text, "      - {{targets: [{address}], labels: {{__metrics_path__: {path}}}}}");
-    }
-    text
-}
-
 fn scheme(doors: Option<&WebAccess>) -> &'static str {
     if doors.is_some_and(|doors| doors.has_tls) { "https" } else { "http" }
 }
@@ -339,192 +250,9 @@ pub(super) fn shell_word(word: &str) -> String {
     if word.chars().all(plain) { word.to_owned() } else { format!("'{}'", word.replace('\'', "'\\''")) }
 }
 
-/// Writes a YAML scalar in double quotes.
-pub(super) fn quoted(text: &str) -> String {
-    format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
-}
-
 pub(super) fn absolute(file: &Path) -> Result<PathBuf, FatalError> {
     file.canonicalize().map_err(|error| FatalError::usage(format!("cannot read {}: {error}", file.display())))
 }
 
 #[cfg(test)]
-mod tests {
-    use config::ValueSources;
-    use config::objstore::ObjstoreSource;
-
-    use super::*;
-    use crate::cli;
-
-    fn plan(arguments: &str) -> Result<ClusterPlan, FatalError> {
-        let flags: ClusterFlags = cli::parse(arguments);
-        let directory = Path::new("/x/my data");
-        let doors = flags.process.web.access.web_config_file().map(|file| WebAccess {
-            web_config: Some(file.to_owned()),
-            directory: directory.join(DIRECTORY),
-            has_tls: true,
-        });
-        ClusterPlan::new(&flags, directory, doors.as_ref())
-    }
-
-    #[test]
-    fn processes_reach_one_another_behind_closed_doors() {
-        let plan = plan("norn cluster --web.config.file=/web.yml").expect("a plan");
-        assert!(plan.url.starts_with("https://"), "{}", plan.url);
-        for node in &plan.nodes {
-            assert!(node.arguments.contains(&"--web.config.file=/web.yml".to_owned()), "{}", node.name);
-            let asks = node.arguments.iter().any(|flag| flag.starts_with("--http.config.file="));
-            assert_eq!(asks, node.role == Some(MemberRole::Querier), "{}", node.name);
-        }
-        let files: BTreeMap<PathBuf, &str> = plan.files().collect();
-        let sources = ValueSources { base_dir: Path::new("/"), variable: &|_| None };
-        let scrape = files[Path::new("/x/my data/cluster/prometheus.yml")];
-        let job =
-            discovery::Config::parse(scrape, sources).expect("a valid file").scrape_configs.swap_remove(0);
-        let client = files[Path::new("/x/my data/cluster/http-client.yml")];
-        let client = config::parse_http_client(client, sources).expect("a valid file");
-        assert_eq!(job.http, client);
-        assert!(client.tls.accepts_any && client.authentication.is_some());
-    }
-
-    #[test]
-    fn every_file_is_a_valid_configuration() {
-        let plan = plan("norn cluster --storage.block-duration=90s --enable-feature=a").expect("a plan");
-        let sources = ValueSources { base_dir: Path::new("/"), variable: &|_| None };
-        let parsed: BTreeMap<PathBuf, discovery::Config> = plan
-            .files()
-            .map(|(path, text)| {
-                (
-                    path,
-                    discovery::Config::parse(text, sources).unwrap_or_else(|error| panic!("{error}\n{text}")),
-                )
-            })
-            .collect();
-        assert_eq!(parsed.len(), PROCESSES.len() + 1);
-        let jobs = &parsed[Path::new("/x/my data/cluster/prometheus.yml")].scrape_configs;
-        assert_eq!(jobs.len(), 1);
-        assert_eq!(jobs[0].job_name, "norn");
-        let norn = &parsed[Path::new("/x/my data/cluster/ingester-1/norn.yml")].norn;
-        assert_eq!(norn.node.name.as_deref(), Some("ingester-1"));
-        assert_eq!(norn.node.grpc_listen_address.as_deref(), Some("127.0.0.1:19102"));
-        assert_eq!(norn.cluster.key_file.as_deref(), Some(Path::new("/x/my data/cluster/key")));
-        assert_eq!(norn.cluster.ingesters.len(), 3);
-        assert_eq!(norn.cluster.ingesters[1].address, "127.0.0.1:19102");
-        assert_eq!(norn.storage.block_duration_ms, Some(90_000));
-        assert_eq!(norn.storage.path.as_deref(), Some(Path::new("/x/my data/cluster/ingester-1/data")));
-        let Some(ObjstoreSource::Inline(objects)) = &norn.objstore else {
-            panic!("objects are in a directory")
-        };
-        let text = objects.thanos_yaml();
-        assert!(text.contains("/x/my data/cluster/objects"), "{text}");
-    }
-
-    #[test]
-    fn several_clusters_are_read_by_one_querier() {
-        let flags = cli::parse("norn cluster --clusters=4");
-        let plan = ClusterPlan::of_clusters(&flags, 4, Path::new("/x")).expect("a plan");
-        assert_eq!(plan.names(), ["eu", "us", "asia", "c4", "global"]);
-        let sources = ValueSources { base_dir: Path::new("/"), variable: &|_| None };
-        let read = |name: &str| {
-            let file = Path::new("/x/cluster").join(name).join("norn.yml");
-            discovery::Config::parse(&plan.sections[&file], sources)
-                .unwrap_or_else(|error| panic!("{name}: {error}"))
-        };
-        let global = read("global").norn.global;
-        assert_eq!(global.clusters.len(), 4);
-        let us = read("us");
-        assert_eq!(us.global.external_labels["cluster"], "us");
-        let address = us.norn.global.listen_address.expect("it answers others");
-        assert_eq!(global.clusters[1].addresses, [config::norn::ClusterAddress::Fixed(address)]);
-    }
-
-    #[test]
-    fn each_process_gets_the_flags_of_its_role() {
-        let plan = plan("norn cluster --web.enable-admin-api --enable-feature=zstd-scrape").expect("a plan");
-        for (name, flag, is_given) in [
-            ("querier", "--web.enable-admin-api", true),
-            ("gateway", "--web.enable-admin-api", false),
-            ("gateway", "--query.max-samples", true),
-            ("scraper-0", "--query.", false),
-            ("scraper-0", "zstd-scrape", true),
-            ("ruler", "--rules.alert.resend-delay", true),
-        ] {
-            let command = plan.command_line("norn", name).expect("it is planned");
-            assert_eq!(command.contains(flag), is_given, "{flag} in {command}");
-        }
-    }
-
-    #[test]
-    fn ingesters_get_only_a_prometheus_file_of_the_user() {
-        for (line, is_given) in [("norn cluster", false), ("norn cluster --config.file=Cargo.toml", true)] {
-            let command =
-                plan(line).expect("a plan").command_line("norn", "ingester-0").expect("it is planned");
-            assert_eq!(command.contains("--config.prometheus-file="), is_given, "{command}");
-        }
-    }
-
-    #[test]
-    fn whoever_follows_the_file_looks_at_it() {
-        let plan = plan("norn cluster --config.auto-reload-interval=5s").expect("a plan");
-        for (name, looks) in [("scraper-0", true), ("ruler", true), ("querier", true), ("gateway", false)] {
-            let command = plan.command_line("norn", name).expect("it is planned");
-            assert_eq!(command.contains("--config.auto-reload-interval=5s"), looks, "{command}");
-        }
-    }
-
-    #[test]
-    fn the_cluster_is_scraped_beside_other_jobs() {
-        let plan = plan("norn cluster --config.file=Cargo.toml").expect("a plan");
-        let (path, text) = plan.files().find(|(path, _)| path.ends_with("jobs.yml")).expect("it is planned");
-        let sources = ValueSources { base_dir: Path::new("/"), variable: &|_| None };
-        let mut config =
-            discovery::Config::parse("scrape_configs: [{job_name: app}]", sources).expect("valid");
-        config.add_scrape_file(text, sources).expect("valid");
-        assert_eq!(config.scrape_configs[1].job_name, JOB);
-        for (name, scrapes) in [("scraper-1", true), ("querier", true), ("ruler", false)] {
-            let command = plan.command_line("norn", name).expect("it is planned");
-            assert_eq!(command.contains(&path.display().to_string()), scrapes, "{command}");
-        }
-    }
-
-    #[test]
-    fn the_querier_alone_lies_below_the_path() {
-        let plan = plan("norn cluster --web.external-url=https://host/a").expect("a plan");
-        assert!(plan.url.ends_with("/a"), "{}", plan.url);
-        for node in &plan.nodes {
-            let (prefix, is_told) = match node.role {
-                Some(MemberRole::Querier) => ("/a", true),
-                Some(MemberRole::Ruler) => ("", true),
-                _ => ("", false),
-            };
-            assert_eq!(node.route_prefix, prefix, "{}", node.name);
-            let flag = "--web.external-url=https://host/a".to_owned();
-            assert_eq!(node.arguments.contains(&flag), is_told, "{}", node.name);
-        }
-    }
-
-    #[test]
-    fn a_command_to_start_again_can_be_pasted() {
-        let plan = plan("norn cluster --config.file=Cargo.toml").expect("a plan");
-        let command = plan.command_line("target/norn", "gateway").expect("it is planned");
-        let start = "target/norn gateway '--config.file=/x/my data/cluster/gateway/norn.yml' --config.prometheus-file=";
-        assert!(command.starts_with(start), "{command}");
-        assert_eq!(shell_word("it's"), "'it'\\''s'");
-    }
-
-    #[test]
-    fn no_address_is_given_twice() {
-        let plan = plan("norn cluster --web.listen-address=127.0.0.1:9090").expect("a plan");
-        let mut addresses: Vec<&str> = plan.addresses().map(|(address, _)| address).collect();
-        assert_eq!(addresses.len(), 8 + 9 + 3);
-        addresses.sort_unstable();
-        addresses.dedup();
-        assert_eq!(addresses.len(), 8 + 9 + 3);
-    }
-
-    #[test]
-    fn ports_stay_below_the_end() {
-        let fault = plan("norn cluster --cluster.base-port=65530").expect_err("too high").to_string();
-        assert_eq!(fault, "--cluster.base-port 65530 is too high: at most 65514");
-    }
-}
+mod tests;
