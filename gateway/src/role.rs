@@ -64,7 +64,8 @@ impl Gateway {
             return Err(GatewayError::ZeroLimit { key: "selects_in_flight_max" });
         }
         let metrics = GatewayMetrics::default();
-        context.metrics().register(|registry| metrics.register(registry, &config));
+        metrics.set_limits(&config);
+        context.metrics().register(|registry| metrics.register(registry));
         let cache = open_cache(&config, metrics.cache.clone()).await?;
         let health = Arc::new(StoreHealth::new(Arc::clone(&objects), metrics.store.up.clone()));
         let store =

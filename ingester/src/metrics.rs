@@ -10,7 +10,6 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 use tokio_util::sync::CancellationToken;
 
 use crate::limits::metrics::LimitMetrics;
@@ -31,36 +30,53 @@ pub(crate) struct ResultLabel {
     result: &'static str,
 }
 
-/// Counters of block cutting.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct CutterMetrics {
-    pub(crate) published: Counter,
-    pub(crate) failures: Counter,
+service::metrics! {
+    /// Counters of block cutting.
+    pub(crate) struct CutterMetrics in "norn_ingester" {
+        /// Blocks this node built, uploaded and published
+        pub(crate) published: Counter = "blocks_published",
+        /// Failed steps of cutting a block; each is retried
+        pub(crate) failures: Counter = "block_cut_failures",
+    }
 }
 
-/// All metrics of an ingester.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct IngesterMetrics {
-    pub(crate) cutter: CutterMetrics,
-    samples: Family<ResultLabel, Counter>,
-    skipped_markers: Counter,
-    pub(crate) late_deferred: Counter,
-    shard_late_samples: Family<ShardLabel, Gauge>,
-    shard_late_bytes: Family<ShardLabel, Gauge>,
-    head_series: Gauge,
-    shard_series: Family<ShardLabel, Gauge>,
-    shard_samples: Family<ShardLabel, Gauge>,
-    shard_bytes: Family<ShardLabel, Gauge>,
-    shard_file_bytes: Family<ShardLabel, Gauge>,
-    shard_file_failures: Family<ShardLabel, Gauge>,
-    is_leader: Family<ShardLabel, Gauge>,
-    applied: Family<ShardLabel, Gauge>,
-    term: Family<ShardLabel, Gauge>,
-    exemplars: ExemplarMetrics,
-    appended: AppendMetrics,
-    pub(crate) unreadable_replicas: Gauge,
-    pub(crate) cluster: ClusterMetrics,
-    pub(crate) limits: LimitMetrics,
+service::metrics! {
+    /// All metrics of an ingester.
+    pub(crate) struct IngesterMetrics in "norn_ingester" {
+        /// Samples appended to shards that this node leads, by result
+        samples: Family<ResultLabel, Counter> = "samples",
+        /// Staleness markers that shards led here did not store, because their series continue
+        skipped_markers: Counter = "markers_skipped",
+        /// Batches temporarily refused because their shard's late head was full
+        pub(crate) late_deferred: Counter = "late_batches_deferred",
+        /// Samples in a shard's late heads
+        shard_late_samples: Family<ShardLabel, Gauge> = "shard_late_samples",
+        /// Memory and files of a shard's late heads
+        shard_late_bytes: Family<ShardLabel, Gauge> = "shard_late_bytes",
+        /// Series in a shard's head
+        shard_series: Family<ShardLabel, Gauge> = "shard_series",
+        /// Samples in a shard's head
+        shard_samples: Family<ShardLabel, Gauge> = "shard_samples",
+        /// Approximate memory of a shard's head
+        shard_bytes: Family<ShardLabel, Gauge> = "shard_bytes",
+        /// Sealed chunks of a shard's head in local files
+        shard_file_bytes: Family<ShardLabel, Gauge> = "shard_chunk_file_bytes",
+        /// Failed writes of a head's chunk files; their chunks stay in memory
+        shard_file_failures: Family<ShardLabel, Gauge> = "shard_chunk_file_failures",
+        /// Whether this replica is the leader
+        is_leader: Family<ShardLabel, Gauge> = "shard_is_leader",
+        /// Last applied log index
+        applied: Family<ShardLabel, Gauge> = "shard_applied_index",
+        /// Raft term
+        term: Family<ShardLabel, Gauge> = "shard_term",
+        /// Local replicas stopped by data of a newer release, or by a stale disk in their group
+        pub(crate) unreadable_replicas: Gauge = "unreadable_replicas",
+        heads: HeadMetrics = group,
+        exemplars: ExemplarMetrics = group,
+        pub(crate) cutter: CutterMetrics = group,
+        pub(crate) cluster: ClusterMetrics = group,
+        pub(crate) limits: LimitMetrics = group,
+    }
 }
 
 service::metrics! {
@@ -108,8 +124,10 @@ impl ClusterMetrics {
 }
 
 service::metrics! {
-    /// Metrics of appended and refused samples, with Prometheus's names, without its label `type`.
-    struct AppendMetrics in "prometheus_tsdb" {
+    /// Metrics of series, and of appended and refused samples, with Prometheus's names, without its label `type`.
+    struct HeadMetrics in "prometheus_tsdb" {
+        /// Series in the heads of this node
+        series: Gauge = "head_series",
         /// Samples appended by shards led here
         appended: Counter = "head_samples_appended",
         /// Samples refused because they were out of order and no out-of-order window is set
@@ -153,75 +171,6 @@ impl ExemplarMetrics {
 }
 
 impl IngesterMetrics {
-    pub(crate) fn register(&self, registry: &mut Registry) {
-        registry.register(
-            "prometheus_tsdb_head_series",
-            "Series in the heads of this node",
-            self.head_series.clone(),
-        );
-        self.exemplars.register(registry);
-        self.appended.register(registry);
-        self.cluster.register(registry);
-        self.limits.register(registry);
-        let own = registry.sub_registry_with_prefix("norn_ingester");
-        own.register(
-            "unreadable_replicas",
-            "Local replicas stopped by data of a newer release, or by a stale disk in their group",
-            self.unreadable_replicas.clone(),
-        );
-        own.register(
-            "samples",
-            "Samples appended to shards that this node leads, by result",
-            self.samples.clone(),
-        );
-        own.register(
-            "markers_skipped",
-            "Staleness markers that shards led here did not store, because their series continue",
-            self.skipped_markers.clone(),
-        );
-        own.register(
-            "blocks_published",
-            "Blocks this node built, uploaded and published",
-            self.cutter.published.clone(),
-        );
-        own.register(
-            "block_cut_failures",
-            "Failed steps of cutting a block; each is retried",
-            self.cutter.failures.clone(),
-        );
-        own.register(
-            "late_batches_deferred",
-            "Batches temporarily refused because their shard's late head was full",
-            self.late_deferred.clone(),
-        );
-        own.register(
-            "shard_late_samples",
-            "Samples in a shard's late heads",
-            self.shard_late_samples.clone(),
-        );
-        own.register(
-            "shard_late_bytes",
-            "Memory and files of a shard's late heads",
-            self.shard_late_bytes.clone(),
-        );
-        own.register("shard_series", "Series in a shard's head", self.shard_series.clone());
-        own.register("shard_samples", "Samples in a shard's head", self.shard_samples.clone());
-        own.register("shard_bytes", "Approximate memory of a shard's head", self.shard_bytes.clone());
-        own.register(
-            "shard_chunk_file_bytes",
-            "Sealed chunks of a shard's head in local files",
-            self.shard_file_bytes.clone(),
-        );
-        own.register(
-            "shard_chunk_file_failures",
-            "Failed writes of a head's chunk files; their chunks stay in memory",
-            self.shard_file_failures.clone(),
-        );
-        own.register("shard_is_leader", "Whether this replica is the leader", self.is_leader.clone());
-        own.register("shard_applied_index", "Last applied log index", self.applied.clone());
-        own.register("shard_term", "Raft term", self.term.clone());
-    }
-
     /// Counts one batch's outcome.
     pub(crate) fn count(&self, outcome: &batch::BatchOutcome) {
         let counts = [
@@ -234,10 +183,10 @@ impl IngesterMetrics {
             ("over_limit", outcome.over_limit),
         ];
         self.skipped_markers.inc_by(outcome.skipped_markers);
-        self.appended.appended.inc_by(outcome.accepted);
-        self.appended.out_of_order.inc_by(outcome.out_of_order);
-        self.appended.too_old.inc_by(outcome.too_old);
-        self.appended.out_of_bound.inc_by(outcome.too_new);
+        self.heads.appended.inc_by(outcome.accepted);
+        self.heads.out_of_order.inc_by(outcome.out_of_order);
+        self.heads.too_old.inc_by(outcome.too_old);
+        self.heads.out_of_bound.inc_by(outcome.too_new);
         for (result, count) in counts.into_iter().filter(|(_, count)| *count > 0) {
             self.samples.get_or_create(&ResultLabel { result }).inc_by(count);
         }
@@ -294,7 +243,7 @@ impl IngesterMetrics {
                 self.applied.get_or_create(&label).set(raft.applied_index.unwrap_or_default() as i64);
                 self.term.get_or_create(&label).set(raft.term as i64);
             }
-            self.head_series.set(series as i64);
+            self.heads.series.set(series as i64);
             self.exemplars.set(&exemplars);
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),

@@ -9,7 +9,6 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
-use prometheus_client::registry::Registry;
 
 use crate::answer::FailureKind;
 use crate::delivery::{DeliveryOutcome, DeliveryResult};
@@ -52,114 +51,45 @@ pub(crate) struct StatusLabel {
     pub(crate) status: &'static str,
 }
 
-/// Handles to all metrics of the role.
-#[derive(Clone, Debug)]
-pub(crate) struct NotifierMetrics {
-    sent: Family<IntegrationLabel, Counter>,
-    failed: Family<FailureLabels, Counter>,
-    requests: Family<IntegrationLabel, Counter>,
-    requests_failed: Family<IntegrationLabel, Counter>,
-    undelivered: Family<QueueLabels, Gauge>,
-    delay_seconds: Family<QueueLabels, Gauge<f64, AtomicU64>>,
-    template_failures: Family<QueueLabels, Counter>,
-    latency_seconds: Family<IntegrationLabel, Histogram>,
-    pub(crate) alerts: Family<StateLabel, Gauge>,
-    pub(crate) silences: Family<StateLabel, Gauge>,
-    pub(crate) received: Family<StatusLabel, Counter>,
-    pub(crate) invalid: Counter,
-    pub(crate) reload_successful: Gauge,
-    pub(crate) reload_success_time_seconds: Gauge<f64, AtomicU64>,
-    pub(crate) may_notify: Gauge,
+service::metrics! {
+    /// Handles to all metrics of the role.
+    pub(crate) struct NotifierMetrics {
+        /// Notifications that were delivered or failed
+        sent: Family<IntegrationLabel, Counter> = "alertmanager_notifications",
+        /// Notifications that were refused, or not delivered by their group's next interval
+        failed: Family<FailureLabels, Counter> = "alertmanager_notifications_failed",
+        /// Attempts to deliver a notification
+        requests: Family<IntegrationLabel, Counter> = "alertmanager_notification_requests",
+        /// Failed attempts to deliver a notification
+        requests_failed: Family<IntegrationLabel, Counter> = "alertmanager_notification_requests_failed",
+        /// Duration of attempts to deliver a notification
+        latency_seconds: Family<IntegrationLabel, Histogram> = "alertmanager_notification_latency_seconds"
+            => Family::new_with_constructor(|| Histogram::new(LATENCY_BUCKETS)),
+        /// Notifications that are due and that the integration has not accepted yet
+        undelivered: Family<QueueLabels, Gauge> = "norn_alertmanager_undelivered_notifications",
+        /// How long the oldest undelivered notification of the integration has been due
+        delay_seconds: Family<QueueLabels, Gauge<f64, AtomicU64>> = "norn_alertmanager_delivery_delay_seconds",
+        /// Attempts in which a template failed
+        template_failures: Family<QueueLabels, Counter> = "norn_alertmanager_template_failures",
+        /// Alerts by state
+        pub(crate) alerts: Family<StateLabel, Gauge> = "alertmanager_alerts",
+        /// Silences by state
+        pub(crate) silences: Family<StateLabel, Gauge> = "alertmanager_silences",
+        /// Alerts received through the API
+        pub(crate) received: Family<StatusLabel, Counter> = "alertmanager_alerts_received",
+        /// Received alerts that were invalid
+        pub(crate) invalid: Counter = "alertmanager_alerts_invalid",
+        /// Whether the last configuration reload attempt was successful
+        pub(crate) reload_successful: Gauge = "alertmanager_config_last_reload_successful",
+        /// Timestamp of the last successful configuration reload
+        pub(crate) reload_success_time_seconds: Gauge<f64, AtomicU64>
+            = "alertmanager_config_last_reload_success_timestamp_seconds",
+        /// Whether this process holds the notification lease
+        pub(crate) may_notify: Gauge = "norn_alertmanager_notifies",
+    }
 }
 
 impl NotifierMetrics {
-    /// Registers all metrics.
-    pub(crate) fn register(registry: &mut Registry) -> Self {
-        let metrics = Self {
-            sent: Family::default(),
-            failed: Family::default(),
-            requests: Family::default(),
-            requests_failed: Family::default(),
-            undelivered: Family::default(),
-            delay_seconds: Family::default(),
-            template_failures: Family::default(),
-            latency_seconds: Family::new_with_constructor(|| Histogram::new(LATENCY_BUCKETS)),
-            alerts: Family::default(),
-            silences: Family::default(),
-            received: Family::default(),
-            invalid: Counter::default(),
-            reload_successful: Gauge::default(),
-            reload_success_time_seconds: Gauge::default(),
-            may_notify: Gauge::default(),
-        };
-        metrics.register_deliveries(registry);
-        registry.register("alertmanager_alerts", "Alerts by state", metrics.alerts.clone());
-        registry.register("alertmanager_silences", "Silences by state", metrics.silences.clone());
-        let received = metrics.received.clone();
-        registry.register("alertmanager_alerts_received", "Alerts received through the API", received);
-        let invalid = metrics.invalid.clone();
-        registry.register("alertmanager_alerts_invalid", "Received alerts that were invalid", invalid);
-        registry.register(
-            "alertmanager_config_last_reload_successful",
-            "Whether the last configuration reload attempt was successful",
-            metrics.reload_successful.clone(),
-        );
-        registry.register(
-            "alertmanager_config_last_reload_success_timestamp_seconds",
-            "Timestamp of the last successful configuration reload",
-            metrics.reload_success_time_seconds.clone(),
-        );
-        registry.register(
-            "norn_alertmanager_notifies",
-            "Whether this process holds the notification lease",
-            metrics.may_notify.clone(),
-        );
-        metrics
-    }
-
-    fn register_deliveries(&self, registry: &mut Registry) {
-        registry.register(
-            "alertmanager_notifications",
-            "Notifications that were delivered or failed",
-            self.sent.clone(),
-        );
-        registry.register(
-            "alertmanager_notifications_failed",
-            "Notifications that were refused, or not delivered by their group's next interval",
-            self.failed.clone(),
-        );
-        registry.register(
-            "alertmanager_notification_requests",
-            "Attempts to deliver a notification",
-            self.requests.clone(),
-        );
-        registry.register(
-            "alertmanager_notification_requests_failed",
-            "Failed attempts to deliver a notification",
-            self.requests_failed.clone(),
-        );
-        registry.register(
-            "alertmanager_notification_latency_seconds",
-            "Duration of attempts to deliver a notification",
-            self.latency_seconds.clone(),
-        );
-        registry.register(
-            "norn_alertmanager_undelivered_notifications",
-            "Notifications that are due and that the integration has not accepted yet",
-            self.undelivered.clone(),
-        );
-        registry.register(
-            "norn_alertmanager_delivery_delay_seconds",
-            "How long the oldest undelivered notification of the integration has been due",
-            self.delay_seconds.clone(),
-        );
-        registry.register(
-            "norn_alertmanager_template_failures",
-            "Attempts in which a template failed",
-            self.template_failures.clone(),
-        );
-    }
-
     /// Counts one attempt, and its notification unless that is retried.
     pub(crate) fn attempted(&self, result: &DeliveryResult) {
         let DeliveryOutcome::Answered(answer) = &result.outcome else { return };

@@ -57,7 +57,8 @@ impl NotifierRole {
         book: Arc<dyn NotifierBook>,
         setup: NotifierSetup,
     ) -> Self {
-        let metrics = context.metrics().register(NotifierMetrics::register);
+        let metrics = NotifierMetrics::default();
+        context.metrics().register(|registry| metrics.register(registry));
         let notifier = Self {
             config,
             context: context.clone(),

@@ -27,144 +27,67 @@ struct ReadLabels {
     by: &'static str,
 }
 
-/// Handles, resolved once.
-#[derive(Clone)]
-pub(crate) struct QuerierMetrics {
-    running: Gauge,
-    failed: Counter,
-    blocked: Counter,
-    samples: Counter,
-    cache_hits: Counter,
-    queued_seconds: Histogram,
-    evaluated_seconds: Histogram,
-    reads: [Counter; 3],
-    /// Attempts that were made again elsewhere or later.
-    pub(crate) retries: Counter,
-    /// Reads for which followers were asked beside a slow leader.
-    pub(crate) hedged: Counter,
-    /// Answers that lacked something.
-    pub(crate) partial: Counter,
-    /// Views that became too old while a query ran.
-    pub(crate) conflicts: Counter,
-    /// Bytes of labels and chunks received.
-    pub(crate) select_bytes: Counter,
-    /// Series received, merged.
-    pub(crate) select_series: Counter,
-    pub(crate) usage_send_failures: Counter,
-    pub(crate) usage_overflows: Counter,
+service::metrics! {
+    /// Handles, resolved once.
+    pub(crate) struct QuerierMetrics {
+        /// The current number of queries being executed or waiting
+        running: Gauge = "prometheus_engine_queries",
+        /// The max number of concurrent queries
+        running_max: Gauge = "prometheus_engine_queries_concurrent_max",
+        /// The total number of samples loaded by all queries
+        samples: Counter = "prometheus_engine_query_samples",
+        /// Query timings
+        durations: Family<SliceLabels, Histogram> = "prometheus_engine_query_duration_seconds"
+            => Family::new_with_constructor(|| Histogram::new(DURATION_BUCKETS)),
+        queued_seconds: Histogram => durations.get_or_create_owned(&SliceLabels { slice: "queue_time" }),
+        evaluated_seconds: Histogram => durations.get_or_create_owned(&SliceLabels { slice: "inner_eval" }),
+        /// Queries without a result, including those whose caller disconnected
+        failed: Counter = "norn_querier_queries_failed",
+        /// Queries that were refused because they are blocked
+        blocked: Counter = "norn_querier_queries_blocked",
+        /// Range queries that reused steps from the result cache
+        cache_hits: Counter = "norn_query_result_cache_hits",
+        /// Responses from shard heads, by the role of the replica
+        reads: Family<ReadLabels, Counter> = "norn_querier_head_reads",
+        leader_reads: Counter => reads.get_or_create_owned(&ReadLabels { by: "leader" }),
+        follower_reads: Counter => reads.get_or_create_owned(&ReadLabels { by: "follower" }),
+        stale_reads: Counter => reads.get_or_create_owned(&ReadLabels { by: "stale" }),
+        /// Retried requests to shards and gateways
+        pub(crate) retries: Counter = "norn_querier_retries",
+        /// Reads for which followers were asked beside a slow leader
+        pub(crate) hedged: Counter = "norn_querier_hedged_reads",
+        /// Selects with a partial response because a shard or gateway was missing
+        pub(crate) partial: Counter = "norn_querier_partial_answers",
+        /// Reads whose catalogue version had become too old
+        pub(crate) conflicts: Counter = "norn_querier_stale_views",
+        /// Bytes of labels and encoded samples received
+        pub(crate) select_bytes: Counter = "norn_querier_select_bytes",
+        /// Series received, after merging
+        pub(crate) select_series: Counter = "norn_querier_select_series",
+        /// Failed attempts to save which metrics were read
+        pub(crate) usage_send_failures: Counter = "norn_usage_send_failures",
+        /// Times that reads of metrics found no room in the usage book
+        pub(crate) usage_overflows: Counter = "norn_usage_overflows",
+    }
 }
 
 impl QuerierMetrics {
-    pub(crate) fn register(registry: &mut Registry, concurrency_max: usize, engine: &Arc<Engine>) -> Self {
-        let new_histogram: fn() -> Histogram = || Histogram::new(DURATION_BUCKETS);
-        let durations: Family<SliceLabels, Histogram, fn() -> Histogram> =
-            Family::new_with_constructor(new_histogram);
-        let slice = |slice| durations.get_or_create(&SliceLabels { slice }).clone();
-        let reads = Family::<ReadLabels, Counter>::default();
-        let read = |by| reads.get_or_create(&ReadLabels { by }).clone();
-        let metrics = Self {
-            reads: ["leader", "follower", "stale"].map(read),
-            running: Gauge::default(),
-            failed: Counter::default(),
-            blocked: Counter::default(),
-            samples: Counter::default(),
-            cache_hits: Counter::default(),
-            queued_seconds: slice("queue_time"),
-            evaluated_seconds: slice("inner_eval"),
-            retries: Counter::default(),
-            hedged: Counter::default(),
-            partial: Counter::default(),
-            conflicts: Counter::default(),
-            select_bytes: Counter::default(),
-            select_series: Counter::default(),
-            usage_send_failures: Counter::default(),
-            usage_overflows: Counter::default(),
-        };
+    /// Creates the metrics and registers them, together with those of the engine's memory.
+    pub(crate) fn new(registry: &mut Registry, concurrency_max: usize, engine: &Arc<Engine>) -> Self {
+        let metrics = Self::default();
+        metrics.running_max.set(i64::try_from(concurrency_max).unwrap_or(i64::MAX));
+        metrics.register(registry);
         registry.register_collector(Box::new(MemoryMetrics(Arc::clone(engine))));
-        let limit: Gauge = Gauge::default();
-        limit.set(i64::try_from(concurrency_max).unwrap_or(i64::MAX));
-        registry.register("prometheus_engine_query_duration_seconds", "Query timings", durations);
-        registry.register(
-            "norn_querier_head_reads",
-            "Responses from shard heads, by the role of the replica",
-            reads,
-        );
-        for (name, help, gauge) in [
-            (
-                "prometheus_engine_queries",
-                "The current number of queries being executed or waiting",
-                &metrics.running,
-            ),
-            ("prometheus_engine_queries_concurrent_max", "The max number of concurrent queries", &limit),
-        ] {
-            registry.register(name, help, gauge.clone());
-        }
-        metrics.register_counters(registry);
         metrics
     }
 
-    fn register_counters(&self, registry: &mut Registry) {
-        for (name, help, counter) in [
-            (
-                "prometheus_engine_query_samples",
-                "The total number of samples loaded by all queries",
-                &self.samples,
-            ),
-            (
-                "norn_querier_queries_failed",
-                "Queries without a result, including those whose caller disconnected",
-                &self.failed,
-            ),
-            (
-                "norn_query_result_cache_hits",
-                "Range queries that reused steps from the result cache",
-                &self.cache_hits,
-            ),
-            (
-                "norn_querier_queries_blocked",
-                "Queries that were refused because they are blocked",
-                &self.blocked,
-            ),
-            ("norn_querier_retries", "Retried requests to shards and gateways", &self.retries),
-            (
-                "norn_querier_hedged_reads",
-                "Reads for which followers were asked beside a slow leader",
-                &self.hedged,
-            ),
-            (
-                "norn_querier_partial_answers",
-                "Selects with a partial response because a shard or gateway was missing",
-                &self.partial,
-            ),
-            ("norn_querier_stale_views", "Reads whose catalogue version had become too old", &self.conflicts),
-            ("norn_querier_select_bytes", "Bytes of labels and encoded samples received", &self.select_bytes),
-            ("norn_querier_select_series", "Series received, after merging", &self.select_series),
-            (
-                "norn_usage_send_failures",
-                "Failed attempts to save which metrics were read",
-                &self.usage_send_failures,
-            ),
-            (
-                "norn_usage_overflows",
-                "Times that reads of metrics found no room in the usage book",
-                &self.usage_overflows,
-            ),
-        ] {
-            registry.register(name, help, counter.clone());
-        }
-    }
-}
-
-impl QuerierMetrics {
     /// Counts an answer of a head.
     pub(crate) fn count_read(&self, how: How) {
-        let [leader, follower, stale] = &self.reads;
         match how {
-            How::Leader => leader,
-            How::Follower => follower,
-            How::Stale => stale,
-        }
-        .inc();
+            How::Leader => self.leader_reads.inc(),
+            How::Follower => self.follower_reads.inc(),
+            How::Stale => self.stale_reads.inc(),
+        };
     }
 }
 

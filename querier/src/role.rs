@@ -81,9 +81,8 @@ impl QuerierRole {
         }
         let concurrency_max = config.queries.concurrency_max;
         let engine = Arc::new(config.engine.clone());
-        let metrics = context
-            .metrics()
-            .register(|registry| QuerierMetrics::register(registry, concurrency_max, &engine));
+        let metrics =
+            context.metrics().register(|registry| QuerierMetrics::new(registry, concurrency_max, &engine));
         let fleet = Arc::new(DataFleet::new(
             Arc::clone(&session),
             metrics.clone(),

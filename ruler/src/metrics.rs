@@ -7,7 +7,6 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
-use prometheus_client::registry::Registry;
 
 use crate::load::LoadedGroup;
 
@@ -22,38 +21,56 @@ struct GroupLabel {
 
 type Seconds = Gauge<f64, AtomicU64>;
 
-/// All metrics of a ruler.
-#[derive(Clone)]
-pub(crate) struct RulerMetrics {
-    evaluations: Family<GroupLabel, Counter>,
-    failures: Family<GroupLabel, Counter>,
-    iterations: Family<GroupLabel, Counter>,
-    missed: Family<GroupLabel, Counter>,
-    last_evaluation: Family<GroupLabel, Seconds>,
-    last_duration: Family<GroupLabel, Seconds>,
-    interval: Family<GroupLabel, Seconds>,
-    rules: Family<GroupLabel, Gauge>,
-    samples: Family<GroupLabel, Gauge>,
-    held: Gauge,
-    rule_durations: Histogram,
-    group_durations: Histogram,
-    pub(crate) alerts: AlertMetrics,
-    pub(crate) failed_endings: Counter,
+service::metrics! {
+    /// All metrics of a ruler.
+    pub(crate) struct RulerMetrics {
+        /// The total number of rule evaluations.
+        evaluations: Family<GroupLabel, Counter> = "prometheus_rule_evaluations",
+        /// The total number of rule evaluation failures.
+        failures: Family<GroupLabel, Counter> = "prometheus_rule_evaluation_failures",
+        /// The total number of scheduled rule group evaluations, whether executed or missed.
+        iterations: Family<GroupLabel, Counter> = "prometheus_rule_group_iterations",
+        /// The total number of rule group evaluations missed due to slow rule group evaluation.
+        missed: Family<GroupLabel, Counter> = "prometheus_rule_group_iterations_missed",
+        /// The timestamp of the last rule group evaluation in seconds.
+        last_evaluation: Family<GroupLabel, Seconds> = "prometheus_rule_group_last_evaluation_timestamp_seconds",
+        /// The duration of the last rule group evaluation.
+        last_duration: Family<GroupLabel, Seconds> = "prometheus_rule_group_last_duration_seconds",
+        /// The interval of a rule group.
+        interval: Family<GroupLabel, Seconds> = "prometheus_rule_group_interval_seconds",
+        /// The number of rules.
+        rules: Family<GroupLabel, Gauge> = "prometheus_rule_group_rules",
+        /// The number of samples returned during the last rule group evaluation.
+        samples: Family<GroupLabel, Gauge> = "prometheus_rule_group_last_evaluation_samples",
+        /// The duration for a rule to execute.
+        rule_durations: Histogram = "prometheus_rule_evaluation_duration_seconds" => Histogram::new(DURATION_BUCKETS),
+        /// The duration of rule group evaluations.
+        group_durations: Histogram = "prometheus_rule_group_duration_seconds" => Histogram::new(DURATION_BUCKETS),
+        /// Rule groups that this process evaluates
+        held: Gauge = "norn_ruler_groups_held",
+        /// Failures to find or to end the series that a rule group no longer writes
+        pub(crate) failed_endings: Counter = "norn_ruler_series_endings_failed",
+        pub(crate) alerts: AlertMetrics = group,
+    }
 }
 
-/// Metrics shared by all alerting rules.
-#[derive(Clone, Default)]
-pub(crate) struct AlertMetrics {
-    /// Alerts that did not fit into the alert book.
-    pub(crate) not_remembered: Counter,
-    pub(crate) templates: TemplateMetrics,
+service::metrics! {
+    /// Metrics shared by all alerting rules.
+    pub(crate) struct AlertMetrics in "norn_ruler" {
+        /// Alerts that did not fit into the cluster's alert state, and are sent anyway
+        pub(crate) not_remembered: Counter = "alerts_not_remembered",
+        pub(crate) templates: TemplateMetrics = group,
+    }
 }
 
-/// Metrics of alert templates.
-#[derive(Clone, Default)]
-pub(crate) struct TemplateMetrics {
-    pub(crate) expansions: Counter,
-    pub(crate) failures: Counter,
+service::metrics! {
+    /// Metrics of alert templates.
+    pub(crate) struct TemplateMetrics in "prometheus_template_text" {
+        /// The total number of template text expansions.
+        pub(crate) expansions: Counter = "expansions",
+        /// The total number of template text expansion failures.
+        pub(crate) failures: Counter = "expansion_failures",
+    }
 }
 
 /// One group's handles.
@@ -72,95 +89,6 @@ pub(crate) struct GroupMetrics {
 }
 
 impl RulerMetrics {
-    pub(crate) fn new() -> Self {
-        Self {
-            evaluations: Family::default(),
-            failures: Family::default(),
-            iterations: Family::default(),
-            missed: Family::default(),
-            last_evaluation: Family::default(),
-            last_duration: Family::default(),
-            interval: Family::default(),
-            rules: Family::default(),
-            samples: Family::default(),
-            held: Gauge::default(),
-            rule_durations: Histogram::new(DURATION_BUCKETS),
-            group_durations: Histogram::new(DURATION_BUCKETS),
-            alerts: AlertMetrics::default(),
-            failed_endings: Counter::default(),
-        }
-    }
-
-    pub(crate) fn register(&self, registry: &mut Registry) {
-        registry.register(
-            "norn_ruler_series_endings_failed",
-            "Failures to find or to end the series that a rule group no longer writes",
-            self.failed_endings.clone(),
-        );
-        let own = registry.sub_registry_with_prefix("norn_ruler");
-        own.register("groups_held", "Rule groups that this process evaluates", self.held.clone());
-        own.register(
-            "alerts_not_remembered",
-            "Alerts that did not fit into the cluster's alert state, and are sent anyway",
-            self.alerts.not_remembered.clone(),
-        );
-        let template = registry.sub_registry_with_prefix("prometheus_template_text");
-        template.register(
-            "expansions",
-            "The total number of template text expansions.",
-            self.alerts.templates.expansions.clone(),
-        );
-        template.register(
-            "expansion_failures",
-            "The total number of template text expansion failures.",
-            self.alerts.templates.failures.clone(),
-        );
-        let rule = registry.sub_registry_with_prefix("prometheus_rule");
-        rule.register("evaluations", "The total number of rule evaluations.", self.evaluations.clone());
-        rule.register(
-            "evaluation_failures",
-            "The total number of rule evaluation failures.",
-            self.failures.clone(),
-        );
-        rule.register(
-            "evaluation_duration_seconds",
-            "The duration for a rule to execute.",
-            self.rule_durations.clone(),
-        );
-        rule.register(
-            "group_duration_seconds",
-            "The duration of rule group evaluations.",
-            self.group_durations.clone(),
-        );
-        rule.register(
-            "group_iterations",
-            "The total number of scheduled rule group evaluations, whether executed or missed.",
-            self.iterations.clone(),
-        );
-        rule.register(
-            "group_iterations_missed",
-            "The total number of rule group evaluations missed due to slow rule group evaluation.",
-            self.missed.clone(),
-        );
-        rule.register(
-            "group_last_evaluation_timestamp_seconds",
-            "The timestamp of the last rule group evaluation in seconds.",
-            self.last_evaluation.clone(),
-        );
-        rule.register(
-            "group_last_duration_seconds",
-            "The duration of the last rule group evaluation.",
-            self.last_duration.clone(),
-        );
-        rule.register("group_interval_seconds", "The interval of a rule group.", self.interval.clone());
-        rule.register("group_rules", "The number of rules.", self.rules.clone());
-        rule.register(
-            "group_last_evaluation_samples",
-            "The number of samples returned during the last rule group evaluation.",
-            self.samples.clone(),
-        );
-    }
-
     /// Removes the metrics of a group that is gone.
     pub(crate) fn forget(&self, group: &LoadedGroup) {
         let label = GroupLabel { rule_group: group.key() };

@@ -67,9 +67,10 @@ impl RulerRole {
     ) -> Result<Self, RulerError> {
         let first = service::blocking(|| RuleFiles::read(config)).await;
         let first = first.map_err(|_| RulerError::Worker("reading rule files"))??;
-        let metrics = RulerMetrics::new();
+        let metrics = RulerMetrics::default();
         context.metrics().register(|registry| metrics.register(registry));
-        let counts = context.metrics().register(SendersMetrics::register);
+        let counts = SendersMetrics::default();
+        context.metrics().register(|registry| counts.register(registry));
         let capacity = first.config.alerts.queue_capacity;
         let dialer = alertmanagers.dialer.clone();
         let senders = AlertSenders::new(context.clone(), Arc::clone(&session), counts, capacity, dialer);

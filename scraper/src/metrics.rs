@@ -6,7 +6,6 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
-use prometheus_client::registry::Registry;
 use storage::AppendOutcome;
 
 use crate::ScraperError;
@@ -67,143 +66,50 @@ impl DropReason {
     }
 }
 
-/// All metrics of a scraper.
-#[derive(Clone)]
-pub(crate) struct ScraperMetrics {
-    interval_length: Family<IntervalLabels, Histogram, fn() -> Histogram>,
-    pool_targets: Family<JobLabels, Gauge>,
-    discovered: Family<DiscoveryLabels, Gauge>,
-    body_limit: Counter,
-    sample_limit: Counter,
-    bucket_limit: Counter,
-    label_limit: Counter,
-    target_limit: Counter,
-    duplicate: Counter,
-    out_of_order: Counter,
-    out_of_bounds: Counter,
-    over_limit: Counter,
-    dropped: Family<DropLabels, Counter>,
-    response_bytes: Family<TrafficLabels, Counter>,
-    pub(crate) zone_aware: Gauge,
-    pub(crate) waiting_samples: Gauge,
-    pub(crate) fenced: Counter,
-    pub(crate) failed_endings: Counter,
+service::metrics! {
+    /// All metrics of a scraper.
+    pub(crate) struct ScraperMetrics {
+        /// Actual intervals between scrapes
+        interval_length: Family<IntervalLabels, Histogram> = "prometheus_target_interval_length_seconds"
+            => Family::new_with_constructor(|| Histogram::new(INTERVAL_BUCKETS)),
+        /// Current number of targets of a job that this scraper owns
+        pool_targets: Family<JobLabels, Gauge> = "prometheus_target_scrape_pool_targets",
+        /// Current number of discovered targets
+        discovered: Family<DiscoveryLabels, Gauge> = "prometheus_sd_discovered_targets",
+        /// Scrapes that hit the body size limit
+        body_limit: Counter = "prometheus_target_scrapes_exceeded_body_size_limit",
+        /// Scrapes that hit the sample limit
+        sample_limit: Counter = "prometheus_target_scrapes_exceeded_sample_limit",
+        /// Scrapes that hit the limit on buckets of native histograms
+        bucket_limit: Counter = "prometheus_target_scrapes_exceeded_native_histogram_bucket_limit",
+        /// Scrapes that hit the label limits
+        label_limit: Counter = "prometheus_target_scrape_pool_exceeded_label_limits",
+        /// Scrapes of jobs with more targets than allowed
+        target_limit: Counter = "prometheus_target_scrape_pool_exceeded_target_limit",
+        /// Samples refused for a duplicate timestamp with a different value
+        duplicate: Counter = "prometheus_target_scrapes_sample_duplicate_timestamp",
+        /// Samples refused because they were out of order
+        out_of_order: Counter = "prometheus_target_scrapes_sample_out_of_order",
+        /// Samples refused because they were too old or too new
+        out_of_bounds: Counter = "prometheus_target_scrapes_sample_out_of_bounds",
+        /// Samples refused by a limit on series
+        over_limit: Counter = "norn_scraper_samples_over_limit",
+        /// Scraped samples that were never appended
+        dropped: Family<DropLabels, Counter> = "norn_scraper_samples_dropped",
+        /// Bytes of scrape responses as they were sent, by whether the target is in this scraper's zone
+        response_bytes: Family<TrafficLabels, Counter> = "norn_scraper_response_bytes",
+        /// Whether targets are scraped from their own zones
+        pub(crate) zone_aware: Gauge = "norn_scraper_zone_aware",
+        /// Samples waiting to be appended
+        pub(crate) waiting_samples: Gauge = "norn_scraper_waiting_samples",
+        /// Scrapes skipped because the membership may have expired
+        pub(crate) fenced: Counter = "norn_scraper_fenced_scrapes",
+        /// Targets whose series got their staleness markers too early, or not at all, after a removal or a takeover
+        pub(crate) failed_endings: Counter = "norn_scraper_series_endings_failed",
+    }
 }
 
 impl ScraperMetrics {
-    pub(crate) fn register(registry: &mut Registry) -> Self {
-        let new_histogram: fn() -> Histogram = || Histogram::new(INTERVAL_BUCKETS);
-        let metrics = Self {
-            interval_length: Family::new_with_constructor(new_histogram),
-            pool_targets: Family::default(),
-            discovered: Family::default(),
-            body_limit: Counter::default(),
-            sample_limit: Counter::default(),
-            bucket_limit: Counter::default(),
-            label_limit: Counter::default(),
-            target_limit: Counter::default(),
-            duplicate: Counter::default(),
-            out_of_order: Counter::default(),
-            out_of_bounds: Counter::default(),
-            over_limit: Counter::default(),
-            dropped: Family::default(),
-            response_bytes: Family::default(),
-            zone_aware: Gauge::default(),
-            waiting_samples: Gauge::default(),
-            fenced: Counter::default(),
-            failed_endings: Counter::default(),
-        };
-        metrics.register_prometheus(registry);
-        metrics.register_own(registry);
-        metrics
-    }
-
-    fn register_prometheus(&self, registry: &mut Registry) {
-        registry.register(
-            "prometheus_target_interval_length_seconds",
-            "Actual intervals between scrapes",
-            self.interval_length.clone(),
-        );
-        registry.register(
-            "prometheus_target_scrape_pool_targets",
-            "Current number of targets of a job that this scraper owns",
-            self.pool_targets.clone(),
-        );
-        registry.register(
-            "prometheus_sd_discovered_targets",
-            "Current number of discovered targets",
-            self.discovered.clone(),
-        );
-        let counters = [
-            ("exceeded_body_size_limit", "Scrapes that hit the body size limit", &self.body_limit),
-            ("exceeded_sample_limit", "Scrapes that hit the sample limit", &self.sample_limit),
-            (
-                "exceeded_native_histogram_bucket_limit",
-                "Scrapes that hit the limit on buckets of native histograms",
-                &self.bucket_limit,
-            ),
-            (
-                "sample_duplicate_timestamp",
-                "Samples refused for a duplicate timestamp with a different value",
-                &self.duplicate,
-            ),
-            ("sample_out_of_order", "Samples refused because they were out of order", &self.out_of_order),
-            (
-                "sample_out_of_bounds",
-                "Samples refused because they were too old or too new",
-                &self.out_of_bounds,
-            ),
-        ];
-        for (name, help, counter) in counters {
-            registry.register(format!("prometheus_target_scrapes_{name}"), help, counter.clone());
-        }
-        registry.register(
-            "prometheus_target_scrape_pool_exceeded_label_limits",
-            "Scrapes that hit the label limits",
-            self.label_limit.clone(),
-        );
-        registry.register(
-            "prometheus_target_scrape_pool_exceeded_target_limit",
-            "Scrapes of jobs with more targets than allowed",
-            self.target_limit.clone(),
-        );
-    }
-
-    fn register_own(&self, registry: &mut Registry) {
-        registry.register(
-            "norn_scraper_series_endings_failed",
-            "Targets whose series got their staleness markers too early, or not at all, after a removal or a takeover",
-            self.failed_endings.clone(),
-        );
-        let registry = registry.sub_registry_with_prefix("norn_scraper");
-        registry.register(
-            "samples_dropped",
-            "Scraped samples that were never appended",
-            self.dropped.clone(),
-        );
-        registry.register(
-            "samples_over_limit",
-            "Samples refused by a limit on series",
-            self.over_limit.clone(),
-        );
-        registry.register(
-            "response_bytes",
-            "Bytes of scrape responses as they were sent, by whether the target is in this scraper's zone",
-            self.response_bytes.clone(),
-        );
-        registry.register(
-            "zone_aware",
-            "Whether targets are scraped from their own zones",
-            self.zone_aware.clone(),
-        );
-        registry.register("waiting_samples", "Samples waiting to be appended", self.waiting_samples.clone());
-        registry.register(
-            "fenced_scrapes",
-            "Scrapes skipped because the membership may have expired",
-            self.fenced.clone(),
-        );
-    }
-
     /// Records the time between the starts of two scrapes.
     pub(crate) fn observe_interval(&self, interval_ms: u64, actual_seconds: f64) {
         let labels = IntervalLabels { interval: format_duration_ms(interval_ms) };

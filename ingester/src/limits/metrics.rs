@@ -9,7 +9,6 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 
 /// How many values have counters of refused samples; the samples of further ones are not counted by value.
 const REFUSED_VALUES_MAX: usize = 1000;
@@ -21,40 +20,25 @@ pub(crate) struct LimitedValue {
     pub(crate) value: String,
 }
 
-/// The gauges and counters.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct LimitMetrics {
-    series: Family<LimitedValue, Gauge>,
-    series_max: Family<LimitedValue, Gauge>,
-    refused: Family<LimitedValue, Counter>,
-    heads_bytes: Gauge,
-    heads_bytes_max: Gauge,
-    shown: Arc<Mutex<BTreeSet<LimitedValue>>>,
-    counted: Arc<Mutex<BTreeSet<LimitedValue>>>,
+service::metrics! {
+    /// The gauges and counters.
+    pub(crate) struct LimitMetrics in "norn_limit" {
+        /// Series per value of the limited label in shards that this node leads, if above half of the limit
+        series: Family<LimitedValue, Gauge> = "series",
+        /// Cluster-wide series limit of the label value
+        series_max: Family<LimitedValue, Gauge> = "series_max",
+        /// Samples of new series refused by a limit, by the value of the limited label
+        refused: Family<LimitedValue, Counter> = "refused_samples",
+        /// Memory used by the heads of this node
+        heads_bytes: Gauge = "heads_bytes",
+        /// Memory limit of the heads of this node; above it, new series are refused
+        heads_bytes_max: Gauge = "heads_bytes_max",
+        shown: Arc<Mutex<BTreeSet<LimitedValue>>>,
+        counted: Arc<Mutex<BTreeSet<LimitedValue>>>,
+    }
 }
 
 impl LimitMetrics {
-    pub(crate) fn register(&self, registry: &mut Registry) {
-        let own = registry.sub_registry_with_prefix("norn_limit");
-        own.register(
-            "series",
-            "Series per value of the limited label in shards that this node leads, if above half of the limit",
-            self.series.clone(),
-        );
-        own.register("series_max", "Cluster-wide series limit of the label value", self.series_max.clone());
-        own.register(
-            "refused_samples",
-            "Samples of new series refused by a limit, by the value of the limited label",
-            self.refused.clone(),
-        );
-        own.register("heads_bytes", "Memory used by the heads of this node", self.heads_bytes.clone());
-        own.register(
-            "heads_bytes_max",
-            "Memory limit of the heads of this node; above it, new series are refused",
-            self.heads_bytes_max.clone(),
-        );
-    }
-
     /// Shows these values with their series and limits, and no others.
     pub(crate) fn show(&self, values: Vec<(LimitedValue, u64, u64)>) {
         let mut shown = self.shown.lock();

@@ -6,7 +6,6 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
-use prometheus_client::registry::Registry;
 
 /// Seconds; Prometheus has a summary of the same name.
 const LATENCY_BUCKETS: [f64; 7] = [0.005, 0.025, 0.1, 0.5, 2.0, 10.0, 60.0];
@@ -17,16 +16,25 @@ struct AlertmanagerLabel {
     alertmanager: String,
 }
 
-/// The metrics of all senders.
-#[derive(Clone)]
-pub(crate) struct SendersMetrics {
-    sent: Family<AlertmanagerLabel, Counter>,
-    errors: Family<AlertmanagerLabel, Counter>,
-    dropped: Family<AlertmanagerLabel, Counter>,
-    latency: Family<AlertmanagerLabel, Histogram, fn() -> Histogram>,
-    waiting: Family<AlertmanagerLabel, Gauge>,
-    capacity: Family<AlertmanagerLabel, Gauge>,
-    pub(super) alertmanagers: Gauge,
+service::metrics! {
+    /// The metrics of all senders.
+    pub(crate) struct SendersMetrics in "prometheus_notifications" {
+        /// Total number of alerts sent.
+        sent: Family<AlertmanagerLabel, Counter> = "sent",
+        /// Total number of sent alerts affected by errors.
+        errors: Family<AlertmanagerLabel, Counter> = "errors",
+        /// Total number of alerts dropped due to errors when sending to Alertmanager.
+        dropped: Family<AlertmanagerLabel, Counter> = "dropped",
+        /// Latency quantiles for sending alert notifications.
+        latency: Family<AlertmanagerLabel, Histogram> = "latency_seconds"
+            => Family::new_with_constructor(|| Histogram::new(LATENCY_BUCKETS)),
+        /// The number of alert notifications in the queue.
+        waiting: Family<AlertmanagerLabel, Gauge> = "queue_length",
+        /// The capacity of the alert notifications queue.
+        capacity: Family<AlertmanagerLabel, Gauge> = "queue_capacity",
+        /// The number of alertmanagers discovered and active.
+        pub(super) alertmanagers: Gauge = "alertmanagers_discovered",
+    }
 }
 
 /// One sender's handles.
@@ -40,51 +48,6 @@ pub(super) struct SenderMetrics {
 }
 
 impl SendersMetrics {
-    pub(crate) fn register(registry: &mut Registry) -> Self {
-        let metrics = Self {
-            sent: Family::default(),
-            errors: Family::default(),
-            dropped: Family::default(),
-            latency: Family::new_with_constructor(|| Histogram::new(LATENCY_BUCKETS)),
-            waiting: Family::default(),
-            capacity: Family::default(),
-            alertmanagers: Gauge::default(),
-        };
-        let registry = registry.sub_registry_with_prefix("prometheus_notifications");
-        registry.register("sent", "Total number of alerts sent.", metrics.sent.clone());
-        registry.register(
-            "errors",
-            "Total number of sent alerts affected by errors.",
-            metrics.errors.clone(),
-        );
-        registry.register(
-            "dropped",
-            "Total number of alerts dropped due to errors when sending to Alertmanager.",
-            metrics.dropped.clone(),
-        );
-        registry.register(
-            "latency_seconds",
-            "Latency quantiles for sending alert notifications.",
-            metrics.latency.clone(),
-        );
-        registry.register(
-            "queue_length",
-            "The number of alert notifications in the queue.",
-            metrics.waiting.clone(),
-        );
-        registry.register(
-            "queue_capacity",
-            "The capacity of the alert notifications queue.",
-            metrics.capacity.clone(),
-        );
-        registry.register(
-            "alertmanagers_discovered",
-            "The number of alertmanagers discovered and active.",
-            metrics.alertmanagers.clone(),
-        );
-        metrics
-    }
-
     /// Counts alerts that were dropped before any Alertmanager was known.
     pub(super) fn count_dropped_early(&self, alerts: u64) {
         if alerts > 0 {

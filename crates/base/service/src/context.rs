@@ -62,7 +62,8 @@ impl ServiceContext {
     pub fn new(role: &'static str) -> Self {
         let metrics = MetricsRegistry::default();
         process::register(&metrics, role);
-        let http_metrics = HttpMetrics::register(&metrics);
+        let http_metrics = HttpMetrics::default();
+        metrics.register(|registry| http_metrics.register(registry));
         Self {
             inner: Arc::new(ContextInner {
                 role,

@@ -12,7 +12,6 @@ use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 use proto::control::AlarmCause;
 use tracing::{info, warn};
 
@@ -26,25 +25,25 @@ struct AlarmLabel {
     alarm: &'static str,
 }
 
-/// Counts the causes of each alarm, over all sessions of a process.
-#[derive(Clone, Debug, Default)]
-pub struct AlarmMetrics(Family<AlarmLabel, Gauge>);
+service::metrics! {
+    /// Counts the causes of each alarm, over all sessions of a process.
+    pub struct AlarmMetrics in "norn_alarm" {
+        /// Reasons for a built-in alarm in this process
+        causes: Family<AlarmLabel, Gauge> = "causes" => zero_for_each_alarm(),
+    }
+}
+
+fn zero_for_each_alarm() -> Family<AlarmLabel, Gauge> {
+    let causes = Family::<AlarmLabel, Gauge>::default();
+    for alarm in Alarm::ALL {
+        causes.get_or_create(&AlarmLabel { alarm: alarm.name() }).set(0);
+    }
+    causes
+}
 
 impl AlarmMetrics {
-    /// Registers the gauge.
-    pub fn register(registry: &mut Registry) -> Self {
-        let metrics = Self::default();
-        registry.register(
-            "norn_alarm_causes",
-            "Reasons for a built-in alarm in this process",
-            metrics.0.clone(),
-        );
-        Alarm::ALL.into_iter().for_each(|alarm| metrics.add(alarm, 0));
-        metrics
-    }
-
     fn add(&self, alarm: Alarm, causes: i64) {
-        self.0.get_or_create(&AlarmLabel { alarm: alarm.name() }).inc_by(causes);
+        self.causes.get_or_create(&AlarmLabel { alarm: alarm.name() }).inc_by(causes);
     }
 }
 

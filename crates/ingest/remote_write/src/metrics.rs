@@ -5,7 +5,6 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 
 /// Label for the receiver; bounded by the configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -20,18 +19,28 @@ impl RemoteLabel {
     }
 }
 
-/// Metrics with a label for the receiver.
-#[derive(Clone, Debug, Default)]
-pub(super) struct RemoteMetrics {
-    sent: Family<RemoteLabel, Counter>,
-    failed: Family<RemoteLabel, Counter>,
-    dropped: Family<RemoteLabel, Counter>,
-    retried: Family<RemoteLabel, Counter>,
-    pending: Family<RemoteLabel, Gauge>,
-    shards: Family<RemoteLabel, Gauge>,
-    bytes: Family<RemoteLabel, Gauge>,
-    bytes_max: Family<RemoteLabel, Gauge>,
-    remaining_seconds: Family<RemoteLabel, Gauge>,
+service::metrics! {
+    /// Metrics with a label for the receiver.
+    pub(super) struct RemoteMetrics {
+        /// Samples sent to remote storage
+        sent: Family<RemoteLabel, Counter> = "prometheus_remote_storage_samples",
+        /// Samples that remote storage refused permanently
+        failed: Family<RemoteLabel, Counter> = "prometheus_remote_storage_samples_failed",
+        /// Samples dropped without being sent, usually because the queue was full
+        dropped: Family<RemoteLabel, Counter> = "prometheus_remote_storage_samples_dropped",
+        /// Samples retried after a failure
+        retried: Family<RemoteLabel, Counter> = "prometheus_remote_storage_samples_retried",
+        /// Samples waiting to be sent
+        pending: Family<RemoteLabel, Gauge> = "prometheus_remote_storage_samples_pending",
+        /// Requests in flight
+        shards: Family<RemoteLabel, Gauge> = "prometheus_remote_storage_shards",
+        /// Memory of the samples waiting to be sent
+        bytes: Family<RemoteLabel, Gauge> = "norn_remote_write_queue_bytes",
+        /// Memory that waiting samples may take
+        bytes_max: Family<RemoteLabel, Gauge> = "norn_remote_write_queue_limit_bytes",
+        /// Time until the queue is full if nothing is sent, at the rate of the last five minutes
+        remaining_seconds: Family<RemoteLabel, Gauge> = "norn_remote_write_queue_remaining_seconds",
+    }
 }
 
 /// Metrics of one receiver. Samples, histograms and exemplars are counted in the same way.
@@ -56,34 +65,6 @@ pub(super) struct ReceiverMetrics {
 }
 
 impl RemoteMetrics {
-    pub(super) fn register(registry: &mut Registry) -> Self {
-        let metrics = Self::default();
-        let own = registry.sub_registry_with_prefix("prometheus_remote_storage");
-        own.register("samples", "Samples sent to remote storage", metrics.sent.clone());
-        own.register(
-            "samples_failed",
-            "Samples that remote storage refused permanently",
-            metrics.failed.clone(),
-        );
-        own.register(
-            "samples_dropped",
-            "Samples dropped without being sent, usually because the queue was full",
-            metrics.dropped.clone(),
-        );
-        own.register("samples_retried", "Samples retried after a failure", metrics.retried.clone());
-        own.register("samples_pending", "Samples waiting to be sent", metrics.pending.clone());
-        own.register("shards", "Requests in flight", metrics.shards.clone());
-        let own = registry.sub_registry_with_prefix("norn_remote_write");
-        own.register("queue_bytes", "Memory of the samples waiting to be sent", metrics.bytes.clone());
-        own.register("queue_limit_bytes", "Memory that waiting samples may take", metrics.bytes_max.clone());
-        own.register(
-            "queue_remaining_seconds",
-            "Time until the queue is full if nothing is sent, at the rate of the last five minutes",
-            metrics.remaining_seconds.clone(),
-        );
-        metrics
-    }
-
     /// Removes the gauges of a receiver that is gone. Its counters stay, so that its last losses are seen.
     pub(super) fn remove_gauges(&self, label: &RemoteLabel) {
         for family in [&self.pending, &self.shards, &self.bytes, &self.bytes_max, &self.remaining_seconds] {

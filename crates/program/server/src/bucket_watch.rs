@@ -16,17 +16,20 @@ const PROBE_PAUSE: Duration = Duration::from_secs(10);
 /// A lasting failure is logged once in this many probes.
 const PROBES_PER_LOG_LINE: u32 = 30;
 
+service::metrics! {
+    struct BucketMetrics in "norn_objstore" {
+        /// Whether the bucket accepted the last test write, which is made at the start and after failed writes
+        writable: Gauge = "writable",
+    }
+}
+
 /// Watches the bucket until shutdown. `owner` names this process among those that use it.
 pub(crate) fn start(bucket: Arc<ObjectBucket>, owner: String, context: &ServiceContext) {
-    let writable: Gauge = Gauge::default();
-    let help =
-        "Whether the bucket accepted the last test write, which is made at the start and after failed writes";
-    context
-        .metrics()
-        .register(|registry| registry.register("norn_objstore_writable", help, writable.clone()));
+    let metrics = BucketMetrics::default();
+    context.metrics().register(|registry| metrics.register(registry));
     let shutdown = context.shutdown();
     context.spawn("object store probe", async move {
-        shutdown.run_until_cancelled(watch(&bucket, &owner, &writable)).await;
+        shutdown.run_until_cancelled(watch(&bucket, &owner, &metrics.writable)).await;
         Ok::<(), Infallible>(())
     });
 }

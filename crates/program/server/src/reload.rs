@@ -21,7 +21,6 @@ use config::{RemoteRead, RemoteWrite, ScrapeDefaults, TracingConfig};
 use discovery::{AlertingConfig, Config, ScrapeConfig};
 use model::TimestampMs;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 use remote_write::RemoteReceivers;
 use route_table::{Access, Endpoint, RouteTable, any, on};
 use ruler::{RuleFiles, RulerConfig};
@@ -45,30 +44,17 @@ const REQUESTS_MAX: usize = 16;
 /// The result of a reload: the fault, if there is one.
 type ReloadResult = Result<(), String>;
 
-/// Metrics of the last reload, under Prometheus's names.
-#[derive(Clone, Default)]
-struct ReloadMetrics {
-    successful: Gauge,
-    success_time_seconds: Gauge<f64, AtomicU64>,
+service::metrics! {
+    /// Metrics of the last reload, under Prometheus's names.
+    struct ReloadMetrics in "prometheus_config_last_reload" {
+        /// Whether the last configuration reload attempt was successful
+        successful: Gauge = "successful",
+        /// Timestamp of the last successful configuration reload
+        success_time_seconds: Gauge<f64, AtomicU64> = "success_timestamp_seconds",
+    }
 }
 
 impl ReloadMetrics {
-    fn register(registry: &mut Registry) -> Self {
-        let metrics = Self::default();
-        registry.register(
-            "prometheus_config_last_reload_successful",
-            "Whether the last configuration reload attempt was successful",
-            metrics.successful.clone(),
-        );
-        registry.register(
-            "prometheus_config_last_reload_success_timestamp_seconds",
-            "Timestamp of the last successful configuration reload",
-            metrics.success_time_seconds.clone(),
-        );
-        metrics.succeeded();
-        metrics
-    }
-
     fn succeeded(&self) {
         self.successful.set(1);
         self.success_time_seconds.set(TimestampMs::now().seconds());
@@ -127,6 +113,9 @@ pub(crate) fn prepare(
         notifier,
         fault: None,
     });
+    let metrics = ReloadMetrics::default();
+    metrics.succeeded();
+    context.metrics().register(|registry| metrics.register(registry));
     let reloader = ConfigReloader {
         file: settings.scrape_file.clone(),
         node_file: settings.node_file.clone(),
@@ -149,7 +138,7 @@ pub(crate) fn prepare(
         ruler: roles::ruler::by_flags(settings),
         interval: settings.reload_interval,
         fault: settings.ignored_fault.clone(),
-        metrics: context.metrics().register(ReloadMetrics::register),
+        metrics,
         report,
         requests,
     };

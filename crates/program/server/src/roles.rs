@@ -164,6 +164,8 @@ pub(crate) async fn build(
     }
     let session_metrics = SessionMetrics::default();
     context.metrics().register(|registry| session_metrics.register(registry));
+    let alarm_metrics = AlarmMetrics::default();
+    context.metrics().register(|registry| alarm_metrics.register(registry));
     let builder = RoleBuilder {
         settings,
         place,
@@ -174,7 +176,7 @@ pub(crate) async fn build(
         roles_answer: CancellationToken::new(),
         writer: OnceLock::new(),
         first_session: OnceLock::new(),
-        alarm_metrics: context.metrics().register(AlarmMetrics::register),
+        alarm_metrics,
         session_metrics,
         clusters: OnceLock::new(),
         reloaded: Mutex::default(),

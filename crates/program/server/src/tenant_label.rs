@@ -22,6 +22,13 @@ use crate::settings::ProcessMode;
 /// How often a conflict is logged while it lasts.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
+service::metrics! {
+    struct TenantLabelMetrics in "norn_access" {
+        /// 1 while tenants are refused because their label is or was an external label
+        has_conflict: Gauge = "label_conflict",
+    }
+}
+
 /// Compares the access file with the control state.
 #[derive(Clone)]
 pub(crate) struct TenantLabelCheck {
@@ -41,16 +48,13 @@ impl TenantLabelCheck {
     /// Reports conflicts until shutdown. A querier that starts with one is not ready, so that a rollout stops. Ingesters stay
     /// ready, because the remedy needs all of them.
     pub(crate) fn start(self, mode: ProcessMode, context: &ServiceContext) {
-        let has_conflict: Gauge = Gauge::default();
-        let help = "1 while tenants are refused because their label is or was an external label";
-        context
-            .metrics()
-            .register(|registry| registry.register("norn_access_label_conflict", help, has_conflict.clone()));
+        let metrics = TenantLabelMetrics::default();
+        context.metrics().register(|registry| metrics.register(registry));
         let is_querier = matches!(mode, ProcessMode::Standalone | ProcessMode::Role(MemberRole::Querier));
         let gate = is_querier.then(|| context.gate("tenants"));
         let shutdown = context.shutdown();
         context.spawn("label of tenants", async move {
-            shutdown.run_until_cancelled(self.report(gate, &has_conflict)).await;
+            shutdown.run_until_cancelled(self.report(gate, &metrics.has_conflict)).await;
             Ok::<(), Infallible>(())
         });
     }

@@ -17,7 +17,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use tracing::{Instrument as _, field, info_span};
 
-use crate::{MetricsRegistry, spans};
+use crate::spans;
 
 /// The buckets of Prometheus's own request histogram, in seconds.
 const DURATION_BUCKETS: [f64; 10] = [0.1, 0.2, 0.4, 1.0, 3.0, 8.0, 20.0, 60.0, 120.0, 300.0];
@@ -33,46 +33,19 @@ struct HandlerLabels {
     handler: String,
 }
 
-#[derive(Clone)]
-pub(crate) struct HttpMetrics {
-    requests: Family<RequestLabels, Counter>,
-    durations: Family<HandlerLabels, Histogram, fn() -> Histogram>,
-    pub(super) connections: Gauge,
-    pub(super) connections_max: Gauge,
-    pub(super) evictions: Counter,
-}
-
-impl HttpMetrics {
-    pub(crate) fn register(metrics: &MetricsRegistry) -> Self {
-        let new_histogram: fn() -> Histogram = || Histogram::new(DURATION_BUCKETS);
-        let durations = Family::new_with_constructor(new_histogram);
-        let http = Self {
-            requests: Family::default(),
-            durations,
-            connections: Gauge::default(),
-            connections_max: Gauge::default(),
-            evictions: Counter::default(),
-        };
-        metrics.register(|registry| {
-            registry.register("norn_http_connections", "Open HTTP connections", http.connections.clone());
-            registry.register(
-                "norn_http_connections_max",
-                "Maximum number of HTTP connections per listener",
-                http.connections_max.clone(),
-            );
-            registry.register(
-                "norn_http_connections_evicted",
-                "Idle HTTP connections that were closed to make room for new ones",
-                http.evictions.clone(),
-            );
-            registry.register("prometheus_http_requests", "Counter of HTTP requests", http.requests.clone());
-            registry.register(
-                "prometheus_http_request_duration_seconds",
-                "Histogram of latencies for HTTP requests",
-                http.durations.clone(),
-            );
-        });
-        http
+crate::metrics! {
+    pub(crate) struct HttpMetrics {
+        /// Counter of HTTP requests
+        requests: Family<RequestLabels, Counter> = "prometheus_http_requests",
+        /// Histogram of latencies for HTTP requests
+        durations: Family<HandlerLabels, Histogram> = "prometheus_http_request_duration_seconds"
+            => Family::new_with_constructor(|| Histogram::new(DURATION_BUCKETS)),
+        /// Open HTTP connections
+        pub(super) connections: Gauge = "norn_http_connections",
+        /// Maximum number of HTTP connections per listener
+        pub(super) connections_max: Gauge = "norn_http_connections_max",
+        /// Idle HTTP connections that were closed to make room for new ones
+        pub(super) evictions: Counter = "norn_http_connections_evicted",
     }
 }
 

@@ -35,7 +35,9 @@ pub(crate) struct KubernetesCluster {
 impl KubernetesClusters {
     /// Makes an empty set, and registers the metrics of everything that discovers with it.
     pub fn register(registry: &mut Registry) -> Self {
-        Self { metrics: DiscoveryMetrics::register(registry), ..Self::default() }
+        let clusters = Self::default();
+        clusters.metrics.register(registry);
+        clusters
     }
 
     /// Gives the targets of this server the label [`crate::ZONE_LABEL`], which needs the right to list and watch nodes.

@@ -23,12 +23,19 @@ use crate::settings::{GivenSettings, ProcessSettings};
 /// How long the ingesters may take to agree before that is logged: they reload one after the other.
 const AGREEMENT_PATIENCE: Duration = Duration::from_secs(10);
 
+service::metrics! {
+    struct SettingsMetrics in "norn_config_settings" {
+        /// Settings of this process that are not in force; the log and /api/v1/status/config name them
+        not_applied: Family<[(&'static str, &'static str); 1], Gauge> = "not_applied",
+    }
+}
+
 /// The report of one process.
 pub(super) struct SettingsReport {
     /// `None` in a querier without a cluster.
     session: Option<Arc<ClusterSession>>,
     shown: Arc<RwLock<ShownConfig>>,
-    counts: Family<[(&'static str, &'static str); 1], Gauge>,
+    metrics: SettingsMetrics,
     memory: Mutex<ReportMemory>,
 }
 
@@ -46,12 +53,8 @@ impl SettingsReport {
         session: Option<Arc<ClusterSession>>,
         context: &ServiceContext,
     ) -> Arc<Self> {
-        let counts = Family::default();
-        let help =
-            "Settings of this process that are not in force; the log and /api/v1/status/config name them";
-        context
-            .metrics()
-            .register(|registry| registry.register("norn_config_settings_not_applied", help, counts.clone()));
+        let metrics = SettingsMetrics::default();
+        context.metrics().register(|registry| metrics.register(registry));
         let loaded = LoadedSettings {
             started: settings.config.clone(),
             current: settings.config.clone(),
@@ -60,7 +63,7 @@ impl SettingsReport {
             given: GivenSettings::from_settings(settings),
         };
         let memory = Mutex::new(ReportMemory { settings: loaded, in_force: None, logged: Vec::new() });
-        let report = Arc::new(Self { session, shown: Arc::clone(&settings.shown), counts, memory });
+        let report = Arc::new(Self { session, shown: Arc::clone(&settings.shown), metrics, memory });
         report.loaded(&settings.config);
         if let Some(session) = report.session.clone() {
             let follow = Arc::clone(&report).follow(session);
@@ -129,7 +132,7 @@ impl SettingsReport {
         let not_applied = memory.settings.unapplied(&state);
         for reason in REASONS {
             let count = not_applied.iter().filter(|setting| setting.reason == reason).count();
-            self.counts.get_or_create(&[("reason", reason)]).set(count as i64);
+            self.metrics.not_applied.get_or_create(&[("reason", reason)]).set(count as i64);
         }
         memory.logged.retain(|setting| not_applied.contains(setting));
         memory.log(not_applied.iter().filter(|setting| setting.reason != unapplied::AGREEMENT));
