@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use model::{ErrorKind, LabelSet, TimeRange, TimestampMs};
+use model::{ErrorKind, LabelSet, TenantScope, TimeRange, TimestampMs};
 use promql::notation::{LoadedSeries, MemoryStorage, parse_series};
 use promql::{Engine, EngineConfig, ParserOptions, QueryOptions};
 use storage::{
@@ -175,6 +175,14 @@ impl Queryable for PeerView {
 
     async fn series(&self, request: &LabelRequest) -> Result<LabelResponse<LabelSet>, StorageError> {
         SERIES.series(request).await
+    }
+
+    fn scope(&self) -> TenantScope {
+        TenantScope::All
+    }
+
+    fn series_max(&self) -> usize {
+        usize::MAX
     }
 }
 

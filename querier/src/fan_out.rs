@@ -19,7 +19,7 @@ use api::Completeness;
 use async_trait::async_trait;
 use futures::future::{BoxFuture, try_join_all};
 use model::labels::quote;
-use model::{ErrorKind, LabelSet, MetricMetadata, SeriesCardinality, SeriesExemplars};
+use model::{ErrorKind, LabelSet, MetricMetadata, SeriesCardinality, SeriesExemplars, TenantScope};
 use storage::{
     ClusterRead, DataChanges, DataMark, DownsampledSpan, LabelRequest, LabelResponse, QueryMemory, Queryable,
     SelectRequest, SeriesPartition, SeriesSet, ShardRead, StorageError,
@@ -244,6 +244,10 @@ impl Queryable for FanOut {
             return Err(StorageError::new(ErrorKind::NotFound, text));
         };
         source.cardinality(entries_max).await
+    }
+
+    fn scope(&self) -> TenantScope {
+        TenantScope::All
     }
 
     fn series_max(&self) -> usize {

@@ -82,9 +82,7 @@ pub(crate) trait Source: Send + Sync {
     fn shard_reads(&self) -> Vec<ShardRead>;
 
     /// Returns the warnings about its view of the own cluster. A remote source has them in its answers.
-    fn view_warnings(&self) -> Vec<String> {
-        Vec::new()
-    }
+    fn view_warnings(&self) -> Vec<String>;
 
     /// Returns its part in a query, for `explain`.
     fn report(&self, selects: &[SelectRequest]) -> Vec<ClusterRead>;

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use cluster::ControlState;
 use model::{
     ErrorKind, LabelSet, MatchOp, Matcher, MetricMetadata, SeriesCardinality, SeriesExemplars, ShardId,
-    TimeRange,
+    TenantScope, TimeRange,
 };
 use proto::connect::Channel;
 use proto::convert::matchers_to_wire;
@@ -417,6 +417,10 @@ impl Queryable for ClusterView {
         request: &LabelRequest,
     ) -> Result<LabelResponse<SeriesExemplars>, StorageError> {
         heads::exemplars(self, request).await
+    }
+
+    fn scope(&self) -> TenantScope {
+        TenantScope::All
     }
 
     fn series_max(&self) -> usize {

@@ -228,6 +228,10 @@ impl Source for RemoteQuerier {
         Vec::new()
     }
 
+    fn view_warnings(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     fn report(&self, selects: &[SelectRequest]) -> Vec<ClusterRead> {
         vec![self.read_for(selects)]
     }

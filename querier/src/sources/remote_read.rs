@@ -96,6 +96,10 @@ impl Source for RemoteReadSource {
         Vec::new()
     }
 
+    fn view_warnings(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     fn division(self: Arc<Self>, _selects: &[SelectRequest]) -> Option<SourceDivision> {
         None
     }

@@ -84,6 +84,10 @@ impl Source for QueriedStores {
         Vec::new()
     }
 
+    fn view_warnings(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     fn division(self: Arc<Self>, selects: &[SelectRequest]) -> Option<SourceDivision> {
         Some(SourceDivision { label_sets: self.apart_from_norn(selects)?, evaluator: None })
     }

@@ -154,6 +154,8 @@ impl<T> LabelResponse<T> {
 ///
 /// Every method fails with kind `Conflict` when the view became too old to be served exactly: take a new one and start
 /// the query again; with kind `Unavailable` naming the shard, gateway or cluster that did not answer. Cancel-safe.
+///
+/// Methods that restrict access or set a limit have no default, so that a view cannot lose either by omission.
 #[async_trait]
 pub trait Queryable: Send + Sync {
     /// Returns the series that match, with their samples. Received data is reserved from `memory` as it arrives.
@@ -195,14 +197,10 @@ pub trait Queryable: Send + Sync {
 
     /// Returns the series that the view is restricted to. Its methods see to that, but its partitions do not: whoever uses those
     /// adds the scope to each select and fragment.
-    fn scope(&self) -> TenantScope {
-        TenantScope::All
-    }
+    fn scope(&self) -> TenantScope;
 
     /// Returns how many series a select may match at most; more are [`StorageError::too_many_series`].
-    fn series_max(&self) -> usize {
-        usize::MAX
-    }
+    fn series_max(&self) -> usize;
 
     /// Returns the partitions whose evaluators can evaluate parts of a query, always in the same order; none when there
     /// are no evaluators.

@@ -1,7 +1,7 @@
 //! Adapts a source that only selects series to the reading port, for evaluations next to the data.
 
 use async_trait::async_trait;
-use model::{ErrorKind, LabelSet};
+use model::{ErrorKind, LabelSet, TenantScope};
 use storage::{LabelRequest, LabelResponse, QueryMemory, Queryable, SelectRequest, SeriesSet, StorageError};
 
 /// Selects series; the only part of [`Queryable`] that an evaluation next to the data needs.
@@ -37,5 +37,14 @@ impl<S: SeriesSelector> Queryable for SelectOnlyStorage<S> {
 
     async fn series(&self, _: &LabelRequest) -> Result<LabelResponse<LabelSet>, StorageError> {
         only_selects()
+    }
+
+    fn scope(&self) -> TenantScope {
+        TenantScope::All
+    }
+
+    fn series_max(&self) -> usize {
+        // The selector applies the limit of the request that it serves.
+        usize::MAX
     }
 }

@@ -17,7 +17,7 @@ use axum::body::Body;
 use model::cardinality::{DistinctValues, LabelCount, NameCount};
 use model::{
     BlockId, BlockMeta, BlockRange, ErrorKind, Exemplar, LabelSet, Matcher, MetricMetadata, MetricType,
-    SeriesCardinality, SeriesExemplars, ShardId, TimeRange, TimestampMs,
+    SeriesCardinality, SeriesExemplars, ShardId, TenantScope, TimeRange, TimestampMs,
 };
 use parking_lot::RwLock;
 use storage::{
@@ -210,6 +210,15 @@ impl Queryable for Memory {
             labels: vec![label("job", &[1, 2, 3], 4), label("__name__", &[1, 2], 25)],
             pairs: vec![count("__name__=up", 3)],
         })
+    }
+
+    fn scope(&self) -> TenantScope {
+        TenantScope::All
+    }
+
+    fn series_max(&self) -> usize {
+        // The selector applies the limit of the request that it serves.
+        usize::MAX
     }
 }
 

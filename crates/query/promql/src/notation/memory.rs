@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use model::{FloatHistogram, LabelSet, Matcher, SampleValue, TimeRange, TimestampMs};
+use model::{FloatHistogram, LabelSet, Matcher, SampleValue, TenantScope, TimeRange, TimestampMs};
 use storage::{
     LabelRequest, LabelResponse, QueryMemory, QuerySeries, Queryable, SampleSource, Samples, SelectRequest,
     SeriesSet, StorageError,
@@ -200,5 +200,13 @@ impl Queryable for MemoryView {
 
     async fn series(&self, request: &LabelRequest) -> Result<LabelResponse<LabelSet>, StorageError> {
         Ok(labelled(self.matching(request).cloned().collect(), request))
+    }
+
+    fn scope(&self) -> TenantScope {
+        TenantScope::All
+    }
+
+    fn series_max(&self) -> usize {
+        usize::MAX
     }
 }

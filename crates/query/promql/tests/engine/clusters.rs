@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use model::{ErrorKind, LabelSet, TimeRange};
+use model::{ErrorKind, LabelSet, TenantScope, TimeRange};
 use promql::Engine;
 use proptest::prelude::*;
 use storage::{
@@ -128,6 +128,14 @@ impl Queryable for TestClusters {
             }
         };
         self.shape.manners.iter().enumerate().map(division).collect()
+    }
+
+    fn scope(&self) -> TenantScope {
+        TenantScope::All
+    }
+
+    fn series_max(&self) -> usize {
+        usize::MAX
     }
 }
 

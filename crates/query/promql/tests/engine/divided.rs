@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use model::{ErrorKind, LabelSet, TimeRange, TimestampMs};
+use model::{ErrorKind, LabelSet, TenantScope, TimeRange, TimestampMs};
 use promql::Engine;
 use storage::{
     FragmentEvaluator, FragmentResult, LabelRequest, LabelResponse, QueryMemory, QuerySeries, Queryable,
@@ -56,6 +56,14 @@ impl Queryable for DataSlice {
 
     async fn series(&self, _: &LabelRequest) -> Result<LabelResponse<LabelSet>, StorageError> {
         Ok(LabelResponse::default())
+    }
+
+    fn scope(&self) -> TenantScope {
+        TenantScope::All
+    }
+
+    fn series_max(&self) -> usize {
+        usize::MAX
     }
 }
 
@@ -170,6 +178,14 @@ impl Queryable for DividedData {
             }
         };
         self.divisions.iter().enumerate().map(division).collect()
+    }
+
+    fn scope(&self) -> TenantScope {
+        TenantScope::All
+    }
+
+    fn series_max(&self) -> usize {
+        usize::MAX
     }
 }
 
