@@ -30,7 +30,7 @@ use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::{Completeness, OtherCluster};
+use api::{Completeness, OtherCluster, QueryAdmission};
 use config::norn::{GlobalConfig, RemoteCluster};
 use parking_lot::RwLock;
 use promql::Engine;
@@ -44,7 +44,7 @@ use self::known::ways;
 pub(crate) use self::own::OwnCluster;
 pub(crate) use self::pages::{AllRules, AllTargets};
 pub(crate) use self::remote::{RemoteQuerier, select_to_wire};
-pub(crate) use self::rule_scope::RuleReach;
+pub(crate) use self::rule_scope::RuleViews;
 pub(crate) use self::same_labels::{alike_warnings, are_alike};
 use self::same_labels::{leave_one, set_times};
 pub(crate) use self::serve::ClustersService;
@@ -167,7 +167,7 @@ impl ClusterSet {
             clusters.iter_mut().map(move |known| (known, entry.config.since_ms))
         });
         set_times(own.iter_mut().map(|known| (known, self.thanos.own_since_ms)).chain(far));
-        let terms = Arc::new(self.terms(Completeness::Strict));
+        let terms = Arc::new(self.terms(Completeness::Strict, QueryAdmission::EXEMPT));
         let remote = |((entry, (_, status)), clusters): ((&Arc<FollowedEntry>, _), _)| {
             RemoteQuerier::new(Arc::clone(entry), status, clusters, Arc::clone(&terms), self.limits.patience)
         };

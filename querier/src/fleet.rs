@@ -6,6 +6,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::QueryAdmission;
 use cluster::{ClusterLevel, ControlState};
 use futures::future::{join_all, try_join_all};
 use model::{ErrorKind, NodeId, ShardId};
@@ -15,7 +16,7 @@ use proto::store::scope::Of;
 use proto::store::store_client::StoreClient;
 use proto::store::{BlockScope, Scope, Served};
 use session::{ClusterSession, PeerPath};
-use storage::{MemoryError, StorageError, admission};
+use storage::{MemoryError, StorageError};
 use tokio::sync::Notify;
 use tonic::Status;
 
@@ -79,6 +80,7 @@ pub(crate) struct ViewTerms<'a> {
     pub(crate) partial: bool,
     /// Records how heads were read, and limits how stale they may be.
     pub(crate) reads: &'a HeadReads,
+    pub(crate) admission: &'a QueryAdmission,
     /// Notified when an ingester begins to answer.
     pub(crate) begun: Option<&'a Arc<Notify>>,
 }
@@ -194,9 +196,8 @@ impl DataFleet {
                     _ if shares.is_empty() => break,
                     _ => {}
                 }
-                let asked = shares
-                    .iter()
-                    .map(|(node, ids)| self.ask_gateway(terms.version, &state, *node, ids, call));
+                let asked =
+                    shares.iter().map(|(node, ids)| self.ask_gateway(terms, &state, *node, ids, call));
                 let answers = join_all(asked).await;
                 pending.clear();
                 for ((node, ids), answer) in shares.into_iter().zip(answers) {
@@ -225,7 +226,7 @@ impl DataFleet {
     /// Asks one gateway. After the inner error, another gateway should be tried.
     pub(crate) async fn ask_gateway<T, F, Fut>(
         &self,
-        version: u64,
+        terms: ViewTerms<'_>,
         state: &ControlState,
         node: NodeId,
         blocks: &[ShardBlock],
@@ -238,9 +239,9 @@ impl DataFleet {
         let Some(member) = state.members.get(&node) else {
             return Ok(Err(StorageError::new(ErrorKind::Unavailable, format!("node {node} left"))));
         };
-        admission::before_remote_read()?;
+        terms.admission.before_remote_read()?;
         let ids = blocks.iter().map(|block| block.id.to_string()).collect();
-        let scope = request_scope(version, Of::Blocks(BlockScope { ids }));
+        let scope = request_scope(terms, Of::Blocks(BlockScope { ids }));
         let name = || format!("gateway {} at {}", member.name, member.grpc_address);
         let address = &member.grpc_address;
         let paths = self.session.paths();
@@ -293,9 +294,9 @@ impl DataFleet {
     }
 }
 
-/// Returns the scope of a request of the current query.
-pub(crate) fn request_scope(catalogue_version: u64, of: Of) -> Scope {
-    Scope { catalogue_version, of: Some(of), for_rule: admission::is_for_rule() }
+/// Returns the scope of a request of a view.
+pub(crate) fn request_scope(terms: ViewTerms<'_>, of: Of) -> Scope {
+    Scope { catalogue_version: terms.version, of: Some(of), for_rule: terms.admission.is_for_rule() }
 }
 
 pub(crate) fn store_client(channel: Channel) -> StoreClient<Channel> {

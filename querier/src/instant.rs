@@ -3,9 +3,9 @@
 use std::sync::{Arc, Once};
 
 use access::{Caller, FollowedTenants};
-use api::{ApiError, Asked, Queries, Steps};
+use api::{Asked, Completeness, Queries, Reach, Steps};
 use model::{ErrorKind, TenantScope, TimestampMs};
-use promql::{QueryOptions, QueryValue, VectorSample};
+use promql::{QueryValue, VectorSample};
 use proto::error::status;
 use proto::query::query_server::Query;
 use proto::query::{
@@ -15,7 +15,7 @@ use session::ClusterSession;
 use tonic::{Request, Response, Status};
 use tracing::warn;
 
-use crate::clusters::{ClusterSet, RuleReach};
+use crate::clusters::{ClusterSet, RuleViews};
 
 /// Answers instant queries with all samples of the own cluster or not at all: a rule must not record a partial result.
 pub(crate) struct InstantService {
@@ -32,24 +32,18 @@ impl Query for InstantService {
         let mut request = request.into_inner();
         let caller = &caller(request.tenant.take(), &self.tenants)
             .ok_or_else(|| status(ErrorKind::Invalid, "the rule's tenant has no values"))?;
-        let reach = RuleReach {
-            caller,
+        let views = RuleViews {
+            clusters: &self.clusters,
             scope: request.scope(),
             is_partial: request.partial_response,
             query: &request.query,
         };
-        if reach.scope == RuleScope::Unset && self.clusters.inherits_global_rules() {
+        if views.scope == RuleScope::Unset && self.clusters.inherits_global_rules() {
             self.scope_warning.call_once(|| warn!("{}", ClusterSet::INHERITED_SCOPE));
         }
-        let time = TimestampMs(request.time_ms);
-        let run = async |data, options| {
-            let options = QueryOptions { implied_labels: self.clusters.implied_labels(&reach), ..options };
-            Ok(self.queries.engine().instant(data, reach.query, time, &options).await?)
-        };
-        let steps = Steps { start_ms: time, end_ms: time, step_ms: 0 };
-        let asked = Asked { text: reach.query, steps: Some(steps) };
-        let result = self.queries.run_rule(caller, asked, || self.clusters.view_for_rule(&reach), run).await;
-        let result = result.map_err(|error: ApiError| status(error.kind(), error.to_string()))?;
+        let asked = Asked { text: &request.query, steps: Steps::instant(TimestampMs(request.time_ms)) };
+        let result = self.queries.run_rule(asked, Reach::new(caller, Completeness::Exact), &views).await;
+        let result = result.map_err(|error| status(error.kind(), error.to_string()))?;
         Ok(Response::new(InstantResponse { samples: samples(result.value)?, warnings: result.warnings }))
     }
 

@@ -148,7 +148,7 @@ impl DataFleet {
         let answer = tokio::select! {
             // An answer within the process is ready at once, and then needs no timer.
             biased;
-            answer = call(client, request_scope(terms.version, of)) => answer,
+            answer = call(client, request_scope(terms, of)) => answer,
             () = late(Some(&begun)) => {
                 self.note_silent(address);
                 return Ok(None);

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use api::{
     BlockStatus, BlocksPage, ClusterSource, ClusterStatus, Completeness, HaPairStatus, IngesterHealth,
-    JobStatus, MemberStatus, OtherCluster, RaftStatus, ReplicaStatus, SeriesLimits, ShardStatus,
+    JobStatus, MemberStatus, OtherCluster, QueryAdmission, RaftStatus, ReplicaStatus, SeriesLimits,
+    ShardStatus,
 };
 use async_trait::async_trait;
 use cluster::{BlockState, ClusterMember, ControlState, GroupPlacement, MemberRole};
@@ -131,7 +132,7 @@ impl ClusterSource for ClusterOverview {
     }
 
     async fn limits(&self, values_max: usize) -> Result<SeriesLimits, StorageError> {
-        limits::ask(&self.views.pinned(Completeness::Partial), values_max).await
+        limits::ask(&self.views.pinned(Completeness::Partial, QueryAdmission::EXEMPT), values_max).await
     }
 
     fn ha_pairs(&self) -> Vec<HaPairStatus> {

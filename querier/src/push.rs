@@ -273,7 +273,7 @@ async fn from_gateway(
     let mut last = StorageError::new(ErrorKind::Unavailable, "no gateway is live");
     for node in gateways.iter().take(GATEWAYS_ASKED_MAX) {
         let state = view.fleet.session.state();
-        let answer = view.fleet.ask_gateway(view.state.version, &state, *node, &blocks, &call).await;
+        let answer = view.fleet.ask_gateway(view.terms(), &state, *node, &blocks, &call).await;
         match view.settle(answer).await? {
             Ok(answer) => return Ok(answer),
             Err(error) => last = error,

@@ -144,7 +144,7 @@ impl DataFleet {
             };
             let ask = |channel, consistency| {
                 let of = Of::Shard(shard_scope(terms, head, consistency, age_max));
-                call(store_client(noticing(channel, terms.begun)), request_scope(terms.version, of))
+                call(store_client(noticing(channel, terms.begun)), request_scope(terms, of))
             };
             match self.ask_replicas(head.shard, &ask).await {
                 Ok((answer, served)) => {

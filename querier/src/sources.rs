@@ -13,7 +13,7 @@ mod thanos;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use api::Completeness;
+use api::{Completeness, QueryAdmission};
 use async_trait::async_trait;
 use model::{
     ErrorKind, LabelSet, Matcher, MetricMetadata, SeriesCardinality, SeriesExemplars, TimeRange, TimestampMs,
@@ -92,8 +92,9 @@ pub(crate) trait Source: Send + Sync {
 pub(crate) type Listed<T> = Result<LabelResponse<T>, StorageError>;
 
 /// What all sources of one query are asked under.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct SourceTerms {
+    pub(crate) admission: QueryAdmission,
     pub(crate) completeness: Completeness,
     /// The maximum number of series of a selector, in all sources together.
     pub(crate) series_max: usize,

@@ -18,7 +18,7 @@ mod twins;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::{OtherCluster, Reach};
+use api::{OtherCluster, QueryAdmission, Reach};
 use config::norn::{GlobalConfig, ThanosSource};
 use model::{LabelSet, TimestampMs};
 use service::ServiceContext;
@@ -91,7 +91,12 @@ impl ThanosStores {
     }
 
     /// Returns the stores as one query reads them.
-    pub(crate) fn queried(&self, held: Arc<[HeldCluster]>, reach: &Reach) -> QueriedStores {
-        QueriedStores::new(&self.sources, held, reach)
+    pub(crate) fn queried(
+        &self,
+        held: Arc<[HeldCluster]>,
+        reach: &Reach,
+        admission: QueryAdmission,
+    ) -> QueriedStores {
+        QueriedStores::new(&self.sources, held, reach, admission)
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::{Completeness, TRUNCATED, ViewSource};
+use api::{Completeness, QueryAdmission, TRUNCATED};
 use async_trait::async_trait;
 use cluster::ControlState;
 use model::{
@@ -43,14 +43,8 @@ pub(crate) struct ClusterViews {
     pub(crate) staleness_max: Duration,
 }
 
-impl ViewSource for ClusterViews {
-    fn view(&self, completeness: Completeness) -> Arc<dyn Queryable> {
-        Arc::new(self.pinned(completeness))
-    }
-}
-
 impl ClusterViews {
-    pub(crate) fn pinned(&self, completeness: Completeness) -> ClusterView {
+    pub(crate) fn pinned(&self, completeness: Completeness, admission: QueryAdmission) -> ClusterView {
         let (state, pin) = self.fleet.session.pin();
         let external = session::external_labels(&state);
         ClusterView {
@@ -68,6 +62,7 @@ impl ClusterViews {
             late: Arc::default(),
             shards: None,
             turn: self.fleet.owners.turn(),
+            admission,
         }
     }
 }
@@ -90,6 +85,7 @@ pub(crate) struct ClusterView {
     /// Restricts the view to these shards; `None` for all.
     pub(crate) shards: Option<Arc<BTreeSet<ShardId>>>,
     pub(crate) turn: QueryTurn,
+    pub(crate) admission: QueryAdmission,
 }
 
 /// The series that heads and blocks returned for a selector.
@@ -145,6 +141,7 @@ impl ClusterView {
             turn: self.turn,
             partial: self.partial,
             reads: &self.reads,
+            admission: &self.admission,
             begun: None,
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use api::{Completeness, Reach, ViewSource};
+use api::{Completeness, QueryAdmission, QueryContext, Reach, ViewSource};
 use model::{LabelSet, TimeRange, TimestampMs};
 use storage::Queryable;
 
@@ -104,8 +104,8 @@ fn held<'a>(
 
 impl ClusterSet {
     /// Returns the terms of a query that begins at this querier.
-    pub(super) fn terms(&self, completeness: Completeness) -> SourceTerms {
-        SourceTerms { completeness, series_max: self.limits.series_max, versions: HashMap::new() }
+    pub(super) fn terms(&self, completeness: Completeness, admission: QueryAdmission) -> SourceTerms {
+        SourceTerms { admission, completeness, series_max: self.limits.series_max, versions: HashMap::new() }
     }
 
     /// Returns the clusters for which a condition holds, given the name of their entry.
@@ -133,7 +133,10 @@ impl ClusterSet {
             remote.terms = Arc::clone(&terms);
         }
         let own = self.own.as_ref().filter(|_| is_own_chosen).map(|own| OwnSource {
-            view: ClusterView { series_max: terms.series_max, ..own.views.pinned(terms.completeness) },
+            view: ClusterView {
+                series_max: terms.series_max,
+                ..own.views.pinned(terms.completeness, terms.admission.clone())
+            },
             known,
             engine: self.engine.clone(),
         });
@@ -144,10 +147,10 @@ impl ClusterSet {
 
     /// Returns the named clusters, or all if `names` is empty. A name is that of a configuration entry, or one of
     /// [`KnownCluster::names`].
-    pub(super) fn named(&self, completeness: Completeness, names: &[String]) -> ChosenClusters {
+    pub(super) fn named(&self, terms: SourceTerms, names: &[String]) -> ChosenClusters {
         let mut unknown: BTreeSet<&str> = names.iter().map(String::as_str).collect();
         let wanted = unknown.clone();
-        let mut chosen = self.choose(self.terms(completeness), |entry, known| {
+        let mut chosen = self.choose(terms, |entry, known| {
             let mut is_named = wanted.is_empty();
             for name in known.names().chain([entry]) {
                 unknown.remove(name);
@@ -172,35 +175,40 @@ impl ClusterSet {
     }
 
     /// Returns a view of clusters of Norn together with the stores of Thanos and the servers of `remote_read`.
-    pub(super) fn with_other_systems(&self, mut chosen: ChosenClusters, reach: &Reach) -> Arc<dyn Queryable> {
+    pub(super) fn with_other_systems(
+        &self,
+        mut chosen: ChosenClusters,
+        reach: &Reach,
+        admission: QueryAdmission,
+    ) -> Arc<dyn Queryable> {
         let mut others: Vec<Arc<dyn Source>> = Vec::new();
         if !self.thanos.is_empty() {
             chosen.begin_at_since();
-            others.push(Arc::new(self.thanos.queried(Arc::clone(&chosen.held), reach)));
+            others.push(Arc::new(self.thanos.queried(Arc::clone(&chosen.held), reach, admission.clone())));
         }
         if let Some(OwnSource { view, .. }) = chosen.own.as_ref().filter(|_| !self.remote_reads.is_empty()) {
             let external = session::external_labels(&view.state);
             let origin = SeriesOrigin::new(external.labels(), TimeRange::ALL, OriginRole::Supplement);
             let servers = self.remote_reads.servers(Arc::new(external), own::start_ms(&view.state));
-            others.push(Arc::new(RemoteReadSource { servers, origin }));
+            others.push(Arc::new(RemoteReadSource { servers, origin, admission }));
         }
         Arc::new(chosen.fan_out(others))
     }
 }
 
 impl ViewSource for ClusterSet {
-    fn view(&self, completeness: Completeness) -> Arc<dyn Queryable> {
-        self.view_of(&Reach::new(&access::Caller::UNRESTRICTED, completeness))
-    }
-
-    fn view_of(&self, reach: &Reach) -> Arc<dyn Queryable> {
-        let is_alone = || !self.reads_others() && self.remote_reads.is_empty() && reach.clusters.is_empty();
-        match &self.own {
-            Some(own) if reach.is_own || is_alone() => own.views.view(reach.completeness),
-            None if reach.is_own => {
-                Arc::new(self.named(reach.completeness, &reach.clusters).fan_out(Vec::new()))
-            }
-            _ => self.with_other_systems(self.named(reach.completeness, &reach.clusters), reach),
+    fn view(&self, context: &QueryContext) -> Arc<dyn Queryable> {
+        let reach = context.reach();
+        let is_alone = !self.reads_others() && self.remote_reads.is_empty() && reach.clusters.is_empty();
+        if let Some(own) = &self.own
+            && (reach.is_own || is_alone)
+        {
+            return Arc::new(own.views.pinned(reach.completeness, context.admission()));
         }
+        let chosen = self.named(self.terms(reach.completeness, context.admission()), &reach.clusters);
+        if reach.is_own {
+            return Arc::new(chosen.fan_out(Vec::new()));
+        }
+        self.with_other_systems(chosen, reach, context.admission())
     }
 }

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::{
-    AlertList, Alertmanagers, Completeness, RelabelStep, RuleGroups, RulesSource, Targets, TargetsMetadata,
-    TargetsSource,
+    AlertList, Alertmanagers, Completeness, QueryAdmission, RelabelStep, RuleGroups, RulesSource, Targets,
+    TargetsMetadata, TargetsSource,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -105,7 +105,8 @@ async fn list_or_warning<W: Clone + Send + Sync, M: PackableMessage>(
 #[async_trait]
 impl RulesSource for AllRules {
     async fn groups(&self, alerts: AlertList, clusters: &[String]) -> Result<RuleGroups, StorageError> {
-        let view = self.clusters.named(Completeness::Strict, clusters);
+        let view =
+            self.clusters.named(self.clusters.terms(Completeness::Strict, QueryAdmission::EXEMPT), clusters);
         let (mut groups, mut warnings) =
             if view.own.is_some() { self.own.reported(alerts).await } else { (Vec::new(), Vec::new()) };
         if groups.iter().any(|group| !group.has_scope) && self.clusters.inherits_global_rules() {
@@ -125,7 +126,8 @@ impl RulesSource for AllRules {
 #[async_trait]
 impl TargetsSource for AllTargets {
     async fn targets(&self, clusters: &[String]) -> Result<Targets, StorageError> {
-        let view = self.clusters.named(Completeness::Strict, clusters);
+        let view =
+            self.clusters.named(self.clusters.terms(Completeness::Strict, QueryAdmission::EXEMPT), clusters);
         let mut targets =
             if view.own.is_some() { self.own.targets(clusters).await? } else { Targets::default() };
         let others = view.targets(&mut targets).await?;

@@ -248,7 +248,7 @@ impl RemoteQuerier {
         if let EntryHealth::Away { reason } = &self.status.health {
             return Err(self.unreachable(reason));
         }
-        storage::admission::before_remote_read()?;
+        self.terms.admission.before_remote_read()?;
         let begun = Arc::new(Notify::new());
         let ask = async {
             // Boxed, because the future is large.

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use api::{Completeness, Reach, ViewSource as _};
+use api::{Completeness, QueryContext, Reach, ViewSource};
 use cluster::ClusterLevel;
 use model::{LabelSet, MatchOp, Matcher};
 use proto::query::RuleScope;
@@ -14,13 +14,39 @@ use storage::Queryable;
 
 use super::{ClusterSet, KnownCluster};
 
-/// What a rule asks for.
-pub(crate) struct RuleReach<'a> {
-    pub(crate) caller: &'a access::Caller,
+/// The views for the query of one rule.
+pub(crate) struct RuleViews<'a> {
+    pub(crate) clusters: &'a ClusterSet,
     pub(crate) scope: RuleScope,
     /// Whether another cluster may be missing. The own one never may: its alerts would resolve.
     pub(crate) is_partial: bool,
     pub(crate) query: &'a str,
+}
+
+impl ViewSource for RuleViews<'_> {
+    fn view(&self, context: &QueryContext) -> Arc<dyn Queryable> {
+        let all = self.clusters;
+        let Some(own) = all.own.as_ref().filter(|_| all.reads_others()) else { return all.view(context) };
+        let completeness = if self.is_partial { Completeness::Partial } else { Completeness::Exact };
+        let reach = Reach { completeness, clusters: all.clusters_of(self), ..context.reach().clone() };
+        let mut chosen = all.named(all.terms(completeness, context.admission()), &reach.clusters);
+        if let Some(source) = &mut chosen.own {
+            source.view = own.views.pinned(Completeness::Exact, context.admission());
+        }
+        all.with_other_systems(chosen, &reach, context.admission())
+    }
+
+    /// Returns the external labels if the rule reads only the own cluster, else none. Such a rule was written for Prometheus, where
+    /// no series has them.
+    fn implied_labels(&self) -> LabelSet {
+        let all = self.clusters;
+        match &all.own {
+            Some(own) if !all.reads_others() || all.clusters_of(self) == all.own_and_named(&[]) => {
+                session::external_labels(&own.views.fleet.session.state()).label_set().clone()
+            }
+            _ => LabelSet::default(),
+        }
+    }
 }
 
 impl ClusterSet {
@@ -35,31 +61,8 @@ impl ClusterSet {
         state.settings.as_ref().is_some_and(|settings| settings.founder_level < ClusterLevel::OWN_RULE_SCOPE)
     }
 
-    /// Returns the view for a rule's query.
-    pub(crate) fn view_for_rule(&self, rule: &RuleReach<'_>) -> Arc<dyn Queryable> {
-        let completeness = if rule.is_partial { Completeness::Partial } else { Completeness::Exact };
-        let Some(own) = self.own.as_ref().filter(|_| self.reads_others()) else {
-            return self.view(Completeness::Exact);
-        };
-        let clusters = self.clusters_of(rule);
-        let mut chosen = self.named(completeness, &clusters);
-        if let Some(source) = &mut chosen.own {
-            source.view = own.views.pinned(Completeness::Exact);
-        }
-        self.with_other_systems(chosen, &Reach { clusters, ..Reach::new(rule.caller, completeness) })
-    }
-
-    /// Returns the external labels if a rule reads only the own cluster, else none. Such a rule was written for Prometheus, where
-    /// no series has them.
-    pub(crate) fn implied_labels(&self, rule: &RuleReach<'_>) -> LabelSet {
-        let is_own = || !self.reads_others() || self.clusters_of(rule) == self.own_and_named(&[]);
-        let own = self.own.as_ref().filter(|_| is_own());
-        own.map(|own| session::external_labels(&own.views.fleet.session.state()).label_set().clone())
-            .unwrap_or_default()
-    }
-
     /// Returns the names of the clusters that a rule reads; none for all.
-    fn clusters_of(&self, rule: &RuleReach<'_>) -> Vec<String> {
+    fn clusters_of(&self, rule: &RuleViews<'_>) -> Vec<String> {
         match rule.scope {
             RuleScope::All => Vec::new(),
             RuleScope::Unset if self.inherits_global_rules() => Vec::new(),

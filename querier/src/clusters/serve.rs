@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use access::Caller;
-use api::{AlertList, ApiError, Completeness, Queries, Targets};
+use api::{AlertList, ApiError, Completeness, Queries, QueryAdmission, Targets};
 use bytes::Bytes;
 use futures::Stream;
 use futures::stream::{self, StreamExt as _};
@@ -110,8 +110,8 @@ async fn select_request(wire: &store::SelectRequest) -> Result<SelectRequest, St
 }
 
 impl ClustersService {
-    fn chosen(&self, scope: &Scope) -> Result<ChosenClusters, String> {
-        let terms = self.clusters.terms(completeness(scope));
+    fn chosen(&self, scope: &Scope, admission: QueryAdmission) -> Result<ChosenClusters, String> {
+        let terms = self.clusters.terms(completeness(scope), admission);
         let wanted = usize::try_from(scope.series_max).ok().filter(|wanted| *wanted > 0);
         let series_max = terms.series_max.min(wanted.unwrap_or(usize::MAX));
         self.clusters.with_uuids(
@@ -123,7 +123,7 @@ impl ClustersService {
     #[allow(clippy::result_large_err, reason = "tonic's own error type")]
     fn view(&self, scope: Option<Scope>) -> Result<ChosenClusters, Status> {
         let scope = scope.ok_or_else(|| missing("its clusters"))?;
-        self.chosen(&scope).map_err(|text| status(ErrorKind::Unavailable, text))
+        self.chosen(&scope, QueryAdmission::EXEMPT).map_err(|text| status(ErrorKind::Unavailable, text))
     }
 
     /// Waits for the control state that the caller's change mark is from. An answer from an older one would be cached as current.
@@ -150,17 +150,20 @@ impl ClustersService {
     ) -> Result<T, Status> {
         let scope = scope.ok_or_else(|| missing("its clusters"))?;
         self.reach_version(&scope).await?;
-        let view = || self.chosen(&scope).map(|chosen| Arc::new(chosen.fan_out(Vec::new())));
-        let run = |view: Result<Arc<FanOut>, String>| {
-            let running = view.map(&run);
-            async move {
-                match running {
-                    Ok(running) => Ok(running.await?),
-                    Err(text) => Err(StorageError::new(ErrorKind::Unavailable, text).into()),
-                }
-            }
-        };
-        self.queries.read_for_others(view, run).await.map_err(|error| refused(&error))
+        let attempt = |admission| self.attempt(&scope, admission, &run);
+        self.queries.read_for_others(completeness(&scope), attempt).await.map_err(|error| refused(&error))
+    }
+
+    /// Reads from a new view of the clusters of a scope.
+    async fn attempt<T, F: Future<Output = Result<T, StorageError>>>(
+        &self,
+        scope: &Scope,
+        admission: QueryAdmission,
+        run: &impl Fn(Arc<FanOut>) -> F,
+    ) -> Result<T, ApiError> {
+        let chosen =
+            self.chosen(scope, admission).map_err(|text| StorageError::new(ErrorKind::Unavailable, text))?;
+        Ok(run(Arc::new(chosen.fan_out(Vec::new()))).await?)
     }
 }
 

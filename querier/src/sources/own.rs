@@ -142,7 +142,7 @@ impl FragmentEvaluator for OwnSource {
         _needed: TimeRange,
         _memory: &QueryMemory,
     ) -> Result<Option<FragmentResult>, StorageError> {
-        let engine = self.engine.for_rules(storage::admission::is_for_rule());
+        let engine = self.engine.for_rules(self.view.admission.is_for_rule());
         let frames = engine.evaluate_fragment(Arc::new(self.view.clone()), &fragment).await;
         let frames = frames.map_err(|error| StorageError::new(error.kind(), error.to_string()))?;
         Ok(frames.map(|frames| FragmentResult { frames, memory: None, origin: String::new() }))

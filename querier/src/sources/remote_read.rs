@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use ::remote_read::ReadServers;
-use api::Completeness;
+use api::{Completeness, QueryAdmission};
 use async_trait::async_trait;
 use model::{LabelSet, MetricMetadata, SeriesCardinality, SeriesExemplars};
 use storage::{
@@ -22,6 +22,7 @@ use crate::clusters::KnownCluster;
 pub(crate) struct RemoteReadSource {
     pub(crate) servers: ReadServers,
     pub(crate) origin: SeriesOrigin,
+    pub(crate) admission: QueryAdmission,
 }
 
 #[async_trait]
@@ -55,6 +56,9 @@ impl Source for RemoteReadSource {
         request: &SelectRequest,
         memory: &QueryMemory,
     ) -> Result<SourceSeries, StorageError> {
+        if self.servers.are_asked(&request.matchers, request.range) {
+            self.admission.before_remote_read()?;
+        }
         let SeriesSet { series, warnings, .. } = self.servers.select(request, memory).await?;
         let lists = vec![(self.origin.clone(), SeriesList::Readable(series))];
         Ok(SourceSeries { lists, warnings, memory: memory.empty(), coarse: None })

@@ -1,7 +1,6 @@
 //! Whole queries, forwarded by a Querier in distributed mode. This cluster evaluates its part, and sends results instead of
 //! samples.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use access::Caller;
@@ -16,7 +15,6 @@ use proto::thanos::{
     QueryRangeRequest, QueryRangeResponse, QueryRequest, QueryResponse, QueryStats, TimeSeriesBatch,
     query_range_response, query_response,
 };
-use storage::Queryable;
 use tonic::{Request, Response, Status};
 
 use super::{MessageStream, ThanosServices, messages, refuse};
@@ -77,13 +75,8 @@ impl Query for ThanosServices {
             resolution_seconds: request.max_resolution_seconds,
             is_partial_enabled: request.enable_partial_response,
         };
-        let query = request.query.as_str();
-        let run = async |data: Arc<dyn Queryable>, options: QueryOptions| {
-            Ok(self.queries.engine().instant(data, query, time_ms, &options).await?)
-        };
-        let steps = Steps { start_ms: time_ms, end_ms: time_ms, step_ms: 0 };
-        let asked = Asked { text: query, steps: Some(steps) };
-        let result = self.queries.run(asked, terms.reach(&caller), terms.options(), run).await;
+        let asked = Asked { text: &request.query, steps: Steps::instant(time_ms) };
+        let result = self.queries.run(asked, terms.reach(&caller), terms.options()).await;
         let (result, _) = result.map_err(|error| refuse(&error))?;
         let wrap = |part| QueryResponse {
             result: Some(match part {
@@ -118,12 +111,8 @@ impl Query for ThanosServices {
             resolution_seconds: request.max_resolution_seconds,
             is_partial_enabled: request.enable_partial_response,
         };
-        let query = request.query.as_str();
-        let run = async |data: Arc<dyn Queryable>, options: QueryOptions| {
-            Ok(self.queries.engine().range(data, query, start_ms, end_ms, step_ms, &options).await?)
-        };
-        let asked = Asked { text: query, steps: Some(Steps { start_ms, end_ms, step_ms }) };
-        let result = self.queries.run(asked, terms.reach(&caller), terms.options(), run).await;
+        let asked = Asked { text: &request.query, steps: Steps { start_ms, end_ms, step_ms } };
+        let result = self.queries.run(asked, terms.reach(&caller), terms.options()).await;
         let (result, _) = result.map_err(|error| refuse(&error))?;
         let wrap = |part| QueryRangeResponse {
             result: Some(match part {

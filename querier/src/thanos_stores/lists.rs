@@ -184,8 +184,9 @@ impl QueriedStores {
                     })
                 };
                 let may_have = |endpoint: &StoreEndpoint| self.may_have(queried, endpoint, (matchers, range));
-                let (found, missing) =
-                    source.ask_all((Completeness::Partial, range), may_have, ask_one).await?;
+                let (found, missing) = source
+                    .ask_all(&self.admission, (Completeness::Partial, range), may_have, ask_one)
+                    .await?;
                 all.warnings.extend(missing);
                 for list in found {
                     all.values.extend(list.values);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::{Completeness, Reach};
+use api::{Completeness, QueryAdmission, Reach};
 use futures::future::try_join_all;
 use model::{LabelSet, Matcher, TimeRange, TimestampMs};
 use selection::{SamplePart, seamed};
@@ -44,16 +44,27 @@ pub(crate) struct QueriedStores {
     pub(super) sources: Vec<QueriedSource>,
     held: Arc<[HeldCluster]>,
     completeness: Completeness,
+    pub(super) admission: QueryAdmission,
 }
 
 impl QueriedStores {
-    pub(super) fn new(sources: &[Arc<FollowedSource>], held: Arc<[HeldCluster]>, reach: &Reach) -> Self {
+    pub(super) fn new(
+        sources: &[Arc<FollowedSource>],
+        held: Arc<[HeldCluster]>,
+        reach: &Reach,
+        admission: QueryAdmission,
+    ) -> Self {
         let queried = |source: &Arc<FollowedSource>| QueriedSource {
             source: Arc::clone(source),
             is_chosen: reach.clusters.is_empty() || reach.clusters.contains(&source.config.name),
             usage: ClusterUsage::default(),
         };
-        Self { sources: sources.iter().map(queried).collect(), held, completeness: reach.completeness }
+        Self {
+            sources: sources.iter().map(queried).collect(),
+            held,
+            completeness: reach.completeness,
+            admission,
+        }
     }
 
     fn held_of(&self, labels: &LabelSet) -> Option<&HeldCluster> {
@@ -200,7 +211,14 @@ impl QueriedStores {
             };
             let times = |labels: &LabelSet| self.times(source, labels);
             let terms = (self.completeness, &source.usage);
-            selects.push(source.usage.timed(source.source.select(request, may_have, times, terms, memory)));
+            selects.push(source.usage.timed(source.source.select(
+                &self.admission,
+                request,
+                may_have,
+                times,
+                terms,
+                memory,
+            )));
         }
         let mut warnings =
             self.hidden_history(&Selection { matchers: request.matchers.clone(), range: request.range });

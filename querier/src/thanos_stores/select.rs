@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::Completeness;
+use api::{Completeness, QueryAdmission};
 use config::norn::ThanosDedup;
 use futures::future::join_all;
 use model::{ErrorKind, LabelSet, MatchOp, Matcher, Samples, SlotAggregate, TimeRange};
@@ -75,6 +75,7 @@ impl FollowedSource {
     /// missing or its replica answers for `range`.
     pub(super) async fn ask_all<T, F: Future<Output = Result<T, StorageError>>>(
         &self,
+        admission: &QueryAdmission,
         (completeness, range): (Completeness, TimeRange),
         may_have: impl Fn(&StoreEndpoint) -> bool,
         ask: impl Fn(String) -> F,
@@ -93,7 +94,7 @@ impl FollowedSource {
         };
         let asked: Vec<&StoreEndpoint> = endpoints.iter().filter(|endpoint| may_have(endpoint)).collect();
         if !asked.is_empty() {
-            storage::admission::before_remote_read()?;
+            admission.before_remote_read()?;
         }
         let answers = join_all(asked.iter().copied().map(one)).await;
         let answered = asked.iter().zip(&answers).filter(|(_, answer)| answer.is_ok());
@@ -119,6 +120,7 @@ impl FollowedSource {
     /// Selects series with their samples. `times` gives the range in which a series' samples are used; `None` for never.
     pub(super) async fn select(
         &self,
+        admission: &QueryAdmission,
         request: &SelectRequest,
         may_have: impl Fn(&StoreEndpoint) -> bool,
         times: impl Fn(&LabelSet) -> Option<TimeRange>,
@@ -141,7 +143,8 @@ impl FollowedSource {
             let receive = move |request| self.receive(address.clone(), request, memory);
             finest::receive(wire.clone(), request.resolution.coarsest_ms, receive)
         };
-        let (parts, mut warnings) = self.ask_all((completeness, request.range), may_have, ask).await?;
+        let (parts, mut warnings) =
+            self.ask_all(admission, (completeness, request.range), may_have, ask).await?;
         warnings.iter().for_each(|warning| usage.lacks(warning));
         if parts.iter().flat_map(ReceivedSeries::chunks).any(|chunk| chunk.raw.is_none()) {
             let name = &self.config.name;

@@ -7,7 +7,6 @@
 //!
 //! Not here: encodings, wire types, and any knowledge of which process answers.
 
-pub mod admission;
 pub mod append;
 pub mod changes;
 pub mod error;

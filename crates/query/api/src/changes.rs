@@ -344,13 +344,8 @@ impl Investigation {
     }
 
     async fn evaluate(&mut self, query: &str, steps: Steps) -> Result<Vec<MatrixSeries>, ApiError> {
-        let Steps { start_ms, end_ms, step_ms } = steps;
-        let queries = &self.served.queries;
-        let run = async |data, options: QueryOptions| {
-            Ok(queries.engine().range(data, query, start_ms, end_ms, step_ms, &options).await?)
-        };
-        let asked = Asked { text: query, steps: Some(steps) };
-        let (result, _) = queries.run(asked, self.reach.clone(), self.options.clone(), run).await?;
+        let asked = Asked { text: query, steps };
+        let (result, _) = self.served.queries.run(asked, self.reach.clone(), self.options.clone()).await?;
         self.warnings.extend(result.warnings);
         self.held.push(result.memory);
         Ok(match result.value {

@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use model::TimestampMs;
 use promql::{
-    EvaluatedBy, ExplainedNode, ExplainedSelect, NodeStats, PushedRun, QueryExplanation, QueryOptions,
+    Engine, EvaluatedBy, ExplainedNode, ExplainedSelect, NodeStats, PushedRun, QueryExplanation, QueryOptions,
 };
 use storage::ClusterRead;
 
@@ -14,6 +13,7 @@ use crate::json_writer::{JsonWriter, Members};
 use crate::params::Params;
 use crate::query::{options, reach, steps};
 use crate::query_api::QueryApi;
+use crate::sources::{Asked, Steps};
 
 /// Maximum length of a node's text in the output; its position is always reported in full.
 const TEXT_BYTES_MAX: usize = 80;
@@ -29,18 +29,11 @@ pub(crate) async fn explain(served: Arc<QueryApi>, params: Params) -> Result<Api
     let is_range = !params.get("step").is_empty();
     let range = if is_range { Some(steps(&params, served.queries.limits().points_max)?) } else { None };
     let time_ms = params.time_or("time", served.queries.now_ms())?;
+    let asked = Asked { text: &query, steps: range.unwrap_or(Steps::instant(time_ms)) };
     let (explanation, pushed) = if params.get("analyze") == "false" {
-        (explain_only(&served, &query, time_ms, range, &options).await?, Vec::new())
+        (explain_only(served.queries.engine(), asked, &options).await?, Vec::new())
     } else {
-        let queries = &served.queries;
-        let text = query.as_str();
-        let run = async |data, options: QueryOptions| match range {
-            Some((start, end, step)) => {
-                Ok(queries.engine().range(data, text, start, end, step, &options).await?)
-            }
-            None => Ok(queries.engine().instant(data, text, time_ms, &options).await?),
-        };
-        let (result, _) = queries.run(text, reach(&params), options, run).await?;
+        let (result, _) = served.queries.run(asked, reach(&params), options).await?;
         (result.explanation.map(|one| *one).unwrap_or_default(), result.pushed.runs)
     };
     let weight = explanation.nodes.len() * ELEMENTS_PER_NODE;
@@ -48,17 +41,15 @@ pub(crate) async fn explain(served: Arc<QueryApi>, params: Params) -> Result<Api
 }
 
 async fn explain_only(
-    served: &QueryApi,
-    query: &str,
-    time_ms: TimestampMs,
-    range: Option<(TimestampMs, TimestampMs, i64)>,
+    engine: &Engine,
+    asked: Asked<'_>,
     options: &QueryOptions,
 ) -> Result<QueryExplanation, ApiError> {
-    let engine = served.queries.engine();
-    Ok(match range {
-        Some((start, end, step)) => engine.explain_range(query, start, end, step, options).await?,
-        None => engine.explain_instant(query, time_ms, options).await?,
-    })
+    let Steps { start_ms, end_ms, step_ms } = asked.steps;
+    if asked.steps.is_instant() {
+        return Ok(engine.explain_instant(asked.text, start_ms, options).await?);
+    }
+    Ok(engine.explain_range(asked.text, start_ms, end_ms, step_ms, options).await?)
 }
 
 /// Writes an explanation.

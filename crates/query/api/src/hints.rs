@@ -259,13 +259,8 @@ impl EmptyQuery<'_> {
     async fn last_seen(&self, selector: &str) -> Result<Option<TimestampMs>, ApiError> {
         let steps = Steps { start_ms: self.time_ms - PAST_MS, end_ms: self.time_ms, step_ms: PAST_STEP_MS };
         let query = format!("count({selector})");
-        let run = async |data, options: QueryOptions| {
-            let engine = self.served.queries.engine();
-            Ok(engine.range(data, &query, steps.start_ms, steps.end_ms, steps.step_ms, &options).await?)
-        };
-        let asked = Asked { text: &query, steps: Some(steps) };
-        let (result, _) =
-            self.served.queries.run(asked, self.reach.clone(), self.options.clone(), run).await?;
+        let asked = Asked { text: &query, steps };
+        let (result, _) = self.served.queries.run(asked, self.reach.clone(), self.options.clone()).await?;
         let QueryValue::Matrix(series) = &result.value else { return Ok(None) };
         Ok(series.first().and_then(|series| series.points.last()).map(|(time_ms, _)| *time_ms))
     }
@@ -303,11 +298,8 @@ impl EmptyQuery<'_> {
     }
 
     async fn instant(&self, query: &str) -> Result<QueryValue, ApiError> {
-        let run = async |data, options: QueryOptions| {
-            Ok(self.served.queries.engine().instant(data, query, self.time_ms, &options).await?)
-        };
-        let (result, _) =
-            self.served.queries.run(query, self.reach.clone(), self.options.clone(), run).await?;
+        let asked = Asked { text: query, steps: Steps::instant(self.time_ms) };
+        let (result, _) = self.served.queries.run(asked, self.reach.clone(), self.options.clone()).await?;
         Ok(result.value)
     }
 

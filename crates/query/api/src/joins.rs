@@ -6,13 +6,14 @@ use std::sync::Arc;
 use model::LabelSet;
 use model::labels::{METRIC_NAME, is_legacy_label_name, quote};
 use promql::ast::{BinaryExpr, BinaryOp, MatchCardinality, NodeId, NodeKind, ValueType, VectorMatching};
-use promql::{Expr, QueryError, QueryOptions, QueryValue};
+use promql::{Expr, QueryError, QueryValue};
 
 use crate::ApiError;
 use crate::endpoint::ApiAnswer;
 use crate::params::Params;
 use crate::query::{options, reach};
 use crate::query_api::QueryApi;
+use crate::sources::{Asked, Steps};
 
 /// Maximum number of operators checked per query; each takes two queries.
 const JOINS_MAX: usize = 8;
@@ -96,10 +97,8 @@ pub(crate) async fn examine(served: &QueryApi, params: &Params, expr: &Expr) -> 
 async fn labels_of(served: &QueryApi, params: &Params, query: &str) -> Result<Vec<LabelSet>, ApiError> {
     let queries = &served.queries;
     let time_ms = params.time_or("time", queries.now_ms())?;
-    let run = async |data, options: QueryOptions| {
-        Ok(queries.engine().instant(data, query, time_ms, &options).await?)
-    };
-    let (result, _) = queries.run(query, reach(params), options(params, queries.engine())?, run).await?;
+    let asked = Asked { text: query, steps: Steps::instant(time_ms) };
+    let (result, _) = queries.run(asked, reach(params), options(params, queries.engine())?).await?;
     let QueryValue::Vector(samples) = result.value else { return Ok(Vec::new()) };
     Ok(samples.into_iter().map(|sample| sample.labels.without(&[METRIC_NAME])).collect())
 }

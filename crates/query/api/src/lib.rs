@@ -77,7 +77,7 @@ pub use intake::{
 pub use openapi::with_openapi;
 pub use origin::RequestOrigin;
 pub use pushed::{PUSH_GROUP_ENDPOINT, PUSHED_GROUPS_ENDPOINT, PushedGroups};
-pub use queries::{ActiveQuery, BlockList, Queries, QueryPorts};
+pub use queries::{ActiveQuery, BlockList, Queries, QueryAdmission, QueryContext, QueryPorts};
 pub use query_api::QueryApi;
 pub use routes::query_routes;
 pub use sources::{

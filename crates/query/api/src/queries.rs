@@ -2,7 +2,8 @@
 //!
 //! 1. A query is entered in the list of active ones. Unless it is `blocked`, it waits for a permit to run. The wait counts against the
 //!    query's timeout, and the queue is bounded.
-//! 2. It runs with a view of the data, and again with a fresh one when the view became too old meanwhile.
+//! 2. It runs with a view of the data. Its `context` carries the caller, the deadline and the permit, and says when an attempt
+//!    must be repeated.
 //! 3. However it ends - result, error, timeout, cancelled by id, or dropped because its caller went away - its
 //!    permit is released and its entry removed.
 //!
@@ -10,6 +11,7 @@
 //! `turns`. Every view is `scoped` to its caller here, so no handler can forget that.
 
 mod blocked;
+mod context;
 mod gate;
 mod noting;
 mod scoped;
@@ -30,7 +32,8 @@ use tracing::{Instrument as _, Span, field, info_span};
 use usage::UsageLog;
 
 pub use self::blocked::BlockList;
-use self::gate::{GateLane, QueryGate};
+pub use self::context::{QueryAdmission, QueryContext};
+use self::gate::QueryGate;
 use self::scoped::ScopedView;
 use crate::ApiError;
 use crate::costs::{Ended, EndedQuery, QueryCost};
@@ -39,8 +42,6 @@ use crate::sources::{
     Asked, Completeness, QueryLimits, QueryObserver, QueryReport, Reach, Steps, ViewSource,
 };
 
-/// How often a query is started with a fresh view when its view became too old while it ran.
-const VIEWS_MAX: usize = 3;
 /// How much of a query's text is kept while it runs, and after.
 const TEXT_BYTES_MAX: usize = 1024;
 
@@ -98,22 +99,21 @@ pub struct QueryPorts {
 /// Admits, tracks and cancels the queries of a process.
 pub struct Queries {
     ports: QueryPorts,
-    gate: QueryGate,
+    gate: Arc<QueryGate>,
     /// Apart from `gate`, so that a dashboard's slow queries do not block the editor's completion.
-    label_gate: QueryGate,
-    rule_gate: QueryGate,
+    label_gate: Arc<QueryGate>,
+    rule_gate: Arc<QueryGate>,
     /// For Grafana's alerts. Any client can claim to be one, so they get none of the places or memory of rules.
-    alert_gate: QueryGate,
+    alert_gate: Arc<QueryGate>,
     blocks: Arc<BlockList>,
     active: Mutex<RunningQueries>,
     ended: Mutex<Ended>,
 }
 
 /// Creates the tracing span of a query.
-fn span_of(asked: Asked<'_>) -> Span {
+fn query_span(asked: Asked<'_>) -> Span {
     let Asked { text, steps } = asked;
-    let steps = steps.unwrap_or(Steps { start_ms: TimestampMs::ZERO, end_ms: TimestampMs::ZERO, step_ms: 0 });
-    let name = if steps.step_ms == 0 { "promqlInstantQuery" } else { "promqlRangeQuery" };
+    let name = if steps.is_instant() { "promqlInstantQuery" } else { "promqlRangeQuery" };
     info_span!(
         target: "spans",
         "query",
@@ -129,9 +129,10 @@ fn span_of(asked: Asked<'_>) -> Span {
 /// Removes a query from the list and notifies the observer, however the query ends.
 struct TrackedQuery<'a> {
     queries: &'a Queries,
-    caller: &'a Caller,
+    caller: Caller,
     id: u64,
     began: Instant,
+    control: QueryControl,
     report: QueryReport,
 }
 
@@ -199,111 +200,101 @@ impl Queries {
         &self.ports.limits
     }
 
-    /// Runs a query in its turn. `run` is given a view and the options with what is left of the timeout. Cancel-safe:
-    /// dropping the future stops the query wherever it is.
+    /// Evaluates a query in its turn. Cancel-safe: dropping the future stops the query wherever it is.
     ///
     /// # Errors
-    /// The errors of `run`; [`ApiError::QueueFull`] and [`ApiError::QueueTimeout`] when it gets no permit.
-    pub async fn run<'a, F: Future<Output = Result<QueryResult, ApiError>>>(
+    /// The errors of the engine; [`ApiError::QueueFull`] and [`ApiError::QueueTimeout`] when it gets no permit.
+    pub async fn run(
         &self,
-        asked: impl Into<Asked<'a>>,
+        asked: Asked<'_>,
         reach: Reach,
-        options: QueryOptions,
-        run: impl Fn(Arc<dyn Queryable>, QueryOptions) -> F,
+        mut options: QueryOptions,
     ) -> Result<(QueryResult, QueryReport), ApiError> {
         let gate = if reach.is_from_alert { &self.alert_gate } else { &self.gate };
-        let observer = self.usage_observer(&reach.caller, "query").filter(|_| reach.counts_usage);
-        let options = QueryOptions { observer, ..options };
-        self.run_at((gate, &reach.caller), asked.into(), || self.ports.views.view_of(&reach), options, run)
-            .await
+        options.observer = self.usage_observer(&reach.caller, "query").filter(|_| reach.counts_usage);
+        self.run_tracked(gate, &*self.ports.views, asked, reach, options).instrument(query_span(asked)).await
     }
 
-    /// Runs the query of a rule with a view of the caller's. No other query takes its place or its memory.
+    /// Evaluates the query of a rule over the given views. No other query takes its place or its memory.
     ///
     /// # Errors
     /// Fails like [`Queries::run`].
-    pub async fn run_rule<F: Future<Output = Result<QueryResult, ApiError>>>(
+    pub async fn run_rule(
         &self,
-        caller: &Caller,
         asked: Asked<'_>,
-        view: impl Fn() -> Arc<dyn Queryable>,
-        run: impl Fn(Arc<dyn Queryable>, QueryOptions) -> F,
+        reach: Reach,
+        views: &dyn ViewSource,
     ) -> Result<QueryResult, ApiError> {
-        let options =
-            QueryOptions { observer: self.usage_observer(caller, "rule"), ..QueryOptions::default() };
-        Ok(self.run_at((&self.rule_gate, caller), asked, view, options, run).await?.0)
+        let observer = self.usage_observer(&reach.caller, "rule");
+        let options = QueryOptions { observer, ..QueryOptions::default() };
+        let (result, _) = self
+            .run_tracked(&self.rule_gate, views, asked, reach, options)
+            .instrument(query_span(asked))
+            .await?;
+        Ok(result)
     }
 
-    async fn run_at<F: Future<Output = Result<QueryResult, ApiError>>>(
+    /// Lists a query as active while it waits and runs, and records why it failed.
+    async fn run_tracked(
         &self,
-        (gate, caller): (&QueryGate, &Caller),
+        gate: &Arc<QueryGate>,
+        views: &dyn ViewSource,
         asked: Asked<'_>,
-        view: impl Fn() -> Arc<dyn Queryable>,
+        reach: Reach,
         options: QueryOptions,
-        run: impl Fn(Arc<dyn Queryable>, QueryOptions) -> F,
     ) -> Result<(QueryResult, QueryReport), ApiError> {
         let engine_timeout = self.engine().timeout();
         let timeout = options.timeout.unwrap_or(engine_timeout).min(engine_timeout);
-        let control =
-            self.engine().for_rules(gate.is_for_rules).for_tenant(caller.memory()).control(Some(timeout));
-        let view = || ScopedView::around(view(), caller, self.ports.now_ms);
-        let span = span_of(asked);
-        let answer = async {
-            let mut tracked = self.track(caller, asked.text, &control);
-            tracked.report.steps = asked.steps;
-            let answer = match self.blocks.check(asked.text, caller, gate.is_for_rules) {
-                Ok(()) => {
-                    self.run_tracked(&mut tracked, (gate, timeout), view, (options, control), run).await
-                }
-                Err(refusal) => {
-                    tracked.report.is_blocked = true;
-                    Err(refusal)
-                }
-            };
-            if let Err(error) = &answer {
-                count_refusal(caller, error);
-                let reason = error.to_string();
-                Span::current().record("otel.status_description", &reason);
-                tracked.report.error = Some(reason);
+        let control = self
+            .engine()
+            .for_rules(gate.is_for_rules)
+            .for_tenant(reach.caller.memory())
+            .control(Some(timeout));
+        let mut tracked = self.track(&reach.caller, asked, control);
+        let answer = match self.blocks.check(asked.text, &reach.caller, gate.is_for_rules) {
+            Ok(()) => {
+                let context = QueryContext::new(gate, reach, tracked.began, timeout);
+                self.run_attempts(&mut tracked, context, views, asked, options).await
             }
-            answer
+            Err(refusal) => {
+                tracked.report.is_blocked = true;
+                Err(refusal)
+            }
         };
-        answer.instrument(span).await
+        if let Err(error) = &answer {
+            count_refusal(&tracked.caller, error);
+            let reason = error.to_string();
+            Span::current().record("otel.status_description", &reason);
+            tracked.report.error = Some(reason);
+        }
+        answer
     }
 
-    async fn run_tracked<F: Future<Output = Result<QueryResult, ApiError>>>(
+    /// Evaluates a query until its context accepts an attempt.
+    async fn run_attempts(
         &self,
         tracked: &mut TrackedQuery<'_>,
-        (gate, timeout): (&QueryGate, Duration),
-        view: impl Fn() -> Arc<dyn Queryable>,
-        (options, control): (QueryOptions, QueryControl),
-        run: impl Fn(Arc<dyn Queryable>, QueryOptions) -> F,
+        mut context: QueryContext,
+        views: &dyn ViewSource,
+        asked: Asked<'_>,
+        mut options: QueryOptions,
     ) -> Result<(QueryResult, QueryReport), ApiError> {
-        let deadline = tracked.began + timeout;
-        let run = |data| {
-            let left = deadline.saturating_duration_since(Instant::now());
-            run(data, QueryOptions { timeout: Some(left), control: Some(control.clone()), ..options.clone() })
-        };
-        let mut lane = GateLane::Local;
-        let (mut result, data) = loop {
-            let turn = gate.enter(lane, tracked.caller, deadline, timeout);
-            let place = tokio::select! {
-                // A place that is free at once needs no waiter for the stop.
-                biased;
-                place = turn.instrument(info_span!(target: "spans", "promqlExecQueue")) => place?,
-                error = control.stopped() => return Err(error.into()),
-            };
-            tracked.report.queued = tracked.began.elapsed();
-            self.set_waiting(tracked.id, false);
-            let attempt = read_fresh(&view, &run).instrument(info_span!(target: "spans", "promqlEval"));
-            if let Some(answer) = place.run(attempt).await {
-                break answer?;
+        options.control = Some(tracked.control.clone());
+        let (mut result, view) = loop {
+            if !context.is_admitted() {
+                self.wait_for_permit(tracked, &context).await?;
             }
-            self.set_waiting(tracked.id, true);
-            lane = GateLane::Remote;
+            let view = self.scoped_view(views, &context);
+            options.implied_labels = views.implied_labels();
+            options.timeout = Some(context.time_left());
+            let span = info_span!(target: "spans", "promqlEval");
+            let outcome = self.evaluate(asked, Arc::clone(&view), &options).instrument(span).await;
+            if !context.must_retry(&outcome) {
+                break (outcome?, view);
+            }
         };
-        tracked.report.reads = data.reads();
-        result.warnings.extend(data.warnings());
+        tracked.report.reads = view.reads();
+        result.warnings.extend(view.warnings());
         tracked.report.succeeded = true;
         tracked.report.samples_read = result.stats.samples_read;
         tracked.report.reused_steps = result.reused_steps;
@@ -311,63 +302,98 @@ impl Queries {
         Ok((result, QueryReport { evaluated, ..tracked.report.clone() }))
     }
 
-    /// Runs a read of labels in its turn, with a view as [`Queries::run`] does.
+    /// Shows a query as waiting until it is admitted or cancelled.
+    async fn wait_for_permit(
+        &self,
+        tracked: &mut TrackedQuery<'_>,
+        context: &QueryContext,
+    ) -> Result<(), ApiError> {
+        self.set_waiting(tracked.id, true);
+        tokio::select! {
+            // A permit that is free at once needs no waiter for the stop.
+            biased;
+            admitted = context.admit().instrument(info_span!(target: "spans", "promqlExecQueue")) => admitted?,
+            error = tracked.control.stopped() => return Err(error.into()),
+        }
+        tracked.report.queued = tracked.began.elapsed();
+        self.set_waiting(tracked.id, false);
+        Ok(())
+    }
+
+    fn scoped_view(&self, views: &dyn ViewSource, context: &QueryContext) -> Arc<dyn Queryable> {
+        ScopedView::around(views.view(context), &context.reach().caller, self.ports.now_ms)
+    }
+
+    async fn evaluate(
+        &self,
+        asked: Asked<'_>,
+        view: Arc<dyn Queryable>,
+        options: &QueryOptions,
+    ) -> Result<QueryResult, ApiError> {
+        let Steps { start_ms, end_ms, step_ms } = asked.steps;
+        if asked.steps.is_instant() {
+            return Ok(self.engine().instant(view, asked.text, start_ms, options).await?);
+        }
+        Ok(self.engine().range(view, asked.text, start_ms, end_ms, step_ms, options).await?)
+    }
+
+    /// Runs a read that is no PromQL query, such as one of labels, in its turn. `read` may be called again with a newer view.
     ///
     /// # Errors
-    /// Fails like [`Queries::run`].
+    /// The errors of `read`; [`ApiError::QueueFull`] and [`ApiError::QueueTimeout`] when it gets no permit.
     pub(crate) async fn read<T, F: Future<Output = Result<T, ApiError>>>(
         &self,
         reach: Reach,
-        run: impl Fn(Arc<dyn Queryable>) -> F,
+        read: impl Fn(Arc<dyn Queryable>) -> F,
     ) -> Result<T, ApiError> {
-        let view = || ScopedView::around(self.ports.views.view_of(&reach), &reach.caller, self.ports.now_ms);
-        self.read_through(&reach.caller, view, run)
-            .await
-            .inspect_err(|error| count_refusal(&reach.caller, error))
+        let mut context = self.read_context(reach);
+        let outcome = loop {
+            if let Err(refusal) = context.admit().await {
+                break Err(refusal);
+            }
+            let outcome = read(self.scoped_view(&*self.ports.views, &context)).await;
+            if !context.must_retry(&outcome) {
+                break outcome;
+            }
+        };
+        outcome.inspect_err(|error| count_refusal(&context.reach().caller, error))
     }
 
     /// Runs a read for another system, with [`Reach::own`].
     ///
     /// # Errors
-    /// Fails like [`Queries::run`].
+    /// The errors of `read`; [`ApiError::QueueFull`] and [`ApiError::QueueTimeout`] when it gets no permit.
     pub async fn read_own<T, F: Future<Output = Result<T, ApiError>>>(
         &self,
         caller: &Caller,
         completeness: Completeness,
-        run: impl Fn(Arc<dyn Queryable>) -> F,
+        read: impl Fn(Arc<dyn Queryable>) -> F,
     ) -> Result<T, ApiError> {
-        self.read(Reach::own(caller, completeness), run).await
+        self.read(Reach::own(caller, completeness), read).await
     }
 
-    /// Runs a read for the querier of another cluster, with a view of the caller's, and again with a fresh one when it became too
-    /// old. The view is not scoped, so that querier needs the right to read all tenants.
+    /// Runs a read for the querier of another cluster. `read` takes a view of its own for each attempt. That view is not scoped,
+    /// so that querier needs the right to read all tenants.
     ///
     /// # Errors
-    /// Fails like [`Queries::run`].
-    pub async fn read_for_others<V: Clone, T, F: Future<Output = Result<T, ApiError>>>(
+    /// Fails like [`Queries::read_own`].
+    pub async fn read_for_others<T, F: Future<Output = Result<T, ApiError>>>(
         &self,
-        view: impl Fn() -> V,
-        run: impl Fn(V) -> F,
+        completeness: Completeness,
+        read: impl Fn(QueryAdmission) -> F,
     ) -> Result<T, ApiError> {
-        self.read_through(&Caller::UNRESTRICTED, view, run).await
+        let mut context = self.read_context(Reach::new(&Caller::UNRESTRICTED, completeness));
+        loop {
+            context.admit().await?;
+            let outcome = read(context.admission()).await;
+            if !context.must_retry(&outcome) {
+                return outcome;
+            }
+        }
     }
 
-    async fn read_through<V: Clone, T, F: Future<Output = Result<T, ApiError>>>(
-        &self,
-        caller: &Caller,
-        view: impl Fn() -> V,
-        run: impl Fn(V) -> F,
-    ) -> Result<T, ApiError> {
-        let timeout = self.engine().timeout();
-        let deadline = Instant::now() + timeout;
-        let mut lane = GateLane::Local;
-        loop {
-            let place = self.label_gate.enter(lane, caller, deadline, timeout).await?;
-            if let Some(answer) = place.run(read_fresh(&view, &run)).await {
-                return Ok(answer?.0);
-            }
-            lane = GateLane::Remote;
-        }
+    fn read_context(&self, reach: Reach) -> QueryContext {
+        QueryContext::new(&self.label_gate, reach, Instant::now(), self.engine().timeout())
     }
 
     /// Returns the queries that run or wait within the caller's scope, the oldest first.
@@ -397,10 +423,10 @@ impl Queries {
         control.inspect(QueryControl::cancel).is_some()
     }
 
-    fn track<'a>(&'a self, caller: &'a Caller, text: &str, control: &QueryControl) -> TrackedQuery<'a> {
+    fn track(&self, caller: &Caller, asked: Asked<'_>, control: QueryControl) -> TrackedQuery<'_> {
         self.ports.observer.started();
         let began = Instant::now();
-        let text = text[..text.floor_char_boundary(TEXT_BYTES_MAX)].into();
+        let text = asked.text[..asked.text.floor_char_boundary(TEXT_BYTES_MAX)].into();
         let entry = RunningQuery {
             scope: caller.readable().clone(),
             text,
@@ -414,12 +440,13 @@ impl Queries {
         let id = active.last_id;
         active.by_id.insert(id, entry);
         let report = QueryReport {
+            steps: Some(asked.steps),
             origin: RequestOrigin::current(),
             caller: caller.name().map(str::to_owned),
             tenant: caller.tenant().cloned(),
             ..QueryReport::default()
         };
-        TrackedQuery { queries: self, caller, id, began, report }
+        TrackedQuery { queries: self, caller: caller.clone(), id, began, control, report }
     }
 
     fn set_waiting(&self, id: u64, is_waiting: bool) {
@@ -432,20 +459,5 @@ impl Queries {
 fn count_refusal(caller: &Caller, error: &ApiError) {
     if let Some(limit) = error.tenant_limit() {
         caller.count_refusal(limit, &error.to_string());
-    }
-}
-
-/// Reads with a view, and with a newer one when it became too old; returns the last one as well.
-async fn read_fresh<V: Clone, T, F: Future<Output = Result<T, ApiError>>>(
-    view: impl Fn() -> V,
-    run: impl Fn(V) -> F,
-) -> Result<(T, V), ApiError> {
-    let mut count = 1;
-    loop {
-        let data = view();
-        match run(data.clone()).await {
-            Err(error) if error.is_conflict() && count < VIEWS_MAX => count += 1,
-            result => return Ok((result?, data)),
-        }
     }
 }

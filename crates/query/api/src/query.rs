@@ -8,7 +8,6 @@ mod result;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::TimestampMs;
 use promql::{CostEstimate, Engine, QueryOptions, QueryResult, QueryValue};
 use storage::StorageError;
 
@@ -19,12 +18,8 @@ use crate::query_api::QueryApi;
 use crate::sources::{Asked, Completeness, QueryReport, Reach, Steps};
 use crate::{ApiError, TRUNCATED, explain};
 use arrow::ResultTable;
-use cost::When;
 pub(crate) use options::options;
 use result::write_value;
-
-/// The first step of a query and the distance of its steps, ms.
-type Grid = (TimestampMs, i64);
 
 /// Which statistics go with a result.
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +27,7 @@ enum Stats {
     None,
     Totals,
     /// Statistics for each step, too.
-    PerStep(Grid),
+    PerStep(Steps),
 }
 
 /// Extra information that is returned with a result.
@@ -74,38 +69,32 @@ fn json_text(write: impl FnOnce(&mut JsonWriter)) -> String {
 pub(crate) async fn instant(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let limit = params.limit()?;
     let time_ms = params.time_or("time", served.queries.now_ms())?;
-    let queries = &served.queries;
-    let query = params.get("query");
-    let (options, stats) = asked(&params, queries.engine(), (time_ms, 0))?;
-    let estimate = cost::asked(&served, &params, When::At(time_ms), &options).await?;
-    let run = async |data, options| Ok(queries.engine().instant(data, query, time_ms, &options).await?);
-    let steps = Steps { start_ms: time_ms, end_ms: time_ms, step_ms: 0 };
-    let asked = Asked { text: query, steps: Some(steps) };
-    let (result, report) = queries.run(asked, reach(&params), options, run).await?;
-    let beside = ResultExtras { stats, report, estimate };
-    Ok(answer(result, limit, &params, beside)?.with_warning(stats_warning(&params)))
+    evaluate(&served, &params, Steps::instant(time_ms), limit).await
 }
 
 /// `/api/v1/query_range`: `query`, `start`, `end`, `step`, and the options of `query`.
 pub(crate) async fn range(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let limit = params.limit()?;
-    let (start_ms, end_ms, step_ms) = steps(&params, served.queries.limits().points_max)?;
-    let queries = &served.queries;
-    let query = params.get("query");
-    let (options, stats) = asked(&params, queries.engine(), (start_ms, step_ms))?;
-    let when = When::Steps((start_ms, end_ms, step_ms));
-    let estimate = cost::asked(&served, &params, when, &options).await?;
-    let run = async |data, options| {
-        Ok(queries.engine().range(data, query, start_ms, end_ms, step_ms, &options).await?)
-    };
-    let asked = Asked { text: query, steps: Some(Steps { start_ms, end_ms, step_ms }) };
-    let (result, report) = queries.run(asked, reach(&params), options, run).await?;
-    let beside = ResultExtras { stats, report, estimate };
-    Ok(answer(result, limit, &params, beside)?.with_warning(stats_warning(&params)))
+    let steps = steps(&params, served.queries.limits().points_max)?;
+    evaluate(&served, &params, steps, limit).await
 }
 
-/// Returns the first step, the last possible one and their distance, in ms.
-pub(crate) fn steps(params: &Params, points_max: i64) -> Result<(TimestampMs, TimestampMs, i64), ApiError> {
+async fn evaluate(
+    served: &QueryApi,
+    params: &Params,
+    steps: Steps,
+    limit: Option<usize>,
+) -> Result<ApiAnswer, ApiError> {
+    let (options, stats) = options_and_stats(params, served.queries.engine(), steps)?;
+    let estimate = cost::estimate_if_requested(served, params, steps, &options).await?;
+    let asked = Asked { text: params.get("query"), steps };
+    let (result, report) = served.queries.run(asked, reach(params), options).await?;
+    let extras = ResultExtras { stats, report, estimate };
+    Ok(answer(result, limit, params, extras)?.with_warning(stats_warning(params)))
+}
+
+/// Reads the steps of a range query.
+pub(crate) fn steps(params: &Params, points_max: i64) -> Result<Steps, ApiError> {
     let start_ms = params.time("start")?;
     let end_ms = params.time("end")?;
     if end_ms < start_ms {
@@ -122,7 +111,7 @@ pub(crate) fn steps(params: &Params, points_max: i64) -> Result<(TimestampMs, Ti
         let reason = "exceeded maximum resolution of 11,000 points per timeseries. Try decreasing the query resolution (?step=XX)";
         return Err(ApiError::BadData(reason.replace("11,000", &thousands(points_max))));
     }
-    Ok((start_ms, end_ms, step_ms))
+    Ok(Steps { start_ms, end_ms, step_ms })
 }
 
 fn thousands(value: i64) -> String {
@@ -143,12 +132,16 @@ fn stats_warning(params: &Params) -> Option<String> {
 /// Returns the options of a query including what it must report: statistics, per step or not, and its explanation.
 ///
 /// Only the local engine counts samples per step, so per-step statistics disable pushdown.
-fn asked(params: &Params, engine: &Engine, grid: Grid) -> Result<(QueryOptions, Stats), ApiError> {
+fn options_and_stats(
+    params: &Params,
+    engine: &Engine,
+    steps: Steps,
+) -> Result<(QueryOptions, Stats), ApiError> {
     let mut options = options(params, engine)?;
     let stats = params.get("stats");
     let stats = match stats {
         "" => Stats::None,
-        "all" if engine.config().per_step_stats => Stats::PerStep(grid),
+        "all" if engine.config().per_step_stats => Stats::PerStep(steps),
         _ => Stats::Totals,
     };
     options.explain = parse_bool(params.get("explain")) == Some(true);
@@ -260,7 +253,7 @@ fn write_stats(json: &mut JsonWriter, result: &QueryResult, report: &QueryReport
             json.seconds("execTotalTime", report.queued + report.evaluated);
         });
         json.member("samples").object(|json| {
-            if let Stats::PerStep((start_ms, step_ms)) = which {
+            if let Stats::PerStep(Steps { start_ms, step_ms, .. }) = which {
                 let steps = result.step_samples.iter().zip(0..);
                 json.member("totalQueryableSamplesPerStep").array(steps, |json, (samples, step)| {
                     json.raw("[");

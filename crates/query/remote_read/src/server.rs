@@ -87,7 +87,6 @@ impl ReadServer {
         if !self.is_meant(&request.matchers) {
             return Ok(Vec::new());
         }
-        storage::admission::before_remote_read().map_err(|error| ReadFault::Answer(error.to_string()))?;
         let matchers = self.matchers(&request.matchers, external);
         let timeout = Duration::from_millis(self.config.timeout_ms);
         let span = info_span!(target: "spans", "Remote Read", otel.kind = "client", url = %self.config.url);

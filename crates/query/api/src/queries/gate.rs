@@ -9,8 +9,6 @@ use std::time::Duration;
 
 use access::{Caller, TenantLimit};
 use model::time::format_duration_ms;
-use parking_lot::Mutex;
-use storage::admission::{QueryAdmission, admitted};
 use tokio::time::Instant;
 
 use super::turns::{FairPlaces, NoPlace, Place, QueueTerms};
@@ -34,40 +32,34 @@ pub(super) struct QueryGate {
     pub(super) is_for_rules: bool,
 }
 
-/// The place of one attempt.
-pub(super) struct GatePlace {
-    remote: Arc<FairPlaces>,
-    terms: QueueTerms,
-    /// `None` once the attempt has found the remote lane full.
-    held: Mutex<Option<(GateLane, Place)>>,
-    is_for_rule: bool,
-}
-
 impl QueryGate {
-    pub(super) fn new(limits: &QueryLimits, is_for_rules: bool) -> Self {
+    pub(super) fn new(limits: &QueryLimits, is_for_rules: bool) -> Arc<Self> {
         let lane = || FairPlaces::new(limits.concurrency_max, limits.queued_max);
-        Self { local: lane(), remote: lane(), limits: limits.clone(), is_for_rules }
+        Arc::new(Self { local: lane(), remote: lane(), limits: limits.clone(), is_for_rules })
     }
 
     /// Waits for a place until the deadline; `timeout` is for the message. Cancel-safe.
     pub(super) async fn enter(
         &self,
         lane: GateLane,
-        caller: &Caller,
+        terms: &QueueTerms,
         deadline: Instant,
         timeout: Duration,
-    ) -> Result<GatePlace, ApiError> {
+    ) -> Result<Place, ApiError> {
         let places = if lane == GateLane::Local { &self.local } else { &self.remote };
-        let terms = self.terms(caller);
-        let place = match tokio::time::timeout_at(deadline, places.take(&terms)).await {
-            Ok(taken) => taken.map_err(|cause| self.full(&terms, cause))?,
-            Err(_) => return Err(self.timed_out(&terms, timeout)),
-        };
-        let remote = Arc::clone(&self.remote);
-        Ok(GatePlace { remote, terms, held: Mutex::new(Some((lane, place))), is_for_rule: self.is_for_rules })
+        match tokio::time::timeout_at(deadline, places.take(terms)).await {
+            Ok(taken) => taken.map_err(|cause| self.full(terms, cause)),
+            Err(_) => Err(self.timed_out(terms, timeout)),
+        }
     }
 
-    fn terms(&self, caller: &Caller) -> QueueTerms {
+    /// Takes a place in the remote lane, if one is free.
+    pub(super) fn try_enter_remote(&self, terms: &QueueTerms) -> Option<Place> {
+        self.remote.try_take(terms)
+    }
+
+    /// Returns the queue in which a caller waits.
+    pub(super) fn terms(&self, caller: &Caller) -> QueueTerms {
         let limits = caller.limits();
         let name = caller.tenant().cloned();
         let usual = if name.is_some() { self.limits.concurrency_max.div_ceil(2) } else { usize::MAX };
@@ -101,59 +93,5 @@ impl QueryGate {
             terms.running_max
         );
         ApiError::TenantLimit { limit: TenantLimit::RunningQueries, message }
-    }
-}
-
-impl GatePlace {
-    /// Runs an attempt, and frees the place. `None` if the attempt needs a place in the remote lane and got none.
-    pub(super) async fn run<T>(self, attempt: impl Future<Output = T>) -> Option<T> {
-        let place = Arc::new(self);
-        let outcome = admitted(Arc::clone(&place) as _, attempt).await;
-        place.held.lock().take().map(|_| outcome)
-    }
-}
-
-impl QueryAdmission for GatePlace {
-    fn is_for_rule(&self) -> bool {
-        self.is_for_rule
-    }
-
-    fn allow_remote_reads(&self) -> bool {
-        let mut held = self.held.lock();
-        if matches!(*held, Some((GateLane::Local, _))) {
-            *held = self.remote.try_take(&self.terms).map(|place| (GateLane::Remote, place));
-        }
-        held.is_some()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use futures::FutureExt as _;
-    use storage::admission::before_remote_read;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn queries_that_wait_for_remote_data_leave_the_local_places_free() {
-        let gate = QueryGate::new(&QueryLimits { concurrency_max: 1, ..QueryLimits::default() }, false);
-        let timeout = Duration::from_secs(60);
-        let enter = |lane| {
-            gate.enter(lane, &Caller::UNRESTRICTED, Instant::now() + timeout, timeout)
-                .now_or_never()
-                .map(Result::unwrap)
-        };
-        let mut hanging = Box::pin(enter(GateLane::Local).expect("it is free").run(async {
-            before_remote_read().expect("the remote lane is free");
-            std::future::pending::<()>().await;
-        }));
-        assert_eq!((&mut hanging).now_or_never(), None);
-        let second = enter(GateLane::Local).expect("the first query has moved on");
-        assert_eq!(second.run(async { before_remote_read().is_ok() }).await, None, "it is discarded");
-        assert_eq!(enter(GateLane::Local).expect("it is free again").run(async { 7 }).await, Some(7));
-        assert!(enter(GateLane::Remote).is_none());
-        drop(hanging);
-        let again = enter(GateLane::Remote).expect("the first query has ended");
-        assert_eq!(again.run(async { before_remote_read().is_ok() }).await, Some(true));
     }
 }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use model::TimestampMs;
 use promql::{CostEstimate, QueryOptions, QueryStats};
 use storage::Queryable;
 
@@ -12,30 +11,23 @@ use crate::endpoint::ApiAnswer;
 use crate::json_writer::JsonWriter;
 use crate::params::{Params, parse_bool};
 use crate::query_api::QueryApi;
-
-/// When a query would be evaluated.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum When {
-    At(TimestampMs),
-    /// The first step, the last possible one and their distance.
-    Steps((TimestampMs, TimestampMs, i64)),
-}
+use crate::sources::Steps;
 
 /// `/api/v1/query_cost`: the parameters of `query`.
 pub(crate) async fn instant(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let time_ms = params.time_or("time", served.queries.now_ms())?;
-    answer(&served, &params, When::At(time_ms)).await
+    answer(&served, &params, Steps::instant(time_ms)).await
 }
 
 /// `/api/v1/query_range_cost`: the parameters of `query_range`.
 pub(crate) async fn range(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let steps = steps(&params, served.queries.limits().points_max)?;
-    answer(&served, &params, When::Steps(steps)).await
+    answer(&served, &params, steps).await
 }
 
-async fn answer(served: &QueryApi, params: &Params, when: When) -> Result<ApiAnswer, ApiError> {
+async fn answer(served: &QueryApi, params: &Params, steps: Steps) -> Result<ApiAnswer, ApiError> {
     let options = options(params, served.queries.engine())?;
-    let estimate = estimate(served, params, when, &options).await?;
+    let estimate = estimate(served, params, steps, &options).await?;
     let warnings = estimate.warnings.clone();
     let write = move |json: &mut JsonWriter| {
         json.object(|json| {
@@ -49,15 +41,15 @@ async fn answer(served: &QueryApi, params: &Params, when: When) -> Result<ApiAns
 }
 
 /// Estimates what a query costs if the request has `cost=true`.
-pub(super) async fn asked(
+pub(super) async fn estimate_if_requested(
     served: &QueryApi,
     params: &Params,
-    when: When,
+    steps: Steps,
     options: &QueryOptions,
 ) -> Result<Option<CostEstimate>, ApiError> {
     match (params.get("cost"), parse_bool(params.get("cost"))) {
         ("", _) | (_, Some(false)) => Ok(None),
-        (_, Some(true)) => Box::pin(estimate(served, params, when, options)).await.map(Some),
+        (_, Some(true)) => Box::pin(estimate(served, params, steps, options)).await.map(Some),
         (_, None) => Err(ApiError::parameter("cost", "must be a boolean")),
     }
 }
@@ -65,14 +57,17 @@ pub(super) async fn asked(
 async fn estimate(
     served: &QueryApi,
     params: &Params,
-    when: When,
+    steps: Steps,
     options: &QueryOptions,
 ) -> Result<CostEstimate, ApiError> {
     let engine = served.queries.engine();
     let query = params.get("query");
-    let run = async |data: Arc<dyn Queryable>| match when {
-        When::At(time_ms) => Ok(engine.estimate_instant(data.as_ref(), query, time_ms, options).await?),
-        When::Steps(steps) => Ok(engine.estimate_range(data.as_ref(), query, steps, options).await?),
+    let Steps { start_ms, end_ms, step_ms } = steps;
+    let run = async |data: Arc<dyn Queryable>| {
+        if steps.is_instant() {
+            return Ok(engine.estimate_instant(data.as_ref(), query, start_ms, options).await?);
+        }
+        Ok(engine.estimate_range(data.as_ref(), query, (start_ms, end_ms, step_ms), options).await?)
     };
     served.queries.read(reach(params), run).await
 }

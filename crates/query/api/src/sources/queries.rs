@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use access::Caller;
-use model::TimestampMs;
+use model::{LabelSet, TimestampMs};
 use storage::{Queryable, ShardRead};
 
 use crate::origin::RequestOrigin;
+use crate::queries::QueryContext;
 
 /// Whether a result may omit sources that do not answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,13 +60,13 @@ impl Reach {
 
 /// Gives each query the view that it reads from.
 pub trait ViewSource: Send + Sync {
-    /// Returns a view for a scope, which may include more than the local data.
-    fn view_of(&self, reach: &Reach) -> Arc<dyn Queryable> {
-        self.view(reach.completeness)
-    }
+    /// Returns a view of the data that a query asks for, as of now. Cheap: it sends no request yet.
+    fn view(&self, context: &QueryContext) -> Arc<dyn Queryable>;
 
-    /// Returns a view of all data as of now. Cheap: it sends no request yet.
-    fn view(&self, completeness: Completeness) -> Arc<dyn Queryable>;
+    /// Returns the [`promql::QueryOptions::implied_labels`] of a view that is taken now.
+    fn implied_labels(&self) -> LabelSet {
+        LabelSet::default()
+    }
 }
 
 /// Limits on the queries of one process.
@@ -99,19 +100,25 @@ pub struct Steps {
     pub step_ms: i64,
 }
 
+impl Steps {
+    /// Returns the one step of an instant query.
+    pub fn instant(time_ms: TimestampMs) -> Self {
+        Self { start_ms: time_ms, end_ms: time_ms, step_ms: 0 }
+    }
+
+    /// Returns whether these are the steps of an instant query.
+    pub fn is_instant(self) -> bool {
+        self.step_ms == 0
+    }
+}
+
 /// Text and steps of a query.
 #[derive(Clone, Copy, Debug)]
 pub struct Asked<'a> {
     /// In PromQL, as it was sent.
     pub text: &'a str,
-    /// The evaluation times, for observers.
-    pub steps: Option<Steps>,
-}
-
-impl<'a> From<&'a str> for Asked<'a> {
-    fn from(text: &'a str) -> Self {
-        Self { text, steps: None }
-    }
+    /// The evaluation times.
+    pub steps: Steps,
 }
 
 /// Report on a finished query.

@@ -13,7 +13,7 @@ use std::io::Read as _;
 use std::path::Path;
 use std::sync::Arc;
 
-use api::{Completeness, Queries, QueryLimits, QueryPorts, ViewSource};
+use api::{Queries, QueryContext, QueryLimits, QueryPorts, ViewSource};
 use arrow_array::cast::AsArray as _;
 use arrow_array::types::{Float64Type, Int32Type, TimestampMillisecondType};
 use arrow_array::{Array, RecordBatch, StructArray};
@@ -164,7 +164,7 @@ async fn check(router: &Router, path: &str) -> Option<Answer> {
 struct ScriptView(Arc<dyn Queryable>);
 
 impl ViewSource for ScriptView {
-    fn view(&self, _: Completeness) -> Arc<dyn Queryable> {
+    fn view(&self, _: &QueryContext) -> Arc<dyn Queryable> {
         Arc::clone(&self.0)
     }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use api::{
     ActiveAlert, ActiveTarget, Admin, AlertList, Alertmanagers, BlockStatus, BlocksPage, ClusterSource,
-    ClusterStatus, Completeness, DroppedTarget, LimitedValue, MemberStatus, ProcessStatus, Queries, QueryApi,
+    ClusterStatus, DroppedTarget, LimitedValue, MemberStatus, ProcessStatus, Queries, QueryApi, QueryContext,
     QueryLimits, QueryObserver, QueryPorts, QueryReport, RaftStatus, RelabelRule, RelabelStep, ReplicaStatus,
     Rule, RuleGroup, RuleGroups, RuleKind, RulesSource, SeriesLimits, ShardStatus, ShownConfig, TRUNCATED,
     TargetMetadata, Targets, TargetsMetadata, TargetsSource, ViewSource,
@@ -226,7 +226,7 @@ impl Queryable for Memory {
 struct OneView(Arc<Memory>);
 
 impl ViewSource for OneView {
-    fn view(&self, _: Completeness) -> Arc<dyn Queryable> {
+    fn view(&self, _: &QueryContext) -> Arc<dyn Queryable> {
         Arc::clone(&self.0) as Arc<dyn Queryable>
     }
 }

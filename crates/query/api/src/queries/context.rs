@@ -1,0 +1,176 @@
+//! The context of one query: who asks, until when, and which permit to run it holds.
+//!
+//! A query is a loop of attempts:
+//! 1. [`QueryContext::admit`] waits for a permit of the query's gate.
+//! 2. The attempt reads from a new view. Only the view learns whether it needs a gateway or another system, so it keeps the
+//!    [`QueryAdmission`] and asks that before such a read.
+//! 3. [`QueryContext::must_retry`] discards the attempt if that read was refused, or if the view became too old.
+//!
+//! Dropping the context frees the permit, even while a view lives on.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::ErrorKind;
+use parking_lot::Mutex;
+use storage::StorageError;
+use tokio::time::Instant;
+
+use super::gate::{GateLane, QueryGate};
+use super::turns::{Place, QueueTerms};
+use crate::{ApiError, Reach};
+
+/// How many views a query tries under one permit, when each becomes too old while it is read.
+const VIEWS_MAX: usize = 3;
+
+/// The caller, deadline and admission of one query.
+pub struct QueryContext {
+    reach: Reach,
+    timeout: Duration,
+    deadline: Instant,
+    permit: Arc<QueryPermit>,
+    /// The lane in which the query waits when it has no permit.
+    lane: GateLane,
+    /// How many views became too old under the current permit.
+    outdated_views: usize,
+}
+
+/// What a view knows of its query's permit. Cheap to clone.
+#[derive(Clone)]
+pub struct QueryAdmission(Option<Arc<QueryPermit>>);
+
+struct QueryPermit {
+    gate: Arc<QueryGate>,
+    terms: QueueTerms,
+    /// `None` before the query is admitted, and once an attempt has found the remote lane full.
+    held: Mutex<Option<(GateLane, Place)>>,
+}
+
+impl QueryContext {
+    /// Creates the context of a query that arrived at `began`. It has no permit yet.
+    pub(super) fn new(gate: &Arc<QueryGate>, reach: Reach, began: Instant, timeout: Duration) -> Self {
+        let terms = gate.terms(&reach.caller);
+        let permit = Arc::new(QueryPermit { gate: Arc::clone(gate), terms, held: Mutex::default() });
+        Self { reach, timeout, deadline: began + timeout, permit, lane: GateLane::Local, outdated_views: 0 }
+    }
+
+    /// Returns the caller, and what it asks to read.
+    pub fn reach(&self) -> &Reach {
+        &self.reach
+    }
+
+    /// Returns the admission for a view of this query.
+    pub fn admission(&self) -> QueryAdmission {
+        QueryAdmission(Some(Arc::clone(&self.permit)))
+    }
+
+    pub(super) fn time_left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
+
+    pub(super) fn is_admitted(&self) -> bool {
+        self.permit.held.lock().is_some()
+    }
+
+    /// Waits for a permit until the deadline, unless the query holds one. Cancel-safe.
+    pub(super) async fn admit(&self) -> Result<(), ApiError> {
+        if !self.is_admitted() {
+            let QueryPermit { gate, terms, held } = &*self.permit;
+            let place = gate.enter(self.lane, terms, self.deadline, self.timeout).await?;
+            *held.lock() = Some((self.lane, place));
+        }
+        Ok(())
+    }
+
+    /// Returns whether the outcome of an attempt must be discarded, and the query attempted again.
+    pub(super) fn must_retry<T>(&mut self, outcome: &Result<T, ApiError>) -> bool {
+        // Even a result is discarded then: a partial response may have turned the refusal into a warning.
+        if !self.is_admitted() {
+            self.lane = GateLane::Remote;
+            self.outdated_views = 0;
+            return true;
+        }
+        if !outcome.as_ref().is_err_and(ApiError::is_conflict) {
+            return false;
+        }
+        self.outdated_views += 1;
+        self.outdated_views < VIEWS_MAX
+    }
+}
+
+impl Drop for QueryContext {
+    fn drop(&mut self) {
+        *self.permit.held.lock() = None;
+    }
+}
+
+impl QueryAdmission {
+    /// For reads that pass no gate: those of status pages, and a querier's own.
+    pub const EXEMPT: Self = Self(None);
+
+    /// Returns whether the query is a rule's.
+    pub fn is_for_rule(&self) -> bool {
+        self.0.as_ref().is_some_and(|permit| permit.gate.is_for_rules)
+    }
+
+    /// Moves the query to the remote lane. Call it before waiting for a gateway, another cluster or another system.
+    ///
+    /// # Errors
+    /// When that lane is full. The query then has no permit: its attempt is discarded, and it queues in that lane.
+    pub fn before_remote_read(&self) -> Result<(), StorageError> {
+        let Some(permit) = &self.0 else { return Ok(()) };
+        let mut held = permit.held.lock();
+        if matches!(*held, Some((GateLane::Local, _))) {
+            *held = permit.gate.try_enter_remote(&permit.terms).map(|place| (GateLane::Remote, place));
+        }
+        if held.is_some() {
+            return Ok(());
+        }
+        Err(StorageError::new(ErrorKind::LimitExceeded, "too many concurrent queries read remote data"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use access::Caller;
+    use futures::FutureExt as _;
+
+    use super::*;
+    use crate::{Completeness, QueryLimits};
+
+    fn gate_for_one() -> Arc<QueryGate> {
+        QueryGate::new(&QueryLimits { concurrency_max: 1, ..QueryLimits::default() }, false)
+    }
+
+    fn admitted(gate: &Arc<QueryGate>) -> QueryContext {
+        let reach = Reach::new(&Caller::UNRESTRICTED, Completeness::Strict);
+        let context = QueryContext::new(gate, reach, Instant::now(), Duration::from_secs(60));
+        context.admit().now_or_never().expect("the local lane is free").expect("it is admitted");
+        context
+    }
+
+    #[tokio::test]
+    async fn queries_that_wait_for_remote_data_leave_the_local_places_free() {
+        let gate = gate_for_one();
+        let hanging = admitted(&gate);
+        let outliving = hanging.admission();
+        outliving.before_remote_read().expect("the remote lane is free");
+        let mut second = admitted(&gate);
+        assert!(second.admission().before_remote_read().is_err());
+        assert!(second.must_retry(&Ok(())), "it is discarded");
+        assert!(!admitted(&gate).must_retry(&Ok(())));
+        assert!(second.admit().now_or_never().is_none(), "it waits in the remote lane");
+        drop(hanging);
+        second.admit().now_or_never().expect("the first query has ended").expect("it is admitted");
+        second.admission().before_remote_read().expect("it is in the remote lane");
+        assert!(!second.must_retry(&Ok(())));
+    }
+
+    #[tokio::test]
+    async fn a_query_tries_three_views_under_its_permit() {
+        let mut context = admitted(&gate_for_one());
+        let outdated: Result<(), ApiError> = Err(StorageError::new(ErrorKind::Conflict, "too old").into());
+        assert_eq!([(); 3].map(|()| context.must_retry(&outdated)), [true, true, false]);
+        assert!(context.is_admitted());
+    }
+}
