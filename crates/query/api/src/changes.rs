@@ -136,7 +136,10 @@ pub(crate) async fn changes(served: Arc<QueryApi>, params: Params) -> Result<Api
     };
     let (compared, movement) = match range_ms {
         Some(_) => (given, case.largest_movement(given, pointed).await?),
-        None => case.spike(time_ms, pointed).await?.map_or((given, None), |(times, of)| (times, Some(of))),
+        None => match case.spike(time_ms, pointed).await? {
+            Some((compared, movement)) => (compared, Some(movement)),
+            None => (given, None),
+        },
     };
     let parts = case.read_parts(parts, compared).await?;
     let causes = match &movement {
@@ -173,7 +176,7 @@ async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static
     done.map_err(|error| ApiError::Internal(format!("the series were not compared: {error}")))
 }
 
-fn times_of(steps: Steps) -> Vec<TimestampMs> {
+fn step_times(steps: Steps) -> Vec<TimestampMs> {
     (0..=(steps.end_ms - steps.start_ms) / steps.step_ms)
         .map(|at| steps.start_ms + at * steps.step_ms)
         .collect()
@@ -196,20 +199,7 @@ impl Investigation {
             self.warnings
                 .insert(format!("only the first {LINES_MAX} series of the graph were searched for a spike"));
         }
-        off_thread(move || {
-            let times = times_of(steps);
-            let graph = tracks::read(lines, &times);
-            let (line, found) = spike::in_graph(&graph, pointed.as_ref(), POINTS_BEFORE as usize)?;
-            let track = &graph[&line.measure][&line.labels];
-            let values = [track[found.before], track[found.top]];
-            let compared = Comparison {
-                baseline_ms: times[found.baseline],
-                before_ms: times[found.before],
-                after_ms: times[found.top],
-            };
-            Some((compared, Movement { line, values, last_ms: Some(times[found.last]) }))
-        })
-        .await
+        off_thread(move || find_spike(lines, steps, pointed.as_ref())).await
     }
 
     /// Returns how the line under the pointer moved between two times; if it did not, the line that moved the most.
@@ -219,17 +209,19 @@ impl Investigation {
         pointed: Option<LabelSet>,
     ) -> Result<Option<Movement>, ApiError> {
         let graph = self.at_both(&self.expr.to_string(), compared).await?;
-        let movements = graph.into_iter().map(|(measure, tracks)| {
-            let all = tracks.into_iter().map(move |(labels, track)| Movement {
-                line: GraphLine { measure, labels },
-                values: [track[0], track[1]],
-                last_ms: None,
-            });
-            let rank =
-                |of: &Movement| (Some(&of.line.labels) == pointed.as_ref(), of.change().abs().to_bits());
-            all.filter(|of| of.change() != 0.0).max_by_key(rank)
-        });
-        Ok(movements.flatten().next())
+        for (measure, tracks) in graph {
+            let mut movements = Vec::new();
+            for (labels, track) in tracks {
+                let line = GraphLine { measure, labels };
+                movements.push(Movement { line, values: [track[0], track[1]], last_ms: None });
+            }
+            movements.retain(|movement| movement.change() != 0.0);
+            let largest = movements.into_iter().max_by_key(|movement| rank(movement, pointed.as_ref()));
+            if largest.is_some() {
+                return Ok(largest);
+            }
+        }
+        Ok(None)
     }
 
     async fn read_parts(
@@ -247,26 +239,16 @@ impl Investigation {
             let query = self.expr.text_of(part.node);
             let mut series = self.evaluate(&query, history).await?;
             series.extend(self.evaluate(&query, top).await?);
-            let times = [times_of(history), vec![after_ms]].concat();
+            let times = [step_times(history), vec![after_ms]].concat();
             read.push(PartTracks {
                 part,
                 by_measure: off_thread(move || tracks::read(series, &times)).await?,
             });
         }
-        let is_division =
-            |kind: &NodeKind| matches!(kind, NodeKind::Binary(binary) if binary.op == BinaryOp::Div);
-        let divides = self.expr.nodes().any(|(_, node)| is_division(&node.kind));
-        off_thread(move || {
-            if let [first, second, ..] = read.as_mut_slice()
-                && let Some(above) = first.by_measure.get(&Measure::Value).filter(|_| divides)
-                && let Some(below) = second.by_measure.get(&Measure::Value)
-            {
-                let ratios = tracks::ratios(above, below);
-                first.by_measure.insert(Measure::Ratio, ratios);
-            }
-            read.into()
-        })
-        .await
+        if self.expr.nodes().any(|(_, node)| is_division(&node.kind)) {
+            read = off_thread(move || with_ratios(read)).await?;
+        }
+        Ok(read.into())
     }
 
     /// Checks the suspects of all parts, the best first, and returns those without which the movement is gone.
@@ -319,14 +301,7 @@ impl Investigation {
         movement: &Movement,
     ) -> Result<Contribution, ApiError> {
         let excluded = Matcher::new(MatchOp::NotEqual, name, value).expect("only a pattern can be invalid");
-        let selectors = self.expr.nodes().filter_map(|(id, node)| match &node.kind {
-            NodeKind::Selector(selector) => Some((id, &selector.matchers)),
-            _ => None,
-        });
-        let without = selectors.take(SELECTORS_MAX).fold(Expr::clone(&self.expr), |expr, (id, matchers)| {
-            expr.with_matchers(id, matchers.iter().cloned().chain([excluded.clone()]).collect())
-        });
-        let graph = self.at_both(&without.to_string(), compared).await?;
+        let graph = self.at_both(&with_matcher(&self.expr, &excluded).to_string(), compared).await?;
         let track = graph.get(&movement.line.measure).and_then(|tracks| tracks.get(&movement.line.labels));
         let values = track.map_or([None; 2], |track| [track[0], track[1]]);
         Ok(Contribution::from_movements(movement, &Movement { values, ..movement.clone() }))
@@ -355,11 +330,66 @@ impl Investigation {
     }
 }
 
+/// Returns the spike at the click in the lines of a graph.
+fn find_spike(
+    lines: Vec<MatrixSeries>,
+    steps: Steps,
+    pointed: Option<&LabelSet>,
+) -> Option<(Comparison, Movement)> {
+    let times = step_times(steps);
+    let graph = tracks::read(lines, &times);
+    let (line, found) = spike::in_graph(&graph, pointed, POINTS_BEFORE as usize)?;
+    let track = &graph[&line.measure][&line.labels];
+    let values = [track[found.before], track[found.top]];
+    let compared = Comparison {
+        baseline_ms: times[found.baseline],
+        before_ms: times[found.before],
+        after_ms: times[found.top],
+    };
+    Some((compared, Movement { line, values, last_ms: Some(times[found.last]) }))
+}
+
+/// Ranks the line under the pointer highest, and the others by the size of their change.
+fn rank(movement: &Movement, pointed: Option<&LabelSet>) -> (bool, u64) {
+    (Some(&movement.line.labels) == pointed, movement.change().abs().to_bits())
+}
+
+fn is_division(kind: &NodeKind) -> bool {
+    matches!(kind, NodeKind::Binary(binary) if binary.op == BinaryOp::Div)
+}
+
+/// Adds to the first part the ratios of its series to those of the second.
+fn with_ratios(mut parts: Vec<PartTracks>) -> Vec<PartTracks> {
+    if let [first, second, ..] = parts.as_mut_slice()
+        && let Some(above) = first.by_measure.get(&Measure::Value)
+        && let Some(below) = second.by_measure.get(&Measure::Value)
+    {
+        let ratios = tracks::ratios(above, below);
+        first.by_measure.insert(Measure::Ratio, ratios);
+    }
+    parts
+}
+
+/// Returns a query with one more matcher in its first [`SELECTORS_MAX`] selectors.
+fn with_matcher(expr: &Expr, added: &Matcher) -> Expr {
+    let mut changed = expr.clone();
+    let mut selectors = 0;
+    for (id, node) in expr.nodes() {
+        if let NodeKind::Selector(selector) = &node.kind
+            && selectors < SELECTORS_MAX
+        {
+            selectors += 1;
+            changed = changed.with_matchers(id, selector.matchers.iter().chain([added]).cloned().collect());
+        }
+    }
+    changed
+}
+
 /// Returns the best suspects of all parts and measures, each set of labels once, not checked yet.
 fn ranked_suspects(parts: &[PartTracks]) -> Vec<Cause> {
     let mut found = Vec::new();
-    for (part, of_part) in parts.iter().enumerate() {
-        for (measure, tracks) in &of_part.by_measure {
+    for (part, part_tracks) in parts.iter().enumerate() {
+        for (measure, tracks) in &part_tracks.by_measure {
             let suspects = suspects::find(*measure, tracks).into_iter();
             found.extend(suspects.map(|suspect| Cause { suspect, part, measure: *measure, share: 1.0 }));
         }

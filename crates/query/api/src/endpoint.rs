@@ -142,7 +142,7 @@ where
 fn answering(methods: &[Method], handler: BoxedHandler) -> Handlers {
     let serve = move |request: Request| async move {
         let takes_gzip = takes_gzip(request.headers());
-        let origin = RequestOrigin::of(&request);
+        let origin = RequestOrigin::from_request(&request);
         let params = match Params::read(request).await {
             Ok(params) => params,
             Err(error) => return refuse(&error),

@@ -25,7 +25,7 @@ tokio::task_local! {
 }
 
 impl RequestOrigin {
-    pub(crate) fn of(request: &Request) -> Self {
+    pub(crate) fn from_request(request: &Request) -> Self {
         let peer = request.extensions().get::<ConnectInfo<SocketAddr>>();
         Self {
             client_ip: peer.map(|peer| peer.0.ip().to_canonical()),

@@ -398,17 +398,21 @@ impl Queries {
 
     /// Returns the queries that run or wait within the caller's scope, the oldest first.
     pub fn active(&self, caller: &Caller) -> Vec<ActiveQuery> {
-        let active = self.active.lock();
-        let shown = |(id, entry): (&u64, &RunningQuery)| ActiveQuery {
-            id: *id,
-            text: Arc::clone(&entry.text),
-            started_ms: entry.started_ms,
-            age: entry.began.elapsed(),
-            is_waiting: entry.is_waiting,
-            samples_read: entry.control.samples_read(),
-            memory_bytes: entry.control.memory_bytes(),
-        };
-        active.by_id.iter().filter(|(_, entry)| caller.readable().covers(&entry.scope)).map(shown).collect()
+        let mut visible = Vec::new();
+        for (id, entry) in &self.active.lock().by_id {
+            if caller.readable().covers(&entry.scope) {
+                visible.push(ActiveQuery {
+                    id: *id,
+                    text: Arc::clone(&entry.text),
+                    started_ms: entry.started_ms,
+                    age: entry.began.elapsed(),
+                    is_waiting: entry.is_waiting,
+                    samples_read: entry.control.samples_read(),
+                    memory_bytes: entry.control.memory_bytes(),
+                });
+            }
+        }
+        visible
     }
 
     /// Returns the cost of recent queries within the caller's scope by query text, most expensive first.
@@ -418,9 +422,12 @@ impl Queries {
 
     /// Stops a query; `false` when there is none by that id within the caller's scope.
     pub fn cancel(&self, caller: &Caller, id: u64) -> bool {
-        let is_visible = |entry: &&RunningQuery| caller.readable().covers(&entry.scope);
-        let control = self.active.lock().by_id.get(&id).filter(is_visible).map(|entry| entry.control.clone());
-        control.inspect(QueryControl::cancel).is_some()
+        let control = match self.active.lock().by_id.get(&id) {
+            Some(entry) if caller.readable().covers(&entry.scope) => entry.control.clone(),
+            _ => return false,
+        };
+        control.cancel();
+        true
     }
 
     fn track(&self, caller: &Caller, asked: Asked<'_>, control: QueryControl) -> TrackedQuery<'_> {

@@ -8,11 +8,11 @@ mod result;
 use std::sync::Arc;
 use std::time::Duration;
 
-use promql::{CostEstimate, Engine, QueryOptions, QueryResult, QueryValue};
-use storage::StorageError;
+use promql::{CostEstimate, Engine, QueryOptions, QueryResult, QueryStats, QueryValue};
+use storage::{ShardRead, StorageError};
 
 use crate::endpoint::{ApiAnswer, BYTES_PER_ELEMENT};
-use crate::json_writer::JsonWriter;
+use crate::json_writer::{JsonWriter, Members};
 use crate::params::{NANOS_PER_MS, Params, parse_bool, parse_duration_ns};
 use crate::query_api::QueryApi;
 use crate::sources::{Asked, Completeness, QueryReport, Reach, Steps};
@@ -195,13 +195,7 @@ fn answer(
         let extras = extras.to_json(&result, &query);
         return Ok(ApiAnswer::from_table(ResultTable { result, extras }).with_notices(warnings, infos));
     }
-    let weight = match &result.value {
-        QueryValue::Scalar { .. } | QueryValue::String { .. } => 1,
-        QueryValue::Vector(samples) => samples.len() * 4,
-        QueryValue::Matrix(series) => {
-            series.iter().map(|s| 4 + s.points.len() + s.histograms.len() * 8).sum()
-        }
-    };
+    let weight = element_count(&result.value);
     // The text is reserved beside the value, and both are released when it is written.
     let text = result.memory.beside((weight * BYTES_PER_ELEMENT) as u64).map_err(StorageError::from)?;
     let write = move |json: &mut JsonWriter| {
@@ -215,6 +209,17 @@ fn answer(
         json.raw("}");
     };
     Ok(ApiAnswer::new(weight, write).with_notices(warnings, infos))
+}
+
+/// Returns about how many JSON elements a value has.
+fn element_count(value: &QueryValue) -> usize {
+    match value {
+        QueryValue::Scalar { .. } | QueryValue::String { .. } => 1,
+        QueryValue::Vector(samples) => samples.len() * 4,
+        QueryValue::Matrix(series) => {
+            series.iter().map(|s| 4 + s.points.len() + s.histograms.len() * 8).sum()
+        }
+    }
 }
 
 /// Cuts a value to this many series; returns whether any was lost.
@@ -238,45 +243,51 @@ fn truncate(value: &mut QueryValue, limit: usize) -> bool {
 /// Writes statistics as Prometheus does, the samples of each step only where they were counted; and `shards` (specific
 /// to Norn): which replica answered for the recent part of each, and how much of the latest time may be missing.
 fn write_stats(json: &mut JsonWriter, result: &QueryResult, report: &QueryReport, which: Stats) {
+    json.object(|json| {
+        json.member("timings").object(|json| write_timings(json, &result.stats, report));
+        json.member("samples").object(|json| write_samples(json, result, which));
+        if !report.reads.is_empty() {
+            json.member("shards").array(&report.reads, write_shard_read);
+        }
+    });
+}
+
+fn write_timings(json: &mut Members<'_>, stats: &QueryStats, report: &QueryReport) {
+    json.seconds("evalTotalTime", report.evaluated);
+    json.seconds("resultSortTime", Duration::ZERO);
+    json.seconds("queryPreparationTime", stats.preparation);
+    json.seconds("innerEvalTime", stats.evaluation);
+    json.seconds("execQueueTime", report.queued);
+    json.seconds("execTotalTime", report.queued + report.evaluated);
+}
+
+fn write_samples(json: &mut Members<'_>, result: &QueryResult, which: Stats) {
     let stats = &result.stats;
     let looked_at = match result.step_samples.iter().sum::<u64>() {
         0 => stats.samples_read,
         counted => counted + result.pushed.runs.iter().map(|run| run.samples_read).sum::<u64>(),
     };
+    if let Stats::PerStep(Steps { start_ms, step_ms, .. }) = which {
+        let steps = result.step_samples.iter().zip(0..);
+        json.member("totalQueryableSamplesPerStep").array(steps, |json, (samples, step)| {
+            json.raw("[");
+            json.timestamp(start_ms + step * step_ms);
+            json.raw(",");
+            json.integer(i64::try_from(*samples).unwrap_or(i64::MAX));
+            json.raw("]");
+        });
+    }
+    json.count("totalQueryableSamples", looked_at);
+    json.count("samplesRead", stats.samples_read);
+    json.count("seriesTouched", stats.series);
+    json.count("peakSamples", stats.samples_peak);
+}
+
+fn write_shard_read(json: &mut JsonWriter, read: &ShardRead) {
     json.object(|json| {
-        json.member("timings").object(|json| {
-            json.seconds("evalTotalTime", report.evaluated);
-            json.seconds("resultSortTime", Duration::ZERO);
-            json.seconds("queryPreparationTime", stats.preparation);
-            json.seconds("innerEvalTime", stats.evaluation);
-            json.seconds("execQueueTime", report.queued);
-            json.seconds("execTotalTime", report.queued + report.evaluated);
-        });
-        json.member("samples").object(|json| {
-            if let Stats::PerStep(Steps { start_ms, step_ms, .. }) = which {
-                let steps = result.step_samples.iter().zip(0..);
-                json.member("totalQueryableSamplesPerStep").array(steps, |json, (samples, step)| {
-                    json.raw("[");
-                    json.timestamp(start_ms + step * step_ms);
-                    json.raw(",");
-                    json.integer(i64::try_from(*samples).unwrap_or(i64::MAX));
-                    json.raw("]");
-                });
-            }
-            json.count("totalQueryableSamples", looked_at);
-            json.count("samplesRead", stats.samples_read);
-            json.count("seriesTouched", stats.series);
-            json.count("peakSamples", stats.samples_peak);
-        });
-        if !report.reads.is_empty() {
-            json.member("shards").array(&report.reads, |json, read| {
-                json.object(|json| {
-                    json.count("shard", read.shard.0);
-                    json.text("replica", &read.replica);
-                    json.text("readBy", read.by.as_str());
-                    json.seconds("ageSeconds", read.by.age());
-                });
-            });
-        }
+        json.count("shard", read.shard.0);
+        json.text("replica", &read.replica);
+        json.text("readBy", read.by.as_str());
+        json.seconds("ageSeconds", read.by.age());
     });
 }
