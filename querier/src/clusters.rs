@@ -1,29 +1,18 @@
 //! Queries over many clusters: the local cluster, if there is one, and the configured remote clusters.
 //!
-//! 1. `watch` follows each entry of the configuration, which is a cluster or a querier over several clusters. Their
-//!    announcements (`known`) say which clusters exist, the route to each, and which data each is likely to hold. `same_labels`
-//!    chooses among clusters that hold the same data.
-//! 2. `choice` makes the sources of a query from them. Each entry is asked once (`remote`), or twice when it is slow to respond
-//!    (`crate::hedge`). `crate::fan_out` merges the answers.
-//! 3. `serve` answers the queriers of other clusters in the same way; `own` is what it announces of the local cluster.
-//! 4. `pages` serves the rules and targets of all clusters.
-//! 5. `files` follows the configuration, and the files that list additional entries.
-//! 6. `rule_scope` chooses the clusters that a rule reads.
+//! 1. `files` follows the configuration, and the files that list additional entries. An entry is a cluster, or a querier over
+//!    several clusters.
+//! 2. Their announcements say which clusters exist, the route to each, and which data each is likely to hold. `own` is what this
+//!    querier announces of the local cluster.
+//! 3. `choice` makes the sources of a query from them, and `rule_scope` those of a rule. `crate::fan_out` reads them.
 //!
 //! Invariants: an entry is never silently skipped: it answers, or is reported as missing. No cluster is read over two routes,
 //! so nothing is counted twice.
 
 mod choice;
 mod files;
-mod known;
 mod own;
-mod pages;
-mod remote;
 mod rule_scope;
-mod same_labels;
-mod serve;
-mod usage;
-mod watch;
 
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
@@ -37,22 +26,17 @@ use promql::Engine;
 use remote_read::RemoteReads;
 use service::ServiceContext;
 
-pub(crate) use self::choice::HeldCluster;
+pub(crate) use self::choice::ChosenClusters;
 pub use self::files::ClusterList;
-pub(crate) use self::known::KnownCluster;
-use self::known::ways;
 pub(crate) use self::own::OwnCluster;
-pub(crate) use self::pages::{AllRules, AllTargets};
-pub(crate) use self::remote::{RemoteQuerier, select_to_wire};
 pub(crate) use self::rule_scope::RuleViews;
-pub(crate) use self::same_labels::{alike_warnings, are_alike};
-use self::same_labels::{leave_one, set_times};
-pub(crate) use self::serve::ClustersService;
-pub(crate) use self::usage::ClusterUsage;
-pub(crate) use self::watch::look_up;
-use self::watch::{EntryHealth, FollowedEntry};
 use crate::QuerierError;
-use crate::thanos_stores::ThanosStores;
+use crate::local::late;
+use crate::sources::known::ways;
+use crate::sources::same_labels::{leave_one, set_times};
+use crate::sources::thanos_stores::ThanosStores;
+use crate::sources::watch::{EntryHealth, FollowedEntry};
+use crate::sources::{KnownCluster, RemoteQuerier};
 
 /// How queries over many clusters are answered.
 #[derive(Clone, Debug, Default)]
@@ -144,7 +128,7 @@ impl ClusterSet {
     }
 
     /// Returns this querier's name in paths, and its own cluster.
-    fn identity(&self) -> (String, Option<KnownCluster>) {
+    pub(crate) fn identity(&self) -> (String, Option<KnownCluster>) {
         let own = self.own.as_ref().and_then(|own| own.known());
         (own.as_ref().map_or_else(|| self.name.clone(), |own| own.uuid.clone()), own)
     }
@@ -154,7 +138,7 @@ impl ClusterSet {
     }
 
     /// Returns the local cluster's description, and the entries, each with the clusters that are read through it.
-    fn parties(&self) -> (Option<KnownCluster>, Vec<RemoteQuerier>) {
+    pub(crate) fn parties(&self) -> (Option<KnownCluster>, Vec<RemoteQuerier>) {
         let (name, mut own) = self.identity();
         let entries = self.entries();
         let status = |entry: &Arc<FollowedEntry>| entry.status().borrow().clone();
@@ -184,7 +168,7 @@ impl ClusterSet {
             let others = self.parties().1.into_iter().flat_map(|remote| remote.clusters);
             return others.map(|known| KnownCluster { start_ms: None, ..known }).collect();
         };
-        let window_ms = crate::late::window_ms(&own.views.fleet.session.state());
+        let window_ms = late::window_ms(&own.views.fleet.session.state());
         let with_late = |known: KnownCluster| KnownCluster {
             start_ms: known.start_ms.map(|start_ms| start_ms.saturating_sub(window_ms)),
             ..known

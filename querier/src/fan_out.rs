@@ -21,14 +21,16 @@ use futures::future::{BoxFuture, try_join_all};
 use model::labels::quote;
 use model::{ErrorKind, LabelSet, MetricMetadata, SeriesCardinality, SeriesExemplars, TenantScope};
 use storage::{
-    ClusterRead, DataChanges, DataMark, DownsampledSpan, LabelRequest, LabelResponse, QueryMemory, Queryable,
-    SelectRequest, SeriesPartition, SeriesSet, ShardRead, StorageError,
+    ClusterRead, DataChanges, DataMark, LabelRequest, LabelResponse, QueryMemory, Queryable, SelectRequest,
+    SeriesPartition, SeriesSet, ShardRead, StorageError,
 };
 
 use self::pruning::{FanOutMember, Need, Verdict};
-use crate::clusters::{HeldCluster, alike_warnings, are_alike};
-use crate::sources::{Selection, SeriesList, Source, SourceSeries, is_missing, partial_warning};
-use crate::view::PartSet;
+use crate::local::view::PartSet;
+use crate::sources::same_labels::{alike_warnings, are_alike};
+use crate::sources::{
+    HeldCluster, Selection, SeriesList, Source, SourceSeries, coarsest, is_missing, partial_warning,
+};
 
 /// The sources of one query.
 #[derive(Clone)]
@@ -69,12 +71,6 @@ impl ReadKind {
 
 /// A request to one source.
 type SourceCall<'a, T> = dyn Fn(&'a dyn Source) -> BoxFuture<'a, Result<T, StorageError>> + Sync + 'a;
-
-/// Returns a span that covers the slots of both.
-pub(crate) fn coarsest(a: Option<DownsampledSpan>, b: Option<DownsampledSpan>) -> Option<DownsampledSpan> {
-    let (Some(one), Some(other)) = (a, b) else { return a.or(b) };
-    Some(one.hull(other))
-}
 
 /// Fails if a query names an unknown cluster.
 pub(crate) fn check_names(unknown: Option<&str>) -> Result<(), StorageError> {

@@ -1,5 +1,20 @@
-//! Sends requests to shards and gateways concurrently, and reports those that did not answer. `nodes` and `replicas` choose the
-//! replica of a shard; this module falls back from one gateway to the next.
+//! Sends requests to shards and gateways concurrently, and reports those that did not answer.
+//!
+//! 1. `plan` says which heads and blocks hold a time range.
+//! 2. `nodes` and `replicas` choose the replica of each shard, and `hedge` asks a second one when the first is slow. `reads`
+//!    records which one answered.
+//! 3. `owners` chooses the gateway for each shard's blocks; this module falls back from one gateway to the next.
+//! 4. `select` receives the series.
+
+mod gateway_wait;
+pub(crate) mod hedge;
+mod liveness;
+pub(crate) mod nodes;
+pub(crate) mod owners;
+pub(crate) mod plan;
+pub(crate) mod reads;
+mod replicas;
+pub(crate) mod select;
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -20,15 +35,15 @@ use storage::{MemoryError, StorageError};
 use tokio::sync::Notify;
 use tonic::Status;
 
-use crate::gateway_wait::GatewayWait;
-use crate::hedge::PeerPaces;
+use self::gateway_wait::GatewayWait;
+use self::hedge::PeerPaces;
+use self::liveness::gone;
+use self::nodes::HEDGE_DELAY_MIN;
+use self::owners::{BlockOwners, QueryTurn};
+use self::plan::{ReadPlan, ShardBlock, assign};
+use self::reads::HeadReads;
+use self::replicas::KnownReplicas;
 use crate::metrics::QuerierMetrics;
-use crate::nodes::HEDGE_DELAY_MIN;
-use crate::owners::{BlockOwners, QueryTurn};
-use crate::plan::{ReadPlan, ShardBlock, assign};
-use crate::reads::HeadReads;
-use crate::replicas::KnownReplicas;
-use crate::silence::gone;
 
 /// The pause before the next attempt when no gateway was left.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);

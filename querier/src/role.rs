@@ -19,24 +19,25 @@ use service::ServiceContext;
 use session::{ClusterSession, LossLog};
 use tonic::service::Routes;
 
-use crate::clusters::{
-    AllRules, AllTargets, ClusterList, ClusterSet, ClusterStanding, ClustersService, FanOutLimits, OwnCluster,
-};
+use crate::admin::deletes::SeriesDeletes;
+use crate::admin::query_blocks;
+use crate::clusters::{ClusterList, ClusterSet, ClusterStanding, FanOutLimits, OwnCluster};
 use crate::config::AdminApi;
-use crate::deletes::SeriesDeletes;
 use crate::fleet::DataFleet;
-use crate::instant::InstantService;
+use crate::fleet::owners::BlockOwners;
+use crate::local::view::ClusterViews;
 use crate::metrics::QuerierMetrics;
-use crate::overview::ClusterOverview;
-use crate::owners::BlockOwners;
 use crate::query_log::{NotedQueries, QueryLog};
-use crate::rules::RulersPort;
-use crate::targets::ScrapersPort;
-use crate::thanos::ThanosServices;
-use crate::thanos_stores::ThanosStores;
-use crate::usage_sender::UsageSender;
-use crate::view::ClusterViews;
-use crate::{QuerierConfig, QuerierError, forward, query_blocks};
+use crate::serve::clusters::ClustersService;
+use crate::serve::rules::InstantService;
+use crate::serve::thanos::ThanosServices;
+use crate::sources::thanos_stores::ThanosStores;
+use crate::status::overview::ClusterOverview;
+use crate::status::pages::{AllRules, AllTargets};
+use crate::status::rules::RulersPort;
+use crate::status::targets::ScrapersPort;
+use crate::status::usage_sender::UsageSender;
+use crate::{QuerierConfig, QuerierError, forward};
 
 /// How often the other clusters are checked for the alarm.
 const CLUSTER_CHECK_INTERVAL: Duration = Duration::from_secs(5);

@@ -1,14 +1,25 @@
 //! What a query reads from: the own cluster (`own`), other clusters of Norn (`cluster`), stores of Thanos (`thanos`) and servers
 //! of `remote_read` (`remote_read`).
 //!
+//! For another cluster, `watch` follows its entry in the configuration, `known` keeps what it announces, and `remote` sends it
+//! requests. `same_labels` chooses among clusters that hold the same data. `thanos_stores` does all that for Thanos.
+//!
 //! A [`Source`] answers for itself alone. All that concerns several of them is in `fan_out`: which ones are asked, what happens when
 //! one is away, limits on the total, and merging. The trait has no default methods, so that a new feature cannot be lost in one kind
 //! of source without a word. `tests/end_to_end/sources.rs` holds all kinds to one contract.
 
+mod callers;
 mod cluster;
+pub(crate) mod decoded;
+pub(crate) mod known;
 mod own;
+pub(crate) mod remote;
 mod remote_read;
+pub(crate) mod same_labels;
 mod thanos;
+pub(crate) mod thanos_stores;
+mod usage;
+pub(crate) mod watch;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -25,9 +36,11 @@ use storage::{
 };
 
 pub(crate) use self::cluster::{mark_from_wire, mark_to_wire};
+pub(crate) use self::known::{HeldCluster, KnownCluster};
 pub(crate) use self::own::OwnSource;
+pub(crate) use self::remote::RemoteQuerier;
 pub(crate) use self::remote_read::RemoteReadSource;
-use crate::clusters::KnownCluster;
+use self::usage::ClusterUsage;
 
 /// One source, as one query reads it. All series and lists have their external labels.
 ///
@@ -201,6 +214,12 @@ pub(crate) struct ClusterMark {
     pub(crate) mark: DataMark,
     /// The version of the control state that the mark is from.
     pub(crate) version: u64,
+}
+
+/// Returns a span that covers the slots of both.
+pub(crate) fn coarsest(a: Option<DownsampledSpan>, b: Option<DownsampledSpan>) -> Option<DownsampledSpan> {
+    let (Some(one), Some(other)) = (a, b) else { return a.or(b) };
+    Some(one.hull(other))
 }
 
 /// Returns whether an error means that a source did not answer.

@@ -4,39 +4,24 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use api::{Completeness, QueryAdmission, QueryContext, Reach, ViewSource};
-use model::{LabelSet, TimeRange, TimestampMs};
+use model::{TimeRange, TimestampMs};
 use storage::Queryable;
 
-use super::remote::RemoteQuerier;
-use super::{ClusterSet, KnownCluster, own};
+use super::{ClusterSet, own};
 use crate::fan_out::{FanOut, FanOutTerms};
-use crate::sources::{OriginRole, OwnSource, RemoteReadSource, SeriesOrigin, Source, SourceTerms};
-use crate::view::ClusterView;
-
-/// The external labels of a cluster that Norn holds, and what other systems may add to it.
-#[derive(Clone, Debug)]
-pub(crate) struct HeldCluster {
-    pub(crate) external: BTreeMap<String, String>,
-    /// Norn's samples are used from this time, and those of Thanos before it, ms; `None` to never use those of Thanos.
-    pub(crate) since_ms: Option<TimestampMs>,
-    /// For a cluster that is read and has no `since`: Norn may have nothing before this time, ms.
-    pub(crate) hidden_before_ms: Option<TimestampMs>,
-}
-
-impl HeldCluster {
-    /// Returns whether a series carries the cluster's external labels.
-    pub(crate) fn has(&self, labels: &LabelSet) -> bool {
-        !self.external.is_empty() && self.external.iter().all(|(name, value)| labels.get(name) == value)
-    }
-}
+use crate::local::view::ClusterView;
+use crate::sources::{
+    HeldCluster, KnownCluster, OriginRole, OwnSource, RemoteQuerier, RemoteReadSource, SeriesOrigin, Source,
+    SourceTerms,
+};
 
 /// The clusters of Norn that a query reads.
 pub(crate) struct ChosenClusters {
-    pub(super) own: Option<OwnSource>,
+    pub(crate) own: Option<OwnSource>,
     /// Each has at least one cluster.
-    pub(super) remotes: Vec<RemoteQuerier>,
+    pub(crate) remotes: Vec<RemoteQuerier>,
     /// A requested name that no cluster has.
-    pub(super) unknown: Option<String>,
+    pub(crate) unknown: Option<String>,
     /// All known clusters, chosen or not.
     held: Arc<[HeldCluster]>,
     series_max: usize,
@@ -44,7 +29,7 @@ pub(crate) struct ChosenClusters {
 
 impl ChosenClusters {
     /// Returns a view of these clusters, and of further sources after them.
-    pub(super) fn fan_out(self, others: Vec<Arc<dyn Source>>) -> FanOut {
+    pub(crate) fn fan_out(self, others: Vec<Arc<dyn Source>>) -> FanOut {
         let own = self.own.map(|own| Arc::new(own) as Arc<dyn Source>);
         let remotes = self.remotes.into_iter().map(|remote| Arc::new(remote) as Arc<dyn Source>);
         let terms = FanOutTerms { clusters: self.held, series_max: self.series_max, unknown: self.unknown };
@@ -104,7 +89,7 @@ fn held<'a>(
 
 impl ClusterSet {
     /// Returns the terms of a query that begins at this querier.
-    pub(super) fn terms(&self, completeness: Completeness, admission: QueryAdmission) -> SourceTerms {
+    pub(crate) fn terms(&self, completeness: Completeness, admission: QueryAdmission) -> SourceTerms {
         SourceTerms { admission, completeness, series_max: self.limits.series_max, versions: HashMap::new() }
     }
 
@@ -147,7 +132,7 @@ impl ClusterSet {
 
     /// Returns the named clusters, or all if `names` is empty. A name is that of a configuration entry, or one of
     /// [`KnownCluster::names`].
-    pub(super) fn named(&self, terms: SourceTerms, names: &[String]) -> ChosenClusters {
+    pub(crate) fn named(&self, terms: SourceTerms, names: &[String]) -> ChosenClusters {
         let mut unknown: BTreeSet<&str> = names.iter().map(String::as_str).collect();
         let wanted = unknown.clone();
         let mut chosen = self.choose(terms, |entry, known| {
@@ -165,7 +150,7 @@ impl ClusterSet {
     }
 
     /// Returns the clusters with these ids, or an error that names one that this querier does not serve.
-    pub(super) fn with_uuids(&self, uuids: &[String], terms: SourceTerms) -> Result<ChosenClusters, String> {
+    pub(crate) fn with_uuids(&self, uuids: &[String], terms: SourceTerms) -> Result<ChosenClusters, String> {
         let mut missing: BTreeSet<&str> = uuids.iter().map(String::as_str).collect();
         let chosen = self.choose(terms, |_, known| missing.remove(known.uuid.as_str()));
         match missing.first() {

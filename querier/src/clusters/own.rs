@@ -12,9 +12,10 @@ use parking_lot::RwLock;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::known::{KnownCluster, OWN_VALUES_MAX};
-use crate::late;
-use crate::view::ClusterViews;
+use crate::local::late;
+use crate::local::view::ClusterViews;
+use crate::sources::KnownCluster;
+use crate::sources::known::OWN_VALUES_MAX;
 
 /// How often recent series are scanned for labels that have the name of an external label.
 const LOOK_INTERVAL: Duration = Duration::from_secs(30);

@@ -12,7 +12,8 @@ use model::{LabelSet, MatchOp, Matcher};
 use proto::query::RuleScope;
 use storage::Queryable;
 
-use super::{ClusterSet, KnownCluster};
+use super::ClusterSet;
+use crate::sources::KnownCluster;
 
 /// The views for the query of one rule.
 pub(crate) struct RuleViews<'a> {

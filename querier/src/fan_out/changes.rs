@@ -10,8 +10,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::FanOut;
 use super::pruning::{FanOutMember, Verdict};
-use crate::clusters::{KnownCluster, alike_warnings};
-use crate::sources::{Selection, SourceChanges};
+use crate::sources::same_labels::alike_warnings;
+use crate::sources::{KnownCluster, Selection, SourceChanges};
 
 /// A source cannot say what has changed, or the answer needs a warning, which only an evaluation gives.
 struct NotReusable;

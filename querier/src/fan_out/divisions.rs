@@ -15,7 +15,7 @@ use storage::{
 
 use super::FanOut;
 use super::pruning::{FanOutMember, Need, Verdict};
-use crate::clusters::are_alike;
+use crate::sources::same_labels::are_alike;
 use crate::sources::{Selection, SourceDivision};
 
 /// Returns the divisions of a query; `None` if it must be evaluated from the merged samples of all sources.

@@ -3,7 +3,7 @@
 use api::TRUNCATED;
 use storage::{LabelRequest, LabelResponse};
 
-use crate::merge::{merge_values, truncate};
+use crate::local::merge::{merge_values, truncate};
 
 /// The lists of the sources that answered, and warnings for the others.
 type Answers<T> = (Vec<LabelResponse<T>>, Vec<String>);

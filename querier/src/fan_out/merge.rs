@@ -17,9 +17,8 @@ use selection::{
 use service::WorkSize;
 use storage::{MemoryReservation, QuerySeries, SampleSource, SelectRequest, SeriesSet, StorageError};
 
-use crate::clusters::HeldCluster;
-use crate::decoded::{DecodedSamples, SAMPLE_BYTES};
-use crate::sources::{OriginRole, SeriesList, SeriesOrigin, SourceSeries};
+use crate::sources::decoded::{DecodedSamples, SAMPLE_BYTES};
+use crate::sources::{HeldCluster, OriginRole, SeriesList, SeriesOrigin, SourceSeries};
 
 /// The label that tells apart series of several clusters whose other labels are equal.
 const ORIGIN_LABEL: &str = "norn_cluster";

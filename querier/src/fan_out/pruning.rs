@@ -24,8 +24,7 @@ use parking_lot::Mutex;
 use storage::{ClusterRead, LabelRequest, SelectRequest, StorageError};
 
 use super::FanOutTerms;
-use crate::clusters::{HeldCluster, KnownCluster};
-use crate::sources::{Prospect, Selection, Source};
+use crate::sources::{HeldCluster, KnownCluster, Prospect, Selection, Source};
 
 /// How long a query about other clusters waits for a cluster to confirm that it has nothing.
 const CHECK_PATIENCE: Duration = Duration::from_secs(2);

@@ -19,14 +19,13 @@ use storage::{
     ShardMark, ShardRead, StorageError,
 };
 
+use super::remote::select_to_wire;
 use super::{
-    ClusterMark, Listed, OriginRole, Prospect, Selection, SeriesList, SeriesOrigin, Source, SourceChanges,
-    SourceDivision, SourceSeries,
+    ClusterMark, KnownCluster, Listed, OriginRole, Prospect, RemoteQuerier, Selection, SeriesList,
+    SeriesOrigin, Source, SourceChanges, SourceDivision, SourceSeries, coarsest,
 };
-use crate::clusters::{KnownCluster, RemoteQuerier, select_to_wire};
-use crate::fan_out::coarsest;
-use crate::select::labels_from_wire;
-use crate::view::PartSet;
+use crate::fleet::select::labels_from_wire;
+use crate::local::view::PartSet;
 
 pub(crate) fn mark_to_wire(uuid: &str, mark: &DataMark) -> wire::ClusterMark {
     let shard = |(shard, mark): (&ShardId, &ShardMark)| ChangeMark {

@@ -14,11 +14,10 @@ use storage::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    ClusterMark, Listed, OriginRole, Prospect, Selection, SeriesList, SeriesOrigin, Source, SourceChanges,
-    SourceDivision, SourceSeries,
+    ClusterMark, KnownCluster, Listed, OriginRole, Prospect, Selection, SeriesList, SeriesOrigin, Source,
+    SourceChanges, SourceDivision, SourceSeries,
 };
-use crate::clusters::KnownCluster;
-use crate::view::{ClusterView, PartSet};
+use crate::local::view::{ClusterView, PartSet};
 
 /// What `explain` calls the evaluator.
 const EVALUATOR_NAME: &str = "the own cluster";

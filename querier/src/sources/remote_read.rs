@@ -13,10 +13,9 @@ use storage::{
 };
 
 use super::{
-    Listed, Prospect, Selection, SeriesList, SeriesOrigin, Source, SourceChanges, SourceDivision,
-    SourceSeries, no_cardinality,
+    KnownCluster, Listed, Prospect, Selection, SeriesList, SeriesOrigin, Source, SourceChanges,
+    SourceDivision, SourceSeries, no_cardinality,
 };
-use crate::clusters::KnownCluster;
 
 /// All servers, as one query reads them.
 pub(crate) struct RemoteReadSource {

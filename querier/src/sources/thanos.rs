@@ -10,11 +10,11 @@ use storage::{
     ShardRead, StorageError,
 };
 
+use super::thanos_stores::QueriedStores;
 use super::{
-    Listed, Prospect, Selection, Source, SourceChanges, SourceDivision, SourceSeries, no_cardinality,
+    KnownCluster, Listed, Prospect, Selection, Source, SourceChanges, SourceDivision, SourceSeries,
+    no_cardinality,
 };
-use crate::clusters::KnownCluster;
-use crate::thanos_stores::QueriedStores;
 
 #[async_trait]
 impl Source for QueriedStores {

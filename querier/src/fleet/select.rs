@@ -1,0 +1,84 @@
+//! One select request to one peer: converts the stream of frames into series, within the query's memory limit and the silence
+//! timeout.
+
+use bytes::Bytes;
+use chunk::EncodedChunk;
+use model::{ErrorKind, LabelSet};
+use proto::connect::Channel;
+use proto::error::status;
+use proto::frame::{WireChunk, read_frame};
+use proto::store::store_client::StoreClient;
+use proto::store::{SelectFrame, SelectRequest};
+use selection::PartSeries;
+use storage::{MemoryReservation, QueryMemory, StorageError};
+use tonic::Status;
+
+use super::{CallError, SILENCE_MAX, ServedAnswer};
+
+/// One peer's series, and their memory reservation.
+pub(crate) struct SelectedSeries {
+    pub(crate) series: Vec<PartSeries>,
+    pub(crate) memory: MemoryReservation,
+}
+
+/// Selects at one peer.
+pub(crate) async fn select(
+    mut client: StoreClient<Channel>,
+    request: SelectRequest,
+    memory: QueryMemory,
+) -> Result<ServedAnswer<SelectedSeries>, CallError> {
+    let mut frames = in_time(client.select(request)).await?.into_inner();
+    // A failed attempt releases its memory.
+    let mut memory = memory.empty();
+    let mut series = Vec::new();
+    let mut served = Vec::new();
+    while let Some(mut frame) = in_time(frames.message()).await? {
+        served.append(&mut frame.served);
+        let refused = |error: storage::MemoryError| CallError::Local(error.into());
+        memory.grow(size_bytes(&frame)).map_err(refused)?;
+        memory.make_room(&mut series, frame.labels_sizes.len()).map_err(refused)?;
+        series.extend(convert(frame).map_err(CallError::Local)?);
+    }
+    Ok((SelectedSeries { series, memory }, served))
+}
+
+/// Waits for an answer; a peer that is silent for too long counts as unreachable.
+pub(crate) async fn in_time<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    let silent = |_| status(ErrorKind::Timeout, format!("silent for {} seconds", SILENCE_MAX.as_secs()));
+    tokio::time::timeout(SILENCE_MAX, call).await.map_err(silent)?
+}
+
+/// Reads labels from the wire.
+pub(crate) fn labels_from_wire(bytes: &[u8]) -> Result<LabelSet, StorageError> {
+    LabelSet::from_bytes(bytes).map_err(|error| {
+        let text = format!("a peer sent malformed labels: {error}");
+        StorageError::with_source(ErrorKind::Corrupt, text, error)
+    })
+}
+
+/// Returns the memory that a frame's series use until the query ends: the frame's bytes, which chunks share, and their labels.
+pub(crate) fn size_bytes(frame: &SelectFrame) -> u64 {
+    let labels: u64 = frame.labels_sizes.iter().map(|size| u64::from(*size)).sum();
+    let series = frame.labels_sizes.len() * PartSeries::OVERHEAD_BYTES;
+    let chunks = frame.chunk_sizes.len() * size_of::<EncodedChunk>();
+    labels + (frame.data.len() + series + chunks) as u64
+}
+
+/// Returns the series of a frame.
+pub(crate) fn convert(frame: SelectFrame) -> Result<Vec<PartSeries>, StorageError> {
+    let encoded = |chunk: WireChunk| EncodedChunk {
+        start_ms: chunk.start_ms,
+        end_ms: chunk.end_ms,
+        samples: chunk.samples,
+        data: chunk.data,
+    };
+    let series = read_frame(frame, encoded).map_err(|error| {
+        StorageError::with_source(
+            ErrorKind::Corrupt,
+            format!("malformed response from a peer: {error}"),
+            error,
+        )
+    })?;
+    let part = |(labels, chunks): (Bytes, _)| Ok(PartSeries { labels: labels_from_wire(&labels)?, chunks });
+    series.into_iter().map(part).collect()
+}

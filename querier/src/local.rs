@@ -1,0 +1,19 @@
+//! The local cluster, as one query reads it. Each module imports only those that are named before it.
+//!
+//! 1. `view` pins a version of the catalogue.
+//! 2. `late` finds the heads with late samples, `families` the shards that were split, and `kept` the blocks that heads can
+//!    answer for.
+//! 3. `fetch` asks the heads and blocks of a plan, through `crate::fleet`.
+//! 4. `slots` selects series in the right resolutions, `labels` lists labels, and `heads` reads what only heads have.
+//! 5. `changes` tells the result cache what has changed, and `pushdown` lets ingesters and gateways evaluate parts of a query.
+//! 6. `queryable` offers all that to the engine.
+
+mod changes;
+mod families;
+pub(crate) mod heads;
+mod kept;
+pub(crate) mod late;
+pub(crate) mod merge;
+mod pushdown;
+mod slots;
+pub(crate) mod view;

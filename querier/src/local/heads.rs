@@ -1,0 +1,113 @@
+//! Requests that only heads answer: cardinality by name and value, exemplars, and metric metadata, which a head keeps after it
+//! drops the samples.
+
+use std::collections::BTreeSet;
+
+use model::{ErrorKind, MetricMetadata, SeriesCardinality, SeriesExemplars, TimeRange, TimestampMs};
+use proto::connect::Channel;
+use proto::convert::{cardinality_from_wire, exemplars_from_wire, metadata_from_wire};
+use proto::store::store_client::StoreClient;
+use proto::store::{CardinalityRequest, ExemplarsRequest, MetadataRequest};
+use selection::ExternalLabels;
+use storage::{LabelRequest, LabelResponse, StorageError};
+
+use super::view::ClusterView;
+use crate::fleet::plan::ReadPlan;
+use crate::fleet::select::in_time;
+use crate::fleet::{CallError, PartAnswers};
+
+/// Each shard is asked for this multiple of the wanted entries, and for a minimum number. Series are spread over shards by
+/// hash, so an entry that is large overall is then rarely missing from a shard's answer.
+const ENTRIES_FACTOR: usize = 4;
+const ENTRIES_MIN: usize = 1000;
+
+/// Returns a plan of all heads and no block.
+pub(crate) fn all_heads(view: &ClusterView) -> Result<ReadPlan, StorageError> {
+    // Every head answers for the end of time, and no block does.
+    view.plan(TimeRange::new(TimestampMs::MAX, TimestampMs::MAX))
+}
+
+/// Returns the exemplars of all shards, sorted by the labels of their series.
+pub(crate) async fn exemplars(
+    view: &ClusterView,
+    request: &LabelRequest,
+) -> Result<LabelResponse<SeriesExemplars>, StorageError> {
+    let base = ExemplarsRequest {
+        scope: None,
+        selectors: view.labels_request(request).selectors,
+        start_ms: request.range.start.0,
+        end_ms: request.range.end.0,
+    };
+    let call = |mut client: StoreClient<Channel>, scope| {
+        let request = ExemplarsRequest { scope: Some(scope), ..base.clone() };
+        async move {
+            let mut answer = in_time(client.exemplars(request)).await?.into_inner();
+            let served = std::mem::take(&mut answer.served);
+            let found = exemplars_from_wire(answer).map_err(|error| {
+                let text = format!("a peer sent malformed labels: {error}");
+                CallError::Local(StorageError::with_source(ErrorKind::Corrupt, text, error))
+            });
+            Ok((found?, served))
+        }
+    };
+    let plan = all_heads(view)?;
+    let answer = view.fleet.ask(view.terms(), &plan, call).await;
+    let PartAnswers { parts, warnings } = view.settle(answer).await?;
+    let mut found: Vec<SeriesExemplars> = parts.into_iter().flatten().collect();
+    found.iter_mut().for_each(|series| series.labels = view.external.attach(&series.labels));
+    found.retain(|series| request.selectors.iter().any(|m| ExternalLabels::accepts(m, &series.labels)));
+    found.sort_by(|a, b| a.labels.cmp(&b.labels));
+    // A series may be in two shards: after a split, or in two forms.
+    found.dedup_by(|next, last| {
+        let is_same = next.labels == last.labels;
+        if is_same {
+            last.exemplars.append(&mut next.exemplars);
+            last.exemplars.sort_by_key(|exemplar| exemplar.time_ms);
+        }
+        is_same
+    });
+    Ok(view.labelled(found, None, warnings))
+}
+
+/// Adds up the cardinality statistics of all shards.
+pub(crate) async fn cardinality(
+    view: &ClusterView,
+    entries_max: usize,
+) -> Result<SeriesCardinality, StorageError> {
+    let asked = entries_max.saturating_mul(ENTRIES_FACTOR).max(ENTRIES_MIN) as u64;
+    let call = |mut client: StoreClient<Channel>, scope| {
+        let request = CardinalityRequest { scope: Some(scope), entries_max: asked };
+        async move {
+            let mut answer = in_time(client.cardinality(request)).await?.into_inner();
+            let served = std::mem::take(&mut answer.served);
+            Ok((cardinality_from_wire(answer), served))
+        }
+    };
+    let plan = all_heads(view)?;
+    let answer = view.fleet.ask(view.terms(), &plan, call).await;
+    let mut total = SeriesCardinality::default();
+    view.settle(answer).await?.parts.into_iter().for_each(|part| total.merge(part));
+    total.metrics.truncate(entries_max);
+    total.pairs.truncate(entries_max);
+    Ok(total)
+}
+
+/// Returns the metadata of one family or of all, sorted, each entry once.
+pub(crate) async fn metadata(
+    view: &ClusterView,
+    family: Option<&str>,
+) -> Result<LabelResponse<MetricMetadata>, StorageError> {
+    let family = family.unwrap_or_default();
+    let call = |mut client: StoreClient<Channel>, scope| {
+        let request = MetadataRequest { scope: Some(scope), family: family.to_owned() };
+        async move {
+            let answer = in_time(client.metadata(request)).await?.into_inner();
+            Ok((answer.metadata, answer.served))
+        }
+    };
+    let plan = all_heads(view)?;
+    let answer = view.fleet.ask(view.terms(), &plan, call).await;
+    let PartAnswers { parts, warnings } = view.settle(answer).await?;
+    let entries: BTreeSet<_> = parts.into_iter().flatten().map(metadata_from_wire).collect();
+    Ok(view.labelled(entries.into_iter().collect(), None, warnings))
+}

@@ -1,0 +1,122 @@
+//! Finds the shards whose late heads have samples of a time that blocks answer for (`docs/design/shards.md#late-samples`).
+//!
+//! The catalogue cannot say that: a late sample is readable as soon as it is acknowledged. So a view asks the leaders, once, when
+//! it first needs such a time. Their answers come with those about changes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cluster::{ClusterLevel, ControlState};
+use model::{ErrorKind, ShardId, TimeRange, TimestampMs};
+use proto::store::{LateRange, ShardChanges};
+use storage::{DataMark, StorageError};
+
+use super::changes;
+use super::view::ClusterView;
+use crate::fleet::plan::{HeadScope, ReadPlan, head_scope, with_slots};
+
+/// How long a shard has to answer: most elections are over by then.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// The times of late samples that the blocks of a view lack, for each shard that has answered.
+pub(crate) struct LateRanges(BTreeMap<ShardId, Vec<TimeRange>>);
+
+impl LateRanges {
+    pub(crate) fn new(answers: &[ShardChanges]) -> Self {
+        let range = |late: &LateRange| TimeRange::from_ms(late.start_ms, late.end_ms);
+        let of_shard = |answer: &ShardChanges| {
+            Some((ShardId(answer.now.as_ref()?.shard), answer.late.iter().map(range).collect()))
+        };
+        Self(answers.iter().filter_map(of_shard).collect())
+    }
+
+    /// Returns whether a shard may have late samples in a range; `None` if it has not answered.
+    fn has(&self, shard: ShardId, range: TimeRange) -> Option<bool> {
+        Some(self.0.get(&shard)?.iter().any(|late| !late.intersect(&range).is_empty()))
+    }
+}
+
+/// Returns how far before its blocks a shard accepts samples, ms.
+pub(crate) fn window_ms(state: &ControlState) -> i64 {
+    let settings = state.settings.as_ref().filter(|_| state.level >= ClusterLevel::LATE_SAMPLES);
+    settings.map_or(0, |settings| settings.late_window_ms())
+}
+
+/// Returns the heads of a view whose blocks answer for a part of a range; none before late samples are accepted.
+fn behind_blocks(view: &ClusterView, range: TimeRange) -> Vec<HeadScope> {
+    if view.state.level < ClusterLevel::LATE_SAMPLES || range.is_empty() {
+        return Vec::new();
+    }
+    let is_in_view = |shard: &ShardId| view.shards.as_ref().is_none_or(|shards| shards.contains(shard));
+    let heads = view.state.shard_ids().filter(is_in_view).map(|shard| head_scope(&view.state, shard));
+    heads.filter(|head| range.start < head.from_ms).collect()
+}
+
+async fn ranges(view: &ClusterView) -> &LateRanges {
+    let ask = || {
+        Box::pin(async {
+            let heads = view.state.shard_ids().map(|shard| head_scope(&view.state, shard)).collect();
+            LateRanges::new(&changes::ask(view, &DataMark::default(), heads, PATIENCE).await)
+        })
+    };
+    view.late.get_or_init(ask).await
+}
+
+/// Returns the time of the oldest late sample that the blocks of a view lack, of the shards that answer.
+pub(crate) async fn earliest_ms(view: &ClusterView) -> Option<TimestampMs> {
+    if behind_blocks(view, TimeRange::ALL).is_empty() {
+        return None;
+    }
+    ranges(view).await.0.values().flatten().map(|late| late.start).min()
+}
+
+/// Returns whether the blocks of a view are known to have all samples of a range that are before their seams. Where there are slots,
+/// that includes those before the range, from which an increase is measured.
+pub(crate) async fn blocks_suffice(view: &ClusterView, range: TimeRange) -> bool {
+    let range = with_slots(&view.state, range);
+    let heads = behind_blocks(view, range);
+    if heads.is_empty() {
+        return true;
+    }
+    let ranges = ranges(view).await;
+    heads.iter().all(|head| ranges.has(head.shard, range) == Some(false))
+}
+
+/// Returns whether a shard of a view has said that it has late samples in a range, before a time. Asks nobody.
+pub(crate) fn is_known_before(view: &ClusterView, range: TimeRange, until_ms: TimestampMs) -> bool {
+    let range = TimeRange::new(range.start, range.end.min(until_ms.saturating_sub(1)));
+    let has_some = |ranges: &LateRanges| {
+        behind_blocks(view, range).iter().any(|head| ranges.has(head.shard, range) == Some(true))
+    };
+    view.late.get().is_some_and(has_some)
+}
+
+/// Adds to a plan the heads that have late samples of its range. Returns a warning for each shard that did not answer.
+///
+/// # Errors
+/// Kind `Unavailable` in place of the warning, for a view that accepts neither stale reads nor a partial response.
+pub(crate) async fn add_heads(
+    view: &ClusterView,
+    plan: &mut ReadPlan,
+    range: TimeRange,
+) -> Result<Vec<String>, StorageError> {
+    let mut warnings = Vec::new();
+    for head in behind_blocks(view, range).into_iter().filter(|head| range.end < head.from_ms) {
+        match ranges(view).await.has(head.shard, range) {
+            Some(true) => plan.heads.push(head),
+            Some(false) => {}
+            None => {
+                let text = format!(
+                    "shard {} has no leader that answers: late samples that are in no block yet may be missing",
+                    head.shard
+                );
+                if !view.partial && view.reads.age_max.is_zero() {
+                    return Err(StorageError::new(ErrorKind::Unavailable, text));
+                }
+                warnings.push(text);
+            }
+        }
+    }
+    plan.heads.sort_by_key(|head| head.shard);
+    Ok(warnings)
+}

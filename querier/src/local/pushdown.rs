@@ -1,0 +1,331 @@
+//! Pushdown: a replica evaluates query fragments over a shard's head, and one gateway over its blocks.
+//!
+//! Shards share one request if their blocks end at the same time and they use the same ingester or gateway; the peer then
+//! merges the states of each group. If a peer does not answer soon, the engine evaluates from samples instead, and that path
+//! reports any error.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::TryStreamExt as _;
+use model::{ErrorKind, NodeId, ShardId, TimeRange, TimestampMs};
+use proto::connect::Channel;
+use proto::error::kind_of_status;
+use proto::store::store_client::StoreClient;
+use proto::store::{EvaluateRequest, FormerLabel, Scope};
+use storage::{
+    FragmentEvaluator, FragmentResult, MemoryError, MemoryReservation, QueryMemory, ResolutionRange, Seam,
+    SeriesPartition, StorageError,
+};
+use tonic::Status;
+
+use super::families::{ShardFamily, families};
+use super::heads::all_heads;
+use super::kept::KeptSamples;
+use super::view::ClusterView;
+use super::{late, slots};
+use crate::fleet::nodes::NodeHeads;
+use crate::fleet::plan::{HeadScope, ReadPlan, blocks_near, widest_reach};
+use crate::fleet::select::in_time;
+use crate::fleet::{CallError, ServedAnswer, ViewTerms};
+
+/// How many gateways are asked before the engine reads samples instead.
+const GATEWAYS_ASKED_MAX: usize = 2;
+
+/// Partitions the series that a view has in a range; empty before its shards are placed.
+pub(crate) fn divisions(view: &ClusterView, range: TimeRange) -> Vec<SeriesPartition> {
+    let Ok(ReadPlan { mut heads, .. }) = all_heads(view) else { return Vec::new() };
+    let mut divisions = Vec::new();
+    for ShardFamily { shards, borders_ms } in families(&view.state, range) {
+        let members: Vec<_> = heads.extract_if(.., |head| shards.contains(&head.shard)).collect();
+        divisions.push(of_family(view, borders_ms, &members));
+    }
+    // A range that no block reaches needs nothing that heads have kept.
+    let kept = blocks_near(&view.state, range).next().map(|_| KeptSamples::new(view, &heads));
+    let seam_of = |head: &HeadScope| Seam {
+        end_ms: head.from_ms,
+        begin_ms: kept.as_ref().map_or(head.from_ms, |kept| kept.begin_ms(view, head)),
+    };
+    divisions.extend(view.fleet.by_leader(&heads, seam_of).into_iter().map(|mut node| {
+        let seam = seam_of(&node.heads[0]);
+        let view = Arc::new(view.only(node.heads.iter().map(|head| head.shard)));
+        node.heads.iter_mut().for_each(|head| head.from_ms = seam.begin_ms);
+        let kept_until_ms = (seam.begin_ms < seam.end_ms).then_some(seam.end_ms);
+        let heads = SpanOwner::Heads(HeadGroup { view: Arc::clone(&view), node, kept_until_ms });
+        let spans: [Arc<dyn FragmentEvaluator>; 2] = [
+            Arc::new(SpanOwners(vec![SpanOwner::Blocks(Arc::clone(&view))])),
+            Arc::new(SpanOwners(vec![heads])),
+        ];
+        SeriesPartition { seams: vec![seam], spans: spans.into(), raw: view, cluster: None }
+    }));
+    divisions
+}
+
+/// Builds one partition for shards between which series moved. The location of samples changes at each border, and where blocks
+/// end; between two such times each series is in one shard, in its head or in its blocks.
+fn of_family(view: &ClusterView, borders_ms: BTreeSet<TimestampMs>, heads: &[HeadScope]) -> SeriesPartition {
+    let seams_ms: BTreeSet<TimestampMs> = heads.iter().map(|head| head.from_ms).chain(borders_ms).collect();
+    let span = |start_ms: TimestampMs| -> Arc<dyn FragmentEvaluator> {
+        let (recent, old): (Vec<HeadScope>, Vec<_>) =
+            heads.iter().copied().partition(|head| head.from_ms <= start_ms);
+        let only = |heads: &[HeadScope]| Arc::new(view.only(heads.iter().map(|head| head.shard)));
+        let of_node = |node: NodeHeads| {
+            SpanOwner::Heads(HeadGroup { view: only(&node.heads), node, kept_until_ms: None })
+        };
+        let recent = view.fleet.by_leader(&recent, |_| ()).into_iter().map(of_node);
+        let old = (!old.is_empty()).then(|| SpanOwner::Blocks(only(&old)));
+        Arc::new(SpanOwners(recent.chain(old).collect()))
+    };
+    SeriesPartition {
+        spans: std::iter::once(TimestampMs::MIN).chain(seams_ms.iter().copied()).map(span).collect(),
+        seams: seams_ms.into_iter().map(Seam::at).collect(),
+        raw: Arc::new(view.only(heads.iter().map(|head| head.shard))),
+        cluster: None,
+    }
+}
+
+/// Heads that share one request.
+struct HeadGroup {
+    /// A view of only these shards.
+    view: Arc<ClusterView>,
+    node: NodeHeads,
+    /// Where the shards' blocks end, ms, if their heads are asked for kept samples from before that.
+    kept_until_ms: Option<TimestampMs>,
+}
+
+fn request(view: &ClusterView, fragment: Bytes, scope: Scope) -> EvaluateRequest {
+    let former = view.external.former().iter().cloned();
+    EvaluateRequest {
+        scope: Some(scope),
+        fragment,
+        external_labels: view.external.labels().clone().into_iter().collect(),
+        former_labels: former.map(|(name, value)| FormerLabel { name, value }).collect(),
+        series_limit: view.series_max as u64,
+    }
+}
+
+/// Groups the shards of a view by their first gateway; returns also all gateways for each group, the best one first.
+fn by_gateway(view: &ClusterView) -> Vec<(Vec<NodeId>, Vec<ShardId>)> {
+    let none = BTreeSet::new();
+    let mut groups = BTreeMap::new();
+    for shard in view.shards.iter().flat_map(|shards| shards.iter()) {
+        let gateways = view.fleet.owners.order(&view.state, &none, *shard, view.turn);
+        groups.entry(gateways.first().copied()).or_insert((gateways, Vec::new())).1.push(*shard);
+    }
+    groups.into_values().collect()
+}
+
+/// One peer's result; `None` if the peer does not support the fragment.
+type PeerFrames = Option<(Vec<Bytes>, MemoryReservation)>;
+
+/// The peers that hold the samples of some shards for a time span.
+enum SpanOwner {
+    /// A replica, in the shards' heads.
+    Heads(HeadGroup),
+    /// The gateways that serve the blocks of a view's shards.
+    Blocks(Arc<ClusterView>),
+}
+
+impl SpanOwner {
+    fn name(&self) -> String {
+        match self {
+            Self::Heads(HeadGroup { view, node, .. }) => {
+                let state = view.fleet.session.state();
+                let leader = view.fleet.presumed_leader(&state, node.heads[0].shard);
+                leader.map_or_else(|| "an ingester".to_owned(), |leader| ["ingester at ", leader].concat())
+            }
+            Self::Blocks(view) => {
+                let name = |(gateways, _): &(Vec<NodeId>, _)| {
+                    let member = gateways.first().and_then(|node| view.state.members.get(node));
+                    member.map_or_else(|| "a gateway".to_owned(), |member| format!("gateway {}", member.name))
+                };
+                by_gateway(view).iter().map(name).collect::<Vec<_>>().join(", ")
+            }
+        }
+    }
+
+    /// Returns whether there may be samples of a range.
+    fn has(&self, needed: TimeRange) -> Result<bool, StorageError> {
+        match self {
+            Self::Heads(_) => Ok(true),
+            Self::Blocks(view) => Ok(!view.plan(needed)?.blocks.is_empty()),
+        }
+    }
+
+    async fn answer(
+        &self,
+        fragment: Bytes,
+        needed: TimeRange,
+        memory: &QueryMemory,
+    ) -> Result<PeerFrames, StorageError> {
+        match self {
+            Self::Heads(group) => from_heads(group, fragment, needed, memory).await,
+            Self::Blocks(view) => Box::pin(from_blocks(view, fragment, needed, memory)).await,
+        }
+    }
+}
+
+/// The peers that together hold all samples of a span, each for different series.
+struct SpanOwners(Vec<SpanOwner>);
+
+#[async_trait]
+impl FragmentEvaluator for SpanOwners {
+    fn name(&self) -> String {
+        self.0.iter().map(SpanOwner::name).collect::<Vec<_>>().join(", ")
+    }
+
+    async fn evaluate(
+        &self,
+        fragment: Bytes,
+        needed: TimeRange,
+        memory: &QueryMemory,
+    ) -> Result<Option<FragmentResult>, StorageError> {
+        let mut asked = Vec::new();
+        for owner in &self.0 {
+            if let SpanOwner::Blocks(view) = owner
+                && !gateways_suffice(view, &fragment, needed).await
+            {
+                return Ok(None);
+            }
+            if owner.has(needed)? {
+                asked.push(owner.answer(fragment.clone(), needed, memory));
+            }
+        }
+        // With nothing to read there is no answer either: the engine evaluates that at once by itself.
+        let answers = futures::future::try_join_all(asked).await?;
+        let joined = joined(answers);
+        Ok(joined.map(|(frames, memory)| FragmentResult {
+            frames,
+            memory: Some(Arc::new(memory)),
+            origin: String::new(),
+        }))
+    }
+}
+
+/// Returns whether gateways find all samples of a range by themselves: they know no late heads, and choose blocks by time alone.
+async fn gateways_suffice(view: &ClusterView, fragment: &[u8], needed: TimeRange) -> bool {
+    slots::hidden(view, needed, ResolutionRange::default()).is_empty()
+        && !(slots::are_outdated(view, needed) && promql::prefers_slots(fragment))
+        && late::blocks_suffice(view, needed).await
+}
+
+async fn from_heads(
+    group: &HeadGroup,
+    fragment: Bytes,
+    needed: TimeRange,
+    memory: &QueryMemory,
+) -> Result<PeerFrames, StorageError> {
+    let HeadGroup { view, node, .. } = group;
+    let start_ms = group.kept_until_ms.map_or(needed.start, |until_ms| needed.start.max(until_ms));
+    // Imported blocks may reach beyond the seam: then no single evaluator has all samples of a series.
+    if !view.plan(TimeRange::new(start_ms, needed.end))?.blocks.is_empty() {
+        return Ok(None);
+    }
+    let call = |client: StoreClient<Channel>, scope| {
+        evaluate(client, request(view, fragment.clone(), scope), memory.clone())
+    };
+    let answers =
+        Box::pin(view.fleet.ask_heads(ViewTerms { partial: false, ..view.terms() }, node, &call)).await;
+    if group.kept_until_ms.is_some() && answers.as_ref().is_err_and(|error| error.kind == ErrorKind::Conflict)
+    {
+        // The heads kept less than expected; the view is not necessarily too old.
+        node.heads.iter().for_each(|head| view.fleet.replicas.forget_held(head.shard));
+        return Ok(None);
+    }
+    Ok(joined(view.settle(answers).await?.parts))
+}
+
+async fn from_blocks(
+    view: &ClusterView,
+    fragment: Bytes,
+    needed: TimeRange,
+    memory: &QueryMemory,
+) -> Result<PeerFrames, StorageError> {
+    if !view.fleet.gateway_wait.has_gateway(&view.state, view.fleet.session.paths()).await {
+        // The engine then selects the samples itself, which waits for a gateway.
+        return Ok(None);
+    }
+    let mut asked = Vec::new();
+    for (gateways, shards) in by_gateway(view) {
+        let view = view.only(shards.into_iter());
+        if !view.plan(needed)?.blocks.is_empty() {
+            let fragment = fragment.clone();
+            asked.push(async move { from_gateway(&view, &gateways, fragment, needed, memory).await });
+        }
+    }
+    Ok(joined(futures::future::try_join_all(asked).await?))
+}
+
+async fn from_gateway(
+    view: &ClusterView,
+    gateways: &[NodeId],
+    fragment: Bytes,
+    needed: TimeRange,
+    memory: &QueryMemory,
+) -> Result<PeerFrames, StorageError> {
+    // The gateway chooses among these. Finer blocks right before the range tell it that no slots are needed there.
+    let blocks = view.plan(widest_reach(&view.state, needed))?.blocks;
+    let call = |client: StoreClient<Channel>, scope| {
+        evaluate(client, request(view, fragment.clone(), scope), memory.clone())
+    };
+    let mut last = StorageError::new(ErrorKind::Unavailable, "no gateway is live");
+    for node in gateways.iter().take(GATEWAYS_ASKED_MAX) {
+        let state = view.fleet.session.state();
+        let answer = view.fleet.ask_gateway(view.terms(), &state, *node, &blocks, &call).await;
+        match view.settle(answer).await? {
+            Ok(answer) => return Ok(answer),
+            Err(error) => last = error,
+        }
+    }
+    Err(last)
+}
+
+/// Concatenates answers; `None` if one is missing, or there are none.
+fn joined(answers: impl IntoIterator<Item = PeerFrames>) -> PeerFrames {
+    let mut all: PeerFrames = None;
+    for answer in answers {
+        let (frames, memory) = answer?;
+        match &mut all {
+            Some((known, held)) => {
+                known.extend(frames);
+                held.absorb(memory);
+            }
+            None => all = Some((frames, memory)),
+        }
+    }
+    all
+}
+
+/// Evaluates a fragment on one peer. The engine's deadline bounds the total time; the silence timeout applies between frames.
+async fn evaluate(
+    mut client: StoreClient<Channel>,
+    request: EvaluateRequest,
+    memory: QueryMemory,
+) -> Result<ServedAnswer<PeerFrames>, CallError> {
+    let mut stream = client.evaluate(request).await.map_err(own_fault)?.into_inner();
+    let mut frames = Vec::new();
+    let mut served = Vec::new();
+    let mut held = memory.empty();
+    // The first frame arrives only after the whole evaluation has finished.
+    let mut next = stream.try_next().await.map_err(own_fault)?;
+    while let Some(mut message) = next {
+        let refused = |error: MemoryError| CallError::Local(error.into());
+        held.grow(message.frame.len() as u64).map_err(refused)?;
+        served.append(&mut message.served);
+        frames.extend(Some(message.frame).filter(|frame| !frame.is_empty()));
+        next = in_time(stream.try_next()).await?;
+    }
+    Ok(((!frames.is_empty()).then_some((frames, held)), served))
+}
+
+/// Passes on the peer's own message for an invalid query or an exceeded limit.
+fn own_fault(status: Status) -> CallError {
+    match kind_of_status(&status) {
+        kind @ (ErrorKind::LimitExceeded | ErrorKind::TooManySeries | ErrorKind::Evaluation) => {
+            CallError::Local(StorageError::new(kind, status.message()))
+        }
+        _ => CallError::Status(status),
+    }
+}

@@ -1,0 +1,6 @@
+//! The gRPC services by which queries arrive: from rulers (`rules`), from the queriers of other clusters (`clusters`) and from
+//! Thanos (`thanos`). Like the HTTP API, they hand each query to [`api::Queries`], which admits it.
+
+pub(crate) mod clusters;
+pub(crate) mod rules;
+pub(crate) mod thanos;

@@ -1,0 +1,423 @@
+//! Answers the queriers of other clusters.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use access::Caller;
+use api::{AlertList, ApiError, Completeness, Queries, QueryAdmission, Targets};
+use bytes::Bytes;
+use futures::Stream;
+use futures::stream::{self, StreamExt as _};
+use model::{ErrorKind, SlotAggregate, TimeRange};
+use proto::clusters::clusters_server::Clusters as ClustersApi;
+use proto::clusters::scope::Completeness as WireCompleteness;
+use proto::clusters::{
+    Announcement, CardinalityRequest, ChangesRequest, ChangesResponse, Cluster, EvaluatePart,
+    EvaluateRequest, ExemplarsRequest, LabelsRequest, ListResponse, MetadataRequest, RulesRequest, Scope,
+    SelectPart, SelectRequest as WireSelectRequest, TargetsRequest, WatchRequest,
+};
+use proto::convert::{cardinality_to_wire, exemplars_to_wire, label_sets_to_wire, metadata_to_wire};
+use proto::error::status;
+use proto::frame::FrameBuilder;
+use proto::pack::{PackableMessage, pack, pack_bytes};
+use proto::rules::GroupsResponse;
+use proto::scrape::TargetsResponse;
+use proto::selectors::{matchers_from_wire, selectors_from_wire};
+use proto::store::{self, MetadataResponse, SeriesResponse, StringsResponse};
+use selection::PartSeries;
+use service::WorkSize;
+use storage::{
+    DataMark, LabelRequest, Queryable, ResolutionRange, SelectRequest, StorageError, WantedSamples,
+};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tonic::{Request, Response, Status};
+
+use crate::clusters::{ChosenClusters, ClusterSet};
+use crate::fan_out::FanOut;
+use crate::local::view::PartSet;
+use crate::sources::{ClusterMark, KnownCluster, SourceChanges, SourceTerms, mark_from_wire, mark_to_wire};
+use crate::status::pages::{label_alerts, label_targets};
+use crate::status::rules::RulersPort;
+use crate::status::targets::{ScrapersPort, distinct_dropped};
+
+/// How often to check for changes.
+const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+/// How often a keepalive is sent.
+const LIFE_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a request waits for a control state that another querier of the cluster already has.
+const VERSION_PATIENCE: Duration = Duration::from_secs(2);
+/// A part is sent as soon as it holds this many bytes; a single series is never divided.
+const FRAME_BYTES: usize = 1 << 20;
+/// Larger frames of a result are compressed on other threads.
+const INLINE_PACK_BYTES_MAX: usize = 32 << 10;
+/// Maximum number of frames of one result that are compressed at a time.
+const PACKS_IN_FLIGHT_MAX: usize = 4;
+
+/// The reader that usage names for all calls here.
+const READER: &str = "querier of another cluster";
+
+/// gRPC service for the queriers of other clusters.
+pub(crate) struct ClustersService {
+    pub(crate) clusters: Arc<ClusterSet>,
+    pub(crate) queries: Arc<Queries>,
+    pub(crate) rulers: RulersPort,
+    pub(crate) scrapers: ScrapersPort,
+    pub(crate) shutdown: CancellationToken,
+}
+
+type AnswerStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+
+fn refused(error: &ApiError) -> Status {
+    status(error.kind(), error.to_string())
+}
+
+fn missing(what: &str) -> Status {
+    status(ErrorKind::Invalid, format!("the request does not specify {what}"))
+}
+
+fn completeness(scope: &Scope) -> Completeness {
+    match scope.completeness() {
+        WireCompleteness::Exact => Completeness::Exact,
+        WireCompleteness::Strict => Completeness::Strict,
+        WireCompleteness::Partial => Completeness::Partial,
+    }
+}
+
+async fn label_request(wire: &store::LabelsRequest) -> Result<LabelRequest, Status> {
+    Ok(LabelRequest {
+        selectors: selectors_from_wire(&wire.selectors).await?,
+        range: TimeRange::from_ms(wire.start_ms, wire.end_ms),
+        limit: (wire.limit > 0).then_some(wire.limit as usize),
+    })
+}
+
+async fn select_request(wire: &store::SelectRequest) -> Result<SelectRequest, Status> {
+    Ok(SelectRequest {
+        matchers: matchers_from_wire(&wire.matchers).await?,
+        range: TimeRange::from_ms(wire.start_ms, wire.end_ms),
+        wanted: if wire.newest_only { WantedSamples::Newest } else { WantedSamples::All },
+        aggregate: SlotAggregate::of_code(wire.aggregate).ok_or_else(|| missing("a known aggregate"))?,
+        resolution: ResolutionRange {
+            preferred_ms: wire.resolution_wish_ms,
+            coarsest_ms: wire.resolution_most_ms,
+        },
+        series_limit: (wire.series_limit > 0).then_some(wire.series_limit as usize),
+    })
+}
+
+impl ClustersService {
+    fn chosen(&self, scope: &Scope, admission: QueryAdmission) -> Result<ChosenClusters, String> {
+        let terms = self.clusters.terms(completeness(scope), admission);
+        let wanted = usize::try_from(scope.series_max).ok().filter(|wanted| *wanted > 0);
+        let series_max = terms.series_max.min(wanted.unwrap_or(usize::MAX));
+        self.clusters.with_uuids(
+            &scope.clusters,
+            SourceTerms { series_max, versions: scope.versions.clone(), ..terms },
+        )
+    }
+
+    #[allow(clippy::result_large_err, reason = "tonic's own error type")]
+    fn view(&self, scope: Option<Scope>) -> Result<ChosenClusters, Status> {
+        let scope = scope.ok_or_else(|| missing("its clusters"))?;
+        self.chosen(&scope, QueryAdmission::EXEMPT).map_err(|text| status(ErrorKind::Unavailable, text))
+    }
+
+    /// Waits for the control state that the caller's change mark is from. An answer from an older one would be cached as current.
+    async fn reach_version(&self, scope: &Scope) -> Result<(), Status> {
+        let Some(own) = self.clusters.own.as_ref().filter(|_| !scope.versions.is_empty()) else {
+            return Ok(());
+        };
+        let Some(version) = own.known().and_then(|known| scope.versions.get(&known.uuid).copied()) else {
+            return Ok(());
+        };
+        let mut states = own.views.fleet.session.watch();
+        let reached = async { states.wait_for(|state| state.version >= version).await.is_ok() };
+        if tokio::time::timeout(VERSION_PATIENCE, reached).await.unwrap_or(false) {
+            return Ok(());
+        }
+        Err(status(ErrorKind::Unavailable, "this querier's control state is behind that of the others"))
+    }
+
+    /// Runs a read over the clusters of a scope, once the query limits admit it.
+    async fn read<T, F: Future<Output = Result<T, StorageError>>>(
+        &self,
+        scope: Option<Scope>,
+        run: impl Fn(Arc<FanOut>) -> F,
+    ) -> Result<T, Status> {
+        let scope = scope.ok_or_else(|| missing("its clusters"))?;
+        self.reach_version(&scope).await?;
+        let attempt = |admission| self.attempt(&scope, admission, &run);
+        self.queries.read_for_others(completeness(&scope), attempt).await.map_err(|error| refused(&error))
+    }
+
+    /// Reads from a new view of the clusters of a scope.
+    async fn attempt<T, F: Future<Output = Result<T, StorageError>>>(
+        &self,
+        scope: &Scope,
+        admission: QueryAdmission,
+        run: &impl Fn(Arc<FanOut>) -> F,
+    ) -> Result<T, ApiError> {
+        let chosen =
+            self.chosen(scope, admission).map_err(|text| StorageError::new(ErrorKind::Unavailable, text))?;
+        Ok(run(Arc::new(chosen.fan_out(Vec::new()))).await?)
+    }
+}
+
+/// Returns the announcements of the clusters behind this querier.
+fn announced(clusters: &ClusterSet) -> Vec<Cluster> {
+    let (name, _) = clusters.identity();
+    let (own, remotes) = clusters.parties();
+    let all = own.into_iter().chain(remotes.into_iter().flat_map(|remote| remote.clusters));
+    let passed_on = |mut known: KnownCluster| {
+        known.path.insert(0, name.clone());
+        Cluster::from(&known)
+    };
+    all.map(passed_on).collect()
+}
+
+/// The state last sent to a watcher.
+struct AnnouncedState {
+    clusters: Option<Vec<Cluster>>,
+    at: Instant,
+}
+
+/// Splits series into parts of a suitable size for sending.
+fn parts(set: PartSet) -> impl Iterator<Item = SelectPart> {
+    let PartSet { series, warnings, memory, coarse } = set;
+    let first = SelectPart {
+        frame: None,
+        warnings,
+        resolution_ms: coarse.map_or(0, |coarse| coarse.resolution_ms),
+        coarse_until_ms: coarse.map_or(0, |coarse| coarse.until_ms.0),
+    };
+    let mut series = series.into_iter();
+    let next = move || {
+        // The memory stays reserved until the last part is sent.
+        let _held = &memory;
+        let mut frame = FrameBuilder::default();
+        while frame.size_bytes() < FRAME_BYTES
+            && let Some(PartSeries { labels, chunks }) = series.next()
+        {
+            frame.series(labels.as_bytes());
+            for chunk in chunks {
+                frame.chunk(chunk.start_ms, chunk.end_ms, chunk.samples, &chunk.data);
+            }
+        }
+        let frame = (!frame.is_empty()).then(|| pack(&frame.finish()))?;
+        Some(SelectPart { frame: Some(frame), ..SelectPart::default() })
+    };
+    std::iter::once(first).chain(std::iter::from_fn(next))
+}
+
+fn changes_to_wire(changes: SourceChanges) -> ChangesResponse {
+    let mark = |one: ClusterMark| proto::clusters::ClusterMark {
+        version: one.version,
+        ..mark_to_wire(&one.uuid, &one.mark)
+    };
+    let now = changes.now.into_iter().map(mark).collect();
+    ChangesResponse { known: true, now, unchanged_until_ms: changes.unchanged_until_ms.0 }
+}
+
+fn listed(list: &impl PackableMessage, warnings: Vec<String>) -> Response<ListResponse> {
+    Response::new(ListResponse { list: Some(pack(list)), warnings })
+}
+
+#[tonic::async_trait]
+impl ClustersApi for ClustersService {
+    type WatchStream = AnswerStream<Announcement>;
+    type SelectStream = AnswerStream<SelectPart>;
+    type EvaluateStream = AnswerStream<EvaluatePart>;
+
+    async fn watch(&self, _: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
+        let all = Arc::clone(&self.clusters);
+        let shutdown = self.shutdown.clone();
+        let reported = AnnouncedState { clusters: None, at: Instant::now() };
+        let next = async |(all, shutdown, mut reported): (
+            Arc<ClusterSet>,
+            CancellationToken,
+            AnnouncedState,
+        )| loop {
+            let clusters = announced(&all);
+            let unchanged = reported.clusters.as_ref() == Some(&clusters);
+            if !unchanged || reported.at.elapsed() >= LIFE_INTERVAL {
+                let announcement = Announcement {
+                    unchanged,
+                    release: cluster::MemberRelease::own().release,
+                    querier: all.identity().0,
+                    clusters: if unchanged { Vec::new() } else { clusters.clone() },
+                };
+                reported = AnnouncedState { clusters: Some(clusters), at: Instant::now() };
+                return Some((Ok(announcement), (all, shutdown, reported)));
+            }
+            let pause = tokio::time::sleep(LOOK_INTERVAL);
+            // A watcher must not keep the process from stopping.
+            shutdown.run_until_cancelled(pause).await?;
+        };
+        Ok(Response::new(Box::pin(stream::unfold((all, shutdown, reported), next))))
+    }
+
+    async fn select(
+        &self,
+        request: Request<WireSelectRequest>,
+    ) -> Result<Response<Self::SelectStream>, Status> {
+        let WireSelectRequest { scope, select } = request.into_inner();
+        let request = select_request(&select.ok_or_else(|| missing("what to select"))?).await?;
+        self.queries.note_usage(&Caller::UNRESTRICTED, READER, [&request.matchers]);
+        let memory = self.queries.engine().query_memory();
+        let run = |view: Arc<FanOut>| {
+            let request = &request;
+            let memory = &memory;
+            async move { view.select_parts(request, memory).await }
+        };
+        let set = self.read(scope, run).await?;
+        Ok(Response::new(stream::iter(parts(set)).map(Ok).boxed()))
+    }
+
+    async fn evaluate(
+        &self,
+        request: Request<EvaluateRequest>,
+    ) -> Result<Response<Self::EvaluateStream>, Status> {
+        let EvaluateRequest { scope, fragment } = request.into_inner();
+        let observer = self.queries.usage_observer(&Caller::UNRESTRICTED, READER);
+        let engine = &self.queries.engine().clone().observed(observer);
+        let run = |view: Arc<FanOut>| {
+            let fragment = &fragment;
+            async move {
+                let frames = engine.evaluate_fragment(view, fragment).await;
+                frames.map_err(|error| StorageError::new(error.kind(), error.to_string()))
+            }
+        };
+        let frames = self.read(scope, run).await?.unwrap_or_default();
+        let part = async |frame: Bytes| {
+            let size = WorkSize::small_if(frame.len() <= INLINE_PACK_BYTES_MAX);
+            let packed = size.run(move || pack_bytes(&frame)).await;
+            let packed = packed
+                .map_err(|error| status(ErrorKind::Internal, format!("compression failed: {error}")))?;
+            Ok(EvaluatePart { frame: Some(packed) })
+        };
+        Ok(Response::new(stream::iter(frames).map(part).buffered(PACKS_IN_FLIGHT_MAX).boxed()))
+    }
+
+    async fn changes(&self, request: Request<ChangesRequest>) -> Result<Response<ChangesResponse>, Status> {
+        let ChangesRequest { scope, selects: wire, since } = request.into_inner();
+        let mut selects = Vec::with_capacity(wire.len());
+        for select in &wire {
+            selects.push(select_request(select).await?);
+        }
+        // The caller may answer from its cache, and then asks nothing else.
+        self.queries.note_usage(&Caller::UNRESTRICTED, READER, selects.iter().map(|select| &select.matchers));
+        let marks = since.into_iter().map(mark_from_wire).map(|one| (one.uuid, one.mark));
+        let since = DataMark { clusters: marks.collect(), ..DataMark::default() };
+        let run = |view: Arc<FanOut>| {
+            let since = &since;
+            let selects = &selects;
+            async move { Ok(view.cluster_changes(since, selects).await) }
+        };
+        Ok(Response::new(self.read(scope, run).await?.map(changes_to_wire).unwrap_or_default()))
+    }
+
+    async fn label_names(&self, request: Request<LabelsRequest>) -> Result<Response<ListResponse>, Status> {
+        let LabelsRequest { scope, labels } = request.into_inner();
+        let request = label_request(&labels.unwrap_or_default()).await?;
+        let run = |view: Arc<FanOut>| {
+            let request = &request;
+            async move { view.label_names(request).await }
+        };
+        let found = self.read(scope, run).await?;
+        Ok(listed(&StringsResponse { values: found.values, ..StringsResponse::default() }, found.warnings))
+    }
+
+    async fn label_values(&self, request: Request<LabelsRequest>) -> Result<Response<ListResponse>, Status> {
+        let LabelsRequest { scope, labels } = request.into_inner();
+        let labels = labels.unwrap_or_default();
+        let request = label_request(&labels).await?;
+        let run = |view: Arc<FanOut>| {
+            let request = &request;
+            let name = &labels.name;
+            async move { view.label_values(name, request).await }
+        };
+        let found = self.read(scope, run).await?;
+        Ok(listed(&StringsResponse { values: found.values, ..StringsResponse::default() }, found.warnings))
+    }
+
+    async fn series(&self, request: Request<LabelsRequest>) -> Result<Response<ListResponse>, Status> {
+        let LabelsRequest { scope, labels } = request.into_inner();
+        let request = label_request(&labels.unwrap_or_default()).await?;
+        let run = |view: Arc<FanOut>| {
+            let request = &request;
+            async move { view.series(request).await }
+        };
+        let found = self.read(scope, run).await?;
+        let labels = label_sets_to_wire(&found.values);
+        Ok(listed(&SeriesResponse { labels, ..SeriesResponse::default() }, found.warnings))
+    }
+
+    async fn metadata(&self, request: Request<MetadataRequest>) -> Result<Response<ListResponse>, Status> {
+        let MetadataRequest { scope, family } = request.into_inner();
+        let run = |view: Arc<FanOut>| {
+            let family = Some(family.as_str()).filter(|family| !family.is_empty());
+            async move { view.metadata(family).await }
+        };
+        let mut found = self.read(scope, run).await?;
+        // The caller may be of a release that knows no marks.
+        batch::owners::unmark_metadata(&mut found.values);
+        let metadata = found.values.iter().map(metadata_to_wire).collect();
+        Ok(listed(&MetadataResponse { metadata, served: Vec::new() }, found.warnings))
+    }
+
+    async fn exemplars(&self, request: Request<ExemplarsRequest>) -> Result<Response<ListResponse>, Status> {
+        let ExemplarsRequest { scope, exemplars } = request.into_inner();
+        let wire = exemplars.unwrap_or_default();
+        let range = TimeRange::from_ms(wire.start_ms, wire.end_ms);
+        let request =
+            LabelRequest { selectors: selectors_from_wire(&wire.selectors).await?, range, limit: None };
+        let run = |view: Arc<FanOut>| {
+            let request = &request;
+            async move { view.exemplars(request).await }
+        };
+        let found = self.read(scope, run).await?;
+        Ok(listed(&exemplars_to_wire(&found.values), found.warnings))
+    }
+
+    async fn rules(&self, request: Request<RulesRequest>) -> Result<Response<ListResponse>, Status> {
+        let RulesRequest { scope, without_alerts } = request.into_inner();
+        let alerts = if without_alerts { AlertList::LeftOut } else { AlertList::Listed };
+        let view = self.view(scope)?;
+        let mut groups = Vec::new();
+        let mut warnings = Vec::new();
+        if let Some(own) = &view.own {
+            (groups, warnings) = self.rulers.reported(alerts).await;
+            label_alerts(&mut groups, &own.view.external);
+        }
+        let (others, missing) = view.rules(alerts).await.map_err(|error| refused(&error.into()))?;
+        groups.extend(others);
+        warnings.extend(missing);
+        Ok(listed(&GroupsResponse { groups, last_gap: None }, warnings))
+    }
+
+    async fn targets(&self, request: Request<TargetsRequest>) -> Result<Response<ListResponse>, Status> {
+        let view = self.view(request.into_inner().scope)?;
+        let mut active = Vec::new();
+        let mut rest = Targets::default();
+        if let Some(own) = &view.own {
+            let (reported, warnings) = self.scrapers.reported().await;
+            rest = Targets { dropped: distinct_dropped(reported.dropped), warnings, ..rest };
+            active = reported.active;
+            label_targets(&mut active, &own.view.external);
+        }
+        active.extend(view.targets(&mut rest).await.map_err(|error| refused(&error.into()))?);
+        let unlisted_dropped = rest.dropped_counts().into_iter().collect();
+        Ok(listed(&TargetsResponse { active, dropped: Vec::new(), unlisted_dropped }, rest.warnings))
+    }
+
+    async fn cardinality(
+        &self,
+        request: Request<CardinalityRequest>,
+    ) -> Result<Response<ListResponse>, Status> {
+        let CardinalityRequest { scope, entries_max } = request.into_inner();
+        let run = async |view: Arc<FanOut>| view.cardinality(entries_max as usize).await;
+        Ok(listed(&cardinality_to_wire(self.read(scope, run).await?), Vec::new()))
+    }
+}

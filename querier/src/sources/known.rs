@@ -1,0 +1,314 @@
+//! What a querier knows about each cluster without asking it, and the route to each. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::ReadCluster;
+use model::labels::quote;
+use model::{LabelSet, Matcher, TimeRange, TimestampMs};
+use proto::clusters as wire;
+use storage::SelectRequest;
+
+use super::watch::{EntryHealth, WatchedStatus};
+use super::{Prospect, Selection};
+
+/// The maximum number of values announced per external label that series also carry themselves. Beyond it, no list is announced.
+pub(crate) const OWN_VALUES_MAX: usize = 100;
+
+/// A cluster as its querier describes it.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct KnownCluster {
+    pub(crate) uuid: String,
+    pub(crate) name: String,
+    pub(crate) ready: bool,
+    pub(crate) external: BTreeMap<String, String>,
+    /// By external label: the values of series that have a label of that name themselves. `None` for any.
+    pub(crate) own_values: BTreeMap<String, Option<BTreeSet<String>>>,
+    /// Where its oldest block begins, ms; only late samples may be older. `None` while a shard has no block.
+    pub(crate) start_ms: Option<TimestampMs>,
+    /// The queriers that forward its answers, the nearest first.
+    pub(crate) path: Vec<String>,
+    /// The time from which its samples are used, ms, if another cluster with the same external labels has older ones.
+    pub(crate) since_ms: Option<TimestampMs>,
+    /// The time before which its samples are used, ms, if another such cluster has newer ones.
+    pub(crate) until_ms: Option<TimestampMs>,
+    /// Whether it can say which samples have changed. Release 0.2.0 cannot, nor can it pass the question on.
+    pub(crate) reports_changes: bool,
+}
+
+impl KnownCluster {
+    /// Returns what stands for the clusters of an entry that has announced nothing yet. `configured` are its labels, if any.
+    fn unannounced(uuid: String, entry: &str, configured: &BTreeMap<String, String>) -> Self {
+        Self {
+            uuid,
+            name: entry.to_owned(),
+            // Only clusters that are ready have labels that count for `since` and `mirror_of`.
+            ready: !configured.is_empty(),
+            external: configured.clone(),
+            own_values: configured.keys().map(|name| (name.clone(), Some(BTreeSet::new()))).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Returns whether the cluster has series for a selector.
+    pub(crate) fn prospect(&self, wanted: &Selection) -> Prospect {
+        if self.times().intersect(&wanted.range).is_empty() {
+            Prospect::Excluded
+        } else if !self.ready && self.external.is_empty() {
+            Prospect::Unknown
+        } else if self.may_have(&wanted.matchers, wanted.range) {
+            Prospect::Likely
+        } else {
+            Prospect::Unlikely
+        }
+    }
+
+    /// Returns whether the cluster may have samples in `range` that match the selector, by its announcement.
+    pub(crate) fn may_have(&self, matchers: &[Matcher], range: TimeRange) -> bool {
+        self.start_ms.is_none_or(|start_ms| start_ms <= range.end)
+            && !self.times().intersect(&range).is_empty()
+            && matchers.iter().all(|matcher| self.may_match(matcher))
+    }
+
+    /// Returns the time range in which its samples are used.
+    pub(crate) fn times(&self) -> TimeRange {
+        let end_ms = self.until_ms.map_or(TimestampMs::MAX, |until_ms| until_ms.saturating_sub(1));
+        TimeRange::new(self.since_ms.unwrap_or(TimestampMs::MIN), end_ms)
+    }
+
+    /// Returns the names by which a query may choose the cluster.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        [&self.name, &self.uuid].into_iter().chain(self.external.get("cluster")).map(String::as_str)
+    }
+
+    pub(crate) fn may_match(&self, matcher: &Matcher) -> bool {
+        let Some(external) = self.external.get(&*matcher.name) else { return true };
+        matcher.matches(external)
+            || match self.own_values.get(&*matcher.name) {
+                Some(Some(values)) => values.iter().any(|value| matcher.matches(value)),
+                _ => true,
+            }
+    }
+
+    /// Returns why the cluster has nothing that a query selects; `None` if it may have something.
+    pub(crate) fn left_out(&self, selects: &[SelectRequest]) -> Option<String> {
+        if selects.iter().any(|select| self.may_have(&select.matchers, select.range)) {
+            return None;
+        }
+        let mut matchers = selects.iter().flat_map(|select| &select.matchers);
+        let refused = matchers.find(|matcher| !self.may_match(matcher));
+        Some(match refused.and_then(|matcher| self.external.get_key_value(&*matcher.name)) {
+            Some((name, value)) => format!("the query excludes {name}={}", quote(value)),
+            None => "it has no samples that old".to_owned(),
+        })
+    }
+}
+
+impl From<&KnownCluster> for ReadCluster {
+    fn from(known: &KnownCluster) -> Self {
+        Self { name: known.name.clone(), labels: known.external.clone(), start_ms: known.start_ms }
+    }
+}
+
+impl From<&KnownCluster> for wire::Cluster {
+    fn from(known: &KnownCluster) -> Self {
+        let own = |(name, values): (&String, &Option<BTreeSet<String>>)| wire::OwnValues {
+            name: name.clone(),
+            values: values.iter().flatten().cloned().collect(),
+            many: values.is_none(),
+        };
+        Self {
+            uuid: known.uuid.clone(),
+            name: known.name.clone(),
+            ready: known.ready,
+            external_labels: known.external.clone().into_iter().collect(),
+            own_values: known.own_values.iter().map(own).collect(),
+            start_ms: known.start_ms.map(|time| time.0),
+            path: known.path.clone(),
+            since_ms: known.since_ms.map(|time| time.0),
+            until_ms: known.until_ms.map(|time| time.0),
+            reports_changes: known.reports_changes,
+        }
+    }
+}
+
+impl From<wire::Cluster> for KnownCluster {
+    fn from(wire: wire::Cluster) -> Self {
+        let own = |own: wire::OwnValues| (own.name, (!own.many).then(|| own.values.into_iter().collect()));
+        Self {
+            uuid: wire.uuid,
+            name: wire.name,
+            ready: wire.ready,
+            external: wire.external_labels.into_iter().collect(),
+            own_values: wire.own_values.into_iter().map(own).collect(),
+            start_ms: wire.start_ms.map(TimestampMs),
+            path: wire.path,
+            since_ms: wire.since_ms.map(TimestampMs),
+            until_ms: wire.until_ms.map(TimestampMs),
+            reports_changes: wire.reports_changes,
+        }
+    }
+}
+
+/// Chooses the entry through which each cluster is read; returns the clusters of each entry. `name` is this querier's name in
+/// paths, `own` its local cluster.
+///
+/// Prefers an entry that answers, then the shorter path, then the first entry. An entry that has never announced anything is
+/// assumed to have one cluster, with the configured labels or with any data, so that it is queried, and reported if it fails.
+pub(crate) fn ways(
+    name: &str,
+    own: Option<&str>,
+    entries: &[(&str, WatchedStatus)],
+) -> Vec<Vec<KnownCluster>> {
+    let mut found = Vec::new();
+    let mut ways = vec![Vec::new(); entries.len()];
+    for (entry, (entry_name, status)) in entries.iter().enumerate() {
+        let Some(clusters) = &status.clusters else {
+            let uuid = format!("{name}/{entry_name}");
+            ways[entry].push(KnownCluster::unannounced(uuid, entry_name, &status.configured_labels));
+            continue;
+        };
+        let is_unreachable = matches!(status.health, EntryHealth::Away { .. });
+        let clusters = clusters.iter().filter(|known| !known.path.iter().any(|passed| passed == name));
+        found.extend(clusters.map(|known| ((is_unreachable, known.path.len(), entry), known)));
+    }
+    found.sort_by_key(|(order, _)| *order);
+    let mut taken: BTreeSet<&str> = own.into_iter().collect();
+    for ((_, _, entry), known) in found {
+        if taken.insert(&known.uuid) {
+            ways[entry].push(known.clone());
+        }
+    }
+    ways
+}
+
+/// The external labels of a cluster that Norn holds, and what other systems may add to it.
+#[derive(Clone, Debug)]
+pub(crate) struct HeldCluster {
+    pub(crate) external: BTreeMap<String, String>,
+    /// Norn's samples are used from this time, and those of Thanos before it, ms; `None` to never use those of Thanos.
+    pub(crate) since_ms: Option<TimestampMs>,
+    /// For a cluster that is read and has no `since`: Norn may have nothing before this time, ms.
+    pub(crate) hidden_before_ms: Option<TimestampMs>,
+}
+
+impl HeldCluster {
+    /// Returns whether a series carries the cluster's external labels.
+    pub(crate) fn has(&self, labels: &LabelSet) -> bool {
+        !self.external.is_empty() && self.external.iter().all(|(name, value)| labels.get(name) == value)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use model::{MatchOp, SlotAggregate};
+    use storage::{ResolutionRange, WantedSamples};
+
+    use super::*;
+
+    fn known(uuid: &str, path: &[&str]) -> KnownCluster {
+        KnownCluster {
+            uuid: uuid.to_owned(),
+            path: path.iter().map(|part| (*part).to_owned()).collect(),
+            ..KnownCluster::default()
+        }
+    }
+
+    #[test]
+    fn a_cluster_is_left_out_when_nothing_can_match() {
+        let own = |values: &[&str]| Some(values.iter().map(|value| (*value).to_owned()).collect());
+        let mut eu = known("1", &[]);
+        eu.external = [("cluster".to_owned(), "eu".to_owned())].into();
+        eu.start_ms = Some(TimestampMs(1000));
+        eu.own_values = [("cluster".to_owned(), own(&["us"]))].into();
+        for (op, value, expected) in [
+            (MatchOp::Equal, "eu", true),
+            (MatchOp::Equal, "us", true),
+            (MatchOp::Equal, "asia", false),
+            (MatchOp::Equal, "", false),
+            (MatchOp::NotEqual, "eu", true),
+            (MatchOp::Regex, "a.*", false),
+            (MatchOp::NotRegex, "eu|us", false),
+        ] {
+            let matchers = [Matcher::equal("a", "b"), Matcher::new(op, "cluster", value).expect("compiles")];
+            assert_eq!(eu.may_have(&matchers, TimeRange::from_ms(0, 1000)), expected, "{op:?} {value}");
+            assert!(!eu.may_have(&matchers, TimeRange::from_ms(0, 999)));
+        }
+        eu.own_values = [("cluster".to_owned(), None)].into();
+        let matchers = vec![Matcher::equal("cluster", "asia")];
+        assert!(eu.may_have(&matchers, TimeRange::ALL), "it may have any value");
+        eu.own_values = [("cluster".to_owned(), own(&[]))].into();
+        let prospect = |known: &KnownCluster| {
+            known.prospect(&Selection { matchers: matchers.clone(), range: TimeRange::ALL })
+        };
+        assert_eq!(prospect(&eu), Prospect::Unlikely);
+        assert_eq!(
+            prospect(&KnownCluster::unannounced(String::new(), "eu", &eu.external)),
+            Prospect::Unlikely
+        );
+        assert_eq!(
+            prospect(&KnownCluster::unannounced(String::new(), "eu", &BTreeMap::new())),
+            Prospect::Unknown
+        );
+    }
+
+    #[test]
+    fn who_is_left_out_has_a_reason() {
+        let mut us = known("1", &[]);
+        us.external = [("cluster".to_owned(), "us".to_owned())].into();
+        us.start_ms = Some(TimestampMs(1000));
+        us.own_values = [("cluster".to_owned(), Some(BTreeSet::new()))].into();
+        let select = |cluster: &str, end_ms| {
+            let matchers = vec![Matcher::equal("a", "b"), Matcher::equal("cluster", cluster)];
+            SelectRequest {
+                matchers,
+                range: TimeRange::from_ms(0, end_ms),
+                wanted: WantedSamples::All,
+                aggregate: SlotAggregate::Last,
+                resolution: ResolutionRange::default(),
+                series_limit: None,
+            }
+        };
+        let reason = |selects: &[SelectRequest]| us.left_out(selects);
+        assert_eq!(reason(&[select("eu", 2000)]).as_deref(), Some("the query excludes cluster=\"us\""));
+        assert_eq!(reason(&[select("us", 999)]).as_deref(), Some("it has no samples that old"));
+        assert_eq!(reason(&[select("eu", 2000), select("us", 1000)]), None);
+    }
+
+    #[test]
+    fn what_is_announced_comes_back() {
+        let mut sent = known("7", &["a", "b"]);
+        sent.external = [("cluster".to_owned(), "eu".to_owned())].into();
+        sent.own_values =
+            [("cluster".to_owned(), None), ("x".to_owned(), Some(["y".to_owned()].into()))].into();
+        sent.reports_changes = true;
+        (sent.since_ms, sent.until_ms) = (Some(TimestampMs(3)), Some(TimestampMs(4)));
+        assert_eq!(KnownCluster::from(wire::Cluster::from(&sent)), sent);
+    }
+
+    #[test]
+    fn each_cluster_is_read_by_one_way() {
+        let entry = |away: bool, clusters: Vec<KnownCluster>| {
+            let health = if away { EntryHealth::Away { reason: "gone".into() } } else { EntryHealth::Live };
+            ("e", WatchedStatus { health, clusters: Some(Arc::new(clusters)), ..WatchedStatus::default() })
+        };
+        let check = |entries: &[(&str, WatchedStatus)], expected: &[&[&str]]| {
+            let ways = ways("me", Some("own"), entries);
+            let uuids: Vec<Vec<&str>> =
+                ways.iter().map(|way| way.iter().map(|known| known.uuid.as_str()).collect()).collect();
+            assert_eq!(uuids, expected);
+        };
+        // A diamond: the shorter path wins, then the first entry; the local cluster is never read through an entry.
+        let far = || vec![known("1", &["t", "x"]), known("2", &["t", "y"]), known("own", &["t", "z"])];
+        check(&[entry(false, far()), entry(false, vec![known("1", &["x"])])], &[&["2"], &["1"]]);
+        check(&[entry(false, far()), entry(true, vec![known("1", &["x"])])], &[&["1", "2"], &[]]);
+        check(
+            &[entry(false, vec![known("1", &["x"])]), entry(false, vec![known("1", &["x"])])],
+            &[&["1"], &[]],
+        );
+        check(&[("new", WatchedStatus::default())], &[&["me/new"]]);
+        // A loop: a cluster whose path includes this querier is dropped.
+        check(&[entry(false, vec![known("1", &["t", "me"]), known("2", &["t"])])], &[&["2"]]);
+    }
+}

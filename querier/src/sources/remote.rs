@@ -1,0 +1,383 @@
+//! One entry as a query sees it: the requests sent to it, and which of its queriers gets them.
+
+mod evaluate;
+mod list;
+
+use std::collections::HashMap;
+use std::future::Future;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use api::{Completeness, OtherCluster, ReadCluster};
+use cluster::RELEASE;
+use futures::future::BoxFuture;
+use model::labels::quote;
+use model::{ErrorKind, TimestampMs};
+use parking_lot::Mutex;
+use proto::clusters::clusters_client::ClustersClient;
+use proto::clusters::scope::Completeness as WireCompleteness;
+use proto::clusters::{
+    ChangesRequest, ChangesResponse, ListResponse, Packed, Scope, SelectPart,
+    SelectRequest as WireSelectRequest,
+};
+use proto::connect::Channel;
+use proto::convert::matchers_to_wire;
+use proto::error::is_unreachable;
+use proto::pack::{PackableMessage, UnpackError, unpack};
+use proto::store;
+use storage::{
+    ClusterRead, DownsampledSpan, MemoryError, QueryMemory, SelectRequest, StorageError, WantedSamples,
+};
+use tokio::sync::Notify;
+use tonic::{Response, Status, Streaming};
+
+use self::list::unpack_list;
+use super::SourceTerms;
+use super::known::KnownCluster;
+use super::usage::ClusterUsage;
+use super::watch::{EntryHealth, FollowedEntry, WatchedStatus as EntryStatus};
+use crate::fleet::hedge::{HedgePolicy, hedged};
+use crate::fleet::select::{convert, in_time, size_bytes};
+use crate::fleet::{CallError, kind_of};
+use crate::local::view::PartSet;
+
+/// How many bytes of samples one entry may send for one query.
+const SAMPLES_BYTES_MAX: u64 = 256 << 20;
+
+/// How long an entry has to say what has changed: without its answer a query is evaluated in full.
+const CHANGES_PATIENCE: Duration = Duration::from_secs(2);
+
+/// The gRPC client for one remote querier.
+pub(crate) type RemoteClient = ClustersClient<Channel>;
+/// A list request in flight.
+pub(crate) type PendingList = BoxFuture<'static, Result<Response<ListResponse>, Status>>;
+
+/// A configured cluster, as one query reads it.
+pub(crate) struct RemoteQuerier {
+    entry: Arc<FollowedEntry>,
+    status: EntryStatus,
+    /// The clusters that are read through this entry.
+    pub(crate) clusters: Vec<KnownCluster>,
+    pub(crate) terms: Arc<SourceTerms>,
+    patience: Duration,
+    /// By uuid: the versions that the query's change marks are from. Another querier of the cluster may not have them yet.
+    marked_versions: Mutex<HashMap<String, u64>>,
+    /// Bytes of samples received for the query.
+    received: AtomicU64,
+    /// Why the entry failed to evaluate the query. Once this is set, it is not asked for samples either.
+    failed: OnceLock<(ErrorKind, String)>,
+    /// Whether the entry declined to evaluate the query.
+    has_declined: AtomicBool,
+    usage: ClusterUsage,
+}
+
+/// Returns a select as other clusters get it.
+pub(crate) fn select_to_wire(request: &SelectRequest) -> store::SelectRequest {
+    store::SelectRequest {
+        scope: None,
+        matchers: matchers_to_wire(&request.matchers),
+        start_ms: request.range.start.0,
+        end_ms: request.range.end.0,
+        series_limit: request.series_limit.unwrap_or_default() as u64,
+        newest_only: request.wanted == WantedSamples::Newest,
+        aggregate: request.aggregate.code(),
+        resolution_wish_ms: request.resolution.preferred_ms,
+        resolution_most_ms: request.resolution.coarsest_ms,
+    }
+}
+
+impl RemoteQuerier {
+    pub(crate) fn new(
+        entry: Arc<FollowedEntry>,
+        status: EntryStatus,
+        clusters: Vec<KnownCluster>,
+        terms: Arc<SourceTerms>,
+        patience: Duration,
+    ) -> Self {
+        let received = AtomicU64::default();
+        let failed = OnceLock::new();
+        Self {
+            entry,
+            status,
+            clusters,
+            terms,
+            patience,
+            marked_versions: Mutex::default(),
+            received,
+            failed,
+            has_declined: AtomicBool::new(false),
+            usage: ClusterUsage::default(),
+        }
+    }
+
+    /// Returns a copy of the entry that reads the given clusters instead.
+    pub(crate) fn with(&self, clusters: Vec<KnownCluster>) -> Self {
+        let entry = Arc::clone(&self.entry);
+        let status = self.status.clone();
+        Self::new(entry, status, clusters, Arc::clone(&self.terms), self.patience)
+    }
+
+    /// Returns the time from which the entry's samples are used, if Thanos stores have older ones.
+    pub(crate) fn since_ms(&self) -> Option<TimestampMs> {
+        self.entry.config.since_ms
+    }
+
+    fn error(&self, kind: ErrorKind, text: &str) -> StorageError {
+        StorageError::new(kind, format!("cluster {}: {text}", quote(&self.entry.config.name)))
+    }
+
+    fn unreachable(&self, reason: &str) -> StorageError {
+        self.error(ErrorKind::Unavailable, &format!("it cannot be reached: {reason}"))
+    }
+
+    fn malformed(&self, error: UnpackError) -> CallError {
+        let text = format!("malformed response: {error}");
+        CallError::Local(self.error(ErrorKind::Corrupt, &text))
+    }
+
+    /// Returns the entry's name in the configuration.
+    pub(crate) fn name(&self) -> &str {
+        &self.entry.config.name
+    }
+
+    /// Returns whether the entry's labels are announced or configured.
+    pub(crate) fn has_labels(&self) -> bool {
+        self.status.clusters.is_some() || !self.status.configured_labels.is_empty()
+    }
+
+    /// Returns the entry's status, for display.
+    pub(crate) fn shown(&self) -> OtherCluster {
+        OtherCluster {
+            name: self.name().to_owned(),
+            fault: match &self.status.health {
+                EntryHealth::Away { reason } => reason.to_string(),
+                EntryHealth::Unknown => "it has not answered yet".to_owned(),
+                EntryHealth::Live => String::new(),
+            },
+            clusters: self.clusters.iter().map(ReadCluster::from).collect(),
+            release: self.status.release.clone(),
+            silent_for: self.status.heard_at.map(|heard_at| heard_at.elapsed()),
+            round_trip: self.status.round_trip,
+        }
+    }
+
+    /// Reports the entry's part in a query with these selects.
+    pub(crate) fn read_for(&self, selects: &[SelectRequest]) -> ClusterRead {
+        let reasons: Option<Vec<String>> =
+            self.clusters.iter().map(|known| known.left_out(selects)).collect();
+        ClusterRead {
+            name: self.name().to_owned(),
+            evaluator: self.evaluator_name(),
+            left_out: reasons.and_then(|reasons| reasons.into_iter().next()),
+            missing: None,
+            bytes: self.usage.bytes(),
+            took: self.usage.took(),
+        }
+    }
+
+    fn evaluator_name(&self) -> String {
+        let address = self.status.addresses.first().map_or("an unknown address", String::as_str);
+        format!("cluster {} at {address}", quote(self.name()))
+    }
+
+    /// Returns a remote warning as this querier reports it.
+    fn named(&self, warning: &str) -> String {
+        format!("cluster {}: {warning}", quote(&self.entry.config.name))
+    }
+
+    /// Returns the scope of a request to all its clusters.
+    pub(crate) fn scope(&self) -> Scope {
+        self.scope_of(&self.clusters)
+    }
+
+    fn scope_of(&self, clusters: &[KnownCluster]) -> Scope {
+        let completeness = match self.terms.completeness {
+            Completeness::Exact => WireCompleteness::Exact,
+            Completeness::Strict => WireCompleteness::Strict,
+            Completeness::Partial => WireCompleteness::Partial,
+        };
+        let marked = self.marked_versions.lock();
+        let version = |known: &KnownCluster| {
+            let version = marked.get(&known.uuid).or_else(|| self.terms.versions.get(&known.uuid))?;
+            Some((known.uuid.clone(), *version))
+        };
+        Scope {
+            clusters: clusters.iter().map(|known| known.uuid.clone()).collect(),
+            completeness: completeness.into(),
+            series_max: self.terms.series_max as u64,
+            versions: clusters.iter().filter_map(version).collect(),
+        }
+    }
+
+    /// Tries queriers in order until one is reachable.
+    async fn in_turn<T, Fut: Future<Output = Result<T, CallError>>>(
+        &self,
+        addresses: &[String],
+        begun: &Arc<Notify>,
+        call: &impl Fn(RemoteClient) -> Fut,
+    ) -> Result<T, StorageError> {
+        let mut last = "none of its queriers is known yet".to_owned();
+        for address in addresses {
+            let client =
+                self.entry.client(address, begun).map_err(|text| self.error(ErrorKind::Internal, &text))?;
+            match call(client).await {
+                Ok(answer) => return Ok(answer),
+                Err(CallError::Local(error)) => return Err(error),
+                Err(CallError::Status(status)) if is_unreachable(&status) => {
+                    last = format!("{address}: {}", status.message());
+                }
+                Err(CallError::Status(status)) => {
+                    return Err(self.error(kind_of(&status), status.message()));
+                }
+            }
+        }
+        Err(self.unreachable(&last))
+    }
+
+    /// Asks one of the entry's queriers. Asks others too if it is or seems unreachable or, where `hedge` allows, is slow.
+    async fn ask<T, F, Fut>(&self, hedge: HedgePolicy, call: F) -> Result<T, StorageError>
+    where
+        T: Send,
+        F: Fn(RemoteClient) -> Fut + Sync,
+        Fut: Future<Output = Result<T, CallError>> + Send,
+    {
+        if let Some((kind, message)) = self.failed.get() {
+            return Err(StorageError::new(*kind, message.clone()));
+        }
+        if let EntryHealth::Away { reason } = &self.status.health {
+            return Err(self.unreachable(reason));
+        }
+        self.terms.admission.before_remote_read()?;
+        let begun = Arc::new(Notify::new());
+        let ask = async {
+            // Boxed, because the future is large.
+            let first = Box::pin(self.in_turn(&self.status.addresses, &begun, &call));
+            match self.status.addresses.as_slice() {
+                [_, others @ ..] if !others.is_empty() => {
+                    let unheard = Arc::new(Notify::new());
+                    let second = Box::pin(self.in_turn(others, &unheard, &call));
+                    hedged((&self.entry.pace, hedge), &begun, self.entry.lost(), first, second).await
+                }
+                _ => first.await,
+            }
+        };
+        let answer = async {
+            tokio::select! {
+                answer = ask => answer,
+                reason = self.entry.away() => Err(self.unreachable(&reason)),
+            }
+        };
+        if self.terms.completeness != Completeness::Partial {
+            return answer.await;
+        }
+        let late = |_| self.error(ErrorKind::Timeout, &format!("no answer within {:?}", self.patience));
+        tokio::time::timeout(self.patience, answer).await.map_err(late)?
+    }
+
+    /// Asks what has changed; `None` without an answer in time.
+    pub(crate) async fn ask_for_changes(&self, request: ChangesRequest) -> Option<ChangesResponse> {
+        let call = |mut client: RemoteClient| {
+            let request = request.clone();
+            async move { Ok::<_, CallError>(client.changes(request).await?.into_inner()) }
+        };
+        let asked = self.usage.timed(self.ask(HedgePolicy::WhenLost, call));
+        let answer = tokio::time::timeout(CHANGES_PATIENCE, asked).await.ok()?.ok()?;
+        self.marked_versions.lock().extend(answer.now.iter().map(|mark| (mark.uuid.clone(), mark.version)));
+        Some(answer)
+    }
+
+    /// Selects from some of the entry's clusters.
+    pub(crate) async fn select_from(
+        &self,
+        clusters: &[KnownCluster],
+        request: &SelectRequest,
+        memory: &QueryMemory,
+    ) -> Result<PartSet, StorageError> {
+        // Release 0.2.0 does not read the limit in the scope.
+        let series_limit = request.series_limit.unwrap_or(usize::MAX).min(self.terms.series_max) as u64;
+        let select = store::SelectRequest { series_limit, ..select_to_wire(request) };
+        let wire = WireSelectRequest { scope: Some(self.scope_of(clusters)), select: Some(select) };
+        let call = |mut client: RemoteClient| {
+            let wire = wire.clone();
+            async move { self.read(client.select(wire).await?, request, memory).await }
+        };
+        self.usage.timed(self.ask(HedgePolicy::WhenLost, call)).await
+    }
+
+    async fn read(
+        &self,
+        answer: Response<Streaming<SelectPart>>,
+        request: &SelectRequest,
+        memory: &QueryMemory,
+    ) -> Result<PartSet, CallError> {
+        let mut parts = answer.into_inner();
+        let warnings = self.release_warning().into_iter().collect();
+        let mut set = PartSet { series: Vec::new(), warnings, memory: memory.empty(), coarse: None };
+        let refused = |error: MemoryError| CallError::Local(error.into());
+        // The first part arrives only after the whole select has finished.
+        let mut next = parts.message().await?;
+        while let Some(part) = next {
+            set.warnings.extend(part.warnings.iter().map(|warning| self.named(warning)));
+            if part.resolution_ms > 0 {
+                set.coarse =
+                    Some(DownsampledSpan::new(part.resolution_ms, TimestampMs(part.coarse_until_ms)));
+            }
+            if let Some(packed) = part.frame {
+                self.count(&packed, request)?;
+                let _text = memory.reserve(packed.size).map_err(refused)?;
+                let frame = unpack::<store::SelectFrame>(&packed).map_err(|error| self.malformed(error))?;
+                set.memory.grow(size_bytes(&frame)).map_err(refused)?;
+                set.memory.make_room(&mut set.series, frame.labels_sizes.len()).map_err(refused)?;
+                set.series.extend(convert(frame).map_err(CallError::Local)?);
+            }
+            next = in_time(parts.message()).await?;
+        }
+        Ok(set)
+    }
+
+    /// Returns why samples are read, if it is because the entry runs another release.
+    fn release_warning(&self) -> Option<String> {
+        let theirs = &self.status.release;
+        (self.has_declined.load(Ordering::Relaxed) && theirs != RELEASE).then(|| {
+            self.named(&format!(
+                "its norn {theirs} cannot evaluate this query for norn {RELEASE}, so it sent samples: upgrade the older one"
+            ))
+        })
+    }
+
+    fn count(&self, packed: &Packed, request: &SelectRequest) -> Result<(), CallError> {
+        self.usage.received(packed.zstd.len());
+        let received = self.received.fetch_add(packed.zstd.len() as u64, Ordering::Relaxed);
+        if received + packed.zstd.len() as u64 <= SAMPLES_BYTES_MAX {
+            return Ok(());
+        }
+        let matchers: Vec<String> = request.matchers.iter().map(ToString::to_string).collect();
+        let text = format!(
+            "more than {} MiB of samples, the last of {{{}}}: select less, or aggregate by the cluster's labels",
+            SAMPLES_BYTES_MAX >> 20,
+            matchers.join(",")
+        );
+        Err(CallError::Local(self.error(ErrorKind::LimitExceeded, &text)))
+    }
+
+    /// Requests a list; returns it with its warnings.
+    pub(crate) async fn list<W: Clone + Sync, M: PackableMessage>(
+        &self,
+        request: W,
+        call: fn(RemoteClient, W) -> PendingList,
+    ) -> Result<(M, Vec<String>), StorageError> {
+        let call = |client: RemoteClient| {
+            let listing = call(client, request.clone());
+            async move {
+                let ListResponse { list, warnings } = in_time(listing).await?.into_inner();
+                let packed = list.unwrap_or_default();
+                self.usage.received(packed.zstd.len());
+                let list = unpack_list::<M>(packed).await;
+                let list = list.map_err(|(kind, text)| CallError::Local(self.error(kind, &text)))?;
+                Ok((list, warnings.iter().map(|warning| self.named(warning)).collect()))
+            }
+        };
+        self.ask(HedgePolicy::WhenSilent, call).await
+    }
+}

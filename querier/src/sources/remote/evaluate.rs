@@ -1,0 +1,92 @@
+//! Has another cluster evaluate a query, or a fragment of it.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use model::labels::quote;
+use model::{ErrorKind, TimeRange};
+use proto::clusters::{EvaluatePart, EvaluateRequest};
+use proto::error::kind_of_status;
+use proto::pack::unpack_bytes;
+use storage::{FragmentEvaluator, FragmentResult, QueryMemory, StorageError};
+use tonic::{Response, Status, Streaming};
+
+use super::{RemoteClient, RemoteQuerier};
+use crate::fleet::CallError;
+use crate::fleet::hedge::HedgePolicy;
+use crate::fleet::select::in_time;
+use crate::sources::is_missing;
+
+/// How many bytes of results and states one entry may send for one query.
+const STATES_BYTES_MAX: u64 = 64 << 20;
+
+#[async_trait]
+impl FragmentEvaluator for RemoteQuerier {
+    fn name(&self) -> String {
+        self.evaluator_name()
+    }
+
+    async fn evaluate(
+        &self,
+        fragment: Bytes,
+        _needed: TimeRange,
+        memory: &QueryMemory,
+    ) -> Result<Option<FragmentResult>, StorageError> {
+        let wire = EvaluateRequest { scope: Some(self.scope()), fragment };
+        let call = |mut client: RemoteClient| {
+            let wire = wire.clone();
+            async move { self.frames(client.evaluate(wire).await.map_err(own_fault)?, memory).await }
+        };
+        let answer = self.usage.timed(self.ask(HedgePolicy::WhenSilent, call)).await;
+        self.has_declined.fetch_or(matches!(answer, Ok(None)), Ordering::Relaxed);
+        if let Err(error) = answer.as_ref()
+            && is_missing(error)
+        {
+            // The first error is kept.
+            let _ = self.failed.set((error.kind, error.message.clone()));
+        }
+        answer
+    }
+}
+
+impl RemoteQuerier {
+    async fn frames(
+        &self,
+        answer: Response<Streaming<EvaluatePart>>,
+        memory: &QueryMemory,
+    ) -> Result<Option<FragmentResult>, CallError> {
+        let mut parts = answer.into_inner();
+        let mut frames = Vec::new();
+        let mut held = memory.empty();
+        let mut received = 0;
+        // The first part arrives only after the whole evaluation has finished.
+        let mut next = parts.message().await.map_err(own_fault)?;
+        while let Some(EvaluatePart { frame }) = next {
+            let packed = frame.unwrap_or_default();
+            received += packed.zstd.len() as u64;
+            self.usage.received(packed.zstd.len());
+            if received > STATES_BYTES_MAX {
+                let text = format!(
+                    "more than {} MiB of results: aggregate more, or ask for fewer steps",
+                    STATES_BYTES_MAX >> 20
+                );
+                return Err(CallError::Local(self.error(ErrorKind::LimitExceeded, &text)));
+            }
+            held.grow(packed.size).map_err(|error| CallError::Local(error.into()))?;
+            frames.push(unpack_bytes(&packed).map_err(|error| self.malformed(error))?.into());
+            next = in_time(parts.message()).await?;
+        }
+        let origin = format!("cluster {}", quote(&self.entry.config.name));
+        Ok((!frames.is_empty()).then(|| FragmentResult { frames, memory: Some(Arc::new(held)), origin }))
+    }
+}
+
+/// Reports an error in the query itself as a local one would read; an error for a remote limit names its cluster.
+fn own_fault(status: Status) -> CallError {
+    match kind_of_status(&status) {
+        ErrorKind::Evaluation => CallError::Local(StorageError::new(ErrorKind::Evaluation, status.message())),
+        _ => CallError::Status(status),
+    }
+}

@@ -1,0 +1,176 @@
+//! Clusters with the same external labels, whose series cannot be told apart. One mirrors the other ([`leave_one`]), or
+//! continues where the other ended ([`set_times`]); else both are read, and their series are merged as replicas, with a warning.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
+
+use model::TimestampMs;
+use model::labels::quote;
+
+use super::known::KnownCluster;
+use super::watch::{EntryHealth, WatchedStatus};
+
+/// Among entries that mirror one another, keeps the clusters of the first that answers. `mirror_of` holds, for each entry, the
+/// name of the entry that it mirrors.
+pub(crate) fn leave_one(
+    ways: &mut [Vec<KnownCluster>],
+    entries: &[(&str, WatchedStatus)],
+    mirror_of: &[Option<&str>],
+) {
+    for (mirrored, (name, _)) in entries.iter().enumerate() {
+        let mirrors = (0..entries.len()).filter(|entry| mirror_of[*entry] == Some(*name));
+        let all: Vec<usize> = std::iter::once(mirrored).chain(mirrors).collect();
+        let is_live = |entry: &usize| matches!(entries[*entry].1.health, EntryHealth::Live);
+        let chosen = all.iter().copied().find(is_live).unwrap_or(mirrored);
+        let held = entries[chosen].1.clusters.clone();
+        for other in all.into_iter().filter(|entry| *entry != chosen) {
+            // Labels only pair up the clusters of entries that have several. A rename reaches a cluster and its mirror apart.
+            let has_one = |entry: usize| entries[entry].1.clusters.as_ref().is_some_and(|all| all.len() == 1);
+            if has_one(chosen) && has_one(other) {
+                ways[other].clear();
+            }
+            ways[other].retain(|known| {
+                // A cluster that never announced its labels is taken to be the same, as configured.
+                let has_same = |one: &KnownCluster| one.external == known.external;
+                known.ready && held.as_ref().is_some_and(|held| !held.iter().any(has_same))
+            });
+        }
+    }
+}
+
+/// Sets the time range in which each cluster's samples are used, for clusters that share external labels. Each cluster comes
+/// with its configured start time.
+pub(crate) fn set_times<'a>(clusters: impl Iterator<Item = (&'a mut KnownCluster, Option<TimestampMs>)>) {
+    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (known, since_ms) in clusters.filter(|(known, _)| known.ready) {
+        groups.entry(known.external.clone()).or_default().push((known, since_ms));
+    }
+    for group in groups.into_values().filter(|group| group.len() > 1) {
+        let starts: BTreeSet<Option<TimestampMs>> = group.iter().map(|(_, since_ms)| *since_ms).collect();
+        for (known, since_ms) in group {
+            // No other cluster covers the time before the first one.
+            let since_ms_here = since_ms.filter(|_| starts.first() != Some(&since_ms));
+            let until_ms = starts.range((Excluded(since_ms), Unbounded)).next().copied().flatten();
+            known.since_ms = known.since_ms.max(since_ms_here);
+            known.until_ms = match (known.until_ms, until_ms) {
+                (Some(one), Some(other)) => Some(one.min(other)),
+                (one, other) => one.or(other),
+            };
+        }
+    }
+}
+
+/// Returns whether any of the clusters share external labels. Each comes with the name of its entry.
+pub(crate) fn are_alike<'a>(clusters: impl Iterator<Item = (&'a str, &'a KnownCluster)>) -> bool {
+    let mut seen = BTreeSet::new();
+    clusters.filter(|(_, known)| known.ready).any(|(_, known)| !seen.insert(&known.external))
+}
+
+/// Returns warnings that name the clusters whose series are merged as replicas. Each cluster comes with the name of its entry.
+pub(crate) fn alike_warnings<'a>(clusters: impl Iterator<Item = (&'a str, &'a KnownCluster)>) -> Vec<String> {
+    let mut replicas: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    for (entry, known) in clusters.filter(|(_, known)| known.ready) {
+        replicas.entry((&known.external, known.since_ms)).or_default().push(entry);
+    }
+    let warning = |entries: Vec<&str>| {
+        let names = entries.into_iter().map(quote).collect::<Vec<_>>().join(" and ");
+        format!(
+            "clusters {names} have the same external labels, so their series are merged as replicas: give each cluster a label \
+             of its own in global.external_labels, or set mirror_of or since for one of them"
+        )
+    };
+    replicas.into_values().filter(|entries| entries.len() > 1).map(warning).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use model::TimeRange;
+
+    use super::*;
+
+    fn known(cluster: &str) -> KnownCluster {
+        let external = [("cluster".to_owned(), cluster.to_owned())].into();
+        KnownCluster { uuid: cluster.to_owned(), ready: true, external, ..KnownCluster::default() }
+    }
+
+    #[test]
+    fn of_mirrors_the_first_one_that_answers_is_read() {
+        let reported = |health: EntryHealth, clusters: &[&str]| {
+            let clusters = clusters.iter().map(|cluster| known(cluster)).collect();
+            WatchedStatus { health, clusters: Some(Arc::new(clusters)), ..WatchedStatus::default() }
+        };
+        let away = || EntryHealth::Away { reason: "gone".into() };
+        let never = || WatchedStatus { health: away(), ..WatchedStatus::default() };
+        let cases: [(WatchedStatus, WatchedStatus, [&[&str]; 2]); 6] = [
+            (
+                reported(EntryHealth::Live, &["eu", "us"]),
+                reported(EntryHealth::Live, &["eu"]),
+                [&["eu", "us"], &[]],
+            ),
+            (reported(away(), &["eu", "us"]), reported(EntryHealth::Live, &["eu"]), [&["us"], &["eu"]]),
+            (reported(away(), &["eu"]), reported(away(), &["eu"]), [&["eu"], &[]]),
+            (reported(EntryHealth::Live, &["eu"]), never(), [&["eu"], &[]]),
+            (never(), reported(EntryHealth::Live, &["eu"]), [&[], &["eu"]]),
+            (
+                reported(EntryHealth::Live, &["eu"]),
+                reported(EntryHealth::Live, &["eu", "asia"]),
+                [&["eu"], &["asia"]],
+            ),
+        ];
+        for (first, second, expected) in cases {
+            let entries = [("a", first), ("b", second)];
+            let way = |(name, status): &(&str, WatchedStatus)| match &status.clusters {
+                Some(clusters) => clusters.to_vec(),
+                None => vec![KnownCluster { uuid: format!("me/{name}"), ..KnownCluster::default() }],
+            };
+            let mut ways: Vec<_> = entries.iter().map(way).collect();
+            leave_one(&mut ways, &entries, &[None, Some("a")]);
+            let left: Vec<Vec<&str>> =
+                ways.iter().map(|way| way.iter().map(|known| known.uuid.as_str()).collect()).collect();
+            assert_eq!(left, expected);
+        }
+    }
+
+    #[test]
+    fn one_cluster_goes_on_where_the_other_ended() {
+        let mut clusters = [known("eu"), known("eu"), known("eu"), known("us")];
+        set_times(clusters.iter_mut().zip([
+            Some(TimestampMs(20)),
+            None,
+            Some(TimestampMs(10)),
+            Some(TimestampMs(5)),
+        ]));
+        let times: Vec<_> = clusters.iter().map(|known| (known.since_ms, known.until_ms)).collect();
+        assert_eq!(
+            times,
+            [
+                (Some(TimestampMs(20)), None),
+                (None, Some(TimestampMs(10))),
+                (Some(TimestampMs(10)), Some(TimestampMs(20))),
+                (None, None)
+            ]
+        );
+        let [newest, oldest, ..] = &clusters;
+        assert!(
+            newest.may_have(&[], TimeRange::from_ms(0, 20))
+                && !newest.may_have(&[], TimeRange::from_ms(0, 19))
+        );
+        assert!(
+            oldest.may_have(&[], TimeRange::from_ms(9, 20))
+                && !oldest.may_have(&[], TimeRange::from_ms(10, 20))
+        );
+        let named = || clusters.iter().map(|known| ("entry", known));
+        assert!(are_alike(named()));
+        assert_eq!(alike_warnings(named()), Vec::<String>::new());
+    }
+
+    #[test]
+    fn clusters_that_count_at_the_same_times_are_named() {
+        let clusters = [known("eu"), known("us"), known("eu")];
+        let warnings = alike_warnings(["a", "b", "c"].into_iter().zip(&clusters));
+        assert_eq!(warnings.len(), 1);
+        assert!(warnings[0].starts_with("clusters \"a\" and \"c\" have the same"), "{warnings:?}");
+    }
+}

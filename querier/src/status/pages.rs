@@ -1,0 +1,173 @@
+//! Rules, alerts and targets of all clusters: the local ones, and those that remote clusters report.
+//!
+//! A rule file of another cluster is shown as `eu:FILE`, since clients identify groups by file and name.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use api::{
+    AlertList, Alertmanagers, Completeness, QueryAdmission, RelabelStep, RuleGroups, RulesSource, Targets,
+    TargetsMetadata, TargetsSource,
+};
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::try_join_all;
+use model::{LabelSet, Matcher};
+use proto::clusters::{RulesRequest, Scope, TargetsRequest};
+use proto::pack::PackableMessage;
+use proto::rules::{Group, GroupsResponse};
+use proto::scrape::{Target, TargetsResponse};
+use selection::ExternalLabels;
+use storage::StorageError;
+
+use super::rules::{RulersPort, groups_from_wire};
+use super::targets::{ScrapersPort, active};
+use crate::clusters::{ChosenClusters, ClusterSet};
+use crate::fan_out::{ReadKind, check_names};
+use crate::sources::remote::{PendingList, RemoteClient};
+use crate::sources::{RemoteQuerier, partial_warning};
+
+/// The rules of all clusters.
+pub(crate) struct AllRules {
+    pub(crate) clusters: Arc<ClusterSet>,
+    pub(crate) own: RulersPort,
+}
+
+/// The targets of all clusters.
+pub(crate) struct AllTargets {
+    pub(crate) clusters: Arc<ClusterSet>,
+    pub(crate) own: ScrapersPort,
+}
+
+impl ChosenClusters {
+    /// Requests a list from each entry, in order. That of a missing entry is empty, and has a warning.
+    async fn remote_lists<W: Clone + Send + Sync, M: PackableMessage>(
+        &self,
+        request: impl Fn(Scope) -> W,
+        call: fn(RemoteClient, W) -> PendingList,
+    ) -> Result<Vec<(M, Vec<String>)>, StorageError> {
+        check_names(self.unknown.as_deref())?;
+        let mut asked = Vec::with_capacity(self.remotes.len());
+        for remote in &self.remotes {
+            asked.push(list_or_warning(remote, request(remote.scope()), call));
+        }
+        try_join_all(asked).await
+    }
+
+    /// Returns the rule groups of remote clusters in wire format, and warnings for missing ones.
+    pub(crate) async fn rules(&self, alerts: AlertList) -> Result<(Vec<Group>, Vec<String>), StorageError> {
+        let without_alerts = alerts == AlertList::LeftOut;
+        let wire = |scope| RulesRequest { scope: Some(scope), without_alerts };
+        let call = |mut client: RemoteClient, wire| async move { client.rules(wire).await }.boxed();
+        let parts = self.remote_lists::<_, GroupsResponse>(wire, call).await?;
+        let mut groups = Vec::new();
+        let mut warnings = Vec::new();
+        for (remote, (found, missing)) in self.remotes.iter().zip(parts) {
+            warnings.extend(missing);
+            groups.extend(found.groups.into_iter().map(|group| {
+                let file = format!("{}:{}", remote.name(), group.file);
+                Group { file, ..group }
+            }));
+        }
+        Ok((groups, warnings))
+    }
+
+    /// Returns the active targets of remote clusters in wire format. Adds their dropped ones, as counts, and warnings for
+    /// missing clusters to `targets`.
+    pub(crate) async fn targets(&self, targets: &mut Targets) -> Result<Vec<Target>, StorageError> {
+        let wire = |scope| TargetsRequest { scope: Some(scope) };
+        let call = |mut client: RemoteClient, wire| async move { client.targets(wire).await }.boxed();
+        let mut active = Vec::new();
+        for (found, warnings) in self.remote_lists::<_, TargetsResponse>(wire, call).await? {
+            targets.warnings.extend(warnings);
+            active.extend(found.active);
+            targets.add_unlisted(found.unlisted_dropped);
+        }
+        Ok(active)
+    }
+}
+
+async fn list_or_warning<W: Clone + Send + Sync, M: PackableMessage>(
+    remote: &RemoteQuerier,
+    request: W,
+    call: fn(RemoteClient, W) -> PendingList,
+) -> Result<(M, Vec<String>), StorageError> {
+    match remote.list(request, call).await {
+        Err(error) if ReadKind::List.excuses(remote.terms.completeness, &error) => {
+            Ok((M::default(), vec![partial_warning(&error)]))
+        }
+        answer => answer,
+    }
+}
+
+#[async_trait]
+impl RulesSource for AllRules {
+    async fn groups(&self, alerts: AlertList, clusters: &[String]) -> Result<RuleGroups, StorageError> {
+        let view =
+            self.clusters.named(self.clusters.terms(Completeness::Strict, QueryAdmission::EXEMPT), clusters);
+        let (mut groups, mut warnings) =
+            if view.own.is_some() { self.own.reported(alerts).await } else { (Vec::new(), Vec::new()) };
+        if groups.iter().any(|group| !group.has_scope) && self.clusters.inherits_global_rules() {
+            warnings.push(ClusterSet::INHERITED_SCOPE.to_owned());
+        }
+        let (others, missing) = view.rules(alerts).await?;
+        groups.extend(others);
+        warnings.extend(missing);
+        Ok(RuleGroups { groups: groups_from_wire(groups, alerts), warnings })
+    }
+
+    async fn alertmanagers(&self) -> Result<Alertmanagers, StorageError> {
+        self.own.alertmanagers().await
+    }
+}
+
+#[async_trait]
+impl TargetsSource for AllTargets {
+    async fn targets(&self, clusters: &[String]) -> Result<Targets, StorageError> {
+        let view =
+            self.clusters.named(self.clusters.terms(Completeness::Strict, QueryAdmission::EXEMPT), clusters);
+        let mut targets =
+            if view.own.is_some() { self.own.targets(clusters).await? } else { Targets::default() };
+        let others = view.targets(&mut targets).await?;
+        targets.active.extend(others.into_iter().map(active));
+        Ok(targets)
+    }
+
+    async fn metadata(
+        &self,
+        family: &str,
+        matchers: &[Matcher],
+        limit: Option<usize>,
+    ) -> Result<TargetsMetadata, StorageError> {
+        self.own.metadata(family, matchers, limit).await
+    }
+
+    async fn relabel_steps(
+        &self,
+        scrape_pool: &str,
+        labels: BTreeMap<String, String>,
+    ) -> Result<Vec<RelabelStep>, StorageError> {
+        self.own.relabel_steps(scrape_pool, labels).await
+    }
+}
+
+/// Puts the external labels of a cluster on the alerts of its groups.
+pub(crate) fn label_alerts(groups: &mut [Group], external: &ExternalLabels) {
+    let alerts = groups.iter_mut().flat_map(|group| &mut group.rules).flat_map(|rule| &mut rule.alerts);
+    for alert in alerts {
+        // Malformed labels are skipped when alerts are shown.
+        if let Ok(labels) = LabelSet::from_bytes(&alert.labels) {
+            alert.labels = Bytes::copy_from_slice(external.attach(&labels).as_bytes());
+        }
+    }
+}
+
+/// Puts the external labels of a cluster on its targets.
+pub(crate) fn label_targets(targets: &mut [Target], external: &ExternalLabels) {
+    for target in targets {
+        for (name, value) in external.labels() {
+            target.labels.entry(name.clone()).or_insert_with(|| value.clone());
+        }
+    }
+}

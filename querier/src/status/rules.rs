@@ -1,0 +1,156 @@
+//! The rules of the whole cluster: every ruler knows all groups, and the one that evaluates a group knows its state.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use api::{ActiveAlert, AlertList, Alertmanagers, Rule, RuleGroup, RuleGroups, RuleKind, RulesSource};
+use async_trait::async_trait;
+use cluster::{ClusterMember, MemberRole};
+use futures::future::join_all;
+use model::{LabelSet, TimestampMs};
+use proto::connect::{Channel, MESSAGE_BYTES_MAX};
+use proto::rules::rules_client::RulesClient;
+use proto::rules::{
+    self as wire, AlertmanagersRequest, AlertmanagersResponse, GroupsRequest, GroupsResponse,
+};
+use session::ClusterSession;
+use storage::StorageError;
+
+use super::targets::{ANSWER_TIMEOUT, missing, reported};
+
+/// Asks the rulers.
+pub(crate) struct RulersPort {
+    pub(crate) session: Arc<ClusterSession>,
+}
+
+impl RulersPort {
+    fn client(&self, ruler: &ClusterMember) -> Result<RulesClient<Channel>, String> {
+        let channel = self.session.connector().channel(&ruler.grpc_address)?;
+        Ok(RulesClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX))
+    }
+
+    async fn ask(&self, ruler: &ClusterMember, alerts: AlertList) -> Result<GroupsResponse, String> {
+        let request = GroupsRequest { without_alerts: alerts == AlertList::LeftOut };
+        reported(tokio::time::timeout(ANSWER_TIMEOUT, self.client(ruler)?.groups(request)).await)
+    }
+
+    async fn ask_alertmanagers(&self, ruler: &ClusterMember) -> Result<AlertmanagersResponse, String> {
+        let mut client = self.client(ruler)?;
+        reported(tokio::time::timeout(ANSWER_TIMEOUT, client.alertmanagers(AlertmanagersRequest {})).await)
+    }
+}
+
+impl RulersPort {
+    /// Returns all groups in wire format, sorted, and a warning per ruler that did not answer.
+    pub(crate) async fn reported(&self, alerts: AlertList) -> (Vec<wire::Group>, Vec<String>) {
+        let state = self.session.state();
+        let rulers: Vec<&ClusterMember> = state.live(MemberRole::Ruler).collect();
+        let answers = join_all(rulers.iter().map(|ruler| self.ask(ruler, alerts))).await;
+        let mut groups: Vec<wire::Group> = Vec::new();
+        let mut warnings = Vec::new();
+        for (ruler, answer) in rulers.into_iter().zip(answers) {
+            match answer {
+                Ok(answer) => groups.extend(answer.groups),
+                Err(reason) => warnings.push(missing(ruler, &reason)),
+            }
+        }
+        // The ruler that evaluates a group knows its state. The order is Prometheus's.
+        let mut places: HashMap<(String, String), usize> = HashMap::new();
+        let mut found: Vec<wire::Group> = Vec::new();
+        for group in groups {
+            let place = *places.entry((group.file.clone(), group.name.clone())).or_insert(found.len());
+            match found.get_mut(place) {
+                Some(known) if group.held => *known = group,
+                Some(_) => {}
+                None => found.push(group),
+            }
+        }
+        found.sort_by(|a, b| (&a.file, &a.name).cmp(&(&b.file, &b.name)));
+        (found, warnings)
+    }
+}
+
+#[async_trait]
+impl RulesSource for RulersPort {
+    async fn groups(&self, alerts: AlertList, _: &[String]) -> Result<RuleGroups, StorageError> {
+        let (groups, warnings) = self.reported(alerts).await;
+        Ok(RuleGroups { groups: groups_from_wire(groups, alerts), warnings })
+    }
+
+    async fn alertmanagers(&self) -> Result<Alertmanagers, StorageError> {
+        let state = self.session.state();
+        let rulers: Vec<&ClusterMember> = state.live(MemberRole::Ruler).collect();
+        let answers = join_all(rulers.iter().map(|ruler| self.ask_alertmanagers(ruler))).await;
+        let mut active = BTreeSet::new();
+        let mut dropped = BTreeSet::new();
+        let mut warnings = Vec::new();
+        for (ruler, answer) in rulers.into_iter().zip(answers) {
+            match answer {
+                Ok(answer) => {
+                    active.extend(answer.active);
+                    dropped.extend(answer.dropped);
+                }
+                Err(reason) => warnings.push(missing(ruler, &reason)),
+            }
+        }
+        dropped.retain(|url| !active.contains(url));
+        let active = active.into_iter().collect();
+        let dropped = dropped.into_iter().collect();
+        Ok(Alertmanagers { active, dropped, warnings })
+    }
+}
+
+/// Converts groups from wire format to the API's types.
+pub(crate) fn groups_from_wire(groups: Vec<wire::Group>, alerts: AlertList) -> Vec<RuleGroup> {
+    groups.into_iter().map(|group| group_from_wire(group, alerts)).collect()
+}
+
+fn group_from_wire(group: wire::Group, alerts: AlertList) -> RuleGroup {
+    RuleGroup {
+        name: group.name,
+        file: group.file,
+        interval_seconds: group.interval_seconds,
+        limit: group.limit,
+        rules: group.rules.into_iter().map(|rule| rule_from_wire(rule, alerts)).collect(),
+        last_evaluation_ms: TimestampMs(group.last_evaluation_ms),
+        evaluation_seconds: group.evaluation_seconds,
+    }
+}
+
+fn rule_from_wire(rule: wire::Rule, alerts: AlertList) -> Rule {
+    let active = || rule.alerts.into_iter().filter_map(alert_from_wire).collect();
+    let kind = if rule.alerting {
+        RuleKind::Alerting {
+            for_seconds: rule.for_seconds,
+            keep_firing_for_seconds: rule.keep_firing_for_seconds,
+            annotations: rule.annotations.into_iter().collect(),
+            // A ruler of the first release sends no state.
+            state: if rule.state.is_empty() { "unknown".to_owned() } else { rule.state },
+            alerts: (alerts == AlertList::Listed).then(active),
+        }
+    } else {
+        RuleKind::Recording
+    };
+    Rule {
+        kind,
+        name: rule.name,
+        query: rule.query,
+        labels: rule.labels.into_iter().collect(),
+        health: rule.health,
+        last_error: rule.last_error,
+        last_evaluation_ms: TimestampMs(rule.last_evaluation_ms),
+        evaluation_seconds: rule.evaluation_seconds,
+    }
+}
+
+/// Returns an alert; `None` if its labels are malformed.
+fn alert_from_wire(alert: wire::Alert) -> Option<ActiveAlert> {
+    Some(ActiveAlert {
+        labels: LabelSet::from_bytes(&alert.labels).ok()?,
+        annotations: alert.annotations.into_iter().collect(),
+        state: if alert.firing { "firing" } else { "pending" },
+        active_at_ms: TimestampMs(alert.active_at_ms),
+        kept_since_ms: Some(alert.kept_since_ms).filter(|ms| *ms != 0).map(TimestampMs),
+        value: alert.value,
+    })
+}
