@@ -26,7 +26,7 @@ use storage::{
 };
 
 use self::pruning::{FanOutMember, Need, Verdict};
-use crate::local::view::PartSet;
+use crate::local::queryable::PartSet;
 use crate::sources::same_labels::{alike_warnings, are_alike};
 use crate::sources::{
     HeldCluster, Selection, SeriesList, Source, SourceSeries, coarsest, is_missing, partial_warning,
@@ -127,7 +127,7 @@ impl FanOut {
         request: &SelectRequest,
         memory: &QueryMemory,
     ) -> Result<SourceSeries, StorageError> {
-        let wanted = Selection::of_selects(std::slice::from_ref(request));
+        let wanted = Selection::from_selects(std::slice::from_ref(request));
         let mut warnings =
             alike_warnings(self.needed(&wanted).into_iter().flat_map(|member| member.clusters()));
         let mut request = request.clone();
@@ -160,7 +160,7 @@ impl FanOut {
         request: &SelectRequest,
         memory: &QueryMemory,
     ) -> Result<PartSet, StorageError> {
-        let wanted = Selection::of_selects(std::slice::from_ref(request));
+        let wanted = Selection::from_selects(std::slice::from_ref(request));
         if are_alike(self.needed(&wanted).into_iter().flat_map(|member| member.clusters())) {
             let text = "clusters with the same external labels are asked for one by one: update the querier that asks";
             return Err(StorageError::new(ErrorKind::LimitExceeded, text));
@@ -191,7 +191,7 @@ impl Queryable for FanOut {
 
     async fn label_names(&self, request: &LabelRequest) -> Result<LabelResponse<String>, StorageError> {
         let longer = lists::one_more(request);
-        let wanted = Selection::of_list(request);
+        let wanted = Selection::from_list(request);
         let answers = self.ask(&wanted, ReadKind::List, &|source| source.label_names(&longer)).await?;
         Ok(lists::merged(answers, request.limit))
     }
@@ -202,14 +202,14 @@ impl Queryable for FanOut {
         request: &LabelRequest,
     ) -> Result<LabelResponse<String>, StorageError> {
         let longer = lists::one_more(request);
-        let wanted = Selection::of_list(request);
+        let wanted = Selection::from_list(request);
         let answers = self.ask(&wanted, ReadKind::List, &|source| source.label_values(name, &longer)).await?;
         Ok(lists::merged(answers, request.limit))
     }
 
     async fn series(&self, request: &LabelRequest) -> Result<LabelResponse<LabelSet>, StorageError> {
         let longer = lists::one_more(request);
-        let wanted = Selection::of_list(request);
+        let wanted = Selection::from_list(request);
         let answers = self.ask(&wanted, ReadKind::List, &|source| source.series(&longer)).await?;
         Ok(lists::merged(answers, request.limit))
     }
@@ -222,7 +222,7 @@ impl Queryable for FanOut {
         &self,
         request: &LabelRequest,
     ) -> Result<LabelResponse<SeriesExemplars>, StorageError> {
-        let wanted = Selection::of_list(request);
+        let wanted = Selection::from_list(request);
         let mut found =
             lists::joined(self.ask(&wanted, ReadKind::List, &|source| source.exemplars(request)).await?);
         found.values.sort_by(|a, b| a.labels.cmp(&b.labels));

@@ -4,8 +4,9 @@
 //! 2. `nodes` and `replicas` choose the replica of each shard, and `hedge` asks a second one when the first is slow. `reads`
 //!    records which one answered.
 //! 3. `owners` chooses the gateway for each shard's blocks; this module falls back from one gateway to the next.
-//! 4. `select` receives the series.
+//! 4. `select` receives series, and `changes` what has changed since an earlier query.
 
+pub(crate) mod changes;
 mod gateway_wait;
 pub(crate) mod hedge;
 mod liveness;

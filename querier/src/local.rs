@@ -10,10 +10,13 @@
 
 mod changes;
 mod families;
-pub(crate) mod heads;
+mod fetch;
+mod heads;
 mod kept;
+mod labels;
 pub(crate) mod late;
 pub(crate) mod merge;
 mod pushdown;
+pub(crate) mod queryable;
 mod slots;
 pub(crate) mod view;

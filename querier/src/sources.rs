@@ -123,11 +123,11 @@ pub(crate) struct Selection {
 }
 
 impl Selection {
-    pub(crate) fn of_selects(selects: &[SelectRequest]) -> Vec<Self> {
+    pub(crate) fn from_selects(selects: &[SelectRequest]) -> Vec<Self> {
         selects.iter().map(|select| Self { matchers: select.matchers.clone(), range: select.range }).collect()
     }
 
-    pub(crate) fn of_list(request: &LabelRequest) -> Vec<Self> {
+    pub(crate) fn from_list(request: &LabelRequest) -> Vec<Self> {
         let everything = request.selectors.is_empty().then(Vec::new);
         let selectors = request.selectors.iter().cloned().chain(everything);
         selectors.map(|matchers| Self { matchers, range: request.range }).collect()

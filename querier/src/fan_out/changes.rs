@@ -26,7 +26,7 @@ impl FanOut {
         if self.terms.unknown.is_some() {
             return None;
         }
-        let wanted = Selection::of_selects(selects);
+        let wanted = Selection::from_selects(selects);
         let asked = self.members.iter().map(|member| self.changes_of(member, since, selects, &wanted));
         let answers = try_join_all(asked.collect::<Vec<_>>()).await.ok()?;
         let mut all = SourceChanges { now: Vec::new(), unchanged_until_ms: TimestampMs::MAX };

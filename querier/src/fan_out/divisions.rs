@@ -20,7 +20,7 @@ use crate::sources::{Selection, SourceDivision};
 
 /// Returns the divisions of a query; `None` if it must be evaluated from the merged samples of all sources.
 pub(super) fn of(fan_out: &FanOut, selects: &[SelectRequest]) -> Option<Vec<SeriesPartition>> {
-    let wanted = Selection::of_selects(selects);
+    let wanted = Selection::from_selects(selects);
     let needed = fan_out.needed(&wanted);
     let clusters = || needed.iter().flat_map(|member| member.clusters());
     let is_cut =

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use model::{ErrorKind, MetricMetadata, SeriesCardinality, SeriesExemplars, TimeRange, TimestampMs};
+use model::{ErrorKind, MetricMetadata, SeriesCardinality, SeriesExemplars};
 use proto::connect::Channel;
 use proto::convert::{cardinality_from_wire, exemplars_from_wire, metadata_from_wire};
 use proto::store::store_client::StoreClient;
@@ -12,7 +12,6 @@ use selection::ExternalLabels;
 use storage::{LabelRequest, LabelResponse, StorageError};
 
 use super::view::ClusterView;
-use crate::fleet::plan::ReadPlan;
 use crate::fleet::select::in_time;
 use crate::fleet::{CallError, PartAnswers};
 
@@ -20,12 +19,6 @@ use crate::fleet::{CallError, PartAnswers};
 /// hash, so an entry that is large overall is then rarely missing from a shard's answer.
 const ENTRIES_FACTOR: usize = 4;
 const ENTRIES_MIN: usize = 1000;
-
-/// Returns a plan of all heads and no block.
-pub(crate) fn all_heads(view: &ClusterView) -> Result<ReadPlan, StorageError> {
-    // Every head answers for the end of time, and no block does.
-    view.plan(TimeRange::new(TimestampMs::MAX, TimestampMs::MAX))
-}
 
 /// Returns the exemplars of all shards, sorted by the labels of their series.
 pub(crate) async fn exemplars(
@@ -50,7 +43,7 @@ pub(crate) async fn exemplars(
             Ok((found?, served))
         }
     };
-    let plan = all_heads(view)?;
+    let plan = view.all_heads()?;
     let answer = view.fleet.ask(view.terms(), &plan, call).await;
     let PartAnswers { parts, warnings } = view.settle(answer).await?;
     let mut found: Vec<SeriesExemplars> = parts.into_iter().flatten().collect();
@@ -83,7 +76,7 @@ pub(crate) async fn cardinality(
             Ok((cardinality_from_wire(answer), served))
         }
     };
-    let plan = all_heads(view)?;
+    let plan = view.all_heads()?;
     let answer = view.fleet.ask(view.terms(), &plan, call).await;
     let mut total = SeriesCardinality::default();
     view.settle(answer).await?.parts.into_iter().for_each(|part| total.merge(part));
@@ -105,7 +98,7 @@ pub(crate) async fn metadata(
             Ok((answer.metadata, answer.served))
         }
     };
-    let plan = all_heads(view)?;
+    let plan = view.all_heads()?;
     let answer = view.fleet.ask(view.terms(), &plan, call).await;
     let PartAnswers { parts, warnings } = view.settle(answer).await?;
     let entries: BTreeSet<_> = parts.into_iter().flatten().map(metadata_from_wire).collect();

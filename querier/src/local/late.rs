@@ -3,38 +3,18 @@
 //! The catalogue cannot say that: a late sample is readable as soon as it is acknowledged. So a view asks the leaders, once, when
 //! it first needs such a time. Their answers come with those about changes.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster::{ClusterLevel, ControlState};
 use model::{ErrorKind, ShardId, TimeRange, TimestampMs};
-use proto::store::{LateRange, ShardChanges};
 use storage::{DataMark, StorageError};
 
-use super::changes;
 use super::view::ClusterView;
+use crate::fleet::changes::LateRanges;
 use crate::fleet::plan::{HeadScope, ReadPlan, head_scope, with_slots};
 
 /// How long a shard has to answer: most elections are over by then.
 const PATIENCE: Duration = Duration::from_secs(3);
-
-/// The times of late samples that the blocks of a view lack, for each shard that has answered.
-pub(crate) struct LateRanges(BTreeMap<ShardId, Vec<TimeRange>>);
-
-impl LateRanges {
-    pub(crate) fn new(answers: &[ShardChanges]) -> Self {
-        let range = |late: &LateRange| TimeRange::from_ms(late.start_ms, late.end_ms);
-        let of_shard = |answer: &ShardChanges| {
-            Some((ShardId(answer.now.as_ref()?.shard), answer.late.iter().map(range).collect()))
-        };
-        Self(answers.iter().filter_map(of_shard).collect())
-    }
-
-    /// Returns whether a shard may have late samples in a range; `None` if it has not answered.
-    fn has(&self, shard: ShardId, range: TimeRange) -> Option<bool> {
-        Some(self.0.get(&shard)?.iter().any(|late| !late.intersect(&range).is_empty()))
-    }
-}
 
 /// Returns how far before its blocks a shard accepts samples, ms.
 pub(crate) fn window_ms(state: &ControlState) -> i64 {
@@ -53,13 +33,14 @@ fn behind_blocks(view: &ClusterView, range: TimeRange) -> Vec<HeadScope> {
 }
 
 async fn ranges(view: &ClusterView) -> &LateRanges {
-    let ask = || {
-        Box::pin(async {
-            let heads = view.state.shard_ids().map(|shard| head_scope(&view.state, shard)).collect();
-            LateRanges::new(&changes::ask(view, &DataMark::default(), heads, PATIENCE).await)
-        })
-    };
-    view.late.get_or_init(ask).await
+    view.late.get_or_init(|| Box::pin(ask_ranges(view))).await
+}
+
+async fn ask_ranges(view: &ClusterView) -> LateRanges {
+    let heads: Vec<_> = view.state.shard_ids().map(|shard| head_scope(&view.state, shard)).collect();
+    LateRanges::from_answers(
+        &view.fleet.ask_changes(view.terms(), &DataMark::default(), &heads, PATIENCE).await,
+    )
 }
 
 /// Returns the time of the oldest late sample that the blocks of a view lack, of the shards that answer.
@@ -67,7 +48,7 @@ pub(crate) async fn earliest_ms(view: &ClusterView) -> Option<TimestampMs> {
     if behind_blocks(view, TimeRange::ALL).is_empty() {
         return None;
     }
-    ranges(view).await.0.values().flatten().map(|late| late.start).min()
+    ranges(view).await.earliest_ms()
 }
 
 /// Returns whether the blocks of a view are known to have all samples of a range that are before their seams. Where there are slots,

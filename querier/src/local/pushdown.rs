@@ -22,7 +22,6 @@ use storage::{
 use tonic::Status;
 
 use super::families::{ShardFamily, families};
-use super::heads::all_heads;
 use super::kept::KeptSamples;
 use super::view::ClusterView;
 use super::{late, slots};
@@ -36,54 +35,78 @@ const GATEWAYS_ASKED_MAX: usize = 2;
 
 /// Partitions the series that a view has in a range; empty before its shards are placed.
 pub(crate) fn divisions(view: &ClusterView, range: TimeRange) -> Vec<SeriesPartition> {
-    let Ok(ReadPlan { mut heads, .. }) = all_heads(view) else { return Vec::new() };
+    let Ok(ReadPlan { mut heads, .. }) = view.all_heads() else { return Vec::new() };
     let mut divisions = Vec::new();
     for ShardFamily { shards, borders_ms } in families(&view.state, range) {
         let members: Vec<_> = heads.extract_if(.., |head| shards.contains(&head.shard)).collect();
-        divisions.push(of_family(view, borders_ms, &members));
+        divisions.push(family_partition(view, borders_ms, &members));
     }
     // A range that no block reaches needs nothing that heads have kept.
     let kept = blocks_near(&view.state, range).next().map(|_| KeptSamples::new(view, &heads));
-    let seam_of = |head: &HeadScope| Seam {
-        end_ms: head.from_ms,
-        begin_ms: kept.as_ref().map_or(head.from_ms, |kept| kept.begin_ms(view, head)),
-    };
-    divisions.extend(view.fleet.by_leader(&heads, seam_of).into_iter().map(|mut node| {
-        let seam = seam_of(&node.heads[0]);
-        let view = Arc::new(view.only(node.heads.iter().map(|head| head.shard)));
-        node.heads.iter_mut().for_each(|head| head.from_ms = seam.begin_ms);
-        let kept_until_ms = (seam.begin_ms < seam.end_ms).then_some(seam.end_ms);
-        let heads = SpanOwner::Heads(HeadGroup { view: Arc::clone(&view), node, kept_until_ms });
-        let spans: [Arc<dyn FragmentEvaluator>; 2] = [
-            Arc::new(SpanOwners(vec![SpanOwner::Blocks(Arc::clone(&view))])),
-            Arc::new(SpanOwners(vec![heads])),
-        ];
-        SeriesPartition { seams: vec![seam], spans: spans.into(), raw: view, cluster: None }
-    }));
+    for node in view.fleet.by_leader(&heads, |head| boundary(view, kept.as_ref(), head)) {
+        let seam = boundary(view, kept.as_ref(), &node.heads[0]);
+        divisions.push(node_partition(view, node, seam));
+    }
     divisions
+}
+
+/// Returns where a shard's blocks end, and from when its head has all samples.
+fn boundary(view: &ClusterView, kept: Option<&KeptSamples>, head: &HeadScope) -> Seam {
+    Seam { end_ms: head.from_ms, begin_ms: kept.map_or(head.from_ms, |kept| kept.begin_ms(view, head)) }
+}
+
+/// Builds the partition for shards that share a leader and a boundary.
+fn node_partition(view: &ClusterView, mut node: NodeHeads, seam: Seam) -> SeriesPartition {
+    let view = narrowed(view, &node.heads);
+    for head in &mut node.heads {
+        head.from_ms = seam.begin_ms;
+    }
+    let kept_until_ms = (seam.begin_ms < seam.end_ms).then_some(seam.end_ms);
+    let blocks = SpanOwner::Blocks(Arc::clone(&view));
+    let heads = SpanOwner::Heads(HeadGroup { view: Arc::clone(&view), node, kept_until_ms });
+    let spans: Vec<Arc<dyn FragmentEvaluator>> =
+        vec![Arc::new(SpanOwners(vec![blocks])), Arc::new(SpanOwners(vec![heads]))];
+    SeriesPartition { seams: vec![seam], spans, raw: view, cluster: None }
 }
 
 /// Builds one partition for shards between which series moved. The location of samples changes at each border, and where blocks
 /// end; between two such times each series is in one shard, in its head or in its blocks.
-fn of_family(view: &ClusterView, borders_ms: BTreeSet<TimestampMs>, heads: &[HeadScope]) -> SeriesPartition {
+fn family_partition(
+    view: &ClusterView,
+    borders_ms: BTreeSet<TimestampMs>,
+    heads: &[HeadScope],
+) -> SeriesPartition {
     let seams_ms: BTreeSet<TimestampMs> = heads.iter().map(|head| head.from_ms).chain(borders_ms).collect();
-    let span = |start_ms: TimestampMs| -> Arc<dyn FragmentEvaluator> {
-        let (recent, old): (Vec<HeadScope>, Vec<_>) =
-            heads.iter().copied().partition(|head| head.from_ms <= start_ms);
-        let only = |heads: &[HeadScope]| Arc::new(view.only(heads.iter().map(|head| head.shard)));
-        let of_node = |node: NodeHeads| {
-            SpanOwner::Heads(HeadGroup { view: only(&node.heads), node, kept_until_ms: None })
-        };
-        let recent = view.fleet.by_leader(&recent, |_| ()).into_iter().map(of_node);
-        let old = (!old.is_empty()).then(|| SpanOwner::Blocks(only(&old)));
-        Arc::new(SpanOwners(recent.chain(old).collect()))
-    };
-    SeriesPartition {
-        spans: std::iter::once(TimestampMs::MIN).chain(seams_ms.iter().copied()).map(span).collect(),
-        seams: seams_ms.into_iter().map(Seam::at).collect(),
-        raw: Arc::new(view.only(heads.iter().map(|head| head.shard))),
-        cluster: None,
+    let mut spans = vec![family_span(view, heads, TimestampMs::MIN)];
+    let mut seams = Vec::new();
+    for seam_ms in seams_ms {
+        seams.push(Seam::at(seam_ms));
+        spans.push(family_span(view, heads, seam_ms));
     }
+    SeriesPartition { seams, spans, raw: narrowed(view, heads), cluster: None }
+}
+
+/// Returns the peers that hold a family's samples from a time until the next border.
+fn family_span(view: &ClusterView, heads: &[HeadScope], start_ms: TimestampMs) -> Arc<dyn FragmentEvaluator> {
+    let (recent, old): (Vec<HeadScope>, Vec<_>) =
+        heads.iter().copied().partition(|head| head.from_ms <= start_ms);
+    let mut owners = Vec::new();
+    for node in view.fleet.by_leader(&recent, |_| ()) {
+        owners.push(SpanOwner::Heads(HeadGroup {
+            view: narrowed(view, &node.heads),
+            node,
+            kept_until_ms: None,
+        }));
+    }
+    if !old.is_empty() {
+        owners.push(SpanOwner::Blocks(narrowed(view, &old)));
+    }
+    Arc::new(SpanOwners(owners))
+}
+
+/// Returns a view of only the shards of some heads.
+fn narrowed(view: &ClusterView, heads: &[HeadScope]) -> Arc<ClusterView> {
+    Arc::new(view.only(heads.iter().map(|head| head.shard)))
 }
 
 /// Heads that share one request.
@@ -137,11 +160,14 @@ impl SpanOwner {
                 leader.map_or_else(|| "an ingester".to_owned(), |leader| ["ingester at ", leader].concat())
             }
             Self::Blocks(view) => {
-                let name = |(gateways, _): &(Vec<NodeId>, _)| {
-                    let member = gateways.first().and_then(|node| view.state.members.get(node));
-                    member.map_or_else(|| "a gateway".to_owned(), |member| format!("gateway {}", member.name))
-                };
-                by_gateway(view).iter().map(name).collect::<Vec<_>>().join(", ")
+                let mut names = Vec::new();
+                for (gateways, _) in by_gateway(view) {
+                    names.push(match gateways.first().and_then(|node| view.state.members.get(node)) {
+                        Some(member) => format!("gateway {}", member.name),
+                        None => "a gateway".to_owned(),
+                    });
+                }
+                names.join(", ")
             }
         }
     }
@@ -231,7 +257,9 @@ async fn from_heads(
     if group.kept_until_ms.is_some() && answers.as_ref().is_err_and(|error| error.kind == ErrorKind::Conflict)
     {
         // The heads kept less than expected; the view is not necessarily too old.
-        node.heads.iter().for_each(|head| view.fleet.replicas.forget_held(head.shard));
+        for head in &node.heads {
+            view.fleet.replicas.forget_held(head.shard);
+        }
         return Ok(None);
     }
     Ok(joined(view.settle(answers).await?.parts))

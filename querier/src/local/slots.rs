@@ -11,21 +11,12 @@ use model::{BlockId, BlockMeta, BlockRange, ErrorKind, LabelSet, TimeRange, Time
 use selection::{ExternalLabels, PartSeries, choose, coarse_of, in_whole_slots, is_needed, slots_beneath};
 use storage::{DownsampledSpan, QueryMemory, ResolutionRange, SelectRequest, StorageError, WantedSamples};
 
+use super::fetch::{FoundParts, SelectPlan};
 use super::late;
-use super::view::{ClusterView, FoundParts};
+use super::view::ClusterView;
 use crate::fleet::plan::{ReadPlan, ShardBlock, blocks_near};
 
 const LATE_AMONG_SLOTS: &str = "late samples for a time of which only downsampled data is left are not shown until they are downsampled too";
-
-/// What a select reads.
-pub(crate) struct SelectPlan {
-    pub(crate) reads: ReadPlan,
-    /// The span of the slots among the blocks.
-    pub(crate) coarse: Option<DownsampledSpan>,
-    /// The resolution to ask gateways for.
-    pub(crate) resolution: ResolutionRange,
-    pub(crate) warnings: Vec<String>,
-}
 
 /// Returns the blocks of a view that a read of a range may need. Blocks next to the range matter too: where they have samples, no
 /// slots are needed.

@@ -36,7 +36,7 @@ use tonic::{Request, Response, Status};
 
 use crate::clusters::{ChosenClusters, ClusterSet};
 use crate::fan_out::FanOut;
-use crate::local::view::PartSet;
+use crate::local::queryable::PartSet;
 use crate::sources::{ClusterMark, KnownCluster, SourceChanges, SourceTerms, mark_from_wire, mark_to_wire};
 use crate::status::pages::{label_alerts, label_targets};
 use crate::status::rules::RulersPort;

@@ -25,7 +25,7 @@ use super::{
     SeriesOrigin, Source, SourceChanges, SourceDivision, SourceSeries, coarsest,
 };
 use crate::fleet::select::labels_from_wire;
-use crate::local::view::PartSet;
+use crate::local::queryable::PartSet;
 
 pub(crate) fn mark_to_wire(uuid: &str, mark: &DataMark) -> wire::ClusterMark {
     let shard = |(shard, mark): (&ShardId, &ShardMark)| ChangeMark {

@@ -17,7 +17,8 @@ use super::{
     ClusterMark, KnownCluster, Listed, OriginRole, Prospect, Selection, SeriesList, SeriesOrigin, Source,
     SourceChanges, SourceDivision, SourceSeries,
 };
-use crate::local::view::{ClusterView, PartSet};
+use crate::local::queryable::PartSet;
+use crate::local::view::ClusterView;
 
 /// What `explain` calls the evaluator.
 const EVALUATOR_NAME: &str = "the own cluster";

@@ -40,7 +40,7 @@ use super::watch::{EntryHealth, FollowedEntry, WatchedStatus as EntryStatus};
 use crate::fleet::hedge::{HedgePolicy, hedged};
 use crate::fleet::select::{convert, in_time, size_bytes};
 use crate::fleet::{CallError, kind_of};
-use crate::local::view::PartSet;
+use crate::local::queryable::PartSet;
 
 /// How many bytes of samples one entry may send for one query.
 const SAMPLES_BYTES_MAX: u64 = 256 << 20;

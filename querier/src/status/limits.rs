@@ -9,7 +9,6 @@ use proto::store::{LimitUseRequest, LimitUseResponse, NameCount, ValueUse};
 use storage::StorageError;
 
 use crate::fleet::select::in_time;
-use crate::local::heads::all_heads;
 use crate::local::view::ClusterView;
 
 /// Each shard is asked for this multiple of the wanted values, so that a value that is large overall is in every answer.
@@ -43,7 +42,7 @@ pub(crate) async fn ask(view: &ClusterView, values_max: usize) -> Result<SeriesL
             Ok((answer, served))
         }
     };
-    let answer = view.fleet.ask(view.terms(), &all_heads(view)?, call).await;
+    let answer = view.fleet.ask(view.terms(), &view.all_heads()?, call).await;
     let answers = view.settle(answer).await?;
     found.warnings = answers.warnings;
     found.series = answers.parts.iter().map(|part| part.series).sum();

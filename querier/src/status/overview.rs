@@ -21,6 +21,7 @@ use session::ClusterSession;
 use storage::StorageError;
 
 use super::limits;
+use super::retention::retention_status;
 use crate::clusters::ClusterSet;
 use crate::local::view::ClusterViews;
 
@@ -128,7 +129,7 @@ impl ClusterSource for ClusterOverview {
     }
 
     fn retention(&self) -> Option<api::RetentionStatus> {
-        self.session.state().retention.map(|set| crate::retention_status(set.rules, set.undo_ms))
+        self.session.state().retention.map(|set| retention_status(set.rules, set.undo_ms))
     }
 
     async fn limits(&self, values_max: usize) -> Result<SeriesLimits, StorageError> {

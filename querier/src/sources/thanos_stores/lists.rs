@@ -148,7 +148,7 @@ impl QueriedStores {
         request: &LabelRequest,
         ask: impl Fn(ListCall<'a>) -> F,
     ) -> Result<LabelResponse<T>, StorageError> {
-        let wanted = Selection::of_list(request);
+        let wanted = Selection::from_list(request);
         let mut all = LabelResponse::whole(Vec::new());
         all.warnings.extend(
             wanted

@@ -1,0 +1,95 @@
+//! Asks the leaders of shards what has changed since a mark, and at which times they have late samples.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use model::{ShardId, TimeRange, TimestampMs};
+use proto::connect::Channel;
+use proto::store::store_client::StoreClient;
+use proto::store::{ChangeMark, ChangesRequest, Consistency, ShardChanges};
+use storage::DataMark;
+use tokio::time::{Instant, timeout_at};
+
+use super::nodes::NodeHeads;
+use super::plan::HeadScope;
+use super::reads::HeadReads;
+use super::select::in_time;
+use super::{DataFleet, ViewTerms};
+
+/// The times of late samples that the blocks of a view lack, for each shard that has answered.
+pub(crate) struct LateRanges(BTreeMap<ShardId, Vec<TimeRange>>);
+
+impl LateRanges {
+    pub(crate) fn from_answers(answers: &[ShardChanges]) -> Self {
+        let mut by_shard = BTreeMap::new();
+        for answer in answers {
+            if let Some(mark) = &answer.now {
+                let ranges = answer.late.iter().map(|late| TimeRange::from_ms(late.start_ms, late.end_ms));
+                by_shard.insert(ShardId(mark.shard), ranges.collect());
+            }
+        }
+        Self(by_shard)
+    }
+
+    /// Returns the time of the oldest late sample.
+    pub(crate) fn earliest_ms(&self) -> Option<TimestampMs> {
+        self.0.values().flatten().map(|late| late.start).min()
+    }
+
+    /// Returns whether a shard may have late samples in a range; `None` if it has not answered.
+    pub(crate) fn has(&self, shard: ShardId, range: TimeRange) -> Option<bool> {
+        Some(self.0.get(&shard)?.iter().any(|late| !late.intersect(&range).is_empty()))
+    }
+}
+
+impl DataFleet {
+    /// Asks the leaders of some shards, each once for those that it leads. Omits shards that do not answer in time.
+    pub(crate) async fn ask_changes(
+        &self,
+        terms: ViewTerms<'_>,
+        mark: &DataMark,
+        heads: &[HeadScope],
+        timeout: Duration,
+    ) -> Vec<ShardChanges> {
+        let deadline = Instant::now() + timeout;
+        let mut since = Vec::with_capacity(mark.shards.len());
+        for (shard, mark) in &mark.shards {
+            since.push(ChangeMark { shard: shard.0, memory: mark.memory, count: mark.count });
+        }
+        // Stale reads are not accepted.
+        let reads = HeadReads::new(Duration::ZERO);
+        let terms = ViewTerms { reads: &reads, ..terms };
+        let groups = self.by_leader(heads, |_| ());
+        let asked = groups.iter().map(|group| self.ask_node_changes(terms, group, &since, deadline));
+        join_all(asked).await.concat()
+    }
+
+    /// Asks the presumed leader of some shards, and each shard by itself if that fails.
+    async fn ask_node_changes(
+        &self,
+        terms: ViewTerms<'_>,
+        NodeHeads { leader, heads }: &NodeHeads,
+        since: &[ChangeMark],
+        deadline: Instant,
+    ) -> Vec<ShardChanges> {
+        let call = |mut client: StoreClient<Channel>, scope| {
+            let request = ChangesRequest { scope: Some(scope), since: since.to_vec() };
+            async move { Ok((in_time(client.changes(request)).await?.into_inner().shards, Vec::new())) }
+        };
+        if let Some(leader) = leader {
+            let together = self.ask_together(terms, leader, heads, Consistency::Leader, &call);
+            if let Ok(Ok(Some(answer))) = timeout_at(deadline, together).await {
+                return answer;
+            }
+        }
+        let one_by_one = heads.iter().map(|head| timeout_at(deadline, self.ask_head(terms, *head, &call)));
+        let mut answers = Vec::new();
+        for answer in join_all(one_by_one).await {
+            if let Ok(Ok(shards)) = answer {
+                answers.extend(shards);
+            }
+        }
+        answers
+    }
+}

@@ -1,0 +1,135 @@
+//! Asks the heads and blocks of a plan, and collects the series that they send.
+
+use model::{ErrorKind, TimeRange, TimestampMs};
+use proto::connect::Channel;
+use proto::convert::matchers_to_wire;
+use proto::store as wire;
+use proto::store::scope::Of;
+use proto::store::store_client::StoreClient;
+use selection::PartSeries;
+use storage::{
+    DownsampledSpan, MemoryReservation, QueryMemory, ResolutionRange, SelectRequest, StorageError,
+    WantedSamples,
+};
+
+use super::view::ClusterView;
+use super::{kept, late};
+use crate::fleet::plan::ReadPlan;
+use crate::fleet::select::{SelectedSeries, select};
+use crate::fleet::{CallError, PartAnswers, ServedAnswer};
+
+/// What a select reads.
+pub(crate) struct SelectPlan {
+    pub(crate) reads: ReadPlan,
+    /// The span of the slots among the blocks.
+    pub(crate) coarse: Option<DownsampledSpan>,
+    /// The resolution to ask gateways for.
+    pub(crate) resolution: ResolutionRange,
+    pub(crate) warnings: Vec<String>,
+}
+
+/// The series that heads and blocks returned for a selector.
+pub(crate) struct FoundParts {
+    /// One list per answer, without external labels.
+    pub(crate) lists: Vec<Vec<PartSeries>>,
+    pub(crate) warnings: Vec<String>,
+    pub(crate) memory: MemoryReservation,
+    pub(crate) coarse: Option<DownsampledSpan>,
+}
+
+impl ClusterView {
+    /// Asks the heads and blocks of a plan; the head alone for shards whose heads kept all of the range.
+    pub(super) async fn ask<T, F, Fut>(
+        &self,
+        plan: &ReadPlan,
+        range: TimeRange,
+        call: F,
+    ) -> Result<PartAnswers<T>, StorageError>
+    where
+        T: Send + 'static,
+        F: Fn(StoreClient<Channel>, wire::Scope) -> Fut + Sync,
+        Fut: Future<Output = Result<ServedAnswer<T>, CallError>> + Send,
+    {
+        // A partial response should lose no more than the head's own time when the head is away.
+        let heads_only = if self.partial { None } else { kept::without_blocks(self, plan, range) };
+        let mut answer = self.fleet.ask(self.terms(), heads_only.as_ref().unwrap_or(plan), &call).await;
+        if heads_only.is_some() && answer.as_ref().is_err_and(|error| error.kind == ErrorKind::Conflict) {
+            // The heads kept less than expected; the view is not necessarily too old.
+            for head in &plan.heads {
+                self.fleet.replicas.forget_held(head.shard);
+            }
+            answer = self.fleet.ask(self.terms(), plan, &call).await;
+        }
+        self.settle(answer).await
+    }
+
+    /// Returns how many series a select may match.
+    pub(super) fn select_max(&self, request: &SelectRequest) -> usize {
+        request.series_limit.unwrap_or(usize::MAX).min(self.series_max)
+    }
+
+    /// Fetches the series that match a selector from what a plan names, and from the heads with late samples.
+    pub(crate) async fn fetch(
+        &self,
+        request: &SelectRequest,
+        mut plan: SelectPlan,
+        memory: &QueryMemory,
+    ) -> Result<FoundParts, StorageError> {
+        plan.warnings.extend(late::add_heads(self, &mut plan.reads, request.range).await?);
+        self.fetch_planned(request, plan, memory).await
+    }
+
+    /// Fetches the series that match a selector from what a plan names.
+    pub(crate) async fn fetch_planned(
+        &self,
+        request: &SelectRequest,
+        plan: SelectPlan,
+        memory: &QueryMemory,
+    ) -> Result<FoundParts, StorageError> {
+        let SelectPlan { reads: plan, coarse, resolution, warnings: missing } = plan;
+        let base = wire::SelectRequest {
+            scope: None,
+            matchers: matchers_to_wire(&self.external.localize(&request.matchers)),
+            start_ms: request.range.start.0,
+            end_ms: request.range.end.0,
+            series_limit: self.select_max(request) as u64,
+            newest_only: request.wanted == WantedSamples::Newest,
+            aggregate: request.aggregate.code(),
+            resolution_wish_ms: resolution.preferred_ms,
+            resolution_most_ms: resolution.coarsest_ms,
+        };
+        let call = |client: StoreClient<Channel>, scope: wire::Scope| {
+            let start_ms = base.start_ms.max(first_sample_ms(&scope, coarse).0);
+            select(
+                client,
+                wire::SelectRequest { scope: Some(scope), start_ms, ..base.clone() },
+                memory.clone(),
+            )
+        };
+        let PartAnswers { parts, mut warnings } = match coarse {
+            None => self.ask(&plan, request.range, call).await?,
+            Some(_) => self.settle(self.fleet.ask(self.terms(), &plan, call).await).await?,
+        };
+        warnings.extend(missing);
+        let mut held = memory.empty();
+        let mut lists = Vec::with_capacity(parts.len());
+        for SelectedSeries { series, memory } in parts {
+            held.absorb(memory);
+            lists.push(series);
+        }
+        Ok(FoundParts { lists, warnings, memory: held, coarse })
+    }
+}
+
+/// Returns the time from which a peer may send samples. A head's late samples among slots would be taken for slots.
+fn first_sample_ms(scope: &wire::Scope, coarse: Option<DownsampledSpan>) -> TimestampMs {
+    let head = match &scope.of {
+        Some(Of::Shard(head)) => Some(head),
+        Some(Of::Shards(heads)) => heads.shards.first(),
+        _ => None,
+    };
+    match (head, coarse) {
+        (Some(head), Some(coarse)) => TimestampMs(head.from_ms).min(coarse.until_ms),
+        _ => TimestampMs::MIN,
+    }
+}

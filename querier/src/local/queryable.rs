@@ -1,0 +1,120 @@
+//! A view of the local cluster as the [`Queryable`] that the engine reads from.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use model::{LabelSet, MetricMetadata, SeriesCardinality, SeriesExemplars, TenantScope, TimeRange};
+use selection::{PartSeries, merge_parts, merge_series};
+use storage::{
+    DataChanges, DataMark, DownsampledSpan, LabelRequest, LabelResponse, MemoryReservation, QueryMemory,
+    Queryable, SelectRequest, SeriesPartition, SeriesSet, ShardRead, StorageError,
+};
+
+use super::fetch::FoundParts;
+use super::view::ClusterView;
+use super::{changes, heads, pushdown, slots};
+
+/// The series of a selector as they are encoded: sorted, each label set once, external labels on them.
+pub(crate) struct PartSet {
+    pub(crate) series: Vec<PartSeries>,
+    pub(crate) warnings: Vec<String>,
+    pub(crate) memory: MemoryReservation,
+    pub(crate) coarse: Option<DownsampledSpan>,
+}
+
+impl ClusterView {
+    /// Counts the selected series, and fails if they exceed the limit.
+    fn count(
+        &self,
+        request: &SelectRequest,
+        series: usize,
+        held: &MemoryReservation,
+    ) -> Result<(), StorageError> {
+        self.fleet.metrics.select_bytes.inc_by(held.bytes());
+        self.fleet.metrics.select_series.inc_by(series as u64);
+        let series_max = self.select_max(request);
+        if series > series_max { Err(StorageError::too_many_series(series_max)) } else { Ok(()) }
+    }
+
+    /// Selects series without decoding them, for a caller that forwards them.
+    pub(crate) async fn select_parts(
+        &self,
+        request: &SelectRequest,
+        memory: &QueryMemory,
+    ) -> Result<PartSet, StorageError> {
+        let FoundParts { lists, warnings, memory, coarse } = slots::find(self, request, memory).await?;
+        let series = merge_parts(lists, &self.external, &request.matchers).await?;
+        self.count(request, series.len(), &memory)?;
+        Ok(PartSet { series, warnings, memory, coarse })
+    }
+}
+
+#[async_trait]
+impl Queryable for ClusterView {
+    async fn select(&self, request: &SelectRequest, memory: &QueryMemory) -> Result<SeriesSet, StorageError> {
+        let FoundParts { lists, warnings, memory, coarse } = slots::find(self, request, memory).await?;
+        if self.shards.is_some() {
+            self.external.check_divisible(lists.iter().flatten().map(|series| &series.labels))?;
+        }
+        let series = merge_series(lists, &self.external, &request.matchers).await?;
+        self.count(request, series.len(), &memory)?;
+        Ok(SeriesSet { series, warnings, memory: Some(Arc::new(memory)), coarse })
+    }
+
+    async fn changes(&self, since: &DataMark, selects: &[SelectRequest]) -> Option<DataChanges> {
+        changes::since(self, since, selects).await
+    }
+
+    async fn cardinality(&self, entries_max: usize) -> Result<SeriesCardinality, StorageError> {
+        heads::cardinality(self, entries_max).await
+    }
+
+    async fn exemplars(
+        &self,
+        request: &LabelRequest,
+    ) -> Result<LabelResponse<SeriesExemplars>, StorageError> {
+        heads::exemplars(self, request).await
+    }
+
+    fn scope(&self) -> TenantScope {
+        TenantScope::All
+    }
+
+    fn series_max(&self) -> usize {
+        self.series_max
+    }
+
+    fn divisions_of(&self, selects: &[SelectRequest]) -> Vec<SeriesPartition> {
+        let start = selects.iter().map(|select| select.range.start).min().unwrap_or(TimeRange::ALL.start);
+        let end = selects.iter().map(|select| select.range.end).max().unwrap_or(TimeRange::ALL.end);
+        pushdown::divisions(self, TimeRange::new(start, end))
+    }
+
+    fn reads(&self) -> Vec<ShardRead> {
+        self.reads.report()
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        self.staleness_warnings()
+    }
+
+    async fn label_names(&self, request: &LabelRequest) -> Result<LabelResponse<String>, StorageError> {
+        self.list_names(request).await
+    }
+
+    async fn label_values(
+        &self,
+        name: &str,
+        request: &LabelRequest,
+    ) -> Result<LabelResponse<String>, StorageError> {
+        self.list_values(name, request).await
+    }
+
+    async fn series(&self, request: &LabelRequest) -> Result<LabelResponse<LabelSet>, StorageError> {
+        self.list_series(request).await
+    }
+
+    async fn metadata(&self, family: Option<&str>) -> Result<LabelResponse<MetricMetadata>, StorageError> {
+        heads::metadata(self, family).await
+    }
+}
