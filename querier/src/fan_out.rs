@@ -19,16 +19,18 @@ use api::Completeness;
 use async_trait::async_trait;
 use futures::future::{BoxFuture, try_join_all};
 use model::labels::quote;
-use model::{ErrorKind, LabelSet, MetricMetadata, SeriesCardinality, SeriesExemplars};
+use model::{ErrorKind, LabelSet, MetricMetadata, SeriesCardinality, SeriesExemplars, TenantScope};
 use storage::{
-    ClusterRead, DataChanges, DataMark, DownsampledSpan, LabelRequest, LabelResponse, QueryMemory, Queryable,
-    SelectRequest, SeriesPartition, SeriesSet, ShardRead, StorageError,
+    ClusterRead, DataChanges, DataMark, LabelRequest, LabelResponse, QueryMemory, Queryable, SelectRequest,
+    SeriesPartition, SeriesSet, ShardRead, StorageError,
 };
 
 use self::pruning::{FanOutMember, Need, Verdict};
-use crate::clusters::{HeldCluster, alike_warnings, are_alike};
-use crate::sources::{Selection, SeriesList, Source, SourceSeries, is_missing, partial_warning};
-use crate::view::PartSet;
+use crate::local::queryable::PartSet;
+use crate::sources::same_labels::{alike_warnings, are_alike};
+use crate::sources::{
+    HeldCluster, Selection, SeriesList, Source, SourceSeries, coarsest, is_missing, partial_warning,
+};
 
 /// The sources of one query.
 #[derive(Clone)]
@@ -69,12 +71,6 @@ impl ReadKind {
 
 /// A request to one source.
 type SourceCall<'a, T> = dyn Fn(&'a dyn Source) -> BoxFuture<'a, Result<T, StorageError>> + Sync + 'a;
-
-/// Returns a span that covers the slots of both.
-pub(crate) fn coarsest(a: Option<DownsampledSpan>, b: Option<DownsampledSpan>) -> Option<DownsampledSpan> {
-    let (Some(one), Some(other)) = (a, b) else { return a.or(b) };
-    Some(one.hull(other))
-}
 
 /// Fails if a query names an unknown cluster.
 pub(crate) fn check_names(unknown: Option<&str>) -> Result<(), StorageError> {
@@ -131,7 +127,7 @@ impl FanOut {
         request: &SelectRequest,
         memory: &QueryMemory,
     ) -> Result<SourceSeries, StorageError> {
-        let wanted = Selection::of_selects(std::slice::from_ref(request));
+        let wanted = Selection::from_selects(std::slice::from_ref(request));
         let mut warnings =
             alike_warnings(self.needed(&wanted).into_iter().flat_map(|member| member.clusters()));
         let mut request = request.clone();
@@ -164,7 +160,7 @@ impl FanOut {
         request: &SelectRequest,
         memory: &QueryMemory,
     ) -> Result<PartSet, StorageError> {
-        let wanted = Selection::of_selects(std::slice::from_ref(request));
+        let wanted = Selection::from_selects(std::slice::from_ref(request));
         if are_alike(self.needed(&wanted).into_iter().flat_map(|member| member.clusters())) {
             let text = "clusters with the same external labels are asked for one by one: update the querier that asks";
             return Err(StorageError::new(ErrorKind::LimitExceeded, text));
@@ -195,7 +191,7 @@ impl Queryable for FanOut {
 
     async fn label_names(&self, request: &LabelRequest) -> Result<LabelResponse<String>, StorageError> {
         let longer = lists::one_more(request);
-        let wanted = Selection::of_list(request);
+        let wanted = Selection::from_list(request);
         let answers = self.ask(&wanted, ReadKind::List, &|source| source.label_names(&longer)).await?;
         Ok(lists::merged(answers, request.limit))
     }
@@ -206,14 +202,14 @@ impl Queryable for FanOut {
         request: &LabelRequest,
     ) -> Result<LabelResponse<String>, StorageError> {
         let longer = lists::one_more(request);
-        let wanted = Selection::of_list(request);
+        let wanted = Selection::from_list(request);
         let answers = self.ask(&wanted, ReadKind::List, &|source| source.label_values(name, &longer)).await?;
         Ok(lists::merged(answers, request.limit))
     }
 
     async fn series(&self, request: &LabelRequest) -> Result<LabelResponse<LabelSet>, StorageError> {
         let longer = lists::one_more(request);
-        let wanted = Selection::of_list(request);
+        let wanted = Selection::from_list(request);
         let answers = self.ask(&wanted, ReadKind::List, &|source| source.series(&longer)).await?;
         Ok(lists::merged(answers, request.limit))
     }
@@ -226,7 +222,7 @@ impl Queryable for FanOut {
         &self,
         request: &LabelRequest,
     ) -> Result<LabelResponse<SeriesExemplars>, StorageError> {
-        let wanted = Selection::of_list(request);
+        let wanted = Selection::from_list(request);
         let mut found =
             lists::joined(self.ask(&wanted, ReadKind::List, &|source| source.exemplars(request)).await?);
         found.values.sort_by(|a, b| a.labels.cmp(&b.labels));
@@ -244,6 +240,10 @@ impl Queryable for FanOut {
             return Err(StorageError::new(ErrorKind::NotFound, text));
         };
         source.cardinality(entries_max).await
+    }
+
+    fn scope(&self) -> TenantScope {
+        TenantScope::All
     }
 
     fn series_max(&self) -> usize {

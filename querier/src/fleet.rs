@@ -1,11 +1,28 @@
-//! Sends requests to shards and gateways concurrently, and reports those that did not answer. `nodes` and `replicas` choose the
-//! replica of a shard; this module falls back from one gateway to the next.
+//! Sends requests to shards and gateways concurrently, and reports those that did not answer.
+//!
+//! 1. `plan` says which heads and blocks hold a time range.
+//! 2. `nodes` and `replicas` choose the replica of each shard, and `hedge` asks a second one when the first is slow. `reads`
+//!    records which one answered.
+//! 3. `owners` chooses the gateway for each shard's blocks; this module falls back from one gateway to the next.
+//! 4. `select` receives series, and `changes` what has changed since an earlier query.
+
+pub(crate) mod changes;
+mod gateway_wait;
+pub(crate) mod hedge;
+mod liveness;
+pub(crate) mod nodes;
+pub(crate) mod owners;
+pub(crate) mod plan;
+pub(crate) mod reads;
+mod replicas;
+pub(crate) mod select;
 
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::QueryAdmission;
 use cluster::{ClusterLevel, ControlState};
 use futures::future::{join_all, try_join_all};
 use model::{ErrorKind, NodeId, ShardId};
@@ -15,19 +32,19 @@ use proto::store::scope::Of;
 use proto::store::store_client::StoreClient;
 use proto::store::{BlockScope, Scope, Served};
 use session::{ClusterSession, PeerPath};
-use storage::{MemoryError, StorageError, admission};
+use storage::{MemoryError, StorageError};
 use tokio::sync::Notify;
 use tonic::Status;
 
-use crate::gateway_wait::GatewayWait;
-use crate::hedge::PeerPaces;
+use self::gateway_wait::GatewayWait;
+use self::hedge::PeerPaces;
+use self::liveness::gone;
+use self::nodes::HEDGE_DELAY_MIN;
+use self::owners::{BlockOwners, QueryTurn};
+use self::plan::{ReadPlan, ShardBlock, assign};
+use self::reads::HeadReads;
+use self::replicas::KnownReplicas;
 use crate::metrics::QuerierMetrics;
-use crate::nodes::HEDGE_DELAY_MIN;
-use crate::owners::{BlockOwners, QueryTurn};
-use crate::plan::{ReadPlan, ShardBlock, assign};
-use crate::reads::HeadReads;
-use crate::replicas::KnownReplicas;
-use crate::silence::gone;
 
 /// The pause before the next attempt when no gateway was left.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -79,6 +96,7 @@ pub(crate) struct ViewTerms<'a> {
     pub(crate) partial: bool,
     /// Records how heads were read, and limits how stale they may be.
     pub(crate) reads: &'a HeadReads,
+    pub(crate) admission: &'a QueryAdmission,
     /// Notified when an ingester begins to answer.
     pub(crate) begun: Option<&'a Arc<Notify>>,
 }
@@ -194,9 +212,8 @@ impl DataFleet {
                     _ if shares.is_empty() => break,
                     _ => {}
                 }
-                let asked = shares
-                    .iter()
-                    .map(|(node, ids)| self.ask_gateway(terms.version, &state, *node, ids, call));
+                let asked =
+                    shares.iter().map(|(node, ids)| self.ask_gateway(terms, &state, *node, ids, call));
                 let answers = join_all(asked).await;
                 pending.clear();
                 for ((node, ids), answer) in shares.into_iter().zip(answers) {
@@ -225,7 +242,7 @@ impl DataFleet {
     /// Asks one gateway. After the inner error, another gateway should be tried.
     pub(crate) async fn ask_gateway<T, F, Fut>(
         &self,
-        version: u64,
+        terms: ViewTerms<'_>,
         state: &ControlState,
         node: NodeId,
         blocks: &[ShardBlock],
@@ -238,9 +255,9 @@ impl DataFleet {
         let Some(member) = state.members.get(&node) else {
             return Ok(Err(StorageError::new(ErrorKind::Unavailable, format!("node {node} left"))));
         };
-        admission::before_remote_read()?;
+        terms.admission.before_remote_read()?;
         let ids = blocks.iter().map(|block| block.id.to_string()).collect();
-        let scope = request_scope(version, Of::Blocks(BlockScope { ids }));
+        let scope = request_scope(terms, Of::Blocks(BlockScope { ids }));
         let name = || format!("gateway {} at {}", member.name, member.grpc_address);
         let address = &member.grpc_address;
         let paths = self.session.paths();
@@ -293,9 +310,9 @@ impl DataFleet {
     }
 }
 
-/// Returns the scope of a request of the current query.
-pub(crate) fn request_scope(catalogue_version: u64, of: Of) -> Scope {
-    Scope { catalogue_version, of: Some(of), for_rule: admission::is_for_rule() }
+/// Returns the scope of a request of a view.
+pub(crate) fn request_scope(terms: ViewTerms<'_>, of: Of) -> Scope {
+    Scope { catalogue_version: terms.version, of: Some(of), for_rule: terms.admission.is_for_rule() }
 }
 
 pub(crate) fn store_client(channel: Channel) -> StoreClient<Channel> {

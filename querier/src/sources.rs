@@ -1,19 +1,30 @@
 //! What a query reads from: the own cluster (`own`), other clusters of Norn (`cluster`), stores of Thanos (`thanos`) and servers
 //! of `remote_read` (`remote_read`).
 //!
+//! For another cluster, `watch` follows its entry in the configuration, `known` keeps what it announces, and `remote` sends it
+//! requests. `same_labels` chooses among clusters that hold the same data. `thanos_stores` does all that for Thanos.
+//!
 //! A [`Source`] answers for itself alone. All that concerns several of them is in `fan_out`: which ones are asked, what happens when
 //! one is away, limits on the total, and merging. The trait has no default methods, so that a new feature cannot be lost in one kind
 //! of source without a word. `tests/end_to_end/sources.rs` holds all kinds to one contract.
 
+mod callers;
 mod cluster;
+pub(crate) mod decoded;
+pub(crate) mod known;
 mod own;
+pub(crate) mod remote;
 mod remote_read;
+pub(crate) mod same_labels;
 mod thanos;
+pub(crate) mod thanos_stores;
+mod usage;
+pub(crate) mod watch;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use api::Completeness;
+use api::{Completeness, QueryAdmission};
 use async_trait::async_trait;
 use model::{
     ErrorKind, LabelSet, Matcher, MetricMetadata, SeriesCardinality, SeriesExemplars, TimeRange, TimestampMs,
@@ -25,9 +36,11 @@ use storage::{
 };
 
 pub(crate) use self::cluster::{mark_from_wire, mark_to_wire};
+pub(crate) use self::known::{HeldCluster, KnownCluster};
 pub(crate) use self::own::OwnSource;
+pub(crate) use self::remote::RemoteQuerier;
 pub(crate) use self::remote_read::RemoteReadSource;
-use crate::clusters::KnownCluster;
+use self::usage::ClusterUsage;
 
 /// One source, as one query reads it. All series and lists have their external labels.
 ///
@@ -82,9 +95,7 @@ pub(crate) trait Source: Send + Sync {
     fn shard_reads(&self) -> Vec<ShardRead>;
 
     /// Returns the warnings about its view of the own cluster. A remote source has them in its answers.
-    fn view_warnings(&self) -> Vec<String> {
-        Vec::new()
-    }
+    fn view_warnings(&self) -> Vec<String>;
 
     /// Returns its part in a query, for `explain`.
     fn report(&self, selects: &[SelectRequest]) -> Vec<ClusterRead>;
@@ -94,8 +105,9 @@ pub(crate) trait Source: Send + Sync {
 pub(crate) type Listed<T> = Result<LabelResponse<T>, StorageError>;
 
 /// What all sources of one query are asked under.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct SourceTerms {
+    pub(crate) admission: QueryAdmission,
     pub(crate) completeness: Completeness,
     /// The maximum number of series of a selector, in all sources together.
     pub(crate) series_max: usize,
@@ -111,11 +123,11 @@ pub(crate) struct Selection {
 }
 
 impl Selection {
-    pub(crate) fn of_selects(selects: &[SelectRequest]) -> Vec<Self> {
+    pub(crate) fn from_selects(selects: &[SelectRequest]) -> Vec<Self> {
         selects.iter().map(|select| Self { matchers: select.matchers.clone(), range: select.range }).collect()
     }
 
-    pub(crate) fn of_list(request: &LabelRequest) -> Vec<Self> {
+    pub(crate) fn from_list(request: &LabelRequest) -> Vec<Self> {
         let everything = request.selectors.is_empty().then(Vec::new);
         let selectors = request.selectors.iter().cloned().chain(everything);
         selectors.map(|matchers| Self { matchers, range: request.range }).collect()
@@ -202,6 +214,12 @@ pub(crate) struct ClusterMark {
     pub(crate) mark: DataMark,
     /// The version of the control state that the mark is from.
     pub(crate) version: u64,
+}
+
+/// Returns a span that covers the slots of both.
+pub(crate) fn coarsest(a: Option<DownsampledSpan>, b: Option<DownsampledSpan>) -> Option<DownsampledSpan> {
+    let (Some(one), Some(other)) = (a, b) else { return a.or(b) };
+    Some(one.hull(other))
 }
 
 /// Returns whether an error means that a source did not answer.

@@ -3,40 +3,25 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use api::{Completeness, Reach, ViewSource};
-use model::{LabelSet, TimeRange, TimestampMs};
+use api::{Completeness, QueryAdmission, QueryContext, Reach, ViewSource};
+use model::{TimeRange, TimestampMs};
 use storage::Queryable;
 
-use super::remote::RemoteQuerier;
-use super::{ClusterSet, KnownCluster, own};
+use super::{ClusterSet, own};
 use crate::fan_out::{FanOut, FanOutTerms};
-use crate::sources::{OriginRole, OwnSource, RemoteReadSource, SeriesOrigin, Source, SourceTerms};
-use crate::view::ClusterView;
-
-/// The external labels of a cluster that Norn holds, and what other systems may add to it.
-#[derive(Clone, Debug)]
-pub(crate) struct HeldCluster {
-    pub(crate) external: BTreeMap<String, String>,
-    /// Norn's samples are used from this time, and those of Thanos before it, ms; `None` to never use those of Thanos.
-    pub(crate) since_ms: Option<TimestampMs>,
-    /// For a cluster that is read and has no `since`: Norn may have nothing before this time, ms.
-    pub(crate) hidden_before_ms: Option<TimestampMs>,
-}
-
-impl HeldCluster {
-    /// Returns whether a series carries the cluster's external labels.
-    pub(crate) fn has(&self, labels: &LabelSet) -> bool {
-        !self.external.is_empty() && self.external.iter().all(|(name, value)| labels.get(name) == value)
-    }
-}
+use crate::local::view::ClusterView;
+use crate::sources::{
+    HeldCluster, KnownCluster, OriginRole, OwnSource, RemoteQuerier, RemoteReadSource, SeriesOrigin, Source,
+    SourceTerms,
+};
 
 /// The clusters of Norn that a query reads.
 pub(crate) struct ChosenClusters {
-    pub(super) own: Option<OwnSource>,
+    pub(crate) own: Option<OwnSource>,
     /// Each has at least one cluster.
-    pub(super) remotes: Vec<RemoteQuerier>,
+    pub(crate) remotes: Vec<RemoteQuerier>,
     /// A requested name that no cluster has.
-    pub(super) unknown: Option<String>,
+    pub(crate) unknown: Option<String>,
     /// All known clusters, chosen or not.
     held: Arc<[HeldCluster]>,
     series_max: usize,
@@ -44,7 +29,7 @@ pub(crate) struct ChosenClusters {
 
 impl ChosenClusters {
     /// Returns a view of these clusters, and of further sources after them.
-    pub(super) fn fan_out(self, others: Vec<Arc<dyn Source>>) -> FanOut {
+    pub(crate) fn fan_out(self, others: Vec<Arc<dyn Source>>) -> FanOut {
         let own = self.own.map(|own| Arc::new(own) as Arc<dyn Source>);
         let remotes = self.remotes.into_iter().map(|remote| Arc::new(remote) as Arc<dyn Source>);
         let terms = FanOutTerms { clusters: self.held, series_max: self.series_max, unknown: self.unknown };
@@ -104,8 +89,8 @@ fn held<'a>(
 
 impl ClusterSet {
     /// Returns the terms of a query that begins at this querier.
-    pub(super) fn terms(&self, completeness: Completeness) -> SourceTerms {
-        SourceTerms { completeness, series_max: self.limits.series_max, versions: HashMap::new() }
+    pub(crate) fn terms(&self, completeness: Completeness, admission: QueryAdmission) -> SourceTerms {
+        SourceTerms { admission, completeness, series_max: self.limits.series_max, versions: HashMap::new() }
     }
 
     /// Returns the clusters for which a condition holds, given the name of their entry.
@@ -133,7 +118,10 @@ impl ClusterSet {
             remote.terms = Arc::clone(&terms);
         }
         let own = self.own.as_ref().filter(|_| is_own_chosen).map(|own| OwnSource {
-            view: ClusterView { series_max: terms.series_max, ..own.views.pinned(terms.completeness) },
+            view: ClusterView {
+                series_max: terms.series_max,
+                ..own.views.pinned(terms.completeness, terms.admission.clone())
+            },
             known,
             engine: self.engine.clone(),
         });
@@ -144,10 +132,10 @@ impl ClusterSet {
 
     /// Returns the named clusters, or all if `names` is empty. A name is that of a configuration entry, or one of
     /// [`KnownCluster::names`].
-    pub(super) fn named(&self, completeness: Completeness, names: &[String]) -> ChosenClusters {
+    pub(crate) fn named(&self, terms: SourceTerms, names: &[String]) -> ChosenClusters {
         let mut unknown: BTreeSet<&str> = names.iter().map(String::as_str).collect();
         let wanted = unknown.clone();
-        let mut chosen = self.choose(self.terms(completeness), |entry, known| {
+        let mut chosen = self.choose(terms, |entry, known| {
             let mut is_named = wanted.is_empty();
             for name in known.names().chain([entry]) {
                 unknown.remove(name);
@@ -162,7 +150,7 @@ impl ClusterSet {
     }
 
     /// Returns the clusters with these ids, or an error that names one that this querier does not serve.
-    pub(super) fn with_uuids(&self, uuids: &[String], terms: SourceTerms) -> Result<ChosenClusters, String> {
+    pub(crate) fn with_uuids(&self, uuids: &[String], terms: SourceTerms) -> Result<ChosenClusters, String> {
         let mut missing: BTreeSet<&str> = uuids.iter().map(String::as_str).collect();
         let chosen = self.choose(terms, |_, known| missing.remove(known.uuid.as_str()));
         match missing.first() {
@@ -172,35 +160,40 @@ impl ClusterSet {
     }
 
     /// Returns a view of clusters of Norn together with the stores of Thanos and the servers of `remote_read`.
-    pub(super) fn with_other_systems(&self, mut chosen: ChosenClusters, reach: &Reach) -> Arc<dyn Queryable> {
+    pub(super) fn with_other_systems(
+        &self,
+        mut chosen: ChosenClusters,
+        reach: &Reach,
+        admission: QueryAdmission,
+    ) -> Arc<dyn Queryable> {
         let mut others: Vec<Arc<dyn Source>> = Vec::new();
         if !self.thanos.is_empty() {
             chosen.begin_at_since();
-            others.push(Arc::new(self.thanos.queried(Arc::clone(&chosen.held), reach)));
+            others.push(Arc::new(self.thanos.queried(Arc::clone(&chosen.held), reach, admission.clone())));
         }
         if let Some(OwnSource { view, .. }) = chosen.own.as_ref().filter(|_| !self.remote_reads.is_empty()) {
             let external = session::external_labels(&view.state);
             let origin = SeriesOrigin::new(external.labels(), TimeRange::ALL, OriginRole::Supplement);
             let servers = self.remote_reads.servers(Arc::new(external), own::start_ms(&view.state));
-            others.push(Arc::new(RemoteReadSource { servers, origin }));
+            others.push(Arc::new(RemoteReadSource { servers, origin, admission }));
         }
         Arc::new(chosen.fan_out(others))
     }
 }
 
 impl ViewSource for ClusterSet {
-    fn view(&self, completeness: Completeness) -> Arc<dyn Queryable> {
-        self.view_of(&Reach::new(&access::Caller::UNRESTRICTED, completeness))
-    }
-
-    fn view_of(&self, reach: &Reach) -> Arc<dyn Queryable> {
-        let is_alone = || !self.reads_others() && self.remote_reads.is_empty() && reach.clusters.is_empty();
-        match &self.own {
-            Some(own) if reach.is_own || is_alone() => own.views.view(reach.completeness),
-            None if reach.is_own => {
-                Arc::new(self.named(reach.completeness, &reach.clusters).fan_out(Vec::new()))
-            }
-            _ => self.with_other_systems(self.named(reach.completeness, &reach.clusters), reach),
+    fn view(&self, context: &QueryContext) -> Arc<dyn Queryable> {
+        let reach = context.reach();
+        let is_alone = !self.reads_others() && self.remote_reads.is_empty() && reach.clusters.is_empty();
+        if let Some(own) = &self.own
+            && (reach.is_own || is_alone)
+        {
+            return Arc::new(own.views.pinned(reach.completeness, context.admission()));
         }
+        let chosen = self.named(self.terms(reach.completeness, context.admission()), &reach.clusters);
+        if reach.is_own {
+            return Arc::new(chosen.fan_out(Vec::new()));
+        }
+        self.with_other_systems(chosen, reach, context.admission())
     }
 }

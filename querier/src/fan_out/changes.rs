@@ -10,8 +10,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::FanOut;
 use super::pruning::{FanOutMember, Verdict};
-use crate::clusters::{KnownCluster, alike_warnings};
-use crate::sources::{Selection, SourceChanges};
+use crate::sources::same_labels::alike_warnings;
+use crate::sources::{KnownCluster, Selection, SourceChanges};
 
 /// A source cannot say what has changed, or the answer needs a warning, which only an evaluation gives.
 struct NotReusable;
@@ -26,7 +26,7 @@ impl FanOut {
         if self.terms.unknown.is_some() {
             return None;
         }
-        let wanted = Selection::of_selects(selects);
+        let wanted = Selection::from_selects(selects);
         let asked = self.members.iter().map(|member| self.changes_of(member, since, selects, &wanted));
         let answers = try_join_all(asked.collect::<Vec<_>>()).await.ok()?;
         let mut all = SourceChanges { now: Vec::new(), unchanged_until_ms: TimestampMs::MAX };

@@ -14,11 +14,11 @@ use storage::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    ClusterMark, Listed, OriginRole, Prospect, Selection, SeriesList, SeriesOrigin, Source, SourceChanges,
-    SourceDivision, SourceSeries,
+    ClusterMark, KnownCluster, Listed, OriginRole, Prospect, Selection, SeriesList, SeriesOrigin, Source,
+    SourceChanges, SourceDivision, SourceSeries,
 };
-use crate::clusters::KnownCluster;
-use crate::view::{ClusterView, PartSet};
+use crate::local::queryable::PartSet;
+use crate::local::view::ClusterView;
 
 /// What `explain` calls the evaluator.
 const EVALUATOR_NAME: &str = "the own cluster";
@@ -142,7 +142,7 @@ impl FragmentEvaluator for OwnSource {
         _needed: TimeRange,
         _memory: &QueryMemory,
     ) -> Result<Option<FragmentResult>, StorageError> {
-        let engine = self.engine.for_rules(storage::admission::is_for_rule());
+        let engine = self.engine.for_rules(self.view.admission.is_for_rule());
         let frames = engine.evaluate_fragment(Arc::new(self.view.clone()), &fragment).await;
         let frames = frames.map_err(|error| StorageError::new(error.kind(), error.to_string()))?;
         Ok(frames.map(|frames| FragmentResult { frames, memory: None, origin: String::new() }))

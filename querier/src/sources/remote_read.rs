@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use ::remote_read::ReadServers;
-use api::Completeness;
+use api::{Completeness, QueryAdmission};
 use async_trait::async_trait;
 use model::{LabelSet, MetricMetadata, SeriesCardinality, SeriesExemplars};
 use storage::{
@@ -13,15 +13,15 @@ use storage::{
 };
 
 use super::{
-    Listed, Prospect, Selection, SeriesList, SeriesOrigin, Source, SourceChanges, SourceDivision,
-    SourceSeries, no_cardinality,
+    KnownCluster, Listed, Prospect, Selection, SeriesList, SeriesOrigin, Source, SourceChanges,
+    SourceDivision, SourceSeries, no_cardinality,
 };
-use crate::clusters::KnownCluster;
 
 /// All servers, as one query reads them.
 pub(crate) struct RemoteReadSource {
     pub(crate) servers: ReadServers,
     pub(crate) origin: SeriesOrigin,
+    pub(crate) admission: QueryAdmission,
 }
 
 #[async_trait]
@@ -55,6 +55,9 @@ impl Source for RemoteReadSource {
         request: &SelectRequest,
         memory: &QueryMemory,
     ) -> Result<SourceSeries, StorageError> {
+        if self.servers.are_asked(&request.matchers, request.range) {
+            self.admission.before_remote_read()?;
+        }
         let SeriesSet { series, warnings, .. } = self.servers.select(request, memory).await?;
         let lists = vec![(self.origin.clone(), SeriesList::Readable(series))];
         Ok(SourceSeries { lists, warnings, memory: memory.empty(), coarse: None })
@@ -93,6 +96,10 @@ impl Source for RemoteReadSource {
     }
 
     fn shard_reads(&self) -> Vec<ShardRead> {
+        Vec::new()
+    }
+
+    fn view_warnings(&self) -> Vec<String> {
         Vec::new()
     }
 

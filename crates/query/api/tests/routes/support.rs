@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use api::{
     ActiveAlert, ActiveTarget, Admin, AlertList, Alertmanagers, BlockStatus, BlocksPage, ClusterSource,
-    ClusterStatus, Completeness, DroppedTarget, LimitedValue, MemberStatus, ProcessStatus, Queries, QueryApi,
+    ClusterStatus, DroppedTarget, LimitedValue, MemberStatus, ProcessStatus, Queries, QueryApi, QueryContext,
     QueryLimits, QueryObserver, QueryPorts, QueryReport, RaftStatus, RelabelRule, RelabelStep, ReplicaStatus,
     Rule, RuleGroup, RuleGroups, RuleKind, RulesSource, SeriesLimits, ShardStatus, ShownConfig, TRUNCATED,
     TargetMetadata, Targets, TargetsMetadata, TargetsSource, ViewSource,
@@ -17,7 +17,7 @@ use axum::body::Body;
 use model::cardinality::{DistinctValues, LabelCount, NameCount};
 use model::{
     BlockId, BlockMeta, BlockRange, ErrorKind, Exemplar, LabelSet, Matcher, MetricMetadata, MetricType,
-    SeriesCardinality, SeriesExemplars, ShardId, TimeRange, TimestampMs,
+    SeriesCardinality, SeriesExemplars, ShardId, TenantScope, TimeRange, TimestampMs,
 };
 use parking_lot::RwLock;
 use storage::{
@@ -211,13 +211,22 @@ impl Queryable for Memory {
             pairs: vec![count("__name__=up", 3)],
         })
     }
+
+    fn scope(&self) -> TenantScope {
+        TenantScope::All
+    }
+
+    fn series_max(&self) -> usize {
+        // The selector applies the limit of the request that it serves.
+        usize::MAX
+    }
 }
 
 /// Gives every query the same data.
 struct OneView(Arc<Memory>);
 
 impl ViewSource for OneView {
-    fn view(&self, _: Completeness) -> Arc<dyn Queryable> {
+    fn view(&self, _: &QueryContext) -> Arc<dyn Queryable> {
         Arc::clone(&self.0) as Arc<dyn Queryable>
     }
 }

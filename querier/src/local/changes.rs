@@ -1,0 +1,90 @@
+//! Tracks what has changed since an earlier query, so that its finished steps can be reused.
+//!
+//! Samples change in two ways:
+//! 1. by entries of the shards' logs: a shard's leader knows the oldest time that entries since a mark have touched;
+//! 2. by deletes that reach blocks or are cancelled, by imports, retention, splits, new external labels and disasters: they begin a new era, in which no earlier result
+//!    holds.
+//!
+//! Publishing a window and merging raw blocks change nothing that a query sees. Over downsampled blocks the whole range decides
+//! what is read, so their changes are not reported.
+
+use std::time::Duration;
+
+use cluster::ControlState;
+use model::{BlockId, ShardId, TimeRange, TimestampMs};
+use proto::store::{ChangeMark, ShardChanges};
+use storage::{DataChanges, DataMark, SelectRequest, ShardMark};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::slots;
+use super::view::ClusterView;
+use crate::fleet::changes::LateRanges;
+
+/// How long the leaders have to answer: without their answers a query is evaluated in full.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// Returns what has changed since a mark; `None` when a leader does not know, or the query may read downsampled blocks.
+pub(crate) async fn since(
+    view: &ClusterView,
+    mark: &DataMark,
+    selects: &[SelectRequest],
+) -> Option<DataChanges> {
+    if selects.iter().any(|select| slots::are_read(view, select)) {
+        return None;
+    }
+    let heads = view.all_heads().ok()?.heads;
+    let shards = heads.len();
+    let answers = view.fleet.ask_changes(view.terms(), mark, &heads, PATIENCE).await;
+    if view.shards.is_none() && answers.len() == shards {
+        // An earlier answer of the same view would miss late samples that this mark counts.
+        view.late.set(LateRanges::from_answers(&answers)).ok()?;
+    }
+    let era = era(&view.state);
+    let mut now = DataMark { era, ..DataMark::default() };
+    let mut unchanged_until_ms = if mark.era == era { TimestampMs::MAX } else { TimestampMs::MIN };
+    for ShardChanges { now: shard_mark, unchanged_until_ms: until_ms, .. } in answers {
+        let ChangeMark { shard, memory, count } = shard_mark?;
+        now.shards.insert(ShardId(shard), ShardMark { memory, count });
+        unchanged_until_ms = unchanged_until_ms.min(TimestampMs(until_ms));
+    }
+    (now.shards.len() == shards).then_some(DataChanges { now, unchanged_until_ms })
+}
+
+/// Returns a number that changes after each command that changes samples of any time.
+fn era(state: &ControlState) -> u64 {
+    let catalogue = &state.catalogue;
+    let identity = state
+        .settings
+        .as_ref()
+        .map(|settings| (&settings.uuid, &settings.external_labels, settings.former_labels()));
+    let mut shards = Vec::new();
+    for shard in state.shard_ids() {
+        let begun_ms = state.shard_map.begun_ms(shard);
+        shards.push((
+            shard,
+            begun_ms,
+            catalogue.deleted_until_index(shard),
+            catalogue.retired_until_ms(shard),
+        ));
+    }
+    let left = retired_blocks(state);
+    let added = [catalogue.imports_done() as u64, catalogue.restorations()];
+    xxh3_64(format!("{identity:?} {shards:?} {left:?} {added:?}").as_bytes())
+}
+
+/// Returns the raw blocks that begin before their shard's retention. They are deleted later.
+fn retired_blocks(state: &ControlState) -> Vec<BlockId> {
+    let catalogue = &state.catalogue;
+    let raw_start_ms = catalogue.extent().map_or(TimestampMs::MAX, |extent| extent.raw_start_ms);
+    let retired_ms =
+        state.shard_ids().map(|shard| catalogue.retired_until_ms(shard)).max().unwrap_or(TimestampMs::MIN);
+    let mut blocks = Vec::new();
+    if raw_start_ms < retired_ms {
+        for meta in catalogue.active_in(TimeRange::new(raw_start_ms, retired_ms)) {
+            if meta.resolution_ms == 0 && meta.range.start < catalogue.retired_until_ms(meta.shard) {
+                blocks.push(meta.id);
+            }
+        }
+    }
+    blocks
+}

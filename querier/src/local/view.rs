@@ -1,0 +1,133 @@
+//! A view of the local cluster at one catalogue version, and what all requests of that view share.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::{Completeness, QueryAdmission};
+use cluster::ControlState;
+use model::{ErrorKind, ShardId, TimeRange, TimestampMs};
+use selection::ExternalLabels;
+use storage::{ShardRead, StorageError};
+use tokio::sync::OnceCell;
+
+use crate::fleet::changes::LateRanges;
+use crate::fleet::owners::QueryTurn;
+use crate::fleet::plan::{ReadPlan, plan};
+use crate::fleet::reads::HeadReads;
+use crate::fleet::{DataFleet, ViewTerms};
+
+/// Pins the control state as it is when a query asks for a view.
+#[derive(Clone)]
+pub(crate) struct ClusterViews {
+    pub(crate) fleet: Arc<DataFleet>,
+    pub(crate) series_max: usize,
+    /// The maximum age of the state of a replica that cannot reach a leader.
+    pub(crate) staleness_max: Duration,
+}
+
+impl ClusterViews {
+    pub(crate) fn pinned(&self, completeness: Completeness, admission: QueryAdmission) -> ClusterView {
+        let (state, pin) = self.fleet.session.pin();
+        let external = session::external_labels(&state);
+        ClusterView {
+            fleet: Arc::clone(&self.fleet),
+            series_max: self.series_max,
+            state,
+            outdated_for: self.fleet.session.outdated_for(),
+            _pin: Arc::new(pin),
+            external: Arc::new(external),
+            partial: completeness == Completeness::Partial,
+            reads: Arc::new(HeadReads::new(match completeness {
+                Completeness::Exact => Duration::ZERO,
+                Completeness::Strict | Completeness::Partial => self.staleness_max,
+            })),
+            late: Arc::default(),
+            shards: None,
+            turn: self.fleet.owners.turn(),
+            admission,
+        }
+    }
+}
+
+/// One pinned view.
+#[derive(Clone)]
+pub(crate) struct ClusterView {
+    pub(crate) fleet: Arc<DataFleet>,
+    pub(crate) series_max: usize,
+    pub(crate) state: Arc<ControlState>,
+    /// The age of `state`, if that is worth a warning.
+    pub(crate) outdated_for: Option<Duration>,
+    /// Keeps the blocks of this version from being deleted.
+    pub(crate) _pin: Arc<session::VersionPin>,
+    pub(crate) external: Arc<ExternalLabels>,
+    pub(crate) partial: bool,
+    pub(crate) reads: Arc<HeadReads>,
+    /// Where the shards have late samples, once that was asked.
+    pub(crate) late: Arc<OnceCell<LateRanges>>,
+    /// Restricts the view to these shards; `None` for all.
+    pub(crate) shards: Option<Arc<BTreeSet<ShardId>>>,
+    pub(crate) turn: QueryTurn,
+    pub(crate) admission: QueryAdmission,
+}
+
+impl ClusterView {
+    /// Returns the answer. If the view turned out to be too old, first waits for a newer control state.
+    pub(crate) async fn settle<T>(&self, answer: Result<T, StorageError>) -> Result<T, StorageError> {
+        if let Err(error) = &answer
+            && error.kind == ErrorKind::Conflict
+        {
+            self.fleet.await_newer(self.state.version).await;
+        }
+        answer.map_err(|error| self.name_limit(error))
+    }
+
+    /// Returns the parameters common to all requests of the view.
+    pub(crate) fn terms(&self) -> ViewTerms<'_> {
+        ViewTerms {
+            version: self.state.version,
+            newest_shard: self.state.shard_map.newest(),
+            turn: self.turn,
+            partial: self.partial,
+            reads: &self.reads,
+            admission: &self.admission,
+            begun: None,
+        }
+    }
+
+    /// Returns a view of only the given shards.
+    pub(crate) fn only(&self, shards: impl Iterator<Item = ShardId>) -> Self {
+        Self { shards: Some(Arc::new(shards.collect())), ..self.clone() }
+    }
+
+    /// Returns the heads and blocks to read.
+    pub(crate) fn plan(&self, range: TimeRange) -> Result<ReadPlan, StorageError> {
+        plan(&self.state, range, self.shards.as_deref())
+    }
+
+    /// Returns a plan of all heads and no block.
+    pub(crate) fn all_heads(&self) -> Result<ReadPlan, StorageError> {
+        // Every head answers for the end of time, and no block does.
+        self.plan(TimeRange::new(TimestampMs::MAX, TimestampMs::MAX))
+    }
+
+    /// Returns a warning for each stale replica that answered so far, and one if the catalogue is old.
+    pub(super) fn staleness_warnings(&self) -> Vec<String> {
+        let mut warnings: Vec<String> = self.reads.report().iter().filter_map(ShardRead::warning).collect();
+        if let Some(age) = self.outdated_for {
+            warnings.push(format!(
+                "this querier's catalogue is {}s old: it cannot follow the control group, and later deletes and imports may not show",
+                age.as_secs()
+            ));
+        }
+        warnings
+    }
+
+    /// Adds to a peer's limit error the flag that sets the limit.
+    fn name_limit(&self, error: StorageError) -> StorageError {
+        match error.kind {
+            ErrorKind::TooManySeries => StorageError::too_many_series(self.series_max),
+            _ => error,
+        }
+    }
+}

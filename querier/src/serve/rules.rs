@@ -1,0 +1,97 @@
+//! The gRPC service by which rulers evaluate their queries.
+
+use std::sync::{Arc, Once};
+
+use access::{Caller, FollowedTenants};
+use api::{Asked, Completeness, Queries, Reach, Steps};
+use model::{ErrorKind, TenantScope, TimestampMs};
+use promql::{QueryValue, VectorSample};
+use proto::error::status;
+use proto::query::query_server::Query;
+use proto::query::{
+    InstantRequest, InstantResponse, ReachRequest, ReachResponse, RuleScope, RuleTenant, Sample,
+};
+use session::ClusterSession;
+use tonic::{Request, Response, Status};
+use tracing::warn;
+
+use crate::clusters::{ClusterSet, RuleViews};
+
+/// Answers instant queries with all samples of the own cluster or not at all: a rule must not record a partial result.
+pub(crate) struct InstantService {
+    pub(crate) queries: Arc<Queries>,
+    pub(crate) session: Arc<ClusterSession>,
+    pub(crate) clusters: Arc<ClusterSet>,
+    pub(crate) scope_warning: Once,
+    pub(crate) tenants: FollowedTenants,
+}
+
+#[tonic::async_trait]
+impl Query for InstantService {
+    async fn instant(&self, request: Request<InstantRequest>) -> Result<Response<InstantResponse>, Status> {
+        let mut request = request.into_inner();
+        let caller = &caller(request.tenant.take(), &self.tenants)
+            .ok_or_else(|| status(ErrorKind::Invalid, "the rule's tenant has no values"))?;
+        let views = RuleViews {
+            clusters: &self.clusters,
+            scope: request.scope(),
+            is_partial: request.partial_response,
+            query: &request.query,
+        };
+        if views.scope == RuleScope::Unset && self.clusters.inherits_global_rules() {
+            self.scope_warning.call_once(|| warn!("{}", ClusterSet::INHERITED_SCOPE));
+        }
+        let asked = Asked { text: &request.query, steps: Steps::instant(TimestampMs(request.time_ms)) };
+        let result = self.queries.run_rule(asked, Reach::new(caller, Completeness::Exact), &views).await;
+        let result = result.map_err(|error| status(error.kind(), error.to_string()))?;
+        Ok(Response::new(InstantResponse { samples: samples(result.value)?, warnings: result.warnings }))
+    }
+
+    async fn reach(&self, request: Request<ReachRequest>) -> Result<Response<ReachResponse>, Status> {
+        let version = request.into_inner().version;
+        let mut states = self.session.watch();
+        // The caller times out eventually, which drops this future.
+        let reached = states.wait_for(|state| state.version >= version).await;
+        reached.map_err(|_| status(ErrorKind::Unavailable, "this querier is stopping"))?;
+        Ok(Response::new(ReachResponse {}))
+    }
+}
+
+fn caller(tenant: Option<RuleTenant>, tenants: &FollowedTenants) -> Option<Caller> {
+    let Some(RuleTenant { name, label, values }) = tenant else { return Some(Caller::UNRESTRICTED) };
+    let tenants = tenants.as_ref().map(|tenants| Arc::clone(&tenants.borrow()));
+    Some(Caller::of_rule(&name, TenantScope::of(&label, values.into_iter().collect())?, tenants.as_deref()))
+}
+
+#[allow(clippy::result_large_err, reason = "tonic's own error type")]
+fn samples(value: QueryValue) -> Result<Vec<Sample>, Status> {
+    match value {
+        QueryValue::Scalar { time_ms, value } => {
+            Ok(vec![Sample { time_ms: time_ms.0, value, ..Sample::default() }])
+        }
+        QueryValue::Vector(samples) => samples.into_iter().map(sample).collect(),
+        QueryValue::String { .. } => {
+            Err(status(ErrorKind::Invalid, "the query yields a string, not samples"))
+        }
+        QueryValue::Matrix(_) => {
+            Err(status(ErrorKind::Invalid, "the query yields a range vector, not samples"))
+        }
+    }
+}
+
+#[allow(clippy::result_large_err, reason = "tonic's own error type")]
+fn sample(sample: VectorSample) -> Result<Sample, Status> {
+    let VectorSample { labels, time_ms, value, histogram } = sample;
+    let mut stored = Vec::new();
+    if let Some(histogram) = histogram {
+        if !histogram.is_storable() {
+            return Err(status(
+                ErrorKind::LimitExceeded,
+                format!("the histogram of {labels} has too many buckets"),
+            ));
+        }
+        histogram.write_to(&mut stored);
+    }
+    let labels = bytes::Bytes::copy_from_slice(labels.as_bytes());
+    Ok(Sample { labels, time_ms: time_ms.0, value, histogram: stored.into() })
+}
