@@ -17,11 +17,11 @@ use std::collections::{BTreeMap, HashSet};
 use std::path::PathBuf;
 
 use config::schema::{
-    ConfigFaults, FileKind, KeyPath, Section, Show, ShownValue, SpannedText, YamlValue, patterns, read_file,
+    ConfigFaults, FileKind, KeyPath, Section, Show, ShownValue, SpannedText, ValueReader, YamlValue,
+    patterns, read_file,
 };
 use config::{ConfigError, ValueSources, section};
 use model::labels::quote;
-use serde::Deserializer;
 
 use self::inhibition::InhibitKeys;
 pub use self::inhibition::InhibitRule;
@@ -147,8 +147,8 @@ fn remove_blanks(value: &mut ShownValue) {
 pub(crate) struct MatcherTexts(Vec<SpannedText>);
 
 impl YamlValue for MatcherTexts {
-    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-        Ok(Vec::read(deserializer)?.map(Self))
+    fn read(value: &mut dyn ValueReader) -> Option<Self> {
+        Vec::read(value).map(Self)
     }
 }
 

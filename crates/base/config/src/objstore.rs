@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde::de::{Deserializer, MapAccess, Visitor};
 
 use crate::check::{ConfigFaults, KeyPath, SpannedText};
-use crate::schema::{Section, Show, ShownValue, YamlValue};
+use crate::schema::{Section, Show, ShownValue, ValueReader, YamlValue};
 use crate::section;
 
 section! {
@@ -73,8 +73,8 @@ impl<'de> Deserialize<'de> for StoreSettings {
 }
 
 impl YamlValue for StoreSettings {
-    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-        Option::deserialize(deserializer)
+    fn read(value: &mut dyn ValueReader) -> Option<Self> {
+        value.store_settings()
     }
 }
 

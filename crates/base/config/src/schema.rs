@@ -9,20 +9,19 @@ mod value;
 
 use std::fmt;
 
-use serde::de::{Deserialize, DeserializeOwned, Deserializer, IgnoredAny, MapAccess, Visitor};
 pub use serde_saphyr::Spanned;
 
 pub use self::opaque::OpaqueValue;
-pub use self::value::{Parameters, YamlValue, name_of, next_value};
+pub use self::value::{Parameters, YamlValue, name_of, read_field};
 pub use crate::check::{ConfigFaults, KeyPath, SecretText, SpannedText, given, texts};
 pub use crate::labels::{RawLabels, check as check_labels};
 pub use crate::raw::{File, HttpKeys, Sigv4, TlsConfig};
 pub use crate::rules::patterns;
 pub use crate::shown::{Show, ShownValue, without_password};
-pub use crate::yaml::{FileKind, read_file};
+pub use crate::yaml::{FileKind, ValueReader, read_file};
 
 /// A mapping with known keys. Implemented by [`section!`](crate::section).
-pub trait Section: Clone + fmt::Debug + Default + DeserializeOwned {
+pub trait Section: Clone + fmt::Debug + Default {
     /// Returns the keys that it knows.
     fn names() -> Vec<&'static str>;
 
@@ -30,10 +29,7 @@ pub trait Section: Clone + fmt::Debug + Default + DeserializeOwned {
     fn paths(place: &str) -> Vec<String>;
 
     /// Reads the value of a key if it knows the key, and returns whether it does.
-    ///
-    /// # Errors
-    /// When the value has another type.
-    fn read_key<'de, A: MapAccess<'de>>(&mut self, key: &str, entries: &mut A) -> Result<bool, A::Error>;
+    fn read_key(&mut self, key: &str, value: &mut dyn ValueReader) -> bool;
 
     /// Keeps an unknown key, to be reported together with all other faults.
     fn keep_unknown(&mut self, key: SpannedText);
@@ -127,20 +123,23 @@ macro_rules! section {
                 below.concat()
             }
 
-            fn read_key<'de, A: serde::de::MapAccess<'de>>(&mut self, key: &str, entries: &mut A) -> Result<bool, A::Error> {
+            fn read_key(&mut self, key: &str, value: &mut dyn $crate::schema::ValueReader) -> bool {
                 $(if key == $crate::schema::name_of(stringify!($field)) {
-                    return $crate::schema::next_value::<$type, _, _>(entries, &mut self.$field);
+                    $crate::schema::read_field::<$type, _>(value, &mut self.$field);
+                    return true;
                 })*
-                $($(if $crate::schema::Section::read_key(&mut self.$shared, key, entries)? {
-                    return Ok(true);
+                $($(if $crate::schema::Section::read_key(&mut self.$shared, key, value) {
+                    return true;
                 })*)?
                 $($(if key == stringify!($unsupported) {
-                    return $crate::schema::next_value::<$crate::schema::Spanned<_>, _, _>(entries, &mut self.$unsupported);
+                    self.$unsupported = $crate::schema::YamlValue::read(value);
+                    return true;
                 })*)?
                 $($(if key == stringify!($ignored) {
-                    return $crate::schema::next_value::<$crate::schema::Spanned<_>, _, _>(entries, &mut self.$ignored);
+                    self.$ignored = $crate::schema::YamlValue::read(value);
+                    return true;
                 })*)?
-                Ok(false)
+                false
             }
 
             fn keep_unknown(&mut self, key: $crate::schema::SpannedText) {
@@ -161,43 +160,22 @@ macro_rules! section {
                 own.into_iter()$($(.chain($crate::schema::Section::entries(&self.$shared)))*)?.collect()
             }
         }
-
-        impl<'de $(, $param: $crate::schema::Section)?> serde::Deserialize<'de> for $name $(<$param>)? {
-            fn deserialize<R: serde::Deserializer<'de>>(deserializer: R) -> Result<Self, R::Error> {
-                deserializer.deserialize_map($crate::schema::SectionVisitor(Self::default()))
-            }
-        }
     };
     ($(#[$doc:meta])* $name:ident $(<$param:ident>)? { $($field:ident: $type:ty $(= $default:expr)?,)* }) => {
         $crate::section! { $(#[$doc])* $name $(<$param>)? { read { $($field: $type $(= $default)?,)* } } }
     };
 }
 
-/// Reads a mapping into a section.
-pub struct SectionVisitor<S>(pub S);
-
-impl<'de, S: Section> Visitor<'de> for SectionVisitor<S> {
-    type Value = S;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a mapping of keys to values")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(mut self, mut entries: A) -> Result<S, A::Error> {
-        while let Some(key) = entries.next_key::<Spanned<Option<String>>>()? {
-            let key = SpannedText::new(key.value.unwrap_or_default(), key.referenced, key.defined);
-            if !self.0.read_key(&key.value, &mut entries)? {
-                entries.next_value::<IgnoredAny>()?;
-                self.0.keep_unknown(key);
-            }
-        }
-        Ok(self.0)
-    }
-}
-
 impl<S: Section> YamlValue for S {
-    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-        Option::deserialize(deserializer)
+    fn read(value: &mut dyn ValueReader) -> Option<Self> {
+        let mut section = S::default();
+        let given = value.section(&mut |key, value| {
+            let name = key.value.as_deref().unwrap_or_default();
+            if !section.read_key(name, value) {
+                section.keep_unknown(SpannedText::new(name.to_owned(), key.referenced, key.defined));
+            }
+        });
+        given.then_some(section)
     }
 
     fn paths_at(place: String) -> Vec<String> {
@@ -207,8 +185,8 @@ impl<S: Section> YamlValue for S {
 
 /// Blank items are kept, since they are faults.
 impl<S: Section> YamlValue for Option<S> {
-    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-        S::read(deserializer).map(Some)
+    fn read(value: &mut dyn ValueReader) -> Option<Self> {
+        Some(S::read(value))
     }
 
     fn paths_at(place: String) -> Vec<String> {

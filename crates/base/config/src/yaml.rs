@@ -2,16 +2,21 @@
 
 mod anchors;
 mod document;
+mod number;
 mod quoted;
+mod reader;
 mod tree;
 
-use serde::de::DeserializeOwned;
-use serde_saphyr::Error;
+use serde::de::{Deserialize, DeserializeOwned, DeserializeSeed};
+use serde_saphyr::{Deserializer, Error};
 
 use crate::check::ConfigFaults;
 use crate::error::{ConfigError, TextPosition};
+use crate::schema::YamlValue;
 pub(crate) use anchors::anchored_scalars;
 pub(crate) use document::YamlDocument;
+pub use reader::ValueReader;
+use reader::ValueSeed;
 pub use tree::YamlTree;
 
 /// Other kinds of files that users pass by mistake, each recognized by a key that a configuration does not have.
@@ -81,20 +86,34 @@ fn top_level_key((index, line): (usize, &str)) -> Option<(usize, &str)> {
 const EVENTS_MAX: usize = 50_000_000;
 
 /// Reads a document. Empty text and a document of comments read as an empty mapping.
-pub(crate) fn read<T: DeserializeOwned + Default>(text: &str) -> Result<T, ConfigError> {
-    deserialize(text).or_else(|error| {
-        match quoted::is_indented_too_little(&error).then(|| quoted::indented(text)).flatten() {
-            Some(text) => deserialize(&text).map_err(|error| describe(&error, &text)),
-            None => Err(describe(&error, text)),
-        }
-    })
+pub(crate) fn read<T: YamlValue + Default>(text: &str) -> Result<T, ConfigError> {
+    let mut read = None;
+    read_value(text, &mut |value| read = T::read(value))?;
+    Ok(read.unwrap_or_default())
+}
+
+/// Not generic, so that the library is compiled for it here, and not in each crate that reads a file.
+fn read_value(text: &str, read: &mut dyn FnMut(&mut dyn ValueReader)) -> Result<(), ConfigError> {
+    read_leniently(text, &mut |deserializer| ValueSeed(read).deserialize(deserializer))
+}
+
+/// Reads a whole document from the library's deserializer.
+type ReadDocument<'a> = &'a mut dyn FnMut(Deserializer<'_, '_>) -> Result<(), Error>;
+
+/// Reads the text, and again with more indentation if a quoted value needs that.
+fn read_leniently(text: &str, read: ReadDocument<'_>) -> Result<(), ConfigError> {
+    let Err(error) = deserialize(text, read) else { return Ok(()) };
+    match quoted::is_indented_too_little(&error).then(|| quoted::indented(text)).flatten() {
+        Some(text) => deserialize(&text, read).map_err(|error| describe(&error, &text)),
+        None => Err(describe(&error, text)),
+    }
 }
 
 /// Reads the first document of a file, and returns it with a collector for its faults.
 ///
 /// # Errors
 /// [`ConfigError::Syntax`] when the text is not YAML, is another kind of file, or has a value of the wrong type.
-pub fn read_file<T: DeserializeOwned + Default>(
+pub fn read_file<T: YamlValue + Default>(
     text: &str,
     kind: FileKind,
 ) -> Result<(T, ConfigFaults), ConfigError> {
@@ -105,15 +124,22 @@ pub fn read_file<T: DeserializeOwned + Default>(
     Ok((read(&document.text)?, faults))
 }
 
-/// Reads a file whose keys another crate knows, with the leniency and the hints of all other files; `None` if it is empty.
+/// Reads a file into a type that derives `Deserialize`, with the leniency and the hints of all other files; `None` if it is empty.
 ///
 /// # Errors
 /// [`ConfigError::Syntax`] when the text is not YAML, or does not fit the type.
 pub fn read_yaml<T: DeserializeOwned>(text: &str) -> Result<Option<T>, ConfigError> {
-    read_file(text, FileKind::Other).map(|(file, _)| file)
+    let document = YamlDocument::first(text);
+    misplaced(&document.text, FileKind::Other).map_or(Ok(()), Err)?;
+    let mut file = None;
+    read_leniently(&document.text, &mut |deserializer| {
+        file = Option::deserialize(deserializer)?;
+        Ok(())
+    })?;
+    Ok(file)
 }
 
-fn deserialize<T: DeserializeOwned + Default>(text: &str) -> Result<T, Error> {
+fn deserialize(text: &str, read: ReadDocument<'_>) -> Result<(), Error> {
     // Real files are large: hundreds of jobs with one anchor, a hundred thousand targets.
     let limits = serde_saphyr::budget! {
         max_events: EVENTS_MAX,
@@ -122,15 +148,14 @@ fn deserialize<T: DeserializeOwned + Default>(text: &str) -> Result<T, Error> {
     };
     // Comments are counted where they are read, and pages of them would be too many.
     let options = serde_saphyr::options! { with_snippet: false, emit_comments: false, budget: limits };
-    let read: Result<Option<T>, Error> = serde_saphyr::from_str_with_options(text, options);
-    read.map(Option::unwrap_or_default)
+    serde_saphyr::with_deserializer_from_str_with_options(text, options, read)
 }
 
 /// The prefix of errors whose position the library does not know.
 const MISFIT: &str = "misfit at ";
 
 /// Makes the error of a value at a position that is not what was expected.
-pub(crate) fn misfit<E: serde::de::Error>(position: TextPosition, expected: &str) -> E {
+fn misfit<E: serde::de::Error>(position: TextPosition, expected: &str) -> E {
     E::custom(format_args!("{MISFIT}{} {} {expected}", position.line, position.column))
 }
 

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use config::schema::{ConfigFaults, KeyPath, Section, Show, ShownValue, SpannedText, YamlValue};
+use config::schema::{ConfigFaults, KeyPath, Section, Show, ShownValue, SpannedText, ValueReader, YamlValue};
 use config::section;
 use model::labels::quote;
-use serde::Deserializer;
 
 const WEEKDAYS: [&str; 7] = ["sunday", "monday", "tuesday", "wednesday", "thursday", "friday", "saturday"];
 const MONTHS: [&str; 12] = [
@@ -52,8 +51,8 @@ section! {
 pub(crate) struct MonthTexts(Vec<SpannedText>);
 
 impl YamlValue for MonthTexts {
-    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-        Ok(Vec::read(deserializer)?.map(Self))
+    fn read(value: &mut dyn ValueReader) -> Option<Self> {
+        Vec::read(value).map(Self)
     }
 }
 

@@ -3,19 +3,18 @@
 //! A key without a value has the zero value of its type: the empty string, `false` or 0, and not the default.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
-use serde::Deserialize;
-use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_saphyr::Spanned;
 
+use crate::http_client::Secret;
 use crate::operator::{ExcludedResource, LabelSelector};
-use crate::yaml;
+use crate::schema::OpaqueValue;
+use crate::yaml::ValueReader;
 
 /// A type that can be read from YAML like Go does.
 pub trait YamlValue: Sized {
     /// Reads the value; `None` if it is blank and that means the same as leaving out the key.
-    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error>;
+    fn read(value: &mut dyn ValueReader) -> Option<Self>;
 
     /// Returns the paths of the values at a key: its own, or those of the section there.
     fn paths_at(place: String) -> Vec<String> {
@@ -23,18 +22,11 @@ pub trait YamlValue: Sized {
     }
 }
 
-/// Reads the next value of a mapping into a field, and returns `true`.
-///
-/// # Errors
-/// When it has another type.
-pub fn next_value<'de, T: YamlValue, F: From<T>, A: MapAccess<'de>>(
-    entries: &mut A,
-    field: &mut F,
-) -> Result<bool, A::Error> {
-    if let YamlItem::<T>(Some(value)) = entries.next_value()? {
+/// Reads a value into a field, which a blank value may leave as it is.
+pub fn read_field<T: YamlValue, F: From<T>>(value: &mut dyn ValueReader, field: &mut F) {
+    if let Some(value) = T::read(value) {
         *field = value.into();
     }
-    Ok(true)
 }
 
 /// Values under names that the user chooses, like URL parameters. No type can say which of them are secret, so those with a
@@ -52,126 +44,52 @@ impl<T> IntoIterator for Parameters<T> {
 }
 
 impl<T: YamlValue> YamlValue for Parameters<T> {
-    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-        Ok(BTreeMap::read(deserializer)?.map(Self))
-    }
-}
-
-impl YamlValue for String {
-    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-        Ok(Spanned::<Self>::read(deserializer)?.map(|text| text.value))
+    fn read(value: &mut dyn ValueReader) -> Option<Self> {
+        BTreeMap::read(value).map(Self)
     }
 }
 
 /// A value with its position, which a blank one has as well.
-impl<T: for<'de> Deserialize<'de> + Default> YamlValue for Spanned<T> {
-    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-        let Spanned { value, referenced, defined } = Spanned::<Option<T>>::deserialize(deserializer)?;
-        Ok(Some(Self::new(value.unwrap_or_default(), referenced, defined)))
+impl<T: YamlValue + Default> YamlValue for Spanned<T> {
+    fn read(value: &mut dyn ValueReader) -> Option<Self> {
+        let mut read = None;
+        let position = value.spanned(&mut |value| read = T::read(value))?;
+        Some(Self::new(read.unwrap_or_default(), position.referenced, position.defined))
     }
 }
 
-impl YamlValue for bool {
-    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-        Option::deserialize(deserializer).map(|value| Some(value.unwrap_or_default()))
-    }
+/// Implements [`YamlValue`] for each type by an expression that reads it.
+macro_rules! single_values {
+    ($($type:ty: |$value:ident| $read:expr,)*) => {
+        $(impl YamlValue for $type {
+            fn read($value: &mut dyn ValueReader) -> Option<Self> {
+                $read
+            }
+        })*
+    };
 }
-
-/// For a flag with more than two states, a blank value is the same as none.
-impl YamlValue for Option<bool> {
-    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-        let value: Option<bool> = Option::deserialize(deserializer)?;
-        Ok(value.map(Some))
-    }
-}
-
-impl YamlValue for ExcludedResource {
-    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-        Option::deserialize(deserializer)
-    }
-}
-
-impl YamlValue for LabelSelector {
-    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-        Option::deserialize(deserializer)
-    }
-}
-
-/// A number in any of Go's notations: `1000`, `1_000`, `0x3e8`, `1e3`. `None` if it is not a number.
-struct GoNumber(Option<f64>);
-
-impl<'de> Deserialize<'de> for GoNumber {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(NumberVisitor)
-    }
-}
-
-struct NumberVisitor;
-
-impl Visitor<'_> for NumberVisitor {
-    type Value = GoNumber;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a number")
-    }
-
-    fn visit_unit<E>(self) -> Result<GoNumber, E> {
-        Ok(GoNumber(Some(0.0)))
-    }
-
-    fn visit_bool<E>(self, _: bool) -> Result<GoNumber, E> {
-        Ok(GoNumber(None))
-    }
-
-    fn visit_i64<E>(self, value: i64) -> Result<GoNumber, E> {
-        Ok(GoNumber(Some(value as f64)))
-    }
-
-    fn visit_u64<E>(self, value: u64) -> Result<GoNumber, E> {
-        Ok(GoNumber(Some(value as f64)))
-    }
-
-    fn visit_f64<E>(self, value: f64) -> Result<GoNumber, E> {
-        Ok(GoNumber(Some(value)))
-    }
-
-    fn visit_str<E>(self, text: &str) -> Result<GoNumber, E> {
-        let digits = text.replace('_', "");
-        let radix = |prefix, radix| {
-            let digits = digits.strip_prefix(prefix)?;
-            u64::from_str_radix(digits, radix).ok().map(|value| value as f64)
-        };
-        let value = radix("0x", 16).or_else(|| radix("0o", 8)).or_else(|| radix("0b", 2));
-        Ok(GoNumber(value.or_else(|| digits.parse().ok())))
-    }
-}
-
-/// Reads a number and converts it.
-fn number<'de, T, D: Deserializer<'de>>(
-    deserializer: D,
-    expected: &str,
-    convert: impl Fn(f64) -> Option<T>,
-) -> Result<Option<T>, D::Error> {
-    let Spanned { value: GoNumber(value), referenced, .. } = Spanned::deserialize(deserializer)?;
-    match value.and_then(convert) {
-        Some(value) => Ok(Some(value)),
-        None => Err(yaml::misfit(referenced.into(), expected)),
-    }
-}
-
-impl YamlValue for f64 {
-    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-        number(deserializer, "a number", Some)
-    }
+single_values! {
+    String: |value| Some(value.text().unwrap_or_default()),
+    Secret: |value| String::read(value).map(Self::from),
+    bool: |value| Some(value.flag().unwrap_or_default()),
+    f64: |value| value.go_number("a number", |_| true),
+    // For these, a blank value is the same as none.
+    Option<bool>: |value| value.flag().map(Some),
+    Option<u32>: |value| value.u32().map(Some),
+    Option<u64>: |value| value.u64().map(Some),
+    Option<f64>: |value| value.f64().map(Some),
+    OpaqueValue: |value| value.opaque(),
+    ExcludedResource: |value| value.excluded_resource(),
+    LabelSelector: |value| value.label_selector(),
 }
 
 /// Integer types, each with the error message for other numbers.
 macro_rules! whole {
     ($($type:ty: $expected:literal,)*) => {
         $(impl YamlValue for $type {
-            fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-                let convert = |value: f64| Some(value as $type).filter(|whole| *whole as f64 == value);
-                number(deserializer, $expected, convert)
+            fn read(value: &mut dyn ValueReader) -> Option<Self> {
+                let number = value.go_number($expected, |number| number as $type as f64 == number)?;
+                Some(number as $type)
             }
         })*
     };
@@ -183,19 +101,11 @@ whole! {
     u16: "a port, 0 to 65535",
 }
 
-/// An element of a list, or a value of a map.
-struct YamlItem<T>(Option<T>);
-
-impl<'de, T: YamlValue> Deserialize<'de> for YamlItem<T> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        T::read(deserializer).map(Self)
-    }
-}
-
 impl<T: YamlValue> YamlValue for Vec<T> {
-    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-        let items: Option<Vec<YamlItem<T>>> = Option::deserialize(deserializer)?;
-        Ok(items.map(|items| items.into_iter().filter_map(|item| item.0).collect()))
+    fn read(value: &mut dyn ValueReader) -> Option<Self> {
+        let mut items = Vec::new();
+        let given = value.list(&mut |item| items.extend(T::read(item)));
+        given.then_some(items)
     }
 
     fn paths_at(place: String) -> Vec<String> {
@@ -204,10 +114,16 @@ impl<T: YamlValue> YamlValue for Vec<T> {
 }
 
 impl<T: YamlValue> YamlValue for BTreeMap<String, T> {
-    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-        let entries: Option<BTreeMap<String, YamlItem<T>>> = Option::deserialize(deserializer)?;
-        let given = |(name, item): (String, YamlItem<T>)| Some((name, item.0?));
-        Ok(entries.map(|entries| entries.into_iter().filter_map(given).collect()))
+    fn read(value: &mut dyn ValueReader) -> Option<Self> {
+        let mut entries = BTreeMap::new();
+        let given = value.mapping(&mut |name, value| {
+            match T::read(value) {
+                Some(value) => entries.insert(name.clone(), value),
+                // `1` and `"1"` are different keys to YAML, and the last one counts.
+                None => entries.remove(name),
+            };
+        });
+        given.then_some(entries)
     }
 }
 

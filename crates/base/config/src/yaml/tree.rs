@@ -7,7 +7,7 @@ use serde::de::{Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize};
 
 use crate::schema::YamlValue;
-use crate::yaml;
+use crate::yaml::{self, ValueReader};
 
 /// A YAML value. As JSON its mappings are sorted by key, as in Go.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
@@ -66,8 +66,8 @@ impl YamlTree {
 }
 
 impl YamlValue for YamlTree {
-    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-        Self::deserialize(deserializer).map(|tree| Some(tree).filter(|tree| *tree != Self::Null))
+    fn read(value: &mut dyn ValueReader) -> Option<Self> {
+        value.tree()
     }
 }
 

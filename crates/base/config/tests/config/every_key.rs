@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use config::schema::{File, Section, Show};
+use config::schema::{File, FileKind, Section, Show, read_file};
 use config::{ConfigError, Discovery, ValueSources};
 use discovery::{Config, DiscoveryConfig};
 
@@ -300,7 +300,8 @@ fn shown(path: &str, value: &str) -> Option<String> {
         Some(key) => format!("{{{key}: [{inner}]}}"),
         None => format!("{{{key}: {inner}}}"),
     });
-    Some(config::read_yaml::<AllKeys>(&text).ok()?.shown().to_yaml())
+    let (keys, _) = read_file::<AllKeys>(&text, FileKind::Other).ok()?;
+    Some(keys.shown().to_yaml())
 }
 
 #[test]
