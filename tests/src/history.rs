@@ -12,6 +12,8 @@
 
 mod judge;
 mod scheme;
+#[cfg(test)]
+mod tests;
 mod violation;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,5 +2,6 @@
 
 mod cluster_tls;
 mod foreign_tls;
+mod large_state;
 mod s3;
 mod stores;

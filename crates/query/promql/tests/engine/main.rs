@@ -5,16 +5,21 @@
 //! whatever the grammar allows, [`pushed`] the same of data in several places ([`divided`]), and [`clusters`]
 //! of clusters; [`difference`] compares the results. [`isolation`] keeps queries apart, and [`wanted`] is what
 //! they ask of the data. [`promqltest`] is the scripts' runner, [`data`] what all of them read from.
+//! [`formatting`], [`mutations`], [`parser_corpus`] and [`properties`] test the language without evaluating it.
 
 mod clusters;
 mod coverage;
 mod data;
 mod difference;
 mod divided;
+mod formatting;
 mod isolation;
 mod limits;
+mod mutations;
 mod native;
+mod parser_corpus;
 mod promqltest;
+mod properties;
 mod pushed;
 mod random;
 mod scripts;

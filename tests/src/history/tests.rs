@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tests::history::{
+use super::{
     BrokenPromise, HistoryMoment, NumberScheme, QueryRead, ReaderSession, SampleStream, WriteHistory,
 };
 

@@ -1,0 +1,4 @@
+//! The whole role, with real receivers on loopback.
+
+mod delivery;
+mod receivers;
