@@ -271,6 +271,7 @@ fn manifests_take_versions_features_and_lints_from_the_workspace() {
         let path = dir.join("Cargo.toml");
         let text = fs::read_to_string(&path).expect("cargo read it just before");
         faults.extend(manifest::check(&path.display().to_string(), &text));
+        faults.extend(manifest::check_disabled_tests(&dir, &text));
     }
     assert_none(&faults);
 }
