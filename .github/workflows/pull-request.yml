@@ -1,0 +1,31 @@
+# Runs every check that needs only this repository. CONTRIBUTING.md lists those that it leaves out.
+name: pull request
+on:
+  pull_request:
+permissions:
+  contents: read
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: true
+
+jobs:
+  check:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    # .ci/run installs packages of Debian 12, and tests of broken networks create network namespaces.
+    container:
+      image: rust:1.95-bookworm
+      options: --init --privileged
+    steps:
+      - uses: actions/checkout@v5
+        with: {persist-credentials: false}
+      - uses: actions/setup-node@v5
+        with: {node-version: 22}
+      - uses: mamba-org/setup-micromamba@v2
+        with: {init-shell: none}
+      - name: Install Clippy, rustfmt and Python's venv
+        run: |
+          rustup component add clippy rustfmt
+          apt-get update -q
+          apt-get install -q -y --no-install-recommends python3-venv
+      - run: .ci/run --clone-only
