@@ -8,8 +8,8 @@ COPY . .
 # Kernels for arm64 have pages of up to 64 KiB; the allocator must be built for the largest.
 RUN if [ "$(uname -m)" = aarch64 ]; then export JEMALLOC_SYS_WITH_LG_PAGE=16; fi; \
     export RUSTFLAGS='-C target-feature=+crt-static' HOST="$(rustc -vV | sed -n 's/^host: //p')"; \
-    cargo build --release --locked --package norn --target "$HOST" && \
-    mkdir /image && mv "target/$HOST/release/norn" /image/ && \
+    cargo build --profile dist --locked --package norn --target "$HOST" && \
+    mkdir /image && mv "target/$HOST/dist/norn" /image/ && \
     mkdir -p /image/etc/ssl/certs && cp /etc/ssl/certs/ca-certificates.crt /image/etc/ssl/certs/ && \
     mkdir -m 1777 /image/tmp && mkdir -p /owned/data && \
     echo 'norn:x:65532:65532::/:' >/image/etc/passwd

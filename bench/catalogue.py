@@ -106,8 +106,8 @@ def measure(cluster: LocalCluster, promload: str, blocks: int) -> dict[str, floa
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--norn", default="target/release/norn")
-    parser.add_argument("--promload", default="target/release/promload")
+    parser.add_argument("--norn", default="target/dist/norn")
+    parser.add_argument("--promload", default="target/dist/promload")
     parser.add_argument("--port", type=int, default=27100)
     parser.add_argument("--blocks", type=int, default=200_000)
     args = parser.parse_args()

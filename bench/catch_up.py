@@ -273,7 +273,7 @@ def catch_up(args: argparse.Namespace, work: Path, target: str) -> dict[str, Any
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--norn", default="target/release/norn")
+    parser.add_argument("--norn", default="target/dist/norn")
     parser.add_argument("--vmagent", required=True)
     parser.add_argument("--series", type=int, default=100_000)
     parser.add_argument("--hours", type=float, default=6)

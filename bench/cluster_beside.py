@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Gives the same writes and queries to whole clusters, one after the other, and prints one line of JSON for each.
 
-A system is KIND=PATH, such as norn=target/release/norn. Name a kind twice to compare two builds.
+A system is KIND=PATH, such as norn=target/dist/norn. Name a kind twice to compare two builds.
 
   norn             three ingesters, written to through the querier, as the chart's Service does
   norn-direct      the same, written to at the ingesters
@@ -198,7 +198,7 @@ def kind_and_path(text: str) -> tuple[str, str]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--promload", default="target/release/promload")
+    parser.add_argument("--promload", default="target/dist/promload")
     parser.add_argument("--series", type=int, default=100_000)
     parser.add_argument("--minutes", type=int, default=65)
     parser.add_argument("--rate", type=int, default=0, help="samples per second; 0 is as fast as they are accepted")

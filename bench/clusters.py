@@ -385,7 +385,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--promload", required=True)
     parser.add_argument("--data", required=True, help="where the clusters' data are kept between runs")
-    parser.add_argument("--norn", default="target/release/norn")
+    parser.add_argument("--norn", default="target/dist/norn")
     parser.add_argument("--thanos")
     parser.add_argument("--peer", help="an earlier release, for one of the clusters")
     parser.add_argument("--series", type=int, default=100_000, help="of each cluster")

@@ -184,7 +184,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--promload", required=True)
     parser.add_argument("--data", required=True, type=os.path.abspath, help="where the blocks are kept between runs")
-    parser.add_argument("--norn", default="target/release/norn")
+    parser.add_argument("--norn", default="target/dist/norn")
     for name, default in [("series", 20_000), ("days", 7), ("delay-ms", 30), ("megabytes", 25), ("repeat", 3)]:
         parser.add_argument(f"--{name}", type=int, default=default)
     args = parser.parse_args()

@@ -82,7 +82,7 @@ def measure(args, process, url):
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--promload", required=True)
-    parser.add_argument("--norn", default="target/release/norn")
+    parser.add_argument("--norn", default="target/dist/norn")
     parser.add_argument("--series", type=int, default=100_000)
     parser.add_argument("--hours", type=int, default=6)
     parser.add_argument("--refreshes", type=int, default=5)

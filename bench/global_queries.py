@@ -280,7 +280,7 @@ def scaling(args: argparse.Namespace, fleet: Fleet) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--norn", default="target/release/norn")
+    parser.add_argument("--norn", default="target/dist/norn")
     parser.add_argument("--port", type=int, default=24000, help="servers listen on free ports above it")
     parser.add_argument("--series", type=int, default=10_000, help="in each cluster of the dashboard")
     parser.add_argument("--hours", type=float, default=6, help="more than 0.5, for a panel with an offset")

@@ -29,8 +29,8 @@ def describe(cluster: LocalCluster, began: float) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--norn", default="target/release/norn")
-    parser.add_argument("--promload", default="target/release/promload")
+    parser.add_argument("--norn", default="target/dist/norn")
+    parser.add_argument("--promload", default="target/dist/promload")
     parser.add_argument("--port", type=int, default=27200)
     parser.add_argument("--series", type=int, default=5_000_000)
     parser.add_argument("--interval", type=int, default=60, help="seconds between the samples of a series")

@@ -252,7 +252,7 @@ def measure(fault: str, args: argparse.Namespace, home: Path) -> bool:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("faults", nargs="*", metavar="FAULT", help=f"of {', '.join(FAULTS)}; all by default")
-    parser.add_argument("--norn", default="target/release/norn")
+    parser.add_argument("--norn", default="target/dist/norn")
     parser.add_argument("--port", type=int, default=19700, help="the first of 30 ports")
     parser.add_argument("--ingesters", type=int, choices=(3, 5), default=3)
     parser.add_argument("--one-down", action="store_true")

@@ -197,7 +197,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--promload", required=True)
     parser.add_argument("--data", required=True, help="where the systems' data are kept between runs")
-    parser.add_argument("--norn", default="target/release/norn")
+    parser.add_argument("--norn", default="target/dist/norn")
     parser.add_argument("--norn-before", help="another build of Norn, to compare with")
     parser.add_argument("--prometheus", default=shutil.which("prometheus"))
     parser.add_argument("--victoria-metrics", default=shutil.which("victoria-metrics"))

@@ -174,7 +174,7 @@ def measure(args, load, count):
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--promload", required=True)
-    parser.add_argument("--norn", default="target/release/norn")
+    parser.add_argument("--norn", default="target/dist/norn")
     parser.add_argument("--promtool", default=shutil.which("promtool"))
     parser.add_argument("--only", action="append", choices=[load.__name__ for load in USUAL])
     parser.add_argument("--rounds", type=int, default=3)

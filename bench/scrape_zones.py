@@ -70,7 +70,7 @@ def start_scrapers(cluster: LocalCluster, address: str, args: argparse.Namespace
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--norn", default="target/release/norn")
+    parser.add_argument("--norn", default="target/dist/norn")
     parser.add_argument("--targets", type=int, default=3000)
     parser.add_argument("--interval", type=int, default=15, help="seconds")
     parser.add_argument("--port", type=int, default=19700, help="the first of 30 ports")

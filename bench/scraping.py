@@ -107,7 +107,7 @@ def measure(args, name, farm, work):
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--promload", required=True)
-    parser.add_argument("--norn", default="target/release/norn")
+    parser.add_argument("--norn", default="target/dist/norn")
     parser.add_argument("--prometheus", default=shutil.which("prometheus"))
     parser.add_argument("--targets", type=int, default=500)
     parser.add_argument("--series", type=int, default=1000, help="of each target")

@@ -63,8 +63,8 @@ def measure(cluster: LocalCluster, promload: str) -> dict[str, float]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--norn", default="target/release/norn")
-    parser.add_argument("--promload", default="target/release/promload")
+    parser.add_argument("--norn", default="target/dist/norn")
+    parser.add_argument("--promload", default="target/dist/promload")
     parser.add_argument("--port", type=int, default=27000)
     parser.add_argument("sizes", nargs="*", default=["3x3", "3x48"], help="INGESTERSxSHARDS")
     args = parser.parse_args()

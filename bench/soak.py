@@ -35,8 +35,8 @@ def look(cluster: LocalCluster) -> dict[str, float]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--norn", default="target/release/norn")
-    parser.add_argument("--promload", default="target/release/promload")
+    parser.add_argument("--norn", default="target/dist/norn")
+    parser.add_argument("--promload", default="target/dist/promload")
     parser.add_argument("--port", type=int, default=27300)
     parser.add_argument("--series", type=int, default=20_000)
     parser.add_argument("--minutes", type=int, default=120)

@@ -94,8 +94,8 @@ def ask(system: System, name: str, end: int) -> bytes:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--norn", default="target/release/norn")
-    parser.add_argument("--promload", default="target/release/promload")
+    parser.add_argument("--norn", default="target/dist/norn")
+    parser.add_argument("--promload", default="target/dist/promload")
     parser.add_argument("--series", type=int, default=50_000)
     parser.add_argument("--minutes", type=int, default=40)
     args = parser.parse_args()

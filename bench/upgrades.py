@@ -170,7 +170,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--promload", required=True)
     parser.add_argument("--before", required=True, help="the binary of the release before")
-    parser.add_argument("--norn", default="target/release/norn")
+    parser.add_argument("--norn", default="target/dist/norn")
     parser.add_argument("--series", type=int, default=100_000)
     parser.add_argument("--rate", type=int, default=20_000, help="samples a second")
     parser.add_argument("--minutes", type=int, default=10, help="virtual minutes of load")

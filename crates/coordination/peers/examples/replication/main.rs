@@ -1,6 +1,6 @@
 //! Measures replication: three nodes in this process, real gRPC, real disk. `bench/README.md` says how to read it.
 //!
-//! `cargo run --release -p peers --example replication -- proposals|many [DIRECTORY]`
+//! `cargo run --profile dist -p peers --example replication -- proposals|many [DIRECTORY]`
 
 mod many;
 mod nodes;
