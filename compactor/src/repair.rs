@@ -89,10 +89,10 @@ impl RepairWorker {
         let reader = ObjectStoreReader::new(Arc::clone(&self.config.objects));
         match block::verify(&reader, meta, &|_| {}).await {
             Ok(found) => {
-                if let Some(fault) = found.faults.first() {
-                    debug!(block = %meta.id, faults = found.faults.len(), %fault, "block still damaged");
+                if let Some(fault) = found.errors.first() {
+                    debug!(block = %meta.id, faults = found.errors.len(), %fault, "block still damaged");
                 }
-                found.faults.is_empty()
+                found.errors.is_empty()
             }
             Err(error) => {
                 debug!(block = %meta.id, %error, cause = cause(&error), "cannot verify a block now");

@@ -74,9 +74,9 @@ impl ScrubWorker {
             found.map_err(|source| CompactorError::Assess { block: meta.id, source: Box::new(source) })?;
         self.metrics.blocks.inc();
         self.metrics.bytes.inc_by(found.bytes);
-        let Some(fault) = found.faults.first() else { return Ok(()) };
+        let Some(fault) = found.errors.first() else { return Ok(()) };
         self.metrics.damaged.inc();
-        error!(block = %meta.id, faults = found.faults.len(), %fault, "the scrub found a damaged block; restore its objects");
+        error!(block = %meta.id, faults = found.errors.len(), %fault, "the scrub found a damaged block; restore its objects");
         if level < ClusterLevel::UNDO {
             return Ok(());
         }

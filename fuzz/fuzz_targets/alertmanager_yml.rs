@@ -11,6 +11,6 @@ use libfuzzer_sys::fuzz_target;
 fuzz_target!(|text: &str| {
     let sources = ValueSources { base_dir: Path::new(""), variable: &|_| None };
     if let Ok(config) = parse(text, sources) {
-        assert!(YamlTree::from_yaml(&config.shown).is_some(), "{}", config.shown);
+        assert!(YamlTree::from_yaml(&config.redacted).is_some(), "{}", config.redacted);
     }
 });

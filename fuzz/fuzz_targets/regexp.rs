@@ -5,7 +5,7 @@
 
 use libfuzzer_sys::fuzz_target;
 use model::Regexp;
-use model::regexp::PatternFault;
+use model::regexp::PatternErrorKind;
 
 fuzz_target!(|input: (&str, &str, &str)| {
     let (pattern, text, template) = input;
@@ -23,7 +23,7 @@ fuzz_target!(|input: (&str, &str, &str)| {
             }
         }
         // Groups take room, and a set of literals needs no engine at all.
-        (Err(error), Ok(_)) => assert_eq!(error.fault, PatternFault::TooLarge, "{pattern:?}"),
+        (Err(error), Ok(_)) => assert_eq!(error.kind, PatternErrorKind::TooLarge, "{pattern:?}"),
         (full, Err(error)) => assert!(full.is_err(), "{pattern:?}: {error}"),
     }
 });

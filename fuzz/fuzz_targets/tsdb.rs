@@ -15,7 +15,7 @@ fuzz_target!(|bytes: &[u8]| {
         let _ = BlockTombstones::parse("tombstones".as_ref(), &[data, &crc].concat());
         return;
     }
-    let Ok(encoding) = ChunkEncoding::of_code(*code) else { return };
+    let Ok(encoding) = ChunkEncoding::from_code(*code) else { return };
     let mut samples = Samples::default();
     if decode(encoding, data, &mut samples).is_err() {
         assert!(samples.is_empty(), "a failed decode leaves nothing behind");

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use block::{BlockDeletions, BlockError, BlockSeries, SelectLimits, SelectedSeries};
 use futures::{StreamExt, TryStreamExt, stream};
-use model::{BlockId, BlockMeta, ErrorKind, LabelSet, Matcher, SlotAggregate, TimeRange, TimeRanges};
+use model::{BlockId, BlockMeta, ErrorKind, IntervalAggregate, LabelSet, Matcher, TimeRange, TimeRanges};
 use proto::error::{kind_of_status, status};
 use selection::{ChosenBlock, CoveredElsewhere, DeleteSet, choose};
 use storage::{MemoryError, QueryMemory, ResolutionRange, StorageError};
@@ -69,7 +69,7 @@ impl From<SelectError> for StorageError {
 pub(crate) struct SelectQuery {
     pub(crate) matchers: Vec<Matcher>,
     pub(crate) range: TimeRange,
-    pub(crate) aggregate: SlotAggregate,
+    pub(crate) aggregate: IntervalAggregate,
     pub(crate) resolution: ResolutionRange,
     pub(crate) series_max: usize,
     pub(crate) bytes_max: u64,

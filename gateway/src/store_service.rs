@@ -8,7 +8,7 @@ use std::time::Duration;
 use block::{BlockDeletions, BlockError, BlockLabels, BlockReader, SelectedSeries};
 use cluster::ControlState;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
-use model::{BlockId, ErrorKind, LabelSet, Matcher, SlotAggregate, SortRange, TimeRange};
+use model::{BlockId, ErrorKind, IntervalAggregate, LabelSet, Matcher, SortRange, TimeRange};
 use parking_lot::Mutex;
 use promql::Engine;
 use proto::connect::MESSAGE_BYTES_MAX;
@@ -41,7 +41,7 @@ const CATALOGUE_WAIT: Duration = Duration::from_secs(5);
 /// Maximum number of blocks in a request.
 const REQUEST_BLOCKS_MAX: usize = 100_000;
 /// Maximum size of a response that is not a stream: the message limit minus some room for its frame.
-const ANSWER_BYTES_MAX: usize = MESSAGE_BYTES_MAX - (1 << 20);
+const RESPONSE_BYTES_MAX: usize = MESSAGE_BYTES_MAX - (1 << 20);
 
 /// Handles the requests of queriers.
 #[derive(Clone)]
@@ -99,9 +99,9 @@ impl Drop for InFlight {
 }
 
 #[allow(clippy::result_large_err, reason = "tonic's own error type")]
-fn aggregate_from_wire(code: u32) -> Result<SlotAggregate, Status> {
+fn aggregate_from_wire(code: u32) -> Result<IntervalAggregate, Status> {
     let unknown = || status(ErrorKind::Invalid, format!("aggregate {code} is unknown"));
-    SlotAggregate::of_code(code).ok_or_else(unknown)
+    IntervalAggregate::from_code(code).ok_or_else(unknown)
 }
 
 impl StoreService {
@@ -260,11 +260,11 @@ impl StoreService {
 
 /// Fails if a response exceeds one message.
 fn fit(bytes: usize) -> Result<(), Status> {
-    if bytes <= ANSWER_BYTES_MAX {
+    if bytes <= RESPONSE_BYTES_MAX {
         return Ok(());
     }
     let message = format!(
-        "the answer takes {bytes} bytes, more than {ANSWER_BYTES_MAX}: ask with a limit or a selector"
+        "the answer takes {bytes} bytes, more than {RESPONSE_BYTES_MAX}: ask with a limit or a selector"
     );
     Err(status(ErrorKind::LimitExceeded, message))
 }

@@ -266,7 +266,7 @@ impl DataDir {
 
     /// Resets a disk whose node left the cluster for good and so held no replica any more.
     pub(crate) fn renew(&mut self) -> Result<(), IngesterError> {
-        let fail = |source: io::Error| self.fault("cannot be emptied", source);
+        let fail = |source: io::Error| self.error("cannot be emptied", source);
         for directory in [RAFT_DIR, CHUNKS_DIR] {
             match fs::remove_dir_all(self.path.join(directory)) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(fail(error)),
@@ -281,12 +281,12 @@ impl DataDir {
 
     fn write(&mut self, identity: StoredIdentity) -> Result<(), IngesterError> {
         write_identity(&self.path, &identity)
-            .map_err(|error| self.fault("identity.json cannot be written", error))?;
+            .map_err(|error| self.error("identity.json cannot be written", error))?;
         self.identity = identity;
         Ok(())
     }
 
-    fn fault(&self, what: &str, source: io::Error) -> IngesterError {
+    fn error(&self, what: &str, source: io::Error) -> IngesterError {
         IngesterError::DataDir {
             path: self.path.clone(),
             what: format!("{what}: {source}"),

@@ -68,7 +68,7 @@ pub enum IngesterError {
     BucketNotWritable(#[source] object_store::Error),
     /// The first control state was not committed.
     #[error("cannot commit the first control state")]
-    Founding(#[from] control::ProposalError),
+    Bootstrap(#[from] control::ProposalError),
     /// The Raft host does not open.
     #[error("Raft cannot start")]
     Consensus(#[from] consensus::ConsensusError),

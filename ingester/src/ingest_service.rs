@@ -176,7 +176,7 @@ impl IngestService {
                             Ok(batch) => self.submit(&request, batch, span.clone()).await,
                             Err(refusal) => Err(refusal),
                         };
-                        in_progress.push(self.answer(request.sequence, sent, submitted, span));
+                        in_progress.push(self.respond(request.sequence, sent, submitted, span));
                     }
                 }
             }
@@ -227,7 +227,7 @@ impl IngestService {
         member.is_some_and(|member| member.epoch > epoch || (member.epoch == epoch && !member.live))
     }
 
-    async fn answer(
+    async fn respond(
         &self,
         sequence: u64,
         (shard, batch): (ShardId, Bytes),

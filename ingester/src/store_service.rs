@@ -332,7 +332,7 @@ impl Store for StoreService {
             let series_use = Arc::clone(&self.series_use);
             let shard = read.shard();
             let part =
-                on(&read.head, WorkSize::Large, move |head| Ok(series_use.answer(shard, head, values_max)))
+                on(&read.head, WorkSize::Large, move |head| Ok(series_use.respond(shard, head, values_max)))
                     .await?;
             all.label = part.label;
             all.series += part.series;

@@ -212,7 +212,7 @@ mod tests {
         parse(text.split(' ').map(OsString::from))
     }
 
-    fn fault(text: &str) -> String {
+    fn error(text: &str) -> String {
         match parse_text(text) {
             Err(NoCommand::Fault(fault)) => fault.to_string(),
             _ => panic!("{text} has no fault"),
@@ -250,7 +250,7 @@ mod tests {
                 "invalid value '2x' for '--storage.block-duration <DURATION>': not a valid duration string: \"2x\": see norn <command> --help",
             ),
         ] {
-            assert_eq!(fault(arguments), expected, "{arguments}");
+            assert_eq!(error(arguments), expected, "{arguments}");
         }
     }
 

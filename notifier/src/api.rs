@@ -5,7 +5,7 @@
 
 mod alerts;
 mod body;
-mod fault;
+mod error;
 mod groups;
 mod ownership;
 mod plan;
@@ -35,7 +35,7 @@ use serde_json::{Value, json};
 use service::BlockingLimit;
 use tokio::sync::watch;
 
-use self::fault::ApiFault;
+use self::error::ApiFault;
 use crate::book::{BookView, NotifierBook};
 use crate::metrics::NotifierMetrics;
 use crate::setup::NotifierSetup;
@@ -192,7 +192,7 @@ fn shown_alert(alert: &PostedAlert, hidden: &HiddenBy, muted_by: &[String], rece
     let mut shown = json!({
         "annotations": *alert.annotations,
         "endsAt": time(alert.ends_at),
-        "fingerprint": AlertFingerprint::of(&alert.labels).to_string(),
+        "fingerprint": AlertFingerprint::from_labels(&alert.labels).to_string(),
         "receivers": receivers.iter().map(|name| json!({ "name": name })).collect::<Vec<_>>(),
         "startsAt": time(alert.starts_at),
         "status": {

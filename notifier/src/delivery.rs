@@ -28,7 +28,7 @@ use crate::setup::NotifierSetup;
 /// How long one request may take, unless the receiver says otherwise.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// How much of an answer is read.
-const ANSWER_BYTES_MAX: usize = 64 << 10;
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
 /// A notification with everything needed to send it.
 struct DeliveryJob {
@@ -221,7 +221,7 @@ async fn ask(session: &mut HttpSession, request: HttpMessage, target: &dyn Integ
     let content_type = answer.header(http::header::CONTENT_TYPE).to_owned();
     let retry_after = retry_after(answer.header(http::header::RETRY_AFTER), TimestampMs::now());
     // The status says enough when the rest cannot be read.
-    let body = session.read(answer, ANSWER_BYTES_MAX).await.unwrap_or_default();
+    let body = session.read(answer, RESPONSE_BYTES_MAX).await.unwrap_or_default();
     let verdict = receivers::judge(target, status, &content_type, &body);
     DeliveryAnswer { verdict, kind: FailureKind::of_status(status), retry_after }
 }

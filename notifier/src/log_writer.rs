@@ -16,7 +16,7 @@ pub(crate) struct LogWriter {
     book: Arc<dyn NotifierBook>,
     waiting: Mutex<Vec<WaitingEntry>>,
     /// Held by the task that writes.
-    turn: tokio::sync::Mutex<()>,
+    lock: tokio::sync::Mutex<()>,
 }
 
 struct WaitingEntry {
@@ -26,14 +26,14 @@ struct WaitingEntry {
 
 impl LogWriter {
     pub(crate) fn new(book: Arc<dyn NotifierBook>) -> Arc<Self> {
-        Arc::new(Self { book, waiting: Mutex::default(), turn: tokio::sync::Mutex::default() })
+        Arc::new(Self { book, waiting: Mutex::default(), lock: tokio::sync::Mutex::default() })
     }
 
     /// Returns once the book has an entry; `false` when it cannot be written.
     pub(crate) async fn note(&self, key: LogKey, entry: LogEntry) -> bool {
         let (is_noted, mut noted) = oneshot::channel();
         self.waiting.lock().push(WaitingEntry { entry: (key, entry), is_noted });
-        let _turn = self.turn.lock().await;
+        let _turn = self.lock.lock().await;
         match noted.try_recv() {
             // The previous writer included this entry in its batch.
             Ok(is_noted) => return is_noted,

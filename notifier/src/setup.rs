@@ -152,7 +152,7 @@ impl NotifierSetup {
         let mut config = self.config.with_parts(parts);
         let breaks_line = |c: char| c.is_control() || c.is_whitespace();
         let comment = |problem: &String| ["# Warning: ", &problem.replace(breaks_line, " "), "\n"].concat();
-        config.shown.insert_str(0, &problems.iter().map(comment).collect::<String>());
+        config.redacted.insert_str(0, &problems.iter().map(comment).collect::<String>());
         Self::assemble(config, self.templates.clone())
     }
 

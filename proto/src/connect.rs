@@ -295,7 +295,7 @@ fn tcp(address: &str, credentials: &CallCredentials) -> Result<Channel, AddressE
             }
         })),
     };
-    let channel = channel.map_err(ChannelError::new).map_result(|answer| only_grpc(answer?));
+    let channel = channel.map_err(ChannelError::new).map_result(|response| only_grpc(response?));
     let channel = CallEnd::Client.traced(channel);
     let Some(keys) = credentials.keys.clone() else { return Ok(BoxCloneSyncService::new(channel)) };
     Ok(BoxCloneSyncService::new(channel.map_request(move |mut request: http::Request<Body>| {

@@ -24,6 +24,6 @@ pub enum CredentialsError {
     Tls(Box<dyn std::error::Error + Send + Sync>),
 }
 
-pub(crate) fn in_file(path: &Path, fault: &dyn std::fmt::Display) -> CredentialsError {
-    CredentialsError::File { path: path.to_owned(), reason: fault.to_string() }
+pub(crate) fn in_file(path: &Path, error: &dyn std::fmt::Display) -> CredentialsError {
+    CredentialsError::File { path: path.to_owned(), reason: error.to_string() }
 }

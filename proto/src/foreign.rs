@@ -30,9 +30,9 @@ pub enum Pings {
 
 /// Why the last connection failed; `None` once the server has responded.
 #[derive(Clone, Default)]
-struct Fault(Arc<Mutex<Option<String>>>);
+struct LastError(Arc<Mutex<Option<String>>>);
 
-impl Fault {
+impl LastError {
     fn set(&self, reason: Option<String>) {
         *self.0.lock().expect("no code panics under this lock") = reason;
     }
@@ -60,28 +60,29 @@ pub fn channel(
         endpoint =
             endpoint.http2_keep_alive_interval(KEEPALIVE_INTERVAL).keep_alive_timeout(KEEPALIVE_TIMEOUT);
     }
-    let fault = Fault::default();
-    let noted = fault.clone();
+    let failure = LastError::default();
+    let noted = failure.clone();
     let connector = tower::service_fn(move |uri: http::Uri| {
         let tls = tls.as_ref().map(|tls| tls.get());
-        let fault = noted.clone();
+        let failure = noted.clone();
         async move {
             let address = uri.authority().map(http::uri::Authority::as_str).unwrap_or_default();
-            connect(address, tls.as_deref(), fault).await.map(TokioIo::new)
+            connect(address, tls.as_deref(), failure).await.map(TokioIo::new)
         }
     });
     let channel = endpoint.connect_with_connector_lazy(connector);
-    let channel = channel.map_err(move |error| fault.explain(error)).map_result(|answer| only_grpc(answer?));
+    let channel =
+        channel.map_err(move |error| failure.explain(error)).map_result(|response| only_grpc(response?));
     Ok(BoxCloneSyncService::new(CallEnd::Client.traced(channel)))
 }
 
-async fn connect(address: &str, tls: Option<&Dialer>, fault: Fault) -> io::Result<PeerConnection> {
-    fault.set(Some("no connection in time".to_owned()));
+async fn connect(address: &str, tls: Option<&Dialer>, failure: LastError) -> io::Result<PeerConnection> {
+    failure.set(Some("no connection in time".to_owned()));
     let link = match tls {
         Some(tls) => tls.connect(address).await,
         None => dial(address).await.map(PeerConnection::plain),
     };
-    let link = link.inspect_err(|error| fault.set(Some(explain(error))))?;
+    let link = link.inspect_err(|error| failure.set(Some(explain(error))))?;
     let has_tls = tls.is_some();
     // A server that refuses the certificate of its caller says so after the handshake.
     let hung_up = if has_tls {
@@ -89,11 +90,11 @@ async fn connect(address: &str, tls: Option<&Dialer>, fault: Fault) -> io::Resul
     } else {
         "it hung up at once: set tls if it speaks TLS"
     };
-    fault.set(Some(hung_up.to_owned()));
+    failure.set(Some(hung_up.to_owned()));
     Ok(link.noticing(move |read| match read {
-        Ok([ALERT_RECORD, ..]) if !has_tls => fault.set(Some("it speaks TLS: set tls".to_owned())),
+        Ok([ALERT_RECORD, ..]) if !has_tls => failure.set(Some("it speaks TLS: set tls".to_owned())),
         Ok([]) => {}
-        Ok(_) => fault.set(None),
-        Err(error) => fault.set(Some(explain(error))),
+        Ok(_) => failure.set(None),
+        Err(error) => failure.set(Some(explain(error))),
     }))
 }

@@ -53,7 +53,7 @@ pub struct GrpcCaller {
 
 impl GrpcCaller {
     /// Returns the sender of a request. Requests from within the process pass no guard, and are always allowed.
-    pub fn of<T>(request: &tonic::Request<T>) -> Self {
+    pub fn from_request<T>(request: &tonic::Request<T>) -> Self {
         request.extensions().get().copied().unwrap_or(Self { has_key: true, role: None })
     }
 }
@@ -113,7 +113,7 @@ impl CallGuard {
         let keyless = Ok(GrpcCaller { has_key: false, role });
         let is_export = otlp_method(path).is_some();
         if is_export && self.is_closed_to_exporters.load(Ordering::Relaxed) {
-            // Members never export, so the patience for members without a key does not apply.
+            // Members never export, so the grace period for members without a key does not apply.
             if self.credentials.keys.is_none() || !request.headers().contains_key(KEY) {
                 return Err(Status::unauthenticated(
                     "OTLP over gRPC has no basic authentication, so --web.config.file disables it: send metrics over HTTP",
@@ -125,7 +125,7 @@ impl CallGuard {
         }
         let Some(keys) = &self.credentials.keys else { return keyless };
         match request.headers().get(KEY) {
-            Some(shown) if keys.get().accept(shown) => Ok(GrpcCaller { has_key: true, role }),
+            Some(presented) if keys.get().accept(presented) => Ok(GrpcCaller { has_key: true, role }),
             Some(_) => Err(Status::unauthenticated("the call carries another cluster key")),
             None => match self.keyless.load(Ordering::Relaxed) {
                 how if how == KeylessCalls::Unknown as u8 => {

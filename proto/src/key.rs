@@ -52,8 +52,8 @@ impl ClusterKeys {
     }
 
     /// Returns whether a call carries one of the keys, in constant time.
-    pub(crate) fn accept(&self, shown: &HeaderValue) -> bool {
-        let equal = |key: &HeaderValue| key.as_bytes().ct_eq(shown.as_bytes());
+    pub(crate) fn accept(&self, presented: &HeaderValue) -> bool {
+        let equal = |key: &HeaderValue| key.as_bytes().ct_eq(presented.as_bytes());
         self.0.iter().fold(Choice::from(0), |found, key| found | equal(key)).into()
     }
 }
@@ -81,16 +81,16 @@ mod tests {
     fn the_first_key_is_sent_and_each_is_accepted() {
         let keys = ClusterKeys::read(b"\n0123456789abcdef\r\n  fedcba9876543210 \n").expect("two keys");
         assert_eq!(keys.first(), "0123456789abcdef");
-        for (shown, is_accepted) in
+        for (presented, is_accepted) in
             [("0123456789abcdef", true), ("fedcba9876543210", true), ("0123456789abcde", false), ("", false)]
         {
-            assert_eq!(keys.accept(&HeaderValue::from_static(shown)), is_accepted, "{shown}");
+            assert_eq!(keys.accept(&HeaderValue::from_static(presented)), is_accepted, "{presented}");
         }
         assert!(!format!("{:?}", keys.first()).contains("0123"), "it is not shown");
     }
 
     #[test]
-    fn faults_name_the_line_and_not_the_key() {
+    fn errors_name_the_line_and_not_the_key() {
         let many = "0123456789abcdef\n".repeat(17);
         for (text, expected) in [
             ("\n\n", "it has no key"),

@@ -6,7 +6,7 @@
 
 mod acceptor;
 mod dialer;
-mod faults;
+mod errors;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use service::tls::{ClientCertificates, alternative_names, certificates, identity
 pub use self::acceptor::{Acceptor, ListenerFiles};
 pub(crate) use self::dialer::dial;
 pub use self::dialer::{Dialer, ServerFiles};
-pub(crate) use self::faults::explain;
+pub(crate) use self::errors::explain;
 use crate::credentials::{CredentialsError, in_file};
 
 /// Suffix of all names in certificates.
@@ -102,13 +102,14 @@ impl ClusterTls {
             names: Some(vec![name.clone()]),
             are_required: true,
         };
-        let fault = |error: &dyn std::fmt::Display| in_file(&files.authorities, error);
-        let acceptor = Acceptor::new(Arc::clone(&identity), Some(clients)).map_err(|error| fault(&error))?;
+        let to_error = |error: &dyn std::fmt::Display| in_file(&files.authorities, error);
+        let acceptor =
+            Acceptor::new(Arc::clone(&identity), Some(clients)).map_err(|error| to_error(&error))?;
         let mut roots = RootCertStore::empty();
         for authority in authorities {
-            roots.add(authority).map_err(|error| fault(&error))?;
+            roots.add(authority).map_err(|error| to_error(&error))?;
         }
-        let dialer = Dialer::new(roots, Some(identity)).map_err(|error| fault(&error))?;
+        let dialer = Dialer::new(roots, Some(identity)).map_err(|error| to_error(&error))?;
         let roles = Some(format!(".{name}"));
         let name =
             ServerName::try_from(name).map_err(|_| CredentialsError::ClusterName(files.cluster.clone()))?;

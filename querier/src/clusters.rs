@@ -178,7 +178,7 @@ impl ClusterSet {
 
     /// Returns the remote clusters and the sources of Thanos, for display.
     pub(crate) fn others(&self) -> Vec<OtherCluster> {
-        self.parties().1.iter().map(RemoteQuerier::shown).chain(self.thanos.shown()).collect()
+        self.parties().1.iter().map(RemoteQuerier::displayed).chain(self.thanos.displayed()).collect()
     }
 }
 

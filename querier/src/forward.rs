@@ -44,7 +44,7 @@ use crate::config::{QuerierConfig, WriteCredentials};
 /// The maximum body size, the same as on ingesters.
 const BODY_BYTES_MAX: usize = 32 << 20;
 /// The maximum answer size; an ingester answers with a line or a list of pushed groups.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// The timeout for all attempts together: longer than an ingester waits for its shards.
 const TIMEOUT: Duration = Duration::from_secs(40);
 /// How long a member that did not answer is asked last.
@@ -139,7 +139,7 @@ struct ForwardedRequest {
 
 async fn push(State(forward): State<Arc<PushForwarder>>, request: Request) -> Response {
     let (mut parts, body) = request.into_parts();
-    let caller = Caller::of_request(&parts.extensions);
+    let caller = Caller::from_request(&parts.extensions);
     if caller.tenant().is_some() {
         if forward.session.state().level < ClusterLevel::TENANTS {
             return later(
@@ -267,7 +267,7 @@ impl PushForwarder {
             Some((name.clone(), HeaderValue::from_str(value).ok().filter(|_| !value.is_empty())?))
         });
         let reported: HeaderMap = reported.collect();
-        let body = connection.read(answer, ANSWER_BYTES_MAX).await;
+        let body = connection.read(answer, RESPONSE_BYTES_MAX).await;
         let body = body.map_err(|error| self.failed(address, error.to_string()))?;
         if status == StatusCode::BAD_REQUEST && body == TLS_WANTED {
             // The sender would think that it made a mistake, and drop its samples.

@@ -269,8 +269,8 @@ impl QuerierRole {
         let shutdown = self.context.shutdown();
         self.context.spawn("check of other clusters", async move {
             while shutdown.run_until_cancelled(tokio::time::sleep(CLUSTER_CHECK_INTERVAL)).await.is_some() {
-                let away = clusters.others().into_iter().filter(|other| !other.fault.is_empty());
-                let away = away.map(|other| format!("cluster {:?}: {}", other.name, other.fault));
+                let away = clusters.others().into_iter().filter(|other| !other.error.is_empty());
+                let away = away.map(|other| format!("cluster {:?}: {}", other.name, other.error));
                 check.report(away.reduce(|all, next| format!("{all}; {next}")));
             }
             Ok::<(), Infallible>(())

@@ -12,14 +12,14 @@ pub fn doubts(file: &RuleFile, interval_ms: Option<u64>) -> Vec<String> {
         for rule in &group.rules {
             let config::rules::RuleConfig::Alerting(rule) = rule else { continue };
             let place = format!("{}: group {:?}, rule {:?}", rule.position, group.name, rule.alert);
-            let doubts = of_rule(rule, group, group.interval_ms.or(interval_ms));
+            let doubts = for_rule(rule, group, group.interval_ms.or(interval_ms));
             found.extend(doubts.into_iter().map(|doubt| format!("{place}: {doubt}")));
         }
     }
     found
 }
 
-fn of_rule(rule: &AlertingRule, group: &RuleGroup, interval_ms: Option<u64>) -> Vec<String> {
+fn for_rule(rule: &AlertingRule, group: &RuleGroup, interval_ms: Option<u64>) -> Vec<String> {
     let mut found = Vec::new();
     // Invalid templates were reported when the file was read.
     let used = |text: &String| value_use("", text).unwrap_or_default();

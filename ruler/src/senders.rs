@@ -130,7 +130,7 @@ impl AlertSenders {
     /// changed.
     fn replace(&self, alerting: AlertingConfig, places: AlertmanagerEndpoints) {
         let mut present = self.present.lock();
-        for fault in places.faults.iter().filter(|fault| !present.places.faults.contains(fault)) {
+        for fault in places.errors.iter().filter(|fault| !present.places.errors.contains(fault)) {
             warn!(fault, "ignoring an invalid Alertmanager");
         }
         let mut before = std::mem::take(&mut present.senders);

@@ -78,7 +78,7 @@ fn check(labels: &LabelSet, job: &ScrapeConfig) -> Result<(), ScraperError> {
 fn check_limits(labels: &LabelSet, limits: &ScrapeLimits) -> Result<(), ScraperError> {
     let fault = |message: String| Err(ScraperError::LabelLimit(message));
     let count = labels.len() as u64;
-    let metric = shown(labels.metric_name());
+    let metric = displayed(labels.metric_name());
     if limits.labels > 0 && count > limits.labels {
         let limit = limits.labels;
         return fault(format!(
@@ -89,16 +89,16 @@ fn check_limits(labels: &LabelSet, limits: &ScrapeLimits) -> Result<(), ScraperE
         let name_limit = limits.label_name_length;
         let value_limit = limits.label_value_length;
         if name != METRIC_NAME && name_limit > 0 && name.len() as u64 > name_limit {
-            let shown = shown(name);
+            let shown = displayed(name);
             let length = name.len();
             return fault(format!(
                 "label_name_length_limit exceeded (metric: {metric}, label name: {shown}, length: {length}, limit: {name_limit})"
             ));
         }
         if value_limit > 0 && value.len() as u64 > value_limit {
-            let name = shown(name);
+            let name = displayed(name);
             let length = value.len();
-            let value = model::labels::quote(&shown(value));
+            let value = model::labels::quote(&displayed(value));
             return fault(format!(
                 "label_value_length_limit exceeded (metric: {metric}, label name: {name}, value: {value}, length: {length}, limit: {value_limit})"
             ));
@@ -107,7 +107,7 @@ fn check_limits(labels: &LabelSet, limits: &ScrapeLimits) -> Result<(), ScraperE
     Ok(())
 }
 
-fn shown(text: &str) -> String {
+fn displayed(text: &str) -> String {
     text.chars().take(SHOWN_CHARS_MAX).collect()
 }
 

@@ -149,7 +149,7 @@ impl<'a> BodyReader<'a> {
         if self.converted.is_empty() {
             return Ok(None);
         }
-        let Some(part) = ClassicPart::of(labels, &self.converted) else { return Ok(None) };
+        let Some(part) = ClassicPart::from_labels(labels, &self.converted) else { return Ok(None) };
         let mut labels = labels.clone();
         whole_labels(&mut labels, &self.converted);
         let key = ConvertedSeries::key_of(labels.build().as_bytes());

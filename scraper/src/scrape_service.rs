@@ -35,7 +35,7 @@ pub(crate) struct ScrapeService {
 #[tonic::async_trait]
 impl Scrape for ScrapeService {
     async fn targets(&self, _request: Request<TargetsRequest>) -> Result<Response<TargetsResponse>, Status> {
-        let shown = self.board.shown();
+        let shown = self.board.displayed();
         let mut active: Vec<WireTarget> = shown.active.values().map(|status| self.active(status)).collect();
         active.sort_by(|a, b| (&a.scrape_pool, &a.scrape_url).cmp(&(&b.scrape_pool, &b.scrape_url)));
         let dropped = shown.dropped.iter().map(dropped).collect();
@@ -49,7 +49,7 @@ impl Scrape for ScrapeService {
         let TargetMetadataRequest { family, matchers, limit } = request.into_inner();
         let matchers = target_matchers_from_wire(&matchers).await?;
         let limit = if limit == 0 { METADATA_MAX } else { METADATA_MAX.min(limit as usize) };
-        let mut shown: Vec<Arc<TargetStatus>> = self.board.shown().active.into_values().collect();
+        let mut shown: Vec<Arc<TargetStatus>> = self.board.displayed().active.into_values().collect();
         let is_meant = |labels: &LabelSet| matchers.iter().all(|m| m.matches(labels.get(&m.name)));
         shown.retain(|status| is_meant(&status.target.labels));
         shown.sort_by(|a, b| a.target.labels.cmp(&b.target.labels));

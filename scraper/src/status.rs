@@ -156,7 +156,7 @@ pub(crate) struct ReportedTargets {
 }
 
 impl StatusBoard {
-    pub(crate) fn shown(&self) -> ReportedTargets {
+    pub(crate) fn displayed(&self) -> ReportedTargets {
         self.targets.lock().clone()
     }
 

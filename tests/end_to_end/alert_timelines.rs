@@ -118,7 +118,7 @@ impl AlertTimeline {
     }
 
     /// Returns how the alert may be shown at a time: it may be an evaluation behind, and another one until it fires.
-    fn shown(&self, at_s: i64) -> Vec<&'static str> {
+    fn displayed(&self, at_s: i64) -> Vec<&'static str> {
         (0..=2 * INTERVAL_S + SLACK_S).step_by(3).map(|behind| self.state(at_s - behind)).collect()
     }
 
@@ -182,7 +182,7 @@ async fn look(api: &ApiClient, zero_ms: i64) -> Vec<String> {
         for line in &TIMELINES {
             let state = shown.get(&(line.rule.to_owned(), line.variant.to_owned()));
             let state = state.map_or("inactive", String::as_str);
-            if !line.shown(at_s).contains(&state) {
+            if !line.displayed(at_s).contains(&state) {
                 faults.push(format!("{whose} at {at_s}: {} {} is {state}", line.rule, line.variant));
             }
         }

@@ -18,7 +18,7 @@ async fn merges(api: &ApiClient) -> Result<u64, String> {
 }
 
 /// Asks everything, and returns the answers as they were sent.
-async fn answers(api: &ApiClient, start_ms: i64, end_ms: i64) -> Result<Vec<Value>, String> {
+async fn responses(api: &ApiClient, start_ms: i64, end_ms: i64) -> Result<Vec<Value>, String> {
     let seconds = |ms: i64| format!("{}.{:03}", ms / 1000, ms % 1000);
     let start = seconds(start_ms);
     let end = seconds(end_ms);
@@ -77,18 +77,18 @@ async fn a_merge_of_blocks_never_shows() {
         remote.write(&request).await.expect("acknowledged");
     }
     let api = norn.api();
-    let expected = answers(&api, start, end).await.expect("it answers");
+    let expected = responses(&api, start, end).await.expect("it answers");
     // Every look is a set of queries while windows are cut, published, merged and dropped.
     until("two merged blocks", async || {
-        assert_eq!(answers(&api, start, end).await?, expected, "after {:?} merges", merges(&api).await);
+        assert_eq!(responses(&api, start, end).await?, expected, "after {:?} merges", merges(&api).await);
         match merges(&api).await? {
             2.. => Ok(()),
             fewer => Err(format!("{fewer} merges; {}", norn.log_text())),
         }
     })
     .await;
-    assert_eq!(answers(&api, start, end).await.expect("it answers"), expected, "after all merges");
+    assert_eq!(responses(&api, start, end).await.expect("it answers"), expected, "after all merges");
     norn.kill();
     norn = NornProcess::standalone(dir.path(), port, &flags).await;
-    assert_eq!(answers(&norn.api(), start, end).await.expect("it answers"), expected, "after a restart");
+    assert_eq!(responses(&norn.api(), start, end).await.expect("it answers"), expected, "after a restart");
 }

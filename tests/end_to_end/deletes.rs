@@ -114,7 +114,7 @@ impl ExpectedSamples {
     }
 
     /// Returns answers that two servers must agree on.
-    async fn answers(&self, api: &ApiClient) -> Vec<Value> {
+    async fn responses(&self, api: &ApiClient) -> Vec<Value> {
         let start = seconds(self.start);
         let end = seconds(self.start + 9 * WINDOW_MS);
         let mut answers = Vec::new();
@@ -178,7 +178,7 @@ async fn deleted_samples_are_gone_for_good() {
     let all = [&ours, &theirs];
     let compare = async |model: &ExpectedSamples, what: &str| {
         model.check(&ours.api, what).await.expect("it answers");
-        assert_eq!(model.answers(&ours.api).await, model.answers(&theirs.api).await, "{what}");
+        assert_eq!(model.responses(&ours.api).await, model.responses(&theirs.api).await, "{what}");
     };
     let mut model = ExpectedSamples::new((now_ms() - 10 * WINDOW_MS) / (4 * WINDOW_MS) * 4 * WINDOW_MS);
     for window in 0..3 {

@@ -125,7 +125,7 @@ pub(crate) fn window(start: i64, window: i64) -> WriteRequest {
 }
 
 /// Asks everything, at two instants and over a range; returns the answers, each with its question.
-pub(crate) async fn answers(api: &ApiClient, start: i64) -> Vec<(String, Value)> {
+pub(crate) async fn responses(api: &ApiClient, start: i64) -> Vec<(String, Value)> {
     let text = |ms: i64| format!("{}.{:03}", ms / 1000, ms % 1000);
     let end = start + WINDOWS * WINDOW_MS - STEP_MS;
     let mut answers = Vec::new();
@@ -206,7 +206,7 @@ async fn beside_prometheus(dir: &Path, start: i64) -> Vec<(String, Value)> {
     for number in 0..WINDOWS {
         remote.write_request(&window(start, number)).await.expect("acknowledged");
     }
-    answers(&ApiClient::new(&address), start).await
+    responses(&ApiClient::new(&address), start).await
 }
 
 #[tokio::test]
@@ -224,19 +224,19 @@ async fn histograms_answer_alike_from_head_log_and_blocks() {
         remote.write_request(&window(start, number)).await.expect("duplicates are no fault");
     }
     check_by_hand(&norn.api(), start).await;
-    let expected = answers(&norn.api(), start).await;
+    let expected = responses(&norn.api(), start).await;
     norn.kill();
     norn = NornProcess::standalone(dir.path(), port, &flags).await;
-    check(&answers(&norn.api(), start).await, &expected, "after kill -9");
+    check(&responses(&norn.api(), start).await, &expected, "after kill -9");
     until("blocks in the object store", async || match blocks_below(&dir.path().join("data/objects")) {
         4.. => Ok(()),
         fewer => Err(format!("{fewer} blocks; {}", norn.log_text())),
     })
     .await;
-    check(&answers(&norn.api(), start).await, &expected, "from blocks");
+    check(&responses(&norn.api(), start).await, &expected, "from blocks");
     norn.kill();
     norn = NornProcess::standalone(dir.path(), port, &flags).await;
-    check(&answers(&norn.api(), start).await, &expected, "from blocks after kill -9");
+    check(&responses(&norn.api(), start).await, &expected, "from blocks after kill -9");
     check(&expected, &beside_prometheus(dir.path(), start).await, "beside Prometheus");
 }
 

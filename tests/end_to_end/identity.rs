@@ -143,7 +143,7 @@ impl IdentityRun {
         let deleted = self.queriers.pushing.post("/api/v1/admin/tsdb/delete_series", &parameters).await;
         assert_eq!(deleted.expect("it answers").0, 204);
         let mut samples = std::mem::take(&mut self.model.samples);
-        samples.retain(|one| !(times.contains(&one.time_ms) && matches(&self.model.shown(&one.labels))));
+        samples.retain(|one| !(times.contains(&one.time_ms) && matches(&self.model.displayed(&one.labels))));
         self.model.samples = samples;
         // Whether a delete hides what is later written into its time is not the subject here.
         self.delayed.retain(|one| !times.contains(&one.sample.time_ms));

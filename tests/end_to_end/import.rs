@@ -51,7 +51,7 @@ fn seconds(ms: i64) -> String {
 }
 
 /// Returns everything that is stored, sample by sample, and the answers to some queries.
-async fn answers(api: &ApiClient) -> Vec<(String, Value)> {
+async fn responses(api: &ApiClient) -> Vec<(String, Value)> {
     let mut answers = Vec::new();
     let raw = format!("{{__name__=~\".+\"}}[{}s]", (END_MS - START_MS) / 1000 + 10);
     let end = seconds(END_MS);
@@ -75,7 +75,7 @@ async fn answers(api: &ApiClient) -> Vec<(String, Value)> {
 }
 
 async fn check(api: &ApiClient, theirs: &[(String, Value)], histograms: &[(String, Value)], state: &str) {
-    let ours = answers(api).await;
+    let ours = responses(api).await;
     let raw = &ours[0].1["result"];
     let expected = &theirs[0].1["result"];
     let raw = raw.as_array().expect("a matrix");
@@ -85,7 +85,7 @@ async fn check(api: &ApiClient, theirs: &[(String, Value)], histograms: &[(Strin
         assert_eq!(ours, theirs, "{state}: every sample, to the last digit");
     }
     histograms::check(&ours[1..], &theirs[1..], state);
-    histograms::check(&histograms::answers(api, HISTOGRAMS_MS).await, histograms, state);
+    histograms::check(&histograms::responses(api, HISTOGRAMS_MS).await, histograms, state);
 }
 
 /// Has a Prometheus write its head as blocks; returns the directory of them.
@@ -103,8 +103,8 @@ async fn blocks_of_prometheus_come_in_and_go_out() {
     let theirs_dir = tempfile::tempdir().expect("a directory");
     let (_guard, address) = prometheus(",native-histograms", theirs_dir.path()).await;
     send(&address).await;
-    let theirs = answers(&ApiClient::new(&address)).await;
-    let histograms = histograms::answers(&ApiClient::new(&address), HISTOGRAMS_MS).await;
+    let theirs = responses(&ApiClient::new(&address)).await;
+    let histograms = histograms::responses(&ApiClient::new(&address), HISTOGRAMS_MS).await;
     let source = snapshot(&address, theirs_dir.path()).await;
 
     let dir = tempfile::tempdir().expect("a directory");

@@ -109,7 +109,7 @@ async fn new_querier(dir: &Path, clusters: &[String], stores: &[&str]) -> NornPr
 }
 
 /// Returns what Grafana's calls about samples get.
-async fn answers(address: &str) -> Vec<(GrafanaCall, u16, Value)> {
+async fn responses(address: &str) -> Vec<(GrafanaCall, u16, Value)> {
     let client = reqwest::Client::new();
     let mut answers = Vec::new();
     for call in grafana::calls() {
@@ -159,7 +159,7 @@ fn is_near(found: &Value, expected: &Value) -> bool {
 /// Checks that a server answers as the Querier did before anything moved.
 async fn check(address: &str, before: &[(GrafanaCall, u16, Value)], step: &str) {
     let mut wrong = Vec::new();
-    for ((call, status, expected), (_, found_status, found)) in before.iter().zip(answers(address).await) {
+    for ((call, status, expected), (_, found_status, found)) in before.iter().zip(responses(address).await) {
         let is_same = if call.url().contains("rate%28") { is_near } else { alike };
         if *status != found_status || !is_same(&found, expected) {
             let shown = |value: &Value| value.to_string().chars().take(600).collect::<String>();
@@ -218,7 +218,7 @@ async fn each_step_from_thanos_leaves_the_answers_as_they_were() {
         if clusters.len() == 2 { Ok(()) } else { Err(format!("{clusters:?}")) }
     })
     .await;
-    let before = answers(&address).await;
+    let before = responses(&address).await;
     drop(old);
 
     let (eu_norn, eu_far, eu_grpc) = cluster(dir, "eu").await;

@@ -11,14 +11,14 @@ use crate::harness::{
 
 const RULES: &str = "groups: [{name: g, rules: [{alert: Level, expr: level > 0}]}]";
 
-async fn shown(api: &ApiClient) -> Value {
+async fn displayed(api: &ApiClient) -> Value {
     api.data("/api/v1/status/config", &[]).await.expect("it answers")
 }
 
 /// Waits until exactly these settings are not in force, each for its reason; returns the configuration that is shown.
 async fn until_not_applied(api: &ApiClient, expected: &[(&str, &str)]) -> String {
     until("the settings that are not in force", async || {
-        let shown = shown(api).await;
+        let shown = displayed(api).await;
         let listed = shown["notApplied"].as_array().into_iter().flatten();
         let listed: Vec<Value> = listed.map(|setting| json!([setting["key"], setting["reason"]])).collect();
         let yaml = shown["yaml"].as_str().expect("text").to_owned();
@@ -82,12 +82,12 @@ async fn new_external_labels_reach_history_alerts_and_remote_write() {
     // The sender still has the old name.
     push(now_ms() - 1000).await.expect("acknowledged");
     until_found(&api, "count(sent) == 1 and on () count_over_time(sent{cluster=\"west\"}[5m]) == 2").await;
-    assert_eq!(shown(&api).await["formerExternalLabels"], json!([{"name": "cluster", "value": "eu"}]));
+    assert_eq!(displayed(&api).await["formerExternalLabels"], json!([{"name": "cluster", "value": "eu"}]));
 
     configure("west", json!({"cluster": {"forget_former_labels": true}}));
     norn.signal("HUP");
     until("the former labels to be forgotten", async || {
-        shown(&api).await.get("formerExternalLabels").map_or(Ok(()), |former| Err(former.to_string()))
+        displayed(&api).await.get("formerExternalLabels").map_or(Ok(()), |former| Err(former.to_string()))
     })
     .await;
     push(now_ms()).await.expect("acknowledged");
@@ -137,7 +137,7 @@ async fn settings_change_only_when_the_ingesters_agree() {
         cluster.signal(name, "HUP");
     }
     until("two ingesters that ask for the change", async || {
-        let shown = shown(&api).await;
+        let shown = displayed(&api).await;
         let message = shown["notApplied"][0]["message"].as_str().unwrap_or_default();
         if message.contains(&leader) && message.contains(&others[0]) {
             Ok(())

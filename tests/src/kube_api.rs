@@ -210,7 +210,7 @@ async fn serve(listener: TcpListener, state: Arc<Mutex<ApiState>>) {
     let mut connections = tokio::task::JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
         let state = state.clone();
-        let service = service_fn(move |request| answer(request, state.clone()));
+        let service = service_fn(move |request| respond(request, state.clone()));
         connections.spawn(async move {
             // A broken connection is what some tests are about.
             let _ = http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
@@ -229,7 +229,7 @@ fn refusal(code: StatusCode, message: &str) -> Response<Body> {
     text(code, &json!({"kind": "Status", "code": code.as_u16(), "reason": "Test", "message": message}))
 }
 
-async fn answer(
+async fn respond(
     request: Request<Incoming>,
     state: Arc<Mutex<ApiState>>,
 ) -> Result<Response<Body>, io::Error> {

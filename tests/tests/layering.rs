@@ -337,7 +337,7 @@ fn files_and_functions_keep_their_limits() {
         let name = path.strip_prefix(&root).unwrap_or(&path).display().to_string();
         let text = fs::read_to_string(&path).expect("a source file is readable text");
         let report = sizes::check(&name, &text, &LIMITS);
-        faults.extend(report.faults);
+        faults.extend(report.errors);
         noted.extend(report.noted);
         long.extend(report.long_functions);
     }

@@ -32,7 +32,7 @@ struct HeartbeatStatus {
     /// When the last one arrived, or when this node did not have to send any.
     silent_since: Instant,
     /// Why the last one failed; `None` if it arrived.
-    fault: Option<String>,
+    error: Option<String>,
 }
 
 /// Runs on every ingester; the control group's leader sends the heartbeat.
@@ -48,7 +48,7 @@ impl BucketKeeper {
     pub(crate) async fn run(self, shutdown: CancellationToken) -> Result<(), crate::IngesterError> {
         let keep = async {
             self.wait_for_state().await;
-            let status = Mutex::new(HeartbeatStatus { silent_since: Instant::now(), fault: None });
+            let status = Mutex::new(HeartbeatStatus { silent_since: Instant::now(), error: None });
             tokio::join!(self.check_rounds(&status), self.report(), self.watch_heartbeats(&status));
         };
         shutdown.run_until_cancelled(Box::pin(keep)).await;
@@ -70,7 +70,7 @@ impl BucketKeeper {
             let pause = match self.round(&mut writer, interval).await {
                 Ok(()) if !self.bucket.control.is_leader() => interval * HEARTBEATS_PER_FOLLOWER_CHECK,
                 Ok(()) => {
-                    *status.lock() = HeartbeatStatus { silent_since: Instant::now(), fault: None };
+                    *status.lock() = HeartbeatStatus { silent_since: Instant::now(), error: None };
                     interval
                 }
                 Err(error) => {
@@ -117,7 +117,7 @@ impl BucketKeeper {
             return;
         }
         self.bucket.metrics.heartbeat_failures.inc();
-        if status.lock().fault.replace(error.clone()).is_none() {
+        if status.lock().error.replace(error.clone()).is_none() {
             warn!(error, "cannot send the heartbeat to the bucket; retrying");
         }
     }
@@ -135,7 +135,7 @@ impl BucketKeeper {
                 status.silent_since = Instant::now();
             }
             let is_overdue = status.silent_since.elapsed() >= interval * HEARTBEATS_MISSED;
-            let cause = status.fault.as_deref().unwrap_or("the bucket does not answer");
+            let cause = status.error.as_deref().unwrap_or("the bucket does not answer");
             alarm.report(is_overdue.then(|| cause.to_owned()));
         }
     }

@@ -174,7 +174,7 @@ impl SeriesUse {
     }
 
     /// Reports the series in one head. CPU-bound.
-    pub(crate) fn answer(&self, shard: ShardId, head: &Head, values_max: usize) -> LimitUseResponse {
+    pub(crate) fn respond(&self, shard: ShardId, head: &Head, values_max: usize) -> LimitUseResponse {
         let limits = self.shards.get(shard).map(|replica| replica.limits()).unwrap_or_default();
         let label = limits.limits.label.clone();
         let counts = if label.is_empty() { Vec::new() } else { head.value_counts(&label, values_max) };

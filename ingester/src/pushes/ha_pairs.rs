@@ -29,7 +29,7 @@ pub(super) struct HaPairsPort {
     /// Held during a proposal, since a sender has many requests in flight.
     asking: tokio::sync::Mutex<()>,
     /// The latest answers, which the local control state may not have yet.
-    answers: Mutex<BTreeMap<String, ElectedReplica>>,
+    responses: Mutex<BTreeMap<String, ElectedReplica>>,
     /// What elected replicas stored while the control group did not answer, by pair.
     unrecorded: Mutex<BTreeMap<String, HaReport>>,
     standbys: Mutex<Standbys>,
@@ -48,7 +48,7 @@ impl HaPairsPort {
             shards,
             labels: ArcSwap::from_pointee(labels),
             asking: tokio::sync::Mutex::default(),
-            answers: Mutex::default(),
+            responses: Mutex::default(),
             unrecorded: Mutex::default(),
             standbys: Mutex::default(),
         }
@@ -57,7 +57,7 @@ impl HaPairsPort {
     /// Returns the state of a pair, if known.
     fn known(&self, pair: &str) -> Option<ElectedReplica> {
         let agreed = self.session.state().ha_pairs.get(pair).cloned();
-        let answered = self.answers.lock().get(pair).cloned();
+        let answered = self.responses.lock().get(pair).cloned();
         [answered, agreed].into_iter().flatten().max_by_key(recency)
     }
 
@@ -150,7 +150,7 @@ impl HaPairsPort {
             other => return Ok(other),
         };
         let state = self.session.state();
-        let mut answers = self.answers.lock();
+        let mut answers = self.responses.lock();
         answers.retain(|pair, answer| match state.ha_pairs.get(pair) {
             Some(agreed) => recency(agreed) < recency(answer),
             None => !answer.is_silent(report.at_ms),

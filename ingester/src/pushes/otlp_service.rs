@@ -72,7 +72,7 @@ impl OtlpService {
         if otlp_method(request.uri().path()) != Some("Export") {
             return Err(Status::unimplemented("unknown method: this service has only Export"));
         }
-        let caller = access::Caller::of_request(request.extensions());
+        let caller = access::Caller::from_request(request.extensions());
         access::warn_of_tenant(|name| caller.name().is_none() && request.headers().contains_key(name));
         let memory = self.pool.request();
         let message = read_message(request, &memory).await.inspect_err(|status| {
@@ -98,7 +98,7 @@ async fn read_message(request: Request<Body>, memory: &RequestMemory) -> Result<
     let encoding =
         request.headers().get("grpc-encoding").map_or("", |value| value.to_str().unwrap_or("unreadable"));
     let announced =
-        Compression::of_name(encoding).map_err(|error| Status::unimplemented(error.to_string()))?;
+        Compression::from_name(encoding).map_err(|error| Status::unimplemented(error.to_string()))?;
     let bytes_max = PREFIX_BYTES + MESSAGE_BYTES_MAX;
     let body =
         request_body::read_prefixed_body(request.into_body(), announced_bytes, bytes_max, memory).await;

@@ -29,7 +29,7 @@ pub(crate) struct DeleteCopier {
     objects: Arc<dyn ObjectStore>,
     spool_dir: PathBuf,
     /// One delete at a time: the catalogue must have the copies of one before the next is noted at the blocks.
-    turn: Mutex<()>,
+    lock: Mutex<()>,
 }
 
 /// The copying for one delete in one shard.
@@ -71,12 +71,12 @@ impl DeleteCopier {
         objects: Arc<dyn ObjectStore>,
         spool_dir: PathBuf,
     ) -> Self {
-        Self { session, objects, spool_dir, turn: Mutex::new(()) }
+        Self { session, objects, spool_dir, lock: Mutex::new(()) }
     }
 
     /// Waits until earlier deletes are done; later ones wait until the result is dropped.
     pub(crate) async fn begin<'a>(&'a self, replica: &'a ShardReplica, order: DeleteOrder) -> DeleteCopy<'a> {
-        let turn = self.turn.lock().await;
+        let turn = self.lock.lock().await;
         let mut copy = DeleteCopy { copier: self, replica, order, sources: Vec::new(), _turn: turn };
         copy.add_heads(Head::deleted_ranges);
         copy

@@ -13,7 +13,7 @@ use serde_json::Value;
 use service::WorkSize;
 
 use super::body::{self, BodyObject, ReceivedRequest, WRONG_FORM};
-use super::fault::ApiFault;
+use super::error::ApiFault;
 use super::ownership::{ApiCaller, owns_alert};
 use super::query::{self, QueryParameters, ReceiverFilter, flag};
 use super::{AlertmanagerApi, HiddenBy, HidingState, answer, shown_alert};
@@ -86,7 +86,7 @@ fn listed(api: &AlertmanagerApi, caller: Caller, parameters: &QueryParameters) -
                 .collect();
             if filter.receivers.takes(look.config, &receivers) {
                 found.push((
-                    AlertFingerprint::of(&alert.labels),
+                    AlertFingerprint::from_labels(&alert.labels),
                     shown_alert(alert, &hidden, &[], &receivers),
                 ));
             }

@@ -14,7 +14,7 @@ use request_body::BodyError;
 use serde_json::{Map, Value};
 use storage::RequestMemory;
 
-use super::fault::ApiFault;
+use super::error::ApiFault;
 
 /// The maximum number of JSON objects per body: an alert has three.
 const OBJECTS_MAX: usize = 300_000;

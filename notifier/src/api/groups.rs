@@ -11,7 +11,7 @@ use axum::response::Response;
 use serde_json::{Value, json};
 
 use super::alerts::AlertFilter;
-use super::fault::ApiFault;
+use super::error::ApiFault;
 use super::ownership::{ApiCaller, owns_alert};
 use super::query::{QueryParameters, flag};
 use super::{AlertmanagerApi, HidingState, answer, shown_alert};

@@ -17,7 +17,7 @@ impl<S: Sync> FromRequestParts<S> for ApiCaller {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
-        Ok(Self(Caller::of_request(&parts.extensions)))
+        Ok(Self(Caller::from_request(&parts.extensions)))
     }
 }
 
@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn a_silence_is_own_only_if_it_spells_out_own_values() {
-        let scope = TenantScope::of("team", ["a.b", "c"].map(str::to_owned).into()).expect("values");
+        let scope = TenantScope::from_values("team", ["a.b", "c"].map(str::to_owned).into()).expect("values");
         for (name, op, value, expected) in [
             ("team", MatchOp::Equal, "a.b", true),
             ("team", MatchOp::Regex, r"c|a\.b", true),

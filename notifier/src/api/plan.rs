@@ -14,7 +14,7 @@ use axum::extract::State;
 use axum::response::Response;
 use serde_json::{Value, json};
 
-use super::fault::ApiFault;
+use super::error::ApiFault;
 use super::ownership::{ApiCaller, owns_alert};
 use super::{AlertmanagerApi, answer, time};
 use crate::attempts::DeliveryFailure;
@@ -33,12 +33,14 @@ pub(super) async fn show(
     let failures = Arc::clone(&api.failures.borrow());
     api.list(move |api| {
         let (snapshot, silences) = api.snapshot();
-        Ok(answer(&snapshot.look(&silences, &LastSteps::default(), |look| shown(look, &failures, &caller))))
+        Ok(answer(
+            &snapshot.look(&silences, &LastSteps::default(), |look| displayed(look, &failures, &caller)),
+        ))
     })
     .await
 }
 
-fn shown(look: &PlannerInput<'_>, report: &DeliveryReport, caller: &Caller) -> Value {
+fn displayed(look: &PlannerInput<'_>, report: &DeliveryReport, caller: &Caller) -> Value {
     let plan = plan(look);
     let is_own = |grouped: &GroupedAlert| owns_alert(caller, look.alerts[grouped.alert]);
     let receiver_of =
@@ -61,7 +63,7 @@ fn shown(look: &PlannerInput<'_>, report: &DeliveryReport, caller: &Caller) -> V
                 let alerts = alerts.map(|grouped| {
                     let mut shown = fate(&grouped.fate);
                     shown["fingerprint"] =
-                        json!(AlertFingerprint::of(&look.alerts[grouped.alert].labels).to_string());
+                        json!(AlertFingerprint::from_labels(&look.alerts[grouped.alert].labels).to_string());
                     shown
                 });
                 json!({

@@ -7,7 +7,7 @@ use alertmanager::receivers::ReceiverConfig;
 use alertmanager_state::{AlertMatcher, parse_matcher};
 use model::{MatchOp, Regexp};
 
-use super::fault::ApiFault;
+use super::error::ApiFault;
 
 /// How much memory the patterns of one parameter may take together: a few bytes of text may take megabytes once they are compiled.
 const PATTERNS_BYTES_MAX: usize = 64 << 20;

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::body::{self, BodyObject, ReceivedRequest, TOO_FEW, WRONG_FORM};
-use super::fault::ApiFault;
+use super::error::ApiFault;
 use super::ownership::{ApiCaller, confine, owns_silence};
 use super::query::{self, QueryParameters, flag};
 use super::{AlertmanagerApi, answer, time};
@@ -46,7 +46,7 @@ fn listed(api: &AlertmanagerApi, caller: Caller, parameters: &QueryParameters) -
         SilenceState::Pending => (SilenceState::Pending, silence.draft.starts_at.0),
         SilenceState::Expired => (SilenceState::Expired, -silence.draft.ends_at.0),
     });
-    Ok(answer(&found.into_iter().map(|silence| shown(silence, now)).collect::<Vec<_>>()))
+    Ok(answer(&found.into_iter().map(|silence| displayed(silence, now)).collect::<Vec<_>>()))
 }
 
 pub(super) async fn show(
@@ -60,7 +60,7 @@ pub(super) async fn show(
         .silence(id)
         .filter(|silence| owns_silence(&caller, &silence.draft))
         .ok_or(ApiFault::NotFound)?;
-    Ok(answer(&shown(silence, TimestampMs::now())))
+    Ok(answer(&displayed(silence, TimestampMs::now())))
 }
 
 pub(super) async fn expire(
@@ -245,7 +245,7 @@ fn has_matchers(draft: &SilenceDraft, filter: &[AlertMatcher]) -> bool {
     draft.matcher_sets.iter().any(has_all)
 }
 
-fn shown(silence: &StoredSilence, now: TimestampMs) -> Value {
+fn displayed(silence: &StoredSilence, now: TimestampMs) -> Value {
     let draft = &silence.draft;
     // The API supports one matcher set, and cannot create a silence with more.
     let matchers = draft.matcher_sets.iter().take(1).flatten().map(|matcher| {

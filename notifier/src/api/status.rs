@@ -6,7 +6,7 @@ use axum::extract::{Query, State};
 use axum::response::Response;
 use serde_json::{Value, json};
 
-use super::fault::ApiFault;
+use super::error::ApiFault;
 use super::ownership::ApiCaller;
 use super::query::{QueryParameters, ReceiverFilter};
 use super::{AlertmanagerApi, answer, time};
@@ -23,7 +23,7 @@ pub(super) async fn status(
 ) -> Response {
     // Clients ask for the version, so everybody gets the rest.
     let original =
-        if caller.is_admin() { api.setup.borrow().config.shown.clone() } else { HIDDEN_CONFIG.to_owned() };
+        if caller.is_admin() { api.setup.borrow().config.redacted.clone() } else { HIDDEN_CONFIG.to_owned() };
     answer(&json!({
         // There is no gossip: replicas agree by the book.
         "cluster": { "peers": [], "status": "disabled" },

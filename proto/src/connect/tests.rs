@@ -42,8 +42,8 @@ fn channel(address: &str) -> Channel {
 }
 
 async fn is_answered(address: &str) {
-    let answer = QueryClient::new(channel(address)).instant(InstantRequest::default()).await;
-    answer.expect("others are answered");
+    let response = QueryClient::new(channel(address)).instant(InstantRequest::default()).await;
+    response.expect("others are answered");
 }
 
 #[tokio::test]
@@ -57,8 +57,8 @@ async fn messages_past_their_limit_are_refused_by_their_length() {
         let request =
             Request::post("/norn.query.v1.Query/Instant").header("content-type", "application/grpc");
         let body = Body::new(http_body_util::Full::new(bytes::Bytes::from_static(head)));
-        let answer = channel(&address).oneshot(request.body(body).expect("a request")).await;
-        let headers = answer.expect("an answer").headers().clone();
+        let response = channel(&address).oneshot(request.body(body).expect("a request")).await;
+        let headers = response.expect("an answer").headers().clone();
         assert_eq!(headers[GRPC_STATUS], (code as i32).to_string(), "{head:?}: {headers:?}");
     }
     is_answered(&address).await;

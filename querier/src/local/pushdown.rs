@@ -180,7 +180,7 @@ impl SpanOwner {
         }
     }
 
-    async fn answer(
+    async fn respond(
         &self,
         fragment: Bytes,
         needed: TimeRange,
@@ -216,7 +216,7 @@ impl FragmentEvaluator for SpanOwners {
                 return Ok(None);
             }
             if owner.has(needed)? {
-                asked.push(owner.answer(fragment.clone(), needed, memory));
+                asked.push(owner.respond(fragment.clone(), needed, memory));
             }
         }
         // With nothing to read there is no answer either: the engine evaluates that at once by itself.

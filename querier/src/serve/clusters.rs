@@ -9,7 +9,7 @@ use api::{AlertList, ApiError, Completeness, Queries, QueryAdmission, Targets};
 use bytes::Bytes;
 use futures::Stream;
 use futures::stream::{self, StreamExt as _};
-use model::{ErrorKind, SlotAggregate, TimeRange};
+use model::{ErrorKind, IntervalAggregate, TimeRange};
 use proto::clusters::clusters_server::Clusters as ClustersApi;
 use proto::clusters::scope::Completeness as WireCompleteness;
 use proto::clusters::{
@@ -98,7 +98,8 @@ async fn select_request(wire: &store::SelectRequest) -> Result<SelectRequest, St
         matchers: matchers_from_wire(&wire.matchers).await?,
         range: TimeRange::from_ms(wire.start_ms, wire.end_ms),
         wanted: if wire.newest_only { WantedSamples::Newest } else { WantedSamples::All },
-        aggregate: SlotAggregate::of_code(wire.aggregate).ok_or_else(|| missing("a known aggregate"))?,
+        aggregate: IntervalAggregate::from_code(wire.aggregate)
+            .ok_or_else(|| missing("a known aggregate"))?,
         resolution: ResolutionRange {
             preferred_ms: wire.resolution_wish_ms,
             coarsest_ms: wire.resolution_most_ms,

@@ -60,7 +60,11 @@ impl Query for InstantService {
 fn caller(tenant: Option<RuleTenant>, tenants: &FollowedTenants) -> Option<Caller> {
     let Some(RuleTenant { name, label, values }) = tenant else { return Some(Caller::UNRESTRICTED) };
     let tenants = tenants.as_ref().map(|tenants| Arc::clone(&tenants.borrow()));
-    Some(Caller::of_rule(&name, TenantScope::of(&label, values.into_iter().collect())?, tenants.as_deref()))
+    Some(Caller::for_rule(
+        &name,
+        TenantScope::from_values(&label, values.into_iter().collect())?,
+        tenants.as_deref(),
+    ))
 }
 
 #[allow(clippy::result_large_err, reason = "tonic's own error type")]

@@ -202,7 +202,7 @@ impl HeldCluster {
 mod tests {
     use std::sync::Arc;
 
-    use model::{MatchOp, SlotAggregate};
+    use model::{IntervalAggregate, MatchOp};
     use storage::{ResolutionRange, WantedSamples};
 
     use super::*;
@@ -265,7 +265,7 @@ mod tests {
                 matchers,
                 range: TimeRange::from_ms(0, end_ms),
                 wanted: WantedSamples::All,
-                aggregate: SlotAggregate::Last,
+                aggregate: IntervalAggregate::Last,
                 resolution: ResolutionRange::default(),
                 series_limit: None,
             }

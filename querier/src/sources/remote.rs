@@ -147,10 +147,10 @@ impl RemoteQuerier {
     }
 
     /// Returns the entry's status, for display.
-    pub(crate) fn shown(&self) -> OtherCluster {
+    pub(crate) fn displayed(&self) -> OtherCluster {
         OtherCluster {
             name: self.name().to_owned(),
-            fault: match &self.status.health {
+            error: match &self.status.health {
                 EntryHealth::Away { reason } => reason.to_string(),
                 EntryHealth::Unknown => "it has not answered yet".to_owned(),
                 EntryHealth::Live => String::new(),

@@ -86,8 +86,8 @@ impl ThanosStores {
     }
 
     /// Returns the sources, for display.
-    pub(crate) fn shown(&self) -> impl Iterator<Item = OtherCluster> {
-        self.sources.iter().map(|source| source.shown())
+    pub(crate) fn displayed(&self) -> impl Iterator<Item = OtherCluster> {
+        self.sources.iter().map(|source| source.displayed())
     }
 
     /// Returns the stores as one query reads them.

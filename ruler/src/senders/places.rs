@@ -30,7 +30,7 @@ pub(super) struct AlertmanagerEndpoints {
     /// URLs of those that relabeling drops.
     pub(super) dropped: Vec<String>,
     /// Why some Alertmanagers are left out, one message each.
-    pub(super) faults: Vec<String>,
+    pub(super) errors: Vec<String>,
     /// Whether some are not known yet.
     pub(super) is_waiting: bool,
 }
@@ -56,7 +56,7 @@ impl AlertmanagerEndpoints {
                         }
                         Ok(_) => {}
                         Err(EndpointError::Dropped(url)) => places.dropped.push(url),
-                        Err(EndpointError::Faulty(fault)) => places.faults.push(fault),
+                        Err(EndpointError::Faulty(fault)) => places.errors.push(fault),
                     }
                 }
             }
@@ -148,7 +148,7 @@ alerting:
         ];
         assert_eq!(active, expected.map(|(url, entry)| (url.to_owned(), entry)));
         assert_eq!(places.dropped, ["http://drop:1/api/v2/alerts"]);
-        assert_eq!(places.faults, ["\"ftp\" is not a valid scheme for an Alertmanager"]);
+        assert_eq!(places.errors, ["\"ftp\" is not a valid scheme for an Alertmanager"]);
         assert!(places.is_waiting, "one entry does not know yet");
     }
 }

@@ -32,7 +32,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// How long an Alertmanager may take no alerts before the others are told of that.
 const ALARM_PATIENCE: Duration = Duration::from_secs(60);
 /// The longest answer that is read, so that its connection can be kept.
-const ANSWER_BYTES_MAX: usize = 64 << 10;
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
 /// One Alertmanager with its queue.
 pub(super) struct AlertSender {
@@ -187,7 +187,7 @@ impl AlertSender {
         let answer = connection.send(request).await?;
         let status = answer.status();
         // The status says all that matters, even if the text breaks off.
-        let text = connection.read(answer, ANSWER_BYTES_MAX).await.unwrap_or_default();
+        let text = connection.read(answer, RESPONSE_BYTES_MAX).await.unwrap_or_default();
         let text = String::from_utf8_lossy(&text);
         Ok((status, text.lines().next().unwrap_or_default().chars().take(256).collect()))
     }

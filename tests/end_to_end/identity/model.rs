@@ -45,7 +45,7 @@ impl NaiveModel {
     }
 
     /// Returns the labels under which queries show a series.
-    pub(super) fn shown(&self, sent: &ResultLabels) -> ResultLabels {
+    pub(super) fn displayed(&self, sent: &ResultLabels) -> ResultLabels {
         let mut shown = self.external.clone();
         shown.extend(sent.clone().into_iter().filter(|pair| !self.own.contains(pair)));
         shown.insert("__name__".to_owned(), "m".to_owned());
@@ -56,7 +56,7 @@ impl NaiveModel {
     pub(super) fn select(&self, (_, matches): Selector) -> Matrix {
         let mut found = Matrix::new();
         for sample in &self.samples {
-            let labels = self.shown(&sample.labels);
+            let labels = self.displayed(&sample.labels);
             if matches(&labels) {
                 found.entry(labels).or_default().push((sample.time_ms, sample.value));
             }

@@ -190,7 +190,7 @@ impl LifetimeCluster {
             for (name, value) in headers {
                 request = request.header(*name, *value);
             }
-            let (status, text) = answer(request.body(body.to_vec())).await?;
+            let (status, text) = respond(request.body(body.to_vec())).await?;
             if status < 500 { Ok((status, text)) } else { Err(text) }
         })
         .await
@@ -203,7 +203,7 @@ impl LifetimeCluster {
             if let Some(team) = team {
                 request = request.header("X-Scope-OrgID", team);
             }
-            let (status, text) = answer(request).await?;
+            let (status, text) = respond(request).await?;
             let mut json: Value = serde_json::from_str(&text).unwrap_or_default();
             if status == 200 && json.get("warnings").is_none() { Ok(json["data"].take()) } else { Err(text) }
         })
@@ -214,7 +214,7 @@ impl LifetimeCluster {
     pub(super) async fn admin(&self, path: &str, parameters: &[(&str, &str)]) {
         let url = self.url("querier", &format!("/api/v1/admin/tsdb/{path}"), parameters);
         until(path, async || {
-            let (status, text) = answer(self.client.post(&url)).await?;
+            let (status, text) = respond(self.client.post(&url)).await?;
             if status == 204 { Ok(()) } else { Err(text) }
         })
         .await;
@@ -224,7 +224,7 @@ impl LifetimeCluster {
     pub(super) async fn gauges(&self, metric: &str) -> Result<Vec<(&'static str, String, f64)>, String> {
         let mut found = Vec::new();
         for name in INGESTERS {
-            let (_, text) = answer(self.client.get(self.url(name, "/metrics", &[]))).await?;
+            let (_, text) = respond(self.client.get(self.url(name, "/metrics", &[]))).await?;
             for line in text.lines().filter(|line| line.starts_with(&format!("{metric}{{"))) {
                 let label = line.split('"').nth(1).unwrap_or_default().to_owned();
                 let value = line.rsplit(' ').next().and_then(|value| value.parse().ok());
@@ -241,7 +241,7 @@ impl LifetimeCluster {
     }
 }
 
-async fn answer(request: reqwest::RequestBuilder) -> Result<(u16, String), String> {
+async fn respond(request: reqwest::RequestBuilder) -> Result<(u16, String), String> {
     let response = request.send().await.map_err(|error| format!("{error:?}"))?;
     let status = response.status().as_u16();
     Ok((status, response.text().await.map_err(|error| format!("{error:?}"))?))

@@ -72,7 +72,7 @@ fn find(
     Ok(object)
 }
 
-fn answer<T>(output: T) -> S3Result<S3Response<T>> {
+fn respond<T>(output: T) -> S3Result<S3Response<T>> {
     Ok(S3Response::new(output))
 }
 
@@ -92,7 +92,7 @@ impl S3 for BucketOperations {
             }
         };
         self.counting().add(CountedRequest::BytesOut, bytes.len());
-        answer(GetObjectOutput {
+        respond(GetObjectOutput {
             content_length: Some(bytes.len() as i64),
             content_range,
             accept_ranges: Some("bytes".to_owned()),
@@ -110,7 +110,7 @@ impl S3 for BucketOperations {
         let input = request.input;
         let bucket = self.bucket(&input.bucket, CountedRequest::Head)?;
         let object = find(bucket, &input.key, input.if_match.as_ref(), input.if_none_match.as_ref())?;
-        answer(HeadObjectOutput {
+        respond(HeadObjectOutput {
             content_length: Some(object.bytes.len() as i64),
             e_tag: Some(ETag::Strong(object.tag)),
             last_modified: Some(object.modified.into()),
@@ -134,7 +134,7 @@ impl S3 for BucketOperations {
             }
         }
         let tag = bucket.put(input.key, bytes, &conditions)?;
-        answer(PutObjectOutput { e_tag: Some(ETag::Strong(tag)), ..Default::default() })
+        respond(PutObjectOutput { e_tag: Some(ETag::Strong(tag)), ..Default::default() })
     }
 
     async fn copy_object(
@@ -155,7 +155,7 @@ impl S3 for BucketOperations {
             last_modified: Some(object.modified.into()),
             ..Default::default()
         };
-        answer(CopyObjectOutput { copy_object_result: Some(result), ..Default::default() })
+        respond(CopyObjectOutput { copy_object_result: Some(result), ..Default::default() })
     }
 
     async fn delete_object(
@@ -168,7 +168,7 @@ impl S3 for BucketOperations {
             return Err(s3_error!(AccessDenied));
         }
         bucket.delete(&input.key);
-        answer(DeleteObjectOutput::default())
+        respond(DeleteObjectOutput::default())
     }
 
     async fn delete_objects(
@@ -181,7 +181,7 @@ impl S3 for BucketOperations {
             self.bucket(&input.bucket, CountedRequest::Delete)?.delete(&object.key);
             deleted.push(DeletedObject { key: Some(object.key), ..Default::default() });
         }
-        answer(DeleteObjectsOutput { deleted: Some(deleted), ..Default::default() })
+        respond(DeleteObjectsOutput { deleted: Some(deleted), ..Default::default() })
     }
 
     async fn list_objects_v2(
@@ -205,7 +205,7 @@ impl S3 for BucketOperations {
             ..Default::default()
         };
         let count = page.objects.len() + page.prefixes.len();
-        answer(ListObjectsV2Output {
+        respond(ListObjectsV2Output {
             name: Some(input.bucket),
             prefix: input.prefix,
             delimiter: input.delimiter,
@@ -231,7 +231,7 @@ impl S3 for BucketOperations {
             return Err(s3_error!(NoSuchBucket));
         }
         let id = self.shared.bucket.create_upload(input.key.clone());
-        answer(CreateMultipartUploadOutput {
+        respond(CreateMultipartUploadOutput {
             bucket: Some(input.bucket),
             key: Some(input.key),
             upload_id: Some(id),
@@ -247,7 +247,7 @@ impl S3 for BucketOperations {
         let bucket = self.bucket(&input.bucket, CountedRequest::Part)?;
         let bytes = self.collect(input.body, input.content_length).await?;
         let tag = bucket.put_part(&input.upload_id, &input.key, input.part_number, bytes)?;
-        answer(UploadPartOutput { e_tag: Some(ETag::Strong(tag)), ..Default::default() })
+        respond(UploadPartOutput { e_tag: Some(ETag::Strong(tag)), ..Default::default() })
     }
 
     async fn complete_multipart_upload(
@@ -262,7 +262,7 @@ impl S3 for BucketOperations {
         let named = named.ok_or_else(|| s3_error!(MalformedXML, "a part has no number"))?;
         let conditions = WriteConditions { if_match: input.if_match, if_none_match: input.if_none_match };
         let tag = bucket.complete_upload(&input.upload_id, &input.key, &named, &conditions)?;
-        answer(CompleteMultipartUploadOutput {
+        respond(CompleteMultipartUploadOutput {
             bucket: Some(input.bucket),
             key: Some(input.key),
             e_tag: Some(ETag::Strong(tag)),
@@ -279,6 +279,6 @@ impl S3 for BucketOperations {
             return Err(s3_error!(NoSuchBucket));
         }
         self.shared.bucket.abort_upload(&input.upload_id, &input.key)?;
-        answer(AbortMultipartUploadOutput::default())
+        respond(AbortMultipartUploadOutput::default())
     }
 }

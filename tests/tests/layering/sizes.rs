@@ -35,7 +35,7 @@ pub(crate) struct FoundFunction {
 /// What one file is like.
 #[derive(Default)]
 pub(crate) struct FileReport {
-    pub(crate) faults: Vec<String>,
+    pub(crate) errors: Vec<String>,
     /// Files that are long and not yet too long.
     pub(crate) noted: Vec<String>,
     pub(crate) long_functions: Vec<FoundFunction>,
@@ -66,14 +66,14 @@ pub(crate) fn source_files(dir: &Path) -> Vec<PathBuf> {
 pub(crate) fn check(name: &str, text: &str, limits: &SizeLimits) -> FileReport {
     let mut report = FileReport::default();
     if !text.starts_with("//!") {
-        report.faults.push(format!("{name}: does not open with //! and what it is"));
+        report.errors.push(format!("{name}: does not open with //! and what it is"));
     }
     if is_test_file(name) {
         return report;
     }
     let lines = production_lines(text);
     if lines > limits.file_lines_max {
-        report.faults.push(format!("{name}: {lines} lines, the limit is {}", limits.file_lines_max));
+        report.errors.push(format!("{name}: {lines} lines, the limit is {}", limits.file_lines_max));
     } else if lines > limits.file_lines_noted {
         report.noted.push(format!("{name}: {lines}"));
     }
@@ -85,7 +85,7 @@ pub(crate) fn check(name: &str, text: &str, limits: &SizeLimits) -> FileReport {
             let found = |(function, lines)| FoundFunction { file: name.to_owned(), function, lines };
             report.long_functions.extend(long.map(found));
         }
-        Err(error) => report.faults.push(format!("{name}: is not Rust: {error}")),
+        Err(error) => report.errors.push(format!("{name}: is not Rust: {error}")),
     }
     report
 }
@@ -176,22 +176,22 @@ mod tests {
 
     const LIMITS: SizeLimits = SizeLimits { file_lines_max: 12, file_lines_noted: 8, function_lines_max: 4 };
 
-    fn faults(name: &str, text: &str) -> Vec<String> {
-        check(name, text, &LIMITS).faults
+    fn errors(name: &str, text: &str) -> Vec<String> {
+        check(name, text, &LIMITS).errors
     }
 
     fn long(text: &str) -> Vec<(String, usize)> {
         let report = check("a.rs", text, &LIMITS);
-        assert!(report.faults.is_empty(), "{:?}", report.faults);
+        assert!(report.errors.is_empty(), "{:?}", report.errors);
         report.long_functions.into_iter().map(|found| (found.function, found.lines)).collect()
     }
 
     #[test]
     fn every_file_says_what_it_is() {
-        assert_eq!(faults("a.rs", "//! A.\n"), Vec::<String>::new());
-        assert_eq!(faults("a.rs", "// A.\n"), ["a.rs: does not open with //! and what it is"]);
+        assert_eq!(errors("a.rs", "//! A.\n"), Vec::<String>::new());
+        assert_eq!(errors("a.rs", "// A.\n"), ["a.rs: does not open with //! and what it is"]);
         assert_eq!(
-            faults("a/tests/b.rs", "\n//! A.\n"),
+            errors("a/tests/b.rs", "\n//! A.\n"),
             ["a/tests/b.rs: does not open with //! and what it is"]
         );
     }
@@ -201,16 +201,16 @@ mod tests {
         let consts = "const A: u8 = 0;\n";
         let head = |lines: usize| format!("//! A.\n{}", consts.repeat(lines - 1));
         let tests = format!("#[cfg(test)]\nmod tests {{\n{}}}\n", consts.repeat(20));
-        assert_eq!(faults("a.rs", &(head(12) + &tests)), Vec::<String>::new());
-        assert_eq!(faults("a.rs", &(head(13) + &tests)), ["a.rs: 13 lines, the limit is 12"]);
+        assert_eq!(errors("a.rs", &(head(12) + &tests)), Vec::<String>::new());
+        assert_eq!(errors("a.rs", &(head(13) + &tests)), ["a.rs: 13 lines, the limit is 12"]);
         assert_eq!(
-            faults("a.rs", &(head(10) + "#[cfg(test)]\n" + consts + consts)),
+            errors("a.rs", &(head(10) + "#[cfg(test)]\n" + consts + consts)),
             ["a.rs: 13 lines, the limit is 12"]
         );
-        assert_eq!(faults("crates/a/tests/b.rs", &head(13)), Vec::<String>::new());
-        assert_eq!(faults("tests/src/b.rs", &head(13)), ["tests/src/b.rs: 13 lines, the limit is 12"]);
-        assert_eq!(faults("tests/tests/b.rs", &head(13)), Vec::<String>::new());
-        assert_eq!(faults("crates/a/src/b/tests.rs", &head(13)), Vec::<String>::new());
+        assert_eq!(errors("crates/a/tests/b.rs", &head(13)), Vec::<String>::new());
+        assert_eq!(errors("tests/src/b.rs", &head(13)), ["tests/src/b.rs: 13 lines, the limit is 12"]);
+        assert_eq!(errors("tests/tests/b.rs", &head(13)), Vec::<String>::new());
+        assert_eq!(errors("crates/a/src/b/tests.rs", &head(13)), Vec::<String>::new());
         assert_eq!(check("a.rs", &head(9), &LIMITS).noted, ["a.rs: 9"]);
         assert_eq!(check("a.rs", &head(8), &LIMITS).noted, Vec::<String>::new());
     }
@@ -230,7 +230,7 @@ mod tests {
 
     #[test]
     fn what_is_not_rust_is_a_fault() {
-        assert_eq!(faults("a.rs", "//! A.\nfn").len(), 1);
+        assert_eq!(errors("a.rs", "//! A.\nfn").len(), 1);
     }
 
     #[test]

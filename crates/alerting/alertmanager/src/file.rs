@@ -17,7 +17,7 @@ use std::path::PathBuf;
 
 use alertmanager_state::{AlertMatcher, parse_matchers};
 use config::schema::{
-    ConfigFaults, FileKind, KeyPath, Section, Show, ShownValue, SpannedText, ValueReader, YamlValue,
+    ConfigErrors, FileKind, KeyPath, Redact, RedactedValue, Section, SpannedText, ValueReader, YamlValue,
     patterns, read_file,
 };
 use config::{ConfigError, ValueSources, section};
@@ -69,9 +69,9 @@ pub struct AlertmanagerConfig {
     /// Warnings to log about settings that are accepted but should be changed.
     pub warnings: Vec<String>,
     /// The file with all defaults and without secrets, as YAML.
-    pub shown: String,
+    pub redacted: String,
     /// What `shown` is made of, beside the receivers.
-    values: ShownValue,
+    values: RedactedValue,
     /// `global`, for the receivers of parts.
     defaults: ReceiverDefaults,
 }
@@ -86,18 +86,21 @@ pub fn parse(text: &str, sources: ValueSources<'_>) -> Result<AlertmanagerConfig
     faults.into_result(config)
 }
 
-fn build(raw: FileKeys, sources: ValueSources<'_>, faults: &mut ConfigFaults) -> AlertmanagerConfig {
+fn build(raw: FileKeys, sources: ValueSources<'_>, faults: &mut ConfigErrors) -> AlertmanagerConfig {
     let root = KeyPath::root();
     raw.report(&root, faults);
-    let mut values = raw.shown();
+    let mut values = raw.redacted();
     let global = raw.global.unwrap_or_default();
     let timeout =
         faults.duration(&root.key("global").key("resolve_timeout"), global.resolve_timeout.as_ref());
     let defaults = ReceiverDefaults::new(global, sources, faults);
     let receivers = receivers::build_all(raw.receivers, &defaults, sources, faults);
-    values.set("global", defaults.shown.clone());
-    values.set_default("global.resolve_timeout", model::time::format_duration_ms(RESOLVE_TIMEOUT_MS).shown());
-    values.set_default("templates", ShownValue::List(Vec::new()));
+    values.set("global", defaults.redacted.clone());
+    values.set_default(
+        "global.resolve_timeout",
+        model::time::format_duration_ms(RESOLVE_TIMEOUT_MS).redacted(),
+    );
+    values.set_default("templates", RedactedValue::List(Vec::new()));
     let time_intervals = intervals::build_all(raw.time_intervals, raw.mute_time_intervals, faults);
     let place = root.key("route");
     if raw.route.is_none() {
@@ -109,7 +112,7 @@ fn build(raw: FileKeys, sources: ValueSources<'_>, faults: &mut ConfigFaults) ->
         resolve_timeout_ms: timeout.unwrap_or(RESOLVE_TIMEOUT_MS),
         route,
         inhibit_rules: inhibition::build_all(raw.inhibit_rules, faults),
-        shown: show(values.clone(), &receivers),
+        redacted: show(values.clone(), &receivers),
         receivers,
         time_intervals,
         templates: patterns(raw.templates, sources.base_dir),
@@ -120,23 +123,23 @@ fn build(raw: FileKeys, sources: ValueSources<'_>, faults: &mut ConfigFaults) ->
 }
 
 /// Writes the configuration so that `amtool` can read it as a file.
-fn show(mut values: ShownValue, receivers: &[ReceiverConfig]) -> String {
+fn show(mut values: RedactedValue, receivers: &[ReceiverConfig]) -> String {
     values.set(
         "receivers",
-        ShownValue::List(receivers.iter().map(|receiver| receiver.shown.clone()).collect()),
+        RedactedValue::List(receivers.iter().map(|receiver| receiver.redacted.clone()).collect()),
     );
     remove_blanks(&mut values);
     // Go refuses angle brackets in the password of a URL.
     values.to_yaml().replace(":<secret>@", ":xxxxx@")
 }
 
-fn remove_blanks(value: &mut ShownValue) {
+fn remove_blanks(value: &mut RedactedValue) {
     match value {
-        ShownValue::Section(entries) => entries.retain_mut(|(_, value)| {
+        RedactedValue::Section(entries) => entries.retain_mut(|(_, value)| {
             remove_blanks(value);
             !value.is_blank()
         }),
-        ShownValue::List(items) => items.iter_mut().for_each(remove_blanks),
+        RedactedValue::List(items) => items.iter_mut().for_each(remove_blanks),
         _ => {}
     }
 }
@@ -151,12 +154,12 @@ impl YamlValue for MatcherTexts {
     }
 }
 
-impl Show for MatcherTexts {
-    fn shown(&self) -> ShownValue {
+impl Redact for MatcherTexts {
+    fn redacted(&self) -> RedactedValue {
         let parsed = self.0.iter().filter_map(|text| parse_matchers(&text.value).ok());
         let mut all: Vec<AlertMatcher> = parsed.flat_map(|parsed| parsed.matchers).collect();
         all.sort();
-        ShownValue::List(all.iter().map(|matcher| matcher.to_string().shown()).collect())
+        RedactedValue::List(all.iter().map(|matcher| matcher.to_string().redacted()).collect())
     }
 }
 
@@ -169,7 +172,7 @@ struct WrittenMatchers {
 
 impl WrittenMatchers {
     /// Returns all matchers, in the order of a group's key; `prefix` is the prefix of the keys.
-    fn build(self, prefix: &str, place: &KeyPath, faults: &mut ConfigFaults) -> Vec<AlertMatcher> {
+    fn build(self, prefix: &str, place: &KeyPath, faults: &mut ConfigErrors) -> Vec<AlertMatcher> {
         let mut matchers = Vec::new();
         let by_name = [
             (format!("{prefix}match"), model::MatchOp::Equal, self.equal),
@@ -199,7 +202,7 @@ impl WrittenMatchers {
 }
 
 /// Returns the names of a list of labels, each once.
-fn label_names(raw: Option<&Vec<SpannedText>>, place: &KeyPath, faults: &mut ConfigFaults) -> Vec<String> {
+fn label_names(raw: Option<&Vec<SpannedText>>, place: &KeyPath, faults: &mut ConfigErrors) -> Vec<String> {
     let mut names = HashSet::new();
     let mut kept = Vec::new();
     for (index, name) in raw.into_iter().flatten().enumerate() {

@@ -98,7 +98,7 @@ impl InhibitorTimeline {
         for (place, alert) in alerts.iter().enumerate() {
             if alert.received_at < alert.known_end() {
                 // The place tells alerts with equal fingerprints apart.
-                let key = (AlertFingerprint::of(&alert.labels), place);
+                let key = (AlertFingerprint::from_labels(&alert.labels), place);
                 changes.extend([(alert.received_at, key), (alert.known_end(), key)]);
             }
         }
@@ -162,7 +162,7 @@ mod tests {
                 && alert.received_at <= at
                 && at < alert.known_end()
         };
-        alerts.iter().filter(hides).map(|alert| AlertFingerprint::of(&alert.labels)).min()
+        alerts.iter().filter(hides).map(|alert| AlertFingerprint::from_labels(&alert.labels)).min()
     }
 
     proptest! {

@@ -136,7 +136,7 @@ impl NotificationMessage {
             starts_at: Some(starts_at),
             ends_at,
             generator_url: "http://sample.invalid/graph".to_owned(),
-            fingerprint: AlertFingerprint::of(&LabelSet::default()).to_string(),
+            fingerprint: AlertFingerprint::from_labels(&LabelSet::default()).to_string(),
         };
         alert.labels.insert("severity".to_owned(), "critical".to_owned());
         let reason =
@@ -224,7 +224,7 @@ impl MessageAlert {
             starts_at: Some(alert.starts_at),
             ends_at: is_resolved.then_some(alert.ends_at),
             generator_url: alert.generator_url.clone(),
-            fingerprint: AlertFingerprint::of(&alert.labels).to_string(),
+            fingerprint: AlertFingerprint::from_labels(&alert.labels).to_string(),
         }
     }
 }

@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use config::schema::{ConfigFaults, HttpKeys, KeyPath, ShownValue, SpannedText};
+use config::schema::{ConfigErrors, HttpKeys, KeyPath, RedactedValue, SpannedText};
 use config::{HttpClient, HttpUrl, SecretSource, ValueSources, section};
 use model::TimestampMs;
 use sha2::{Digest, Sha256};
@@ -85,17 +85,17 @@ macro_rules! integrations {
         pub(crate) struct ReceiverDefaults {
             http: HttpClient,
             $($name: $defaults,)*
-            pub(crate) shown: ShownValue,
+            pub(crate) redacted: RedactedValue,
         }
 
         impl ReceiverDefaults {
-            pub(crate) fn new(keys: GlobalKeys, sources: ValueSources<'_>, faults: &mut ConfigFaults) -> Self {
+            pub(crate) fn new(keys: GlobalKeys, sources: ValueSources<'_>, faults: &mut ConfigErrors) -> Self {
                 let place = KeyPath::root().key("global");
                 let mut check = SectionCheck::new("global", &keys, &place, sources, faults);
                 Self {
                     http: check.own_http(keys.http_config.unwrap_or_default()),
                     $($name: <$defaults>::new(keys.$name, &mut check),)*
-                    shown: check.shown,
+                    shown: check.redacted,
                 }
             }
         }
@@ -107,7 +107,7 @@ macro_rules! integrations {
                 global: &ReceiverDefaults,
                 place: &KeyPath,
                 sources: ValueSources<'_>,
-                faults: &mut ConfigFaults,
+                faults: &mut ConfigErrors,
             ) {
                 $(let key = stringify!($key);
                 let mut shown = Vec::new();
@@ -115,9 +115,9 @@ macro_rules! integrations {
                     let mut check = SectionCheck::new(key.trim_end_matches("_configs"), &one, &place, sources, faults);
                     let built = $read(one, global, &mut check);
                     self.integrations.extend(built.map(|built| IntegrationConfig { index, ..built }));
-                    shown.push(check.shown);
+                    shown.push(check.redacted);
                 }
-                self.shown.set(key, if shown.is_empty() { ShownValue::Absent } else { ShownValue::List(shown) });)*
+                self.redacted.set(key, if shown.is_empty() { RedactedValue::Absent } else { RedactedValue::List(shown) });)*
             }
         }
     };

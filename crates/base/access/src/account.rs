@@ -207,7 +207,7 @@ impl TenantAccounts {
         self.by_name.lock().values().cloned().collect()
     }
 
-    pub(crate) fn of(&self, tenant: &str) -> Arc<TenantAccount> {
+    pub(crate) fn for_tenant(&self, tenant: &str) -> Arc<TenantAccount> {
         let mut by_name = self.by_name.lock();
         if let Some(known) = by_name.get(tenant) {
             return Arc::clone(known);
@@ -238,7 +238,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_large_push_passes_and_is_paid_for_afterwards() {
-        let account = TenantAccounts::default().of("a");
+        let account = TenantAccounts::default().for_tenant("a");
         assert!(account.admits(3000, 100));
         tokio::time::advance(Duration::from_secs(19)).await;
         assert!(!account.admits(1, 100));
@@ -250,9 +250,9 @@ mod tests {
     fn invented_names_share_an_account() {
         let accounts = TenantAccounts::default();
         let last = (0..ACCOUNTS_MAX + 5)
-            .map(|number| accounts.of(&number.to_string()))
+            .map(|number| accounts.for_tenant(&number.to_string()))
             .fold(None, |_, one| Some(one));
         assert_eq!(last.expect("accounts").name, OVERFLOW);
-        assert_eq!(accounts.of("7").name, "7");
+        assert_eq!(accounts.for_tenant("7").name, "7");
     }
 }

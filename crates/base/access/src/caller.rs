@@ -36,7 +36,7 @@ pub(crate) struct KnownCaller {
 }
 
 impl KnownCaller {
-    pub(crate) fn of_all_tenants(name: String) -> Self {
+    pub(crate) fn for_all_tenants(name: String) -> Self {
         Self {
             name,
             tenants: Vec::new(),
@@ -67,13 +67,13 @@ impl Caller {
     pub const UNRESTRICTED: Self = Self(None);
 
     /// Returns the caller that the server's guard admitted. Only without an access file a request has none.
-    pub fn of_request(extensions: &Extensions) -> Self {
+    pub fn from_request(extensions: &Extensions) -> Self {
         extensions.get().cloned().unwrap_or(Self::UNRESTRICTED)
     }
 
     /// Returns a rule of a tenant as the caller of its query. Of the limits in `tenants` only the range for rules applies: its
     /// dashboards must not cost a tenant an alert.
-    pub fn of_rule(tenant: &str, readable: TenantScope, tenants: Option<&Tenants>) -> Self {
+    pub fn for_rule(tenant: &str, readable: TenantScope, tenants: Option<&Tenants>) -> Self {
         let rule_range_ms = tenants.and_then(|tenants| tenants.limits(tenant).rule_range_ms);
         KnownCaller {
             tenants: vec![tenant.into()],
@@ -81,8 +81,8 @@ impl Caller {
             readable,
             is_rule: true,
             limits: TenantLimits { rule_range_ms, ..TenantLimits::default() },
-            account: rule_range_ms.and(tenants).map(|tenants| tenants.accounts.of(tenant)),
-            ..KnownCaller::of_all_tenants("rule".to_owned())
+            account: rule_range_ms.and(tenants).map(|tenants| tenants.accounts.for_tenant(tenant)),
+            ..KnownCaller::for_all_tenants("rule".to_owned())
         }
         .into()
     }
@@ -196,9 +196,9 @@ impl Caller {
         })
     }
 
-    /// Returns the message for the sender if the tenant would hold more than its share of a table with so many places.
-    pub fn exceeds_share(&self, table: &'static str, held: usize, places: usize) -> Option<String> {
-        let share = places / TABLE_SHARE * self.tenants().len();
+    /// Returns the message for the sender if the tenant would hold more than its share of a table with so many permits.
+    pub fn exceeds_share(&self, table: &'static str, held: usize, permits: usize) -> Option<String> {
+        let share = permits / TABLE_SHARE * self.tenants().len();
         let tenant = self.tenant().filter(|_| held > share)?;
         let message = format!(
             "tenant {tenant:?} is at its limit {table}: {share}, a tenth of what the cluster keeps. No setting raises it: remove some"

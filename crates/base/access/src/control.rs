@@ -163,9 +163,9 @@ impl AccessControl {
         });
         let grants: Vec<&Grant> =
             grantees.iter().filter_map(|grantee| grants.get(grantee)).flatten().chain(&everything).collect();
-        let own = namespace.as_deref().and_then(|namespace| tenants.of_namespace(namespace));
+        let own = namespace.as_deref().and_then(|namespace| tenants.for_namespace(namespace));
         let (Need::Some(right) | Need::All(right)) = need;
-        let allowed = AllowedTenants::of(&grants, right, own);
+        let allowed = AllowedTenants::from_grants(&grants, right, own);
         let chosen = chosen_tenants(headers)?;
         let lacks = |whose: &str| {
             let message = format!(
@@ -182,8 +182,8 @@ impl AccessControl {
         };
         let names = match (need, chosen) {
             (_, None) if allowed.is_all => {
-                let is_admin = AllowedTenants::of(&grants, Right::Admin, None).is_all;
-                return Ok(KnownCaller { is_admin, ..KnownCaller::of_all_tenants(name) }.into());
+                let is_admin = AllowedTenants::from_grants(&grants, Right::Admin, None).is_all;
+                return Ok(KnownCaller { is_admin, ..KnownCaller::for_all_tenants(name) }.into());
             }
             (Need::All(_), Some(_)) if allowed.is_all => {
                 let message = format!(
@@ -232,7 +232,7 @@ impl AccessControl {
                 TENANT_HEADERS[0]
             ))
         };
-        let scope = |values| TenantScope::of(&tenants.label, values).ok_or_else(too_many);
+        let scope = |values| TenantScope::from_values(&tenants.label, values).ok_or_else(too_many);
         let first = names.first().expect("a caller has a tenant");
         let default_value = values.first().filter(|_| names.len() == 1).cloned();
         let own = scope(values.iter().cloned().collect())?;
@@ -250,7 +250,7 @@ impl AccessControl {
             is_admin: false,
             is_rule: false,
             limits: tenants.limits(first),
-            account: Some(self.accounts.of(first)),
+            account: Some(self.accounts.for_tenant(first)),
         }))
     }
 }

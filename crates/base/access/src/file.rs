@@ -1,4 +1,4 @@
-//! Reads `norn.access_file`, and reports all its faults at once.
+//! Reads `norn.access_file`, and reports all its errors at once.
 
 mod grants;
 #[cfg(test)]
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use config::schema::{
-    ConfigFaults, FileKind, HttpKeys, KeyPath, Section, SpannedText, given, read_file, texts,
+    ConfigErrors, FileKind, HttpKeys, KeyPath, Section, SpannedText, given, read_file, texts,
 };
 use config::{HttpUrl, ValueSources, section};
 use model::TenantScope;
@@ -70,7 +70,7 @@ section! {
     }
 }
 
-/// An access file that cannot be used. The text names the file, the place and the cause.
+/// An access file that cannot be used. The text names the file, the location and the cause.
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {reason}", file.display())]
 pub struct AccessFileError {
@@ -93,100 +93,98 @@ impl AccessPolicy {
     /// Reads the file and those that it names, for a cluster with these external labels.
     ///
     /// # Errors
-    /// With all faults of the file.
+    /// With all errors of the file.
     pub fn read(
         file: &Path,
         external_labels: &BTreeMap<String, String>,
         files: &mut FollowedFiles,
     ) -> Result<Self, AccessFileError> {
-        let fault = |reason: &dyn std::fmt::Display| AccessFileError {
+        let to_error = |reason: &dyn std::fmt::Display| AccessFileError {
             file: file.to_owned(),
             reason: reason.to_string(),
         };
-        let text = config::decode(files.read(file).map_err(|error| fault(&error))?)
-            .map_err(|error| fault(&error))?;
-        let (raw, mut faults): (FileKeys, _) =
-            read_file(&text, FileKind::Other).map_err(|error| fault(&error))?;
+        let text = config::decode(files.read(file).map_err(|error| to_error(&error))?)
+            .map_err(|error| to_error(&error))?;
+        let (raw, mut errors): (FileKeys, _) =
+            read_file(&text, FileKind::Other).map_err(|error| to_error(&error))?;
         let root = KeyPath::root();
-        raw.report(&root, &mut faults);
-        let tenants = tenants(&raw, &mut faults);
+        raw.report(&root, &mut errors);
+        let tenants = tenants(&raw, &mut errors);
         if external_labels.contains_key(&tenants.label) {
             let message = format!(
                 "{} is an external label, which is not stored: choose another",
                 quote(&tenants.label)
             );
-            faults.add(&root.key("label"), message);
+            errors.add(&root.key("label"), message);
         }
         let base_dir = file.parent().unwrap_or(Path::new(""));
         let raw_issuers = raw.issuers.unwrap_or_default();
         let names: BTreeSet<String> = raw_issuers.keys().cloned().collect();
         let mut issuers: Vec<IssuerConfig> = Vec::new();
         for (name, keys) in raw_issuers {
-            let place = root.key("issuers").key(&name);
-            let Some(issuer) = issuer(name, keys.unwrap_or_default(), &place, base_dir, files, &mut faults)
+            let path = root.key("issuers").key(&name);
+            let Some(issuer) = issuer(name, keys.unwrap_or_default(), &path, base_dir, files, &mut errors)
             else {
                 continue;
             };
             if let Some(same) = issuers.iter().find(|known| known.url == issuer.url) {
-                faults.add(
-                    &place.key("url"),
+                errors.add(
+                    &path.key("url"),
                     format!("is the URL of the issuer {} too: keep one", quote(&same.name)),
                 );
             }
             issuers.push(issuer);
         }
-        let grants = grants::build(raw.grants, &tenants, &names, &mut faults);
-        let policy = Self { tenants: Arc::new(tenants), warnings: faults.take_warnings(), grants, issuers };
-        faults.into_result(policy).map_err(|error| fault(&error))
+        let grants = grants::build(raw.grants, &tenants, &names, &mut errors);
+        let policy = Self { tenants: Arc::new(tenants), warnings: errors.take_warnings(), grants, issuers };
+        errors.into_result(policy).map_err(|error| to_error(&error))
     }
 }
 
-fn tenants(raw: &FileKeys, faults: &mut ConfigFaults) -> Tenants {
+fn tenants(raw: &FileKeys, errors: &mut ConfigErrors) -> Tenants {
     let root = KeyPath::root();
     let mut tenants = Tenants {
         label: given(raw.label.clone()).unwrap_or_else(|| NAMESPACE_LABEL.to_owned()),
         shared: texts(raw.shared.clone()).into_iter().collect(),
         platform_namespaces: texts(raw.platform_namespaces.clone()).into_iter().collect(),
-        default_limits: limits(raw.default_limits.as_ref(), &root.key("default_limits"), faults),
+        default_limits: limits(raw.default_limits.as_ref(), &root.key("default_limits"), errors),
         ..Tenants::default()
     };
     if raw.label.as_ref().is_some_and(|label| label.value.is_empty()) {
-        faults.add(
+        errors.add(
             &root.key("label"),
             "is empty: name the label that tenants own, or remove the key for namespace",
         );
     }
     if tenants.label.starts_with("__") {
-        faults.add(&root.key("label"), "names that begin with __ are reserved: write one like namespace");
+        errors.add(&root.key("label"), "names that begin with __ are reserved: write one like namespace");
     }
-    check_size(&tenants.shared, &root.key("shared"), faults);
+    check_size(&tenants.shared, &root.key("shared"), errors);
     for (name, keys) in raw.tenants.iter().flatten() {
-        let place = root.key("tenants").key(name);
+        let path = root.key("tenants").key(name);
         let keys = keys.clone().unwrap_or_default();
-        keys.report(&place, faults);
+        keys.report(&path, errors);
         if !is_tenant_name(name) {
-            faults.add(&place, format!("is not the name of a tenant, {NAME_RULE}"));
+            errors.add(&path, format!("is not the name of a tenant, {NAME_RULE}"));
         }
         if keys.values.as_ref().is_some_and(Vec::is_empty) {
-            faults.add(
-                &place.key("values"),
+            errors.add(
+                &path.key("values"),
                 "is empty: list some, or remove the key so that the tenant owns its name",
             );
         }
         let values = Some(texts(keys.values))
             .filter(|values| !values.is_empty())
             .unwrap_or_else(|| vec![name.clone()]);
-        check_size(&values.iter().cloned().collect(), &place.key("values"), faults);
+        check_size(&values.iter().cloned().collect(), &path.key("values"), errors);
         for value in &values {
             let other = tenants.owners.insert(value.clone(), name.clone()).filter(|other| other != name);
             if value == PLATFORM_VALUE {
-                faults.add(
-                    &place.key("values"),
-                    format!("{PLATFORM_VALUE} is the value of Norn's own metrics"),
-                );
+                errors
+                    .add(&path.key("values"), format!("{PLATFORM_VALUE} is the value of Norn's own metrics"));
             } else if value.is_empty() {
-                faults.add(
-                    &place.key("values"),
+                errors.add(
+                    &path.key("values"),
                     "nobody can own series without the label: list \"\" under shared",
                 );
             } else if let Some(other) = other {
@@ -195,39 +193,38 @@ fn tenants(raw: &FileKeys, faults: &mut ConfigFaults) -> Tenants {
                     quote(value),
                     quote(&other)
                 );
-                faults.add(&place.key("values"), message);
+                errors.add(&path.key("values"), message);
             }
         }
-        let limits = limits(keys.limits.as_ref(), &place.key("limits"), faults).or(tenants.default_limits);
+        let limits = limits(keys.limits.as_ref(), &path.key("limits"), errors).or(tenants.default_limits);
         tenants.listed.insert(name.clone(), ListedTenant { values, limits });
     }
     tenants
 }
 
-fn check_size(values: &BTreeSet<String>, place: &KeyPath, faults: &mut ConfigFaults) {
+fn check_size(values: &BTreeSet<String>, path: &KeyPath, errors: &mut ConfigErrors) {
     // Twice the values, so that the shared ones and a tenant's fit together.
     let doubled = values.iter().flat_map(|value| [value.clone(), format!("{value}.")]).collect();
-    if values.len() > VALUES_MAX || (!values.is_empty() && TenantScope::of("", doubled).is_none()) {
-        faults.add(place, format!("too many or too long values, expected at most {VALUES_MAX}"));
+    if values.len() > VALUES_MAX || (!values.is_empty() && TenantScope::from_values("", doubled).is_none()) {
+        errors.add(path, format!("too many or too long values, expected at most {VALUES_MAX}"));
     }
 }
 
-fn limits(raw: Option<&LimitKeys>, place: &KeyPath, faults: &mut ConfigFaults) -> TenantLimits {
+fn limits(raw: Option<&LimitKeys>, path: &KeyPath, errors: &mut ConfigErrors) -> TenantLimits {
     let Some(raw) = raw else { return TenantLimits::default() };
-    raw.report(place, faults);
+    raw.report(path, errors);
     let limits = TenantLimits {
         running_queries: raw.running_queries.map(|count| count as usize),
         queued_queries: raw.queued_queries.map(|count| count as usize),
-        query_memory_bytes: faults.size(&place.key("query_memory"), raw.query_memory.as_ref()),
-        query_range_ms: faults.duration(&place.key("query_range"), raw.query_range.as_ref()),
+        query_memory_bytes: errors.size(&path.key("query_memory"), raw.query_memory.as_ref()),
+        query_range_ms: errors.duration(&path.key("query_range"), raw.query_range.as_ref()),
         samples_per_second: raw.samples_per_second,
         cluster_samples_per_second: raw.cluster_samples_per_second,
         rules: raw.rules.map(|count| count as usize),
-        rule_range_ms: faults.duration(&place.key("rule_range"), raw.rule_range.as_ref()),
-        rule_interval_ms_min: faults
-            .duration(&place.key("min_rule_interval"), raw.min_rule_interval.as_ref()),
-        scrape_interval_ms_min: faults
-            .duration(&place.key("min_scrape_interval"), raw.min_scrape_interval.as_ref()),
+        rule_range_ms: errors.duration(&path.key("rule_range"), raw.rule_range.as_ref()),
+        rule_interval_ms_min: errors.duration(&path.key("min_rule_interval"), raw.min_rule_interval.as_ref()),
+        scrape_interval_ms_min: errors
+            .duration(&path.key("min_scrape_interval"), raw.min_scrape_interval.as_ref()),
     };
     for (key, limit) in [
         ("running_queries", raw.running_queries.map(u64::from)),
@@ -239,7 +236,7 @@ fn limits(raw: Option<&LimitKeys>, place: &KeyPath, faults: &mut ConfigFaults) -
         ("rule_range", limits.rule_range_ms),
     ] {
         if limit == Some(0) {
-            faults.add(&place.key(key), "0 would refuse everything: leave the key out for no limit");
+            errors.add(&path.key(key), "0 would refuse everything: leave the key out for no limit");
         }
     }
     limits
@@ -248,16 +245,16 @@ fn limits(raw: Option<&LimitKeys>, place: &KeyPath, faults: &mut ConfigFaults) -
 fn issuer(
     name: String,
     raw: IssuerKeys,
-    place: &KeyPath,
+    path: &KeyPath,
     base_dir: &Path,
     files: &mut FollowedFiles,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> Option<IssuerConfig> {
-    raw.report(place, faults);
+    raw.report(path, errors);
     let mut required = |key: &str, value: &Option<SpannedText>, advice: &str| {
         let value = given(value.clone());
         if value.is_none() {
-            faults.add(&place.key(key), format!("missing: write {advice}"));
+            errors.add(&path.key(key), format!("missing: write {advice}"));
         }
         value
     };
@@ -271,17 +268,17 @@ fn issuer(
             text.and_then(|text| parse_keys(text.as_bytes()))
                 .map_err(|reason| format!("{}: {reason}", file.display()))
         };
-        KeySource::File(faults.convert(&place.key("jwks_file"), raw.jwks_file.as_ref(), read)?)
+        KeySource::File(errors.convert(&path.key("jwks_file"), raw.jwks_file.as_ref(), read)?)
     } else {
         let discovery = |url: &str| {
             HttpUrl::parse(&format!("{}/.well-known/openid-configuration", url.trim_end_matches('/')))
         };
-        let document = faults.convert_given(&place.key("url"), raw.url.as_ref(), discovery)?;
+        let document = errors.convert_given(&path.key("url"), raw.url.as_ref(), discovery)?;
         let http = raw.http_config.unwrap_or_default();
-        let place = place.key("http_config");
-        http.report(&place, faults);
+        let path = path.key("http_config");
+        http.report(&path, errors);
         let client =
-            config::http_client::build(http, &place, ValueSources { base_dir, variable: &|_| None }, faults);
+            config::http_client::build(http, &path, ValueSources { base_dir, variable: &|_| None }, errors);
         KeySource::Discovery { document, client: Box::new(client) }
     };
     Some(IssuerConfig {

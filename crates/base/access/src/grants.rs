@@ -84,7 +84,7 @@ pub(crate) struct AllowedTenants<'a> {
 
 impl<'a> AllowedTenants<'a> {
     /// Adds up grants. `own` is the tenant of a service account's namespace.
-    pub(crate) fn of(grants: &[&'a Grant], right: Right, own: Option<&'a str>) -> Self {
+    pub(crate) fn from_grants(grants: &[&'a Grant], right: Right, own: Option<&'a str>) -> Self {
         let mut allowed = Self::default();
         for grant in grants.iter().filter(|grant| grant.rights.contains(&right)) {
             match &grant.tenants {

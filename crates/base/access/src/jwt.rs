@@ -77,7 +77,7 @@ async fn verify(token: &str, issuers: &HashMap<String, Arc<Issuer>>) -> Result<I
                 return Ok(identity(&issuer.config, &verified.claims));
             }
             Ok(_) => reason = format!("its audience is not {:?}", issuer.config.audience),
-            Err(error) => reason = fault_of_claims(&error).unwrap_or(reason),
+            Err(error) => reason = error_of_claims(&error).unwrap_or(reason),
         }
     }
     Err(invalid(&reason))
@@ -95,7 +95,7 @@ fn claim_texts<'a>(claims: &'a Value, name: &str) -> impl Iterator<Item = &'a st
     values.iter().filter_map(Value::as_str)
 }
 
-fn fault_of_claims(error: &Error) -> Option<String> {
+fn error_of_claims(error: &Error) -> Option<String> {
     Some(match error.kind() {
         ErrorKind::ExpiredSignature => "it has expired".to_owned(),
         ErrorKind::ImmatureSignature => "it is not valid yet".to_owned(),

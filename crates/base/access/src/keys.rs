@@ -68,7 +68,7 @@ struct FetchedKeys {
     /// Ids that a fetch was made for and did not find.
     missing: VecDeque<Option<String>>,
     /// Why the last fetch failed.
-    fault: Option<String>,
+    error: Option<String>,
 }
 
 fn is_older(time: Option<Instant>, age: Duration) -> bool {
@@ -109,7 +109,7 @@ impl FetchedKeys {
         }
         self.keys = keys;
         self.fetched_at = Some(Instant::now());
-        self.fault = None;
+        self.error = None;
     }
 }
 
@@ -129,21 +129,21 @@ impl Issuer {
         };
         // A request whose key is known does not wait for another's fetch.
         let is_known = !self.fetched.lock().usable(id).is_empty();
-        let turn = if is_known { self.fetching.try_lock().ok() } else { Some(self.fetching.lock().await) };
-        if turn.is_some() && self.fetched.lock().begins_fetch(id) {
+        let guard = if is_known { self.fetching.try_lock().ok() } else { Some(self.fetching.lock().await) };
+        if guard.is_some() && self.fetched.lock().begins_fetch(id) {
             let fetch = tokio::time::timeout(FETCH_TIMEOUT, Box::pin(fetch(document, client))).await;
             match fetch.unwrap_or_else(|_| Err("no answer in time".to_owned())) {
                 Ok(keys) => self.fetched.lock().replace(keys, id),
                 Err(error) => {
                     warn!(issuer = self.config.name, error, "cannot fetch the keys of an issuer");
-                    self.fetched.lock().fault = Some(error);
+                    self.fetched.lock().error = Some(error);
                 }
             }
         }
         let fetched = self.fetched.lock();
         let keys = fetched.usable(id);
         if keys.is_empty() && !fetched.missing.iter().any(|missing| missing.as_deref() == id) {
-            let reason = fetched.fault.as_deref().unwrap_or("its keys were fetched less than a minute ago");
+            let reason = fetched.error.as_deref().unwrap_or("its keys were fetched less than a minute ago");
             let name = &self.config.name;
             return Err(AccessRefusal::Unavailable(format!(
                 "the token's key is not known yet from issuer {name}: {reason}"

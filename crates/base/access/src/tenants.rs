@@ -86,12 +86,12 @@ impl Tenants {
     /// Takes scraped or recorded samples from a tenant's rate for the cluster; returns the message for the team if it is used up.
     pub fn exceeds_cluster_rate(&self, tenant: &str, samples: u64) -> Option<String> {
         let per_second = self.limits(tenant).cluster_samples_per_second?;
-        self.accounts.of(tenant).exceeds_cluster_rate(samples, per_second)
+        self.accounts.for_tenant(tenant).exceeds_cluster_rate(samples, per_second)
     }
 
     /// Counts and logs a resource that a limit refused or changed.
     pub fn count_refusal(&self, tenant: &str, limit: TenantLimit, message: &str) {
-        self.accounts.of(tenant).count_refusal(limit, message);
+        self.accounts.for_tenant(tenant).count_refusal(limit, message);
     }
 
     /// Returns the samples a second that tenants with a rate for the cluster offer to this process, given the time since the last
@@ -131,7 +131,7 @@ impl Tenants {
     }
 
     /// Returns the tenant of a namespace: the owner of that value, or with another label also the tenant of that name.
-    pub(crate) fn of_namespace<'a>(&'a self, namespace: &'a str) -> Option<&'a str> {
+    pub(crate) fn for_namespace<'a>(&'a self, namespace: &'a str) -> Option<&'a str> {
         self.owner(namespace).or((self.label != NAMESPACE_LABEL).then_some(namespace))
     }
 
@@ -140,7 +140,7 @@ impl Tenants {
         if self.platform_namespaces.contains(namespace) {
             return None;
         }
-        let tenant = self.of_namespace(namespace);
+        let tenant = self.for_namespace(namespace);
         let values = tenant.map(|tenant| self.values(tenant)).unwrap_or_default();
         let value = values.iter().find(|value| *value == namespace).or(values.first());
         let value = value.map_or(namespace, String::as_str).to_owned();
@@ -150,7 +150,7 @@ impl Tenants {
             limits: self.limits(tenant.unwrap_or(namespace)),
             label: self.label.clone(),
             value,
-            readable: TenantScope::of(&self.label, readable)
+            readable: TenantScope::from_values(&self.label, readable)
                 .expect("the file's check limits the shared values"),
         })
     }

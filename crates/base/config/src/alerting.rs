@@ -3,7 +3,7 @@
 use model::labels::quote;
 
 use crate::ValueSources;
-use crate::check::{ConfigFaults, KeyPath, SpannedText};
+use crate::check::{ConfigErrors, KeyPath, SpannedText};
 use crate::discovery::{Discovery, NoDiscovery};
 use crate::global::{ScrapeDefaults, positive_duration};
 use crate::http_client::{self, HttpClient};
@@ -59,49 +59,49 @@ pub(crate) fn build<D: Discovery>(
     raw: raw::Alerting<D::Keys>,
     global: &ScrapeDefaults,
     sources: ValueSources<'_>,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> AlertingConfig<D> {
-    let place = KeyPath::root().key("alerting");
-    raw.report(&place, faults);
-    let alertmanagers = faults.items(&place.key("alertmanagers"), raw.alertmanagers, "Alertmanager section");
+    let path = KeyPath::root().key("alerting");
+    raw.report(&path, errors);
+    let alertmanagers = errors.items(&path.key("alertmanagers"), raw.alertmanagers, "Alertmanager section");
     AlertingConfig {
         alert_relabel: relabel::build_all(
             raw.alert_relabel_configs,
             global.name_validation,
-            &place.key("alert_relabel_configs"),
-            faults,
+            &path.key("alert_relabel_configs"),
+            errors,
         ),
         alertmanagers: alertmanagers
             .into_iter()
-            .map(|(place, raw)| build_one(raw, &place, global, sources, faults))
+            .map(|(path, raw)| build_one(raw, &path, global, sources, errors))
             .collect(),
     }
 }
 
 fn build_one<D: Discovery>(
     raw: raw::Alertmanagers<D::Keys>,
-    place: &KeyPath,
+    path: &KeyPath,
     global: &ScrapeDefaults,
     sources: ValueSources<'_>,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> AlertmanagersConfig<D> {
-    raw.report(place, faults);
+    raw.report(path, errors);
     let validation = global.name_validation;
-    let http = http_client::build(raw.http, place, sources, faults);
-    let http = http_client::sigv4::add_to(http, raw.sigv4, place, faults);
-    let discoveries = D::build_all(raw.discoveries, place, sources, faults);
-    faults.convert_given(&place.key("api_version"), raw.api_version.as_ref(), api_version);
-    let scheme = faults.convert_given(&place.key("scheme"), raw.scheme.as_ref(), |text| {
+    let http = http_client::build(raw.http, path, sources, errors);
+    let http = http_client::sigv4::add_to(http, raw.sigv4, path, errors);
+    let discoveries = D::build_all(raw.discoveries, path, sources, errors);
+    errors.convert_given(&path.key("api_version"), raw.api_version.as_ref(), api_version);
+    let scheme = errors.convert_given(&path.key("scheme"), raw.scheme.as_ref(), |text| {
         UrlScheme::parse(text)
             .ok_or_else(|| format!("{} is not a valid scheme, expected http or https", quote(text)))
     });
-    let timeout = positive_duration(faults, &place.key("timeout"), raw.timeout.as_ref());
-    let relabel = relabel::build_all(raw.relabel_configs, validation, &place.key("relabel_configs"), faults);
-    let static_place = place.key("static_configs");
+    let timeout = positive_duration(errors, &path.key("timeout"), raw.timeout.as_ref());
+    let relabel = relabel::build_all(raw.relabel_configs, validation, &path.key("relabel_configs"), errors);
+    let static_path = path.key("static_configs");
     if relabel.is_empty() {
         let groups = raw.static_configs.iter().flatten().flatten();
         groups.flat_map(|group| group.targets.iter().flatten()).for_each(|target| {
-            check_address(target, &static_place, faults);
+            check_address(target, &static_path, errors);
         });
     }
     AlertmanagersConfig {
@@ -113,10 +113,10 @@ fn build_one<D: Discovery>(
         alert_relabel: relabel::build_all(
             raw.alert_relabel_configs,
             validation,
-            &place.key("alert_relabel_configs"),
-            faults,
+            &path.key("alert_relabel_configs"),
+            errors,
         ),
-        static_configs: scrape_config::static_configs(raw.static_configs, validation, &static_place, faults),
+        static_configs: scrape_config::static_configs(raw.static_configs, validation, &static_path, errors),
         discoveries,
     }
 }
@@ -129,10 +129,10 @@ fn api_version(text: &str) -> Result<(), String> {
 }
 
 /// Refuses a URL in place of an address: no later step would turn it into one.
-fn check_address(target: &SpannedText, place: &KeyPath, faults: &mut ConfigFaults) {
+fn check_address(target: &SpannedText, path: &KeyPath, errors: &mut ConfigErrors) {
     if target.value.contains('/') {
         let target_text = quote(&target.value);
         let advice = "write host:port, and the rest under scheme and path_prefix";
-        faults.at(place, target, format!("{target_text} is not a valid hostname: {advice}"));
+        errors.at(path, target, format!("{target_text} is not a valid hostname: {advice}"));
     }
 }

@@ -3,7 +3,7 @@
 use serde_saphyr::Spanned;
 
 use crate::Secret;
-use crate::error::{ConfigError, ConfigFault, TextPosition};
+use crate::error::{ConfigError, KeyError, TextPosition};
 use crate::nearest::nearest;
 use crate::schema::OpaqueValue;
 use crate::units::parse_size_bytes;
@@ -53,32 +53,32 @@ impl KeyPath {
 
 /// The errors and warnings found so far.
 #[derive(Debug, Default)]
-pub struct ConfigFaults {
+pub struct ConfigErrors {
     /// Whether unknown keys are ignored.
     ignores_unknown_keys: bool,
-    faults: Vec<ConfigFault>,
+    errors: Vec<KeyError>,
     warnings: Vec<String>,
 }
 
-impl ConfigFaults {
+impl ConfigErrors {
     /// Creates a collector that ignores unknown keys, for a file that may have keys for other programs.
     pub(crate) fn ignoring_unknown_keys() -> Self {
         Self { ignores_unknown_keys: true, ..Self::default() }
     }
 
-    /// Notes a fault without a position in the file.
-    pub fn add(&mut self, place: &KeyPath, message: impl Into<String>) {
-        self.faults.push(ConfigFault { path: place.0.clone(), position: None, message: message.into() });
+    /// Notes an error without a position in the file.
+    pub fn add(&mut self, path: &KeyPath, message: impl Into<String>) {
+        self.errors.push(KeyError { path: path.0.clone(), position: None, message: message.into() });
     }
 
-    /// Notes a fault of a value.
-    pub fn at<T>(&mut self, place: &KeyPath, value: &Spanned<T>, message: impl Into<String>) {
+    /// Notes an error of a value.
+    pub fn at<T>(&mut self, path: &KeyPath, value: &Spanned<T>, message: impl Into<String>) {
         let position = Some(TextPosition::from(value.referenced));
-        self.faults.push(ConfigFault { path: place.0.clone(), position, message: message.into() });
+        self.errors.push(KeyError { path: path.0.clone(), position, message: message.into() });
     }
 
     /// Notes an unknown key, with the one that was probably meant.
-    pub fn unknown(&mut self, place: &KeyPath, key: &SpannedText, known: &[&'static str]) {
+    pub fn unknown(&mut self, path: &KeyPath, key: &SpannedText, known: &[&'static str]) {
         if self.ignores_unknown_keys {
             return;
         }
@@ -90,24 +90,24 @@ impl ConfigFaults {
                 format!("unknown key, expected one of {}", usual.collect::<Vec<_>>().join(", "))
             }
         };
-        self.at(&place.key(&key.value), key, message);
+        self.at(&path.key(&key.value), key, message);
     }
 
-    /// Returns the items of a list with their key paths. A blank item is a fault: ignoring it would hide a mistake from the
+    /// Returns the items of a list with their key paths. A blank item is an error: ignoring it would hide a mistake from the
     /// file's author.
     pub fn items<T>(
         &mut self,
-        place: &KeyPath,
+        path: &KeyPath,
         list: Option<Vec<Option<T>>>,
         what: &str,
     ) -> Vec<(KeyPath, T)> {
         let mut items = Vec::new();
         for (index, item) in list.into_iter().flatten().enumerate() {
-            let place = place.index(index);
+            let path = path.index(index);
             match item {
-                Some(item) => items.push((place, item)),
+                Some(item) => items.push((path, item)),
                 None => self.add(
-                    &place,
+                    &path,
                     format!("empty or null {what}: remove the dash, or write what belongs behind it"),
                 ),
             }
@@ -116,17 +116,17 @@ impl ConfigFaults {
     }
 
     /// Notes a key that Prometheus knows and Norn does not support yet, unless its value changes nothing.
-    pub fn unsupported(&mut self, place: &KeyPath, key: &str, value: Option<&Spanned<OpaqueValue>>) {
+    pub fn unsupported(&mut self, path: &KeyPath, key: &str, value: Option<&Spanned<OpaqueValue>>) {
         if let Some(value) = value.filter(|value| !value.value.is_harmless()) {
-            self.at(&place.key(key), value, "not supported yet");
+            self.at(&path.key(key), value, "not supported yet");
         }
     }
 
     /// Notes a key that is accepted without having an effect.
-    pub fn ignored(&mut self, place: &KeyPath, key: &str, value: Option<&Spanned<OpaqueValue>>) {
+    pub fn ignored(&mut self, path: &KeyPath, key: &str, value: Option<&Spanned<OpaqueValue>>) {
         if let Some(value) = value.filter(|value| !value.value.is_harmless()) {
             let position = TextPosition::from(value.referenced);
-            self.warn(format!("{}: has no effect in Norn ({position})", place.key(key).0));
+            self.warn(format!("{}: has no effect in Norn ({position})", path.key(key).0));
         }
     }
 
@@ -140,48 +140,48 @@ impl ConfigFaults {
         std::mem::take(&mut self.warnings)
     }
 
-    /// Runs a conversion on a value that is given, and notes its error as a fault of the value.
+    /// Runs a conversion on a value that is given, and notes its error at the value.
     pub fn convert<T, E: ToString>(
         &mut self,
-        place: &KeyPath,
+        path: &KeyPath,
         value: Option<&SpannedText>,
         convert: impl FnOnce(&str) -> Result<T, E>,
     ) -> Option<T> {
         let value = value?;
-        convert(&value.value).map_err(|error| self.at(place, value, error.to_string())).ok()
+        convert(&value.value).map_err(|error| self.at(path, value, error.to_string())).ok()
     }
 
     /// Runs a conversion on a value, treating a blank one as absent.
     pub fn convert_given<T, E: ToString>(
         &mut self,
-        place: &KeyPath,
+        path: &KeyPath,
         value: Option<&SpannedText>,
         convert: impl FnOnce(&str) -> Result<T, E>,
     ) -> Option<T> {
-        self.convert(place, value.filter(|value| !value.value.is_empty()), convert)
+        self.convert(path, value.filter(|value| !value.value.is_empty()), convert)
     }
 
     /// Reads a duration in milliseconds; a blank one counts as absent.
-    pub fn duration(&mut self, place: &KeyPath, value: Option<&SpannedText>) -> Option<u64> {
+    pub fn duration(&mut self, path: &KeyPath, value: Option<&SpannedText>) -> Option<u64> {
         let parse = |text: &str| {
             model::time::parse_duration_ms(text).map_err(|error| match text.parse::<f64>() {
                 Ok(_) => format!("{error}, write the unit as well, like {text}s"),
                 Err(_) => format!("{error}, expected numbers with units, like 30s, 5m or 1h30m"),
             })
         };
-        self.convert_given(place, value, parse)
+        self.convert_given(path, value, parse)
     }
 
     /// Reads a size in bytes; a blank one counts as absent.
-    pub fn size(&mut self, place: &KeyPath, value: Option<&SpannedText>) -> Option<u64> {
-        self.convert_given(place, value, parse_size_bytes)
+    pub fn size(&mut self, path: &KeyPath, value: Option<&SpannedText>) -> Option<u64> {
+        self.convert_given(path, value, parse_size_bytes)
     }
 
-    /// Returns the value if there is no fault.
+    /// Returns the value if there is no error.
     ///
     /// # Errors
-    /// [`ConfigError::Invalid`] with all faults.
+    /// [`ConfigError::Invalid`] with all errors.
     pub fn into_result<T>(self, value: T) -> Result<T, ConfigError> {
-        if self.faults.is_empty() { Ok(value) } else { Err(ConfigError::Invalid(self.faults)) }
+        if self.errors.is_empty() { Ok(value) } else { Err(ConfigError::Invalid(self.errors)) }
     }
 }

@@ -4,7 +4,7 @@
 
 use std::path::PathBuf;
 
-use crate::check::{ConfigFaults, KeyPath, SpannedText};
+use crate::check::{ConfigErrors, KeyPath, SpannedText};
 use crate::http_client::{HttpAuthentication, HttpClient, SecretSource, TlsClient};
 use crate::schema::Section;
 use crate::{HttpUrl, UnknownName, ValueSources, section};
@@ -14,12 +14,12 @@ pub trait Discovery: Sized {
     /// The keys that scrape jobs and Alertmanagers have for it.
     type Keys: Section;
 
-    /// Checks these keys of the section at `place`.
+    /// Checks these keys of the section at `path`.
     fn build_all(
         keys: Self::Keys,
-        place: &KeyPath,
+        path: &KeyPath,
         sources: ValueSources<'_>,
-        faults: &mut ConfigFaults,
+        errors: &mut ConfigErrors,
     ) -> Vec<Self>;
 }
 
@@ -35,7 +35,7 @@ section! {
 impl Discovery for NoDiscovery {
     type Keys = NoKeys;
 
-    fn build_all(_: NoKeys, _: &KeyPath, _: ValueSources<'_>, _: &mut ConfigFaults) -> Vec<Self> {
+    fn build_all(_: NoKeys, _: &KeyPath, _: ValueSources<'_>, _: &mut ConfigErrors) -> Vec<Self> {
         Vec::new()
     }
 }
@@ -82,7 +82,7 @@ impl KubernetesRole {
     ///
     /// # Errors
     /// For any other role.
-    pub fn of_endpoints(text: &str) -> Result<Self, UnknownName> {
+    pub fn from_endpoints_name(text: &str) -> Result<Self, UnknownName> {
         let role = Self::from_name(&text.to_ascii_lowercase());
         role.filter(|role| matches!(role, Self::Endpoints | Self::EndpointSlice))
             .ok_or_else(|| UnknownName::EndpointsRole(text.to_owned()))
@@ -121,27 +121,27 @@ pub fn kubernetes_server(
     api_server: Option<SpannedText>,
     kubeconfig: Option<SpannedText>,
     http: HttpClient,
-    place: &KeyPath,
+    path: &KeyPath,
     sources: ValueSources<'_>,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> KubernetesServer {
     let api_server = api_server.filter(|text| !text.value.is_empty());
     let kubeconfig = kubeconfig.filter(|text| !text.value.is_empty());
     let custom = http != HttpClient::default();
     if api_server.is_some() && kubeconfig.is_some() {
-        faults.add(place, "cannot use 'kubeconfig_file' and 'api_server' simultaneously");
+        errors.add(path, "cannot use 'kubeconfig_file' and 'api_server' simultaneously");
     } else if kubeconfig.is_some() && custom {
-        faults.add(place, "cannot use a custom HTTP client configuration together with 'kubeconfig_file'");
+        errors.add(path, "cannot use a custom HTTP client configuration together with 'kubeconfig_file'");
     } else if api_server.is_none() && custom {
-        faults.add(
-            place,
+        errors.add(
+            path,
             "to use custom HTTP client configuration please provide the 'api_server' URL explicitly",
         );
     }
     if let Some(file) = kubeconfig {
         return KubernetesServer::Kubeconfig(sources.base_dir.join(file.value));
     }
-    match faults.convert(&place.key("api_server"), api_server.as_ref(), HttpUrl::parse) {
+    match errors.convert(&path.key("api_server"), api_server.as_ref(), HttpUrl::parse) {
         Some(url) => KubernetesServer::Url { url, http },
         None => KubernetesServer::own(sources),
     }

@@ -2,9 +2,9 @@
 //!
 //! Not here: applying them, and the values that the cluster has in force.
 
-use SettingEffect::{Cluster, Founding, Reload, ReloadInPart, Restart};
+use SettingEffect::{Bootstrap, Cluster, Reload, ReloadInPart, Restart};
 
-use crate::schema::{Show, ShownValue};
+use crate::schema::{Redact, RedactedValue};
 use crate::{Config, RedactedConfig, YamlTree};
 
 /// When a changed value takes effect.
@@ -18,8 +18,8 @@ pub enum SettingEffect {
     Restart,
     /// In the whole cluster at once, when the ingesters have loaded the same value.
     Cluster,
-    /// Never after the cluster was founded, for the reason that the text gives.
-    Founding(&'static str),
+    /// Never after the cluster was bootstrapped, for the reason that the text gives.
+    Bootstrap(&'static str),
 }
 
 /// Every key, or a section whose keys are all alike. A test fails for a key that is missing.
@@ -62,8 +62,8 @@ pub const SETTING_EFFECTS: &[(&str, SettingEffect)] = &[
     ("otlp", Restart),
     ("storage.tsdb.out_of_order_time_window", Cluster),
     ("storage.tsdb.retention", Restart),
-    ("storage.exemplars.max_exemplars", Founding("all replicas of a shard must keep the same exemplars")),
-    ("norn.cluster.name", Founding("the bucket and other clusters know the cluster by it")),
+    ("storage.exemplars.max_exemplars", Bootstrap("all replicas of a shard must keep the same exemplars")),
+    ("norn.cluster.name", Bootstrap("the bucket and other clusters know the cluster by it")),
     ("norn.cluster.shards", Restart),
     ("norn.cluster.forget_former_labels", Cluster),
     ("norn.cluster.ingesters", Restart),
@@ -74,7 +74,7 @@ pub const SETTING_EFFECTS: &[(&str, SettingEffect)] = &[
     ("norn.cluster.key_file", Restart),
     ("norn.cluster.tls", Restart),
     ("norn.node", Restart),
-    ("norn.storage.block_duration", Founding("the borders of all windows and splits follow from it")),
+    ("norn.storage.block_duration", Bootstrap("the borders of all windows and splits follow from it")),
     ("norn.storage.out_of_order_time_window", Cluster),
     ("norn.storage.path", Restart),
     ("norn.storage.heads_memory", Restart),
@@ -124,9 +124,9 @@ const IN_EITHER_FILE: [&str; 8] = [
 
 impl<D> Config<D> {
     /// Returns the value of a key in the file that it is read from, and in the other file.
-    fn values(&self, key: &str) -> (Option<&ShownValue>, Option<&ShownValue>) {
-        let main = self.shown.file.at(key);
-        match &self.shown_node {
+    fn values(&self, key: &str) -> (Option<&RedactedValue>, Option<&RedactedValue>) {
+        let main = self.redacted.file.at(key);
+        match &self.redacted_node {
             Some(node) if IN_EITHER_FILE.contains(&key) => (main.or(node.file.at(key)), None),
             Some(node) if key.starts_with("norn.") => (node.file.at(key), main),
             Some(node) => (main, node.file.at(key)),
@@ -144,7 +144,7 @@ impl<D> Config<D> {
         self.norn.blocked_queries = own.blocked_queries.or(self.norn.blocked_queries.take());
         self.norn.push_relabel = own.push_relabel.or(self.norn.push_relabel.take());
         self.norn.counts_usage |= own.counts_usage;
-        self.shown_node = Some(node.shown);
+        self.redacted_node = Some(node.redacted);
     }
 
     /// Returns the out-of-order window, under either of its keys, if one is set.
@@ -177,15 +177,15 @@ impl<D> Config<D> {
         let unread = self.unread_keys();
         self.in_force_with(|file| {
             for (key, effect) in SETTING_EFFECTS {
-                let is_of_node = self.shown_node.is_some() && key.starts_with("norn.");
+                let is_of_node = self.redacted_node.is_some() && key.starts_with("norn.");
                 if is_of_node && unread.contains(key) {
-                    file.set(key, ShownValue::Absent);
+                    file.set(key, RedactedValue::Absent);
                 } else if !is_of_node && *effect == Restart {
                     file.set(key, started.values(key).0.cloned().unwrap_or_default());
                 }
             }
             for (key, yaml) in of_cluster {
-                file.set(key, yaml.as_deref().and_then(YamlTree::from_yaml).shown());
+                file.set(key, yaml.as_deref().and_then(YamlTree::from_yaml).redacted());
             }
         })
     }
@@ -211,9 +211,12 @@ mod tests {
             [("rule_files", Reload), ("otlp", Restart), ("norn.gateway", Restart)]
         );
         let labels = ("global.external_labels", Some("{cluster: \"eu\"}".to_owned()));
-        let shown = parse(&now.in_force_since(&started, &[labels]).yaml);
-        assert_eq!((shown.otlp, shown.norn, shown.rule_files), (started.otlp, started.norn, now.rule_files));
-        assert_eq!(shown.global.external_labels["cluster"], "eu");
+        let redacted = parse(&now.in_force_since(&started, &[labels]).yaml);
+        assert_eq!(
+            (redacted.otlp, redacted.norn, redacted.rule_files),
+            (started.otlp, started.norn, now.rule_files)
+        );
+        assert_eq!(redacted.global.external_labels["cluster"], "eu");
     }
 
     #[test]

@@ -27,7 +27,7 @@ impl fmt::Display for TextPosition {
 
 /// An error in an otherwise readable configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConfigFault {
+pub struct KeyError {
     /// The key, like `scrape_configs[2].relabel_configs[0].regex`.
     pub path: String,
     /// The position of its value, if it has one.
@@ -36,7 +36,7 @@ pub struct ConfigFault {
     pub message: String,
 }
 
-impl fmt::Display for ConfigFault {
+impl fmt::Display for KeyError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.path, self.message)?;
         self.position.map_or(Ok(()), |position| write!(f, " ({position})"))
@@ -54,13 +54,13 @@ pub enum ConfigError {
         /// What was found there and what was expected.
         message: String,
     },
-    /// The text parses but is invalid: all such faults, in the order of the checks.
+    /// The text parses but is invalid: all such errors, in the order of the checks.
     #[error("{}", list(.0))]
-    Invalid(Vec<ConfigFault>),
+    Invalid(Vec<KeyError>),
 }
 
-fn list(faults: &[ConfigFault]) -> String {
-    let lines: Vec<String> = faults.iter().map(ConfigFault::to_string).collect();
+fn list(errors: &[KeyError]) -> String {
+    let lines: Vec<String> = errors.iter().map(KeyError::to_string).collect();
     if let [line] = lines.as_slice() {
         return line.clone();
     }

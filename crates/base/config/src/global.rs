@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use crate::ValueSources;
-use crate::check::{ConfigFaults, KeyPath, SpannedText};
+use crate::check::{ConfigErrors, KeyPath, SpannedText};
 use crate::histograms::HistogramRules;
 use crate::labels;
 use crate::raw;
@@ -85,45 +85,44 @@ impl Default for ScrapeDefaults {
 impl raw::Global {
     pub(crate) fn build(
         self,
-        place: &KeyPath,
+        path: &KeyPath,
         sources: ValueSources<'_>,
-        faults: &mut ConfigFaults,
+        errors: &mut ConfigErrors,
     ) -> ScrapeDefaults {
-        self.report(place, faults);
+        self.report(path, errors);
         let default = ScrapeDefaults::default();
-        let interval =
-            positive_duration(faults, &place.key("scrape_interval"), self.scrape_interval.as_ref());
+        let interval = positive_duration(errors, &path.key("scrape_interval"), self.scrape_interval.as_ref());
         let scrape_interval_ms = interval.unwrap_or(default.scrape_interval_ms);
-        let timeout_place = place.key("scrape_timeout");
-        let timeout = positive_duration(faults, &timeout_place, self.scrape_timeout.as_ref());
+        let timeout_path = path.key("scrape_timeout");
+        let timeout = positive_duration(errors, &timeout_path, self.scrape_timeout.as_ref());
         if let (Some(ms), Some(text)) = (timeout, &self.scrape_timeout)
             && ms > scrape_interval_ms
         {
-            faults.at(&timeout_place, text, "global scrape timeout greater than scrape interval");
+            errors.at(&timeout_path, text, "global scrape timeout greater than scrape interval");
         }
-        let validation_place = place.key("metric_name_validation_scheme");
+        let validation_path = path.key("metric_name_validation_scheme");
         let validation = self.limits.metric_name_validation_scheme.as_ref();
         let name_validation =
-            faults.convert_given(&validation_place, validation, str::parse).unwrap_or_default();
-        let escaping_place = place.key("metric_name_escaping_scheme");
-        let escaping = faults.convert_given(
-            &escaping_place,
+            errors.convert_given(&validation_path, validation, str::parse).unwrap_or_default();
+        let escaping_path = path.key("metric_name_escaping_scheme");
+        let escaping = errors.convert_given(
+            &escaping_path,
             self.limits.metric_name_escaping_scheme.as_ref(),
             str::parse,
         );
-        let evaluation_place = place.key("evaluation_interval");
-        let evaluation = positive_duration(faults, &evaluation_place, self.evaluation_interval.as_ref());
-        let offset = faults.duration(&place.key("rule_query_offset"), self.rule_query_offset.as_ref());
-        let limits = self.limits(place, faults);
+        let evaluation_path = path.key("evaluation_interval");
+        let evaluation = positive_duration(errors, &evaluation_path, self.evaluation_interval.as_ref());
+        let offset = errors.duration(&path.key("rule_query_offset"), self.rule_query_offset.as_ref());
+        let limits = self.limits(path, errors);
         let duration =
-            positive_duration(faults, &place.key("query_max_duration"), self.query_max_duration.as_ref());
+            positive_duration(errors, &path.key("query_max_duration"), self.query_max_duration.as_ref());
         ScrapeDefaults {
             scrape_interval_ms,
             scrape_timeout_ms: timeout.unwrap_or(default.scrape_timeout_ms).min(scrape_interval_ms),
-            scrape_protocols: protocols(self.scrape_protocols, &place.key("scrape_protocols"), faults),
+            scrape_protocols: protocols(self.scrape_protocols, &path.key("scrape_protocols"), errors),
             evaluation_interval_ms: evaluation.unwrap_or(default.evaluation_interval_ms),
             rule_query_offset_ms: offset.unwrap_or(0),
-            external_labels: external_labels(self.external_labels, place, name_validation, sources, faults),
+            external_labels: external_labels(self.external_labels, path, name_validation, sources, errors),
             limits,
             name_validation,
             escaping: escaping.unwrap_or_else(|| default_escaping(name_validation)),
@@ -144,9 +143,9 @@ impl raw::Global {
         }
     }
 
-    fn limits(&self, place: &KeyPath, faults: &mut ConfigFaults) -> ScrapeLimits {
-        let place = place.key("body_size_limit");
-        let body = faults.size(&place, self.limits.body_size_limit.as_ref());
+    fn limits(&self, path: &KeyPath, errors: &mut ConfigErrors) -> ScrapeLimits {
+        let path = path.key("body_size_limit");
+        let body = errors.size(&path, self.limits.body_size_limit.as_ref());
         ScrapeLimits {
             body_size_bytes: body.unwrap_or(0),
             samples: self.limits.sample_limit.unwrap_or(0),
@@ -175,27 +174,27 @@ pub(crate) fn default_escaping(validation: NameValidation) -> EscapingScheme {
 
 /// Reads a duration that means "not given" when it is zero.
 pub(crate) fn positive_duration(
-    faults: &mut ConfigFaults,
-    place: &KeyPath,
+    errors: &mut ConfigErrors,
+    path: &KeyPath,
     value: Option<&SpannedText>,
 ) -> Option<u64> {
-    faults.duration(place, value).filter(|ms| *ms > 0)
+    errors.duration(path, value).filter(|ms| *ms > 0)
 }
 
 /// Reads a list of protocols; `None` when it is not given or empty.
 pub(crate) fn protocols(
     raw: Option<Vec<SpannedText>>,
-    place: &KeyPath,
-    faults: &mut ConfigFaults,
+    path: &KeyPath,
+    errors: &mut ConfigErrors,
 ) -> Option<Vec<ScrapeProtocol>> {
     let mut protocols = Vec::new();
     for (index, text) in raw.into_iter().flatten().enumerate() {
-        let place = place.index(index);
-        let Some(protocol) = faults.convert(&place, Some(&text), str::parse::<ScrapeProtocol>) else {
+        let path = path.index(index);
+        let Some(protocol) = errors.convert(&path, Some(&text), str::parse::<ScrapeProtocol>) else {
             continue;
         };
         if protocols.contains(&protocol) {
-            faults.at(&place, &text, format!("duplicated protocol {}", protocol.as_str()));
+            errors.at(&path, &text, format!("duplicated protocol {}", protocol.as_str()));
         } else {
             protocols.push(protocol);
         }
@@ -205,17 +204,17 @@ pub(crate) fn protocols(
 
 fn external_labels(
     raw: Option<labels::RawLabels>,
-    place: &KeyPath,
+    path: &KeyPath,
     validation: NameValidation,
     sources: ValueSources<'_>,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> BTreeMap<String, String> {
-    let place = place.key("external_labels");
-    let mut external = labels::check(raw, validation, &place, faults);
+    let path = path.key("external_labels");
+    let mut external = labels::check(raw, validation, &path, errors);
     for (name, value) in &mut external {
         let (expanded, unset) = labels::expand(value, sources.variable);
         for variable in unset {
-            faults.warn(format!("global.external_labels.{name}: empty environment variable {variable}"));
+            errors.warn(format!("global.external_labels.{name}: empty environment variable {variable}"));
         }
         *value = expanded;
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::check::{ConfigFaults, KeyPath, SecretText};
+use crate::check::{ConfigErrors, KeyPath, SecretText};
 
 /// Headers that the protocols and the client set by themselves (Prometheus `config/config.go`, `reservedHeaders`).
 const RESERVED: [&str; 16] = [
@@ -28,17 +28,17 @@ const RESERVED: [&str; 16] = [
 pub(crate) fn build(
     raw: Option<BTreeMap<String, SecretText>>,
     authorization: &str,
-    place: &KeyPath,
-    faults: &mut ConfigFaults,
+    path: &KeyPath,
+    errors: &mut ConfigErrors,
 ) -> BTreeMap<String, String> {
-    let place = place.key("headers");
+    let path = path.key("headers");
     let mut headers = BTreeMap::new();
     for (name, value) in raw.unwrap_or_default() {
         let lower = name.to_ascii_lowercase();
         if lower == "authorization" {
-            faults.add(&place, authorization);
+            errors.add(&path, authorization);
         } else if RESERVED.contains(&&*lower) {
-            faults.add(&place, format!("{name} is a reserved header. It must not be changed"));
+            errors.add(&path, format!("{name} is a reserved header. It must not be changed"));
         }
         headers.insert(name, value.value.expose().to_owned());
     }

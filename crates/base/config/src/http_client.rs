@@ -16,7 +16,7 @@ pub use self::sigv4::{AwsRole, Sigv4Config};
 pub use self::tls::build as tls_client;
 pub use self::tls::{TlsClient, TlsVersion};
 use crate::ValueSources;
-use crate::check::{ConfigFaults, KeyPath, SecretText, SpannedText, texts};
+use crate::check::{ConfigErrors, KeyPath, SecretText, SpannedText, texts};
 use crate::raw;
 use crate::schema::{Parameters, Section, Spanned};
 
@@ -147,12 +147,12 @@ impl HttpClient {
     }
 }
 
-/// Checks the client's keys of the section at `place`. `enable_http2` is not read: who allows HTTP/2 allows HTTP/1.1 as well.
+/// Checks the client's keys of the section at `path`. `enable_http2` is not read: who allows HTTP/2 allows HTTP/1.1 as well.
 pub fn build(
     raw: raw::HttpKeys,
-    place: &KeyPath,
+    path: &KeyPath,
     sources: ValueSources<'_>,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> HttpClient {
     let base_dir = sources.base_dir;
     let proxy = raw::RawProxy {
@@ -164,9 +164,9 @@ pub fn build(
     HttpClient {
         unix_socket: None,
         follow_redirects: raw.follow_redirects,
-        tls: tls::build(raw.tls_config, &place.key("tls_config"), base_dir, faults),
-        proxy: proxy::build(proxy, place, sources, faults),
-        headers: headers(raw.http_headers, &place.key("http_headers"), base_dir, faults),
+        tls: tls::build(raw.tls_config, &path.key("tls_config"), base_dir, errors),
+        proxy: proxy::build(proxy, path, sources, errors),
+        headers: headers(raw.http_headers, &path.key("http_headers"), base_dir, errors),
         authentication: authentication(
             ExclusiveKeys {
                 basic: raw.basic_auth,
@@ -175,9 +175,9 @@ pub fn build(
                 bearer_token_file: raw.bearer_token_file,
                 oauth2: raw.oauth2,
             },
-            place,
+            path,
             sources,
-            faults,
+            errors,
         ),
     }
 }
@@ -193,27 +193,27 @@ struct ExclusiveKeys {
 
 fn authentication(
     given: ExclusiveKeys,
-    place: &KeyPath,
+    path: &KeyPath,
     sources: ValueSources<'_>,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> Option<HttpAuthentication> {
     let base_dir = sources.base_dir;
     let keys = ["bearer_token", "bearer_token_file"];
-    let bearer = pair(given.bearer_token, given.bearer_token_file, keys, place, base_dir, faults);
-    let basic = given.basic.map(|auth| basic_auth(auth, &place.key("basic_auth"), base_dir, faults));
+    let bearer = pair(given.bearer_token, given.bearer_token_file, keys, path, base_dir, errors);
+    let basic = given.basic.map(|auth| basic_auth(auth, &path.key("basic_auth"), base_dir, errors));
     let authorization =
-        given.authorization.map(|auth| authorization(auth, &place.key("authorization"), base_dir, faults));
-    let oauth2 = given.oauth2.and_then(|auth| oauth2::build(auth, &place.key("oauth2"), sources, faults));
+        given.authorization.map(|auth| authorization(auth, &path.key("authorization"), base_dir, errors));
+    let oauth2 = given.oauth2.and_then(|auth| oauth2::build(auth, &path.key("oauth2"), sources, errors));
     if bearer.is_some() && authorization.is_some() {
-        faults.add(place, "authorization is not compatible with bearer_token & bearer_token_file");
+        errors.add(path, "authorization is not compatible with bearer_token & bearer_token_file");
     }
     let others = [basic.is_some(), oauth2.is_some(), authorization.is_some()];
     if others.iter().filter(|given| **given).count() > 1 {
-        faults.add(place, "at most one of basic_auth, oauth2 & authorization must be configured");
+        errors.add(path, "at most one of basic_auth, oauth2 & authorization must be configured");
     }
     if (basic.is_some() || oauth2.is_some()) && bearer.is_some() {
-        faults.add(
-            place,
+        errors.add(
+            path,
             "at most one of basic_auth, oauth2, bearer_token & bearer_token_file must be configured",
         );
     }
@@ -248,20 +248,20 @@ const RESERVED_HEADERS: [&str; 20] = [
 
 fn headers(
     raw: Option<Parameters<raw::HttpHeader>>,
-    place: &KeyPath,
+    path: &KeyPath,
     base_dir: &Path,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> Vec<(String, Vec<SecretSource>)> {
     let mut headers = Vec::new();
     for (name, header) in raw.into_iter().flatten() {
-        header.report(&place.key(&name), faults);
+        header.report(&path.key(&name), errors);
         if RESERVED_HEADERS.contains(&name.to_ascii_lowercase().as_str()) {
-            faults.add(&place.key(&name), format!("setting header {} is not allowed", quote(&name)));
+            errors.add(&path.key(&name), format!("setting header {} is not allowed", quote(&name)));
         }
         if name.is_empty()
             || !name.bytes().all(|b| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b))
         {
-            faults.add(place, format!("{} is not the name of a header", quote(&name)));
+            errors.add(path, format!("{} is not the name of a header", quote(&name)));
         }
         let secrets = header.secrets.into_iter().flatten().map(|secret| secret.value);
         let inline =
@@ -275,16 +275,16 @@ fn headers(
 
 fn basic_auth(
     raw: raw::BasicAuth,
-    place: &KeyPath,
+    path: &KeyPath,
     base_dir: &Path,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> HttpAuthentication {
-    raw.report(place, faults);
+    raw.report(path, errors);
     let empty = || SecretSource::Inline(Secret::new(""));
     let user = ["username", "username_file"];
-    let username = pair(raw.username, raw.username_file, user, place, base_dir, faults);
+    let username = pair(raw.username, raw.username_file, user, path, base_dir, errors);
     let password = ["password", "password_file"];
-    let password = pair(raw.password, raw.password_file, password, place, base_dir, faults);
+    let password = pair(raw.password, raw.password_file, password, path, base_dir, errors);
     HttpAuthentication::Basic {
         username: username.unwrap_or_else(empty),
         password: password.unwrap_or_else(empty),
@@ -293,17 +293,17 @@ fn basic_auth(
 
 fn authorization(
     raw: raw::Authorization,
-    place: &KeyPath,
+    path: &KeyPath,
     base_dir: &Path,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> HttpAuthentication {
-    raw.report(place, faults);
+    raw.report(path, errors);
     let keys = ["credentials", "credentials_file"];
-    let credentials = pair(raw.credentials, raw.credentials_file, keys, place, base_dir, faults);
+    let credentials = pair(raw.credentials, raw.credentials_file, keys, path, base_dir, errors);
     let scheme = raw.r#type.as_ref().map_or("", |text| text.value.trim());
     if scheme.eq_ignore_ascii_case("basic") {
-        faults.add(
-            &place.key("type"),
+        errors.add(
+            &path.key("type"),
             "authorization type cannot be set to \"basic\", use \"basic_auth\" instead",
         );
     }
@@ -318,15 +318,15 @@ pub fn pair(
     inline: Option<Spanned<impl Into<Secret>>>,
     file: Option<SpannedText>,
     keys: [&str; 2],
-    place: &KeyPath,
+    path: &KeyPath,
     base_dir: &Path,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> Option<SecretSource> {
     let inline = inline.map(|text| text.value.into()).filter(|secret: &Secret| !secret.0.is_empty());
     match (inline, file.filter(|t| !t.value.is_empty())) {
         (Some(_), Some(file)) => {
             let message = format!("at most one of {} & {} must be configured", keys[0], keys[1]);
-            faults.at(&place.key(keys[1]), &file, message);
+            errors.at(&path.key(keys[1]), &file, message);
             None
         }
         (Some(inline), None) => Some(SecretSource::Inline(inline)),

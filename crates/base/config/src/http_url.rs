@@ -199,18 +199,18 @@ fn escape_invalid(text: &str) -> String {
 
 /// Splits `host`, `host:port`, `[v6]` or `[v6]:port`.
 fn split_address(address: &str) -> Result<(&str, Option<u16>), UrlError> {
-    let fault = || UrlError::Address(address.to_owned());
+    let error = || UrlError::Address(address.to_owned());
     let (host, port) = match address.strip_prefix('[') {
         Some(rest) => {
-            let (host, rest) = rest.split_once(']').ok_or_else(fault)?;
-            (host, rest.strip_prefix(':').or_else(|| rest.is_empty().then_some("")).ok_or_else(fault)?)
+            let (host, rest) = rest.split_once(']').ok_or_else(error)?;
+            (host, rest.strip_prefix(':').or_else(|| rest.is_empty().then_some("")).ok_or_else(error)?)
         }
         None => address.rsplit_once(':').unwrap_or((address, "")),
     };
     if host.is_empty() || (host.contains(':') && !address.starts_with('[')) {
-        return Err(fault());
+        return Err(error());
     }
-    let port = if port.is_empty() { None } else { Some(port.parse().map_err(|_| fault())?) };
+    let port = if port.is_empty() { None } else { Some(port.parse().map_err(|_| error())?) };
     Ok((host, port))
 }
 

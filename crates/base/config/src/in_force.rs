@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use model::time::format_duration_ms;
 
-use crate::schema::{Show, ShownValue};
+use crate::schema::{Redact, RedactedValue};
 use crate::{Config, ScrapeConfig};
 
 /// A configuration for display.
@@ -18,17 +18,17 @@ pub struct RedactedConfig {
 
 /// The values that a configuration was read from.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct ShownFile {
-    pub(crate) file: ShownValue,
+pub struct RedactedFile {
+    pub(crate) file: RedactedValue,
     /// Each scrape job by its name; also those of further files.
-    pub jobs: BTreeMap<String, ShownValue>,
+    pub jobs: BTreeMap<String, RedactedValue>,
 }
 
-impl ShownFile {
+impl RedactedFile {
     /// `text` is what the values were read from.
-    pub(crate) fn new(mut file: ShownValue, text: &str) -> Self {
+    pub(crate) fn new(mut file: RedactedValue, text: &str) -> Self {
         let jobs_of =
-            |file: &ShownValue| file.at("scrape_configs").map_or(&[][..], ShownValue::items).to_vec();
+            |file: &RedactedValue| file.at("scrape_configs").map_or(&[][..], RedactedValue::items).to_vec();
         let names: Vec<_> = jobs_of(&file).iter().map(|job| job_name(job).cloned()).collect();
         file.hide_aliased(text);
         let jobs = names.into_iter().zip(jobs_of(&file)).filter_map(|(name, job)| Some((name?, job)));
@@ -43,22 +43,22 @@ impl<D> Config<D> {
     }
 
     /// Like [`Config::in_force`], after a change of the file's values.
-    pub(crate) fn in_force_with(&self, change: impl FnOnce(&mut ShownValue)) -> RedactedConfig {
-        let ShownFile { mut file, mut jobs } = self.shown.clone();
+    pub(crate) fn in_force_with(&self, change: impl FnOnce(&mut RedactedValue)) -> RedactedConfig {
+        let RedactedFile { mut file, mut jobs } = self.redacted.clone();
         change(&mut file);
         for (key, value) in [
             ("global.scrape_interval", self.global.scrape_interval_ms),
             ("global.scrape_timeout", self.global.scrape_timeout_ms),
             ("global.evaluation_interval", self.global.evaluation_interval_ms),
         ] {
-            file.set_default(key, format_duration_ms(value).shown());
+            file.set_default(key, format_duration_ms(value).redacted());
         }
         for config in &self.scrape_configs {
             if let Some(job) = jobs.get_mut(&config.job_name) {
                 add_defaults(job, config);
             }
         }
-        if let ShownValue::List(own) = file.entry("scrape_configs") {
+        if let RedactedValue::List(own) = file.entry("scrape_configs") {
             *own = own.iter().filter_map(|job| jobs.get(job_name(job)?).cloned()).collect();
         }
         RedactedConfig {
@@ -68,22 +68,22 @@ impl<D> Config<D> {
     }
 }
 
-fn job_name(job: &ShownValue) -> Option<&String> {
-    if let ShownValue::Text(name) = job.at("job_name")? { Some(name) } else { None }
+fn job_name(job: &RedactedValue) -> Option<&String> {
+    if let RedactedValue::Text(name) = job.at("job_name")? { Some(name) } else { None }
 }
 
-fn add_defaults<D>(job: &mut ShownValue, config: &ScrapeConfig<D>) {
-    let protocols = config.scrape_protocols.iter().map(|protocol| protocol.as_str().shown());
+fn add_defaults<D>(job: &mut RedactedValue, config: &ScrapeConfig<D>) {
+    let protocols = config.scrape_protocols.iter().map(|protocol| protocol.as_str().redacted());
     for (key, value) in [
-        ("honor_timestamps", config.honor_timestamps.shown()),
-        ("track_timestamps_staleness", config.track_timestamps_staleness.shown()),
-        ("scrape_interval", format_duration_ms(config.scrape_interval_ms).shown()),
-        ("scrape_timeout", format_duration_ms(config.scrape_timeout_ms).shown()),
-        ("scrape_protocols", ShownValue::List(protocols.collect())),
-        ("metrics_path", config.metrics_path.shown()),
-        ("scheme", config.scheme.as_str().shown()),
-        ("enable_compression", config.enable_compression.shown()),
-        ("metric_name_escaping_scheme", config.escaping.as_str().shown()),
+        ("honor_timestamps", config.honor_timestamps.redacted()),
+        ("track_timestamps_staleness", config.track_timestamps_staleness.redacted()),
+        ("scrape_interval", format_duration_ms(config.scrape_interval_ms).redacted()),
+        ("scrape_timeout", format_duration_ms(config.scrape_timeout_ms).redacted()),
+        ("scrape_protocols", RedactedValue::List(protocols.collect())),
+        ("metrics_path", config.metrics_path.redacted()),
+        ("scheme", config.scheme.as_str().redacted()),
+        ("enable_compression", config.enable_compression.redacted()),
+        ("metric_name_escaping_scheme", config.escaping.as_str().redacted()),
     ] {
         job.set_default(key, value);
     }
@@ -117,12 +117,12 @@ mod tests {
                         scrape_protocols: [OpenMetricsText1.0.0, OpenMetricsText0.0.1, PrometheusText1.0.0, PrometheusText0.0.4]\n  \
                         metrics_path: /metrics\n  scheme: http\n  enable_compression: true\n  \
                         metric_name_escaping_scheme: allow-utf-8\n  follow_redirects: true\n  enable_http2: true\n";
-        let shown = in_force(text);
+        let redacted = in_force(text);
         assert_eq!(
-            YamlTree::from_yaml(&shown.yaml).expect("YAML"),
+            YamlTree::from_yaml(&redacted.yaml).expect("YAML"),
             YamlTree::from_yaml(expected).expect("YAML")
         );
-        assert!(shown.jobs["app"].contains("metrics_path: /metrics"), "{}", shown.jobs["app"]);
+        assert!(redacted.jobs["app"].contains("metrics_path: /metrics"), "{}", redacted.jobs["app"]);
     }
 
     #[test]

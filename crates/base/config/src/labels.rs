@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use model::labels::{is_legacy_label_name, quote};
 
-use crate::check::{ConfigFaults, KeyPath, SpannedText};
+use crate::check::{ConfigErrors, KeyPath, SpannedText};
 use crate::scrape_types::NameValidation;
 
 /// Labels as written.
@@ -22,14 +22,14 @@ pub(crate) fn is_label_name(name: &str, validation: NameValidation) -> bool {
 pub fn check(
     raw: Option<RawLabels>,
     validation: NameValidation,
-    place: &KeyPath,
-    faults: &mut ConfigFaults,
+    path: &KeyPath,
+    errors: &mut ConfigErrors,
 ) -> BTreeMap<String, String> {
     let mut labels = BTreeMap::new();
     for (name, value) in raw.unwrap_or_default() {
         if !is_label_name(&name, validation) {
             let message = format!("{} is not a valid label name", quote(&name));
-            faults.at(&place.key(&name), &value, message);
+            errors.at(&path.key(&name), &value, message);
             continue;
         }
         labels.insert(name, value.value);

@@ -2,7 +2,7 @@
 //!
 //! 1. The YAML text is read into raw structs (`raw`) that know every key of Prometheus 3.16. A key given twice and a value of
 //!    the wrong type stop here, with line and column.
-//! 2. The raw structs are checked and turned into the typed structs of this crate. All faults are collected and reported
+//! 2. The raw structs are checked and turned into the typed structs of this crate. All errors are collected and reported
 //!    together, each with its key path and position: unknown keys, and keys that Prometheus knows and Norn does not support
 //!    yet, unless their value changes nothing (empty, `false`).
 //!
@@ -28,6 +28,7 @@ pub mod objstore;
 pub mod operator;
 pub mod otlp;
 mod raw;
+mod redacted;
 pub mod relabel;
 pub mod remote_read;
 pub mod remote_write;
@@ -36,7 +37,6 @@ pub mod rules;
 pub mod schema;
 mod scrape_config;
 pub mod scrape_types;
-mod shown;
 mod text;
 pub mod tracing;
 pub mod units;
@@ -49,12 +49,12 @@ use std::path::{Path, PathBuf};
 pub use alerting::{AlertingConfig, AlertmanagersConfig};
 pub use discovery::{Discovery, NoDiscovery};
 pub use effects::{SETTING_EFFECTS, SettingEffect};
-pub use error::{ConfigError, ConfigFault, EncodingError, SizeError, TextPosition, UnknownName, UrlError};
+pub use error::{ConfigError, EncodingError, KeyError, SizeError, TextPosition, UnknownName, UrlError};
 pub use global::{QueryCost, ScrapeDefaults};
 pub use histograms::HistogramRules;
 pub use http_client::{HttpAuthentication, HttpClient, Secret, SecretSource, TlsVersion};
 pub use http_url::{HttpUrl, UrlScheme, UrlUser};
-pub use in_force::{RedactedConfig, ShownFile};
+pub use in_force::{RedactedConfig, RedactedFile};
 pub use log_level::LogLevel;
 pub use norn::NornConfig;
 pub use otlp::OtlpConfig;
@@ -69,8 +69,8 @@ pub use unused::parse_without;
 pub use web::WebConfig;
 pub use yaml::{YamlTree, read_yaml};
 
-use crate::check::{ConfigFaults, KeyPath};
-use crate::schema::{Section, Show};
+use crate::check::{ConfigErrors, KeyPath};
+use crate::schema::{Redact, Section};
 use crate::yaml::{FileKind, YamlDocument};
 
 /// Sources of values outside of the file.
@@ -114,9 +114,9 @@ pub struct Config<D = NoDiscovery> {
     /// Warnings to log about settings that are accepted but have no effect.
     pub warnings: Vec<String>,
     /// The file itself, for display.
-    pub shown: ShownFile,
+    pub redacted: RedactedFile,
     /// The file that `norn` was taken from, if that is another one. See [`Config::take_norn_from`].
-    pub shown_node: Option<ShownFile>,
+    pub redacted_node: Option<RedactedFile>,
 }
 
 /// The section `storage.tsdb` of Prometheus's schema.
@@ -136,7 +136,7 @@ pub struct TsdbConfig {
 ///
 /// # Errors
 /// [`ConfigError::Syntax`] for text that is not YAML, unknown keys and wrong types; [`ConfigError::Invalid`] with every
-/// other fault of the file.
+/// other error of the file.
 pub fn parse(text: &str, sources: ValueSources<'_>) -> Result<Config, ConfigError> {
     Config::parse(text, sources)
 }
@@ -148,7 +148,7 @@ pub struct ScrapeFile<D = NoDiscovery> {
     pub jobs: Vec<ScrapeConfig<D>>,
     /// Warnings to log about settings that are accepted but have no effect.
     pub warnings: Vec<String>,
-    shown: ShownFile,
+    redacted: RedactedFile,
 }
 
 /// Reads the text of a file that holds nothing but `scrape_configs`.
@@ -162,13 +162,13 @@ pub fn parse_scrape_file<D: Discovery>(
 ) -> Result<ScrapeFile<D>, ConfigError> {
     let document = YamlDocument::first(text);
     let raw: raw::ScrapeFile<D::Keys> = yaml::read(&document.text)?;
-    let mut faults = ConfigFaults::default();
-    raw.report(&KeyPath::root(), &mut faults);
-    document.warning().into_iter().for_each(|warning| faults.warn(warning));
-    let shown = ShownFile::new(raw.shown(), text);
-    let jobs = scrape_config::build_all(raw.scrape_configs, global, sources, &mut faults);
-    let warnings = faults.take_warnings();
-    faults.into_result(ScrapeFile { jobs, warnings, shown })
+    let mut errors = ConfigErrors::default();
+    raw.report(&KeyPath::root(), &mut errors);
+    document.warning().into_iter().for_each(|warning| errors.warn(warning));
+    let redacted = RedactedFile::new(raw.redacted(), text);
+    let jobs = scrape_config::build_all(raw.scrape_configs, global, sources, &mut errors);
+    let warnings = errors.take_warnings();
+    errors.into_result(ScrapeFile { jobs, warnings, redacted })
 }
 
 /// Reads a list of target groups, as the files of `file_sd_configs` hold it.
@@ -177,10 +177,10 @@ pub fn parse_scrape_file<D: Discovery>(
 /// As for [`parse`].
 pub fn parse_target_groups(text: &str) -> Result<Vec<StaticConfig>, ConfigError> {
     let raw: Vec<Option<raw::StaticGroup>> = yaml::read(&YamlDocument::first(text).text)?;
-    let mut faults = ConfigFaults::default();
+    let mut errors = ConfigErrors::default();
     let groups =
-        scrape_config::static_configs(Some(raw), NameValidation::Utf8, &KeyPath::root(), &mut faults);
-    faults.into_result(groups)
+        scrape_config::static_configs(Some(raw), NameValidation::Utf8, &KeyPath::root(), &mut errors);
+    errors.into_result(groups)
 }
 
 /// Reads the text of a file that holds nothing but HTTP client settings, as promtool's `--http.config.file` does.
@@ -189,17 +189,17 @@ pub fn parse_target_groups(text: &str) -> Result<Vec<StaticConfig>, ConfigError>
 /// As for [`parse`].
 pub fn parse_http_client(text: &str, sources: ValueSources<'_>) -> Result<HttpClient, ConfigError> {
     let raw: raw::HttpKeys = yaml::read(&YamlDocument::first(text).text)?;
-    let mut faults = ConfigFaults::default();
-    raw.report(&KeyPath::root(), &mut faults);
-    let client = http_client::build(raw, &KeyPath::root(), sources, &mut faults);
-    faults.into_result(client)
+    let mut errors = ConfigErrors::default();
+    raw.report(&KeyPath::root(), &mut errors);
+    let client = http_client::build(raw, &KeyPath::root(), sources, &mut errors);
+    errors.into_result(client)
 }
 
 /// The configuration of an empty file.
 impl<D: Discovery> Default for Config<D> {
     fn default() -> Self {
         let sources = ValueSources { base_dir: Path::new(""), variable: &|_| None };
-        build(raw::File::default(), "", sources, &mut ConfigFaults::default())
+        build(raw::File::default(), "", sources, &mut ConfigErrors::default())
     }
 }
 
@@ -209,9 +209,9 @@ impl<D: Discovery> Config<D> {
     /// # Errors
     /// As for [`parse`].
     pub fn parse(text: &str, sources: ValueSources<'_>) -> Result<Self, ConfigError> {
-        let (raw, mut faults) = yaml::read_file(text, FileKind::Configuration)?;
-        let config = build(raw, text, sources, &mut faults);
-        faults.into_result(config)
+        let (raw, mut errors) = yaml::read_file(text, FileKind::Configuration)?;
+        let config = build(raw, text, sources, &mut errors);
+        errors.into_result(config)
     }
 
     /// Adds the jobs of a file that `scrape_config_files` names.
@@ -220,18 +220,18 @@ impl<D: Discovery> Config<D> {
     /// As for [`parse`]; also when a job has the name of an existing one.
     pub fn add_scrape_file(&mut self, text: &str, sources: ValueSources<'_>) -> Result<(), ConfigError> {
         let more = parse_scrape_file(text, &self.global, sources)?;
-        let mut faults = ConfigFaults::default();
+        let mut errors = ConfigErrors::default();
         for (index, job) in more.jobs.iter().enumerate() {
             if self.scrape_configs.iter().any(|known| known.job_name == job.job_name) {
-                let place = KeyPath::root().key("scrape_configs").index(index).key("job_name");
+                let path = KeyPath::root().key("scrape_configs").index(index).key("job_name");
                 let name = model::labels::quote(&job.job_name);
-                faults.add(&place, format!("found multiple scrape configs with job name {name}"));
+                errors.add(&path, format!("found multiple scrape configs with job name {name}"));
             }
         }
-        faults.into_result(())?;
+        errors.into_result(())?;
         self.scrape_configs.extend(more.jobs);
         self.warnings.extend(more.warnings);
-        self.shown.jobs.extend(more.shown.jobs);
+        self.redacted.jobs.extend(more.redacted.jobs);
         Ok(())
     }
 }
@@ -240,33 +240,33 @@ fn build<D: Discovery>(
     raw: raw::File<D::Keys>,
     text: &str,
     sources: ValueSources<'_>,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> Config<D> {
-    let shown = ShownFile::new(raw.shown(), text);
+    let redacted = RedactedFile::new(raw.redacted(), text);
     let root = KeyPath::root();
-    raw.report(&root, faults);
-    let place = root.key("global");
-    let global = raw.global.unwrap_or_default().build(&place, sources, faults);
-    let scrape_configs = scrape_config::build_all(raw.scrape_configs, &global, sources, faults);
+    raw.report(&root, errors);
+    let path = root.key("global");
+    let global = raw.global.unwrap_or_default().build(&path, sources, errors);
+    let scrape_configs = scrape_config::build_all(raw.scrape_configs, &global, sources, errors);
     let scrape_config_files = rules::patterns(raw.scrape_config_files, sources.base_dir);
     let rule_files = rules::patterns(raw.rule_files, sources.base_dir);
-    let alerting = raw.alerting.map(|alerting| alerting::build(alerting, &global, sources, faults));
-    let storage = raw.storage.map(|storage| storage.build(&root.key("storage"), faults));
+    let alerting = raw.alerting.map(|alerting| alerting::build(alerting, &global, sources, errors));
+    let storage = raw.storage.map(|storage| storage.build(&root.key("storage"), errors));
     let (tsdb, exemplars_max) = storage.unwrap_or_default();
-    let remote_write = remote_write::build_all(raw.remote_write, &global, sources, faults);
-    let remote_read = remote_read::build_all(raw.remote_read, sources, faults);
-    let tracing = raw.tracing.and_then(|tracing| tracing.build(&root.key("tracing"), sources, faults));
+    let remote_write = remote_write::build_all(raw.remote_write, &global, sources, errors);
+    let remote_read = remote_read::build_all(raw.remote_read, sources, errors);
+    let tracing = raw.tracing.and_then(|tracing| tracing.build(&root.key("tracing"), sources, errors));
     let otlp = raw.otlp.map(|otlp| {
-        let place = root.key("otlp");
-        otlp.report(&place, faults);
-        otlp.build(&place, global.name_validation, faults)
+        let path = root.key("otlp");
+        otlp.report(&path, errors);
+        otlp.build(&path, global.name_validation, errors)
     });
     let log_level = raw.runtime.and_then(|runtime| {
-        let place = root.key("runtime");
-        runtime.report(&place, faults);
-        faults.convert_given(&place.key("log_level"), runtime.log_level.as_ref(), str::parse)
+        let path = root.key("runtime");
+        runtime.report(&path, errors);
+        errors.convert_given(&path.key("log_level"), runtime.log_level.as_ref(), str::parse)
     });
-    let norn = norn::build(raw.norn.unwrap_or_default(), &root.key("norn"), sources, faults);
+    let norn = norn::build(raw.norn.unwrap_or_default(), &root.key("norn"), sources, errors);
     Config {
         global,
         scrape_configs,
@@ -281,8 +281,8 @@ fn build<D: Discovery>(
         otlp: otlp.unwrap_or_default(),
         log_level,
         norn,
-        warnings: faults.take_warnings(),
-        shown,
-        shown_node: None,
+        warnings: errors.take_warnings(),
+        redacted,
+        redacted_node: None,
     }
 }

@@ -14,7 +14,7 @@ use model::labels::quote;
 use serde_saphyr::Spanned;
 
 use crate::ValueSources;
-use crate::check::{ConfigFaults, KeyPath, SpannedText};
+use crate::check::{ConfigErrors, KeyPath, SpannedText};
 use crate::objstore::{self, ObjstoreSource};
 use crate::operator::{self, OperatorConfig};
 use crate::relabel::{self, RelabelRule};
@@ -261,61 +261,60 @@ impl Default for GatewayConfig {
 
 pub(crate) fn build(
     raw: NornKeys,
-    place: &KeyPath,
+    key_path: &KeyPath,
     sources: ValueSources<'_>,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> NornConfig {
-    raw.report(place, faults);
+    raw.report(key_path, errors);
     let base_dir = sources.base_dir;
-    let operator = |raw| operator::build(raw, &place.key("operator"), sources, faults);
+    let operator = |raw| operator::build(raw, &key_path.key("operator"), sources, errors);
     let operator = raw.operator.map(operator);
     let alertmanager = raw.alertmanager.unwrap_or_default();
-    alertmanager.report(&place.key("alertmanager"), faults);
+    alertmanager.report(&key_path.key("alertmanager"), errors);
     let rules = raw.rules.unwrap_or_default();
-    rules.report(&place.key("rules"), faults);
+    rules.report(&key_path.key("rules"), errors);
     NornConfig {
-        rules: RuleReads::read(rules.scope, rules.partial_response_strategy, &place.key("rules"), faults),
-        ha_pairs: raw.ha_pairs.map(|raw| ha_pairs::build(raw, &place.key("ha_pairs"), faults)),
+        rules: RuleReads::read(rules.scope, rules.partial_response_strategy, &key_path.key("rules"), errors),
+        ha_pairs: raw.ha_pairs.map(|raw| ha_pairs::build(raw, &key_path.key("ha_pairs"), errors)),
         operator,
         blocked_queries: raw
             .blocked_queries
-            .map(|raw| blocked_queries::build(raw, &place.key("blocked_queries"), faults)),
+            .map(|raw| blocked_queries::build(raw, &key_path.key("blocked_queries"), errors)),
         push_relabel: raw.push_relabel_configs.map(|raw| {
-            relabel::build_all(Some(raw), NameValidation::Utf8, &place.key("push_relabel_configs"), faults)
+            relabel::build_all(Some(raw), NameValidation::Utf8, &key_path.key("push_relabel_configs"), errors)
         }),
         counts_usage: raw.usage.unwrap_or_default(),
-        access_file: protecting_file(raw.access_file, &place.key("access_file"), base_dir, faults),
+        access_file: protecting_file(raw.access_file, &key_path.key("access_file"), base_dir, errors),
         alertmanager_file: text(alertmanager.config_file).map(|path| base_dir.join(path)),
-        cluster: cluster::build(raw.cluster.unwrap_or_default(), &place.key("cluster"), base_dir, faults),
-        node: node(raw.node.unwrap_or_default(), &place.key("node"), faults),
-        storage: storage(raw.storage.unwrap_or_default(), &place.key("storage"), base_dir, faults),
-        objstore: objstore::build(raw.objstore, raw.objstore_file, place, base_dir, faults),
-        gateway: gateway(raw.gateway.unwrap_or_default(), &place.key("gateway"), base_dir, faults),
-        global: global::build(raw.global.unwrap_or_default(), &place.key("global"), base_dir, faults),
-        limits: raw.limits.map(|raw| series_limits(raw, &place.key("limits"), faults)),
+        cluster: cluster::build(raw.cluster.unwrap_or_default(), &key_path.key("cluster"), base_dir, errors),
+        node: node(raw.node.unwrap_or_default(), &key_path.key("node"), errors),
+        storage: storage(raw.storage.unwrap_or_default(), &key_path.key("storage"), base_dir, errors),
+        objstore: objstore::build(raw.objstore, raw.objstore_file, key_path, base_dir, errors),
+        gateway: gateway(raw.gateway.unwrap_or_default(), &key_path.key("gateway"), base_dir, errors),
+        global: global::build(raw.global.unwrap_or_default(), &key_path.key("global"), base_dir, errors),
+        limits: raw.limits.map(|raw| series_limits(raw, &key_path.key("limits"), errors)),
     }
 }
 
-fn series_limits(raw: SeriesLimitsKeys, place: &KeyPath, faults: &mut ConfigFaults) -> SeriesLimits {
-    raw.report(place, faults);
+fn series_limits(raw: SeriesLimitsKeys, path: &KeyPath, errors: &mut ConfigErrors) -> SeriesLimits {
+    raw.report(path, errors);
     let series = raw.series.unwrap_or(0);
     let overrides = raw.overrides.map(|overrides| overrides.0).unwrap_or_default();
     let label = text(raw.label).unwrap_or_default();
     if label.is_empty() && (series > 0 || !overrides.is_empty()) {
-        faults
-            .add(&place.key("label"), "missing: name the label whose values have limits, such as namespace");
+        errors.add(&path.key("label"), "missing: name the label whose values have limits, such as namespace");
     }
     if overrides.len() > LIMIT_OVERRIDES_MAX {
         let text = format!("{} values, expected at most {LIMIT_OVERRIDES_MAX}", overrides.len());
-        faults.add(&place.key("overrides"), text);
+        errors.add(&path.key("overrides"), text);
     }
     SeriesLimits { label, series, series_total: raw.series_total.unwrap_or(0), overrides }
 }
 
-fn node(raw: NodeKeys, place: &KeyPath, faults: &mut ConfigFaults) -> NodeConfig {
-    raw.report(place, faults);
+fn node(raw: NodeKeys, path: &KeyPath, errors: &mut ConfigErrors) -> NodeConfig {
+    raw.report(path, errors);
     let mut listen =
-        |key: &str, value| check_address(given(value), &place.key(key), HostPart::Optional, faults);
+        |key: &str, value| check_address(given(value), &path.key(key), HostPart::Optional, errors);
     let grpc_listen_address = listen("grpc_listen_address", raw.grpc_listen_address);
     let http_listen_address = listen("http_listen_address", raw.http_listen_address);
     let otlp_listen_address = listen("otlp_listen_address", raw.otlp_listen_address);
@@ -327,49 +326,63 @@ fn node(raw: NodeKeys, place: &KeyPath, faults: &mut ConfigFaults) -> NodeConfig
         http_listen_address,
         otlp_listen_address,
         advertise_address: text(raw.advertise_address),
-        drain_on_stop_ms: faults.duration(&place.key("drain_on_stop"), raw.drain_on_stop.as_ref()),
+        drain_on_stop_ms: errors.duration(&path.key("drain_on_stop"), raw.drain_on_stop.as_ref()),
     }
 }
 
-fn storage(raw: StorageKeys, place: &KeyPath, base_dir: &Path, faults: &mut ConfigFaults) -> StorageConfig {
-    raw.report(place, faults);
-    let block_place = place.key("block_duration");
-    let block_duration_ms = faults.duration(&block_place, raw.block_duration.as_ref());
+fn storage(
+    raw: StorageKeys,
+    key_path: &KeyPath,
+    base_dir: &Path,
+    errors: &mut ConfigErrors,
+) -> StorageConfig {
+    raw.report(key_path, errors);
+    let block_location = key_path.key("block_duration");
+    let block_duration_ms = errors.duration(&block_location, raw.block_duration.as_ref());
     if let (Some(ms), Some(text)) = (block_duration_ms, &raw.block_duration)
         && ms < BLOCK_DURATION_MS_MIN
     {
-        faults.at(&block_place, text, format!("{} is too short, expected at least 1s", text.value));
+        errors.at(&block_location, text, format!("{} is too short, expected at least 1s", text.value));
     }
-    let window_place = place.key("out_of_order_time_window");
+    let window_path = key_path.key("out_of_order_time_window");
     StorageConfig {
         path: text(raw.path).map(|path| base_dir.join(path)),
         block_duration_ms,
-        log_shipping_interval_ms: faults
-            .duration(&place.key("log_shipping_interval"), raw.log_shipping_interval.as_ref()),
+        log_shipping_interval_ms: errors
+            .duration(&key_path.key("log_shipping_interval"), raw.log_shipping_interval.as_ref()),
         is_bucket_read_only: raw.read_only_bucket.unwrap_or(false),
-        out_of_order_window_ms: faults.duration(&window_place, raw.out_of_order_time_window.as_ref()),
-        retention_ms: faults.duration(&place.key("retention_time"), raw.retention_time.as_ref()),
-        retention_5m_ms: faults.duration(&place.key("retention_5m"), raw.retention_5m.as_ref()),
-        retention_1h_ms: faults.duration(&place.key("retention_1h"), raw.retention_1h.as_ref()),
-        downsample_5m_after_ms: faults
-            .duration(&place.key("downsample_5m_after"), raw.downsample_5m_after.as_ref()),
-        downsample_1h_after_ms: faults
-            .duration(&place.key("downsample_1h_after"), raw.downsample_1h_after.as_ref()),
-        retention_size_bytes: faults.size(&place.key("retention_size"), raw.retention_size.as_ref()),
-        retention_rules: retention_rules::build(raw.retention_rules, &place.key("retention_rules"), faults),
-        undo_window_ms: faults.duration(&place.key("undo_window"), raw.undo_window.as_ref()),
-        scrub_interval_ms: faults.duration(&place.key("scrub_interval"), raw.scrub_interval.as_ref()),
-        heads_memory_bytes: faults.size(&place.key("heads_memory"), raw.heads_memory.as_ref()),
+        out_of_order_window_ms: errors.duration(&window_path, raw.out_of_order_time_window.as_ref()),
+        retention_ms: errors.duration(&key_path.key("retention_time"), raw.retention_time.as_ref()),
+        retention_5m_ms: errors.duration(&key_path.key("retention_5m"), raw.retention_5m.as_ref()),
+        retention_1h_ms: errors.duration(&key_path.key("retention_1h"), raw.retention_1h.as_ref()),
+        downsample_5m_after_ms: errors
+            .duration(&key_path.key("downsample_5m_after"), raw.downsample_5m_after.as_ref()),
+        downsample_1h_after_ms: errors
+            .duration(&key_path.key("downsample_1h_after"), raw.downsample_1h_after.as_ref()),
+        retention_size_bytes: errors.size(&key_path.key("retention_size"), raw.retention_size.as_ref()),
+        retention_rules: retention_rules::build(
+            raw.retention_rules,
+            &key_path.key("retention_rules"),
+            errors,
+        ),
+        undo_window_ms: errors.duration(&key_path.key("undo_window"), raw.undo_window.as_ref()),
+        scrub_interval_ms: errors.duration(&key_path.key("scrub_interval"), raw.scrub_interval.as_ref()),
+        heads_memory_bytes: errors.size(&key_path.key("heads_memory"), raw.heads_memory.as_ref()),
     }
 }
 
-fn gateway(raw: GatewayKeys, place: &KeyPath, base_dir: &Path, faults: &mut ConfigFaults) -> GatewayConfig {
-    raw.report(place, faults);
-    let mut bytes = |key: &str, text: Option<&SpannedText>| faults.size(&place.key(key), text);
+fn gateway(
+    raw: GatewayKeys,
+    key_path: &KeyPath,
+    base_dir: &Path,
+    errors: &mut ConfigErrors,
+) -> GatewayConfig {
+    raw.report(key_path, errors);
+    let mut bytes = |key: &str, text: Option<&SpannedText>| errors.size(&key_path.key(key), text);
     let cache_size_bytes = bytes("cache_size", raw.cache_size.as_ref());
     let cache_memory_bytes = bytes("cache_memory", raw.cache_memory.as_ref());
     let index_memory_bytes = bytes("index_memory", raw.index_memory.as_ref());
-    let factor_place = place.key("replication_factor");
+    let factor_path = key_path.key("replication_factor");
     GatewayConfig {
         cache_path: text(raw.cache_path).map(|path| base_dir.join(path)),
         cache_size_bytes,
@@ -379,8 +392,8 @@ fn gateway(raw: GatewayKeys, place: &KeyPath, base_dir: &Path, faults: &mut Conf
             raw.replication_factor,
             GATEWAY_REPLICAS_MAX,
             "gateways",
-            &factor_place,
-            faults,
+            &factor_path,
+            errors,
         )
         .unwrap_or(GatewayConfig::default().replication_factor),
     }
@@ -395,17 +408,17 @@ pub(crate) fn text(value: Option<SpannedText>) -> Option<String> {
     given(value).map(|value| value.value)
 }
 
-/// Reads the name of a file without which something is open to all. An empty name is a fault, since it usually comes from a
+/// Reads the name of a file without which something is open to all. An empty name is an error, since it usually comes from a
 /// template's unset variable.
 fn protecting_file(
     value: Option<SpannedText>,
-    place: &KeyPath,
+    path: &KeyPath,
     base_dir: &Path,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> Option<PathBuf> {
     let name = value?;
     if name.value.trim().is_empty() {
-        faults.at(place, &name, "is empty: name a file, or remove the key to run without this protection");
+        errors.at(path, &name, "is empty: name a file, or remove the key to run without this protection");
         return None;
     }
     Some(base_dir.join(name.value))
@@ -416,13 +429,13 @@ fn count(
     value: Option<Spanned<Option<u32>>>,
     max: u32,
     what: &str,
-    place: &KeyPath,
-    faults: &mut ConfigFaults,
+    path: &KeyPath,
+    errors: &mut ConfigErrors,
 ) -> Option<u32> {
     let value = value?;
     let number = value.value?;
     if !(1..=max).contains(&number) {
-        faults.at(place, &value, format!("{number} {what}, expected 1 to {max}"));
+        errors.at(path, &value, format!("{number} {what}, expected 1 to {max}"));
     }
     Some(number)
 }
@@ -436,9 +449,9 @@ enum HostPart {
 
 fn check_address(
     value: Option<SpannedText>,
-    place: &KeyPath,
+    path: &KeyPath,
     host: HostPart,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> Option<String> {
     let value = value?;
     let parts = value.value.rsplit_once(':');
@@ -449,7 +462,7 @@ fn check_address(
             && (bracketed || !name.contains([':', '/', '[', ']']))
     });
     if !valid {
-        faults.at(place, &value, format!("{} is not an address, expected host:port", quote(&value.value)));
+        errors.at(path, &value, format!("{} is not an address, expected host:port", quote(&value.value)));
     }
     Some(value.value)
 }

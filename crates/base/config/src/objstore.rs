@@ -10,8 +10,8 @@ use model::labels::quote;
 use serde::Deserialize;
 use serde::de::{Deserializer, MapAccess, Visitor};
 
-use crate::check::{ConfigFaults, KeyPath, SpannedText};
-use crate::schema::{Section, Show, ShownValue, ValueReader, YamlValue};
+use crate::check::{ConfigErrors, KeyPath, SpannedText};
+use crate::schema::{Redact, RedactedValue, Section, ValueReader, YamlValue};
 use crate::section;
 
 section! {
@@ -78,17 +78,17 @@ impl YamlValue for StoreSettings {
     }
 }
 
-impl Show for StoreSettings {
-    fn shown(&self) -> ShownValue {
-        crate::shown::without_credentials(&self.0)
+impl Redact for StoreSettings {
+    fn redacted(&self) -> RedactedValue {
+        crate::redacted::without_credentials(&self.0)
     }
 }
 
-impl Show for StoreSetting {
-    fn shown(&self) -> ShownValue {
+impl Redact for StoreSetting {
+    fn redacted(&self) -> RedactedValue {
         match self {
-            Self::Value(value) => value.shown(),
-            Self::Group(settings) => settings.shown(),
+            Self::Value(value) => value.redacted(),
+            Self::Group(settings) => settings.redacted(),
         }
     }
 }
@@ -151,20 +151,22 @@ fn scalar(value: &str) -> String {
 pub(crate) fn build(
     inline: Option<ObjstoreKeys>,
     file: Option<SpannedText>,
-    place: &KeyPath,
+    key_path: &KeyPath,
     base_dir: &Path,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> Option<ObjstoreSource> {
     match (inline, file) {
         (Some(_), Some(file)) => {
-            faults.at(
-                &place.key("objstore_file"),
+            errors.at(
+                &key_path.key("objstore_file"),
                 &file,
                 "at most one of objstore & objstore_file must be given",
             );
             None
         }
-        (Some(inline), None) => Some(ObjstoreSource::Inline(check(inline, &place.key("objstore"), faults))),
+        (Some(inline), None) => {
+            Some(ObjstoreSource::Inline(check(inline, &key_path.key("objstore"), errors)))
+        }
         (None, file) => {
             let path = crate::norn::text(file)?;
             Some(ObjstoreSource::File(base_dir.join(path)))
@@ -172,16 +174,16 @@ pub(crate) fn build(
     }
 }
 
-fn check(raw: ObjstoreKeys, place: &KeyPath, faults: &mut ConfigFaults) -> ObjstoreConfig {
-    raw.report(place, faults);
+fn check(raw: ObjstoreKeys, path: &KeyPath, errors: &mut ConfigErrors) -> ObjstoreConfig {
+    raw.report(path, errors);
     let kind = raw.r#type.as_ref().map(|kind| kind.value.to_ascii_uppercase()).unwrap_or_default();
     match &raw.r#type {
-        None => faults.add(&place.key("type"), "missing: write S3 or FILESYSTEM"),
+        None => errors.add(&path.key("type"), "missing: write S3 or FILESYSTEM"),
         Some(_) if matches!(kind.as_str(), "S3" | "FILESYSTEM") => {}
         Some(given) => {
             let name = quote(&given.value);
             let message = format!("object store {name} is not supported, expected S3 or FILESYSTEM");
-            faults.at(&place.key("type"), given, message);
+            errors.at(&path.key("type"), given, message);
         }
     }
     ObjstoreConfig {

@@ -9,10 +9,10 @@ use model::labels::quote;
 use serde::Deserialize;
 
 use crate::ValueSources;
-use crate::check::{ConfigFaults, KeyPath, SpannedText, texts};
+use crate::check::{ConfigErrors, KeyPath, SpannedText, texts};
 use crate::discovery::{KubernetesRole, KubernetesServer, kubernetes_server};
 use crate::http_client;
-use crate::schema::{HttpKeys, Section, Show, ShownValue};
+use crate::schema::{HttpKeys, Redact, RedactedValue, Section};
 use crate::section;
 
 section! {
@@ -131,12 +131,12 @@ impl ExcludedResource {
     }
 }
 
-impl Show for ExcludedResource {
-    fn shown(&self) -> ShownValue {
-        ShownValue::Section(vec![
-            ("resource", format!("{:?}", self.resource).to_lowercase().shown()),
-            ("namespace", self.namespace.shown()),
-            ("name", self.name.shown()),
+impl Redact for ExcludedResource {
+    fn redacted(&self) -> RedactedValue {
+        RedactedValue::Section(vec![
+            ("resource", format!("{:?}", self.resource).to_lowercase().redacted()),
+            ("namespace", self.namespace.redacted()),
+            ("name", self.name.redacted()),
         ])
     }
 }
@@ -221,22 +221,22 @@ impl LabelSelector {
     }
 }
 
-impl Show for LabelSelector {
-    fn shown(&self) -> ShownValue {
-        ShownValue::Section(vec![
-            ("matchLabels", self.match_labels.shown()),
-            ("matchExpressions", self.match_expressions.shown()),
+impl Redact for LabelSelector {
+    fn redacted(&self) -> RedactedValue {
+        RedactedValue::Section(vec![
+            ("matchLabels", self.match_labels.redacted()),
+            ("matchExpressions", self.match_expressions.redacted()),
         ])
     }
 }
 
-impl Show for LabelRequirement {
-    fn shown(&self) -> ShownValue {
-        let operator = format!("{:?}", self.operator).shown();
-        ShownValue::Section(vec![
-            ("key", self.key.shown()),
+impl Redact for LabelRequirement {
+    fn redacted(&self) -> RedactedValue {
+        let operator = format!("{:?}", self.operator).redacted();
+        RedactedValue::Section(vec![
+            ("key", self.key.redacted()),
             ("operator", operator),
-            ("values", self.values.shown()),
+            ("values", self.values.redacted()),
         ])
     }
 }
@@ -261,21 +261,21 @@ impl LabelRequirement {
 
 pub(crate) fn build(
     raw: OperatorKeys,
-    place: &KeyPath,
+    path: &KeyPath,
     sources: ValueSources<'_>,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> OperatorConfig {
-    raw.report(place, faults);
-    let http = http_client::build(raw.http, place, sources, faults);
+    raw.report(path, errors);
+    let http = http_client::build(raw.http, path, sources, errors);
     let selection = |objects, namespaces| ResourceSelection { objects, namespaces };
-    let role_place = place.key("service_discovery_role");
+    let role_path = path.key("service_discovery_role");
     let role = raw.service_discovery_role.as_ref();
-    let endpoints_role = faults.convert_given(&role_place, role, KubernetesRole::of_endpoints);
-    let strategy_place = place.key("alertmanager_config_matcher_strategy");
+    let endpoints_role = errors.convert_given(&role_path, role, KubernetesRole::from_endpoints_name);
+    let strategy_path = path.key("alertmanager_config_matcher_strategy");
     let strategy = raw.alertmanager_config_matcher_strategy.as_ref();
-    let strategy = faults.convert_given(&strategy_place, strategy, MatcherStrategy::parse);
+    let strategy = errors.convert_given(&strategy_path, strategy, MatcherStrategy::parse);
     OperatorConfig {
-        server: kubernetes_server(raw.api_server, raw.kubeconfig_file, http, place, sources, faults),
+        server: kubernetes_server(raw.api_server, raw.kubeconfig_file, http, path, sources, errors),
         namespace: raw.namespace.map(|text| text.value).filter(|text| !text.is_empty()),
         service_monitors: selection(raw.service_monitor_selector, raw.service_monitor_namespace_selector),
         pod_monitors: selection(raw.pod_monitor_selector, raw.pod_monitor_namespace_selector),

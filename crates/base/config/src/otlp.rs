@@ -6,7 +6,7 @@ use std::str::FromStr;
 use model::labels::quote;
 
 use crate::UnknownName;
-use crate::check::{ConfigFaults, KeyPath, SpannedText};
+use crate::check::{ConfigErrors, KeyPath, SpannedText};
 use crate::raw;
 use crate::scrape_types::NameValidation;
 
@@ -105,39 +105,36 @@ impl Default for OtlpConfig {
 impl raw::Otlp {
     pub(crate) fn build(
         self,
-        place: &KeyPath,
+        path: &KeyPath,
         validation: NameValidation,
-        faults: &mut ConfigFaults,
+        errors: &mut ConfigErrors,
     ) -> OtlpConfig {
-        let strategy_place = place.key("translation_strategy");
-        let strategy = faults.convert(
-            &strategy_place,
-            self.translation_strategy.as_ref(),
-            str::parse::<NameTranslation>,
-        );
+        let strategy_path = path.key("translation_strategy");
+        let strategy =
+            errors.convert(&strategy_path, self.translation_strategy.as_ref(), str::parse::<NameTranslation>);
         if let (Some(strategy), Some(text)) = (strategy, &self.translation_strategy)
             && !strategy.escapes()
             && validation == NameValidation::Legacy
         {
             let name = quote(&text.value);
-            faults.at(
-                &strategy_place,
+            errors.at(
+                &strategy_path,
                 text,
                 format!("OTLP translation strategy {name} is not allowed when UTF8 is disabled"),
             );
         }
         let promotes_all = self.promote_all_resource_attributes.unwrap_or(false);
-        let promoted_place = place.key("promote_resource_attributes");
-        let ignored_place = place.key("ignore_resource_attributes");
-        let only = names(self.promote_resource_attributes, &promoted_place, "promoted", faults);
-        let but = names(self.ignore_resource_attributes, &ignored_place, "ignored", faults);
+        let promoted_path = path.key("promote_resource_attributes");
+        let ignored_path = path.key("ignore_resource_attributes");
+        let only = names(self.promote_resource_attributes, &promoted_path, "promoted", errors);
+        let but = names(self.ignore_resource_attributes, &ignored_path, "ignored", errors);
         if promotes_all && !only.is_empty() {
             let message = "'promote_all_resource_attributes' and 'promote_resource_attributes' cannot be configured simultaneously";
-            faults.add(&promoted_place, message);
+            errors.add(&promoted_path, message);
         }
         if !promotes_all && !but.is_empty() {
             let message = "'ignore_resource_attributes' cannot be configured unless 'promote_all_resource_attributes' is true";
-            faults.add(&ignored_place, message);
+            errors.add(&ignored_path, message);
         }
         let default = OtlpConfig::default();
         OtlpConfig {
@@ -163,18 +160,18 @@ impl raw::Otlp {
 /// Reads names of attributes, of which none may be empty or given twice.
 fn names(
     given: Option<Vec<SpannedText>>,
-    place: &KeyPath,
+    path: &KeyPath,
     what: &str,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for (index, name) in given.into_iter().flatten().enumerate() {
         let trimmed = name.value.trim();
         if trimmed.is_empty() {
-            faults.at(&place.index(index), &name, format!("empty {what} OTel resource attribute"));
+            errors.at(&path.index(index), &name, format!("empty {what} OTel resource attribute"));
         } else if !names.insert(trimmed.to_owned()) {
             let message = format!("duplicated {what} OTel resource attribute {}", quote(trimmed));
-            faults.at(&place.index(index), &name, message);
+            errors.at(&path.index(index), &name, message);
         }
     }
     names

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use model::Regexp;
 use model::labels::quote;
 
-use crate::check::{ConfigFaults, KeyPath, SpannedText};
+use crate::check::{ConfigErrors, KeyPath, SpannedText};
 use crate::labels::is_label_name;
 use crate::raw;
 use crate::schema::Section;
@@ -126,7 +126,7 @@ impl RelabelRule {
     }
 
     /// Returns what is wrong with the combination of values, as Prometheus words it.
-    fn fault(&self) -> Option<String> {
+    fn error(&self) -> Option<String> {
         let action = self.action.as_str();
         let target = &self.target_label;
         if self.modulus == 0 && self.action == RelabelAction::HashMod {
@@ -205,13 +205,13 @@ fn without_references(text: &str) -> String {
 pub(crate) fn build_all(
     raw: Option<Vec<Option<raw::Relabel>>>,
     validation: NameValidation,
-    place: &KeyPath,
-    faults: &mut ConfigFaults,
+    path: &KeyPath,
+    errors: &mut ConfigErrors,
 ) -> Vec<RelabelRule> {
     let mut rules = Vec::new();
-    for (place, rule) in faults.items(place, raw, "relabeling rule") {
-        rule.report(&place, faults);
-        rules.extend(build(rule, validation, &place, faults));
+    for (path, rule) in errors.items(path, raw, "relabeling rule") {
+        rule.report(&path, errors);
+        rules.extend(build(rule, validation, &path, errors));
     }
     rules
 }
@@ -238,24 +238,24 @@ fn regexp(text: &str, action: RelabelAction) -> Result<Regexp, String> {
 fn build(
     raw: raw::Relabel,
     validation: NameValidation,
-    place: &KeyPath,
-    faults: &mut ConfigFaults,
+    path: &KeyPath,
+    errors: &mut ConfigErrors,
 ) -> Option<RelabelRule> {
     let default = RelabelRule::default();
     let text = |value: Option<SpannedText>, default: String| value.map_or(default, |text| text.value);
     let action = match &raw.action {
-        Some(_) => faults.convert(&place.key("action"), raw.action.as_ref(), RelabelAction::parse)?,
+        Some(_) => errors.convert(&path.key("action"), raw.action.as_ref(), RelabelAction::parse)?,
         None => RelabelAction::Replace,
     };
     let regex = match &raw.regex {
-        Some(_) => faults.convert(&place.key("regex"), raw.regex.as_ref(), |text| regexp(text, action))?,
+        Some(_) => errors.convert(&path.key("regex"), raw.regex.as_ref(), |text| regexp(text, action))?,
         None => default.regex,
     };
     let mut source_labels = Vec::new();
     for (index, label) in raw.source_labels.into_iter().flatten().enumerate() {
         if !is_label_name(&label.value, validation) {
             let message = format!("{} is not a valid label name", quote(&label.value));
-            faults.at(&place.key("source_labels").index(index), &label, message);
+            errors.at(&path.key("source_labels").index(index), &label, message);
         }
         source_labels.push(label.value);
     }
@@ -269,11 +269,11 @@ fn build(
         action,
         name_validation: validation,
     };
-    match rule.fault() {
+    match rule.error() {
         Some(message) => {
             match &raw.action {
-                Some(action) => faults.at(place, action, message),
-                None => faults.add(place, message),
+                Some(action) => errors.at(path, action, message),
+                None => errors.add(path, message),
             }
             None
         }

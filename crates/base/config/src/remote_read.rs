@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, HashSet};
 use model::labels::quote;
 
 use crate::ValueSources;
-use crate::check::{ConfigFaults, KeyPath};
+use crate::check::{ConfigErrors, KeyPath};
 use crate::http_client::{self, HttpClient};
 use crate::http_url::HttpUrl;
 use crate::schema::Section;
 use crate::{headers, raw, remote_write};
 
-/// How long one answer may take by default.
+/// How long one response may take by default.
 const TIMEOUT_MS: u64 = 60_000;
-/// The longest message of an answer in chunks by default.
+/// The longest message of a response in chunks by default.
 const MESSAGE_BYTES_MAX: u64 = 50_000_000;
 
 /// A validated entry of `remote_read`.
@@ -23,9 +23,9 @@ pub struct RemoteRead {
     pub name: String,
     /// URL of the remote-read endpoint.
     pub url: HttpUrl,
-    /// How long one answer may take.
+    /// How long one response may take.
     pub timeout_ms: u64,
-    /// The longest message of an answer in chunks.
+    /// The longest message of a response in chunks.
     pub message_bytes_max: u64,
     /// Sent with each request.
     pub request_headers: BTreeMap<String, String>,
@@ -43,18 +43,18 @@ pub struct RemoteRead {
 pub(crate) fn build_all(
     raw: Option<Vec<Option<raw::RemoteRead>>>,
     sources: ValueSources<'_>,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> Vec<RemoteRead> {
     let mut names = HashSet::new();
     let mut built = Vec::new();
     let section = KeyPath::root().key("remote_read");
-    let items = faults.items(&section, raw, "remote read config section");
-    for (index, (place, raw)) in items.into_iter().enumerate() {
-        let Some(remote) = build(raw, index, &place, sources, faults) else { continue };
+    let items = errors.items(&section, raw, "remote read config section");
+    for (index, (path, raw)) in items.into_iter().enumerate() {
+        let Some(remote) = build(raw, index, &path, sources, errors) else { continue };
         if !names.insert(remote.name.clone()) {
             let name = quote(&remote.name);
             let message = format!("found multiple remote read configs with job name {name}");
-            faults.add(&place.key("name"), message);
+            errors.add(&path.key("name"), message);
         }
         built.push(remote);
     }
@@ -64,19 +64,19 @@ pub(crate) fn build_all(
 fn build(
     raw: raw::RemoteRead,
     index: usize,
-    place: &KeyPath,
+    path: &KeyPath,
     sources: ValueSources<'_>,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> Option<RemoteRead> {
-    raw.report(place, faults);
-    let http = http_client::build(raw.http, place, sources, faults);
-    let request_headers = headers::build(raw.headers, remote_write::AUTHORIZATION_ELSEWHERE, place, faults);
+    raw.report(path, errors);
+    let http = http_client::build(raw.http, path, sources, errors);
+    let request_headers = headers::build(raw.headers, remote_write::AUTHORIZATION_ELSEWHERE, path, errors);
     let url = raw.url.filter(|url| !url.value.is_empty());
     if url.is_none() {
-        faults.add(&place.key("url"), "url for remote_read is empty");
+        errors.add(&path.key("url"), "url for remote_read is empty");
     }
-    let url = faults.convert(&place.key("url"), url.as_ref(), HttpUrl::parse);
-    let timeout_ms = faults.duration(&place.key("remote_timeout"), raw.remote_timeout.as_ref());
+    let url = errors.convert(&path.key("url"), url.as_ref(), HttpUrl::parse);
+    let timeout_ms = errors.duration(&path.key("remote_timeout"), raw.remote_timeout.as_ref());
     let name = raw.name.map(|name| name.value).filter(|name| !name.is_empty());
     let required = raw.required_matchers.into_iter().flatten();
     Some(RemoteRead {

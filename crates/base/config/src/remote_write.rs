@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 use model::labels::quote;
 
 use crate::ValueSources;
-use crate::check::{ConfigFaults, KeyPath, SpannedText};
+use crate::check::{ConfigErrors, KeyPath, SpannedText};
 use crate::global::ScrapeDefaults;
 use crate::http_client::{self, HttpClient};
 use crate::http_url::HttpUrl;
@@ -103,19 +103,19 @@ pub(crate) fn build_all(
     raw: Option<Vec<Option<raw::RemoteWrite>>>,
     global: &ScrapeDefaults,
     sources: ValueSources<'_>,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> Vec<RemoteWrite> {
     let mut names = HashSet::new();
     let mut built = Vec::new();
     let section = KeyPath::root().key("remote_write");
-    for (index, (place, raw)) in
-        faults.items(&section, raw, "remote write config section").into_iter().enumerate()
+    for (index, (path, raw)) in
+        errors.items(&section, raw, "remote write config section").into_iter().enumerate()
     {
-        let Some(remote) = build(raw, index, global, &place, sources, faults) else { continue };
+        let Some(remote) = build(raw, index, global, &path, sources, errors) else { continue };
         if !names.insert(remote.name.clone()) {
             let name = quote(&remote.name);
-            faults
-                .add(&place.key("name"), format!("found multiple remote write configs with job name {name}"));
+            errors
+                .add(&path.key("name"), format!("found multiple remote write configs with job name {name}"));
         }
         built.push(remote);
     }
@@ -126,62 +126,62 @@ fn build(
     mut raw: raw::RemoteWrite,
     index: usize,
     global: &ScrapeDefaults,
-    place: &KeyPath,
+    path: &KeyPath,
     sources: ValueSources<'_>,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> Option<RemoteWrite> {
-    raw.report(place, faults);
-    let http = http_client::build(raw.http, place, sources, faults);
-    let http = http_client::sigv4::add_to(http, raw.sigv4.take(), place, faults);
+    raw.report(path, errors);
+    let http = http_client::build(raw.http, path, sources, errors);
+    let http = http_client::sigv4::add_to(http, raw.sigv4.take(), path, errors);
     let url = raw.url.take().filter(|url| !url.value.is_empty());
     if url.is_none() {
-        faults.add(&place.key("url"), "url for remote_write is empty");
+        errors.add(&path.key("url"), "url for remote_write is empty");
     }
-    let url = faults.convert(&place.key("url"), url.as_ref(), HttpUrl::parse);
-    let headers = headers::build(raw.headers, AUTHORIZATION_ELSEWHERE, place, faults);
+    let url = errors.convert(&path.key("url"), url.as_ref(), HttpUrl::parse);
+    let headers = headers::build(raw.headers, AUTHORIZATION_ELSEWHERE, path, errors);
     let message = raw.protobuf_message.as_ref();
-    let message = faults.convert(&place.key("protobuf_message"), message, |text| match text {
+    let message = errors.convert(&path.key("protobuf_message"), message, |text| match text {
         "" | "prometheus.WriteRequest" => Ok(RemoteWriteMessage::V1),
         "io.prometheus.write.v2.Request" => Ok(RemoteWriteMessage::V2),
         other => Err(format!("unknown remote write protobuf message {other}")),
     });
     let metadata = raw.metadata_config.unwrap_or_default();
-    metadata.report(&place.key("metadata_config"), faults);
+    metadata.report(&path.key("metadata_config"), errors);
     let name = raw.name.map(|name| name.value).filter(|name| !name.is_empty());
     Some(RemoteWrite {
         name: name.unwrap_or_else(|| format!("{index}")),
         url: url?,
         message: message.unwrap_or_default(),
-        timeout_ms: faults
-            .duration(&place.key("remote_timeout"), raw.remote_timeout.as_ref())
+        timeout_ms: errors
+            .duration(&path.key("remote_timeout"), raw.remote_timeout.as_ref())
             .unwrap_or(30_000),
         headers,
         relabel: relabel::build_all(
             raw.write_relabel_configs,
             global.name_validation,
-            &place.key("write_relabel_configs"),
-            faults,
+            &path.key("write_relabel_configs"),
+            errors,
         ),
         sends_exemplars: raw.send_exemplars.unwrap_or(false),
         sends_histograms: raw.send_native_histograms.unwrap_or(false),
         sends_metadata: metadata.send.unwrap_or(true),
-        metadata_interval_ms: faults
-            .duration(&place.key("metadata_config").key("send_interval"), metadata.send_interval.as_ref())
+        metadata_interval_ms: errors
+            .duration(&path.key("metadata_config").key("send_interval"), metadata.send_interval.as_ref())
             .filter(|ms| *ms > 0)
             .unwrap_or(METADATA_INTERVAL_MS),
         http,
-        queue: queue(raw.queue_config.unwrap_or_default(), &place.key("queue_config"), faults),
+        queue: queue(raw.queue_config.unwrap_or_default(), &path.key("queue_config"), errors),
     })
 }
 
-fn queue(raw: raw::Queue, place: &KeyPath, faults: &mut ConfigFaults) -> RemoteWriteQueue {
-    raw.report(place, faults);
+fn queue(raw: raw::Queue, path: &KeyPath, errors: &mut ConfigErrors) -> RemoteWriteQueue {
+    raw.report(path, errors);
     let default = RemoteWriteQueue::default();
     let mut count = |key: &str, value: Option<u64>, default: usize, max: u64| match value {
         None => default,
         Some(value) if (1..=max).contains(&value) => value as usize,
         Some(value) => {
-            faults.add(&place.key(key), format!("{value}, expected 1 to {max}"));
+            errors.add(&path.key(key), format!("{value}, expected 1 to {max}"));
             default
         }
     };
@@ -191,7 +191,7 @@ fn queue(raw: raw::Queue, place: &KeyPath, faults: &mut ConfigFaults) -> RemoteW
     let samples_per_send_max =
         count("max_samples_per_send", per_send, default.samples_per_send_max, SAMPLES_MAX);
     let mut duration = |key: &str, value: Option<&SpannedText>, default: u64| {
-        faults.duration(&place.key(key), value).unwrap_or(default)
+        errors.duration(&path.key(key), value).unwrap_or(default)
     };
     RemoteWriteQueue {
         capacity,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use model::TimestampMs;
 use serde_saphyr::Spanned;
 
-use crate::check::{ConfigFaults, KeyPath, SpannedText};
+use crate::check::{ConfigErrors, KeyPath, SpannedText};
 use crate::error::ConfigError;
 use crate::labels::RawLabels;
 use crate::raw;
@@ -89,18 +89,18 @@ pub struct ExpectedSample {
 /// Reads a file of tests.
 ///
 /// # Errors
-/// [`ConfigError::Syntax`] for text that is not YAML and wrong types; [`ConfigError::Invalid`] with every other fault of the
+/// [`ConfigError::Syntax`] for text that is not YAML and wrong types; [`ConfigError::Invalid`] with every other error of the
 /// file.
 pub fn parse(text: &str) -> Result<RuleTestFile, ConfigError> {
     let document = YamlDocument::first(text);
     let raw: raw::RuleTestFile = yaml::read(&document.text)?;
-    let mut faults = ConfigFaults::default();
+    let mut errors = ConfigErrors::default();
     let root = KeyPath::root();
-    raw.report(&root, &mut faults);
-    let interval = faults.duration(&root.key("evaluation_interval"), raw.evaluation_interval.as_ref());
+    raw.report(&root, &mut errors);
+    let interval = errors.duration(&root.key("evaluation_interval"), raw.evaluation_interval.as_ref());
     let evaluation_interval_ms = interval.filter(|ms| *ms > 0).unwrap_or(INTERVAL_MS);
     let tests = items(root.key("tests"), raw.tests)
-        .map(|(place, raw)| test(raw, &place, evaluation_interval_ms, &mut faults))
+        .map(|(path, raw)| test(raw, &path, evaluation_interval_ms, &mut errors))
         .collect();
     let texts =
         |texts: Option<Vec<SpannedText>>| texts.into_iter().flatten().map(|text| text.value).collect();
@@ -111,34 +111,34 @@ pub fn parse(text: &str) -> Result<RuleTestFile, ConfigError> {
         fuzzy_compare: raw.fuzzy_compare.unwrap_or_default(),
         tests,
     };
-    faults.into_result(file)
+    errors.into_result(file)
 }
 
 /// Returns the items of a list with their key paths; a blank one counts as an empty item.
-fn items<T>(place: KeyPath, list: Option<Vec<Spanned<T>>>) -> impl Iterator<Item = (KeyPath, T)> {
+fn items<T>(path: KeyPath, list: Option<Vec<Spanned<T>>>) -> impl Iterator<Item = (KeyPath, T)> {
     let items = list.into_iter().flatten().enumerate();
-    items.map(move |(index, item)| (place.index(index), item.value))
+    items.map(move |(index, item)| (path.index(index), item.value))
 }
 
 fn test(
     raw: raw::RuleTest,
-    place: &KeyPath,
+    path: &KeyPath,
     evaluation_interval_ms: u64,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> RuleTest {
-    raw.report(place, faults);
-    let interval = faults.duration(&place.key("interval"), raw.interval.as_ref());
-    let start_place = place.key("start_timestamp");
-    let start_ms = faults.convert_given(&start_place, raw.start_timestamp.as_ref(), unix_ms);
+    raw.report(path, errors);
+    let interval = errors.duration(&path.key("interval"), raw.interval.as_ref());
+    let start_path = path.key("start_timestamp");
+    let start_ms = errors.convert_given(&start_path, raw.start_timestamp.as_ref(), unix_ms);
     let mut input_series = Vec::new();
-    for (place, series) in items(place.key("input_series"), raw.input_series) {
-        series.report(&place, faults);
+    for (path, series) in items(path.key("input_series"), raw.input_series) {
+        series.report(&path, errors);
         input_series.push((text(series.series), text(series.values)));
     }
-    let alert_cases = items(place.key("alert_rule_test"), raw.alert_rule_test);
-    let alert_cases = alert_cases.map(|(place, raw)| alert_case(raw, &place, faults)).collect();
-    let query_cases = items(place.key("promql_expr_test"), raw.promql_expr_test);
-    let query_cases = query_cases.map(|(place, raw)| query_case(raw, &place, faults)).collect();
+    let alert_cases = items(path.key("alert_rule_test"), raw.alert_rule_test);
+    let alert_cases = alert_cases.map(|(path, raw)| alert_case(raw, &path, errors)).collect();
+    let query_cases = items(path.key("promql_expr_test"), raw.promql_expr_test);
+    let query_cases = query_cases.map(|(path, raw)| query_case(raw, &path, errors)).collect();
     RuleTest {
         name: text(raw.name),
         interval_ms: interval.filter(|ms| *ms > 0).unwrap_or(evaluation_interval_ms),
@@ -151,34 +151,34 @@ fn test(
     }
 }
 
-fn alert_case(raw: raw::AlertCase, place: &KeyPath, faults: &mut ConfigFaults) -> AlertCase {
-    raw.report(place, faults);
+fn alert_case(raw: raw::AlertCase, path: &KeyPath, errors: &mut ConfigErrors) -> AlertCase {
+    raw.report(path, errors);
     let mut expected = Vec::new();
-    for (place, alert) in items(place.key("exp_alerts"), raw.exp_alerts) {
-        alert.report(&place, faults);
+    for (path, alert) in items(path.key("exp_alerts"), raw.exp_alerts) {
+        alert.report(&path, errors);
         expected.push((labels(alert.exp_labels), labels(alert.exp_annotations)));
     }
     AlertCase {
-        eval_time_ms: faults.duration(&place.key("eval_time"), raw.eval_time.as_ref()).unwrap_or(0),
+        eval_time_ms: errors.duration(&path.key("eval_time"), raw.eval_time.as_ref()).unwrap_or(0),
         alertname: text(raw.alertname),
         expected,
     }
 }
 
-fn query_case(raw: raw::QueryCase, place: &KeyPath, faults: &mut ConfigFaults) -> QueryCase {
-    raw.report(place, faults);
+fn query_case(raw: raw::QueryCase, path: &KeyPath, errors: &mut ConfigErrors) -> QueryCase {
+    raw.report(path, errors);
     let mut expected = Vec::new();
-    for (place, sample) in items(place.key("exp_samples"), raw.exp_samples) {
-        sample.report(&place, faults);
+    for (path, sample) in items(path.key("exp_samples"), raw.exp_samples) {
+        sample.report(&path, errors);
         expected.push(ExpectedSample {
             labels: text(sample.labels),
-            value: faults.convert_given(&place.key("value"), sample.value.as_ref(), number).unwrap_or(0.0),
+            value: errors.convert_given(&path.key("value"), sample.value.as_ref(), number).unwrap_or(0.0),
             histogram: text(sample.histogram),
         });
     }
     QueryCase {
         expr: text(raw.expr),
-        eval_time_ms: faults.duration(&place.key("eval_time"), raw.eval_time.as_ref()).unwrap_or(0),
+        eval_time_ms: errors.duration(&path.key("eval_time"), raw.eval_time.as_ref()).unwrap_or(0),
         expected,
     }
 }
@@ -231,13 +231,13 @@ mod tests {
     }
 
     #[test]
-    fn faults_are_named_with_their_places() {
+    fn errors_are_named_with_their_locations() {
         let text = "tests:\n- nam: x\n  start_timestamp: soon\n  alert_rule_test: [{eval_time: 5}]\n";
-        let faults = parse(text).expect_err("three faults").to_string();
+        let errors = parse(text).expect_err("three faults").to_string();
         for expected in
             ["tests[0].nam: unknown key", "start_timestamp: cannot parse", "eval_time: not a valid"]
         {
-            assert!(faults.contains(expected), "{faults}");
+            assert!(errors.contains(expected), "{errors}");
         }
     }
 }

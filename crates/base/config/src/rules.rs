@@ -1,6 +1,6 @@
 //! Rule files: groups of recording and alerting rules (Prometheus `model/rulefmt`).
 //!
-//! Expressions stay text: the crate that evaluates them parses them, and reports faults at the rule's [`TextPosition`].
+//! Expressions stay text: the crate that evaluates them parses them, and reports errors at the rule's [`TextPosition`].
 
 mod reads;
 
@@ -11,7 +11,7 @@ use model::labels::quote;
 use serde_saphyr::Spanned;
 
 pub use self::reads::{PartialResponse, RuleReads, RuleScope};
-use crate::check::{ConfigFaults, KeyPath, SpannedText};
+use crate::check::{ConfigErrors, KeyPath, SpannedText};
 use crate::error::{ConfigError, TextPosition};
 use crate::schema::Section;
 use crate::scrape_types::NameValidation;
@@ -108,7 +108,7 @@ pub struct AlertingRule {
 /// How unknown keys are treated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum UnknownKeys {
-    /// Each is a fault.
+    /// Each is an error.
     #[default]
     Refused,
     /// Unknown keys are ignored: they are meant for other programs.
@@ -118,7 +118,7 @@ pub enum UnknownKeys {
 /// Reads a rule file's text.
 ///
 /// # Errors
-/// [`ConfigError::Syntax`] for text that is not YAML and wrong types; [`ConfigError::Invalid`] with every other fault of the
+/// [`ConfigError::Syntax`] for text that is not YAML and wrong types; [`ConfigError::Invalid`] with every other error of the
 /// file.
 pub fn parse(text: &str) -> Result<RuleFile, ConfigError> {
     parse_with(text, UnknownKeys::Refused)
@@ -132,38 +132,38 @@ pub fn parse_with(text: &str, unknown_keys: UnknownKeys) -> Result<RuleFile, Con
     let document = YamlDocument::first(text);
     yaml::misplaced(&document.text, FileKind::Rules).map_or(Ok(()), Err)?;
     let raw: raw::RuleFile = yaml::read(&document.text)?;
-    let mut faults = match unknown_keys {
-        UnknownKeys::Refused => ConfigFaults::default(),
-        UnknownKeys::Ignored => ConfigFaults::ignoring_unknown_keys(),
+    let mut errors = match unknown_keys {
+        UnknownKeys::Refused => ConfigErrors::default(),
+        UnknownKeys::Ignored => ConfigErrors::ignoring_unknown_keys(),
     };
-    raw.report(&KeyPath::root(), &mut faults);
+    raw.report(&KeyPath::root(), &mut errors);
     let mut names = HashSet::new();
     let mut groups = Vec::new();
-    for (place, raw) in faults.items(&KeyPath::root().key("groups"), raw.groups, "rule group") {
-        groups.push(group(raw, &place, &mut names, &mut faults));
+    for (path, raw) in errors.items(&KeyPath::root().key("groups"), raw.groups, "rule group") {
+        groups.push(group(raw, &path, &mut names, &mut errors));
     }
-    let warnings = document.warning().into_iter().chain(faults.take_warnings()).collect();
-    faults.into_result(RuleFile { groups, warnings })
+    let warnings = document.warning().into_iter().chain(errors.take_warnings()).collect();
+    errors.into_result(RuleFile { groups, warnings })
 }
 
 fn group(
     raw: raw::Group,
-    place: &KeyPath,
+    path: &KeyPath,
     names: &mut HashSet<String>,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> RuleGroup {
-    raw.report(place, faults);
+    raw.report(path, errors);
     let name = raw.name.as_ref().map(|name| name.value.clone()).unwrap_or_default();
     if name.is_empty() {
-        faults.add(&place.key("name"), "Groupname must not be empty");
+        errors.add(&path.key("name"), "Groupname must not be empty");
     } else if !names.insert(name.clone()) {
         let message = format!("groupname: {} is repeated in the same file", quote(&name));
         match &raw.name {
-            Some(text) => faults.at(&place.key("name"), text, message),
-            None => faults.add(&place.key("name"), message),
+            Some(text) => errors.at(&path.key("name"), text, message),
+            None => errors.add(&path.key("name"), message),
         }
     }
-    let interval_ms = faults.duration(&place.key("interval"), raw.interval.as_ref()).filter(|ms| *ms > 0);
+    let interval_ms = errors.duration(&path.key("interval"), raw.interval.as_ref()).filter(|ms| *ms > 0);
     // Mimir's and vmalert's names for the same setting.
     let offsets = [
         ("query_offset", &raw.query_offset),
@@ -171,16 +171,16 @@ fn group(
         ("eval_delay", &raw.eval_delay),
     ];
     let query_offset_ms =
-        offsets.into_iter().find_map(|(key, text)| faults.duration(&place.key(key), text.as_ref()));
-    faults.convert_given(&place.key("type"), raw.r#type.as_ref(), |text| match text {
+        offsets.into_iter().find_map(|(key, text)| errors.duration(&path.key(key), text.as_ref()));
+    errors.convert_given(&path.key("type"), raw.r#type.as_ref(), |text| match text {
         "prometheus" => Ok(()),
         _ => Err(format!("Norn evaluates only PromQL: remove the groups of type {text:?}")),
     });
-    let reads = RuleReads::read(raw.scope, raw.partial_response_strategy, place, faults);
-    let labels = rule_labels(raw.labels, &place.key("labels"), faults);
+    let reads = RuleReads::read(raw.scope, raw.partial_response_strategy, path, errors);
+    let labels = rule_labels(raw.labels, &path.key("labels"), errors);
     let mut rules = Vec::new();
     for (index, raw) in raw.rules.into_iter().flatten().enumerate() {
-        rules.extend(rule(raw, &place.key("rules").index(index), faults));
+        rules.extend(rule(raw, &path.key("rules").index(index), errors));
     }
     RuleGroup { name, interval_ms, query_offset_ms, limit: raw.limit.unwrap_or(0), labels, reads, rules }
 }
@@ -189,27 +189,27 @@ fn given(text: &Option<SpannedText>) -> bool {
     text.as_ref().is_some_and(|text| !text.value.is_empty())
 }
 
-fn rule(raw: Spanned<raw::Rule>, place: &KeyPath, faults: &mut ConfigFaults) -> Option<RuleConfig> {
+fn rule(raw: Spanned<raw::Rule>, path: &KeyPath, errors: &mut ConfigErrors) -> Option<RuleConfig> {
     let mark = Spanned::new((), raw.referenced, raw.defined);
     let rule = raw.value;
-    rule.report(place, faults);
+    rule.report(path, errors);
     if !given(&rule.expr) {
-        faults.at(place, &mark, "field 'expr' must be set in rule");
+        errors.at(path, &mark, "field 'expr' must be set in rule");
     }
     match (given(&rule.record), given(&rule.alert)) {
-        (true, true) => faults.at(place, &mark, "only one of 'record' and 'alert' must be set"),
-        (false, false) => faults.at(place, &mark, "one of 'record' or 'alert' must be set"),
-        (true, false) => return Some(RuleConfig::Recording(recording(rule, place, &mark, faults))),
-        (false, true) => return Some(RuleConfig::Alerting(alerting(rule, place, faults))),
+        (true, true) => errors.at(path, &mark, "only one of 'record' and 'alert' must be set"),
+        (false, false) => errors.at(path, &mark, "one of 'record' or 'alert' must be set"),
+        (true, false) => return Some(RuleConfig::Recording(recording(rule, path, &mark, errors))),
+        (false, true) => return Some(RuleConfig::Alerting(alerting(rule, path, errors))),
     }
     None
 }
 
 fn recording(
     rule: raw::Rule,
-    place: &KeyPath,
+    path: &KeyPath,
     mark: &Spanned<()>,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> RecordingRule {
     let superfluous = [
         ("annotations", rule.annotations.as_ref().is_some_and(|annotations| !annotations.is_empty())),
@@ -218,29 +218,29 @@ fn recording(
     ];
     for (key, given) in superfluous {
         if given {
-            faults.at(place, mark, format!("invalid field '{key}' in recording rule"));
+            errors.at(path, mark, format!("invalid field '{key}' in recording rule"));
         }
     }
     let (expr, position) = expression(rule.expr);
     let record = rule.record.map(|record| record.value).unwrap_or_default();
     if record.contains(['{', '}']) {
         let message = format!("braces present in the recording rule name; should it be in expr?: {record}");
-        faults.at(&place.key("record"), mark, message);
+        errors.at(&path.key("record"), mark, message);
     }
-    RecordingRule { record, expr, labels: rule_labels(rule.labels, &place.key("labels"), faults), position }
+    RecordingRule { record, expr, labels: rule_labels(rule.labels, &path.key("labels"), errors), position }
 }
 
-fn alerting(rule: raw::Rule, place: &KeyPath, faults: &mut ConfigFaults) -> AlertingRule {
+fn alerting(rule: raw::Rule, path: &KeyPath, errors: &mut ConfigErrors) -> AlertingRule {
     let (expr, position) = expression(rule.expr);
-    let keep = faults.duration(&place.key("keep_firing_for"), rule.keep_firing_for.as_ref());
-    let annotations_place = place.key("annotations");
+    let keep = errors.duration(&path.key("keep_firing_for"), rule.keep_firing_for.as_ref());
+    let annotations_path = path.key("annotations");
     AlertingRule {
         alert: rule.alert.map(|alert| alert.value).unwrap_or_default(),
         expr,
-        for_ms: faults.duration(&place.key("for"), rule.r#for.as_ref()).unwrap_or(0),
+        for_ms: errors.duration(&path.key("for"), rule.r#for.as_ref()).unwrap_or(0),
         keep_firing_for_ms: keep.unwrap_or(0),
-        labels: rule_labels(rule.labels, &place.key("labels"), faults),
-        annotations: labels::check(rule.annotations, NameValidation::Utf8, &annotations_place, faults),
+        labels: rule_labels(rule.labels, &path.key("labels"), errors),
+        annotations: labels::check(rule.annotations, NameValidation::Utf8, &annotations_path, errors),
         position,
     }
 }
@@ -252,12 +252,12 @@ fn expression(expr: Option<SpannedText>) -> (String, TextPosition) {
 /// Labels that a rule sets: the metric's name is not among them.
 fn rule_labels(
     raw: Option<labels::RawLabels>,
-    place: &KeyPath,
-    faults: &mut ConfigFaults,
+    path: &KeyPath,
+    errors: &mut ConfigErrors,
 ) -> BTreeMap<String, String> {
-    let labels = labels::check(raw, NameValidation::Utf8, place, faults);
+    let labels = labels::check(raw, NameValidation::Utf8, path, errors);
     if labels.contains_key(model::labels::METRIC_NAME) {
-        faults.add(place, format!("invalid label name: {}", model::labels::METRIC_NAME));
+        errors.add(path, format!("invalid label name: {}", model::labels::METRIC_NAME));
     }
     labels
 }

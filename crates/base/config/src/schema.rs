@@ -1,8 +1,8 @@
 //! What a crate needs to declare sections of a YAML file, check them and show them.
 //!
 //! 1. [`section!`](crate::section) declares the keys with their types and defaults. Reading checks nothing but types.
-//! 2. The section's owner validates it, and notes every fault in [`ConfigFaults`].
-//! 3. [`Show`] gives what the API displays. A [`SecretText`] is hidden because of its type.
+//! 2. The section's owner validates it, and notes every error in [`ConfigErrors`].
+//! 3. [`Redact`] gives what the API displays. A [`SecretText`] is hidden because of its type.
 
 mod opaque;
 mod value;
@@ -13,11 +13,11 @@ pub use serde_saphyr::Spanned;
 
 pub use self::opaque::OpaqueValue;
 pub use self::value::{Parameters, YamlValue, name_of, read_field};
-pub use crate::check::{ConfigFaults, KeyPath, SecretText, SpannedText, given, texts};
+pub use crate::check::{ConfigErrors, KeyPath, SecretText, SpannedText, given, texts};
 pub use crate::labels::{RawLabels, check as check_labels};
 pub use crate::raw::{File, HttpKeys, Sigv4, TlsConfig};
+pub use crate::redacted::{Redact, RedactedValue, without_password};
 pub use crate::rules::patterns;
-pub use crate::shown::{Show, ShownValue, without_password};
 pub use crate::yaml::{FileKind, ValueReader, read_file};
 
 /// A mapping with known keys. Implemented by [`section!`](crate::section).
@@ -25,27 +25,27 @@ pub trait Section: Clone + fmt::Debug + Default {
     /// Returns the keys that it knows.
     fn names() -> Vec<&'static str>;
 
-    /// Returns the paths of all values that it reads, at any depth below `place`.
-    fn paths(place: &str) -> Vec<String>;
+    /// Returns the paths of all values that it reads, at any depth below `path`.
+    fn paths(path: &str) -> Vec<String>;
 
     /// Reads the value of a key if it knows the key, and returns whether it does.
     fn read_key(&mut self, key: &str, value: &mut dyn ValueReader) -> bool;
 
-    /// Keeps an unknown key, to be reported together with all other faults.
+    /// Keeps an unknown key, to be reported together with all other errors.
     fn keep_unknown(&mut self, key: SpannedText);
 
     /// Notes the given keys that are unknown, not supported yet, or without effect.
-    fn report(&self, place: &KeyPath, faults: &mut ConfigFaults);
+    fn report(&self, path: &KeyPath, errors: &mut ConfigErrors);
 
     /// Returns the keys that it reads, with their values.
-    fn entries(&self) -> Vec<(&'static str, ShownValue)>;
+    fn entries(&self) -> Vec<(&'static str, RedactedValue)>;
 }
 
 /// Defines a struct that implements [`Section`].
 ///
 /// - `read { key: Type, other: Type = default, }`: a field is an `Option` unless it has a default.
 /// - `shared { field: OtherSection, }`: the keys of another section stand among these.
-/// - `unsupported { key, }` are faults and `ignored { key, }` are warnings, unless their value is empty. Neither is shown.
+/// - `unsupported { key, }` are errors and `ignored { key, }` are warnings, unless their value is empty. Neither is shown.
 ///
 /// A section with nothing but `read` lists its keys directly.
 #[macro_export]
@@ -87,7 +87,7 @@ macro_rules! section {
 
         impl $(<$param: $crate::schema::Section>)? std::fmt::Debug for $name $(<$param>)? {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                std::fmt::Debug::fmt(&$crate::schema::Show::shown(self), f)
+                std::fmt::Debug::fmt(&$crate::schema::Redact::redacted(self), f)
             }
         }
 
@@ -114,11 +114,11 @@ macro_rules! section {
                 ].concat()
             }
 
-            fn paths(place: &str) -> Vec<String> {
-                let path = |field: &'static str| format!("{place}.{}", $crate::schema::name_of(field));
+            fn paths(key_path: &str) -> Vec<String> {
+                let path = |field: &'static str| format!("{key_path}.{}", $crate::schema::name_of(field));
                 let below: Vec<Vec<String>> = vec![
                     $(<$type as $crate::schema::YamlValue>::paths_at(path(stringify!($field))),)*
-                    $($(<$section as $crate::schema::Section>::paths(place),)*)?
+                    $($(<$section as $crate::schema::Section>::paths(key_path),)*)?
                 ];
                 below.concat()
             }
@@ -146,17 +146,17 @@ macro_rules! section {
                 self.unknown.push(key);
             }
 
-            fn report(&self, place: &$crate::schema::KeyPath, faults: &mut $crate::schema::ConfigFaults) {
+            fn report(&self, path: &$crate::schema::KeyPath, errors: &mut $crate::schema::ConfigErrors) {
                 for key in &self.unknown {
-                    faults.unknown(place, key, &Self::names());
+                    errors.unknown(path, key, &Self::names());
                 }
-                $($($crate::schema::Section::report(&self.$shared, place, faults);)*)?
-                $($(faults.unsupported(place, stringify!($unsupported), self.$unsupported.as_ref());)*)?
-                $($(faults.ignored(place, stringify!($ignored), self.$ignored.as_ref());)*)?
+                $($($crate::schema::Section::report(&self.$shared, path, errors);)*)?
+                $($(errors.unsupported(path, stringify!($unsupported), self.$unsupported.as_ref());)*)?
+                $($(errors.ignored(path, stringify!($ignored), self.$ignored.as_ref());)*)?
             }
 
-            fn entries(&self) -> Vec<(&'static str, $crate::schema::ShownValue)> {
-                let own = vec![$(($crate::schema::name_of(stringify!($field)), $crate::schema::Show::shown(&self.$field)),)*];
+            fn entries(&self) -> Vec<(&'static str, $crate::schema::RedactedValue)> {
+                let own = vec![$(($crate::schema::name_of(stringify!($field)), $crate::schema::Redact::redacted(&self.$field)),)*];
                 own.into_iter()$($(.chain($crate::schema::Section::entries(&self.$shared)))*)?.collect()
             }
         }
@@ -178,18 +178,18 @@ impl<S: Section> YamlValue for S {
         given.then_some(section)
     }
 
-    fn paths_at(place: String) -> Vec<String> {
-        S::paths(&place)
+    fn paths_at(path: String) -> Vec<String> {
+        S::paths(&path)
     }
 }
 
-/// Blank items are kept, since they are faults.
+/// Blank items are kept, since they are errors.
 impl<S: Section> YamlValue for Option<S> {
     fn read(value: &mut dyn ValueReader) -> Option<Self> {
         Some(S::read(value))
     }
 
-    fn paths_at(place: String) -> Vec<String> {
-        S::paths(&format!("{place}[]"))
+    fn paths_at(path: String) -> Vec<String> {
+        S::paths(&format!("{path}[]"))
     }
 }

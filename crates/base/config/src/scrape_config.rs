@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use model::labels::quote;
 
 use crate::ValueSources;
-use crate::check::{ConfigFaults, KeyPath, SpannedText, texts};
+use crate::check::{ConfigErrors, KeyPath, SpannedText, texts};
 use crate::discovery::{Discovery, NoDiscovery};
 use crate::global::{ScrapeDefaults, default_escaping, log_file, positive_duration, protocols};
 use crate::histograms::{HistogramRules, schema_of_factor};
@@ -21,7 +21,7 @@ use crate::scrape_types::{EscapingScheme, NameValidation, ScrapeProtocol};
 /// Limits of one scrape; 0 means unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScrapeLimits {
-    /// Size of the answer, uncompressed.
+    /// Size of the response, uncompressed.
     pub body_size_bytes: u64,
     /// Samples after relabeling.
     pub samples: u64,
@@ -66,7 +66,7 @@ pub struct ScrapeConfig<D = NoDiscovery> {
     pub scrape_timeout_ms: u64,
     /// The formats to request, most preferred first; never empty.
     pub scrape_protocols: Vec<ScrapeProtocol>,
-    /// How an answer without a known content type is read.
+    /// How a response without a known content type is read.
     pub fallback_scrape_protocol: Option<ScrapeProtocol>,
     /// Path, starting with a slash.
     pub metrics_path: String,
@@ -80,7 +80,7 @@ pub struct ScrapeConfig<D = NoDiscovery> {
     pub honor_timestamps: bool,
     /// Whether series with timestamps of their own get staleness markers, too.
     pub track_timestamps_staleness: bool,
-    /// Whether compressed answers are asked for.
+    /// Whether compressed responses are asked for.
     pub enable_compression: bool,
     /// Settings of the HTTP client.
     pub http: HttpClient,
@@ -113,19 +113,19 @@ pub(crate) fn build_all<D: Discovery>(
     raw: Option<Vec<Option<raw::Scrape<D::Keys>>>>,
     global: &ScrapeDefaults,
     sources: ValueSources<'_>,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> Vec<ScrapeConfig<D>> {
     let mut names = HashSet::new();
     let mut configs = Vec::new();
-    for (place, raw) in faults.items(&KeyPath::root().key("scrape_configs"), raw, "scrape config section") {
+    for (path, raw) in errors.items(&KeyPath::root().key("scrape_configs"), raw, "scrape config section") {
         if let Some(name) = &raw.job_name
             && !name.value.is_empty()
             && !names.insert(name.value.clone())
         {
             let message = format!("found multiple scrape configs with job name {}", quote(&name.value));
-            faults.at(&place.key("job_name"), name, message);
+            errors.at(&path.key("job_name"), name, message);
         }
-        configs.push(build(raw, global, &place, sources, faults));
+        configs.push(build(raw, global, &path, sources, errors));
     }
     configs
 }
@@ -133,37 +133,37 @@ pub(crate) fn build_all<D: Discovery>(
 fn build<D: Discovery>(
     mut raw: raw::Scrape<D::Keys>,
     global: &ScrapeDefaults,
-    place: &KeyPath,
+    path: &KeyPath,
     sources: ValueSources<'_>,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> ScrapeConfig<D> {
-    raw.report(place, faults);
+    raw.report(path, errors);
     let job_name = raw.job_name.take().map(|name| name.value).unwrap_or_default();
     if job_name.is_empty() {
-        faults.add(&place.key("job_name"), "job_name is empty");
+        errors.add(&path.key("job_name"), "job_name is empty");
     }
-    let http = http_client::build(std::mem::take(&mut raw.http), place, sources, faults);
-    check_addresses(&raw, place, faults);
-    let discoveries = D::build_all(std::mem::take(&mut raw.discoveries), place, sources, faults);
-    let (scrape_interval_ms, scrape_timeout_ms) = timing(&raw, &job_name, global, place, faults);
-    let (name_validation, escaping) = naming(&raw, global, place, faults);
-    let limits = limits(&raw, global, place, faults);
+    let http = http_client::build(std::mem::take(&mut raw.http), path, sources, errors);
+    check_addresses(&raw, path, errors);
+    let discoveries = D::build_all(std::mem::take(&mut raw.discoveries), path, sources, errors);
+    let (scrape_interval_ms, scrape_timeout_ms) = timing(&raw, &job_name, global, path, errors);
+    let (name_validation, escaping) = naming(&raw, global, path, errors);
+    let limits = limits(&raw, global, path, errors);
     let histograms = histograms(&raw, global);
-    let fallback_place = place.key("fallback_scrape_protocol");
+    let fallback_path = path.key("fallback_scrape_protocol");
     let fallback =
-        faults.convert_given(&fallback_place, raw.fallback_scrape_protocol.as_ref(), fallback_protocol);
-    let (metrics_path, more_params) = metrics_path(raw.metrics_path, &place.key("metrics_path"), faults);
-    let asked = protocols(raw.scrape_protocols, &place.key("scrape_protocols"), faults);
-    let asked = asked.or_else(|| global.scrape_protocols.clone());
+        errors.convert_given(&fallback_path, raw.fallback_scrape_protocol.as_ref(), fallback_protocol);
+    let (metrics_path, more_params) = metrics_path(raw.metrics_path, &path.key("metrics_path"), errors);
+    let requested = protocols(raw.scrape_protocols, &path.key("scrape_protocols"), errors);
+    let requested = requested.or_else(|| global.scrape_protocols.clone());
     let given = raw.params.into_iter().flatten();
     let given = given.map(|(name, values)| (name, texts(Some(values))));
-    let scheme = faults.convert_given(&place.key("scheme"), raw.scheme.as_ref(), parse_scheme);
-    let mut rules = |key, raw| relabel::build_all(raw, name_validation, &place.key(key), faults);
+    let scheme = errors.convert_given(&path.key("scheme"), raw.scheme.as_ref(), parse_scheme);
+    let mut rules = |key, raw| relabel::build_all(raw, name_validation, &path.key(key), errors);
     ScrapeConfig {
         job_name,
         scrape_interval_ms,
         scrape_timeout_ms,
-        scrape_protocols: asked.unwrap_or_else(|| ScrapeProtocol::usual(histograms.native).to_vec()),
+        scrape_protocols: requested.unwrap_or_else(|| ScrapeProtocol::usual(histograms.native).to_vec()),
         fallback_scrape_protocol: fallback,
         metrics_path,
         scheme: scheme.unwrap_or_default(),
@@ -188,8 +188,8 @@ fn build<D: Discovery>(
         static_configs: static_configs(
             raw.static_configs,
             name_validation,
-            &place.key("static_configs"),
-            faults,
+            &path.key("static_configs"),
+            errors,
         ),
         discoveries,
         tenant: None,
@@ -212,13 +212,13 @@ fn timing(
     raw: &raw::Scrape<impl Section>,
     job: &str,
     global: &ScrapeDefaults,
-    place: &KeyPath,
-    faults: &mut ConfigFaults,
+    path: &KeyPath,
+    errors: &mut ConfigErrors,
 ) -> (u64, u64) {
-    let interval = positive_duration(faults, &place.key("scrape_interval"), raw.scrape_interval.as_ref());
+    let interval = positive_duration(errors, &path.key("scrape_interval"), raw.scrape_interval.as_ref());
     let interval = interval.unwrap_or(global.scrape_interval_ms);
-    let timeout_place = place.key("scrape_timeout");
-    let timeout = positive_duration(faults, &timeout_place, raw.scrape_timeout.as_ref());
+    let timeout_path = path.key("scrape_timeout");
+    let timeout = positive_duration(errors, &timeout_path, raw.scrape_timeout.as_ref());
     if let (Some(ms), Some(text)) = (timeout, &raw.scrape_timeout)
         && ms > interval
     {
@@ -228,7 +228,7 @@ fn timing(
             text.value,
             model::time::format_duration_ms(interval)
         );
-        faults.at(&timeout_place, text, message);
+        errors.at(&timeout_path, text, message);
     }
     (interval, timeout.unwrap_or(global.scrape_timeout_ms).min(interval))
 }
@@ -236,18 +236,18 @@ fn timing(
 fn naming(
     raw: &raw::Scrape<impl Section>,
     global: &ScrapeDefaults,
-    place: &KeyPath,
-    faults: &mut ConfigFaults,
+    path: &KeyPath,
+    errors: &mut ConfigErrors,
 ) -> (NameValidation, EscapingScheme) {
-    let validation_place = place.key("metric_name_validation_scheme");
-    let validation = faults.convert_given(
-        &validation_place,
+    let validation_path = path.key("metric_name_validation_scheme");
+    let validation = errors.convert_given(
+        &validation_path,
         raw.limits.metric_name_validation_scheme.as_ref(),
         str::parse::<NameValidation>,
     );
-    let escaping_place = place.key("metric_name_escaping_scheme");
+    let escaping_path = path.key("metric_name_escaping_scheme");
     let escaping =
-        faults.convert_given(&escaping_place, raw.limits.metric_name_escaping_scheme.as_ref(), str::parse);
+        errors.convert_given(&escaping_path, raw.limits.metric_name_escaping_scheme.as_ref(), str::parse);
     match (validation, escaping) {
         (None, None) => (global.name_validation, global.escaping),
         (None, Some(escaping)) => (global.name_validation, escaping),
@@ -260,11 +260,11 @@ fn naming(
 fn limits(
     raw: &raw::Scrape<impl Section>,
     global: &ScrapeDefaults,
-    place: &KeyPath,
-    faults: &mut ConfigFaults,
+    path: &KeyPath,
+    errors: &mut ConfigErrors,
 ) -> ScrapeLimits {
-    let body_place = place.key("body_size_limit");
-    let body = faults.size(&body_place, raw.limits.body_size_limit.as_ref());
+    let body_path = path.key("body_size_limit");
+    let body = errors.size(&body_path, raw.limits.body_size_limit.as_ref());
     let or_global = |own: Option<u64>, global: u64| own.filter(|limit| *limit > 0).unwrap_or(global);
     let all = &global.limits;
     ScrapeLimits {
@@ -300,14 +300,14 @@ fn fallback_protocol(text: &str) -> Result<ScrapeProtocol, String> {
 /// Returns the path, and the parameters written after it. A blank path is the server's root.
 fn metrics_path(
     raw: Option<SpannedText>,
-    place: &KeyPath,
-    faults: &mut ConfigFaults,
+    key_path: &KeyPath,
+    errors: &mut ConfigErrors,
 ) -> (String, Vec<(String, String)>) {
     let Some(text) = raw.map(|path| path.value) else { return ("/metrics".to_owned(), Vec::new()) };
     let (path, query) = text.split_once('?').unwrap_or((&text, ""));
     let params: Vec<_> = query.split('&').filter(|pair| !pair.is_empty()).map(unescape_pair).collect();
     if !params.is_empty() {
-        faults.warn(format!("{place}: {query:?} is sent as parameters, write it under params"));
+        errors.warn(format!("{key_path}: {query:?} is sent as parameters, write it under params"));
     }
     let slash = if path.is_empty() || path.starts_with('/') { "" } else { "/" };
     (format!("{slash}{path}"), params)
@@ -318,20 +318,20 @@ fn parse_scheme(text: &str) -> Result<UrlScheme, String> {
 }
 
 /// Refuses URLs where addresses are expected. Only without relabeling: with it, a URL may become a parameter.
-fn check_addresses(raw: &raw::Scrape<impl Section>, place: &KeyPath, faults: &mut ConfigFaults) {
+fn check_addresses(raw: &raw::Scrape<impl Section>, path: &KeyPath, errors: &mut ConfigErrors) {
     if raw.relabel_configs.iter().flatten().next().is_some() {
         return;
     }
     let groups = raw.static_configs.iter().flatten().enumerate();
     for (index, group) in groups.filter_map(|(index, group)| Some((index, group.as_ref()?))) {
-        let place = place.key("static_configs").index(index).key("targets");
+        let path = path.key("static_configs").index(index).key("targets");
         for (index, target) in group.targets.iter().flatten().enumerate() {
             if target.value.contains('/') {
                 let message = format!(
                     "{} is not a valid hostname: write host:port, and the rest under scheme and metrics_path",
                     quote(&target.value)
                 );
-                faults.at(&place.index(index), target, message);
+                errors.at(&path.index(index), target, message);
             }
         }
     }
@@ -340,16 +340,16 @@ fn check_addresses(raw: &raw::Scrape<impl Section>, place: &KeyPath, faults: &mu
 pub(crate) fn static_configs(
     raw: Option<Vec<Option<raw::StaticGroup>>>,
     validation: NameValidation,
-    place: &KeyPath,
-    faults: &mut ConfigFaults,
+    path: &KeyPath,
+    errors: &mut ConfigErrors,
 ) -> Vec<StaticConfig> {
     let mut configs = Vec::new();
-    for (place, group) in faults.items(place, raw, "group of targets") {
-        group.report(&place, faults);
+    for (path, group) in errors.items(path, raw, "group of targets") {
+        group.report(&path, errors);
         // A blank item of a list names no target.
         let targets = group.targets.into_iter().flatten().map(|target| target.value);
         let targets = targets.filter(|target| !target.is_empty()).collect();
-        let labels = labels::check(group.labels, validation, &place.key("labels"), faults);
+        let labels = labels::check(group.labels, validation, &path.key("labels"), errors);
         configs.push(StaticConfig { targets, labels });
     }
     configs

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::ValueSources;
-use crate::check::{ConfigFaults, KeyPath};
+use crate::check::{ConfigErrors, KeyPath};
 use crate::http_client::{self, HttpClient};
 use crate::http_url::HttpUrl;
 use crate::schema::Section;
@@ -44,16 +44,16 @@ pub struct TracingConfig {
 }
 
 impl raw::Tracing {
-    /// Returns the section; `None` if a fault leaves it without a collector.
+    /// Returns the section; `None` if an error leaves it without a collector.
     pub(crate) fn build(
         self,
-        place: &KeyPath,
+        path: &KeyPath,
         sources: ValueSources<'_>,
-        faults: &mut ConfigFaults,
+        errors: &mut ConfigErrors,
     ) -> Option<TracingConfig> {
-        self.report(place, faults);
+        self.report(path, errors);
         let client_type = self.client_type.as_ref();
-        let protocol = faults.convert(&place.key("client_type"), client_type, |text| match text {
+        let protocol = errors.convert(&path.key("client_type"), client_type, |text| match text {
             "grpc" => Ok(TracingProtocol::Grpc),
             "http" => Ok(TracingProtocol::Http),
             "" => Err("expected tracing client type to be http or grpc, but got nothing".to_owned()),
@@ -61,24 +61,24 @@ impl raw::Tracing {
         });
         let protocol = protocol.unwrap_or_default();
         let compression = self.compression.as_ref();
-        let is_compressed = faults.convert(&place.key("compression"), compression, |text| match text {
+        let is_compressed = errors.convert(&path.key("compression"), compression, |text| match text {
             "" => Ok(false),
             "gzip" => Ok(true),
             other => Err(format!("invalid compression type {other} provided, valid options: gzip")),
         });
         let sampling_fraction = self.sampling_fraction.unwrap_or(0.0);
         let authorization = "custom authorization header configuration is not yet supported";
-        let span_headers = headers::build(self.headers, authorization, place, faults);
+        let span_headers = headers::build(self.headers, authorization, path, errors);
         let mut tls = raw::HttpKeys::default();
         tls.tls_config = self.tls_config;
-        let http = http_client::build(tls, place, sources, faults);
-        let timeout_ms = faults.duration(&place.key("timeout"), self.timeout.as_ref());
+        let http = http_client::build(tls, path, sources, errors);
+        let timeout_ms = errors.duration(&path.key("timeout"), self.timeout.as_ref());
         let endpoint = self.endpoint.filter(|endpoint| !endpoint.value.is_empty());
         if endpoint.is_none() {
-            faults.add(&place.key("endpoint"), "tracing endpoint must be set");
+            errors.add(&path.key("endpoint"), "tracing endpoint must be set");
         }
         let scheme = if self.insecure.unwrap_or(false) { "http" } else { "https" };
-        let collector = faults.convert(&place.key("endpoint"), endpoint.as_ref(), |text| {
+        let collector = errors.convert(&path.key("endpoint"), endpoint.as_ref(), |text| {
             // Prometheus accepts only an address, but many users write the URL that other programs expect.
             let is_url = text.contains("://");
             let mut url =

@@ -14,14 +14,14 @@ pub fn parse_size_bytes(text: &str) -> Result<u64, SizeError> {
     }
     let digits = text.bytes().take_while(|b| b.is_ascii_digit() || *b == b'.').count();
     let (number, unit) = text.split_at(digits);
-    let fault = || SizeError::Malformed(text.to_owned());
+    let error = || SizeError::Malformed(text.to_owned());
     let prefix = unit.strip_suffix("iB").filter(|p| !p.is_empty()).or_else(|| unit.strip_suffix('B'));
-    let prefix = prefix.ok_or_else(fault)?;
-    let (_, shift) = UNITS.iter().find(|(name, _)| *name == prefix).ok_or_else(fault)?;
+    let prefix = prefix.ok_or_else(error)?;
+    let (_, shift) = UNITS.iter().find(|(name, _)| *name == prefix).ok_or_else(error)?;
     if let Ok(whole) = number.parse::<u64>() {
         return whole.checked_mul(1 << shift).ok_or_else(|| SizeError::TooLarge(text.to_owned()));
     }
-    let number: f64 = number.parse().map_err(|_| fault())?;
+    let number: f64 = number.parse().map_err(|_| error())?;
     let bytes = number * (1u64 << shift) as f64;
     if bytes < u64::MAX as f64 { Ok(bytes as u64) } else { Err(SizeError::TooLarge(text.to_owned())) }
 }

@@ -1,7 +1,7 @@
-//! Reads a configuration without the keys that a process does not use, so that a fault in them does not keep it from starting.
+//! Reads a configuration without the keys that a process does not use, so that an error in them does not keep it from starting.
 //!
 //! Sections in block style are blanked before the text is read, which also gets rid of wrong types and broken YAML in them.
-//! Of other unused keys, only the faults that validation finds are ignored.
+//! Of other unused keys, only the errors that validation finds are ignored.
 
 use crate::yaml::{self, FileKind, YamlDocument};
 use crate::{Config, ConfigError, Discovery, ValueSources};
@@ -13,7 +13,7 @@ const VITAL_SECTIONS: [&str; 4] = ["global", "norn", "otlp", "storage"];
 /// Their values in the result mean nothing.
 ///
 /// # Errors
-/// As for [`crate::parse`], if a fault is not within those keys.
+/// As for [`crate::parse`], if an error is not within those keys.
 pub fn parse_without<D: Discovery>(
     text: &str,
     sources: ValueSources<'_>,
@@ -30,14 +30,14 @@ fn parse_ignoring<D: Discovery>(
     sources: ValueSources<'_>,
     unused: &[&str],
 ) -> Result<Config<D>, ConfigError> {
-    let (raw, mut faults) = yaml::read_file(text, FileKind::Configuration)?;
-    let mut config = crate::build::<D>(raw, text, sources, &mut faults);
-    let faults = match faults.into_result(()) {
-        Err(ConfigError::Invalid(faults)) => faults,
+    let (raw, mut errors) = yaml::read_file(text, FileKind::Configuration)?;
+    let mut config = crate::build::<D>(raw, text, sources, &mut errors);
+    let errors = match errors.into_result(()) {
+        Err(ConfigError::Invalid(errors)) => errors,
         other => other.map(|()| Vec::new())?,
     };
-    if !faults.iter().all(|fault| is_unused(&fault.path, unused)) {
-        return Err(ConfigError::Invalid(faults));
+    if !errors.iter().all(|error| is_unused(&error.path, unused)) {
+        return Err(ConfigError::Invalid(errors));
     }
     if unused.contains(&"scrape_config_files") {
         config.scrape_config_files.clear();
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_of_unused_keys_leave_the_rest() {
+    fn errors_of_unused_keys_leave_the_rest() {
         for text in [
             "scrape_configs:\n- job_name: a\n  scrape_timeout: 9h\nglobal: {external_labels: {a: b}}",
             "scrape_configs:\n- job_name: a\n  sample_limit: many\nglobal: {external_labels: {a: b}}",
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn other_faults_count() {
+    fn other_errors_count() {
         for text in [
             "scrape_configs: 1\nglobal: {scrape_interval: soon}",
             "scrape_configs:\n- job_name: a\n  global:\n    external_labels: {a: b}",

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::check::{ConfigFaults, KeyPath, SpannedText};
+use crate::check::{ConfigErrors, KeyPath, SpannedText};
 use crate::schema::Section;
 use crate::yaml::{self, YamlDocument};
 use crate::{ConfigError, Secret, SecretSource, TlsVersion, raw};
@@ -20,7 +20,7 @@ pub struct WebConfig {
     pub tls: Option<TlsServer>,
     /// Whether HTTP/2 is enabled, which needs TLS.
     pub http2: bool,
-    /// Headers of each answer.
+    /// Headers of each response.
     pub headers: BTreeMap<String, String>,
     /// Hashes of passwords, by user; empty when no login is required.
     pub users: BTreeMap<String, Secret>,
@@ -60,7 +60,7 @@ pub struct TlsServer {
 pub enum ClientAuth {
     /// No certificate is requested.
     #[default]
-    NotAsked,
+    NotRequested,
     /// Any certificate, or none.
     AnyIfGiven,
     /// Any certificate is accepted.
@@ -95,36 +95,36 @@ const HEADERS: [(&str, &[&str]); 5] = [
 /// As for [`crate::parse`].
 pub fn parse(text: &str, base_dir: &Path) -> Result<WebConfig, ConfigError> {
     let raw: raw::WebFile = yaml::read(&YamlDocument::first(text).text)?;
-    let mut faults = ConfigFaults::default();
+    let mut errors = ConfigErrors::default();
     let root = KeyPath::root();
-    raw.report(&root, &mut faults);
-    let tls = raw.tls_server_config.and_then(|tls| tls.build(base_dir, &mut faults));
+    raw.report(&root, &mut errors);
+    let tls = raw.tls_server_config.and_then(|tls| tls.build(base_dir, &mut errors));
     let http = raw.http_server_config.unwrap_or_default();
-    http.report(&root.key("http_server_config"), &mut faults);
-    let rate_limit = raw.rate_limit.and_then(|limit| limit.build(&mut faults));
+    http.report(&root.key("http_server_config"), &mut errors);
+    let rate_limit = raw.rate_limit.and_then(|limit| limit.build(&mut errors));
     let users = raw.basic_auth_users.unwrap_or_default();
     let config = WebConfig {
         tls,
         http2: http.http2.unwrap_or(true),
-        headers: headers(http.headers.unwrap_or_default(), &mut faults),
+        headers: headers(http.headers.unwrap_or_default(), &mut errors),
         users: users.into_iter().map(|(user, hash)| (user, Secret::new(hash.value))).collect(),
         rate_limit,
-        warnings: faults.take_warnings(),
+        warnings: errors.take_warnings(),
     };
-    faults.into_result(config)
+    errors.into_result(config)
 }
 
-fn headers(raw: BTreeMap<String, SpannedText>, faults: &mut ConfigFaults) -> BTreeMap<String, String> {
-    let place = KeyPath::root().key("http_server_config").key("headers");
+fn headers(raw: BTreeMap<String, SpannedText>, errors: &mut ConfigErrors) -> BTreeMap<String, String> {
+    let path = KeyPath::root().key("http_server_config").key("headers");
     for (name, value) in &raw {
         match HEADERS.iter().find(|(known, _)| known == name) {
-            None => faults.at(&place, value, format!("HTTP header {name:?} can not be configured")),
+            None => errors.at(&path, value, format!("HTTP header {name:?} can not be configured")),
             Some((_, allowed)) if !allowed.is_empty() && !allowed.contains(&&*value.value) => {
                 let message = format!(
                     "invalid value for {name}. Expected one of: {allowed:?}, but got: {:?}",
                     value.value
                 );
-                faults.at(&place, value, message);
+                errors.at(&path, value, message);
             }
             Some(_) => {}
         }
@@ -135,9 +135,9 @@ fn headers(raw: BTreeMap<String, SpannedText>, faults: &mut ConfigFaults) -> BTr
 
 impl raw::TlsServer {
     /// Returns the section; `None` when it is empty or incomplete.
-    fn build(self, base_dir: &Path, faults: &mut ConfigFaults) -> Option<TlsServer> {
-        let place = KeyPath::root().key("tls_server_config");
-        self.report(&place, faults);
+    fn build(self, base_dir: &Path, errors: &mut ConfigErrors) -> Option<TlsServer> {
+        let path = KeyPath::root().key("tls_server_config");
+        self.report(&path, errors);
         let is_given = |text: &Option<SpannedText>| text.as_ref().is_some_and(|text| !text.value.is_empty());
         let texts = [
             &self.cert,
@@ -150,36 +150,36 @@ impl raw::TlsServer {
         ];
         let is_wanted = texts.into_iter().any(is_given);
         let client_auth =
-            faults.convert_given(&place.key("client_auth_type"), self.client_auth_type.as_ref(), client_auth);
+            errors.convert_given(&path.key("client_auth_type"), self.client_auth_type.as_ref(), client_auth);
         let client_auth = client_auth.unwrap_or_default();
         let certificate = source(self.cert, self.cert_file, base_dir);
         let key = source(self.key, self.key_file, base_dir);
         let authorities = source(self.client_ca, self.client_ca_file, base_dir);
         let mut version =
-            |key: &str, text: Option<&SpannedText>| faults.convert_given(&place.key(key), text, version);
+            |key: &str, text: Option<&SpannedText>| errors.convert_given(&path.key(key), text, version);
         let version_min = version("min_version", self.min_version.as_ref()).unwrap_or(TlsVersion::V1_2);
         let version_max = version("max_version", self.max_version.as_ref()).unwrap_or(TlsVersion::V1_3);
         if !is_wanted {
             return None;
         }
         if version_min > version_max {
-            faults.add(&place, "min_version is newer than max_version: no TLS version is left");
+            errors.add(&path, "min_version is newer than max_version: no TLS version is left");
         }
-        if authorities.is_some() && client_auth == ClientAuth::NotAsked {
-            faults.add(&place, "client CA's have been configured without a Client Auth Policy");
+        if authorities.is_some() && client_auth == ClientAuth::NotRequested {
+            errors.add(&path, "client CA's have been configured without a Client Auth Policy");
         }
         let texts =
             |list: Option<Vec<SpannedText>>| list.into_iter().flatten().map(|text| text.value).collect();
         let client_names = self.client_allowed_sans.map(|names| texts(Some(names)));
-        if client_names.is_some() && client_auth == ClientAuth::NotAsked {
-            faults.warn(format!(
-                "{place}.client_allowed_sans has no effect without client_auth_type: no certificate is asked for"
+        if client_names.is_some() && client_auth == ClientAuth::NotRequested {
+            errors.warn(format!(
+                "{path}.client_allowed_sans has no effect without client_auth_type: no certificate is asked for"
             ));
         }
         if certificate.is_none() {
-            faults.add(&place, "missing one of cert or cert_file");
+            errors.add(&path, "missing one of cert or cert_file");
         } else if key.is_none() {
-            faults.add(&place, "missing one of key or key_file");
+            errors.add(&path, "missing one of key or key_file");
         }
         Some(TlsServer {
             certificate: certificate?,
@@ -206,7 +206,7 @@ fn source(inline: Option<SpannedText>, file: Option<SpannedText>, base_dir: &Pat
 /// Reads the name that Go has for it.
 fn client_auth(text: &str) -> Result<ClientAuth, String> {
     match text {
-        "NoClientCert" => Ok(ClientAuth::NotAsked),
+        "NoClientCert" => Ok(ClientAuth::NotRequested),
         "RequestClientCert" => Ok(ClientAuth::AnyIfGiven),
         "RequireClientCert" | "RequireAnyClientCert" => Ok(ClientAuth::Any),
         "VerifyClientCertIfGiven" => Ok(ClientAuth::VerifiedIfGiven),
@@ -227,10 +227,10 @@ fn version(text: &str) -> Result<TlsVersion, String> {
 }
 
 impl raw::RateLimit {
-    fn build(self, faults: &mut ConfigFaults) -> Option<RateLimit> {
-        let place = KeyPath::root().key("rate_limit");
-        self.report(&place, faults);
-        let interval = faults.convert_given(&place.key("interval"), self.interval.as_ref(), go_duration)?;
+    fn build(self, errors: &mut ConfigErrors) -> Option<RateLimit> {
+        let path = KeyPath::root().key("rate_limit");
+        self.report(&path, errors);
+        let interval = errors.convert_given(&path.key("interval"), self.interval.as_ref(), go_duration)?;
         // A burst of zero or less admits no request, in Go as here.
         let burst = u32::try_from(self.burst.unwrap_or_default().max(0)).unwrap_or(u32::MAX);
         (!interval.is_zero()).then_some(RateLimit { interval, burst })
@@ -241,22 +241,22 @@ impl raw::RateLimit {
 fn go_duration(text: &str) -> Result<Duration, String> {
     const UNITS: [(&str, f64); 7] =
         [("ns", 1e-9), ("us", 1e-6), ("µs", 1e-6), ("ms", 1e-3), ("s", 1.0), ("m", 60.0), ("h", 3600.0)];
-    let fault = || format!("not a duration: {text:?}, expected one like 100ms, 1s or 1m30s");
+    let error = || format!("not a duration: {text:?}, expected one like 100ms, 1s or 1m30s");
     if let Ok(nanoseconds) = text.parse() {
         return Ok(Duration::from_nanos(nanoseconds));
     }
     let mut rest = text;
     let mut seconds = 0.0;
     while !rest.is_empty() {
-        let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(fault)?;
+        let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(error)?;
         let (number, after) = rest.split_at(end);
         let end = after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len());
         let (unit, after) = after.split_at(end);
-        let (_, length) = UNITS.iter().find(|(name, _)| *name == unit).ok_or_else(fault)?;
-        seconds += number.parse::<f64>().map_err(|_| fault())? * length;
+        let (_, length) = UNITS.iter().find(|(name, _)| *name == unit).ok_or_else(error)?;
+        seconds += number.parse::<f64>().map_err(|_| error())? * length;
         rest = after;
     }
-    Duration::try_from_secs_f64(seconds).map_err(|_| fault())
+    Duration::try_from_secs_f64(seconds).map_err(|_| error())
 }
 
 #[cfg(test)]
@@ -336,8 +336,8 @@ rate_limit: {interval: 1m1.5s, burst: 3}
             ),
             ("rate_limit: {interval: 1d}".to_owned(), "not a duration"),
         ] {
-            let fault = read(&text).err().unwrap_or_default();
-            assert!(fault.contains(expected) && fault.is_empty() == expected.is_empty(), "{text}: {fault}");
+            let error = read(&text).err().unwrap_or_default();
+            assert!(error.contains(expected) && error.is_empty() == expected.is_empty(), "{text}: {error}");
         }
         let open = read(&with_pair("client_allowed_sans: [a]")).expect("the toolkit takes it");
         assert_eq!(open.warnings.len(), 1);

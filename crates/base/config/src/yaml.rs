@@ -10,7 +10,7 @@ mod tree;
 use serde::de::{Deserialize, DeserializeOwned, DeserializeSeed};
 use serde_saphyr::{Deserializer, Error};
 
-use crate::check::ConfigFaults;
+use crate::check::ConfigErrors;
 use crate::error::{ConfigError, TextPosition};
 use crate::schema::YamlValue;
 pub(crate) use anchors::anchored_scalars;
@@ -109,19 +109,19 @@ fn read_leniently(text: &str, read: ReadDocument<'_>) -> Result<(), ConfigError>
     }
 }
 
-/// Reads the first document of a file, and returns it with a collector for its faults.
+/// Reads the first document of a file, and returns it with a collector for its errors.
 ///
 /// # Errors
 /// [`ConfigError::Syntax`] when the text is not YAML, is another kind of file, or has a value of the wrong type.
 pub fn read_file<T: YamlValue + Default>(
     text: &str,
     kind: FileKind,
-) -> Result<(T, ConfigFaults), ConfigError> {
+) -> Result<(T, ConfigErrors), ConfigError> {
     let document = YamlDocument::first(text);
     misplaced(&document.text, kind).map_or(Ok(()), Err)?;
-    let mut faults = ConfigFaults::default();
-    document.warning().into_iter().for_each(|warning| faults.warn(warning));
-    Ok((read(&document.text)?, faults))
+    let mut errors = ConfigErrors::default();
+    document.warning().into_iter().for_each(|warning| errors.warn(warning));
+    Ok((read(&document.text)?, errors))
 }
 
 /// Reads a file into a type that derives `Deserialize`, with the leniency and the hints of all other files; `None` if it is empty.

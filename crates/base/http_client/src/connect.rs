@@ -59,7 +59,7 @@ impl ClientConnection {
                 _driver: driver,
             });
         }
-        let stream = reach(client, url, None).await?;
+        let stream = connect_to(client, url, None).await?;
         let passes_on = proxy_of(&client.config.proxy, url).filter(|_| url.scheme == UrlScheme::Http);
         let (sender, driver) = speak(stream).await?;
         Ok(Self {
@@ -87,11 +87,11 @@ pub async fn open_stream(
     url: &HttpUrl,
     protocol: &str,
 ) -> Result<TokioIo<impl AsyncRead + AsyncWrite + Send + Unpin + use<>>, HttpClientError> {
-    Ok(TokioIo::new(reach(client, url, Some(protocol)).await.map_err(HttpClientError::Connect)?))
+    Ok(TokioIo::new(connect_to(client, url, Some(protocol)).await.map_err(HttpClientError::Connect)?))
 }
 
 /// Connects to the server of a URL: through a proxy, over TLS, or both, as the configuration says.
-fn reach<'a>(
+fn connect_to<'a>(
     client: &'a HttpClientSettings,
     url: &'a HttpUrl,
     protocol: Option<&'a str>,

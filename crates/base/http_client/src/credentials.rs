@@ -36,7 +36,7 @@ pub(crate) fn basic(username: &str, password: &str) -> String {
 }
 
 /// Returns the header value for the user that a URL names.
-pub(crate) fn of_user(user: &UrlUser) -> HeaderValue {
+pub(crate) fn from_user(user: &UrlUser) -> HeaderValue {
     let text = basic(&user.name, user.password.expose());
     let mut value = HeaderValue::from_str(&text).expect("base 64 is ASCII");
     value.set_sensitive(true);
@@ -58,9 +58,9 @@ pub(crate) async fn further(client: &HttpClientSettings) -> Result<HeaderMap, Ht
 }
 
 fn secret_value(what: &str, text: &str) -> Result<HeaderValue, HttpClientError> {
-    let fault =
+    let to_error =
         |_| HttpClientError::BadRequest(format!("{what} contain characters that are invalid in a header"));
-    let mut value = HeaderValue::from_str(text).map_err(fault)?;
+    let mut value = HeaderValue::from_str(text).map_err(to_error)?;
     value.set_sensitive(true);
     Ok(value)
 }

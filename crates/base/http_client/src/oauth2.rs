@@ -18,8 +18,8 @@ use crate::{HttpClientError, HttpRequestHead, HttpSession};
 
 /// How long before its expiry a token is no longer used.
 const SPARE: Duration = Duration::from_secs(10);
-/// The longest answer that is read.
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+/// The longest response that is read.
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// An access token in the form of an `Authorization` header.
 #[derive(Debug)]
@@ -86,15 +86,16 @@ async fn ask(from: &OauthConfig) -> Result<AccessToken, HttpClientError> {
     if status != StatusCode::OK {
         return Err(refused(format!("{status}: {}", String::from_utf8_lossy(&text))));
     }
-    let answer: TokenResponse = serde_json::from_slice(&text).map_err(|error| refused(error.to_string()))?;
-    let scheme = if answer.token_type.is_empty() || answer.token_type.eq_ignore_ascii_case("bearer") {
+    let response: TokenResponse =
+        serde_json::from_slice(&text).map_err(|error| refused(error.to_string()))?;
+    let scheme = if response.token_type.is_empty() || response.token_type.eq_ignore_ascii_case("bearer") {
         "Bearer"
     } else {
-        &answer.token_type
+        &response.token_type
     };
     Ok(AccessToken {
-        authorization: format!("{scheme} {}", answer.access_token),
-        valid_until: answer.expires_in.and_then(|seconds| expiry(Instant::now(), seconds)),
+        authorization: format!("{scheme} {}", response.access_token),
+        valid_until: response.expires_in.and_then(|seconds| expiry(Instant::now(), seconds)),
     })
 }
 
@@ -124,9 +125,9 @@ async fn exchange(
     }
     let mut session = HttpSession::new(HttpClientSettings::new(&from.http));
     let request = HttpRequestHead { method: Method::POST, url: &from.token_url, headers: &headers, body };
-    let answer = session.send(request).await?;
-    let status = answer.status();
-    Ok((status, session.read(answer, ANSWER_BYTES_MAX).await?))
+    let response = session.send(request).await?;
+    let status = response.status();
+    Ok((status, session.read(response, RESPONSE_BYTES_MAX).await?))
 }
 
 #[cfg(test)]

@@ -8,18 +8,18 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::credentials::basic;
 
-/// The longest answer to a request for a tunnel.
-const ANSWER_BYTES_MAX: usize = 16 << 10;
+/// The longest response to a request for a tunnel.
+const RESPONSE_BYTES_MAX: usize = 16 << 10;
 
 /// Returns the proxy for a URL.
 pub(crate) fn proxy_of<'a>(proxy: &'a ProxyConfig, url: &HttpUrl) -> Option<&'a HttpUrl> {
     let (host, port) = url.host_and_port().ok()?;
     let is_exempt = proxy.exempt.as_ref().is_some_and(|rules| is_exempt(rules, host, port));
-    let asked = match url.scheme {
+    let requested = match url.scheme {
         UrlScheme::Http => &proxy.http,
         UrlScheme::Https => &proxy.https,
     };
-    asked.as_ref().filter(|_| !is_exempt)
+    requested.as_ref().filter(|_| !is_exempt)
 }
 
 /// Returns whether rules exempt a host. This machine is always exempt.
@@ -92,15 +92,15 @@ pub(crate) async fn tunnel(
     request.push_str("\r\n");
     let said = |error: std::io::Error| format!("proxyconnect tcp: {error}");
     stream.write_all(request.as_bytes()).await.map_err(said)?;
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     // Byte by byte: what comes after the empty line belongs to the tunnel.
-    while !answer.ends_with(b"\r\n\r\n") {
-        if answer.len() >= ANSWER_BYTES_MAX {
+    while !response.ends_with(b"\r\n\r\n") {
+        if response.len() >= RESPONSE_BYTES_MAX {
             return Err("proxyconnect tcp: the proxy's response headers are too long".to_owned());
         }
-        answer.push(stream.read_u8().await.map_err(said)?);
+        response.push(stream.read_u8().await.map_err(said)?);
     }
-    let text = String::from_utf8_lossy(&answer);
+    let text = String::from_utf8_lossy(&response);
     let line = text.lines().next().unwrap_or_default();
     match line.split(' ').nth(1) {
         Some("200") => Ok(()),

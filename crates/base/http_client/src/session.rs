@@ -112,16 +112,16 @@ impl HttpSession {
             let mut headers = &own_headers;
             let mut url = request.url.clone();
             for _ in 0..=REDIRECTS_MAX {
-                let asked =
+                let requested =
                     PendingRequest { method: &request.method, url: &url, headers, body: &request.body };
-                let answer = match signer {
-                    Some(signer) => self.send_signed(asked, signer).await?,
-                    None => self.send_once(asked).await?,
+                let response = match signer {
+                    Some(signer) => self.send_signed(requested, signer).await?,
+                    None => self.send_once(requested).await?,
                 };
                 let is_followed =
-                    self.client.config.follow_redirects && is_repeated(answer.status(), &request.method);
-                let Some(location) = answer.response.headers().get(LOCATION).filter(|_| is_followed) else {
-                    return Ok(answer);
+                    self.client.config.follow_redirects && is_repeated(response.status(), &request.method);
+                let Some(location) = response.response.headers().get(LOCATION).filter(|_| is_followed) else {
+                    return Ok(response);
                 };
                 let location = String::from_utf8_lossy(location.as_bytes()).into_owned();
                 url =
@@ -138,19 +138,20 @@ impl HttpSession {
 
     async fn send_signed(
         &mut self,
-        asked: PendingRequest<'_>,
+        requested: PendingRequest<'_>,
         signer: &AwsSigner,
     ) -> Result<HttpResponse, HttpClientError> {
-        let signed = signer.sign(asked).await.map_err(|reason| failed(asked.method, asked.url, reason))?;
-        self.send_once(PendingRequest { url: &signed.url, headers: &signed.headers, ..asked }).await
+        let signed =
+            signer.sign(requested).await.map_err(|reason| failed(requested.method, requested.url, reason))?;
+        self.send_once(PendingRequest { url: &signed.url, headers: &signed.headers, ..requested }).await
     }
 
     /// Sends one request; over the kept connection if it still accepts one.
-    async fn send_once(&mut self, asked: PendingRequest<'_>) -> Result<HttpResponse, HttpClientError> {
-        let method = asked.method.clone();
-        let url = asked.url.clone();
+    async fn send_once(&mut self, requested: PendingRequest<'_>) -> Result<HttpResponse, HttpClientError> {
+        let method = requested.method.clone();
+        let url = requested.url.clone();
         if let Some(mut kept) = self.kept.take().filter(|kept| kept.serves(&url)) {
-            let request = self.with_receipt(asked.request(&kept)?, asked.body);
+            let request = self.with_receipt(requested.request(&kept)?, requested.body);
             // The server may have closed it at this moment: that is no failure of the server.
             if kept.sender.ready().await.is_ok()
                 && let Ok(response) = kept.sender.send_request(request).await
@@ -160,28 +161,32 @@ impl HttpSession {
         }
         let opened = ClientConnection::open(&self.client, &url).await;
         let mut connection = opened.map_err(|reason| failed(&method, &url, reason))?;
-        let request = self.with_receipt(asked.request(&connection)?, asked.body);
+        let request = self.with_receipt(requested.request(&connection)?, requested.body);
         let response = connection.sender.send_request(request).await;
         let response = response.map_err(|error| failed(&method, &url, chain(&error)))?;
         Ok(HttpResponse { response, connection, method, url })
     }
 
-    /// Reads the rest of an answer, decompresses it, and keeps its connection.
+    /// Reads the rest of a response, decompresses it, and keeps its connection.
     ///
     /// # Errors
     /// When the connection breaks, or the rest is longer than `limit` bytes.
-    pub async fn read(&mut self, mut answer: HttpResponse, limit: usize) -> Result<Vec<u8>, HttpClientError> {
+    pub async fn read(
+        &mut self,
+        mut response: HttpResponse,
+        limit: usize,
+    ) -> Result<Vec<u8>, HttpClientError> {
         let mut body = Vec::new();
-        while let Some(data) = answer.chunk().await? {
+        while let Some(data) = response.chunk().await? {
             if body.len() + data.len() > limit {
-                return Err(HttpClientError::TooLong { url: answer.url.to_string(), limit });
+                return Err(HttpClientError::TooLong { url: response.url.to_string(), limit });
             }
             body.extend_from_slice(&data);
         }
-        let is_gzip = answer.header(CONTENT_ENCODING).eq_ignore_ascii_case("gzip");
-        let method = answer.method.clone();
-        let url = answer.url.clone();
-        self.keep(answer);
+        let is_gzip = response.header(CONTENT_ENCODING).eq_ignore_ascii_case("gzip");
+        let method = response.method.clone();
+        let url = response.url.clone();
+        self.keep(response);
         if !is_gzip {
             return Ok(body);
         }
@@ -194,9 +199,9 @@ impl HttpSession {
         }
     }
 
-    /// Keeps the connection of an answer that was read to its end.
-    pub fn keep(&mut self, answer: HttpResponse) {
-        self.kept = Some(answer.connection);
+    /// Keeps the connection of a response that was read to its end.
+    pub fn keep(&mut self, response: HttpResponse) {
+        self.kept = Some(response.connection);
     }
 }
 
@@ -261,18 +266,18 @@ pub(crate) struct PendingRequest<'a> {
 
 impl PendingRequest<'_> {
     fn request(&self, connection: &ClientConnection) -> Result<Request<Full<Bytes>>, HttpClientError> {
-        let fault = |error: http::Error| HttpClientError::BadRequest(format!("{}: {error}", self.url));
+        let to_error = |error: http::Error| HttpClientError::BadRequest(format!("{}: {error}", self.url));
         let target =
             if connection.takes_urls { self.url.to_string() } else { self.url.path_and_query.clone() };
         let request = Request::builder().method(self.method).uri(target).header(HOST, &self.url.address);
-        let mut request = request.body(Full::new(self.body.clone())).map_err(fault)?;
+        let mut request = request.body(Full::new(self.body.clone())).map_err(to_error)?;
         let headers = request.headers_mut();
         headers.extend(self.headers.clone());
         if let Some(user) = self.url.user.as_ref().filter(|_| !headers.contains_key(AUTHORIZATION)) {
-            headers.insert(AUTHORIZATION, credentials::of_user(user));
+            headers.insert(AUTHORIZATION, credentials::from_user(user));
         }
         if let Some(user) = connection.proxy_user.as_ref() {
-            headers.insert(PROXY_AUTHORIZATION, credentials::of_user(user));
+            headers.insert(PROXY_AUTHORIZATION, credentials::from_user(user));
         }
         service::spans::propagate(headers);
         Ok(request)

@@ -80,10 +80,10 @@ fn make(tls: &TlsClient, texts: &PemTexts) -> Result<ClientConfig, String> {
         builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
     };
     let Some((certificate, key)) = &texts.identity else { return Ok(builder.with_no_client_auth()) };
-    let fault =
+    let to_error =
         |error: &dyn std::fmt::Display| format!("unable to use specified client cert and key: {error}");
-    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|error| fault(&error))?;
-    builder.with_client_auth_cert(certificates(certificate)?, key).map_err(|error| fault(&error))
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|error| to_error(&error))?;
+    builder.with_client_auth_cert(certificates(certificate)?, key).map_err(|error| to_error(&error))
 }
 
 fn versions(tls: &TlsClient) -> Vec<&'static SupportedProtocolVersion> {

@@ -1,14 +1,14 @@
-//! Which value of each slot a query needs from downsampled blocks.
+//! Which value of each interval a query needs from downsampled blocks.
 
-/// Selects a value of each slot in a downsampled block. Raw samples are returned unchanged: each is its own slot.
+/// Selects a value of each interval in a downsampled block. Raw samples are returned unchanged: each is its own interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub enum SlotAggregate {
-    /// The last sample, including staleness markers: the state of the series at the end of the slot.
+pub enum IntervalAggregate {
+    /// The last sample, including staleness markers: the state of the series at the end of the interval.
     #[default]
     Last,
     /// A subset of the samples with the same total increase as a counter, and at most one reset.
     Counter,
-    /// Like [`SlotAggregate::Counter`], plus the number of resets that the subset does not show.
+    /// Like [`IntervalAggregate::Counter`], plus the number of resets that the subset does not show.
     Resets,
     /// The number of samples: each returned sample says how many others it represents; its value has no meaning.
     Count,
@@ -22,7 +22,7 @@ pub enum SlotAggregate {
     Max,
 }
 
-impl SlotAggregate {
+impl IntervalAggregate {
     const ALL: [Self; 8] = [
         Self::Last,
         Self::Counter,
@@ -40,7 +40,7 @@ impl SlotAggregate {
     }
 
     /// Returns the aggregate of a code.
-    pub fn of_code(code: u32) -> Option<Self> {
+    pub fn from_code(code: u32) -> Option<Self> {
         Self::ALL.get(usize::try_from(code).ok()?).copied()
     }
 }
@@ -51,15 +51,15 @@ mod tests {
 
     #[test]
     fn codes_stand_for_what_they_always_did() {
-        for (code, aggregate) in SlotAggregate::ALL.into_iter().enumerate() {
+        for (code, aggregate) in IntervalAggregate::ALL.into_iter().enumerate() {
             assert_eq!(
-                (aggregate.code(), SlotAggregate::of_code(code as u32)),
+                (aggregate.code(), IntervalAggregate::from_code(code as u32)),
                 (code as u32, Some(aggregate))
             );
         }
         assert_eq!(
-            (SlotAggregate::of_code(3), SlotAggregate::of_code(8)),
-            (Some(SlotAggregate::Count), None)
+            (IntervalAggregate::from_code(3), IntervalAggregate::from_code(8)),
+            (Some(IntervalAggregate::Count), None)
         );
     }
 }

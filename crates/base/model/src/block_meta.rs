@@ -42,7 +42,7 @@ pub struct BlockMeta {
     /// Blocks from which it was merged; empty if cut from a head.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub parents: Vec<BlockId>,
-    /// Length of the slots in ms, if the block is downsampled; 0 for raw samples.
+    /// Length of the intervals in ms, if the block is downsampled; 0 for raw samples.
     #[serde(default, skip_serializing_if = "is_raw")]
     pub resolution_ms: i64,
     /// Part of the shard's series that the block may contain.

@@ -124,17 +124,17 @@ impl SeriesCardinality {
         };
         merge_counts(&mut self.metrics, other.metrics);
         merge_counts(&mut self.pairs, other.pairs);
-        let mut places: HashMap<String, usize> =
+        let mut indexes: HashMap<String, usize> =
             self.labels.iter().zip(0..).map(|(label, at)| (label.name.clone(), at)).collect();
         for label in other.labels {
-            match places.get(&label.name) {
+            match indexes.get(&label.name) {
                 Some(at) => {
                     let known = &mut self.labels[*at];
                     known.value_bytes += label.value_bytes;
                     known.values.unite(label.values);
                 }
                 None => {
-                    places.insert(label.name.clone(), self.labels.len());
+                    indexes.insert(label.name.clone(), self.labels.len());
                     self.labels.push(label);
                 }
             }
@@ -144,13 +144,13 @@ impl SeriesCardinality {
 }
 
 fn merge_counts(counts: &mut Vec<NameCount>, others: Vec<NameCount>) {
-    let mut places: HashMap<String, usize> =
+    let mut indexes: HashMap<String, usize> =
         counts.iter().zip(0..).map(|(known, at)| (known.name.clone(), at)).collect();
     for other in others {
-        match places.get(&other.name) {
+        match indexes.get(&other.name) {
             Some(at) => counts[*at].series += other.series,
             None => {
-                places.insert(other.name.clone(), counts.len());
+                indexes.insert(other.name.clone(), counts.len());
                 counts.push(other);
             }
         }

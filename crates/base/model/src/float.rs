@@ -34,13 +34,17 @@ pub fn format_general_digits(value: f64, digits: usize) -> String {
         return format_plain(value);
     }
     let text = format!("{value:.*e}", digits.saturating_sub(1));
-    let (shown, exponent) = split_exponent(&text);
-    let shown = if shown.contains('.') { shown.trim_end_matches('0').trim_end_matches('.') } else { shown };
+    let (displayed, exponent) = split_exponent(&text);
+    let displayed = if displayed.contains('.') {
+        displayed.trim_end_matches('0').trim_end_matches('.')
+    } else {
+        displayed
+    };
     if (-4..digits as i32).contains(&exponent) {
         let rounded: f64 = text.parse().expect("it was printed from a float");
         return format_plain(rounded);
     }
-    with_exponent(shown, exponent)
+    with_exponent(displayed, exponent)
 }
 
 /// Prints bounds and quantiles as OpenMetrics requires: like [`format_general`], with a `.0` after whole numbers.

@@ -52,7 +52,7 @@ pub fn hash_within_shard(hash: u64) -> u64 {
 
 impl HashSlot {
     /// Returns the slot of a series from the hash of its label set.
-    pub fn of_hash(hash: u64) -> Self {
+    pub fn from_hash(hash: u64) -> Self {
         Self((hash % u64::from(SLOT_COUNT)) as u16)
     }
 
@@ -134,7 +134,7 @@ mod tests {
     #[test]
     fn the_series_of_a_small_shard_spread_over_a_table() {
         let hashes = (0u32..).map(|number| xxhash_rust::xxh3::xxh3_64(&number.to_le_bytes()));
-        let of_shard = hashes.filter(|hash| HashSlot::of_hash(*hash).index() < 64).take(1000);
+        let of_shard = hashes.filter(|hash| HashSlot::from_hash(*hash).index() < 64).take(1000);
         let buckets: std::collections::BTreeSet<u64> =
             of_shard.map(|hash| hash_within_shard(hash) % 4096).collect();
         assert!(buckets.len() > 800, "{} buckets", buckets.len());

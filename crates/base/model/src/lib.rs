@@ -35,7 +35,7 @@ pub mod timestamp;
 mod unicode;
 pub mod varint;
 
-pub use aggregate::SlotAggregate;
+pub use aggregate::IntervalAggregate;
 pub use block_meta::{BlockMeta, ObjectMeta};
 pub use cardinality::SeriesCardinality;
 pub use coverage::uncovered;

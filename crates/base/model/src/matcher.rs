@@ -6,7 +6,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::regexp::{PatternFault, Regexp, RegexpError};
+use crate::regexp::{PatternErrorKind, Regexp, RegexpError};
 
 /// How much memory the patterns of one selector may take together: a few bytes of text may take megabytes once they are compiled.
 const PATTERNS_BYTES_MAX: usize = 64 << 20;
@@ -87,7 +87,7 @@ impl Matcher {
             let matcher = Self::new(op, name, value)?;
             patterns_bytes += matcher.pattern_size_bytes();
             if patterns_bytes > patterns_bytes_max {
-                return Err(RegexpError { fault: PatternFault::TooLarge, part: value.to_owned() });
+                return Err(RegexpError { kind: PatternErrorKind::TooLarge, part: value.to_owned() });
             }
             matchers.push(matcher);
         }
@@ -172,7 +172,7 @@ mod tests {
         };
         assert_eq!(select(3), Ok(3));
         let refusal = select(4).expect_err("they are too large together");
-        assert_eq!(refusal.fault, PatternFault::TooLarge);
+        assert_eq!(refusal.kind, PatternErrorKind::TooLarge);
     }
 
     fn check(op: MatchOp, pattern: &str, yes: &[&str], no: &[&str]) {

@@ -58,7 +58,7 @@ impl<'a> MessageFields<'a> {
             return Ok(None);
         }
         let key = self.varint()?;
-        let number = u32::try_from(key >> 3).map_err(|_| self.fault("a field number out of range"))?;
+        let number = u32::try_from(key >> 3).map_err(|_| self.error("a field number out of range"))?;
         let value = match key & 7 {
             0 => FieldValue::Varint(self.varint()?),
             1 => {
@@ -67,17 +67,17 @@ impl<'a> MessageFields<'a> {
             }
             2 => {
                 let length =
-                    usize::try_from(self.varint()?).map_err(|_| self.fault("a length out of range"))?;
+                    usize::try_from(self.varint()?).map_err(|_| self.error("a length out of range"))?;
                 FieldValue::Bytes(self.take(length)?)
             }
             5 => {
                 self.take(4)?;
                 FieldValue::Fixed32
             }
-            _ => return Err(self.fault("an unknown wire type")),
+            _ => return Err(self.error("an unknown wire type")),
         };
         if number == 0 {
-            return Err(self.fault("a field with number 0"));
+            return Err(self.error("a field with number 0"));
         }
         Ok(Some((number, value)))
     }
@@ -91,7 +91,7 @@ impl<'a> MessageFields<'a> {
             return Ok(None);
         }
         let length = self.varint()?;
-        let length = usize::try_from(length).map_err(|_| self.fault("a length out of range"))?;
+        let length = usize::try_from(length).map_err(|_| self.error("a length out of range"))?;
         self.take(length).map(Some)
     }
 
@@ -142,7 +142,7 @@ impl<'a> MessageFields<'a> {
             FieldValue::Bytes(bytes) => {
                 let (floats, rest) = bytes.as_chunks::<8>();
                 if !rest.is_empty() {
-                    return Err(self.fault("packed doubles that end early"));
+                    return Err(self.error("packed doubles that end early"));
                 }
                 out.extend(floats.iter().map(|bytes| f64::from_le_bytes(*bytes)));
             }
@@ -153,17 +153,17 @@ impl<'a> MessageFields<'a> {
 
     /// Creates the error of a field that has another wire type than its number calls for.
     pub fn wrong_type(&self) -> FieldError {
-        self.fault("a field of the wrong wire type")
+        self.error("a field of the wrong wire type")
     }
 
     /// Creates an error at the current position.
-    pub fn fault(&self, what: &'static str) -> FieldError {
+    pub fn error(&self, what: &'static str) -> FieldError {
         FieldError { message: self.message, what, bytes_left: self.rest.len() }
     }
 
     fn take(&mut self, length: usize) -> Result<&'a [u8], FieldError> {
         if length > self.rest.len() {
-            return Err(self.fault("a length past its end"));
+            return Err(self.error("a length past its end"));
         }
         let (taken, rest) = self.rest.split_at(length);
         self.rest = rest;
@@ -192,7 +192,7 @@ impl<'a> MessageFields<'a> {
             }
             shift += 7;
         }
-        Err(self.fault("an unterminated varint"))
+        Err(self.error("an unterminated varint"))
     }
 }
 

@@ -27,7 +27,7 @@ use regex_automata::meta::Regex;
 use regex_automata::nfa::thompson::{NFA, WhichCaptures};
 use regex_syntax::hir::{Hir, Look};
 
-pub use self::error::{PatternFault, RegexpError};
+pub use self::error::{PatternErrorKind, RegexpError};
 use self::parse::PatternFlags;
 pub use self::search::SearchPattern;
 use self::shape::PatternShape;
@@ -106,18 +106,19 @@ impl Regexp {
 
     fn build(pattern: &str, with_groups: bool) -> Result<Self, RegexpError> {
         let parsed = parse::parse(pattern, PatternFlags::WHOLE)?;
-        let shape = PatternShape::of(&parsed.hir);
+        let shape = PatternShape::from_hir(&parsed.hir);
         let prefix = shape::prefix(&parsed.hir);
         let names = if with_groups { parsed.names } else { Vec::new() };
-        let program = if with_groups || !shape.is_complete() {
-            let anchored = Hir::concat(vec![Hir::look(Look::Start), parsed.hir, Hir::look(Look::End)]);
-            Some(
-                compile(&anchored, names.len())
-                    .ok_or_else(|| RegexpError { fault: PatternFault::TooLarge, part: pattern.to_owned() })?,
-            )
-        } else {
-            None
-        };
+        let program =
+            if with_groups || !shape.is_complete() {
+                let anchored = Hir::concat(vec![Hir::look(Look::Start), parsed.hir, Hir::look(Look::End)]);
+                Some(compile(&anchored, names.len()).ok_or_else(|| RegexpError {
+                    kind: PatternErrorKind::TooLarge,
+                    part: pattern.to_owned(),
+                })?)
+            } else {
+                None
+            };
         Ok(Self(Arc::new(RegexpInner { source: pattern.into(), shape, prefix, program, names })))
     }
 

@@ -50,7 +50,7 @@ pub struct Samples {
     pub histograms: Vec<(u32, Arc<FloatHistogram>)>,
     /// Start of counting for each sample (ms), 0 if unknown. Empty if unknown for all.
     pub start_timestamps: Vec<TimestampMs>,
-    /// The hidden count of each sample, depending on the requested aggregate: other samples of its slot, or
+    /// The hidden count of each sample, depending on the requested aggregate: other samples of its interval, or
     /// invisible counter resets. Empty if all represent only themselves, like raw samples.
     pub hidden: Vec<u32>,
 }
@@ -173,8 +173,8 @@ impl Samples {
         self.timestamps.extend(positions.clone().map(|at| other.timestamps[at]));
         self.floats.extend(positions.clone().map(|at| other.floats[at]));
         if !other.histograms.is_empty() {
-            let places = (before as u32..).zip(positions.clone());
-            let histograms = places.filter_map(|(to, at)| Some((to, Arc::clone(other.histogram(at)?))));
+            let moves = (before as u32..).zip(positions.clone());
+            let histograms = moves.filter_map(|(to, at)| Some((to, Arc::clone(other.histogram(at)?))));
             self.histograms.extend(histograms);
         }
         if !other.start_timestamps.is_empty() {

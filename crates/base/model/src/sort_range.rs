@@ -19,7 +19,7 @@ pub struct SortKey {
 
 impl SortKey {
     /// Returns the position of a series.
-    pub fn of(labels: &LabelSet) -> Self {
+    pub fn from_labels(labels: &LabelSet) -> Self {
         Self { metric: labels.metric_name().to_owned(), hash: labels.stable_hash() }
     }
 }

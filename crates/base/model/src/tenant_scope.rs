@@ -48,7 +48,7 @@ impl ScopeValues {
 
 impl TenantScope {
     /// Returns the scope of these values; `None` if there is none, or more than a matcher can hold.
-    pub fn of(label: &str, values: BTreeSet<String>) -> Option<Self> {
+    pub fn from_values(label: &str, values: BTreeSet<String>) -> Option<Self> {
         let matcher = if values.len() == 1 {
             Matcher::equal(label, values.first()?.as_str())
         } else {
@@ -92,7 +92,8 @@ mod tests {
     use super::*;
 
     fn scope(values: &[&str]) -> TenantScope {
-        TenantScope::of("team", values.iter().map(|value| (*value).to_owned()).collect()).expect("values")
+        TenantScope::from_values("team", values.iter().map(|value| (*value).to_owned()).collect())
+            .expect("values")
     }
 
     #[test]
@@ -111,7 +112,7 @@ mod tests {
                 );
             }
         }
-        assert_eq!(TenantScope::of("team", BTreeSet::new()), None);
+        assert_eq!(TenantScope::from_values("team", BTreeSet::new()), None);
     }
 
     #[test]

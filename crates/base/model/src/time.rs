@@ -37,14 +37,14 @@ impl TimeRange {
         Self { start: self.start.max(other.start), end: self.end.min(other.end) }
     }
 
-    /// Returns the slots of `slot_ms`, aligned to the epoch, that are entirely in the range; may be empty.
+    /// Returns the intervals of `interval_ms`, aligned to the epoch, that are entirely in the range; may be empty.
     ///
     /// # Panics
-    /// When `slot_ms` is not positive.
-    pub fn whole_slots(&self, slot_ms: i64) -> Self {
-        assert!(slot_ms > 0, "a slot has a positive length, got {slot_ms} ms");
-        let start = self.start.saturating_add(slot_ms - 1).align_down(slot_ms);
-        Self::new(start, self.end.saturating_add(1).align_down(slot_ms).saturating_sub(1))
+    /// When `interval_ms` is not positive.
+    pub fn whole_intervals(&self, interval_ms: i64) -> Self {
+        assert!(interval_ms > 0, "a slot has a positive length, got {interval_ms} ms");
+        let start = self.start.saturating_add(interval_ms - 1).align_down(interval_ms);
+        Self::new(start, self.end.saturating_add(1).align_down(interval_ms).saturating_sub(1))
     }
 
     /// Returns whether the range is empty.
@@ -136,7 +136,7 @@ impl From<ParseDurationError> for String {
 /// # Errors
 /// For empty text, unknown units, wrong order or overflow.
 pub fn parse_duration_ms(text: &str) -> Result<u64, ParseDurationError> {
-    let fault = || ParseDurationError::Malformed(text.to_owned());
+    let error = || ParseDurationError::Malformed(text.to_owned());
     if text == "0" {
         return Ok(0);
     }
@@ -149,10 +149,10 @@ pub fn parse_duration_ms(text: &str) -> Result<u64, ParseDurationError> {
     while !rest.is_empty() {
         let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
         let unit_len = rest[digits..].bytes().take_while(u8::is_ascii_alphabetic).count();
-        let count: u64 = rest[..digits].parse().map_err(|_| fault())?;
+        let count: u64 = rest[..digits].parse().map_err(|_| error())?;
         let unit = &rest[digits..digits + unit_len];
         let position =
-            UNITS[next_unit..].iter().position(|(name, _)| *name == unit).ok_or_else(fault)? + next_unit;
+            UNITS[next_unit..].iter().position(|(name, _)| *name == unit).ok_or_else(error)? + next_unit;
         let part = count.checked_mul(UNITS[position].1).ok_or(ParseDurationError::OutOfRange)?;
         total = total
             .checked_add(part)
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_lie_wholly_within_a_range() {
+    fn intervals_lie_wholly_within_a_range() {
         for (range, expected) in [
             ((0, 599), Some((0, 599))),
             ((1, 599), Some((300, 599))),
@@ -238,11 +238,11 @@ mod tests {
             ((-300, -1), Some((-300, -1))),
             ((-301, 5), Some((-300, -1))),
         ] {
-            let slots = TimeRange::from_ms(range.0, range.1).whole_slots(300);
+            let intervals = TimeRange::from_ms(range.0, range.1).whole_intervals(300);
             let expected = expected.map(|(start, end)| TimeRange::from_ms(start, end));
-            assert_eq!(Some(slots).filter(|slots| !slots.is_empty()), expected, "{range:?}");
+            assert_eq!(Some(intervals).filter(|intervals| !intervals.is_empty()), expected, "{range:?}");
         }
-        let all = TimeRange::ALL.whole_slots(300);
+        let all = TimeRange::ALL.whole_intervals(300);
         assert!(all.start.0 < -1_000_000_000_000_000 && all.end.0 > 1_000_000_000_000_000);
     }
 

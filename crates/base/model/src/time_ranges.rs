@@ -74,7 +74,7 @@ impl FromIterator<TimeRange> for TimeRanges {
 mod tests {
     use super::*;
 
-    fn shown(set: &TimeRanges) -> Vec<(i64, i64)> {
+    fn displayed(set: &TimeRanges) -> Vec<(i64, i64)> {
         set.as_slice().iter().map(|range| (range.start.0, range.end.0)).collect()
     }
 
@@ -91,7 +91,7 @@ mod tests {
         ] {
             let set: TimeRanges =
                 ranges.iter().map(|(start, end)| TimeRange::from_ms(*start, *end)).collect();
-            assert_eq!(shown(&set), expected, "{ranges:?}");
+            assert_eq!(displayed(&set), expected, "{ranges:?}");
         }
     }
 
@@ -119,10 +119,10 @@ mod tests {
             }
             let start = next(40);
             let end = next(40);
-            let asked = TimeRange::from_ms(start, end);
+            let requested = TimeRange::from_ms(start, end);
             let mut within = (start..=end).map(|time| times[time as usize]);
-            assert_eq!(set.covers(&asked), within.clone().all(|is_in| is_in), "{set:?} {asked:?}");
-            assert_eq!(set.touches(&asked), within.any(|is_in| is_in), "{set:?} {asked:?}");
+            assert_eq!(set.covers(&requested), within.clone().all(|is_in| is_in), "{set:?} {requested:?}");
+            assert_eq!(set.touches(&requested), within.any(|is_in| is_in), "{set:?} {requested:?}");
             assert!((0..40).all(|time| set.contains(TimestampMs(time)) == times[time as usize]), "{set:?}");
             assert_eq!(set.is_empty(), times == [false; 40]);
             let apart = |pair: &[TimeRange]| pair[0].end.0 + 1 < pair[1].start.0;

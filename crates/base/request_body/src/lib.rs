@@ -63,7 +63,7 @@ impl Compression {
     ///
     /// # Errors
     /// For any other name.
-    pub fn of_name(name: &str) -> Result<Self, UnsupportedCompression> {
+    pub fn from_name(name: &str) -> Result<Self, UnsupportedCompression> {
         match name {
             "" | "identity" => Ok(Self::Identity),
             "gzip" => Ok(Self::Gzip),

@@ -86,7 +86,7 @@ fn tell(state: Result<(), Vec<String>>, good: &'static str, bad: &str) -> Respon
 }
 
 async fn metrics(State(context): State<ServiceContext>, headers: HeaderMap) -> Response {
-    let format = TextFormat::asked_for(&headers);
+    let format = TextFormat::from_headers(&headers);
     // Collectors read files, so they run off the async threads.
     let encoded = tokio::task::spawn_blocking(move || context.metrics().encode_as(format)).await;
     match encoded {
@@ -209,9 +209,9 @@ mod tests {
         while TcpStream::connect(address).await.is_ok() {}
 
         late.write_all(b"GET /-/healthy HTTP/1.1\r\nhost: norn\r\n\r\n").await.unwrap();
-        let mut answer = String::new();
-        late.read_to_string(&mut answer).await.unwrap();
-        assert!(answer.ends_with("Norn is Healthy.\n"), "{answer}");
+        let mut response = String::new();
+        late.read_to_string(&mut response).await.unwrap();
+        assert!(response.ends_with("Norn is Healthy.\n"), "{response}");
         let began = tokio::time::Instant::now();
         drop(hold_time);
         server.await.unwrap().unwrap();

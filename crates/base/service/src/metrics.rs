@@ -47,7 +47,7 @@ pub(crate) enum TextFormat {
 
 impl TextFormat {
     /// Returns OpenMetrics only if a client prefers it.
-    pub(crate) fn asked_for(headers: &HeaderMap) -> Self {
+    pub(crate) fn from_headers(headers: &HeaderMap) -> Self {
         let accepted = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
         let ranges: Vec<(&str, f32)> = accepted.flat_map(|value| value.split(',')).map(media_range).collect();
         let quality = |media_type: &str| {
@@ -95,7 +95,7 @@ mod tests {
             (Some(PROMETHEUS_3), TextFormat::OpenMetrics),
         ] {
             let headers = accept.map(|accept| (header::ACCEPT, accept.parse().expect("a header")));
-            assert_eq!(TextFormat::asked_for(&headers.into_iter().collect()), expected, "{accept:?}");
+            assert_eq!(TextFormat::from_headers(&headers.into_iter().collect()), expected, "{accept:?}");
         }
     }
 }

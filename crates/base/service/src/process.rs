@@ -17,13 +17,13 @@ use crate::MetricsRegistry;
 const TICKS_PER_SECOND: f64 = 100.0;
 
 pub(crate) fn register(metrics: &MetricsRegistry, role: &'static str) {
-    let facts = [
+    let metadata = [
         ("version", env!("CARGO_PKG_VERSION")),
         ("rustversion", env!("CARGO_PKG_RUST_VERSION")),
         ("role", role),
     ];
     metrics.register(|registry| {
-        registry.register("norn_build", "Build information of this process", Info::new(facts));
+        registry.register("norn_build", "Build information of this process", Info::new(metadata));
         registry.register_collector(Box::new(ProcessCollector));
     });
 }

@@ -91,7 +91,7 @@ pub fn continue_trace(span: &Span, request: &dyn Extractor) {
 
 /// Returns the layer that records spans.
 pub(crate) fn layer<S: Subscriber + for<'a> LookupSpan<'a>>() -> impl Layer<S> {
-    // Each place that makes a span caches the answer until `set_provider` is called, so spans that are off cost one load.
+    // Each call site that makes a span caches the response until `set_provider` is called, so spans that are off cost one load.
     let filter = filter_fn(|metadata| metadata.is_span() && metadata.target() == TARGET && is_on());
     tracing_opentelemetry::layer()
         .with_tracer(CurrentTracer)

@@ -20,17 +20,17 @@ use tonic::metadata::MetadataMap;
 use tonic::transport::{Channel, Endpoint};
 
 const AGENT: HeaderValue = HeaderValue::from_static(concat!("Norn/", env!("CARGO_PKG_VERSION")));
-/// The longest answer that is read.
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+/// The longest response that is read.
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
-/// Why the last HTTP request got no answer. The exporter says only "network error".
-type ConnectionFault = Arc<Mutex<Option<String>>>;
+/// Why the last HTTP request got no response. The exporter says only "network error".
+type ConnectionError = Arc<Mutex<Option<String>>>;
 
 /// The collector from the configuration.
 pub(crate) struct SpanCollector {
     exporter: SpanExporter,
     timeout: Duration,
-    fault: ConnectionFault,
+    error: ConnectionError,
 }
 
 #[derive(Debug)]
@@ -39,7 +39,7 @@ struct HttpCollector {
     url: HttpUrl,
     /// Not given to the exporter, which would percent-decode them.
     headers: HeaderMap,
-    fault: ConnectionFault,
+    error: ConnectionError,
 }
 
 impl SpanCollector {
@@ -52,7 +52,7 @@ impl SpanCollector {
         };
         let mut headers: HeaderMap = tracing.span_headers.iter().filter_map(header).collect();
         headers.insert(USER_AGENT, AGENT);
-        let fault = ConnectionFault::default();
+        let error = ConnectionError::default();
         let mut exporter = match tracing.protocol {
             TracingProtocol::Http => {
                 let mut builder = SpanExporter::builder()
@@ -63,7 +63,7 @@ impl SpanCollector {
                     builder = builder.with_compression(Compression::Gzip);
                 }
                 let session = HttpSession::new(client).into();
-                let client = HttpCollector { session, url, headers, fault: Arc::clone(&fault) };
+                let client = HttpCollector { session, url, headers, error: Arc::clone(&error) };
                 builder.with_http_client(client).with_timeout(timeout).build()?
             }
             TracingProtocol::Grpc => {
@@ -75,14 +75,14 @@ impl SpanCollector {
             }
         };
         exporter.set_resource(process);
-        Ok(Self { exporter, timeout, fault })
+        Ok(Self { exporter, timeout, error })
     }
 
     /// Sends spans; the exporter retries within the timeout. The error is for the log.
     pub(crate) async fn send(&self, spans: Vec<SpanData>) -> Result<(), String> {
         let sent = tokio::time::timeout(self.timeout, self.exporter.export(spans)).await;
-        let fault = self.fault.lock().take();
-        sent.map_err(|_| "no answer in time")?.map_err(|error| fault.unwrap_or_else(|| error.to_string()))
+        let failure = self.error.lock().take();
+        sent.map_err(|_| "no answer in time")?.map_err(|error| failure.unwrap_or_else(|| error.to_string()))
     }
 }
 
@@ -93,14 +93,14 @@ impl HttpClient for HttpCollector {
         head.headers.extend(self.headers.clone());
         let request = HttpRequestHead { method: head.method, url: &self.url, headers: &head.headers, body };
         let mut session = self.session.lock().await;
-        let answer = session.send(request).await;
-        *self.fault.lock() = answer.as_ref().err().map(ToString::to_string);
-        let answer = answer?;
+        let reply = session.send(request).await;
+        *self.error.lock() = reply.as_ref().err().map(ToString::to_string);
+        let reply = reply?;
         let mut response = Response::new(Bytes::new());
-        *response.status_mut() = answer.status();
-        *response.headers_mut() = answer.headers().clone();
-        // An answer that breaks off after its status says enough.
-        *response.body_mut() = session.read(answer, ANSWER_BYTES_MAX).await.unwrap_or_default().into();
+        *response.status_mut() = reply.status();
+        *response.headers_mut() = reply.headers().clone();
+        // A response that breaks off after its status says enough.
+        *response.body_mut() = session.read(reply, RESPONSE_BYTES_MAX).await.unwrap_or_default().into();
         Ok(response)
     }
 }

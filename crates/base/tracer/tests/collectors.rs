@@ -22,13 +22,13 @@ async fn start(protocol: &str) -> (String, Received) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();
     let (requests, received) = mpsc::unbounded_channel();
-    let answer = move |uri: Uri, headers: HeaderMap, body: Bytes| {
+    let respond = move |uri: Uri, headers: HeaderMap, body: Bytes| {
         let key = headers["x-key"].to_str().expect("text").to_owned();
         requests.send((uri.path().to_owned(), key, body)).expect("the test waits");
-        // To gRPC this is an empty message after a status without a fault.
+        // To gRPC this is an empty message after a status without an error.
         async { ([("content-type", "application/grpc"), ("grpc-status", "0")], Bytes::from_static(&[0; 5])) }
     };
-    let router = Router::new().fallback(answer);
+    let router = Router::new().fallback(respond);
     if protocol == "http" {
         tokio::spawn(async move { axum::serve(listener, router).await.expect("it serves") });
     } else {

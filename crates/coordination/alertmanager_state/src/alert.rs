@@ -22,7 +22,7 @@ pub struct AlertFingerprint(pub u64);
 
 impl AlertFingerprint {
     /// Returns the fingerprint of a label set.
-    pub fn of(labels: &LabelSet) -> Self {
+    pub fn from_labels(labels: &LabelSet) -> Self {
         Self::of_pairs(labels.iter())
     }
 
@@ -192,7 +192,7 @@ pub struct MessagePlace<'a> {
 
 impl<'a> MessagePlace<'a> {
     /// Returns the key of the alert with these labels.
-    pub fn of(labels: &'a LabelSet) -> Self {
+    pub fn from_labels(labels: &'a LabelSet) -> Self {
         let value = |name| {
             let value = labels.get(name);
             (value.is_empty(), value)
@@ -256,7 +256,7 @@ mod tests {
             [(vec![], "cbf29ce484222325"), (vec![("alertname", "x"), ("team", "a")], "06991eb08f04e7b4")]
         {
             let labels = LabelSet::from_pairs(labels);
-            assert_eq!(AlertFingerprint::of(&labels).to_string(), expected, "{labels}");
+            assert_eq!(AlertFingerprint::from_labels(&labels).to_string(), expected, "{labels}");
         }
     }
 
@@ -307,7 +307,7 @@ mod tests {
         ];
         for (index, left) in ordered.iter().enumerate() {
             for (other, right) in ordered.iter().enumerate() {
-                let places = [left, right].map(|alert| MessagePlace::of(&alert.labels));
+                let places = [left, right].map(|alert| MessagePlace::from_labels(&alert.labels));
                 assert_eq!(places[0].cmp(&places[1]), index.cmp(&other), "{} {}", left.labels, right.labels);
             }
         }

@@ -70,7 +70,7 @@ impl ShardMap {
 
     /// Returns the current owner of a series; see [`Self::shard_of_slot`].
     pub fn shard_of(&self, labels: &LabelSet) -> Option<ShardId> {
-        self.shard_of_slot(HashSlot::of_hash(labels.stable_hash()))
+        self.shard_of_slot(HashSlot::from_hash(labels.stable_hash()))
     }
 
     /// Returns the shards with a replica on a node.
@@ -90,7 +90,7 @@ mod tests {
             let map = ShardMap::even(vec![vec![NodeId(1)]; count]);
             let mut owned = BTreeMap::<ShardId, usize>::new();
             for hash in 0..u64::from(SLOT_COUNT) {
-                let shard = map.shard_of_slot(HashSlot::of_hash(hash)).expect("placed");
+                let shard = map.shard_of_slot(HashSlot::from_hash(hash)).expect("placed");
                 *owned.entry(shard).or_default() += 1;
             }
             assert_eq!(owned.len(), count);

@@ -44,7 +44,7 @@ pub struct ShardRouter<'a> {
 impl ShardRouter<'_> {
     /// Returns the shard of a sample, given the stable hash of its labels; `None` before the shards were placed.
     pub fn shard_of(&self, hash: u64, time_ms: TimestampMs) -> Option<ShardId> {
-        let owner = self.map.shard_of_slot(HashSlot::of_hash(hash))?;
+        let owner = self.map.shard_of_slot(HashSlot::from_hash(hash))?;
         Some(if time_ms >= self.settled_ms { owner } else { self.map.owner_at(owner, time_ms) })
     }
 }

@@ -86,7 +86,7 @@ impl InFlightWindow {
 
 /// The responses of one stream that are still to come.
 struct PendingAnswers {
-    answers: ResponseStream,
+    responses: ResponseStream,
     window: Arc<InFlightWindow>,
     /// The vote of the leader that sends the messages.
     vote: RaftVote,
@@ -128,7 +128,7 @@ impl PeerClient {
             Err(_) => return Err(self.overdue(timeout)),
         };
         let timeout = move || if is_heartbeat { timeout } else { self.durable_response_timeout() };
-        let pending = PendingAnswers { answers, window, vote, _end: end };
+        let pending = PendingAnswers { responses: answers, window, vote, _end: end };
         Ok(stream::unfold(Some(pending), move |pending| self.next_answer(pending, timeout)).right_stream())
     }
 
@@ -164,7 +164,7 @@ impl PeerClient {
         let mut pending = pending?;
         let answer = tokio::select! {
             biased;
-            answer = pending.answers.next() => answer,
+            answer = pending.responses.next() => answer,
             () = pending.window.stalled(&timeout) => return Some((Err(self.overdue(timeout())), None)),
         };
         let sent = pending.window.answered();
@@ -237,7 +237,7 @@ fn accept(running: &RunningGroup, body: &Bytes) -> Result<AppendEntriesRequest<T
 }
 
 /// Responds to append messages in order, until one fails or there are no more.
-pub(crate) fn answer(
+pub(crate) fn respond(
     running: RunningGroup,
     messages: MessageStream,
 ) -> BoxStream<'static, Result<Bytes, ConsensusError>> {

@@ -135,7 +135,7 @@ pub fn consensus_status(error: &ConsensusError, address: impl Fn(NodeId) -> Opti
 #[tonic::async_trait]
 impl Control for ControlService {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
-        let caller = GrpcCaller::of(&request);
+        let caller = GrpcCaller::from_request(&request);
         let request = request.into_inner();
         if request.cluster != self.plane.config.cluster {
             let message =
@@ -200,7 +200,7 @@ impl Control for ControlService {
         &self,
         request: Request<HeartbeatRequest>,
     ) -> Result<Response<HeartbeatResponse>, Status> {
-        let caller = GrpcCaller::of(&request);
+        let caller = GrpcCaller::from_request(&request);
         let HeartbeatRequest { node, epoch, oldest_version, release, level, causes, wants_causes } =
             request.into_inner();
         let node = NodeId(node);
@@ -237,7 +237,7 @@ impl Control for ControlService {
     }
 
     async fn propose(&self, request: Request<ProposeRequest>) -> Result<Response<ProposeResponse>, Status> {
-        let caller = GrpcCaller::of(&request);
+        let caller = GrpcCaller::from_request(&request);
         let command = ControlCommand::decode(&request.into_inner().command).map_err(invalid)?;
         check_command(caller, &command, &self.plane.feed.state())?;
         let is_leaders = matches!(

@@ -15,7 +15,9 @@ use std::sync::Arc;
 
 use chunk::EncodedChunk;
 use futures::{StreamExt, TryStreamExt, stream};
-use model::{BlockMeta, ErrorKind, LabelSet, Matcher, MetricMetadata, SlotAggregate, TimeRange, TimeRanges};
+use model::{
+    BlockMeta, ErrorKind, IntervalAggregate, LabelSet, Matcher, MetricMetadata, TimeRange, TimeRanges,
+};
 use service::WorkSize;
 use storage::{MemoryReservation, QueryMemory};
 
@@ -149,7 +151,7 @@ impl BlockReader {
         series_limit: usize,
     ) -> Result<Vec<BlockSeries>, BlockError> {
         let limits = SelectLimits { series: series_limit, bytes: u64::MAX };
-        let aggregate = SlotAggregate::default();
+        let aggregate = IntervalAggregate::default();
         let memory = QueryMemory::unlimited();
         Ok(self.select_within(matchers, range, aggregate, limits, &memory).await?.series)
     }
@@ -164,7 +166,7 @@ impl BlockReader {
         &self,
         matchers: &[Matcher],
         range: TimeRange,
-        aggregate: SlotAggregate,
+        aggregate: IntervalAggregate,
         limits: SelectLimits,
         memory: &QueryMemory,
     ) -> Result<SelectedSeries, BlockError> {

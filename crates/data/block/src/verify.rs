@@ -32,7 +32,7 @@ const FAULTS_MAX: usize = 1000;
 #[derive(Debug, Default)]
 pub struct BlockVerification {
     /// The faults found, by location; at most 1,000.
-    pub faults: Vec<BlockError>,
+    pub errors: Vec<BlockError>,
     /// Series whose samples were read.
     pub series: u64,
     /// Samples that were decoded.
@@ -102,8 +102,8 @@ impl BlockVerification {
     }
 
     fn add(&mut self, faults: impl IntoIterator<Item = BlockError>) {
-        let room = FAULTS_MAX.saturating_sub(self.faults.len());
-        self.faults.extend(faults.into_iter().take(room));
+        let room = FAULTS_MAX.saturating_sub(self.errors.len());
+        self.errors.extend(faults.into_iter().take(room));
     }
 
     /// Verifies `series.parquet` alone; returns its content unless it cannot be decoded.

@@ -68,7 +68,7 @@ fn mark_of(histogram: &FloatHistogram) -> u8 {
 
 /// Returns the staleness marker that a mark stands for, if it does.
 fn stale_of(mark: u8) -> Option<FloatHistogram> {
-    let marker = FloatHistogram { reset_hint: CounterResetHint::of_code(mark), ..FloatHistogram::stale() };
+    let marker = FloatHistogram { reset_hint: CounterResetHint::from_code(mark), ..FloatHistogram::stale() };
     (mark & MARK_STALE != 0).then_some(marker)
 }
 
@@ -89,6 +89,6 @@ fn histogram_of(
 ) -> FloatHistogram {
     let mut counts: Vec<f64> = counts.collect();
     let sum = counts.remove(FIELDS - 1);
-    let reset_hint = CounterResetHint::of_code(mark);
+    let reset_hint = CounterResetHint::from_code(mark);
     FloatHistogram { reset_hint, sum, ..layout.clone().with_counts(counts, positive) }
 }

@@ -41,7 +41,7 @@ impl Head {
     pub fn series_by_slot(&self) -> Vec<u64> {
         let mut counts = vec![0; usize::from(model::ids::SLOT_COUNT)];
         self.sum_over_series(|series| {
-            counts[model::HashSlot::of_hash(series.hash).index()] += 1;
+            counts[model::HashSlot::from_hash(series.hash).index()] += 1;
             0
         });
         counts

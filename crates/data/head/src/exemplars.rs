@@ -254,7 +254,7 @@ mod tests {
         Exemplar { labels: LabelSet::from_pairs([("trace_id", trace)]), value, time_ms: TimestampMs(time_ms) }
     }
 
-    fn shown(ring: &ExemplarStore, range: TimeRange) -> String {
+    fn displayed(ring: &ExemplarStore, range: TimeRange) -> String {
         let mut series: Vec<&LabelSet> = ring.series().collect();
         series.sort_unstable();
         let one = |found: &SeriesExemplars| {
@@ -277,7 +277,7 @@ mod tests {
         }
         ring.push(&up, &exemplar(&"x".repeat(121), 3.0, 11));
         ring.push(&up, &exemplar(&"x".repeat(120), 4.0, 12));
-        assert_eq!(shown(&ring, TimeRange::ALL), "up: 1@10 1@10 2@10 4@12");
+        assert_eq!(displayed(&ring, TimeRange::ALL), "up: 1@10 1@10 2@10 4@12");
         let stats = ring.stats();
         assert_eq!((stats.appended, stats.out_of_order, stats.held, stats.series), (4, 2, 4, 1));
     }
@@ -288,7 +288,7 @@ mod tests {
         for (name, time_ms) in [("a", 10), ("a", 20), ("b", 15), ("c", 30)] {
             ring.push(&series(name), &exemplar("t", 1.0, time_ms));
         }
-        assert_eq!(shown(&ring, TimeRange::from_ms(10, 15)), "a: 1@10; b: 1@15");
+        assert_eq!(displayed(&ring, TimeRange::from_ms(10, 15)), "a: 1@10; b: 1@15");
     }
 
     #[test]
@@ -385,10 +385,10 @@ mod tests {
             }
             let expected: Vec<_> =
                 expected.into_iter().map(|(name, times)| format!("{name}: {}", times.join(" "))).collect();
-            prop_assert_eq!(shown(&ring, TimeRange::ALL), expected.join("; "));
+            prop_assert_eq!(displayed(&ring, TimeRange::ALL), expected.join("; "));
             let mut restored = ExemplarStore::new(max);
             ring.ring().iter().for_each(|(series, exemplar)| restored.restore(series.clone(), exemplar.clone()));
-            prop_assert_eq!(shown(&restored, TimeRange::ALL), shown(&ring, TimeRange::ALL));
+            prop_assert_eq!(displayed(&restored, TimeRange::ALL), displayed(&ring, TimeRange::ALL));
             prop_assert_eq!(restored.size_bytes(), ring.size_bytes());
         }
     }

@@ -134,7 +134,7 @@ mod tests {
         }
     }
 
-    fn shown(series: &[PartSeries]) -> Vec<(String, Vec<i64>)> {
+    fn displayed(series: &[PartSeries]) -> Vec<(String, Vec<i64>)> {
         let read = |series: &PartSeries| {
             let series = readable(vec![series.clone()]).remove(0);
             let mut samples = Samples::default();
@@ -151,7 +151,7 @@ mod tests {
         let series = merged(vec![block, head], &ExternalLabels::default(), &[]);
         let expected =
             [(r#"{a="1"}"#, vec![1, 2, 3]), (r#"{a="1", b="1"}"#, vec![3]), (r#"{a="2"}"#, vec![1])];
-        assert_eq!(shown(&series), expected.map(|(labels, times)| (labels.to_owned(), times)));
+        assert_eq!(displayed(&series), expected.map(|(labels, times)| (labels.to_owned(), times)));
     }
 
     #[test]
@@ -166,6 +166,6 @@ mod tests {
         let labels: Vec<_> = series.iter().map(|series| series.labels.to_string()).collect();
         assert_eq!(labels, [r#"{a="1", b="1", c="x"}"#, r#"{a="1", c="own"}"#, r#"{a="1", c="x"}"#]);
         let series = merged(vec![answer], &external, &external.unchecked(&[Matcher::equal("c", "own")]));
-        assert_eq!(shown(&series), [(r#"{a="1", c="own"}"#.to_owned(), vec![1])]);
+        assert_eq!(displayed(&series), [(r#"{a="1", c="own"}"#.to_owned(), vec![1])]);
     }
 }

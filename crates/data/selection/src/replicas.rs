@@ -5,7 +5,7 @@
 //!
 //! Source: Thanos `pkg/dedup`, whose cases the tests repeat as a table.
 
-use model::{SampleValue, Samples, SlotAggregate, TimestampMs};
+use model::{IntervalAggregate, SampleValue, Samples, TimestampMs};
 
 /// The relative error that sums of many floats may have.
 const ROUNDING_SHARE: f64 = 1e-9;
@@ -33,11 +33,11 @@ pub enum SeriesKind {
     Counter,
 }
 
-impl From<SlotAggregate> for SeriesKind {
+impl From<IntervalAggregate> for SeriesKind {
     /// Returns the kind for the aggregate that a query needs. Thanos also treats `resets` as a counter function.
-    fn from(aggregate: SlotAggregate) -> Self {
+    fn from(aggregate: IntervalAggregate) -> Self {
         match aggregate {
-            SlotAggregate::Counter | SlotAggregate::Resets => Self::Counter,
+            IntervalAggregate::Counter | IntervalAggregate::Resets => Self::Counter,
             _ => Self::Any,
         }
     }

@@ -175,7 +175,7 @@ mod tests {
         }
     }
 
-    fn shown(
+    fn displayed(
         blocks: &[BlockMeta],
         range: (i64, i64),
         preferred_ms: i64,
@@ -196,7 +196,7 @@ mod tests {
             block(4, 10, (0, 50), all.clone()),
         ];
         let check = |range, wish, most, expected: &[(u128, (i64, i64))]| {
-            assert_eq!(shown(&blocks, range, wish, most), expected, "{range:?} {wish} {most}");
+            assert_eq!(displayed(&blocks, range, wish, most), expected, "{range:?} {wish} {most}");
         };
         check((0, 199), 0, i64::MAX, &[(1, (0, 99)), (2, (100, 199))]);
         check((0, 199), 5, i64::MAX, &[(3, (0, 149)), (2, (150, 199))]);
@@ -206,9 +206,9 @@ mod tests {
         // Raw samples are gone.
         check((0, 199), 0, 0, &[(1, (0, 99)), (2, (100, 199))]);
         let kept = &blocks[1..];
-        assert_eq!(shown(kept, (0, 199), 0, i64::MAX), [(2, (100, 199)), (3, (0, 99))]);
-        assert_eq!(shown(kept, (0, 199), 0, 0), [(2, (100, 199))]);
-        assert_eq!(shown(&blocks[3..], (0, 199), 0, i64::MAX), [(4, (0, 49))]);
+        assert_eq!(displayed(kept, (0, 199), 0, i64::MAX), [(2, (100, 199)), (3, (0, 99))]);
+        assert_eq!(displayed(kept, (0, 199), 0, 0), [(2, (100, 199))]);
+        assert_eq!(displayed(&blocks[3..], (0, 199), 0, i64::MAX), [(4, (0, 49))]);
         let chosen = choose(kept.iter(), TimeRange::from_ms(0, 199), ResolutionRange::default());
         assert_eq!(coarse_of(&chosen), Some(DownsampledSpan::new(5, TimestampMs(100))));
         let coarsest = ResolutionRange { preferred_ms: 10, coarsest_ms: 10 };
@@ -226,17 +226,21 @@ mod tests {
     #[test]
     fn a_slot_that_ended_before_a_range_is_within_reach() {
         let blocks = [block(1, 10, (0, 50), SortRange::ALL)];
-        assert_eq!(shown(&blocks, (55, 60), 10, 10), [(1, (35, 49))]);
-        assert_eq!(shown(&blocks, (70, 80), 10, 10), []);
-        assert_eq!(shown(&blocks, (5, 4), 10, 10), []);
+        assert_eq!(displayed(&blocks, (55, 60), 10, 10), [(1, (35, 49))]);
+        assert_eq!(displayed(&blocks, (70, 80), 10, 10), []);
+        assert_eq!(displayed(&blocks, (5, 4), 10, 10), []);
         let both = [block(1, 10, (0, 50), SortRange::ALL), block(2, 0, (0, 50), SortRange::ALL)];
-        assert_eq!(shown(&both, (55, 60), 0, i64::MAX), [], "samples are there, and none is in the range");
+        assert_eq!(
+            displayed(&both, (55, 60), 0, i64::MAX),
+            [],
+            "samples are there, and none is in the range"
+        );
     }
 
     #[test]
     fn a_slot_that_a_finer_block_touches_is_not_read_as_well() {
         let blocks = [block(1, 10, (0, 50), SortRange::ALL), block(2, 0, (13, 44), SortRange::ALL)];
-        assert_eq!(shown(&blocks, (0, 60), 0, i64::MAX), [(2, (13, 43)), (1, (0, 9))]);
+        assert_eq!(displayed(&blocks, (0, 60), 0, i64::MAX), [(2, (13, 43)), (1, (0, 9))]);
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use model::{
-    LabelSet, Matcher, MetricMetadata, Samples, SeriesCardinality, SeriesExemplars, SlotAggregate,
+    IntervalAggregate, LabelSet, Matcher, MetricMetadata, Samples, SeriesCardinality, SeriesExemplars,
     TenantScope, TimeRange, TimestampMs,
 };
 
@@ -116,7 +116,7 @@ pub struct SelectRequest {
     /// Which samples of the range are needed.
     pub wanted: WantedSamples,
     /// Which value of a slot is needed, where data is downsampled.
-    pub aggregate: SlotAggregate,
+    pub aggregate: IntervalAggregate,
     /// How coarse the samples may be.
     pub resolution: ResolutionRange,
     /// Stop with kind `TooManySeries` beyond this many series; `None` for the port's own limit.

@@ -39,7 +39,7 @@ impl AggregateChunk {
     /// Decodes a chunk of a downsampled block. Some releases of Thanos left raw chunks there; each of their samples is a slot.
     pub(crate) fn decode(code: u8, data: &[u8]) -> Result<Self, ChunkFault> {
         if code != AGGREGATES_CODE {
-            return Ok(Self::of_samples(&decoded(Some((ChunkEncoding::of_code(code)?, data)))?));
+            return Ok(Self::of_samples(&decoded(Some((ChunkEncoding::from_code(code)?, data)))?));
         }
         let mut cursor = ByteCursor::new(data);
         let mut chunk = Self::default();
@@ -125,7 +125,7 @@ fn next_part<'a>(cursor: &mut ByteCursor<'a>) -> Result<Option<(ChunkEncoding, &
     if length == 0 {
         return Ok(None);
     }
-    let encoding = ChunkEncoding::of_code(cursor.byte().map_err(|_| ChunkFault::Truncated)?)?;
+    let encoding = ChunkEncoding::from_code(cursor.byte().map_err(|_| ChunkFault::Truncated)?)?;
     Ok(Some((encoding, cursor.take(length).map_err(|_| ChunkFault::Truncated)?)))
 }
 

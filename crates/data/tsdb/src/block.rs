@@ -116,7 +116,7 @@ impl SeriesCursor<'_> {
             let (code, data, place) = chunks.read(chunk.reference)?;
             let before = scratch.len();
             let decoded =
-                ChunkEncoding::of_code(code).and_then(|encoding| chunk::decode(encoding, data, scratch));
+                ChunkEncoding::from_code(code).and_then(|encoding| chunk::decode(encoding, data, scratch));
             decoded.map_err(|fault| place.corrupt_or_unsupported(&fault))?;
             let read = &scratch.timestamps[before..];
             if read.first() != Some(&chunk.start_ms) || read.last() != Some(&chunk.end_ms) {

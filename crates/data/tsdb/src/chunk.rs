@@ -46,7 +46,7 @@ impl ChunkEncoding {
     ///
     /// # Errors
     /// [`ChunkFault::Encoding`] when this program does not read it.
-    pub fn of_code(code: u8) -> Result<Self, ChunkFault> {
+    pub fn from_code(code: u8) -> Result<Self, ChunkFault> {
         let name = match code {
             1 => return Ok(Self::Xor),
             2 => return Ok(Self::Histogram),

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use tsdb::{BlockWriter, TsdbBlock, decode, encode, runs};
 
 /// What a series is made of, to be compared bit for bit.
-fn shown(samples: &Samples) -> String {
+fn displayed(samples: &Samples) -> String {
     let bits: Vec<u64> = samples.floats.iter().map(|float| float.to_bits()).collect();
     let sums: Vec<u64> = samples.histograms.iter().map(|(_, histogram)| histogram.sum.to_bits()).collect();
     format!("{:?} {bits:?} {:?} {sums:?}", samples.timestamps, samples.histograms)
@@ -133,7 +133,7 @@ fn what_was_written_is_read() {
             let mut expected = Samples::default();
             let within = (0..all.len()).filter(|at| range.contains(all.timestamps[*at])).collect::<Vec<_>>();
             expected.extend_from(all, within.into_iter());
-            assert_eq!(shown(&without_hints(samples)), shown(&without_hints(&expected)), "{labels}");
+            assert_eq!(displayed(&without_hints(samples)), displayed(&without_hints(&expected)), "{labels}");
         }
     };
     check(TimeRange::ALL);
@@ -174,8 +174,11 @@ fn damage_is_an_error_that_names_the_file() {
     let dir = tempfile::tempdir().expect("a directory");
     let few: Vec<_> = series().into_iter().take(5).collect();
     let block = write(dir.path(), &few);
-    let expected: Vec<String> =
-        read(&block, TimeRange::ALL).expect("undamaged").iter().map(|(_, samples)| shown(samples)).collect();
+    let expected: Vec<String> = read(&block, TimeRange::ALL)
+        .expect("undamaged")
+        .iter()
+        .map(|(_, samples)| displayed(samples))
+        .collect();
     for name in ["index", "chunks/000001", "tombstones"] {
         let path = block.join(name);
         let good = fs::read(&path).expect("written");
@@ -198,7 +201,7 @@ fn check_damaged(block: &Path, name: &str, at: usize, expected: &[String]) {
     match read(block, TimeRange::ALL) {
         Err(error) => assert!(error.to_string().contains(name), "{name} at {at}: {error}"),
         Ok(found) => {
-            let found: Vec<String> = found.iter().map(|(_, samples)| shown(samples)).collect();
+            let found: Vec<String> = found.iter().map(|(_, samples)| displayed(samples)).collect();
             assert_eq!(found, expected, "{name} at {at}");
         }
     }
@@ -257,12 +260,12 @@ proptest! {
         for (_, histogram) in expected.histograms.iter_mut().filter(|(_, histogram)| histogram.is_stale()) {
             *histogram = Arc::new(FloatHistogram { sum: histogram.sum, ..FloatHistogram::default() });
         }
-        prop_assert_eq!(shown(&without_hints(&back)), shown(&without_hints(&expected)));
+        prop_assert_eq!(displayed(&without_hints(&back)), displayed(&without_hints(&expected)));
     }
 
     #[test]
     fn any_bytes_are_decoded_or_refused(code in 0..8u8, data in prop::collection::vec(any::<u8>(), 0..300)) {
-        let Ok(encoding) = tsdb::ChunkEncoding::of_code(code) else { return Ok(()) };
+        let Ok(encoding) = tsdb::ChunkEncoding::from_code(code) else { return Ok(()) };
         let mut samples = Samples::default();
         match decode(encoding, &data, &mut samples) {
             Ok(()) => prop_assert!(samples.timestamps.is_sorted_by(|a, b| a < b)),

@@ -27,7 +27,7 @@ use crate::refresh::{FoundParts, PeriodicFinder, refresh, whole};
 use crate::sink::FinderOutput;
 
 /// The longest answer that is read.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// The maximum size of all answers of one refresh: the pages of a list are kept until its end.
 const REFRESH_BYTES_MAX: usize = 256 << 20;
 /// How many pages of a list are read: a server whose pages lead to themselves must not be asked for ever.
@@ -221,7 +221,7 @@ impl ListClient {
         let answer = self.session.send(request).await.map_err(|error| error.to_string())?;
         let status = answer.status();
         let headers = answer.headers().clone();
-        let text = self.session.read(answer, ANSWER_BYTES_MAX).await.map_err(|error| error.to_string())?;
+        let text = self.session.read(answer, RESPONSE_BYTES_MAX).await.map_err(|error| error.to_string())?;
         let Some(bytes_left) = self.bytes_left.checked_sub(text.len()) else {
             return Err(format!(
                 "{url}: the answers of one refresh take more than the {REFRESH_BYTES_MAX} bytes allowed: ask for fewer targets"

@@ -19,7 +19,7 @@ mod marathon;
 mod nomad;
 mod openstack;
 
-use config::schema::{ConfigFaults, HttpKeys, KeyPath, Section, SpannedText};
+use config::schema::{ConfigErrors, HttpKeys, KeyPath, Section, SpannedText};
 use config::{HttpClient, HttpUrl, ValueSources, section};
 use futures::FutureExt;
 
@@ -72,12 +72,12 @@ macro_rules! providers {
         impl config::Discovery for DiscoveryConfig {
             type Keys = DiscoveryKeys;
 
-            fn build_all(keys: DiscoveryKeys, place: &KeyPath, sources: ValueSources<'_>, faults: &mut ConfigFaults) -> Vec<Self> {
+            fn build_all(keys: DiscoveryKeys, place: &KeyPath, sources: ValueSources<'_>, faults: &mut ConfigErrors) -> Vec<Self> {
                 let mut all = Vec::new();
                 $(let what = concat!("section in ", stringify!($key));
                 for (place, one) in faults.items(&place.key(stringify!($key)), keys.$key, what) {
                     one.report(&place, faults);
-                    all.extend(<$provider>::read(one, &mut ProviderCheck { place: &place, sources, faults }).map(Self::$variant));
+                    all.extend(<$provider>::read(one, &mut ProviderCheck { place: &place, sources, errors: faults }).map(Self::$variant));
                 })*
                 all
             }
@@ -135,17 +135,17 @@ section! {
 pub(crate) struct ProviderCheck<'a> {
     pub(crate) place: &'a KeyPath,
     pub(crate) sources: ValueSources<'a>,
-    pub(crate) faults: &'a mut ConfigFaults,
+    pub(crate) errors: &'a mut ConfigErrors,
 }
 
 impl ProviderCheck<'_> {
     pub(crate) fn http(&mut self, keys: HttpKeys) -> HttpClient {
-        config::http_client::build(keys, self.place, self.sources, self.faults)
+        config::http_client::build(keys, self.place, self.sources, self.errors)
     }
 
     /// Reads `refresh_interval`, where zero means the default.
     fn refresh_interval_ms(&mut self, text: Option<&SpannedText>, default_ms: u64) -> u64 {
-        self.faults
+        self.errors
             .duration(&self.place.key("refresh_interval"), text)
             .filter(|ms| *ms > 0)
             .unwrap_or(default_ms)
@@ -154,14 +154,14 @@ impl ProviderCheck<'_> {
     /// Reads the URL of a server, without a trailing slash.
     fn server(&mut self, key: &str, text: &str) -> Option<HttpUrl> {
         let url = HttpUrl::parse(text.trim())
-            .map_err(|error| self.faults.add(&self.place.key(key), error.to_string()))
+            .map_err(|error| self.errors.add(&self.place.key(key), error.to_string()))
             .ok()?;
         Some(HttpUrl { path_and_query: url.path_and_query.trim_end_matches('/').to_owned(), ..url })
     }
 
     fn required<T: AsRef<str>>(&mut self, key: &str, text: T) -> T {
         if text.as_ref().is_empty() {
-            self.faults.add(&self.place.key(key), "is missing");
+            self.errors.add(&self.place.key(key), "is missing");
         }
         text
     }
@@ -171,12 +171,12 @@ impl ProviderCheck<'_> {
         let place = &self.place.key("role");
         let names = || known.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
         let Some(text) = text.filter(|text| !text.value.is_empty()) else {
-            self.faults.add(place, format!("role missing (one of: {})", names()));
+            self.errors.add(place, format!("role missing (one of: {})", names()));
             return None;
         };
         let found = known.iter().find(|(name, _)| *name == text.value).map(|(_, role)| role.clone());
         if found.is_none() {
-            self.faults.at(
+            self.errors.at(
                 place,
                 &text,
                 format!("unknown role {:?}, expected one of {}", text.value, names()),

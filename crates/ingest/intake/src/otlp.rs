@@ -167,7 +167,7 @@ async fn export(State(receiver): State<OtlpReceiver>, request: Request) -> Respo
             Form::Json => otlp::from_json(&body, memory),
         }
     };
-    match receiver.receive(&Caller::of_request(&parts.extensions), Box::new(decode), &memory).await {
+    match receiver.receive(&Caller::from_request(&parts.extensions), Box::new(decode), &memory).await {
         Ok(response) => respond(form, &response),
         Err(pushed) => refuse(form, &pushed),
     }
@@ -219,5 +219,5 @@ fn negotiate(headers: &HeaderMap) -> Result<(Form, Compression), String> {
             return Err(format!("unsupported content type: {content_type}, supported: [{JSON}, {PROTOBUF}]"));
         }
     };
-    Ok((form, Compression::of_name(text(header::CONTENT_ENCODING)).map_err(|error| error.to_string())?))
+    Ok((form, Compression::from_name(text(header::CONTENT_ENCODING)).map_err(|error| error.to_string())?))
 }

@@ -140,7 +140,7 @@ fn check_share(
 }
 
 async fn show(State(groups): State<Groups>, request: Request) -> Response {
-    let caller = Caller::of_request(request.extensions());
+    let caller = Caller::from_request(request.extensions());
     match own_groups(&groups, &caller).await {
         Ok(groups) => json::respond(&groups),
         Err(error) => Refusal::from(error).into_response(),
@@ -166,7 +166,7 @@ async fn try_change(groups: &Groups, request: Request) -> Result<StatusCode, Ref
     let Some(mut labels) = read::group_labels(parts.uri.path())? else {
         return Err(Refusal(StatusCode::NOT_FOUND, "404 page not found".to_owned()));
     };
-    let caller = Caller::of_request(&parts.extensions);
+    let caller = Caller::from_request(&parts.extensions);
     // All series of the group get the label from its key.
     caller.label(&mut labels).map_err(|error| error.to_string())?;
     if parts.method == Method::DELETE {

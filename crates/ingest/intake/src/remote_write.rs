@@ -81,7 +81,7 @@ fn set_written_headers(pushed: &Pushed, headers: &mut HeaderMap) {
 
 async fn receive(intake: &Intake, message: Message, request: Request) -> Result<Pushed, StorageError> {
     let memory = request_memory(request.extensions());
-    let caller = access::Caller::of_request(request.extensions());
+    let caller = access::Caller::from_request(request.extensions());
     let body = read_body(request.into_body(), BODY_BYTES_MAX, &memory).await.map_err(body_error)?;
     let _slot = intake.slot().await;
     let DecodedWrite { request, invalid } = if body.len() <= INLINE_BYTES_MAX {

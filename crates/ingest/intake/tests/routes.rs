@@ -21,7 +21,7 @@ use tower::ServiceExt;
 struct Kept {
     requests: Mutex<Vec<WriteRequest>>,
     outcome: AppendOutcome,
-    fault: Option<ErrorKind>,
+    error: Option<ErrorKind>,
 }
 
 /// Observer that ignores everything.
@@ -105,7 +105,7 @@ fn routes(kept: &Arc<Kept>, groups: &Arc<OneGroup>) -> axum::Router {
 impl Appender for Kept {
     async fn append(&self, request: WriteRequest) -> Result<AppendOutcome, StorageError> {
         self.requests.lock().expect("no test panics under this lock").push(request);
-        self.fault.map_or_else(
+        self.error.map_or_else(
             || Ok(self.outcome.clone()),
             |kind| Err(StorageError::new(kind, "shard 2 has no leader")),
         )
@@ -210,7 +210,7 @@ async fn refused_samples_are_told_and_unsent_ones_asked_again() {
         (ErrorKind::LimitExceeded, 503),
         (ErrorKind::Internal, 500),
     ] {
-        let kept = Kept { fault: Some(kind), ..Kept::default() };
+        let kept = Kept { error: Some(kind), ..Kept::default() };
         let (actual, headers, text) = post(&Arc::new(kept), &[], body()).await;
         assert_eq!((actual, text.as_str()), (status, "shard 2 has no leader\n"));
         assert_eq!(headers.contains_key(header::RETRY_AFTER), status == 503);
@@ -264,7 +264,7 @@ async fn answers_to_2_0_say_how_much_was_written() {
     );
     let (status, headers, _) = post(&kept, V2, b"no snappy".to_vec()).await;
     assert_eq!((status, written(&headers)), (400, [Some("0"); 3]));
-    let fault = Kept { fault: Some(ErrorKind::Unavailable), ..Kept::default() };
+    let fault = Kept { error: Some(ErrorKind::Unavailable), ..Kept::default() };
     let (status, headers, _) = post(&Arc::new(fault), V2, body_of_v2()).await;
     assert_eq!((status, written(&headers)), (503, [Some("0"); 3]));
     assert!(headers.contains_key(header::RETRY_AFTER));
@@ -442,7 +442,7 @@ async fn exporters_send_again_only_what_may_be_stored_later() {
         (ErrorKind::Internal, 500, false, 13),
         (ErrorKind::Corrupt, 500, false, 13),
     ] {
-        let kept = Arc::new(Kept { fault: Some(kind), ..Kept::default() });
+        let kept = Arc::new(Kept { error: Some(kind), ..Kept::default() });
         let answer = ask(routes(&kept, &Arc::default()), "POST", path, protobuf, body.clone()).await;
         assert_eq!((answer.0, answer.1.contains_key(header::RETRY_AFTER)), (status, is_retried), "{kind:?}");
         assert!(answer.2.as_bytes().starts_with(&[0x08, code, 0x12]), "{kind:?}: {:?}", answer.2);

@@ -23,7 +23,7 @@ use crate::RemoteWriteError;
 /// The longest pause that a receiver may ask for.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
 /// The longest answer that is read, so that its connection can be kept.
-const ANSWER_BYTES_MAX: usize = 64 << 10;
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
 /// Headers by which a receiver of 2.0 says how much it has written.
 const WRITTEN: [&str; 3] = [
     "x-prometheus-remote-write-samples-written",
@@ -115,7 +115,7 @@ impl RemoteSender {
         let after = retry_after(answer.header(RETRY_AFTER), Timestamp::from(model::TimestampMs::now()));
         let written = WRITTEN.map(|name| answer.header(HeaderName::from_static(name)).to_owned());
         // The status says all that matters, even if the text breaks off.
-        let text = session.read(answer, ANSWER_BYTES_MAX).await.unwrap_or_default();
+        let text = session.read(answer, RESPONSE_BYTES_MAX).await.unwrap_or_default();
         self.idle.lock().push(session);
         let text = String::from_utf8_lossy(&text[..text.len().min(256)]).into_owned();
         let text = text.lines().next().unwrap_or_default().to_owned();

@@ -23,7 +23,7 @@ pub enum ClassicPart {
 
 impl ClassicPart {
     /// Returns which part of the histogram `family` a series is, by its labels as scraped; `None` if it is not a part.
-    pub fn of(labels: &LabelSetBuilder, family: &str) -> Option<Self> {
+    pub fn from_labels(labels: &LabelSetBuilder, family: &str) -> Option<Self> {
         match labels.get(METRIC_NAME).strip_prefix(family)? {
             "_bucket" => {
                 let bound = model::float::parse(labels.get(BOUND))?;
@@ -130,7 +130,7 @@ mod tests {
         ] {
             let mut labels = LabelSetBuilder::default();
             labels.set(METRIC_NAME, name).set(BOUND, bound).set("a", "b");
-            assert_eq!(ClassicPart::of(&labels, "h"), expected, "{name} {bound}");
+            assert_eq!(ClassicPart::from_labels(&labels, "h"), expected, "{name} {bound}");
             whole_labels(&mut labels, "h");
             assert_eq!(labels.build().to_string(), r#"h{a="b"}"#);
         }

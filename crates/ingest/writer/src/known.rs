@@ -29,7 +29,7 @@ impl LabelsFingerprint {
     /// As unlikely for a series as the fingerprint of another one.
     const REMOVED: Self = Self([0; 3]);
 
-    fn of_hash(hash: u128) -> Self {
+    fn from_hash(hash: u128) -> Self {
         Self([hash as u32, (hash >> 32) as u32, (hash >> 64) as u32])
     }
 
@@ -183,7 +183,7 @@ impl KnownSeries {
 
 /// Returns the fingerprint of labels; label sets and encoded labels have different fingerprints.
 pub(crate) fn fingerprint(labels: &SeriesLabels, seed: u64) -> LabelsFingerprint {
-    LabelsFingerprint::of_hash(match labels {
+    LabelsFingerprint::from_hash(match labels {
         SeriesLabels::Set(set) => xxh3_128_with_seed(set.as_bytes(), seed),
         SeriesLabels::Sent(sent) => xxh3_128_with_seed(&sent.bytes, !seed),
     })
@@ -246,11 +246,14 @@ mod tests {
         let known_at = |number| KnownPlace { hash: number, reference: SeriesRef(number), shard: ShardId(1) };
         let mut known = KnownSeries { generation_series: 100..=700, ..KnownSeries::default() };
         for number in 1..5000u64 {
-            assert!(number == 1 || known.find(LabelsFingerprint::of_hash(1)).is_some(), "used all the time");
-            known.insert(LabelsFingerprint::of_hash(number.into()), known_at(number));
+            assert!(
+                number == 1 || known.find(LabelsFingerprint::from_hash(1)).is_some(),
+                "used all the time"
+            );
+            known.insert(LabelsFingerprint::from_hash(number.into()), known_at(number));
         }
         assert!(known.young.entries.len() + known.old.entries.len() <= 2 * 700);
-        assert_eq!(known.find(LabelsFingerprint::of_hash(2)), None, "forgotten");
+        assert_eq!(known.find(LabelsFingerprint::from_hash(2)), None, "forgotten");
     }
 
     #[test]

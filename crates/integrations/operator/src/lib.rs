@@ -288,15 +288,15 @@ impl<T> ResourceFollower<T> {
         let mut secrets_read = Instant::now();
         loop {
             let now = self.state();
-            if now.fault.is_some() != fault.is_some() {
-                match &now.fault {
+            if now.error.is_some() != fault.is_some() {
+                match &now.error {
                     Some(reason) => {
                         warn!(%reason, "cannot watch some of the operator's resources; keeping their last state")
                     }
                     None => info!("watching the operator's resources again"),
                 }
             }
-            fault = now.fault;
+            fault = now.error;
             if now.is_complete {
                 if secrets_read.elapsed() >= SECRETS_PAUSE {
                     self.secrets.expire();
@@ -335,10 +335,10 @@ impl<T> ResourceFollower<T> {
         let shared = state_of(&mut self.changes);
         let kinds = self.followed.iter_mut().map(|followed| state_of(&mut followed.changes));
         let kinds: Vec<WatchState> = kinds.collect();
-        let is_settled = |kind: &WatchState| kind.is_complete || kind.fault.is_some();
+        let is_settled = |kind: &WatchState| kind.is_complete || kind.error.is_some();
         WatchState {
             is_complete: shared.is_complete && kinds.iter().all(is_settled),
-            fault: shared.fault.or_else(|| kinds.into_iter().find_map(|kind| kind.fault)),
+            error: shared.error.or_else(|| kinds.into_iter().find_map(|kind| kind.error)),
         }
     }
 

@@ -86,7 +86,7 @@ pub(super) fn service_monitor(
     let spec = &resource.spec;
     let selector = selector(&spec["selector"])?;
     let role = match spec["serviceDiscoveryRole"].as_str() {
-        Some(given) => KubernetesRole::of_endpoints(given).map_err(|error| error.to_string())?,
+        Some(given) => KubernetesRole::from_endpoints_name(given).map_err(|error| error.to_string())?,
         None => role,
     };
     // The old API has shorter names for its labels than its role.

@@ -15,7 +15,7 @@ use crate::fault::FatalError;
 use crate::first_contact::FirstContact;
 
 /// The largest answer that is read.
-const ANSWER_BYTES_MAX: usize = 2 << 30;
+const RESPONSE_BYTES_MAX: usize = 2 << 30;
 /// How much of an error response is shown.
 const SHOWN_MAX: usize = 500;
 
@@ -130,7 +130,7 @@ impl ServerAddress {
         };
         let (mut session, answer) = sent.map_err(failed)?;
         let status = answer.status();
-        let body = session.read(answer, ANSWER_BYTES_MAX).await.map_err(failed)?;
+        let body = session.read(answer, RESPONSE_BYTES_MAX).await.map_err(failed)?;
         if status.is_success() {
             return Ok(body);
         }

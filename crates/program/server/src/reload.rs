@@ -91,7 +91,7 @@ pub(crate) struct ConfigReloader {
     /// How often the file is checked; `None` for never.
     interval: Option<Duration>,
     /// The last fault, which is logged once.
-    fault: Option<String>,
+    error: Option<String>,
     metrics: ReloadMetrics,
     report: Arc<SettingsReport>,
     requests: mpsc::Receiver<oneshot::Sender<ReloadResult>>,
@@ -111,7 +111,7 @@ pub(crate) fn prepare(
     let alertmanager = alertmanager.map(|(notifier, file)| AlertmanagerFile {
         file: file.to_owned(),
         notifier,
-        fault: None,
+        error: None,
     });
     let metrics = ReloadMetrics::default();
     metrics.succeeded();
@@ -137,12 +137,12 @@ pub(crate) fn prepare(
         roles,
         ruler: roles::ruler::by_flags(settings),
         interval: settings.reload_interval,
-        fault: settings.ignored_fault.clone(),
+        error: settings.ignored_fault.clone(),
         metrics,
         report,
         requests,
     };
-    if let Some(fault) = &reloader.fault {
+    if let Some(fault) = &reloader.error {
         error!(
             fault,
             "the configuration is invalid in a part that this role does not use; starting without it"
@@ -208,7 +208,7 @@ impl ConfigReloader {
         }
         match self.read() {
             Ok((config, rules)) if self.is_in_force(&config, rules.as_ref()) => {
-                if self.fault.take().is_some() {
+                if self.error.take().is_some() {
                     self.metrics.succeeded();
                     self.report.loaded(&config);
                 }
@@ -230,7 +230,7 @@ impl ConfigReloader {
 
     fn reload_own(&mut self) -> ReloadResult {
         // An explicit reload reports a fault again.
-        self.fault = None;
+        self.error = None;
         match self.read() {
             Ok((config, rules)) => self.apply(config, rules),
             Err(fault) => self.failed(fault),
@@ -315,7 +315,7 @@ impl ConfigReloader {
         self.alerting = config.alerting;
         self.remote_read = config.remote_read;
         self.tracing = config.tracing;
-        self.fault = None;
+        self.error = None;
         self.metrics.succeeded();
         info!(jobs = self.jobs.len(), "Completed loading of configuration file");
         Ok(())
@@ -324,9 +324,9 @@ impl ConfigReloader {
     fn failed(&mut self, fault: String) -> ReloadResult {
         self.metrics.successful.set(0);
         self.report.refused();
-        if self.fault.as_ref() != Some(&fault) {
+        if self.error.as_ref() != Some(&fault) {
             error!(fault, "invalid configuration file; keeping the previous configuration");
-            self.fault = Some(fault.clone());
+            self.error = Some(fault.clone());
         }
         Err(fault)
     }

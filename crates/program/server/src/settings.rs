@@ -85,7 +85,7 @@ pub(crate) struct ProcessSettings {
     /// Whether a standalone process only scrapes and sends.
     pub(crate) is_agent: bool,
     /// The configuration that the API shows.
-    pub(crate) shown: Arc<RwLock<ShownConfig>>,
+    pub(crate) redacted: Arc<RwLock<ShownConfig>>,
     /// Whether there is no configuration file, and the process scrapes itself.
     pub(crate) scrapes_itself: bool,
     pub(crate) cluster: ClusterSettings,
@@ -349,7 +349,7 @@ fn merge(
     let norn = &config.norn;
     ProcessSettings {
         mode,
-        shown: Arc::default(),
+        redacted: Arc::default(),
         scrapes_itself: scrape_file.is_none(),
         ignored_fault: None,
         is_agent: false,

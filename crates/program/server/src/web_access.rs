@@ -127,7 +127,7 @@ fn rules(config: WebConfig, files: &mut FollowedFiles) -> Result<AccessRules, St
     rules.limiter = config.rate_limit.map(|limit| RateLimiter::new(limit.interval, limit.burst));
     if let Some(tls) = &config.tls {
         rules.needs_certificate = matches!(tls.client_auth, ClientAuth::Any | ClientAuth::Verified)
-            || tls.client_auth != ClientAuth::NotAsked && tls.client_names.is_some();
+            || tls.client_auth != ClientAuth::NotRequested && tls.client_names.is_some();
         let server =
             server_tls(tls, config.http2, files).map_err(|reason| format!("tls_server_config: {reason}"))?;
         rules.tls = Some(server.build().map_err(|error| format!("tls_server_config: {error}"))?);
@@ -158,7 +158,7 @@ fn server_tls(tls: &TlsServer, http2: bool, files: &mut FollowedFiles) -> Result
             HTTP_2_SUITES.join(" or ")
         ));
     }
-    if tls.client_auth != ClientAuth::NotAsked {
+    if tls.client_auth != ClientAuth::NotRequested {
         server.clients = Some(client_certificates(tls, files)?);
     }
     Ok(server)

@@ -158,7 +158,7 @@ async fn copy_blocks(
     let inventory = &BucketInventory::of(destination).await?;
     let copy_block = async |meta: &BlockMeta| {
         let mut bytes = 0;
-        for object in objects_of(meta).into_iter().filter(|object| inventory.fault(object).is_some()) {
+        for object in objects_of(meta).into_iter().filter(|object| inventory.error(object).is_some()) {
             copy::copy(source, destination, object).await?;
             bytes += object.size_bytes;
         }

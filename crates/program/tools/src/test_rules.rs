@@ -5,8 +5,8 @@
 
 mod case;
 mod diff;
+mod displayed;
 mod junit;
-mod shown;
 #[cfg(test)]
 mod tests;
 

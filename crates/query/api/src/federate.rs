@@ -18,7 +18,7 @@ use std::sync::Arc;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
-use model::{Matcher, SampleValue, Samples, SlotAggregate, TimeRange};
+use model::{IntervalAggregate, Matcher, SampleValue, Samples, TimeRange};
 use route_table::{Handlers, get};
 use storage::{Queryable, ResolutionRange, SelectRequest, SeriesSet, WantedSamples};
 
@@ -37,7 +37,7 @@ pub(crate) fn route(served: &Arc<QueryApi>) -> Handlers {
     get(async move |request: Request| {
         let takes_gzip = takes_gzip(request.headers());
         let format = FederateFormat::negotiate(request.headers());
-        match answer(&served, request, format, takes_gzip).await {
+        match respond(&served, request, format, takes_gzip).await {
             Ok(body) => {
                 let content_type = [(header::CONTENT_TYPE, format.content_type())];
                 let mut response = (content_type, body).into_response();
@@ -58,7 +58,7 @@ fn refuse(error: &ApiError) -> Response {
     (status, format!("{error}\n")).into_response()
 }
 
-async fn answer(
+async fn respond(
     served: &Arc<QueryApi>,
     request: Request,
     format: FederateFormat,
@@ -97,7 +97,7 @@ fn select_request(matchers: &[Matcher], range: TimeRange) -> SelectRequest {
         matchers: matchers.to_vec(),
         range,
         wanted: WantedSamples::Newest,
-        aggregate: SlotAggregate::Last,
+        aggregate: IntervalAggregate::Last,
         resolution: ResolutionRange::default(),
         series_limit: None,
     }

@@ -43,7 +43,7 @@ impl Params {
         let path = variable.ok().and_then(|variable| Some(variable.iter().next()?.1.to_owned()));
         let memory = request_memory(&parts.extensions);
         let pairs = form::read(&parts, body, &memory).await?;
-        let caller = Caller::of_request(&parts.extensions);
+        let caller = Caller::from_request(&parts.extensions);
         Ok(Self { pairs, path: path.unwrap_or_default(), headers: parts.headers, memory, caller })
     }
 

@@ -90,7 +90,7 @@ async fn evaluate(
     let asked = Asked { text: params.get("query"), steps };
     let (result, report) = served.queries.run(asked, reach(params), options).await?;
     let extras = ResultExtras { stats, report, estimate };
-    Ok(answer(result, limit, params, extras)?.with_warning(stats_warning(params)))
+    Ok(respond(result, limit, params, extras)?.with_warning(stats_warning(params)))
 }
 
 /// Reads the steps of a range query.
@@ -179,7 +179,7 @@ pub(crate) fn clusters(params: &Params) -> Vec<String> {
     names.filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 
-fn answer(
+fn respond(
     mut result: QueryResult,
     limit: Option<usize>,
     params: &Params,

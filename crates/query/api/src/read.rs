@@ -13,7 +13,7 @@ use std::sync::Arc;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use http::{StatusCode, header};
-use model::{LabelSet, MatchOp, Matcher, Samples, SlotAggregate, TimeRange};
+use model::{IntervalAggregate, LabelSet, MatchOp, Matcher, Samples, TimeRange};
 use promql::PATTERN_BYTES_MAX;
 use prost::Message as _;
 use proto::convert::histogram_to_prometheus;
@@ -42,7 +42,7 @@ const MEDIA_TYPE: &str = "application/x-protobuf";
 /// Serves the handler.
 pub(crate) fn route(served: &Arc<QueryApi>) -> Handlers {
     let served = Arc::clone(served);
-    post(async move |request: Request| answer(&served, request).await.unwrap_or_else(|error| refuse(&error)))
+    post(async move |request: Request| respond(&served, request).await.unwrap_or_else(|error| refuse(&error)))
 }
 
 /// Errors are plain text, as senders of this protocol expect.
@@ -55,9 +55,9 @@ fn refuse(error: &ApiError) -> Response {
     (status, format!("{error}\n")).into_response()
 }
 
-async fn answer(served: &Arc<QueryApi>, request: Request) -> Result<Response, ApiError> {
+async fn respond(served: &Arc<QueryApi>, request: Request) -> Result<Response, ApiError> {
     let request_memory = request_memory(request.extensions());
-    let caller = access::Caller::of_request(request.extensions());
+    let caller = access::Caller::from_request(request.extensions());
     let body = read_body(request.into_body(), BODY_BYTES_MAX, &request_memory).await?;
     let (queries, form) = off_thread(move || decode(&body)).await?.map_err(ApiError::BadData)?;
     reserve_matchers(queries.iter().flat_map(|query| &query.matchers), &request_memory)?;
@@ -148,7 +148,7 @@ fn select_request(query: &ReadQuery) -> Result<SelectRequest, String> {
         range: TimeRange::from_ms(query.start_timestamp_ms, query.end_timestamp_ms),
         wanted: WantedSamples::All,
         // Samples as they are; where only slots are left, the last one of each.
-        aggregate: SlotAggregate::Last,
+        aggregate: IntervalAggregate::Last,
         resolution: ResolutionRange::default(),
         series_limit: None,
     })

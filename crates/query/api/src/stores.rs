@@ -19,7 +19,7 @@ use crate::targets::rfc3339;
 struct Store<'a> {
     name: &'a str,
     /// Why the store is unhealthy, if it is.
-    fault: Option<&'a str>,
+    error: Option<&'a str>,
     labels: Vec<&'a BTreeMap<String, String>>,
     min_ms: TimestampMs,
     max_ms: TimestampMs,
@@ -40,7 +40,7 @@ pub(crate) async fn stores(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer
         let bounds = ranges().map(|range| range.start).min().zip(ranges().map(|range| range.end).max());
         let bucket = bounds.map(|(min_ms, max_ms)| Store {
             name: "object storage",
-            fault: None,
+            error: None,
             labels: own(),
             min_ms,
             max_ms,
@@ -67,7 +67,7 @@ fn ingesters(status: &ClusterStatus) -> impl Iterator<Item = Store<'_>> {
     let members = status.members.iter().filter(|member| member.role == "ingester");
     members.map(move |member| Store {
         name: &member.grpc_address,
-        fault: (!member.live).then_some("its lease ran out"),
+        error: (!member.live).then_some("its lease ran out"),
         labels: vec![&status.external_labels],
         min_ms,
         max_ms: TimestampMs::MAX,
@@ -78,7 +78,7 @@ fn ingesters(status: &ClusterStatus) -> impl Iterator<Item = Store<'_>> {
 fn other(cluster: &OtherCluster, now_ms: TimestampMs) -> Store<'_> {
     Store {
         name: &cluster.name,
-        fault: Some(cluster.fault.as_str()).filter(|fault| !fault.is_empty()),
+        error: Some(cluster.error.as_str()).filter(|fault| !fault.is_empty()),
         labels: cluster.clusters.iter().map(|read| &read.labels).collect(),
         min_ms: cluster
             .clusters
@@ -96,7 +96,7 @@ fn write(json: &mut JsonWriter, store: &Store<'_>, checked: &str) {
     json.object(|json| {
         json.text("name", store.name);
         json.text("lastCheck", checked);
-        match store.fault {
+        match store.error {
             Some(fault) => json.text("lastError", fault),
             None => json.member("lastError").raw("null"),
         }

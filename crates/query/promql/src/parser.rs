@@ -146,7 +146,7 @@ struct QueryParser<'a> {
     lexer: QueryLexer<'a>,
     token: QueryToken,
     /// Why the current token is unreadable.
-    fault: Option<ParseError>,
+    error: Option<ParseError>,
     /// Where the last consumed token ended.
     last_end: u32,
     nodes: Vec<ExprNode>,
@@ -169,7 +169,7 @@ impl<'a> QueryParser<'a> {
             query,
             lexer: QueryLexer::new(query, options.unquoted_utf8_names),
             token: start,
-            fault: None,
+            error: None,
             last_end: 0,
             nodes: Vec::new(),
             depth: 0,
@@ -187,7 +187,7 @@ impl<'a> QueryParser<'a> {
         let token = self.token;
         self.last_end = token.span.end;
         self.token = self.lexer.next().unwrap_or_else(|fault| {
-            self.fault = Some(fault);
+            self.error = Some(fault);
             QueryToken {
                 kind: TokenKind::Unreadable,
                 span: PositionRange { start: token.span.end, end: token.span.end },
@@ -225,7 +225,7 @@ impl<'a> QueryParser<'a> {
 
     /// Fails when the current token is unreadable: used where Prometheus looks ahead before it checks what it has read.
     fn readable(&self) -> Result<(), ParseError> {
-        self.fault.clone().map_or(Ok(()), Err)
+        self.error.clone().map_or(Ok(()), Err)
     }
 
     fn expect_end(&self) -> Result<(), ParseError> {
@@ -234,9 +234,9 @@ impl<'a> QueryParser<'a> {
 
     fn push(&mut self, kind: NodeKind, span: PositionRange) -> NodeId {
         self.nodes.push(ExprNode { kind, span });
-        if self.nodes.len() > NODES_MAX && self.fault.is_none() {
+        if self.nodes.len() > NODES_MAX && self.error.is_none() {
             let message = format!("query has more than {NODES_MAX} operators and operands");
-            self.fault = Some(ParseError::at(self.query, span.start, message));
+            self.error = Some(ParseError::at(self.query, span.start, message));
             self.token = QueryToken { kind: TokenKind::Unreadable, span };
         }
         NodeId((self.nodes.len() - 1) as u32)

@@ -196,7 +196,7 @@ fn add_chunks(series: ChunkedSeries, all: &mut Vec<(LabelSet, ReadSamples)>) -> 
     for chunk in series.chunks {
         let code = u8::try_from(chunk.r#type).unwrap_or(u8::MAX);
         chunks.push(ReadChunk {
-            encoding: ChunkEncoding::of_code(code).map_err(|error| error.to_string())?,
+            encoding: ChunkEncoding::from_code(code).map_err(|error| error.to_string())?,
             range: TimeRange::from_ms(chunk.min_time_ms, chunk.max_time_ms),
             data: chunk.data,
         });

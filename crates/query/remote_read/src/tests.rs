@@ -7,7 +7,7 @@ use axum::Router;
 use axum::http::StatusCode;
 use bytes::Bytes;
 use model::varint::push_unsigned;
-use model::{Matcher, Samples, SlotAggregate, TimeRange};
+use model::{IntervalAggregate, Matcher, Samples, TimeRange};
 use prost::Message as _;
 use proto::prometheus::{
     Chunk, ChunkedReadResponse, ChunkedSeries, Label, QueryResult, ReadRequest, ReadResponse, Sample,
@@ -96,7 +96,7 @@ async fn select_within(
         matchers: vec![Matcher::equal("__name__", "up")],
         range: TimeRange::from_ms(0, 40),
         wanted: WantedSamples::All,
-        aggregate: SlotAggregate::Last,
+        aggregate: IntervalAggregate::Last,
         resolution: ResolutionRange::default(),
         series_limit: None,
     };

@@ -22,7 +22,7 @@ impl Store for ThanosServices {
     type SeriesStream = MessageStream<SeriesResponse>;
 
     async fn series(&self, request: Request<SeriesRequest>) -> Result<Response<Self::SeriesStream>, Status> {
-        let caller = Caller::of_request(request.extensions());
+        let caller = Caller::from_request(request.extensions());
         Ok(Response::new(series::series(self, &caller, request.into_inner()).await?))
     }
 
@@ -30,7 +30,7 @@ impl Store for ThanosServices {
         &self,
         request: Request<LabelNamesRequest>,
     ) -> Result<Response<LabelNamesResponse>, Status> {
-        let caller = Caller::of_request(request.extensions());
+        let caller = Caller::from_request(request.extensions());
         let request = request.into_inner();
         let completeness =
             completeness(request.partial_response_disabled, request.partial_response_strategy());
@@ -48,7 +48,7 @@ impl Store for ThanosServices {
         &self,
         request: Request<LabelValuesRequest>,
     ) -> Result<Response<LabelValuesResponse>, Status> {
-        let caller = Caller::of_request(request.extensions());
+        let caller = Caller::from_request(request.extensions());
         let request = request.into_inner();
         if request.label.is_empty() {
             return Err(status(ErrorKind::Invalid, "label name parameter cannot be empty"));

@@ -57,7 +57,7 @@ impl Rules for ThanosServices {
     type RulesStream = MessageStream<RulesResponse>;
 
     async fn rules(&self, request: Request<RulesRequest>) -> Result<Response<Self::RulesStream>, Status> {
-        let caller = Caller::of_request(request.extensions());
+        let caller = Caller::from_request(request.extensions());
         let kind = request.into_inner().r#type();
         let found = api::own_rules(&*self.rules, &caller, AlertList::Listed, &[])
             .await
@@ -151,7 +151,7 @@ impl Targets for ThanosServices {
         &self,
         request: Request<TargetsRequest>,
     ) -> Result<Response<Self::TargetsStream>, Status> {
-        let caller = Caller::of_request(request.extensions());
+        let caller = Caller::from_request(request.extensions());
         let state = request.into_inner().state();
         let mut found =
             api::own_targets(&*self.targets, &caller, &[]).await.map_err(|error| unavailable(&error))?;
@@ -202,7 +202,7 @@ impl Exemplars for ThanosServices {
         &self,
         request: Request<ExemplarsRequest>,
     ) -> Result<Response<Self::ExemplarsStream>, Status> {
-        let caller = Caller::of_request(request.extensions());
+        let caller = Caller::from_request(request.extensions());
         let request = request.into_inner();
         let query = promql::parse_with(&request.query, self.queries.engine().config().parser);
         let query = query.map_err(|error| status(ErrorKind::Invalid, error.to_string()))?;
@@ -245,7 +245,7 @@ impl Metadata for ThanosServices {
         request: Request<MetricMetadataRequest>,
     ) -> Result<Response<Self::MetricMetadataStream>, Status> {
         let completeness = completeness(false, request.get_ref().partial_response_strategy());
-        let caller = Caller::of_request(request.extensions());
+        let caller = Caller::from_request(request.extensions());
         let MetricMetadataRequest { metric, limit, .. } = request.into_inner();
         let family = Some(metric.as_str()).filter(|family| !family.is_empty());
         let run = async |data: Arc<dyn Queryable>| Ok(data.metadata(family).await?);
@@ -280,7 +280,7 @@ impl Statistics for ThanosServices {
         &self,
         request: Request<TsdbStatisticsRequest>,
     ) -> Result<Response<Self::TSDBStatisticsStream>, Status> {
-        let caller = Caller::of_request(request.extensions());
+        let caller = Caller::from_request(request.extensions());
         let TsdbStatisticsRequest { tenant, limit, .. } = request.into_inner();
         let limit = usize::try_from(limit).unwrap_or(0).clamp(1, STATISTICS_MAX);
         let run = async |data: Arc<dyn Queryable>| Ok(data.cardinality(limit).await?);

@@ -63,7 +63,7 @@ impl Query for ThanosServices {
     type QueryRangeStream = MessageStream<QueryRangeResponse>;
 
     async fn query(&self, request: Request<QueryRequest>) -> Result<Response<Self::QueryStream>, Status> {
-        let caller = Caller::of_request(request.extensions());
+        let caller = Caller::from_request(request.extensions());
         let request = request.into_inner();
         let time_ms = match request.time_seconds {
             0 => TimestampMs::now(),
@@ -93,7 +93,7 @@ impl Query for ThanosServices {
         &self,
         request: Request<QueryRangeRequest>,
     ) -> Result<Response<Self::QueryRangeStream>, Status> {
-        let caller = Caller::of_request(request.extensions());
+        let caller = Caller::from_request(request.extensions());
         let request = request.into_inner();
         let ms = |seconds: i64| seconds.saturating_mul(1000);
         let start_ms = TimestampMs(ms(request.start_time_seconds));

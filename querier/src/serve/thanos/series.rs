@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use access::Caller;
 use futures::TryStreamExt as _;
-use model::{ErrorKind, LabelSet, Samples, SlotAggregate, TimeRange};
+use model::{ErrorKind, IntervalAggregate, LabelSet, Samples, TimeRange};
 use proto::error::status;
 use proto::thanos::series_response::Result as Content;
 use proto::thanos::{Aggr, AggrChunk, Chunk, Series, SeriesBatch, SeriesRequest, SeriesResponse, ShardInfo};
@@ -123,14 +123,14 @@ async fn select(
 }
 
 /// Returns which value of downsampled slots stands for their samples, and how long slots may be.
-fn wanted_slots(request: &SeriesRequest) -> (SlotAggregate, ResolutionRange) {
+fn wanted_slots(request: &SeriesRequest) -> (IntervalAggregate, ResolutionRange) {
     let aggregates: Vec<Aggr> = request.aggregates().collect();
     let aggregate = match aggregates.as_slice() {
-        [Aggr::Min] => SlotAggregate::Min,
-        [Aggr::Max] => SlotAggregate::Max,
-        [Aggr::Sum] => SlotAggregate::Sum,
-        [Aggr::Counter] => SlotAggregate::Counter,
-        _ => SlotAggregate::Last,
+        [Aggr::Min] => IntervalAggregate::Min,
+        [Aggr::Max] => IntervalAggregate::Max,
+        [Aggr::Sum] => IntervalAggregate::Sum,
+        [Aggr::Counter] => IntervalAggregate::Counter,
+        _ => IntervalAggregate::Last,
     };
     // Counts use raw samples, since `raw` cannot say how many samples a value represents.
     let preferred_ms = if aggregates == [Aggr::Count] { 0 } else { request.max_resolution_window.max(0) };

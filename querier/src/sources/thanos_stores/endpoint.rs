@@ -45,7 +45,7 @@ pub(super) struct StoreEndpoint {
     /// When it last answered, and how long that took.
     heard: Option<(Instant, Duration)>,
     /// Why it does not answer.
-    pub(super) fault: Option<Arc<str>>,
+    pub(super) error: Option<Arc<str>>,
 }
 
 impl StoreEndpoint {
@@ -57,7 +57,7 @@ impl StoreEndpoint {
             label_sets: [LabelSet::empty()].into(),
             is_receiver: false,
             heard: None,
-            fault: None,
+            error: None,
         }
     }
 
@@ -67,7 +67,7 @@ impl StoreEndpoint {
     }
 
     fn unresolved() -> Self {
-        Self { fault: Some("nothing is known yet".into()), ..Self::new(NO_ADDRESS.to_owned()) }
+        Self { error: Some("nothing is known yet".into()), ..Self::new(NO_ADDRESS.to_owned()) }
     }
 
     pub(super) fn announced(address: String, info: &InfoResponse, asked: Instant) -> Self {
@@ -82,7 +82,7 @@ impl StoreEndpoint {
             label_sets: info.label_sets.iter().map(labels).chain(any).collect(),
             is_receiver: info.component_type == "receive",
             heard: Some((Instant::now(), asked.elapsed())),
-            fault: None,
+            error: None,
         }
     }
 
@@ -156,7 +156,7 @@ impl FollowedSource {
         loop {
             let endpoints = Arc::clone(&changes.borrow_and_update());
             let endpoint = endpoints.iter().find(|endpoint| endpoint.address == address);
-            if let Some(fault) = endpoint.and_then(|endpoint| endpoint.fault.clone()) {
+            if let Some(fault) = endpoint.and_then(|endpoint| endpoint.error.clone()) {
                 return fault;
             }
             changes.changed().await.expect("the source holds the sender");
@@ -164,10 +164,10 @@ impl FollowedSource {
     }
 
     /// Returns the source's status, for display: that of its worst store, and the labels that all stores share.
-    pub(super) fn shown(&self) -> OtherCluster {
+    pub(super) fn displayed(&self) -> OtherCluster {
         let endpoints = self.endpoints();
         let fault =
-            |endpoint: &StoreEndpoint| Some(format!("{}: {}", endpoint.address, endpoint.fault.as_ref()?));
+            |endpoint: &StoreEndpoint| Some(format!("{}: {}", endpoint.address, endpoint.error.as_ref()?));
         let mut sets = endpoints.iter().flat_map(|endpoint| endpoint.label_sets.iter());
         let first = sets.next().cloned().unwrap_or_else(LabelSet::empty);
         let shared =
@@ -176,7 +176,7 @@ impl FollowedSource {
         let heard = || endpoints.iter().filter_map(|endpoint| endpoint.heard);
         OtherCluster {
             name: self.config.name.clone(),
-            fault: endpoints.iter().find_map(fault).unwrap_or_default(),
+            error: endpoints.iter().find_map(fault).unwrap_or_default(),
             clusters: vec![ReadCluster {
                 name: self.config.name.clone(),
                 labels: shared.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
@@ -246,16 +246,16 @@ impl FollowedSource {
         };
         match ask.await {
             Ok(reported) => {
-                if endpoint.heard.is_none() || endpoint.fault.is_some() {
+                if endpoint.heard.is_none() || endpoint.error.is_some() {
                     info!(source = self.config.name, address, "Thanos store reachable");
                 }
                 StoreEndpoint::announced(address.clone(), &reported, asked)
             }
             Err(reason) => {
-                if endpoint.fault.is_none() {
+                if endpoint.error.is_none() {
                     warn!(source = self.config.name, address, reason, "Thanos store unreachable");
                 }
-                StoreEndpoint { fault: Some(reason.into()), ..endpoint.clone() }
+                StoreEndpoint { error: Some(reason.into()), ..endpoint.clone() }
             }
         }
     }

@@ -1,29 +1,29 @@
 //! The samples of one replica of a series, from the chunks that stores of Thanos send: raw ones, or one for each aggregate of
 //! downsampled blocks. Pure.
 
-use model::{SampleValue, Samples, SlotAggregate, TimestampMs};
+use model::{IntervalAggregate, SampleValue, Samples, TimestampMs};
 use proto::thanos::{Aggr, AggrChunk, Chunk};
 use selection::chain;
 use tsdb::{ChunkEncoding, ChunkFault};
 
 /// Returns the aggregates to request from a store in order to compute `aggregate`; a Querier requests the same.
-pub(super) fn wanted(aggregate: SlotAggregate) -> Vec<Aggr> {
+pub(super) fn wanted(aggregate: IntervalAggregate) -> Vec<Aggr> {
     match aggregate {
-        SlotAggregate::Last | SlotAggregate::Average => vec![Aggr::Count, Aggr::Sum],
-        SlotAggregate::Counter | SlotAggregate::Resets => vec![Aggr::Counter],
-        SlotAggregate::Count => vec![Aggr::Count],
-        SlotAggregate::Sum => vec![Aggr::Sum],
-        SlotAggregate::Min => vec![Aggr::Min],
-        SlotAggregate::Max => vec![Aggr::Max],
+        IntervalAggregate::Last | IntervalAggregate::Average => vec![Aggr::Count, Aggr::Sum],
+        IntervalAggregate::Counter | IntervalAggregate::Resets => vec![Aggr::Counter],
+        IntervalAggregate::Count => vec![Aggr::Count],
+        IntervalAggregate::Sum => vec![Aggr::Sum],
+        IntervalAggregate::Min => vec![Aggr::Min],
+        IntervalAggregate::Max => vec![Aggr::Max],
     }
 }
 
 /// Reads the chunks, given in the order of their first times. Where several hold samples of one time, the first one wins: a
 /// sidecar and a store send the same block for some hours.
-pub(super) fn read(chunks: &[AggrChunk], aggregate: SlotAggregate) -> Result<Samples, ChunkFault> {
+pub(super) fn read(chunks: &[AggrChunk], aggregate: IntervalAggregate) -> Result<Samples, ChunkFault> {
     let mut all = Samples::default();
     let mut counter = CounterJoin::default();
-    let adds_up = matches!(aggregate, SlotAggregate::Counter | SlotAggregate::Resets)
+    let adds_up = matches!(aggregate, IntervalAggregate::Counter | IntervalAggregate::Resets)
         && chunks.iter().any(|chunk| chunk.raw.is_none());
     for chunk in chunks {
         let mut read = match &chunk.raw {
@@ -54,7 +54,7 @@ pub(super) fn shown_at(chunks: &[AggrChunk], time_ms: TimestampMs) -> Option<f64
         let mut counter = CounterJoin::default();
         let samples = match &chunk.raw {
             Some(raw) => decode(raw),
-            None => read_slots(chunk, SlotAggregate::Counter, &mut counter),
+            None => read_slots(chunk, IntervalAggregate::Counter, &mut counter),
         };
         let samples = samples.ok()?;
         let position = samples.timestamps.binary_search(&time_ms).ok()?;
@@ -70,7 +70,7 @@ fn decode(chunk: &Chunk) -> Result<Samples, ChunkFault> {
 }
 
 fn encoding(chunk: &Chunk) -> Result<ChunkEncoding, ChunkFault> {
-    ChunkEncoding::of_code(u8::try_from(chunk.r#type.saturating_add(1)).unwrap_or(u8::MAX))
+    ChunkEncoding::from_code(u8::try_from(chunk.r#type.saturating_add(1)).unwrap_or(u8::MAX))
 }
 
 fn part(chunk: &Option<Chunk>) -> Result<&Chunk, ChunkFault> {
@@ -79,21 +79,21 @@ fn part(chunk: &Option<Chunk>) -> Result<&Chunk, ChunkFault> {
 
 fn read_slots(
     chunk: &AggrChunk,
-    aggregate: SlotAggregate,
+    aggregate: IntervalAggregate,
     counter: &mut CounterJoin,
 ) -> Result<Samples, ChunkFault> {
     let column = |chunk: &Option<Chunk>| decode(part(chunk)?);
     match aggregate {
-        SlotAggregate::Min => column(&chunk.min),
-        SlotAggregate::Max => column(&chunk.max),
-        SlotAggregate::Sum => column(&chunk.sum),
-        SlotAggregate::Count => {
+        IntervalAggregate::Min => column(&chunk.min),
+        IntervalAggregate::Max => column(&chunk.max),
+        IntervalAggregate::Sum => column(&chunk.sum),
+        IntervalAggregate::Count => {
             let counts = column(&chunk.count)?;
             Ok(standing_for(&counts, &counts))
         }
-        SlotAggregate::Average => Ok(standing_for(&column(&chunk.sum)?, &column(&chunk.count)?)),
-        SlotAggregate::Last => Ok(averages(&column(&chunk.sum)?, &column(&chunk.count)?)),
-        SlotAggregate::Counter | SlotAggregate::Resets => {
+        IntervalAggregate::Average => Ok(standing_for(&column(&chunk.sum)?, &column(&chunk.count)?)),
+        IntervalAggregate::Last => Ok(averages(&column(&chunk.sum)?, &column(&chunk.count)?)),
+        IntervalAggregate::Counter | IntervalAggregate::Resets => {
             let part = part(&chunk.counter)?;
             let mut samples = Samples::default();
             counter.shown = tsdb::decode_counter(encoding(part)?, &part.data, &mut samples)?;
@@ -187,12 +187,13 @@ mod tests {
     #[test]
     fn chunks_of_one_replica_become_one_run() {
         let chunks = [raw(&[(0, 1.0), (1, 2.0)]), raw(&[(0, 1.0), (1, 2.0)]), raw(&[(2, 3.0)])];
-        assert_eq!(read(&chunks, SlotAggregate::Last), Ok(samples(&[(0, 1.0), (1, 2.0), (2, 3.0)])));
+        assert_eq!(read(&chunks, IntervalAggregate::Last), Ok(samples(&[(0, 1.0), (1, 2.0), (2, 3.0)])));
         let damaged = Chunk { r#type: 0, data: vec![0, 9, 1] };
         assert!(
-            read(&[AggrChunk { raw: Some(damaged), ..AggrChunk::default() }], SlotAggregate::Last).is_err()
+            read(&[AggrChunk { raw: Some(damaged), ..AggrChunk::default() }], IntervalAggregate::Last)
+                .is_err()
         );
-        assert!(read(&[AggrChunk::default()], SlotAggregate::Min).is_err());
+        assert!(read(&[AggrChunk::default()], IntervalAggregate::Min).is_err());
     }
 
     #[test]
@@ -202,9 +203,9 @@ mod tests {
             count: chunk(&[(10, 3.0), (20, 4.0)]),
             ..AggrChunk::default()
         };
-        let average = read(std::slice::from_ref(&slots), SlotAggregate::Average).expect("it is whole");
+        let average = read(std::slice::from_ref(&slots), IntervalAggregate::Average).expect("it is whole");
         assert_eq!((average.floats.as_slice(), average.hidden.as_slice()), (&[6.0, 8.0][..], &[2, 3][..]));
-        assert_eq!(read(&[slots], SlotAggregate::Last), Ok(samples(&[(10, 2.0), (20, 2.0)])));
+        assert_eq!(read(&[slots], IntervalAggregate::Last), Ok(samples(&[(10, 2.0), (20, 2.0)])));
     }
 
     #[test]
@@ -213,7 +214,7 @@ mod tests {
         let counter = |pairs: &[(i64, f64)]| AggrChunk { counter: chunk(pairs), ..AggrChunk::default() };
         let chunks =
             [counter(&[(0, 10.0), (10, 12.0), (10, 2.0)]), counter(&[(20, 3.0), (30, 5.0), (30, 5.0)])];
-        let risen = read(&chunks, SlotAggregate::Counter);
+        let risen = read(&chunks, IntervalAggregate::Counter);
         assert_eq!(risen, Ok(samples(&[(0, 10.0), (10, 12.0), (20, 13.0), (30, 15.0)])));
         let shown = [0, 10, 20, 25, 30].map(|time_ms| shown_at(&chunks, TimestampMs(time_ms)));
         assert_eq!(shown, [Some(10.0), Some(2.0), Some(3.0), None, Some(5.0)]);
@@ -225,6 +226,6 @@ mod tests {
         let chunks: Vec<AggrChunk> = (0..20_000).map(|time| raw(&[(time, 1.0), (time + 1, 2.0)])).collect();
         let expected: Vec<(i64, f64)> =
             (0..=20_000).map(|time| (time, if time == 0 { 1.0 } else { 2.0 })).collect();
-        assert_eq!(read(&chunks, SlotAggregate::Last), Ok(samples(&expected)));
+        assert_eq!(read(&chunks, IntervalAggregate::Last), Ok(samples(&expected)));
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use api::{Completeness, QueryAdmission};
 use config::norn::ThanosDedup;
 use futures::future::join_all;
-use model::{ErrorKind, LabelSet, MatchOp, Matcher, Samples, SlotAggregate, TimeRange};
+use model::{ErrorKind, IntervalAggregate, LabelSet, MatchOp, Matcher, Samples, TimeRange};
 use proto::error::kind_of_status;
 use proto::thanos::series_response::Result as Content;
 use proto::thanos::{self as wire, Aggr, AggrChunk, PartialResponseStrategy, SeriesRequest, label_matcher};
@@ -270,7 +270,7 @@ pub(super) fn labels(labels: &[wire::Label]) -> Result<LabelSet, String> {
 
 fn merge(
     sent: Vec<SentSeries>,
-    (range, aggregate, dedup): (TimeRange, SlotAggregate, ReplicaDedup),
+    (range, aggregate, dedup): (TimeRange, IntervalAggregate, ReplicaDedup),
     memory: &mut MemoryReservation,
 ) -> Result<Vec<(LabelSet, Samples)>, StorageError> {
     let kind = SeriesKind::from(aggregate);

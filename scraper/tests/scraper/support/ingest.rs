@@ -65,7 +65,8 @@ impl Ingest for FakeIngest {
         requests: Request<Streaming<AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
         let inner = self.inner.clone();
-        let answers = requests.into_inner().map(move |request| request.map(|request| inner.answer(&request)));
+        let answers =
+            requests.into_inner().map(move |request| request.map(|request| inner.respond(&request)));
         Ok(Response::new(Box::pin(answers)))
     }
 
@@ -75,7 +76,7 @@ impl Ingest for FakeIngest {
 }
 
 impl FakeIngestInner {
-    fn answer(&self, request: &AppendRequest) -> AppendResponse {
+    fn respond(&self, request: &AppendRequest) -> AppendResponse {
         let refused = if self.faults.deposes.load(Ordering::SeqCst) {
             Some(("conflict", "membership has ended"))
         } else {

@@ -62,7 +62,7 @@ impl HttpTarget {
         let listener = listener.tap_io(move |_| {
             counter.fetch_add(1, Ordering::SeqCst);
         });
-        let router = Router::new().fallback(answer).with_state(shared.clone());
+        let router = Router::new().fallback(respond).with_state(shared.clone());
         let server = tokio::spawn(async move {
             axum::serve(listener, router).await.expect("serves until it is dropped");
         });
@@ -93,7 +93,7 @@ impl HttpTarget {
     }
 }
 
-async fn answer(State(shared): State<Arc<TargetShared>>, request: Request) -> Response<Body> {
+async fn respond(State(shared): State<Arc<TargetShared>>, request: Request) -> Response<Body> {
     *shared.last.lock() = (request.uri().to_string(), request.headers().clone());
     let page = shared.page.lock().clone();
     shared.requests.send_modify(|count| *count += 1);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use alertmanager_state::AlertMatcher;
-use config::schema::{ConfigFaults, KeyPath, Section, SpannedText};
+use config::schema::{ConfigErrors, KeyPath, Section, SpannedText};
 use config::section;
 
 use super::{MatcherTexts, WrittenMatchers, label_names};
@@ -35,14 +35,14 @@ pub struct InhibitRule {
 
 pub(super) fn build_all(
     raw: Option<Vec<Option<InhibitKeys>>>,
-    faults: &mut ConfigFaults,
+    faults: &mut ConfigErrors,
 ) -> Vec<InhibitRule> {
     let section = KeyPath::root().key("inhibit_rules");
     let items = faults.items(&section, raw, "inhibition rule");
     items.into_iter().map(|(place, raw)| build(raw, &place, faults)).collect()
 }
 
-fn build(raw: InhibitKeys, place: &KeyPath, faults: &mut ConfigFaults) -> InhibitRule {
+fn build(raw: InhibitKeys, place: &KeyPath, faults: &mut ConfigErrors) -> InhibitRule {
     raw.report(place, faults);
     let source = WrittenMatchers {
         equal: raw.source_match,

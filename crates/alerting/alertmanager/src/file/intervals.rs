@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use config::schema::{ConfigFaults, KeyPath, Section, Show, ShownValue, SpannedText, ValueReader, YamlValue};
+use config::schema::{
+    ConfigErrors, KeyPath, Redact, RedactedValue, Section, SpannedText, ValueReader, YamlValue,
+};
 use config::section;
 use model::labels::quote;
 
@@ -56,13 +58,13 @@ impl YamlValue for MonthTexts {
     }
 }
 
-impl Show for MonthTexts {
-    fn shown(&self) -> ShownValue {
+impl Redact for MonthTexts {
+    fn redacted(&self) -> RedactedValue {
         let numbers =
             self.0.iter().filter_map(|text| months(&text.value).ok()).map(|NumberRange { start, end }| {
                 if start == end { start.to_string() } else { format!("{start}:{end}") }
             });
-        numbers.collect::<Vec<_>>().shown()
+        numbers.collect::<Vec<_>>().redacted()
     }
 }
 
@@ -104,7 +106,7 @@ pub struct DayRange {
 pub(super) fn build_all(
     raw: Option<Vec<Option<NamedIntervalsKeys>>>,
     old: Option<Vec<Option<NamedIntervalsKeys>>>,
-    faults: &mut ConfigFaults,
+    faults: &mut ConfigErrors,
 ) -> BTreeMap<String, Vec<TimeInterval>> {
     let mut built = BTreeMap::new();
     for (key, raw) in [("mute_time_intervals", old), ("time_intervals", raw)] {
@@ -126,7 +128,7 @@ pub(super) fn build_all(
     built
 }
 
-fn build(raw: IntervalKeys, place: &KeyPath, faults: &mut ConfigFaults) -> TimeInterval {
+fn build(raw: IntervalKeys, place: &KeyPath, faults: &mut ConfigErrors) -> TimeInterval {
     raw.report(place, faults);
     let times = faults.items(&place.key("times"), raw.times, "range of times");
     let minutes = times.into_iter().filter_map(|(place, raw)| minutes(raw, &place, faults)).collect();
@@ -159,7 +161,7 @@ fn time_zone(name: &str) -> Result<String, String> {
         .map_err(|_| format!("{} is not a time zone, expected a name like Europe/Berlin", quote(name)))
 }
 
-fn minutes(raw: TimesKeys, place: &KeyPath, faults: &mut ConfigFaults) -> Option<NumberRange> {
+fn minutes(raw: TimesKeys, place: &KeyPath, faults: &mut ConfigErrors) -> Option<NumberRange> {
     raw.report(place, faults);
     if raw.start_time.is_none() || raw.end_time.is_none() {
         faults.add(place, "both start_time and end_time must be provided, like 09:00");

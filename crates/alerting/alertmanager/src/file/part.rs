@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use config::schema::{FileKind, KeyPath, Section, Show, ShownValue, read_file};
+use config::schema::{FileKind, KeyPath, Redact, RedactedValue, Section, read_file};
 use config::{ConfigError, ValueSources, section};
 use model::labels::quote;
 
@@ -35,7 +35,7 @@ pub struct AlertmanagerPart {
     route: Option<AlertRoute>,
     inhibit_rules: Vec<InhibitRule>,
     time_intervals: BTreeMap<String, Vec<TimeInterval>>,
-    values: ShownValue,
+    values: RedactedValue,
 }
 
 impl AlertmanagerConfig {
@@ -45,7 +45,7 @@ impl AlertmanagerConfig {
     /// As for [`super::parse`]; also when the file has a receiver or time interval of the same name.
     pub fn parse_part(&self, text: &str, sources: ValueSources<'_>) -> Result<AlertmanagerPart, ConfigError> {
         let (raw, mut faults) = read_file::<PartKeys>(text, FileKind::Other)?;
-        let values = raw.shown();
+        let values = raw.redacted();
         let root = KeyPath::root();
         raw.report(&root, &mut faults);
         let receivers = receivers::build_all(raw.receivers, &self.defaults, sources, &mut faults);
@@ -96,16 +96,16 @@ impl AlertmanagerConfig {
         if !shown_routes.is_empty() {
             list(merged.values.entry("route.routes")).splice(..0, shown_routes);
         }
-        merged.shown = show(merged.values.clone(), &merged.receivers);
+        merged.redacted = show(merged.values.clone(), &merged.receivers);
         merged
     }
 }
 
 /// Returns the items of a list, which is created if it is absent.
-fn list(value: &mut ShownValue) -> &mut Vec<ShownValue> {
-    if *value == ShownValue::Absent {
-        *value = ShownValue::List(Vec::new());
+fn list(value: &mut RedactedValue) -> &mut Vec<RedactedValue> {
+    if *value == RedactedValue::Absent {
+        *value = RedactedValue::List(Vec::new());
     }
-    let ShownValue::List(items) = value else { unreachable!("the schema has a list at this key") };
+    let RedactedValue::List(items) = value else { unreachable!("the schema has a list at this key") };
     items
 }

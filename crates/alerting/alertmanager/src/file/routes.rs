@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use alertmanager_state::AlertMatcher;
-use config::schema::{ConfigFaults, KeyPath, RawLabels, Section, SpannedText, check_labels};
+use config::schema::{ConfigErrors, KeyPath, RawLabels, Section, SpannedText, check_labels};
 use config::{NameValidation, section};
 use model::labels::quote;
 
@@ -90,7 +90,7 @@ pub(super) fn build_root(
     raw: RouteKeys,
     known: &KnownNames<'_>,
     place: &KeyPath,
-    faults: &mut ConfigFaults,
+    faults: &mut ConfigErrors,
 ) -> AlertRoute {
     let route = build(raw, known, place, faults);
     if route.receiver.is_none() {
@@ -112,7 +112,7 @@ pub(super) fn build(
     raw: RouteKeys,
     known: &KnownNames<'_>,
     place: &KeyPath,
-    faults: &mut ConfigFaults,
+    faults: &mut ConfigErrors,
 ) -> AlertRoute {
     raw.report(place, faults);
     let receiver = raw.receiver.filter(|receiver| !receiver.value.is_empty());
@@ -159,7 +159,7 @@ pub(super) fn build(
     }
 }
 
-fn group_by(raw: Option<Vec<SpannedText>>, place: &KeyPath, faults: &mut ConfigFaults) -> Option<GroupBy> {
+fn group_by(raw: Option<Vec<SpannedText>>, place: &KeyPath, faults: &mut ConfigErrors) -> Option<GroupBy> {
     let raw = raw?;
     if !raw.iter().any(|name| name.value == ALL_LABELS) {
         return Some(GroupBy::Labels(label_names(Some(&raw), place, faults)));

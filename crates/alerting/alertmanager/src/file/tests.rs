@@ -18,22 +18,22 @@ const FULL_SHOWN: &str = include_str!("../../tests/file/full.shown.yml");
 #[test]
 fn it_is_shown_as_alertmanager_shows_it() {
     let config = read(FULL).expect("a valid file");
-    let ours = YamlTree::from_yaml(&config.shown);
+    let ours = YamlTree::from_yaml(&config.redacted);
     // Blank keys, and those that Norn does not support, are not shown.
     let left_out = ["url_file: \"\"", "update_message", "wechat_", "victorops_", "webex_", "rocketchat_"];
     let theirs =
         FULL_SHOWN.split_inclusive('\n').filter(|line| !left_out.iter().any(|key| line.contains(key)));
     let theirs = YamlTree::from_yaml(&theirs.collect::<String>());
     assert!(ours.is_some());
-    assert_eq!(ours, theirs, "{}", config.shown);
+    assert_eq!(ours, theirs, "{}", config.redacted);
 }
 
 #[test]
 fn what_is_shown_reads_again() {
-    let shown = read(FULL).expect("a valid file").shown.replace("<secret>", "http://a");
+    let shown = read(FULL).expect("a valid file").redacted.replace("<secret>", "http://a");
     let again = read(&shown).expect("what is shown is a file");
     assert_eq!(
-        YamlTree::from_yaml(&again.shown.replace("<secret>", "http://a")),
+        YamlTree::from_yaml(&again.redacted.replace("<secret>", "http://a")),
         YamlTree::from_yaml(&shown)
     );
 }
@@ -81,7 +81,7 @@ receivers:
 ";
     let (keys, mut faults) = read_file(text, FileKind::Alertmanager).expect("YAML");
     let visible =
-        build(keys, ValueSources { base_dir: Path::new("/"), variable: &|_| None }, &mut faults).shown;
+        build(keys, ValueSources { base_dir: Path::new("/"), variable: &|_| None }, &mut faults).redacted;
     assert_eq!(visible.matches("_configs:").count(), text.matches("_configs:").count(), "{visible}");
     assert!(!visible.contains("MARKER") && visible.contains("http://u:xxxxx@proxy"), "{visible}");
 }

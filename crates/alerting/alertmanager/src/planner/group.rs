@@ -33,7 +33,7 @@ impl<'a> GroupDraft<'a> {
         mut alerts: Vec<usize>,
     ) -> Self {
         let route = look.routes.route(place);
-        alerts.sort_by_cached_key(|place| MessagePlace::of(&look.alerts[*place].labels));
+        alerts.sort_by_cached_key(|place| MessagePlace::from_labels(&look.alerts[*place].labels));
         let key = route.group_key(&labels);
         let logged = logged(look, route, &key);
         let living = living(look, &alerts, &logged);
@@ -87,7 +87,7 @@ impl<'a> GroupDraft<'a> {
 
     /// Returns the status of an alert that nothing hides.
     fn fate(&self, alert: &PostedAlert) -> AlertStatus {
-        let fingerprint = AlertFingerprint::of(&alert.labels);
+        let fingerprint = AlertFingerprint::from_labels(&alert.labels);
         let knows =
             |entry: &Option<&LogEntry>| entry.is_some_and(|entry| entry.has_all_firing(&[fingerprint]));
         if self.logged.is_empty() {
@@ -123,7 +123,7 @@ impl<'a> GroupDraft<'a> {
 
     /// Returns whether an alert was notified as firing, and not yet as resolved.
     fn is_known_to_fire(&self, alert: &PostedAlert) -> bool {
-        let fingerprint = AlertFingerprint::of(&alert.labels);
+        let fingerprint = AlertFingerprint::from_labels(&alert.labels);
         let mut entries = self.logged.iter().filter_map(|(_, entry)| *entry);
         entries.any(|entry| entry.has_all_firing(&[fingerprint]))
     }

@@ -296,7 +296,8 @@ time_intervals:
         world.post(0, 1000, labels);
     }
     world.silence(0, 100, "silent");
-    let source = AlertFingerprint::of(&LabelSet::from_pairs([("alertname", "source"), ("host", "1")]));
+    let source =
+        AlertFingerprint::from_labels(&LabelSet::from_pairs([("alertname", "source"), ("host", "1")]));
     let before = fates(&world, 1);
     assert_eq!(before["source"], AlertStatus::Waiting);
     assert_eq!(before["target"], AlertStatus::Inhibited(source));

@@ -27,7 +27,9 @@ pub(super) fn find(look: &PlannerInput<'_>, draft: &GroupDraft<'_>, group: usize
     let (resolved, firing): (Vec<usize>, Vec<usize>) =
         draft.shown.iter().partition(|place| draft.is_resolved(look.alerts[**place]));
     let fingerprints = |places: &[usize]| {
-        sorted_fingerprints(places.iter().map(|place| AlertFingerprint::of(&look.alerts[*place].labels)))
+        sorted_fingerprints(
+            places.iter().map(|place| AlertFingerprint::from_labels(&look.alerts[*place].labels)),
+        )
     };
     let entry =
         LogEntry { firing: fingerprints(&firing), resolved: fingerprints(&resolved), flushed_at, expires_at };
@@ -45,7 +47,7 @@ pub(super) fn find(look: &PlannerInput<'_>, draft: &GroupDraft<'_>, group: usize
         }
         let states = alerts.iter().map(|place| {
             let alert = look.alerts[*place];
-            (AlertFingerprint::of(&alert.labels), draft.is_resolved(alert))
+            (AlertFingerprint::from_labels(&alert.labels), draft.is_resolved(alert))
         });
         told.notifications.push(DueNotification {
             group,
@@ -97,7 +99,7 @@ fn without_hidden(
     flushed_at: TimestampMs,
 ) -> Option<LogEntry> {
     let ended = draft.hidden.iter().map(|place| look.alerts[*place]).filter(|alert| draft.is_resolved(alert));
-    let ended = sorted_fingerprints(ended.map(|alert| AlertFingerprint::of(&alert.labels)));
+    let ended = sorted_fingerprints(ended.map(|alert| AlertFingerprint::from_labels(&alert.labels)));
     let mut entry = before?.clone();
     let known = entry.firing.len();
     entry.firing.retain(|alert| ended.binary_search(alert).is_err());

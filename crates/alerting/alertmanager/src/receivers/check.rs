@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use config::schema::{
-    ConfigFaults, HttpKeys, KeyPath, SecretText, Section, Show, ShownValue, Spanned, SpannedText, given,
+    ConfigErrors, HttpKeys, KeyPath, Redact, RedactedValue, SecretText, Section, Spanned, SpannedText, given,
 };
 use config::{HttpClient, HttpUrl, Secret, SecretSource, ValueSources, http_client};
 use model::labels::quote;
@@ -21,7 +21,7 @@ pub struct ReceiverConfig {
     /// Each integration is notified separately.
     pub integrations: Vec<IntegrationConfig>,
     /// Its keys, with defaults and inherited values.
-    pub shown: ShownValue,
+    pub redacted: RedactedValue,
 }
 
 /// One way to notify a receiver.
@@ -46,8 +46,8 @@ pub(super) struct SectionCheck<'a> {
     pub(super) kind: &'static str,
     pub(super) place: &'a KeyPath,
     pub(super) sources: ValueSources<'a>,
-    pub(super) faults: &'a mut ConfigFaults,
-    pub(super) shown: ShownValue,
+    pub(super) errors: &'a mut ConfigErrors,
+    pub(super) redacted: RedactedValue,
     timeout_ms: Option<u64>,
 }
 
@@ -55,7 +55,7 @@ pub(crate) fn build_all(
     raw: Option<Vec<Option<ReceiverKeys>>>,
     defaults: &ReceiverDefaults,
     sources: ValueSources<'_>,
-    faults: &mut ConfigFaults,
+    faults: &mut ConfigErrors,
 ) -> Vec<ReceiverConfig> {
     let mut names = HashSet::new();
     let mut receivers = Vec::new();
@@ -78,9 +78,10 @@ pub(crate) fn build_all(
                 format!("must match the receiver's name {}, got {}", quote(&name.value), quote(&other));
             faults.add(&place.key("labels").key("name"), message);
         }
-        let mut shown = raw.shown();
-        shown.set("labels", labels.shown());
-        let mut receiver = ReceiverConfig { name: name.value, labels, integrations: Vec::new(), shown };
+        let mut shown = raw.redacted();
+        shown.set("labels", labels.redacted());
+        let mut receiver =
+            ReceiverConfig { name: name.value, labels, integrations: Vec::new(), redacted: shown };
         receiver.add_integrations(raw, defaults, &place, sources, faults);
         receivers.push(receiver);
     }
@@ -93,40 +94,40 @@ impl<'a> SectionCheck<'a> {
         keys: &impl Section,
         place: &'a KeyPath,
         sources: ValueSources<'a>,
-        faults: &'a mut ConfigFaults,
+        faults: &'a mut ConfigErrors,
     ) -> Self {
         keys.report(place, faults);
-        Self { kind, place, sources, faults, shown: keys.shown(), timeout_ms: None }
+        Self { kind, place, sources, errors: faults, redacted: keys.redacted(), timeout_ms: None }
     }
 
     /// Notes a fault of the section as a whole.
-    pub(super) fn fault(&mut self, message: &str) {
-        self.faults.add(self.place, message);
+    pub(super) fn error(&mut self, message: &str) {
+        self.errors.add(self.place, message);
     }
 
     pub(super) fn required<T>(&mut self, value: Option<T>, message: &str) -> Option<T> {
         if value.is_none() {
-            self.fault(message);
+            self.error(message);
         }
         value
     }
 
     /// Shows a value as that of a key, and returns it.
-    pub(super) fn show<T: Show>(&mut self, key: &'static str, value: T) -> T {
-        self.shown.set(key, value.shown());
+    pub(super) fn show<T: Redact>(&mut self, key: &'static str, value: T) -> T {
+        self.redacted.set(key, value.redacted());
         value
     }
 
     /// Returns the HTTP client settings: the receiver's own section as a whole, or that of `global`.
     pub(super) fn http(&mut self, own: Option<&HttpKeys>, global: &ReceiverDefaults) -> HttpClient {
-        self.shown.set("http_config", global.shown.at("http_config").cloned().unwrap_or_default());
+        self.redacted.set("http_config", global.redacted.at("http_config").cloned().unwrap_or_default());
         own.map_or_else(|| global.http.clone(), |own| self.own_http(own.clone()))
     }
 
     pub(super) fn own_http(&mut self, keys: HttpKeys) -> HttpClient {
         let place = self.place.key("http_config");
-        keys.report(&place, self.faults);
-        http_client::build(self.show("http_config", keys), &place, self.sources, self.faults)
+        keys.report(&place, self.errors);
+        http_client::build(self.show("http_config", keys), &place, self.sources, self.errors)
     }
 
     /// Reads a secret that is given inline or in a file.
@@ -137,7 +138,7 @@ impl<'a> SectionCheck<'a> {
         file: Option<&SpannedText>,
     ) -> Option<SecretSource> {
         let keys = [key, &format!("{key}_file")];
-        http_client::pair(text.cloned(), file.cloned(), keys, self.place, self.sources.base_dir, self.faults)
+        http_client::pair(text.cloned(), file.cloned(), keys, self.place, self.sources.base_dir, self.errors)
     }
 
     /// Reads a URL that holds a secret, inline or from a file.
@@ -158,8 +159,8 @@ impl<'a> SectionCheck<'a> {
         global: Option<&SecretSource>,
     ) -> Option<SecretSource> {
         match global? {
-            SecretSource::Inline(secret) => self.shown.set(key, secret.shown()),
-            SecretSource::File(path) => self.shown.set(file_key, path.to_string_lossy().shown()),
+            SecretSource::Inline(secret) => self.redacted.set(key, secret.redacted()),
+            SecretSource::File(path) => self.redacted.set(file_key, path.to_string_lossy().redacted()),
         }
         global.cloned()
     }
@@ -177,14 +178,14 @@ impl<'a> SectionCheck<'a> {
         if !text.expose().is_empty()
             && let Err(error) = HttpUrl::parse(text.expose())
         {
-            self.faults.at(&self.place.key(key), url, error.to_string());
+            self.errors.at(&self.place.key(key), url, error.to_string());
         }
     }
 
     /// Limits the time of the integration's requests.
     pub(super) fn timeout(&mut self, value: Option<&SpannedText>) {
-        self.shown.set_default("timeout", "0s".shown());
-        let timeout = self.faults.convert_given(&self.place.key("timeout"), value, parse_go_duration_ms);
+        self.redacted.set_default("timeout", "0s".redacted());
+        let timeout = self.errors.convert_given(&self.place.key("timeout"), value, parse_go_duration_ms);
         self.timeout_ms = timeout.filter(|ms| *ms > 0);
     }
 
@@ -193,12 +194,12 @@ impl<'a> SectionCheck<'a> {
         &mut self,
         what: &str,
         list: Option<Vec<Option<S>>>,
-        check: fn(&mut S, &KeyPath, &mut ConfigFaults),
+        check: fn(&mut S, &KeyPath, &mut ConfigErrors),
     ) -> Vec<S> {
         let mut items = Vec::new();
-        for (place, mut item) in self.faults.items(&self.place.key(&format!("{what}s")), list, what) {
-            item.report(&place, self.faults);
-            check(&mut item, &place, self.faults);
+        for (place, mut item) in self.errors.items(&self.place.key(&format!("{what}s")), list, what) {
+            item.report(&place, self.errors);
+            check(&mut item, &place, self.errors);
             items.push(item);
         }
         items

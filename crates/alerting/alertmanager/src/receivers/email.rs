@@ -5,7 +5,7 @@ mod message;
 use std::collections::BTreeMap;
 
 use config::http_client::{TlsClient, tls_client};
-use config::schema::{ConfigFaults, KeyPath, SecretText, Section, Show, SpannedText, TlsConfig, given};
+use config::schema::{ConfigErrors, KeyPath, Redact, SecretText, Section, SpannedText, TlsConfig, given};
 use config::{HttpClient, SecretSource, section};
 use model::labels::quote;
 
@@ -164,7 +164,7 @@ pub(super) fn read(
     let to = check.required(given(keys.to), "missing to address in email config");
     let from = check.show("from", given(keys.from).or(given(usual.smtp_from)));
     let from = check.required(from, "from is missing here and smtp_from in global");
-    check.shown.set_default("smarthost", usual.smtp_smarthost.shown());
+    check.redacted.set_default("smarthost", usual.smtp_smarthost.redacted());
     let server = smarthost("smarthost", keys.smarthost.as_ref(), check).or_else(|| global.smarthost.clone());
     let server = check.required(server, "smarthost is missing here and smtp_smarthost in global");
     let password =
@@ -175,12 +175,12 @@ pub(super) fn read(
     let identity = check.show("auth_identity", given(keys.auth_identity).or(given(usual.smtp_auth_identity)));
     if identity.is_some() && identity != username {
         check
-            .faults
+            .errors
             .add(&check.place.key("auth_identity"), "not supported yet, unless it is the user's name");
     }
-    let mut headers = headers(keys.headers, check.place, check.faults);
+    let mut headers = headers(keys.headers, check.place, check.errors);
     let thread =
-        thread(keys.threading.unwrap_or_default(), &headers, &check.place.key("threading"), check.faults);
+        thread(keys.threading.unwrap_or_default(), &headers, &check.place.key("threading"), check.errors);
     check.show("tls_config", usual.smtp_tls_config.unwrap_or_default());
     let tls = keys.tls_config.map_or_else(|| global.tls.clone(), |own| tls("tls_config", own, check));
     let to = to?;
@@ -232,17 +232,17 @@ impl Integration for Email {
 }
 
 fn smarthost(key: &str, text: Option<&SpannedText>, check: &mut SectionCheck<'_>) -> Option<SmtpServer> {
-    check.faults.convert_given(&check.place.key(key), text, SmtpServer::parse)
+    check.errors.convert_given(&check.place.key(key), text, SmtpServer::parse)
 }
 
 fn tls(key: &'static str, keys: TlsConfig, check: &mut SectionCheck<'_>) -> TlsClient {
-    tls_client(Some(check.show(key, keys)), &check.place.key(key), check.sources.base_dir, check.faults)
+    tls_client(Some(check.show(key, keys)), &check.place.key(key), check.sources.base_dir, check.errors)
 }
 
 fn headers(
     raw: Option<BTreeMap<String, SpannedText>>,
     place: &KeyPath,
-    faults: &mut ConfigFaults,
+    faults: &mut ConfigErrors,
 ) -> BTreeMap<String, String> {
     let mut headers = BTreeMap::new();
     for (name, value) in raw.into_iter().flatten() {
@@ -266,7 +266,7 @@ fn thread(
     raw: EmailThreading,
     headers: &BTreeMap<String, String>,
     place: &KeyPath,
-    faults: &mut ConfigFaults,
+    faults: &mut ConfigErrors,
 ) -> EmailThread {
     raw.report(place, faults);
     if !raw.enabled.unwrap_or(false) {

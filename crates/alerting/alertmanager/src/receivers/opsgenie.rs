@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use config::schema::{ConfigFaults, HttpKeys, KeyPath, SecretText, SpannedText};
+use config::schema::{ConfigErrors, HttpKeys, KeyPath, SecretText, SpannedText};
 use config::{HttpUrl, SecretSource, section};
 use model::labels::quote;
 use serde_json::{Value, json};
@@ -102,7 +102,7 @@ pub(super) fn read(
     // Its successor has the same API at another address.
     if HttpUrl::parse(&api_url).is_ok_and(|url| url.address.contains(".opsgenie.com")) {
         let place = check.place;
-        check.faults.warn(format!(
+        check.errors.warn(format!(
             "{place}: Opsgenie shuts down on 2027-04-05: set api_url to that of Jira Service Management, or use another receiver"
         ));
     }
@@ -111,7 +111,7 @@ pub(super) fn read(
     Some(check.integration(sends_resolved, http, Opsgenie { keys, key: key?, api_url, responders }))
 }
 
-fn check_responder(responder: &mut OpsgenieResponder, place: &KeyPath, faults: &mut ConfigFaults) {
+fn check_responder(responder: &mut OpsgenieResponder, place: &KeyPath, faults: &mut ConfigErrors) {
     if !responder.r#type.contains("{{") {
         responder.r#type = responder.r#type.to_lowercase();
     }

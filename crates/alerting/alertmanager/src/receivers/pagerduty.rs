@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use config::schema::{HttpKeys, SecretText, Show, ShownValue, SpannedText};
+use config::schema::{HttpKeys, Redact, RedactedValue, SecretText, SpannedText};
 use config::{SecretSource, YamlTree, section};
 use serde_json::{Value, json};
 
@@ -113,15 +113,15 @@ pub(super) fn read(
         Some(YamlTree::Map(details)) => details,
         None => BTreeMap::new(),
         Some(_) => {
-            check.faults.add(&check.place.key("details"), "expected a mapping of keys to values");
+            check.errors.add(&check.place.key("details"), "expected a mapping of keys to values");
             BTreeMap::new()
         }
     };
     for (name, template) in PAGERDUTY_DETAILS {
         details.entry(name.to_owned()).or_insert_with(|| YamlTree::Text(template.to_owned()));
     }
-    check.shown.set("details", details.shown());
-    if let ShownValue::Mapping(shown) = check.shown.entry("details") {
+    check.redacted.set("details", details.redacted());
+    if let RedactedValue::Mapping(shown) = check.redacted.entry("details") {
         // A user's own details may be anything.
         let own =
             shown.iter_mut().filter(|(name, _)| PAGERDUTY_DETAILS.iter().all(|(usual, _)| usual != name));

@@ -1,6 +1,6 @@
 //! `slack_configs`: Slack or a compatible service, by a webhook or as an app.
 
-use config::schema::{ConfigFaults, HttpKeys, KeyPath, SecretText, Section, SpannedText};
+use config::schema::{ConfigErrors, HttpKeys, KeyPath, SecretText, Section, SpannedText};
 use config::{HttpAuthentication, Secret, SecretSource, section};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -110,7 +110,7 @@ impl SlackDefaults {
         let app_url = check.url("slack_app_url", keys.slack_app_url.as_ref(), SLACK_APP_URL);
         if token.is_some() && url.as_ref().is_some_and(|url| inline(url) != app_url) {
             let message = "at most one of slack_app_token/slack_app_token_file & slack_api_url/slack_api_url_file must be configured";
-            check.fault(message);
+            check.error(message);
         }
         Self { url, token, app_url }
     }
@@ -143,13 +143,13 @@ pub(super) fn read(
     let url = check.secret_url("api_url", keys.api_url.as_ref(), keys.api_url_file.as_ref());
     let mut token = check.secret("app_token", keys.app_token.as_ref(), keys.app_token_file.as_ref());
     if url.is_some() && token.is_some() {
-        check.fault("at most one of api_url/api_url_file & app_token/app_token_file must be configured");
+        check.error("at most one of api_url/api_url_file & app_token/app_token_file must be configured");
     }
     if token.is_none() && url.is_none() && !has_authorization {
         token = check.inherit(["app_token", "app_token_file"], global.slack.token.as_ref());
     }
     if token.is_some() && has_authorization {
-        check.fault("http authorization can't be set when using Slack App tokens");
+        check.error("http authorization can't be set when using Slack App tokens");
     }
     let url = match token {
         Some(credentials) => {
@@ -167,13 +167,13 @@ pub(super) fn read(
     Some(check.integration(sends_resolved, http, Slack { keys, url: url?, fields, actions }))
 }
 
-fn check_field(field: &mut SlackField, place: &KeyPath, faults: &mut ConfigFaults) {
+fn check_field(field: &mut SlackField, place: &KeyPath, faults: &mut ConfigErrors) {
     if field.title.is_empty() || field.value.is_empty() {
         faults.add(place, "missing title or value in Slack field configuration");
     }
 }
 
-fn check_action(action: &mut SlackAction, place: &KeyPath, faults: &mut ConfigFaults) {
+fn check_action(action: &mut SlackAction, place: &KeyPath, faults: &mut ConfigErrors) {
     if let Some(confirmation) = &action.confirm {
         let place = place.key("confirm");
         confirmation.report(&place, faults);

@@ -69,7 +69,7 @@ pub(super) fn read(
 ) -> Option<IntegrationConfig> {
     let http = check.http(keys.http_config.as_ref(), global);
     let signature = check.show("sigv4", keys.sigv4.take().unwrap_or_default());
-    let signature = sigv4::build(signature, SERVICE, &http, &check.place.key("sigv4"), check.faults);
+    let signature = sigv4::build(signature, SERVICE, &http, &check.place.key("sigv4"), check.errors);
     check.valid_url("api_url", keys.api_url.as_ref().filter(|url| !url.value.contains("{{")));
     let destinations = [
         ("topic_arn", "TopicArn", keys.topic_arn.clone()),
@@ -203,9 +203,9 @@ mod tests {
         let signature = &integration.http.authentication;
         assert!(matches!(signature, Some(HttpAuthentication::Sigv4(sigv4)) if sigv4.service == "sns"));
         assert!(
-            config.shown.contains("topic_arn: t") && !config.shown.contains("MARKER"),
+            config.redacted.contains("topic_arn: t") && !config.redacted.contains("MARKER"),
             "{}",
-            config.shown
+            config.redacted
         );
     }
 

@@ -46,7 +46,7 @@ pub(super) fn workflow(
     check: &mut SectionCheck<'_>,
 ) -> Option<IntegrationConfig> {
     if let Some(summary) = &keys.summary {
-        check.faults.at(&check.place.key("summary"), summary, "unknown key, only msteams_configs has it");
+        check.errors.at(&check.place.key("summary"), summary, "unknown key, only msteams_configs has it");
     }
     let mut http = check.http(keys.http_config.as_ref(), global);
     if keys.http_config.as_ref().is_some_and(|http| http.proxy_url.is_none()) {
@@ -61,7 +61,7 @@ pub(super) fn connector(
     check: &mut SectionCheck<'_>,
 ) -> Option<IntegrationConfig> {
     let place = check.place;
-    check.faults.warn(format!(
+    check.errors.warn(format!(
         "{place}: Microsoft is retiring the connectors of Teams: create a workflow, and use msteamsv2_configs"
     ));
     let http = check.http(keys.http_config.as_ref(), global);

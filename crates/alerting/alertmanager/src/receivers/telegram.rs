@@ -81,12 +81,12 @@ pub(super) fn read(
     let id = keys.chat_id.filter(|id| *id != 0).map(|id| SecretSource::Inline(Secret::new(id.to_string())));
     let file = check.secret("chat_id", None, keys.chat_id_file.as_ref());
     if id.is_some() && file.is_some() {
-        check.fault("at most one of chat_id & chat_id_file must be configured");
+        check.error("at most one of chat_id & chat_id_file must be configured");
     }
     let chat_id = check.required(id.or(file), "missing chat_id or chat_id_file on telegram_config");
     if !["", "HTML", "Markdown", "MarkdownV2"].contains(&keys.parse_mode.as_str()) {
         check
-            .faults
+            .errors
             .add(&check.place.key("parse_mode"), "must be Markdown, MarkdownV2, HTML or empty string");
     }
     let api_url = check.url("api_url", keys.api_url.as_ref(), &global.telegram.api_url);

@@ -117,7 +117,7 @@ fn sent(state: &mut AlertmanagerState, now_ms: i64) -> Vec<Value> {
             .build(&letter)
             .expect("a letter")
         {
-            OutgoingMessage::Http(requests) => sent.extend(requests.into_iter().map(shown)),
+            OutgoingMessage::Http(requests) => sent.extend(requests.into_iter().map(displayed)),
             OutgoingMessage::Mail(mail) => sent.push(shown_mail(&mail, &due.idempotency_key)),
         }
     }
@@ -126,7 +126,7 @@ fn sent(state: &mut AlertmanagerState, now_ms: i64) -> Vec<Value> {
     sent
 }
 
-fn shown(request: HttpMessage) -> Value {
+fn displayed(request: HttpMessage) -> Value {
     let header =
         |wanted| request.headers.iter().find(|(name, _)| *name == wanted).map(|(_, value)| value.as_str());
     assert_eq!(header("Content-Type"), Some("application/json"));

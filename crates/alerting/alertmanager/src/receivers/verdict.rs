@@ -39,7 +39,7 @@ mod tests {
     use crate::receivers::tests::integrations;
 
     #[test]
-    fn answers() {
+    fn responses() {
         let all = integrations();
         let target = |name: &str| &*all.iter().find(|one| one.kind == name).expect(name).target;
         let is = |name, status, body: &str, expected: fn(&DeliveryVerdict) -> bool| {

@@ -42,7 +42,7 @@ struct HtmlChecker<'t> {
 type Reached = Option<HtmlContext>;
 
 impl<'t> HtmlChecker<'t> {
-    fn fault<T>(&self, at: usize, cause: String) -> Result<T, TemplateError> {
+    fn error<T>(&self, at: usize, cause: String) -> Result<T, TemplateError> {
         Err(self.source_of.source.error(at, cause))
     }
 
@@ -59,12 +59,12 @@ impl<'t> HtmlChecker<'t> {
         match node {
             TemplateNode::Text(at, text) => match place.after(text, &mut |_| ()) {
                 Ok(place) => Ok(Some(place)),
-                Err(cause) => self.fault(*at, cause),
+                Err(cause) => self.error(*at, cause),
             },
             TemplateNode::Action(pipeline) if !pipeline.variables.is_empty() => Ok(Some(place)),
             TemplateNode::Action(pipeline) => match refuse(place) {
                 Ok(()) => Ok(Some(place)),
-                Err(cause) => self.fault(pipeline.at, cause),
+                Err(cause) => self.error(pipeline.at, cause),
             },
             TemplateNode::If(branches) | TemplateNode::With(branches) => self.branches(branches, place),
             TemplateNode::Range(pipeline, body, otherwise) => {
@@ -103,10 +103,10 @@ impl<'t> HtmlChecker<'t> {
             return Ok(*end);
         }
         let Some(template) = self.templates.get(name) else {
-            return self.fault(at, format!("no such template {}", quote(name)));
+            return self.error(at, format!("no such template {}", quote(name)));
         };
         if self.calls == CALLS_MAX || self.ends.len() == FOLLOWED_MAX {
-            return self.fault(at, "too many templates call one another".to_owned());
+            return self.error(at, "too many templates call one another".to_owned());
         }
         self.ends.insert(key.clone(), Some(place));
         let caller = std::mem::replace(&mut self.source_of, Arc::as_ref(template));
@@ -129,7 +129,7 @@ impl<'t> HtmlChecker<'t> {
             (Some(one), Some(other)) if one.with_unclear_url_part() == other.with_unclear_url_part() => {
                 Ok(Some(one.with_unclear_url_part()))
             }
-            _ => self.fault(at, "branches end at different places of the HTML text".to_owned()),
+            _ => self.error(at, "branches end at different places of the HTML text".to_owned()),
         }
     }
 }

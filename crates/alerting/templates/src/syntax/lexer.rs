@@ -95,7 +95,7 @@ impl<'t> TemplateLexer<'t> {
         TemplateToken { kind, text: &self.text[at..self.at], at, after_space: false }
     }
 
-    fn fault(&self, cause: impl Into<String>) -> TemplateToken<'t> {
+    fn error(&self, cause: impl Into<String>) -> TemplateToken<'t> {
         TemplateToken { kind: TokenKind::Fault(cause.into()), text: "", at: self.at, after_space: false }
     }
 
@@ -141,7 +141,7 @@ impl<'t> TemplateLexer<'t> {
                 return token;
             }
             if let Err(cause) = self.skip_comment(OPEN.len() + marker) {
-                return self.fault(cause);
+                return self.error(cause);
             }
         }
     }
@@ -167,17 +167,17 @@ impl<'t> TemplateLexer<'t> {
             return self.close(trims);
         }
         let mut chars = rest.chars();
-        let Some(first) = chars.next() else { return self.fault("unclosed action") };
+        let Some(first) = chars.next() else { return self.error("unclosed action") };
         match first {
             '=' => self.take(TokenKind::Assign, 1),
             ':' if rest.starts_with(":=") => self.take(TokenKind::Declare, 2),
-            ':' => self.fault("expected :="),
+            ':' => self.error("expected :="),
             '|' => self.take(TokenKind::Pipe, 1),
             '"' => self.quoted('"', TokenKind::String, "unterminated quoted string"),
             '\'' => self.quoted('\'', TokenKind::Character, "unterminated character constant"),
             '`' => match rest[1..].find('`') {
                 Some(length) => self.take(TokenKind::RawString, length + 2),
-                None => self.fault("unterminated raw quoted string"),
+                None => self.error("unterminated raw quoted string"),
             },
             '$' => self.name(TokenKind::Variable, 1),
             '.' if !chars.next().is_some_and(|next| next.is_ascii_digit()) => self.name(TokenKind::Field, 1),
@@ -186,20 +186,20 @@ impl<'t> TemplateLexer<'t> {
                 self.open_parens += 1;
                 self.take(TokenKind::OpenParen, 1)
             }
-            ')' if self.open_parens == 0 => self.fault("unexpected right paren"),
+            ')' if self.open_parens == 0 => self.error("unexpected right paren"),
             ')' => {
                 self.open_parens -= 1;
                 self.take(TokenKind::CloseParen, 1)
             }
             _ if is_alphanumeric(first) => self.name(TokenKind::Identifier, 0),
             ' '..='~' => self.take(TokenKind::Sign, 1),
-            _ => self.fault(format!("unrecognized character in action: {}", code_point(first))),
+            _ => self.error(format!("unrecognized character in action: {}", code_point(first))),
         }
     }
 
     fn close(&mut self, trims: bool) -> TemplateToken<'t> {
         if self.open_parens > 0 {
-            return self.fault("unclosed left paren");
+            return self.error("unclosed left paren");
         }
         self.is_inside = false;
         if trims {
@@ -224,7 +224,7 @@ impl<'t> TemplateLexer<'t> {
         if !ends {
             let next = after.chars().next().expect("the rest is not empty");
             self.at += length;
-            return self.fault(format!("bad character {}", code_point(next)));
+            return self.error(format!("bad character {}", code_point(next)));
         }
         let kind = match (&kind, &rest[..length]) {
             (TokenKind::Field, ".") => TokenKind::Keyword,
@@ -250,7 +250,7 @@ impl<'t> TemplateLexer<'t> {
             }
             is_escaped = c == '\\' && !is_escaped;
         }
-        self.fault(unterminated)
+        self.error(unterminated)
     }
 
     fn number(&mut self) -> TemplateToken<'t> {
@@ -259,7 +259,7 @@ impl<'t> TemplateLexer<'t> {
         let after = rest[length..].chars().next();
         if after.is_some_and(|c| is_alphanumeric(c) || c == '+' || c == '-') {
             let end = rest.find(|c| !is_alphanumeric(c) && !['+', '-', '.'].contains(&c));
-            return self.fault(format!("bad number syntax: {}", quote(&rest[..end.unwrap_or(rest.len())])));
+            return self.error(format!("bad number syntax: {}", quote(&rest[..end.unwrap_or(rest.len())])));
         }
         self.take(TokenKind::Number, length)
     }

@@ -115,13 +115,13 @@ impl<'t> TemplateParser<'t> {
         &self.ahead[number]
     }
 
-    fn fault<T>(&self, at: usize, cause: impl Into<String>) -> ParseResult<T> {
+    fn error<T>(&self, at: usize, cause: impl Into<String>) -> ParseResult<T> {
         Err(self.source.error(at, cause.into()))
     }
 
     fn unexpected<T>(&self, token: &TemplateToken<'t>, context: &str) -> ParseResult<T> {
         if !matches!(token.kind, TokenKind::Fault(_)) {
-            return self.fault(token.at, format!("unexpected {} in {context}", token.describe()));
+            return self.error(token.at, format!("unexpected {} in {context}", token.describe()));
         }
         let mut cause = token.describe();
         let lines = self.source.text.get(self.action_at..token.at).unwrap_or_default();
@@ -130,7 +130,7 @@ impl<'t> TemplateParser<'t> {
             let link = if cause.ends_with(" action") { "" } else { " in action" };
             cause = format!("{cause}{link} started at {}:{}", start.name, start.line);
         }
-        self.fault(token.at, cause)
+        self.error(token.at, cause)
     }
 
     fn expect(&mut self, kind: &TokenKind, context: &str) -> ParseResult<TemplateToken<'t>> {
@@ -141,7 +141,7 @@ impl<'t> TemplateParser<'t> {
     /// Runs `read` one level deeper.
     fn deeper<T>(&mut self, at: usize, read: impl FnOnce(&mut Self) -> ParseResult<T>) -> ParseResult<T> {
         if self.open == OPEN_MAX {
-            return self.fault(at, format!("more than {OPEN_MAX} blocks and parentheses in one another"));
+            return self.error(at, format!("more than {OPEN_MAX} blocks and parentheses in one another"));
         }
         self.open += 1;
         let result = read(self);
@@ -174,12 +174,12 @@ impl<'t> TemplateParser<'t> {
     fn body(&mut self, may_else: bool, context: &str) -> ParseResult<(Vec<TemplateNode>, ListEndKind)> {
         let (nodes, ending) = self.nodes(false)?;
         match ending.kind {
-            ListEndKind::Text => self.fault(ending.at, "unexpected EOF"),
+            ListEndKind::Text => self.error(ending.at, "unexpected EOF"),
             ListEndKind::Else if matches!(context, "if" | "with" | "range") && !may_else => {
-                self.fault(ending.at, "expected end; found {{else}}")
+                self.error(ending.at, "expected end; found {{else}}")
             }
             ListEndKind::Else if !may_else => {
-                self.fault(ending.at, format!("unexpected {{{{else}}}} in {context}"))
+                self.error(ending.at, format!("unexpected {{{{else}}}} in {context}"))
             }
             kind => Ok((nodes, kind)),
         }
@@ -211,7 +211,7 @@ impl<'t> TemplateParser<'t> {
             "break" | "continue" => {
                 self.expect(&TokenKind::Close, &format!("{{{{{word}}}}}"))?;
                 if self.loops == 0 {
-                    return self.fault(at, format!("{{{{{word}}}}} outside {{{{range}}}}"));
+                    return self.error(at, format!("{{{{{word}}}}} outside {{{{range}}}}"));
                 }
                 ParsedAction::Node(if word == "break" { TemplateNode::Break } else { TemplateNode::Continue })
             }
@@ -265,7 +265,7 @@ impl<'t> TemplateParser<'t> {
         }
         match literal::unquote(token.text) {
             Some(name) => Ok((name, token.at)),
-            None => self.fault(token.at, "invalid syntax"),
+            None => self.error(token.at, "invalid syntax"),
         }
     }
 
@@ -303,7 +303,7 @@ impl<'t> TemplateParser<'t> {
             Some(_) if template.is_empty() => {}
             Some(_) => {
                 let cause = format!("template: multiple definition of template {}", quote(&template.name));
-                return self.fault(at, cause);
+                return self.error(at, cause);
             }
         }
         Ok(())
@@ -334,11 +334,11 @@ impl<'t> TemplateParser<'t> {
                     | OperandTerm::String(..)
             );
             if stage > 1 && is_value {
-                return self.fault(first.at, format!("non executable command in pipeline stage {stage}"));
+                return self.error(first.at, format!("non executable command in pipeline stage {stage}"));
             }
         }
         if commands.is_empty() {
-            return self.fault(at, format!("missing value for {context}"));
+            return self.error(at, format!("missing value for {context}"));
         }
         Ok(Pipeline { at, variables, assigns, commands })
     }
@@ -360,10 +360,10 @@ impl<'t> TemplateParser<'t> {
                 return Ok((variables, after.kind == TokenKind::Assign));
             }
             if context != "range" || variables.len() == 2 {
-                return self.fault(after.at, format!("too many declarations in {context}"));
+                return self.error(after.at, format!("too many declarations in {context}"));
             }
             if !matches!(self.peek(0).kind, TokenKind::Variable | TokenKind::Close | TokenKind::CloseParen) {
-                return self.fault(after.at, "range can only initialize variables");
+                return self.error(after.at, "range can only initialize variables");
             }
         }
         Ok((variables, false))
@@ -407,7 +407,7 @@ impl<'t> TemplateParser<'t> {
             | OperandTerm::Nil
             | OperandTerm::Dot => {
                 let cause = format!("unexpected . after term {}", quote(&operand.to_string()));
-                return self.fault(at, cause);
+                return self.error(at, cause);
             }
             _ => return Ok(CommandOperand { at, term: OperandTerm::Chain(Box::new(operand), fields) }),
         }
@@ -425,20 +425,20 @@ impl<'t> TemplateParser<'t> {
             TokenKind::Identifier if self.library.find(text).is_some() => {
                 OperandTerm::Function(text.to_owned())
             }
-            TokenKind::Identifier => return self.fault(at, format!("function {} not defined", quote(text))),
+            TokenKind::Identifier => return self.error(at, format!("function {} not defined", quote(text))),
             TokenKind::Keyword if text == "." => OperandTerm::Dot,
             TokenKind::Keyword => OperandTerm::Nil,
             TokenKind::Variable if self.variables.iter().any(|name| name == text) => {
                 OperandTerm::Variable(text.to_owned(), Vec::new())
             }
-            TokenKind::Variable => return self.fault(at, format!("undefined variable {}", quote(text))),
+            TokenKind::Variable => return self.error(at, format!("undefined variable {}", quote(text))),
             TokenKind::Field => OperandTerm::Fields(vec![text[1..].to_owned()]),
             TokenKind::Bool => OperandTerm::Bool(text == "true"),
             TokenKind::Number => number(NumberLiteral::parse(text))?,
             TokenKind::Character => number(NumberLiteral::parse_character(text))?,
             TokenKind::String | TokenKind::RawString => match literal::unquote(text) {
                 Some(value) => OperandTerm::String(text.to_owned(), value),
-                None => return self.fault(at, "invalid syntax"),
+                None => return self.error(at, "invalid syntax"),
             },
             _ => {
                 let context = "parenthesized pipeline";

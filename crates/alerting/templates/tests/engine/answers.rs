@@ -41,7 +41,7 @@ fn without_column(message: &str) -> String {
     }
 }
 
-fn shown(text: &str) -> String {
+fn displayed(text: &str) -> String {
     let text = text.replace('\n', "⏎");
     let kept = text.trim_end_matches(' ').len();
     format!("{}{}", &text[..kept], "␠".repeat(text.len() - kept))
@@ -62,8 +62,8 @@ fn check(file: &str) {
         let own = lines.get(number + 2).and_then(|line| line.strip_prefix("~ "));
         let expected = own.map_or(lines[number + 1], |own| own);
         let got = match expand(heading, &text.replace('⏎', "\n")) {
-            Ok(text) => format!("= {}", shown(&text)),
-            Err(message) => format!("! {}", shown(&message)),
+            Ok(text) => format!("= {}", displayed(&text)),
+            Err(message) => format!("! {}", displayed(&message)),
         };
         let got = got.trim_end();
         count += 1;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use config::schema::{ConfigFaults, KeyPath, Section, SpannedText, given};
+use config::schema::{ConfigErrors, KeyPath, Section, SpannedText, given};
 use config::{YamlTree, section};
 use model::labels::quote;
 
@@ -33,31 +33,31 @@ pub(super) fn build(
     raw: Option<Vec<Option<GrantKeys>>>,
     tenants: &Tenants,
     issuers: &BTreeSet<String>,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> Grants {
-    let place = KeyPath::root().key("grants");
-    let items = faults.items(&place, raw, "grant");
+    let path = KeyPath::root().key("grants");
+    let items = errors.items(&path, raw, "grant");
     if items.is_empty() {
         // This is also what a file looks like while it is being written.
-        faults.add(
-            &place,
+        errors.add(
+            &path,
             "missing: nobody could do anything; write one like {user: me, tenants: all, may: [read, admin]}",
         );
     }
     let mut grants = Grants::new();
-    for (place, raw) in items {
-        raw.report(&place, faults);
-        let grantee = grantee(&raw, issuers).map_err(|reason| faults.add(&place, reason)).ok();
+    for (path, raw) in items {
+        raw.report(&path, errors);
+        let grantee = grantee(&raw, issuers).map_err(|reason| errors.add(&path, reason)).ok();
         let granted = granted(raw.tenants.as_ref(), tenants)
-            .map_err(|reason| faults.add(&place.key("tenants"), reason))
+            .map_err(|reason| errors.add(&path.key("tenants"), reason))
             .ok();
-        let rights = rights(raw.may.as_deref().unwrap_or_default(), &place.key("may"), faults);
+        let rights = rights(raw.may.as_deref().unwrap_or_default(), &path.key("may"), errors);
         let Some((grantee, tenants)) = grantee.zip(granted) else { continue };
         if rights.contains(&Right::Admin) && tenants != GrantedTenants::All {
-            faults.add(&place.key("may"), "admin concerns all tenants: write tenants: all, or leave it out");
+            errors.add(&path.key("may"), "admin concerns all tenants: write tenants: all, or leave it out");
         }
         if tenants == GrantedTenants::Own && !matches!(grantee, Grantee::ServiceAccount { .. }) {
-            faults.add(&place.key("tenants"), "own is the namespace of a service account: list the tenants");
+            errors.add(&path.key("tenants"), "own is the namespace of a service account: list the tenants");
         }
         grants.entry(grantee).or_default().push(Grant {
             name: given(raw.name).unwrap_or_default(),
@@ -144,14 +144,14 @@ fn granted(raw: Option<&YamlTree>, tenants: &Tenants) -> Result<GrantedTenants, 
     }
 }
 
-fn rights(raw: &[SpannedText], place: &KeyPath, faults: &mut ConfigFaults) -> Vec<Right> {
+fn rights(raw: &[SpannedText], path: &KeyPath, errors: &mut ConfigErrors) -> Vec<Right> {
     const KNOWN: &str = "read, write, silence and admin";
     if raw.is_empty() {
-        faults.add(place, format!("missing: list some of {KNOWN}"));
+        errors.add(path, format!("missing: list some of {KNOWN}"));
     }
     let right = |text: &str| {
         let known = Right::ALL.into_iter().find(|right| right.as_str() == text);
         known.ok_or_else(|| format!("{} is not a right, expected one of {KNOWN}", quote(text)))
     };
-    raw.iter().filter_map(|text| faults.convert(place, Some(text), right)).collect()
+    raw.iter().filter_map(|text| errors.convert(path, Some(text), right)).collect()
 }

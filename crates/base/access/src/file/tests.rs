@@ -13,7 +13,7 @@ pub(crate) fn policy(text: impl AsRef<[u8]>) -> Result<AccessPolicy, String> {
 const GRANT: &str = "grants: [{user: a, tenants: all, may: [read]}]";
 
 #[test]
-fn faults_name_their_place_and_remedy() {
+fn errors_name_their_location_and_remedy() {
     let grant = |keys: &str| format!("tenants: {{payments: {{values: [pay]}}}}\ngrants: [{{{keys}}}]");
     for (text, expected) in [
         (String::new(), "grants: missing"),
@@ -44,10 +44,10 @@ fn faults_name_their_place_and_remedy() {
         (grant("user: a, tenants: [a], may: [reed]"), "is not a right"),
         (grant("user: a, tenants: [a]"), "may: missing"),
     ] {
-        let fault = policy(&text).expect_err(&text);
+        let error = policy(&text).expect_err(&text);
         assert!(
-            fault.contains(expected) && fault.contains("access.yml") && !fault.contains("hunter2"),
-            "{text}: {fault}"
+            error.contains(expected) && error.contains("access.yml") && !error.contains("hunter2"),
+            "{text}: {error}"
         );
     }
 }

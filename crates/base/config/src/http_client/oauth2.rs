@@ -2,7 +2,7 @@
 
 use super::{HttpClient, Secret, SecretSource, pair, proxy, tls};
 use crate::ValueSources;
-use crate::check::{ConfigFaults, KeyPath, given};
+use crate::check::{ConfigErrors, KeyPath, given};
 use crate::http_url::HttpUrl;
 use crate::raw;
 use crate::schema::Section;
@@ -69,36 +69,36 @@ impl SignatureAlgorithm {
 /// The value of `grant_type` for clients that sign.
 const SIGNED: &str = "urn:ietf:params:oauth:grant-type:jwt-bearer";
 
-/// Checks the section; `None` if a fault makes it unusable.
+/// Checks the section; `None` if an error makes it unusable.
 pub(super) fn build(
     raw: raw::Oauth2,
-    place: &KeyPath,
+    path: &KeyPath,
     sources: ValueSources<'_>,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> Option<super::HttpAuthentication> {
-    raw.report(place, faults);
+    raw.report(path, errors);
     let client_id = raw.client_id.map(|text| text.value).unwrap_or_default();
     if client_id.is_empty() {
-        faults.add(place, "oauth2 client_id must be configured");
+        errors.add(path, "oauth2 client_id must be configured");
     }
     let token_url = raw.token_url.filter(|url| !url.value.is_empty());
     if token_url.is_none() {
-        faults.add(place, "oauth2 token_url must be configured");
+        errors.add(path, "oauth2 token_url must be configured");
     }
-    let token_url = faults.convert(&place.key("token_url"), token_url.as_ref(), HttpUrl::parse);
+    let token_url = errors.convert(&path.key("token_url"), token_url.as_ref(), HttpUrl::parse);
     let keys = ["client_secret", "client_secret_file"];
-    let secret = pair(raw.client_secret, raw.client_secret_file, keys, place, sources.base_dir, faults);
+    let secret = pair(raw.client_secret, raw.client_secret_file, keys, path, sources.base_dir, errors);
     let keys = ["client_certificate_key", "client_certificate_key_file"];
     let signing_key = pair(
         raw.client_certificate_key,
         raw.client_certificate_key_file,
         keys,
-        place,
+        path,
         sources.base_dir,
-        faults,
+        errors,
     );
     let algorithm =
-        faults.convert_given(&place.key("signature_algorithm"), raw.signature_algorithm.as_ref(), |text| {
+        errors.convert_given(&path.key("signature_algorithm"), raw.signature_algorithm.as_ref(), |text| {
             let all = [SignatureAlgorithm::Rs256, SignatureAlgorithm::Rs384, SignatureAlgorithm::Rs512];
             let found = all.into_iter().find(|algorithm| algorithm.as_str() == text);
             found.ok_or("valid signature algorithms are RS256, RS384 and RS512")
@@ -130,8 +130,8 @@ pub(super) fn build(
             .map(|(name, text)| (name, text.value))
             .collect(),
         http: HttpClient {
-            tls: tls::build(raw.tls_config, &place.key("tls_config"), sources.base_dir, faults),
-            proxy: proxy::build(proxy, place, sources, faults),
+            tls: tls::build(raw.tls_config, &path.key("tls_config"), sources.base_dir, errors),
+            proxy: proxy::build(proxy, path, sources, errors),
             ..HttpClient::default()
         },
     })))

@@ -2,7 +2,7 @@
 
 use super::Secret;
 use crate::ValueSources;
-use crate::check::{ConfigFaults, KeyPath};
+use crate::check::{ConfigErrors, KeyPath};
 use crate::http_url::HttpUrl;
 use crate::raw;
 
@@ -22,30 +22,30 @@ pub struct ProxyConfig {
 
 pub(super) fn build(
     raw: raw::RawProxy,
-    place: &KeyPath,
+    path: &KeyPath,
     sources: ValueSources<'_>,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> ProxyConfig {
     let from_environment = raw.from_environment.unwrap_or(false);
     let url = raw.url.filter(|url| !url.value.is_empty());
     let no_proxy = raw.no_proxy.filter(|text| !text.value.is_empty());
     let connect_headers = raw.connect_header.unwrap_or_default();
     if from_environment && url.is_some() {
-        faults.add(place, "if proxy_from_environment is configured, proxy_url must not be configured");
+        errors.add(path, "if proxy_from_environment is configured, proxy_url must not be configured");
     }
     if from_environment && no_proxy.is_some() {
-        faults.add(place, "if proxy_from_environment is configured, no_proxy must not be configured");
+        errors.add(path, "if proxy_from_environment is configured, no_proxy must not be configured");
     }
     if !from_environment && url.is_none() && no_proxy.is_some() {
-        faults.add(place, "if no_proxy is configured, proxy_url must also be configured");
+        errors.add(path, "if no_proxy is configured, proxy_url must also be configured");
     }
     if !from_environment && url.is_none() && !connect_headers.is_empty() {
-        faults.add(
-            place,
+        errors.add(
+            path,
             "if proxy_connect_header is configured, proxy_url or proxy_from_environment must also be configured",
         );
     }
-    let given = faults.convert(&place.key("proxy_url"), url.as_ref(), HttpUrl::parse);
+    let given = errors.convert(&path.key("proxy_url"), url.as_ref(), HttpUrl::parse);
     let variable = |name: &str| {
         let value = (sources.variable)(&name.to_ascii_uppercase()).or_else(|| (sources.variable)(name));
         value.filter(|_| from_environment).filter(|value| !value.is_empty())
@@ -53,7 +53,7 @@ pub(super) fn build(
     let mut from_variable = |name: &str| {
         let text = variable(name)?;
         let url = HttpUrl::parse(&if text.contains("://") { text } else { format!("http://{text}") });
-        url.map_err(|error| faults.add(&place.key("proxy_from_environment"), format!("{name}: {error}"))).ok()
+        url.map_err(|error| errors.add(&path.key("proxy_from_environment"), format!("{name}: {error}"))).ok()
     };
     let exempt = no_proxy.map(|text| text.value).or_else(|| variable("no_proxy"));
     let exempt = exempt.or_else(|| from_environment.then(String::new));

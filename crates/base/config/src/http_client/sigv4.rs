@@ -3,7 +3,7 @@
 use model::labels::quote;
 
 use super::{HttpAuthentication, HttpClient, Secret};
-use crate::check::{ConfigFaults, KeyPath, SpannedText};
+use crate::check::{ConfigErrors, KeyPath, SpannedText};
 use crate::raw;
 use crate::schema::Section;
 
@@ -50,15 +50,15 @@ impl Sigv4Config {
     }
 }
 
-/// Checks the keys at `place`. `service` is used unless they name another; roles are assumed with the settings of `http`.
+/// Checks the keys at `path`. `service` is used unless they name another; roles are assumed with the settings of `http`.
 pub fn build(
     raw: raw::Sigv4,
     service: &str,
     http: &HttpClient,
-    place: &KeyPath,
-    faults: &mut ConfigFaults,
+    path: &KeyPath,
+    errors: &mut ConfigErrors,
 ) -> Sigv4Config {
-    raw.report(place, faults);
+    raw.report(path, errors);
     // Keys that come from a Kubernetes Secret often end with a line feed.
     let given = |text: Option<SpannedText>| {
         text.map(|text| text.value.trim().to_owned()).filter(|text| !text.is_empty())
@@ -68,14 +68,14 @@ pub fn build(
         (Some(access), Some(secret)) => Some((access, Secret::new(secret))),
         (None, None) => None,
         _ => {
-            faults.add(place, "access_key and secret_key must be given together");
+            errors.add(path, "access_key and secret_key must be given together");
             None
         }
     };
-    let own_service = faults.convert_given(&place.key("service_name"), raw.service_name.as_ref(), scope_name);
+    let own_service = errors.convert_given(&path.key("service_name"), raw.service_name.as_ref(), scope_name);
     Sigv4Config {
         service: own_service.unwrap_or_else(|| service.to_owned()),
-        region: faults.convert_given(&place.key("region"), raw.region.as_ref(), scope_name),
+        region: errors.convert_given(&path.key("region"), raw.region.as_ref(), scope_name),
         keys,
         profile: given(raw.profile),
         role: given(raw.role_arn)
@@ -85,20 +85,20 @@ pub fn build(
     }
 }
 
-/// Applies `sigv4` of a `prometheus.yml` section at `place` to the section's client.
+/// Applies `sigv4` of a `prometheus.yml` section at `path` to the section's client.
 pub(crate) fn add_to(
     http: HttpClient,
     raw: Option<raw::Sigv4>,
-    place: &KeyPath,
-    faults: &mut ConfigFaults,
+    path: &KeyPath,
+    errors: &mut ConfigErrors,
 ) -> HttpClient {
     let Some(raw) = raw else { return http };
     if http.authentication.is_some() {
-        faults.add(place, "at most one of basic_auth, authorization, oauth2 & sigv4 must be configured");
+        errors.add(path, "at most one of basic_auth, authorization, oauth2 & sigv4 must be configured");
     }
     // The section's certificates and headers are for its own server, not for STS.
     let sts_http = HttpClient { proxy: http.proxy.clone(), ..HttpClient::default() };
-    build(raw, PROMETHEUS_SERVICE, &sts_http, &place.key("sigv4"), faults).sign(&http)
+    build(raw, PROMETHEUS_SERVICE, &sts_http, &path.key("sigv4"), errors).sign(&http)
 }
 
 /// Checks the name of a region or a service, which becomes part of signatures and host names.

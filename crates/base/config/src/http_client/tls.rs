@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::{SecretSource, pair};
-use crate::check::{ConfigFaults, KeyPath, SpannedText};
+use crate::check::{ConfigErrors, KeyPath, SpannedText};
 use crate::raw;
 use crate::schema::Section;
 
@@ -33,30 +33,30 @@ pub struct TlsClient {
     pub version_max: Option<TlsVersion>,
 }
 
-/// Checks the section at `place`.
+/// Checks the section at `path`.
 pub fn build(
     raw: Option<raw::TlsConfig>,
-    place: &KeyPath,
+    path: &KeyPath,
     base_dir: &Path,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> TlsClient {
     let Some(raw) = raw else { return TlsClient::default() };
-    raw.report(place, faults);
-    let authorities = pair(raw.ca, raw.ca_file, ["ca", "ca_file"], place, base_dir, faults);
-    let certificate = pair(raw.cert, raw.cert_file, ["cert", "cert_file"], place, base_dir, faults);
-    let key = pair(raw.key, raw.key_file, ["key", "key_file"], place, base_dir, faults);
+    raw.report(path, errors);
+    let authorities = pair(raw.ca, raw.ca_file, ["ca", "ca_file"], path, base_dir, errors);
+    let certificate = pair(raw.cert, raw.cert_file, ["cert", "cert_file"], path, base_dir, errors);
+    let key = pair(raw.key, raw.key_file, ["key", "key_file"], path, base_dir, errors);
     let identity = match (certificate, key) {
         (Some(certificate), Some(key)) => Some((certificate, key)),
         (Some(_), None) => {
-            faults.add(
-                place,
+            errors.add(
+                path,
                 "exactly one of key or key_file must be configured when a client certificate is configured",
             );
             None
         }
         (None, Some(_)) => {
-            faults.add(
-                place,
+            errors.add(
+                path,
                 "exactly one of cert or cert_file must be configured when a client key is configured",
             );
             None
@@ -64,9 +64,9 @@ pub fn build(
         (None, None) => None,
     };
     let min_version =
-        raw.min_version.filter(|text| !is_outdated(&text.value, &place.key("min_version"), faults));
+        raw.min_version.filter(|text| !is_outdated(&text.value, &path.key("min_version"), errors));
     let mut version =
-        |key: &str, text: Option<&SpannedText>| faults.convert_given(&place.key(key), text, parse_version);
+        |key: &str, text: Option<&SpannedText>| errors.convert_given(&path.key(key), text, parse_version);
     TlsClient {
         authorities,
         identity,
@@ -79,10 +79,10 @@ pub fn build(
 
 /// Returns whether a version is too old to be supported. As a minimum version it changes nothing for servers that support a
 /// newer one.
-fn is_outdated(version: &str, place: &KeyPath, faults: &mut ConfigFaults) -> bool {
+fn is_outdated(version: &str, path: &KeyPath, errors: &mut ConfigErrors) -> bool {
     let is_outdated = matches!(version, "TLS10" | "TLS11");
     if is_outdated {
-        faults.warn(format!("{place}: servers that support only TLS 1.1 or older cannot be reached"));
+        errors.warn(format!("{path}: servers that support only TLS 1.1 or older cannot be reached"));
     }
     is_outdated
 }

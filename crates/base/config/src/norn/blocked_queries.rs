@@ -3,7 +3,7 @@
 use model::Regexp;
 
 use super::text;
-use crate::check::{ConfigFaults, KeyPath, SpannedText};
+use crate::check::{ConfigErrors, KeyPath, SpannedText};
 use crate::schema::Section;
 use crate::section;
 
@@ -38,30 +38,30 @@ pub struct BlockedQuery {
 
 pub(super) fn build(
     raw: Vec<Option<BlockedQueryKeys>>,
-    place: &KeyPath,
-    faults: &mut ConfigFaults,
+    path: &KeyPath,
+    errors: &mut ConfigErrors,
 ) -> Vec<BlockedQuery> {
-    let items = faults.items(place, Some(raw), "blocked query");
+    let items = errors.items(path, Some(raw), "blocked query");
     if items.len() > ENTRIES_MAX {
-        faults.add(
-            place,
+        errors.add(
+            path,
             format!("{} entries, expected at most {ENTRIES_MAX}: join some by regex", items.len()),
         );
     }
-    items.into_iter().filter_map(|(place, raw)| entry(raw, &place, faults)).collect()
+    items.into_iter().filter_map(|(path, raw)| entry(raw, &path, errors)).collect()
 }
 
-fn entry(raw: BlockedQueryKeys, place: &KeyPath, faults: &mut ConfigFaults) -> Option<BlockedQuery> {
-    raw.report(place, faults);
-    let place = place.key("pattern");
+fn entry(raw: BlockedQueryKeys, path: &KeyPath, errors: &mut ConfigErrors) -> Option<BlockedQuery> {
+    raw.report(path, errors);
+    let path = path.key("pattern");
     let Some(pattern) = text(raw.pattern.clone()) else {
-        faults.add(&place, "missing: write a query, or a regular expression with regex: true");
+        errors.add(&path, "missing: write a query, or a regular expression with regex: true");
         return None;
     };
     let mut regex = None;
     if raw.regex == Some(true) {
         let compile = |text: &str| Regexp::for_matching(text).map_err(|error| error.to_string());
-        regex = Some(faults.convert(&place, raw.pattern.as_ref(), compile)?);
+        regex = Some(errors.convert(&path, raw.pattern.as_ref(), compile)?);
     }
     Some(BlockedQuery {
         pattern,

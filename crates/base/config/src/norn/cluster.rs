@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use model::labels::quote;
 
 use super::{HostPart, SHARDS_MAX, check_address, count, given, protecting_file, text};
-use crate::check::{ConfigFaults, KeyPath, SpannedText};
+use crate::check::{ConfigErrors, KeyPath, SpannedText};
 use crate::schema::{Section, Spanned};
 use crate::section;
 
@@ -79,7 +79,7 @@ pub struct ClusterTlsConfig {
     pub is_optional: bool,
 }
 
-/// An ingester that founds the cluster.
+/// An ingester that bootstraps the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IngesterConfig {
     /// Its node's name.
@@ -90,31 +90,31 @@ pub struct IngesterConfig {
 
 pub(super) fn build(
     raw: ClusterKeys,
-    place: &KeyPath,
+    path: &KeyPath,
     base_dir: &Path,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> ClusterConfig {
-    raw.report(place, faults);
-    let shards = count(raw.shards, SHARDS_MAX, "shards", &place.key("shards"), faults);
+    raw.report(path, errors);
+    let shards = count(raw.shards, SHARDS_MAX, "shards", &path.key("shards"), errors);
     let mut names = HashSet::new();
     let mut addresses = HashSet::new();
     let mut ingesters = Vec::new();
-    for (place, ingester) in faults.items(&place.key("ingesters"), raw.ingesters, "ingester") {
-        ingester.report(&place, faults);
+    for (path, ingester) in errors.items(&path.key("ingesters"), raw.ingesters, "ingester") {
+        ingester.report(&path, errors);
         let Some(name) = given(ingester.name) else {
-            faults.add(&place.key("name"), "missing: give each ingester a name of its own");
+            errors.add(&path.key("name"), "missing: give each ingester a name of its own");
             continue;
         };
         if !names.insert(name.value.clone()) {
-            faults.at(&place.key("name"), &name, format!("{} is given twice", quote(&name.value)));
+            errors.at(&path.key("name"), &name, format!("{} is given twice", quote(&name.value)));
         }
         if ingester.address.is_none() {
-            faults.add(&place.key("address"), "missing: write the ingester's host:port");
+            errors.add(&path.key("address"), "missing: write the ingester's host:port");
         }
-        let address = check_address(ingester.address, &place.key("address"), HostPart::Required, faults);
+        let address = check_address(ingester.address, &path.key("address"), HostPart::Required, errors);
         let address = address.unwrap_or_default();
         if !addresses.insert(address.clone()) {
-            faults.add(&place.key("address"), format!("{} is given twice", quote(&address)));
+            errors.add(&path.key("address"), format!("{} is given twice", quote(&address)));
         }
         ingesters.push(IngesterConfig { name: name.value, address });
     }
@@ -124,38 +124,37 @@ pub(super) fn build(
         ingesters,
         election_timeout_ms: election_timeout(
             raw.election_timeout.as_ref(),
-            &place.key("election_timeout"),
-            faults,
+            &path.key("election_timeout"),
+            errors,
         ),
-        replace_after_ms: faults.duration(&place.key("replace_after"), raw.replace_after.as_ref()),
-        raise_level_after_ms: faults
-            .duration(&place.key("raise_level_after"), raw.raise_level_after.as_ref()),
+        replace_after_ms: errors.duration(&path.key("replace_after"), raw.replace_after.as_ref()),
+        raise_level_after_ms: errors.duration(&path.key("raise_level_after"), raw.raise_level_after.as_ref()),
         split_series: raw.split_series.and_then(|series| series.value),
         forgets_former_labels: raw.forget_former_labels.unwrap_or(false),
-        key_file: protecting_file(raw.key_file, &place.key("key_file"), base_dir, faults),
-        tls: raw.tls.and_then(|tls| cluster_tls(tls, &place.key("tls"), base_dir, faults)),
+        key_file: protecting_file(raw.key_file, &path.key("key_file"), base_dir, errors),
+        tls: raw.tls.and_then(|tls| cluster_tls(tls, &path.key("tls"), base_dir, errors)),
     }
 }
 
-fn election_timeout(raw: Option<&SpannedText>, place: &KeyPath, faults: &mut ConfigFaults) -> Option<u64> {
-    let timeout_ms = faults.duration(place, raw)?;
+fn election_timeout(raw: Option<&SpannedText>, path: &KeyPath, errors: &mut ConfigErrors) -> Option<u64> {
+    let timeout_ms = errors.duration(path, raw)?;
     if !ELECTION_TIMEOUT_MS.contains(&timeout_ms) {
-        faults.at(place, raw?, "must be from 1s to 10s");
+        errors.at(path, raw?, "must be from 1s to 10s");
     }
     Some(timeout_ms)
 }
 
 fn cluster_tls(
     raw: ClusterTlsKeys,
-    place: &KeyPath,
+    key_path: &KeyPath,
     base_dir: &Path,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> Option<ClusterTlsConfig> {
-    raw.report(place, faults);
+    raw.report(key_path, errors);
     let mut file = |key: &str, value| {
         let file = text(value).map(|path| base_dir.join(path));
         if file.is_none() {
-            faults.add(&place.key(key), "missing: name a file in PEM");
+            errors.add(&key_path.key(key), "missing: name a file in PEM");
         }
         file
     };

@@ -8,7 +8,7 @@ use model::labels::quote;
 
 use super::tls::{self, ListenerTls, ListenerTlsKeys, ServerTls, ServerTlsKeys};
 use super::{HostPart, check_address, given};
-use crate::check::{ConfigFaults, KeyPath, SpannedText};
+use crate::check::{ConfigErrors, KeyPath, SpannedText};
 use crate::error::ConfigError;
 use crate::schema::{RawLabels, Section};
 use crate::yaml::{self, YamlDocument};
@@ -134,7 +134,7 @@ impl GlobalConfig {
 }
 
 impl ClusterAddress {
-    fn parse(text: &SpannedText, place: &KeyPath, faults: &mut ConfigFaults) -> Option<Self> {
+    fn parse(text: &SpannedText, path: &KeyPath, errors: &mut ConfigErrors) -> Option<Self> {
         if let Some(name) = text.value.strip_prefix("dnssrv+") {
             return Some(Self::Services(name.to_owned()));
         }
@@ -143,23 +143,23 @@ impl ClusterAddress {
             None => (text.value.as_str(), false),
         };
         let checked = SpannedText { value: address.to_owned(), ..text.clone() };
-        let address = check_address(Some(checked), place, HostPart::Required, faults)?;
+        let address = check_address(Some(checked), path, HostPart::Required, errors)?;
         Some(if is_name { Self::Hosts(address) } else { Self::Fixed(address) })
     }
 }
 
 pub(super) fn build(
     raw: GlobalKeys,
-    place: &KeyPath,
+    path: &KeyPath,
     base_dir: &Path,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> GlobalConfig {
-    raw.report(place, faults);
+    raw.report(path, errors);
     let listen_address =
-        check_address(given(raw.listen_address), &place.key("listen_address"), HostPart::Optional, faults);
-    let tls = tls::listener(raw.tls, &place.key("tls"), base_dir, faults);
+        check_address(given(raw.listen_address), &path.key("listen_address"), HostPart::Optional, errors);
+    let tls = tls::listener(raw.tls, &path.key("tls"), base_dir, errors);
     let lists_clusters = raw.clusters.is_some();
-    let clusters = clusters(raw.clusters, &place.key("clusters"), base_dir, faults);
+    let clusters = clusters(raw.clusters, &path.key("clusters"), base_dir, errors);
     // Queries choose sources and clusters by the same parameter.
     let names = clusters.iter().map(|cluster| cluster.name.clone()).collect();
     GlobalConfig {
@@ -169,19 +169,19 @@ pub(super) fn build(
         clusters,
         lists_clusters,
         cluster_files: rules::patterns(raw.cluster_files, base_dir),
-        thanos: thanos(raw.thanos, names, &place.key("thanos"), base_dir, faults),
-        since_ms: since_ms(raw.since, &place.key("since"), faults),
+        thanos: thanos(raw.thanos, names, &path.key("thanos"), base_dir, errors),
+        since_ms: since_ms(raw.since, &path.key("since"), errors),
     }
 }
 
 /// Reads a time in RFC 3339 format.
-fn since_ms(text: Option<SpannedText>, place: &KeyPath, faults: &mut ConfigFaults) -> Option<TimestampMs> {
+fn since_ms(text: Option<SpannedText>, path: &KeyPath, errors: &mut ConfigErrors) -> Option<TimestampMs> {
     let text = given(text)?;
     match text.value.parse::<jiff::Timestamp>() {
         Ok(time) => Some(TimestampMs(time.as_millisecond())),
         Err(_) => {
             let message = format!("{} is not a time: write it like 2026-01-31T12:00:00Z", quote(&text.value));
-            faults.at(place, &text, message);
+            errors.at(path, &text, message);
             None
         }
     }
@@ -190,14 +190,14 @@ fn since_ms(text: Option<SpannedText>, place: &KeyPath, faults: &mut ConfigFault
 fn thanos(
     raw: Option<Vec<Option<ThanosSourceKeys>>>,
     mut names: HashSet<String>,
-    place: &KeyPath,
+    path: &KeyPath,
     base_dir: &Path,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> Vec<ThanosSource> {
     let mut sources = Vec::new();
-    for (place, raw) in faults.items(place, raw, "source") {
-        raw.report(&place, faults);
-        let Some(name) = name(raw.name, &place, &mut names, faults) else { continue };
+    for (path, raw) in errors.items(path, raw, "source") {
+        raw.report(&path, errors);
+        let Some(name) = name(raw.name, &path, &mut names, errors) else { continue };
         let dedup = match given(raw.dedup) {
             None => ThanosDedup::default(),
             Some(text) => match text.value.as_str() {
@@ -205,15 +205,15 @@ fn thanos(
                 "chain" => ThanosDedup::Chain,
                 _ => {
                     let message = format!("{} is neither penalty nor chain", quote(&text.value));
-                    faults.at(&place.key("dedup"), &text, message);
+                    errors.at(&path.key("dedup"), &text, message);
                     continue;
                 }
             },
         };
         sources.push(ThanosSource {
             name,
-            addresses: addresses(raw.addresses, &place, "the stores listen", faults),
-            tls: tls::server(raw.tls, &place.key("tls"), base_dir, faults),
+            addresses: addresses(raw.addresses, &path, "the stores listen", errors),
+            tls: tls::server(raw.tls, &path.key("tls"), base_dir, errors),
             replica_labels: raw
                 .replica_labels
                 .unwrap_or_default()
@@ -229,16 +229,16 @@ fn thanos(
 /// Reads a name, which must be unique among the entries.
 fn name(
     raw: Option<SpannedText>,
-    place: &KeyPath,
+    path: &KeyPath,
     names: &mut HashSet<String>,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> Option<String> {
     let Some(name) = given(raw) else {
-        faults.add(&place.key("name"), "missing: give each one a name of its own");
+        errors.add(&path.key("name"), "missing: give each one a name of its own");
         return None;
     };
     if !names.insert(name.value.clone()) {
-        faults.at(&place.key("name"), &name, format!("{} is given twice", quote(&name.value)));
+        errors.at(&path.key("name"), &name, format!("{} is given twice", quote(&name.value)));
     }
     Some(name.value)
 }
@@ -246,40 +246,40 @@ fn name(
 /// Reads a list of addresses, which must not be empty.
 fn addresses(
     raw: Option<Vec<SpannedText>>,
-    place: &KeyPath,
+    path: &KeyPath,
     who_listens: &str,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> Vec<ClusterAddress> {
-    let place = place.key("addresses");
+    let path = path.key("addresses");
     let given = raw.unwrap_or_default();
     if given.is_empty() {
-        faults.add(&place, format!("missing: write where {who_listens}, as host:port"));
+        errors.add(&path, format!("missing: write where {who_listens}, as host:port"));
     }
     let parse =
-        |(index, text): (usize, &SpannedText)| ClusterAddress::parse(text, &place.index(index), faults);
+        |(index, text): (usize, &SpannedText)| ClusterAddress::parse(text, &path.index(index), errors);
     given.iter().enumerate().filter_map(parse).collect()
 }
 
 fn clusters(
     raw: Option<Vec<Option<RemoteClusterKeys>>>,
-    place: &KeyPath,
+    path: &KeyPath,
     base_dir: &Path,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> Vec<RemoteCluster> {
     let mut names = HashSet::new();
     let mut clusters = Vec::new();
-    for (place, raw) in faults.items(place, raw, "cluster") {
-        raw.report(&place, faults);
-        let Some(name) = name(raw.name, &place, &mut names, faults) else { continue };
+    for (path, raw) in errors.items(path, raw, "cluster") {
+        raw.report(&path, errors);
+        let Some(name) = name(raw.name, &path, &mut names, errors) else { continue };
         let mut external_labels =
-            labels::check(raw.external_labels, NameValidation::Utf8, &place.key("external_labels"), faults);
+            labels::check(raw.external_labels, NameValidation::Utf8, &path.key("external_labels"), errors);
         external_labels.retain(|_, value| !value.is_empty());
         clusters.push(RemoteCluster {
             name,
             external_labels,
-            addresses: addresses(raw.addresses, &place, "the cluster's queriers listen", faults),
-            tls: tls::server(raw.tls, &place.key("tls"), base_dir, faults),
-            since_ms: since_ms(raw.since, &place.key("since"), faults),
+            addresses: addresses(raw.addresses, &path, "the cluster's queriers listen", errors),
+            tls: tls::server(raw.tls, &path.key("tls"), base_dir, errors),
+            since_ms: since_ms(raw.since, &path.key("since"), errors),
             mirror_of: given(raw.mirror_of).map(|text| text.value),
         });
     }
@@ -292,9 +292,9 @@ fn clusters(
 /// As for [`crate::parse`].
 pub fn parse_clusters(text: &str, base_dir: &Path) -> Result<Vec<RemoteCluster>, ConfigError> {
     let raw: Vec<Option<RemoteClusterKeys>> = yaml::read(&YamlDocument::first(text).text)?;
-    let mut faults = ConfigFaults::default();
-    let clusters = clusters(Some(raw), &KeyPath::root(), base_dir, &mut faults);
-    faults.into_result(clusters)
+    let mut errors = ConfigErrors::default();
+    let clusters = clusters(Some(raw), &KeyPath::root(), base_dir, &mut errors);
+    errors.into_result(clusters)
 }
 
 #[cfg(test)]
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn each_fault_is_told_with_its_place() {
+    fn each_error_is_reported_with_its_location() {
         for (text, expected) in [
             (
                 "- {name: eu}",

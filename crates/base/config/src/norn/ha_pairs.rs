@@ -3,7 +3,7 @@
 use model::labels::{METRIC_NAME, quote};
 
 use super::text;
-use crate::check::{ConfigFaults, KeyPath, SpannedText};
+use crate::check::{ConfigErrors, KeyPath, SpannedText};
 use crate::schema::Section;
 use crate::section;
 
@@ -31,27 +31,27 @@ impl Default for HaPairLabels {
     }
 }
 
-pub(super) fn build(raw: HaPairsKeys, place: &KeyPath, faults: &mut ConfigFaults) -> HaPairLabels {
-    raw.report(place, faults);
+pub(super) fn build(raw: HaPairsKeys, path: &KeyPath, errors: &mut ConfigErrors) -> HaPairLabels {
+    raw.report(path, errors);
     let default = HaPairLabels::default();
     let replica = text(raw.replica_label).unwrap_or(default.replica);
     if replica == METRIC_NAME {
-        faults.add(
-            &place.key("replica_label"),
+        errors.add(
+            &path.key("replica_label"),
             "the metric name cannot name a replica: choose an external label",
         );
     }
     let pair =
         raw.pair_labels.map_or(default.pair, |names| names.into_iter().map(|name| name.value).collect());
-    let place = place.key("pair_labels");
+    let path = path.key("pair_labels");
     if !(1..=PAIR_LABELS_MAX).contains(&pair.len()) {
-        faults.add(&place, format!("{} labels, expected 1 to {PAIR_LABELS_MAX}", pair.len()));
+        errors.add(&path, format!("{} labels, expected 1 to {PAIR_LABELS_MAX}", pair.len()));
     }
     for (index, name) in pair.iter().enumerate() {
         if name.is_empty() || name == METRIC_NAME {
-            faults.add(&place, format!("{} cannot name a pair: choose an external label", quote(name)));
+            errors.add(&path, format!("{} cannot name a pair: choose an external label", quote(name)));
         } else if *name == replica || pair[..index].contains(name) {
-            faults.add(&place, format!("{} is given twice, here or as replica_label", quote(name)));
+            errors.add(&path, format!("{} is given twice, here or as replica_label", quote(name)));
         }
     }
     HaPairLabels { pair, replica }

@@ -3,7 +3,7 @@
 //! Not here: parsing the selectors, which needs PromQL.
 
 use super::text;
-use crate::check::{ConfigFaults, KeyPath, SpannedText};
+use crate::check::{ConfigErrors, KeyPath, SpannedText};
 use crate::schema::Section;
 use crate::section;
 
@@ -28,30 +28,28 @@ pub struct RetentionRuleConfig {
 
 pub(super) fn build(
     raw: Option<Vec<Option<RetentionRuleKeys>>>,
-    place: &KeyPath,
-    faults: &mut ConfigFaults,
+    path: &KeyPath,
+    errors: &mut ConfigErrors,
 ) -> Vec<RetentionRuleConfig> {
-    let items = faults.items(place, raw, "retention rule");
+    let items = errors.items(path, raw, "retention rule");
     if items.len() > RULES_MAX {
         let advice = "join the selectors of rules with the same keep";
-        faults.add(place, format!("{} rules, expected at most {RULES_MAX}: {advice}", items.len()));
+        errors.add(path, format!("{} rules, expected at most {RULES_MAX}: {advice}", items.len()));
     }
-    items.into_iter().filter_map(|(place, raw)| rule(raw, &place, faults)).collect()
+    items.into_iter().filter_map(|(path, raw)| rule(raw, &path, errors)).collect()
 }
 
-fn rule(raw: RetentionRuleKeys, place: &KeyPath, faults: &mut ConfigFaults) -> Option<RetentionRuleConfig> {
-    raw.report(place, faults);
-    let keep_ms = faults.duration(&place.key("keep"), raw.keep.as_ref());
+fn rule(raw: RetentionRuleKeys, path: &KeyPath, errors: &mut ConfigErrors) -> Option<RetentionRuleConfig> {
+    raw.report(path, errors);
+    let keep_ms = errors.duration(&path.key("keep"), raw.keep.as_ref());
     if text(raw.keep).is_none() {
-        faults.add(&place.key("keep"), "missing: write how long the series are kept, like 30d");
+        errors.add(&path.key("keep"), "missing: write how long the series are kept, like 30d");
     }
     let selector = text(raw.r#match);
     match selector.as_ref().map(String::len) {
-        None => {
-            faults.add(&place.key("match"), "missing: write a selector in quotes, or '{}' for all series")
-        }
-        Some(bytes) if bytes > SELECTOR_BYTES_MAX => faults.add(
-            &place.key("match"),
+        None => errors.add(&path.key("match"), "missing: write a selector in quotes, or '{}' for all series"),
+        Some(bytes) if bytes > SELECTOR_BYTES_MAX => errors.add(
+            &path.key("match"),
             format!("{bytes} bytes, expected at most {SELECTOR_BYTES_MAX}: split it into several rules"),
         ),
         Some(_) => {}

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::{protecting_file, text};
-use crate::check::{ConfigFaults, KeyPath, SpannedText};
+use crate::check::{ConfigErrors, KeyPath, SpannedText};
 use crate::schema::Section;
 use crate::section;
 
@@ -62,16 +62,16 @@ fn file(value: Option<SpannedText>, base_dir: &Path) -> Option<PathBuf> {
 fn identity(
     certificate: Option<SpannedText>,
     key: Option<SpannedText>,
-    place: &KeyPath,
+    path: &KeyPath,
     base_dir: &Path,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> Option<(PathBuf, PathBuf)> {
     match (file(certificate, base_dir), file(key, base_dir)) {
         (Some(certificate), Some(key)) => Some((certificate, key)),
         (None, None) => None,
         (certificate, _) => {
             let missing = if certificate.is_none() { "cert_file" } else { "key_file" };
-            faults.add(&place.key(missing), "missing: name a file in PEM");
+            errors.add(&path.key(missing), "missing: name a file in PEM");
             None
         }
     }
@@ -79,33 +79,32 @@ fn identity(
 
 pub(super) fn listener(
     raw: Option<ListenerTlsKeys>,
-    place: &KeyPath,
+    path: &KeyPath,
     base_dir: &Path,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> Option<ListenerTls> {
     let raw = raw?;
-    raw.report(place, faults);
+    raw.report(path, errors);
     if text(raw.cert_file.clone()).is_none() && text(raw.key_file.clone()).is_none() {
-        faults.add(&place.key("cert_file"), "missing: name a file in PEM");
+        errors.add(&path.key("cert_file"), "missing: name a file in PEM");
     }
-    let (certificate_file, private_key_file) =
-        identity(raw.cert_file, raw.key_file, place, base_dir, faults)?;
+    let (certificate_file, private_key_file) = identity(raw.cert_file, raw.key_file, path, base_dir, errors)?;
     let client_authorities_file =
-        protecting_file(raw.client_ca_file, &place.key("client_ca_file"), base_dir, faults);
+        protecting_file(raw.client_ca_file, &path.key("client_ca_file"), base_dir, errors);
     Some(ListenerTls { certificate_file, private_key_file, client_authorities_file })
 }
 
 pub(super) fn server(
     raw: Option<ServerTlsKeys>,
-    place: &KeyPath,
+    path: &KeyPath,
     base_dir: &Path,
-    faults: &mut ConfigFaults,
+    errors: &mut ConfigErrors,
 ) -> Option<ServerTls> {
     let raw = raw?;
-    raw.report(place, faults);
+    raw.report(path, errors);
     Some(ServerTls {
         authorities_file: file(raw.ca_file, base_dir),
-        identity_files: identity(raw.cert_file, raw.key_file, place, base_dir, faults),
+        identity_files: identity(raw.cert_file, raw.key_file, path, base_dir, errors),
         server_name: text(raw.server_name),
     })
 }

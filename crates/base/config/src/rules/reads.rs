@@ -1,6 +1,6 @@
 //! Which clusters rules read, and what a missing one means.
 
-use crate::check::{ConfigFaults, KeyPath, SpannedText};
+use crate::check::{ConfigErrors, KeyPath, SpannedText};
 
 /// The clusters that a rule reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,10 +33,10 @@ impl RuleReads {
     pub(crate) fn read(
         scope: Option<SpannedText>,
         strategy: Option<SpannedText>,
-        place: &KeyPath,
-        faults: &mut ConfigFaults,
+        path: &KeyPath,
+        errors: &mut ConfigErrors,
     ) -> Self {
-        let scope = faults.convert_given(&place.key("scope"), scope.as_ref(), |text| match text {
+        let scope = errors.convert_given(&path.key("scope"), scope.as_ref(), |text| match text {
             "own" => Ok(RuleScope::Own),
             "all" => Ok(RuleScope::All),
             _ => Err(format!("unknown scope {text:?}, expected own or all")),
@@ -48,7 +48,7 @@ impl RuleReads {
             _ => Err(format!("unknown strategy {text:?}, expected abort or warn")),
         };
         let partial_response =
-            faults.convert_given(&place.key("partial_response_strategy"), strategy.as_ref(), convert);
+            errors.convert_given(&path.key("partial_response_strategy"), strategy.as_ref(), convert);
         Self { scope, partial_response }
     }
 

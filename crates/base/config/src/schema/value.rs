@@ -17,8 +17,8 @@ pub trait YamlValue: Sized {
     fn read(value: &mut dyn ValueReader) -> Option<Self>;
 
     /// Returns the paths of the values at a key: its own, or those of the section there.
-    fn paths_at(place: String) -> Vec<String> {
-        vec![place]
+    fn paths_at(path: String) -> Vec<String> {
+        vec![path]
     }
 }
 
@@ -108,8 +108,8 @@ impl<T: YamlValue> YamlValue for Vec<T> {
         given.then_some(items)
     }
 
-    fn paths_at(place: String) -> Vec<String> {
-        T::paths_at(place)
+    fn paths_at(path: String) -> Vec<String> {
+        T::paths_at(path)
     }
 }
 

@@ -50,7 +50,7 @@ fn a_blank_value_is_a_value() {
 }
 
 #[test]
-fn blank_items_of_lists_are_nothing_or_a_fault() {
+fn blank_items_of_lists_are_nothing_or_an_error() {
     let static_targets = job("  static_configs:\n  - targets:\n    - a:1\n    -\n    - b:2\n");
     assert_eq!(static_targets.static_configs[0].targets, ["a:1", "b:2"]);
     assert_eq!(parse("rule_files:\n- a.yml\n-\n").expect("valid").rule_files, [Path::new("/etc/norn/a.yml")]);
@@ -122,7 +122,7 @@ fn the_first_document_counts() {
         let config = parse(text).unwrap_or_else(|error| panic!("{text}: {error}"));
         let names: Vec<&str> = config.scrape_configs.iter().map(|job| job.job_name.as_str()).collect();
         assert_eq!((names.as_slice(), config.warnings.len()), (&["a"][..], warnings), "{text}");
-        assert!(config.shown.jobs.contains_key("a") && !config.shown.jobs.contains_key("b"));
+        assert!(config.redacted.jobs.contains_key("a") && !config.redacted.jobs.contains_key("b"));
     }
     let rules = config::rules::parse("groups:\n- name: a\n---\ngroups:\n- name: b\n").expect("valid");
     assert_eq!((rules.groups.len(), rules.warnings.len()), (1, 1));

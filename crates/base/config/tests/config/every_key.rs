@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use config::schema::{File, FileKind, Section, Show, read_file};
+use config::schema::{File, FileKind, Redact, Section, read_file};
 use config::{ConfigError, Discovery, ValueSources};
 use discovery::{Config, DiscoveryConfig};
 
@@ -101,11 +101,11 @@ const SECTIONS: &[&str] = &[
     "norn: {operator: {api_server: 'http://a', KEY}}",
 ];
 
-/// Returns the keys of a section, as the fault for an unknown one lists them.
-fn keys_of(place: &str) -> Vec<String> {
-    let fault = outcome(&place.replace("KEY", "qqqqqqqqqq: 1")).expect_err(place).to_string();
-    let (_, keys) = fault.split_once("expected one of ").expect(place);
-    keys.split(" (line").next().expect(place).split(", ").map(str::to_owned).collect()
+/// Returns the keys of a section, as the error for an unknown one lists them.
+fn keys_of(path: &str) -> Vec<String> {
+    let error = outcome(&path.replace("KEY", "qqqqqqqqqq: 1")).expect_err(path).to_string();
+    let (_, keys) = error.split_once("expected one of ").expect(path);
+    keys.split(" (line").next().expect(path).split(", ").map(str::to_owned).collect()
 }
 
 /// Keys that only mean something beside others, or take a value like no other.
@@ -220,8 +220,8 @@ fn matters(key: &str, given: &Result<Config, ConfigError>, without: &Config) -> 
             };
             all(config) != all(without)
         }
-        Err(ConfigError::Invalid(faults)) => {
-            faults.iter().any(|fault| fault.path.contains(key) && fault.message.contains("supported yet"))
+        Err(ConfigError::Invalid(errors)) => {
+            errors.iter().any(|error| error.path.contains(key) && error.message.contains("supported yet"))
         }
         Err(ConfigError::Syntax { .. }) => false,
     }
@@ -230,22 +230,22 @@ fn matters(key: &str, given: &Result<Config, ConfigError>, without: &Config) -> 
 #[test]
 fn every_key_that_is_accepted_matters() {
     let mut forgotten = Vec::new();
-    for place in SECTIONS {
-        let without = place.replace(", KEY", "").replace("KEY", "");
+    for path in SECTIONS {
+        let without = path.replace(", KEY", "").replace("KEY", "");
         let without = outcome(&without).unwrap_or_else(|error| panic!("{without}: {error}"));
-        for key in keys_of(place).iter().map(String::as_str) {
+        for key in keys_of(path).iter().map(String::as_str) {
             let special = SPECIAL.iter().find(|(name, _)| *name == key).map(|(_, text)| (*text).to_owned());
             let plain = VALUES.iter().map(|value| format!("{key}: {value}"));
             let is_read = special.into_iter().chain(plain).any(|pair| {
-                // A key that the place has already is replaced, as is one that cannot stand beside it.
-                let mut place = without_key(place, key);
+                // A key that the section has already is replaced, as is one that cannot stand beside it.
+                let mut path = without_key(path, key);
                 if key == "kubeconfig_file" {
-                    place = without_key(&place, "api_server");
+                    path = without_key(&path, "api_server");
                 }
-                matters(key, &outcome(&place.replace("KEY", &pair)), &without)
+                matters(key, &outcome(&path.replace("KEY", &pair)), &without)
             });
-            if !is_read && !WITHOUT_EFFECT.iter().any(|(name, _)| *name == key) && !is_section(place, key) {
-                forgotten.push(format!("{place}: {key}"));
+            if !is_read && !WITHOUT_EFFECT.iter().any(|(name, _)| *name == key) && !is_section(path, key) {
+                forgotten.push(format!("{path}: {key}"));
             }
         }
     }
@@ -253,22 +253,22 @@ fn every_key_that_is_accepted_matters() {
 }
 
 /// Returns whether a key opens a section that `SECTIONS` looks into.
-fn is_section(place: &str, key: &str) -> bool {
+fn is_section(path: &str, key: &str) -> bool {
     // Alertmanagers are found as targets are.
-    let place = place.replace("alerting: {alertmanagers: [{", "scrape_configs: [{job_name: a, ");
-    let inside = place.replace("KEY", &format!("{key}: "));
+    let path = path.replace("alerting: {alertmanagers: [{", "scrape_configs: [{job_name: a, ");
+    let inside = path.replace("KEY", &format!("{key}: "));
     let inside = inside.trim_end_matches(['}', ']']);
     SECTIONS.iter().any(|other| other.starts_with(inside))
 }
 
-/// Removes `key: value, ` from a place.
-fn without_key(place: &str, key: &str) -> String {
-    let Some(start) = place.rfind(&format!("{key}: ")).filter(|start| !place[..*start].ends_with('_')) else {
-        return place.to_owned();
+/// Removes `key: value, ` from a section.
+fn without_key(path: &str, key: &str) -> String {
+    let Some(start) = path.rfind(&format!("{key}: ")).filter(|start| !path[..*start].ends_with('_')) else {
+        return path.to_owned();
     };
-    match place[start..].find(", ") {
-        Some(length) => format!("{}{}", &place[..start], &place[start + length + 2..]),
-        None => place.to_owned(),
+    match path[start..].find(", ") {
+        Some(length) => format!("{}{}", &path[..start], &path[start + length + 2..]),
+        None => path.to_owned(),
     }
 }
 
@@ -295,13 +295,13 @@ const SECRETS: [&str; 16] = [
 type AllKeys = File<<DiscoveryConfig as Discovery>::Keys>;
 
 /// Returns what is shown of a file with one value; `None` if the key has another type.
-fn shown(path: &str, value: &str) -> Option<String> {
+fn redacted(path: &str, value: &str) -> Option<String> {
     let text = path[1..].rsplit('.').fold(value.to_owned(), |inner, key| match key.strip_suffix("[]") {
         Some(key) => format!("{{{key}: [{inner}]}}"),
         None => format!("{{{key}: {inner}}}"),
     });
     let (keys, _) = read_file::<AllKeys>(&text, FileKind::Other).ok()?;
-    Some(keys.shown().to_yaml())
+    Some(keys.redacted().to_yaml())
 }
 
 #[test]
@@ -312,7 +312,7 @@ fn no_key_shows_a_secret() {
         let is_secret = SECRETS.contains(&key);
         let text = if is_secret { "MARKER" } else { "'http://u:MARKER@a'" };
         let mut values = ["X", "[X]", "{a: X}", "{a: [X]}"].map(|shape| shape.replace('X', text)).to_vec();
-        if shown(&path, "{}").is_some() && !key.ends_with("labels") {
+        if redacted(&path, "{}").is_some() && !key.ends_with("labels") {
             values.extend(
                 ["{a: {secrets: [MARKER]}}", "{sse_config: {encryption_key: MARKER}}"].map(str::to_owned),
             );
@@ -320,7 +320,7 @@ fn no_key_shows_a_secret() {
                 values.push(format!("{{{}}}", SECRETS.map(|name| format!("{name}: {value}")).join(", ")));
             }
         }
-        let all: String = values.iter().filter_map(|value| shown(&path, value)).collect();
+        let all: String = values.iter().filter_map(|value| redacted(&path, value)).collect();
         assert!(!all.contains("MARKER") && (!is_secret || all.contains("<secret>")), "{path}: {all}");
         hidden += usize::from(is_secret);
     }
@@ -334,10 +334,11 @@ fn aliases_of_a_secret_are_hidden() {
         "{job_name: a, params: {a: [&t MARKER]}}, {job_name: b, bearer_token: *t}",
         "{job_name: b, bearer_token: &t MARKER, static_configs: [{targets: ['a:1'], labels: {a: *t}}]}",
     ] {
-        let shown = outcome(&format!("scrape_configs: [{jobs}]")).expect("a valid file").in_force();
+        let redacted = outcome(&format!("scrape_configs: [{jobs}]")).expect("a valid file").in_force();
         assert!(
-            shown.jobs["b"].contains("bearer_token: <secret>") && !format!("{shown:?}").contains("MARKER"),
-            "{shown:?}"
+            redacted.jobs["b"].contains("bearer_token: <secret>")
+                && !format!("{redacted:?}").contains("MARKER"),
+            "{redacted:?}"
         );
     }
 }

@@ -13,17 +13,17 @@ fn parse(text: &str) -> Result<Config, ConfigError> {
 }
 
 /// Every line of the error, trimmed, without the count.
-fn faults(text: &str) -> Vec<String> {
+fn errors(text: &str) -> Vec<String> {
     match parse(text) {
-        Err(ConfigError::Invalid(faults)) => faults.iter().map(ToString::to_string).collect(),
+        Err(ConfigError::Invalid(errors)) => errors.iter().map(ToString::to_string).collect(),
         Err(error) => vec![error.to_string()],
         Ok(_) => Vec::new(),
     }
 }
 
 #[test]
-fn an_empty_access_setting_is_a_fault() {
-    for (keys, place) in [
+fn an_empty_access_setting_is_an_error() {
+    for (keys, path) in [
         ("access_file: EMPTY", "norn.access_file"),
         ("cluster: {key_file: EMPTY}", "norn.cluster.key_file"),
         ("global: {tls: {cert_file: EMPTY, key_file: EMPTY}}", "norn.global.tls.cert_file"),
@@ -34,8 +34,8 @@ fn an_empty_access_setting_is_a_fault() {
     ] {
         for empty in ["", "''", "null"] {
             let text = format!("norn:\n  {}\n", keys.replace("EMPTY", empty));
-            let found = faults(&text);
-            assert!(found.iter().any(|fault| fault.contains(place)), "{text}: {found:?}");
+            let found = errors(&text);
+            assert!(found.iter().any(|error| error.contains(path)), "{text}: {found:?}");
         }
     }
 }
@@ -91,7 +91,7 @@ fn nothing_at_all_is_a_configuration() {
 }
 
 #[test]
-fn all_faults_are_reported_together_with_their_places() {
+fn all_errors_are_reported_together_with_their_locations() {
     let text = r#"
 global:
   scrape_interval: 10
@@ -125,7 +125,7 @@ scrape_configs:
         "scrape_configs[2].body_size_limit: not a valid size: \"10\", expected a number with a unit like 64MB (line 19, column 22)",
         "scrape_configs[2].scheme: unknown scheme \"gopher\", expected http or https (line 17, column 13)",
     ];
-    assert_eq!(faults(text), expected);
+    assert_eq!(errors(text), expected);
 }
 
 #[test]
@@ -146,7 +146,7 @@ fn what_cannot_be_read_names_line_column_and_what_was_meant() {
         ),
     ];
     for (text, expected) in cases {
-        assert_eq!(faults(text), [expected], "{text}");
+        assert_eq!(errors(text), [expected], "{text}");
     }
     for text in ["global: [", "scrape_configs: 5", "- a\n- b", "global: {sample_limit: -1}", "a: *b"] {
         let error = parse(text).expect_err(text);
@@ -206,7 +206,7 @@ fn what_would_be_lost_is_refused_and_what_changes_nothing_is_not() {
         ),
     ];
     for (text, expected) in refused {
-        assert_eq!(faults(text), [expected], "{text}");
+        assert_eq!(errors(text), [expected], "{text}");
     }
     let harmless = "remote_write: []\nremote_read:\nruntime: {gogc: 75}\nalerting: {alert_relabel_configs: []}\n\
                     scrape_configs: [{job_name: a, http_headers: {}, tls_config: {}}]\n";
@@ -325,7 +325,7 @@ fn contradicting_credentials_are_refused() {
         "scrape_configs[0].authorization.type: authorization type cannot be set to \"basic\", use \"basic_auth\" instead",
         "scrape_configs[0]: authorization is not compatible with bearer_token & bearer_token_file",
     ];
-    assert_eq!(faults(text), expected);
+    assert_eq!(errors(text), expected);
 }
 
 #[test]
@@ -357,9 +357,9 @@ fn relabel_rules_are_checked_as_prometheus_does() {
         ("{source_labels: [''], target_label: a}", "\"\" is not a valid label name"),
     ];
     for (rule, expected) in cases {
-        let found = faults(&format!("scrape_configs: [{{job_name: a, relabel_configs: [{rule}]}}]"));
+        let found = errors(&format!("scrape_configs: [{{job_name: a, relabel_configs: [{rule}]}}]"));
         assert_eq!(found.is_empty(), expected.is_empty(), "{rule}: {found:?}");
-        assert!(found.iter().all(|fault| fault.contains(expected)), "{rule}: {found:?}");
+        assert!(found.iter().all(|error| error.contains(expected)), "{rule}: {found:?}");
     }
 }
 
@@ -409,7 +409,7 @@ storage: {tsdb: {out_of_order_time_window: 30m, retention: {time: 30d}}, exempla
         "norn.storage.block_duration: 5ms is too short, expected at least 1s (line 1, column 92)",
         "norn.objstore.type: object store \"GCS\" is not supported, expected S3 or FILESYSTEM (line 1, column 115)",
     ];
-    assert_eq!(faults(text), expected);
+    assert_eq!(errors(text), expected);
 }
 
 proptest! {
@@ -430,7 +430,7 @@ proptest! {
         let damaged = format!("{}{replacement}{}", &text[..start], &text[end..]);
         match parse(&damaged) {
             Ok(_) => {}
-            Err(ConfigError::Invalid(faults)) => prop_assert!(faults.iter().all(|fault| !fault.message.is_empty())),
+            Err(ConfigError::Invalid(errors)) => prop_assert!(errors.iter().all(|error| !error.message.is_empty())),
             Err(ConfigError::Syntax { message, .. }) => prop_assert!(!message.is_empty()),
         }
     }

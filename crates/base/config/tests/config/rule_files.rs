@@ -42,7 +42,7 @@ groups:
 }
 
 #[test]
-fn all_faults_are_reported_together() {
+fn all_errors_are_reported_together() {
     let text = r#"
 groups:
   - name: a
@@ -57,9 +57,9 @@ groups:
   - name: a
   - rules: []
 "#;
-    let Err(ConfigError::Invalid(faults)) = parse(text) else { panic!("accepted") };
-    let faults: Vec<String> =
-        faults.iter().map(|fault| format!("{}: {}", fault.path, fault.message)).collect();
+    let Err(ConfigError::Invalid(errors)) = parse(text) else { panic!("accepted") };
+    let errors: Vec<String> =
+        errors.iter().map(|error| format!("{}: {}", error.path, error.message)).collect();
     let expected = [
         "groups[0].interval: not a valid duration string: \"1x\", expected numbers with units, like 30s, 5m or 1h30m",
         "groups[0].rules[0]: only one of 'record' and 'alert' must be set",
@@ -72,11 +72,11 @@ groups:
         "groups[1].name: groupname: \"a\" is repeated in the same file",
         "groups[2].name: Groupname must not be empty",
     ];
-    assert_eq!(faults, expected);
+    assert_eq!(errors, expected);
 }
 
 #[test]
-fn an_unknown_key_names_its_place() {
+fn an_unknown_key_names_its_location() {
     let error = parse("groups:\n- name: a\n  rules:\n  - record: x\n    expr: up\n    expression: up\n")
         .expect_err("refused");
     assert_eq!(
@@ -97,8 +97,8 @@ fn files_of_thanos_mimir_and_vmalert_are_read() {
     for key in ["namespace", "source_tenants", "concurrency", "debug"] {
         assert!(warnings.iter().any(|text| text.contains(&format!("{key}: has no effect"))), "{warnings:?}");
     }
-    for (key, fault) in [("scope: global", "expected own or all"), ("type: graphite", "only PromQL")] {
+    for (key, failure) in [("scope: global", "expected own or all"), ("type: graphite", "only PromQL")] {
         let error = parse(&format!("groups: [{{name: g, {key}}}]")).expect_err("it is refused");
-        assert!(error.to_string().contains(fault), "{error}");
+        assert!(error.to_string().contains(failure), "{error}");
     }
 }

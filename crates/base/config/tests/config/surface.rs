@@ -34,8 +34,8 @@ fn is_known(path: &str) -> bool {
     match read {
         Ok(()) => true,
         // A missing sibling key says nothing about this key.
-        Err(ConfigError::Invalid(faults)) => {
-            !faults.iter().any(|fault| fault.message.contains("unknown key"))
+        Err(ConfigError::Invalid(errors)) => {
+            !errors.iter().any(|error| error.message.contains("unknown key"))
         }
         Err(ConfigError::Syntax { .. }) => false,
     }

@@ -1,4 +1,4 @@
 //! The client, against real servers.
 
-mod answers;
+mod responses;
 mod tls;

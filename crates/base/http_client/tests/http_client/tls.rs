@@ -68,8 +68,8 @@ async fn ask_url(url: &HttpUrl, keys: &str) -> Result<String, String> {
     let mut session = HttpSession::new(HttpClientSettings::new(&config.scrape_configs[0].http));
     let request =
         HttpRequestHead { method: Method::GET, url, headers: &HeaderMap::new(), body: Bytes::new() };
-    let answer = session.send(request).await.map_err(|error| error.to_string())?;
-    let body = session.read(answer, 100).await.map_err(|error| error.to_string())?;
+    let response = session.send(request).await.map_err(|error| error.to_string())?;
+    let body = session.read(response, 100).await.map_err(|error| error.to_string())?;
     Ok(String::from_utf8(body).expect("text"))
 }
 
@@ -137,8 +137,8 @@ async fn start_proxy() -> u16 {
                 stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.expect("the client reads");
                 let _ = tokio::io::copy_bidirectional(&mut stream, &mut server).await;
             } else {
-                let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{line}", line.len());
-                stream.write_all(answer.as_bytes()).await.expect("the client reads");
+                let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{line}", line.len());
+                stream.write_all(response.as_bytes()).await.expect("the client reads");
             }
         }
     });
@@ -156,6 +156,6 @@ async fn proxies_are_spoken_to_over_tls() {
     let error = ask(server, &through("norn")).await.expect_err("the password is missing");
     assert!(error.contains("Proxy Authentication Required"), "{error}");
     let url = HttpUrl::parse("http://example.org/x").expect("a URL");
-    let answer = ask_url(&url, &through("norn:p%3Aw")).await;
-    assert_eq!(answer.as_deref(), Ok("GET http://example.org/x HTTP/1.1"));
+    let response = ask_url(&url, &through("norn:p%3Aw")).await;
+    assert_eq!(response.as_deref(), Ok("GET http://example.org/x HTTP/1.1"));
 }

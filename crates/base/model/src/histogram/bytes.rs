@@ -34,7 +34,7 @@ impl CounterResetHint {
     }
 
     /// Returns the hint of the low two bits of a code.
-    pub fn of_code(code: u8) -> Self {
+    pub fn from_code(code: u8) -> Self {
         HINTS[usize::from(code & HINT_MASK)]
     }
 }
@@ -98,8 +98,8 @@ impl FloatHistogram {
     /// # Errors
     /// [`ReadError`] when the bytes are not a valid layout.
     pub fn read_layout(cursor: &mut ByteCursor<'_>) -> Result<(Self, [usize; 2]), ReadError> {
-        let fault = cursor.malformed("a schema is out of range");
-        let schema = i32::try_from(cursor.signed()?).map_err(|_| fault)?;
+        let error = cursor.malformed("a schema is out of range");
+        let schema = i32::try_from(cursor.signed()?).map_err(|_| error)?;
         let zero_threshold = f64::from_bits(cursor.word()?);
         let (positive_spans, positive) = read_spans(cursor)?;
         let (negative_spans, negative) = read_spans(cursor)?;
@@ -149,7 +149,7 @@ impl FloatHistogram {
     /// [`ReadError`] when the bytes are not a valid histogram.
     pub fn read_from(cursor: &mut ByteCursor<'_>) -> Result<Self, ReadError> {
         let flags = cursor.byte()?;
-        let reset_hint = CounterResetHint::of_code(flags);
+        let reset_hint = CounterResetHint::from_code(flags);
         match flags & !HINT_MASK {
             FLAG_STALE => return Ok(Self { reset_hint, ..Self::stale() }),
             0 | FLAG_RAW => {}
@@ -260,7 +260,7 @@ mod tests {
                 let positive = buckets(&positive_spans);
                 let negative = buckets(&negative_spans);
                 let layout = FloatHistogram {
-                    reset_hint: CounterResetHint::of_code(hint),
+                    reset_hint: CounterResetHint::from_code(hint),
                     schema,
                     zero_threshold: counts[49],
                     sum: counts[48],
@@ -277,7 +277,7 @@ mod tests {
     #[test]
     fn a_staleness_marker_is_one_byte() {
         for code in 0..4 {
-            let hint = CounterResetHint::of_code(code);
+            let hint = CounterResetHint::from_code(code);
             let stale = FloatHistogram { reset_hint: hint, ..FloatHistogram::stale() };
             assert_eq!(round_trip(&stale), [code | FLAG_STALE]);
         }

@@ -4,7 +4,7 @@
 
 use regex_syntax::hir::{Class, ClassUnicode, ClassUnicodeRange, HirKind};
 
-use super::error::{PatternFault, RegexpError};
+use super::error::{PatternErrorKind, RegexpError};
 use super::fold::fold;
 use super::parse::PatternParser;
 
@@ -62,7 +62,7 @@ impl PatternParser<'_> {
                 self.bump();
                 high = self.class_code(whole)?;
                 if high < low {
-                    return Err(self.fault(PatternFault::CharClassRange, self.since(start)));
+                    return Err(self.error(PatternErrorKind::CharClassRange, self.since(start)));
                 }
             }
             ranges.extend(range_without_surrogates(low, high));
@@ -91,7 +91,7 @@ impl PatternParser<'_> {
             let bare = &name[2..name.len() - 2];
             let (bare, negative) = bare.strip_prefix('^').map_or((bare, false), |bare| (bare, true));
             let Some((_, ranges)) = NAMED.iter().find(|(known, _)| *known == bare) else {
-                return Err(self.fault(PatternFault::CharClassRange, name));
+                return Err(self.error(PatternErrorKind::CharClassRange, name));
             };
             self.rest = rest;
             return Ok(Some(self.ascii_class(ranges, negative)));
@@ -105,7 +105,7 @@ impl PatternParser<'_> {
     /// Reads one character of a bracketed class, as a code point.
     fn class_code(&mut self, whole: &str) -> Result<u32, RegexpError> {
         match self.peek() {
-            None => Err(self.fault(PatternFault::MissingBracket, whole)),
+            None => Err(self.error(PatternErrorKind::MissingBracket, whole)),
             Some('\\') => self.escaped_code(),
             Some(c) => {
                 self.bump();
@@ -154,7 +154,7 @@ impl PatternParser<'_> {
         let name = match self.bump() {
             Some('{') => {
                 let Some(end) = start.find('}') else {
-                    return Err(self.fault(PatternFault::CharClassRange, start));
+                    return Err(self.error(PatternErrorKind::CharClassRange, start));
                 };
                 self.rest = &start[end + 1..];
                 &start[3..end]
@@ -170,7 +170,7 @@ impl PatternParser<'_> {
         };
         match unicode_table(name) {
             Some(class) => Ok(Some(self.finished(class, negative))),
-            None => Err(self.fault(PatternFault::CharClassRange, self.since(start))),
+            None => Err(self.error(PatternErrorKind::CharClassRange, self.since(start))),
         }
     }
 }

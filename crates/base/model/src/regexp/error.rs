@@ -4,7 +4,7 @@ use std::fmt;
 
 /// Rule that a pattern breaks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PatternFault {
+pub enum PatternErrorKind {
     /// `[b-a]`, `[[:nope:]]`, `\p{Nope}`.
     CharClassRange,
     /// `\q`, `\C`, `\1`.
@@ -35,7 +35,7 @@ pub enum PatternFault {
     TooLarge,
 }
 
-impl PatternFault {
+impl PatternErrorKind {
     fn as_str(self) -> &'static str {
         match self {
             Self::CharClassRange => "invalid character class range",
@@ -60,7 +60,7 @@ impl PatternFault {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct RegexpError {
     /// Rule that the pattern breaks.
-    pub fault: PatternFault,
+    pub kind: PatternErrorKind,
     /// Offending part of the pattern.
     pub part: String,
 }
@@ -69,12 +69,12 @@ impl RegexpError {
     /// Creates the error of a pattern that is not UTF-8; the part shows from the first byte that is not.
     pub fn not_utf8(pattern: &[u8]) -> Self {
         let valid = std::str::from_utf8(pattern).map_or_else(|error| error.valid_up_to(), |_| pattern.len());
-        Self { fault: PatternFault::Utf8, part: String::from_utf8_lossy(&pattern[valid..]).into_owned() }
+        Self { kind: PatternErrorKind::Utf8, part: String::from_utf8_lossy(&pattern[valid..]).into_owned() }
     }
 }
 
 impl fmt::Display for RegexpError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "error parsing regexp: {}: `{}`", self.fault.as_str(), self.part)
+        write!(f, "error parsing regexp: {}: `{}`", self.kind.as_str(), self.part)
     }
 }

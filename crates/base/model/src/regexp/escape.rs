@@ -2,7 +2,7 @@
 
 use regex_syntax::hir::Look;
 
-use super::error::{PatternFault, RegexpError};
+use super::error::{PatternErrorKind, RegexpError};
 use super::parse::PatternParser;
 
 impl PatternParser<'_> {
@@ -10,12 +10,12 @@ impl PatternParser<'_> {
     pub(super) fn backslash(&mut self) -> Result<(), RegexpError> {
         let start = self.rest;
         match start.as_bytes().get(1) {
-            Some(b'A') => return self.place(Look::Start, 2),
-            Some(b'z') => return self.place(Look::End, 2),
-            Some(b'b') => return self.place(Look::WordAscii, 2),
-            Some(b'B') => return self.place(Look::WordAsciiNegate, 2),
+            Some(b'A') => return self.push_assertion(Look::Start, 2),
+            Some(b'z') => return self.push_assertion(Look::End, 2),
+            Some(b'b') => return self.push_assertion(Look::WordAscii, 2),
+            Some(b'B') => return self.push_assertion(Look::WordAsciiNegate, 2),
             // Any one byte: values are UTF-8.
-            Some(b'C') => return Err(self.fault(PatternFault::Escape, &start[..2])),
+            Some(b'C') => return Err(self.error(PatternErrorKind::Escape, &start[..2])),
             Some(b'Q') => {
                 let (quoted, rest) = start[2..].split_once("\\E").unwrap_or((&start[2..], ""));
                 self.rest = rest;
@@ -46,7 +46,7 @@ impl PatternParser<'_> {
         let start = self.rest;
         self.bump();
         let Some(c) = self.bump() else {
-            return Err(self.fault(PatternFault::TrailingBackslash, ""));
+            return Err(self.error(PatternErrorKind::TrailingBackslash, ""));
         };
         let next_is_octal = matches!(self.peek(), Some('0'..='7'));
         let code = match c {
@@ -63,7 +63,7 @@ impl PatternParser<'_> {
             c if c.is_ascii() && !c.is_ascii_alphanumeric() => Some(c as u32),
             _ => None,
         };
-        code.ok_or_else(|| self.fault(PatternFault::Escape, self.since(start)))
+        code.ok_or_else(|| self.error(PatternErrorKind::Escape, self.since(start)))
     }
 
     /// Reads up to two more octal digits.

@@ -1,6 +1,6 @@
 //! Groups that begin with `(?`: names and flags. Look-around and other Perl extensions are refused.
 
-use super::error::{PatternFault, RegexpError};
+use super::error::{PatternErrorKind, RegexpError};
 use super::parse::{PatternFlags, PatternParser};
 
 impl PatternParser<'_> {
@@ -33,17 +33,17 @@ impl PatternParser<'_> {
                 },
             }
         }
-        Err(self.fault(PatternFault::PerlOperator, self.since(start)))
+        Err(self.error(PatternErrorKind::PerlOperator, self.since(start)))
     }
 
     fn named_group(&mut self, opening: usize) -> Result<(), RegexpError> {
         let start = self.rest;
         let Some(end) = start.find('>') else {
-            return Err(self.fault(PatternFault::NamedCapture, start));
+            return Err(self.error(PatternErrorKind::NamedCapture, start));
         };
         let name = &start[opening..end];
         if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
-            return Err(self.fault(PatternFault::NamedCapture, &start[..=end]));
+            return Err(self.error(PatternErrorKind::NamedCapture, &start[..=end]));
         }
         self.open(Some(Some(name)));
         self.rest = &start[end + 1..];

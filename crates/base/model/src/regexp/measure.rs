@@ -55,7 +55,7 @@ impl PatternSize {
     }
 
     /// Measures parts side by side.
-    pub(super) fn of_parts(level: PartKind, parts: &[Self]) -> Self {
+    pub(super) fn from_parts(level: PartKind, parts: &[Self]) -> Self {
         let flat = |part: &Self| if part.level == level { part.height } else { part.height + 1 };
         let between = if level == PartKind::Alternatives { parts.len().saturating_sub(1) as u64 } else { 0 };
         let instructions = parts.iter().fold(between, |sum, part| sum.saturating_add(part.instructions));
@@ -69,7 +69,7 @@ impl PatternSize {
 
     /// Measures the whole between its anchors.
     pub(super) fn anchored(self) -> Self {
-        Self::of_parts(PartKind::Sequence, &[Self::ATOM, self, Self::ATOM])
+        Self::from_parts(PartKind::Sequence, &[Self::ATOM, self, Self::ATOM])
     }
 
     /// Measures a capturing group.

@@ -5,7 +5,7 @@
 
 use regex_syntax::hir::{Capture, ClassUnicode, ClassUnicodeRange, Hir, Look, Repetition};
 
-use super::error::{PatternFault, RegexpError};
+use super::error::{PatternErrorKind, RegexpError};
 use super::fold::fold;
 use super::measure::{CLASS_RANGES_MAX, COPIES_MAX, PartKind, PatternSize, REPEAT_MAX, width};
 
@@ -83,10 +83,10 @@ pub(super) fn parse(pattern: &str, flags: PatternFlags) -> Result<ParsedPattern,
     let (hir, measure) = parser.alternatives();
     parser.push(hir, measure)?;
     if parser.stack.len() > 1 {
-        return Err(parser.fault(PatternFault::MissingParen, pattern));
+        return Err(parser.error(PatternErrorKind::MissingParen, pattern));
     }
     if measure.anchored().is_too_deep() {
-        return Err(parser.fault(PatternFault::NestingDepth, &format!("^(?s:{pattern})$")));
+        return Err(parser.error(PatternErrorKind::NestingDepth, &format!("^(?s:{pattern})$")));
     }
     match parser.stack.pop() {
         Some(StackItem::Part(hir, _)) => Ok(ParsedPattern { hir, names: parser.names }),
@@ -95,8 +95,8 @@ pub(super) fn parse(pattern: &str, flags: PatternFlags) -> Result<ParsedPattern,
 }
 
 impl<'p> PatternParser<'p> {
-    pub(super) fn fault(&self, fault: PatternFault, part: &str) -> RegexpError {
-        RegexpError { fault, part: part.to_owned() }
+    pub(super) fn error(&self, kind: PatternErrorKind, part: &str) -> RegexpError {
+        RegexpError { kind, part: part.to_owned() }
     }
 
     pub(super) fn peek(&self) -> Option<char> {
@@ -132,8 +132,8 @@ impl<'p> PatternParser<'p> {
                 self.stack.push(StackItem::Bar);
             }
             ')' => self.close()?,
-            '^' => self.place(if self.flags.multi_line { Look::StartLF } else { Look::Start }, 1)?,
-            '$' => self.place(if self.flags.multi_line { Look::EndLF } else { Look::End }, 1)?,
+            '^' => self.push_assertion(if self.flags.multi_line { Look::StartLF } else { Look::Start }, 1)?,
+            '$' => self.push_assertion(if self.flags.multi_line { Look::EndLF } else { Look::End }, 1)?,
             '.' => {
                 self.bump();
                 let excluded = (!self.flags.dot_newline).then(|| ClassUnicodeRange::new('\n', '\n'));
@@ -188,24 +188,24 @@ impl<'p> PatternParser<'p> {
     pub(super) fn push_class(&mut self, class: ClassUnicode) -> Result<(), RegexpError> {
         self.class_ranges += class.ranges().len();
         if self.class_ranges > CLASS_RANGES_MAX {
-            return Err(self.fault(PatternFault::TooLarge, self.pattern));
+            return Err(self.error(PatternErrorKind::TooLarge, self.pattern));
         }
         let hir = Hir::class(regex_syntax::hir::Class::Unicode(class));
         self.push(hir, PatternSize::ATOM)
     }
 
     /// Pushes an anchor or boundary assertion that is `length` bytes long in the pattern.
-    pub(super) fn place(&mut self, look: Look, length: usize) -> Result<(), RegexpError> {
+    pub(super) fn push_assertion(&mut self, look: Look, length: usize) -> Result<(), RegexpError> {
         self.rest = &self.rest[length..];
         self.push(Hir::look(look), PatternSize::ATOM)
     }
 
     fn push(&mut self, hir: Hir, measure: PatternSize) -> Result<(), RegexpError> {
         if measure.is_too_large() {
-            return Err(self.fault(PatternFault::TooLarge, self.pattern));
+            return Err(self.error(PatternErrorKind::TooLarge, self.pattern));
         }
         if measure.is_too_deep() {
-            return Err(self.fault(PatternFault::NestingDepth, self.pattern));
+            return Err(self.error(PatternErrorKind::NestingDepth, self.pattern));
         }
         self.stack.push(StackItem::Part(hir, measure));
         Ok(())
@@ -225,7 +225,7 @@ impl<'p> PatternParser<'p> {
         let has_one_part = matches!(self.stack.as_slice(), [.., StackItem::Open(..), _]);
         let (hir, measure) = self.alternatives();
         let Some(StackItem::Open(flags, number)) = self.stack.pop() else {
-            return Err(self.fault(PatternFault::UnexpectedParen, self.pattern));
+            return Err(self.error(PatternErrorKind::UnexpectedParen, self.pattern));
         };
         self.flags = flags;
         match number {
@@ -233,7 +233,7 @@ impl<'p> PatternParser<'p> {
             None => {
                 self.copied += width(&hir);
                 if self.copied > COPIES_MAX * (self.pattern.len() + self.class_ranges) {
-                    return Err(self.fault(PatternFault::NestingDepth, self.pattern));
+                    return Err(self.error(PatternErrorKind::NestingDepth, self.pattern));
                 }
                 self.push(hir, measure)
             }
@@ -274,7 +274,7 @@ impl<'p> PatternParser<'p> {
         match measures.as_slice() {
             [] => (Hir::empty(), PatternSize::ATOM),
             [one] => (parts.pop().expect("there is one part for each measure"), *one),
-            _ => (Hir::concat(parts), PatternSize::of_parts(PartKind::Sequence, &measures)),
+            _ => (Hir::concat(parts), PatternSize::from_parts(PartKind::Sequence, &measures)),
         }
     }
 
@@ -295,7 +295,7 @@ impl<'p> PatternParser<'p> {
             return (parts.pop().expect("there is one"), measure);
         }
         parts.reverse();
-        (Hir::alternation(parts), PatternSize::of_parts(PartKind::Alternatives, &measures))
+        (Hir::alternation(parts), PatternSize::from_parts(PartKind::Alternatives, &measures))
     }
 
     /// Repeats the last part. `start` is the text from the operator on, `repetition` the text from the operator just
@@ -313,12 +313,12 @@ impl<'p> PatternParser<'p> {
             self.bump();
         }
         if let Some(before) = repetition {
-            return Err(self.fault(PatternFault::NestedRepetition, self.since(before)));
+            return Err(self.error(PatternErrorKind::NestedRepetition, self.since(before)));
         }
         let (sub, measure) = match self.stack.pop() {
             Some(StackItem::Char(c)) => (Hir::literal(c.to_string().into_bytes()), PatternSize::ATOM),
             Some(StackItem::Part(hir, measure)) => (hir, measure),
-            _ => return Err(self.fault(PatternFault::MissingRepeatArgument, self.since(start))),
+            _ => return Err(self.error(PatternErrorKind::MissingRepeatArgument, self.since(start))),
         };
         let greedy = lazy == self.flags.lazy;
         let measure = measured(measure);
@@ -327,7 +327,7 @@ impl<'p> PatternParser<'p> {
             measure,
         )?;
         if start.starts_with('{') && (least >= 2 || most >= Some(2)) && measure.repeats_too_often() {
-            return Err(self.fault(PatternFault::RepeatCount, self.since(start)));
+            return Err(self.error(PatternErrorKind::RepeatCount, self.since(start)));
         }
         Ok(())
     }
@@ -354,7 +354,7 @@ impl<'p> PatternParser<'p> {
     ) -> Result<(u32, Option<u32>), RegexpError> {
         let max = u64::from(REPEAT_MAX);
         if least > max || most.is_some_and(|most| most > max || most < least) {
-            return Err(self.fault(PatternFault::RepeatCount, self.since(start)));
+            return Err(self.error(PatternErrorKind::RepeatCount, self.since(start)));
         }
         Ok((least as u32, most.map(|most| most as u32)))
     }

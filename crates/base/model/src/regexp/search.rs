@@ -4,7 +4,7 @@ use regex_automata::meta::Regex;
 
 use super::parse::{PatternFlags, parse};
 use super::template::RegexpMatch;
-use super::{PatternFault, RegexpError, compile, count_states};
+use super::{PatternErrorKind, RegexpError, compile, count_states};
 
 /// What a search keeps for each pair of a group and a state.
 const GROUP_STATE_BYTES: usize = 32;
@@ -30,7 +30,7 @@ impl SearchPattern {
     /// [`RegexpError`] with Go's message.
     pub fn new(pattern: &str) -> Result<Self, RegexpError> {
         let parsed = parse(pattern, PatternFlags::WITHIN)?;
-        let too_large = || RegexpError { fault: PatternFault::TooLarge, part: pattern.to_owned() };
+        let too_large = || RegexpError { kind: PatternErrorKind::TooLarge, part: pattern.to_owned() };
         let program = compile(&parsed.hir, parsed.names.len()).ok_or_else(too_large)?;
         let states = count_states(&parsed.hir).ok_or_else(too_large)?;
         let match_bytes_max = parsed.hir.properties().maximum_len();

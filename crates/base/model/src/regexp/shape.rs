@@ -44,7 +44,7 @@ pub(super) struct GappedLiterals {
 }
 
 impl PatternShape {
-    pub(super) fn of(hir: &Hir) -> Self {
+    pub(super) fn from_hir(hir: &Hir) -> Self {
         let parts = parts(hir);
         let mut work_bytes = 0;
         if let Some(mut set) = product(&parts, &mut work_bytes) {
@@ -52,13 +52,13 @@ impl PatternShape {
             set.dedup();
             return Self::Set(set);
         }
-        if let Some(gaps) = GappedLiterals::of(&parts) {
+        if let Some(gaps) = GappedLiterals::from_parts(&parts) {
             return Self::Gaps(gaps);
         }
         any_case(&parts).map_or(Self::Other, Self::AnyCase)
     }
 
-    /// Returns whether [`PatternShape::matches`] always has an answer.
+    /// Returns whether [`PatternShape::matches`] always has a result.
     pub(super) fn is_complete(&self) -> bool {
         matches!(self, Self::Set(_) | Self::Gaps(_))
     }
@@ -75,7 +75,7 @@ impl PatternShape {
 }
 
 impl GappedLiterals {
-    fn of(parts: &[&Hir]) -> Option<Self> {
+    fn from_parts(parts: &[&Hir]) -> Option<Self> {
         let mut head = String::new();
         let mut pieces: Vec<GapPiece> = Vec::new();
         for part in parts {

@@ -3,7 +3,7 @@
 //! The tables were compared with a Prometheus once, pattern by pattern; the properties compare with the engine's own
 //! dialect, where both mean the same.
 
-use model::regexp::{PatternFault, Regexp, SearchPattern};
+use model::regexp::{PatternErrorKind, Regexp, SearchPattern};
 use proptest::prelude::*;
 
 /// Patterns that are refused, the message, and the part that is named.
@@ -201,22 +201,25 @@ fn indexes_learn_sets_and_prefixes() {
 
 #[test]
 fn hostile_patterns_are_refused_or_linear() {
-    let fault = |pattern: &str| Regexp::for_matching(pattern).err().map(|error| error.fault);
-    assert_eq!(fault("(a{1000}){1000}"), Some(PatternFault::RepeatCount));
-    assert_eq!(fault(&("(".repeat(20_000) + &")".repeat(20_000))), Some(PatternFault::NestingDepth));
-    assert_eq!(fault(&("(?:".repeat(20_000) + "a" + &")*".repeat(20_000))), Some(PatternFault::NestingDepth));
-    assert_eq!(fault(&"(".repeat(20_000)), Some(PatternFault::MissingParen));
-    assert_eq!(fault(&("(".repeat(998) + &")".repeat(998))), None, "as deep as allowed");
+    let to_error = |pattern: &str| Regexp::for_matching(pattern).err().map(|error| error.kind);
+    assert_eq!(to_error("(a{1000}){1000}"), Some(PatternErrorKind::RepeatCount));
+    assert_eq!(to_error(&("(".repeat(20_000) + &")".repeat(20_000))), Some(PatternErrorKind::NestingDepth));
     assert_eq!(
-        fault(&("(?:".repeat(20_000) + &")".repeat(20_000))),
+        to_error(&("(?:".repeat(20_000) + "a" + &")*".repeat(20_000))),
+        Some(PatternErrorKind::NestingDepth)
+    );
+    assert_eq!(to_error(&"(".repeat(20_000)), Some(PatternErrorKind::MissingParen));
+    assert_eq!(to_error(&("(".repeat(998) + &")".repeat(998))), None, "as deep as allowed");
+    assert_eq!(
+        to_error(&("(?:".repeat(20_000) + &")".repeat(20_000))),
         None,
         "groups without effect are no depth"
     );
-    assert_eq!(fault(&"(xx?){1000}".repeat(1000)), Some(PatternFault::TooLarge));
-    assert_eq!(fault(&r"\pL".repeat(30_000)), Some(PatternFault::TooLarge));
-    assert_eq!(fault(&r"(?i)[\pL\d]".repeat(10_000)), Some(PatternFault::TooLarge));
-    assert_eq!(fault(r"\pL{1000}"), Some(PatternFault::TooLarge), "10 MiB compiled");
-    assert_eq!(fault(&"|".repeat(100_000)), None);
+    assert_eq!(to_error(&"(xx?){1000}".repeat(1000)), Some(PatternErrorKind::TooLarge));
+    assert_eq!(to_error(&r"\pL".repeat(30_000)), Some(PatternErrorKind::TooLarge));
+    assert_eq!(to_error(&r"(?i)[\pL\d]".repeat(10_000)), Some(PatternErrorKind::TooLarge));
+    assert_eq!(to_error(r"\pL{1000}"), Some(PatternErrorKind::TooLarge), "10 MiB compiled");
+    assert_eq!(to_error(&"|".repeat(100_000)), None);
 
     let names: Vec<String> = (0..15_000).map(|n| format!("pod-{n}")).collect();
     let alternation = Regexp::for_matching(&names.join("|")).expect("literals");
@@ -235,8 +238,8 @@ fn replacements_are_measured_before_they_are_built() {
 #[test]
 fn many_groups_are_refused_only_where_they_are_kept() {
     let many = "(a*)".repeat(1500);
-    assert_eq!(Regexp::new(&many).err().map(|error| error.fault), Some(PatternFault::TooLarge));
-    assert_eq!(SearchPattern::new(&many).err().map(|error| error.fault), Some(PatternFault::TooLarge));
+    assert_eq!(Regexp::new(&many).err().map(|error| error.kind), Some(PatternErrorKind::TooLarge));
+    assert_eq!(SearchPattern::new(&many).err().map(|error| error.kind), Some(PatternErrorKind::TooLarge));
     assert!(Regexp::for_matching(&many).expect("no groups are kept").is_match("aa"));
     assert!(Regexp::new(&"(a*)".repeat(100)).is_ok());
 }
@@ -252,7 +255,11 @@ fn groups_that_are_merged_at_each_level_are_bounded() {
     for level in [".)", "b)", "|bc)"] {
         let nested = |depth: usize| Regexp::for_matching(&("(?:".repeat(depth) + "a" + &level.repeat(depth)));
         assert!(nested(100).is_ok(), "{level}");
-        assert_eq!(nested(1000).err().map(|error| error.fault), Some(PatternFault::NestingDepth), "{level}");
+        assert_eq!(
+            nested(1000).err().map(|error| error.kind),
+            Some(PatternErrorKind::NestingDepth),
+            "{level}"
+        );
     }
 }
 
@@ -262,7 +269,7 @@ fn openings_of_named_classes_are_read_in_linear_time() {
     let pattern = Regexp::for_matching(&format!("[[:digit:]{openings}]")).expect("valid");
     assert!(pattern.is_match(":") && pattern.is_match("1") && !pattern.is_match("b"));
     let error = Regexp::for_matching(&format!("[{openings}:]")).expect_err("no class has this name");
-    assert_eq!(error.fault, PatternFault::CharClassRange);
+    assert_eq!(error.kind, PatternErrorKind::CharClassRange);
 }
 
 #[test]

@@ -15,20 +15,20 @@ use super::GlobError;
 /// # Errors
 /// When the pattern is invalid, or an existing folder cannot be read.
 pub fn expand(pattern: &Path) -> Result<Vec<PathBuf>, GlobError> {
-    let fault = |reason: &'static str| GlobError::Pattern { pattern: pattern.to_owned(), reason };
+    let to_error = |reason: &'static str| GlobError::Pattern { pattern: pattern.to_owned(), reason };
     let mut found = vec![PathBuf::new()];
     for component in pattern.components() {
         let Component::Normal(part) = component else {
             found.iter_mut().for_each(|path| path.push(component));
             continue;
         };
-        let part = part.to_str().ok_or_else(|| fault("is not valid UTF-8"))?;
+        let part = part.to_str().ok_or_else(|| to_error("is not valid UTF-8"))?;
         if !part.contains(['*', '?', '[', '\\']) {
             found.iter_mut().for_each(|path| path.push(part));
             continue;
         }
         // Matching once validates the pattern, even if there is nothing to match.
-        matches(part, "").ok_or_else(|| fault("syntax error in pattern"))?;
+        matches(part, "").ok_or_else(|| to_error("syntax error in pattern"))?;
         let mut next = Vec::new();
         for dir in found {
             let names = names_in(&dir).map_err(|source| GlobError::Read { path: dir.clone(), source })?;

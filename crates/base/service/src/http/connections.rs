@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_beyond_the_limit_waits_for_a_place() {
+    async fn one_beyond_the_limit_waits_for_a_permit() {
         let (mut listener, address, open) = limited(1).await;
         let _clients =
             (TcpStream::connect(address).await.unwrap(), TcpStream::connect(address).await.unwrap());

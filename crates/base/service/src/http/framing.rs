@@ -36,7 +36,7 @@ pub(super) enum ChunkState {
 
 impl BodyFraming {
     /// Reads from the lines of a head how its body is framed.
-    pub(super) fn of(lines: &[Cow<'_, [u8]>]) -> Self {
+    pub(super) fn from_headers(lines: &[Cow<'_, [u8]>]) -> Self {
         if [&b"PRI "[..], b"CONNECT "].iter().any(|method| lines[0].starts_with(method)) {
             return Self::Unknown;
         }
@@ -137,9 +137,9 @@ mod tests {
         ] {
             let lines = [&["POST / HTTP/1.1"][..], headers].concat();
             let lines: Vec<Cow<'_, [u8]>> = lines.iter().map(|line| line.as_bytes().into()).collect();
-            assert_eq!(BodyFraming::of(&lines), expected, "{headers:?}");
+            assert_eq!(BodyFraming::from_headers(&lines), expected, "{headers:?}");
         }
-        assert_eq!(BodyFraming::of(&[Cow::Borrowed(b"PRI * HTTP/2.0")]), BodyFraming::Unknown);
+        assert_eq!(BodyFraming::from_headers(&[Cow::Borrowed(b"PRI * HTTP/2.0")]), BodyFraming::Unknown);
     }
 
     #[test]

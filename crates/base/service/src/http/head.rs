@@ -42,7 +42,7 @@ pub(super) fn length(bytes: &[u8], from: usize) -> Option<usize> {
 /// Rewrites a whole head.
 pub(super) fn rewrite(head: &[u8]) -> RewrittenHead {
     let lines = unfold(head);
-    let body = BodyFraming::of(&lines);
+    let body = BodyFraming::from_headers(&lines);
     let unchanged = |body| RewrittenHead { bytes: head.to_vec(), body };
     let request: Vec<&[u8]> = lines[0].splitn(3, |byte| *byte == b' ').collect();
     let [method, target, version] = request[..] else { return unchanged(BodyFraming::Unknown) };

@@ -20,7 +20,7 @@ pub(super) struct PasswordChecker {
     key: LazyLock<[u8; 32]>,
     verdicts: Arc<Mutex<CheckedPasswords>>,
     /// Locked while a password is checked.
-    turn: Arc<tokio::sync::Mutex<()>>,
+    lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Default)]
@@ -60,7 +60,7 @@ fn random_key() -> [u8; 32] {
 
 impl Default for PasswordChecker {
     fn default() -> Self {
-        Self { key: LazyLock::new(random_key), verdicts: Arc::default(), turn: Arc::default() }
+        Self { key: LazyLock::new(random_key), verdicts: Arc::default(), lock: Arc::default() }
     }
 }
 
@@ -85,7 +85,7 @@ impl PasswordChecker {
         if let Some(is_right) = known() {
             return is_right;
         }
-        let turn = Arc::clone(&self.turn).lock_owned().await;
+        let lock = Arc::clone(&self.lock).lock_owned().await;
         // A concurrent request may have checked the same password.
         if let Some(is_right) = known() {
             return is_right;
@@ -96,7 +96,7 @@ impl PasswordChecker {
         let password = password.to_owned();
         let checked = crate::blocking(move || {
             // The lock is held until the check ends, even if the caller is gone.
-            let _turn = turn;
+            let _guard = lock;
             let is_right = bcrypt::verify(password, &hash).unwrap_or(false) && is_user;
             verdicts.lock().keep(digest, is_right);
             is_right

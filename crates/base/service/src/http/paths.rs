@@ -22,7 +22,7 @@ pub struct WebPaths {
 
 /// Result of looking up a path.
 #[derive(Debug, PartialEq)]
-pub(super) enum RequestPlace {
+pub(super) enum PathMatch {
     /// A route, without the prefix.
     Route(Uri),
     /// A redirect to this address.
@@ -47,33 +47,30 @@ impl WebPaths {
         &self.route_prefix
     }
 
-    pub(super) fn place(&self, uri: &Uri) -> RequestPlace {
+    pub(super) fn look_up(&self, uri: &Uri) -> PathMatch {
         let path = with_one_slash(uri.path());
         let Some(below) = path.strip_prefix(&*self.route_prefix) else {
             let is_root = path == "/";
             return if is_root {
-                RequestPlace::Redirect(format!("{}/", self.route_prefix))
+                PathMatch::Redirect(format!("{}/", self.route_prefix))
             } else {
-                RequestPlace::None
+                PathMatch::None
             };
         };
         if below.is_empty() {
-            return RequestPlace::Redirect(format!(
-                "{}/",
-                self.external.as_ref().unwrap_or(&self.route_prefix)
-            ));
+            return PathMatch::Redirect(format!("{}/", self.external.as_ref().unwrap_or(&self.route_prefix)));
         }
         if !below.starts_with('/') {
-            return RequestPlace::None;
+            return PathMatch::None;
         }
         let below = clean(with_one_slash(below));
         if below == uri.path() {
-            return RequestPlace::Route(uri.clone());
+            return PathMatch::Route(uri.clone());
         }
         let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
         let target = PathAndQuery::try_from(format!("{below}{query}"));
         // A part of a valid path is valid.
-        target.map_or(RequestPlace::None, |target| RequestPlace::Route(Uri::from(target)))
+        target.map_or(PathMatch::None, |target| PathMatch::Route(Uri::from(target)))
     }
 
     /// Returns the external address for a relative redirect (`./query`) from the root page.
@@ -106,11 +103,11 @@ mod tests {
     fn check(paths: &WebPaths, cases: &[(&str, Result<&str, &str>)]) {
         for (given, expected) in cases {
             let expected = match expected {
-                Ok(route) => RequestPlace::Route(route.parse().expect("a URL")),
-                Err("") => RequestPlace::None,
-                Err(location) => RequestPlace::Redirect((*location).to_owned()),
+                Ok(route) => PathMatch::Route(route.parse().expect("a URL")),
+                Err("") => PathMatch::None,
+                Err(location) => PathMatch::Redirect((*location).to_owned()),
             };
-            assert_eq!(paths.place(&given.parse().expect("a URL")), expected, "{given} under {paths:?}");
+            assert_eq!(paths.look_up(&given.parse().expect("a URL")), expected, "{given} under {paths:?}");
         }
     }
 

@@ -20,7 +20,7 @@ use tower::ServiceExt as _;
 
 use super::access::HttpCaller;
 use super::connections::{HttpConnection, LimitedListener};
-use super::paths::RequestPlace;
+use super::paths::PathMatch;
 use super::requests::RewrittenRequests;
 use super::unread::DrainedBody;
 use super::{HttpSite, tls};
@@ -83,25 +83,25 @@ pub(super) async fn run(
     site: HttpSite,
     closing: CancellationToken,
 ) {
-    let served = Arc::new(ServerShared { router, site, closing: closing.clone() });
+    let shared = Arc::new(ServerShared { router, site, closing: closing.clone() });
     let connections = TaskTracker::new();
     while let Some(connection) = closing.run_until_cancelled(listener.accept()).await {
-        connections.spawn(serve(connection, Arc::clone(&served)));
+        connections.spawn(serve(connection, Arc::clone(&shared)));
     }
     drop(listener);
     connections.close();
     connections.wait().await;
 }
 
-async fn serve(connection: HttpConnection, served: Arc<ServerShared>) {
-    let end = ConnectionEnd::new(served.closing.clone(), connection.activity());
+async fn serve(connection: HttpConnection, shared: Arc<ServerShared>) {
+    let end = ConnectionEnd::new(shared.closing.clone(), connection.activity());
     let mut client = ClientIdentity { address: connection.peer(), has_certificate: false };
     let mut builder = ConnectionBuilder::new(TokioExecutor::new());
     builder.http1().max_headers(HEADERS_MAX);
     builder.http2().max_header_list_size(HEADERS_BYTES_MAX).max_concurrent_streams(STREAMS_MAX);
-    let rules = served.site.access.rules();
+    let rules = shared.site.access.rules();
     let Some(tls) = rules.and_then(|rules| rules.tls.clone()) else {
-        return speak(Box::new(RewrittenRequests::new(connection)), &builder, client, end, served).await;
+        return speak(Box::new(RewrittenRequests::new(connection)), &builder, client, end, shared).await;
     };
     let opened = tokio::select! {
         opened = tls::accept(connection, tls) => opened,
@@ -111,9 +111,9 @@ async fn serve(connection: HttpConnection, served: Arc<ServerShared>) {
     let (_, session) = stream.get_ref();
     client.has_certificate = session.peer_certificates().is_some();
     if session.alpn_protocol() == Some(tls::HTTP_2.as_bytes()) {
-        speak(Box::new(stream), &builder.http2_only(), client, end, served).await;
+        speak(Box::new(stream), &builder.http2_only(), client, end, shared).await;
     } else {
-        speak(Box::new(RewrittenRequests::new(stream)), &builder.http1_only(), client, end, served).await;
+        speak(Box::new(RewrittenRequests::new(stream)), &builder.http1_only(), client, end, shared).await;
     }
 }
 
@@ -123,13 +123,13 @@ async fn speak(
     builder: &ConnectionBuilder,
     client: ClientIdentity,
     end: ConnectionEnd,
-    served: Arc<ServerShared>,
+    shared: Arc<ServerShared>,
 ) {
     let first_request = end.first_request.clone();
     let activity = Arc::clone(&end.activity);
     let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
         first_request.cancel();
-        let served = Arc::clone(&served);
+        let shared = Arc::clone(&shared);
         if let Some(address) = client.address {
             request.extensions_mut().insert(ConnectInfo(address));
         }
@@ -141,15 +141,15 @@ async fn speak(
         async move {
             // The body of the response needs no such guard: a graceful shutdown lets it finish.
             let _in_flight = in_flight;
-            Ok::<_, Infallible>(answer(&served, request, client.has_certificate).await)
+            Ok::<_, Infallible>(respond(&shared, request, client.has_certificate).await)
         }
     });
-    let mut served = pin!(builder.serve_connection(TokioIo::new(stream), service));
+    let mut shared = pin!(builder.serve_connection(TokioIo::new(stream), service));
     let result = tokio::select! {
-        result = served.as_mut() => result,
+        result = shared.as_mut() => result,
         () = end.due() => {
-            served.as_mut().graceful_shutdown();
-            served.await
+            shared.as_mut().graceful_shutdown();
+            shared.await
         }
     };
     if let Err(error) = result {
@@ -158,18 +158,18 @@ async fn speak(
 }
 
 /// Serves a request, if its sender has access.
-async fn answer(served: &ServerShared, mut request: Request, has_certificate: bool) -> Response {
+async fn respond(shared: &ServerShared, mut request: Request, has_certificate: bool) -> Response {
     name_host(&mut request);
-    let place = served.site.paths.place(request.uri());
-    let access = &served.site.access;
-    let Some(rules) = access.rules() else { return answer_place(served, place, request).await };
-    let route = match &place {
-        RequestPlace::Route(uri) => Some(uri.path()),
+    let matched = shared.site.paths.look_up(request.uri());
+    let access = &shared.site.access;
+    let Some(rules) = access.rules() else { return respond_to_match(shared, matched, request).await };
+    let route = match &matched {
+        PathMatch::Route(uri) => Some(uri.path()),
         _ => None,
     };
     let mut response = match access.admit(&rules, request.headers(), has_certificate, route).await {
-        Ok(HttpCaller::Known) => answer_place(served, place, request).await,
-        Ok(HttpCaller::Stranger) => in_one_word(&answer_place(served, place, request).await),
+        Ok(HttpCaller::Known) => respond_to_match(shared, matched, request).await,
+        Ok(HttpCaller::Stranger) => in_one_word(&respond_to_match(shared, matched, request).await),
         Err(refusal) => refusal,
     };
     for (name, value) in &rules.headers {
@@ -200,16 +200,16 @@ fn in_one_word(response: &Response) -> Response {
     (status, word).into_response()
 }
 
-async fn answer_place(served: &ServerShared, place: RequestPlace, mut request: Request) -> Response {
-    let paths = &served.site.paths;
-    match place {
-        RequestPlace::Route(uri) => *request.uri_mut() = uri,
-        RequestPlace::Redirect(location) => {
+async fn respond_to_match(shared: &ServerShared, matched: PathMatch, mut request: Request) -> Response {
+    let paths = &shared.site.paths;
+    match matched {
+        PathMatch::Route(uri) => *request.uri_mut() = uri,
+        PathMatch::Redirect(location) => {
             return (StatusCode::FOUND, [(header::LOCATION, location)]).into_response();
         }
-        RequestPlace::None => return with_reason(StatusCode::NOT_FOUND.into_response()),
+        PathMatch::None => return with_reason(StatusCode::NOT_FOUND.into_response()),
     }
-    let mut response = match served.router.clone().oneshot(request).await {
+    let mut response = match shared.router.clone().oneshot(request).await {
         Ok(response) => response,
         Err(never) => match never {},
     };

@@ -6,17 +6,17 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tracing::Level;
 
-/// Each place in a dependency's code is logged at most this often.
+/// Each call site in a dependency's code is logged at most this often.
 const PAUSE: Duration = Duration::from_secs(60);
 
-/// A place in a dependency's code.
+/// A call site in a dependency's code.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct LogOrigin {
     pub(super) target: String,
     pub(super) line: String,
 }
 
-/// When each place may be logged again, and how many of its records were suppressed. Bounded by the number of places.
+/// When each call site may be logged again, and how many of its records were suppressed. Bounded by the number of call sites.
 #[derive(Default)]
 pub(super) struct DependencyWarnings(Mutex<BTreeMap<LogOrigin, (Instant, u64)>>);
 
@@ -26,8 +26,8 @@ impl DependencyWarnings {
         if !matches!(level, Level::WARN | Level::ERROR) {
             return None;
         }
-        let mut places = self.0.lock();
-        let (due, suppressed) = places.entry(origin.clone()).or_insert((now, 0));
+        let mut callsites = self.0.lock();
+        let (due, suppressed) = callsites.entry(origin.clone()).or_insert((now, 0));
         if now < *due {
             *suppressed += 1;
             return None;

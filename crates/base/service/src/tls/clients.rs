@@ -35,13 +35,13 @@ impl ClientCertificates {
     ) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
         let mut usual = None;
         if let Some(authorities) = &self.authorities {
-            let fault = |error: &dyn std::fmt::Display| TlsError::Authority(error.to_string());
+            let to_error = |error: &dyn std::fmt::Display| TlsError::Authority(error.to_string());
             let mut roots = RootCertStore::empty();
             for authority in authorities {
-                roots.add(authority.clone()).map_err(|error| fault(&error))?;
+                roots.add(authority.clone()).map_err(|error| to_error(&error))?;
             }
             let made = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
-            usual = Some(made.build().map_err(|error| fault(&error))?);
+            usual = Some(made.build().map_err(|error| to_error(&error))?);
         }
         Ok(Arc::new(ClientVerifier { rules: self, usual, provider }))
     }

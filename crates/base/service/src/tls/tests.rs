@@ -94,7 +94,7 @@ async fn certificates_of_clients_are_taken_by_authority_and_name() {
     let required = ClientCertificates { are_required: true, ..usual.clone() };
     let any = ClientCertificates { authorities: None, ..usual.clone() };
     let trusts_alone = ClientCertificates { authorities: authorities(&[&alone.0]), ..usual.clone() };
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for (rules, client) in [
         (None, Some(&good)),
         (Some(&usual), None),
@@ -109,11 +109,11 @@ async fn certificates_of_clients_are_taken_by_authority_and_name() {
     ] {
         let mut tls = ServerTls::new(identity(certificate.as_bytes(), key.as_bytes()).unwrap());
         tls.clients = rules.cloned();
-        let answer = match shake_hands(tls.build().unwrap(), &authority.pem, client).await {
+        let response = match shake_hands(tls.build().unwrap(), &authority.pem, client).await {
             Ok(names) => names.join(","),
             Err(reason) => reason,
         };
-        answers.push(answer);
+        responses.push(response);
     }
     let expected = [
         "",
@@ -127,11 +127,11 @@ async fn certificates_of_clients_are_taken_by_authority_and_name() {
         "alone",
         "alone",
     ];
-    assert_eq!(answers, expected);
+    assert_eq!(responses, expected);
 }
 
 #[test]
-fn faults_name_what_is_wrong() {
+fn errors_name_what_is_wrong() {
     let (certificate, key) = TestAuthority::new().sign("a");
     let (_, other_key) = TestAuthority::new().sign("a");
     for (certificate, key, expected) in [
@@ -139,7 +139,7 @@ fn faults_name_what_is_wrong() {
         (&certificate, "", "not a private key in PEM"),
         (&certificate, &other_key, "certificate and key: keys may not be consistent: KeyMismatch"),
     ] {
-        let fault = identity(certificate.as_bytes(), key.as_bytes()).unwrap_err().to_string();
-        assert_eq!(fault, expected);
+        let error = identity(certificate.as_bytes(), key.as_bytes()).unwrap_err().to_string();
+        assert_eq!(error, expected);
     }
 }

@@ -114,7 +114,7 @@ impl Catalogue {
             let within = unit.range.start <= block.range.start && block.range.end <= unit.range.end;
             let slot_ms = block.resolution_ms;
             let is_whole = slot_ms == 0
-                || slot_ms > 0 && block.range.closed().whole_slots(slot_ms) == block.range.closed();
+                || slot_ms > 0 && block.range.closed().whole_intervals(slot_ms) == block.range.closed();
             if !named || !within || !is_whole {
                 let text = format!("block {} has another name or range than its import", block.id);
                 return Err(StateError::Conflict(text));

@@ -37,7 +37,7 @@ impl Catalogue {
         if meta.resolution_ms == 0 {
             return order.range();
         }
-        let mut range = order.range().whole_slots(meta.resolution_ms);
+        let mut range = order.range().whole_intervals(meta.resolution_ms);
         let [first, last] =
             cut_slots(meta, order).map(|slot| slot.filter(|slot| self.can_rebuild(meta, *slot)));
         if let Some(slot) = first {

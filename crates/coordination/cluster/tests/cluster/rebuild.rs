@@ -7,7 +7,7 @@ fn block(id: u128, shard: u32, times: (i64, i64), slots: (u64, u64)) -> Surveyed
     let range = BlockRange::from_ms(times.0, times.1);
     let meta =
         BlockMeta { id: BlockId(id), shard: ShardId(shard), range, cut_index: 1, ..BlockMeta::default() };
-    SurveyedBlock { meta, slots: Some(HashSlot::of_hash(slots.0)..=HashSlot::of_hash(slots.1)) }
+    SurveyedBlock { meta, slots: Some(HashSlot::from_hash(slots.0)..=HashSlot::from_hash(slots.1)) }
 }
 
 fn rebuilt(blocks: &[SurveyedBlock]) -> Result<ControlState, RebuildError> {

@@ -68,7 +68,7 @@ impl RaftHost {
         group: GroupId,
         messages: MessageStream,
     ) -> Result<BoxStream<'static, Result<Bytes, ConsensusError>>, ConsensusError> {
-        Ok(pipeline::answer(self.hosted(group)?.group.inner.running.clone(), messages))
+        Ok(pipeline::respond(self.hosted(group)?.group.inner.running.clone(), messages))
     }
 
     fn hosted(&self, group: GroupId) -> Result<HostedGroup, ConsensusError> {

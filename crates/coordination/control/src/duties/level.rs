@@ -35,7 +35,7 @@ pub(crate) struct LevelKeeper {
     raise_after: Duration,
     memory: Mutex<LevelMemory>,
     /// Shared by joins and exclusive to a raise: a member is either checked for the new level or against it.
-    turn: RwLock<()>,
+    lock: RwLock<()>,
 }
 
 /// A raise of the level that is due. No member joins until it is dropped.
@@ -77,7 +77,7 @@ enum LevelObstacle {
 
 impl LevelKeeper {
     pub(crate) fn new(objects: Arc<dyn ObjectStore>, raise_after: Duration) -> Self {
-        Self { objects, raise_after, memory: Mutex::default(), turn: RwLock::default() }
+        Self { objects, raise_after, memory: Mutex::default(), lock: RwLock::default() }
     }
 
     /// Forgets what another leader may have changed since.
@@ -113,7 +113,7 @@ impl LevelKeeper {
 
     /// Waits for a raise that is under way, and allows no other until the guard is dropped.
     pub(crate) async fn begin_join(&self) -> RwLockReadGuard<'_, ()> {
-        self.turn.read().await
+        self.lock.read().await
     }
 
     /// Returns the raise that is due, if any, once the joins that are under way have ended.
@@ -130,7 +130,7 @@ impl LevelKeeper {
         if !self.waited(now) || !self.may_raise(now).await {
             return None;
         }
-        Some(DueRaise { _turn: self.turn.write().await })
+        Some(DueRaise { _turn: self.lock.write().await })
     }
 
     /// Returns whether the rollback period is over.

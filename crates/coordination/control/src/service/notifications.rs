@@ -40,7 +40,7 @@ pub(crate) struct NotificationsService {
 #[tonic::async_trait]
 impl Notifications for NotificationsService {
     async fn change(&self, request: Request<ChangeRequest>) -> Result<Response<ChangeResponse>, Status> {
-        let caller = GrpcCaller::of(&request);
+        let caller = GrpcCaller::from_request(&request);
         let command = request.into_inner().command;
         if command.len() > COMMAND_BYTES_MAX {
             let message =

@@ -13,7 +13,7 @@ use super::{S3Config, S3Credentials};
 /// Timeout of the request for the region.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest answer that is read.
-const ANSWER_BYTES_MAX: usize = 64 << 10;
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
 /// Returns the region that an endpoint of AWS names, like `s3.eu-west-1.amazonaws.com`.
 pub(super) fn of_endpoint(endpoint: &str) -> Option<String> {
@@ -77,7 +77,7 @@ async fn ask(url: &str, client: &ClientOptions) -> Option<String> {
     let mut text = Vec::new();
     while let Some(Ok(part)) = parts.next().await {
         text.extend_from_slice(&part);
-        if text.len() > ANSWER_BYTES_MAX {
+        if text.len() > RESPONSE_BYTES_MAX {
             return None;
         }
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use chunk::EncodedChunk;
-use model::{BlockMeta, LabelSet, Matcher, SlotAggregate, TimeRange};
+use model::{BlockMeta, IntervalAggregate, LabelSet, Matcher, TimeRange};
 use roaring::RoaringBitmap;
 use storage::{MemoryReservation, QueryMemory};
 
@@ -74,7 +74,7 @@ impl OpenBlock {
         &self,
         matchers: &[Matcher],
         range: TimeRange,
-        aggregate: SlotAggregate,
+        aggregate: IntervalAggregate,
         limits: SelectLimits,
         memory: &QueryMemory,
     ) -> Result<SelectPlan, BlockError> {
@@ -152,7 +152,7 @@ impl OpenBlock {
         &self,
         row: u32,
         mut columns: RowColumns,
-        aggregate: SlotAggregate,
+        aggregate: IntervalAggregate,
     ) -> Result<Vec<EncodedChunk>, BlockError> {
         if self.meta.resolution_ms == 0 {
             return Ok(columns.pop().map_or(Vec::new(), |(_, chunks)| chunks));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use model::histogram::HistogramSpan;
-use model::{FloatHistogram, SampleValue, SlotAggregate, is_stale};
+use model::{FloatHistogram, IntervalAggregate, SampleValue, is_stale};
 use proptest::prelude::*;
 
 use super::*;
@@ -240,7 +240,7 @@ fn a_query_gets_what_it_asked_for() {
     let slots = of_samples(&raw, FINE_MS);
     let bounds = [0, 10, 30].map(TimestampMs);
     let values = slots.values(&bounds);
-    let columns = |aggregate: SlotAggregate| -> Vec<(ColumnContent, Vec<EncodedChunk>)> {
+    let columns = |aggregate: IntervalAggregate| -> Vec<(ColumnContent, Vec<EncodedChunk>)> {
         let column = |content: &ColumnContent| {
             let at = ColumnContent::of(FINE_MS).iter().position(|other| other == content).expect("a column");
             let decoded = (0..2).flat_map(|window| {
@@ -259,15 +259,15 @@ fn a_query_gets_what_it_asked_for() {
             samples.timestamps.into_iter().map(|time| time.0).zip(samples.floats).collect();
         assert_eq!((read.as_slice(), samples.hidden.as_slice()), (expected, hidden), "{aggregate:?}");
     };
-    check(SlotAggregate::Last, &[(9, 2.0), (19, 9.0)], &[]);
+    check(IntervalAggregate::Last, &[(9, 2.0), (19, 9.0)], &[]);
     let thinned = [(1, 5.0), (4, 10.0), (9, 2.0), (19, 9.0)];
-    check(SlotAggregate::Counter, &thinned, &[]);
-    check(SlotAggregate::Resets, &thinned, &[0, 0, 1, 0]);
-    check(SlotAggregate::Count, &[(9, 5.0), (19, 2.0)], &[4, 1]);
-    check(SlotAggregate::Sum, &[(9, 18.0), (19, 11.0)], &[]);
-    check(SlotAggregate::Average, &[(9, 18.0), (19, 11.0)], &[4, 1]);
-    check(SlotAggregate::Min, &[(9, 1.0), (19, 2.0)], &[]);
-    check(SlotAggregate::Max, &[(9, 6.0), (19, 9.0)], &[]);
+    check(IntervalAggregate::Counter, &thinned, &[]);
+    check(IntervalAggregate::Resets, &thinned, &[0, 0, 1, 0]);
+    check(IntervalAggregate::Count, &[(9, 5.0), (19, 2.0)], &[4, 1]);
+    check(IntervalAggregate::Sum, &[(9, 18.0), (19, 11.0)], &[]);
+    check(IntervalAggregate::Average, &[(9, 18.0), (19, 11.0)], &[4, 1]);
+    check(IntervalAggregate::Min, &[(9, 1.0), (19, 2.0)], &[]);
+    check(IntervalAggregate::Max, &[(9, 6.0), (19, 9.0)], &[]);
 }
 
 #[test]

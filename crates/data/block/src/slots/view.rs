@@ -1,23 +1,23 @@
 //! Converts slots for queries: into chunks like those of raw samples, built from one, two or three columns.
 
 use chunk::{ChunkError, EncodedChunk};
-use model::{Samples, SlotAggregate, TimestampMs};
+use model::{IntervalAggregate, Samples, TimestampMs};
 
 use super::SlotColumns;
 use crate::chunks::seal_chunks;
 use crate::layout::ColumnContent;
 
 /// Returns the columns that must be read of a downsampled block.
-pub(crate) fn contents_of(aggregate: SlotAggregate) -> &'static [ColumnContent] {
+pub(crate) fn contents_of(aggregate: IntervalAggregate) -> &'static [ColumnContent] {
     match aggregate {
-        SlotAggregate::Last => &[ColumnContent::Last],
-        SlotAggregate::Counter => &[ColumnContent::Last, ColumnContent::Counter],
-        SlotAggregate::Resets => &[ColumnContent::Last, ColumnContent::Counter, ColumnContent::Resets],
-        SlotAggregate::Count => &[ColumnContent::Count],
-        SlotAggregate::Sum => &[ColumnContent::Sum],
-        SlotAggregate::Average => &[ColumnContent::Sum, ColumnContent::Count],
-        SlotAggregate::Min => &[ColumnContent::Min],
-        SlotAggregate::Max => &[ColumnContent::Max],
+        IntervalAggregate::Last => &[ColumnContent::Last],
+        IntervalAggregate::Counter => &[ColumnContent::Last, ColumnContent::Counter],
+        IntervalAggregate::Resets => &[ColumnContent::Last, ColumnContent::Counter, ColumnContent::Resets],
+        IntervalAggregate::Count => &[ColumnContent::Count],
+        IntervalAggregate::Sum => &[ColumnContent::Sum],
+        IntervalAggregate::Average => &[ColumnContent::Sum, ColumnContent::Count],
+        IntervalAggregate::Min => &[ColumnContent::Min],
+        IntervalAggregate::Max => &[ColumnContent::Max],
     }
 }
 
@@ -27,10 +27,11 @@ pub(crate) fn contents_of(aggregate: SlotAggregate) -> &'static [ColumnContent] 
 /// # Errors
 /// [`ChunkError`] when a chunk that must be decoded is damaged.
 pub(crate) fn view(
-    aggregate: SlotAggregate,
+    aggregate: IntervalAggregate,
     columns: Vec<(ColumnContent, Vec<EncodedChunk>)>,
 ) -> Result<Vec<EncodedChunk>, ChunkError> {
-    if !matches!(aggregate, SlotAggregate::Resets | SlotAggregate::Count | SlotAggregate::Average) {
+    if !matches!(aggregate, IntervalAggregate::Resets | IntervalAggregate::Count | IntervalAggregate::Average)
+    {
         let mut chunks: Vec<EncodedChunk> = columns.into_iter().flat_map(|(_, chunks)| chunks).collect();
         chunks.sort_by_key(|chunk| chunk.start_ms);
         return Ok(chunks);
@@ -40,8 +41,8 @@ pub(crate) fn view(
         chunk::read_merged(&chunks, TimestampMs::MIN, TimestampMs::MAX, slots.column_mut(content))?;
     }
     let samples = match aggregate {
-        SlotAggregate::Resets => thinned(&slots),
-        SlotAggregate::Count => with_hidden(slots.count.clone(), &slots.count, 1),
+        IntervalAggregate::Resets => thinned(&slots),
+        IntervalAggregate::Count => with_hidden(slots.count.clone(), &slots.count, 1),
         _ => with_hidden(slots.sum, &slots.count, 1),
     };
     Ok(seal_chunks(&samples))

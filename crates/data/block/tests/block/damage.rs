@@ -93,7 +93,7 @@ async fn a_damaged_page_is_lost_alone_and_by_name() {
 }
 
 /// Opens and asks: for everything, for one metric, for a part of the time.
-async fn answers(built: &BuiltBlock) -> Result<Vec<Vec<PlainSeries>>, BlockError> {
+async fn responses(built: &BuiltBlock) -> Result<Vec<Vec<PlainSeries>>, BlockError> {
     let reader = BlockReader::open(Arc::new(MemoryReader::of(built)), built.meta.clone()).await?;
     let mut answers = Vec::new();
     for (matchers, range) in questions() {
@@ -138,7 +138,7 @@ proptest! {
             *object = object.slice(..length.index(object.len()));
         }
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-        match runtime.block_on(answers(&damaged)) {
+        match runtime.block_on(responses(&damaged)) {
             Ok(answers) => {
                 let expected = questions().map(|(matchers, range)| scan(series, &matchers, range));
                 prop_assert!(answers == expected, "a wrong answer");

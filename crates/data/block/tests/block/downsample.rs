@@ -8,7 +8,7 @@ use block::{
     ObjectStoreReader, SelectLimits, downsample, merge, upload, upload_merged,
 };
 use model::{
-    BlockId, BlockMeta, BlockRange, ErrorKind, Matcher, Samples, SlotAggregate, SortRange, TimeRange,
+    BlockId, BlockMeta, BlockRange, ErrorKind, IntervalAggregate, Matcher, Samples, SortRange, TimeRange,
     TimestampMs,
 };
 use object_store::memory::InMemory;
@@ -21,15 +21,15 @@ type Points = Vec<(i64, u64, u32)>;
 const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
 const FIVE_MINUTES_MS: i64 = 5 * MINUTE_MS;
-const AGGREGATES: [SlotAggregate; 8] = [
-    SlotAggregate::Last,
-    SlotAggregate::Counter,
-    SlotAggregate::Resets,
-    SlotAggregate::Count,
-    SlotAggregate::Sum,
-    SlotAggregate::Average,
-    SlotAggregate::Min,
-    SlotAggregate::Max,
+const AGGREGATES: [IntervalAggregate; 8] = [
+    IntervalAggregate::Last,
+    IntervalAggregate::Counter,
+    IntervalAggregate::Resets,
+    IntervalAggregate::Count,
+    IntervalAggregate::Sum,
+    IntervalAggregate::Average,
+    IntervalAggregate::Min,
+    IntervalAggregate::Max,
 ];
 
 fn output(id: u128, level: u8) -> MergeOutput {
@@ -95,7 +95,11 @@ impl TestStore {
     }
 
     /// Returns the samples that a query reads from a block: times, bits of values, and hidden counts.
-    async fn read(&self, meta: &BlockMeta, aggregate: SlotAggregate) -> Vec<(String, Vec<(i64, u64, u32)>)> {
+    async fn read(
+        &self,
+        meta: &BlockMeta,
+        aggregate: IntervalAggregate,
+    ) -> Vec<(String, Vec<(i64, u64, u32)>)> {
         let reader = self.open(meta).await.expect("undamaged");
         let limits = SelectLimits { series: 100, bytes: u64::MAX };
         let memory = storage::QueryMemory::unlimited();
@@ -150,7 +154,7 @@ async fn steps_give_what_one_step_gives() {
     for aggregate in AGGREGATES {
         let steps = store.read(&merged, aggregate).await;
         let once = store.read(&at_once, aggregate).await;
-        if !matches!(aggregate, SlotAggregate::Counter | SlotAggregate::Resets) {
+        if !matches!(aggregate, IntervalAggregate::Counter | IntervalAggregate::Resets) {
             assert_eq!(steps, once, "{aggregate:?}");
             let steps = store.read(&coarse, aggregate).await;
             let once = store.read(&coarse_at_once, aggregate).await;
@@ -196,14 +200,14 @@ async fn a_query_reads_the_columns_that_it_needs() {
     let store = TestStore::new();
     let raw = store.raw(0).await;
     let made = store.downsample(11, HOUR_MS, &[&raw]).await.expect("undamaged");
-    let counts = store.read(&made, SlotAggregate::Count).await;
+    let counts = store.read(&made, IntervalAggregate::Count).await;
     let shown = |aggregated: &[(i64, u64, u32)]| -> Vec<(i64, f64, u32)> {
         aggregated.iter().map(|(time_ms, bits, hidden)| (*time_ms, f64::from_bits(*bits), *hidden)).collect()
     };
     assert_eq!(shown(&counts[2].1), [(HOUR_MS - 1, 120.0, 119), (2 * HOUR_MS - 1, 120.0, 119)]);
     // 120 of 30 seconds, without the marker and the gap of the first hour, and with the end of that of the second.
     assert_eq!(shown(&counts[1].1), [(HOUR_MS - 1, 90.0, 89), (2 * HOUR_MS - 1, 90.0, 89)]);
-    let resets = store.read(&made, SlotAggregate::Resets).await;
+    let resets = store.read(&made, IntervalAggregate::Resets).await;
     let drops = |points: &[(i64, f64, u32)]| {
         let drops = points.windows(2).filter(|pair| pair[1].1 < pair[0].1).count() as u32;
         drops + points.iter().map(|point| point.2).sum::<u32>()

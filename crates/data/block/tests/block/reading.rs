@@ -9,7 +9,8 @@ use block::{BlockError, BlockInput, BlockReader, BlockSeries, BuiltBlock, Select
 use bytes::Bytes;
 use model::histogram::HistogramSpan;
 use model::{
-    BlockRange, ErrorKind, FloatHistogram, MatchOp, Matcher, Samples, SlotAggregate, TimeRange, TimestampMs,
+    BlockRange, ErrorKind, FloatHistogram, IntervalAggregate, MatchOp, Matcher, Samples, TimeRange,
+    TimestampMs,
 };
 use storage::{MemoryPool, QueryMemory};
 
@@ -94,7 +95,7 @@ async fn more_than_the_limits_is_refused_before_any_read() {
     assert_eq!(memory.take_reads(), []);
     let limits = SelectLimits { series: 1000, bytes: built.meta.chunks_object.size_bytes / 2 };
     let unlimited = QueryMemory::unlimited();
-    let error = reader.select_within(&[], TimeRange::ALL, SlotAggregate::Last, limits, &unlimited).await;
+    let error = reader.select_within(&[], TimeRange::ALL, IntervalAggregate::Last, limits, &unlimited).await;
     let error = error.expect_err("all of it");
     assert!(matches!(error, BlockError::BytesLimit { .. }), "{error:?}");
     assert_eq!((error.kind(), memory.take_reads()), (ErrorKind::LimitExceeded, vec![]));
@@ -113,7 +114,7 @@ async fn memory_is_reserved_before_anything_is_read_and_given_back() {
     let of_metric = [Matcher::equal("__name__", "metric_7")];
     let pool = MemoryPool::new(u64::MAX);
     let selected = reader
-        .select_within(&of_metric, TimeRange::ALL, SlotAggregate::Last, limits, &pool.query(u64::MAX))
+        .select_within(&of_metric, TimeRange::ALL, IntervalAggregate::Last, limits, &pool.query(u64::MAX))
         .await;
     let selected = selected.expect("undamaged");
     let held = selected.memory.bytes();
@@ -127,7 +128,7 @@ async fn memory_is_reserved_before_anything_is_read_and_given_back() {
 
     let small = MemoryPool::new(data / 2);
     let refused = reader
-        .select_within(&of_metric, TimeRange::ALL, SlotAggregate::Last, limits, &small.query(u64::MAX))
+        .select_within(&of_metric, TimeRange::ALL, IntervalAggregate::Last, limits, &small.query(u64::MAX))
         .await;
     let refused = refused.expect_err("more than there is");
     assert!(matches!(refused, BlockError::Memory(_)), "{refused:?}");

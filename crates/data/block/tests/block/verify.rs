@@ -19,7 +19,7 @@ async fn verified(built: &BuiltBlock, meta: &BlockMeta) -> BlockVerification {
 }
 
 fn texts(found: &BlockVerification) -> Vec<String> {
-    found.faults.iter().map(ToString::to_string).collect()
+    found.errors.iter().map(ToString::to_string).collect()
 }
 
 #[tokio::test]
@@ -71,14 +71,14 @@ async fn every_flipped_byte_is_found() {
     for position in 0..built.series_bytes.len() {
         let series_bytes = flipped(&built.series_bytes, position);
         let found = verified(&BuiltBlock { series_bytes, ..built.clone() }, &built.meta).await;
-        assert!(!found.faults.is_empty(), "byte {position} of series.parquet");
+        assert!(!found.errors.is_empty(), "byte {position} of series.parquet");
     }
     for position in 0..built.chunks_bytes.len() {
         let chunks_bytes = flipped(&built.chunks_bytes, position);
         let found = verified(&BuiltBlock { chunks_bytes, ..built.clone() }, &built.meta).await;
         let object =
-            found.faults.iter().filter(|fault| matches!(fault.damage(), Some((_, ObjectPlace::Object))));
-        assert_eq!(object.count(), 1, "byte {position} of chunks.parquet: {:?}", found.faults);
+            found.errors.iter().filter(|fault| matches!(fault.damage(), Some((_, ObjectPlace::Object))));
+        assert_eq!(object.count(), 1, "byte {position} of chunks.parquet: {:?}", found.errors);
     }
 }
 
@@ -91,7 +91,7 @@ async fn each_fault_has_its_line() {
     chunks[tail_start - 100] ^= 1;
     let damaged = BuiltBlock { chunks_bytes: chunks.into(), ..built.clone() };
     let found = verified(&damaged, &built.meta).await;
-    let pages: Vec<&ObjectPlace> = found.faults.iter().filter_map(|fault| Some(fault.damage()?.1)).collect();
+    let pages: Vec<&ObjectPlace> = found.errors.iter().filter_map(|fault| Some(fault.damage()?.1)).collect();
     assert!(
         matches!(
             pages[..],

@@ -89,7 +89,11 @@ pub(crate) fn filled(layout: &FloatHistogram, hint: u8, counts: &[f64]) -> Float
     let negative = buckets(&layout.negative_spans);
     let taken = counts.iter().copied().cycle();
     let histogram = layout.clone().with_counts(taken.take(2 + positive + negative).collect(), positive);
-    FloatHistogram { reset_hint: CounterResetHint::of_code(hint), sum: counts[counts.len() - 1], ..histogram }
+    FloatHistogram {
+        reset_hint: CounterResetHint::from_code(hint),
+        sum: counts[counts.len() - 1],
+        ..histogram
+    }
 }
 
 /// A stretch of samples of one kind without their times: values or histograms, and starts.
@@ -114,7 +118,9 @@ fn stretch() -> impl Strategy<Value = SampleRun> {
     let one = (0u8..4, prop::bool::weighted(0.1), prop::collection::vec(float(), 5));
     let wild = (layout(), prop::collection::vec(one, 1..20)).prop_map(|(layout, all)| {
         let histograms = all.into_iter().map(|(hint, is_stale, counts)| match is_stale {
-            true => FloatHistogram { reset_hint: CounterResetHint::of_code(hint), ..FloatHistogram::stale() },
+            true => {
+                FloatHistogram { reset_hint: CounterResetHint::from_code(hint), ..FloatHistogram::stale() }
+            }
             false => filled(&layout, hint, &counts),
         });
         SampleRun::Histograms(histograms.collect())

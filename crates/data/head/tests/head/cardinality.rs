@@ -26,7 +26,7 @@ fn head(instances: std::ops::Range<u32>) -> Head {
     head
 }
 
-fn shown(cardinality: &SeriesCardinality) -> String {
+fn displayed(cardinality: &SeriesCardinality) -> String {
     let metrics: Vec<_> = cardinality.metrics.iter().map(|m| format!("{}={}", m.name, m.series)).collect();
     let labels = cardinality.labels.iter();
     let labels: Vec<_> =
@@ -46,7 +46,7 @@ fn shown(cardinality: &SeriesCardinality) -> String {
 fn series_are_counted_by_name_and_value() {
     let first = head(0..4).cardinality(3);
     assert_eq!(
-        shown(&first),
+        displayed(&first),
         "6 series, 6 chunks; up=4 load=2; instance=4/6 __name__=2/16 job=1/4; __name__=up:4 job=a:4 __name__=load:2"
     );
     assert_eq!(first.range.map(|range| (range.start.0, range.end.0)), Some((500, 1003)));
@@ -58,7 +58,7 @@ fn series_are_counted_by_name_and_value() {
 fn values_of_two_heads_are_counted_once() {
     let mut both = head(0..4).cardinality(100);
     both.merge(head(2..6).cardinality(100));
-    assert!(shown(&both).contains("instance=6/12 __name__=2/32 job=1/8"), "{}", shown(&both));
+    assert!(displayed(&both).contains("instance=6/12 __name__=2/32 job=1/8"), "{}", displayed(&both));
     let mut many = head(0..3000).cardinality(10);
     many.merge(head(1500..4500).cardinality(10));
     let instances = many.labels.iter().find(|label| label.name == "instance").expect("it is there");

@@ -55,9 +55,9 @@ impl KubernetesFinder {
         loop {
             match view.state() {
                 // Without nodes or namespaces, no target has all of its labels.
-                WatchState { is_complete: false, fault: Some(fault) } => sink.failed(&fault),
-                WatchState { is_complete: false, fault: None } => {}
-                WatchState { is_complete: true, fault } => sink.tell(view.groups(), fault.as_deref()),
+                WatchState { is_complete: false, error: Some(fault) } => sink.failed(&fault),
+                WatchState { is_complete: false, error: None } => {}
+                WatchState { is_complete: true, error: fault } => sink.tell(view.groups(), fault.as_deref()),
             }
             view.changed().await;
             tokio::time::sleep(GATHER_PAUSE).await;
@@ -140,10 +140,10 @@ impl DiscoveryView {
         let shared = state_of(&mut self.changes);
         let places = self.places.iter_mut().map(|place| state_of(&mut place.changes));
         let places: Vec<WatchState> = places.collect();
-        let is_settled = |place: &WatchState| place.is_complete || place.fault.is_some();
+        let is_settled = |place: &WatchState| place.is_complete || place.error.is_some();
         WatchState {
             is_complete: shared.is_complete && places.iter().all(is_settled),
-            fault: shared.fault.or_else(|| places.into_iter().find_map(|place| place.fault)),
+            error: shared.error.or_else(|| places.into_iter().find_map(|place| place.error)),
         }
     }
 

@@ -1,7 +1,7 @@
 //! The keys of `kubernetes_sd_configs`, and their checks.
 
 use config::discovery::{KubernetesRole, KubernetesServer, kubernetes_server};
-use config::schema::{ConfigFaults, HttpKeys, KeyPath, Section, SpannedText, texts};
+use config::schema::{ConfigErrors, HttpKeys, KeyPath, Section, SpannedText, texts};
 use config::section;
 use model::labels::quote;
 
@@ -117,7 +117,7 @@ impl Provider for KubernetesDiscovery {
         let place = check.place;
         let http = check.http(keys.http);
         let namespaces = keys.namespaces.unwrap_or_default();
-        namespaces.report(&place.key("namespaces"), check.faults);
+        namespaces.report(&place.key("namespaces"), check.errors);
         let namespaces = NamespaceSelection {
             own: namespaces.own_namespace.unwrap_or(false),
             names: texts(namespaces.names),
@@ -126,7 +126,7 @@ impl Provider for KubernetesDiscovery {
             for (key, given) in [("api_server", &keys.api_server), ("kubeconfig_file", &keys.kubeconfig_file)]
             {
                 if given.as_ref().is_some_and(|text| !text.value.is_empty()) {
-                    check.faults.add(
+                    check.errors.add(
                         place,
                         format!("cannot use '{key}' and 'namespaces.own_namespace' simultaneously"),
                     );
@@ -135,21 +135,21 @@ impl Provider for KubernetesDiscovery {
         }
         let role = keys.role.filter(|role| !role.value.is_empty());
         if role.is_none() {
-            check.faults.add(
+            check.errors.add(
                 &place.key("role"),
                 "role missing (one of: pod, service, endpoints, endpointslice, node, ingress)",
             );
         }
-        let role = check.faults.convert(&place.key("role"), role.as_ref(), parse_role);
+        let role = check.errors.convert(&place.key("role"), role.as_ref(), parse_role);
         let attach = keys.attach_metadata.unwrap_or_default();
-        attach.report(&place.key("attach_metadata"), check.faults);
+        attach.report(&place.key("attach_metadata"), check.errors);
         let server = kubernetes_server(
             keys.api_server,
             keys.kubeconfig_file,
             http,
             place,
             check.sources,
-            check.faults,
+            check.errors,
         );
         let role = role?;
         let selects_nodes = keys
@@ -159,14 +159,14 @@ impl Provider for KubernetesDiscovery {
             .flatten()
             .any(|one| one.role.as_ref().is_some_and(|role| role.value == KubernetesRole::Node.as_str()));
         if selects_nodes && role == KubernetesRole::Pod && !attach.node.unwrap_or(false) {
-            check.faults.warn(format!(
+            check.errors.warn(format!(
             "{}: selecting nodes has no effect without attach_metadata.node; to select pods by their node, select them by the field spec.nodeName",
             place.key("selectors")
         ));
         }
         Some(Self {
             server,
-            selectors: selectors(keys.selectors, role, &place.key("selectors"), check.faults),
+            selectors: selectors(keys.selectors, role, &place.key("selectors"), check.errors),
             role,
             namespaces,
             attach: AttachMetadata {
@@ -195,7 +195,7 @@ fn selectors(
     raw: Option<Vec<Option<SelectorKeys>>>,
     role: KubernetesRole,
     place: &KeyPath,
-    faults: &mut ConfigFaults,
+    faults: &mut ConfigErrors,
 ) -> Vec<ResourceSelector> {
     let mut selectors: Vec<ResourceSelector> = Vec::new();
     for (place, selector) in faults.items(place, raw, "selector") {

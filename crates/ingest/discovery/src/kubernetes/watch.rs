@@ -25,17 +25,17 @@ pub struct WatchState {
     /// Whether all objects were listed once.
     pub is_complete: bool,
     /// Why the watch is currently failing.
-    pub fault: Option<Arc<str>>,
+    pub error: Option<Arc<str>>,
 }
 
 /// Returns the state of several watches together: complete when all are, with the first fault.
 pub fn state_of(changes: &mut [watch::Receiver<WatchState>]) -> WatchState {
     let states = changes.iter_mut().map(|changes| changes.borrow_and_update().clone());
-    let none = WatchState { is_complete: true, fault: None };
+    let none = WatchState { is_complete: true, error: None };
     // Every state is read; otherwise those after the first would count as changed again.
     states.fold(none, |all, one| WatchState {
         is_complete: all.is_complete && one.is_complete,
-        fault: all.fault.or(one.fault),
+        error: all.error.or(one.error),
     })
 }
 

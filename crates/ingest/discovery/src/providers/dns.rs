@@ -62,14 +62,14 @@ impl Provider for DnsDiscovery {
         let place = check.place;
         let refresh_interval_ms = check.refresh_interval_ms(keys.refresh_interval.as_ref(), REFRESH_MS);
         let record_type =
-            check.faults.convert(&place.key("type"), keys.r#type.as_ref(), parse).unwrap_or_default();
+            check.errors.convert(&place.key("type"), keys.r#type.as_ref(), parse).unwrap_or_default();
         let names = texts(keys.names);
         if names.is_empty() {
-            check.faults.add(place, "DNS-SD config must contain at least one SRV record name");
+            check.errors.add(place, "DNS-SD config must contain at least one SRV record name");
         }
         let port = keys.port.unwrap_or(0);
         if port == 0 && record_type != DnsRecordType::Srv {
-            check.faults.add(place, "a port is required in DNS-SD configs for all record types except SRV");
+            check.errors.add(place, "a port is required in DNS-SD configs for all record types except SRV");
         }
         Some(Self { names, record_type, port, refresh_interval_ms })
     }

@@ -140,7 +140,7 @@ lenient! {
 /// Reads the address of a Docker engine: a URL, or a socket of this machine.
 pub(super) fn host(host: &str, http: &mut HttpClient, check: &mut ProviderCheck<'_>) -> Option<HttpUrl> {
     if host.is_empty() {
-        check.faults.add(
+        check.errors.add(
             &check.place.key("host"),
             "host missing: write unix:///var/run/docker.sock, or the URL of a Docker engine",
         );
@@ -158,8 +158,8 @@ pub(super) fn host(host: &str, http: &mut HttpClient, check: &mut ProviderCheck<
 /// Writes Docker's filters as a parameter.
 pub(super) fn filters(filters: Option<Vec<Option<Filter>>>, check: &mut ProviderCheck<'_>) -> String {
     let mut map = serde_json::Map::new();
-    for (place, filter) in check.faults.items(&check.place.key("filters"), filters, "filter") {
-        filter.report(&place, check.faults);
+    for (place, filter) in check.errors.items(&check.place.key("filters"), filters, "filter") {
+        filter.report(&place, check.errors);
         let values = map.entry(&filter.name).or_insert_with(|| serde_json::json!({}));
         for value in texts(filter.values) {
             values[value] = true.into();

@@ -25,7 +25,7 @@ const PAGE_INSTANCES: u32 = 1000;
 /// nearly empty, so this is far more than the allowed targets fill.
 const PAGES_MAX: usize = 10_000;
 /// The longest answer that is read.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// The version of the API.
 const VERSION: &str = "2016-11-15";
 
@@ -92,13 +92,13 @@ impl Provider for Ec2Discovery {
         signature.profile = keys.profile;
         signature.role_arn = keys.role_arn;
         signature.external_id = keys.external_id;
-        let sigv4 = config::http_client::sigv4::build(signature, "ec2", &http, place, check.faults);
+        let sigv4 = config::http_client::sigv4::build(signature, "ec2", &http, place, check.errors);
         let mut filters = Vec::new();
-        for (place, filter) in check.faults.items(&place.key("filters"), keys.filters, "filter") {
-            filter.report(&place, check.faults);
+        for (place, filter) in check.errors.items(&place.key("filters"), keys.filters, "filter") {
+            filter.report(&place, check.errors);
             let filter = Ec2Filter { name: filter.name, values: texts(filter.values) };
             if filter.values.is_empty() {
-                check.faults.add(&place, "EC2 SD configuration filter values cannot be empty");
+                check.errors.add(&place, "EC2 SD configuration filter values cannot be empty");
             }
             filters.push(filter);
         }
@@ -111,7 +111,7 @@ impl Provider for Ec2Discovery {
             }
         };
         Some(Self {
-            endpoint: check.faults.convert(&place.key("endpoint"), endpoint.as_ref(), parse),
+            endpoint: check.errors.convert(&place.key("endpoint"), endpoint.as_ref(), parse),
             sigv4: Box::new(sigv4),
             port: keys.port.unwrap_or(PORT),
             filters,
@@ -177,7 +177,7 @@ impl Ec2Finder {
             HttpRequestHead { method: Method::POST, url: &region.endpoint, headers: &headers, body };
         let answer = self.session.send(request).await.map_err(|error| error.to_string())?;
         let status = answer.status();
-        let text = self.session.read(answer, ANSWER_BYTES_MAX).await.map_err(|error| error.to_string())?;
+        let text = self.session.read(answer, RESPONSE_BYTES_MAX).await.map_err(|error| error.to_string())?;
         let text = String::from_utf8(text).map_err(|error| error.to_string())?;
         if status == StatusCode::OK {
             Ok(text)

@@ -46,12 +46,12 @@ impl Provider for FileDiscovery {
         for (index, file) in keys.files.into_iter().flatten().enumerate() {
             if !is_pattern(&file.value) {
                 let message = format!("path name {} is not valid for file discovery", quote(&file.value));
-                check.faults.at(&place.key("files").index(index), &file, message);
+                check.errors.at(&place.key("files").index(index), &file, message);
             }
             files.push(check.sources.base_dir.join(file.value));
         }
         if files.is_empty() {
-            check.faults.add(place, "file service discovery config must contain at least one path name");
+            check.errors.add(place, "file service discovery config must contain at least one path name");
         }
         Some(Self { files, refresh_interval_ms })
     }
@@ -80,7 +80,7 @@ struct TargetFiles {
     /// When all files were last read, changed or not.
     read_all: Option<Instant>,
     /// Why a pattern could not be expanded.
-    fault: Option<String>,
+    error: Option<String>,
 }
 
 #[derive(Default)]
@@ -88,7 +88,7 @@ struct TargetFile {
     looked: Option<FileFingerprint>,
     /// The file's last valid contents.
     groups: Vec<Arc<TargetGroup>>,
-    fault: Option<String>,
+    error: Option<String>,
 }
 
 /// Follows the files for ever.
@@ -104,8 +104,8 @@ pub(crate) async fn run(files: &FileDiscovery, sink: &mut FinderOutput) {
         state = looked;
         if changed {
             let groups = state.known.values().flat_map(|known| known.groups.iter().cloned()).collect();
-            let faults = state.known.values().filter_map(|known| known.fault.as_deref());
-            sink.tell(groups, state.fault.as_deref().into_iter().chain(faults).next());
+            let faults = state.known.values().filter_map(|known| known.error.as_deref());
+            sink.tell(groups, state.error.as_deref().into_iter().chain(faults).next());
         }
         tokio::time::sleep(LOOK_PAUSE).await;
     }
@@ -119,10 +119,10 @@ impl TargetFiles {
         let reads_all = self.read_all.is_none_or(|last| last.elapsed() >= interval);
         let mut before = std::mem::take(&mut self.known);
         let mut changed = reads_all;
-        let fault_before = self.fault.take();
+        let fault_before = self.error.take();
         for pattern in &files.files {
             let paths = expand(pattern).unwrap_or_else(|error| {
-                self.fault = Some(error.to_string());
+                self.error = Some(error.to_string());
                 Vec::new()
             });
             for path in paths {
@@ -132,8 +132,8 @@ impl TargetFiles {
                     changed = true;
                     known.looked = looks;
                     match read(&path) {
-                        Ok(groups) => (known.groups, known.fault) = (groups, None),
-                        Err(fault) => known.fault = Some(format!("{}: {fault}", path.display())),
+                        Ok(groups) => (known.groups, known.error) = (groups, None),
+                        Err(fault) => known.error = Some(format!("{}: {fault}", path.display())),
                     }
                 }
                 self.known.insert(path, known);
@@ -142,11 +142,11 @@ impl TargetFiles {
         if reads_all {
             self.read_all = Some(Instant::now());
         }
-        if self.fault.is_some() {
+        if self.error.is_some() {
             // The pattern may still match some of the known files.
             self.known.extend(std::mem::take(&mut before));
         }
-        changed || !before.is_empty() || self.fault != fault_before
+        changed || !before.is_empty() || self.error != fault_before
     }
 }
 
@@ -224,7 +224,7 @@ mod tests {
         fs::remove_file(&json).expect("it is there");
         assert!(state.look(&files));
         assert_eq!(told(&state), ["a:1 x", "b:2 x"]);
-        assert!(state.known[&yaml].fault.as_deref().is_some_and(|fault| fault.contains("a list")));
+        assert!(state.known[&yaml].error.as_deref().is_some_and(|fault| fault.contains("a list")));
         assert!(!state.look(&files));
     }
 

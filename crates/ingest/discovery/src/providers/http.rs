@@ -18,7 +18,7 @@ use crate::sink::FinderOutput;
 /// The user agent of this process.
 pub(crate) const AGENT: HeaderValue = HeaderValue::from_static(concat!("Norn/", env!("CARGO_PKG_VERSION")));
 /// The longest list that is read.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// How often the server is asked.
 const REFRESH_MS: u64 = 60_000;
@@ -51,11 +51,11 @@ impl Provider for HttpDiscovery {
         let place = check.place;
         let url = keys.url.filter(|url| !url.value.is_empty());
         if url.is_none() {
-            check.faults.add(&place.key("url"), "URL is missing");
+            check.errors.add(&place.key("url"), "URL is missing");
         }
         let refresh_interval_ms = check.refresh_interval_ms(keys.refresh_interval.as_ref(), REFRESH_MS);
         let http = check.http(keys.http);
-        let parsed = check.faults.convert(&place.key("url"), url.as_ref(), HttpUrl::parse)?;
+        let parsed = check.errors.convert(&place.key("url"), url.as_ref(), HttpUrl::parse)?;
         Some(Self { url: parsed, url_text: without_password(&url?.value), refresh_interval_ms, http })
     }
 
@@ -105,7 +105,7 @@ impl PeriodicFinder for HttpFinder {
         if !is_json(&content_type) {
             return Err(format!("unsupported content type {content_type:?}"));
         }
-        let text = self.session.read(answer, ANSWER_BYTES_MAX).await.map_err(|error| error.to_string())?;
+        let text = self.session.read(answer, RESPONSE_BYTES_MAX).await.map_err(|error| error.to_string())?;
         let groups = from_json(text)?;
         let listed = |group| listed(group, "__meta_url", &self.server.url_text);
         Ok(whole(groups.into_iter().map(listed).collect()))
@@ -125,7 +125,7 @@ pub(crate) async fn get(
 ) -> Result<(StatusCode, Vec<u8>), String> {
     let answer = send(session, url, headers).await?;
     let status = answer.status();
-    let text = session.read(answer, ANSWER_BYTES_MAX).await.map_err(|error| error.to_string())?;
+    let text = session.read(answer, RESPONSE_BYTES_MAX).await.map_err(|error| error.to_string())?;
     Ok((status, text))
 }
 

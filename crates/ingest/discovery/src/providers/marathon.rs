@@ -42,10 +42,10 @@ impl ListProvider for Marathon {
             names,
             check.place,
             check.sources.base_dir,
-            check.faults,
+            check.errors,
         );
         if token.is_some() && http.authentication.is_some() {
-            check.faults.add(
+            check.errors.add(
                 check.place,
                 "at most one of auth_token, auth_token_file, basic_auth & authorization must be configured",
             );
@@ -58,7 +58,7 @@ impl ListProvider for Marathon {
             servers.extend(check.server("servers", &text));
         }
         if servers.is_empty() {
-            check.faults.add(&check.place.key("servers"), "must contain at least one Marathon server");
+            check.errors.add(&check.place.key("servers"), "must contain at least one Marathon server");
             return None;
         }
         Some(ListDiscovery {

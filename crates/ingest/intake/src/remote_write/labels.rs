@@ -84,10 +84,13 @@ fn label_set(mut pairs: Vec<Pair<'_>>) -> Result<LabelSet, String> {
     if !pairs.is_sorted_by_key(|pair| pair.0) {
         pairs.sort_by_key(|pair| pair.0);
     }
-    let unsound = || format!("invalid metric name or labels, got {}", shown(&pairs));
+    let unsound = || format!("invalid metric name or labels, got {}", displayed(&pairs));
     if let Some(twice) = pairs.windows(2).find(|two| two[0].0 == two[1].0) {
         let name = String::from_utf8_lossy(twice[0].0);
-        return Err(format!("invalid labels for series, labels {}, duplicated label {name}", shown(&pairs)));
+        return Err(format!(
+            "invalid labels for series, labels {}, duplicated label {name}",
+            displayed(&pairs)
+        ));
     }
     let mut texts = Vec::with_capacity(pairs.len());
     for (name, value) in &pairs {
@@ -105,7 +108,7 @@ fn label_set(mut pairs: Vec<Pair<'_>>) -> Result<LabelSet, String> {
     LabelSet::from_sorted(texts.iter().copied()).ok().filter(|_| has_name).ok_or_else(unsound)
 }
 
-fn shown(pairs: &[Pair<'_>]) -> String {
+fn displayed(pairs: &[Pair<'_>]) -> String {
     let texts = pairs.iter().map(|(name, value)| {
         format!("{}={:?}", String::from_utf8_lossy(name), String::from_utf8_lossy(value))
     });

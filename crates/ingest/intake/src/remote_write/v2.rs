@@ -253,7 +253,7 @@ fn push_references(
         FieldValue::Bytes(bytes) => {
             let mut packed = ByteCursor::new(bytes);
             while !packed.is_at_end() {
-                out.push(packed.unsigned().map_err(|_| fields.fault("references that end early"))?);
+                out.push(packed.unsigned().map_err(|_| fields.error("references that end early"))?);
             }
         }
         _ => return Err(fields.wrong_type()),

@@ -58,7 +58,7 @@ fn exemplars_by_bucket(bounds: &[f64], exemplars: &[f64]) -> Vec<Vec<f64>> {
     buckets.map(|series| series.exemplars.iter().map(|exemplar| exemplar.value).collect()).collect()
 }
 
-fn shown(translation: &TranslatedRequest) -> Vec<String> {
+fn displayed(translation: &TranslatedRequest) -> Vec<String> {
     let series = translation.request.series.iter();
     series.map(|series| format!("{} {:?}", series.labels.decode().unwrap(), series.samples)).collect()
 }
@@ -87,12 +87,12 @@ fn a_resource_tells_what_else_is_known_of_it() {
         "level{job=\"shop\", state=\"b\"} [(9, 1.5)]",
         "target_info{host_name=\"h\", job=\"shop\"} [(7, 1.0), (150007, 1.0), (300007, 1.0), (400000, 1.0)]",
     ];
-    assert_eq!(shown(&translation), expected);
+    assert_eq!(displayed(&translation), expected);
     assert_eq!((translation.rejected, translation.reason), (0, None));
     // The service's name alone is in `job` already.
     let translation =
         translate(&request(attributes[..1].to_vec(), vec![gauge("x", &[(7, "")])]), &OtlpConfig::default());
-    assert_eq!(shown(&translation), ["x{job=\"shop\"} [(7, 1.5)]"]);
+    assert_eq!(displayed(&translation), ["x{job=\"shop\"} [(7, 1.5)]"]);
 }
 
 #[test]

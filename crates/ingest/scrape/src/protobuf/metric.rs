@@ -71,7 +71,7 @@ impl<'a> ProtobufMetric<'a> {
         let mut metric = Self { labels: fields.run_of(LABELS)?, ..Self::default() };
         while let Some(field) = fields.next()? {
             match field {
-                (LABELS, _) => return Err(fields.fault("a label after other fields")),
+                (LABELS, _) => return Err(fields.error("a label after other fields")),
                 (6, FieldValue::Varint(time_ms)) => metric.time_ms = TimestampMs(time_ms as i64),
                 (number, FieldValue::Bytes(message)) if number == content => metric.content = message,
                 (2..=7, value) if !matches!(value, FieldValue::Bytes(_)) => return Err(fields.wrong_type()),

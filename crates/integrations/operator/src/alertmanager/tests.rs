@@ -110,7 +110,7 @@ time_intervals:
         assert_eq!(config.route, expected.route);
         assert_eq!(config.inhibit_rules, expected.inhibit_rules);
         assert_eq!(config.time_intervals, expected.time_intervals);
-        assert_eq!(YamlTree::from_yaml(&config.shown), YamlTree::from_yaml(&expected.shown));
+        assert_eq!(YamlTree::from_yaml(&config.redacted), YamlTree::from_yaml(&expected.redacted));
     }
 }
 
@@ -151,8 +151,12 @@ receivers:
     assert_eq!(problems, [""; 0]);
     let file = ::alertmanager::file::parse(FILE, sources()).expect("a valid file");
     let expected = file.parse_part(&expected.replace("URL", "http://hook/MARKER"), sources()).expect("valid");
-    assert_eq!(config.receivers[2].shown, expected.receivers[0].shown);
-    assert!(config.shown.contains("sns_configs") && !config.shown.contains("MARKER"), "{}", config.shown);
+    assert_eq!(config.receivers[2].redacted, expected.receivers[0].redacted);
+    assert!(
+        config.redacted.contains("sns_configs") && !config.redacted.contains("MARKER"),
+        "{}",
+        config.redacted
+    );
 }
 
 #[tokio::test]

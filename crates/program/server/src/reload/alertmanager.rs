@@ -13,7 +13,7 @@ pub(super) struct AlertmanagerFile {
     pub(super) file: PathBuf,
     pub(super) notifier: Arc<NotifierRole>,
     /// The last fault, which is logged once unless a reload is requested.
-    pub(super) fault: Option<String>,
+    pub(super) error: Option<String>,
 }
 
 impl AlertmanagerFile {
@@ -21,7 +21,7 @@ impl AlertmanagerFile {
     pub(super) fn reload(&mut self, is_asked: bool) -> ReloadResult {
         match NotifierSetup::read(&self.file, &|name| std::env::var(name).ok()) {
             Ok(setup) => {
-                if self.fault.take().is_some() || is_asked || !self.notifier.has(&setup) {
+                if self.error.take().is_some() || is_asked || !self.notifier.has(&setup) {
                     self.notifier.replace(setup);
                     info!(file = %self.file.display(), "Completed loading of configuration file");
                 }
@@ -30,10 +30,10 @@ impl AlertmanagerFile {
             Err(fault) => {
                 let fault = fault.to_string();
                 self.notifier.reload_failed();
-                if is_asked || self.fault.as_ref() != Some(&fault) {
+                if is_asked || self.error.as_ref() != Some(&fault) {
                     error!(fault, "invalid Alertmanager configuration; keeping the previous one");
                 }
-                self.fault = Some(fault.clone());
+                self.error = Some(fault.clone());
                 Err(fault)
             }
         }

@@ -34,7 +34,7 @@ service::metrics! {
 pub(super) struct SettingsReport {
     /// `None` in a querier without a cluster.
     session: Option<Arc<ClusterSession>>,
-    shown: Arc<RwLock<ShownConfig>>,
+    redacted: Arc<RwLock<ShownConfig>>,
     metrics: SettingsMetrics,
     memory: Mutex<ReportMemory>,
 }
@@ -63,7 +63,7 @@ impl SettingsReport {
             given: GivenSettings::from_settings(settings),
         };
         let memory = Mutex::new(ReportMemory { settings: loaded, in_force: None, logged: Vec::new() });
-        let report = Arc::new(Self { session, shown: Arc::clone(&settings.shown), metrics, memory });
+        let report = Arc::new(Self { session, redacted: Arc::clone(&settings.redacted), metrics, memory });
         report.loaded(&settings.config);
         if let Some(session) = report.session.clone() {
             let follow = Arc::clone(&report).follow(session);
@@ -79,15 +79,15 @@ impl SettingsReport {
     /// Returns whether the files say what they said when they were last loaded.
     pub(super) fn has(&self, config: &Config) -> bool {
         let current = &self.memory.lock().settings.current;
-        (&config.shown, &config.shown_node, &config.norn)
-            == (&current.shown, &current.shown_node, &current.norn)
+        (&config.redacted, &config.redacted_node, &config.norn)
+            == (&current.redacted, &current.redacted_node, &current.norn)
     }
 
     /// Notes a configuration that was loaded.
     pub(super) fn loaded(&self, config: &Config) {
         self.memory.lock().settings.load(config.clone());
         self.update();
-        let mut shown = self.shown.write();
+        let mut shown = self.redacted.write();
         shown.loaded_ms = TimestampMs::now();
         shown.is_outdated = false;
     }
@@ -99,7 +99,7 @@ impl SettingsReport {
 
     /// Notes that a configuration was refused.
     pub(super) fn refused(&self) {
-        self.shown.write().is_outdated = true;
+        self.redacted.write().is_outdated = true;
     }
 
     async fn follow(self: Arc<Self>, session: Arc<ClusterSession>) {
@@ -119,7 +119,7 @@ impl SettingsReport {
             tokio::select! {
                 Ok(()) = states.changed() => {}
                 _ = ticks.tick() => {
-                    let before = std::mem::replace(&mut waiting, self.shown.read().not_applied.clone());
+                    let before = std::mem::replace(&mut waiting, self.redacted.read().not_applied.clone());
                     self.memory.lock().log(waiting.iter().filter(|setting| before.contains(setting)));
                 }
             }
@@ -149,7 +149,7 @@ impl SettingsReport {
         let flag = |settings: &ClusterSettings| {
             ("storage.block-duration".to_owned(), format_duration_ms(settings.block_duration_ms as u64))
         };
-        let mut shown = self.shown.write();
+        let mut shown = self.redacted.write();
         shown.yaml = config.yaml;
         shown.jobs = config.jobs;
         shown.not_applied = not_applied;

@@ -81,7 +81,7 @@ impl LoadedSettings {
         for ClusterValue { key, own, in_force } in self.differing(state) {
             let has = format!("the cluster has {}", in_force.as_deref().unwrap_or("the default"));
             match SETTING_EFFECTS.iter().find(|(known, _)| *known == key) {
-                Some((_, SettingEffect::Founding(why))) if own.is_some() => {
+                Some((_, SettingEffect::Bootstrap(why))) if own.is_some() => {
                     add(key, BOOTSTRAP, format!("{has}, which was fixed at bootstrap: {why}"));
                 }
                 Some((_, SettingEffect::Restart)) if own.is_some() => {
@@ -102,7 +102,7 @@ impl LoadedSettings {
         let is_shown = |value: &ClusterValue| {
             // The defaults of what is fixed, and the file of `norn`, are not shown.
             let is_changeable = SETTING_EFFECTS.contains(&(value.key, SettingEffect::Cluster));
-            let is_in_file = self.current.shown_node.is_none() || !value.key.starts_with("norn.");
+            let is_in_file = self.current.redacted_node.is_none() || !value.key.starts_with("norn.");
             is_in_file && (is_changeable || value.own.is_some())
         };
         let values: Vec<_> =
@@ -270,7 +270,7 @@ mod tests {
         for (key, effect) in SETTING_EFFECTS {
             let reason = match effect {
                 SettingEffect::Cluster => AGREEMENT,
-                SettingEffect::Founding(_) => BOOTSTRAP,
+                SettingEffect::Bootstrap(_) => BOOTSTRAP,
                 _ => continue,
             };
             let texts = ["7", "7s", "true", "{a: b}"].map(|value| {

@@ -106,7 +106,7 @@ fn status(builder: &RoleBuilder<'_>) -> ProcessStatus {
         started_ms: TimestampMs::now(),
         working_directory: directory.display().to_string(),
         flags: settings.flags_in_force(),
-        config: Arc::clone(&settings.shown),
+        config: Arc::clone(&settings.redacted),
         external: External {
             url: settings.external_url.clone(),
             port: port.filter(|_| scrapes),

@@ -11,8 +11,8 @@ const PART_BYTES: u64 = 8 << 20;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CopyError {
     /// The source does not have the bytes that were written.
-    #[error("{key}: {fault}")]
-    Damaged { key: String, fault: String },
+    #[error("{key}: {error}")]
+    Damaged { key: String, error: String },
     #[error("reading the source")]
     Read(#[source] object_store::Error),
     #[error("writing the backup")]
@@ -77,7 +77,7 @@ impl CheckedParts<'_> {
 }
 
 fn damaged(object: &ObjectMeta, fault: String) -> CopyError {
-    CopyError::Damaged { key: object.key.clone(), fault }
+    CopyError::Damaged { key: object.key.clone(), error: fault }
 }
 
 fn read_error(object: &ObjectMeta, error: object_store::Error) -> CopyError {

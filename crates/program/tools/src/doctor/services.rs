@@ -92,7 +92,7 @@ fn refusal(error: object_store::Error) -> Finding {
 }
 
 pub(super) async fn clusters(config: &Config) -> Vec<Finding> {
-    let finding = |OtherCluster { name, fault, clusters, .. }| {
+    let finding = |OtherCluster { name, error: fault, clusters, .. }| {
         if !fault.is_empty() {
             Finding::failure(
                 format!("{name}: {fault}"),

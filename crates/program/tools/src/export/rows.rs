@@ -1,15 +1,15 @@
 //! Decodes the chunks of one series into rows of the exported table: one for each sample, or for each slot.
 
 use chunk::{ChunkError, EncodedChunk};
-use model::{Samples, SlotAggregate, TimeRange, TimestampMs};
+use model::{IntervalAggregate, Samples, TimeRange, TimestampMs};
 use sample_table::{SlotTotals, TableRow};
 
 /// What a row needs of a slot. The thinned counter has the last sample also where a staleness marker ends the slot.
-const OF_SLOTS: [SlotAggregate; 4] =
-    [SlotAggregate::Counter, SlotAggregate::Average, SlotAggregate::Min, SlotAggregate::Max];
+const OF_SLOTS: [IntervalAggregate; 4] =
+    [IntervalAggregate::Counter, IntervalAggregate::Average, IntervalAggregate::Min, IntervalAggregate::Max];
 
 /// Returns the aggregates to read of a block; a raw one has its samples for any.
-pub(super) fn aggregates_of(resolution_ms: i64) -> &'static [SlotAggregate] {
+pub(super) fn aggregates_of(resolution_ms: i64) -> &'static [IntervalAggregate] {
     if resolution_ms == 0 { &OF_SLOTS[..1] } else { &OF_SLOTS }
 }
 
@@ -19,7 +19,7 @@ pub(super) struct SeriesChunks([Vec<EncodedChunk>; 4]);
 
 impl SeriesChunks {
     /// Adds the chunks of a block; at equal timestamps those that came first count.
-    pub(super) fn add(&mut self, aggregate: SlotAggregate, chunks: Vec<EncodedChunk>) {
+    pub(super) fn add(&mut self, aggregate: IntervalAggregate, chunks: Vec<EncodedChunk>) {
         let at = OF_SLOTS.iter().position(|known| *known == aggregate).expect("no other is read");
         self.0[at].extend(chunks);
     }

@@ -69,6 +69,6 @@ async fn survey(objects: &Arc<dyn ObjectStore>, id: BlockId) -> Result<SurveyedB
     let labels =
         BlockReader::open(reader, meta.clone()).await?.series(&[], &TimeRange::ALL, None, &NoDeletions)?;
     let slots: BTreeSet<HashSlot> =
-        labels.iter().map(|labels| HashSlot::of_hash(labels.stable_hash())).collect();
+        labels.iter().map(|labels| HashSlot::from_hash(labels.stable_hash())).collect();
     Ok(SurveyedBlock { meta, slots: slots.first().zip(slots.last()).map(|(first, last)| *first..=*last) })
 }

@@ -20,7 +20,7 @@ pub(super) async fn check(
     let inventory = BucketInventory::of(objects).await?;
     let mut missing = 0;
     for meta in state.catalogue.active() {
-        let found = objects_of(meta).into_iter().find_map(|object| Some((object, inventory.fault(object)?)));
+        let found = objects_of(meta).into_iter().find_map(|object| Some((object, inventory.error(object)?)));
         if let Some((object, fault)) = found {
             writeln!(out, "{}  LOST: {}: {fault}", meta.id, object.key)?;
             missing += 1;

@@ -12,7 +12,7 @@ use promql::notation::{
 use promql::{Engine, EngineConfig, QueryOptions, QueryValue};
 use ruler::{RehearsalTerms, RuleRehearsal};
 
-use super::shown::{ShownAlert, ShownSample, alert_failure, dump, samples_text};
+use super::displayed::{ShownAlert, ShownSample, alert_failure, dump, samples_text};
 use super::{TestOptions, diff};
 
 /// A test whose rules have been evaluated up to the time of its last case.

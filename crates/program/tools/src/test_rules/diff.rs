@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::labels::quote;
 
-use super::shown::ShownAlert;
+use super::displayed::ShownAlert;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum DiffColour {

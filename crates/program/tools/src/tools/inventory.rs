@@ -30,7 +30,7 @@ impl BucketInventory {
     }
 
     /// Returns what is wrong with an object; `None` if it is there with its size.
-    pub(crate) fn fault(&self, object: &ObjectMeta) -> Option<String> {
+    pub(crate) fn error(&self, object: &ObjectMeta) -> Option<String> {
         match self.0.get(&object.key) {
             None => Some("it is missing".to_owned()),
             Some(size) if *size == object.size_bytes => None,

@@ -20,7 +20,7 @@ struct VerifiedBlock {
     series: u64,
     samples: u64,
     bytes: u64,
-    faults: Vec<FaultLine>,
+    errors: Vec<FaultLine>,
 }
 
 /// Fault of a block, as it is printed.
@@ -28,7 +28,8 @@ struct VerifiedBlock {
 struct FaultLine {
     object: String,
     place: String,
-    fault: String,
+    #[serde(rename = "fault")]
+    error: String,
 }
 
 pub(super) async fn run(flags: &VerifyFlags, out: &mut dyn Write) -> Result<(), EarlyStop> {
@@ -52,7 +53,7 @@ pub(super) async fn run(flags: &VerifyFlags, out: &mut dyn Write) -> Result<(), 
             }
             (None, _) => VerifiedBlock::unreadable(*id, state),
         };
-        damaged += usize::from(!verified.faults.is_empty());
+        damaged += usize::from(!verified.errors.is_empty());
         if flags.output == OutputFormat::Table {
             progress.suspend(|| print_lines(&verified, out))?;
         }
@@ -78,11 +79,11 @@ async fn named(place: &BlockStore, ids: &[String]) -> Result<Vec<FoundBlock>, Ea
 }
 
 fn print_lines(verified: &VerifiedBlock, out: &mut dyn Write) -> Result<(), EarlyStop> {
-    let VerifiedBlock { block, series, samples, bytes, faults } = verified;
+    let VerifiedBlock { block, series, samples, bytes, errors: faults } = verified;
     if faults.is_empty() {
         writeln!(out, "{block}  whole: {series} series, {samples} samples, {bytes} bytes")?;
     }
-    for FaultLine { object, place, fault } in faults {
+    for FaultLine { object, place, error: fault } in faults {
         writeln!(out, "{block}  DAMAGED: {object}: {place}: {fault}")?;
     }
     // Each block takes a while, and its lines are worth seeing before the next.
@@ -97,14 +98,14 @@ impl VerifiedBlock {
                 .damage()
                 .map_or_else(Default::default, |(object, place)| (object.to_owned(), place.to_string()));
             let reason = text.split_once(&format!("{place}: ")).map(|(_, reason)| reason.to_owned());
-            FaultLine { object, place, fault: reason.unwrap_or(text) }
+            FaultLine { object, place, error: reason.unwrap_or(text) }
         };
         Self {
             block: id.to_string(),
             series: found.series,
             samples: found.samples,
             bytes: found.bytes,
-            faults: found.faults.iter().map(line).collect(),
+            errors: found.errors.iter().map(line).collect(),
         }
     }
 
@@ -115,7 +116,7 @@ impl VerifiedBlock {
             Some(FaultLine {
                 object: object.key.clone(),
                 place: "object".to_owned(),
-                fault: inventory.fault(object)?,
+                error: inventory.error(object)?,
             })
         };
         Self {
@@ -123,7 +124,7 @@ impl VerifiedBlock {
             series: meta.series,
             samples: meta.samples,
             bytes: objects.iter().map(|object| object.size_bytes).sum(),
-            faults: objects.into_iter().filter_map(line).collect(),
+            errors: objects.into_iter().filter_map(line).collect(),
         }
     }
 
@@ -132,8 +133,8 @@ impl VerifiedBlock {
         let fault = FaultLine {
             object: block::object_keys(id).0,
             place: "object".to_owned(),
-            fault: state.to_owned(),
+            error: state.to_owned(),
         };
-        Self { block: id.to_string(), series: 0, samples: 0, bytes: 0, faults: vec![fault] }
+        Self { block: id.to_string(), series: 0, samples: 0, bytes: 0, errors: vec![fault] }
     }
 }

@@ -16,16 +16,16 @@ use crate::sources::Steps;
 /// `/api/v1/query_cost`: the parameters of `query`.
 pub(crate) async fn instant(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let time_ms = params.time_or("time", served.queries.now_ms())?;
-    answer(&served, &params, Steps::instant(time_ms)).await
+    respond(&served, &params, Steps::instant(time_ms)).await
 }
 
 /// `/api/v1/query_range_cost`: the parameters of `query_range`.
 pub(crate) async fn range(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let steps = steps(&params, served.queries.limits().points_max)?;
-    answer(&served, &params, steps).await
+    respond(&served, &params, steps).await
 }
 
-async fn answer(served: &QueryApi, params: &Params, steps: Steps) -> Result<ApiAnswer, ApiError> {
+async fn respond(served: &QueryApi, params: &Params, steps: Steps) -> Result<ApiAnswer, ApiError> {
     let options = options(params, served.queries.engine())?;
     let estimate = estimate(served, params, steps, &options).await?;
     let warnings = estimate.warnings.clone();

@@ -119,7 +119,7 @@ pub struct OtherCluster {
     /// Its name in the configuration.
     pub name: String,
     /// Why it does not answer; empty while it does.
-    pub fault: String,
+    pub error: String,
     /// The clusters that are read through this one.
     pub clusters: Vec<ReadCluster>,
     /// The release of the querier that answers; empty when none ever did.

@@ -15,13 +15,13 @@ use crate::support::{Memory, admin_routes, send};
 #[derive(Default)]
 struct Notes {
     asked: Mutex<Vec<String>>,
-    fault: Option<ErrorKind>,
+    error: Option<ErrorKind>,
 }
 
 impl Notes {
     fn note(&self, what: String) -> Result<(), StorageError> {
         self.asked.lock().expect("not poisoned").push(what);
-        self.fault.map_or(Ok(()), |kind| Err(StorageError::new(kind, "shard 3 has no leader that answers")))
+        self.error.map_or(Ok(()), |kind| Err(StorageError::new(kind, "shard 3 has no leader that answers")))
     }
 }
 
@@ -132,7 +132,7 @@ async fn what_is_wrong_is_said_in_prometheus_s_words() {
     check(on(), "POST", path, "match[]=up(", &[], bad(error)).await;
     let error = "snapshots are not supported: blocks are in the object store, which norn backup copies";
     check(on(), "POST", "snapshot", "", &[], (404, "not_found", error)).await;
-    let away = Some(Notes { fault: Some(ErrorKind::Unavailable), ..Notes::default() });
+    let away = Some(Notes { error: Some(ErrorKind::Unavailable), ..Notes::default() });
     let answer = (503, "unavailable", "shard 3 has no leader that answers");
     check(away, "POST", "clean_tombstones", "", &["clean"], answer).await;
     let routes = admin_routes(Memory::new(), None);

@@ -355,7 +355,7 @@ async fn body_and_url_are_merged_and_the_body_comes_first() {
 async fn a_stale_view_is_replaced_and_a_missing_shard_is_named() {
     let with = |conflicts: usize, fault: Option<ErrorKind>| {
         let mut memory = Memory::new();
-        (memory.conflicts, memory.fault) = (AtomicUsize::new(conflicts), fault);
+        (memory.conflicts, memory.error) = (AtomicUsize::new(conflicts), fault);
         memory
     };
     for path in ["query?query=up", "query_range?query=up&start=0&end=1&step=1", "labels"] {

@@ -67,7 +67,7 @@ pub(crate) struct Memory {
     /// Whether reads never end.
     pub(crate) hangs: bool,
     /// The error kind of every read, if reads fail.
-    pub(crate) fault: Option<ErrorKind>,
+    pub(crate) error: Option<ErrorKind>,
 }
 
 impl Memory {
@@ -93,7 +93,7 @@ impl Memory {
     fn check(&self) -> Result<(), StorageError> {
         let took =
             self.conflicts.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
-        let kind = if took.is_ok() { Some(ErrorKind::Conflict) } else { self.fault };
+        let kind = if took.is_ok() { Some(ErrorKind::Conflict) } else { self.error };
         kind.map_or(Ok(()), |kind| Err(StorageError::new(kind, "shard 3 does not answer")))
     }
 

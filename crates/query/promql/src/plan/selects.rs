@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use model::{MatchOp, Matcher, SlotAggregate, TimeRange};
+use model::{IntervalAggregate, MatchOp, Matcher, TimeRange};
 use storage::{ResolutionRange, SelectRequest, WantedSamples};
 
 use super::{NodePlan, QueryPlan, info};
@@ -11,7 +11,7 @@ use crate::ast::{Expr, NodeId, NodeKind};
 
 /// What equal selects have in common.
 type SelectKey =
-    (TimeRange, WantedSamples, SlotAggregate, ResolutionRange, Vec<(Arc<str>, MatchOp, Arc<str>)>);
+    (TimeRange, WantedSamples, IntervalAggregate, ResolutionRange, Vec<(Arc<str>, MatchOp, Arc<str>)>);
 
 fn key_of(request: &SelectRequest) -> SelectKey {
     let texts = |matcher: &Matcher| (Arc::clone(&matcher.name), matcher.op, Arc::clone(&matcher.value));

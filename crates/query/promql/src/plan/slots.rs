@@ -4,7 +4,7 @@
 //! their borders, as Grafana's do, or if a slot is too short to be seen. Even then an instant query prefers raw samples, since it
 //! asks for the state at one time; so does every function that no aggregate answers exactly.
 
-use model::SlotAggregate;
+use model::IntervalAggregate;
 use storage::{DownsampledSpan, ResolutionRange};
 
 use super::slot_borders::OVERHANG_MS_MAX;
@@ -23,14 +23,14 @@ const UNSEEN_PARTS: i64 = 100;
 /// The downsampled data that a selector needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SlotRequest {
-    pub(super) aggregate: SlotAggregate,
+    pub(super) aggregate: IntervalAggregate,
     /// Whether the result is as exact as with raw samples.
     exact: bool,
 }
 
 impl SlotRequest {
     /// The request of an instant selector.
-    pub(super) const LAST: Self = Self { aggregate: SlotAggregate::Last, exact: true };
+    pub(super) const LAST: Self = Self { aggregate: IntervalAggregate::Last, exact: true };
 }
 
 /// Records the requests of range selectors.
@@ -59,16 +59,16 @@ pub(super) fn mark(expr: &Expr, nodes: &mut [NodePlan]) {
 fn ask(kind: FunctionKind) -> SlotRequest {
     use FunctionKind as K;
     let (aggregate, exact) = match kind {
-        K::Rate | K::Increase => (SlotAggregate::Counter, true),
+        K::Rate | K::Increase => (IntervalAggregate::Counter, true),
         // The last two samples are meant, not the last two slots.
-        K::Irate => (SlotAggregate::Counter, false),
-        K::Resets => (SlotAggregate::Resets, true),
-        K::CountOverTime | K::PresentOverTime | K::AbsentOverTime => (SlotAggregate::Count, true),
-        K::SumOverTime => (SlotAggregate::Sum, true),
-        K::AvgOverTime => (SlotAggregate::Average, true),
-        K::MinOverTime => (SlotAggregate::Min, true),
-        K::MaxOverTime => (SlotAggregate::Max, true),
-        _ => (SlotAggregate::Last, false),
+        K::Irate => (IntervalAggregate::Counter, false),
+        K::Resets => (IntervalAggregate::Resets, true),
+        K::CountOverTime | K::PresentOverTime | K::AbsentOverTime => (IntervalAggregate::Count, true),
+        K::SumOverTime => (IntervalAggregate::Sum, true),
+        K::AvgOverTime => (IntervalAggregate::Average, true),
+        K::MinOverTime => (IntervalAggregate::Min, true),
+        K::MaxOverTime => (IntervalAggregate::Max, true),
+        _ => (IntervalAggregate::Last, false),
     };
     SlotRequest { aggregate, exact }
 }
@@ -100,7 +100,7 @@ impl QueryPlan {
             && reference.window_end(grid.start_ms).saturating_add(1).phase_ms(slot_ms) <= 1;
         let is_whole = match slots.aggregate {
             _ if !is_ranged => reference.range_ms % DownsampledSpan::FINE_MS == 0,
-            SlotAggregate::Counter => window_ms % slot_ms <= OVERHANG_MS_MAX,
+            IntervalAggregate::Counter => window_ms % slot_ms <= OVERHANG_MS_MAX,
             _ => window_ms % slot_ms <= OVERHANG_MS_MAX.min(window_ms / UNSEEN_PARTS),
         };
         slot_ms <= step_ms.min(window_ms) / SLOTS_MIN
@@ -118,7 +118,7 @@ mod tests {
 
     const MINUTE_MS: i64 = 60_000;
 
-    fn check(query: &str, step_minutes: i64, expected: &[(SlotAggregate, i64)]) {
+    fn check(query: &str, step_minutes: i64, expected: &[(IntervalAggregate, i64)]) {
         let config = EngineConfig::default();
         let expr = crate::parser::parse_with(query, crate::ParserOptions::everything()).expect("a query");
         let steps = if step_minutes == 0 { 1 } else { 10 };
@@ -127,7 +127,7 @@ mod tests {
             QueryPlan::new(&expr, grid, grid.end_ms(), (300_000, resolution), &config).expect("a plan")
         };
         let selects = plan(SourceResolution::Auto).selects;
-        let found: Vec<(SlotAggregate, i64)> =
+        let found: Vec<(IntervalAggregate, i64)> =
             selects.iter().map(|one| (one.aggregate, one.resolution.preferred_ms / MINUTE_MS)).collect();
         assert_eq!(found, expected, "{query}");
         assert!(selects.iter().all(|one| one.resolution.coarsest_ms == i64::MAX));
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn slots_are_a_fifth_of_steps_and_windows_at_the_most() {
-        use SlotAggregate as A;
+        use IntervalAggregate as A;
         check("up", 0, &[(A::Last, 0)]);
         check("up", 60, &[(A::Last, 5)]);
         check("rate(up[10m])", 0, &[(A::Counter, 0)]);
@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn steps_and_windows_between_borders_get_finer_data() {
-        use SlotAggregate as A;
+        use IntervalAggregate as A;
         check("rate(up[6h15s])", 360, &[(A::Counter, 60)]);
         check("rate(up[6h] offset 30m)", 360, &[(A::Counter, 5)]);
         check("rate(up[6h] offset 7m)", 360, &[(A::Counter, 0)]);

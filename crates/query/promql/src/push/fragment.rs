@@ -309,7 +309,7 @@ fn read_cluster(cursor: &mut ByteCursor<'_>, tasks: &mut [NodeTask]) -> Result<C
 
 fn read_scope(cursor: &mut ByteCursor<'_>) -> Result<TenantScope, ReadError> {
     let (label, values) = read_values(cursor)?;
-    TenantScope::of(&label, values)
+    TenantScope::from_values(&label, values)
         .ok_or_else(|| cursor.malformed("a scope without values, or with too many"))
 }
 
@@ -396,7 +396,7 @@ mod tests {
         for_clusters.tasks[1].form = ResultForm::Apart;
         for_clusters.cluster = [("cluster".to_owned(), ["eu", ""].map(str::to_owned).into())].into();
         let whole = PushdownFragment { tasks: Vec::new(), row_forms: RowForms::All, ..fragment() };
-        let scope = TenantScope::of("team", ["", "a"].map(str::to_owned).into()).expect("values");
+        let scope = TenantScope::from_values("team", ["", "a"].map(str::to_owned).into()).expect("values");
         let scoped = PushdownFragment { scope, ..fragment() };
         assert_eq!(scoped.encode()[0], 6, "release 0.2.0 declines this version");
         let reading = |resolution, step_ms, mut sent: PushdownFragment| {

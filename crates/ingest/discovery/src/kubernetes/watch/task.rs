@@ -155,7 +155,7 @@ impl WatchTask {
             wanted.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
             if wanted.continue_token.is_none() {
                 self.copy.keep_listed();
-                self.state.send_replace(WatchState { is_complete: true, fault: None });
+                self.state.send_replace(WatchState { is_complete: true, error: None });
                 return Ok(page.metadata.resource_version.unwrap_or_default());
             }
         }
@@ -168,8 +168,8 @@ impl WatchTask {
         (wanted.label_selector, wanted.field_selector) = (text(&self.scope.label), text(&self.scope.field));
         let request = Request::new(&self.path).watch(&wanted, &version).map_err(Error::BuildRequest)?;
         let mut lines = std::pin::pin!(in_time(self.client.request_stream(request)).await?.lines());
-        if self.state.borrow().fault.is_some() {
-            self.state.send_replace(WatchState { is_complete: true, fault: None });
+        if self.state.borrow().error.is_some() {
+            self.state.send_replace(WatchState { is_complete: true, error: None });
         }
         let silence_max = Duration::from_secs(WATCH_SECONDS.into()) + SILENCE_SPARE;
         // A connection that breaks, or is silent for too long, ends like one that was closed.
@@ -210,7 +210,7 @@ impl WatchTask {
 
     async fn failed(&self, error: &Error, backoff: &mut Backoff) {
         let fault = Some(Arc::from(format!("{}: {}", self.path, reason(error))));
-        self.state.send_modify(|state| state.fault = fault);
+        self.state.send_modify(|state| state.error = fault);
         tokio::time::sleep(backoff.next_pause()).await;
     }
 }

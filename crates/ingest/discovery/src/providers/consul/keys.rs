@@ -1,6 +1,6 @@
 //! The keys of `consul_sd_configs`, and their checks.
 
-use config::schema::{ConfigFaults, HttpKeys, KeyPath, Parameters, SecretText, SpannedText, given, texts};
+use config::schema::{ConfigErrors, HttpKeys, KeyPath, Parameters, SecretText, SpannedText, given, texts};
 use config::{HttpAuthentication, HttpClient, HttpUrl, Secret, SecretSource, UrlScheme, section};
 
 use super::ConsulFinder;
@@ -84,7 +84,7 @@ impl Provider for ConsulDiscovery {
             keys.password.map(|text| text.value.expose().to_owned()).filter(|text| !text.is_empty());
         if username.is_some() || password.is_some() {
             if http.authentication.is_some() {
-                check.faults.add(
+                check.errors.add(
                 place,
                 "at most one of consul SD configuration username and password and basic auth can be configured",
             );
@@ -98,11 +98,11 @@ impl Provider for ConsulDiscovery {
             http.authentication.as_ref().is_some_and(|one| !matches!(one, HttpAuthentication::Basic { .. }));
         if token.is_some() && is_exclusive {
             check
-                .faults
+                .errors
                 .add(place, "at most one of consul SD token, authorization, or oauth2 can be configured");
         }
         Some(Self {
-            server: server(keys.server, keys.scheme, keys.path_prefix, place, check.faults)?,
+            server: server(keys.server, keys.scheme, keys.path_prefix, place, check.errors)?,
             token,
             datacenter: given(keys.datacenter),
             namespace: given(keys.namespace),
@@ -133,7 +133,7 @@ fn server(
     scheme: Option<SpannedText>,
     prefix: Option<SpannedText>,
     place: &KeyPath,
-    faults: &mut ConfigFaults,
+    faults: &mut ConfigErrors,
 ) -> Option<HttpUrl> {
     let parse_scheme = |text: &str| {
         UrlScheme::parse(text).ok_or_else(|| format!("unknown scheme {text}, expected http or https"))

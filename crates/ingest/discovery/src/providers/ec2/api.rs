@@ -58,7 +58,7 @@ elements! {
     Zones { zones: ItemSet<Zone> = "availabilityZoneInfo", }
     Zone { name: String = "zoneName", id: String = "zoneId", }
     Refusal { errors: Faults = "Errors", }
-    Faults { fault: Fault = "Error", }
+    Faults { error: Fault = "Error", }
     Fault { code: String = "Code", message: String = "Message", }
 }
 
@@ -72,6 +72,6 @@ pub(super) fn read<T: DeserializeOwned>(text: &str) -> Result<T, String> {
 
 /// Returns the error message in an answer.
 pub(super) fn fault(text: &str) -> Option<String> {
-    let fault = read::<Refusal>(text).ok()?.errors.fault;
+    let fault = read::<Refusal>(text).ok()?.errors.error;
     (!fault.code.is_empty()).then(|| format!("{}: {}", fault.code, fault.message))
 }

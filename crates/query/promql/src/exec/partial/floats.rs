@@ -25,7 +25,7 @@ pub(super) enum FloatForm {
 
 impl FloatForm {
     /// Returns the form that the lowest two bits name.
-    pub(super) fn of_code(code: u8) -> Self {
+    pub(super) fn from_code(code: u8) -> Self {
         [Self::Raw, Self::Differences8, Self::Differences16, Self::Differences32][usize::from(code & 0b11)]
     }
 
@@ -122,7 +122,7 @@ mod tests {
         form.write(values, &mut bytes);
         let mut cursor = ByteCursor::new(&bytes);
         let mut read = Vec::new();
-        FloatForm::of_code(form as u8)
+        FloatForm::from_code(form as u8)
             .read(&mut cursor, values.len(), &mut read)
             .expect("it was just written");
         let bits = |values: &[f64]| values.iter().map(|value| value.to_bits()).collect::<Vec<_>>();

@@ -233,7 +233,7 @@ fn read_rows(
     let mut sparse = Vec::new();
     for _ in 0..rows {
         let form = cursor.byte()?;
-        let floats = FloatForm::of_code(form >> FLOATS_SHIFT);
+        let floats = FloatForm::from_code(form >> FLOATS_SHIFT);
         if form >> FLOATS_SHIFT != floats as u8 {
             return Err(cursor.malformed("an unknown form of row").into());
         }

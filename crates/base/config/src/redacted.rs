@@ -16,7 +16,7 @@ const CREDENTIAL_WORDS: [&str; 7] = ["credential", "header", "key", "password", 
 
 /// A value for display. Secrets count in comparisons, and are never written.
 #[derive(Clone, Default, PartialEq)]
-pub enum ShownValue {
+pub enum RedactedValue {
     /// A key that is not given. It keeps its place in its section.
     #[default]
     Absent,
@@ -35,12 +35,12 @@ pub enum ShownValue {
 }
 
 /// A type that a key of a section may have.
-pub trait Show {
+pub trait Redact {
     /// Returns the value for display.
-    fn shown(&self) -> ShownValue;
+    fn redacted(&self) -> RedactedValue;
 }
 
-impl ShownValue {
+impl RedactedValue {
     /// Writes the value as a YAML document.
     pub fn to_yaml(&self) -> String {
         let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
@@ -133,7 +133,7 @@ impl ShownValue {
     }
 }
 
-impl Serialize for ShownValue {
+impl Serialize for RedactedValue {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
             Self::Absent => serializer.serialize_unit(),
@@ -151,17 +151,17 @@ impl Serialize for ShownValue {
     }
 }
 
-impl fmt::Debug for ShownValue {
+impl fmt::Debug for RedactedValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.to_yaml())
     }
 }
 
-/// Implements [`Show`] with one expression for each type.
+/// Implements [`Redact`] with one expression for each type.
 macro_rules! show {
     ($($type:ty $(where $param:ident: $bound:ident)? => |$value:ident| $shown:expr,)*) => {
-        $(impl $(<$param: $bound>)? Show for $type {
-            fn shown(&self) -> ShownValue {
+        $(impl $(<$param: $bound>)? Redact for $type {
+            fn redacted(&self) -> RedactedValue {
                 let $value = self;
                 $shown
             }
@@ -169,42 +169,42 @@ macro_rules! show {
     };
 }
 show! {
-    Secret => |secret| if secret.expose().is_empty() { "".shown() } else { ShownValue::Secret(secret.clone()) },
-    str => |text| ShownValue::Text(text.to_owned()),
-    String => |text| text.as_str().shown(),
-    bool => |flag| ShownValue::Scalar(YamlTree::Bool(*flag)),
-    f64 => |number| ShownValue::Scalar(YamlTree::Float(*number)),
-    i64 => |number| ShownValue::Scalar(YamlTree::Integer(*number)),
-    u64 => |number| i64::try_from(*number).unwrap_or(i64::MAX).shown(),
-    u32 => |number| i64::from(*number).shown(),
-    u16 => |number| i64::from(*number).shown(),
-    S where S: Section => |section| ShownValue::Section(section.entries()),
-    Spanned<T> where T: Show => |spanned| spanned.value.shown(),
-    Option<T> where T: Show => |value| value.as_ref().map_or(ShownValue::Absent, T::shown),
-    Vec<T> where T: Show => |items| ShownValue::List(items.iter().map(T::shown).collect()),
-    BTreeMap<String, T> where T: Show =>
-        |entries| ShownValue::Mapping(entries.iter().map(|(name, value)| (name.clone(), value.shown())).collect()),
-    Parameters<T> where T: Show => |parameters| without_credentials(&parameters.0),
+    Secret => |secret| if secret.expose().is_empty() { "".redacted() } else { RedactedValue::Secret(secret.clone()) },
+    str => |text| RedactedValue::Text(text.to_owned()),
+    String => |text| text.as_str().redacted(),
+    bool => |flag| RedactedValue::Scalar(YamlTree::Bool(*flag)),
+    f64 => |number| RedactedValue::Scalar(YamlTree::Float(*number)),
+    i64 => |number| RedactedValue::Scalar(YamlTree::Integer(*number)),
+    u64 => |number| i64::try_from(*number).unwrap_or(i64::MAX).redacted(),
+    u32 => |number| i64::from(*number).redacted(),
+    u16 => |number| i64::from(*number).redacted(),
+    S where S: Section => |section| RedactedValue::Section(section.entries()),
+    Spanned<T> where T: Redact => |spanned| spanned.value.redacted(),
+    Option<T> where T: Redact => |value| value.as_ref().map_or(RedactedValue::Absent, T::redacted),
+    Vec<T> where T: Redact => |items| RedactedValue::List(items.iter().map(T::redacted).collect()),
+    BTreeMap<String, T> where T: Redact =>
+        |entries| RedactedValue::Mapping(entries.iter().map(|(name, value)| (name.clone(), value.redacted())).collect()),
+    Parameters<T> where T: Redact => |parameters| without_credentials(&parameters.0),
     YamlTree => |tree| match tree {
-        YamlTree::Text(text) => text.shown(),
-        YamlTree::List(items) => items.shown(),
-        YamlTree::Map(entries) => entries.shown(),
-        scalar => ShownValue::Scalar(scalar.clone()),
+        YamlTree::Text(text) => text.redacted(),
+        YamlTree::List(items) => items.redacted(),
+        YamlTree::Map(entries) => entries.redacted(),
+        scalar => RedactedValue::Scalar(scalar.clone()),
     },
 }
 
 /// Shows values whose names no schema knows, as described for [`Parameters`].
-pub(crate) fn without_credentials(entries: &BTreeMap<String, impl Show>) -> ShownValue {
-    let mut shown = BTreeMap::new();
+pub(crate) fn without_credentials(entries: &BTreeMap<String, impl Redact>) -> RedactedValue {
+    let mut redacted = BTreeMap::new();
     for (name, value) in entries {
-        let mut value = value.shown();
+        let mut value = value.redacted();
         let word = name.rsplit(['_', '-']).next().unwrap_or_default().to_ascii_lowercase();
         if CREDENTIAL_WORDS.contains(&word.trim_end_matches('s')) {
             value.hide();
         }
-        shown.insert(name.clone(), value);
+        redacted.insert(name.clone(), value);
     }
-    ShownValue::Mapping(shown)
+    RedactedValue::Mapping(redacted)
 }
 
 /// Returns the position of the password in a URL, if it has one.

@@ -7,8 +7,8 @@ use rustls::{AlertDescription, CertificateError, Error};
 /// Says why a connection failed.
 pub(crate) fn explain(error: &io::Error) -> String {
     match error.get_ref().and_then(|cause| cause.downcast_ref()) {
-        Some(Error::InvalidCertificate(fault)) => of_server(fault),
-        Some(Error::AlertReceived(alert)) => of_client(*alert),
+        Some(Error::InvalidCertificate(failure)) => explain_server_error(failure),
+        Some(Error::AlertReceived(alert)) => explain_client_alert(*alert),
         Some(Error::InvalidMessage(_)) => {
             "it does not speak TLS: remove tls, or give it a certificate".to_owned()
         }
@@ -21,8 +21,8 @@ pub(crate) fn explain(error: &io::Error) -> String {
 }
 
 /// Says what is wrong with the server's certificate.
-fn of_server(fault: &CertificateError) -> String {
-    match fault {
+fn explain_server_error(error: &CertificateError) -> String {
+    match error {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
             "its certificate has expired: renew it there".to_owned()
         }
@@ -44,7 +44,7 @@ fn of_server(fault: &CertificateError) -> String {
 }
 
 /// Explains why the server rejected this client's certificate.
-fn of_client(alert: AlertDescription) -> String {
+fn explain_client_alert(alert: AlertDescription) -> String {
     match alert {
         AlertDescription::CertificateRequired => {
             "it wants a certificate: set tls.cert_file and tls.key_file".to_owned()
