@@ -27,7 +27,7 @@ impl BlockDeletions for JobErase {
         if self.expiry.as_ref().is_some_and(|(rules, keep_ms)| rules.ends_within(labels, *keep_ms)) {
             return std::iter::once(TimeRange::ALL).collect();
         }
-        self.deletes.get(&block).map(|deletes| deletes.of(labels)).unwrap_or_default()
+        self.deletes.get(&block).map(|deletes| deletes.for_series(labels)).unwrap_or_default()
     }
 
     fn is_nothing(&self) -> bool {

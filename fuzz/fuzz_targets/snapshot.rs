@@ -59,7 +59,7 @@ fuzz_target!(|input: (bool, &[u8])| {
     let (is_newer, frames) = input;
     let bytes = framed(VERSIONS[usize::from(is_newer)], frames);
     // Chunks that do not decode are an error here.
-    let _ = HeadDigest::of_snapshot(&mut &*bytes, &|_| Err(io::ErrorKind::NotFound.into()));
+    let _ = HeadDigest::from_snapshot(&mut &*bytes, &|_| Err(io::ErrorKind::NotFound.into()));
     let Ok(head) = read(&bytes) else { return };
     let bytes = written(head);
     let again = read(&bytes).expect("what was written can be read");

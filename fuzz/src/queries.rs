@@ -14,7 +14,7 @@ use model::{ErrorKind, LabelSet, TenantScope, TimeRange, TimestampMs};
 use promql::notation::{LoadedSeries, MemoryStorage, parse_series};
 use promql::{Engine, EngineConfig, ParserOptions, QueryOptions};
 use storage::{
-    FragmentEvaluator, FragmentResult, LabelRequest, LabelResponse, QueryMemory, Queryable, Seam,
+    Boundary, FragmentEvaluator, FragmentResult, LabelRequest, LabelResponse, QueryMemory, Queryable,
     SelectRequest, SeriesPartition, SeriesSet, StorageError,
 };
 
@@ -140,21 +140,21 @@ impl FragmentEvaluator for DamagingPeer {
 struct PeerView {
     peer: Arc<dyn FragmentEvaluator>,
     is_cluster: bool,
-    seam: Option<Seam>,
+    seam: Option<Boundary>,
     /// With more than one, the same series come twice, so that answers are merged.
-    divisions: usize,
+    partitions: usize,
 }
 
 #[async_trait]
 impl Queryable for PeerView {
-    fn divisions(&self) -> Vec<SeriesPartition> {
+    fn partitions(&self) -> Vec<SeriesPartition> {
         let division = |index: usize| SeriesPartition {
-            seams: self.seam.into_iter().collect(),
+            boundaries: self.seam.into_iter().collect(),
             spans: vec![Arc::clone(&self.peer); 1 + usize::from(self.seam.is_some())],
             raw: Arc::clone(&SERIES),
             cluster: self.is_cluster.then(|| [("x".to_owned(), [(index + 1).to_string()].into())].into()),
         };
-        (0..self.divisions).map(division).collect()
+        (0..self.partitions).map(division).collect()
     }
 
     async fn select(&self, request: &SelectRequest, memory: &QueryMemory) -> Result<SeriesSet, StorageError> {
@@ -189,17 +189,17 @@ impl Queryable for PeerView {
 /// Returns a view of shards, or of clusters that pass their work on to shards.
 fn view(engine: &Engine, choices: QueryChoices, message: DamagedMessage) -> Arc<dyn Queryable> {
     let divisions = 1 + usize::from(choices.has(6));
-    let seam = choices.has(7).then(|| Seam::at(TimestampMs(140_000)));
+    let seam = choices.has(7).then(|| Boundary::at(TimestampMs(140_000)));
     let peer = |data, damage| Arc::new(DamagingPeer { engine: engine.clone(), data, message, damage });
     let shards = |damage| {
         let peer = peer(Arc::clone(&SERIES), damage);
-        Arc::new(PeerView { peer, is_cluster: false, seam, divisions })
+        Arc::new(PeerView { peer, is_cluster: false, seam, partitions: divisions })
     };
     if !choices.has(5) {
         return shards(choices.damage);
     }
     let peer = peer(shards(ByteSplice::default()), choices.damage);
-    Arc::new(PeerView { peer, is_cluster: true, seam: None, divisions })
+    Arc::new(PeerView { peer, is_cluster: true, seam: None, partitions: divisions })
 }
 
 /// Runs the query of an input, and returns once all of its work has ended.

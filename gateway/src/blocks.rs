@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use block::{BlockError, BlockReader, ObjectPlace, RangeReader};
+use block::{BlockError, BlockReader, ObjectLocation, RangeReader};
 use model::lru::LruMap;
 use model::{BlockId, BlockMeta};
 use parking_lot::Mutex;
@@ -47,7 +47,7 @@ impl OpenBlocks {
     ///
     /// # Errors
     /// Returns the errors of [`BlockReader::open`] and [`BlockReader::check`].
-    pub(crate) async fn check(&self, meta: &BlockMeta, place: &ObjectPlace) -> Result<(), BlockError> {
+    pub(crate) async fn check(&self, meta: &BlockMeta, place: &ObjectLocation) -> Result<(), BlockError> {
         if !place.is_contained() {
             // Open or cached data may be older than the damage.
             self.close(meta.id);

@@ -22,7 +22,7 @@ pub(crate) struct AskedBlock {
 
 impl BlockDeletions for BlockDeletes {
     fn erased(&self, _block: BlockId, labels: &LabelSet) -> TimeRanges {
-        self.0.of(labels)
+        self.0.for_series(labels)
     }
 
     fn is_nothing(&self) -> bool {

@@ -14,7 +14,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use block::{BlockError, ObjectPlace};
+use block::{BlockError, ObjectLocation};
 use cluster::{BlockState, ControlState};
 use model::{BlockId, BlockMeta, ErrorKind};
 use parking_lot::Mutex;
@@ -34,7 +34,7 @@ const PLACES_MAX: usize = 10_000;
 pub(crate) struct DamagedPlace {
     block: BlockId,
     object: String,
-    pub(crate) place: ObjectPlace,
+    pub(crate) location: ObjectLocation,
 }
 
 /// Details of a damaged part.
@@ -61,9 +61,9 @@ impl DamageQuarantine {
     /// The error of the read that found the damage.
     pub(crate) fn admit(&self, block: BlockId) -> Result<(), BlockError> {
         let places = self.places.lock();
-        let first = DamagedPlace { block, object: String::new(), place: ObjectPlace::Object };
+        let first = DamagedPlace { block, object: String::new(), location: ObjectLocation::Object };
         let of_block = places.range(first..).take_while(|(place, _)| place.block == block);
-        match of_block.into_iter().find(|(place, _)| !place.place.is_contained()) {
+        match of_block.into_iter().find(|(place, _)| !place.location.is_contained()) {
             Some((_, held)) => Err(BlockError::Shared(Arc::clone(&held.error))),
             None => Ok(()),
         }
@@ -83,7 +83,7 @@ impl DamageQuarantine {
         if let Some((object, place)) = error.damage() {
             let file = if object == meta.series_object.key { "series" } else { "chunks" };
             self.metrics.found.get_or_create(&DamageLabel { file, part: place.part() }).inc();
-            let place = DamagedPlace { block: meta.id, object: object.to_owned(), place: place.clone() };
+            let place = DamagedPlace { block: meta.id, object: object.to_owned(), location: place.clone() };
             self.hold(place, meta, &error);
         }
         Err(BlockError::Shared(error))
@@ -94,13 +94,13 @@ impl DamageQuarantine {
         if places.len() >= PLACES_MAX || places.contains_key(&place) {
             return;
         }
-        let lost = if place.place.is_contained() {
+        let lost = if place.location.is_contained() {
             "queries that need these rows fail"
         } else {
             "queries of this block fail"
         };
         tracing::error!(
-            block = %place.block, object = place.object, place = %place.place, error = service::chain(&**error),
+            block = %place.block, object = place.object, place = %place.location, error = service::chain(&**error),
             "a block is damaged, {lost}: put the object back from the bucket's older versions or from a copy; \
              'norn bucket verify {}' lists all that is damaged", place.block
         );
@@ -130,7 +130,7 @@ impl DamageQuarantine {
     fn release(&self, place: &DamagedPlace) {
         let mut places = self.places.lock();
         if places.remove(place).is_some() {
-            tracing::info!(block = %place.block, object = place.object, place = %place.place, "damage repaired");
+            tracing::info!(block = %place.block, object = place.object, place = %place.location, "damage repaired");
         }
         self.gauge(&places);
     }
@@ -155,10 +155,10 @@ pub(crate) async fn recheck(blocks: &OpenBlocks) {
     // A series that cannot be decoded although all checksums match was written that way: reading it again does not
     // help.
     for (place, meta) in
-        places.into_iter().filter(|(place, _)| !matches!(place.place, ObjectPlace::Series(_)))
+        places.into_iter().filter(|(place, _)| !matches!(place.location, ObjectLocation::Series(_)))
     {
         // If it cannot be read now, nothing new is known.
-        if blocks.check(&meta, &place.place).await.is_ok() {
+        if blocks.check(&meta, &place.location).await.is_ok() {
             blocks.quarantine.release(&place);
         }
     }

@@ -7,11 +7,11 @@ use proto::control::{GroupStatus, StatusRequest};
 use session::ClusterSession;
 
 /// How long it may take to answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns `None` when the ingester is silent, or takes no calls because it is stopping.
 pub(crate) async fn replicas_at(session: &ClusterSession, address: &str) -> Option<Vec<GroupStatus>> {
     let mut client = ControlClient::new(session.connector().channel(address).ok()?);
-    let answer = tokio::time::timeout(ANSWER_TIMEOUT, client.status(StatusRequest {})).await;
+    let answer = tokio::time::timeout(RESPONSE_TIMEOUT, client.status(StatusRequest {})).await;
     Some(answer.ok()?.ok()?.into_inner().groups)
 }

@@ -8,9 +8,9 @@
 //! Not here: how a source is reached (`sources`), and which sources a query has (`clusters`).
 
 mod changes;
-mod divisions;
 mod lists;
 mod merge;
+mod partitions;
 mod pruning;
 
 use std::sync::Arc;
@@ -250,8 +250,8 @@ impl Queryable for FanOut {
         self.terms.series_max
     }
 
-    fn divisions_of(&self, selects: &[SelectRequest]) -> Vec<SeriesPartition> {
-        divisions::of(self, selects).unwrap_or_default()
+    fn partitions_of(&self, selects: &[SelectRequest]) -> Vec<SeriesPartition> {
+        partitions::of(self, selects).unwrap_or_default()
     }
 
     fn reads(&self) -> Vec<ShardRead> {

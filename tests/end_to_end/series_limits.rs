@@ -27,7 +27,7 @@ fn configure(dir: &Path, series: u64, targets: &[&str]) {
     fs::write(dir.join("norn.yml"), text).expect("a file");
 }
 
-fn of_team(team: &str, count: std::ops::Range<u64>) -> Vec<WrittenSeries> {
+fn team_series(team: &str, count: std::ops::Range<u64>) -> Vec<WrittenSeries> {
     let one =
         |at: u64| series("requests", &[("path", &at.to_string()), ("team", team)], vec![(now_ms(), 1.0)]);
     count.map(one).collect()
@@ -176,17 +176,21 @@ async fn a_team_at_its_limit_is_told_and_others_go_on() {
     let mut sent = 0;
     let refusal = until("a refusal", async || {
         sent += 100;
-        remote.write(&of_team("shop", sent - 100..sent)).await.err().ok_or_else(|| format!("{sent} taken"))
+        remote
+            .write(&team_series("shop", sent - 100..sent))
+            .await
+            .err()
+            .ok_or_else(|| format!("{sent} taken"))
     })
     .await;
     assert!(refusal.starts_with("400 ") && refusal.contains(SHOP_IS_FULL), "{refusal}");
-    remote.write(&of_team("shop", 0..10)).await.expect("series that exist go on");
-    remote.write(&of_team("search", 0..30)).await.expect("others do not notice");
-    remote.write(&of_team("free", 0..500)).await.expect("an override of 0 is no limit");
+    remote.write(&team_series("shop", 0..10)).await.expect("series that exist go on");
+    remote.write(&team_series("search", 0..30)).await.expect("others do not notice");
+    remote.write(&team_series("free", 0..500)).await.expect("an override of 0 is no limit");
     remote.write(&[series("teamless", &[], vec![(now_ms(), 1.0)])]).await.expect("nor does who has no team");
 
     let refusal = until("a refusal that names metric and label", async || {
-        let refusal = remote.write(&of_team("shop", 9000..9001)).await.err().ok_or("taken")?;
+        let refusal = remote.write(&team_series("shop", 9000..9001)).await.err().ok_or("taken")?;
         if refusal.contains("; most: requests 100 %, by path") { Ok(refusal) } else { Err(refusal) }
     })
     .await;
@@ -223,7 +227,7 @@ async fn a_team_at_its_limit_is_told_and_others_go_on() {
 
     configure(dir.path(), 5000, &[&target.address]);
     norn.signal("HUP");
-    until("room", async || remote.write(&of_team("shop", 9000..9100)).await).await;
+    until("room", async || remote.write(&team_series("shop", 9000..9100)).await).await;
     until("a target without a reason", async || {
         let targets = api.data("/api/v1/targets", &[]).await?;
         if targets["activeTargets"][0]["lastError"] == "" { Ok(()) } else { Err(targets.to_string()) }
@@ -257,11 +261,15 @@ async fn heads_that_are_full_take_no_new_series() {
     let mut sent = 0;
     let refusal = until("a refusal", async || {
         sent += 1000;
-        remote.write(&of_team("any", sent - 1000..sent)).await.err().ok_or_else(|| format!("{sent} taken"))
+        remote
+            .write(&team_series("any", sent - 1000..sent))
+            .await
+            .err()
+            .ok_or_else(|| format!("{sent} taken"))
     })
     .await;
     assert!(refusal.contains("head memory limit"), "{refusal}");
-    remote.write(&of_team("any", 0..100)).await.expect("series that exist go on");
+    remote.write(&team_series("any", 0..100)).await.expect("series that exist go on");
     let limits = until("a querier that has heard of full heads", async || {
         let limits = norn.api().data("/api/v1/status/limits", &[]).await?;
         if limits["fullIngesters"][0].is_string() { Ok(limits) } else { Err(limits.to_string()) }

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster::job::JOB_INPUTS_MAX;
 use cluster::{BlockEntry, BlockState, Catalogue, DownsamplingOrder, JobOrder};
 use model::{BlockId, BlockMeta, BlockRange, ShardId, TimeRanges, TimestampMs};
-use selection::in_whole_slots;
+use selection::in_whole_intervals;
 
 use super::RetentionRules;
 use super::retention::of_coarser;
@@ -115,7 +115,7 @@ impl DownsamplePlanner<'_> {
     /// Returns the resolution to which a block is to be downsampled by now.
     fn due_resolution(&self, meta: &BlockMeta) -> Option<i64> {
         let (resolution_ms, age) = self.rules.next(meta.resolution_ms)?;
-        let end_ms = in_whole_slots(meta.range, resolution_ms).end;
+        let end_ms = in_whole_intervals(meta.range, resolution_ms).end;
         let published_ms = self.catalogue.published_until_ms(meta.shard);
         let is_due = match age {
             DownsampleAge::Never => false,
@@ -235,7 +235,7 @@ impl<'a> ShardBlocks<'a> {
 /// Returns the window of a block that is downsampled next.
 fn next_window(shard: &ShardBlocks<'_>, entry: &BlockEntry, resolution_ms: i64) -> Option<BlockRange> {
     if entry.is_late {
-        return Some(in_whole_slots(entry.meta.range, resolution_ms));
+        return Some(in_whole_intervals(entry.meta.range, resolution_ms));
     }
     first_left(shard, entry, resolution_ms).or_else(|| cut_slot(shard, entry, resolution_ms))
 }
@@ -254,13 +254,13 @@ fn cut_slot(shard: &ShardBlocks<'_>, entry: &BlockEntry, resolution_ms: i64) -> 
 /// that is covered for some series counts as covered: no slot may be made twice.
 fn first_left(shard: &ShardBlocks<'_>, entry: &BlockEntry, resolution_ms: i64) -> Option<BlockRange> {
     let meta = &entry.meta;
-    let whole = in_whole_slots(meta.range, resolution_ms);
+    let whole = in_whole_intervals(meta.range, resolution_ms);
     let is_there = |other: &&BlockMeta| {
         let is_like = other.resolution_ms == meta.resolution_ms && other.id != meta.id;
         (other.resolution_ms == resolution_ms || is_like) && other.sort_range.overlaps(&meta.sort_range)
     };
     let there = shard.overlapping(whole).filter(is_there).map(|other| other.range);
-    let whole_slots = |range: BlockRange| in_whole_slots(range, resolution_ms).closed();
+    let whole_slots = |range: BlockRange| in_whole_intervals(range, resolution_ms).closed();
     let held: TimeRanges = there.chain(entry.without_samples.iter().copied()).map(whole_slots).collect();
     let mut start_ms = whole.start;
     for range in held.as_slice() {

@@ -100,7 +100,7 @@ impl SeriesUse {
             let label = &limits.limits.label;
             let of_value = |count: &NameCount| {
                 let value = LimitedValue { label: label.clone(), value: count.name.clone() };
-                (value, count.series, limits.limits.of(&count.name))
+                (value, count.series, limits.limits.for_value(&count.name))
             };
             let all =
                 (LimitedValue { label: String::new(), value: String::new() }, total, limits.limits.total);
@@ -163,7 +163,7 @@ impl SeriesUse {
     /// Says that a value is at its limit, and what most of its series are.
     fn reason(&self, shard: ShardId, limits: &ShardLimits, value: &str) -> String {
         let label = &limits.limits.label;
-        let max = limits.limits.of(value);
+        let max = limits.limits.for_value(value);
         let mut text = format!("{label}={} has {max} series, its limit", quote(value));
         let known = self.known.lock();
         match known.get(&shard).and_then(|known| known.makeups.get(value)) {
@@ -187,7 +187,7 @@ impl SeriesUse {
             } else {
                 SeriesBreakdown::default()
             };
-            let part = limits.part(limits.limits.of(&count.name));
+            let part = limits.part(limits.limits.for_value(&count.name));
             let (before, since) = self
                 .known
                 .lock()
@@ -238,8 +238,9 @@ impl ShardUse {
 fn look_at(head: &Head, limits: &ShardLimits) -> (u64, Vec<NameCount>, HashMap<String, SeriesBreakdown>) {
     let label = &limits.limits.label;
     let counts = if label.is_empty() { Vec::new() } else { head.value_counts(label, VALUES_MAX) };
-    let near =
-        counts.iter().filter(|count| is_above_half(count.series, limits.limits.of(&count.name), limits));
+    let near = counts
+        .iter()
+        .filter(|count| is_above_half(count.series, limits.limits.for_value(&count.name), limits));
     let makeups =
         near.take(MAKEUPS_MAX).map(|count| (count.name.clone(), head.makeup(label, &count.name))).collect();
     (head.stats().series, counts, makeups)

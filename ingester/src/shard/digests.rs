@@ -114,7 +114,7 @@ fn digest_of(mut image: HeadImage) -> Result<HeadDigest, HeadError> {
         // Reading it again detects corruption on the disk.
         Ok(found.read_again())
     };
-    HeadDigest::of_snapshot(&mut BufReader::with_capacity(1 << 20, file), &find)
+    HeadDigest::from_snapshot(&mut BufReader::with_capacity(1 << 20, file), &find)
 }
 
 #[cfg(test)]

@@ -110,14 +110,14 @@ pub(crate) struct BodyObject<'a> {
     /// What the body holds.
     pub(crate) what: &'static str,
     /// Like `0.`; empty for the body itself.
-    pub(crate) place: String,
+    pub(crate) location: String,
 }
 
 impl<'a> BodyObject<'a> {
     pub(crate) fn new(value: &'a Value, what: &'static str, place: String) -> Result<Self, ApiFault> {
         let members =
             value.as_object().ok_or_else(|| wrong_type(what, place.trim_end_matches('.'), "an object"))?;
-        Ok(Self { members, what, place })
+        Ok(Self { members, what, location: place })
     }
 
     /// Reads a member; `None` when it is missing or `null`.
@@ -128,7 +128,9 @@ impl<'a> BodyObject<'a> {
         read: impl FnOnce(&'a Value) -> Option<T>,
     ) -> Result<Option<T>, ApiFault> {
         let Some(value) = self.members.get(name).filter(|value| !value.is_null()) else { return Ok(None) };
-        read(value).map(Some).ok_or_else(|| wrong_type(self.what, &format!("{}{name}", self.place), expected))
+        read(value)
+            .map(Some)
+            .ok_or_else(|| wrong_type(self.what, &format!("{}{name}", self.location), expected))
     }
 
     pub(crate) fn text(&self, name: &str) -> Result<Option<&'a str>, ApiFault> {
@@ -159,7 +161,7 @@ impl<'a> BodyObject<'a> {
 
     /// Refuses the object when a member is missing.
     pub(crate) fn require<T>(&self, name: &str, member: Option<T>) -> Result<T, ApiFault> {
-        member.ok_or_else(|| required(&format!("{}{name}", self.place)))
+        member.ok_or_else(|| required(&format!("{}{name}", self.location)))
     }
 }
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::ControlState;
 use model::{BlockId, BlockMeta, ErrorKind, NodeId, ShardId, TimeRange, TimestampMs};
-use selection::reach;
+use selection::search_range;
 use storage::StorageError;
 
 /// One shard's head, from where the shard's blocks end.
@@ -44,13 +44,13 @@ pub(crate) fn blocks_near(state: &ControlState, range: TimeRange) -> impl Iterat
 /// Returns the range that a read searches in the coarsest blocks.
 pub(crate) fn widest_reach(state: &ControlState, range: TimeRange) -> TimeRange {
     let resolution_ms = state.catalogue.extent().map_or(0, |extent| extent.resolution_ms);
-    reach(&BlockMeta { resolution_ms, ..BlockMeta::default() }, range)
+    search_range(&BlockMeta { resolution_ms, ..BlockMeta::default() }, range)
 }
 
 /// Returns a range with the time before it that the slots which it reads depend on.
-pub(crate) fn with_slots(state: &ControlState, range: TimeRange) -> TimeRange {
-    let read = blocks_near(state, range).filter(|meta| meta.range.overlaps(&reach(meta, range)));
-    read.max_by_key(|meta| meta.resolution_ms).map_or(range, |meta| reach(meta, range))
+pub(crate) fn with_intervals(state: &ControlState, range: TimeRange) -> TimeRange {
+    let read = blocks_near(state, range).filter(|meta| meta.range.overlaps(&search_range(meta, range)));
+    read.max_by_key(|meta| meta.resolution_ms).map_or(range, |meta| search_range(meta, range))
 }
 
 /// Returns the part of a shard that its main head answers for.
@@ -81,7 +81,7 @@ pub(crate) fn plan(
     let heads = shards.into_iter().map(head).filter(|head| head.from_ms <= range.end && !range.is_empty());
     let block = |meta: &BlockMeta| ShardBlock { shard: meta.shard, id: meta.id };
     let is_within = |meta: &&BlockMeta| {
-        only.is_none_or(|only| only.contains(&meta.shard)) && meta.range.overlaps(&reach(meta, range))
+        only.is_none_or(|only| only.contains(&meta.shard)) && meta.range.overlaps(&search_range(meta, range))
     };
     let blocks = blocks_near(state, range).filter(is_within).map(block);
     Ok(ReadPlan { heads: heads.collect(), blocks: blocks.collect() })

@@ -16,7 +16,7 @@ use proto::store::{ChangeMark, ShardChanges};
 use storage::{DataChanges, DataMark, SelectRequest, ShardMark};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::slots;
+use super::intervals;
 use super::view::ClusterView;
 use crate::fleet::changes::LateRanges;
 
@@ -29,7 +29,7 @@ pub(crate) async fn since(
     mark: &DataMark,
     selects: &[SelectRequest],
 ) -> Option<DataChanges> {
-    if selects.iter().any(|select| slots::are_read(view, select)) {
+    if selects.iter().any(|select| intervals::are_read(view, select)) {
         return None;
     }
     let heads = view.all_heads().ok()?.heads;

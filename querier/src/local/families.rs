@@ -8,7 +8,7 @@ use cluster::ControlState;
 use model::{ShardId, TimeRange, TimestampMs};
 
 use super::late;
-use crate::fleet::plan::with_slots;
+use crate::fleet::plan::with_intervals;
 
 /// Shards that were split from one shard, and the times at which slots moved between them, ms.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub(crate) fn families(state: &ControlState, range: TimeRange) -> Vec<ShardFamil
     if map.origins.is_empty() {
         return Vec::new();
     }
-    let range = with_slots(state, range);
+    let range = with_intervals(state, range);
     let is_crossed = |border_ms: &TimestampMs| range.start < *border_ms && *border_ms <= range.end;
     let mut heads: BTreeMap<ShardId, ShardId> = BTreeMap::new();
     let mut families: BTreeMap<ShardId, ShardFamily> = BTreeMap::new();

@@ -61,7 +61,7 @@ impl ClusterView {
         let PartAnswers { mut parts, warnings } = self.texts(ListKind::Values(name), request).await?;
         if self.external.former().iter().any(|(former, _)| former == name) {
             for part in &mut parts {
-                let shown = part.iter().map(|stored| self.external.shown_value(name, stored));
+                let shown = part.iter().map(|stored| self.external.displayed_value(name, stored));
                 *part = shown.filter(|value| !value.is_empty()).map(str::to_owned).collect();
             }
         }

@@ -11,7 +11,7 @@ use storage::{DataMark, StorageError};
 
 use super::view::ClusterView;
 use crate::fleet::changes::LateRanges;
-use crate::fleet::plan::{HeadScope, ReadPlan, head_scope, with_slots};
+use crate::fleet::plan::{HeadScope, ReadPlan, head_scope, with_intervals};
 
 /// How long a shard has to answer: most elections are over by then.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -54,7 +54,7 @@ pub(crate) async fn earliest_ms(view: &ClusterView) -> Option<TimestampMs> {
 /// Returns whether the blocks of a view are known to have all samples of a range that are before their seams. Where there are slots,
 /// that includes those before the range, from which an increase is measured.
 pub(crate) async fn blocks_suffice(view: &ClusterView, range: TimeRange) -> bool {
-    let range = with_slots(&view.state, range);
+    let range = with_intervals(&view.state, range);
     let heads = behind_blocks(view, range);
     if heads.is_empty() {
         return true;

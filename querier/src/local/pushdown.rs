@@ -16,15 +16,15 @@ use proto::error::kind_of_status;
 use proto::store::store_client::StoreClient;
 use proto::store::{EvaluateRequest, FormerLabel, Scope};
 use storage::{
-    FragmentEvaluator, FragmentResult, MemoryError, MemoryReservation, QueryMemory, ResolutionRange, Seam,
-    SeriesPartition, StorageError,
+    Boundary, FragmentEvaluator, FragmentResult, MemoryError, MemoryReservation, QueryMemory,
+    ResolutionRange, SeriesPartition, StorageError,
 };
 use tonic::Status;
 
 use super::families::{ShardFamily, families};
 use super::kept::KeptSamples;
 use super::view::ClusterView;
-use super::{late, slots};
+use super::{intervals, late};
 use crate::fleet::nodes::NodeHeads;
 use crate::fleet::plan::{HeadScope, ReadPlan, blocks_near, widest_reach};
 use crate::fleet::select::in_time;
@@ -34,7 +34,7 @@ use crate::fleet::{CallError, ServedAnswer, ViewTerms};
 const GATEWAYS_ASKED_MAX: usize = 2;
 
 /// Partitions the series that a view has in a range; empty before its shards are placed.
-pub(crate) fn divisions(view: &ClusterView, range: TimeRange) -> Vec<SeriesPartition> {
+pub(crate) fn partitions(view: &ClusterView, range: TimeRange) -> Vec<SeriesPartition> {
     let Ok(ReadPlan { mut heads, .. }) = view.all_heads() else { return Vec::new() };
     let mut divisions = Vec::new();
     for ShardFamily { shards, borders_ms } in families(&view.state, range) {
@@ -51,12 +51,12 @@ pub(crate) fn divisions(view: &ClusterView, range: TimeRange) -> Vec<SeriesParti
 }
 
 /// Returns where a shard's blocks end, and from when its head has all samples.
-fn boundary(view: &ClusterView, kept: Option<&KeptSamples>, head: &HeadScope) -> Seam {
-    Seam { end_ms: head.from_ms, begin_ms: kept.map_or(head.from_ms, |kept| kept.begin_ms(view, head)) }
+fn boundary(view: &ClusterView, kept: Option<&KeptSamples>, head: &HeadScope) -> Boundary {
+    Boundary { end_ms: head.from_ms, begin_ms: kept.map_or(head.from_ms, |kept| kept.begin_ms(view, head)) }
 }
 
 /// Builds the partition for shards that share a leader and a boundary.
-fn node_partition(view: &ClusterView, mut node: NodeHeads, seam: Seam) -> SeriesPartition {
+fn node_partition(view: &ClusterView, mut node: NodeHeads, seam: Boundary) -> SeriesPartition {
     let view = narrowed(view, &node.heads);
     for head in &mut node.heads {
         head.from_ms = seam.begin_ms;
@@ -66,7 +66,7 @@ fn node_partition(view: &ClusterView, mut node: NodeHeads, seam: Seam) -> Series
     let heads = SpanOwner::Heads(HeadGroup { view: Arc::clone(&view), node, kept_until_ms });
     let spans: Vec<Arc<dyn FragmentEvaluator>> =
         vec![Arc::new(SpanOwners(vec![blocks])), Arc::new(SpanOwners(vec![heads]))];
-    SeriesPartition { seams: vec![seam], spans, raw: view, cluster: None }
+    SeriesPartition { boundaries: vec![seam], spans, raw: view, cluster: None }
 }
 
 /// Builds one partition for shards between which series moved. The location of samples changes at each border, and where blocks
@@ -80,10 +80,10 @@ fn family_partition(
     let mut spans = vec![family_span(view, heads, TimestampMs::MIN)];
     let mut seams = Vec::new();
     for seam_ms in seams_ms {
-        seams.push(Seam::at(seam_ms));
+        seams.push(Boundary::at(seam_ms));
         spans.push(family_span(view, heads, seam_ms));
     }
-    SeriesPartition { seams, spans, raw: narrowed(view, heads), cluster: None }
+    SeriesPartition { boundaries: seams, spans, raw: narrowed(view, heads), cluster: None }
 }
 
 /// Returns the peers that hold a family's samples from a time until the next border.
@@ -232,8 +232,8 @@ impl FragmentEvaluator for SpanOwners {
 
 /// Returns whether gateways find all samples of a range by themselves: they know no late heads, and choose blocks by time alone.
 async fn gateways_suffice(view: &ClusterView, fragment: &[u8], needed: TimeRange) -> bool {
-    slots::hidden(view, needed, ResolutionRange::default()).is_empty()
-        && !(slots::are_outdated(view, needed) && promql::prefers_slots(fragment))
+    intervals::hidden(view, needed, ResolutionRange::default()).is_empty()
+        && !(intervals::are_outdated(view, needed) && promql::prefers_slots(fragment))
         && late::blocks_suffice(view, needed).await
 }
 

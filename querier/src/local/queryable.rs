@@ -12,7 +12,7 @@ use storage::{
 
 use super::fetch::FoundParts;
 use super::view::ClusterView;
-use super::{changes, heads, pushdown, slots};
+use super::{changes, heads, intervals, pushdown};
 
 /// The series of a selector as they are encoded: sorted, each label set once, external labels on them.
 pub(crate) struct PartSet {
@@ -42,7 +42,7 @@ impl ClusterView {
         request: &SelectRequest,
         memory: &QueryMemory,
     ) -> Result<PartSet, StorageError> {
-        let FoundParts { lists, warnings, memory, coarse } = slots::find(self, request, memory).await?;
+        let FoundParts { lists, warnings, memory, coarse } = intervals::find(self, request, memory).await?;
         let series = merge_parts(lists, &self.external, &request.matchers).await?;
         self.count(request, series.len(), &memory)?;
         Ok(PartSet { series, warnings, memory, coarse })
@@ -52,7 +52,7 @@ impl ClusterView {
 #[async_trait]
 impl Queryable for ClusterView {
     async fn select(&self, request: &SelectRequest, memory: &QueryMemory) -> Result<SeriesSet, StorageError> {
-        let FoundParts { lists, warnings, memory, coarse } = slots::find(self, request, memory).await?;
+        let FoundParts { lists, warnings, memory, coarse } = intervals::find(self, request, memory).await?;
         if self.shards.is_some() {
             self.external.check_divisible(lists.iter().flatten().map(|series| &series.labels))?;
         }
@@ -84,10 +84,10 @@ impl Queryable for ClusterView {
         self.series_max
     }
 
-    fn divisions_of(&self, selects: &[SelectRequest]) -> Vec<SeriesPartition> {
+    fn partitions_of(&self, selects: &[SelectRequest]) -> Vec<SeriesPartition> {
         let start = selects.iter().map(|select| select.range.start).min().unwrap_or(TimeRange::ALL.start);
         let end = selects.iter().map(|select| select.range.end).max().unwrap_or(TimeRange::ALL.end);
-        pushdown::divisions(self, TimeRange::new(start, end))
+        pushdown::partitions(self, TimeRange::new(start, end))
     }
 
     fn reads(&self) -> Vec<ShardRead> {

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 /// The settings needed to connect to an entry.
 pub(crate) struct CalledEntry<'a> {
     /// The entry's location in the configuration, such as `norn.global.clusters: eu`.
-    pub(crate) place: String,
+    pub(crate) location: String,
     pub(crate) addresses: &'a [ClusterAddress],
     pub(crate) tls: Option<&'a ServerTls>,
     pub(crate) pings: Pings,
@@ -36,9 +36,9 @@ impl CalledEntry<'_> {
                 identity: tls.identity_files.clone(),
                 name,
             };
-            let opened = Dialer::open(files).map_err(|reason| format!("{}: tls: {reason}", self.place))?;
+            let opened = Dialer::open(files).map_err(|reason| format!("{}: tls: {reason}", self.location))?;
             let opened = Arc::new(opened);
-            context.spawn(format!("certificates of {}", self.place), Arc::clone(&opened).follow(over));
+            context.spawn(format!("certificates of {}", self.location), Arc::clone(&opened).follow(over));
             dialer = Some(opened);
         }
         let pings = self.pings;

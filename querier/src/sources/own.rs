@@ -108,7 +108,7 @@ impl Source for OwnSource {
     }
 
     fn shard_divisions(&self, selects: &[SelectRequest]) -> Vec<SeriesPartition> {
-        self.view.divisions_of(selects)
+        self.view.partitions_of(selects)
     }
 
     fn shard_reads(&self) -> Vec<ShardRead> {

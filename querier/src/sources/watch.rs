@@ -95,7 +95,7 @@ impl FollowedEntry {
     pub(crate) fn follow(context: &ServiceContext, config: RemoteCluster) -> Result<Arc<Self>, String> {
         let over = context.shutdown().child_token();
         let called = CalledEntry {
-            place: format!("norn.global.clusters: {}", config.name),
+            location: format!("norn.global.clusters: {}", config.name),
             addresses: &config.addresses,
             tls: config.tls.as_ref(),
             pings: Pings::Sent,

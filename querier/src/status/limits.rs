@@ -48,7 +48,7 @@ pub(crate) async fn ask(view: &ClusterView, values_max: usize) -> Result<SeriesL
     found.series = answers.parts.iter().map(|part| part.series).sum();
     found.is_total_reached = answers.parts.iter().any(|part| part.is_total_reached);
     found.values = merge(answers.parts, values_max);
-    found.values.iter_mut().for_each(|value| value.limit = limits.of(&value.value));
+    found.values.iter_mut().for_each(|value| value.limit = limits.for_value(&value.value));
     Ok(found)
 }
 

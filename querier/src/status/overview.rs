@@ -26,7 +26,7 @@ use crate::clusters::ClusterSet;
 use crate::local::view::ClusterViews;
 
 /// How long an ingester may take to report its replicas; a page that is refreshed every two seconds must not wait longer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The group number of the control group; others are shards.
 const CONTROL_GROUP: u32 = 0;
 
@@ -90,8 +90,8 @@ struct IngesterReports {
 
 async fn ask(connector: &Connector, ingester: &ClusterMember) -> Result<StatusResponse, String> {
     let mut client = ControlClient::new(connector.channel(&ingester.grpc_address)?);
-    let answer = tokio::time::timeout(ANSWER_TIMEOUT, client.status(StatusRequest {})).await;
-    let answer = answer.map_err(|_| format!("no answer within {} s", ANSWER_TIMEOUT.as_secs()))?;
+    let answer = tokio::time::timeout(RESPONSE_TIMEOUT, client.status(StatusRequest {})).await;
+    let answer = answer.map_err(|_| format!("no answer within {} s", RESPONSE_TIMEOUT.as_secs()))?;
     Ok(answer.map_err(|status| status.message().to_owned())?.into_inner())
 }
 

@@ -16,7 +16,7 @@ use proto::rules::{
 use session::ClusterSession;
 use storage::StorageError;
 
-use super::targets::{ANSWER_TIMEOUT, missing, reported};
+use super::targets::{RESPONSE_TIMEOUT, missing, reported};
 
 /// Asks the rulers.
 pub(crate) struct RulersPort {
@@ -31,12 +31,12 @@ impl RulersPort {
 
     async fn ask(&self, ruler: &ClusterMember, alerts: AlertList) -> Result<GroupsResponse, String> {
         let request = GroupsRequest { without_alerts: alerts == AlertList::LeftOut };
-        reported(tokio::time::timeout(ANSWER_TIMEOUT, self.client(ruler)?.groups(request)).await)
+        reported(tokio::time::timeout(RESPONSE_TIMEOUT, self.client(ruler)?.groups(request)).await)
     }
 
     async fn ask_alertmanagers(&self, ruler: &ClusterMember) -> Result<AlertmanagersResponse, String> {
         let mut client = self.client(ruler)?;
-        reported(tokio::time::timeout(ANSWER_TIMEOUT, client.alertmanagers(AlertmanagersRequest {})).await)
+        reported(tokio::time::timeout(RESPONSE_TIMEOUT, client.alertmanagers(AlertmanagersRequest {})).await)
     }
 }
 

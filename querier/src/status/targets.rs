@@ -24,7 +24,7 @@ use tokio::time::error::Elapsed;
 use tonic::{Code, Response, Status};
 
 /// How long a scraper or ruler may take to report its targets or rules.
-pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Asks the scrapers.
 pub(crate) struct ScrapersPort {
@@ -34,7 +34,7 @@ pub(crate) struct ScrapersPort {
 impl ScrapersPort {
     async fn ask(&self, scraper: &ClusterMember) -> Result<TargetsResponse, String> {
         let mut client = self.client(scraper)?;
-        reported(tokio::time::timeout(ANSWER_TIMEOUT, client.targets(TargetsRequest {})).await)
+        reported(tokio::time::timeout(RESPONSE_TIMEOUT, client.targets(TargetsRequest {})).await)
     }
 
     fn client(&self, scraper: &ClusterMember) -> Result<ScrapeClient<Channel>, String> {
@@ -45,7 +45,7 @@ impl ScrapersPort {
 
 /// Returns the answer of a scraper or ruler, or why there is none.
 pub(crate) fn reported<T>(answer: Result<Result<Response<T>, Status>, Elapsed>) -> Result<T, String> {
-    let answer = answer.map_err(|_| format!("no answer within {} seconds", ANSWER_TIMEOUT.as_secs()))?;
+    let answer = answer.map_err(|_| format!("no answer within {} seconds", RESPONSE_TIMEOUT.as_secs()))?;
     answer.map(Response::into_inner).map_err(|status| status.message().to_owned())
 }
 
@@ -119,7 +119,7 @@ impl TargetsSource for ScrapersPort {
         let scrapers: Vec<&ClusterMember> = state.live(MemberRole::Scraper).collect();
         let ask = async |scraper: &ClusterMember| {
             let mut client = self.client(scraper)?;
-            let answer = tokio::time::timeout(ANSWER_TIMEOUT, client.metadata(request.clone())).await;
+            let answer = tokio::time::timeout(RESPONSE_TIMEOUT, client.metadata(request.clone())).await;
             reported(answer)
         };
         let answers = join_all(scrapers.iter().map(|scraper| ask(scraper))).await;
@@ -152,7 +152,7 @@ impl TargetsSource for ScrapersPort {
                     continue;
                 }
             };
-            match tokio::time::timeout(ANSWER_TIMEOUT, client.relabel_steps(request.clone())).await {
+            match tokio::time::timeout(RESPONSE_TIMEOUT, client.relabel_steps(request.clone())).await {
                 Ok(Ok(answer)) => return Ok(answer.into_inner().steps.into_iter().map(step).collect()),
                 Ok(Err(status)) if status.code() == Code::NotFound => {
                     return Err(StorageError::new(ErrorKind::NotFound, status.message()));

@@ -4,12 +4,12 @@
 
 mod call;
 mod field;
-mod place;
+mod location;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use self::place::MessagePlace;
+use self::location::MessagePlace;
 use crate::error::TemplateError;
 use crate::format::{self, LimitedText};
 use crate::functions::patterns::CompiledPatterns;

@@ -15,6 +15,7 @@ use crate::selector_retention::SelectorRetention;
 mod deletes;
 mod expiry;
 mod imports;
+mod intervals;
 mod jobs;
 mod late;
 mod losses;
@@ -22,7 +23,6 @@ mod only_copy;
 mod pages;
 mod rebuild;
 mod retention;
-mod slots;
 mod undo;
 
 pub use late::{LatePosition, PublishedLate};

@@ -43,7 +43,7 @@ pub struct SeriesLimits {
 
 impl SeriesLimits {
     /// Returns the limit for a value.
-    pub fn of(&self, value: &str) -> u64 {
+    pub fn for_value(&self, value: &str) -> u64 {
         self.overrides.get(value).copied().unwrap_or(self.series)
     }
 
@@ -187,6 +187,6 @@ mod tests {
         assert_eq!(String::from_utf8(told.encode()).as_deref(), Ok(golden));
         assert_eq!(ShardLimits::decode(golden.as_bytes()), Ok(told));
         assert!(ShardLimits::decode(b"{}").is_err());
-        assert_eq!((limits().of("payments"), limits().of("other")), (5000, 1000));
+        assert_eq!((limits().for_value("payments"), limits().for_value("other")), (5000, 1000));
     }
 }

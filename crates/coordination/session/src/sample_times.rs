@@ -16,7 +16,7 @@ use proto::store::{Selector, TimesRequest, TimesResponse};
 use crate::ClusterSession;
 
 /// How long one replica may take to answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the replicas of a shard are asked in turn, and the pause in between: together they outlast a short outage.
 const ROUNDS_MAX: usize = 60;
 const ROUND_PAUSE: Duration = Duration::from_secs(2);
@@ -136,7 +136,7 @@ impl ClusterSession {
     async fn ask_replica(&self, address: &str, request: TimesRequest) -> Result<TimesResponse, String> {
         let channel = self.connector().channel(address)?;
         let mut client = RecentSamplesClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        match tokio::time::timeout(ANSWER_TIMEOUT, client.times(request)).await {
+        match tokio::time::timeout(RESPONSE_TIMEOUT, client.times(request)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(status.message().to_owned()),
             Err(_) => Err("no answer in time".to_owned()),

@@ -50,8 +50,8 @@ pub struct ObjectBucket {
 /// # Errors
 /// [`BlockError::Config`] when the client cannot be set up.
 pub fn open_bucket(s3: &S3Config) -> std::result::Result<Arc<ObjectBucket>, BlockError> {
-    let fault = |error: Error| BlockError::Config { reason: format!("bucket {:?}: {error}", s3.bucket) };
-    let store = s3_builder(s3)?.with_disable_bulk_delete(true).build().map_err(fault)?;
+    let to_error = |error: Error| BlockError::Config { reason: format!("bucket {:?}: {error}", s3.bucket) };
+    let store = s3_builder(s3)?.with_disable_bulk_delete(true).build().map_err(to_error)?;
     let store: Arc<dyn ObjectStore> = match &*s3.prefix {
         "" => Arc::new(store),
         prefix => Arc::new(PrefixStore::new(store, prefix)),

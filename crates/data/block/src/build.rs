@@ -48,7 +48,7 @@ pub struct BlockSpec {
     pub cut_index: u64,
     /// The blocks it is merged from; none when it is cut from a head.
     pub parents: Vec<BlockId>,
-    /// The length of a slot when it is downsampled, ms; 0 for raw samples, the only kind that [`build`] accepts.
+    /// The length of an interval when it is downsampled, ms; 0 for raw samples, the only kind that [`build`] accepts.
     pub resolution_ms: i64,
     /// Which part of the shard's series it may hold: all of them, unless a merge was split.
     pub sort_range: SortRange,
@@ -157,7 +157,7 @@ fn build_with<S: SeriesInput, V: ValueStore, K: FileSink>(
     values: V,
     sink: impl FnOnce(usize) -> K,
 ) -> Result<(BlockMeta, Bytes, K), BlockError> {
-    let EncodedSeries { mut table, facts, mut values, values_bytes } =
+    let EncodedSeries { mut table, series_rows, mut values, values_bytes } =
         EncodedSeries::encode(spec, series, values)?;
     let sort_labels = table.sort_labels();
     let (rows, twins) = table.rows(&sort_labels);
@@ -167,12 +167,12 @@ fn build_with<S: SeriesInput, V: ValueStore, K: FileSink>(
     let windows = [spec.range.start, spec.range.end];
     let mut hash = RowsHash::default();
     rows.iter().for_each(|row| hash.push(&table.label_set(*row as usize)));
-    let identity = identity(spec, &windows, facts.iter(), hash.finish());
-    let mut fault = None;
+    let identity = identity(spec, &windows, series_rows.iter(), hash.finish());
+    let mut failure = None;
     let taken = rows.iter().map_while(|row| match values.take(*row) {
         Ok(value) => Some(vec![value]),
         Err(error) => {
-            fault = Some(error);
+            failure = Some(error);
             None
         }
     });
@@ -181,25 +181,25 @@ fn build_with<S: SeriesInput, V: ValueStore, K: FileSink>(
     let columns = layout::chunk_columns(0, 1);
     let sink = sink(values_bytes);
     let written = chunks::write(sink, io::empty(), spec.level, &columns, taken, || identity.key_values());
-    if let Some(error) = fault {
+    if let Some(error) = failure {
         return Err(not_spooled(error));
     }
     let (sink, written) = written?;
     drop(values);
     let order = RowOrder { rows: &rows, sort_labels: &sort_labels };
-    let (meta, series_bytes) = seal(spec, &identity, &table, order, &facts, &written)?;
+    let (meta, series_bytes) = seal(spec, &identity, &table, order, &series_rows, &written)?;
     Ok((meta, series_bytes, sink))
 }
 
-/// Returns the description of the block that both files carry, from the facts of all its rows.
+/// Returns the description of the block that both files carry, from the metadata of all its rows.
 pub(crate) fn identity<'a, 'f>(
     spec: &'a BlockSpec,
     windows: &'a [TimestampMs],
-    facts: impl ExactSizeIterator<Item = &'f SeriesRow>,
+    series_rows: impl ExactSizeIterator<Item = &'f SeriesRow>,
     rows_xxh3: u128,
 ) -> BlockIdentity<'a> {
-    let series = facts.len() as u64;
-    let samples = facts.map(|row| row.samples as u64).sum();
+    let series = series_rows.len() as u64;
+    let samples = series_rows.map(|row| row.samples as u64).sum();
     BlockIdentity {
         id: spec.id,
         shard: spec.shard,
@@ -231,13 +231,13 @@ pub(crate) fn seal(
     identity: &BlockIdentity<'_>,
     table: &LabelTable,
     order: RowOrder<'_>,
-    facts: &[SeriesRow],
+    series_rows: &[SeriesRow],
     written: &WrittenChunks,
 ) -> Result<(BlockMeta, Bytes), BlockError> {
     let mut metadata = spec.metadata.clone();
     metadata.sort_unstable();
     metadata.dedup();
-    let (series_bytes, series_tail) = series::write(identity, table, order, facts, &metadata, written)
+    let (series_bytes, series_tail) = series::write(identity, table, order, series_rows, &metadata, written)
         .map_err(|reason| BlockError::Encode { file: layout::SERIES_FILE, reason })?;
     let (series_key, chunks_key) = layout::object_keys(spec.id);
     let meta = BlockMeta {
@@ -260,9 +260,9 @@ pub(crate) fn seal(
         },
         chunks_object: ObjectMeta {
             key: chunks_key,
-            size_bytes: written.facts.size_bytes,
-            tail_bytes: written.facts.tail_bytes,
-            crc32c: written.facts.crc32c,
+            size_bytes: written.metadata.size_bytes,
+            tail_bytes: written.metadata.tail_bytes,
+            crc32c: written.metadata.crc32c,
         },
     };
     Ok((meta, series_bytes.into()))
@@ -271,7 +271,7 @@ pub(crate) fn seal(
 /// The encoded input, one element per series.
 struct EncodedSeries<V> {
     table: LabelTable,
-    facts: Vec<SeriesRow>,
+    series_rows: Vec<SeriesRow>,
     /// Each series' value in the chunks column.
     values: V,
     values_bytes: usize,
@@ -289,7 +289,7 @@ impl<V: ValueStore> EncodedSeries<V> {
         let mut labels_of = LabelTableBuilder::default();
         labels_of.reserve(series_max);
         values.reserve(series_max);
-        let mut facts = Vec::with_capacity(series_max);
+        let mut series_rows = Vec::with_capacity(series_max);
         let mut values_bytes = 0;
         let mut samples = Samples::default();
         for input in series {
@@ -306,13 +306,13 @@ impl<V: ValueStore> EncodedSeries<V> {
                 return Err(invalid(spec, &labels, format!("one of more than {} series", layout::ROWS_MAX)));
             }
             labels_of.push(&labels);
-            facts.push(facts_of(&samples));
+            series_rows.push(series_row_of(&samples));
             let value = encode_value(spec.range.start, &samples);
             values_bytes += value.len();
             values.push(value).map_err(not_spooled)?;
         }
         values.finish().map_err(not_spooled)?;
-        Ok(Self { table: labels_of.finish(), facts, values, values_bytes })
+        Ok(Self { table: labels_of.finish(), series_rows, values, values_bytes })
     }
 }
 
@@ -345,7 +345,7 @@ fn check(spec: &BlockSpec, samples: &Samples) -> Result<(), String> {
 }
 
 /// Describes checked samples, of which there is at least one.
-fn facts_of(samples: &Samples) -> SeriesRow {
+fn series_row_of(samples: &Samples) -> SeriesRow {
     let timestamps = &samples.timestamps;
     SeriesRow {
         kinds: kinds(samples),

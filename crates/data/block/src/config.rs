@@ -115,7 +115,7 @@ impl std::fmt::Debug for S3Credentials {
     }
 }
 
-fn fault(reason: impl Into<String>) -> BlockError {
+fn config_error(reason: impl Into<String>) -> BlockError {
     BlockError::Config { reason: reason.into() }
 }
 
@@ -129,7 +129,8 @@ fn fault(reason: impl Into<String>) -> BlockError {
 pub fn open_store(config: &ObjectStoreConfig) -> Result<Arc<dyn ObjectStore>, BlockError> {
     match config {
         ObjectStoreConfig::Local { dir } => {
-            let failed = |e: &dyn std::fmt::Display| fault(format!("directory {}: {e}", dir.display()));
+            let failed =
+                |e: &dyn std::fmt::Display| config_error(format!("directory {}: {e}", dir.display()));
             std::fs::create_dir_all(dir).map_err(|e| failed(&e))?;
             let store = LocalFileSystem::new_with_prefix(dir).map_err(|e| failed(&e))?;
             // Once a block is published its head drops the samples: they must be on the disk by then.
@@ -163,8 +164,8 @@ pub(crate) fn s3_builder(s3: &S3Config) -> Result<AmazonS3Builder, BlockError> {
         }
     };
     let known = builder.get_config_value(&AmazonS3ConfigKey::Region);
-    let region = s3.region.clone().or_else(|| region::of_endpoint(&s3.endpoint)).or(known);
-    let region = region.or_else(|| region::of_bucket(s3, &format!("{scheme}://{host}"), &client));
+    let region = s3.region.clone().or_else(|| region::from_endpoint(&s3.endpoint)).or(known);
+    let region = region.or_else(|| region::from_bucket(s3, &format!("{scheme}://{host}"), &client));
     let region = region.unwrap_or_else(|| DEFAULT_REGION.to_owned());
     let mut builder = builder.with_region(&region);
     if s3.credentials == S3Credentials::Environment {
@@ -192,7 +193,7 @@ fn sts_transport(s3: &S3Config, client: &ClientOptions) -> Result<Option<Arc<dyn
     }
     // The agents of pods and instances speak plain HTTP.
     let client = ReqwestConnector::default().connect(&client.clone().with_allow_http(true));
-    Ok(Some(Arc::new(client.map_err(|error| fault(format!("http_config.tls_config: {error}")))?)))
+    Ok(Some(Arc::new(client.map_err(|error| config_error(format!("http_config.tls_config: {error}")))?)))
 }
 
 fn client_options(s3: &S3Config) -> Result<ClientOptions, BlockError> {
@@ -206,8 +207,9 @@ fn client_options(s3: &S3Config) -> Result<ClientOptions, BlockError> {
         let read = std::fs::read(file).map_err(|error| error.to_string());
         let certificates =
             read.and_then(|pem| Certificate::from_pem_bundle(&pem).map_err(|error| error.to_string()));
-        let certificates = certificates
-            .map_err(|error| fault(format!("http_config.tls_config.ca_file {}: {error}", file.display())))?;
+        let certificates = certificates.map_err(|error| {
+            config_error(format!("http_config.tls_config.ca_file {}: {error}", file.display()))
+        })?;
         for certificate in certificates {
             client = client.with_root_certificate(certificate);
         }
@@ -230,8 +232,9 @@ fn encrypted(
         Some(S3Encryption::Kms(None)) => with_type("aws:kms"),
         Some(S3Encryption::Kms(Some(key))) => builder.with_sse_kms_encryption(key),
         Some(S3Encryption::Customer(file)) => {
-            let key = std::fs::read(file)
-                .map_err(|error| fault(format!("sse_config.encryption_key {}: {error}", file.display())))?;
+            let key = std::fs::read(file).map_err(|error| {
+                config_error(format!("sse_config.encryption_key {}: {error}", file.display()))
+            })?;
             builder.with_ssec_encryption(base64::engine::general_purpose::STANDARD.encode(key))
         }
     })
@@ -295,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_name_the_key() {
+    fn errors_name_the_key() {
         let s3 = |keys: &str| format!("type: S3\nconfig: {{bucket: b, endpoint: e, {keys}}}\n");
         for (text, word) in [
             ("type: GCS\nconfig: {}\n".to_owned(), "GCS"),

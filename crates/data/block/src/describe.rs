@@ -7,10 +7,10 @@ use parquet::errors::ParquetError;
 use parquet::file::metadata::{KeyValue, PageIndexPolicy, ParquetMetaData, ParquetMetaDataReader};
 
 use crate::error::BlockError;
-use crate::layout::{self, BlockStats, ChunksFacts};
-use crate::place::ObjectPlace;
+use crate::layout::{self, BlockStats, ChunksMetadata};
+use crate::location::ObjectLocation;
 use crate::range::{RangeReader, read_exact};
-use crate::section::SectionPlace;
+use crate::section::SectionLocation;
 use crate::series::key_values;
 
 /// How much of a file's end is read at first: the footers of most blocks are shorter.
@@ -34,11 +34,11 @@ pub async fn describe(
             Err(ParquetError::NeedMoreData(more)) if (length..size_bytes).contains(&(more as u64)) => {
                 length = (more as u64).max(length + 1);
             }
-            Err(error) => return Err(BlockError::corrupt(series_key, ObjectPlace::Footer, error)),
+            Err(error) => return Err(BlockError::corrupt(series_key, ObjectLocation::Footer, error)),
             Ok(metadata) => {
                 let entry = entry(key_values(&metadata), series_key, chunks_key, size_bytes);
                 return entry
-                    .map_err(|reason| BlockError::corrupt(series_key, ObjectPlace::Metadata, reason));
+                    .map_err(|reason| BlockError::corrupt(series_key, ObjectLocation::Metadata, reason));
             }
         }
     }
@@ -79,8 +79,8 @@ pub(crate) fn entry(
         return Err(format!("format {format}, this program reads format {}", layout::FORMAT_VERSION));
     }
     let stats: BlockStats = layout::lookup_json(entries, layout::KV_STATS)?;
-    let chunks: ChunksFacts = layout::lookup_json(entries, layout::KV_CHUNKS)?;
-    let last: SectionPlace = layout::lookup_json(entries, layout::KV_PAGES)?;
+    let chunks: ChunksMetadata = layout::lookup_json(entries, layout::KV_CHUNKS)?;
+    let last: SectionLocation = layout::lookup_json(entries, layout::KV_PAGES)?;
     let tail_start = last.offset.checked_add(last.length).filter(|start| *start <= size_bytes);
     let tail_start = tail_start.ok_or_else(|| format!("{last:?} is outside the file"))?;
     let is_there = |key: &str| entries.iter().any(|entry| entry.key == key);

@@ -6,7 +6,7 @@ use model::{BlockId, LabelSet, TimeRanges};
 
 use crate::blocking::on_blocking_thread;
 use crate::error::BlockError;
-use crate::place::ObjectPlace;
+use crate::location::ObjectLocation;
 use crate::reader::{BlockReader, BlockSeries};
 
 /// Reports which samples of a block were deleted. The block does not know the selectors behind the deletions.
@@ -51,8 +51,9 @@ impl BlockReader {
             for BlockSeries { labels, chunks } in &mut series {
                 let erased = erase.erased(block, labels);
                 let left = chunk::without(std::mem::take(chunks), &erased);
-                *chunks = left
-                    .map_err(|e| BlockError::corrupt(&object, ObjectPlace::Series(labels.to_string()), e))?;
+                *chunks = left.map_err(|e| {
+                    BlockError::corrupt(&object, ObjectLocation::Series(labels.to_string()), e)
+                })?;
             }
             series.retain(|series| !series.chunks.is_empty());
             Ok(series)

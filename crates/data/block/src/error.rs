@@ -3,7 +3,7 @@
 use model::{BlockId, ErrorKind};
 use storage::{MemoryError, StorageError};
 
-use crate::place::ObjectPlace;
+use crate::location::ObjectLocation;
 
 /// An error of a block or its store.
 #[derive(Debug, thiserror::Error)]
@@ -27,12 +27,12 @@ pub enum BlockError {
         reason: String,
     },
     /// Stored bytes differ from what was written.
-    #[error("{object} is corrupt: {place}: {reason}")]
+    #[error("{object} is corrupt: {location}: {reason}")]
     Corrupt {
         /// The object's key.
         object: String,
         /// Where in it: a section, or a column and a row.
-        place: ObjectPlace,
+        location: ObjectLocation,
         /// Description of the damage.
         reason: String,
     },
@@ -158,18 +158,18 @@ impl BlockError {
 
     pub(crate) fn corrupt(
         object: impl Into<String>,
-        place: ObjectPlace,
+        location: ObjectLocation,
         reason: impl std::fmt::Display,
     ) -> Self {
-        Self::Corrupt { object: object.into(), place, reason: reason.to_string() }
+        Self::Corrupt { object: object.into(), location, reason: reason.to_string() }
     }
 
     /// Returns which object is damaged and where, when that is what is wrong; an object that is not there is damaged as a
     /// whole.
-    pub fn damage(&self) -> Option<(&str, &ObjectPlace)> {
+    pub fn damage(&self) -> Option<(&str, &ObjectLocation)> {
         match self {
-            Self::Corrupt { object, place, .. } => Some((object, place)),
-            Self::NotFound { object } => Some((object, &ObjectPlace::Object)),
+            Self::Corrupt { object, location, .. } => Some((object, location)),
+            Self::NotFound { object } => Some((object, &ObjectLocation::Object)),
             Self::Input { source, .. } => source.damage(),
             Self::Shared(inner) => inner.damage(),
             _ => None,

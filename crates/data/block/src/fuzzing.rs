@@ -60,7 +60,7 @@ pub fn index(raw: &[u8]) {
     let Ok(index) = LabelIndex::decode(raw, rows.min(ROWS_MAX)) else { return };
     let mut labels = index.row_labels();
     for row in 0..index.rows() {
-        let _ = labels.of(row);
+        let _ = labels.for_row(row);
     }
     let names: Vec<String> = index.names().map(str::to_owned).collect();
     for name in names {

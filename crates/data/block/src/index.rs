@@ -73,7 +73,7 @@ mod tests {
             let picked = picks.iter().filter(|_| !rows.is_empty()).map(|pick| pick.index(rows.len()));
             let mut labels = index.row_labels();
             for row in (0..rows.len()).chain(picked) {
-                prop_assert_eq!(&labels.of(row as u32).expect("valid"), &rows[row]);
+                prop_assert_eq!(&labels.for_row(row as u32).expect("valid"), &rows[row]);
             }
             let mut names: Vec<&str> = rows.iter().flatten().map(|(name, _)| name).collect();
             names.sort_unstable();
@@ -94,7 +94,7 @@ mod tests {
             if let Ok(index) = LabelIndex::decode(&bytes, rows.len() as u32) {
                 let mut labels = index.row_labels();
                 for row in 0..rows.len() as u32 {
-                    let _ = labels.of(row);
+                    let _ = labels.for_row(row);
                 }
                 let _ = index.select(&[Matcher::new(MatchOp::Regex, "a", "x.*").expect("valid")]);
             }

@@ -11,10 +11,10 @@ use serde::Serialize;
 use crate::error::BlockError;
 use crate::index::{self, LabelLayout};
 use crate::layout;
-use crate::place::ObjectPlace;
+use crate::location::ObjectLocation;
 use crate::range::{RangeReader, read_exact};
 use crate::reader::tail_of;
-use crate::section::{self, SectionKind, SectionPlace};
+use crate::section::{self, SectionKind, SectionLocation};
 use crate::series::key_values;
 
 /// The structure of a block.
@@ -96,15 +96,15 @@ pub async fn inspect(reader: &dyn RangeReader, meta: &BlockMeta) -> Result<Block
         (layout::KV_METADATA, SectionKind::Metadata),
         (layout::KV_PAGES, SectionKind::Pages),
     ] {
-        let corrupt = |e: String| BlockError::corrupt(&series.key, ObjectPlace::Section(kind.name()), e);
-        let (place, raw) = embedded(&series_layout, &series_bytes, key, kind).map_err(corrupt)?;
+        let corrupt = |e: String| BlockError::corrupt(&series.key, ObjectLocation::Section(kind.name()), e);
+        let (location, raw) = embedded(&series_layout, &series_bytes, key, kind).map_err(corrupt)?;
         if kind == SectionKind::Index {
             labels = index::sizes(&raw).map_err(corrupt)?;
         }
         sections.push(SectionLayout {
             name: kind.name(),
-            offset: place.offset,
-            bytes: place.length,
+            offset: location.offset,
+            bytes: location.length,
             raw_bytes: raw.len() as u64,
         });
     }
@@ -117,18 +117,18 @@ fn embedded(
     bytes: &Bytes,
     key: &str,
     kind: SectionKind,
-) -> Result<(SectionPlace, Vec<u8>), String> {
+) -> Result<(SectionLocation, Vec<u8>), String> {
     let value = file.key_values.iter().find(|(name, _)| name == key).map(|(_, value)| value);
     let value = value.ok_or_else(|| format!("no {key} in the metadata"))?;
-    let place: SectionPlace = serde_json::from_str(value).map_err(|e| format!("{key}: {e}"))?;
-    let framed = place.bytes_of(bytes).ok_or_else(|| format!("{place:?} is outside the file"))?;
-    Ok((place, section::decode(kind, framed)?))
+    let location: SectionLocation = serde_json::from_str(value).map_err(|e| format!("{key}: {e}"))?;
+    let framed = location.bytes_of(bytes).ok_or_else(|| format!("{location:?} is outside the file"))?;
+    Ok((location, section::decode(kind, framed)?))
 }
 
 /// Describes a file from its last bytes.
 fn file(key: &str, tail: &Bytes, size_bytes: u64, tail_bytes: u64) -> Result<FileLayout, BlockError> {
     let metadata =
-        parse(tail, size_bytes).map_err(|error| BlockError::corrupt(key, ObjectPlace::Footer, error))?;
+        parse(tail, size_bytes).map_err(|error| BlockError::corrupt(key, ObjectLocation::Footer, error))?;
     let groups = metadata.row_groups();
     let entry = |entry: &parquet::file::metadata::KeyValue| {
         (entry.key.clone(), entry.value.clone().unwrap_or_default())

@@ -69,11 +69,11 @@ pub(crate) struct BlockStats {
     pub(crate) samples: u64,
 }
 
-/// The facts that `series.parquet` records about `chunks.parquet`, so that the pair is verified and the tail is
+/// The metadata that `series.parquet` records about `chunks.parquet`, so that the pair is verified and the tail is
 /// checked before it is parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct ChunksFacts {
+pub(crate) struct ChunksMetadata {
     pub(crate) size_bytes: u64,
     pub(crate) tail_bytes: u64,
     pub(crate) crc32c: u32,
@@ -94,30 +94,30 @@ pub fn object_keys(id: BlockId) -> (String, String) {
 pub(crate) enum ColumnContent {
     /// Samples as they were written.
     Samples,
-    /// The last sample of each slot.
+    /// The last sample of each interval.
     Last,
-    /// The points that a counter needs between the last samples of two slots.
+    /// The points that a counter needs between the last samples of two intervals.
     Counter,
     /// The number of resets that those points do not show.
     Resets,
-    /// How many samples each slot had.
+    /// How many samples each interval had.
     Count,
-    /// The sum of each slot's samples.
+    /// The sum of each interval's samples.
     Sum,
-    /// The smallest sample of each slot.
+    /// The smallest sample of each interval.
     Min,
-    /// The greatest sample of each slot.
+    /// The greatest sample of each interval.
     Max,
 }
 
 impl ColumnContent {
     /// The contents of a downsampled block, in column order.
-    const OF_SLOTS: [Self; 7] =
+    const OF_INTERVALS: [Self; 7] =
         [Self::Last, Self::Counter, Self::Resets, Self::Count, Self::Sum, Self::Min, Self::Max];
 
     /// Returns the contents of a block of this resolution, in column order.
-    pub(crate) fn of(resolution_ms: i64) -> &'static [Self] {
-        if resolution_ms == 0 { &[Self::Samples] } else { &Self::OF_SLOTS }
+    pub(crate) fn for_resolution(resolution_ms: i64) -> &'static [Self] {
+        if resolution_ms == 0 { &[Self::Samples] } else { &Self::OF_INTERVALS }
     }
 
     /// Returns the name of a column.
@@ -138,22 +138,22 @@ impl ColumnContent {
 
 /// Returns the names of a block's columns of chunks, in their order.
 pub(crate) fn chunk_columns(resolution_ms: i64, windows: usize) -> Vec<String> {
-    let contents = ColumnContent::of(resolution_ms).iter();
+    let contents = ColumnContent::for_resolution(resolution_ms).iter();
     contents.flat_map(|content| (0..windows).map(|window| content.column(window))).collect()
 }
 
-/// About how many slots a window has at least.
-const WINDOW_SLOTS: u64 = 512;
+/// About how many intervals a window has at least.
+const WINDOW_INTERVALS: u64 = 512;
 /// Maximum number of windows of any block.
 const MERGED_WINDOWS_MAX: u64 = 14;
 
-/// Returns the bounds of the windows of a downsampled block, whose range is one of whole slots.
-pub(crate) fn slot_windows_of(range: BlockRange, resolution_ms: i64) -> Vec<TimestampMs> {
+/// Returns the bounds of the windows of a downsampled block, whose range is one of whole intervals.
+pub(crate) fn interval_windows_of(range: BlockRange, resolution_ms: i64) -> Vec<TimestampMs> {
     let start = range.start;
     let end = range.end;
-    let slots = (end.ms_since(start) / resolution_ms.max(1)).max(1) as u64;
-    let windows = (slots / WINDOW_SLOTS).clamp(1, MERGED_WINDOWS_MAX);
-    bounds(start, end, (slots.div_ceil(windows) as i64).saturating_mul(resolution_ms))
+    let intervals = (end.ms_since(start) / resolution_ms.max(1)).max(1) as u64;
+    let windows = (intervals / WINDOW_INTERVALS).clamp(1, MERGED_WINDOWS_MAX);
+    bounds(start, end, (intervals.div_ceil(windows) as i64).saturating_mul(resolution_ms))
 }
 
 /// Returns the bounds (ms) of the windows that contain a block's chunks, one column each: n + 1 for n windows.
@@ -277,12 +277,12 @@ mod tests {
         check((0, 3), 2, &[0, 1, 2, 3]);
         check((0, 1), 3, &[0, 1]);
         assert_eq!(windows_of(BlockRange::from_ms(0, 14 * 24), 9).len(), 15);
-        let slots = |count: i64| slot_windows_of(BlockRange::from_ms(-600, count * 60 - 600), 60);
-        assert_eq!(slots(288), [-600, 288 * 60 - 600].map(TimestampMs));
-        assert_eq!(slots(1023).len(), 2);
-        assert_eq!(slots(1025), [-600, 513 * 60 - 600, 1025 * 60 - 600].map(TimestampMs));
-        assert_eq!(slots(14 * 288).len() - 1, 7);
-        assert_eq!(slots(100_000).len() - 1, 14);
+        let intervals = |count: i64| interval_windows_of(BlockRange::from_ms(-600, count * 60 - 600), 60);
+        assert_eq!(intervals(288), [-600, 288 * 60 - 600].map(TimestampMs));
+        assert_eq!(intervals(1023).len(), 2);
+        assert_eq!(intervals(1025), [-600, 513 * 60 - 600, 1025 * 60 - 600].map(TimestampMs));
+        assert_eq!(intervals(14 * 288).len() - 1, 7);
+        assert_eq!(intervals(100_000).len() - 1, 14);
     }
 
     #[test]

@@ -12,7 +12,7 @@
 //! Life cycle: [`build()`] → [`upload()`] → published in the catalogue → [`BlockReader::open`] → [`merge()`] with others →
 //! [`delete()`].
 //!
-//! Read in this order: `layout`, `order`, `index`, `series`, `chunks`, `build`, `erase`, `slots`, `reader`,
+//! Read in this order: `layout`, `order`, `index`, `series`, `chunks`, `build`, `erase`, `intervals`, `reader`,
 //! `merge`, then the object store: `config`, `upload`, `range`; for operators `describe`, `inspect`, `verify`.
 
 mod blocking;
@@ -27,16 +27,16 @@ mod error;
 pub mod fuzzing;
 mod index;
 mod inspect;
+mod intervals;
 mod labels;
 mod layout;
+mod location;
 mod merge;
 mod order;
-mod place;
 mod range;
 mod reader;
 mod section;
 mod series;
-mod slots;
 mod upload;
 mod verify;
 
@@ -53,10 +53,10 @@ pub use index::LabelLayout;
 pub use inspect::{BlockInspection, ColumnLayout, FileLayout, SectionLayout, inspect};
 pub use labels::BlockLabels;
 pub use layout::object_keys;
+pub use location::ObjectLocation;
 pub use merge::{
     DownsampleSpec, MergeInput, MergeOutput, MergedBlock, SplitLimits, StoredBlock, downsample, merge, split,
 };
-pub use place::ObjectPlace;
 pub use range::{ObjectStoreReader, RangeReader, coalesce, read_exact, slice};
 pub use reader::{BlockReader, BlockSeries, SelectLimits, SelectedSeries};
 pub use upload::{delete, delete_orphan, upload, upload_merged};

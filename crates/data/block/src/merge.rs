@@ -111,16 +111,16 @@ pub async fn merge(
 /// The description of a downsampling's output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DownsampleSpec {
-    /// The length of a slot, ms.
+    /// The length of an interval, ms.
     pub resolution_ms: i64,
-    /// The range of the output. Whole slots.
+    /// The range of the output. Whole intervals.
     pub window: BlockRange,
 }
 
 /// Downsamples blocks of one shard and resolution into one block; else as [`merge`].
 ///
 /// # Errors
-/// Fails like [`merge`]; [`BlockError::Unlike`] also when the blocks' slots do not make up those that are wanted.
+/// Fails like [`merge`]; [`BlockError::Unlike`] also when the blocks' intervals do not make up those that are wanted.
 ///
 /// # Panics
 /// When there is no input.
@@ -155,18 +155,19 @@ async fn write_in_batches(
     batch_bytes: u64,
 ) -> Result<MergedBlock, BlockError> {
     inputs.sort_by_key(|input| input.meta().id);
-    let fault =
+    let to_error =
         |e: &dyn std::fmt::Display| BlockError::Encode { file: layout::CHUNKS_FILE, reason: e.to_string() };
-    let file = tempfile::tempfile_in(spool_dir).map_err(|e| fault(&e))?;
-    let spool = tempfile::tempfile_in(spool_dir).map_err(|e| fault(&e))?;
-    let ended = |e: tokio::task::JoinError| fault(&e);
+    let file = tempfile::tempfile_in(spool_dir).map_err(|e| to_error(&e))?;
+    let spool = tempfile::tempfile_in(spool_dir).map_err(|e| to_error(&e))?;
+    let ended = |e: tokio::task::JoinError| to_error(&e);
     let of_ms = inputs[0].meta().resolution_ms;
     let (joiner, inputs) = join(&mut spec, inputs, &erase).await?;
     let (rows, sources) = tokio::task::spawn_blocking(move || joiner.finish()).await.map_err(ended)?;
     // A merge reads all times: a sample outside of its block's range is damage.
     let time = if spec.resolution_ms == of_ms { TimeRange::ALL } else { spec.range.closed() };
     let work = MergeWork { spec, inputs: inputs.iter().map(|(id, _)| *id).collect(), of_ms, erase };
-    let reader = BatchReader { inputs, sources, contents: ColumnContent::of(of_ms), time, batch_bytes };
+    let reader =
+        BatchReader { inputs, sources, contents: ColumnContent::for_resolution(of_ms), time, batch_bytes };
     let (sender, receiver) = mpsc::channel(BATCHES_AHEAD_MAX);
     let writer = tokio::task::spawn_blocking(move || work.write(rows, receiver, file, spool));
     let read = reader.feed(sender).await;
@@ -189,7 +190,7 @@ async fn join(
         reason: format!("the inputs have {all_rows} rows, at most {} can be merged", u32::MAX),
     })?;
     let opens = (OPEN_ROWS_MAX / rows.into_iter().fold(1, u64::max)).clamp(1, OPENS_MAX);
-    let fault = |block| move |source| BlockError::Input { block, source: Box::new(source) };
+    let to_error = |block| move |source| BlockError::Input { block, source: Box::new(source) };
     let mut joiner = RowJoiner::new(all_rows);
     let mut pages = Vec::with_capacity(inputs.len());
     let mut inputs = inputs.into_iter().peekable();
@@ -197,7 +198,7 @@ async fn join(
         let mut opening = Vec::new();
         for input in inputs.by_ref().take(opens as usize) {
             let block = input.meta().id;
-            opening.push(input.into_reader().map_err(fault(block)));
+            opening.push(input.into_reader().map_err(to_error(block)));
         }
         for reader in future::try_join_all(opening).await? {
             let block = reader.meta().id;
@@ -207,7 +208,7 @@ async fn join(
             let part = spec.sort_range.clone();
             let erase = Arc::clone(erase);
             let add = move || joiner.add(&reader, &part, &*erase).map(|()| joiner);
-            joiner = on_blocking_thread(&key, add).await.map_err(fault(block))?;
+            joiner = on_blocking_thread(&key, add).await.map_err(to_error(block))?;
         }
     }
     Ok((joiner, pages))

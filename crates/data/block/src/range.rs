@@ -8,7 +8,7 @@ use bytes::Bytes;
 use object_store::{ObjectStore, ObjectStoreExt, path::Path};
 
 use crate::error::BlockError;
-use crate::place::ObjectPlace;
+use crate::location::ObjectLocation;
 use crate::upload::with_retries;
 
 /// Two parts with at most this many unneeded bytes between them are read together: bytes are cheaper than requests.
@@ -90,8 +90,12 @@ pub async fn read_exact<R: RangeReader + ?Sized>(
     let expected = range.end - range.start;
     let bytes = reader.read(key, range.clone()).await?;
     if bytes.len() as u64 != expected {
-        let place = ObjectPlace::Bytes { start: range.start, end: range.end };
-        return Err(BlockError::corrupt(key, place, format!("{} bytes, expected {expected}", bytes.len())));
+        let location = ObjectLocation::Bytes { start: range.start, end: range.end };
+        return Err(BlockError::corrupt(
+            key,
+            location,
+            format!("{} bytes, expected {expected}", bytes.len()),
+        ));
     }
     Ok(bytes)
 }

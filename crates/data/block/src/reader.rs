@@ -28,7 +28,7 @@ use crate::blocking;
 use crate::erase::BlockDeletions;
 use crate::error::BlockError;
 use crate::layout::ColumnContent;
-use crate::place::ObjectPlace;
+use crate::location::ObjectLocation;
 use crate::range::RangeReader;
 use crate::series::SeriesFile;
 
@@ -45,7 +45,7 @@ const INLINE_TEXTS_MAX: usize = 2048;
 pub struct BlockSeries {
     /// Its labels, without external labels.
     pub labels: LabelSet,
-    /// Chunks that overlap the asked range, by their start; not clipped. Those of a counter's slots may
+    /// Chunks that overlap the asked range, by their start; not clipped. Those of a counter's intervals may
     /// overlap, and have no timestamp in common.
     pub chunks: Vec<EncodedChunk>,
 }
@@ -80,7 +80,7 @@ pub(crate) fn tail_of(meta: &BlockMeta) -> Result<Range<u64>, BlockError> {
     let chunks = &meta.chunks_object;
     let start = chunks.size_bytes.checked_sub(chunks.tail_bytes).ok_or_else(|| {
         let reason = format!("{} of {} bytes are the tail", chunks.tail_bytes, chunks.size_bytes);
-        BlockError::corrupt(&chunks.key, ObjectPlace::CatalogueEntry, reason)
+        BlockError::corrupt(&chunks.key, ObjectLocation::CatalogueEntry, reason)
     })?;
     Ok(start..chunks.size_bytes)
 }
@@ -220,9 +220,9 @@ impl BlockReader {
     ///
     /// # Errors
     /// Kind `Corrupt` when it is still damaged; the errors of [`RangeReader::read`].
-    pub async fn check(&self, place: &ObjectPlace) -> Result<(), BlockError> {
-        let page = match place {
-            ObjectPlace::Page { column, first_row: row, .. } | ObjectPlace::Value { column, row } => {
+    pub async fn check(&self, location: &ObjectLocation) -> Result<(), BlockError> {
+        let page = match location {
+            ObjectLocation::Page { column, first_row: row, .. } | ObjectLocation::Value { column, row } => {
                 self.block.pages.page_of(column, *row)
             }
             _ => None,

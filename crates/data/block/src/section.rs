@@ -51,7 +51,7 @@ impl SectionKind {
 /// The location of a section in its file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct SectionPlace {
+pub(crate) struct SectionLocation {
     /// The first byte, counted from the start of the file.
     pub(crate) offset: u64,
     /// Bytes, frame included.
@@ -60,7 +60,7 @@ pub(crate) struct SectionPlace {
     pub(crate) version: u8,
 }
 
-impl SectionPlace {
+impl SectionLocation {
     /// Returns the section's bytes within those of its file, unless it is out of bounds.
     pub(crate) fn bytes_of<'a>(&self, file: &'a [u8]) -> Option<&'a [u8]> {
         let start = usize::try_from(self.offset).ok()?;
@@ -92,8 +92,8 @@ pub(crate) fn encode(kind: SectionKind, raw: &[u8]) -> Result<Vec<u8>, String> {
 }
 
 /// Returns the location of a section that was appended at `offset`.
-pub(crate) fn place(kind: SectionKind, offset: usize, framed: &[u8]) -> SectionPlace {
-    SectionPlace { offset: offset as u64, length: framed.len() as u64, version: kind.version() }
+pub(crate) fn location(kind: SectionKind, offset: usize, framed: &[u8]) -> SectionLocation {
+    SectionLocation { offset: offset as u64, length: framed.len() as u64, version: kind.version() }
 }
 
 /// Checks a section's frame and unpacks it.

@@ -1,7 +1,7 @@
 //! Reads every byte of a block and checks all that is known of it: every checksum, every row decoded, labels in columns
 //! and index, order, times and counts.
 //!
-//! Not here: what to do about a fault. A fault does not end the verification unless nothing after it can be found.
+//! Not here: what to do about an error. An error does not end the verification unless nothing after it can be found.
 //!
 //! Held at once: `series.parquet` with its index, 21 bytes per row, and a few pieces of 8 MiB.
 
@@ -18,20 +18,20 @@ use model::{BlockMeta, ErrorKind};
 use crate::blocking::on_blocking_thread;
 use crate::chunks::{ColumnPage, PageTable};
 use crate::error::BlockError;
-use crate::place::ObjectPlace;
+use crate::location::ObjectLocation;
 use crate::range::{RangeReader, coalesce, read_exact};
 use crate::reader::tail_of;
 use crate::series::SeriesFile;
 
 /// How many pieces are read ahead.
 const PIECES_AHEAD: usize = 4;
-/// More faults of one block are not listed: it is beyond repair by then.
-const FAULTS_MAX: usize = 1000;
+/// More errors of one block are not listed: it is beyond repair by then.
+const ERRORS_MAX: usize = 1000;
 
 /// The result of a verification.
 #[derive(Debug, Default)]
 pub struct BlockVerification {
-    /// The faults found, by location; at most 1,000.
+    /// The errors found, by location; at most 1,000.
     pub errors: Vec<BlockError>,
     /// Series whose samples were read.
     pub series: u64,
@@ -74,10 +74,10 @@ pub async fn verify(
         Err(error) => Err(error),
     };
     let Some(tail) = found.keep(tail)? else { return Ok(found) };
-    let asked = meta.clone();
+    let requested = meta.clone();
     let decoded = Arc::clone(&series);
     let table =
-        on_blocking_thread(&meta.chunks_object.key, move || PageTable::decode(&asked, &decoded, &tail));
+        on_blocking_thread(&meta.chunks_object.key, move || PageTable::decode(&requested, &decoded, &tail));
     let table = found.keep(table.await)?;
     let table = table.map(Arc::new);
     let rows = found.chunks_object(reader, &meta, &series, table.as_ref(), on_bytes).await?;
@@ -89,7 +89,7 @@ pub async fn verify(
 }
 
 impl BlockVerification {
-    /// Records a fault of the block; returns other errors.
+    /// Records an error of the block; returns other errors.
     fn keep<T>(&mut self, result: Result<T, BlockError>) -> Result<Option<T>, BlockError> {
         match result {
             Ok(value) => Ok(Some(value)),
@@ -101,9 +101,9 @@ impl BlockVerification {
         }
     }
 
-    fn add(&mut self, faults: impl IntoIterator<Item = BlockError>) {
-        let room = FAULTS_MAX.saturating_sub(self.errors.len());
-        self.errors.extend(faults.into_iter().take(room));
+    fn add(&mut self, errors: impl IntoIterator<Item = BlockError>) {
+        let room = ERRORS_MAX.saturating_sub(self.errors.len());
+        self.errors.extend(errors.into_iter().take(room));
     }
 
     /// Verifies `series.parquet` alone; returns its content unless it cannot be decoded.
@@ -125,16 +125,16 @@ impl BlockVerification {
         let checked = meta.clone();
         let decoded = on_blocking_thread(&object.key, move || {
             let series = SeriesFile::decode(&checked, &bytes)?;
-            let (samples, faults) = series::check(&checked, &series, &bytes);
-            Ok((series, samples, faults))
+            let (samples, errors) = series::check(&checked, &series, &bytes);
+            Ok((series, samples, errors))
         });
-        let Some((series, samples, faults)) = self.keep(decoded.await)? else { return Ok(None) };
-        self.add(faults);
+        let Some((series, samples, errors)) = self.keep(decoded.await)? else { return Ok(None) };
+        self.add(errors);
         Ok(Some(DecodedSeriesFile { meta, series: Arc::new(series), samples }))
     }
 
     /// Reads `chunks.parquet` from its first byte to its last; with a table of pages decodes all of them.
-    /// Returns the facts of each row, unless it could not be read to its end.
+    /// Returns the metadata of each row, unless it could not be read to its end.
     async fn chunks_object(
         &mut self,
         reader: &dyn RangeReader,
@@ -158,16 +158,16 @@ impl BlockVerification {
             let table = table.cloned();
             let checked = on_blocking_thread(&object.key, move || {
                 let crc32c = crc32c::crc32c_append(crc32c, &bytes);
-                let faults = table.map(|table| rows.pages(&table, &pages, &range, &bytes));
-                Ok((crc32c, rows, faults.unwrap_or_default()))
+                let errors = table.map(|table| rows.pages(&table, &pages, &range, &bytes));
+                Ok((crc32c, rows, errors.unwrap_or_default()))
             });
-            let faults;
-            (crc32c, rows, faults) = checked.await?;
-            self.add(faults);
+            let errors;
+            (crc32c, rows, errors) = checked.await?;
+            self.add(errors);
         }
         if crc32c != object.crc32c {
             let reason = format!("checksum {crc32c:08x}, expected {:08x}", object.crc32c);
-            self.add([BlockError::corrupt(&object.key, ObjectPlace::Object, reason)]);
+            self.add([BlockError::corrupt(&object.key, ObjectLocation::Object, reason)]);
         }
         Ok(Some(rows))
     }

@@ -23,13 +23,13 @@ pub(crate) fn read_samples(body: &[u8], out: &mut Samples) -> Result<(), ChunkEr
     let mut cursor = ByteCursor::new(body);
     // The encoding is known already.
     cursor.byte()?;
-    let shown = cursor.bytes()?;
-    let (encoding, _) = open_container(shown)?;
+    let visible = cursor.bytes()?;
+    let (encoding, _) = open_container(visible)?;
     if !matches!(encoding, ChunkEncoding::Sealed | ChunkEncoding::SealedWide) {
         return Err(cursor.malformed("the wrapped chunk is not sealed").into());
     }
     let before = out.len();
-    decode(shown, out)?;
+    decode(visible, out)?;
     let mut hidden: Vec<i64> = Vec::new();
     ints::read(&mut cursor, out.len() - before, &mut hidden)?;
     let range = cursor.malformed("more is hidden than 32 bits hold");

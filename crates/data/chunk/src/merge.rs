@@ -60,14 +60,14 @@ fn read_checked(chunk: &EncodedChunk, out: &mut Samples) -> Result<(), ChunkErro
 /// Reads chunks that overlap or come in any order.
 fn read_unordered(chunks: &[&EncodedChunk], out: &mut Samples) -> Result<(), ChunkError> {
     let mut all = Samples::default();
-    let mut places: Vec<(TimestampMs, usize, usize)> = Vec::new();
+    let mut positions: Vec<(TimestampMs, usize, usize)> = Vec::new();
     for (index, chunk) in chunks.iter().enumerate() {
         let before = all.len();
         read_checked(chunk, &mut all)?;
-        places.extend((before..all.len()).map(|at| (all.timestamps[at], index, at)));
+        positions.extend((before..all.len()).map(|at| (all.timestamps[at], index, at)));
     }
-    places.sort_unstable();
-    places.dedup_by_key(|(time_ms, _, _)| *time_ms);
-    out.extend_from(&all, places.iter().map(|(_, _, at)| *at));
+    positions.sort_unstable();
+    positions.dedup_by_key(|(time_ms, _, _)| *time_ms);
+    out.extend_from(&all, positions.iter().map(|(_, _, at)| *at));
     Ok(())
 }

@@ -35,13 +35,13 @@ pub fn runs(samples: &Samples) -> impl Iterator<Item = Range<usize>> + '_ {
 /// when a histogram is not [`model::FloatHistogram::is_storable`].
 pub fn encode_run(samples: &Samples, run: Range<usize>) -> EncodedChunk {
     match samples.hidden.get(run.clone()) {
-        Some(all) if all.iter().any(|hidden| *hidden != 0) => hidden::wrap(encode_shown(samples, run), all),
-        _ => encode_shown(samples, run),
+        Some(all) if all.iter().any(|hidden| *hidden != 0) => hidden::wrap(encode_visible(samples, run), all),
+        _ => encode_visible(samples, run),
     }
 }
 
 /// Encodes a run without its hidden counts.
-fn encode_shown(samples: &Samples, run: Range<usize>) -> EncodedChunk {
+fn encode_visible(samples: &Samples, run: Range<usize>) -> EncodedChunk {
     let timestamps = &samples.timestamps[run.clone()];
     let has_starts = samples
         .start_timestamps

@@ -107,7 +107,7 @@ fn main() {
     };
     let open = || BufReader::with_capacity(1 << 20, File::open(&path).expect("it was written"));
     let began = Instant::now();
-    let digest = HeadDigest::of_snapshot(&mut open(), &find).expect("it was written");
+    let digest = HeadDigest::from_snapshot(&mut open(), &find).expect("it was written");
     println!("digest of {} samples in {:.2?}", digest.samples, began.elapsed());
     let began = Instant::now();
     let restored = Head::read_snapshot(CONFIG, Some(directory.path()), &mut open(), &find);

@@ -13,9 +13,9 @@ use crate::state::HeadState;
 
 /// How many series are looked at before waiting writers are let in.
 const SLICE_SERIES: u32 = 4096;
-/// How many hashes of values one answer holds; labels with few values come first.
-const ANSWER_HASHES_MAX: usize = 1 << 18;
-/// Maximum number of label names of one answer.
+/// How many hashes of values one response holds; labels with few values come first.
+const RESPONSE_HASHES_MAX: usize = 1 << 18;
+/// Maximum number of label names of one response.
 const LABELS_MAX: usize = 10_000;
 
 impl Head {
@@ -28,7 +28,7 @@ impl Head {
         let mut hashes = 0;
         for label in &mut cardinality.labels {
             hashes += label.values.hashes().len();
-            if hashes > ANSWER_HASHES_MAX {
+            if hashes > RESPONSE_HASHES_MAX {
                 label.values.forget_hashes();
             }
         }

@@ -10,7 +10,7 @@ use chunk::{ChunkError, encode_run, runs};
 use model::{SampleValue, Samples, TimestampMs};
 
 use crate::chunk_table::{ChunkTable, SealedChunk};
-use crate::spool::{ChunkSpool, SpoolPlace};
+use crate::spool::{ChunkSpool, SpoolLocation};
 
 /// Maximum number of samples a sealed chunk of the head holds; Prometheus's number, so that boundaries look familiar.
 pub(crate) const CHUNK_SAMPLES: usize = 120;
@@ -123,7 +123,7 @@ impl ChunkLog {
     fn replace(&mut self, range: Range<usize>, chunks: &[SealedChunk], spool: &mut ChunkSpool) -> u64 {
         let mut samples = 0;
         for chunk in self.0.iter_from(range.start).take(range.len()) {
-            spool.release(chunk.place);
+            spool.release(chunk.location);
             samples += u64::from(chunk.samples());
         }
         self.0.splice(range, chunks);
@@ -157,7 +157,7 @@ impl ChunkLog {
     pub(crate) fn write_table(&self, out: &mut Vec<u8>) {
         for chunk in self.chunks() {
             out.extend_from_slice(&chunk.start_ms.0.to_le_bytes());
-            for field in [chunk.span_ms, chunk.size, chunk.place.segment, chunk.place.offset] {
+            for field in [chunk.span_ms, chunk.size, chunk.location.segment, chunk.location.offset] {
                 out.extend_from_slice(&field.to_le_bytes());
             }
         }
@@ -171,7 +171,7 @@ impl ChunkLog {
             let is_later = chunks.last().is_none_or(|last| last.end_ms() < row.start_ms);
             let samples = row.samples() as usize;
             let is_true = is_later && (1..=CHUNK_SAMPLES).contains(&samples);
-            is_true.then(|| spool.restore_chunk(row.place, row.length()))??;
+            is_true.then(|| spool.restore_chunk(row.location, row.length()))??;
             chunks.push(row);
         }
         let mut log = Self::default();
@@ -203,9 +203,9 @@ fn seal_run(samples: &Samples, run: Range<usize>, spool: &mut ChunkSpool, out: &
     let chunk = fits.then(|| encode_run(samples, run.clone())).filter(|c| c.data.len() <= LENGTH_MAX);
     match chunk {
         Some(chunk) => {
-            let place = spool.put(&chunk.data);
+            let location = spool.put(&chunk.data);
             let size = (chunk.data.len() as u32) << 8 | chunk.samples;
-            out.push(SealedChunk { start_ms: chunk.start_ms, span_ms: span_ms as u32, place, size });
+            out.push(SealedChunk { start_ms: chunk.start_ms, span_ms: span_ms as u32, location, size });
         }
         None => {
             assert!(run.len() > 1, "one sample is shorter than a chunk may be");
@@ -222,8 +222,8 @@ pub(crate) fn rows(table: &[u8]) -> Option<impl Iterator<Item = SealedChunk>> {
     let read = |row: &[u8; ROW_BYTES]| {
         let field = |at: usize| u32::from_le_bytes(row[at..at + 4].try_into().expect("four bytes"));
         let start_ms = i64::from_le_bytes(row[..8].try_into().expect("eight bytes"));
-        let place = SpoolPlace { segment: field(16), offset: field(20) };
-        SealedChunk { start_ms: TimestampMs(start_ms), span_ms: field(8), place, size: field(12) }
+        let location = SpoolLocation { segment: field(16), offset: field(20) };
+        SealedChunk { start_ms: TimestampMs(start_ms), span_ms: field(8), location, size: field(12) }
     };
     let is_finite = |chunk: SealedChunk| chunk.start_ms.checked_add(i64::from(chunk.span_ms)).is_some();
     (rest.is_empty() && rows.iter().map(read).all(is_finite)).then(|| rows.iter().map(read))

@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use model::TimestampMs;
 
-use crate::spool::{ChunkSpool, SpoolPlace};
+use crate::spool::{ChunkSpool, SpoolLocation};
 
 /// Bits of a packed row's fields: its start, until the year 2527; its span, 18 hours; segment and offset; and its size, which
 /// leaves 1 KiB for the length.
@@ -17,7 +17,7 @@ pub(crate) struct SealedChunk {
     pub(crate) start_ms: TimestampMs,
     /// From the first sample to the last.
     pub(crate) span_ms: u32,
-    pub(crate) place: SpoolPlace,
+    pub(crate) location: SpoolLocation,
     /// Length in bytes, and the number of samples in the lowest 8 bits.
     pub(crate) size: u32,
 }
@@ -34,8 +34,8 @@ impl SealedChunk {
 
     /// Returns the number of its segment, where it begins there, and its length.
     pub(crate) fn extent(&self) -> (u32, Range<usize>) {
-        let offset = self.place.offset as usize;
-        (self.place.segment, offset..offset + self.length())
+        let offset = self.location.offset as usize;
+        (self.location.segment, offset..offset + self.length())
     }
 
     pub(crate) fn length(&self) -> usize {
@@ -44,17 +44,17 @@ impl SealedChunk {
 
     /// Returns the chunk itself.
     pub(crate) fn data<'a>(&self, spool: &'a ChunkSpool) -> &'a [u8] {
-        spool.bytes(self.place, self.length())
+        spool.bytes(self.location, self.length())
     }
 
     /// Returns the chunk itself, to keep; `None` while it must be copied.
     pub(crate) fn shared(&self, spool: &ChunkSpool) -> Option<Bytes> {
-        spool.shared(self.place, self.length())
+        spool.shared(self.location, self.length())
     }
 
     /// Returns the packed row; `None` if a field does not fit.
     fn pack(&self) -> Option<u128> {
-        let SpoolPlace { segment, offset } = self.place;
+        let SpoolLocation { segment, offset } = self.location;
         let fields =
             [self.start_ms.0 as u64, self.span_ms.into(), segment.into(), offset.into(), self.size.into()];
         let push = |row: u128, (field, bits): (u64, u32)| {
@@ -69,8 +69,8 @@ impl SealedChunk {
             row <<= bits;
             field as u64
         });
-        let place = SpoolPlace { segment: segment as u32, offset: offset as u32 };
-        Self { start_ms: TimestampMs(start_ms as i64), span_ms: span_ms as u32, place, size: size as u32 }
+        let location = SpoolLocation { segment: segment as u32, offset: offset as u32 };
+        Self { start_ms: TimestampMs(start_ms as i64), span_ms: span_ms as u32, location, size: size as u32 }
     }
 }
 
@@ -166,7 +166,7 @@ mod tests {
         FIELD_BITS.map(field).prop_map(|[start_ms, span_ms, segment, offset, size]| SealedChunk {
             start_ms: TimestampMs(start_ms as i64),
             span_ms: span_ms as u32,
-            place: SpoolPlace { segment: segment as u32, offset: offset as u32 },
+            location: SpoolLocation { segment: segment as u32, offset: offset as u32 },
             size: size as u32,
         })
     }
@@ -188,10 +188,10 @@ mod tests {
 
     #[test]
     fn half_an_hour_of_floats_takes_16_bytes() {
-        let place = SpoolPlace { segment: 5000, offset: (1 << 20) - 1000 };
+        let location = SpoolLocation { segment: 5000, offset: (1 << 20) - 1000 };
         let start_ms = TimestampMs(1_800_000_000_000);
         let mut table = ChunkTable::default();
-        table.splice(0..0, &[SealedChunk { start_ms, span_ms: 1_800_000, place, size: 1000 << 8 | 120 }]);
+        table.splice(0..0, &[SealedChunk { start_ms, span_ms: 1_800_000, location, size: 1000 << 8 | 120 }]);
         assert_eq!(table.size_bytes(), 16);
     }
 }

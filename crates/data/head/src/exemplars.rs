@@ -57,15 +57,15 @@ struct ExemplarChain {
 #[derive(Clone, Debug)]
 pub(crate) struct ExemplarRing {
     /// Grows to the maximum number of entries.
-    places: SharedBlocks<ExemplarSlot>,
+    entries: SharedBlocks<ExemplarSlot>,
 }
 
 impl ExemplarRing {
     /// Iterates over all exemplars with the labels of their series, from old to new.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&LabelSet, &Exemplar)> {
-        let mut places: Vec<_> = (0..self.places.len()).filter_map(|at| self.places.get(at)).collect();
-        places.sort_by_key(|place| place.sequence);
-        places.into_iter().map(|place| (&place.series, &place.exemplar))
+        let mut entries: Vec<_> = (0..self.entries.len()).filter_map(|at| self.entries.get(at)).collect();
+        entries.sort_by_key(|entry| entry.sequence);
+        entries.into_iter().map(|entry| (&entry.series, &entry.exemplar))
     }
 }
 
@@ -93,7 +93,7 @@ fn series_bytes(series: &LabelSet) -> usize {
 impl ExemplarStore {
     /// Creates a ring for at most `max` exemplars; 0 keeps none.
     pub(crate) fn new(max: u32) -> Self {
-        let ring = ExemplarRing { places: SharedBlocks::new() };
+        let ring = ExemplarRing { entries: SharedBlocks::new() };
         Self {
             max,
             ring,
@@ -111,7 +111,7 @@ impl ExemplarStore {
         if self.max == 0 || !unmarked_exemplar(exemplar).has_short_labels() {
             return;
         }
-        let newest = self.by_series.get(series).and_then(|ends| self.ring.places.get(ends.newest as usize));
+        let newest = self.by_series.get(series).and_then(|ends| self.ring.entries.get(ends.newest as usize));
         if let Some(ExemplarSlot { exemplar: newest, .. }) = newest {
             if newest == exemplar {
                 return;
@@ -133,21 +133,21 @@ impl ExemplarStore {
         let series = self.by_series.get_key_value(series).map_or(series, |(known, _)| known).clone();
         self.size_bytes += exemplar_bytes(&exemplar);
         let owner = exemplar_owner(&exemplar);
-        let is_full = self.ring.places.len() >= self.max as usize;
-        let at = if is_full { self.queues.evict_for(owner) } else { self.ring.places.len() as u32 };
+        let is_full = self.ring.entries.len() >= self.max as usize;
+        let at = if is_full { self.queues.evict_for(owner) } else { self.ring.entries.len() as u32 };
         self.queues.push(owner, at);
         self.sequence += 1;
-        let place = ExemplarSlot { series: series.clone(), exemplar, sequence: self.sequence, next: None };
+        let entry = ExemplarSlot { series: series.clone(), exemplar, sequence: self.sequence, next: None };
         if is_full {
             self.forget(at);
-            *self.ring.places.get_mut(at as usize) = place;
+            *self.ring.entries.get_mut(at as usize) = entry;
         } else {
-            self.ring.places.push(place);
+            self.ring.entries.push(entry);
         }
         match self.by_series.get_mut(&series) {
             Some(ends) => {
                 let before = std::mem::replace(&mut ends.newest, at);
-                self.ring.places.get_mut(before as usize).next = Some(at);
+                self.ring.entries.get_mut(before as usize).next = Some(at);
             }
             None => {
                 self.size_bytes += series_bytes(&series);
@@ -158,21 +158,21 @@ impl ExemplarStore {
 
     /// Unlinks the exemplar at a position from its series.
     fn forget(&mut self, at: u32) {
-        let places = &mut self.ring.places;
-        let ExemplarSlot { series, exemplar, next, .. } = places.get(at as usize).expect("the ring is full");
+        let entries = &mut self.ring.entries;
+        let ExemplarSlot { series, exemplar, next, .. } = entries.get(at as usize).expect("the ring is full");
         self.size_bytes -= exemplar_bytes(exemplar);
         let next = *next;
         let ends = self.by_series.get_mut(series).expect("a series is known while it has exemplars");
         if ends.oldest != at {
             // The series has older exemplars of another owner, as after an upgrade.
-            let next_of = |position: &u32| places.get(*position as usize)?.next;
+            let next_of = |position: &u32| entries.get(*position as usize)?.next;
             let before = std::iter::successors(Some(ends.oldest), next_of)
                 .find(|position| next_of(position) == Some(at));
             let before = before.expect("an exemplar is in the chain of its series");
             if next.is_none() {
                 ends.newest = before;
             }
-            places.get_mut(before as usize).next = next;
+            entries.get_mut(before as usize).next = next;
         } else if let Some(next) = next {
             ends.oldest = next;
         } else {
@@ -187,11 +187,11 @@ impl ExemplarStore {
     }
 
     /// Returns the exemplars of a series within a range; `None` when there is none.
-    pub(crate) fn of(&self, labels: &LabelSet, range: TimeRange) -> Option<SeriesExemplars> {
-        let place = |at: &u32| self.ring.places.get(*at as usize);
-        let oldest = place(&self.by_series.get(labels)?.oldest);
-        let chain = std::iter::successors(oldest, |p| p.next.as_ref().and_then(place));
-        let exemplars = chain.map(|place| &place.exemplar);
+    pub(crate) fn for_series(&self, labels: &LabelSet, range: TimeRange) -> Option<SeriesExemplars> {
+        let entry = |at: &u32| self.ring.entries.get(*at as usize);
+        let oldest = entry(&self.by_series.get(labels)?.oldest);
+        let chain = std::iter::successors(oldest, |p| p.next.as_ref().and_then(entry));
+        let exemplars = chain.map(|entry| &entry.exemplar);
         let exemplars: Vec<_> =
             exemplars.filter(|exemplar| range.contains(exemplar.time_ms)).map(unmarked_exemplar).collect();
         (!exemplars.is_empty()).then(|| SeriesExemplars { labels: labels.clone(), exemplars })
@@ -228,7 +228,7 @@ impl ExemplarStore {
         ExemplarStats {
             appended: self.appended,
             out_of_order: self.out_of_order,
-            held: self.ring.places.len() as u64,
+            held: self.ring.entries.len() as u64,
             series: self.by_series.len() as u64,
             max: u64::from(self.max),
         }
@@ -262,7 +262,7 @@ mod tests {
                 found.exemplars.iter().map(|e| format!("{}@{}", e.value, e.time_ms)).collect();
             format!("{}: {}", found.labels.metric_name(), times.join(" "))
         };
-        let found = series.into_iter().filter_map(|labels| ring.of(labels, range));
+        let found = series.into_iter().filter_map(|labels| ring.for_series(labels, range));
         found.map(|found| one(&found)).collect::<Vec<_>>().join("; ")
     }
 
@@ -360,7 +360,7 @@ mod tests {
             for name in 0..3 {
                 let expected = model.iter().filter(|known| known.0 == name);
                 let expected: Vec<_> = expected.map(|known| exemplar(&"x".repeat(120), 1.0, known.2)).collect();
-                let found = ring.of(&series(&name.to_string()), TimeRange::ALL);
+                let found = ring.for_series(&series(&name.to_string()), TimeRange::ALL);
                 prop_assert_eq!(found.map(|found| found.exemplars).unwrap_or_default(), expected);
             }
         }

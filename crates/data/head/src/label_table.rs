@@ -89,17 +89,17 @@ impl LabelTable {
     }
 
     /// Returns the label set of a series, by its position.
-    pub(crate) fn label_set(&mut self, place: usize) -> LabelSet {
+    pub(crate) fn label_set(&mut self, index: usize) -> LabelSet {
         let mut scratch = std::mem::take(&mut self.scratch);
-        let parts = self.symbols_of(place).iter().map(|symbol| self.symbols.bytes(*symbol));
+        let parts = self.symbols_of(index).iter().map(|symbol| self.symbols.bytes(*symbol));
         let labels = LabelSet::from_parts(parts, &mut scratch);
         self.scratch = scratch;
         labels
     }
 
-    fn symbols_of(&self, place: usize) -> &[u32] {
-        let start = place.checked_sub(1).map_or(0, |before| self.ends[before]);
-        &self.labels[start..self.ends[place]]
+    fn symbols_of(&self, index: usize) -> &[u32] {
+        let start = index.checked_sub(1).map_or(0, |before| self.ends[before]);
+        &self.labels[start..self.ends[index]]
     }
 
     /// Returns the positions of the series in the order of their labels. The ranks of the first labels are
@@ -113,11 +113,11 @@ impl LabelTable {
             let at = |position| symbols.get(position).map_or(0, |symbol| u128::from(rank(symbol)));
             (0..packed).fold(0, |key, position| key << bits | at(position))
         };
-        let keyed = |place: u32| (key(self.symbols_of(place as usize)), place);
+        let keyed = |index: u32| (key(self.symbols_of(index as usize)), index);
         let mut order: Vec<(u128, u32)> = (0..self.len() as u32).map(keyed).collect();
-        let rest = |place: u32| self.symbols_of(place as usize).iter().skip(packed).map(rank);
+        let rest = |index: u32| self.symbols_of(index as usize).iter().skip(packed).map(rank);
         order.sort_unstable_by(|a, b| a.0.cmp(&b.0).then_with(|| rest(a.1).cmp(rest(b.1))));
-        order.into_iter().map(|(_, place)| place).collect()
+        order.into_iter().map(|(_, index)| index).collect()
     }
 }
 
@@ -146,7 +146,7 @@ mod tests {
                 }
             }
             let sorted: Vec<LabelSet> =
-                table.order().into_iter().map(|place| table.label_set(place as usize)).collect();
+                table.order().into_iter().map(|position| table.label_set(position as usize)).collect();
             let mut expected = sets;
             expected.sort();
             prop_assert_eq!(sorted, expected);

@@ -67,7 +67,7 @@ pub struct HeadLimits {
 
 impl HeadLimits {
     /// Returns how many series may have a value of the limited label.
-    pub fn of(&self, value: &str) -> u64 {
+    pub fn for_value(&self, value: &str) -> u64 {
         self.overrides.get(value).copied().unwrap_or(self.series_max)
     }
 
@@ -80,7 +80,7 @@ impl HeadLimits {
             return Err(RefusalKind::OverTotal);
         }
         let value = if self.label.is_empty() { "" } else { labels.get(&self.label) };
-        let series_max = if value.is_empty() { 0 } else { self.of(value) };
+        let series_max = if value.is_empty() { 0 } else { self.for_value(value) };
         if series_max > 0 && is_at_limit(index.series_of(&self.label, value), series_max, labels) {
             return Err(RefusalKind::OverLabelLimit);
         }
@@ -133,7 +133,7 @@ impl SeriesRefusals {
     }
 
     /// Returns why a series was not added.
-    pub(crate) fn of(&self, index: u32) -> RefusalKind {
+    pub(crate) fn for_series(&self, index: u32) -> RefusalKind {
         let at = self.0.binary_search_by_key(&index, |(index, _)| *index);
         self.0[at.expect("a series without a ref was refused")].1
     }

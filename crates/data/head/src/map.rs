@@ -26,7 +26,7 @@ pub(crate) struct MappedFile {
 
 impl MappedFile {
     /// Writes bytes to a new file of a directory and maps it.
-    pub(crate) fn of(bytes: &[u8], directory: &Path) -> io::Result<Self> {
+    pub(crate) fn from_bytes(bytes: &[u8], directory: &Path) -> io::Result<Self> {
         let (mut file, path) = tempfile::Builder::new().prefix(PREFIX).tempfile_in(directory)?.into_parts();
         file.write_all(bytes)?;
         Ok(Self { map: map(&file)?, path: Some(path) })
@@ -73,7 +73,7 @@ mod tests {
     fn what_was_written_is_read_also_after_an_eviction() {
         let directory = tempfile::tempdir().expect("the system has a directory for temporary files");
         let bytes: Vec<u8> = (0..100_000u32).flat_map(u32::to_le_bytes).collect();
-        let map = MappedFile::of(&bytes, directory.path()).expect("there is room");
+        let map = MappedFile::from_bytes(&bytes, directory.path()).expect("there is room");
         assert_eq!(map.as_ref(), bytes);
         map.evict();
         assert_eq!(map.as_ref(), bytes);

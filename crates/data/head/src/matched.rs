@@ -53,7 +53,7 @@ impl Head {
         let steps: Vec<Vec<SeriesRef>> = refs.chunks(COPY_STEP_SERIES).map(<[_]>::to_vec).collect();
         let copies = steps.into_iter().flat_map(move |refs| self.copy_chunks(&refs, range));
         copies.filter_map(move |(series_ref, series)| {
-            let mut left_out = deleted.0.of(series_ref).cloned().unwrap_or_default();
+            let mut left_out = deleted.0.for_series(series_ref).cloned().unwrap_or_default();
             left_out.insert(TimeRange::new(TimestampMs::MIN, range.start.saturating_sub(1)));
             left_out.insert(TimeRange::new(range.end.saturating_add(1), TimestampMs::MAX));
             series.without(Some(&left_out)).transpose()

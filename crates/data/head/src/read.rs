@@ -119,7 +119,7 @@ impl Head {
         });
         let count = table.len().min(limit.unwrap_or(usize::MAX));
         check_count(count)?;
-        Ok(table.order().into_iter().take(count).map(|place| table.label_set(place as usize)).collect())
+        Ok(table.order().into_iter().take(count).map(|index| table.label_set(index as usize)).collect())
     }
 
     /// Returns the exemplars within a range of series that satisfy all matchers of one of the selectors, sorted by
@@ -133,7 +133,7 @@ impl Head {
         let mut found = Vec::new();
         for step in series.chunks(STEP_ITEMS) {
             let state = self.state.read();
-            found.extend(step.iter().filter_map(|labels| state.exemplars.of(labels, range)));
+            found.extend(step.iter().filter_map(|labels| state.exemplars.for_series(labels, range)));
         }
         found
     }
@@ -245,7 +245,7 @@ pub(crate) fn has_samples_in(state: &HeadState, range: TimeRange) -> bool {
 pub(crate) fn is_listed(state: &HeadState, series: SeriesRef, range: TimeRange) -> bool {
     let held = state.slots.by_ref(series).and_then(|series| series.held(state.dropped_until_ms));
     let held = held.map(|held| held.intersect(&range)).filter(|held| !held.is_empty());
-    held.is_some_and(|held| state.tombstones.of(series).is_none_or(|deleted| !deleted.covers(&held)))
+    held.is_some_and(|held| state.tombstones.for_series(series).is_none_or(|deleted| !deleted.covers(&held)))
 }
 
 /// Removes series that have no sample in the range.

@@ -19,7 +19,7 @@ pub(crate) struct CopiedLabels {
     table: LabelTable,
     refs: Vec<SeriesRef>,
     /// Positions in `refs` and in the table, in the order of the stored labels.
-    places: Vec<u32>,
+    positions: Vec<u32>,
     defaults: LabelSet,
 }
 
@@ -55,19 +55,19 @@ impl CopiedLabels {
 
     /// Sorts copied labels; call it without the lock.
     pub(crate) fn sorted((table, refs): UnsortedLabels, defaults: &LabelSet) -> Self {
-        Self { places: table.order(), table, refs, defaults: defaults.clone() }
+        Self { positions: table.order(), table, refs, defaults: defaults.clone() }
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.places.len()
+        self.positions.len()
     }
 
     pub(crate) fn series_ref(&self, rank: usize) -> SeriesRef {
-        self.refs[self.places[rank] as usize]
+        self.refs[self.positions[rank] as usize]
     }
 
     pub(crate) fn labels(&mut self, rank: usize) -> LabelSet {
-        let stored = self.table.label_set(self.places[rank] as usize);
+        let stored = self.table.label_set(self.positions[rank] as usize);
         if self.defaults.is_empty() { stored } else { stored.with_defaults(&self.defaults) }
     }
 }

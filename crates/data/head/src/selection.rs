@@ -190,7 +190,7 @@ impl HeadSelection {
         for rank in ranks {
             let Some(series) = series_of(rank) else { continue };
             let before = copies.len();
-            let deleted = state.tombstones.of(self.labels.series_ref(rank));
+            let deleted = state.tombstones.for_series(self.labels.series_ref(rank));
             let newest_ms = series.newest_ms();
             let is_seen = |ranges: &TimeRanges| newest_ms.is_some_and(|newest| !ranges.contains(newest));
             let newest_only = self.newest_only && deleted.is_none_or(is_seen);

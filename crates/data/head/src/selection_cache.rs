@@ -89,7 +89,7 @@ impl SelectorKey {
         Self(bytes.into())
     }
 
-    fn of_values(head: &Head, name: &str) -> Self {
+    fn for_values(head: &Head, name: &str) -> Self {
         let mut bytes = vec![b'v'];
         push_unsigned(&mut bytes, head.id);
         bytes.extend_from_slice(name.as_bytes());

@@ -31,7 +31,7 @@ const SEGMENTS_MAX: usize = 1 << 20;
 
 /// The location of some bytes in the spool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SpoolPlace {
+pub(crate) struct SpoolLocation {
     pub(crate) segment: u32,
     pub(crate) offset: u32,
 }
@@ -138,7 +138,7 @@ impl ChunkSpool {
     }
 
     /// Keeps bytes until they are released.
-    pub(crate) fn put(&mut self, bytes: &[u8]) -> SpoolPlace {
+    pub(crate) fn put(&mut self, bytes: &[u8]) -> SpoolLocation {
         if !self.tail.is_empty() && self.tail.len() + bytes.len() > self.segment_bytes {
             self.roll();
         }
@@ -148,7 +148,7 @@ impl ChunkSpool {
         let offset = u32::try_from(self.tail.len()).expect("a segment is smaller than 4 GiB");
         self.tail.extend_from_slice(bytes);
         self.segments[self.tail_id as usize].live += 1;
-        SpoolPlace { segment: self.tail_id, offset }
+        SpoolLocation { segment: self.tail_id, offset }
     }
 
     /// Makes the tail a full segment and begins a new one, with the lowest free number.
@@ -167,7 +167,7 @@ impl ChunkSpool {
 
     /// Moves the tail's bytes to their final location.
     fn fill(&mut self) -> SealedFile {
-        let mapped = self.directory.as_ref().map(|directory| MappedFile::of(&self.tail, directory));
+        let mapped = self.directory.as_ref().map(|directory| MappedFile::from_bytes(&self.tail, directory));
         if let Some(Ok(map)) = mapped {
             self.mapped_bytes += self.tail.len();
             return SealedFile::mapped(map, xxh3_128(&self.tail));
@@ -178,10 +178,10 @@ impl ChunkSpool {
     }
 
     /// Releases bytes; they must not be read again.
-    pub(crate) fn release(&mut self, place: SpoolPlace) {
-        let segment = &mut self.segments[place.segment as usize];
+    pub(crate) fn release(&mut self, location: SpoolLocation) {
+        let segment = &mut self.segments[location.segment as usize];
         segment.live -= 1;
-        if segment.live > 0 || place.segment == self.tail_id {
+        if segment.live > 0 || location.segment == self.tail_id {
             return;
         }
         let full = segment.full.take().expect("every segment but the tail is full");
@@ -194,16 +194,16 @@ impl ChunkSpool {
     }
 
     /// Returns bytes that were put.
-    pub(crate) fn bytes(&self, place: SpoolPlace, length: usize) -> &[u8] {
-        let segment = self.segments[place.segment as usize].full.as_ref();
+    pub(crate) fn bytes(&self, location: SpoolLocation, length: usize) -> &[u8] {
+        let segment = self.segments[location.segment as usize].full.as_ref();
         let bytes = segment.map_or(&*self.tail, |full| &*full.bytes);
-        &bytes[place.offset as usize..place.offset as usize + length]
+        &bytes[location.offset as usize..location.offset as usize + length]
     }
 
     /// Returns bytes that were put, to be kept for as long as the caller likes; `None` while they are in the tail.
-    pub(crate) fn shared(&self, place: SpoolPlace, length: usize) -> Option<Bytes> {
-        let full = self.segments[place.segment as usize].full.as_ref()?;
-        Some(full.bytes.slice(place.offset as usize..place.offset as usize + length))
+    pub(crate) fn shared(&self, location: SpoolLocation, length: usize) -> Option<Bytes> {
+        let full = self.segments[location.segment as usize].full.as_ref()?;
+        Some(full.bytes.slice(location.offset as usize..location.offset as usize + length))
     }
 
     /// Returns all full segments there are now, with their numbers.
@@ -243,15 +243,15 @@ impl ChunkSpool {
     }
 
     /// Counts a chunk of a segment; `None` when the segment does not contain it.
-    pub(crate) fn restore_chunk(&mut self, place: SpoolPlace, length: usize) -> Option<()> {
-        let segment = self.segments.get_mut(place.segment as usize)?;
+    pub(crate) fn restore_chunk(&mut self, location: SpoolLocation, length: usize) -> Option<()> {
+        let segment = self.segments.get_mut(location.segment as usize)?;
         let bytes = match &segment.full {
             Some(full) => full.bytes.len(),
-            None if place.segment == self.tail_id => self.tail.len(),
+            None if location.segment == self.tail_id => self.tail.len(),
             None => return None,
         };
         segment.live += 1;
-        (place.offset as usize + length <= bytes).then_some(())
+        (location.offset as usize + length <= bytes).then_some(())
     }
 
     /// Returns whether every full segment holds a chunk, as it does after all were restored.
@@ -283,23 +283,23 @@ mod tests {
 
     /// Puts and releases runs of bytes, and reads all live ones after each step.
     fn check(mut spool: ChunkSpool, steps: &[(bool, usize)]) {
-        let mut live: Vec<(SpoolPlace, Vec<u8>)> = Vec::new();
+        let mut live: Vec<(SpoolLocation, Vec<u8>)> = Vec::new();
         for (number, (releases, size)) in steps.iter().enumerate() {
             if *releases && !live.is_empty() {
-                let (place, _) = live.swap_remove(size % live.len());
-                spool.release(place);
+                let (location, _) = live.swap_remove(size % live.len());
+                spool.release(location);
             } else {
                 let bytes = vec![number as u8; *size];
                 live.push((spool.put(&bytes), bytes));
             }
-            for (place, bytes) in &live {
-                assert_eq!(spool.bytes(*place, bytes.len()), bytes);
-                assert!(spool.shared(*place, bytes.len()).is_none_or(|shared| shared == *bytes));
+            for (location, bytes) in &live {
+                assert_eq!(spool.bytes(*location, bytes.len()), bytes);
+                assert!(spool.shared(*location, bytes.len()).is_none_or(|shared| shared == *bytes));
             }
         }
         let kept: Vec<(Bytes, Vec<u8>)> =
             live.iter().filter_map(|(p, b)| Some((spool.shared(*p, b.len())?, b.clone()))).collect();
-        live.iter().for_each(|(place, _)| spool.release(*place));
+        live.iter().for_each(|(location, _)| spool.release(*location));
         assert_eq!((spool.mapped_bytes, spool.memory_bytes), (0, 0), "what nobody needs is freed");
         assert!(kept.iter().all(|(shared, bytes)| shared == bytes), "readers keep what they took");
     }
@@ -323,9 +323,9 @@ mod tests {
     #[test]
     fn without_a_disk_segments_stay_in_memory() {
         let mut spool = ChunkSpool::with_segments(Some("/nonexistent/directory".into()), 4);
-        let places: Vec<SpoolPlace> = (0..3u8).map(|byte| spool.put(&[byte; 3])).collect();
-        assert!((0..3u8).all(|byte| spool.bytes(places[usize::from(byte)], 3) == [byte; 3]));
+        let locations: Vec<SpoolLocation> = (0..3u8).map(|byte| spool.put(&[byte; 3])).collect();
+        assert!((0..3u8).all(|byte| spool.bytes(locations[usize::from(byte)], 3) == [byte; 3]));
         assert_eq!((spool.failures, spool.mapped_bytes, spool.memory_bytes), (2, 0, 6));
-        assert!(spool.shared(places[0], 3).is_some() && spool.shared(places[2], 3).is_none());
+        assert!(spool.shared(locations[0], 3).is_some() && spool.shared(locations[2], 3).is_none());
     }
 }

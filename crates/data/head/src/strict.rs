@@ -49,7 +49,7 @@ impl Head {
 impl HeadState {
     /// Returns whether readers skip a time of a series.
     pub(crate) fn is_deleted(&self, series: SeriesRef, time_ms: TimestampMs) -> bool {
-        self.tombstones.of(series).is_some_and(|ranges| ranges.contains(time_ms))
+        self.tombstones.for_series(series).is_some_and(|ranges| ranges.contains(time_ms))
     }
 
     /// Returns whether a staleness marker would interrupt a series: the next readable sample, from its time on, is soon and is no marker.

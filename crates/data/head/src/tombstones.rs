@@ -69,7 +69,7 @@ impl HeadTombstones {
     }
 
     /// Returns the ranges of a series that readers skip.
-    pub(crate) fn of(&self, series: SeriesRef) -> Option<&TimeRanges> {
+    pub(crate) fn for_series(&self, series: SeriesRef) -> Option<&TimeRanges> {
         // Nearly always there is none at all.
         if self.all.is_empty() { None } else { self.all.get(&series) }
     }

@@ -97,9 +97,9 @@ impl WindowSeries<'_> {
         }
         let mut chunks = copies.into_chunks();
         let mut before = 0;
-        let mut series = |(place, (end, deleted)): (usize, (usize, Option<TimeRanges>))| {
+        let mut series = |(index, (end, deleted)): (usize, (usize, Option<TimeRanges>))| {
             let chunks = chunks.by_ref().take(end - std::mem::replace(&mut before, end)).collect();
-            let series = HeadSeries { labels: table.label_set(place), chunks };
+            let series = HeadSeries { labels: table.label_set(index), chunks };
             // A series with a damaged chunk stays as it is: building the block then fails.
             series.clone().without(deleted.as_ref()).unwrap_or(Some(series))
         };

@@ -16,23 +16,23 @@ use crate::layout::{LabelLayout, TableLayout};
 /// A batch ends with the row that brings it to this size: about 65,000 floats with four labels.
 pub const BATCH_BYTES: usize = 2 << 20;
 
-/// A raw sample, or a slot of downsampled data.
+/// A raw sample, or an interval of downsampled data.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TableRow {
-    /// The time of the sample, or that of the slot's point.
+    /// The time of the sample, or that of the interval's point.
     pub time_ms: TimestampMs,
-    /// The float; of a slot, the last one.
+    /// The float; of an interval, the last one.
     pub value: Option<f64>,
-    /// The native histogram; of a slot, the last one.
+    /// The native histogram; of an interval, the last one.
     pub histogram: Option<Arc<FloatHistogram>>,
     /// `None` for a raw sample.
-    pub slot: Option<SlotTotals>,
+    pub interval: Option<IntervalTotals>,
 }
 
-/// The totals of the samples in a slot. A slot of histograms has only a count.
+/// The totals of the samples in an interval. An interval of histograms has only a count.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct SlotTotals {
-    /// The length of the slot.
+pub struct IntervalTotals {
+    /// The length of the interval.
     pub resolution_ms: i64,
     /// The number of samples.
     pub count: i64,
@@ -56,11 +56,11 @@ pub(crate) struct BatchBuilder {
     values: Vec<f64>,
     value_nulls: NullBufferBuilder,
     histograms: Option<HistogramColumn>,
-    slots: Option<SlotColumns>,
+    intervals: Option<IntervalColumns>,
 }
 
 #[derive(Default)]
-struct SlotColumns {
+struct IntervalColumns {
     resolutions: Int64Builder,
     counts: Int64Builder,
     sums: Float64Builder,
@@ -83,7 +83,7 @@ impl BatchBuilder {
             values: Vec::new(),
             value_nulls: NullBufferBuilder::new(0),
             histograms: layout.has_histograms.then(histograms),
-            slots: layout.has_slots.then(SlotColumns::default),
+            intervals: layout.has_intervals.then(IntervalColumns::default),
         }
     }
 
@@ -100,7 +100,7 @@ impl BatchBuilder {
         if row.histogram.is_some() && self.histograms.is_none() {
             return Err(TableError::MissingColumn("histograms".to_owned()));
         }
-        if row.slot.is_some() && self.slots.is_none() {
+        if row.interval.is_some() && self.intervals.is_none() {
             return Err(TableError::MissingColumn("downsampled data".to_owned()));
         }
         self.push_labels(labels, 1)?;
@@ -113,8 +113,8 @@ impl BatchBuilder {
                 None => histograms.push_nulls(1),
             }
         }
-        if let Some(slots) = &mut self.slots {
-            slots.push(row.slot);
+        if let Some(intervals) = &mut self.intervals {
+            intervals.push(row.interval);
         }
         Ok(())
     }
@@ -133,8 +133,8 @@ impl BatchBuilder {
         if let Some(histograms) = &mut self.histograms {
             histograms.push_nulls(points.len());
         }
-        if let Some(slots) = &mut self.slots {
-            points.iter().for_each(|_| slots.push(None));
+        if let Some(intervals) = &mut self.intervals {
+            points.iter().for_each(|_| intervals.push(None));
         }
         Ok(())
     }
@@ -167,7 +167,7 @@ impl BatchBuilder {
         let mut samples =
             vec![time_column(std::mem::take(&mut self.times)), column("value", Arc::new(values))];
         samples.extend(self.histograms.as_mut().map(|histograms| column("histogram", histograms.take())));
-        samples.extend(self.slots.iter_mut().flat_map(SlotColumns::take));
+        samples.extend(self.intervals.iter_mut().flat_map(IntervalColumns::take));
         let runs = std::mem::take(&mut self.runs);
         self.bytes = 0;
         record_batch(match &self.labels {
@@ -178,13 +178,13 @@ impl BatchBuilder {
     }
 }
 
-impl SlotColumns {
-    fn push(&mut self, slot: Option<SlotTotals>) {
-        self.resolutions.append_value(slot.map_or(0, |slot| slot.resolution_ms));
-        self.counts.append_option(slot.map(|slot| slot.count));
-        self.sums.append_option(slot.and_then(|slot| slot.sum));
-        self.minima.append_option(slot.and_then(|slot| slot.min));
-        self.maxima.append_option(slot.and_then(|slot| slot.max));
+impl IntervalColumns {
+    fn push(&mut self, interval: Option<IntervalTotals>) {
+        self.resolutions.append_value(interval.map_or(0, |interval| interval.resolution_ms));
+        self.counts.append_option(interval.map(|interval| interval.count));
+        self.sums.append_option(interval.and_then(|interval| interval.sum));
+        self.minima.append_option(interval.and_then(|interval| interval.min));
+        self.maxima.append_option(interval.and_then(|interval| interval.max));
     }
 
     fn take(&mut self) -> [Column; 5] {

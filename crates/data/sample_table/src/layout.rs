@@ -12,7 +12,7 @@ pub const LABEL_COLUMNS_MAX: usize = 4096;
 pub struct TableLayout {
     pub(crate) labels: LabelLayout,
     pub(crate) has_histograms: bool,
-    pub(crate) has_slots: bool,
+    pub(crate) has_intervals: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -36,12 +36,12 @@ impl TableLayout {
             return Err(TableError::TooManyLabels(distinct.len()));
         }
         let labels = LabelLayout::Columns(distinct.into_iter().map(str::to_owned).collect());
-        Ok(Self { labels, has_histograms: false, has_slots: false })
+        Ok(Self { labels, has_histograms: false, has_intervals: false })
     }
 
     /// Returns the layout with labels and histograms as JSON, which fits all series, raw and downsampled.
     pub fn json() -> Self {
-        Self { labels: LabelLayout::Json, has_histograms: true, has_slots: true }
+        Self { labels: LabelLayout::Json, has_histograms: true, has_intervals: true }
     }
 
     /// Adds the column `histogram`.
@@ -50,8 +50,8 @@ impl TableLayout {
     }
 
     /// Adds the columns of downsampled data: `resolution_ms`, `count`, `sum`, `min` and `max`.
-    pub fn with_slots(self) -> Self {
-        Self { has_slots: true, ..self }
+    pub fn with_intervals(self) -> Self {
+        Self { has_intervals: true, ..self }
     }
 
     /// Returns about how many bytes a row takes, without the buckets of a histogram and the text of labels.
@@ -60,7 +60,7 @@ impl TableLayout {
             LabelLayout::Json => 2,
             LabelLayout::Columns(names) => names.len(),
         };
-        let numbers = 2 + 3 * usize::from(self.has_histograms) + 5 * usize::from(self.has_slots);
+        let numbers = 2 + 3 * usize::from(self.has_histograms) + 5 * usize::from(self.has_intervals);
         label_columns * size_of::<i32>() + numbers * size_of::<f64>()
     }
 }

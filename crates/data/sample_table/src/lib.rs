@@ -17,7 +17,7 @@ mod stream;
 mod tests;
 mod writer;
 
-pub use batch::{BATCH_BYTES, SlotTotals, TableRow};
+pub use batch::{BATCH_BYTES, IntervalTotals, TableRow};
 pub use encoder::TableFormat;
 pub use error::TableError;
 pub use histograms::histogram_value;

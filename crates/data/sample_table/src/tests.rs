@@ -108,9 +108,11 @@ fn what_has_no_column_is_refused() {
 fn a_parquet_file_is_whole_when_it_is_taken_in_parts() {
     let labels = LabelSet::from_pairs([("__name__", "up"), ("job", "a")]);
     let mut table = writer(TableLayout::json(), TableFormat::Parquet);
-    let slot =
-        SlotTotals { resolution_ms: 300_000, count: 2, sum: Some(3.0), min: Some(1.0), max: Some(2.0) };
-    table.push(&labels, &TableRow { value: Some(2.0), slot: Some(slot), ..TableRow::default() }).unwrap();
+    let interval =
+        IntervalTotals { resolution_ms: 300_000, count: 2, sum: Some(3.0), min: Some(1.0), max: Some(2.0) };
+    table
+        .push(&labels, &TableRow { value: Some(2.0), interval: Some(interval), ..TableRow::default() })
+        .unwrap();
     let points = vec![(TimestampMs(1), 1.0); 30_000];
     let mut bytes = Vec::new();
     let mut rows = 1;

@@ -21,7 +21,7 @@ pub struct SeriesDelete {
 }
 
 impl SeriesDelete {
-    /// Returns the delete with another range: in a downsampled block it removes whole slots.
+    /// Returns the delete with another range: in a downsampled block it removes whole intervals.
     pub fn with_range(self: &Arc<Self>, range: TimeRange) -> Arc<Self> {
         if range == self.range { Arc::clone(self) } else { Arc::new(Self { range, ..Self::clone(self) }) }
     }
@@ -53,7 +53,7 @@ impl DeleteSet {
     }
 
     /// Returns at which times samples of a series are deleted; `labels` are as stored, without external labels.
-    pub fn of(&self, labels: &LabelSet) -> TimeRanges {
+    pub fn for_series(&self, labels: &LabelSet) -> TimeRanges {
         if self.deletes.is_empty() {
             return TimeRanges::default();
         }
@@ -90,8 +90,8 @@ mod tests {
             (MatchOp::NotRegex, "|b", true, false),
         ] {
             let deletes = DeleteSet::new(vec![delete(&[(op, "cluster", value)], 5, 9)]);
-            assert_eq!(!deletes.of(&plain).is_empty(), of_plain, "{op:?} {value:?}");
-            assert_eq!(!deletes.of(&own).is_empty(), of_own, "{op:?} {value:?}");
+            assert_eq!(!deletes.for_series(&plain).is_empty(), of_plain, "{op:?} {value:?}");
+            assert_eq!(!deletes.for_series(&own).is_empty(), of_own, "{op:?} {value:?}");
         }
     }
 
@@ -104,7 +104,7 @@ mod tests {
         let deletes = DeleteSet::new(all);
         let labels = LabelSet::from_pairs([("__name__", "up")]);
         let times = |deletes: &DeleteSet| -> Vec<(i64, i64)> {
-            deletes.of(&labels).as_slice().iter().map(|range| (range.start.0, range.end.0)).collect()
+            deletes.for_series(&labels).as_slice().iter().map(|range| (range.start.0, range.end.0)).collect()
         };
         assert_eq!(times(&deletes), [(10, 29), (50, 50)]);
     }

@@ -86,7 +86,7 @@ impl ExternalLabels {
     }
 
     /// Returns the value that queries show for a stored value of a label; empty for none.
-    pub fn shown_value<'a>(&'a self, name: &str, stored: &'a str) -> &'a str {
+    pub fn displayed_value<'a>(&'a self, name: &str, stored: &'a str) -> &'a str {
         let is_own = stored.is_empty() || self.own_pairs().any(|pair| pair == (name, stored));
         if is_own { self.get(name).unwrap_or_default() } else { stored }
     }
@@ -202,12 +202,12 @@ mod tests {
         let external = external().with_former(former(&["old"]));
         let up =
             |cluster: &str| LabelSet::from_pairs([("__name__", "up"), ("cluster", cluster), ("z", "old")]);
-        for (sent, stored, shown) in
+        for (sent, stored, displayed) in
             [("", "", "a.b"), ("a.b", "", "a.b"), ("old", "", "a.b"), ("own", "own", "own")]
         {
             assert_eq!(external.canonical(&up(sent)), up(stored));
-            assert_eq!(external.attach(&up(sent)), up(shown));
-            assert_eq!(external.shown_value("cluster", sent), shown);
+            assert_eq!(external.attach(&up(sent)), up(displayed));
+            assert_eq!(external.displayed_value("cluster", sent), displayed);
             assert_eq!(
                 external.check_divisible([&up(sent)]).is_err_and(|e| e.is_indivisible()),
                 sent != stored

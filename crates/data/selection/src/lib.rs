@@ -6,21 +6,22 @@
 //!
 //! Not here: how parts are requested and transported.
 
+mod boundaries;
 mod deletes;
 mod external;
 mod merge;
 mod port;
 mod replicas;
 mod resolution;
-mod seams;
 mod source;
 
+pub use boundaries::{SamplePart, seamed};
 pub use deletes::{DeleteSet, SeriesDelete};
 pub use external::ExternalLabels;
 pub use merge::{PartSeries, merge_attached, merge_parts, merge_series};
 pub use port::{SelectOnlyStorage, SeriesSelector};
 pub use replicas::{ReplicaDedup, SeriesKind, chain, ending_at, merge_replicas};
 pub use resolution::{
-    ChosenBlock, CoveredElsewhere, choose, coarse_of, in_whole_slots, is_needed, reach, slots_beneath,
+    ChosenBlock, CoveredElsewhere, choose, coarse_of, in_whole_intervals, intervals_beneath, is_needed,
+    search_range,
 };
-pub use seams::{SamplePart, seamed};

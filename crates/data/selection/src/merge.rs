@@ -12,7 +12,7 @@ use crate::source::ChunkSource;
 /// Answers with more series than this are merged off the async threads.
 const INLINE_SERIES_MAX: usize = 1000;
 
-/// One series of one answer.
+/// One series of one response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PartSeries {
     /// Its labels; external labels are attached when answers are merged, at the latest.
@@ -33,8 +33,8 @@ impl PartSeries {
     }
 }
 
-/// Merges answers, each sorted by labels, into the series of one selector: sorted, each label set once, external
-/// labels attached, and only those that the selector matches. Chunks of one series keep the order of the answers.
+/// Merges responses, each sorted by labels, into the series of one selector: sorted, each label set once, external
+/// labels attached, and only those that the selector matches. Chunks of one series keep the order of the responses.
 ///
 /// # Errors
 /// `Internal` when the merge ended in a panic.
@@ -107,7 +107,7 @@ fn merged(parts: Vec<Vec<PartSeries>>, attached: &ExternalLabels, unchecked: &[M
     if all.is_sorted_by(|a, b| a.labels < b.labels) {
         return all;
     }
-    // Each answer is a sorted run, which the standard sort exploits.
+    // Each response is a sorted run, which the standard sort exploits.
     all.sort_by(|a, b| a.labels.cmp(&b.labels));
     let mut merged: Vec<PartSeries> = Vec::with_capacity(all.len());
     for series in all {
@@ -157,15 +157,15 @@ mod tests {
     #[test]
     fn external_labels_may_change_the_order_and_are_matched() {
         let external = ExternalLabels::new(&[("c".to_owned(), "x".to_owned())].into());
-        let answer = vec![
+        let response = vec![
             part(&[("a", "1")], &[1]),
             part(&[("a", "1"), ("b", "1")], &[1]),
             part(&[("a", "1"), ("c", "own")], &[1]),
         ];
-        let series = merged(vec![answer.clone()], &external, &[]);
+        let series = merged(vec![response.clone()], &external, &[]);
         let labels: Vec<_> = series.iter().map(|series| series.labels.to_string()).collect();
         assert_eq!(labels, [r#"{a="1", b="1", c="x"}"#, r#"{a="1", c="own"}"#, r#"{a="1", c="x"}"#]);
-        let series = merged(vec![answer], &external, &external.unchecked(&[Matcher::equal("c", "own")]));
+        let series = merged(vec![response], &external, &external.unchecked(&[Matcher::equal("c", "own")]));
         assert_eq!(displayed(&series), [(r#"{a="1", c="own"}"#.to_owned(), vec![1])]);
     }
 }

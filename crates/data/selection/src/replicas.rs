@@ -69,21 +69,21 @@ pub fn merge_replicas(replicas: Vec<Samples>, dedup: ReplicaDedup, kind: SeriesK
 ///
 /// Samples before the last reset stay as they are, so that reset shows again. Shifted, they would be negative, and `rate`
 /// would no longer stop its extrapolation at zero.
-pub fn ending_at(risen: &Samples, shown: f64) -> Samples {
+pub fn ending_at(risen: &Samples, raw_value: f64) -> Samples {
     let Some(last) = risen.len().checked_sub(1) else { return Samples::default() };
     let above = match risen.value(last) {
-        SampleValue::Float(end) => end - shown,
+        SampleValue::Float(end) => end - raw_value,
         SampleValue::Histogram(_) => 0.0,
     };
     let shifted_from = last_reset(risen, above).unwrap_or(0);
     let mut moved = Samples::default();
     for (position, time_ms) in risen.timestamps.iter().enumerate() {
         let value = match risen.value(position) {
-            SampleValue::Float(_) if position == last => SampleValue::Float(shown),
+            SampleValue::Float(_) if position == last => SampleValue::Float(raw_value),
             // Rounding must not turn the last step into a reset, nor a zero into a negative value.
             SampleValue::Float(value) if position >= shifted_from => {
                 let least = if shifted_from > 0 { 0.0 } else { f64::NEG_INFINITY };
-                SampleValue::Float((value - above).max(least).min(shown))
+                SampleValue::Float((value - above).max(least).min(raw_value))
             }
             unchanged => unchanged,
         };
@@ -446,16 +446,16 @@ mod tests {
 
     #[test]
     fn the_chosen_replica_keeps_its_hidden_counts() {
-        let slots = |hidden, times| Samples { hidden, ..samples(times) };
-        let replicas = vec![slots(vec![2, 3], "10 20"), slots(vec![7, 8, 9], "10 20 900000")];
+        let intervals = |hidden, times| Samples { hidden, ..samples(times) };
+        let replicas = vec![intervals(vec![2, 3], "10 20"), intervals(vec![7, 8, 9], "10 20 900000")];
         assert_eq!(merge_replicas(replicas, ReplicaDedup::Penalty, SeriesKind::Any).hidden, [2, 3, 9]);
     }
 
     #[test]
     fn chains_keep_hidden_counts_and_start_timestamps() {
-        let slots = Samples { hidden: vec![2, 3], ..samples("10 20") };
+        let intervals = Samples { hidden: vec![2, 3], ..samples("10 20") };
         let started = Samples { start_timestamps: vec![TimestampMs(1); 3], ..samples("5 20 30") };
-        let merged = chain(slots, started);
+        let merged = chain(intervals, started);
         assert_eq!(merged.floats, [5.0, 10.0, 20.0, 30.0]);
         assert_eq!(merged.hidden, [0, 2, 3, 0]);
         assert_eq!(merged.start_timestamps, [1, 0, 0, 1].map(TimestampMs));

@@ -3,10 +3,10 @@
 //!
 //! At each time and for each series one resolution answers: the coarsest up to the preferred resolution that has a
 //! block there, else the finest above it. So gaps in coarse data are filled by finer blocks. A finer block answers
-//! for every slot that it touches, so nothing is counted twice.
+//! for every interval that it touches, so nothing is counted twice.
 //!
-//! Slots above the preferred resolution are needed only where they are the only copy of their samples ([`is_needed`]). There they
-//! may also have series that the finer blocks of the same time lack, which [`slots_beneath`] finds.
+//! Intervals above the preferred resolution are needed only where they are the only copy of their samples ([`is_needed`]). There they
+//! may also have series that the finer blocks of the same time lack, which [`intervals_beneath`] finds.
 
 use std::collections::BTreeMap;
 
@@ -41,22 +41,22 @@ impl CoveredElsewhere {
     }
 }
 
-/// Returns the range to search in a block. The newest whole slot of a step may end up to one slot length before the
-/// step, and a counter's increase in it is measured from the slot before.
-pub fn reach(meta: &BlockMeta, range: TimeRange) -> TimeRange {
+/// Returns the range to search in a block. The newest whole interval of a step may end up to one interval length before the
+/// step, and a counter's increase in it is measured from the interval before.
+pub fn search_range(meta: &BlockMeta, range: TimeRange) -> TimeRange {
     let slack_ms = if range.is_empty() { 0 } else { meta.resolution_ms.saturating_mul(2) };
     TimeRange { start: range.start.saturating_sub(slack_ms), ..range }
 }
 
-/// Returns whether a select may need a block. `only_copy` are the times at which its slots may have samples that no finer block has.
+/// Returns whether a select may need a block. `only_copy` are the times at which its intervals may have samples that no finer block has.
 pub fn is_needed(meta: &BlockMeta, only_copy: Option<BlockRange>, request: &SelectRequest) -> bool {
     meta.resolution_ms <= request.resolution.preferred_ms.max(0)
-        || only_copy.is_some_and(|times| times.overlaps(&reach(meta, request.range)))
+        || only_copy.is_some_and(|times| times.overlaps(&search_range(meta, request.range)))
 }
 
-/// Returns the blocks of slots that [`choose`] leaves out at some time of a range for a finer block, although they may be the only
+/// Returns the blocks of intervals that [`choose`] leaves out at some time of a range for a finer block, although they may be the only
 /// copy of other samples. `only_copy` is as for [`is_needed`].
-pub fn slots_beneath<'a>(
+pub fn intervals_beneath<'a>(
     blocks: &[&'a BlockMeta],
     only_copy: impl Fn(&BlockMeta) -> Option<BlockRange>,
     range: TimeRange,
@@ -65,29 +65,29 @@ pub fn slots_beneath<'a>(
     let mut shards: BTreeMap<ShardId, Vec<&BlockMeta>> = BTreeMap::new();
     blocks.iter().for_each(|meta| shards.entry(meta.shard).or_default().push(meta));
     let mut beneath = Vec::new();
-    for slots in blocks {
-        let is_fallback = resolution.preferred_ms.max(0) < slots.resolution_ms
-            && slots.resolution_ms <= resolution.coarsest_ms;
-        let Some(times) = is_fallback.then(|| only_copy(slots)).flatten() else { continue };
-        let times = times.closed().intersect(&reach(slots, range));
+    for intervals in blocks {
+        let is_fallback = resolution.preferred_ms.max(0) < intervals.resolution_ms
+            && intervals.resolution_ms <= resolution.coarsest_ms;
+        let Some(times) = is_fallback.then(|| only_copy(intervals)).flatten() else { continue };
+        let times = times.closed().intersect(&search_range(intervals, range));
         let hides = |finer: &&BlockMeta| {
-            finer.resolution_ms < slots.resolution_ms
+            finer.resolution_ms < intervals.resolution_ms
                 && finer.range.overlaps(&times)
-                && finer.sort_range.overlaps(&slots.sort_range)
+                && finer.sort_range.overlaps(&intervals.sort_range)
         };
-        if shards[&slots.shard].iter().any(hides) {
-            beneath.push(*slots);
+        if shards[&intervals.shard].iter().any(hides) {
+            beneath.push(*intervals);
         }
     }
     beneath
 }
 
-/// Widens a range to whole slots; a resolution of 0 leaves it as it is.
-pub fn in_whole_slots(range: BlockRange, resolution_ms: i64) -> BlockRange {
-    let slot_ms = resolution_ms.max(1);
+/// Widens a range to whole intervals; a resolution of 0 leaves it as it is.
+pub fn in_whole_intervals(range: BlockRange, resolution_ms: i64) -> BlockRange {
+    let interval_ms = resolution_ms.max(1);
     BlockRange::new(
-        range.start.align_down(slot_ms),
-        range.end.saturating_add(slot_ms - 1).align_down(slot_ms),
+        range.start.align_down(interval_ms),
+        range.end.saturating_add(interval_ms - 1).align_down(interval_ms),
     )
 }
 
@@ -101,9 +101,9 @@ pub fn choose<'a>(
     let mut shards: BTreeMap<ShardId, BTreeMap<(bool, i64), Vec<&BlockMeta>>> = BTreeMap::new();
     let is_fine = |meta: &&BlockMeta| meta.resolution_ms <= resolution.coarsest_ms.max(0);
     let blocks: Vec<&BlockMeta> = blocks.filter(is_fine).collect();
-    // A finer block right before the range is not read, and yet no slots are needed there.
+    // A finer block right before the range is not read, and yet no intervals are needed there.
     let Some(coarsest) = blocks.iter().max_by_key(|meta| meta.resolution_ms) else { return Vec::new() };
-    let within_reach = reach(coarsest, range);
+    let within_reach = search_range(coarsest, range);
     for meta in blocks.iter().copied().filter(|meta| meta.range.overlaps(&within_reach)) {
         let is_above = meta.resolution_ms > resolution.preferred_ms;
         let order = if is_above { meta.resolution_ms } else { -meta.resolution_ms };
@@ -113,7 +113,7 @@ pub fn choose<'a>(
     for ranks in shards.into_values() {
         let mut answered: Vec<&BlockMeta> = Vec::new();
         for blocks in ranks.into_values() {
-            let read = blocks.iter().filter(|meta| meta.range.overlaps(&reach(meta, range)));
+            let read = blocks.iter().filter(|meta| meta.range.overlaps(&search_range(meta, range)));
             chosen.extend(read.filter_map(|meta| choose_one(meta, range, &answered)));
             answered.extend(blocks);
         }
@@ -134,10 +134,10 @@ pub fn coarse_of(chosen: &[ChosenBlock<'_>]) -> Option<DownsampledSpan> {
 
 /// Chooses a block unless others answer for all of it.
 fn choose_one<'a>(meta: &'a BlockMeta, range: TimeRange, answered: &[&BlockMeta]) -> Option<ChosenBlock<'a>> {
-    let held = reach(meta, range).intersect(&meta.range.closed());
+    let held = search_range(meta, range).intersect(&meta.range.closed());
     let mut others: Vec<(BlockRange, SortRange)> = Vec::new();
     for other in answered {
-        let times = in_whole_slots(other.range, meta.resolution_ms);
+        let times = in_whole_intervals(other.range, meta.resolution_ms);
         if times.overlaps(&held) && other.sort_range.overlaps(&meta.sort_range) {
             others.push((times, other.sort_range.clone()));
         }
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_that_ended_before_a_range_is_within_reach() {
+    fn an_interval_that_ended_before_a_range_is_within_reach() {
         let blocks = [block(1, 10, (0, 50), SortRange::ALL)];
         assert_eq!(displayed(&blocks, (55, 60), 10, 10), [(1, (35, 49))]);
         assert_eq!(displayed(&blocks, (70, 80), 10, 10), []);
@@ -238,13 +238,13 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_that_a_finer_block_touches_is_not_read_as_well() {
+    fn an_interval_that_a_finer_block_touches_is_not_read_as_well() {
         let blocks = [block(1, 10, (0, 50), SortRange::ALL), block(2, 0, (13, 44), SortRange::ALL)];
         assert_eq!(displayed(&blocks, (0, 60), 0, i64::MAX), [(2, (13, 43)), (1, (0, 9))]);
     }
 
     #[test]
-    fn slots_beneath_a_finer_block_count_only_where_they_are_the_only_copy() {
+    fn intervals_beneath_a_finer_block_count_only_where_they_are_the_only_copy() {
         let blocks = [block(1, 10, (0, 100), SortRange::ALL), block(2, 0, (50, 100), SortRange::ALL)];
         let blocks: Vec<&BlockMeta> = blocks.iter().collect();
         for (only_copy, range, preferred_ms, coarsest_ms, expected) in [
@@ -257,7 +257,8 @@ mod tests {
         ] {
             let times = only_copy.map(|(start, end)| BlockRange::from_ms(start, end));
             let resolution = ResolutionRange { preferred_ms, coarsest_ms };
-            let found = slots_beneath(&blocks, |_| times, TimeRange::from_ms(range.0, range.1), resolution);
+            let found =
+                intervals_beneath(&blocks, |_| times, TimeRange::from_ms(range.0, range.1), resolution);
             assert_eq!(found.len(), expected, "{only_copy:?} {range:?} {resolution:?}");
         }
     }
@@ -296,16 +297,16 @@ mod tests {
                     let (fine, coarse): (Vec<i64>, Vec<i64>) =
                         there.map(|meta| meta.resolution_ms).partition(|resolution| *resolution <= preferred_ms);
                     let expected = fine.into_iter().max().or(coarse.into_iter().min());
-                    let answers = |one: &&ChosenBlock<'_>| {
+                    let responds = |one: &&ChosenBlock<'_>| {
                         holds(one.meta, TimestampMs(time_ms))
                             && one.range.contains(TimestampMs(time_ms))
                             && !one.others.times_of(&labels).contains(TimestampMs(time_ms))
                     };
                     let answering: BTreeSet<i64> =
-                        chosen.iter().filter(answers).map(|one| one.meta.resolution_ms).collect();
+                        chosen.iter().filter(responds).map(|one| one.meta.resolution_ms).collect();
                     prop_assert_eq!(answering.into_iter().collect::<Vec<_>>(), Vec::from_iter(expected));
                     let all = blocks.iter().filter(|meta| holds(meta, TimestampMs(time_ms)) && Some(meta.resolution_ms) == expected);
-                    prop_assert_eq!(chosen.iter().filter(answers).count(), all.count());
+                    prop_assert_eq!(chosen.iter().filter(responds).count(), all.count());
                 }
             }
         }

@@ -27,7 +27,7 @@ pub struct ShardMark {
 /// The changes since a mark.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DataChanges {
-    /// The moment of the answer. Whatever is read through the view later shows all changes up to it.
+    /// The moment of the response. Whatever is read through the view later shows all changes up to it.
     pub now: DataMark,
     /// All samples before this time (exclusive, ms) are as they were at the mark; `TimestampMs::MIN` when that is not known.
     pub unchanged_until_ms: TimestampMs,

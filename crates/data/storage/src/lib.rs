@@ -3,14 +3,14 @@
 //! [`Queryable`] is what a query reads from and [`Appender`] what a write goes to; heads, blocks, gateways and
 //! whole clusters implement them. The engine resolves labels first: a [`SeriesSet`] holds the label sets of all
 //! matching series, and each series' samples stay encoded until a worker reads them through [`SampleSource`] into
-//! its own buffer. If the processes that store the data can evaluate queries, [`Queryable::divisions`] names them.
+//! its own buffer. If the processes that store the data can evaluate queries, [`Queryable::partitions`] names them.
 //!
 //! Not here: encodings, wire types, and any knowledge of which process answers.
 
 pub mod append;
 pub mod changes;
 pub mod error;
-pub mod push;
+pub mod pushdown;
 pub mod query;
 pub mod reads;
 pub mod series_labels;
@@ -23,7 +23,7 @@ pub use memory::{
     RequestMemoryError, RequestPool, RequestPoolUsage, TenantMemory,
 };
 pub use model::Samples;
-pub use push::{ClusterLabels, FragmentEvaluator, FragmentResult, Seam, SeriesPartition};
+pub use pushdown::{Boundary, ClusterLabels, FragmentEvaluator, FragmentResult, SeriesPartition};
 pub use query::{
     DownsampledSpan, LabelRequest, LabelResponse, QuerySeries, Queryable, ResolutionRange, SampleSource,
     SelectRequest, SeriesSet, WantedSamples,

@@ -45,33 +45,33 @@ pub struct SeriesSet {
     pub warnings: Vec<String>,
     /// The memory that labels and encoded samples take, where the port counts it.
     pub memory: Option<Arc<MemoryReservation>>,
-    /// Which samples are values of downsampled slots, if any.
+    /// Which samples are values of downsampled intervals, if any.
     pub coarse: Option<DownsampledSpan>,
 }
 
 /// The part of a selection that comes from downsampled blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DownsampledSpan {
-    /// The length of the longest slot, ms.
+    /// The length of the longest interval, ms.
     pub resolution_ms: i64,
-    /// All slots end before it, ms.
+    /// All intervals end before it, ms.
     pub until_ms: TimestampMs,
-    /// The longest slots end before it, ms.
+    /// The longest intervals end before it, ms.
     pub longest_until_ms: TimestampMs,
 }
 
 impl DownsampledSpan {
-    /// The length of the finer slots: five minutes, in ms.
+    /// The length of the finer intervals: five minutes, in ms.
     pub const FINE_MS: i64 = 300_000;
-    /// The length of the coarser slots: an hour, in ms.
+    /// The length of the coarser intervals: an hour, in ms.
     pub const COARSE_MS: i64 = 3_600_000;
 
-    /// Returns a span of slots of one length.
+    /// Returns a span of intervals of one length.
     pub fn new(resolution_ms: i64, until_ms: TimestampMs) -> Self {
         Self { resolution_ms, until_ms, longest_until_ms: until_ms }
     }
 
-    /// Returns the span that covers the slots of both.
+    /// Returns the span that covers the intervals of both.
     pub fn hull(self, other: Self) -> Self {
         let (resolution_ms, longest_until_ms) =
             (self.resolution_ms, self.longest_until_ms).max((other.resolution_ms, other.longest_until_ms));
@@ -115,7 +115,7 @@ pub struct SelectRequest {
     pub range: TimeRange,
     /// Which samples of the range are needed.
     pub wanted: WantedSamples,
-    /// Which value of a slot is needed, where data is downsampled.
+    /// Which value of an interval is needed, where data is downsampled.
     pub aggregate: IntervalAggregate,
     /// How coarse the samples may be.
     pub resolution: ResolutionRange,
@@ -150,7 +150,7 @@ impl<T> LabelResponse<T> {
     }
 }
 
-/// A consistent view of all data that one query reads from. All its answers belong to one catalogue version.
+/// A consistent view of all data that one query reads from. All its responses belong to one catalogue version.
 ///
 /// Every method fails with kind `Conflict` when the view became too old to be served exactly: take a new one and start
 /// the query again; with kind `Unavailable` naming the shard, gateway or cluster that did not answer. Cancel-safe.
@@ -204,13 +204,13 @@ pub trait Queryable: Send + Sync {
 
     /// Returns the partitions whose evaluators can evaluate parts of a query, always in the same order; none when there
     /// are no evaluators.
-    fn divisions(&self) -> Vec<SeriesPartition> {
+    fn partitions(&self) -> Vec<SeriesPartition> {
         Vec::new()
     }
 
-    /// Returns the divisions that may hold series that a query selects; all of them if that is unknown.
-    fn divisions_of(&self, _selects: &[SelectRequest]) -> Vec<SeriesPartition> {
-        self.divisions()
+    /// Returns the partitions that may hold series that a query selects; all of them if that is unknown.
+    fn partitions_of(&self, _selects: &[SelectRequest]) -> Vec<SeriesPartition> {
+        self.partitions()
     }
 
     /// Returns how the recent parts of shards were read through this view so far, in the order of shards; nothing where there
@@ -219,7 +219,7 @@ pub trait Queryable: Send + Sync {
         Vec::new()
     }
 
-    /// Returns the warnings about what was read through this view so far, beside those of single answers.
+    /// Returns the warnings about what was read through this view so far, beside those of single responses.
     fn warnings(&self) -> Vec<String> {
         self.reads().iter().filter_map(ShardRead::warning).collect()
     }

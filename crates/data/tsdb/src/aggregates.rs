@@ -9,16 +9,16 @@ use model::varint::ByteCursor;
 use model::{Samples, TimestampMs};
 
 use crate::chunk::{self, ChunkEncoding, xor};
-use crate::error::ChunkFault;
+use crate::error::ChunkDecodeError;
 
 /// The encoding byte of such a chunk.
 const AGGREGATES_CODE: u8 = 0xff;
 
-/// The slots of one chunk. All columns have the same times: the end of each slot, and for the last slot the time of its last
+/// The intervals of one chunk. All columns have the same times: the end of each interval, and for the last interval the time of its last
 /// sample.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AggregateChunk {
-    /// How many samples each slot had.
+    /// How many samples each interval had.
     pub count: Samples,
     /// Floats or histograms.
     pub sum: Samples,
@@ -26,7 +26,7 @@ pub struct AggregateChunk {
     pub min: Samples,
     /// Empty for histograms.
     pub max: Samples,
-    /// The first raw value plus all increases up to the end of each slot, as if there had been no reset; NaN where that is
+    /// The first raw value plus all increases up to the end of each interval, as if there had been no reset; NaN where that is
     /// unknown.
     pub counter: Samples,
     /// The first raw sample; unknown for histograms, and in blocks of old releases.
@@ -36,10 +36,10 @@ pub struct AggregateChunk {
 }
 
 impl AggregateChunk {
-    /// Decodes a chunk of a downsampled block. Some releases of Thanos left raw chunks there; each of their samples is a slot.
-    pub(crate) fn decode(code: u8, data: &[u8]) -> Result<Self, ChunkFault> {
+    /// Decodes a chunk of a downsampled block. Some releases of Thanos left raw chunks there; each of their samples is an interval.
+    pub(crate) fn decode(code: u8, data: &[u8]) -> Result<Self, ChunkDecodeError> {
         if code != AGGREGATES_CODE {
-            return Ok(Self::of_samples(&decoded(Some((ChunkEncoding::from_code(code)?, data)))?));
+            return Ok(Self::from_samples(&decoded(Some((ChunkEncoding::from_code(code)?, data)))?));
         }
         let mut cursor = ByteCursor::new(data);
         let mut chunk = Self::default();
@@ -60,13 +60,13 @@ impl AggregateChunk {
         let has_histograms =
             chunk.sum.histograms.len() == times.len() && chunk.counter.histograms.len() == times.len();
         if !is_complete(&chunk.sum) || !is_complete(&chunk.counter) || !(has_extremes || has_histograms) {
-            return Err(ChunkFault::Malformed("the aggregates of the chunk have different times"));
+            return Err(ChunkDecodeError::Malformed("the aggregates of the chunk have different times"));
         }
         Ok(chunk)
     }
 
-    /// Returns samples as slots of one sample each, without staleness markers.
-    pub fn of_samples(samples: &Samples) -> Self {
+    /// Returns samples as intervals of one sample each, without staleness markers.
+    pub fn from_samples(samples: &Samples) -> Self {
         let mut chunk = Self::default();
         let live = (0..samples.len()).filter(|at| !samples.value(*at).is_stale());
         chunk.sum.extend_from(samples, live);
@@ -78,7 +78,7 @@ impl AggregateChunk {
         chunk
     }
 
-    fn read_float_counter(&mut self, data: &[u8]) -> Result<(), ChunkFault> {
+    fn read_float_counter(&mut self, data: &[u8]) -> Result<(), ChunkDecodeError> {
         // Not `chunk::decode`: times repeat here.
         let mut all = Samples::default();
         xor::decode(data, &mut all)?;
@@ -98,7 +98,7 @@ impl AggregateChunk {
             self.first = Some(points.remove(0)).filter(|(first_ms, _)| Some(first_ms) <= times.first());
         }
         if !points.is_sorted_by(|a, b| a.0 < b.0) {
-            return Err(ChunkFault::Malformed("timestamps do not ascend"));
+            return Err(ChunkDecodeError::Malformed("timestamps do not ascend"));
         }
         for time_ms in times {
             let found = points.binary_search_by_key(time_ms, |point| point.0);
@@ -107,7 +107,7 @@ impl AggregateChunk {
         Ok(())
     }
 
-    /// Thanos starts the extremes at the largest finite values, and leaves them there if a slot has only NaN or one infinity.
+    /// Thanos starts the extremes at the largest finite values, and leaves them there if an interval has only NaN or one infinity.
     fn repair_extremes(&mut self) {
         let extremes = self.min.floats.iter_mut().zip(&mut self.max.floats);
         for ((min, max), sum) in extremes.zip(&self.sum.floats) {
@@ -120,16 +120,16 @@ impl AggregateChunk {
 }
 
 /// Returns the next of the five chunks; `None` if it is absent.
-fn next_part<'a>(cursor: &mut ByteCursor<'a>) -> Result<Option<(ChunkEncoding, &'a [u8])>, ChunkFault> {
-    let length = cursor.u32().map_err(|_| ChunkFault::Truncated)? as usize;
+fn next_part<'a>(cursor: &mut ByteCursor<'a>) -> Result<Option<(ChunkEncoding, &'a [u8])>, ChunkDecodeError> {
+    let length = cursor.u32().map_err(|_| ChunkDecodeError::Truncated)? as usize;
     if length == 0 {
         return Ok(None);
     }
-    let encoding = ChunkEncoding::from_code(cursor.byte().map_err(|_| ChunkFault::Truncated)?)?;
-    Ok(Some((encoding, cursor.take(length).map_err(|_| ChunkFault::Truncated)?)))
+    let encoding = ChunkEncoding::from_code(cursor.byte().map_err(|_| ChunkDecodeError::Truncated)?)?;
+    Ok(Some((encoding, cursor.take(length).map_err(|_| ChunkDecodeError::Truncated)?)))
 }
 
-fn decoded(part: Option<(ChunkEncoding, &[u8])>) -> Result<Samples, ChunkFault> {
+fn decoded(part: Option<(ChunkEncoding, &[u8])>) -> Result<Samples, ChunkDecodeError> {
     let mut samples = Samples::default();
     part.map_or(Ok(()), |(encoding, data)| chunk::decode(encoding, data, &mut samples))?;
     Ok(samples)
@@ -146,9 +146,9 @@ mod tests {
         Samples { timestamps, floats: points.iter().map(|point| point.1).collect(), ..Samples::default() }
     }
 
-    fn encoded(slots: &[(i64, f64)], counter: &[(i64, f64)]) -> Vec<u8> {
+    fn encoded(intervals: &[(i64, f64)], counter: &[(i64, f64)]) -> Vec<u8> {
         let mut data = Vec::new();
-        for column in [slots, slots, slots, slots, counter] {
+        for column in [intervals, intervals, intervals, intervals, counter] {
             if column.is_empty() {
                 data.push(0);
                 continue;
@@ -162,11 +162,12 @@ mod tests {
     }
 
     #[test]
-    fn the_raw_ends_of_a_counter_are_told_from_its_slots() {
-        let check = |slots: &[(i64, f64)], counter: &[(i64, f64)], first: Option<(i64, f64)>, last| {
-            let chunk = AggregateChunk::decode(AGGREGATES_CODE, &encoded(slots, counter)).expect("undamaged");
+    fn the_raw_ends_of_a_counter_are_told_from_its_intervals() {
+        let check = |intervals: &[(i64, f64)], counter: &[(i64, f64)], first: Option<(i64, f64)>, last| {
+            let chunk =
+                AggregateChunk::decode(AGGREGATES_CODE, &encoded(intervals, counter)).expect("undamaged");
             let first = first.map(|(time_ms, value)| (TimestampMs(time_ms), value));
-            assert_eq!((chunk.counter, chunk.first, chunk.last), (samples(slots), first, last));
+            assert_eq!((chunk.counter, chunk.first, chunk.last), (samples(intervals), first, last));
         };
         check(&[(9, 5.0), (14, 8.0)], &[(1, 2.0), (9, 5.0), (14, 8.0), (14, 1.0)], Some((1, 2.0)), Some(1.0));
         check(&[(9, 5.0), (14, 8.0)], &[(9, 5.0), (14, 8.0), (14, 1.0)], None, Some(1.0));
@@ -184,7 +185,7 @@ mod tests {
 
     #[test]
     fn totals_that_thanos_left_out_are_unknown() {
-        let slots = [(9, 5.0), (19, f64::INFINITY), (24, 8.0)];
+        let intervals = [(9, 5.0), (19, f64::INFINITY), (24, 8.0)];
         for (counter, known, first, last) in [
             (&[(1, 2.0), (9, 5.0), (24, 8.0), (24, 1.0)][..], [true, false, true], true, Some(1.0)),
             (&[(1, 2.0), (9, 5.0), (12, 6.0), (12, 6.0)], [true, false, false], true, None),
@@ -192,7 +193,7 @@ mod tests {
             (&[], [false; 3], false, None),
         ] {
             let chunk =
-                AggregateChunk::decode(AGGREGATES_CODE, &encoded(&slots, counter)).expect("undamaged");
+                AggregateChunk::decode(AGGREGATES_CODE, &encoded(&intervals, counter)).expect("undamaged");
             let found: Vec<bool> = chunk.counter.floats.iter().map(|total| !total.is_nan()).collect();
             assert_eq!(
                 (&found[..], chunk.first.is_some(), chunk.last),

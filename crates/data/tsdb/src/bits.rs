@@ -4,7 +4,7 @@
 //! modules, and those of everything in histogram chunks, which are here: a prefix of ones says how many bits
 //! follow. Source: Prometheus `tsdb/docs/format/chunks.md` and the widths in `tsdb/chunkenc/varbit.go`.
 
-use crate::error::ChunkFault;
+use crate::error::ChunkDecodeError;
 
 /// Bits of the number after each prefix: none for `0`, then for `10`, `110` and so on; eight ones have no closing zero.
 const WIDTHS: [u32; 9] = [0, 3, 6, 9, 12, 18, 25, 56, 64];
@@ -123,9 +123,9 @@ impl<'a> BitReader<'a> {
 
     /// Skips `count` bits.
     #[inline]
-    pub(crate) fn skip(&mut self, count: u32) -> Result<(), ChunkFault> {
+    pub(crate) fn skip(&mut self, count: u32) -> Result<(), ChunkDecodeError> {
         if count as usize > self.remaining() {
-            return Err(ChunkFault::Truncated);
+            return Err(ChunkDecodeError::Truncated);
         }
         self.position += count as usize;
         Ok(())
@@ -133,7 +133,7 @@ impl<'a> BitReader<'a> {
 
     /// Returns the next `count` bits, up to 64.
     #[inline]
-    pub(crate) fn read(&mut self, count: u32) -> Result<u64, ChunkFault> {
+    pub(crate) fn read(&mut self, count: u32) -> Result<u64, ChunkDecodeError> {
         if count == 0 {
             return Ok(0);
         }
@@ -147,25 +147,25 @@ impl<'a> BitReader<'a> {
     }
 
     /// Reads a float as it is.
-    pub(crate) fn read_float(&mut self) -> Result<f64, ChunkFault> {
+    pub(crate) fn read_float(&mut self) -> Result<f64, ChunkDecodeError> {
         self.read(64).map(f64::from_bits)
     }
 
     /// Reads a signed number.
     #[inline]
-    pub(crate) fn read_int(&mut self) -> Result<i64, ChunkFault> {
+    pub(crate) fn read_int(&mut self) -> Result<i64, ChunkDecodeError> {
         let width = self.read_prefix()?;
         Ok(signed_of(self.read(width)?, width))
     }
 
     /// Reads an unsigned number.
-    pub(crate) fn read_uint(&mut self) -> Result<u64, ChunkFault> {
+    pub(crate) fn read_uint(&mut self) -> Result<u64, ChunkDecodeError> {
         let width = self.read_prefix()?;
         self.read(width)
     }
 
     #[inline]
-    fn read_prefix(&mut self) -> Result<u32, ChunkFault> {
+    fn read_prefix(&mut self) -> Result<u32, ChunkDecodeError> {
         let ones = self.peek().leading_ones().min(8);
         self.skip(if ones == 8 { 8 } else { ones + 1 })?;
         Ok(WIDTHS[ones as usize])

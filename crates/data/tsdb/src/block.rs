@@ -91,8 +91,8 @@ impl SeriesCursor<'_> {
         let wanted =
             series.chunks.iter().filter(|chunk| chunk.start_ms <= range.end && chunk.end_ms >= range.start);
         let read = |chunk: &crate::ChunkRef| {
-            let (code, data, place) = self.chunks.read(chunk.reference)?;
-            AggregateChunk::decode(code, data).map_err(|fault| place.corrupt_or_unsupported(&fault))
+            let (code, data, location) = self.chunks.read(chunk.reference)?;
+            AggregateChunk::decode(code, data).map_err(|error| location.corrupt_or_unsupported(&error))
         };
         wanted.map(read).collect()
     }
@@ -113,14 +113,14 @@ impl SeriesCursor<'_> {
         let mut overlaps = false;
         let wanted = |chunk: &&crate::ChunkRef| chunk.start_ms <= range.end && chunk.end_ms >= range.start;
         for chunk in series.chunks.iter().filter(wanted) {
-            let (code, data, place) = chunks.read(chunk.reference)?;
+            let (code, data, location) = chunks.read(chunk.reference)?;
             let before = scratch.len();
             let decoded =
                 ChunkEncoding::from_code(code).and_then(|encoding| chunk::decode(encoding, data, scratch));
-            decoded.map_err(|fault| place.corrupt_or_unsupported(&fault))?;
+            decoded.map_err(|error| location.corrupt_or_unsupported(&error))?;
             let read = &scratch.timestamps[before..];
             if read.first() != Some(&chunk.start_ms) || read.last() != Some(&chunk.end_ms) {
-                return Err(place.corrupt("the chunk's times are not those of the index"));
+                return Err(location.corrupt("the chunk's times are not those of the index"));
             }
             overlaps |= before > 0 && scratch.timestamps[before - 1] >= scratch.timestamps[before];
         }

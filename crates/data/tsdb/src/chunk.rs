@@ -14,7 +14,7 @@ use std::ops::Range;
 
 use model::{Samples, TimestampMs};
 
-use crate::error::ChunkFault;
+use crate::error::ChunkDecodeError;
 
 /// How many numbers the histograms of one chunk may have together: a bit of a chunk can stand for one.
 pub(crate) const CELLS_MAX: usize = 1 << 24;
@@ -45,8 +45,8 @@ impl ChunkEncoding {
     /// Returns the encoding that a byte stands for.
     ///
     /// # Errors
-    /// [`ChunkFault::Encoding`] when this program does not read it.
-    pub fn from_code(code: u8) -> Result<Self, ChunkFault> {
+    /// [`ChunkDecodeError::Encoding`] when this program does not read it.
+    pub fn from_code(code: u8) -> Result<Self, ChunkDecodeError> {
         let name = match code {
             1 => return Ok(Self::Xor),
             2 => return Ok(Self::Histogram),
@@ -56,15 +56,15 @@ impl ChunkEncoding {
             6 => "float histogram with start timestamps",
             _ => "unknown",
         };
-        Err(ChunkFault::Encoding { code, name })
+        Err(ChunkDecodeError::Encoding { code, name })
     }
 }
 
 /// Appends the samples of a chunk. Ignores the samples that `out` already holds; on an error `out` is unchanged.
 ///
 /// # Errors
-/// [`ChunkFault`] when the data are not valid in this encoding, or timestamps do not ascend.
-pub fn decode(encoding: ChunkEncoding, data: &[u8], out: &mut Samples) -> Result<(), ChunkFault> {
+/// [`ChunkDecodeError`] when the data are not valid in this encoding, or timestamps do not ascend.
+pub fn decode(encoding: ChunkEncoding, data: &[u8], out: &mut Samples) -> Result<(), ChunkDecodeError> {
     let before = out.len();
     let decoded = match encoding {
         ChunkEncoding::Xor => xor::decode(data, out),
@@ -74,7 +74,7 @@ pub fn decode(encoding: ChunkEncoding, data: &[u8], out: &mut Samples) -> Result
     let ascend = |out: &Samples| out.timestamps[before..].is_sorted_by(|a, b| a < b);
     let checked = decoded.and_then(|()| match ascend(out) {
         true => Ok(()),
-        false => Err(ChunkFault::Malformed("timestamps do not ascend")),
+        false => Err(ChunkDecodeError::Malformed("timestamps do not ascend")),
     });
     if checked.is_err() {
         out.truncate(before);
@@ -91,26 +91,26 @@ pub fn decode_counter(
     encoding: ChunkEncoding,
     data: &[u8],
     out: &mut Samples,
-) -> Result<Option<f64>, ChunkFault> {
+) -> Result<Option<f64>, ChunkDecodeError> {
     if encoding != ChunkEncoding::Xor {
         return decode(encoding, data, out).map(|()| None);
     }
     let mut decoded = Samples::default();
     xor::decode(data, &mut decoded)?;
     let len = decoded.len();
-    let shown = match decoded.timestamps[..] {
+    let displayed = match decoded.timestamps[..] {
         [.., last, again] if last == again => {
-            let shown = decoded.floats[len - 1];
+            let displayed = decoded.floats[len - 1];
             decoded.truncate(len - 1);
-            Some(shown)
+            Some(displayed)
         }
         _ => None,
     };
     if !decoded.timestamps.is_sorted_by(|a, b| a < b) {
-        return Err(ChunkFault::Malformed("timestamps do not ascend"));
+        return Err(ChunkDecodeError::Malformed("timestamps do not ascend"));
     }
     out.extend_from(&decoded, 0..decoded.len());
-    Ok(shown)
+    Ok(displayed)
 }
 
 /// One encoded chunk.

@@ -58,7 +58,7 @@ impl TsdbError {
 
 /// Why the data of a chunk cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ChunkFault {
+pub enum ChunkDecodeError {
     /// The data end in the middle of a sample.
     #[error("the chunk ends early")]
     Truncated,

@@ -166,13 +166,13 @@ impl BlockIndex {
     }
 
     fn parse(&self, at: u64, bytes: &[u8]) -> Result<SeriesEntry, TsdbError> {
-        let fault = |error: ReadError| self.corrupt(at, format!("a series is malformed: {error}"));
+        let to_error = |error: ReadError| self.corrupt(at, format!("a series is malformed: {error}"));
         let mut cursor = ByteCursor::new(bytes);
-        let count = cursor.count(2).map_err(fault)?;
+        let count = cursor.count(2).map_err(to_error)?;
         let mut pairs = Vec::with_capacity(count);
         for _ in 0..count {
-            let name = cursor.u32().map_err(fault)?;
-            let value = cursor.u32().map_err(fault)?;
+            let name = cursor.u32().map_err(to_error)?;
+            let value = cursor.u32().map_err(to_error)?;
             let symbol = |number| {
                 self.symbol(number)
                     .ok_or_else(|| self.corrupt(at, format!("a label refers to symbol {number}")))
@@ -180,8 +180,8 @@ impl BlockIndex {
             pairs.push((symbol(name)?, symbol(value)?));
         }
         let labels = LabelSet::from_sorted(pairs).map_err(|error| self.corrupt(at, error.to_string()))?;
-        let chunks = parse_chunks(&mut cursor).map_err(fault)?;
-        cursor.finish().map_err(fault)?;
+        let chunks = parse_chunks(&mut cursor).map_err(to_error)?;
+        cursor.finish().map_err(to_error)?;
         Ok(SeriesEntry { reference: at / SERIES_ALIGN, labels, chunks })
     }
 }

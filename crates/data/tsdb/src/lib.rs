@@ -25,7 +25,7 @@ mod write;
 pub use aggregates::AggregateChunk;
 pub use block::{SeriesCursor, TsdbBlock};
 pub use chunk::{ChunkEncoding, TsdbChunk, decode, decode_counter, encode, runs};
-pub use error::{ChunkFault, TsdbError};
+pub use error::{ChunkDecodeError, TsdbError};
 pub use index::{ChunkRef, SeriesEntry};
 pub use meta::{META_FILE, ThanosDownsample, ThanosFile, ThanosMeta, TsdbCompaction, TsdbMeta, TsdbStats};
 pub use tombstones::{BlockTombstones, TOMBSTONES_FILE};

@@ -84,7 +84,7 @@ impl<'a> ChunkReader<'a> {
     }
 
     /// Returns the encoding byte and the data of the chunk that a reference names, checked; with its location for errors.
-    pub(crate) fn read(&mut self, reference: u64) -> Result<(u8, &[u8], ChunkPlace<'a>), TsdbError> {
+    pub(crate) fn read(&mut self, reference: u64) -> Result<(u8, &[u8], ChunkLocation<'a>), TsdbError> {
         let segment = (reference >> 32) as usize;
         let offset = reference & u64::from(u32::MAX);
         let segments = self.segments;
@@ -93,28 +93,28 @@ impl<'a> ChunkReader<'a> {
             let what = format!("the index names segment {}, there are {}", segment + 1, segments.files.len());
             return Err(TsdbError::corrupt(dir, 0, what));
         };
-        let place = ChunkPlace { path, offset };
+        let location = ChunkLocation { path, offset };
         if offset < HEADER_BYTES || offset >= *size {
-            return Err(place.corrupt("the index names a chunk that is not in the segment"));
+            return Err(location.corrupt("the index names a chunk that is not in the segment"));
         }
         let head = self.bytes(segment, offset, LENGTH_BYTES_MAX.min((size - offset) as usize))?;
         let mut cursor = ByteCursor::new(head);
-        let length = cursor.u32().map_err(|error| place.corrupt(&error.to_string()))? as usize;
+        let length = cursor.u32().map_err(|error| location.corrupt(&error.to_string()))? as usize;
         let begin = offset + cursor.offset() as u64;
         let whole = 1 + length + CRC_BYTES;
         if length > CHUNK_BYTES_MAX {
             return Err(
-                place.corrupt(&format!("a chunk of {length} bytes, at most {CHUNK_BYTES_MAX} are read"))
+                location.corrupt(&format!("a chunk of {length} bytes, at most {CHUNK_BYTES_MAX} are read"))
             );
         }
         if begin + whole as u64 > *size {
-            return Err(place.corrupt("the chunk reaches beyond the segment"));
+            return Err(location.corrupt("the chunk reaches beyond the segment"));
         }
         let (body, crc) = self.bytes(segment, begin, whole)?.split_at(1 + length);
         if crc32c::crc32c(body).to_be_bytes() != crc {
-            return Err(place.corrupt("checksum mismatch"));
+            return Err(location.corrupt("checksum mismatch"));
         }
-        Ok((body[0], &body[1..], place))
+        Ok((body[0], &body[1..], location))
     }
 
     /// Returns bytes of a segment, all of which exist.
@@ -138,23 +138,23 @@ impl<'a> ChunkReader<'a> {
 
 /// Where a chunk begins.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ChunkPlace<'a> {
+pub(crate) struct ChunkLocation<'a> {
     path: &'a Path,
     offset: u64,
 }
 
-impl ChunkPlace<'_> {
+impl ChunkLocation<'_> {
     pub(crate) fn corrupt(&self, what: &str) -> TsdbError {
         TsdbError::corrupt(self.path, self.offset, what)
     }
 
-    pub(crate) fn corrupt_or_unsupported(&self, fault: &crate::ChunkFault) -> TsdbError {
-        match fault {
-            crate::ChunkFault::Encoding { .. } => TsdbError::Unsupported {
+    pub(crate) fn corrupt_or_unsupported(&self, error: &crate::ChunkDecodeError) -> TsdbError {
+        match error {
+            crate::ChunkDecodeError::Encoding { .. } => TsdbError::Unsupported {
                 path: self.path.to_owned(),
-                what: format!("{fault} (offset {})", self.offset),
+                what: format!("{error} (offset {})", self.offset),
             },
-            _ => self.corrupt(&fault.to_string()),
+            _ => self.corrupt(&error.to_string()),
         }
     }
 }

@@ -196,7 +196,7 @@ fn damage_is_an_error_that_names_the_file() {
     }
 }
 
-/// Either the damage is reported, or it is in a part that is never read (padding, postings) and the answer is the same.
+/// Either the damage is reported, or it is in a part that is never read (padding, postings) and the response is the same.
 fn check_damaged(block: &Path, name: &str, at: usize, expected: &[String]) {
     match read(block, TimeRange::ALL) {
         Err(error) => assert!(error.to_string().contains(name), "{name} at {at}: {error}"),

@@ -54,18 +54,18 @@ impl WalConfig {
     }
 
     pub(crate) fn validate(&self) -> Result<(), WalError> {
-        let fault = |reason| Err(WalError::Config { reason });
+        let to_error = |reason| Err(WalError::Config { reason });
         if self.segment_bytes < SEGMENT_BYTES_MIN || self.segment_bytes > u64::from(u32::MAX) {
-            return fault("segment_bytes must be between 4 KiB and 4 GiB");
+            return to_error("segment_bytes must be between 4 KiB and 4 GiB");
         }
         if !self.segment_bytes.is_multiple_of(SEGMENT_BYTES_MIN) {
-            return fault("segment_bytes must be a multiple of 4 KiB");
+            return to_error("segment_bytes must be a multiple of 4 KiB");
         }
         if self.queue_bytes_max == 0 || self.batch_bytes_max == 0 {
-            return fault("queue_bytes_max and batch_bytes_max must be above 0");
+            return to_error("queue_bytes_max and batch_bytes_max must be above 0");
         }
         if self.segments_before_rewrite == 0 {
-            return fault("segments_before_rewrite must be above 0");
+            return to_error("segments_before_rewrite must be above 0");
         }
         Ok(())
     }

@@ -121,17 +121,17 @@ impl LockedDirectory {
     /// [`WalError::Locked`] when another process holds it; [`WalError::Io`].
     pub fn open(path: impl Into<PathBuf>) -> Result<Self, WalError> {
         let path = path.into();
-        let shown = path.display().to_string();
-        std::fs::create_dir_all(&path).map_err(WalError::io("create", &shown))?;
-        let handle = File::open(&path).map_err(WalError::io("open", &shown))?;
+        let displayed = path.display().to_string();
+        std::fs::create_dir_all(&path).map_err(WalError::io("create", &displayed))?;
+        let handle = File::open(&path).map_err(WalError::io("open", &displayed))?;
         let lock = OpenOptions::new()
             .create(true)
             .truncate(false)
             .write(true)
             .open(path.join(LOCK_NAME))
-            .map_err(WalError::io("open the lock of", &shown))?;
+            .map_err(WalError::io("open the lock of", &displayed))?;
         rustix::fs::flock(&lock, rustix::fs::FlockOperation::NonBlockingLockExclusive)
-            .map_err(|_| WalError::Locked { directory: shown })?;
+            .map_err(|_| WalError::Locked { directory: displayed })?;
         Ok(Self { path, handle, lock: Arc::new(lock) })
     }
 }

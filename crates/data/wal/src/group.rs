@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use crate::error::WalError;
 use crate::index::{EntrySlot, GroupIndex};
 use crate::queue::{CommandQueue, LogOperation};
-use crate::segment::RecordPlace;
+use crate::segment::RecordLocation;
 use crate::types::{Done, GroupId, LogEntry, LogId, LogState, SavedVote};
 
 /// The state that the writer and the handles of a group share.
@@ -41,7 +41,7 @@ pub struct GroupLog {
 
 enum EntrySource {
     Memory(Bytes),
-    Disk(RecordPlace, u32),
+    Disk(RecordLocation, u32),
 }
 
 /// Entries about to be read. The log may change before they are: the plan still reads what it saw.
@@ -63,7 +63,7 @@ impl ReadPlan {
         let load = |(id, source): (LogId, EntrySource)| {
             let payload = match source {
                 EntrySource::Memory(payload) => payload,
-                EntrySource::Disk(place, payload_bytes) => place.read(payload_bytes, id.index)?,
+                EntrySource::Disk(location, payload_bytes) => location.read(payload_bytes, id.index)?,
             };
             Ok(LogEntry { id, payload })
         };
@@ -100,7 +100,13 @@ impl GroupLog {
             added += entry.payload.len() as u64;
             let payload_bytes = u32::try_from(entry.payload.len()).expect("checked against entry_bytes_max");
             let payload = Some(entry.payload);
-            index.slots.push_back(EntrySlot { id: entry.id, payload_bytes, command, place: None, payload });
+            index.slots.push_back(EntrySlot {
+                id: entry.id,
+                payload_bytes,
+                command,
+                location: None,
+                payload,
+            });
         }
         self.group.cached_bytes.fetch_add(added, Ordering::Relaxed);
         Ok(())
@@ -197,9 +203,9 @@ impl GroupLog {
             if bytes > payload_bytes_max && !parts.is_empty() {
                 break;
             }
-            let source = match (&slot.payload, &slot.place) {
+            let source = match (&slot.payload, &slot.location) {
                 (Some(payload), _) => EntrySource::Memory(payload.clone()),
-                (None, Some(place)) => EntrySource::Disk(place.clone(), slot.payload_bytes),
+                (None, Some(location)) => EntrySource::Disk(location.clone(), slot.payload_bytes),
                 (None, None) => unreachable!("a payload is only evicted once its place is known"),
             };
             parts.push((slot.id, source));

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::segment::{LogSegment, RecordPlace};
+use crate::segment::{LogSegment, RecordLocation};
 use crate::types::{LogId, LogState, SavedVote};
 
 /// An entry of the log and where its payload is.
@@ -20,8 +20,8 @@ pub(crate) struct EntrySlot {
     /// The command that appended it; 0 when recovery found it.
     pub(crate) command: u64,
     /// Its location on disk; `None` until it is durable.
-    pub(crate) place: Option<RecordPlace>,
-    /// Never evicted before `place` is set.
+    pub(crate) location: Option<RecordLocation>,
+    /// Never evicted before `location` is set.
     pub(crate) payload: Option<Bytes>,
 }
 
@@ -92,15 +92,15 @@ impl GroupIndex {
     }
 
     /// Records the location of an entry, unless it has been removed.
-    pub(crate) fn placed(&mut self, index: u64, command: u64, place: RecordPlace) {
+    pub(crate) fn set_location(&mut self, index: u64, command: u64, location: RecordLocation) {
         if let Some(slot) = self.slot_mut(index, command) {
-            slot.place = Some(place);
+            slot.location = Some(location);
         }
     }
 
     /// Drops the payload of an entry that is durable; returns how many cached bytes that released.
     pub(crate) fn evict(&mut self, index: u64, command: u64) -> u64 {
-        let Some(slot) = self.slot_mut(index, command).filter(|slot| slot.place.is_some()) else {
+        let Some(slot) = self.slot_mut(index, command).filter(|slot| slot.location.is_some()) else {
             return 0;
         };
         let released = slot.cached_bytes();
@@ -116,8 +116,9 @@ impl GroupIndex {
 
     /// Returns the slots whose records are in a segment.
     pub(crate) fn in_segment(&self, segment: &Arc<LogSegment>) -> impl Iterator<Item = &EntrySlot> {
-        let stands_there =
-            |slot: &&EntrySlot| slot.place.as_ref().is_some_and(|place| Arc::ptr_eq(&place.segment, segment));
+        let stands_there = |slot: &&EntrySlot| {
+            slot.location.as_ref().is_some_and(|location| Arc::ptr_eq(&location.segment, segment))
+        };
         self.slots.iter().filter(stands_there)
     }
 

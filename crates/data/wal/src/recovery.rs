@@ -25,7 +25,7 @@ use crate::format::{
 };
 use crate::index::GroupIndex;
 use crate::replay::LogReplay;
-use crate::segment::{LogSegment, RecordPlace, epoch_of};
+use crate::segment::{LogSegment, RecordLocation, epoch_of};
 
 /// How much of a torn tail is zeroed at once.
 const ZERO_BYTES: usize = 1 << 20;
@@ -83,7 +83,7 @@ pub(crate) fn recover(
     for (epoch, name) in &epochs {
         let scan = open_segment(disk, name, *epoch)?;
         if let Some((previous, stop)) = &before {
-            check_seam(previous, stop, &scan.header)?;
+            check_boundary(previous, stop, &scan.header)?;
         } else {
             recovered.next_lsn = scan.header.first_lsn;
         }
@@ -147,8 +147,8 @@ fn read_batches(scan: &SegmentScan, durable_upto: u64, replay: &mut LogReplay) -
     };
     while let Some((header, records)) = scan.batch_at(stop.offset, stop.next_lsn) {
         for (record, payload_bytes, offset) in records {
-            let place = RecordPlace { segment: Arc::clone(&scan.segment), offset: offset as u64 };
-            replay.apply(&record, payload_bytes, place);
+            let location = RecordLocation { segment: Arc::clone(&scan.segment), offset: offset as u64 };
+            replay.apply(&record, payload_bytes, location);
         }
         stop.offset += BATCH_HEADER_BYTES + header.body_bytes as usize;
         stop.durable_upto = stop.durable_upto.max(header.durable_upto);
@@ -208,7 +208,7 @@ impl SegmentScan {
 }
 
 /// Checks that a segment ends where its successor begins.
-fn check_seam(previous: &SegmentScan, stop: &ScanStop, next: &SegmentHeader) -> Result<(), WalError> {
+fn check_boundary(previous: &SegmentScan, stop: &ScanStop, next: &SegmentHeader) -> Result<(), WalError> {
     if stop.offset as u64 == next.previous_end && stop.next_lsn == next.first_lsn {
         return Ok(());
     }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::format::{RecordHeader, RecordKind};
 use crate::index::{EntrySlot, GroupIndex};
-use crate::segment::RecordPlace;
+use crate::segment::RecordLocation;
 use crate::types::{LogId, SavedVote};
 
 /// The groups so far.
@@ -21,12 +21,12 @@ struct ReplayedGroup {
     vote: Option<SavedVote>,
     committed: Option<LogId>,
     purged: Option<LogId>,
-    entries: BTreeMap<u64, (LogId, u32, RecordPlace)>,
+    entries: BTreeMap<u64, (LogId, u32, RecordLocation)>,
 }
 
 impl LogReplay {
     /// Applies the next record.
-    pub(crate) fn apply(&mut self, record: &RecordHeader, payload_bytes: usize, place: RecordPlace) {
+    pub(crate) fn apply(&mut self, record: &RecordHeader, payload_bytes: usize, location: RecordLocation) {
         if record.kind == RecordKind::Destroy {
             self.groups.remove(&record.group);
             return;
@@ -45,9 +45,9 @@ impl LogReplay {
             RecordKind::Purge => group.purge(id),
             RecordKind::Entry => {
                 group.entries.split_off(&id.index);
-                group.insert(id, payload_bytes, place);
+                group.insert(id, payload_bytes, location);
             }
-            RecordKind::Rewrite => group.insert(id, payload_bytes, place),
+            RecordKind::Rewrite => group.insert(id, payload_bytes, location),
         }
     }
 
@@ -68,12 +68,12 @@ impl ReplayedGroup {
         }
     }
 
-    fn insert(&mut self, id: LogId, payload_bytes: usize, place: RecordPlace) {
+    fn insert(&mut self, id: LogId, payload_bytes: usize, location: RecordLocation) {
         if self.purged.is_some_and(|purged| purged.index >= id.index) {
             return;
         }
         let payload_bytes = u32::try_from(payload_bytes).expect("a record holds its length as u32");
-        self.entries.insert(id.index, (id, payload_bytes, place));
+        self.entries.insert(id.index, (id, payload_bytes, location));
     }
 
     fn finish(self, group: u32) -> Result<GroupIndex, String> {
@@ -84,11 +84,11 @@ impl ReplayedGroup {
             }
             expected = Some(index + 1);
         }
-        let slots = self.entries.into_values().map(|(id, payload_bytes, place)| EntrySlot {
+        let slots = self.entries.into_values().map(|(id, payload_bytes, location)| EntrySlot {
             id,
             payload_bytes,
             command: 0,
-            place: Some(place),
+            location: Some(location),
             payload: None,
         });
         let vote = self.vote;

@@ -23,7 +23,7 @@ pub(crate) struct LogSegment {
 
 /// The location of an entry's record.
 #[derive(Clone)]
-pub(crate) struct RecordPlace {
+pub(crate) struct RecordLocation {
     pub(crate) segment: Arc<LogSegment>,
     pub(crate) offset: u64,
 }
@@ -48,7 +48,7 @@ impl LogSegment {
     }
 }
 
-impl RecordPlace {
+impl RecordLocation {
     /// Reads the payload of the entry at this location.
     pub(crate) fn read(&self, payload_bytes: u32, index: u64) -> Result<Bytes, WalError> {
         let name = self.segment.name();

@@ -17,7 +17,7 @@ use crate::queue::AppendAdmission;
 use crate::segment::LogSegment;
 use crate::types::LogId;
 use crate::wal::WalHealth;
-use crate::writer::{IDLE_SYNC, LogWriter, PlacedEntry};
+use crate::writer::{IDLE_SYNC, LogWriter, WrittenEntry};
 
 /// Returns whether an error says that a disk has no space.
 pub(crate) fn is_full(error: &io::Error) -> bool {
@@ -114,34 +114,34 @@ impl LogWriter {
         if live.is_empty() || bytes > oldest.capacity / 2 {
             return Ok(());
         }
-        let mut placed = Vec::new();
+        let mut written = Vec::new();
         for (id, entry) in live {
             let payload_bytes = u32::try_from(entry.bytes).expect("a slot holds it as u32");
-            let payload = entry.place.read(payload_bytes, id.index)?;
+            let payload = entry.location.read(payload_bytes, id.index)?;
             let record = RecordHeader { kind: RecordKind::Rewrite, flag: 0, group: entry.group.id.0, id };
-            let place = self.put(&record, &payload)?;
+            let location = self.put(&record, &payload)?;
             // Its payload stays in or out of the cache as it is.
-            placed.push(PlacedEntry { bytes: 0, place, ..entry });
+            written.push(WrittenEntry { bytes: 0, location, ..entry });
         }
         self.flush_batch()?;
         self.sync()?;
-        self.publish(placed);
+        self.publish(written);
         Ok(())
     }
 
     /// Returns the entries that are stored in a segment.
-    fn live_in(&self, segment: &Arc<LogSegment>) -> Vec<(LogId, PlacedEntry)> {
+    fn live_in(&self, segment: &Arc<LogSegment>) -> Vec<(LogId, WrittenEntry)> {
         let mut live = Vec::new();
         for group in self.groups.all() {
             let index = group.index.lock();
             for slot in index.in_segment(segment) {
-                let Some(place) = slot.place.clone() else { continue };
+                let Some(location) = slot.location.clone() else { continue };
                 let position = slot.id.index;
                 let bytes = u64::from(slot.payload_bytes);
                 let group = Arc::clone(&group);
                 live.push((
                     slot.id,
-                    PlacedEntry { group, index: position, command: slot.command, bytes, place },
+                    WrittenEntry { group, index: position, command: slot.command, bytes, location },
                 ));
             }
         }

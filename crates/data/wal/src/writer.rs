@@ -27,7 +27,7 @@ use crate::format::{
 use crate::group::GroupState;
 use crate::mark::{DurableMark, MARK_NAME};
 use crate::queue::{AppendAdmission, CommandQueue, LogOperation, QueuedCommand};
-use crate::segment::{LogSegment, RecordPlace, segment_name};
+use crate::segment::{LogSegment, RecordLocation, segment_name};
 use crate::spares::SpareSegments;
 use crate::types::{LogId, SavedVote};
 use crate::wal::{GroupTable, StatCounters};
@@ -55,13 +55,13 @@ pub(crate) struct GroupMeta {
 }
 
 /// An entry that was written: its group, index and command, and its location.
-pub(crate) struct PlacedEntry {
+pub(crate) struct WrittenEntry {
     pub(crate) group: Arc<GroupState>,
     pub(crate) index: u64,
     pub(crate) command: u64,
     /// Size of the payload, when it goes into the cache.
     pub(crate) bytes: u64,
-    pub(crate) place: RecordPlace,
+    pub(crate) location: RecordLocation,
 }
 
 /// The state of the writer.
@@ -166,8 +166,8 @@ impl LogWriter {
 
     async fn cycle(&mut self, commands: Vec<QueuedCommand>) -> Result<(), (Vec<QueuedCommand>, WalError)> {
         self.stats.sync_times.begin();
-        let mut placed = Vec::new();
-        if let Err(error) = self.write(&commands, &mut placed) {
+        let mut written = Vec::new();
+        if let Err(error) = self.write(&commands, &mut written) {
             return Err((commands, error));
         }
         if commands.is_empty() || commands.iter().any(|command| command.done.is_some()) {
@@ -180,7 +180,7 @@ impl LogWriter {
             }
         }
         let bytes = commands.iter().map(|command| command.bytes).sum();
-        self.publish(placed);
+        self.publish(written);
         for done in commands.into_iter().filter_map(|command| command.done) {
             done(Ok(()));
         }
@@ -189,28 +189,28 @@ impl LogWriter {
     }
 
     /// Writes the commands in order, without the final sync.
-    fn write(&mut self, commands: &[QueuedCommand], placed: &mut Vec<PlacedEntry>) -> Result<(), WalError> {
+    fn write(&mut self, commands: &[QueuedCommand], written: &mut Vec<WrittenEntry>) -> Result<(), WalError> {
         for command in commands {
-            self.encode(command, placed)?;
+            self.encode(command, written)?;
             self.written_command = command.number;
         }
         self.flush_batch()
     }
 
-    fn encode(&mut self, command: &QueuedCommand, placed: &mut Vec<PlacedEntry>) -> Result<(), WalError> {
+    fn encode(&mut self, command: &QueuedCommand, written: &mut Vec<WrittenEntry>) -> Result<(), WalError> {
         let group = command.group.id.0;
         let at = |kind, flag: bool, id| RecordHeader { kind, flag: u8::from(flag), group, id };
         let none = LogId { term: 0, node: 0, index: 0 };
         match &command.op {
             LogOperation::Append(entries) => {
                 for entry in entries {
-                    let place = self.put(&at(RecordKind::Entry, false, entry.id), &entry.payload)?;
-                    placed.push(PlacedEntry {
+                    let location = self.put(&at(RecordKind::Entry, false, entry.id), &entry.payload)?;
+                    written.push(WrittenEntry {
                         group: Arc::clone(&command.group),
                         index: entry.id.index,
                         command: command.number,
                         bytes: entry.payload.len() as u64,
-                        place,
+                        location,
                     });
                 }
             }
@@ -255,7 +255,7 @@ impl LogWriter {
     }
 
     /// Adds a record to the batch, rolling to the next segment when it does not fit; returns its location.
-    pub(crate) fn put(&mut self, header: &RecordHeader, payload: &[u8]) -> Result<RecordPlace, WalError> {
+    pub(crate) fn put(&mut self, header: &RecordHeader, payload: &[u8]) -> Result<RecordLocation, WalError> {
         let needed = record_bytes(payload.len()) as u64;
         let batch_bytes = self.batch.len().max(BATCH_HEADER_BYTES) as u64;
         if self.offset + batch_bytes + needed > self.head().capacity {
@@ -265,13 +265,15 @@ impl LogWriter {
         if self.batch.is_empty() {
             self.batch.resize(BATCH_HEADER_BYTES, 0);
         }
-        let place =
-            RecordPlace { segment: Arc::clone(self.head()), offset: self.offset + self.batch.len() as u64 };
+        let location = RecordLocation {
+            segment: Arc::clone(self.head()),
+            offset: self.offset + self.batch.len() as u64,
+        };
         let start = self.batch.len();
-        header.encode(payload, place.segment.seed, &mut self.batch);
+        header.encode(payload, location.segment.seed, &mut self.batch);
         self.batch_headers_crc = add_header_checksum(self.batch_headers_crc, &self.batch[start..]);
         self.batch_records += 1;
-        Ok(place)
+        Ok(location)
     }
 
     /// Hands the batch to the disk, without a sync.
@@ -375,9 +377,9 @@ impl LogWriter {
     }
 
     /// Records the locations of durable entries, and drops the oldest payloads that the cache has no room for.
-    pub(crate) fn publish(&mut self, placed: Vec<PlacedEntry>) {
-        for entry in placed {
-            entry.group.index.lock().placed(entry.index, entry.command, entry.place);
+    pub(crate) fn publish(&mut self, written: Vec<WrittenEntry>) {
+        for entry in written {
+            entry.group.index.lock().set_location(entry.index, entry.command, entry.location);
             if entry.bytes > 0 {
                 self.cached.push_back((entry.group, entry.index, entry.command));
             }

@@ -13,10 +13,10 @@
 
 mod client;
 mod cluster;
-mod facts;
 mod finder;
 mod inventory;
 mod keys;
+mod metadata;
 mod new_secret;
 mod objects;
 mod own_set;

@@ -26,7 +26,7 @@ struct HandleInner {
     altered: Mutex<Option<SeriesHandle>>,
     /// Whether the series was stored in another form before, and limits must let it pass.
     is_renamed: AtomicBool,
-    place: Mutex<Option<SeriesPlace>>,
+    location: Mutex<Option<SeriesPlace>>,
     /// The value of `ControlState::recoveries` for which `place` holds.
     recoveries: AtomicU32,
 }
@@ -56,7 +56,7 @@ impl SeriesHandle {
             hash,
             altered: Mutex::new(None),
             is_renamed: AtomicBool::new(false),
-            place: Mutex::new(place),
+            location: Mutex::new(place),
             recoveries: AtomicU32::new(recoveries),
         }))
     }
@@ -117,22 +117,22 @@ impl SeriesHandle {
     /// Returns whether a shard is known to store the series. True after every successful append, unless a limit refused
     /// the series.
     pub fn is_kept(&self) -> bool {
-        self.place().is_some()
+        self.location().is_some()
     }
 
     /// Returns the reference within a shard, if that shard returned one.
     pub(crate) fn reference_in(&self, shard: ShardId) -> Option<SeriesRef> {
-        self.place().filter(|(known, _)| *known == shard).map(|(_, reference)| reference)
+        self.location().filter(|(known, _)| *known == shard).map(|(_, reference)| reference)
     }
 
     /// Returns where the series is stored, if known.
-    pub(crate) fn place(&self) -> Option<SeriesPlace> {
-        *self.0.place.lock()
+    pub(crate) fn location(&self) -> Option<SeriesPlace> {
+        *self.0.location.lock()
     }
 
     /// Sets or clears where the series is stored.
     pub(crate) fn set_place(&self, place: Option<SeriesPlace>) {
-        *self.0.place.lock() = place;
+        *self.0.location.lock() = place;
         if place.is_some() {
             self.set_renamed(false);
         }
@@ -219,7 +219,7 @@ mod tests {
         assert!(handle.in_form(&form("us")).is_none());
         handle.set_place(Some((ShardId(1), SeriesRef(7))));
         let stored = handle.in_form(&form("eu")).expect("it has that label");
-        assert_eq!((stored.hash(), stored.labels(), stored.place()), (plain.stable_hash(), plain, None));
+        assert_eq!((stored.hash(), stored.labels(), stored.location()), (plain.stable_hash(), plain, None));
         assert!(stored.is_renamed());
         stored.set_place(Some((ShardId(2), SeriesRef(8))));
         assert!(

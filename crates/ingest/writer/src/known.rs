@@ -51,7 +51,7 @@ pub(crate) struct KnownPlace {
 const _: () = assert!(size_of::<(LabelsFingerprint, KnownPlace)>() == 32, "an entry is half a cache line");
 
 impl KnownPlace {
-    pub(crate) fn place(self) -> SeriesPlace {
+    pub(crate) fn location(self) -> SeriesPlace {
         (self.shard, self.reference)
     }
 
@@ -69,7 +69,7 @@ impl KnownPlace {
             Some(known) => known.hash,
             None => form.apply(labels.decode().map_err(|error| error.to_string())?).stable_hash(),
         };
-        Ok(SeriesHandle::placed(labels, form.clone(), hash, known.map(Self::place), recoveries))
+        Ok(SeriesHandle::placed(labels, form.clone(), hash, known.map(Self::location), recoveries))
     }
 }
 
@@ -144,7 +144,7 @@ impl KnownSeries {
 
     /// Stores or removes the location of a series.
     pub(crate) fn learn(&mut self, fingerprint: LabelsFingerprint, handle: &SeriesHandle) {
-        let Some((shard, reference)) = handle.place() else {
+        let Some((shard, reference)) = handle.location() else {
             self.young.remove(fingerprint);
             self.old.remove(fingerprint);
             return;
@@ -210,7 +210,7 @@ mod tests {
         let fingerprint = fingerprint(&sent(name), known.seed());
         let handle = KnownPlace::handle(known.find(fingerprint), sent(name), &StoredForm::default(), 0)
             .expect("the labels decode");
-        let before = handle.place();
+        let before = handle.location();
         assert_eq!(handle.hash(), handle.labels().stable_hash(), "the hash is that of the labels");
         handle.set_place(place);
         known.learn(fingerprint, &handle);

@@ -93,7 +93,7 @@ impl PushedSeriesPlaces {
                     }
                     let exemplar = |exemplar| HandleExemplar { series: handle.clone(), exemplar };
                     exemplars.extend(own.into_iter().map(exemplar));
-                    pushed.push(PushedSeries { fingerprint, handle, known: known.map(KnownPlace::place) });
+                    pushed.push(PushedSeries { fingerprint, handle, known: known.map(KnownPlace::location) });
                 }
                 Err(reason) => {
                     outcome.invalid_series += 1;
@@ -115,7 +115,7 @@ impl PushedSeriesPlaces {
 
     /// Remembers the locations learned by an append.
     pub(crate) fn learn(&self, pushed: &[PushedSeries]) {
-        let mut learned = pushed.iter().filter(|pushed| pushed.handle.place() != pushed.known).peekable();
+        let mut learned = pushed.iter().filter(|pushed| pushed.handle.location() != pushed.known).peekable();
         if learned.peek().is_none() {
             return;
         }
@@ -228,11 +228,11 @@ mod tests {
         let first = push(1);
         first[0].handle.set_place(place);
         places.learn(&first);
-        assert_eq!(push(2)[0].handle.place(), None);
+        assert_eq!(push(2)[0].handle.location(), None);
         let handle = push(1).remove(0).handle;
         handle.forget_lost_place(1);
-        assert_eq!(handle.place(), place);
+        assert_eq!(handle.location(), place);
         handle.forget_lost_place(2);
-        assert_eq!(handle.place(), None);
+        assert_eq!(handle.location(), None);
     }
 }

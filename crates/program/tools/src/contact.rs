@@ -16,7 +16,7 @@ use tonic::{Code, Status};
 use crate::cli::ClusterPlace;
 
 /// How long an ingester may be silent while it sends the control state.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Where commands look when nothing names a cluster: at an ingester's default address, then at those of `norn cluster`.
 const USUAL_ADDRESSES: [&[&str]; 2] =
@@ -104,7 +104,7 @@ impl ClusterContact {
 
     async fn ask(&self, address: &str) -> Result<ControlState, Status> {
         let channel = self.connector.channel(address).map_err(Status::invalid_argument)?;
-        let first = async { StateStream::open(channel.clone(), 0, ANSWER_TIMEOUT).await?.receive().await };
+        let first = async { StateStream::open(channel.clone(), 0, RESPONSE_TIMEOUT).await?.receive().await };
         let state = match first.await {
             Ok(StateUpdate::Snapshot(state)) => *state,
             Ok(_) => ControlState::default(),

@@ -7,7 +7,7 @@ use storage::{MemoryError, StorageError};
 
 /// A syntax or type error, with its position.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{}: parse error: {message}", place(*.line, *.column))]
+#[error("{}: parse error: {message}", location(*.line, *.column))]
 pub struct ParseError {
     /// What was found and what was expected.
     pub message: String,
@@ -25,7 +25,7 @@ impl ParseError {
     }
 }
 
-fn place(line: usize, column: usize) -> String {
+fn location(line: usize, column: usize) -> String {
     if line == 0 { "unknown position".to_owned() } else { format!("{line}:{column}") }
 }
 

@@ -33,7 +33,7 @@ pub mod notation;
 mod parser;
 mod plan;
 mod print;
-mod push;
+mod pushdown;
 mod rewrite;
 mod series_parts;
 mod value;
@@ -50,6 +50,6 @@ pub use parser::{
     FeatureGate, NESTING_MAX, PATTERN_BYTES_MAX, ParserOptions, QUERY_BYTES_MAX, parse, parse_matchers,
     parse_selector, parse_selector_with, parse_with,
 };
-pub use push::{PushReport, PushedRun, prefers_slots};
+pub use pushdown::{PushReport, PushedRun, prefers_slots};
 pub use series_parts::SeriesPart;
 pub use value::{MatrixSeries, QueryResult, QueryStats, QueryValue, VectorSample};

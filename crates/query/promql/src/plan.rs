@@ -6,11 +6,11 @@
 
 mod counts;
 pub(crate) mod info;
+mod intervals;
 mod modifier;
 mod node;
 mod selects;
 mod slot_borders;
-mod slots;
 
 use std::ops::{Index, IndexMut};
 
@@ -22,7 +22,7 @@ pub(crate) use self::slot_borders::{SlotBorders, without_overhang};
 use crate::ast::{AtModifier, DurationSpec, Expr, ExprNode, NodeId, NodeKind, RangeMode, SubqueryExpr};
 use crate::engine::{EngineConfig, SourceResolution};
 use crate::error::QueryError;
-pub(crate) use slots::AUTO_STEP_MS_MIN;
+pub(crate) use intervals::AUTO_STEP_MS_MIN;
 
 /// Maximum number of steps of a subquery.
 const SUBQUERY_STEPS_MAX: i64 = 10_000_000;

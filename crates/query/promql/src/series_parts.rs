@@ -13,7 +13,7 @@ use model::{LabelSet, Matcher};
 
 use crate::ast::{Expr, MatchCardinality, NodeId, NodeKind, ValueType};
 use crate::function::FunctionKind;
-use crate::push::is_per_series;
+use crate::pushdown::is_per_series;
 
 /// At most this many selectors of a part are narrowed; each copies the query.
 const NARROWED_SELECTORS_MAX: usize = 8;

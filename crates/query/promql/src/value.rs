@@ -8,7 +8,7 @@ use storage::MemoryReservation;
 
 use crate::explain::QueryExplanation;
 
-use crate::push::PushReport;
+use crate::pushdown::PushReport;
 
 /// The result of a query.
 #[derive(Clone, Debug)]

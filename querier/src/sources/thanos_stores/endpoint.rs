@@ -26,7 +26,7 @@ use crate::sources::watch::look_up;
 /// How often each store is asked what it has.
 const ASK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long it may take to answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of rounds between name lookups.
 const LOOK_UP_ROUNDS: u32 = 6;
 /// What errors call a store while the names of its source have no address.
@@ -124,7 +124,7 @@ impl FollowedSource {
         patience: Duration,
     ) -> Result<Self, String> {
         let called = CalledEntry {
-            place: format!("norn.global.thanos: {}", config.name),
+            location: format!("norn.global.thanos: {}", config.name),
             addresses: &config.addresses,
             tls: config.tls.as_ref(),
             // Thanos servers disconnect callers that send keepalive pings as often as Norn does.
@@ -240,8 +240,8 @@ impl FollowedSource {
         let asked = Instant::now();
         let ask = async {
             let mut client = InfoClient::new(self.connector.channel(address)?);
-            let answer = tokio::time::timeout(ANSWER_TIMEOUT, client.info(InfoRequest {})).await;
-            let answer = answer.map_err(|_| format!("no answer within {} s", ANSWER_TIMEOUT.as_secs()))?;
+            let answer = tokio::time::timeout(RESPONSE_TIMEOUT, client.info(InfoRequest {})).await;
+            let answer = answer.map_err(|_| format!("no answer within {} s", RESPONSE_TIMEOUT.as_secs()))?;
             answer.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
         };
         match ask.await {

@@ -4,7 +4,7 @@
 use model::{IntervalAggregate, SampleValue, Samples, TimestampMs};
 use proto::thanos::{Aggr, AggrChunk, Chunk};
 use selection::chain;
-use tsdb::{ChunkEncoding, ChunkFault};
+use tsdb::{ChunkDecodeError, ChunkEncoding};
 
 /// Returns the aggregates to request from a store in order to compute `aggregate`; a Querier requests the same.
 pub(super) fn wanted(aggregate: IntervalAggregate) -> Vec<Aggr> {
@@ -20,7 +20,7 @@ pub(super) fn wanted(aggregate: IntervalAggregate) -> Vec<Aggr> {
 
 /// Reads the chunks, given in the order of their first times. Where several hold samples of one time, the first one wins: a
 /// sidecar and a store send the same block for some hours.
-pub(super) fn read(chunks: &[AggrChunk], aggregate: IntervalAggregate) -> Result<Samples, ChunkFault> {
+pub(super) fn read(chunks: &[AggrChunk], aggregate: IntervalAggregate) -> Result<Samples, ChunkDecodeError> {
     let mut all = Samples::default();
     let mut counter = CounterJoin::default();
     let adds_up = matches!(aggregate, IntervalAggregate::Counter | IntervalAggregate::Resets)
@@ -63,25 +63,25 @@ pub(super) fn shown_at(chunks: &[AggrChunk], time_ms: TimestampMs) -> Option<f64
     })
 }
 
-fn decode(chunk: &Chunk) -> Result<Samples, ChunkFault> {
+fn decode(chunk: &Chunk) -> Result<Samples, ChunkDecodeError> {
     let mut samples = Samples::default();
     tsdb::decode(encoding(chunk)?, &chunk.data, &mut samples)?;
     Ok(samples)
 }
 
-fn encoding(chunk: &Chunk) -> Result<ChunkEncoding, ChunkFault> {
+fn encoding(chunk: &Chunk) -> Result<ChunkEncoding, ChunkDecodeError> {
     ChunkEncoding::from_code(u8::try_from(chunk.r#type.saturating_add(1)).unwrap_or(u8::MAX))
 }
 
-fn part(chunk: &Option<Chunk>) -> Result<&Chunk, ChunkFault> {
-    chunk.as_ref().ok_or(ChunkFault::Malformed("the requested aggregate is missing"))
+fn part(chunk: &Option<Chunk>) -> Result<&Chunk, ChunkDecodeError> {
+    chunk.as_ref().ok_or(ChunkDecodeError::Malformed("the requested aggregate is missing"))
 }
 
 fn read_slots(
     chunk: &AggrChunk,
     aggregate: IntervalAggregate,
     counter: &mut CounterJoin,
-) -> Result<Samples, ChunkFault> {
+) -> Result<Samples, ChunkDecodeError> {
     let column = |chunk: &Option<Chunk>| decode(part(chunk)?);
     match aggregate {
         IntervalAggregate::Min => column(&chunk.min),

@@ -1,6 +1,6 @@
 //! Calls of functions and methods.
 
-use super::place::MessagePlace;
+use super::location::MessagePlace;
 use super::{RunStop, STEPS_MAX, TEXT_BYTES_PER_STEP, TemplateRunner, text_steps};
 use crate::functions::patterns::PatternWork;
 use crate::functions::{FunctionArguments, FunctionBody, FunctionFault, TemplateFunction};

@@ -1,6 +1,6 @@
 //! Commands and operands: constants, variables, and chains of fields.
 
-use super::place::MessagePlace;
+use super::location::MessagePlace;
 use super::{RunStop, TemplateRunner, text_steps};
 use crate::functions::ArgumentKind;
 use crate::syntax::{CommandOperand, OperandTerm, PipelineCommand};

@@ -153,7 +153,7 @@ fn blocks_that_are_not_the_unit_s_are_refused() {
 }
 
 /// Publishes windows 0, 1 and 2 of shard 1; returns the order that downsamples the first two.
-fn with_slots(state: &mut ControlState) -> JobOrder {
+fn with_intervals(state: &mut ControlState) -> JobOrder {
     for window in 0..3 {
         let meta = BlockMeta {
             range: BlockRange::from_ms(window * 1000, window * 1000 + 1000),
@@ -198,7 +198,7 @@ fn is_active(state: &ControlState, id: BlockId) -> bool {
 fn slots_that_lack_imported_samples_are_made_anew() {
     let mut state = founded();
     let member = join(&mut state);
-    let order = with_slots(&mut state);
+    let order = with_intervals(&mut state);
     let (done, slots) = reduce(&mut state, &order, member, None);
     assert_eq!(done, ControlResponse::Done);
     let (epoch, outputs) = claimed(claim(&mut state, member));
@@ -217,7 +217,7 @@ fn slots_that_lack_imported_samples_are_made_anew() {
 fn a_late_block_ends_slots_and_is_published_once() {
     let mut state = founded();
     let member = join(&mut state);
-    let order = with_slots(&mut state);
+    let order = with_intervals(&mut state);
     let (_, slots) = reduce(&mut state, &order, member, None);
     let publish = |state: &mut ControlState, id, cut_at_ms| {
         let meta = Box::new(BlockMeta { cut_index: 9, ..block(BlockId(id), 1) });
@@ -253,7 +253,7 @@ fn a_late_block_ends_slots_and_is_published_once() {
 fn slots_stay_where_what_they_were_made_of_is_gone() {
     let mut state = founded();
     let member = join(&mut state);
-    let order = with_slots(&mut state);
+    let order = with_intervals(&mut state);
     let (_, slots) = reduce(&mut state, &order, member, None);
     let leased = state.apply(ControlCommand::AcquireLease {
         lease: "retention".to_owned(),
@@ -279,7 +279,7 @@ fn slots_stay_where_what_they_were_made_of_is_gone() {
 fn an_import_during_a_downsampling_of_its_time_refuses_the_commit() {
     let mut state = founded();
     let member = join(&mut state);
-    let order = with_slots(&mut state);
+    let order = with_intervals(&mut state);
     let (epoch, outputs) = claimed(claim(&mut state, member));
     let import = commit(epoch, &[block(outputs[0], 1)]);
     let (refused, slots) = reduce(&mut state, &order, member, Some(import));

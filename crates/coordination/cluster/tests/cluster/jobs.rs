@@ -440,7 +440,7 @@ impl JobsModel {
 }
 
 /// An order that downsamples windows of the shard's first two blocks.
-fn slots(inputs: &[u128], windows: std::ops::Range<i64>) -> JobOrder {
+fn intervals(inputs: &[u128], windows: std::ops::Range<i64>) -> JobOrder {
     let window = BlockRange::from_ms(windows.start * WINDOW_MS, windows.end * WINDOW_MS);
     JobOrder { downsample: Some(DownsamplingOrder { resolution_ms: WINDOW_MS, window }), ..order(inputs, 1) }
 }
@@ -448,7 +448,7 @@ fn slots(inputs: &[u128], windows: std::ops::Range<i64>) -> JobOrder {
 #[test]
 fn a_downsampling_leaves_its_inputs_and_is_done_once() {
     let (mut state, a, b) = bench();
-    let both = slots(&[1, 2], 0..2);
+    let both = intervals(&[1, 2], 0..2);
     let (job, epoch, outputs) = claimed(claim(&mut state, a, &both));
     assert_ne!(job, claimed(claim(&mut bench().0, a, &order(&[1, 2], 1))).0);
     let output = BlockMeta { resolution_ms: WINDOW_MS, ..block(outputs[0].0, 1, 0..2, 1) };
@@ -468,7 +468,7 @@ fn a_downsampling_leaves_its_inputs_and_is_done_once() {
     assert_eq!(active(&state), [1, 2, 3, output.id.0]);
     // A compactor that planned before gets an error.
     assert!(is_conflict(&claim(&mut state, b, &both)));
-    assert!(is_conflict(&claim(&mut state, b, &slots(&[2], 1..2))));
+    assert!(is_conflict(&claim(&mut state, b, &intervals(&[2], 1..2))));
     assert!(is_conflict(&claim(&mut state, b, &order(&[1, output.id.0], 1))));
     let decoded = ControlState::decode(&state.encode()).expect("own encoding");
     assert_eq!(decoded, state);
@@ -477,7 +477,7 @@ fn a_downsampling_leaves_its_inputs_and_is_done_once() {
 #[test]
 fn a_downsampling_that_finds_nothing_is_noted() {
     let (mut state, a, b) = bench();
-    let (job, epoch, _) = claimed(claim(&mut state, a, &slots(&[1, 2], 0..2)));
+    let (job, epoch, _) = claimed(claim(&mut state, a, &intervals(&[1, 2], 0..2)));
     let entry = |state: &ControlState| state.catalogue.get(BlockId(1)).expect("it is there").clone();
     assert!(!state.catalogue.unreduced(&entry(&state)).is_empty());
     assert_eq!(
@@ -488,14 +488,17 @@ fn a_downsampling_that_finds_nothing_is_noted() {
     assert!(state.catalogue.unreduced(&entry(&state)).is_empty());
     let decoded = ControlState::decode(&state.encode()).expect("own encoding");
     assert_eq!(decoded, state);
-    assert!(is_conflict(&claim(&mut state, b, &slots(&[1, 2], 0..2))), "whoever planned before that is told");
+    assert!(
+        is_conflict(&claim(&mut state, b, &intervals(&[1, 2], 0..2))),
+        "whoever planned before that is told"
+    );
     claimed(claim(&mut state, b, &order(&[1, 2], 1)));
 }
 
 #[test]
 fn damaged_slots_hold_nothing_for_retention() {
     let (mut state, a, _) = bench();
-    let (job, epoch, outputs) = claimed(claim(&mut state, a, &slots(&[1, 2], 0..2)));
+    let (job, epoch, outputs) = claimed(claim(&mut state, a, &intervals(&[1, 2], 0..2)));
     let output = BlockMeta { resolution_ms: WINDOW_MS, ..block(outputs[0].0, 1, 0..2, 1) };
     state.apply(ControlCommand::CommitJob { job, epoch, outputs: vec![output], at_ms: TimestampMs(9) });
     let is_held = |state: &ControlState| {
@@ -515,7 +518,7 @@ fn slots_are_not_merged_across_what_is_not_reduced() {
     publish(&mut state, 11, 1, 2);
     let mut made = Vec::new();
     for (input, window) in [(1, 0), (11, 2)] {
-        let (job, epoch, outputs) = claimed(claim(&mut state, a, &slots(&[input], window..window + 1)));
+        let (job, epoch, outputs) = claimed(claim(&mut state, a, &intervals(&[input], window..window + 1)));
         let output = BlockMeta { resolution_ms: WINDOW_MS, ..block(outputs[0].0, 1, window..window + 1, 1) };
         let commit = ControlCommand::CommitJob { job, epoch, outputs: vec![output], at_ms: TimestampMs(9) };
         assert_eq!(state.apply(commit), ControlResponse::Done);
@@ -524,7 +527,7 @@ fn slots_are_not_merged_across_what_is_not_reduced() {
     made.sort_unstable();
     let merge = order(&made, 1);
     assert!(is_conflict(&claim(&mut state, a, &merge)), "block 2 lies between them");
-    let (job, epoch, _) = claimed(claim(&mut state, a, &slots(&[2], 1..2)));
+    let (job, epoch, _) = claimed(claim(&mut state, a, &intervals(&[2], 1..2)));
     state.apply(ControlCommand::CommitJob { job, epoch, outputs: Vec::new(), at_ms: TimestampMs(9) });
     claimed(claim(&mut state, a, &merge));
 }

@@ -29,10 +29,10 @@ const WINDOW_MS: i64 = 7_200_000;
 /// The list of blocks, next to their objects.
 const LIST: &str = "blocks.json";
 
-type Fault = Box<dyn std::error::Error>;
+type AnyError = Box<dyn std::error::Error>;
 
 #[tokio::main]
-async fn main() -> Result<(), Fault> {
+async fn main() -> Result<(), AnyError> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let number = |at: usize, otherwise: usize| arguments.get(at).map_or(Ok(otherwise), |text| text.parse());
     let (Some(command), Some(dir)) = (arguments.first(), arguments.get(1)) else {
@@ -45,7 +45,7 @@ async fn main() -> Result<(), Fault> {
         "make" => make(dir, &*store, number(2, 10_000)?, number(3, 12)?).await?,
         "merge" => run(dir, store, MergeTarget::Merged(number(2, 2)? as u8), number(3, 12)?).await?,
         "downsample" => {
-            run(dir, store, MergeTarget::Slots(number(2, 300)? as i64 * 1000), number(3, 12)?).await?
+            run(dir, store, MergeTarget::Intervals(number(2, 300)? as i64 * 1000), number(3, 12)?).await?
         }
         other => return Err(format!("no command {other:?}").into()),
     }
@@ -68,7 +68,7 @@ impl SeriesInput for GeneratedSeries {
     }
 }
 
-async fn make(dir: &Path, store: &dyn ObjectStore, series: usize, blocks: usize) -> Result<(), Fault> {
+async fn make(dir: &Path, store: &dyn ObjectStore, series: usize, blocks: usize) -> Result<(), AnyError> {
     let mut pods: Vec<FleetPod> = (0..series.div_ceil(POD_SERIES)).map(FleetPod::new).collect();
     let mut metas: Vec<BlockMeta> = Vec::new();
     for window in 0..blocks as i64 {
@@ -104,11 +104,16 @@ async fn make(dir: &Path, store: &dyn ObjectStore, series: usize, blocks: usize)
 enum MergeTarget {
     /// A block of a level.
     Merged(u8),
-    /// Slots of this many ms.
-    Slots(i64),
+    /// Intervals of this many ms.
+    Intervals(i64),
 }
 
-async fn run(dir: &Path, store: Arc<dyn ObjectStore>, made: MergeTarget, inputs: usize) -> Result<(), Fault> {
+async fn run(
+    dir: &Path,
+    store: Arc<dyn ObjectStore>,
+    made: MergeTarget,
+    inputs: usize,
+) -> Result<(), AnyError> {
     let metas: Vec<BlockMeta> = serde_json::from_slice(&std::fs::read(dir.join(LIST))?)?;
     report("in", &metas);
     let began = Instant::now();
@@ -122,7 +127,7 @@ async fn run(dir: &Path, store: Arc<dyn ObjectStore>, made: MergeTarget, inputs:
         let start_ms = group.iter().map(|meta| meta.range.start.0).min().unwrap_or_default();
         let (level, resolution_ms) = match made {
             MergeTarget::Merged(level) => (level, 0),
-            MergeTarget::Slots(resolution_ms) => (2, resolution_ms),
+            MergeTarget::Intervals(resolution_ms) => (2, resolution_ms),
         };
         let kind = (resolution_ms as u128) << 40 | u128::from(level) << 32;
         let id = BlockId(((end_ms as u128) << 80) | kind | (number as u128 + 2));
@@ -130,7 +135,7 @@ async fn run(dir: &Path, store: Arc<dyn ObjectStore>, made: MergeTarget, inputs:
         let erase = Arc::new(NoDeletions);
         let block = match made {
             MergeTarget::Merged(_) => merge(&output, inputs, erase, dir).await?,
-            MergeTarget::Slots(_) => {
+            MergeTarget::Intervals(_) => {
                 let slotting =
                     DownsampleSpec { resolution_ms, window: BlockRange::from_ms(start_ms, end_ms) };
                 downsample(&output, slotting, inputs, erase, dir).await?
@@ -172,11 +177,11 @@ fn report(what: &str, metas: &[BlockMeta]) {
 }
 
 /// Returns how long all threads of this process ran, from the clock ticks (100 per second) that the kernel counts.
-fn cpu_seconds() -> Result<f64, Fault> {
+fn cpu_seconds() -> Result<f64, AnyError> {
     let stat = std::fs::read_to_string("/proc/self/stat")?;
     let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
     let ticks = |at: usize| {
-        fields.get(at).ok_or("no CPU time in /proc/self/stat")?.parse::<u64>().map_err(Fault::from)
+        fields.get(at).ok_or("no CPU time in /proc/self/stat")?.parse::<u64>().map_err(AnyError::from)
     };
     Ok((ticks(11)? + ticks(12)?) as f64 / 100.0)
 }

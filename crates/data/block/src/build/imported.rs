@@ -8,15 +8,17 @@ use model::varint::{ByteCursor, push_bytes};
 use model::{LabelSet, Samples, TimestampMs};
 
 use super::values::{SpooledValues, ValueStore as _};
-use super::{BlockSpec, RowOrder, check, facts_of, identity, invalid, kinds, not_spooled, rows_hash, seal};
+use super::{
+    BlockSpec, RowOrder, check, identity, invalid, kinds, not_spooled, rows_hash, seal, series_row_of,
+};
 use crate::error::BlockError;
+use crate::intervals::{self, IntervalColumns};
 use crate::merge::MergedBlock;
 use crate::order::LabelTableBuilder;
 use crate::series::SeriesRow;
-use crate::slots::{self, SlotColumns};
 use crate::{chunks, layout};
 
-/// What is known of a series without its raw samples. Totals are of any stretches that lie within one slot each, and are
+/// What is known of a series without its raw samples. Totals are of any stretches that lie within one interval each, and are
 /// at a time of their stretch.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SeriesAggregates {
@@ -59,17 +61,17 @@ pub fn build_imported<E: From<BlockError>>(
     let file = || tempfile::tempfile_in(spool_dir).map_err(not_spooled);
     let windows = match spec.resolution_ms {
         0 => layout::windows_of(spec.range, spec.level),
-        resolution_ms => layout::slot_windows_of(spec.range, resolution_ms),
+        resolution_ms => layout::interval_windows_of(spec.range, resolution_ms),
     };
     let mut values = SpooledValues::new(file()?);
     let mut table = LabelTableBuilder::default();
-    let mut facts = Vec::new();
+    let mut series_rows = Vec::new();
     for one in series {
         let (labels, data) = one?;
         let encoded = encode(spec, &windows, data).map_err(|reason| invalid(spec, &labels, reason))?;
         let Some((row, columns)) = encoded else { continue };
         table.push(&labels);
-        facts.push(row);
+        series_rows.push(row);
         values.push(packed(&columns)).map_err(not_spooled)?;
     }
     values.finish().map_err(not_spooled)?;
@@ -80,24 +82,24 @@ pub fn build_imported<E: From<BlockError>>(
         return Err(invalid(spec, &table.label_set(twin as usize), "is given twice".to_owned()).into());
     }
     let hash = rows_hash(rows.iter().map(|row| table.label_set(*row as usize)));
-    let identity = identity(spec, &windows, facts.iter(), hash);
-    let mut fault = None;
+    let identity = identity(spec, &windows, series_rows.iter(), hash);
+    let mut failure = None;
     let taken = rows
         .iter()
-        .map_while(|row| values.take(*row).map(unpacked).map_err(|error| fault = Some(error)).ok());
+        .map_while(|row| values.take(*row).map(unpacked).map_err(|error| failure = Some(error)).ok());
     let columns = layout::chunk_columns(spec.resolution_ms, windows.len() - 1);
     let written =
         chunks::write(file()?, file()?, spec.level, &columns, taken.fuse(), || identity.key_values());
-    if let Some(error) = fault {
+    if let Some(error) = failure {
         return Err(not_spooled(error).into());
     }
     let (chunks, written) = written?;
     let order = RowOrder { rows: &rows, sort_labels: &sort_labels };
-    let (meta, series_bytes) = seal(spec, &identity, &table, order, &facts, &written)?;
+    let (meta, series_bytes) = seal(spec, &identity, &table, order, &series_rows, &written)?;
     Ok(MergedBlock::new(meta, series_bytes, chunks))
 }
 
-/// Returns the facts of a series and its value in each column; `None` if it has no samples.
+/// Returns the metadata of a series and its value in each column; `None` if it has no samples.
 fn encode(
     spec: &BlockSpec,
     windows: &[TimestampMs],
@@ -108,17 +110,17 @@ fn encode(
         ImportedSeries::Aggregates(aggregates) => aggregates,
         ImportedSeries::Raw(samples) => {
             check(spec, &samples)?;
-            let value =
-                |bounds: &[TimestampMs]| slots::value(&samples, model::BlockRange::new(bounds[0], bounds[1]));
-            return Ok(
-                (!samples.is_empty()).then(|| (facts_of(&samples), windows.windows(2).map(value).collect()))
-            );
+            let value = |bounds: &[TimestampMs]| {
+                intervals::value(&samples, model::BlockRange::new(bounds[0], bounds[1]))
+            };
+            return Ok((!samples.is_empty())
+                .then(|| (series_row_of(&samples), windows.windows(2).map(value).collect())));
         }
     };
     [&points, &count, &sum, &min, &max].into_iter().try_for_each(|column| check(spec, column))?;
     let kinds = kinds(&points);
-    let finer = SlotColumns { last: points, count, sum, min, max, ..SlotColumns::default() };
-    let made = slots::of_slots(&finer, spec.resolution_ms);
+    let finer = IntervalColumns { last: points, count, sum, min, max, ..IntervalColumns::default() };
+    let made = intervals::from_intervals(&finer, spec.resolution_ms);
     let first_ms = made.columns().into_iter().filter_map(|column| column.timestamps.first().copied()).min();
     let last_ms = made.columns().into_iter().filter_map(|column| column.timestamps.last().copied()).max();
     let samples = made.last.len() as i32;

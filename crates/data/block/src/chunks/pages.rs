@@ -13,8 +13,8 @@ use parquet::file::metadata::{
 use parquet::file::serialized_reader::SerializedPageReader;
 
 use crate::error::BlockError;
-use crate::layout::{self, ChunksFacts, ColumnContent};
-use crate::place::ObjectPlace;
+use crate::layout::{self, ChunksMetadata, ColumnContent};
+use crate::location::ObjectLocation;
 use crate::series::SeriesFile;
 
 /// One page of a column.
@@ -57,15 +57,15 @@ struct WindowColumn {
 }
 
 impl PageTable {
-    /// Checks and decodes the end of the file, with the facts that `series.parquet` holds of it.
+    /// Checks and decodes the end of the file, with the metadata that `series.parquet` holds of it.
     ///
     /// # Errors
     /// [`BlockError::Corrupt`] with the location when the bytes or the two files do not belong together.
     pub(crate) fn decode(meta: &BlockMeta, series: &SeriesFile, tail: &Bytes) -> Result<Self, BlockError> {
         let object = &meta.chunks_object;
-        let corrupt = |reason: String| BlockError::corrupt(&object.key, ObjectPlace::Footer, reason);
+        let corrupt = |reason: String| BlockError::corrupt(&object.key, ObjectLocation::Footer, reason);
         let tail_crc32c = crc32c::crc32c(tail);
-        let actual = ChunksFacts {
+        let actual = ChunksMetadata {
             size_bytes: object.size_bytes,
             tail_bytes: tail.len() as u64,
             crc32c: object.crc32c,
@@ -164,8 +164,8 @@ impl PageTable {
         let corrupt = |reason: String| {
             let rows = &page.rows;
             let column = self.column_name(page);
-            let place = ObjectPlace::Page { column, first_row: rows.start, last_row: rows.end - 1 };
-            BlockError::corrupt(&self.key, place, reason)
+            let location = ObjectLocation::Page { column, first_row: rows.start, last_row: rows.end - 1 };
+            BlockError::corrupt(&self.key, location, reason)
         };
         let crc = crc32c::crc32c(&bytes);
         if crc != page.crc32c {
@@ -176,7 +176,7 @@ impl PageTable {
             .as_ref()
             .ok_or_else(|| corrupt("the file has no row group".to_owned()))?;
         let rows = page.rows.len();
-        let fault = |e: parquet::errors::ParquetError| corrupt(e.to_string());
+        let to_error = |e: parquet::errors::ParquetError| corrupt(e.to_string());
         // The page is read as if it were a column chunk of its own that starts at byte 0.
         let alone = column
             .clone()
@@ -185,12 +185,12 @@ impl PageTable {
             .set_data_page_offset(0)
             .set_total_compressed_size(bytes.len() as i64)
             .build()
-            .map_err(fault)?;
-        let reader = SerializedPageReader::new(Arc::new(bytes), &alone, rows, None).map_err(fault)?;
+            .map_err(to_error)?;
+        let reader = SerializedPageReader::new(Arc::new(bytes), &alone, rows, None).map_err(to_error)?;
         let reader = get_column_reader(alone.column_descr_ptr(), Box::new(reader));
         let mut values = Vec::with_capacity(rows);
         let mut reader = get_typed_column_reader::<ByteArrayType>(reader);
-        reader.read_records(rows, None, None, &mut values).map_err(fault)?;
+        reader.read_records(rows, None, None, &mut values).map_err(to_error)?;
         if values.len() != rows {
             return Err(corrupt(format!("{} values, expected {rows}", values.len())));
         }
@@ -217,7 +217,7 @@ fn columns(
     }
     let windows: Vec<BlockRange> =
         bounds.windows(2).map(|bounds| BlockRange::new(bounds[0], bounds[1])).collect();
-    let contents = ColumnContent::of(meta.resolution_ms);
+    let contents = ColumnContent::for_resolution(meta.resolution_ms);
     let groups = metadata.row_groups();
     if groups.iter().any(|group| group.num_columns() != windows.len() * contents.len()) {
         return Err(format!("{} and the columns do not agree", layout::KV_WINDOWS));

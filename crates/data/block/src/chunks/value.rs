@@ -81,11 +81,11 @@ fn decode_chunk(
     window_start_ms: TimestampMs,
     cursor: &mut ByteCursor<'_>,
 ) -> Result<EncodedChunk, ReadError> {
-    let fault = cursor.malformed("a chunk ends before it starts");
+    let error = cursor.malformed("a chunk ends before it starts");
     let start_ms = window_start_ms.wrapping_add(cursor.signed()?);
     let end_ms = start_ms.wrapping_add(cursor.unsigned()? as i64);
     if end_ms < start_ms {
-        return Err(fault);
+        return Err(error);
     }
     let samples = cursor.u32()?;
     // A copy: a slice would keep its whole page alive.

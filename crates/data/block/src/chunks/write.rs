@@ -17,7 +17,7 @@ use parquet::schema::types::Type;
 
 use super::waiting::WaitingColumns;
 use crate::error::BlockError;
-use crate::layout::{self, ChunksFacts};
+use crate::layout::{self, ChunksMetadata};
 use crate::series::WrittenChunks;
 
 /// How pages are made, by the block's level.
@@ -75,7 +75,7 @@ impl<S: Write> Write for ChecksumSink<S> {
     }
 }
 
-/// Writes one value per row and column, in row order, to an empty sink; returns the sink and the facts that the other
+/// Writes one value per row and column, in row order, to an empty sink; returns the sink and the metadata that the other
 /// file records.
 ///
 /// Values are freed soon after they were taken. Those of all columns but the first wait in `spool`, which needs room for
@@ -125,10 +125,14 @@ fn write_file<S: FileSink>(
     drop(writer);
     let ChecksumSink { sink, crc32c } = summed;
     let tail = sink.read_back(tail_start..size_bytes)?;
-    let facts =
-        ChunksFacts { size_bytes, tail_bytes: tail.len() as u64, crc32c, tail_crc32c: crc32c::crc32c(&tail) };
+    let info = ChunksMetadata {
+        size_bytes,
+        tail_bytes: tail.len() as u64,
+        crc32c,
+        tail_crc32c: crc32c::crc32c(&tail),
+    };
     let page_crcs = page_crcs(&sink, &metadata)?;
-    Ok((sink, WrittenChunks { facts, page_crcs }))
+    Ok((sink, WrittenChunks { metadata: info, page_crcs }))
 }
 
 fn properties(pages: PageStyle) -> Result<WriterProperties> {

@@ -11,12 +11,12 @@ use tracing::warn;
 use super::{S3Config, S3Credentials};
 
 /// Timeout of the request for the region.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// The longest answer that is read.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The longest response that is read.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
 /// Returns the region that an endpoint of AWS names, like `s3.eu-west-1.amazonaws.com`.
-pub(super) fn of_endpoint(endpoint: &str) -> Option<String> {
+pub(super) fn from_endpoint(endpoint: &str) -> Option<String> {
     let host = endpoint.split(':').next()?.trim_end_matches(".cn").strip_suffix(".amazonaws.com")?;
     let region = host.rsplit('.').next()?.trim_start_matches("s3-").trim_start_matches("fips-");
     // Others are `s3`, `s3-accelerate` and `s3-external-1`.
@@ -25,7 +25,7 @@ pub(super) fn of_endpoint(endpoint: &str) -> Option<String> {
 }
 
 /// Asks for the region of a bucket, else takes that of the AWS profile; `None` without either (such stores mostly accept any region).
-pub(super) fn of_bucket(s3: &S3Config, origin: &str, client: &ClientOptions) -> Option<String> {
+pub(super) fn from_bucket(s3: &S3Config, origin: &str, client: &ClientOptions) -> Option<String> {
     let is_aws = s3.endpoint.split(':').next()?.ends_with(".amazonaws.com");
     let uses_profile = s3.credentials == S3Credentials::Environment;
     let bucket = s3.bucket.clone();
@@ -33,24 +33,24 @@ pub(super) fn of_bucket(s3: &S3Config, origin: &str, client: &ClientOptions) -> 
     let url =
         if s3.virtual_hosted { format!("{origin}/?location") } else { format!("{origin}/{bucket}?location") };
     // The caller may be within a runtime already, which must not be blocked by another one on its thread.
-    let asked = std::thread::spawn(move || {
+    let requested = std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
         // The time limit needs the runtime around it from its first moment.
         runtime.block_on(async {
-            let answer = async {
+            let response = async {
                 if is_aws {
                     resolve_bucket_region(&bucket, &client).await.ok()
                 } else {
                     ask(&url, &client).await
                 }
             };
-            match tokio::time::timeout(ANSWER_TIMEOUT, answer).await.ok().flatten() {
+            match tokio::time::timeout(RESPONSE_TIMEOUT, response).await.ok().flatten() {
                 None if uses_profile => aws_identity::default_region(None).await,
                 region => region,
             }
         })
     });
-    let region = asked.join().ok().flatten();
+    let region = requested.join().ok().flatten();
     if region.is_none() && is_aws {
         let bucket = &s3.bucket;
         warn!(bucket, "bucket does not report its region: set config.region of the object store");
@@ -68,12 +68,12 @@ async fn ask(url: &str, client: &ClientOptions) -> Option<String> {
         *request.method_mut() = method.parse().ok()?;
         Some(request)
     };
-    let answer = client.execute(request("HEAD")?).await.ok()?;
-    if let Some(region) = answer.headers().get("x-amz-bucket-region") {
+    let response = client.execute(request("HEAD")?).await.ok()?;
+    if let Some(region) = response.headers().get("x-amz-bucket-region") {
         return region.to_str().ok().map(str::to_owned);
     }
-    let answer = client.execute(request("GET")?).await.ok()?;
-    let mut parts = answer.into_body().bytes_stream();
+    let response = client.execute(request("GET")?).await.ok()?;
+    let mut parts = response.into_body().bytes_stream();
     let mut text = Vec::new();
     while let Some(Ok(part)) = parts.next().await {
         text.extend_from_slice(&part);
@@ -84,7 +84,7 @@ async fn ask(url: &str, client: &ClientOptions) -> Option<String> {
     in_text(&String::from_utf8_lossy(&text))
 }
 
-/// Returns the region that the XML of an answer names, be it a refusal or not.
+/// Returns the region that the XML of a response names, be it a refusal or not.
 fn in_text(text: &str) -> Option<String> {
     ["<Region>", "<LocationConstraint"].iter().find_map(|element| {
         let (_, rest) = text.split_once(element)?;
@@ -111,7 +111,7 @@ mod tests {
             ("s3-external-1.amazonaws.com", None),
             ("minio:9000", None),
         ] {
-            assert_eq!(of_endpoint(endpoint).as_deref(), expected, "{endpoint}");
+            assert_eq!(from_endpoint(endpoint).as_deref(), expected, "{endpoint}");
         }
     }
 

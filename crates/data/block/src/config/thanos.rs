@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, Deserializer, IgnoredAny};
 
-use super::{ObjectStoreConfig, S3Config, S3Credentials, S3Encryption, S3Options, fault};
+use super::{ObjectStoreConfig, S3Config, S3Credentials, S3Encryption, S3Options, config_error};
 use crate::error::BlockError;
 
 #[derive(Deserialize)]
@@ -103,8 +103,8 @@ sections! {
 }
 
 fn read_yaml<T: DeserializeOwned>(text: &str) -> Result<T, BlockError> {
-    let read = config::read_yaml(text).map_err(|error| fault(error.to_string()))?;
-    read.ok_or_else(|| fault("the file is empty: write type and config"))
+    let read = config::read_yaml(text).map_err(|error| config_error(error.to_string()))?;
+    read.ok_or_else(|| config_error("the file is empty: write type and config"))
 }
 
 /// Replaces `$(NAME)` by the environment variable, as Thanos does.
@@ -122,7 +122,7 @@ fn expand(text: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Strin
             continue;
         }
         let value = variable(name)
-            .ok_or_else(|| fault(format!("$({name}): the environment variable {name} is not set")))?;
+            .ok_or_else(|| config_error(format!("$({name}): the environment variable {name} is not set")))?;
         expanded.push_str(&value);
         rest = &after[length + 3..];
     }
@@ -144,7 +144,7 @@ impl ObjectStoreConfig {
             "FILESYSTEM" => {
                 let raw: RawBucketConfig<RawFilesystem> = read_yaml(text)?;
                 if raw.config.directory.is_empty() {
-                    return Err(fault("config.directory is empty"));
+                    return Err(config_error("config.directory is empty"));
                 }
                 Ok(Self::Local {
                     dir: PathBuf::from(raw.config.directory).join(raw.prefix.trim_matches('/')),
@@ -154,7 +154,7 @@ impl ObjectStoreConfig {
                 let raw: RawBucketConfig<RawS3> = read_yaml(text)?;
                 raw.config.into_config(&raw.prefix).map(Self::S3)
             }
-            _ => Err(fault(format!("type {kind:?} is not supported, expected S3 or FILESYSTEM"))),
+            _ => Err(config_error(format!("type {kind:?} is not supported, expected S3 or FILESYSTEM"))),
         }
     }
 }
@@ -172,24 +172,24 @@ impl RawS3 {
             ("sse_config.kms_encryption_context", !self.sse_config.kms_encryption_context.is_empty()),
         ];
         if let Some((key, _)) = unsupported.iter().find(|(_, is_set)| *is_set) {
-            return Err(fault(format!("config.{key} is not supported")));
+            return Err(config_error(format!("config.{key} is not supported")));
         }
         for (key, value) in [("bucket", &self.bucket), ("endpoint", &self.endpoint)] {
             if value.is_empty() {
-                return Err(fault(format!("config.{key} is empty")));
+                return Err(config_error(format!("config.{key} is empty")));
             }
         }
         if self.endpoint.contains("://") {
             let host = self.endpoint.split("://").nth(1).unwrap_or_default().trim_end_matches('/');
             let reason = format!("config.endpoint {:?} has a scheme: write {host:?}", self.endpoint);
-            return Err(fault(reason + ", and insecure: true for plain HTTP"));
+            return Err(config_error(reason + ", and insecure: true for plain HTTP"));
         }
         let virtual_hosted = match self.bucket_lookup_type.as_str() {
             "" | "auto" | "path" => false,
             "virtual-hosted" => true,
             other => {
                 let expected = "expected auto, path or virtual-hosted";
-                return Err(fault(format!("config.bucket_lookup_type is {other:?}, {expected}")));
+                return Err(config_error(format!("config.bucket_lookup_type is {other:?}, {expected}")));
             }
         };
         let options = S3Options {
@@ -205,7 +205,7 @@ impl RawS3 {
                 secret_key: self.secret_key,
                 session_token: Some(self.session_token).filter(|token| !token.is_empty()),
             },
-            _ => return Err(fault("config.access_key and config.secret_key must be given together")),
+            _ => return Err(config_error("config.access_key and config.secret_key must be given together")),
         };
         Ok(S3Config {
             bucket: self.bucket,
@@ -227,12 +227,12 @@ impl RawEncryption {
             "SSE-S3" => Ok(Some(S3Encryption::Store)),
             "SSE-KMS" => Ok(Some(S3Encryption::Kms(Some(self.kms_key_id).filter(|key| !key.is_empty())))),
             "SSE-C" if self.encryption_key.is_empty() => {
-                Err(fault("config.sse_config.encryption_key is empty"))
+                Err(config_error("config.sse_config.encryption_key is empty"))
             }
             "SSE-C" => Ok(Some(S3Encryption::Customer(PathBuf::from(self.encryption_key)))),
-            other => {
-                Err(fault(format!("config.sse_config.type is {other:?}, expected SSE-S3, SSE-KMS or SSE-C")))
-            }
+            other => Err(config_error(format!(
+                "config.sse_config.type is {other:?}, expected SSE-S3, SSE-KMS or SSE-C"
+            ))),
         }
     }
 }

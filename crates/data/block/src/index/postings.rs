@@ -68,11 +68,11 @@ pub(super) fn for_each_run(
     let runs = cursor.unsigned()?;
     let mut end = 0u32;
     for _ in 0..runs {
-        let fault = cursor.malformed("a run reaches beyond the last row");
+        let error = cursor.malformed("a run reaches beyond the last row");
         let head = cursor.unsigned()?;
-        let length = if head & 1 == 1 { cursor.unsigned()?.checked_add(2).ok_or(fault)? } else { 1 };
-        let start = u64::from(end).checked_add(head >> 1).ok_or(fault)?;
-        let stop = start.checked_add(length).filter(|stop| *stop <= u64::from(rows)).ok_or(fault)?;
+        let length = if head & 1 == 1 { cursor.unsigned()?.checked_add(2).ok_or(error)? } else { 1 };
+        let start = u64::from(end).checked_add(head >> 1).ok_or(error)?;
+        let stop = start.checked_add(length).filter(|stop| *stop <= u64::from(rows)).ok_or(error)?;
         end = stop as u32;
         visit(start as u32..end);
     }

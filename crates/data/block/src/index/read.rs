@@ -169,7 +169,7 @@ impl LabelIndex {
 
     /// Iterates over the pairs of a row, ascending.
     pub(crate) fn pairs_of_row(&self, row: u32) -> impl Iterator<Item = u32> {
-        self.row_pairs.of_row(row)
+        self.row_pairs.for_row(row)
     }
 
     /// Returns the pair that a row has among those of one name.

@@ -34,7 +34,7 @@ impl<'a> RowLabels<'a> {
     ///
     /// # Errors
     /// A message when the row has two values of one label.
-    pub(crate) fn of(&mut self, row: u32) -> Result<LabelSet, String> {
+    pub(crate) fn for_row(&mut self, row: u32) -> Result<LabelSet, String> {
         let mut count = 0;
         let mut end = 0;
         let mut is_same = true;
@@ -44,7 +44,7 @@ impl<'a> RowLabels<'a> {
             is_same = kept.is_some();
             let label = kept.unwrap_or_else(|| self.write(end, pair, before.map(|before| before.name)));
             match self.labels.get_mut(count) {
-                Some(place) => *place = label,
+                Some(entry) => *entry = label,
                 None => self.labels.push(label),
             }
             count += 1;

@@ -59,7 +59,7 @@ impl RowPairs {
     }
 
     /// Iterates over the pairs of a row, ascending.
-    pub(super) fn of_row(&self, row: u32) -> impl Iterator<Item = u32> {
+    pub(super) fn for_row(&self, row: u32) -> impl Iterator<Item = u32> {
         let mut rest = self.codes_of(row);
         let mut pair = 0;
         std::iter::from_fn(move || {
@@ -155,7 +155,7 @@ mod tests {
             };
             let inverted = RowPairs::invert(rows.len() as u32, visit_runs).expect("they are few");
             for (row, pairs) in (0..).zip(&rows) {
-                prop_assert_eq!(&inverted.of_row(row).collect::<BTreeSet<_>>(), pairs);
+                prop_assert_eq!(&inverted.for_row(row).collect::<BTreeSet<_>>(), pairs);
                 for (other, others) in (0..).zip(&rows) {
                     prop_assert_eq!(inverted.compare(row, other), pairs.cmp(others));
                 }

@@ -28,7 +28,7 @@ const VALUE_OVERHEAD_BYTES: u64 = 200;
 
 /// What a merge keeps of an input once its rows are joined.
 pub(super) type InputPages = (BlockId, PageReader);
-/// A batch, and its place in the channel to the writer.
+/// A batch, and its permit in the channel to the writer.
 type ReadBatch<'a> = (mpsc::Permit<'a, Vec<RowChunks>>, Vec<RowChunks>);
 
 /// The samples of all inputs, and where each row of the output has its own.
@@ -56,11 +56,11 @@ impl BatchReader {
     /// [`BATCHES_AHEAD_MAX`].
     pub(super) async fn feed(self, sender: mpsc::Sender<Vec<RowChunks>>) -> Result<(), BlockError> {
         let plans = std::iter::successors(self.plan(0), |before| self.plan(before.rows.end));
-        // A batch takes its place in the channel before it is read, so that those being read count too.
+        // A batch takes its permit in the channel before it is read, so that those being read count too.
         let reads = plans.map(|plan| self.read_for(&sender, plan));
         let mut batches = stream::iter(reads).buffered(BATCHES_AHEAD_MAX).boxed();
-        while let Some(Some((place, batch))) = batches.try_next().await? {
-            place.send(batch);
+        while let Some(Some((permit, batch))) = batches.try_next().await? {
+            permit.send(batch);
         }
         Ok(())
     }
@@ -75,7 +75,7 @@ impl BatchReader {
         let mut bytes_max = self.batch_bytes;
         loop {
             while end < self.sources.len() && bytes < bytes_max {
-                bytes += self.sources.of_row(end).map(|source| self.memory_bytes(source)).sum::<u64>();
+                bytes += self.sources.for_row(end).map(|source| self.memory_bytes(source)).sum::<u64>();
                 end += 1;
             }
             let plan = self.plan_rows(start..end);
@@ -96,7 +96,7 @@ impl BatchReader {
 
     fn plan_rows(&self, rows: Range<usize>) -> BatchPlan<'_> {
         let mut wanted = vec![Vec::new(); self.inputs.len()];
-        for source in rows.clone().flat_map(|row| self.sources.of_row(row)) {
+        for source in rows.clone().flat_map(|row| self.sources.for_row(row)) {
             wanted[source.input as usize].push(source.row);
         }
         let pages = self.inputs.iter().zip(wanted).map(|((_, input), mut wanted)| {
@@ -106,17 +106,17 @@ impl BatchReader {
         BatchPlan { rows, pages: pages.collect() }
     }
 
-    /// Waits for a place in the channel, then reads a batch; `None` when the writer is gone.
+    /// Waits for a permit in the channel, then reads a batch; `None` when the writer is gone.
     async fn read_for<'s>(
         &self,
         sender: &'s mpsc::Sender<Vec<RowChunks>>,
         plan: BatchPlan<'_>,
     ) -> Result<Option<ReadBatch<'s>>, BlockError> {
-        let Ok(place) = sender.reserve().await else { return Ok(None) };
+        let Ok(permit) = sender.reserve().await else { return Ok(None) };
         let mut reads = Vec::with_capacity(self.inputs.len());
         for ((block, input), pages) in self.inputs.iter().zip(plan.pages) {
-            let fault = |source| BlockError::Input { block: *block, source: Box::new(source) };
-            reads.push(async move { input.read_rows(pages, self.time).await.map_err(fault) });
+            let to_error = |source| BlockError::Input { block: *block, source: Box::new(source) };
+            reads.push(async move { input.read_rows(pages, self.time).await.map_err(to_error) });
         }
         let mut read = future::try_join_all(reads).await?;
         let mut take = |source: SourceRow| {
@@ -125,8 +125,8 @@ impl BatchReader {
                 rows.binary_search_by_key(&source.row, |(row, _)| *row).expect("every wanted row was read");
             (source.input, std::mem::take(&mut rows[at].1))
         };
-        let batch = plan.rows.map(|row| self.sources.of_row(row).map(&mut take).collect());
-        Ok(Some((place, batch.collect())))
+        let batch = plan.rows.map(|row| self.sources.for_row(row).map(&mut take).collect());
+        Ok(Some((permit, batch.collect())))
     }
 }
 

@@ -162,7 +162,7 @@ impl RowSources {
     }
 
     /// Returns the source rows of one row, by input.
-    pub(super) fn of_row(&self, row: usize) -> impl Iterator<Item = SourceRow> {
+    pub(super) fn for_row(&self, row: usize) -> impl Iterator<Item = SourceRow> {
         let start = row.checked_sub(1).map_or(0, |before| self.ends[before]);
         self.sources[start as usize..self.ends[row] as usize].iter().map(|source| {
             let input = self.firsts.partition_point(|first| first <= source) - 1;
@@ -179,7 +179,7 @@ mod tests {
     fn rows_find_their_sources_past_empty_inputs_and_rows_that_are_left_out() {
         let series_of_rows = [vec![], vec![0, LEFT_OUT, 1], vec![], vec![2, 0], vec![]];
         let sources = RowSources::invert(&series_of_rows, &[2, 0, 1]);
-        let of_row = |row| sources.of_row(row).map(|source| (source.input, source.row)).collect();
+        let of_row = |row| sources.for_row(row).map(|source| (source.input, source.row)).collect();
         let found: Vec<Vec<(u16, u32)>> = (0..sources.len()).map(of_row).collect();
         assert_eq!(found, [vec![(3, 0)], vec![(1, 0), (3, 1)], vec![(1, 2)]]);
     }

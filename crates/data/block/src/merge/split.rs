@@ -9,7 +9,7 @@ use model::labels::METRIC_NAME;
 use model::{BlockMeta, SortKey, SortRange};
 
 use crate::error::BlockError;
-use crate::place::ObjectPlace;
+use crate::location::ObjectLocation;
 use crate::range::{RangeReader, read_exact};
 use crate::series::SeriesFile;
 
@@ -117,12 +117,12 @@ struct AllSeries {
 impl AllSeries {
     fn add(&mut self, meta: &BlockMeta, file: &SeriesFile) -> Result<(), BlockError> {
         let corrupt = |reason: String| {
-            BlockError::corrupt(&meta.series_object.key, ObjectPlace::Section("index"), reason)
+            BlockError::corrupt(&meta.series_object.key, ObjectLocation::Section("index"), reason)
         };
         let bytes = meta.chunks_object.size_bytes / meta.series.max(1);
         let mut row_labels = file.index.row_labels();
         for row in 0..file.index.rows() {
-            let labels = row_labels.of(row).map_err(corrupt)?;
+            let labels = row_labels.for_row(row).map_err(corrupt)?;
             let metric = self.number(labels.get(METRIC_NAME));
             self.rows.push(SplitRow { metric, hash: labels.stable_hash(), bytes });
         }

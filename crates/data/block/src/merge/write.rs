@@ -15,11 +15,11 @@ use crate::build::{self, BlockSpec, RowOrder, RowsHash};
 use crate::chunks::{self, clip_chunks, join_value, merge_chunks};
 use crate::erase::BlockDeletions;
 use crate::error::BlockError;
+use crate::intervals::{self, IntervalColumns};
 use crate::layout::{self, BlockIdentity, ColumnContent};
-use crate::place::ObjectPlace;
+use crate::location::ObjectLocation;
 use crate::reader::RowColumns;
 use crate::series::SeriesRow;
-use crate::slots::{self, SlotColumns};
 
 /// The inputs and the output of one merge.
 pub(super) struct MergeWork {
@@ -47,7 +47,7 @@ struct KeptRows {
     /// Positions of their series in the table of labels.
     series: Vec<u32>,
     /// By position in the table of labels; meaningless for series that are not written.
-    facts: Vec<SeriesRow>,
+    series_rows: Vec<SeriesRow>,
     hash: RowsHash,
 }
 
@@ -57,20 +57,20 @@ impl KeptRows {
             SeriesRow { kinds: 0, first_ms: TimestampMs::ZERO, last_ms: TimestampMs::ZERO, samples: 0 };
         Self {
             series: Vec::with_capacity(series_max),
-            facts: vec![blank; series_max],
+            series_rows: vec![blank; series_max],
             hash: RowsHash::default(),
         }
     }
 
-    fn push(&mut self, series: u32, labels: &LabelSet, facts: SeriesRow) {
+    fn push(&mut self, series: u32, labels: &LabelSet, series_row: SeriesRow) {
         self.series.push(series);
-        self.facts[series as usize] = facts;
+        self.series_rows[series as usize] = series_row;
         self.hash.push(labels);
     }
 
     fn identity<'a>(&self, spec: &'a BlockSpec, windows: &'a [TimestampMs]) -> BlockIdentity<'a> {
-        let facts = self.series.iter().map(|series| &self.facts[*series as usize]);
-        build::identity(spec, windows, facts, self.hash.finish())
+        let series_rows = self.series.iter().map(|series| &self.series_rows[*series as usize]);
+        build::identity(spec, windows, series_rows, self.hash.finish())
     }
 }
 
@@ -87,11 +87,11 @@ impl MergeWork {
         // Filled while the values are taken, read once they are written.
         let kept = RefCell::new(KeptRows::new(order.len()));
         let mut row = 0;
-        let mut fault = None;
+        let mut failure = None;
         let spec = &self.spec;
         let windows = match spec.resolution_ms {
             0 => layout::windows_of(spec.range, spec.level),
-            resolution_ms => layout::slot_windows_of(spec.range, resolution_ms),
+            resolution_ms => layout::interval_windows_of(spec.range, resolution_ms),
         };
         let mut received = std::iter::from_fn(|| batches.blocking_recv()).flatten();
         let values = std::iter::from_fn(|| {
@@ -101,8 +101,8 @@ impl MergeWork {
                 row += 1;
                 let labels = table.label_set(series as usize);
                 let written = self.row(&windows, &labels, kinds[series as usize], parts);
-                if let Some((facts, values)) = written.map_err(|error| fault = Some(error)).ok()? {
-                    kept.borrow_mut().push(series, &labels, facts);
+                if let Some((series_row, values)) = written.map_err(|error| failure = Some(error)).ok()? {
+                    kept.borrow_mut().push(series, &labels, series_row);
                     return Some(values);
                 }
             }
@@ -110,8 +110,8 @@ impl MergeWork {
         let key_values = || kept.borrow().identity(spec, &windows).key_values();
         let columns = layout::chunk_columns(spec.resolution_ms, windows.len() - 1);
         let written = chunks::write(file, spool, spec.level, &columns, values.fuse(), key_values);
-        if let Some(fault) = fault {
-            return Err(fault);
+        if let Some(failure) = failure {
+            return Err(failure);
         }
         let (file, written) = written?;
         if row != order.len() {
@@ -126,7 +126,7 @@ impl MergeWork {
             sort_labels: &table.positions(sort_names.iter().map(String::as_str)),
         };
         let identity = kept.identity(spec, &windows);
-        let (meta, series_bytes) = build::seal(spec, &identity, &table, order, &kept.facts, &written)?;
+        let (meta, series_bytes) = build::seal(spec, &identity, &table, order, &kept.series_rows, &written)?;
         Ok(MergedBlock::new(meta, series_bytes, file))
     }
 
@@ -145,8 +145,9 @@ impl MergeWork {
         }
         let made = match is_merge {
             false => self.downsample_row(windows, &parts),
-            true if self.of_ms > 0 && overlap::has_shared_slots(&parts, self.of_ms) => {
-                overlap::fullest_slots(&parts, self.of_ms).and_then(|parts| self.merge_row(windows, &parts))
+            true if self.of_ms > 0 && overlap::has_shared_intervals(&parts, self.of_ms) => {
+                overlap::fullest_intervals(&parts, self.of_ms)
+                    .and_then(|parts| self.merge_row(windows, &parts))
             }
             true => self.merge_row(windows, &parts),
         };
@@ -196,7 +197,7 @@ impl MergeWork {
         let block = self.inputs[input as usize];
         let source = BlockError::corrupt(
             layout::object_keys(block).1,
-            ObjectPlace::Series(labels.to_string()),
+            ObjectLocation::Series(labels.to_string()),
             reason,
         );
         BlockError::Input { block, source: Box::new(source) }
@@ -222,7 +223,7 @@ impl MergeWork {
     fn merge_row(&self, windows: &[TimestampMs], parts: &RowChunks) -> WrittenRow<ChunkError> {
         let mut values = Vec::new();
         let mut span = ValueSpan { first_ms: TimestampMs::MAX, last_ms: TimestampMs::MIN, samples: 0 };
-        for (number, content) in ColumnContent::of(self.of_ms).iter().enumerate() {
+        for (number, content) in ColumnContent::for_resolution(self.of_ms).iter().enumerate() {
             let listed = listed(parts, *content);
             for bounds in windows.windows(2) {
                 let merged = merge_chunks(&clip_chunks(&listed, BlockRange::new(bounds[0], bounds[1]))?)?;
@@ -242,26 +243,26 @@ impl MergeWork {
     /// Downsamples one series.
     fn downsample_row(&self, windows: &[TimestampMs], parts: &RowChunks) -> WrittenRow<ChunkError> {
         let BlockSpec { range, resolution_ms, .. } = self.spec;
-        let mut finer = SlotColumns::default();
-        for content in ColumnContent::of(self.of_ms) {
+        let mut finer = IntervalColumns::default();
+        for content in ColumnContent::for_resolution(self.of_ms) {
             let listed = listed(parts, *content);
             let start_ms = range.start;
             let end_ms = range.closed().end;
             chunk::read_merged(&listed, start_ms, end_ms, finer.column_mut(*content))?;
         }
-        let slots = match self.of_ms {
-            0 => slots::of_samples(&finer.last, resolution_ms),
-            _ => slots::of_slots(&finer, resolution_ms),
+        let intervals = match self.of_ms {
+            0 => intervals::from_samples(&finer.last, resolution_ms),
+            _ => intervals::from_intervals(&finer, resolution_ms),
         };
         let mut span = ValueSpan {
             first_ms: TimestampMs::MAX,
             last_ms: TimestampMs::MIN,
-            samples: slots.last.len() as u64,
+            samples: intervals.last.len() as u64,
         };
-        for column in slots.columns() {
+        for column in intervals.columns() {
             span.include(column.timestamps.first().copied(), column.timestamps.last().copied());
         }
-        Ok(span.with(slots.values(windows)))
+        Ok(span.with(intervals.values(windows)))
     }
 }
 

@@ -11,11 +11,11 @@ use super::{BlockSeries, RowColumns, SelectLimits, tail_of};
 use crate::blocking::on_blocking_thread;
 use crate::chunks::{ColumnPage, PageTable};
 use crate::error::BlockError;
+use crate::intervals;
 use crate::layout::ColumnContent;
-use crate::place::ObjectPlace;
+use crate::location::ObjectLocation;
 use crate::range::{RangeReader, coalesce, read_exact};
 use crate::series::SeriesFile;
-use crate::slots;
 
 /// If fewer than one in this many rows are selected, they are checked one by one.
 const SPARSE_ROWS: u64 = 16;
@@ -84,8 +84,8 @@ impl OpenBlock {
             return Err(BlockError::SeriesLimit { block, limit: limits.series });
         }
         let contents = match self.meta.resolution_ms {
-            0 => ColumnContent::of(0),
-            _ => slots::contents_of(aggregate),
+            0 => ColumnContent::for_resolution(0),
+            _ => intervals::contents_of(aggregate),
         };
         let fetches = fetches(self.pages.pages_of(&rows, contents, &range));
         let bytes = fetches.iter().map(|fetch| read_bytes(fetch)).sum();
@@ -157,20 +157,20 @@ impl OpenBlock {
         if self.meta.resolution_ms == 0 {
             return Ok(columns.pop().map_or(Vec::new(), |(_, chunks)| chunks));
         }
-        slots::view(aggregate, columns).map_err(|e| {
+        intervals::view(aggregate, columns).map_err(|e| {
             let labels =
                 self.row_labels()(row).map_or_else(|_| format!("of row {row}"), |labels| labels.to_string());
-            BlockError::corrupt(&self.meta.chunks_object.key, ObjectPlace::Series(labels), e.to_string())
+            BlockError::corrupt(&self.meta.chunks_object.key, ObjectLocation::Series(labels), e.to_string())
         })
     }
 
     /// Returns a function from a row to its labels.
     pub(crate) fn row_labels(&self) -> impl FnMut(u32) -> Result<LabelSet, BlockError> {
         let mut labels = self.series.index.row_labels();
-        move |row| labels.of(row).map_err(|e| self.corrupt_index(e))
+        move |row| labels.for_row(row).map_err(|e| self.corrupt_index(e))
     }
 
     pub(crate) fn corrupt_index(&self, reason: String) -> BlockError {
-        BlockError::corrupt(&self.meta.series_object.key, ObjectPlace::Section("index"), reason)
+        BlockError::corrupt(&self.meta.series_object.key, ObjectLocation::Section("index"), reason)
     }
 }

@@ -14,7 +14,7 @@ use super::{INLINE_PAGE_BYTES_MAX, READS_IN_FLIGHT_MAX, RowColumns, RowPart, by_
 use crate::blocking;
 use crate::chunks::{ColumnPage, PageTable, decode_value};
 use crate::error::BlockError;
-use crate::place::ObjectPlace;
+use crate::location::ObjectLocation;
 use crate::range::RangeReader;
 
 /// The samples of an opened block. Cheap to clone.
@@ -81,8 +81,8 @@ fn read_page(
         let value = &values[(row - page.rows.start) as usize];
         let start_ms = table.window(page).start;
         let chunks = decode_value(start_ms, value.data(), range).map_err(|e| {
-            let place = ObjectPlace::Value { column: table.column_name(page), row: *row };
-            BlockError::corrupt(table.key(), place, e)
+            let location = ObjectLocation::Value { column: table.column_name(page), row: *row };
+            BlockError::corrupt(table.key(), location, e)
         })?;
         rows.push((*row, table.content(page), chunks));
     }

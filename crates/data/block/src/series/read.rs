@@ -10,9 +10,9 @@ use parquet::file::reader::{FileReader, SerializedFileReader};
 
 use crate::error::BlockError;
 use crate::index::LabelIndex;
-use crate::layout::{self, BlockStats, ChunksFacts};
-use crate::place::ObjectPlace;
-use crate::section::{self, SectionKind, SectionPlace};
+use crate::layout::{self, BlockStats, ChunksMetadata};
+use crate::location::ObjectLocation;
+use crate::section::{self, SectionKind, SectionLocation};
 
 /// A decoded `series.parquet`.
 pub(crate) struct SeriesFile {
@@ -31,7 +31,7 @@ pub(crate) struct SeriesFile {
     /// Metadata of metric families.
     pub(crate) metadata: Vec<MetricMetadata>,
     /// The size and checksums that the other file must have.
-    pub(crate) chunks: ChunksFacts,
+    pub(crate) chunks: ChunksMetadata,
     /// CRC-32C of each page of the other file.
     pub(crate) page_crcs: Vec<u32>,
     /// The hash that both files store.
@@ -45,29 +45,32 @@ impl SeriesFile {
     /// [`BlockError::Corrupt`] with the location when the bytes are not those that the catalogue names.
     pub(crate) fn decode(meta: &BlockMeta, bytes: &Bytes) -> Result<Self, BlockError> {
         let object = &meta.series_object;
-        let corrupt = |place: ObjectPlace, reason: String| BlockError::corrupt(&object.key, place, reason);
+        let corrupt =
+            |location: ObjectLocation, reason: String| BlockError::corrupt(&object.key, location, reason);
         if bytes.len() as u64 != object.size_bytes {
             let reason = format!("{} bytes, expected {}", bytes.len(), object.size_bytes);
-            return Err(corrupt(ObjectPlace::Object, reason));
+            return Err(corrupt(ObjectLocation::Object, reason));
         }
         // Nothing below parses a byte that this checksum has not covered.
         let crc = crc32c::crc32c(bytes);
         if crc != object.crc32c {
             let reason = format!("checksum {crc:08x}, expected {:08x}", object.crc32c);
-            return Err(corrupt(ObjectPlace::Object, reason));
+            return Err(corrupt(ObjectLocation::Object, reason));
         }
         let file = SerializedFileReader::new(bytes.clone())
-            .map_err(|e| corrupt(ObjectPlace::Footer, e.to_string()))?;
+            .map_err(|e| corrupt(ObjectLocation::Footer, e.to_string()))?;
         let entries = key_values(file.metadata());
-        let stats = check_identity(meta, entries).map_err(|e| corrupt(ObjectPlace::Metadata, e))?;
-        let rows = u32::try_from(stats.series).map_err(|e| corrupt(ObjectPlace::Metadata, e.to_string()))?;
+        let stats = check_identity(meta, entries).map_err(|e| corrupt(ObjectLocation::Metadata, e))?;
+        let rows =
+            u32::try_from(stats.series).map_err(|e| corrupt(ObjectLocation::Metadata, e.to_string()))?;
         let section = |key: &str, kind: SectionKind| {
-            read_section(bytes, entries, key, kind).map_err(|e| corrupt(ObjectPlace::Section(kind.name()), e))
+            read_section(bytes, entries, key, kind)
+                .map_err(|e| corrupt(ObjectLocation::Section(kind.name()), e))
         };
         let index = LabelIndex::decode(&section(layout::KV_INDEX, SectionKind::Index)?, rows);
         let metadata = serde_json::from_slice(&section(layout::KV_METADATA, SectionKind::Metadata)?);
         let page_crcs = decode_page_crcs(&section(layout::KV_PAGES, SectionKind::Pages)?);
-        let column = |name: &str| ObjectPlace::Column(name.to_owned());
+        let column = |name: &str| ObjectLocation::Column(name.to_owned());
         let column64 =
             |name: &str| read_column::<Int64Type>(&file, name, rows).map_err(|e| corrupt(column(name), e));
         let column32 =
@@ -80,18 +83,18 @@ impl SeriesFile {
         let first_ms: Vec<_> = column64(layout::MINT_COLUMN)?.into_iter().map(TimestampMs).collect();
         let last_ms: Vec<_> = column64(layout::MAXT_COLUMN)?.into_iter().map(TimestampMs).collect();
         Ok(Self {
-            index: index.map_err(|e| corrupt(ObjectPlace::Section("index"), e))?,
+            index: index.map_err(|e| corrupt(ObjectLocation::Section("index"), e))?,
             kinds: column32(layout::KINDS_COLUMN)?.into_iter().map(|kinds| kinds as u8).collect(),
             all_begun_ms: first_ms.iter().copied().max().unwrap_or(TimestampMs::MIN),
             first_ended_ms: last_ms.iter().copied().min().unwrap_or(TimestampMs::MAX),
             first_ms,
             last_ms,
-            metadata: metadata.map_err(|e| corrupt(ObjectPlace::Section("metadata"), e.to_string()))?,
+            metadata: metadata.map_err(|e| corrupt(ObjectLocation::Section("metadata"), e.to_string()))?,
             chunks: layout::lookup_json(entries, layout::KV_CHUNKS)
-                .map_err(|e| corrupt(ObjectPlace::Metadata, e))?,
-            page_crcs: page_crcs.map_err(|e| corrupt(ObjectPlace::Section("pages"), e))?,
+                .map_err(|e| corrupt(ObjectLocation::Metadata, e))?,
+            page_crcs: page_crcs.map_err(|e| corrupt(ObjectLocation::Section("pages"), e))?,
             rows_xxh3: layout::lookup(entries, layout::KV_ROWS_XXH3)
-                .map_err(|e| corrupt(ObjectPlace::Metadata, e))?
+                .map_err(|e| corrupt(ObjectLocation::Metadata, e))?
                 .to_owned(),
         })
     }
@@ -140,8 +143,8 @@ fn read_section(
     key: &str,
     kind: SectionKind,
 ) -> Result<Vec<u8>, String> {
-    let place: SectionPlace = layout::lookup_json(entries, key)?;
-    let framed = place.bytes_of(bytes).ok_or_else(|| format!("{place:?} is outside the file"))?;
+    let location: SectionLocation = layout::lookup_json(entries, key)?;
+    let framed = location.bytes_of(bytes).ok_or_else(|| format!("{location:?} is outside the file"))?;
     section::decode(kind, framed)
 }
 

@@ -42,7 +42,7 @@ pub(crate) struct SeriesRow {
 
 /// The size and checksums of the finished `chunks.parquet`.
 pub(crate) struct WrittenChunks {
-    pub(crate) facts: layout::ChunksFacts,
+    pub(crate) metadata: layout::ChunksMetadata,
     /// CRC-32C of each page of the chunks column, in file order.
     pub(crate) page_crcs: Vec<u32>,
 }
@@ -77,7 +77,7 @@ impl LabelColumns {
     }
 }
 
-/// Returns the file's bytes and how many of them at its end are page index and footer. `facts` are in the order of the table.
+/// Returns the file's bytes and how many of them at its end are page index and footer. `series_rows` are in the order of the table.
 ///
 /// # Errors
 /// A message when the library refuses.
@@ -85,28 +85,28 @@ pub(crate) fn write(
     identity: &BlockIdentity<'_>,
     table: &LabelTable,
     order: RowOrder<'_>,
-    facts: &[SeriesRow],
+    series_rows: &[SeriesRow],
     metadata: &[MetricMetadata],
     chunks: &WrittenChunks,
 ) -> Result<(Vec<u8>, u64), String> {
     let columns = LabelColumns::choose(table);
     let RowOrder { rows, sort_labels } = order;
     let mut bytes = Vec::new();
-    let fault = |e: parquet::errors::ParquetError| e.to_string();
-    let schema = schema(table, &columns).map_err(fault)?;
-    let properties = properties(&columns, sort_labels).map_err(fault)?;
-    let mut writer = SerializedFileWriter::new(&mut bytes, schema, Arc::new(properties)).map_err(fault)?;
+    let to_error = |e: parquet::errors::ParquetError| e.to_string();
+    let schema = schema(table, &columns).map_err(to_error)?;
+    let properties = properties(&columns, sort_labels).map_err(to_error)?;
+    let mut writer = SerializedFileWriter::new(&mut bytes, schema, Arc::new(properties)).map_err(to_error)?;
     if !rows.is_empty() {
-        let mut group = writer.next_row_group().map_err(fault)?;
-        write_columns(&mut group, table, &columns, rows, facts).map_err(fault)?;
-        group.close().map_err(fault)?;
+        let mut group = writer.next_row_group().map_err(to_error)?;
+        write_columns(&mut group, table, &columns, rows, series_rows).map_err(to_error)?;
+        group.close().map_err(to_error)?;
     }
     for entry in identity.key_values() {
         writer.append_key_value_metadata(entry);
     }
     let sort_names: Vec<&str> = sort_labels.iter().map(|name| &*table.names[*name as usize]).collect();
     writer.append_key_value_metadata(key_value(layout::KV_SORT_LABELS, layout::json(&sort_names)));
-    writer.append_key_value_metadata(key_value(layout::KV_CHUNKS, layout::json(&chunks.facts)));
+    writer.append_key_value_metadata(key_value(layout::KV_CHUNKS, layout::json(&chunks.metadata)));
     let sections = [
         (layout::KV_INDEX, SectionKind::Index, index::encode(table, rows)?),
         (layout::KV_METADATA, SectionKind::Metadata, layout::json(&metadata).into_bytes()),
@@ -114,12 +114,12 @@ pub(crate) fn write(
     ];
     for (key, kind, raw) in sections {
         let framed = section::encode(kind, &raw)?;
-        let place = section::place(kind, writer.bytes_written(), &framed);
+        let location = section::location(kind, writer.bytes_written(), &framed);
         writer.write_all(&framed).map_err(|e| e.to_string())?;
-        writer.append_key_value_metadata(key_value(key, layout::json(&place)));
+        writer.append_key_value_metadata(key_value(key, layout::json(&location)));
     }
     let tail_start = writer.bytes_written() as u64;
-    writer.close().map_err(fault)?;
+    writer.close().map_err(to_error)?;
     let tail = bytes.len() as u64 - tail_start;
     Ok((bytes, tail))
 }
@@ -194,7 +194,7 @@ fn write_columns<W: std::io::Write + Send>(
     table: &LabelTable,
     columns: &LabelColumns,
     rows: &[u32],
-    facts: &[SeriesRow],
+    series_rows: &[SeriesRow],
 ) -> parquet::errors::Result<()> {
     for name in &columns.own {
         // Dictionary entries of one value share its bytes.
@@ -214,10 +214,10 @@ fn write_columns<W: std::io::Write + Send>(
             (!rest.is_empty()).then(|| ByteArray::from(Bytes::copy_from_slice(rest.as_bytes())))
         })?;
     }
-    write_required::<Int32Type, _>(group, rows, facts, |row| row.kinds)?;
-    write_required::<Int64Type, _>(group, rows, facts, |row| row.first_ms.0)?;
-    write_required::<Int64Type, _>(group, rows, facts, |row| row.last_ms.0)?;
-    write_required::<Int32Type, _>(group, rows, facts, |row| row.samples)
+    write_required::<Int32Type, _>(group, rows, series_rows, |row| row.kinds)?;
+    write_required::<Int64Type, _>(group, rows, series_rows, |row| row.first_ms.0)?;
+    write_required::<Int64Type, _>(group, rows, series_rows, |row| row.last_ms.0)?;
+    write_required::<Int32Type, _>(group, rows, series_rows, |row| row.samples)
 }
 
 fn next_column_missing() -> parquet::errors::ParquetError {
@@ -242,12 +242,12 @@ fn write_optional<W: std::io::Write + Send>(
 fn write_required<T: DataType, W: std::io::Write + Send>(
     group: &mut SerializedRowGroupWriter<'_, W>,
     rows: &[u32],
-    facts: &[SeriesRow],
+    series_rows: &[SeriesRow],
     value_of: impl Fn(&SeriesRow) -> T::T,
 ) -> parquet::errors::Result<()> {
     let mut column = group.next_column()?.ok_or_else(next_column_missing)?;
     for batch in rows.chunks(BATCH_ROWS) {
-        let values: Vec<T::T> = batch.iter().map(|series| value_of(&facts[*series as usize])).collect();
+        let values: Vec<T::T> = batch.iter().map(|series| value_of(&series_rows[*series as usize])).collect();
         column.typed::<T>().write_batch(&values, None, None)?;
     }
     column.close()

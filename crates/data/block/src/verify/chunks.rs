@@ -12,23 +12,23 @@ use crate::build::kinds;
 use crate::chunks::{ColumnPage, PageTable, decode_value};
 use crate::error::BlockError;
 use crate::layout::{self, ColumnContent};
-use crate::place::ObjectPlace;
+use crate::location::ObjectLocation;
 use crate::series::SeriesFile;
 
-/// Facts gathered from the decoded samples of a row.
+/// Metadata gathered from the decoded samples of a row.
 #[derive(Clone, Copy)]
-struct RowFacts {
+struct RowSummary {
     first_ms: TimestampMs,
     last_ms: TimestampMs,
     samples: u32,
     kinds: u8,
 }
 
-/// Gathers facts of all rows, page by page in any order.
+/// Gathers metadata of all rows, page by page in any order.
 pub(super) struct RowCheck {
     series_key: String,
     chunks_key: String,
-    rows: Vec<RowFacts>,
+    rows: Vec<RowSummary>,
     /// Rows of which a value could not be read.
     damaged: RoaringBitmap,
     samples: u64,
@@ -37,7 +37,7 @@ pub(super) struct RowCheck {
 impl RowCheck {
     pub(super) fn new(meta: &BlockMeta, rows: u32) -> Self {
         let nothing =
-            RowFacts { first_ms: TimestampMs::MAX, last_ms: TimestampMs::MIN, samples: 0, kinds: 0 };
+            RowSummary { first_ms: TimestampMs::MAX, last_ms: TimestampMs::MIN, samples: 0, kinds: 0 };
         Self {
             series_key: meta.series_object.key.clone(),
             chunks_key: meta.chunks_object.key.clone(),
@@ -47,7 +47,7 @@ impl RowCheck {
         }
     }
 
-    /// Decodes some pages of a piece; returns their faults.
+    /// Decodes some pages of a piece; returns their errors.
     pub(super) fn pages(
         &mut self,
         table: &PageTable,
@@ -55,7 +55,7 @@ impl RowCheck {
         piece: &Range<u64>,
         bytes: &Bytes,
     ) -> Vec<BlockError> {
-        let mut faults = Vec::new();
+        let mut errors = Vec::new();
         for page in pages {
             match table.decode_page(page, page_bytes(page, piece, bytes)) {
                 Ok(values) => {
@@ -64,18 +64,18 @@ impl RowCheck {
                     for (row, value) in page.rows.clone().zip(values) {
                         if let Err(reason) = self.value(row, content, window, value.data()) {
                             self.damaged.insert(row);
-                            let place = ObjectPlace::Value { column: table.column_name(page), row };
-                            faults.push(BlockError::corrupt(&self.chunks_key, place, reason));
+                            let location = ObjectLocation::Value { column: table.column_name(page), row };
+                            errors.push(BlockError::corrupt(&self.chunks_key, location, reason));
                         }
                     }
                 }
                 Err(error) => {
                     self.damaged.insert_range(page.rows.clone());
-                    faults.push(error);
+                    errors.push(error);
                 }
             }
         }
-        faults
+        errors
     }
 
     /// Decodes one value.
@@ -119,54 +119,54 @@ impl RowCheck {
                 chunk.start_ms, chunk.end_ms, window.start, window.end
             ));
         }
-        let facts = &mut self.rows[row as usize];
-        facts.first_ms = facts.first_ms.min(chunk.start_ms);
-        facts.last_ms = facts.last_ms.max(chunk.end_ms);
+        let summary = &mut self.rows[row as usize];
+        summary.first_ms = summary.first_ms.min(chunk.start_ms);
+        summary.last_ms = summary.last_ms.max(chunk.end_ms);
         match content {
-            ColumnContent::Samples => facts.kinds |= kinds(&samples) as u8,
+            ColumnContent::Samples => summary.kinds |= kinds(&samples) as u8,
             ColumnContent::Last => {}
             // In a downsampled block, only the last samples count.
             _ => return Ok(()),
         }
-        facts.samples = facts.samples.saturating_add(chunk.samples);
+        summary.samples = summary.samples.saturating_add(chunk.samples);
         self.samples += u64::from(chunk.samples);
         Ok(())
     }
 
     /// Compares the rows with the columns of `series.parquet`.
     pub(super) fn finish(&self, series: &SeriesFile, samples: &[i32]) -> Vec<BlockError> {
-        let mut faults = Vec::new();
-        let mut fault = |column: &str, row: usize, stated: i64, actual: i64| {
+        let mut errors = Vec::new();
+        let mut to_error = |column: &str, row: usize, stated: i64, actual: i64| {
             let reason = format!("row {row} says {stated}, its samples {actual}");
-            faults.push(BlockError::corrupt(
+            errors.push(BlockError::corrupt(
                 &self.series_key,
-                ObjectPlace::Column(column.to_owned()),
+                ObjectLocation::Column(column.to_owned()),
                 reason,
             ));
         };
         let whole = self.rows.iter().enumerate().filter(|(row, _)| !self.damaged.contains(*row as u32));
-        for (row, facts) in whole {
+        for (row, summary) in whole {
             let stated = samples.get(row).copied().unwrap_or_default();
-            if i64::from(facts.samples) != i64::from(stated) {
-                fault(layout::SAMPLES_COLUMN, row, stated.into(), facts.samples.into());
+            if i64::from(summary.samples) != i64::from(stated) {
+                to_error(layout::SAMPLES_COLUMN, row, stated.into(), summary.samples.into());
             }
-            if facts.first_ms != series.first_ms[row] {
-                fault(layout::MINT_COLUMN, row, series.first_ms[row].0, facts.first_ms.0);
+            if summary.first_ms != series.first_ms[row] {
+                to_error(layout::MINT_COLUMN, row, series.first_ms[row].0, summary.first_ms.0);
             }
-            if facts.last_ms != series.last_ms[row] {
-                fault(layout::MAXT_COLUMN, row, series.last_ms[row].0, facts.last_ms.0);
+            if summary.last_ms != series.last_ms[row] {
+                to_error(layout::MAXT_COLUMN, row, series.last_ms[row].0, summary.last_ms.0);
             }
             // A merged block has the union of its inputs' kinds; a downsampled one has the kinds of its raw samples.
-            if facts.kinds & !series.kinds[row] != 0 {
-                fault(layout::KINDS_COLUMN, row, series.kinds[row].into(), facts.kinds.into());
+            if summary.kinds & !series.kinds[row] != 0 {
+                to_error(layout::KINDS_COLUMN, row, series.kinds[row].into(), summary.kinds.into());
             }
         }
-        faults
+        errors
     }
 
     /// Returns how many series have samples that were read.
     pub(super) fn series(&self) -> u64 {
-        self.rows.iter().filter(|facts| facts.samples > 0).count() as u64
+        self.rows.iter().filter(|summary| summary.samples > 0).count() as u64
     }
 
     /// Returns how many samples were read.

@@ -15,7 +15,7 @@ use crate::describe::entry;
 use crate::error::BlockError;
 use crate::index::LabelIndex;
 use crate::layout;
-use crate::place::ObjectPlace;
+use crate::location::ObjectLocation;
 use crate::series::{SeriesFile, key_values, read_column};
 
 /// Checks a file that was decoded; returns how many samples each row is said to have, and what is wrong.
@@ -23,29 +23,29 @@ pub(super) fn check(meta: &BlockMeta, series: &SeriesFile, bytes: &Bytes) -> (Ve
     let key = &meta.series_object.key;
     let file = match SerializedFileReader::new(bytes.clone()) {
         Ok(file) => file,
-        Err(error) => return (Vec::new(), vec![BlockError::corrupt(key, ObjectPlace::Footer, error)]),
+        Err(error) => return (Vec::new(), vec![BlockError::corrupt(key, ObjectLocation::Footer, error)]),
     };
     let samples = read_column::<Int32Type>(&file, layout::SAMPLES_COLUMN, series.rows());
     let entries = key_values(file.metadata());
     let mut labels = series.index.row_labels();
-    let labels: Result<Vec<LabelSet>, String> = (0..series.rows()).map(|row| labels.of(row)).collect();
-    let mut checks = vec![(ObjectPlace::Metadata, described(meta, entries))];
+    let labels: Result<Vec<LabelSet>, String> = (0..series.rows()).map(|row| labels.for_row(row)).collect();
+    let mut checks = vec![(ObjectLocation::Metadata, described(meta, entries))];
     match &labels {
         Ok(labels) => {
-            checks.push((ObjectPlace::Metadata, hashed(series, labels)));
-            checks.push((ObjectPlace::Metadata, sorted(entries, &series.index)));
-            checks.push((ObjectPlace::Section("index"), within(meta, labels)));
+            checks.push((ObjectLocation::Metadata, hashed(series, labels)));
+            checks.push((ObjectLocation::Metadata, sorted(entries, &series.index)));
+            checks.push((ObjectLocation::Section("index"), within(meta, labels)));
             checks.extend(columns(&file, &series.index, labels));
         }
-        Err(reason) => checks.push((ObjectPlace::Section("index"), Err(reason.clone()))),
+        Err(reason) => checks.push((ObjectLocation::Section("index"), Err(reason.clone()))),
     }
     if !series.metadata.is_sorted_by(|a, b| a < b) {
         let reason = "is not sorted, or has an entry twice".to_owned();
-        checks.push((ObjectPlace::Section("metadata"), Err(reason)));
+        checks.push((ObjectLocation::Section("metadata"), Err(reason)));
     }
-    let faults = checks.into_iter().filter_map(|(place, checked)| Some((place, checked.err()?)));
-    let faults = faults.map(|(place, reason)| BlockError::corrupt(key, place, reason)).collect();
-    (samples.unwrap_or_default(), faults)
+    let errors = checks.into_iter().filter_map(|(location, checked)| Some((location, checked.err()?)));
+    let errors = errors.map(|(location, reason)| BlockError::corrupt(key, location, reason)).collect();
+    (samples.unwrap_or_default(), errors)
 }
 
 /// Compares the file's description of the block with the catalogue.
@@ -113,7 +113,7 @@ fn columns(
     file: &SerializedFileReader<Bytes>,
     index: &LabelIndex,
     labels: &[LabelSet],
-) -> Vec<(ObjectPlace, Result<(), String>)> {
+) -> Vec<(ObjectLocation, Result<(), String>)> {
     let schema = file.metadata().file_metadata().schema_descr();
     let columns: Vec<String> = schema.columns().iter().map(|column| column.name().to_owned()).collect();
     let own = |name: &str| {
@@ -142,10 +142,10 @@ fn columns(
                 None => Ok(()),
             }
         });
-        checks.push((ObjectPlace::Column(column.clone()), checked));
+        checks.push((ObjectLocation::Column(column.clone()), checked));
     }
     if let Some(name) = index.names().find(|name| !own(name) && !has_rest) {
-        checks.push((ObjectPlace::Footer, Err(format!("no column has the label {name:?}"))));
+        checks.push((ObjectLocation::Footer, Err(format!("no column has the label {name:?}"))));
     }
     checks
 }

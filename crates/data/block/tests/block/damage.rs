@@ -1,4 +1,4 @@
-//! Damage is contained: whatever byte of a block is flipped, an answer is right or an error names the location;
+//! Damage is contained: whatever byte of a block is flipped, a response is right or an error names the location;
 //! bytes that were damaged in transit are read again; and undamaged parts are still served.
 
 use std::ops::Range;
@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::support::{MemoryReader, PlainSeries, build_plain, cluster_series, scan, select_plain, spec};
 use async_trait::async_trait;
-use block::{BlockError, BlockReader, BuiltBlock, ObjectPlace, RangeReader};
+use block::{BlockError, BlockReader, BuiltBlock, ObjectLocation, RangeReader};
 use bytes::Bytes;
 use model::{BlockRange, ErrorKind, Matcher, TimeRange};
 use proptest::prelude::*;
@@ -48,12 +48,13 @@ impl RangeReader for BadCache {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn bytes_damaged_on_the_way_are_asked_for_again() {
     let (series, built) = big_block();
-    let cache = Arc::new(BadCache { inner: MemoryReader::of(&built), forgotten: AtomicUsize::new(0) });
+    let cache =
+        Arc::new(BadCache { inner: MemoryReader::from_block(&built), forgotten: AtomicUsize::new(0) });
     let reader = BlockReader::open(Arc::clone(&cache) as _, built.meta.clone()).await.expect("opens");
     assert_eq!(cache.forgotten.swap(0, Ordering::Relaxed), 2, "the series and the tail");
     let matchers = [Matcher::equal("__name__", "metric_7")];
-    let answer = select_plain(&reader, &matchers, TimeRange::ALL).await.expect("asked again");
-    assert!(answer == scan(&series, &matchers, TimeRange::ALL));
+    let response = select_plain(&reader, &matchers, TimeRange::ALL).await.expect("asked again");
+    assert!(response == scan(&series, &matchers, TimeRange::ALL));
     assert!((1..5).contains(&cache.forgotten.load(Ordering::Relaxed)), "the pages of the one read");
 }
 
@@ -66,19 +67,19 @@ async fn a_damaged_page_is_lost_alone_and_by_name() {
     damaged.chunks_bytes = bytes.into();
     let reader = crate::support::open(&damaged).await;
     let error = reader.select(&[], TimeRange::ALL, usize::MAX).await.expect_err("needs the first page");
-    let (object, place) = error.damage().expect("damage");
+    let (object, location) = error.damage().expect("damage");
     assert_eq!(object, built.meta.chunks_object.key);
-    let ObjectPlace::Page { column, first_row: 0, last_row } = place else { panic!("{place:?}") };
+    let ObjectLocation::Page { column, first_row: 0, last_row } = location else { panic!("{location:?}") };
     assert_eq!(column, "c0");
-    assert!(place.is_contained());
+    assert!(location.is_contained());
     assert!(
         error.to_string().contains(&format!("column c0, rows 0 to {last_row}: page checksum")),
         "{error}"
     );
-    assert!(reader.check(place).await.is_err(), "still damaged");
+    assert!(reader.check(location).await.is_err(), "still damaged");
     assert!(
         reader
-            .check(&ObjectPlace::Page {
+            .check(&ObjectLocation::Page {
                 column: column.clone(),
                 first_row: last_row + 1,
                 last_row: last_row + 1
@@ -87,19 +88,19 @@ async fn a_damaged_page_is_lost_alone_and_by_name() {
             .is_ok()
     );
     let matchers = [Matcher::equal("__name__", "metric_7")];
-    let answer = select_plain(&reader, &matchers, TimeRange::ALL).await.expect("other pages");
-    assert!(answer == scan(&series, &matchers, TimeRange::ALL));
+    let response = select_plain(&reader, &matchers, TimeRange::ALL).await.expect("other pages");
+    assert!(response == scan(&series, &matchers, TimeRange::ALL));
     assert_eq!(reader.label_names(&[], &TimeRange::ALL).expect("the index is whole").iter().count(), 3);
 }
 
 /// Opens and asks: for everything, for one metric, for a part of the time.
 async fn responses(built: &BuiltBlock) -> Result<Vec<Vec<PlainSeries>>, BlockError> {
-    let reader = BlockReader::open(Arc::new(MemoryReader::of(built)), built.meta.clone()).await?;
-    let mut answers = Vec::new();
+    let reader = BlockReader::open(Arc::new(MemoryReader::from_block(built)), built.meta.clone()).await?;
+    let mut responses = Vec::new();
     for (matchers, range) in questions() {
-        answers.push(select_plain(&reader, &matchers, range).await?);
+        responses.push(select_plain(&reader, &matchers, range).await?);
     }
-    Ok(answers)
+    Ok(responses)
 }
 
 fn questions() -> [(Vec<Matcher>, TimeRange); 3] {
@@ -139,9 +140,9 @@ proptest! {
         }
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
         match runtime.block_on(responses(&damaged)) {
-            Ok(answers) => {
+            Ok(replies) => {
                 let expected = questions().map(|(matchers, range)| scan(series, &matchers, range));
-                prop_assert!(answers == expected, "a wrong answer");
+                prop_assert!(replies == expected, "a wrong answer");
             }
             Err(error) => {
                 prop_assert_eq!(error.kind(), ErrorKind::Corrupt);

@@ -173,12 +173,12 @@ async fn steps_give_what_one_step_gives() {
 }
 
 #[tokio::test]
-async fn of_two_slots_of_one_series_the_one_with_more_samples_stays() {
+async fn of_two_intervals_of_one_series_the_one_with_more_samples_stays() {
     for (full_id, sparse_id) in [(11, 12), (12, 11)] {
         let store = TestStore::new();
         let raw = store.raw(0).await;
         let full = store.downsample(full_id, FIVE_MINUTES_MS, &[&raw]).await.expect("undamaged");
-        // These have one sample in the first slot, and a value that the others never have.
+        // These have one sample in the first interval, and a value that the others never have.
         let mut few = series(BlockRange::from_ms(0, 1));
         few.iter_mut().for_each(|one| one.samples[0].1 = (-1e9f64).to_bits());
         let built = build_plain(&BlockSpec { id: BlockId(2), ..spec(raw.range) }, &few).expect("valid");
@@ -201,18 +201,18 @@ async fn a_query_reads_the_columns_that_it_needs() {
     let raw = store.raw(0).await;
     let made = store.downsample(11, HOUR_MS, &[&raw]).await.expect("undamaged");
     let counts = store.read(&made, IntervalAggregate::Count).await;
-    let shown = |aggregated: &[(i64, u64, u32)]| -> Vec<(i64, f64, u32)> {
+    let display = |aggregated: &[(i64, u64, u32)]| -> Vec<(i64, f64, u32)> {
         aggregated.iter().map(|(time_ms, bits, hidden)| (*time_ms, f64::from_bits(*bits), *hidden)).collect()
     };
-    assert_eq!(shown(&counts[2].1), [(HOUR_MS - 1, 120.0, 119), (2 * HOUR_MS - 1, 120.0, 119)]);
+    assert_eq!(display(&counts[2].1), [(HOUR_MS - 1, 120.0, 119), (2 * HOUR_MS - 1, 120.0, 119)]);
     // 120 of 30 seconds, without the marker and the gap of the first hour, and with the end of that of the second.
-    assert_eq!(shown(&counts[1].1), [(HOUR_MS - 1, 90.0, 89), (2 * HOUR_MS - 1, 90.0, 89)]);
+    assert_eq!(display(&counts[1].1), [(HOUR_MS - 1, 90.0, 89), (2 * HOUR_MS - 1, 90.0, 89)]);
     let resets = store.read(&made, IntervalAggregate::Resets).await;
     let drops = |points: &[(i64, f64, u32)]| {
         let drops = points.windows(2).filter(|pair| pair[1].1 < pair[0].1).count() as u32;
         drops + points.iter().map(|point| point.2).sum::<u32>()
     };
-    assert_eq!(drops(&shown(&resets[0].1)), 239 / 43);
+    assert_eq!(drops(&display(&resets[0].1)), 239 / 43);
     let reader = store.open(&made).await.expect("undamaged");
     let by_name = [Matcher::equal("__name__", "gauge")];
     let selected = reader.select(&by_name, TimeRange::from_ms(0, HOUR_MS - 2), 10).await.expect("undamaged");
@@ -220,7 +220,7 @@ async fn a_query_reads_the_columns_that_it_needs() {
 }
 
 #[tokio::test]
-async fn what_makes_no_whole_slots_is_refused() {
+async fn what_makes_no_whole_intervals_is_refused() {
     let store = TestStore::new();
     let raw = store.raw(0).await;
     let other = store.raw(1).await;
@@ -268,6 +268,6 @@ async fn the_form_and_the_bytes_of_a_downsampled_block() {
     assert_eq!(value("norn.resolution_ms").as_deref(), Some("300000"));
     assert_eq!(value("norn.windows").as_deref(), Some("[0,7200000]"));
     assert_eq!(value("norn.stats").as_deref(), Some(r#"{"series":3,"samples":68}"#));
-    let facts = [&made.series_object, &made.chunks_object].map(|o| (o.size_bytes, o.tail_bytes, o.crc32c));
-    assert_eq!(facts, [(1990, 1371, 3_271_387_985), (2052, 961, 3_818_714_972)]);
+    let metadata = [&made.series_object, &made.chunks_object].map(|o| (o.size_bytes, o.tail_bytes, o.crc32c));
+    assert_eq!(metadata, [(1990, 1371, 3_271_387_985), (2052, 961, 3_818_714_972)]);
 }

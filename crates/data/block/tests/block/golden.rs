@@ -90,9 +90,9 @@ fn the_metadata_of_both_files() {
 #[test]
 fn the_bytes_of_both_files() {
     let built = small_block();
-    let facts = [&built.meta.series_object, &built.meta.chunks_object]
+    let metadata = [&built.meta.series_object, &built.meta.chunks_object]
         .map(|o| (o.size_bytes, o.tail_bytes, o.crc32c));
-    assert_eq!(facts, [(2452, 1641, 2_454_239_781), (583, 448, 2_823_800_596)]);
+    assert_eq!(metadata, [(2452, 1641, 2_454_239_781), (583, 448, 2_823_800_596)]);
 }
 
 #[test]

@@ -35,7 +35,7 @@ fn output(id: BlockId, level: u8) -> MergeOutput {
 struct TestStore(Arc<dyn ObjectStore>);
 
 impl TestStore {
-    async fn of(blocks: &[BuiltBlock]) -> Self {
+    async fn from_blocks(blocks: &[BuiltBlock]) -> Self {
         let store = Self(Arc::new(InMemory::new()));
         for built in blocks {
             block::upload(&*store.0, built).await.expect("an empty store takes it");
@@ -167,7 +167,7 @@ async fn check(blocks: Vec<(BlockRange, Vec<PlainSeries>)>, level: u8, deleted: 
         build_plain(&input_spec(number as u128, *range), series).expect("valid")
     };
     let built: Vec<BuiltBlock> = blocks.iter().enumerate().map(build).collect();
-    let store = TestStore::of(&built).await;
+    let store = TestStore::from_blocks(&built).await;
     let erase = Arc::new(deleted.clone());
     let merged =
         store.merge_to(level, built.iter().map(|built| &built.meta), erase).await.expect("undamaged");
@@ -205,7 +205,7 @@ async fn check_split(blocks: Vec<(BlockRange, Vec<PlainSeries>)>, series_max: u6
         build_plain(&input_spec(number as u128, *range), series).expect("valid")
     };
     let built: Vec<BuiltBlock> = blocks.iter().enumerate().map(build).collect();
-    let store = TestStore::of(&built).await;
+    let store = TestStore::from_blocks(&built).await;
     let metas: Vec<BlockMeta> = built.iter().map(|built| built.meta.clone()).collect();
     let reader = ObjectStoreReader::new(Arc::clone(&store.0));
     let limits = SplitLimits { series: series_max, bytes: u64::MAX, parts: 64 };
@@ -270,7 +270,7 @@ async fn merging_in_steps_and_at_once_give_the_same_samples() {
         .enumerate()
         .map(|(n, (range, series))| build_plain(&input_spec(n as u128, *range), series).expect("valid"))
         .collect();
-    let store = TestStore::of(&built).await;
+    let store = TestStore::from_blocks(&built).await;
     let open = async |meta: &BlockMeta| store.open(meta).await.expect("undamaged");
     let dir = std::env::temp_dir();
     let inputs = vec![open(&built[0].meta).await, open(&built[1].meta).await];
@@ -291,7 +291,7 @@ async fn what_is_erased_is_not_listed_and_is_counted() {
     let series = |a: &'static str| (labels(&[("__name__", "m"), ("a", a)]), 100, 1, 3, false);
     let series = plain_block((0, 1, vec![series("x"), series("y")])).1;
     let built = build_plain(&input_spec(0, range), &series).expect("valid");
-    let store = TestStore::of(std::slice::from_ref(&built)).await;
+    let store = TestStore::from_blocks(std::slice::from_ref(&built)).await;
     let reader = store.open(&built.meta).await.expect("undamaged");
     let of = |a: &'static str, start, end| TestDeletions(vec![(0, a, TimeRange::from_ms(start, end))]);
     let listed = |erase: &TestDeletions, range: TimeRange| -> Vec<String> {
@@ -317,7 +317,7 @@ async fn a_query_reads_only_the_windows_it_needs() {
     let day = BlockRange::from_ms(0, 8 * 3_600_000);
     let series = cluster_series(2, 40, day);
     let built = build_plain(&input_spec(0, day), &series).expect("valid");
-    let store = TestStore::of(std::slice::from_ref(&built)).await;
+    let store = TestStore::from_blocks(std::slice::from_ref(&built)).await;
     let merged =
         store.merge_to(2, [&built.meta].into_iter(), Arc::new(NoDeletions)).await.expect("undamaged");
     upload_merged(&*store.0, &merged).await.expect("the name is free");
@@ -370,7 +370,7 @@ async fn histograms_and_start_timestamps_survive() {
                 .expect("valid")
         })
         .collect();
-    let store = TestStore::of(&built).await;
+    let store = TestStore::from_blocks(&built).await;
     let merged = store.merge(built.iter().map(|built| &built.meta)).await.expect("undamaged");
     upload_merged(&*store.0, &merged).await.expect("the name is free");
     let series = store
@@ -398,7 +398,7 @@ async fn a_damaged_input_is_named_at_every_byte() {
         build_plain(&input_spec(n as u128, range), &series).expect("valid")
     };
     let built = [build(0), build(1)];
-    let store = TestStore::of(&built).await;
+    let store = TestStore::from_blocks(&built).await;
     let reader = [
         store.open(&built[0].meta).await.expect("undamaged"),
         store.open(&built[1].meta).await.expect("undamaged"),
@@ -427,7 +427,7 @@ async fn blocks_that_do_not_belong_together_are_refused() {
     let other_cluster = BlockSpec { external_labels: BTreeMap::new(), ..input_spec(2, range) };
     for spec in [other_shard, other_cluster] {
         let other = build_plain(&spec, &series).expect("valid");
-        let store = TestStore::of(&[first.clone(), other.clone()]).await;
+        let store = TestStore::from_blocks(&[first.clone(), other.clone()]).await;
         let error = store.merge([&first.meta, &other.meta].into_iter()).await.expect_err("unlike");
         assert!(matches!(error, BlockError::Unlike { .. }), "{error:?}");
     }

@@ -66,10 +66,10 @@ proptest! {
     #[test]
     fn select_answers_like_a_scan(series in series(), matchers in matchers(), range in ranges()) {
         let built = build_plain(&spec(BlockRange::from_ms(RANGE.0, RANGE.1)), &series).expect("valid input");
-        let answer = runtime().block_on(async {
+        let response = runtime().block_on(async {
             select_plain(&open(&built).await, &matchers, range).await.expect("undamaged")
         });
-        prop_assert_eq!(answer, scan(&series, &matchers, range));
+        prop_assert_eq!(response, scan(&series, &matchers, range));
     }
 
     #[test]

@@ -30,7 +30,7 @@ fn matcher(op: MatchOp, name: &str, value: &str) -> Matcher {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn opening_takes_two_reads_and_a_selective_query_one() {
     let (series, built) = big_block();
-    let memory = Arc::new(MemoryReader::of(&built));
+    let memory = Arc::new(MemoryReader::from_block(&built));
     let reader = BlockReader::open(Arc::clone(&memory) as _, built.meta.clone()).await.expect("opens");
     let series_object = &built.meta.series_object;
     let chunks_object = &built.meta.chunks_object;
@@ -47,8 +47,8 @@ async fn opening_takes_two_reads_and_a_selective_query_one() {
     assert_eq!(memory.take_reads(), []);
 
     let one_metric = [Matcher::equal("__name__", "metric_7")];
-    let answer = select_plain(&reader, &one_metric, TimeRange::ALL).await.expect("undamaged");
-    assert_eq!(answer, scan(&series, &one_metric, TimeRange::ALL));
+    let response = select_plain(&reader, &one_metric, TimeRange::ALL).await.expect("undamaged");
+    assert_eq!(response, scan(&series, &one_metric, TimeRange::ALL));
     let reads = memory.take_reads();
     assert_eq!(reads.len(), 1, "{reads:?}");
     let (_, range) = &reads[0];
@@ -74,8 +74,8 @@ async fn many_pages_come_back_in_label_order() {
         for range in
             [TimeRange::ALL, TimeRange::from_ms(9_000_000, 9_060_000), TimeRange::from_ms(0, 7_200_000)]
         {
-            let answer = select_plain(&reader, &matchers, range).await.expect("undamaged");
-            assert!(answer == scan(&series, &matchers, range), "{matchers:?} {range:?}");
+            let response = select_plain(&reader, &matchers, range).await.expect("undamaged");
+            assert!(response == scan(&series, &matchers, range), "{matchers:?} {range:?}");
         }
     }
     assert_eq!(reader.metadata().len(), 2);
@@ -86,7 +86,7 @@ async fn many_pages_come_back_in_label_order() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn more_than_the_limits_is_refused_before_any_read() {
     let (_, built) = big_block();
-    let memory = Arc::new(MemoryReader::of(&built));
+    let memory = Arc::new(MemoryReader::from_block(&built));
     let reader = BlockReader::open(Arc::clone(&memory) as _, built.meta.clone()).await.expect("opens");
     memory.take_reads();
     let error =
@@ -107,7 +107,7 @@ async fn more_than_the_limits_is_refused_before_any_read() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn memory_is_reserved_before_anything_is_read_and_given_back() {
     let (_, built) = big_block();
-    let memory = Arc::new(MemoryReader::of(&built));
+    let memory = Arc::new(MemoryReader::from_block(&built));
     let reader = BlockReader::open(Arc::clone(&memory) as _, built.meta.clone()).await.expect("opens");
     memory.take_reads();
     let limits = SelectLimits { series: usize::MAX, bytes: u64::MAX };
@@ -156,8 +156,8 @@ async fn labels_beyond_the_columns_are_kept() {
     let names = reader.label_names(&[], &TimeRange::ALL).expect("undamaged");
     assert_eq!(names.iter().count(), 702);
     let matchers = [matcher(MatchOp::Equal, "label_699", "v")];
-    let answer = select_plain(&reader, &matchers, TimeRange::ALL).await.expect("undamaged");
-    assert_eq!(answer, &series[699..]);
+    let response = select_plain(&reader, &matchers, TimeRange::ALL).await.expect("undamaged");
+    assert_eq!(response, &series[699..]);
 }
 
 #[test]
@@ -234,8 +234,9 @@ async fn histograms_and_start_timestamps_come_back() {
     let labels = labels(&[("__name__", "m")]);
     let built =
         block::build(&spec(HOURS_2), [BlockInput { labels: &labels, samples: &samples }]).expect("valid");
-    let reader =
-        BlockReader::open(Arc::new(MemoryReader::of(&built)), built.meta.clone()).await.expect("undamaged");
+    let reader = BlockReader::open(Arc::new(MemoryReader::from_block(&built)), built.meta.clone())
+        .await
+        .expect("undamaged");
     let series = reader.select(&[], TimeRange::ALL, usize::MAX).await.expect("undamaged");
     let counts: Vec<u32> = series[0].chunks.iter().map(|chunk| chunk.samples).collect();
     assert_eq!(counts, [100, 300, 300, 350, 350, 99, 1], "a chunk ends where the kind or the layout changes");
@@ -253,9 +254,9 @@ fn a_damaged_series_is_refused_by_name() {
     assert!(matches!(&error, BlockError::InvalidInput { series, .. } if series == "m"), "{error:?}");
 }
 
-/// Opens and reads everything; the answer or the error of whatever failed.
+/// Opens and reads everything; the response or the error of whatever failed.
 async fn read_all(built: &BuiltBlock) -> Result<Vec<PlainSeries>, BlockError> {
-    let reader = BlockReader::open(Arc::new(MemoryReader::of(built)), built.meta.clone()).await?;
+    let reader = BlockReader::open(Arc::new(MemoryReader::from_block(built)), built.meta.clone()).await?;
     select_plain(&reader, &[], TimeRange::ALL).await
 }
 
@@ -283,8 +284,8 @@ async fn every_flipped_byte_of_both_objects_is_an_error_or_does_not_matter() {
         let mut damaged = built.clone();
         damaged.chunks_bytes = flip(&built.chunks_bytes, position);
         match read_all(&damaged).await {
-            Ok(answer) => {
-                assert!(answer == expected, "byte {position} changed the answer");
+            Ok(response) => {
+                assert!(response == expected, "byte {position} changed the answer");
                 harmless.push(position);
             }
             Err(error) => assert_eq!(error.kind(), ErrorKind::Corrupt, "byte {position}: {error}"),
@@ -324,7 +325,7 @@ async fn truncated_and_exchanged_objects_are_refused() {
     mixed.meta.chunks_object = other.meta.chunks_object.clone();
     assert_eq!(read_all(&mixed).await.expect_err("does not belong").kind(), ErrorKind::Corrupt);
 
-    let mut missing = MemoryReader::of(&built);
+    let mut missing = MemoryReader::from_block(&built);
     missing.objects.remove(&built.meta.chunks_object.key);
     let error = BlockReader::open(Arc::new(missing), built.meta.clone()).await.err().expect("gone");
     assert!(matches!(&error, BlockError::NotFound { object } if *object == built.meta.chunks_object.key));
@@ -340,7 +341,7 @@ async fn rows_on_both_sides_of_a_row_group_border_are_found() {
         .collect();
     let reader = open(&build_plain(&spec(HOURS_2), &series).expect("valid input")).await;
     let matchers = [matcher(MatchOp::Regex, "id", "1310[67].|131199|000000")];
-    let answer = select_plain(&reader, &matchers, TimeRange::ALL).await.expect("undamaged");
-    assert_eq!(answer.len(), 22);
-    assert!(answer == scan(&series, &matchers, TimeRange::ALL));
+    let response = select_plain(&reader, &matchers, TimeRange::ALL).await.expect("undamaged");
+    assert_eq!(response.len(), 22);
+    assert!(response == scan(&series, &matchers, TimeRange::ALL));
 }

@@ -66,7 +66,7 @@ pub(crate) struct MemoryReader {
 }
 
 impl MemoryReader {
-    pub(crate) fn of(built: &BuiltBlock) -> Self {
+    pub(crate) fn from_block(built: &BuiltBlock) -> Self {
         let objects = [
             (built.meta.series_object.key.clone(), built.series_bytes.clone()),
             (built.meta.chunks_object.key.clone(), built.chunks_bytes.clone()),
@@ -91,7 +91,7 @@ impl RangeReader for MemoryReader {
 }
 
 pub(crate) async fn open(built: &BuiltBlock) -> BlockReader {
-    let reader = Arc::new(MemoryReader::of(built));
+    let reader = Arc::new(MemoryReader::from_block(built));
     BlockReader::open(reader, built.meta.clone()).await.expect("a block as built opens")
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 
 use crate::support::{MemoryReader, build_plain, cluster_series, spec};
-use block::{BlockVerification, BuiltBlock, ObjectPlace, describe, inspect, verify};
+use block::{BlockVerification, BuiltBlock, ObjectLocation, describe, inspect, verify};
 use bytes::Bytes;
 use model::{BlockMeta, BlockRange};
 
@@ -15,7 +15,7 @@ fn block(metrics: usize, pods: usize) -> BuiltBlock {
 }
 
 async fn verified(built: &BuiltBlock, meta: &BlockMeta) -> BlockVerification {
-    verify(&MemoryReader::of(built), meta, &|_| ()).await.expect("memory answers")
+    verify(&MemoryReader::from_block(built), meta, &|_| ()).await.expect("memory answers")
 }
 
 fn texts(found: &BlockVerification) -> Vec<String> {
@@ -23,11 +23,11 @@ fn texts(found: &BlockVerification) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_whole_block_has_no_fault_and_every_byte_was_read() {
+async fn a_whole_block_has_no_error_and_every_byte_was_read() {
     let built = block(20, 50);
     let read = Mutex::new(0);
     let count = |bytes| *read.lock().expect("not poisoned") += bytes;
-    let found = verify(&MemoryReader::of(&built), &built.meta, &count).await.expect("memory answers");
+    let found = verify(&MemoryReader::from_block(&built), &built.meta, &count).await.expect("memory answers");
     assert_eq!(texts(&found), [""; 0]);
     assert_eq!((found.series, found.samples), (1000, 480_000));
     let size = built.meta.series_object.size_bytes + built.meta.chunks_object.size_bytes;
@@ -42,7 +42,7 @@ async fn a_block_describes_itself_as_the_catalogue_does() {
         let built = block(metrics, 3);
         let series = &built.meta.series_object;
         let chunks = &built.meta.chunks_object;
-        let reader = MemoryReader::of(&built);
+        let reader = MemoryReader::from_block(&built);
         let mut own = describe(&reader, &series.key, &chunks.key, series.size_bytes).await.expect("a block");
         assert_eq!(texts(&verified(&built, &own).await), [""; 0]);
         own.series_object.crc32c = series.crc32c;
@@ -51,12 +51,12 @@ async fn a_block_describes_itself_as_the_catalogue_does() {
     let built = block(1, 1);
     let series = &built.meta.series_object;
     let chunks = &built.meta.chunks_object;
-    let reader = MemoryReader::of(&built);
+    let reader = MemoryReader::from_block(&built);
     let error =
         describe(&reader, &chunks.key, &chunks.key, chunks.size_bytes).await.expect_err("the other file");
     assert!(error.to_string().contains("norn.chunks"), "{error}");
     let error = describe(&reader, &series.key, &chunks.key, 100).await.expect_err("no file at all");
-    assert!(matches!(error.damage(), Some((_, ObjectPlace::Footer))), "{error}");
+    assert!(matches!(error.damage(), Some((_, ObjectLocation::Footer))), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -77,13 +77,13 @@ async fn every_flipped_byte_is_found() {
         let chunks_bytes = flipped(&built.chunks_bytes, position);
         let found = verified(&BuiltBlock { chunks_bytes, ..built.clone() }, &built.meta).await;
         let object =
-            found.errors.iter().filter(|fault| matches!(fault.damage(), Some((_, ObjectPlace::Object))));
+            found.errors.iter().filter(|error| matches!(error.damage(), Some((_, ObjectLocation::Object))));
         assert_eq!(object.count(), 1, "byte {position} of chunks.parquet: {:?}", found.errors);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn each_fault_has_its_line() {
+async fn each_error_has_its_line() {
     let built = block(20, 50);
     let mut chunks = built.chunks_bytes.to_vec();
     let tail_start = chunks.len() - built.meta.chunks_object.tail_bytes as usize;
@@ -91,14 +91,15 @@ async fn each_fault_has_its_line() {
     chunks[tail_start - 100] ^= 1;
     let damaged = BuiltBlock { chunks_bytes: chunks.into(), ..built.clone() };
     let found = verified(&damaged, &built.meta).await;
-    let pages: Vec<&ObjectPlace> = found.errors.iter().filter_map(|fault| Some(fault.damage()?.1)).collect();
+    let pages: Vec<&ObjectLocation> =
+        found.errors.iter().filter_map(|error| Some(error.damage()?.1)).collect();
     assert!(
         matches!(
             pages[..],
             [
-                ObjectPlace::Page { first_row: 0, .. },
-                ObjectPlace::Page { last_row: 999, .. },
-                ObjectPlace::Object
+                ObjectLocation::Page { first_row: 0, .. },
+                ObjectLocation::Page { last_row: 999, .. },
+                ObjectLocation::Object
             ]
         ),
         "{pages:?}"
@@ -113,7 +114,7 @@ async fn each_fault_has_its_line() {
 #[tokio::test]
 async fn an_inspection_adds_up() {
     let built = block(20, 50);
-    let seen = inspect(&MemoryReader::of(&built), &built.meta).await.expect("a block");
+    let seen = inspect(&MemoryReader::from_block(&built), &built.meta).await.expect("a block");
     assert_eq!((seen.series.rows, seen.chunks.rows), (1000, 1000));
     let names: Vec<&str> = seen.series.columns.iter().map(|column| column.name.as_str()).collect();
     assert_eq!(names, ["l___name__", "l_namespace", "l_pod", "s_kinds", "s_mint", "s_maxt", "s_samples"]);

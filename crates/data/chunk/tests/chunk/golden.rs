@@ -7,7 +7,7 @@ use chunk::{EncodedChunk, OpenChunk, OpenRun, decode, encode, encode_run, runs};
 use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, HistogramSpan};
 use model::{FloatHistogram, SampleValue, Samples, TimestampMs};
 
-use crate::support::facts;
+use crate::support::sample_bits;
 
 const STALE: f64 = f64::from_bits(0x7ff0_0000_0000_0002);
 
@@ -98,7 +98,7 @@ fn check_wide(samples: &Samples, sealed: &str, open: &str) {
     for chunk in chunks {
         let mut back = Samples::default();
         decode(&chunk.data, &mut back).expect("golden bytes are a chunk");
-        assert_eq!(facts(&back), facts(samples));
+        assert_eq!(sample_bits(&back), sample_bits(samples));
     }
 }
 

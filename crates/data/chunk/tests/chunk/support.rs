@@ -25,25 +25,25 @@ pub(crate) const SPECIAL_BITS: [u64; 14] = [
 ];
 
 /// One sample, every float as its bits: what two runs of samples are compared by.
-pub(crate) type Fact = (i64, i64, u64, Option<HistogramFact>);
+pub(crate) type SampleBits = (i64, i64, u64, Option<HistogramBits>);
 
 /// A histogram, every float as its bits: integers, then floats, with the lengths of its lists between them.
-pub(crate) type HistogramFact =
+pub(crate) type HistogramBits =
     (CounterResetHint, i32, Vec<HistogramSpan>, Vec<HistogramSpan>, [usize; 3], Vec<u64>);
 
 /// Returns what can be observed of samples.
-pub(crate) fn facts(samples: &Samples) -> Vec<Fact> {
-    let fact = |at: usize| {
-        let histogram = samples.histogram(at).map(|histogram| histogram_fact(histogram));
+pub(crate) fn sample_bits(samples: &Samples) -> Vec<SampleBits> {
+    let bits = |at: usize| {
+        let histogram = samples.histogram(at).map(|histogram| histogram_bits(histogram));
         let float = if histogram.is_some() { 0 } else { samples.floats[at].to_bits() };
         (samples.timestamps[at].0, samples.start(at).0, float, histogram)
     };
     assert_eq!(samples.floats.len(), samples.len());
     assert!(samples.start_timestamps.is_empty() || samples.start_timestamps.len() == samples.len());
-    (0..samples.len()).map(fact).collect()
+    (0..samples.len()).map(bits).collect()
 }
 
-fn histogram_fact(histogram: &FloatHistogram) -> HistogramFact {
+fn histogram_bits(histogram: &FloatHistogram) -> HistogramBits {
     let lists = [&histogram.positive_buckets, &histogram.negative_buckets, &histogram.custom_bounds];
     let numbers = [histogram.zero_threshold, histogram.zero_count, histogram.count, histogram.sum];
     let bits = numbers.iter().chain(lists.into_iter().flatten()).map(|float| float.to_bits()).collect();

@@ -8,7 +8,7 @@ use model::histogram::HistogramSpan;
 use model::{FloatHistogram, SampleValue, Samples, TimestampMs};
 use proptest::prelude::*;
 
-use crate::support::{Fact, facts, samples};
+use crate::support::{SampleBits, sample_bits, samples};
 
 /// Seals every run of samples.
 fn sealed(samples: &Samples) -> Vec<EncodedChunk> {
@@ -37,9 +37,9 @@ fn decoded(data: &[u8]) -> Result<Samples, ChunkError> {
         TimestampMs(5),
         SampleValue::Histogram(Arc::new(FloatHistogram::stale())),
     );
-    let before = facts(&out);
+    let before = sample_bits(&out);
     let result = decode(data, &mut out);
-    assert_eq!(facts(&out)[..1], before, "decoding appends");
+    assert_eq!(sample_bits(&out)[..1], before, "decoding appends");
     result.inspect_err(|_| assert_eq!(out.len(), 1, "a failed decode leaves nothing behind"))?;
     out.remove(0..1);
     Ok(out)
@@ -65,9 +65,9 @@ proptest! {
                 prop_assert_eq!(Some(&chunk.start_ms), part.timestamps.first());
                 prop_assert_eq!(Some(&chunk.end_ms), part.timestamps.last());
                 prop_assert_eq!(chunk.samples as usize, part.len());
-                all.extend(facts(&part));
+                all.extend(sample_bits(&part));
             }
-            prop_assert_eq!(all, facts(&samples));
+            prop_assert_eq!(all, sample_bits(&samples));
         }
         for mut open in open {
             let mut again = OpenRun::from_encoded(&open.to_encoded().data)?;
@@ -104,7 +104,7 @@ proptest! {
             mutations.iter().for_each(|(index, byte)| mutated[index.index(body.len())] = *byte);
             if let Ok(samples) = decoded(&seal(mutated)) {
                 prop_assert!(samples.timestamps.is_sorted_by(|a, b| a < b) && samples.len() <= CHUNK_SAMPLES_MAX);
-                prop_assert_eq!(facts(&samples).len(), samples.len());
+                prop_assert_eq!(sample_bits(&samples).len(), samples.len());
             }
             let cut = &body[..cut.index(body.len())];
             prop_assert!(decoded(&seal(cut.to_vec())).is_err(), "a chunk without its end is no chunk");
@@ -118,13 +118,13 @@ proptest! {
         length_ms in -20i64..900_000,
     ) {
         let mut chunks = Vec::new();
-        let mut model = BTreeMap::<i64, Fact>::new();
+        let mut model = BTreeMap::<i64, SampleBits>::new();
         let origin_ms = all[0].0.timestamps[0];
         for (mut samples, is_open) in all {
             // All begin close together, so that they overlap.
             let shift_ms = samples.timestamps[0] - origin_ms;
             samples.timestamps.iter_mut().for_each(|time_ms| *time_ms -= shift_ms);
-            facts(&samples).into_iter().for_each(|fact| { model.entry(fact.0).or_insert(fact); });
+            sample_bits(&samples).into_iter().for_each(|bits| { model.entry(bits.0).or_insert(bits); });
             let open = opened(&samples);
             let open = open.iter().map(OpenRun::to_encoded);
             chunks.extend(if is_open { open.collect() } else { sealed(&samples) });
@@ -135,8 +135,8 @@ proptest! {
         out.push(TimestampMs::MIN, 1.0);
         read_merged(&chunks, start_ms, end_ms, &mut out)?;
         out.remove(0..1);
-        let in_range = |fact: &Fact| (start_ms..=end_ms).contains(&TimestampMs(fact.0));
-        prop_assert_eq!(facts(&out), model.into_values().filter(in_range).collect::<Vec<_>>());
+        let in_range = |bits: &SampleBits| (start_ms..=end_ms).contains(&TimestampMs(bits.0));
+        prop_assert_eq!(sample_bits(&out), model.into_values().filter(in_range).collect::<Vec<_>>());
     }
 }
 
@@ -157,7 +157,7 @@ fn large_histograms_are_split_where_a_reader_would_refuse_them() {
     assert_eq!(chunks.iter().map(|chunk| chunk.samples).collect::<Vec<_>>(), [15, 15, 10]);
     let open: Vec<usize> = opened(&samples).iter().map(OpenRun::len).collect();
     assert_eq!(open, [15, 15, 10]);
-    assert_eq!(facts(&decoded(&chunks[2].data).unwrap()).len(), 10);
+    assert_eq!(sample_bits(&decoded(&chunks[2].data).unwrap()).len(), 10);
 }
 
 #[test]

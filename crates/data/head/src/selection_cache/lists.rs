@@ -22,7 +22,7 @@ pub(super) struct ValuesVersion {
 
 impl ValuesVersion {
     /// Returns `None` when there are no values to list, or deletes may hide some.
-    fn of(state: &HeadState, name: &str, range: TimeRange) -> Option<Self> {
+    fn for_label(state: &HeadState, name: &str, range: TimeRange) -> Option<Self> {
         let name = state
             .index
             .name_id(name)
@@ -77,11 +77,11 @@ impl SelectionCache {
         let fits = |version: &ValuesVersion| {
             (version.values * VALUE_OVERHEAD_BYTES) as u64 <= self.selector_bytes_max
         };
-        let version = ValuesVersion::of(&head.state.read(), name, range);
+        let version = ValuesVersion::for_label(&head.state.read(), name, range);
         let Some(version) = version.filter(|version| selectors.is_empty() && fits(version)) else {
             return head.label_values(name, selectors, range, limit).map(Arc::from);
         };
-        let key = SelectorKey::of_values(head, name);
+        let key = SelectorKey::for_values(head, name);
         let cached = self.selectors.lock().get(&key).cloned();
         let values = match cached {
             Some(CachedSelector::Values(known, values)) if known == version => values,

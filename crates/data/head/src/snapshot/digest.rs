@@ -71,7 +71,7 @@ impl HeadDigest {
     ///
     /// # Errors
     /// The same errors as `Head::read_snapshot`.
-    pub fn of_snapshot(
+    pub fn from_snapshot(
         input: &mut dyn Read,
         files: &dyn Fn(u128) -> io::Result<SealedFile>,
     ) -> Result<Self, HeadError> {
@@ -97,7 +97,7 @@ impl HeadDigest {
                     }
                     FrameKind::Bounds => digester.take_bounds(&mut fields, frames.keeps_published),
                     FrameKind::Tail => digester.take_tail(&mut fields),
-                    FrameKind::Slots => digester.take_slot(&mut fields),
+                    FrameKind::Intervals => digester.take_slot(&mut fields),
                     FrameKind::Tombstones => digester.take_tombstones(&mut fields),
                     FrameKind::Metadata | FrameKind::Exemplars => break,
                     FrameKind::End => return Ok(digester.digest),
@@ -142,7 +142,7 @@ impl SnapshotDigester {
 
     fn take_slot(&mut self, fields: &mut FieldReader<'_>) -> Option<()> {
         let record = self.pairs.read_slot(fields, |bytes| Some(xxh3_64(bytes)))?;
-        self.begin(FrameKind::Slots);
+        self.begin(FrameKind::Intervals);
         self.content.extend_from_slice(&record.slot.to_le_bytes());
         self.content.extend_from_slice(&record.generation.to_le_bytes());
         if let Some(series) = record.series {

@@ -24,7 +24,7 @@ pub(super) enum FrameKind {
     /// Once: the segment that was being filled.
     Tail = 3,
     /// Slots in any order, free or with a series.
-    Slots = 4,
+    Intervals = 4,
     /// Metadata of metric families.
     Metadata = 5,
     /// Deleted ranges of series.
@@ -36,12 +36,12 @@ pub(super) enum FrameKind {
 }
 
 impl FrameKind {
-    fn of(byte: u8) -> Option<Self> {
+    fn from_byte(byte: u8) -> Option<Self> {
         let all = [
             Self::Bounds,
             Self::Segments,
             Self::Tail,
-            Self::Slots,
+            Self::Intervals,
             Self::Metadata,
             Self::Tombstones,
             Self::Exemplars,
@@ -166,7 +166,7 @@ impl<'a> FrameReader<'a> {
         if stored != crc32c::crc32c_append(crc32c::crc32c(&header(kind, length)), &payload) {
             return Err(self.damaged("the checksum does not match"));
         }
-        let kind = FrameKind::of(kind).filter(|kind| *kind >= self.last);
+        let kind = FrameKind::from_byte(kind).filter(|kind| *kind >= self.last);
         self.last = kind.ok_or_else(|| self.damaged("frames are unknown or out of order"))?;
         Ok((self.last, payload))
     }

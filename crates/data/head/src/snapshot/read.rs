@@ -106,7 +106,7 @@ impl HeadRestore {
         while !fields.is_empty() {
             match kind {
                 FrameKind::Tail => self.take_tail(fields).ok_or("the last segment is malformed")?,
-                FrameKind::Slots => self.take_slot(fields)?,
+                FrameKind::Intervals => self.take_slot(fields)?,
                 FrameKind::Metadata => {
                     let metadata = read_metadata(fields).ok_or("metadata is malformed")?;
                     std::sync::Arc::make_mut(&mut self.state.metadata).insert(&metadata);
@@ -191,7 +191,7 @@ impl HeadRestore {
         let series = self.state.slots.series_ref(fields.u32()?)?;
         let all = read_ranges(fields.bytes()?)?;
         let at_cut = read_ranges(fields.bytes()?)?;
-        if all.is_empty() || self.state.tombstones.of(series).is_some() {
+        if all.is_empty() || self.state.tombstones.for_series(series).is_some() {
             return None;
         }
         std::sync::Arc::make_mut(&mut self.state.tombstones).restore(series, all, at_cut);

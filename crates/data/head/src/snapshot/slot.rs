@@ -39,7 +39,7 @@ impl SlotWriter {
         series: Option<(&MemSeries, &HeadIndex)>,
         frames: &mut FrameWriter,
     ) {
-        let out = frames.record(FrameKind::Slots);
+        let out = frames.record(FrameKind::Intervals);
         push_u32(out, slot);
         push_u32(out, generation);
         let Some((series, index)) = series else { return out.push(SLOT_FREE) };

@@ -89,7 +89,7 @@ pub(crate) struct AnySample {
 }
 
 impl AnySample {
-    fn of(sample: &BatchSample, wide: Option<&WideSample>) -> Self {
+    fn from_batch(sample: &BatchSample, wide: Option<&WideSample>) -> Self {
         let histogram = wide.and_then(|wide| wide.histogram.clone()).map(SampleValue::Histogram);
         let start_ms = wide.map_or(TimestampMs::ZERO, |wide| wide.start_ms);
         Self { start_ms, value: histogram.unwrap_or(SampleValue::Float(sample.value)) }
@@ -147,16 +147,16 @@ impl HeadState {
             SeriesSlot::Ref(series) => series,
             SeriesSlot::Declared(index) => match outcome.declared_refs[index as usize] {
                 Some(series) => series,
-                None => return outcome.refuse(position, refusals.of(index)),
+                None => return outcome.refuse(position, refusals.for_series(index)),
             },
         };
         let verdict = match wide {
             None => self.append(stamp_ms, series, sample.time_ms, sample.value),
             Some(wide) if wide.is_delta => {
                 let interval = TimeRange::new(wide.start_ms, sample.time_ms);
-                self.add_delta(stamp_ms, series, interval, AnySample::of(sample, Some(wide)).value)
+                self.add_delta(stamp_ms, series, interval, AnySample::from_batch(sample, Some(wide)).value)
             }
-            Some(_) => self.append(stamp_ms, series, sample.time_ms, AnySample::of(sample, wide)),
+            Some(_) => self.append(stamp_ms, series, sample.time_ms, AnySample::from_batch(sample, wide)),
         };
         match verdict {
             None => outcome.unknown_samples.push(position),
@@ -166,7 +166,7 @@ impl HeadState {
                     position,
                     series,
                     time_ms,
-                    sample: AnySample::of(sample, wide),
+                    sample: AnySample::from_batch(sample, wide),
                 });
             }
             Some(verdict) => verdict.count(position, outcome),
@@ -222,7 +222,8 @@ impl HeadState {
         }
         let is_in_order_only = self.late_window_ms.unwrap_or(self.config.out_of_order_window_ms) <= 0;
         let is_late = series.newest_ms().is_some_and(|newest_ms| time_ms <= newest_ms);
-        let is_masked = || self.tombstones.of(series_ref).is_some_and(|ranges| ranges.contains(time_ms));
+        let is_masked =
+            || self.tombstones.for_series(series_ref).is_some_and(|ranges| ranges.contains(time_ms));
         if is_late && time_ms >= self.dropped_until_ms {
             match series.find(time_ms, &mut self.store) {
                 Some(_) if self.is_strict && is_masked() => {

@@ -1,4 +1,4 @@
-//! Readers beside the writer: what was applied before a query began is in its answer, each sample once.
+//! Readers beside the writer: what was applied before a query began is in its response, each sample once.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -38,7 +38,7 @@ fn write(head: &Head, refs: &[SeriesRef], applied: &AtomicI64) {
     }
 }
 
-/// Reads once and returns the first round that the writer had completed before; the answer is checked on the way.
+/// Reads once and returns the first round that the writer had completed before; the response is checked on the way.
 fn read(head: &Head, applied: &AtomicI64) -> i64 {
     let before = applied.load(Ordering::Acquire);
     let from_ms = head.dropped_until_ms().max(TimestampMs(0));

@@ -117,13 +117,14 @@ fn a_full_head_refuses_histograms_that_are_suddenly_wide() {
     }
 }
 
-fn of_team(team: &str, name: &str, instance: &str) -> LabelSet {
+fn team_series(team: &str, name: &str, instance: &str) -> LabelSet {
     LabelSet::from_pairs([("__name__", name), ("instance", instance), ("team", team)])
 }
 
 /// Adds series of one name until one is refused; returns how many were added, and the refusal.
 fn fill(head: &Head, team: &str, name: &str) -> (u64, RefusalKind) {
-    let refusal = |at: u64| append(head, &of_team(team, name, &at.to_string()), 1, 0).map(|kind| (at, kind));
+    let refusal =
+        |at: u64| append(head, &team_series(team, name, &at.to_string()), 1, 0).map(|kind| (at, kind));
     (0..=CONFIG.series_max).find_map(refusal).expect("a head has a limit of its own")
 }
 
@@ -134,10 +135,10 @@ fn reports_have_bounded_room_beyond_the_limit_of_a_team() {
         head.set_limits(HeadLimits { label: "team".to_owned(), series_max, ..HeadLimits::default() });
         assert_eq!(fill(&head, "a", "requests"), (series_max, RefusalKind::OverLabelLimit));
         for name in ["scrape_timeout_seconds", "scrape_sample_limit", "scrape_body_size_bytes"] {
-            assert_eq!(append(&head, &of_team("a", name, "new"), 1, 0), None, "{name}");
+            assert_eq!(append(&head, &team_series("a", name, "new"), 1, 0), None, "{name}");
         }
         assert_eq!(fill(&head, "a", "up"), (room - 3, RefusalKind::OverLabelLimit));
-        assert_eq!(append(&head, &of_team("b", "requests", "new"), 1, 0), None, "others do not notice");
+        assert_eq!(append(&head, &team_series("b", "requests", "new"), 1, 0), None, "others do not notice");
     }
 }
 
@@ -155,8 +156,8 @@ fn a_full_head_has_bounded_room_for_up() {
     head.set_limits(full());
     let many = (0..32).map(|at| (format!("l{at}"), "v")).chain([("__name__".to_owned(), "up")]);
     for labels in [
-        of_team("a", "scrape_series_added", "new"),
-        of_team("a", "up", &"x".repeat(2048)),
+        team_series("a", "scrape_series_added", "new"),
+        team_series("a", "up", &"x".repeat(2048)),
         LabelSet::from_pairs(many),
     ] {
         assert_eq!(append(&head, &labels, 1, 0), Some(RefusalKind::HeadsFull));

@@ -244,7 +244,7 @@ impl WrittenSnapshot {
     }
 
     pub(crate) fn digest(&self) -> HeadDigest {
-        HeadDigest::of_snapshot(&mut &*self.bytes, &|hash| self.file(hash)).expect("it was just written")
+        HeadDigest::from_snapshot(&mut &*self.bytes, &|hash| self.file(hash)).expect("it was just written")
     }
 }
 

@@ -14,7 +14,7 @@ use model::{FloatHistogram, Samples, TimestampMs, is_stale};
 use super::xor::{COUNT_BYTES, XorValue};
 use super::{CELLS_MAX, SAMPLES_MAX};
 use crate::bits::{BitReader, BitWriter};
-use crate::error::ChunkFault;
+use crate::error::ChunkDecodeError;
 
 /// Flags: the two highest bits.
 const FLAGS_MASK: u8 = 0b1100_0000;
@@ -38,8 +38,9 @@ struct HistogramLayout {
 }
 
 impl HistogramLayout {
-    fn read<'a>(data: &'a [u8]) -> Result<(Self, BitReader<'a>), ChunkFault> {
-        let (head, rest) = data.split_first_chunk::<{ COUNT_BYTES + 1 }>().ok_or(ChunkFault::Truncated)?;
+    fn read<'a>(data: &'a [u8]) -> Result<(Self, BitReader<'a>), ChunkDecodeError> {
+        let (head, rest) =
+            data.split_first_chunk::<{ COUNT_BYTES + 1 }>().ok_or(ChunkDecodeError::Truncated)?;
         let samples = usize::from(u16::from_be_bytes([head[0], head[1]]));
         let mut reader = BitReader::new(rest);
         let mut layout = Self {
@@ -55,7 +56,7 @@ impl HistogramLayout {
         let histogram = &mut layout.histogram;
         histogram.zero_threshold = read_threshold(&mut reader)?;
         let schema = i32::try_from(reader.read_int()?);
-        histogram.schema = schema.map_err(|_| ChunkFault::Malformed("a schema is out of range"))?;
+        histogram.schema = schema.map_err(|_| ChunkDecodeError::Malformed("a schema is out of range"))?;
         (histogram.positive_spans, layout.positive) = read_spans(&mut reader)?;
         (histogram.negative_spans, layout.negative) = read_spans(&mut reader)?;
         if histogram.uses_custom_buckets() {
@@ -63,21 +64,21 @@ impl HistogramLayout {
         }
         let buckets = layout.positive + layout.negative;
         if buckets > HISTOGRAM_BUCKETS_MAX {
-            return Err(ChunkFault::Malformed("a histogram has more than 65536 buckets"));
+            return Err(ChunkDecodeError::Malformed("a histogram has more than 65536 buckets"));
         }
         // The memory of each sample: one bit of the chunk may decode to a 64-bit number.
         let each = 8 + buckets + histogram.positive_spans.len() + histogram.negative_spans.len();
         if samples.saturating_mul(each + histogram.custom_bounds.len()) > CELLS_MAX {
-            return Err(ChunkFault::Malformed("the histograms of a chunk are too large"));
+            return Err(ChunkDecodeError::Malformed("the histograms of a chunk are too large"));
         }
         let mut probe = histogram.clone();
         (probe.positive_buckets, probe.negative_buckets) =
             (vec![0.0; layout.positive], vec![0.0; layout.negative]);
         match probe.validate() {
             Ok(()) => Ok((layout, reader)),
-            Err(_) => {
-                Err(ChunkFault::Malformed("spans, bounds and schema of a histogram do not fit together"))
-            }
+            Err(_) => Err(ChunkDecodeError::Malformed(
+                "spans, bounds and schema of a histogram do not fit together",
+            )),
         }
     }
 
@@ -88,9 +89,9 @@ impl HistogramLayout {
         at: usize,
         time_ms: TimestampMs,
         numbers: HistogramNumbers,
-    ) -> Result<(), ChunkFault> {
+    ) -> Result<(), ChunkDecodeError> {
         if out.timestamps.last().is_some_and(|last| at > 0 && *last >= time_ms) {
-            return Err(ChunkFault::Malformed("timestamps do not ascend"));
+            return Err(ChunkDecodeError::Malformed("timestamps do not ascend"));
         }
         let reset_hint = match self.flags {
             FLAG_GAUGE => CounterResetHint::Gauge,
@@ -125,7 +126,7 @@ struct HistogramNumbers {
     negative: Vec<f64>,
 }
 
-fn read_threshold(reader: &mut BitReader<'_>) -> Result<f64, ChunkFault> {
+fn read_threshold(reader: &mut BitReader<'_>) -> Result<f64, ChunkDecodeError> {
     match reader.read(8)? as u8 {
         0 => Ok(0.0),
         THRESHOLD_IS_FLOAT => reader.read_float(),
@@ -133,11 +134,11 @@ fn read_threshold(reader: &mut BitReader<'_>) -> Result<f64, ChunkFault> {
     }
 }
 
-fn read_spans(reader: &mut BitReader<'_>) -> Result<(Vec<HistogramSpan>, usize), ChunkFault> {
+fn read_spans(reader: &mut BitReader<'_>) -> Result<(Vec<HistogramSpan>, usize), ChunkDecodeError> {
     let count = reader.read_uint()?;
     // A span takes two bits at least.
     if count > (reader.remaining() / 2) as u64 || count > HISTOGRAM_BUCKETS_MAX as u64 {
-        return Err(ChunkFault::Malformed("more spans than there is room for"));
+        return Err(ChunkDecodeError::Malformed("more spans than there is room for"));
     }
     let mut spans = Vec::with_capacity(count as usize);
     let mut buckets = 0u64;
@@ -145,19 +146,19 @@ fn read_spans(reader: &mut BitReader<'_>) -> Result<(Vec<HistogramSpan>, usize),
         let length = u32::try_from(reader.read_uint()?);
         let offset = i32::try_from(reader.read_int()?);
         let (Ok(length), Ok(offset)) = (length, offset) else {
-            return Err(ChunkFault::Malformed("a span is out of range"));
+            return Err(ChunkDecodeError::Malformed("a span is out of range"));
         };
         buckets += u64::from(length);
         spans.push(HistogramSpan { offset, length });
     }
     let buckets = usize::try_from(buckets).ok().filter(|buckets| *buckets <= HISTOGRAM_BUCKETS_MAX);
-    Ok((spans, buckets.ok_or(ChunkFault::Malformed("a histogram has more than 65536 buckets"))?))
+    Ok((spans, buckets.ok_or(ChunkDecodeError::Malformed("a histogram has more than 65536 buckets"))?))
 }
 
-fn read_bounds(reader: &mut BitReader<'_>) -> Result<Vec<f64>, ChunkFault> {
+fn read_bounds(reader: &mut BitReader<'_>) -> Result<Vec<f64>, ChunkDecodeError> {
     let count = reader.read_uint()?;
     if count > reader.remaining() as u64 || count > HISTOGRAM_BUCKETS_MAX as u64 {
-        return Err(ChunkFault::Malformed("more custom bounds than there is room for"));
+        return Err(ChunkDecodeError::Malformed("more custom bounds than there is room for"));
     }
     let read = |_| match reader.read_uint()? {
         0 => reader.read_float(),
@@ -174,12 +175,12 @@ struct DeltaOfDelta {
 }
 
 impl DeltaOfDelta {
-    fn of(value: i64) -> Self {
+    fn starting_at(value: i64) -> Self {
         Self { value, delta: 0 }
     }
 
     #[inline]
-    fn read(&mut self, reader: &mut BitReader<'_>) -> Result<(), ChunkFault> {
+    fn read(&mut self, reader: &mut BitReader<'_>) -> Result<(), ChunkDecodeError> {
         self.delta = self.delta.wrapping_add(reader.read_int()?);
         self.value = self.value.wrapping_add(self.delta);
         Ok(())
@@ -192,7 +193,7 @@ impl DeltaOfDelta {
     }
 }
 
-pub(super) fn decode_integers(data: &[u8], out: &mut Samples) -> Result<(), ChunkFault> {
+pub(super) fn decode_integers(data: &[u8], out: &mut Samples) -> Result<(), ChunkDecodeError> {
     let (layout, mut reader) = HistogramLayout::read(data)?;
     let reader = &mut reader;
     let mut buckets = vec![DeltaOfDelta::default(); layout.positive + layout.negative];
@@ -202,12 +203,12 @@ pub(super) fn decode_integers(data: &[u8], out: &mut Samples) -> Result<(), Chun
     let mut sum = XorValue::default();
     for at in 0..layout.samples {
         if at == 0 {
-            time = DeltaOfDelta::of(reader.read_int()?);
-            count = DeltaOfDelta::of(reader.read_uint()? as i64);
-            zero = DeltaOfDelta::of(reader.read_uint()? as i64);
-            sum = XorValue::of(reader.read_float()?);
+            time = DeltaOfDelta::starting_at(reader.read_int()?);
+            count = DeltaOfDelta::starting_at(reader.read_uint()? as i64);
+            zero = DeltaOfDelta::starting_at(reader.read_uint()? as i64);
+            sum = XorValue::starting_at(reader.read_float()?);
             for bucket in &mut buckets {
-                *bucket = DeltaOfDelta::of(reader.read_int()?);
+                *bucket = DeltaOfDelta::starting_at(reader.read_int()?);
             }
         } else {
             time.read(reader)?;
@@ -239,7 +240,7 @@ pub(super) fn decode_integers(data: &[u8], out: &mut Samples) -> Result<(), Chun
     Ok(())
 }
 
-pub(super) fn decode_floats(data: &[u8], out: &mut Samples) -> Result<(), ChunkFault> {
+pub(super) fn decode_floats(data: &[u8], out: &mut Samples) -> Result<(), ChunkDecodeError> {
     let (layout, mut reader) = HistogramLayout::read(data)?;
     let reader = &mut reader;
     let mut time = DeltaOfDelta::default();
@@ -247,9 +248,9 @@ pub(super) fn decode_floats(data: &[u8], out: &mut Samples) -> Result<(), ChunkF
     let mut values = vec![XorValue::default(); 3 + layout.positive + layout.negative];
     for at in 0..layout.samples {
         if at == 0 {
-            time = DeltaOfDelta::of(reader.read_int()?);
+            time = DeltaOfDelta::starting_at(reader.read_int()?);
             for value in &mut values {
-                *value = XorValue::of(reader.read_float()?);
+                *value = XorValue::starting_at(reader.read_float()?);
             }
         } else {
             time.read(reader)?;
@@ -381,11 +382,14 @@ pub(super) fn encode_integers(samples: &Samples, run: Range<usize>) -> Vec<u8> {
             writer.push_uint(numbers.0 as u64);
             writer.push_uint(numbers.1 as u64);
             writer.push(histogram.sum.to_bits(), 64);
-            (time, count, zero) =
-                (DeltaOfDelta::of(time_ms.0), DeltaOfDelta::of(numbers.0), DeltaOfDelta::of(numbers.1));
-            sum = XorValue::of(histogram.sum);
+            (time, count, zero) = (
+                DeltaOfDelta::starting_at(time_ms.0),
+                DeltaOfDelta::starting_at(numbers.0),
+                DeltaOfDelta::starting_at(numbers.1),
+            );
+            sum = XorValue::starting_at(histogram.sum);
             if !is_stale {
-                buckets = deltas(histogram).into_iter().map(DeltaOfDelta::of).collect();
+                buckets = deltas(histogram).into_iter().map(DeltaOfDelta::starting_at).collect();
                 buckets.iter().for_each(|bucket: &DeltaOfDelta| writer.push_int(bucket.value));
             }
             continue;
@@ -423,8 +427,8 @@ pub(super) fn encode_floats(samples: &Samples, run: Range<usize>) -> Vec<u8> {
         let numbers = head.into_iter().chain(buckets.iter().flat_map(|side| side.iter().copied()));
         if at == 0 {
             writer.push_int(time_ms.0);
-            time = DeltaOfDelta::of(time_ms.0);
-            values = numbers.map(XorValue::of).collect();
+            time = DeltaOfDelta::starting_at(time_ms.0);
+            values = numbers.map(XorValue::starting_at).collect();
             values.iter().for_each(|value| writer.push(value.bits, 64));
         } else {
             time.write(&mut writer, time_ms.0);

@@ -6,7 +6,7 @@ use model::varint::{ByteCursor, push_signed, push_unsigned};
 use model::{Samples, TimestampMs};
 
 use crate::bits::{BitReader, BitWriter, fits_signed, signed_of};
-use crate::error::ChunkFault;
+use crate::error::ChunkDecodeError;
 
 /// Size of the sample count, in bytes.
 pub(super) const COUNT_BYTES: usize = 2;
@@ -22,7 +22,7 @@ pub(super) struct XorValue {
 }
 
 impl XorValue {
-    pub(super) fn of(value: f64) -> Self {
+    pub(super) fn starting_at(value: f64) -> Self {
         Self { bits: value.to_bits(), window: None }
     }
 
@@ -32,7 +32,7 @@ impl XorValue {
 
     /// Reads the next value.
     #[inline]
-    pub(super) fn read(&mut self, reader: &mut BitReader<'_>) -> Result<(), ChunkFault> {
+    pub(super) fn read(&mut self, reader: &mut BitReader<'_>) -> Result<(), ChunkDecodeError> {
         let control = reader.peek();
         if control >> 63 == 0 {
             return reader.skip(1);
@@ -44,13 +44,13 @@ impl XorValue {
             // 64 does not fit into six bits and is written as 0, which cannot be a width.
             let significant = if significant == 0 { 64 } else { significant };
             let trailing = 64u32.checked_sub(leading + significant);
-            let trailing = trailing.ok_or(ChunkFault::Malformed("a float has more than 64 bits"))?;
+            let trailing = trailing.ok_or(ChunkDecodeError::Malformed("a float has more than 64 bits"))?;
             self.window = Some((leading, trailing));
         } else {
             reader.skip(2)?;
         }
         let window =
-            self.window.ok_or(ChunkFault::Malformed("a float refers to a window before the first"))?;
+            self.window.ok_or(ChunkDecodeError::Malformed("a float refers to a window before the first"))?;
         self.bits ^= reader.read(64 - window.0 - window.1)? << window.1;
         Ok(())
     }
@@ -82,9 +82,9 @@ impl XorValue {
     }
 }
 
-pub(crate) fn decode(data: &[u8], out: &mut Samples) -> Result<(), ChunkFault> {
-    let malformed = |_| ChunkFault::Truncated;
-    let (count, rest) = data.split_first_chunk::<COUNT_BYTES>().ok_or(ChunkFault::Truncated)?;
+pub(crate) fn decode(data: &[u8], out: &mut Samples) -> Result<(), ChunkDecodeError> {
+    let malformed = |_| ChunkDecodeError::Truncated;
+    let (count, rest) = data.split_first_chunk::<COUNT_BYTES>().ok_or(ChunkDecodeError::Truncated)?;
     let count = usize::from(u16::from_be_bytes(*count));
     if count == 0 {
         return Ok(());
@@ -96,7 +96,7 @@ pub(crate) fn decode(data: &[u8], out: &mut Samples) -> Result<(), ChunkFault> {
     let mut value = XorValue { bits, window: None };
     // Every sample but the first takes two bits at least, which bounds the memory that a forged count can allocate.
     if count - 1 > cursor.remaining() * 4 {
-        return Err(ChunkFault::Truncated);
+        return Err(ChunkDecodeError::Truncated);
     }
     out.timestamps.reserve(count);
     out.floats.reserve(count);
@@ -116,7 +116,7 @@ pub(crate) fn decode(data: &[u8], out: &mut Samples) -> Result<(), ChunkFault> {
             delta = delta.wrapping_add(read_time(&mut reader)?);
         }
         value.read(&mut reader)?;
-        time_ms = time_ms.checked_add(delta).ok_or(ChunkFault::Malformed("a timestamp overflows"))?;
+        time_ms = time_ms.checked_add(delta).ok_or(ChunkDecodeError::Malformed("a timestamp overflows"))?;
         push(TimestampMs(time_ms), value.float());
     }
     out.complete_columns();
@@ -124,7 +124,7 @@ pub(crate) fn decode(data: &[u8], out: &mut Samples) -> Result<(), ChunkFault> {
 }
 
 #[inline]
-fn read_time(reader: &mut BitReader<'_>) -> Result<i64, ChunkFault> {
+fn read_time(reader: &mut BitReader<'_>) -> Result<i64, ChunkDecodeError> {
     let ones = reader.peek().leading_ones().min(4);
     reader.skip(if ones == 4 { 4 } else { ones + 1 })?;
     let width = TIME_WIDTHS[ones as usize];
@@ -141,7 +141,7 @@ pub(crate) fn encode(samples: &Samples, run: Range<usize>) -> Vec<u8> {
         push_unsigned(&mut bytes, times[1].wrapping_delta(times[0]) as u64);
     }
     let mut writer = BitWriter::after(bytes);
-    let mut value = XorValue::of(values[0]);
+    let mut value = XorValue::starting_at(values[0]);
     for (at, next) in values.iter().enumerate().skip(1) {
         if at > 1 {
             let delta = |at: usize| times[at].wrapping_delta(times[at - 1]);

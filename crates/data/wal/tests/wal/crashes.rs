@@ -36,19 +36,19 @@ async fn work(disk: &MemoryDisk, acknowledged: &Arc<AcknowledgedState>) -> Resul
     let log = wal.create_group(GROUP)?;
     for index in 0..ENTRIES {
         wal.room(1500).await;
-        let told = Arc::clone(acknowledged);
+        let reported = Arc::clone(acknowledged);
         let done = move |outcome: Result<(), WalError>| {
             if outcome.is_ok() {
-                told.entries.store(index + 1, Ordering::SeqCst);
+                reported.entries.store(index + 1, Ordering::SeqCst);
             }
         };
         log.append(vec![entry(1 + index / 20, index, payload(index))], Box::new(done))?;
         if index % 7 == 0 {
             let term = 1 + index / 20;
-            let told = Arc::clone(acknowledged);
+            let reported = Arc::clone(acknowledged);
             let done = move |outcome: Result<(), WalError>| {
                 if outcome.is_ok() {
-                    told.term.store(term, Ordering::SeqCst);
+                    reported.term.store(term, Ordering::SeqCst);
                 }
             };
             log.save_vote(SavedVote { term, node: 1, committed: false }, Box::new(done))?;

@@ -48,7 +48,7 @@ pub(crate) fn entry(term: u64, index: u64, payload: impl Into<Bytes>) -> LogEntr
 }
 
 /// How long to wait for room before an append is retried.
-const ROOM_PATIENCE: Duration = Duration::from_millis(20);
+const ROOM_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// Appends, waiting for room and then for durability.
 pub(crate) fn append(wal: &Wal, log: &GroupLog, entries: Vec<LogEntry>) -> Result<(), WalError> {
@@ -63,7 +63,7 @@ pub(crate) fn append(wal: &Wal, log: &GroupLog, entries: Vec<LogEntry>) -> Resul
             Err(WalError::QueueFull) => {
                 let room = wal.room(entries.iter().map(|entry| entry.payload.len() as u64 + 100).sum());
                 // If the disk is full by now, there may never be room: the next try returns that error.
-                let _ = wait(async { tokio::time::timeout(ROOM_PATIENCE, room).await });
+                let _ = wait(async { tokio::time::timeout(ROOM_TIMEOUT, room).await });
             }
             Err(error) => return Err(error),
         }

@@ -26,7 +26,7 @@ use crate::providers::http::AGENT;
 /// The largest page of a list, and the longest line of a watch.
 const MESSAGE_BYTES_MAX: usize = 256 << 20;
 /// How long an answer may take; a page of a large list is a few megabytes.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns a client of an API server. Its namespace is the default for configurations that name none.
 ///
@@ -97,7 +97,7 @@ async fn send(
 
 /// Waits for an answer, but not for ever.
 pub async fn in_time<T>(answer: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-    let answer = tokio::time::timeout(ANSWER_TIMEOUT, answer).await;
+    let answer = tokio::time::timeout(RESPONSE_TIMEOUT, answer).await;
     answer.unwrap_or_else(|_| Err(Error::Service("no answer in time".into())))
 }
 

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use super::KubernetesDiscovery;
 use super::cluster::{KubernetesCluster, KubernetesClusters};
-use super::facts::{LabelFacts, OwnerFacts, PodFacts, ServiceEndpoints};
+use super::metadata::{LabelFacts, OwnerFacts, PodFacts, ServiceEndpoints};
 use super::objects::{
     EndpointSlice, Endpoints, Ingress, Job, Namespace, Node, ObjectKind, Pod, ReplicaSet, Service,
 };

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::facts::{LabelFacts, OwnerFacts, PodFacts};
+use super::metadata::{LabelFacts, OwnerFacts, PodFacts};
 
 /// The other objects whose labels an object's targets have.
 #[derive(Clone, Default)]

@@ -6,7 +6,7 @@ use model::LabelSet;
 use tracing::warn;
 
 use super::AttachMetadata;
-use super::facts::{ContainerFacts, LabelFacts, NAMESPACE, OwnerFacts, PodFacts, ServiceEndpoints};
+use super::metadata::{ContainerFacts, LabelFacts, NAMESPACE, OwnerFacts, PodFacts, ServiceEndpoints};
 use super::related::RelatedObjects;
 use crate::group::{ADDRESS, LabelMap, TargetGroup, TargetTotals, ZONE_LABEL, is_ipv6, join_host_port};
 

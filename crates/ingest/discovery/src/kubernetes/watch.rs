@@ -104,14 +104,14 @@ impl<F: PartialEq + Send + Sync + 'static> ObjectWatch<F> {
 struct ReadObject<F> {
     key: ObjectKey,
     version: String,
-    facts: F,
+    metadata: F,
 }
 
 fn read<K: ObjectKind>(object: &str) -> serde_json::Result<ReadObject<K::Facts>> {
     let object: K = serde_json::from_str(object)?;
     let metadata = object.metadata();
     let key = (metadata.namespace.clone(), metadata.name.clone());
-    Ok(ReadObject { key, version: metadata.resource_version.clone(), facts: object.into_facts() })
+    Ok(ReadObject { key, version: metadata.resource_version.clone(), metadata: object.into_facts() })
 }
 
 /// Keeps the facts of objects. Those that stay equal keep their address, by which readers know them.
@@ -123,7 +123,7 @@ struct FactsCopy<F> {
 
 impl<F: PartialEq + Send + Sync> ObjectCopy for FactsCopy<F> {
     fn add_listed(&mut self, object: &str) -> serde_json::Result<usize> {
-        let ReadObject { key, facts, .. } = (self.read)(object)?;
+        let ReadObject { key, metadata: facts, .. } = (self.read)(object)?;
         let known = self.objects.lock().get(&key).filter(|known| ***known == facts).cloned();
         self.listed.insert(key, known.unwrap_or_else(|| Arc::new(facts)));
         Ok(self.listed.len())
@@ -138,7 +138,7 @@ impl<F: PartialEq + Send + Sync> ObjectCopy for FactsCopy<F> {
     }
 
     fn put(&self, object: &str) -> serde_json::Result<PutObject> {
-        let ReadObject { key, version, facts } = (self.read)(object)?;
+        let ReadObject { key, version, metadata: facts } = (self.read)(object)?;
         let mut objects = self.objects.lock();
         let known = objects.get(&key);
         let (was_known, has_changed) = (known.is_some(), known.is_none_or(|known| **known != facts));

@@ -39,7 +39,7 @@ pub(super) fn read_all(histogram: &[u8]) -> Vec<SampleExemplar> {
     while let Ok(Some(field)) = fields.next() {
         match field {
             (16, FieldValue::Bytes(exemplar)) => own.push(exemplar),
-            (3, FieldValue::Bytes(bucket)) => of_buckets.extend(of_bucket(bucket)),
+            (3, FieldValue::Bytes(bucket)) => of_buckets.extend(from_bucket(bucket)),
             _ => {}
         }
     }
@@ -50,7 +50,7 @@ pub(super) fn read_all(histogram: &[u8]) -> Vec<SampleExemplar> {
     read
 }
 
-fn of_bucket(bucket: &[u8]) -> Option<&[u8]> {
+fn from_bucket(bucket: &[u8]) -> Option<&[u8]> {
     let mut fields = MessageFields::new("a bucket", bucket);
     while let Some(field) = fields.next().ok()? {
         if let (3, FieldValue::Bytes(exemplar)) = field {

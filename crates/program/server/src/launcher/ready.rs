@@ -14,7 +14,7 @@ use crate::launcher::plan::{ClusterPlan, PlannedProcess};
 /// The pause between two rounds of polling.
 pub(crate) const PAUSE: Duration = Duration::from_millis(50);
 /// How long one answer may take.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the first scrapes of small clusters may take.
 const SAMPLES_TIMEOUT: Duration = Duration::from_secs(30);
 /// How much of a log's end is read.
@@ -27,7 +27,7 @@ pub(crate) async fn not_ready<'a>(
 ) -> Vec<(&'a str, String)> {
     let mut waiting = Vec::new();
     for node in &plan.nodes {
-        let asked = tokio::time::timeout(ANSWER_TIMEOUT, ask(plan, node, client)).await;
+        let asked = tokio::time::timeout(RESPONSE_TIMEOUT, ask(plan, node, client)).await;
         if let Err(reason) = asked.unwrap_or_else(|_| Err("no answer in time".to_owned())) {
             waiting.push((node.name.as_str(), reason));
         }

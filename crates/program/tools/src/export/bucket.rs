@@ -49,7 +49,7 @@ pub(crate) fn table(flags: &ExportTableFlags) -> Result<(), FatalError> {
             export.write(group, &mut file).await?;
         }
         warn_of_hidden_slots(&state, export.range);
-        let TableExport { progress, samples, slots, .. } = export;
+        let TableExport { progress, samples, intervals: slots, .. } = export;
         file.finish()?;
         progress.finish();
         let seconds = progress.elapsed().as_secs_f64();
@@ -71,7 +71,7 @@ pub(crate) fn table(flags: &ExportTableFlags) -> Result<(), FatalError> {
 fn warn_of_hidden_slots(state: &ControlState, range: TimeRange) {
     let blocks: Vec<_> = state.catalogue.active_in(range).collect();
     let only_copy = |meta: &model::BlockMeta| state.catalogue.only_copy(meta);
-    for meta in selection::slots_beneath(&blocks, only_copy, range, ResolutionRange::default()) {
+    for meta in selection::intervals_beneath(&blocks, only_copy, range, ResolutionRange::default()) {
         eprintln!(
             "warning: from {} to {}, series that exist only downsampled were left out where finer blocks exist; norn export tsdb has them",
             time(meta.range.start),
@@ -140,7 +140,7 @@ struct TableExport<'a> {
     range: TimeRange,
     progress: Progress,
     samples: u64,
-    slots: u64,
+    intervals: u64,
 }
 
 impl<'a> TableExport<'a> {
@@ -172,7 +172,7 @@ impl<'a> TableExport<'a> {
             range,
             progress: Progress::of_samples(0),
             samples: 0,
-            slots: 0,
+            intervals: 0,
         })
     }
 
@@ -189,7 +189,9 @@ impl<'a> TableExport<'a> {
             let reader = BlockReader::open(self.reader.clone(), block.meta.clone()).await?;
             names.extend(reader.label_names(&local, &TimeRange::ALL)?.iter().map(str::to_owned));
         }
-        Ok(TableLayout::from_label_names(names.iter().map(String::as_str))?.with_histograms().with_slots())
+        Ok(TableLayout::from_label_names(names.iter().map(String::as_str))?
+            .with_histograms()
+            .with_intervals())
     }
 
     async fn open(&self, chosen: ChosenBlock<'a>) -> Result<SourceBlock<'a>, EarlyStop> {
@@ -218,7 +220,8 @@ impl<'a> TableExport<'a> {
                 let rows = chunks
                     .rows(self.range, resolution_ms)
                     .map_err(|error| FatalError::of(&labels.to_string(), &error))?;
-                *(if resolution_ms == 0 { &mut self.samples } else { &mut self.slots }) += rows.len() as u64;
+                *(if resolution_ms == 0 { &mut self.samples } else { &mut self.intervals }) +=
+                    rows.len() as u64;
                 self.progress.add(rows.len() as u64, &what);
                 file.append(&labels, &rows)?;
             }
@@ -252,7 +255,7 @@ impl<'a> TableExport<'a> {
                         {
                             continue;
                         }
-                        let mut erased = deletes.of(&series.labels);
+                        let mut erased = deletes.for_series(&series.labels);
                         chosen
                             .others
                             .times_of(&series.labels)

@@ -2,15 +2,15 @@
 
 use chunk::{ChunkError, EncodedChunk};
 use model::{IntervalAggregate, Samples, TimeRange, TimestampMs};
-use sample_table::{SlotTotals, TableRow};
+use sample_table::{IntervalTotals, TableRow};
 
 /// What a row needs of a slot. The thinned counter has the last sample also where a staleness marker ends the slot.
-const OF_SLOTS: [IntervalAggregate; 4] =
+const OF_INTERVALS: [IntervalAggregate; 4] =
     [IntervalAggregate::Counter, IntervalAggregate::Average, IntervalAggregate::Min, IntervalAggregate::Max];
 
 /// Returns the aggregates to read of a block; a raw one has its samples for any.
 pub(super) fn aggregates_of(resolution_ms: i64) -> &'static [IntervalAggregate] {
-    if resolution_ms == 0 { &OF_SLOTS[..1] } else { &OF_SLOTS }
+    if resolution_ms == 0 { &OF_INTERVALS[..1] } else { &OF_INTERVALS }
 }
 
 /// The chunks of a series in blocks of one resolution, in the order of [`OF_SLOTS`].
@@ -20,7 +20,7 @@ pub(super) struct SeriesChunks([Vec<EncodedChunk>; 4]);
 impl SeriesChunks {
     /// Adds the chunks of a block; at equal timestamps those that came first count.
     pub(super) fn add(&mut self, aggregate: IntervalAggregate, chunks: Vec<EncodedChunk>) {
-        let at = OF_SLOTS.iter().position(|known| *known == aggregate).expect("no other is read");
+        let at = OF_INTERVALS.iter().position(|known| *known == aggregate).expect("no other is read");
         self.0[at].extend(chunks);
     }
 
@@ -36,7 +36,7 @@ impl SeriesChunks {
             time_ms: points.timestamps[at],
             value: float(&points, at),
             histogram: points.histogram(at).cloned(),
-            slot: None,
+            interval: None,
         };
         if resolution_ms == 0 {
             return Ok((0..points.len()).filter(is_live).map(row_of).collect());
@@ -50,14 +50,14 @@ impl SeriesChunks {
             let last = (until(time_ms.saturating_sub(resolution_ms))..until(*time_ms)).rfind(is_live);
             let of =
                 |column: &Samples| column.timestamps.binary_search(time_ms).ok().map(|at| column.floats[at]);
-            let totals = SlotTotals {
+            let totals = IntervalTotals {
                 resolution_ms,
                 count: i64::from(sums.hidden(at)) + 1,
                 sum: float(&sums, at),
                 min: of(&least),
                 max: of(&greatest),
             };
-            TableRow { time_ms: *time_ms, slot: Some(totals), ..last.map(row_of).unwrap_or_default() }
+            TableRow { time_ms: *time_ms, interval: Some(totals), ..last.map(row_of).unwrap_or_default() }
         };
         Ok(sums.timestamps.iter().enumerate().map(slot).collect())
     }

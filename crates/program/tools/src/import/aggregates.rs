@@ -186,8 +186,8 @@ pub(super) fn of_chunks(chunks: Vec<AggregateChunk>, slot_ms: i64, range: BlockR
 }
 
 /// Returns raw samples as aggregates of one sample each.
-pub(super) fn of_samples(points: Samples) -> SeriesAggregates {
-    let AggregateChunk { count, sum, min, max, .. } = AggregateChunk::of_samples(&points);
+pub(super) fn from_samples(points: Samples) -> SeriesAggregates {
+    let AggregateChunk { count, sum, min, max, .. } = AggregateChunk::from_samples(&points);
     SeriesAggregates { points, count, sum, min, max }
 }
 

@@ -35,7 +35,7 @@ struct SeriesPlace {
     /// Of its labels in the cluster.
     hash: u64,
     /// The position of the block in the unit, and the reference in its index.
-    place: (u32, u32),
+    location: (u32, u32),
     /// The first place of the same series in any block.
     first_place: (u32, u32),
 }
@@ -81,7 +81,7 @@ impl OpenUnit {
                 {
                     continue;
                 }
-                let labels = self.planned.labels.of(&entry.labels);
+                let labels = self.planned.labels.for_series(&entry.labels);
                 let shard =
                     shards.owner_at(shards.shard_of(&labels).ok_or(MakeError::NoShards)?, range.start);
                 if *metric != *labels.metric_name() {
@@ -92,7 +92,7 @@ impl OpenUnit {
                 let series = SeriesPlace {
                     metric: Arc::clone(&metric),
                     hash: labels.stable_hash(),
-                    place,
+                    location: place,
                     first_place: place,
                 };
                 of_shard.entry(shard).or_default().push(series);
@@ -131,11 +131,11 @@ impl OpenUnit {
         places: &[SeriesPlace],
     ) -> Result<Vec<(LabelSet, ImportedSeries)>, MakeError> {
         let mut copies: BTreeMap<LabelSet, Vec<(usize, Replica<'_>, SeriesEntry)>> = BTreeMap::new();
-        for SeriesPlace { place: (input, reference), .. } in places {
+        for SeriesPlace { location: (input, reference), .. } in places {
             let input = *input as usize;
             let meta = self.inputs[input].meta();
             let entry = cursors[input].series_at(u64::from(*reference))?;
-            let labels = self.planned.labels.of(&entry.labels);
+            let labels = self.planned.labels.for_series(&entry.labels);
             let external = meta.thanos.as_ref().map(|thanos| &thanos.labels);
             let replica = (external, self.planned.labels.replica_of(&entry.labels));
             copies.entry(labels).or_default().push((input, replica, entry));
@@ -170,8 +170,9 @@ impl OpenUnit {
             }
         }
         if self.planned.resolution_ms > 0 {
-            parts
-                .extend(raw.into_iter().map(|(replica, samples)| (replica, aggregates::of_samples(samples))));
+            parts.extend(
+                raw.into_iter().map(|(replica, samples)| (replica, aggregates::from_samples(samples))),
+            );
             return Ok(ImportedSeries::Aggregates(aggregates::merged(parts, self.planned.resolution_ms)));
         }
         let mut replicas: Vec<Samples> = raw.into_values().collect();
@@ -208,10 +209,10 @@ fn parts_of(
     bytes: u64,
     limits: SplitLimits,
 ) -> Vec<OutputPart> {
-    places.sort_by(|a, b| (&a.metric, a.hash, a.place).cmp(&(&b.metric, b.hash, b.place)));
+    places.sort_by(|a, b| (&a.metric, a.hash, a.location).cmp(&(&b.metric, b.hash, b.location)));
     let mut series = 0;
     for same in places.chunk_by_mut(|a, b| a.hash == b.hash && a.metric == b.metric) {
-        let first_place = same[0].place;
+        let first_place = same[0].location;
         same.iter_mut().for_each(|place| place.first_place = first_place);
         series += 1;
     }
@@ -219,7 +220,7 @@ fn parts_of(
     let mut parts = vec![OutputPart { shard, sort_range: SortRange::ALL, places: Vec::new() }];
     let mut taken = 0;
     for place in places {
-        let begins_series = place.place == place.first_place;
+        let begins_series = place.location == place.first_place;
         if begins_series && taken == series_per_part {
             let key = Some(SortKey { metric: place.metric.to_string(), hash: place.hash });
             parts.last_mut().expect("there is one at least").sort_range.end.clone_from(&key);
@@ -233,7 +234,7 @@ fn parts_of(
         taken += u64::from(begins_series);
         parts.last_mut().expect("there is one at least").places.push(place);
     }
-    parts.iter_mut().for_each(|part| part.places.sort_by_key(|place| (place.first_place, place.place)));
+    parts.iter_mut().for_each(|part| part.places.sort_by_key(|place| (place.first_place, place.location)));
     parts
 }
 

@@ -52,7 +52,7 @@ impl StreamLabels {
     }
 
     /// Returns the labels of a series in the cluster.
-    pub(super) fn of(&self, stored: &LabelSet) -> LabelSet {
+    pub(super) fn for_series(&self, stored: &LabelSet) -> LabelSet {
         if self.replica_labels.is_empty() {
             return self.added.to(stored);
         }
@@ -107,7 +107,7 @@ pub(super) fn cut(metas: &[&TsdbMeta], rules: &UnitRules) -> Vec<PlannedUnit> {
                 let latest =
                     BlockRange::window_of(start, FORTNIGHT_MS).end.min(range.end).min(rules.wanted.end);
                 let end = change.into_iter().chain(split).fold(latest, TimestampMs::min);
-                let piece = in_whole_slots(BlockRange { start, end }, resolution_ms);
+                let piece = in_whole_intervals(BlockRange { start, end }, resolution_ms);
                 units.extend(unit_of(metas, &blocks, &labels, piece, resolution_ms));
                 start = piece.end;
             }
@@ -150,7 +150,7 @@ fn range_of(meta: &TsdbMeta) -> BlockRange {
     BlockRange::new(meta.min_time, meta.max_time)
 }
 
-fn in_whole_slots(range: BlockRange, slot_ms: i64) -> BlockRange {
+fn in_whole_intervals(range: BlockRange, slot_ms: i64) -> BlockRange {
     let slot_ms = slot_ms.max(1);
     BlockRange::new(
         range.start.align_down(slot_ms),
@@ -183,7 +183,7 @@ fn resolutions(metas: &[&TsdbMeta]) -> BTreeMap<TimestampMs, i64> {
         let blocks = metas.iter().filter(|meta| meta.resolution_ms() == slot_ms);
         let whole = |meta: &&TsdbMeta| {
             let start = meta.min_time.align_down(DownsampledSpan::COARSE_MS);
-            in_whole_slots(BlockRange::new(start, meta.max_time), slot_ms).closed()
+            in_whole_intervals(BlockRange::new(start, meta.max_time), slot_ms).closed()
         };
         (slot_ms, blocks.map(whole).collect::<TimeRanges>())
     });

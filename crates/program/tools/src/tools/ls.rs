@@ -16,7 +16,7 @@ struct ListedBlock {
     block: String,
     state: String,
     #[serde(flatten)]
-    facts: Option<BlockFacts>,
+    metadata: Option<BlockFacts>,
 }
 
 #[derive(Serialize)]
@@ -45,7 +45,7 @@ impl ListedBlock {
             bytes: bytes(meta),
             bytes_per_sample: (meta.samples > 0).then(|| bytes(meta) as f64 / meta.samples as f64),
         });
-        Self { block: found.id.to_string(), state: found.state.clone(), facts }
+        Self { block: found.id.to_string(), state: found.state.clone(), metadata: facts }
     }
 }
 

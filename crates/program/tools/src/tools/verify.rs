@@ -27,7 +27,8 @@ struct VerifiedBlock {
 #[derive(Serialize)]
 struct FaultLine {
     object: String,
-    place: String,
+    #[serde(rename = "place")]
+    location: String,
     #[serde(rename = "fault")]
     error: String,
 }
@@ -83,7 +84,7 @@ fn print_lines(verified: &VerifiedBlock, out: &mut dyn Write) -> Result<(), Earl
     if faults.is_empty() {
         writeln!(out, "{block}  whole: {series} series, {samples} samples, {bytes} bytes")?;
     }
-    for FaultLine { object, place, error: fault } in faults {
+    for FaultLine { object, location: place, error: fault } in faults {
         writeln!(out, "{block}  DAMAGED: {object}: {place}: {fault}")?;
     }
     // Each block takes a while, and its lines are worth seeing before the next.
@@ -98,7 +99,7 @@ impl VerifiedBlock {
                 .damage()
                 .map_or_else(Default::default, |(object, place)| (object.to_owned(), place.to_string()));
             let reason = text.split_once(&format!("{place}: ")).map(|(_, reason)| reason.to_owned());
-            FaultLine { object, place, error: reason.unwrap_or(text) }
+            FaultLine { object, location: place, error: reason.unwrap_or(text) }
         };
         Self {
             block: id.to_string(),
@@ -115,7 +116,7 @@ impl VerifiedBlock {
         let line = |object: &model::ObjectMeta| {
             Some(FaultLine {
                 object: object.key.clone(),
-                place: "object".to_owned(),
+                location: "object".to_owned(),
                 error: inventory.error(object)?,
             })
         };
@@ -132,7 +133,7 @@ impl VerifiedBlock {
     fn unreadable(id: BlockId, state: &str) -> Self {
         let fault = FaultLine {
             object: block::object_keys(id).0,
-            place: "object".to_owned(),
+            location: "object".to_owned(),
             error: state.to_owned(),
         };
         Self { block: id.to_string(), series: 0, samples: 0, bytes: 0, errors: vec![fault] }

@@ -137,14 +137,14 @@ impl Queryable for ScopedView {
         self.all.series_max()
     }
 
-    fn divisions(&self) -> Vec<SeriesPartition> {
-        self.all.divisions()
+    fn partitions(&self) -> Vec<SeriesPartition> {
+        self.all.partitions()
     }
 
-    fn divisions_of(&self, selects: &[SelectRequest]) -> Vec<SeriesPartition> {
+    fn partitions_of(&self, selects: &[SelectRequest]) -> Vec<SeriesPartition> {
         // Without evaluators the engine selects, and is refused there.
         let is_refused = selects.iter().any(|select| self.exceeded_range_ms(select).is_some());
-        if is_refused { Vec::new() } else { self.all.divisions_of(selects) }
+        if is_refused { Vec::new() } else { self.all.partitions_of(selects) }
     }
 
     fn reads(&self) -> Vec<ShardRead> {

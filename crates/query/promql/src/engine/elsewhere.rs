@@ -9,7 +9,7 @@ use super::run::{PlannedQuery, QueryRun};
 use crate::error::QueryError;
 use crate::exec::RemoteResult;
 use crate::explain::QueryExplanation;
-use crate::push::{PushReport, PushedRun, QueryPushdown};
+use crate::pushdown::{PushReport, PushedRun, QueryPushdown};
 use crate::value::{QueryResult, QueryStats};
 
 impl QueryRun<'_> {

@@ -24,7 +24,7 @@ use self::results::{CachedResult, ResultKey, joined, size_bytes};
 use super::{PlannedQuery, on_pool};
 use crate::error::QueryError;
 use crate::plan::StepGrid;
-use crate::push::PushReport;
+use crate::pushdown::PushReport;
 use crate::value::{MatrixSeries, QueryResult, QueryStats, QueryValue};
 
 /// The prefix of a query's own warnings and infos; the others describe the data at this moment.

@@ -18,8 +18,8 @@ use crate::ast::Expr;
 use crate::error::QueryError;
 use crate::exec::{self, EvalResult, EvalWorkers, QueryBudget, RowForms, StopReason};
 use crate::plan::{QueryPlan, StepGrid};
-use crate::push::fragment::{FragmentSettings, PushdownFragment, hash_of};
-use crate::push::{self, ClusterKeys, QueryPushdown};
+use crate::pushdown::fragment::{FragmentSettings, PushdownFragment, hash_of};
+use crate::pushdown::{self, ClusterKeys, QueryPushdown};
 use crate::value::{QueryResult, QueryStats};
 
 /// The part of a query's timeout that is kept back from other clusters, at most.
@@ -112,13 +112,13 @@ impl QueryRun<'_> {
             return Ok(result);
         }
         let selected = select(data.as_ref(), plan, &self.budget).await?;
-        self.execute(Arc::clone(plan), selected, push::PushdownResults::default()).await
+        self.execute(Arc::clone(plan), selected, pushdown::PushdownResults::default()).await
     }
 
     /// Evaluates the query with the help of the evaluators that hold the data. `None` when they cannot help.
     async fn pushed(&self) -> Result<Option<QueryResult>, QueryError> {
         let PlannedQuery { engine, data, expr, plan, .. } = &self.query;
-        let divisions = if plan.selects.is_empty() { Vec::new() } else { data.divisions_of(&plan.selects) };
+        let divisions = if plan.selects.is_empty() { Vec::new() } else { data.partitions_of(&plan.selects) };
         // Fragments do not carry implied labels, so such a query matches its vectors here.
         let is_apart = !divisions.is_empty() && engine.config.implied_labels.is_empty();
         let keys = ClusterKeys::of(&divisions).filter(|_| is_apart);
@@ -139,7 +139,7 @@ impl QueryRun<'_> {
         let nodes = if divisions.is_empty() {
             Vec::new()
         } else {
-            push::pushable(expr, plan, &engine.config, keys.as_ref())
+            pushdown::pushable(expr, plan, &engine.config, keys.as_ref())
         };
         if nodes.is_empty() {
             return Ok(None);
@@ -181,10 +181,10 @@ impl QueryRun<'_> {
         &self,
         plan: Arc<QueryPlan>,
         selected: SelectedSets,
-        answers: push::PushdownResults,
+        answers: pushdown::PushdownResults,
     ) -> Result<QueryResult, QueryError> {
         let SelectedSets { sets, mut warnings, series } = selected;
-        let push::PushdownResults { nodes, parts, report, .. } = answers;
+        let pushdown::PushdownResults { nodes, parts, report, .. } = answers;
         let PlannedQuery { engine, text, options, .. } = self.query;
         let expr = Arc::clone(&self.query.expr);
         let config = Arc::clone(&engine.config);

@@ -9,12 +9,12 @@ mod cursor;
 pub(super) mod extended;
 mod histogram;
 mod integral;
+mod intervals;
 mod mixed;
 mod over_time;
 mod pace;
 mod regression;
 mod samples;
-mod slots;
 mod start_time;
 mod transitions;
 
@@ -23,10 +23,10 @@ use parking_lot::Mutex;
 use storage::Samples;
 
 use self::cursor::WindowCursor;
+use self::intervals::SlotWindows;
 use self::pace::BudgetCheck;
 pub(super) use self::samples::split;
 use self::samples::{HistogramSeries, HistogramsSeen, cells_to_histograms};
-use self::slots::SlotWindows;
 use super::blocks::{SERIES_BLOCK, in_blocks};
 use super::meter::Meter;
 use super::quantile;
@@ -174,7 +174,7 @@ impl<'a> RangeCall<'a> {
         match &self.range.samples {
             RangeSamples::Stored(scan) => {
                 scan.read(&scan.series[index], out)?;
-                let slots = SlotWindows::of(self.kind, &scan.reference, &self.grid, &out.timestamps);
+                let slots = SlotWindows::for_series(self.kind, &scan.reference, &self.grid, &out.timestamps);
                 Ok((split(out), slots))
             }
             RangeSamples::Computed(vector, grid) => {

@@ -76,7 +76,7 @@ impl QueryPlan {
         mut matchers: Vec<Matcher>,
         wanted: WantedSamples,
     ) -> SelectRequest {
-        let NodePlan { reference, grid, slots, .. } = &self[id];
+        let NodePlan { reference, grid, intervals: slots, .. } = &self[id];
         self.scope.restrict(&mut matchers);
         SelectRequest {
             matchers,

@@ -17,7 +17,7 @@ use storage::{
 
 use crate::data::answers;
 use crate::difference::difference;
-use crate::divided::{DividedData, PeerBehaviour, seams};
+use crate::divided::{DividedData, PeerBehaviour, boundaries};
 use crate::pushed::{config, evaluate, manner, memory_of, query, runtime, times};
 use crate::random;
 
@@ -110,18 +110,22 @@ impl Queryable for TestClusters {
         Ok(LabelResponse::default())
     }
 
-    fn divisions(&self) -> Vec<SeriesPartition> {
+    fn partitions(&self) -> Vec<SeriesPartition> {
         let division = |(index, manner): (usize, &PeerBehaviour)| {
             let engine = self.engine.clone();
             let raw = self.of(index);
             let data = if self.shape.has_shards {
-                Arc::new(DividedData { data: Arc::clone(&raw), engine: engine.clone(), divisions: seams() })
+                Arc::new(DividedData {
+                    data: Arc::clone(&raw),
+                    engine: engine.clone(),
+                    partitions: boundaries(),
+                })
             } else {
                 Arc::clone(&raw)
             };
             let value = (index + 1).to_string();
             SeriesPartition {
-                seams: Vec::new(),
+                boundaries: Vec::new(),
                 spans: vec![Arc::new(TestQuerier { manner: *manner, engine, data })],
                 raw,
                 cluster: Some([("x".to_owned(), [value].into())].into()),

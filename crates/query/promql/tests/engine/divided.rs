@@ -7,8 +7,8 @@ use bytes::Bytes;
 use model::{ErrorKind, LabelSet, TenantScope, TimeRange, TimestampMs};
 use promql::Engine;
 use storage::{
-    FragmentEvaluator, FragmentResult, LabelRequest, LabelResponse, QueryMemory, QuerySeries, Queryable,
-    SampleSource, Samples, Seam, SelectRequest, SeriesPartition, SeriesSet, StorageError,
+    Boundary, FragmentEvaluator, FragmentResult, LabelRequest, LabelResponse, QueryMemory, QuerySeries,
+    Queryable, SampleSource, Samples, SelectRequest, SeriesPartition, SeriesSet, StorageError,
 };
 
 /// A slice of the data: some series over some time.
@@ -120,13 +120,13 @@ pub(crate) type Manners = (PeerBehaviour, Vec<(i64, PeerBehaviour)>);
 pub(crate) struct DividedData {
     pub(crate) data: Arc<dyn Queryable>,
     pub(crate) engine: Engine,
-    pub(crate) divisions: Vec<Manners>,
+    pub(crate) partitions: Vec<Manners>,
 }
 
 impl DividedData {
     fn cut(&self, part: usize, held: TimeRange) -> Arc<DataSlice> {
         let data = Arc::clone(&self.data);
-        let parts = self.divisions.len() as u64;
+        let parts = self.partitions.len() as u64;
         Arc::new(DataSlice { data, parts, part: part as u64, held })
     }
 }
@@ -153,7 +153,7 @@ impl Queryable for DividedData {
         self.data.series(request).await
     }
 
-    fn divisions(&self) -> Vec<SeriesPartition> {
+    fn partitions(&self) -> Vec<SeriesPartition> {
         let division = |(part, (first, others)): (usize, &Manners)| {
             let peer = |manner, start, end| -> Arc<dyn FragmentEvaluator> {
                 let data = self.cut(part, TimeRange::from_ms(start, end));
@@ -161,23 +161,23 @@ impl Queryable for DividedData {
             };
             // Every second part has two minutes on both sides of its seams.
             let kept_ms = if part % 2 == 0 { 0 } else { 120_000 };
-            let seams = others.iter().map(|(end_ms, _)| Seam {
+            let seams = others.iter().map(|(end_ms, _)| Boundary {
                 end_ms: TimestampMs(*end_ms),
                 begin_ms: TimestampMs(end_ms.saturating_sub(kept_ms)),
             });
-            let seams: Vec<Seam> = seams.collect();
+            let seams: Vec<Boundary> = seams.collect();
             let ends = seams.iter().map(|seam| seam.end_ms.saturating_sub(1)).chain([TimestampMs::MAX]);
             let begins = seams.iter().map(|seam| seam.begin_ms);
             let manners = std::iter::once(*first).chain(others.iter().map(|(_, manner)| *manner));
             let spans = std::iter::once(TimestampMs::MIN).chain(begins).zip(manners).zip(ends);
             SeriesPartition {
                 spans: spans.map(|((start, manner), end)| peer(manner, start.0, end.0)).collect(),
-                seams,
+                boundaries: seams,
                 raw: self.cut(part, TimeRange::ALL),
                 cluster: None,
             }
         };
-        self.divisions.iter().enumerate().map(division).collect()
+        self.partitions.iter().enumerate().map(division).collect()
     }
 
     fn scope(&self) -> TenantScope {
@@ -194,11 +194,11 @@ pub(crate) fn divided(data: Arc<dyn Queryable>, engine: &Engine) -> Arc<dyn Quer
     let answers = |seam_ms| (seam_ms, PeerBehaviour::Answers);
     let seams = [vec![i64::MIN], vec![330_000], vec![330_000, 390_000, 1_200_000]];
     let division = |seams: Vec<i64>| (PeerBehaviour::Answers, seams.into_iter().map(answers).collect());
-    Arc::new(DividedData { data, engine: engine.clone(), divisions: seams.map(division).into() })
+    Arc::new(DividedData { data, engine: engine.clone(), partitions: seams.map(division).into() })
 }
 
 /// Returns two shards, one of which has a seam.
-pub(crate) fn seams() -> Vec<Manners> {
+pub(crate) fn boundaries() -> Vec<Manners> {
     vec![
         (PeerBehaviour::Answers, Vec::new()),
         (PeerBehaviour::Answers, vec![(90_000, PeerBehaviour::Answers)]),
@@ -208,5 +208,5 @@ pub(crate) fn seams() -> Vec<Manners> {
 /// Sends all evaluation to one peer.
 pub(crate) fn elsewhere(data: Arc<dyn Queryable>, engine: &Engine) -> Arc<dyn Queryable> {
     let divisions = vec![(PeerBehaviour::Answers, Vec::new())];
-    Arc::new(DividedData { data, engine: engine.clone(), divisions })
+    Arc::new(DividedData { data, engine: engine.clone(), partitions: divisions })
 }

@@ -91,7 +91,7 @@ pub(crate) fn manner() -> impl Strategy<Value = PeerBehaviour> {
     ]
 }
 
-fn divisions() -> impl Strategy<Value = Vec<Manners>> {
+fn partitions() -> impl Strategy<Value = Vec<Manners>> {
     let seam = prop_oneof![
         Just(i64::MIN),
         Just(i64::MAX),
@@ -128,13 +128,13 @@ proptest! {
     fn pushed_is_central(
         query in query(),
         series in prop::collection::vec((random::points(), random::starts()), 5),
-        divisions in divisions(),
+        divisions in partitions(),
         times in times(),
         delayed in any::<bool>(),
     ) {
         let engine = Engine::new(config(delayed));
         let data = random::load(series).snapshot();
-        let divided = Arc::new(DividedData { data, engine: engine.clone(), divisions });
+        let divided = Arc::new(DividedData { data, engine: engine.clone(), partitions: divisions });
         let result = |pushdown| runtime().block_on(evaluate(&engine, divided.clone(), &query, times, pushdown));
         let pushed = result(true);
         let problem = difference(&query, &result(false), &pushed);
@@ -176,7 +176,8 @@ async fn check(query: &str) -> QueryResult {
     let engine = Engine::new(config(false));
     let division = |seam_ms| (PeerBehaviour::Answers, vec![(seam_ms, PeerBehaviour::Answers)]);
     let divisions = vec![division(100_000), division(i64::MIN), division(145_000)];
-    let divided = Arc::new(DividedData { data: memory(&LINES), engine: engine.clone(), divisions });
+    let divided =
+        Arc::new(DividedData { data: memory(&LINES), engine: engine.clone(), partitions: divisions });
     let mut last = None;
     for steps in [13, 1] {
         let times = QueryTimes { start_ms: 60_000 + 120_000 / steps, step_ms: 10_000, steps };

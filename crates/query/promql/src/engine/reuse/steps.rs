@@ -7,7 +7,7 @@ use crate::engine::EngineConfig;
 use crate::error::QueryError;
 use crate::function::FunctionKind;
 use crate::plan::{NodeTask, QueryPlan, ResultForm};
-use crate::push::needed;
+use crate::pushdown::needed;
 
 /// Larger queries are always evaluated whole: finding a step's samples takes passes over the query.
 const NODES_MAX: usize = 500;

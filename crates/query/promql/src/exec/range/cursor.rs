@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use model::TimestampMs;
 
-use super::slots::SlotWindows;
+use super::intervals::SlotWindows;
 use crate::ast::RangeMode;
 use crate::plan::TimeReference;
 

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use model::{FloatHistogram, TimestampMs};
 use storage::Samples;
 
+use super::intervals::SlotWindows;
 use super::over_time::total;
 use super::pace::BudgetCheck;
 use super::samples::{HistogramSeries, HistogramsSeen};
-use super::slots::SlotWindows;
 use super::transitions::{self, StartedSample};
 use super::{RangeCall, RangeWindow, histogram};
 use crate::error::QueryError;

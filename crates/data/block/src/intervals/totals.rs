@@ -1,14 +1,14 @@
-//! Computes the totals of each slot: count, sum, minimum and maximum.
+//! Computes the totals of each interval: count, sum, minimum and maximum.
 //!
-//! If a slot has both floats and histograms, or histograms whose buckets cannot be added, the later ones win.
+//! If an interval has both floats and histograms, or histograms whose buckets cannot be added, the later ones win.
 
 use std::sync::Arc;
 
 use model::{FloatHistogram, TimestampMs};
 
-use super::{SlotColumns, point_time};
+use super::{IntervalColumns, point_time};
 
-/// The totals of some floats of a slot.
+/// The totals of some floats of an interval.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FloatTotals {
     pub(super) count: u64,
@@ -49,29 +49,34 @@ impl NeumaierSum {
     }
 }
 
-enum SlotTotal {
+enum IntervalTotal {
     None,
     Floats { count: u64, sum: NeumaierSum, min: f64, max: f64 },
     Histograms { count: u64, sum: FloatHistogram, lost: Option<Box<FloatHistogram>> },
 }
 
-/// The slot that is being added up.
-pub(super) struct SlotAdder {
+/// The interval that is being added up.
+pub(super) struct IntervalAdder {
     resolution_ms: i64,
     end_ms: TimestampMs,
-    total: SlotTotal,
+    total: IntervalTotal,
 }
 
-impl SlotAdder {
+impl IntervalAdder {
     pub(super) fn new(resolution_ms: i64) -> Self {
-        Self { resolution_ms, end_ms: TimestampMs::MIN, total: SlotTotal::None }
+        Self { resolution_ms, end_ms: TimestampMs::MIN, total: IntervalTotal::None }
     }
 
-    /// Adds floats to the slot that contains `time_ms`, which must not be before the previous time.
-    pub(super) fn add_floats(&mut self, time_ms: TimestampMs, more: FloatTotals, slots: &mut SlotColumns) {
-        self.go_to(time_ms, slots);
+    /// Adds floats to the interval that contains `time_ms`, which must not be before the previous time.
+    pub(super) fn add_floats(
+        &mut self,
+        time_ms: TimestampMs,
+        more: FloatTotals,
+        intervals: &mut IntervalColumns,
+    ) {
+        self.go_to(time_ms, intervals);
         match &mut self.total {
-            SlotTotal::Floats { count, sum, min, max } => {
+            IntervalTotal::Floats { count, sum, min, max } => {
                 *count += more.count;
                 sum.add(more.sum);
                 if more.min < *min || min.is_nan() {
@@ -83,57 +88,57 @@ impl SlotAdder {
             }
             other => {
                 let FloatTotals { count, sum, min, max } = more;
-                *other = SlotTotal::Floats { count, sum: NeumaierSum { sum, lost: 0.0 }, min, max };
+                *other = IntervalTotal::Floats { count, sum: NeumaierSum { sum, lost: 0.0 }, min, max };
             }
         }
     }
 
-    /// Adds a histogram, or a sum of histograms, to the slot that contains a time, which must not be before the
+    /// Adds a histogram, or a sum of histograms, to the interval that contains a time, which must not be before the
     /// previous time.
     pub(super) fn add_histogram(
         &mut self,
         time_ms: TimestampMs,
         more: u64,
         histogram: &Arc<FloatHistogram>,
-        slots: &mut SlotColumns,
+        intervals: &mut IntervalColumns,
     ) {
-        self.go_to(time_ms, slots);
-        if let SlotTotal::Histograms { count, sum, lost } = &mut self.total
+        self.go_to(time_ms, intervals);
+        if let IntervalTotal::Histograms { count, sum, lost } = &mut self.total
             && sum.add_compensated(histogram, lost).is_ok()
         {
             *count += more;
         } else {
             let sum = FloatHistogram::clone(histogram);
-            self.total = SlotTotal::Histograms { count: more, sum, lost: None };
+            self.total = IntervalTotal::Histograms { count: more, sum, lost: None };
         }
     }
 
-    pub(super) fn finish(&mut self, slots: &mut SlotColumns) {
-        let count = match std::mem::replace(&mut self.total, SlotTotal::None) {
-            SlotTotal::None => return,
-            SlotTotal::Floats { count, sum, min, max } => {
-                slots.sum.push(self.end_ms, sum.value());
-                slots.min.push(self.end_ms, min);
-                slots.max.push(self.end_ms, max);
+    pub(super) fn finish(&mut self, intervals: &mut IntervalColumns) {
+        let count = match std::mem::replace(&mut self.total, IntervalTotal::None) {
+            IntervalTotal::None => return,
+            IntervalTotal::Floats { count, sum, min, max } => {
+                intervals.sum.push(self.end_ms, sum.value());
+                intervals.min.push(self.end_ms, min);
+                intervals.max.push(self.end_ms, max);
                 count
             }
-            SlotTotal::Histograms { count, mut sum, lost } => {
+            IntervalTotal::Histograms { count, mut sum, lost } => {
                 sum.settle(lost);
                 if !sum.is_storable() {
                     // More buckets than a histogram may have: there is no sum, and an average needs both.
                     return;
                 }
-                slots.sum.push_histogram(self.end_ms, Arc::new(sum));
+                intervals.sum.push_histogram(self.end_ms, Arc::new(sum));
                 count
             }
         };
-        slots.count.push(self.end_ms, count as f64);
+        intervals.count.push(self.end_ms, count as f64);
     }
 
-    fn go_to(&mut self, time_ms: TimestampMs, slots: &mut SlotColumns) {
+    fn go_to(&mut self, time_ms: TimestampMs, intervals: &mut IntervalColumns) {
         let end_ms = point_time(time_ms, self.resolution_ms);
         if end_ms != self.end_ms {
-            self.finish(slots);
+            self.finish(intervals);
             self.end_ms = end_ms;
         }
     }

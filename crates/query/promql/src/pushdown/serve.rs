@@ -188,7 +188,7 @@ impl PlannedFragment {
         data: &dyn Queryable,
         budget: &Arc<QueryBudget>,
     ) -> Result<Option<PartialResult>, QueryError> {
-        let divisions = data.divisions_of(&self.plan.selects);
+        let divisions = data.partitions_of(&self.plan.selects);
         if divisions.is_empty() {
             return Ok(None);
         }

@@ -8,7 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use model::{BlockId, BlockMeta, BlockRange, ErrorKind, LabelSet, TimeRange, TimeRanges, TimestampMs};
-use selection::{ExternalLabels, PartSeries, choose, coarse_of, in_whole_slots, is_needed, slots_beneath};
+use selection::{
+    ExternalLabels, PartSeries, choose, coarse_of, in_whole_intervals, intervals_beneath, is_needed,
+};
 use storage::{DownsampledSpan, QueryMemory, ResolutionRange, SelectRequest, StorageError, WantedSamples};
 
 use super::fetch::{FoundParts, SelectPlan};
@@ -33,7 +35,7 @@ pub(crate) fn hidden(view: &ClusterView, range: TimeRange, resolution: Resolutio
         return Vec::new();
     }
     let near: Vec<&BlockMeta> = blocks(view, range).collect();
-    slots_beneath(&near, |meta| catalogue.only_copy(meta), range, resolution)
+    intervals_beneath(&near, |meta| catalogue.only_copy(meta), range, resolution)
 }
 
 /// Returns whether slots of a range lack samples of a finer block. They may wait for long, as for a delete that can be cancelled.
@@ -105,7 +107,7 @@ pub(crate) async fn find(
         let start_ms = request.range.start.max(TimestampMs::MIN.saturating_add(4 * longest_ms));
         let reached =
             BlockRange::new(start_ms.saturating_sub(2 * longest_ms), request.range.end.saturating_add(1));
-        let range = in_whole_slots(reached, longest_ms).closed();
+        let range = in_whole_intervals(reached, longest_ms).closed();
         let wide = SelectRequest {
             range,
             wanted: WantedSamples::All,
@@ -149,7 +151,7 @@ fn add_missing(
         let times = answered.entry(external.attach(&series.labels)).or_insert_with(|| unknown.clone());
         for chunk in &series.chunks {
             let held = BlockRange::new(chunk.start_ms, chunk.end_ms.saturating_add(1));
-            times.insert(in_whole_slots(held, slot_ms).closed());
+            times.insert(in_whole_intervals(held, slot_ms).closed());
         }
     }
     for list in slots.lists {

@@ -27,7 +27,7 @@ use std::time::Instant;
 use futures::future::try_join_all;
 use model::{ErrorKind, TimeRange};
 use storage::{
-    ClusterLabels, FragmentEvaluator, FragmentResult, MemoryError, Seam, SeriesPartition, StorageError,
+    Boundary, ClusterLabels, FragmentEvaluator, FragmentResult, MemoryError, SeriesPartition, StorageError,
 };
 
 pub(crate) use self::apart::ClusterKeys;
@@ -95,11 +95,11 @@ impl QueryPushdown<'_> {
         divisions: Vec<SeriesPartition>,
         nodes: &[NodeToPush],
     ) -> Result<Option<PushdownResults>, QueryError> {
-        let seams = divisions.iter().map(|division| division.seams.clone()).collect();
+        let seams = divisions.iter().map(|division| division.boundaries.clone()).collect();
         let cuts = self.cuts(seams, nodes).await?;
         let mut asked = Vec::new();
         for division in &divisions {
-            for (at, run) in cuts[&division.seams].iter().enumerate() {
+            for (at, run) in cuts[&division.boundaries].iter().enumerate() {
                 // Spans alternate with the steps that cross the seams between them.
                 let evaluator = (at % 2 == 0).then(|| &division.spans[at / 2]);
                 asked.extend(run.as_ref().map(|run| self.ask(evaluator, division, run)));
@@ -111,7 +111,7 @@ impl QueryPushdown<'_> {
         }
         let series_max = self.series_max as u64;
         let mut parts = answers.iter().map(|answer| &*answer.selected);
-        let asked = |of: &SeriesPartition| cuts[&of.seams].iter().flatten().count();
+        let asked = |of: &SeriesPartition| cuts[&of.boundaries].iter().flatten().count();
         let divisions: Vec<Vec<&[u64]>> =
             divisions.iter().map(|of| parts.by_ref().take(asked(of)).collect()).collect();
         match matched(&divisions) {
@@ -130,7 +130,7 @@ impl QueryPushdown<'_> {
     }
 
     /// Cuts the nodes' steps at all seams, on the CPU pool when that may take a while.
-    async fn cuts(&self, seams: BTreeSet<Vec<Seam>>, nodes: &[NodeToPush]) -> Result<Cuts, QueryError> {
+    async fn cuts(&self, seams: BTreeSet<Vec<Boundary>>, nodes: &[NodeToPush]) -> Result<Cuts, QueryError> {
         let count = seams.iter().map(Vec::len).sum();
         let work = nodes.len().saturating_mul(self.expr.nodes.len()).saturating_mul(count);
         let expr = Arc::clone(self.expr);

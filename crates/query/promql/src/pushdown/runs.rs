@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::TimeRange;
-use storage::Seam;
+use storage::Boundary;
 
 use super::mark::NodeToPush;
 use super::needed;
@@ -26,14 +26,14 @@ pub(super) struct SpanPlan {
 
 /// By the seams of a division: the steps before the first one, across it, after it, and so on for each further
 /// one; `None` where there is no such step. Steps that cross two at once count with the first.
-pub(super) type Cuts = BTreeMap<Vec<Seam>, Vec<Option<SpanPlan>>>;
+pub(super) type Cuts = BTreeMap<Vec<Boundary>, Vec<Option<SpanPlan>>>;
 
 /// Cuts nodes at the seams of all divisions.
 pub(super) fn cut(
     expr: &Expr,
     plan: &QueryPlan,
     config: &EngineConfig,
-    divisions: BTreeSet<Vec<Seam>>,
+    divisions: BTreeSet<Vec<Boundary>>,
     nodes: &[NodeToPush],
 ) -> Result<Cuts, QueryError> {
     let mut cuts = Cuts::new();
@@ -55,7 +55,7 @@ fn tasks_at(
     expr: &Expr,
     plan: &QueryPlan,
     config: &EngineConfig,
-    seams: &[Seam],
+    seams: &[Boundary],
     nodes: &[NodeToPush],
 ) -> Result<Vec<Vec<NodeTask>>, QueryError> {
     let needed_at = |node, step| {

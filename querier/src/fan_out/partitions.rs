@@ -56,7 +56,7 @@ pub(super) fn of(fan_out: &FanOut, selects: &[SelectRequest]) -> Option<Vec<Seri
         }
         let raw = Arc::new(FanOut { members, terms: Arc::clone(&fan_out.terms) });
         divisions.push(SeriesPartition {
-            seams: Vec::new(),
+            boundaries: Vec::new(),
             spans: vec![evaluator],
             raw,
             cluster: Some(labels),

@@ -4,7 +4,7 @@ use std::fmt;
 
 /// A location in an object of a block.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum ObjectPlace {
+pub enum ObjectLocation {
     /// The object as a whole: its size, its checksum, or that it is there at all.
     Object,
     /// A read that returned too few bytes.
@@ -44,7 +44,7 @@ pub enum ObjectPlace {
     Series(String),
 }
 
-impl ObjectPlace {
+impl ObjectLocation {
     /// Returns the kind of location as a metric label value, one of a few fixed words.
     pub fn part(&self) -> &'static str {
         match self {
@@ -67,7 +67,7 @@ impl ObjectPlace {
     }
 }
 
-impl fmt::Display for ObjectPlace {
+impl fmt::Display for ObjectLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Object => f.write_str("object"),

@@ -35,7 +35,7 @@ pub(super) struct SlotWindows {
 impl SlotWindows {
     /// Returns the windows over a series with these times; `None` if it has no slots, or the range has its own rules for
     /// borders.
-    pub(super) fn of(
+    pub(super) fn for_series(
         kind: K,
         reference: &TimeReference,
         grid: &StepGrid,

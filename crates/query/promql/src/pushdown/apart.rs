@@ -218,7 +218,7 @@ mod tests {
     use super::*;
     use crate::engine::EngineConfig;
     use crate::parser::{ParserOptions, parse_with};
-    use crate::push::mark::classes;
+    use crate::pushdown::mark::classes;
 
     /// Clusters that differ in `cluster`, two of which are in one `region`.
     fn keys() -> ClusterKeys {

@@ -1,9 +1,9 @@
-//! Converts slots for queries: into chunks like those of raw samples, built from one, two or three columns.
+//! Converts intervals for queries: into chunks like those of raw samples, built from one, two or three columns.
 
 use chunk::{ChunkError, EncodedChunk};
 use model::{IntervalAggregate, Samples, TimestampMs};
 
-use super::SlotColumns;
+use super::IntervalColumns;
 use crate::chunks::seal_chunks;
 use crate::layout::ColumnContent;
 
@@ -36,39 +36,39 @@ pub(crate) fn view(
         chunks.sort_by_key(|chunk| chunk.start_ms);
         return Ok(chunks);
     }
-    let mut slots = SlotColumns::default();
+    let mut intervals = IntervalColumns::default();
     for (content, chunks) in columns {
-        chunk::read_merged(&chunks, TimestampMs::MIN, TimestampMs::MAX, slots.column_mut(content))?;
+        chunk::read_merged(&chunks, TimestampMs::MIN, TimestampMs::MAX, intervals.column_mut(content))?;
     }
     let samples = match aggregate {
-        IntervalAggregate::Resets => thinned(&slots),
-        IntervalAggregate::Count => with_hidden(slots.count.clone(), &slots.count, 1),
-        _ => with_hidden(slots.sum, &slots.count, 1),
+        IntervalAggregate::Resets => thinned(&intervals),
+        IntervalAggregate::Count => with_hidden(intervals.count.clone(), &intervals.count, 1),
+        _ => with_hidden(intervals.sum, &intervals.count, 1),
     };
     Ok(seal_chunks(&samples))
 }
 
 /// Returns the samples that a counter is thinned to, with the resets that they do not show.
-pub(super) fn thinned(slots: &SlotColumns) -> Samples {
-    let SlotColumns { last, counter, resets, .. } = slots;
-    let mut places: Vec<(TimestampMs, &Samples, usize)> = Vec::with_capacity(last.len() + counter.len());
+pub(super) fn thinned(intervals: &IntervalColumns) -> Samples {
+    let IntervalColumns { last, counter, resets, .. } = intervals;
+    let mut positions: Vec<(TimestampMs, &Samples, usize)> = Vec::with_capacity(last.len() + counter.len());
     for column in [last, counter] {
-        places.extend(column.timestamps.iter().enumerate().map(|(at, time_ms)| (*time_ms, column, at)));
+        positions.extend(column.timestamps.iter().enumerate().map(|(at, time_ms)| (*time_ms, column, at)));
     }
-    places.sort_by_key(|(time_ms, _, _)| *time_ms);
+    positions.sort_by_key(|(time_ms, _, _)| *time_ms);
     let mut samples = Samples::default();
-    for (time_ms, column, at) in places {
+    for (time_ms, column, at) in positions {
         samples.push_value(time_ms, TimestampMs::ZERO, column.value(at));
     }
     with_hidden(samples, resets, 0)
 }
 
-/// Sets each sample's hidden count to the column's count at the same time, minus `shown`.
-fn with_hidden(mut samples: Samples, counts: &Samples, shown: u32) -> Samples {
+/// Sets each sample's hidden count to the column's count at the same time, minus `visible`.
+fn with_hidden(mut samples: Samples, counts: &Samples, visible: u32) -> Samples {
     samples.hidden = vec![0; samples.len()];
     for (time_ms, count) in counts.timestamps.iter().zip(&counts.floats) {
         if let Ok(at) = samples.timestamps.binary_search(time_ms) {
-            samples.hidden[at] = (*count as u32).saturating_sub(shown);
+            samples.hidden[at] = (*count as u32).saturating_sub(visible);
         }
     }
     samples

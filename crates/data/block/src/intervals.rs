@@ -1,9 +1,9 @@
-//! Slots: the samples of one series as one value for each stretch of time, in seven columns.
+//! Intervals: the samples of one series as one value for each stretch of time, in seven columns.
 //!
-//! A slot includes its start, as blocks do, while a window of PromQL includes its end. So a sample exactly on a border stays apart
-//! from the rest of its slot, at its own time, and readers count it with the slot before.
+//! An interval includes its start, as blocks do, while a window of PromQL includes its end. So a sample exactly on a border stays apart
+//! from the rest of its interval, at its own time, and readers count it with the interval before.
 //!
-//! [`of_samples`] builds them from raw samples and [`of_slots`] from finer slots, both in two independent
+//! [`from_samples`] builds them from raw samples and [`from_intervals`] from finer intervals, both in two independent
 //! passes: `totals` adds up, `thin` keeps what counters need. [`view()`] converts them for queries. All of it
 //! is a pure function of one series; the columns are specified in `docs/formats/downsampled.md`.
 
@@ -16,13 +16,13 @@ use model::{BlockRange, SampleValue, Samples, TimestampMs};
 
 use crate::chunks::{join_value, seal_chunks};
 use crate::layout::ColumnContent;
-use thin::SlotThinner;
-use totals::{FloatTotals, SlotAdder};
+use thin::IntervalThinner;
+use totals::{FloatTotals, IntervalAdder};
 pub(crate) use view::{contents_of, view};
 
 /// The columns of one series, all in time order.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct SlotColumns {
+pub(crate) struct IntervalColumns {
     pub(crate) last: Samples,
     pub(crate) counter: Samples,
     pub(crate) resets: Samples,
@@ -32,7 +32,7 @@ pub(crate) struct SlotColumns {
     pub(crate) max: Samples,
 }
 
-impl SlotColumns {
+impl IntervalColumns {
     /// Returns a column.
     pub(crate) fn column_mut(&mut self, content: ColumnContent) -> &mut Samples {
         match content {
@@ -72,64 +72,66 @@ pub(crate) fn value(column: &Samples, window: BlockRange) -> Bytes {
     join_value(window.start, &seal_chunks(&samples))
 }
 
-/// Returns the last millisecond of the slot that contains a time.
-pub(crate) fn slot_end(time_ms: TimestampMs, resolution_ms: i64) -> TimestampMs {
+/// Returns the last millisecond of the interval that contains a time.
+pub(crate) fn interval_end(time_ms: TimestampMs, resolution_ms: i64) -> TimestampMs {
     time_ms - time_ms.phase_ms(resolution_ms) + (resolution_ms - 1)
 }
 
-/// Returns the time of the point that stands for a sample: its own on a border, else the end of its slot.
+/// Returns the time of the point that stands for a sample: its own on a border, else the end of its interval.
 fn point_time(time_ms: TimestampMs, resolution_ms: i64) -> TimestampMs {
-    if time_ms.phase_ms(resolution_ms) == 0 { time_ms } else { slot_end(time_ms, resolution_ms) }
+    if time_ms.phase_ms(resolution_ms) == 0 { time_ms } else { interval_end(time_ms, resolution_ms) }
 }
 
-/// Builds slots from raw samples.
-pub(crate) fn of_samples(samples: &Samples, resolution_ms: i64) -> SlotColumns {
-    let mut slots = SlotColumns::default();
-    let mut totals = SlotAdder::new(resolution_ms);
+/// Builds intervals from raw samples.
+pub(crate) fn from_samples(samples: &Samples, resolution_ms: i64) -> IntervalColumns {
+    let mut intervals = IntervalColumns::default();
+    let mut totals = IntervalAdder::new(resolution_ms);
     for (at, time_ms) in samples.timestamps.iter().enumerate() {
         match samples.value(at) {
             value if value.is_stale() => {}
-            SampleValue::Histogram(histogram) => totals.add_histogram(*time_ms, 1, &histogram, &mut slots),
-            SampleValue::Float(value) => totals.add_floats(*time_ms, FloatTotals::one(value), &mut slots),
+            SampleValue::Histogram(histogram) => {
+                totals.add_histogram(*time_ms, 1, &histogram, &mut intervals)
+            }
+            SampleValue::Float(value) => totals.add_floats(*time_ms, FloatTotals::one(value), &mut intervals),
         }
     }
-    totals.finish(&mut slots);
-    thin(samples, samples, resolution_ms, &mut slots);
-    slots
+    totals.finish(&mut intervals);
+    thin(samples, samples, resolution_ms, &mut intervals);
+    intervals
 }
 
-/// Builds slots from finer slots.
-pub(crate) fn of_slots(finer: &SlotColumns, resolution_ms: i64) -> SlotColumns {
-    let mut slots = SlotColumns::default();
-    let mut totals = SlotAdder::new(resolution_ms);
+/// Builds intervals from finer intervals.
+pub(crate) fn from_intervals(finer: &IntervalColumns, resolution_ms: i64) -> IntervalColumns {
+    let mut intervals = IntervalColumns::default();
+    let mut totals = IntervalAdder::new(resolution_ms);
     for (time_ms, count) in finer.count.timestamps.iter().zip(&finer.count.floats) {
         let at = |column: &Samples| column.timestamps.binary_search(time_ms).ok();
         let float = |column: &Samples| at(column).map_or(f64::NAN, |at| column.floats[at]);
         let count = *count as u64;
         match at(&finer.sum).map(|at| finer.sum.value(at)) {
-            Some(SampleValue::Histogram(sum)) => totals.add_histogram(*time_ms, count, &sum, &mut slots),
+            Some(SampleValue::Histogram(sum)) => totals.add_histogram(*time_ms, count, &sum, &mut intervals),
             Some(SampleValue::Float(sum)) => {
                 let min = float(&finer.min);
                 let max = float(&finer.max);
-                totals.add_floats(*time_ms, FloatTotals { count, sum, min, max }, &mut slots);
+                totals.add_floats(*time_ms, FloatTotals { count, sum, min, max }, &mut intervals);
             }
             None => {}
         }
     }
-    totals.finish(&mut slots);
-    thin(&view::thinned(finer), &finer.last, resolution_ms, &mut slots);
-    slots
+    totals.finish(&mut intervals);
+    thin(&view::thinned(finer), &finer.last, resolution_ms, &mut intervals);
+    intervals
 }
 
-/// Thins samples. One on a border stays apart only if `last` has it: slots of earlier releases may have a raised counter there.
-fn thin(samples: &Samples, last: &Samples, resolution_ms: i64, slots: &mut SlotColumns) {
-    let mut thinner = SlotThinner::new(resolution_ms);
+/// Thins samples. One on a border stays apart only if `last` has it: intervals of earlier releases may have a raised counter there.
+fn thin(samples: &Samples, last: &Samples, resolution_ms: i64, intervals: &mut IntervalColumns) {
+    let mut thinner = IntervalThinner::new(resolution_ms);
     for (at, time_ms) in samples.timestamps.iter().enumerate() {
         let is_apart = time_ms.phase_ms(resolution_ms) == 0 && last.timestamps.binary_search(time_ms).is_ok();
-        thinner.go_to(if is_apart { *time_ms } else { slot_end(*time_ms, resolution_ms) }, slots);
+        thinner.go_to(if is_apart { *time_ms } else { interval_end(*time_ms, resolution_ms) }, intervals);
         thinner.push(*time_ms, samples.value(at), samples.hidden(at));
     }
-    thinner.finish(slots);
+    thinner.finish(intervals);
 }
 
 #[cfg(test)]

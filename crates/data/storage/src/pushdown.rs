@@ -15,31 +15,31 @@ use crate::{MemoryReservation, QueryMemory, Queryable, StorageError};
 
 /// The time at which a partition's samples pass from one evaluator to the next. Both may have the samples around it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Seam {
+pub struct Boundary {
     /// The evaluator before it has all samples before this time, ms.
     pub end_ms: TimestampMs,
     /// The evaluator after it has all samples from this time on, ms. Not later than `end_ms`.
     pub begin_ms: TimestampMs,
 }
 
-impl Seam {
-    /// Returns a seam where one evaluator ends and the next one begins.
+impl Boundary {
+    /// Returns a boundary where one evaluator ends and the next one begins.
     pub fn at(time_ms: TimestampMs) -> Self {
         Self { end_ms: time_ms, begin_ms: time_ms }
     }
 }
 
-/// A part of all series. The divisions of one view have no series in common, and together they have all. A select
+/// A part of all series. The partitions of one view have no series in common, and together they have all. A select
 /// that cannot promise this for a series fails with [`StorageError::indivisible`].
 pub struct SeriesPartition {
     /// The boundaries between evaluators, ascending.
-    pub seams: Vec<Seam>,
-    /// The evaluators of all samples before the first seam, then from each seam up to the next one: one more than
-    /// seams.
+    pub boundaries: Vec<Boundary>,
+    /// The evaluators of all samples before the first boundary, then from each boundary up to the next one: one more than
+    /// boundaries.
     pub spans: Vec<Arc<dyn FragmentEvaluator>>,
-    /// The same samples as raw data, for steps that cross a seam or are not pushed down.
+    /// The same samples as raw data, for steps that cross a boundary or are not pushed down.
     pub raw: Arc<dyn Queryable>,
-    /// For a division that is a whole cluster, or several: the values that its series have of external labels, an empty one where
+    /// For a partition that is a whole cluster, or several: the values that its series have of external labels, an empty one where
     /// there is no such label. Its evaluators evaluate whatever they are asked, whole queries too. `None` for shards.
     pub cluster: Option<ClusterLabels>,
 }
@@ -47,7 +47,7 @@ pub struct SeriesPartition {
 /// Values by external label.
 pub type ClusterLabels = BTreeMap<String, BTreeSet<String>>;
 
-/// The answer to a fragment.
+/// The response to a fragment.
 #[derive(Clone, Debug)]
 pub struct FragmentResult {
     /// Frames in the engine's own encoding.

@@ -38,14 +38,16 @@ pub(super) fn mark(expr: &Expr, nodes: &mut [NodePlan]) {
     for (_, node) in expr.nodes() {
         match &node.kind {
             // A range that is the whole query, or else a function that comes later here.
-            NodeKind::Range(selector, _) => nodes[selector.index()].slots.exact = false,
+            NodeKind::Range(selector, _) => nodes[selector.index()].intervals.exact = false,
             NodeKind::Call(function, args) => {
                 for arg in args.iter().map(|arg| expr.unwrap_parens(*arg)) {
                     match expr.node(arg).kind {
-                        NodeKind::Range(selector, _) => nodes[selector.index()].slots = ask(function.kind),
+                        NodeKind::Range(selector, _) => {
+                            nodes[selector.index()].intervals = ask(function.kind)
+                        }
                         // Slots do not keep the times of samples.
                         NodeKind::Selector(_) if function.kind == FunctionKind::Timestamp => {
-                            nodes[arg.index()].slots.exact = false;
+                            nodes[arg.index()].intervals.exact = false;
                         }
                         _ => {}
                     }
@@ -84,7 +86,7 @@ impl QueryPlan {
             SourceResolution::Auto => {}
         }
         let node = &self[id];
-        let may_use_slots = matches!(expr.node(id).kind, NodeKind::Selector(_)) && node.slots.exact;
+        let may_use_slots = matches!(expr.node(id).kind, NodeKind::Selector(_)) && node.intervals.exact;
         let lengths_ms = [DownsampledSpan::COARSE_MS, DownsampledSpan::FINE_MS];
         let fitting = lengths_ms.into_iter().find(|slot_ms| may_use_slots && self.fits(node, *slot_ms));
         ResolutionRange { preferred_ms: fitting.unwrap_or(0), ..ResolutionRange::default() }
@@ -92,7 +94,7 @@ impl QueryPlan {
 
     /// Returns whether slots of a length give a selector nearly the answer of raw samples.
     fn fits(&self, node: &NodePlan, slot_ms: i64) -> bool {
-        let NodePlan { grid, reference, is_ranged, slots, .. } = node;
+        let NodePlan { grid, reference, is_ranged, intervals: slots, .. } = node;
         let step_ms = self.query.step_ms.min(grid.step_ms);
         let window_ms = if *is_ranged { reference.range_ms } else { step_ms };
         // A slot ends a millisecond before its border, so a step may be at either.
