@@ -4,7 +4,7 @@
 
 use libfuzzer_sys::fuzz_target;
 use templates::{
-    AlertData, AlertTemplate, EscapeMode, ExpandOutcome, NotificationData, NotifiedAlert, QueryAnswers,
+    AlertData, AlertTemplate, EscapeMode, ExpandOutcome, NotificationData, NotifiedAlert, QueryResults,
     QuerySample, TemplateSet, TemplateValue, ZonedTime,
 };
 
@@ -14,7 +14,7 @@ fuzz_target!(|input: (f64, &str)| {
     let [text, name, label] = ["", "a", "1"].map(|usual| parts.next().unwrap_or(usual));
     let labels = [(name.to_owned(), label.to_owned())];
     let data = AlertData { labels: &labels, external_labels: &labels, external_url: label, value, now_ms: 0 };
-    let mut answers = QueryAnswers::new();
+    let mut answers = QueryResults::new();
     let template = AlertTemplate::parse("fuzz", text);
     while let Ok(template) = &template {
         match template.expand(&data, &answers) {

@@ -45,7 +45,7 @@ impl CompiledDeletes {
     /// # Errors
     /// Kind `Internal` if this version cannot read a selector.
     #[allow(clippy::result_large_err, reason = "tonic's own error type")]
-    pub(crate) fn asked(&self, state: &ControlState, meta: &BlockMeta) -> Result<AskedBlock, Status> {
+    pub(crate) fn requested(&self, state: &ControlState, meta: &BlockMeta) -> Result<AskedBlock, Status> {
         let catalogue = &state.catalogue;
         let mut deletes = Vec::new();
         for order in catalogue.deletes_of(meta.id) {

@@ -19,7 +19,7 @@ use crate::select::SelectQuery;
 pub(crate) struct BlocksOfRequest {
     pub(crate) blocks: Arc<OpenBlocks>,
     pub(crate) faults: BlockFaults,
-    pub(crate) asked: Vec<AskedBlock>,
+    pub(crate) requested: Vec<AskedBlock>,
     pub(crate) external: Arc<ExternalLabels>,
     pub(crate) series_max: usize,
     pub(crate) bytes_max: u64,
@@ -36,11 +36,11 @@ impl SeriesSelector for BlocksOfRequest {
             series_max: self.series_max,
             bytes_max: self.bytes_max,
         };
-        let needed = self.asked.iter().filter(|asked| is_needed(&asked.meta, asked.only_copy, request));
+        let needed = self.requested.iter().filter(|asked| is_needed(&asked.meta, asked.only_copy, request));
         let chosen = choose(needed.map(|asked| &asked.meta), request.range, request.resolution);
         let coarse = coarse_of(&chosen);
         let ids: BTreeSet<BlockId> = chosen.iter().map(|chosen| chosen.meta.id).collect();
-        let asked = self.asked.iter().filter(|asked| ids.contains(&asked.meta.id)).cloned().collect();
+        let asked = self.requested.iter().filter(|asked| ids.contains(&asked.meta.id)).cloned().collect();
         let SelectedSeries { series, memory: mut held } =
             selection.run(&self.blocks, &self.faults, asked, memory).await?;
         self.external.check_divisible(series.iter().map(|series| &series.labels))?;

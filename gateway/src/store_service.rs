@@ -107,7 +107,7 @@ fn aggregate_from_wire(code: u32) -> Result<IntervalAggregate, Status> {
 impl StoreService {
     /// Finds the requested blocks, at the request's version of the catalogue or a later one, so that each has all
     /// deletes that the request may know. Tombstoned blocks are still served: earlier queries may read them.
-    async fn asked(&self, scope: Option<Scope>) -> Result<Vec<AskedBlock>, Status> {
+    async fn requested(&self, scope: Option<Scope>) -> Result<Vec<AskedBlock>, Status> {
         let Some(Scope { catalogue_version, of: Some(Of::Blocks(scope)), .. }) = scope else {
             return Err(status(ErrorKind::Invalid, "the request names no blocks"));
         };
@@ -136,7 +136,7 @@ impl StoreService {
         let gone = |id: &BlockId| status(ErrorKind::NotFound, format!("block {id} is not in the catalogue"));
         let asked = |id: &BlockId| {
             let entry = state.catalogue.get(*id).ok_or_else(|| gone(id))?;
-            self.deletes.asked(&state, &entry.meta)
+            self.deletes.requested(&state, &entry.meta)
         };
         ids.iter().map(asked).collect()
     }
@@ -170,7 +170,7 @@ impl StoreService {
             bytes_max: self.select_bytes_max,
         };
         let for_rule = request.scope.as_ref().is_some_and(|scope| scope.for_rule);
-        let asked = self.asked(request.scope).await?;
+        let asked = self.requested(request.scope).await?;
         let in_flight = self.permit(for_rule).await;
         // The select's own byte limit is already checked; together, selects and queries share the process's memory.
         let memory = self.engine.for_rules(for_rule).memory_up_to(u64::MAX);
@@ -191,7 +191,7 @@ impl StoreService {
         let former = former_labels.into_iter().map(|label| (label.name, label.value));
         let for_rule = scope.as_ref().is_some_and(|scope| scope.for_rule);
         let data = BlocksOfRequest {
-            asked: self.asked(scope).await?,
+            requested: self.requested(scope).await?,
             blocks: Arc::clone(&self.blocks),
             faults: self.faults(),
             external: Arc::new(
@@ -221,7 +221,7 @@ impl StoreService {
         ask: LabelLookup<T>,
     ) -> Result<Vec<T>, Status> {
         let query = Arc::new(LabelQuery::from_wire(&request).await?);
-        let mut asked = self.asked(request.scope).await?;
+        let mut asked = self.requested(request.scope).await?;
         asked.retain(|asked| query.may_match(&asked.meta.sort_range));
         let union = Arc::new(Mutex::new(SortedUnion::new(query.limit, bytes_of)));
         let in_flight = blocks_in_flight(&asked);

@@ -35,7 +35,7 @@ pub struct ClusterBook {
     session: Arc<ClusterSession>,
     view: watch::Sender<BookView>,
     /// The index in the control group's log that the view has reached.
-    shown: watch::Sender<u64>,
+    visible: watch::Sender<u64>,
     /// The lease, while this process believes that it has it.
     right: Mutex<Option<HeldLease>>,
     /// Since when this process has been without a membership.
@@ -55,7 +55,7 @@ impl ClusterBook {
         Arc::new(Self {
             session,
             view: watch::Sender::default(),
-            shown: watch::Sender::default(),
+            visible: watch::Sender::default(),
             right: Mutex::default(),
             lost_at: Mutex::default(),
             configured_labels,
@@ -85,7 +85,7 @@ impl ClusterBook {
         let changed = self.session.change_notifications(command).await;
         let (index, applied) = changed.map_err(|error| BookError::Unavailable(service::chain(&error)))?;
         let applied = applied?;
-        let mut shown = self.shown.subscribe();
+        let mut shown = self.visible.subscribe();
         let is_shown = tokio::time::timeout(SHOWN_TIMEOUT, shown.wait_for(|shown| *shown >= index)).await;
         Ok((applied, is_shown.is_ok_and(|shown| shown.is_ok())))
     }

@@ -114,7 +114,7 @@ impl DeliveryJob {
             setup: Arc::clone(setup),
             receiver: due.receiver,
             integration: due.integration,
-            message: NotificationMessage::of_alerts(
+            message: NotificationMessage::from_alerts(
                 &setup.config,
                 &setup.routes,
                 alert,

@@ -11,7 +11,7 @@ use config::rules::AlertingRule;
 use model::labels::METRIC_NAME;
 use model::{LabelSet, SampleValue, TimestampMs};
 use selection::ExternalLabels;
-use templates::{AlertData, AlertTemplate, ExpandOutcome, QueryAnswers, TemplateError};
+use templates::{AlertData, AlertTemplate, ExpandOutcome, QueryResults, TemplateError};
 use tracing::warn;
 
 use crate::RulerError;
@@ -47,9 +47,9 @@ type ParsedTemplates<'a> = Vec<(&'a str, Result<AlertTemplate, TemplateError>)>;
 struct ExpansionRound {
     samples: Vec<QuerySample>,
     found: Vec<Option<FoundAlert>>,
-    answers: QueryAnswers,
+    results: QueryResults,
     /// Queries that are not answered yet.
-    asked: BTreeSet<String>,
+    requested: BTreeSet<String>,
     /// The labels that queries add to every series.
     added: ExternalLabels,
 }
@@ -72,23 +72,28 @@ impl TemplateExpander {
         let found = vec![None; samples.len()];
         let added =
             if Q::ADDS_EXTERNAL_LABELS { this.external_labels.clone() } else { ExternalLabels::default() };
-        let mut round =
-            ExpansionRound { samples, found, answers: QueryAnswers::new(), asked: BTreeSet::new(), added };
+        let mut round = ExpansionRound {
+            samples,
+            found,
+            results: QueryResults::new(),
+            requested: BTreeSet::new(),
+            added,
+        };
         for number in 0..=ROUNDS_MAX {
             let expander = Arc::clone(&this);
             let work = service::blocking(move || expander.run(round, number == ROUNDS_MAX));
             round = work.await.map_err(|_| RulerError::Worker("expanding templates"))?;
-            if round.asked.is_empty() {
+            if round.requested.is_empty() {
                 break;
             }
-            for query in std::mem::take(&mut round.asked) {
-                let answer = if answered > ANSWERED_SERIES_MAX || round.answers.len() >= QUESTIONS_MAX {
+            for query in std::mem::take(&mut round.requested) {
+                let answer = if answered > ANSWERED_SERIES_MAX || round.results.len() >= QUESTIONS_MAX {
                     Err("the templates of this rule exceed their query limit".to_owned())
                 } else {
                     this.answer(&query, queries).await
                 };
                 answered += answer.as_ref().map_or(0, Vec::len);
-                round.answers.insert(query, answer);
+                round.results.insert(query, answer);
             }
         }
         Ok(round.found.into_iter().flatten().collect())
@@ -109,7 +114,7 @@ impl TemplateExpander {
 
     /// Expands the remaining templates whose queries are answered. Slow for many alerts.
     fn run(&self, mut round: ExpansionRound, is_last: bool) -> ExpansionRound {
-        let ExpansionRound { samples, found, answers, asked, added } = &mut round;
+        let ExpansionRound { samples, found, results: answers, requested: asked, added } = &mut round;
         let templates = [self.parse(&self.rule.labels), self.parse(&self.rule.annotations)];
         for (sample, found) in samples.iter().zip(found).filter(|(_, found)| found.is_none()) {
             match self.alert(&templates, sample, answers, added, is_last) {
@@ -135,7 +140,7 @@ impl TemplateExpander {
         &self,
         [labels_of_rule, annotations_of_rule]: &[ParsedTemplates<'_>; 2],
         sample: &QuerySample,
-        answers: &QueryAnswers,
+        answers: &QueryResults,
         added: &ExternalLabels,
         is_last: bool,
     ) -> Result<FoundAlert, String> {

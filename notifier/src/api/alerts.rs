@@ -80,7 +80,7 @@ fn listed(api: &AlertmanagerApi, caller: Caller, parameters: &QueryParameters) -
         let mut found: Vec<(AlertFingerprint, Value)> = Vec::new();
         for alert in look.alerts {
             let Some(hidden) = filter.find(alert, &hiding) else { continue };
-            let routes = look.routes.of_alert(&alert.labels).into_iter();
+            let routes = look.routes.for_alert(&alert.labels).into_iter();
             let receivers: Vec<&str> = routes
                 .map(|route| look.config.receivers[look.routes.route(route).receiver].name.as_str())
                 .collect();

@@ -92,7 +92,7 @@ fn route_labels(
     if look.routes.route(group.route).labels.is_empty() {
         return TextMap::new();
     }
-    let mut message = NotificationMessage::of_group(look, group, external_url);
+    let mut message = NotificationMessage::from_group(look, group, external_url);
     let receiver = &look.config.receivers[look.routes.route(group.route).receiver].name;
     render_route_labels(&snapshot.setup.templates, receiver, &mut message, look.now);
     message.route_labels

@@ -61,7 +61,7 @@ fn displayed(look: &PlannerInput<'_>, report: &DeliveryReport, caller: &Caller) 
                     .filter(|grouped| is_own(grouped) && !look.alerts[grouped.alert].is_resolved(look.now));
                 let key = (group.key.as_str(), receiver);
                 let alerts = alerts.map(|grouped| {
-                    let mut shown = fate(&grouped.fate);
+                    let mut shown = status(&grouped.status);
                     shown["fingerprint"] =
                         json!(AlertFingerprint::from_labels(&look.alerts[grouped.alert].labels).to_string());
                     shown
@@ -141,7 +141,7 @@ fn name(key: &LogKey) -> String {
     format!("{}[{}]", key.integration, key.index)
 }
 
-fn fate(fate: &AlertStatus) -> Value {
+fn status(fate: &AlertStatus) -> Value {
     match fate {
         AlertStatus::Notified => json!({ "state": "told" }),
         AlertStatus::Silenced(silences) => {

@@ -39,7 +39,7 @@ impl ClusterBook {
         loop {
             let now = TimestampMs::now();
             let KnownAlerts { index, states } = known.borrow_and_update().clone();
-            is_changed |= index != *self.shown.borrow();
+            is_changed |= index != *self.visible.borrow();
             let has_rulers = self.session.state().live(MemberRole::Ruler).next().is_some();
             rulers.report((!has_rulers && !states.book.is_empty()).then(|| "no ruler is running".to_owned()));
             // No ruler can renew its alerts while the cluster is away or this process is suspended, however long that is.
@@ -64,7 +64,7 @@ impl ClusterBook {
                 let Ok((taken_up, view)) = work.await else { return };
                 alerts = taken_up;
                 self.view.send_replace(view);
-                self.shown.send_replace(index);
+                self.visible.send_replace(index);
                 gate.open();
             }
             is_changed = match timeout(CHECK_INTERVAL, known.changed()).await {

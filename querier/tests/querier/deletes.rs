@@ -49,7 +49,7 @@ impl Ingest for TestIngester {
 
 /// Another querier, which has reached every version once it is let go.
 struct OtherQuerier {
-    asked: watch::Sender<Option<u64>>,
+    requested: watch::Sender<Option<u64>>,
     lets_go: watch::Receiver<bool>,
 }
 
@@ -60,7 +60,7 @@ impl Query for OtherQuerier {
     }
 
     async fn reach(&self, request: Request<ReachRequest>) -> Result<Response<ReachResponse>, Status> {
-        self.asked.send_replace(Some(request.into_inner().version));
+        self.requested.send_replace(Some(request.into_inner().version));
         let mut lets_go = self.lets_go.clone();
         lets_go.wait_for(|go| *go).await.expect("the test lives");
         Ok(Response::new(ReachResponse {}))
@@ -82,9 +82,10 @@ async fn a_delete_is_acknowledged_when_all_know_of_it() {
         .serve_in_process("ingester-2", Routes::new(IngestServer::from_arc(Arc::clone(&leader))));
     let (asked, mut was_asked) = watch::channel(None);
     let (go, lets_go) = watch::channel(false);
-    cluster
-        .connector
-        .serve_in_process("querier-1", Routes::new(QueryServer::new(OtherQuerier { asked, lets_go })));
+    cluster.connector.serve_in_process(
+        "querier-1",
+        Routes::new(QueryServer::new(OtherQuerier { requested: asked, lets_go })),
+    );
     cluster.control.add_member(MemberRole::Querier, "querier-1", "querier-1");
     cluster.control.apply(block(7, 1, 0, 100_000));
     cluster.settle().await;

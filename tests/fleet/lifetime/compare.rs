@@ -144,7 +144,7 @@ impl Life {
             let fault = match seen.get(&key) {
                 None if model.may_expire(key.0) && key.1 < now_ms() - RULE_KEEPS_MS => continue,
                 None => is_sure.then_some("missing"),
-                Some(_) if model.shown(key).next().is_none() => Some("surplus"),
+                Some(_) if model.visible(key).next().is_none() => Some("surplus"),
                 Some(value) => (*value != model.value(key) as f64).then_some("with another value"),
             };
             if let Some(fault) = fault {

@@ -132,12 +132,12 @@ impl SampleModel {
     }
 
     /// Returns the writes of a sample that no delete hides.
-    pub(super) fn shown(&self, key: SampleKey) -> impl Iterator<Item = &SampleWrite> {
+    pub(super) fn visible(&self, key: SampleKey) -> impl Iterator<Item = &SampleWrite> {
         self.writes.get(&key).into_iter().flatten().filter(|write| write.hidden_by.is_empty())
     }
 
     pub(super) fn is_sure(&self, key: SampleKey) -> bool {
-        self.shown(key).any(|write| write.is_sure)
+        self.visible(key).any(|write| write.is_sure)
     }
 
     pub(super) fn may_expire(&self, series: ModelSeries) -> bool {

@@ -119,7 +119,7 @@ impl Life {
     /// Writes deleted samples again: any, or those that a head may have.
     pub(super) async fn resend_deleted(&mut self) {
         let since_ms = if self.random.percent(50) { 0 } else { now_ms() - 25_000 };
-        let is_deleted = |key: &SampleKey| key.1 > since_ms && self.model.shown(*key).next().is_none();
+        let is_deleted = |key: &SampleKey| key.1 > since_ms && self.model.visible(*key).next().is_none();
         let keys = self.model.writes.keys().copied().filter(is_deleted).collect();
         for (series, time_ms) in self.some_keys(keys) {
             let sent = self.label_as_sender(series, vec![time_ms]);

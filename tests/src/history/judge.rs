@@ -33,7 +33,7 @@ impl WriteHistory {
     }
 
     /// Returns the stream's samples that the query covers.
-    fn asked(&self, stream: SampleStream, read: &QueryRead) -> impl Iterator<Item = (u64, &SentSample)> {
+    fn requested(&self, stream: SampleStream, read: &QueryRead) -> impl Iterator<Item = (u64, &SentSample)> {
         let samples = self.sent.get(&stream).into_iter();
         let numbers = read.numbers.clone();
         samples.flat_map(move |samples| samples.range(numbers.clone())).map(|(number, sent)| (*number, sent))
@@ -52,7 +52,8 @@ impl WriteHistory {
     fn lost(&self, stream: SampleStream, found: &BTreeSet<u64>, read: &QueryRead) -> Option<BrokenPromise> {
         let due =
             |sent: &SentSample| matches!(sent.outcome, SampleOutcome::Acknowledged(at) if at < read.fresh_to);
-        let missing = self.asked(stream, read).filter(|(number, sent)| due(sent) && !found.contains(number));
+        let missing =
+            self.requested(stream, read).filter(|(number, sent)| due(sent) && !found.contains(number));
         let numbers: Vec<u64> = missing.map(|(number, _)| number).collect();
         let number = *numbers.first()?;
         Some(BrokenPromise::Lost { stream, number, count: numbers.len() })
@@ -64,13 +65,13 @@ impl WriteHistory {
         found: &BTreeSet<u64>,
         read: &QueryRead,
     ) -> Option<BrokenPromise> {
-        let there = self.asked(stream, read).filter(|(number, _)| found.contains(number));
+        let there = self.requested(stream, read).filter(|(number, _)| found.contains(number));
         // What was sent last shows how new the answer is at its newest.
         let (newest, at) =
             there.map(|(number, sent)| (number, sent.first)).max_by_key(|(_, first)| *first)?;
         let older = |sent: &SentSample| matches!(sent.outcome, SampleOutcome::Acknowledged(acknowledged) if acknowledged < at);
         let (missing, _) =
-            self.asked(stream, read).find(|(number, sent)| older(sent) && !found.contains(number))?;
+            self.requested(stream, read).find(|(number, sent)| older(sent) && !found.contains(number))?;
         Some(BrokenPromise::BackInTime { stream, missing, found: newest })
     }
 

@@ -1,6 +1,6 @@
 //! `alertmanager.yml`: receivers of notifications, routes, inhibition and mute times.
 //!
-//! It is read like `prometheus.yml`: all faults are collected and reported together, each with its key path and position.
+//! It is read like `prometheus.yml`: all errors are collected and reported together, each with its key path and position.
 //! Routes keep only their own settings; the notification planner applies inheritance.
 //!
 //! Not here: the keys of receivers ([`receivers`]), and the templates, whose syntax is checked where they are rendered.
@@ -70,7 +70,7 @@ pub struct AlertmanagerConfig {
     pub warnings: Vec<String>,
     /// The file with all defaults and without secrets, as YAML.
     pub redacted: String,
-    /// What `shown` is made of, beside the receivers.
+    /// What `redacted` is made of, beside the receivers.
     values: RedactedValue,
     /// `global`, for the receivers of parts.
     defaults: ReceiverDefaults,
@@ -81,42 +81,42 @@ pub struct AlertmanagerConfig {
 /// # Errors
 /// As for [`config::parse`].
 pub fn parse(text: &str, sources: ValueSources<'_>) -> Result<AlertmanagerConfig, ConfigError> {
-    let (raw, mut faults) = read_file(text, FileKind::Alertmanager)?;
-    let config = build(raw, sources, &mut faults);
-    faults.into_result(config)
+    let (raw, mut errors) = read_file(text, FileKind::Alertmanager)?;
+    let config = build(raw, sources, &mut errors);
+    errors.into_result(config)
 }
 
-fn build(raw: FileKeys, sources: ValueSources<'_>, faults: &mut ConfigErrors) -> AlertmanagerConfig {
+fn build(raw: FileKeys, sources: ValueSources<'_>, errors: &mut ConfigErrors) -> AlertmanagerConfig {
     let root = KeyPath::root();
-    raw.report(&root, faults);
+    raw.report(&root, errors);
     let mut values = raw.redacted();
     let global = raw.global.unwrap_or_default();
     let timeout =
-        faults.duration(&root.key("global").key("resolve_timeout"), global.resolve_timeout.as_ref());
-    let defaults = ReceiverDefaults::new(global, sources, faults);
-    let receivers = receivers::build_all(raw.receivers, &defaults, sources, faults);
+        errors.duration(&root.key("global").key("resolve_timeout"), global.resolve_timeout.as_ref());
+    let defaults = ReceiverDefaults::new(global, sources, errors);
+    let receivers = receivers::build_all(raw.receivers, &defaults, sources, errors);
     values.set("global", defaults.redacted.clone());
     values.set_default(
         "global.resolve_timeout",
         model::time::format_duration_ms(RESOLVE_TIMEOUT_MS).redacted(),
     );
     values.set_default("templates", RedactedValue::List(Vec::new()));
-    let time_intervals = intervals::build_all(raw.time_intervals, raw.mute_time_intervals, faults);
-    let place = root.key("route");
+    let time_intervals = intervals::build_all(raw.time_intervals, raw.mute_time_intervals, errors);
+    let path = root.key("route");
     if raw.route.is_none() {
-        faults.add(&place, "missing: write a route with a receiver, which takes every alert");
+        errors.add(&path, "missing: write a route with a receiver, which takes every alert");
     }
-    let known = routes::KnownNames::of(&receivers, &time_intervals);
-    let route = routes::build_root(raw.route.unwrap_or_default(), &known, &place, faults);
+    let known = routes::KnownNames::new(&receivers, &time_intervals);
+    let route = routes::build_root(raw.route.unwrap_or_default(), &known, &path, errors);
     AlertmanagerConfig {
         resolve_timeout_ms: timeout.unwrap_or(RESOLVE_TIMEOUT_MS),
         route,
-        inhibit_rules: inhibition::build_all(raw.inhibit_rules, faults),
+        inhibit_rules: inhibition::build_all(raw.inhibit_rules, errors),
         redacted: show(values.clone(), &receivers),
         receivers,
         time_intervals,
         templates: patterns(raw.templates, sources.base_dir),
-        warnings: faults.take_warnings(),
+        warnings: errors.take_warnings(),
         values,
         defaults,
     }
@@ -172,7 +172,7 @@ struct WrittenMatchers {
 
 impl WrittenMatchers {
     /// Returns all matchers, in the order of a group's key; `prefix` is the prefix of the keys.
-    fn build(self, prefix: &str, place: &KeyPath, faults: &mut ConfigErrors) -> Vec<AlertMatcher> {
+    fn build(self, prefix: &str, path: &KeyPath, errors: &mut ConfigErrors) -> Vec<AlertMatcher> {
         let mut matchers = Vec::new();
         let by_name = [
             (format!("{prefix}match"), model::MatchOp::Equal, self.equal),
@@ -180,19 +180,19 @@ impl WrittenMatchers {
         ];
         for (key, op, labels) in by_name {
             for (name, value) in labels.into_iter().flatten() {
-                let place = place.key(&key).key(&name);
+                let path = path.key(&key).key(&name);
                 if !model::labels::is_legacy_label_name(&name) {
-                    faults.at(&place, &value, format!("invalid label name {}", quote(&name)));
+                    errors.at(&path, &value, format!("invalid label name {}", quote(&name)));
                 }
                 let made = |value: &str| AlertMatcher::new(op, name.as_str(), value);
-                matchers.extend(faults.convert(&place, Some(&value), made));
+                matchers.extend(errors.convert(&path, Some(&value), made));
             }
         }
         for (index, text) in self.texts.iter().flat_map(|texts| &texts.0).enumerate() {
-            let place = place.key(&format!("{prefix}matchers")).index(index);
-            let Some(parsed) = faults.convert(&place, Some(text), parse_matchers) else { continue };
+            let path = path.key(&format!("{prefix}matchers")).index(index);
+            let Some(parsed) = errors.convert(&path, Some(text), parse_matchers) else { continue };
             if let Some(warning) = parsed.warning {
-                faults.warn(format!("{place}: {warning}"));
+                errors.warn(format!("{path}: {warning}"));
             }
             matchers.extend(parsed.matchers);
         }
@@ -202,15 +202,15 @@ impl WrittenMatchers {
 }
 
 /// Returns the names of a list of labels, each once.
-fn label_names(raw: Option<&Vec<SpannedText>>, place: &KeyPath, faults: &mut ConfigErrors) -> Vec<String> {
+fn label_names(raw: Option<&Vec<SpannedText>>, path: &KeyPath, errors: &mut ConfigErrors) -> Vec<String> {
     let mut names = HashSet::new();
     let mut kept = Vec::new();
     for (index, name) in raw.into_iter().flatten().enumerate() {
-        let place = place.index(index);
+        let path = path.index(index);
         if name.value.is_empty() {
-            faults.at(&place, name, "empty: write the name of a label");
+            errors.at(&path, name, "empty: write the name of a label");
         } else if !names.insert(&name.value) {
-            faults.at(&place, name, format!("duplicated label {}", quote(&name.value)));
+            errors.at(&path, name, format!("duplicated label {}", quote(&name.value)));
         } else {
             kept.push(name.value.clone());
         }

@@ -95,10 +95,10 @@ impl InhibitingAlerts {
 impl InhibitorTimeline {
     fn new(alerts: &[&PostedAlert]) -> Self {
         let mut changes = Vec::new();
-        for (place, alert) in alerts.iter().enumerate() {
+        for (index, alert) in alerts.iter().enumerate() {
             if alert.received_at < alert.known_end() {
-                // The place tells alerts with equal fingerprints apart.
-                let key = (AlertFingerprint::from_labels(&alert.labels), place);
+                // The position tells alerts with equal fingerprints apart.
+                let key = (AlertFingerprint::from_labels(&alert.labels), index);
                 changes.extend([(alert.received_at, key), (alert.known_end(), key)]);
             }
         }

@@ -92,7 +92,7 @@ impl NotificationMessage {
         notification: &DueNotification,
         external_url: &str,
     ) -> Self {
-        Self::of_alerts(
+        Self::from_alerts(
             look.config,
             look.routes,
             |index| look.alerts[index],
@@ -103,7 +103,7 @@ impl NotificationMessage {
     }
 
     /// As [`Self::new`], for a caller that has only kept the plan's alerts, which `alert` returns by their index.
-    pub fn of_alerts<'a>(
+    pub fn from_alerts<'a>(
         config: &AlertmanagerConfig,
         routes: &RoutingTree,
         alert: impl Fn(usize) -> &'a PostedAlert,
@@ -118,7 +118,7 @@ impl NotificationMessage {
     }
 
     /// Returns the data of a group as it is, without a notification reason.
-    pub fn of_group(look: &PlannerInput<'_>, group: &AlertGroup, external_url: &str) -> Self {
+    pub fn from_group(look: &PlannerInput<'_>, group: &AlertGroup, external_url: &str) -> Self {
         let alerts =
             group.alerts.iter().map(|grouped| MessageAlert::new(look.alerts[grouped.alert], look.now));
         Self::build(look.config, look.routes, group, alerts.collect(), "unknown", external_url)

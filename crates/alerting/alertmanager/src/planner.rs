@@ -8,9 +8,9 @@
 //!
 //! The order is Alertmanager's: routes, groups, inhibition, time intervals, silences, and the log last.
 
+mod dedup;
 mod group;
 mod steps;
-mod told;
 
 use std::collections::{HashMap, HashSet};
 
@@ -87,7 +87,7 @@ pub struct GroupedAlert {
     /// Its index among all alerts.
     pub alert: usize,
     /// Whether the alert was notified, or why not.
-    pub fate: AlertStatus,
+    pub status: AlertStatus,
 }
 
 /// Whether an alert was notified, or why not.
@@ -152,7 +152,7 @@ pub struct DueNotification {
     pub key: LogKey,
     /// The log entry to write once it is sent.
     pub entry: LogEntry,
-    /// Stays the same if any notifier sends this again because no answer came.
+    /// Stays the same if any notifier sends this again because no response came.
     pub idempotency_key: String,
 }
 
@@ -160,10 +160,10 @@ pub struct DueNotification {
 pub fn plan(look: &PlannerInput<'_>) -> NotificationPlan {
     let inhibitors = InhibitionIndex::new(&look.config.inhibit_rules, look.alerts, look.owners);
     let mut members: HashMap<(usize, LabelSet), Vec<usize>> = HashMap::new();
-    for (place, alert) in look.alerts.iter().enumerate() {
-        for route in look.routes.of_alert(&alert.labels) {
+    for (index, alert) in look.alerts.iter().enumerate() {
+        for route in look.routes.for_alert(&alert.labels) {
             let labels = look.routes.route(route).group_labels(&alert.labels);
-            members.entry((route, labels)).or_default().push(place);
+            members.entry((route, labels)).or_default().push(index);
         }
     }
     let mut drafts: Vec<GroupDraft> = members
@@ -176,19 +176,21 @@ pub fn plan(look: &PlannerInput<'_>) -> NotificationPlan {
     let mut is_open = vec![false; look.alerts.len()];
     for mut draft in drafts {
         let was_done = look.steps.has(&draft.group);
-        let told = told::find(look, &draft, plan.groups.len());
-        draft.group.is_done =
-            draft.group.flushed_at.is_some() && told.notifications.is_empty() && told.log.is_empty();
-        let open = draft.open_alerts(look, !told.notifications.is_empty(), was_done);
-        open.for_each(|place| is_open[place] = true);
+        let due_alerts = dedup::find(look, &draft, plan.groups.len());
+        draft.group.is_done = draft.group.flushed_at.is_some()
+            && due_alerts.notifications.is_empty()
+            && due_alerts.log.is_empty();
+        let open = draft.open_alerts(look, !due_alerts.notifications.is_empty(), was_done);
+        open.for_each(|index| is_open[index] = true);
         // Identical routes have groups with equal keys: only one of them notifies, since they share one log entry.
-        plan.notifications.extend(told.notifications.into_iter().filter(|due| keys.insert(due.key.clone())));
-        plan.log.extend(told.log.into_iter().filter(|(key, _)| keys.insert(key.clone())));
+        plan.notifications
+            .extend(due_alerts.notifications.into_iter().filter(|due| keys.insert(due.key.clone())));
+        plan.log.extend(due_alerts.log.into_iter().filter(|(key, _)| keys.insert(key.clone())));
         let next = draft.group.next_flush;
         plan.next_look = Some(plan.next_look.map_or(next, |earlier| earlier.min(next)));
         plan.groups.push(draft.group);
     }
-    plan.finished = (0..look.alerts.len()).filter(|place| !is_open[*place]).collect();
+    plan.finished = (0..look.alerts.len()).filter(|index| !is_open[*index]).collect();
     plan
 }
 

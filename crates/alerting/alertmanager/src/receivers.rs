@@ -89,13 +89,13 @@ macro_rules! integrations {
         }
 
         impl ReceiverDefaults {
-            pub(crate) fn new(keys: GlobalKeys, sources: ValueSources<'_>, faults: &mut ConfigErrors) -> Self {
-                let place = KeyPath::root().key("global");
-                let mut check = SectionCheck::new("global", &keys, &place, sources, faults);
+            pub(crate) fn new(keys: GlobalKeys, sources: ValueSources<'_>, errors: &mut ConfigErrors) -> Self {
+                let path = KeyPath::root().key("global");
+                let mut check = SectionCheck::new("global", &keys, &path, sources, errors);
                 Self {
                     http: check.own_http(keys.http_config.unwrap_or_default()),
                     $($name: <$defaults>::new(keys.$name, &mut check),)*
-                    shown: check.redacted,
+                    redacted: check.redacted,
                 }
             }
         }
@@ -105,19 +105,19 @@ macro_rules! integrations {
                 &mut self,
                 keys: ReceiverKeys,
                 global: &ReceiverDefaults,
-                place: &KeyPath,
+                path: &KeyPath,
                 sources: ValueSources<'_>,
-                faults: &mut ConfigErrors,
+                errors: &mut ConfigErrors,
             ) {
                 $(let key = stringify!($key);
-                let mut shown = Vec::new();
-                for (index, (place, one)) in (0..).zip(faults.items(&place.key(key), keys.$key, "receiver")) {
-                    let mut check = SectionCheck::new(key.trim_end_matches("_configs"), &one, &place, sources, faults);
+                let mut redacted = Vec::new();
+                for (index, (path, one)) in (0..).zip(errors.items(&path.key(key), keys.$key, "receiver")) {
+                    let mut check = SectionCheck::new(key.trim_end_matches("_configs"), &one, &path, sources, errors);
                     let built = $read(one, global, &mut check);
                     self.integrations.extend(built.map(|built| IntegrationConfig { index, ..built }));
-                    shown.push(check.redacted);
+                    redacted.push(check.redacted);
                 }
-                self.redacted.set(key, if shown.is_empty() { RedactedValue::Absent } else { RedactedValue::List(shown) });)*
+                self.redacted.set(key, if redacted.is_empty() { RedactedValue::Absent } else { RedactedValue::List(redacted) });)*
             }
         }
     };
@@ -157,7 +157,7 @@ pub trait Integration: std::fmt::Debug + Send + Sync {
     ///
     /// # Errors
     /// When the destination or a key cannot be rendered, or is not valid: sending it again would not help.
-    fn build(&self, letter: &ReceiverInput<'_>) -> Result<OutgoingMessage, MessageError>;
+    fn build(&self, input: &ReceiverInput<'_>) -> Result<OutgoingMessage, MessageError>;
 
     /// Returns whether the template at a key is rendered as HTML.
     fn is_html(&self, _key: &str) -> bool {
@@ -170,12 +170,12 @@ pub trait Integration: std::fmt::Debug + Send + Sync {
     }
 
     /// Returns whether a refusal with a status below 500 passes by itself.
-    fn is_busy(&self, status: u16, _answer: &str) -> bool {
+    fn is_busy(&self, status: u16, _response: &str) -> bool {
         status == 429
     }
 
-    /// Interprets an answer with a status of 2xx. `_shown` is the start of the body, for messages.
-    fn judge_success(&self, _content_type: &str, _body: &[u8], _shown: &str) -> DeliveryVerdict {
+    /// Interprets a response with a status of 2xx. `_displayed` is the start of the body, for messages.
+    fn judge_success(&self, _content_type: &str, _body: &[u8], _displayed: &str) -> DeliveryVerdict {
         DeliveryVerdict::Taken
     }
 }

@@ -71,20 +71,20 @@ impl RoutingTree {
     }
 
     /// Returns a route by its index.
-    pub fn route(&self, place: usize) -> &CompiledRoute {
-        &self.routes[place]
+    pub fn route(&self, index: usize) -> &CompiledRoute {
+        &self.routes[index]
     }
 
     /// Returns the indexes of the routes that match an alert, in the order of the file. There is at least one.
-    pub fn of_alert(&self, labels: &LabelSet) -> Vec<usize> {
+    pub fn for_alert(&self, labels: &LabelSet) -> Vec<usize> {
         let mut found = Vec::new();
         self.find(self.routes.len() - 1, labels, &mut found);
         found
     }
 
     /// Adds the routes that match an alert; returns whether there is one.
-    fn find(&self, place: usize, labels: &LabelSet, found: &mut Vec<usize>) -> bool {
-        let route = &self.routes[place];
+    fn find(&self, index: usize, labels: &LabelSet, found: &mut Vec<usize>) -> bool {
+        let route = &self.routes[index];
         if !AlertMatcher::all_match(&route.matchers, labels) {
             return false;
         }
@@ -95,7 +95,7 @@ impl RoutingTree {
             }
         }
         if found.len() == before {
-            found.push(place);
+            found.push(index);
         }
         true
     }
@@ -181,8 +181,8 @@ receivers: [{name: root}, {name: a}, {name: page}]
     fn check(labels: &[(&str, &str)], expected: &[&str]) {
         let routes = routes();
         let labels = LabelSet::from_pairs(labels.iter().copied());
-        let keys = routes.of_alert(&labels).into_iter().map(|place| {
-            let route = routes.route(place);
+        let keys = routes.for_alert(&labels).into_iter().map(|index| {
+            let route = routes.route(index);
             format!("{} {}", route.receiver, route.group_key(&route.group_labels(&labels)))
         });
         assert_eq!(keys.collect::<Vec<_>>(), expected, "{labels}");
@@ -204,13 +204,13 @@ receivers: [{name: root}, {name: a}, {name: page}]
     #[test]
     fn routes_take_from_the_one_above() {
         let routes = routes();
-        let page = routes.of_alert(&LabelSet::from_pairs([("severity", "page"), ("team", "b")]))[0];
+        let page = routes.for_alert(&LabelSet::from_pairs([("severity", "page"), ("team", "b")]))[0];
         let page = routes.route(page);
         assert_eq!(
             (page.group_wait_ms, page.group_interval_ms, page.repeat_interval_ms),
             (1000, 7000, 14_400_000)
         );
-        let a = routes.route(routes.of_alert(&LabelSet::from_pairs([("team", "a")]))[0]);
+        let a = routes.route(routes.for_alert(&LabelSet::from_pairs([("team", "a")]))[0]);
         assert_eq!(a.labels.values().collect::<Vec<_>>(), ["1", "2"]);
     }
 }

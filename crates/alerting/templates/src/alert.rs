@@ -26,7 +26,7 @@ pub struct AlertData<'a> {
     pub now_ms: i64,
 }
 
-/// One series of the answer to a template's query.
+/// One series of the result to a template's query.
 #[derive(Clone, Debug, PartialEq)]
 pub struct QuerySample {
     /// All labels of the series, with its name.
@@ -36,14 +36,14 @@ pub struct QuerySample {
 }
 
 /// The queries that were asked so far, with their results: series, or the reason why there are none.
-pub type QueryAnswers = BTreeMap<String, Result<Vec<QuerySample>, String>>;
+pub type QueryResults = BTreeMap<String, Result<Vec<QuerySample>, String>>;
 
 /// The outcome of one run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ExpandOutcome {
     /// The finished text.
     Text(String),
-    /// A query that has no answer yet: add its answer, and run the template again.
+    /// A query that has no result yet: add its result, and run the template again.
     Asks(String),
 }
 
@@ -107,20 +107,20 @@ impl AlertTemplate {
         Ok(Self { main, defined })
     }
 
-    /// Expands the template once; [`ExpandOutcome::Asks`] names a query whose answer is missing. A template may ask 10 different queries.
+    /// Expands the template once; [`ExpandOutcome::Asks`] names a query whose result is missing. A template may ask 10 different queries.
     ///
     /// # Errors
     /// Any error while the template runs.
     pub fn expand(
         &self,
         data: &AlertData<'_>,
-        answers: &QueryAnswers,
+        results: &QueryResults,
     ) -> Result<ExpandOutcome, TemplateError> {
         let surroundings = FunctionContext {
-            asked: RefCell::default(),
+            requested: RefCell::default(),
             now: ZonedTime::from_unix_ms(data.now_ms),
             external_url: data.external_url,
-            answers,
+            results,
             route_labels: TemplateValue::Nil,
         };
         let values =
@@ -143,13 +143,13 @@ impl AlertTemplate {
     /// Expands the template for a made-up alert, and returns an error that real alerts would meet as well.
     pub fn error_on_sample(&self) -> Option<TemplateError> {
         let data = AlertData { labels: &[], external_labels: &[], external_url: "", value: 1.0, now_ms: 0 };
-        let mut answers = QueryAnswers::new();
+        let mut results = QueryResults::new();
         // The limit on a template's queries ends this loop.
         loop {
-            match self.expand(&data, &answers) {
+            match self.expand(&data, &results) {
                 Ok(ExpandOutcome::Text(_)) => return None,
                 Ok(ExpandOutcome::Asks(query)) => {
-                    answers.insert(query, Ok(vec![QuerySample { labels: Vec::new(), value: 1.0 }]));
+                    results.insert(query, Ok(vec![QuerySample { labels: Vec::new(), value: 1.0 }]));
                 }
                 Err(error) => return Some(error).filter(|error| !error.depends_on_data()),
             }

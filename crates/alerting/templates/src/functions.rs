@@ -16,25 +16,25 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use self::patterns::PatternWork;
-use crate::alert::QueryAnswers;
+use crate::alert::QueryResults;
 use crate::time::ZonedTime;
 use crate::value::{ElementKind, TemplateValue};
 
 /// Why a function returned no value.
 #[derive(Debug)]
-pub(crate) enum FunctionFault {
+pub(crate) enum FunctionError {
     Cause(String),
-    /// The template needs the answer to this query first.
+    /// The template needs the result to this query first.
     Asks(String),
 }
 
-impl From<String> for FunctionFault {
+impl From<String> for FunctionError {
     fn from(cause: String) -> Self {
         Self::Cause(cause)
     }
 }
 
-impl From<&str> for FunctionFault {
+impl From<&str> for FunctionError {
     fn from(cause: &str) -> Self {
         Self::Cause(cause.to_owned())
     }
@@ -45,9 +45,9 @@ impl From<&str> for FunctionFault {
 pub(crate) struct FunctionContext<'a> {
     pub(crate) now: ZonedTime,
     pub(crate) external_url: &'a str,
-    pub(crate) answers: &'a QueryAnswers,
-    /// The queries of this run; `answers` also has those of other templates and alerts.
-    pub(crate) asked: RefCell<BTreeSet<String>>,
+    pub(crate) results: &'a QueryResults,
+    /// The queries of this run; `results` also has those of other templates and alerts.
+    pub(crate) requested: RefCell<BTreeSet<String>>,
     /// The labels that `routeLabels` looks up.
     pub(crate) route_labels: TemplateValue,
 }
@@ -66,9 +66,9 @@ pub(crate) enum ArgumentKind {
     Strings,
     /// A list that `list` made.
     List,
-    /// A series of the answer to a query.
+    /// A series of the result to a query.
     Sample,
-    /// The answer to a query.
+    /// The result to a query.
     Samples,
 }
 
@@ -114,7 +114,7 @@ impl ArgumentKind {
     }
 }
 
-type CallResult = Result<TemplateValue, FunctionFault>;
+type CallResult = Result<TemplateValue, FunctionError>;
 
 /// The implementation of a function.
 #[derive(Debug)]

@@ -5,10 +5,10 @@
 //! scripts, tags, attributes without quotes. Comments are left out of the result, as Go's `html/template` does.
 
 mod check;
+mod context;
 mod css;
 mod escape;
-mod place;
 
 pub(crate) use self::check::check;
+pub(crate) use self::context::HtmlContext;
 pub(crate) use self::escape::escape;
-pub(crate) use self::place::HtmlContext;

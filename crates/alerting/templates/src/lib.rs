@@ -26,7 +26,7 @@ mod time;
 mod value;
 mod value_use;
 
-pub use alert::{AlertData, AlertTemplate, ExpandOutcome, QueryAnswers, QuerySample, check_alert_template};
+pub use alert::{AlertData, AlertTemplate, ExpandOutcome, QueryResults, QuerySample, check_alert_template};
 pub use error::TemplateError;
 pub use notification::{Labels, NotificationData, NotifiedAlert};
 pub use run::EscapeMode;

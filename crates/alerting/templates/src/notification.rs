@@ -227,7 +227,7 @@ fn labels_text(value: &TemplateValue) -> String {
 }
 
 /// The method `.Remove NAMES` of labels.
-fn remove(args: &FunctionArguments<'_>) -> Result<TemplateValue, crate::functions::FunctionFault> {
+fn remove(args: &FunctionArguments<'_>) -> Result<TemplateValue, crate::functions::FunctionError> {
     let TemplateValue::Map(labels) = args.value(0) else { unreachable!("labels are a map") };
     let removed: Vec<_> = args.items(1).iter().filter_map(TemplateValue::as_text).collect();
     let kept = labels.iter().filter(|(name, _)| !removed.contains(&name.as_str()));

@@ -9,7 +9,7 @@ mod location;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use self::location::MessagePlace;
+use self::location::ErrorLocation;
 use crate::error::TemplateError;
 use crate::format::{self, LimitedText};
 use crate::functions::patterns::CompiledPatterns;
@@ -33,7 +33,7 @@ const OPEN_MAX: usize = 100;
 #[derive(Debug)]
 pub(crate) enum RunStop {
     Failed(TemplateError),
-    /// The template needs the answer to this query.
+    /// The template needs the result to this query.
     Asks(String),
 }
 
@@ -67,7 +67,7 @@ pub(crate) fn run(
         setting: &setting,
         template,
         variables: [("$", data.clone())].into_iter().chain(variables).collect(),
-        at: MessagePlace::Start,
+        at: ErrorLocation::Start,
         steps: 0,
         patterns: CompiledPatterns::new(),
         open: 0,
@@ -91,7 +91,7 @@ struct TemplateRunner<'t> {
     template: &'t Template,
     variables: Vec<(&'t str, TemplateValue)>,
     /// The part that is being computed, for messages.
-    at: MessagePlace<'t>,
+    at: ErrorLocation<'t>,
     steps: usize,
     patterns: CompiledPatterns,
     open: usize,
@@ -161,8 +161,8 @@ impl<'t> TemplateRunner<'t> {
     fn text(&mut self, text: &str) -> Result<(), RunStop> {
         match self.html {
             None => self.out.push_str(text),
-            Some(place) => match place.after(text, &mut |shown| self.out.push_str(shown)) {
-                Ok(place) => self.html = Some(place),
+            Some(context) => match context.after(text, &mut |displayed| self.out.push_str(displayed)) {
+                Ok(context) => self.html = Some(context),
                 Err(cause) => return self.fail(cause),
             },
         }
@@ -178,11 +178,11 @@ impl<'t> TemplateRunner<'t> {
 
     /// Writes the value of an action.
     fn show(&mut self, pipeline: &'t Pipeline, value: &TemplateValue) -> Result<(), RunStop> {
-        self.at = MessagePlace::Pipeline(pipeline);
+        self.at = ErrorLocation::Pipeline(pipeline);
         match self.html {
             None if matches!(value, TemplateValue::Nil) => self.out.push_str("<no value>"),
             None => format::push_value(&mut self.out, value),
-            Some(place) => match html::escape(place, &already_escaped(pipeline, value)) {
+            Some(context) => match html::escape(context, &already_escaped(pipeline, value)) {
                 Ok(text) => self.out.push_str(&text),
                 Err(cause) => return self.fail(cause),
             },
@@ -238,8 +238,8 @@ impl<'t> TemplateRunner<'t> {
             }
             TemplateValue::Nil => Box::new(std::iter::empty()),
             other => {
-                let shown = format::print(std::slice::from_ref(other)).unwrap_or_default();
-                return self.fail(format!("range can't iterate over {shown}"));
+                let displayed = format::print(std::slice::from_ref(other)).unwrap_or_default();
+                return self.fail(format!("range can't iterate over {displayed}"));
             }
         };
         let mut next = items.next();
@@ -279,7 +279,7 @@ impl<'t> TemplateRunner<'t> {
     }
 
     fn template(&mut self, dot: &TemplateValue, call: &'t TemplateCall) -> Result<(), RunStop> {
-        self.at = MessagePlace::Call(call);
+        self.at = ErrorLocation::Call(call);
         self.count(1 + call.name.len() / TEXT_BYTES_PER_STEP)?;
         let Some(template) = self.setting.templates.get(&call.name) else {
             return self.fail(format!("template {} not defined", format::quote(&call.name)));
@@ -298,7 +298,7 @@ impl<'t> TemplateRunner<'t> {
 
     /// Returns a pipeline's value, and gives it to its variables.
     fn pipeline(&mut self, dot: &TemplateValue, pipeline: &'t Pipeline) -> Result<TemplateValue, RunStop> {
-        self.at = MessagePlace::Pipeline(pipeline);
+        self.at = ErrorLocation::Pipeline(pipeline);
         let mut value = None;
         for command in &pipeline.commands {
             self.count(1)?;

@@ -89,10 +89,10 @@ impl TemplateSet {
     ) -> Result<String, TemplateError> {
         let (main, templates) = self.parse(name, text, mode)?;
         let surroundings = FunctionContext {
-            asked: RefCell::default(),
+            requested: RefCell::default(),
             now: now.clone(),
             external_url: "",
-            answers: &BTreeMap::new(),
+            results: &BTreeMap::new(),
             route_labels: route_labels(data),
         };
         let setting = RunContext {

@@ -77,7 +77,7 @@ macro_rules! providers {
                 $(let what = concat!("section in ", stringify!($key));
                 for (place, one) in faults.items(&place.key(stringify!($key)), keys.$key, what) {
                     one.report(&place, faults);
-                    all.extend(<$provider>::read(one, &mut ProviderCheck { place: &place, sources, errors: faults }).map(Self::$variant));
+                    all.extend(<$provider>::read(one, &mut ProviderCheck { path: &place, sources, errors: faults }).map(Self::$variant));
                 })*
                 all
             }
@@ -133,20 +133,20 @@ section! {
 
 /// What the checks of all providers share.
 pub(crate) struct ProviderCheck<'a> {
-    pub(crate) place: &'a KeyPath,
+    pub(crate) path: &'a KeyPath,
     pub(crate) sources: ValueSources<'a>,
     pub(crate) errors: &'a mut ConfigErrors,
 }
 
 impl ProviderCheck<'_> {
     pub(crate) fn http(&mut self, keys: HttpKeys) -> HttpClient {
-        config::http_client::build(keys, self.place, self.sources, self.errors)
+        config::http_client::build(keys, self.path, self.sources, self.errors)
     }
 
     /// Reads `refresh_interval`, where zero means the default.
     fn refresh_interval_ms(&mut self, text: Option<&SpannedText>, default_ms: u64) -> u64 {
         self.errors
-            .duration(&self.place.key("refresh_interval"), text)
+            .duration(&self.path.key("refresh_interval"), text)
             .filter(|ms| *ms > 0)
             .unwrap_or(default_ms)
     }
@@ -154,21 +154,21 @@ impl ProviderCheck<'_> {
     /// Reads the URL of a server, without a trailing slash.
     fn server(&mut self, key: &str, text: &str) -> Option<HttpUrl> {
         let url = HttpUrl::parse(text.trim())
-            .map_err(|error| self.errors.add(&self.place.key(key), error.to_string()))
+            .map_err(|error| self.errors.add(&self.path.key(key), error.to_string()))
             .ok()?;
         Some(HttpUrl { path_and_query: url.path_and_query.trim_end_matches('/').to_owned(), ..url })
     }
 
     fn required<T: AsRef<str>>(&mut self, key: &str, text: T) -> T {
         if text.as_ref().is_empty() {
-            self.errors.add(&self.place.key(key), "is missing");
+            self.errors.add(&self.path.key(key), "is missing");
         }
         text
     }
 
     /// Reads one of the words that `role` may have.
     fn role<T: Clone>(&mut self, text: Option<SpannedText>, known: &[(&str, T)]) -> Option<T> {
-        let place = &self.place.key("role");
+        let place = &self.path.key("role");
         let names = || known.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
         let Some(text) = text.filter(|text| !text.value.is_empty()) else {
             self.errors.add(place, format!("role missing (one of: {})", names()));

@@ -80,7 +80,7 @@ pub(crate) struct TestPeer {
     /// Selects and evaluations never end while it is set; it receives a message when one began, and when its stream was dropped.
     pub(crate) endless: Mutex<Option<UnboundedSender<&'static str>>>,
     /// The scopes of all calls.
-    pub(crate) asked: Mutex<Vec<String>>,
+    pub(crate) requested: Mutex<Vec<String>>,
     /// How many calls there were.
     pub(crate) calls: AtomicUsize,
     /// The oldest times that changes of a shard touched, in the order of changes.
@@ -124,7 +124,7 @@ impl TestPeer {
 
     /// Returns the scopes of the calls since the last time.
     pub(crate) fn take_asked(&self) -> Vec<String> {
-        std::mem::take(&mut *self.asked.lock())
+        std::mem::take(&mut *self.requested.lock())
     }
 
     /// Waits for ever while the peer is mute.
@@ -138,7 +138,7 @@ impl TestPeer {
     fn parts(&self, scope: Option<Scope>) -> Result<Vec<(PeerPart, i64)>, Status> {
         let of = scope.and_then(|scope| scope.of).expect("a querier names a scope");
         let shard = |shard: &ShardScope| format!("shard {} from {}", shard.shard, shard.from_ms);
-        self.asked.lock().extend(match &of {
+        self.requested.lock().extend(match &of {
             Of::Shard(one) => vec![shard(one)],
             Of::Shards(several) => several.shards.iter().map(shard).collect(),
             Of::Blocks(blocks) => vec![format!("blocks {}", blocks.ids.len())],

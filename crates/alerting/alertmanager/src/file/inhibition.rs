@@ -35,15 +35,15 @@ pub struct InhibitRule {
 
 pub(super) fn build_all(
     raw: Option<Vec<Option<InhibitKeys>>>,
-    faults: &mut ConfigErrors,
+    errors: &mut ConfigErrors,
 ) -> Vec<InhibitRule> {
     let section = KeyPath::root().key("inhibit_rules");
-    let items = faults.items(&section, raw, "inhibition rule");
-    items.into_iter().map(|(place, raw)| build(raw, &place, faults)).collect()
+    let items = errors.items(&section, raw, "inhibition rule");
+    items.into_iter().map(|(path, raw)| build(raw, &path, errors)).collect()
 }
 
-fn build(raw: InhibitKeys, place: &KeyPath, faults: &mut ConfigErrors) -> InhibitRule {
-    raw.report(place, faults);
+fn build(raw: InhibitKeys, path: &KeyPath, errors: &mut ConfigErrors) -> InhibitRule {
+    raw.report(path, errors);
     let source = WrittenMatchers {
         equal: raw.source_match,
         patterns: raw.source_match_re,
@@ -55,8 +55,8 @@ fn build(raw: InhibitKeys, place: &KeyPath, faults: &mut ConfigErrors) -> Inhibi
         texts: raw.target_matchers,
     };
     InhibitRule {
-        source: source.build("source_", place, faults),
-        target: target.build("target_", place, faults),
-        equal: label_names(raw.equal.as_ref(), &place.key("equal"), faults),
+        source: source.build("source_", path, errors),
+        target: target.build("target_", path, errors),
+        equal: label_names(raw.equal.as_ref(), &path.key("equal"), errors),
     }
 }

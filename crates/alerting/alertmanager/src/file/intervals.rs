@@ -106,37 +106,37 @@ pub struct DayRange {
 pub(super) fn build_all(
     raw: Option<Vec<Option<NamedIntervalsKeys>>>,
     old: Option<Vec<Option<NamedIntervalsKeys>>>,
-    faults: &mut ConfigErrors,
+    errors: &mut ConfigErrors,
 ) -> BTreeMap<String, Vec<TimeInterval>> {
     let mut built = BTreeMap::new();
     for (key, raw) in [("mute_time_intervals", old), ("time_intervals", raw)] {
         let section = KeyPath::root().key(key);
-        for (place, raw) in faults.items(&section, raw, "time interval") {
-            raw.report(&place, faults);
+        for (path, raw) in errors.items(&section, raw, "time interval") {
+            raw.report(&path, errors);
             let Some(name) = raw.name.filter(|name| !name.value.is_empty()) else {
-                faults.add(&place.key("name"), "missing: routes name the interval by it");
+                errors.add(&path.key("name"), "missing: routes name the interval by it");
                 continue;
             };
-            let items = faults.items(&place.key("time_intervals"), raw.time_intervals, "time interval");
-            let intervals = items.into_iter().map(|(place, raw)| build(raw, &place, faults)).collect();
+            let items = errors.items(&path.key("time_intervals"), raw.time_intervals, "time interval");
+            let intervals = items.into_iter().map(|(path, raw)| build(raw, &path, errors)).collect();
             if built.insert(name.value.clone(), intervals).is_some() {
                 let message = format!("time interval {} is not unique", quote(&name.value));
-                faults.at(&place.key("name"), &name, message);
+                errors.at(&path.key("name"), &name, message);
             }
         }
     }
     built
 }
 
-fn build(raw: IntervalKeys, place: &KeyPath, faults: &mut ConfigErrors) -> TimeInterval {
-    raw.report(place, faults);
-    let times = faults.items(&place.key("times"), raw.times, "range of times");
-    let minutes = times.into_iter().filter_map(|(place, raw)| minutes(raw, &place, faults)).collect();
+fn build(raw: IntervalKeys, path: &KeyPath, errors: &mut ConfigErrors) -> TimeInterval {
+    raw.report(path, errors);
+    let times = errors.items(&path.key("times"), raw.times, "range of times");
+    let minutes = times.into_iter().filter_map(|(path, raw)| minutes(raw, &path, errors)).collect();
     let mut ranges =
         |key: &str, raw: Option<Vec<SpannedText>>, parse: fn(&str) -> Result<NumberRange, String>| {
             let mut ranges = Vec::new();
             for (index, text) in raw.iter().flatten().enumerate() {
-                ranges.extend(faults.convert(&place.key(key).index(index), Some(text), parse));
+                ranges.extend(errors.convert(&path.key(key).index(index), Some(text), parse));
             }
             ranges
         };
@@ -150,7 +150,7 @@ fn build(raw: IntervalKeys, place: &KeyPath, faults: &mut ConfigErrors) -> TimeI
         days_of_month: days.into_iter().map(|day| DayRange { first: day.start, last: day.end }).collect(),
         months,
         years,
-        location: faults.convert_given(&place.key("location"), raw.location.as_ref(), time_zone),
+        location: errors.convert_given(&path.key("location"), raw.location.as_ref(), time_zone),
     }
 }
 
@@ -161,31 +161,31 @@ fn time_zone(name: &str) -> Result<String, String> {
         .map_err(|_| format!("{} is not a time zone, expected a name like Europe/Berlin", quote(name)))
 }
 
-fn minutes(raw: TimesKeys, place: &KeyPath, faults: &mut ConfigErrors) -> Option<NumberRange> {
-    raw.report(place, faults);
+fn minutes(raw: TimesKeys, path: &KeyPath, errors: &mut ConfigErrors) -> Option<NumberRange> {
+    raw.report(path, errors);
     if raw.start_time.is_none() || raw.end_time.is_none() {
-        faults.add(place, "both start_time and end_time must be provided, like 09:00");
+        errors.add(path, "both start_time and end_time must be provided, like 09:00");
     }
-    let start = faults.convert(&place.key("start_time"), raw.start_time.as_ref(), minute_of_day)?;
-    let end = faults.convert(&place.key("end_time"), raw.end_time.as_ref(), minute_of_day)?;
+    let start = errors.convert(&path.key("start_time"), raw.start_time.as_ref(), minute_of_day)?;
+    let end = errors.convert(&path.key("end_time"), raw.end_time.as_ref(), minute_of_day)?;
     if start >= end {
-        faults.add(place, "start_time must be before end_time: write two ranges for a time across midnight");
+        errors.add(path, "start_time must be before end_time: write two ranges for a time across midnight");
     }
     Some(NumberRange { start, end })
 }
 
 /// Reads `HH:MM`, up to `24:00`.
 fn minute_of_day(text: &str) -> Result<i32, String> {
-    let fault = || format!("{} is not a time, expected HH:MM from 00:00 to 24:00", quote(text));
-    let (hour, minute) = text.split_once(':').ok_or_else(fault)?;
+    let error = || format!("{} is not a time, expected HH:MM from 00:00 to 24:00", quote(text));
+    let (hour, minute) = text.split_once(':').ok_or_else(error)?;
     let number = |digits: &str| {
         let is_number = digits.len() == 2 && digits.bytes().all(|b| b.is_ascii_digit());
-        digits.parse::<i32>().ok().filter(|_| is_number).ok_or_else(fault)
+        digits.parse::<i32>().ok().filter(|_| is_number).ok_or_else(error)
     };
     let hour = number(hour)?;
     let minute = number(minute)?;
     let time = hour * 60 + minute;
-    if minute < 60 && time <= 24 * 60 { Ok(time) } else { Err(fault()) }
+    if minute < 60 && time <= 24 * 60 { Ok(time) } else { Err(error()) }
 }
 
 /// Reads months, by name or number.

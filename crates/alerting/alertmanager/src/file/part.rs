@@ -44,48 +44,48 @@ impl AlertmanagerConfig {
     /// # Errors
     /// As for [`super::parse`]; also when the file has a receiver or time interval of the same name.
     pub fn parse_part(&self, text: &str, sources: ValueSources<'_>) -> Result<AlertmanagerPart, ConfigError> {
-        let (raw, mut faults) = read_file::<PartKeys>(text, FileKind::Other)?;
+        let (raw, mut errors) = read_file::<PartKeys>(text, FileKind::Other)?;
         let values = raw.redacted();
         let root = KeyPath::root();
-        raw.report(&root, &mut faults);
-        let receivers = receivers::build_all(raw.receivers, &self.defaults, sources, &mut faults);
-        let time_intervals = intervals::build_all(raw.time_intervals, None, &mut faults);
-        let known = routes::KnownNames::of(&receivers, &time_intervals);
-        let own = routes::KnownNames::of(&self.receivers, &self.time_intervals);
+        raw.report(&root, &mut errors);
+        let receivers = receivers::build_all(raw.receivers, &self.defaults, sources, &mut errors);
+        let time_intervals = intervals::build_all(raw.time_intervals, None, &mut errors);
+        let known = routes::KnownNames::new(&receivers, &time_intervals);
+        let own = routes::KnownNames::new(&self.receivers, &self.time_intervals);
         for (key, mut taken) in [
             ("receivers", known.receivers.intersection(&own.receivers)),
             ("time_intervals", known.intervals.intersection(&own.intervals)),
         ] {
             if let Some(name) = taken.next() {
-                faults.add(
+                errors.add(
                     &root.key(key),
                     format!("{} is also in alertmanager.yml: remove it there", quote(name)),
                 );
             }
         }
-        let route = raw.route.map(|raw| routes::build(raw, &known, &root.key("route"), &mut faults));
+        let route = raw.route.map(|raw| routes::build(raw, &known, &root.key("route"), &mut errors));
         let part = AlertmanagerPart {
             route,
-            inhibit_rules: inhibition::build_all(raw.inhibit_rules, &mut faults),
+            inhibit_rules: inhibition::build_all(raw.inhibit_rules, &mut errors),
             receivers,
             time_intervals,
-            warnings: faults.take_warnings(),
+            warnings: errors.take_warnings(),
             values,
         };
-        faults.into_result(part)
+        errors.into_result(part)
     }
 
     /// Returns the configuration with parts whose names differ from one another's. Their routes come before the file's own.
     pub fn with_parts(&self, parts: Vec<AlertmanagerPart>) -> Self {
         let mut merged = self.clone();
         let mut routes = Vec::new();
-        let mut shown_routes = Vec::new();
+        let mut displayed_routes = Vec::new();
         for part in parts {
             routes.extend(part.route);
             merged.receivers.extend(part.receivers);
             merged.inhibit_rules.extend(part.inhibit_rules);
             merged.time_intervals.extend(part.time_intervals);
-            shown_routes.extend(part.values.at("route").cloned());
+            displayed_routes.extend(part.values.at("route").cloned());
             for key in ["inhibit_rules", "time_intervals"] {
                 if let Some(more) = part.values.at(key) {
                     list(merged.values.entry(key)).extend_from_slice(more.items());
@@ -93,8 +93,8 @@ impl AlertmanagerConfig {
             }
         }
         merged.route.routes.splice(..0, routes);
-        if !shown_routes.is_empty() {
-            list(merged.values.entry("route.routes")).splice(..0, shown_routes);
+        if !displayed_routes.is_empty() {
+            list(merged.values.entry("route.routes")).splice(..0, displayed_routes);
         }
         merged.redacted = show(merged.values.clone(), &merged.receivers);
         merged

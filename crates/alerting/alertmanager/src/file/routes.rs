@@ -75,7 +75,7 @@ pub(super) struct KnownNames<'a> {
 }
 
 impl<'a> KnownNames<'a> {
-    pub(super) fn of(
+    pub(super) fn new(
         receivers: &'a [ReceiverConfig],
         intervals: &'a BTreeMap<String, Vec<TimeInterval>>,
     ) -> Self {
@@ -89,12 +89,12 @@ impl<'a> KnownNames<'a> {
 pub(super) fn build_root(
     raw: RouteKeys,
     known: &KnownNames<'_>,
-    place: &KeyPath,
-    faults: &mut ConfigErrors,
+    path: &KeyPath,
+    errors: &mut ConfigErrors,
 ) -> AlertRoute {
-    let route = build(raw, known, place, faults);
+    let route = build(raw, known, path, errors);
     if route.receiver.is_none() {
-        faults.add(&place.key("receiver"), "missing: the root route needs a default receiver");
+        errors.add(&path.key("receiver"), "missing: the root route needs a default receiver");
     }
     let forbidden = [
         (!route.matchers.is_empty(), "matchers: it takes every alert"),
@@ -103,7 +103,7 @@ pub(super) fn build_root(
         (route.continues, "continue: there is no route after it"),
     ];
     for (_, what) in forbidden.into_iter().filter(|(is_given, _)| *is_given) {
-        faults.add(place, format!("the root route must not have {what}"));
+        errors.add(path, format!("the root route must not have {what}"));
     }
     route
 }
@@ -111,14 +111,14 @@ pub(super) fn build_root(
 pub(super) fn build(
     raw: RouteKeys,
     known: &KnownNames<'_>,
-    place: &KeyPath,
-    faults: &mut ConfigErrors,
+    path: &KeyPath,
+    errors: &mut ConfigErrors,
 ) -> AlertRoute {
-    raw.report(place, faults);
+    raw.report(path, errors);
     let receiver = raw.receiver.filter(|receiver| !receiver.value.is_empty());
     if let Some(receiver) = receiver.as_ref().filter(|receiver| !known.receivers.contains(&*receiver.value)) {
         let message = format!("undefined receiver {}: add it to receivers", quote(&receiver.value));
-        faults.at(&place.key("receiver"), receiver, message);
+        errors.at(&path.key("receiver"), receiver, message);
     }
     let written = WrittenMatchers { equal: raw.r#match, patterns: raw.match_re, texts: raw.matchers };
     let mut intervals = |key: &str, names: Option<Vec<SpannedText>>| -> Vec<String> {
@@ -127,7 +127,7 @@ pub(super) fn build(
             if !known.intervals.contains(&*name.value) {
                 let message =
                     format!("undefined time interval {}: add it to time_intervals", quote(&name.value));
-                faults.at(&place.key(key).index(index), name, message);
+                errors.at(&path.key(key).index(index), name, message);
             }
         }
         names.into_iter().map(|name| name.value).collect()
@@ -135,37 +135,37 @@ pub(super) fn build(
     let mute_time_intervals = intervals("mute_time_intervals", raw.mute_time_intervals);
     let active_time_intervals = intervals("active_time_intervals", raw.active_time_intervals);
     let mut positive = |key: &str, value: Option<&SpannedText>| {
-        let ms = faults.duration(&place.key(key), value);
+        let ms = errors.duration(&path.key(key), value);
         if let (Some(0), Some(value)) = (ms, value) {
-            faults.at(&place.key(key), value, "cannot be zero");
+            errors.at(&path.key(key), value, "cannot be zero");
         }
         ms
     };
     let group_interval_ms = positive("group_interval", raw.group_interval.as_ref());
     let repeat_interval_ms = positive("repeat_interval", raw.repeat_interval.as_ref());
-    let below = faults.items(&place.key("routes"), raw.routes, "route");
+    let below = errors.items(&path.key("routes"), raw.routes, "route");
     AlertRoute {
         receiver: receiver.map(|receiver| receiver.value),
-        group_by: group_by(raw.group_by, &place.key("group_by"), faults),
-        matchers: written.build("", place, faults),
+        group_by: group_by(raw.group_by, &path.key("group_by"), errors),
+        matchers: written.build("", path, errors),
         mute_time_intervals,
         active_time_intervals,
         continues: raw.r#continue,
-        group_wait_ms: faults.duration(&place.key("group_wait"), raw.group_wait.as_ref()),
+        group_wait_ms: errors.duration(&path.key("group_wait"), raw.group_wait.as_ref()),
         group_interval_ms,
         repeat_interval_ms,
-        labels: check_labels(raw.labels, NameValidation::Utf8, &place.key("labels"), faults),
-        routes: below.into_iter().map(|(place, raw)| build(raw, known, &place, faults)).collect(),
+        labels: check_labels(raw.labels, NameValidation::Utf8, &path.key("labels"), errors),
+        routes: below.into_iter().map(|(path, raw)| build(raw, known, &path, errors)).collect(),
     }
 }
 
-fn group_by(raw: Option<Vec<SpannedText>>, place: &KeyPath, faults: &mut ConfigErrors) -> Option<GroupBy> {
+fn group_by(raw: Option<Vec<SpannedText>>, path: &KeyPath, errors: &mut ConfigErrors) -> Option<GroupBy> {
     let raw = raw?;
     if !raw.iter().any(|name| name.value == ALL_LABELS) {
-        return Some(GroupBy::Labels(label_names(Some(&raw), place, faults)));
+        return Some(GroupBy::Labels(label_names(Some(&raw), path, errors)));
     }
     if raw.iter().any(|name| name.value != ALL_LABELS) {
-        faults.add(place, "cannot have wildcard group_by (`...`) and other labels at the same time");
+        errors.add(path, "cannot have wildcard group_by (`...`) and other labels at the same time");
     }
     Some(GroupBy::All)
 }

@@ -1,4 +1,4 @@
-//! Whole files: their parsed contents, and the messages for their faults.
+//! Whole files: their parsed contents, and the messages for their errors.
 
 use std::path::Path;
 
@@ -13,7 +13,7 @@ fn read(text: &str) -> Result<AlertmanagerConfig, String> {
 
 /// A file with every part, and what Alertmanager 0.33 shows of it.
 const FULL: &str = include_str!("../../tests/file/full.yml");
-const FULL_SHOWN: &str = include_str!("../../tests/file/full.shown.yml");
+const FULL_REDACTED: &str = include_str!("../../tests/file/full.shown.yml");
 
 #[test]
 fn it_is_shown_as_alertmanager_shows_it() {
@@ -22,7 +22,7 @@ fn it_is_shown_as_alertmanager_shows_it() {
     // Blank keys, and those that Norn does not support, are not shown.
     let left_out = ["url_file: \"\"", "update_message", "wechat_", "victorops_", "webex_", "rocketchat_"];
     let theirs =
-        FULL_SHOWN.split_inclusive('\n').filter(|line| !left_out.iter().any(|key| line.contains(key)));
+        FULL_REDACTED.split_inclusive('\n').filter(|line| !left_out.iter().any(|key| line.contains(key)));
     let theirs = YamlTree::from_yaml(&theirs.collect::<String>());
     assert!(ours.is_some());
     assert_eq!(ours, theirs, "{}", config.redacted);
@@ -30,11 +30,11 @@ fn it_is_shown_as_alertmanager_shows_it() {
 
 #[test]
 fn what_is_shown_reads_again() {
-    let shown = read(FULL).expect("a valid file").redacted.replace("<secret>", "http://a");
-    let again = read(&shown).expect("what is shown is a file");
+    let redacted = read(FULL).expect("a valid file").redacted.replace("<secret>", "http://a");
+    let again = read(&redacted).expect("what is shown is a file");
     assert_eq!(
         YamlTree::from_yaml(&again.redacted.replace("<secret>", "http://a")),
-        YamlTree::from_yaml(&shown)
+        YamlTree::from_yaml(&redacted)
     );
 }
 
@@ -79,15 +79,15 @@ receivers:
     webhook_configs: [{url: MARKER, http_config: {oauth2: {proxy_url: 'http://u:MARKER@a'}}}]
   - {name: inherits, email_configs: [{}], opsgenie_configs: [{}], slack_configs: [{}], telegram_configs: [{}]}
 ";
-    let (keys, mut faults) = read_file(text, FileKind::Alertmanager).expect("YAML");
+    let (keys, mut errors) = read_file(text, FileKind::Alertmanager).expect("YAML");
     let visible =
-        build(keys, ValueSources { base_dir: Path::new("/"), variable: &|_| None }, &mut faults).redacted;
+        build(keys, ValueSources { base_dir: Path::new("/"), variable: &|_| None }, &mut errors).redacted;
     assert_eq!(visible.matches("_configs:").count(), text.matches("_configs:").count(), "{visible}");
     assert!(!visible.contains("MARKER") && visible.contains("http://u:xxxxx@proxy"), "{visible}");
 }
 
 #[test]
-fn all_faults_are_found_at_once() {
+fn all_errors_are_found_at_once() {
     let error = read(
         "
 global: {smtp_smarthost: mail, resolve_timeout: 5}

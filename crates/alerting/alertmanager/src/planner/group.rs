@@ -17,7 +17,7 @@ pub(super) struct GroupDraft<'a> {
     /// For each integration of the receiver: its key in the log, and its last notification.
     pub(super) logged: Vec<(LogKey, Option<&'a LogEntry>)>,
     /// Indexes of alerts that were known at the last step and are not hidden, in the order of messages.
-    pub(super) shown: Vec<usize>,
+    pub(super) visible: Vec<usize>,
     /// Indexes of alerts that were known at the last step and are hidden.
     pub(super) hidden: Vec<usize>,
     /// Whether the last step follows from an entry of the log.
@@ -28,12 +28,12 @@ impl<'a> GroupDraft<'a> {
     pub(super) fn new(
         look: &PlannerInput<'a>,
         inhibitors: &InhibitionIndex<'_>,
-        place: usize,
+        index: usize,
         labels: LabelSet,
         mut alerts: Vec<usize>,
     ) -> Self {
-        let route = look.routes.route(place);
-        alerts.sort_by_cached_key(|place| MessagePlace::from_labels(&look.alerts[*place].labels));
+        let route = look.routes.route(index);
+        alerts.sort_by_cached_key(|index| MessagePlace::from_labels(&look.alerts[*index].labels));
         let key = route.group_key(&labels);
         let logged = logged(look, route, &key);
         let living = living(look, &alerts, &logged);
@@ -44,7 +44,7 @@ impl<'a> GroupDraft<'a> {
         let muted_by = muted_by(look, route, flushed_at.unwrap_or(look.now));
         let mut draft = Self {
             group: AlertGroup {
-                route: place,
+                route: index,
                 labels,
                 key,
                 alerts: Vec::new(),
@@ -54,24 +54,24 @@ impl<'a> GroupDraft<'a> {
                 is_done: false,
             },
             logged,
-            shown: Vec::new(),
+            visible: Vec::new(),
             hidden: Vec::new(),
             is_logged: living.is_some(),
         };
-        for place in alerts {
-            draft.add(look, inhibitors, place);
+        for index in alerts {
+            draft.add(look, inhibitors, index);
         }
         draft
     }
 
     /// Adds an alert, with why it is hidden if it is.
-    fn add(&mut self, look: &PlannerInput<'_>, inhibitors: &InhibitionIndex<'_>, place: usize) {
-        let alert = look.alerts[place];
+    fn add(&mut self, look: &PlannerInput<'_>, inhibitors: &InhibitionIndex<'_>, index: usize) {
+        let alert = look.alerts[index];
         let flushed_at = self.group.flushed_at.filter(|at| alert.received_at <= *at);
         // A new group has not been flushed yet, so report what hides the alert now.
         let at = flushed_at.unwrap_or(look.now);
         let silences = look.silences.silenced_by(&alert.labels, at);
-        let fate = if let Some(inhibitor) = inhibitors.inhibited_by(&alert.labels, at) {
+        let status = if let Some(inhibitor) = inhibitors.inhibited_by(&alert.labels, at) {
             Some(AlertStatus::Inhibited(inhibitor))
         } else if !self.group.muted_by.is_empty() {
             Some(AlertStatus::Muted)
@@ -79,14 +79,14 @@ impl<'a> GroupDraft<'a> {
             (!silences.is_empty()).then_some(AlertStatus::Silenced(silences))
         };
         if flushed_at.is_some() {
-            if fate.is_some() { &mut self.hidden } else { &mut self.shown }.push(place);
+            if status.is_some() { &mut self.hidden } else { &mut self.visible }.push(index);
         }
-        let fate = fate.unwrap_or_else(|| self.fate(alert));
-        self.group.alerts.push(GroupedAlert { alert: place, fate });
+        let status = status.unwrap_or_else(|| self.status(alert));
+        self.group.alerts.push(GroupedAlert { alert: index, status });
     }
 
     /// Returns the status of an alert that nothing hides.
-    fn fate(&self, alert: &PostedAlert) -> AlertStatus {
+    fn status(&self, alert: &PostedAlert) -> AlertStatus {
         let fingerprint = AlertFingerprint::from_labels(&alert.labels);
         let knows =
             |entry: &Option<&LogEntry>| entry.is_some_and(|entry| entry.has_all_firing(&[fingerprint]));
@@ -113,11 +113,13 @@ impl<'a> GroupDraft<'a> {
         is_due: bool,
         was_done: bool,
     ) -> impl Iterator<Item = usize> + 'd {
-        let told_now: HashSet<usize> = self.shown.iter().copied().filter(|_| is_due).collect();
-        let places = self.group.alerts.iter().map(|grouped| grouped.alert);
-        places.filter(move |place| {
-            let alert = look.alerts[*place];
-            !self.is_resolved(alert) || told_now.contains(place) || (was_done && self.is_known_to_fire(alert))
+        let notified_now: HashSet<usize> = self.visible.iter().copied().filter(|_| is_due).collect();
+        let indexes = self.group.alerts.iter().map(|grouped| grouped.alert);
+        indexes.filter(move |index| {
+            let alert = look.alerts[*index];
+            !self.is_resolved(alert)
+                || notified_now.contains(index)
+                || (was_done && self.is_known_to_fire(alert))
         })
     }
 
@@ -164,14 +166,14 @@ fn living(
 ) -> Option<TimestampMs> {
     let entries = || logged.iter().filter_map(|(_, entry)| *entry);
     let last = entries().map(|entry| entry.flushed_at).max()?;
-    let is_old = |place: &usize| look.alerts[*place].received_at <= last;
+    let is_old = |index: &usize| look.alerts[*index].received_at <= last;
     (entries().any(|entry| !entry.firing.is_empty()) || alerts.iter().any(is_old)).then_some(last)
 }
 
 /// Returns when a new group is first flushed. An alert that has been firing for long does not wait for others.
 fn first_flush(look: &PlannerInput<'_>, route: &CompiledRoute, alerts: &[usize]) -> TimestampMs {
-    let flush = |place: &usize| {
-        let alert = look.alerts[*place];
+    let flush = |index: &usize| {
+        let alert = look.alerts[*index];
         let wait = route.group_wait_ms;
         let is_old = alert.starts_at.saturating_add(wait) < alert.received_at;
         (alert.received_at, alert.received_at.0.saturating_add(if is_old { 0 } else { wait }))

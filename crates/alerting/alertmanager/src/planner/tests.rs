@@ -121,28 +121,28 @@ impl PlannerWorld {
 
     /// Does what is due, and returns what was notified.
     fn look(&mut self, now: i64) -> Vec<Notified> {
-        let told = self.act(now);
+        let notified = self.act(now);
         // Only then is it known that no resolution remains to be notified.
         assert_eq!(self.act(now), [], "what was done is not due");
-        told
+        notified
     }
 
     fn act(&mut self, now: i64) -> Vec<Notified> {
         let (plan, known) = self.plan(now);
         self.steps.note(&plan);
-        let name = |place: &usize| known[*place].labels.get("alertname").to_owned();
-        let told = plan.notifications.iter().map(|due| {
+        let name = |index: &usize| known[*index].labels.get("alertname").to_owned();
+        let notified = plan.notifications.iter().map(|due| {
             let at = due.entry.flushed_at;
             let (over, firing): (Vec<usize>, Vec<usize>) =
-                due.alerts.iter().partition(|place| known[**place].known_end() <= at);
+                due.alerts.iter().partition(|index| known[**index].known_end() <= at);
             (at.0, firing.iter().map(name).collect(), over.iter().map(name).collect())
         });
-        let told = told.collect();
+        let notified = notified.collect();
         let log = plan.notifications.into_iter().map(|due| (due.key, due.entry)).chain(plan.log).collect();
         self.apply(AlertmanagerCommand::Log(log));
-        let labels = plan.finished.iter().map(|place| known[*place].labels.clone()).collect();
+        let labels = plan.finished.iter().map(|index| known[*index].labels.clone()).collect();
         self.apply(AlertmanagerCommand::ForgetAlerts { labels, at: TimestampMs(now) });
-        told
+        notified
     }
 }
 
@@ -279,10 +279,10 @@ time_intervals:
   - {name: always, time_intervals: [{years: ['1970:2100']}]}
   - {name: never, time_intervals: [{years: ['1969']}]}",
     );
-    let fates = |world: &PlannerWorld, now| -> BTreeMap<String, AlertStatus> {
+    let statuses = |world: &PlannerWorld, now| -> BTreeMap<String, AlertStatus> {
         let (plan, known) = world.plan(now);
         let alerts = plan.groups.into_iter().flat_map(|group| group.alerts);
-        alerts.map(|one| (known[one.alert].labels.get("alertname").to_owned(), one.fate)).collect()
+        alerts.map(|one| (known[one.alert].labels.get("alertname").to_owned(), one.status)).collect()
     };
     for labels in [
         &[("alertname", "source"), ("host", "1")][..],
@@ -298,11 +298,11 @@ time_intervals:
     world.silence(0, 100, "silent");
     let source =
         AlertFingerprint::from_labels(&LabelSet::from_pairs([("alertname", "source"), ("host", "1")]));
-    let before = fates(&world, 1);
+    let before = statuses(&world, 1);
     assert_eq!(before["source"], AlertStatus::Waiting);
     assert_eq!(before["target"], AlertStatus::Inhibited(source));
     assert_eq!(world.look(GROUP_WAIT), [(GROUP_WAIT, vec!["source".to_owned(), "other".to_owned()], vec![])]);
-    let after = fates(&world, GROUP_WAIT + 1);
+    let after = statuses(&world, GROUP_WAIT + 1);
     assert_eq!((&after["source"], &after["other"]), (&AlertStatus::Notified, &AlertStatus::Notified));
     assert_eq!((&after["muted"], &after["idle"]), (&AlertStatus::Muted, &AlertStatus::Muted));
     assert_eq!(after["none"], AlertStatus::NoIntegration);

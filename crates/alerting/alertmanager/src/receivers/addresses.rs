@@ -9,19 +9,19 @@ use model::labels::quote;
 
 /// Returns the addresses of a list such as `A Person <a@example.org>, b@example.org (on call),`; at least one.
 pub(super) fn parse(list: &str) -> Result<Vec<String>, String> {
-    let fault = |reason: &str| format!("{} is not a list of mail addresses: {reason}", quote(list));
+    let to_error = |reason: &str| format!("{} is not a list of mail addresses: {reason}", quote(list));
     let mut items = Vec::new();
     let mut item = String::new();
     let mut in_brackets = None;
     let mut rest = list.chars();
     while let Some(c) = rest.next() {
         match c {
-            '"' => item += &quoted(&mut rest).ok_or_else(|| fault("a quote is not closed"))?,
-            '(' => skip_comment(&mut rest).ok_or_else(|| fault("a parenthesis is not closed"))?,
+            '"' => item += &quoted(&mut rest).ok_or_else(|| to_error("a quote is not closed"))?,
+            '(' => skip_comment(&mut rest).ok_or_else(|| to_error("a parenthesis is not closed"))?,
             '<' => item.clear(),
             '>' => {
                 if in_brackets.replace(std::mem::take(&mut item)).is_some() {
-                    return Err(fault("a comma is missing"));
+                    return Err(to_error("a comma is missing"));
                 }
             }
             // What came before is the name of a group, unless this is within an IPv6 address.
@@ -38,7 +38,7 @@ pub(super) fn parse(list: &str) -> Result<Vec<String>, String> {
     let checked =
         items.map(|item| address(item).ok_or_else(|| format!("{} is not a mail address", quote(item))));
     let addresses: Vec<String> = checked.collect::<Result<_, _>>()?;
-    if addresses.is_empty() { Err(fault("it is empty")) } else { Ok(addresses) }
+    if addresses.is_empty() { Err(to_error("it is empty")) } else { Ok(addresses) }
 }
 
 /// Reads up to the closing quote, and returns the text with both quotes.

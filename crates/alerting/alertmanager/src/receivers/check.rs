@@ -44,7 +44,7 @@ pub struct IntegrationConfig {
 /// Checks the keys of one integration, or of `global`, and notes the values in force for display.
 pub(super) struct SectionCheck<'a> {
     pub(super) kind: &'static str,
-    pub(super) place: &'a KeyPath,
+    pub(super) path: &'a KeyPath,
     pub(super) sources: ValueSources<'a>,
     pub(super) errors: &'a mut ConfigErrors,
     pub(super) redacted: RedactedValue,
@@ -55,19 +55,19 @@ pub(crate) fn build_all(
     raw: Option<Vec<Option<ReceiverKeys>>>,
     defaults: &ReceiverDefaults,
     sources: ValueSources<'_>,
-    faults: &mut ConfigErrors,
+    errors: &mut ConfigErrors,
 ) -> Vec<ReceiverConfig> {
     let mut names = HashSet::new();
     let mut receivers = Vec::new();
-    for (place, raw) in faults.items(&KeyPath::root().key("receivers"), raw, "receiver") {
-        raw.report(&place, faults);
+    for (path, raw) in errors.items(&KeyPath::root().key("receivers"), raw, "receiver") {
+        raw.report(&path, errors);
         let Some(name) = raw.name.clone().filter(|name| !name.value.is_empty()) else {
-            faults.add(&place.key("name"), "missing: routes name the receiver by it");
+            errors.add(&path.key("name"), "missing: routes name the receiver by it");
             continue;
         };
         if !names.insert(name.value.clone()) {
             let message = format!("notification config name {} is not unique", quote(&name.value));
-            faults.at(&place.key("name"), &name, message);
+            errors.at(&path.key("name"), &name, message);
         }
         let mut labels: BTreeMap<String, String> =
             raw.labels.iter().flatten().map(|(label, text)| (label.clone(), text.value.clone())).collect();
@@ -76,13 +76,12 @@ pub(crate) fn build_all(
         {
             let message =
                 format!("must match the receiver's name {}, got {}", quote(&name.value), quote(&other));
-            faults.add(&place.key("labels").key("name"), message);
+            errors.add(&path.key("labels").key("name"), message);
         }
-        let mut shown = raw.redacted();
-        shown.set("labels", labels.redacted());
-        let mut receiver =
-            ReceiverConfig { name: name.value, labels, integrations: Vec::new(), redacted: shown };
-        receiver.add_integrations(raw, defaults, &place, sources, faults);
+        let mut redacted = raw.redacted();
+        redacted.set("labels", labels.redacted());
+        let mut receiver = ReceiverConfig { name: name.value, labels, integrations: Vec::new(), redacted };
+        receiver.add_integrations(raw, defaults, &path, sources, errors);
         receivers.push(receiver);
     }
     receivers
@@ -92,17 +91,17 @@ impl<'a> SectionCheck<'a> {
     pub(super) fn new(
         kind: &'static str,
         keys: &impl Section,
-        place: &'a KeyPath,
+        path: &'a KeyPath,
         sources: ValueSources<'a>,
-        faults: &'a mut ConfigErrors,
+        errors: &'a mut ConfigErrors,
     ) -> Self {
-        keys.report(place, faults);
-        Self { kind, place, sources, errors: faults, redacted: keys.redacted(), timeout_ms: None }
+        keys.report(path, errors);
+        Self { kind, path, sources, errors, redacted: keys.redacted(), timeout_ms: None }
     }
 
-    /// Notes a fault of the section as a whole.
+    /// Notes an error of the section as a whole.
     pub(super) fn error(&mut self, message: &str) {
-        self.errors.add(self.place, message);
+        self.errors.add(self.path, message);
     }
 
     pub(super) fn required<T>(&mut self, value: Option<T>, message: &str) -> Option<T> {
@@ -125,9 +124,9 @@ impl<'a> SectionCheck<'a> {
     }
 
     pub(super) fn own_http(&mut self, keys: HttpKeys) -> HttpClient {
-        let place = self.place.key("http_config");
-        keys.report(&place, self.errors);
-        http_client::build(self.show("http_config", keys), &place, self.sources, self.errors)
+        let path = self.path.key("http_config");
+        keys.report(&path, self.errors);
+        http_client::build(self.show("http_config", keys), &path, self.sources, self.errors)
     }
 
     /// Reads a secret that is given inline or in a file.
@@ -138,7 +137,7 @@ impl<'a> SectionCheck<'a> {
         file: Option<&SpannedText>,
     ) -> Option<SecretSource> {
         let keys = [key, &format!("{key}_file")];
-        http_client::pair(text.cloned(), file.cloned(), keys, self.place, self.sources.base_dir, self.errors)
+        http_client::pair(text.cloned(), file.cloned(), keys, self.path, self.sources.base_dir, self.errors)
     }
 
     /// Reads a URL that holds a secret, inline or from a file.
@@ -178,14 +177,14 @@ impl<'a> SectionCheck<'a> {
         if !text.expose().is_empty()
             && let Err(error) = HttpUrl::parse(text.expose())
         {
-            self.errors.at(&self.place.key(key), url, error.to_string());
+            self.errors.at(&self.path.key(key), url, error.to_string());
         }
     }
 
     /// Limits the time of the integration's requests.
     pub(super) fn timeout(&mut self, value: Option<&SpannedText>) {
         self.redacted.set_default("timeout", "0s".redacted());
-        let timeout = self.errors.convert_given(&self.place.key("timeout"), value, parse_go_duration_ms);
+        let timeout = self.errors.convert_given(&self.path.key("timeout"), value, parse_go_duration_ms);
         self.timeout_ms = timeout.filter(|ms| *ms > 0);
     }
 
@@ -197,9 +196,9 @@ impl<'a> SectionCheck<'a> {
         check: fn(&mut S, &KeyPath, &mut ConfigErrors),
     ) -> Vec<S> {
         let mut items = Vec::new();
-        for (place, mut item) in self.errors.items(&self.place.key(&format!("{what}s")), list, what) {
-            item.report(&place, self.errors);
-            check(&mut item, &place, self.errors);
+        for (path, mut item) in self.errors.items(&self.path.key(&format!("{what}s")), list, what) {
+            item.report(&path, self.errors);
+            check(&mut item, &path, self.errors);
             items.push(item);
         }
         items
@@ -224,7 +223,7 @@ impl<'a> SectionCheck<'a> {
 
 /// Reads a duration as Go does: `1m30s`, `1.5h`, `500ms`.
 fn parse_go_duration_ms(text: &str) -> Result<u64, String> {
-    let fault = || format!("{} is not a duration, expected a number with its unit like 10s", quote(text));
+    let error = || format!("{} is not a duration, expected a number with its unit like 10s", quote(text));
     let units = [("ns", 1e-6), ("us", 1e-3), ("µs", 1e-3), ("ms", 1.0), ("s", 1e3), ("m", 6e4), ("h", 3.6e6)];
     let mut total = 0.0;
     let mut rest = text;
@@ -232,12 +231,12 @@ fn parse_go_duration_ms(text: &str) -> Result<u64, String> {
         return Ok(0);
     }
     while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(fault)?;
+        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(error)?;
         let (number, after) = rest.split_at(digits);
         let unit_length = after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len());
         let (unit, after) = after.split_at(unit_length);
-        let (_, factor) = units.into_iter().find(|(name, _)| *name == unit).ok_or_else(fault)?;
-        total += number.parse::<f64>().map_err(|_| fault())? * factor;
+        let (_, factor) = units.into_iter().find(|(name, _)| *name == unit).ok_or_else(error)?;
+        total += number.parse::<f64>().map_err(|_| error())? * factor;
         rest = after;
     }
     Ok(total as u64)

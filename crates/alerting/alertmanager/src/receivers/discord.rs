@@ -57,17 +57,17 @@ impl Integration for Discord {
         vec![("content", &self.keys.content), ("title", &self.keys.title), ("message", &self.keys.message)]
     }
 
-    fn build(&self, letter: &ReceiverInput<'_>) -> Result<OutgoingMessage, MessageError> {
+    fn build(&self, input: &ReceiverInput<'_>) -> Result<OutgoingMessage, MessageError> {
         let mut message = object([
             ("username", Value::String(self.keys.username.clone())),
             ("avatar_url", Value::String(self.keys.avatar_url.clone())),
         ]);
-        message["content"] = Value::String(letter.body(&self.keys.content, "", DISCORD_CONTENT));
+        message["content"] = Value::String(input.body(&self.keys.content, "", DISCORD_CONTENT));
         message["embeds"] = json!([{
-            "title": DISCORD_TITLE.shorten(letter.text_or(&self.keys.title, DEFAULT_TITLE)),
-            "description": letter.body(&self.keys.message, DEFAULT_BODY, DISCORD_MESSAGE),
-            "color": if letter.message.is_firing() { 0x99_2d22 } else { 0x2e_cc71 },
+            "title": DISCORD_TITLE.shorten(input.text_or(&self.keys.title, DEFAULT_TITLE)),
+            "description": input.body(&self.keys.message, DEFAULT_BODY, DISCORD_MESSAGE),
+            "color": if input.message.is_firing() { 0x99_2d22 } else { 0x2e_cc71 },
         }]);
-        Ok(HttpMessage::json("POST", letter.secret(&self.url)?, &message)?.into())
+        Ok(HttpMessage::json("POST", input.secret(&self.url)?, &message)?.into())
     }
 }

@@ -93,13 +93,13 @@ pub struct SmtpServer {
 
 impl SmtpServer {
     fn parse(address: &str) -> Result<Self, String> {
-        let fault = || format!("{} is not a mail server, expected host:port", quote(address));
-        let (host, port) = address.rsplit_once(':').ok_or_else(fault)?;
+        let error = || format!("{} is not a mail server, expected host:port", quote(address));
+        let (host, port) = address.rsplit_once(':').ok_or_else(error)?;
         let unbracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
         if host.is_empty() || (unbracketed.is_none() && host.contains(':')) {
-            return Err(fault());
+            return Err(error());
         }
-        let port = port.parse().map_err(|_| fault())?;
+        let port = port.parse().map_err(|_| error())?;
         Ok(Self { host: unbracketed.unwrap_or(host).to_owned(), port })
     }
 }
@@ -174,13 +174,11 @@ pub(super) fn read(
     let username = check.show("auth_username", given(keys.auth_username).or(given(usual.smtp_auth_username)));
     let identity = check.show("auth_identity", given(keys.auth_identity).or(given(usual.smtp_auth_identity)));
     if identity.is_some() && identity != username {
-        check
-            .errors
-            .add(&check.place.key("auth_identity"), "not supported yet, unless it is the user's name");
+        check.errors.add(&check.path.key("auth_identity"), "not supported yet, unless it is the user's name");
     }
-    let mut headers = headers(keys.headers, check.place, check.errors);
+    let mut headers = headers(keys.headers, check.path, check.errors);
     let thread =
-        thread(keys.threading.unwrap_or_default(), &headers, &check.place.key("threading"), check.errors);
+        thread(keys.threading.unwrap_or_default(), &headers, &check.path.key("threading"), check.errors);
     check.show("tls_config", usual.smtp_tls_config.unwrap_or_default());
     let tls = keys.tls_config.map_or_else(|| global.tls.clone(), |own| tls("tls_config", own, check));
     let to = to?;
@@ -218,8 +216,8 @@ impl Integration for Email {
         all.map(|(key, text)| (key, text.as_str())).collect()
     }
 
-    fn build(&self, letter: &ReceiverInput<'_>) -> Result<OutgoingMessage, MessageError> {
-        Ok(OutgoingMessage::Mail(Box::new(message::build(self, letter)?)))
+    fn build(&self, input: &ReceiverInput<'_>) -> Result<OutgoingMessage, MessageError> {
+        Ok(OutgoingMessage::Mail(Box::new(message::build(self, input)?)))
     }
 
     fn is_html(&self, key: &str) -> bool {
@@ -232,29 +230,29 @@ impl Integration for Email {
 }
 
 fn smarthost(key: &str, text: Option<&SpannedText>, check: &mut SectionCheck<'_>) -> Option<SmtpServer> {
-    check.errors.convert_given(&check.place.key(key), text, SmtpServer::parse)
+    check.errors.convert_given(&check.path.key(key), text, SmtpServer::parse)
 }
 
 fn tls(key: &'static str, keys: TlsConfig, check: &mut SectionCheck<'_>) -> TlsClient {
-    tls_client(Some(check.show(key, keys)), &check.place.key(key), check.sources.base_dir, check.errors)
+    tls_client(Some(check.show(key, keys)), &check.path.key(key), check.sources.base_dir, check.errors)
 }
 
 fn headers(
     raw: Option<BTreeMap<String, SpannedText>>,
-    place: &KeyPath,
-    faults: &mut ConfigErrors,
+    path: &KeyPath,
+    errors: &mut ConfigErrors,
 ) -> BTreeMap<String, String> {
     let mut headers = BTreeMap::new();
     for (name, value) in raw.into_iter().flatten() {
         let canonical = canonical(&name);
-        let place = place.key("headers").key(&name);
+        let path = path.key("headers").key(&name);
         if lettre::message::header::HeaderName::new_from_ascii(name.clone()).is_err() {
-            faults.at(&place, &value, format!("{} is not the name of a header", quote(&name)));
+            errors.at(&path, &value, format!("{} is not the name of a header", quote(&name)));
         } else if headers.contains_key(&canonical) {
-            faults.at(&place, &value, format!("duplicate header {} in email config", quote(&canonical)));
+            errors.at(&path, &value, format!("duplicate header {} in email config", quote(&canonical)));
         } else if canonical == "Content-Type" {
-            faults.warn(format!(
-                "{place}: has no effect, since the mail has several parts: write `html` or `text`"
+            errors.warn(format!(
+                "{path}: has no effect, since the mail has several parts: write `html` or `text`"
             ));
         }
         headers.insert(canonical, value.value);
@@ -265,21 +263,21 @@ fn headers(
 fn thread(
     raw: EmailThreading,
     headers: &BTreeMap<String, String>,
-    place: &KeyPath,
-    faults: &mut ConfigErrors,
+    path: &KeyPath,
+    errors: &mut ConfigErrors,
 ) -> EmailThread {
-    raw.report(place, faults);
+    raw.report(path, errors);
     if !raw.enabled.unwrap_or(false) {
         return EmailThread::Off;
     }
     for header in ["References", "In-Reply-To"].into_iter().filter(|name| headers.contains_key(*name)) {
-        faults.add(place, format!("threading sets the header {header}: remove it from headers"));
+        errors.add(path, format!("threading sets the header {header}: remove it from headers"));
     }
     match raw.thread_by_date.as_str() {
         "none" => EmailThread::All,
         "daily" => EmailThread::Daily,
         _ => {
-            faults.add(&place.key("thread_by_date"), "must be either 'none' or 'daily'");
+            errors.add(&path.key("thread_by_date"), "must be either 'none' or 'daily'");
             EmailThread::Off
         }
     }

@@ -101,9 +101,9 @@ pub(super) fn read(
     }
     // Its successor has the same API at another address.
     if HttpUrl::parse(&api_url).is_ok_and(|url| url.address.contains(".opsgenie.com")) {
-        let place = check.place;
+        let path = check.path;
         check.errors.warn(format!(
-            "{place}: Opsgenie shuts down on 2027-04-05: set api_url to that of Jira Service Management, or use another receiver"
+            "{path}: Opsgenie shuts down on 2027-04-05: set api_url to that of Jira Service Management, or use another receiver"
         ));
     }
     let responders = check.items("responder", keys.responders.take(), check_responder);
@@ -111,17 +111,17 @@ pub(super) fn read(
     Some(check.integration(sends_resolved, http, Opsgenie { keys, key: key?, api_url, responders }))
 }
 
-fn check_responder(responder: &mut OpsgenieResponder, place: &KeyPath, faults: &mut ConfigErrors) {
+fn check_responder(responder: &mut OpsgenieResponder, path: &KeyPath, errors: &mut ConfigErrors) {
     if !responder.r#type.contains("{{") {
         responder.r#type = responder.r#type.to_lowercase();
     }
     if responder.id.is_empty() && responder.name.is_empty() && responder.username.is_empty() {
-        faults.add(place, "a responder needs one of id, username or name");
+        errors.add(path, "a responder needs one of id, username or name");
     }
     let kinds = ["team", "teams", "user", "escalation", "schedule"];
     if !responder.r#type.contains("{{") && !kinds.contains(&responder.r#type.as_str()) {
         let message = format!("{} is none of {}", quote(&responder.r#type), kinds.join(", "));
-        faults.add(&place.key("type"), message);
+        errors.add(&path.key("type"), message);
     }
 }
 
@@ -138,31 +138,31 @@ impl Integration for Opsgenie {
         ]
     }
 
-    fn build(&self, letter: &ReceiverInput<'_>) -> Result<OutgoingMessage, MessageError> {
-        let text = |template: &str| Value::String(letter.optional(template));
-        let text_or = |template: &str, default| Value::String(letter.text_or(template, default));
-        let alias = letter.incident_key();
+    fn build(&self, input: &ReceiverInput<'_>) -> Result<OutgoingMessage, MessageError> {
+        let text = |template: &str| Value::String(input.optional(template));
+        let text_or = |template: &str, default| Value::String(input.text_or(template, default));
+        let alias = input.incident_key();
         let of_alert = |action| format!("{}v2/alerts/{alias}/{action}?identifierType=alias", self.api_url);
         let mut requests = Vec::new();
-        if letter.message.is_firing() {
+        if input.message.is_firing() {
             let message = Value::String(shortened(
-                &letter.text_or(&self.keys.message, DEFAULT_TITLE),
+                &input.text_or(&self.keys.message, DEFAULT_TITLE),
                 OPSGENIE_MESSAGE_MAX,
             ));
             let description =
-                Value::String(letter.body(&self.keys.description, DEFAULT_BODY, OPSGENIE_DESCRIPTION));
-            let mut details = letter.message.common_labels.clone();
+                Value::String(input.body(&self.keys.description, DEFAULT_BODY, OPSGENIE_DESCRIPTION));
+            let mut details = input.message.common_labels.clone();
             for (name, template) in self.keys.details.iter().flatten() {
-                details.insert(name.clone(), letter.optional(template));
+                details.insert(name.clone(), input.optional(template));
             }
             let mut alert = object([
                 ("description", description.clone()),
-                ("responders", Value::Array(responders(&self.responders, letter))),
-                ("tags", listed(&letter.optional(&self.keys.tags))),
-                ("note", Value::String(letter.body(&self.keys.note, "", OPSGENIE_NOTE))),
+                ("responders", Value::Array(responders(&self.responders, input))),
+                ("tags", listed(&input.optional(&self.keys.tags))),
+                ("note", Value::String(input.body(&self.keys.note, "", OPSGENIE_NOTE))),
                 ("priority", text(&self.keys.priority)),
                 ("entity", text(&self.keys.entity)),
-                ("actions", listed(&letter.optional(&self.keys.actions))),
+                ("actions", listed(&input.optional(&self.keys.actions))),
             ]);
             alert["alias"] = Value::String(alias.clone());
             alert["message"] = message.clone();
@@ -182,7 +182,7 @@ impl Integration for Opsgenie {
             let body = json!({ "source": text_or(&self.keys.source, DEFAULT_LINK) });
             requests.push(HttpMessage::json("POST", &of_alert("close"), &body)?);
         }
-        let key = letter.text(letter.secret(&self.key)?)?;
+        let key = input.text(input.secret(&self.key)?)?;
         for request in &mut requests {
             request.headers.push(("Authorization", format!("GenieKey {}", key.trim())));
         }
@@ -191,11 +191,11 @@ impl Integration for Opsgenie {
 }
 
 /// Leaves out a responder whose template fails.
-fn responders(configured: &[OpsgenieResponder], letter: &ReceiverInput<'_>) -> Vec<Value> {
+fn responders(configured: &[OpsgenieResponder], input: &ReceiverInput<'_>) -> Vec<Value> {
     let mut responders = Vec::new();
     for responder in configured {
         let texts = [&responder.id, &responder.name, &responder.username, &responder.r#type];
-        let [Ok(id), Ok(name), Ok(username), Ok(kind)] = texts.map(|template| letter.text(template)) else {
+        let [Ok(id), Ok(name), Ok(username), Ok(kind)] = texts.map(|template| input.text(template)) else {
             continue;
         };
         if kind == "teams" {

@@ -113,7 +113,7 @@ pub(super) fn read(
         Some(YamlTree::Map(details)) => details,
         None => BTreeMap::new(),
         Some(_) => {
-            check.errors.add(&check.place.key("details"), "expected a mapping of keys to values");
+            check.errors.add(&check.path.key("details"), "expected a mapping of keys to values");
             BTreeMap::new()
         }
     };
@@ -121,10 +121,10 @@ pub(super) fn read(
         details.entry(name.to_owned()).or_insert_with(|| YamlTree::Text(template.to_owned()));
     }
     check.redacted.set("details", details.redacted());
-    if let RedactedValue::Mapping(shown) = check.redacted.entry("details") {
+    if let RedactedValue::Mapping(redacted) = check.redacted.entry("details") {
         // A user's own details may be anything.
         let own =
-            shown.iter_mut().filter(|(name, _)| PAGERDUTY_DETAILS.iter().all(|(usual, _)| usual != name));
+            redacted.iter_mut().filter(|(name, _)| PAGERDUTY_DETAILS.iter().all(|(usual, _)| usual != name));
         own.for_each(|(_, value)| value.hide());
     }
     let images = check.items("image", keys.images.take(), |_, _, _| {});
@@ -158,10 +158,10 @@ impl Integration for Pagerduty {
         ]
     }
 
-    fn build(&self, letter: &ReceiverInput<'_>) -> Result<OutgoingMessage, MessageError> {
+    fn build(&self, input: &ReceiverInput<'_>) -> Result<OutgoingMessage, MessageError> {
         let room = PAGERDUTY_BYTES_MAX - PAGERDUTY_BYTES_BESIDE_DETAILS;
         let fits = |details: &Value| to_json(details).len() <= room;
-        let every_alert = letter.renderer.trial(usize::MAX);
+        let every_alert = input.renderer.trial(usize::MAX);
         // Counts are those of the whole group.
         let render = |name: &str, value: &YamlTree, listing: &dyn TemplateRenderer| {
             let renderer = if name.starts_with("num_") { &*every_alert } else { listing };
@@ -170,27 +170,27 @@ impl Integration for Pagerduty {
         let mut configured = self.details.clone();
         configured.retain(|name, value| {
             let sized =
-                |alerts| render(name, value, &*letter.renderer.trial(alerts)).map(|value| json!(value));
+                |alerts| render(name, value, &*input.renderer.trial(alerts)).map(|value| json!(value));
             // Trials report no failures, so the last run reports it.
-            !matches!(letter.most_alerts(sized, fits), AlertsFit::Failed)
-                || value.rendered(&mut |template| letter.text(template)).is_ok()
+            !matches!(input.most_alerts(sized, fits), AlertsFit::Failed)
+                || value.rendered(&mut |template| input.text(template)).is_ok()
         });
         let make = |alerts| {
-            let listing = letter.renderer.trial(alerts);
+            let listing = input.renderer.trial(alerts);
             let mut details = BTreeMap::new();
             for (name, value) in &configured {
                 details.insert(name.as_str(), render(name, value, &*listing)?);
             }
-            details.extend(letter.left_out(alerts).map(|note| ("left_out", YamlTree::Text(note))));
+            details.extend(input.left_out(alerts).map(|note| ("left_out", YamlTree::Text(note))));
             Ok(json!(details))
         };
-        let details = match letter.most_alerts(make, fits) {
+        let details = match input.most_alerts(make, fits) {
             AlertsFit::Fits(details) => details,
             AlertsFit::TooLarge(_) | AlertsFit::Failed => {
                 json!({ "error": "the details were left out: with them the message has more than 512 kB" })
             }
         };
-        Ok(self.request(letter, details)?.into())
+        Ok(self.request(input, details)?.into())
     }
 
     fn is_busy(&self, status: u16, _: &str) -> bool {
@@ -199,14 +199,14 @@ impl Integration for Pagerduty {
 }
 
 impl Pagerduty {
-    fn request(&self, letter: &ReceiverInput<'_>, details: Value) -> Result<HttpMessage, MessageError> {
-        let text = |template: &str| Value::String(letter.optional(template));
-        let text_or = |template: &str, default| Value::String(letter.text_or(template, default));
+    fn request(&self, input: &ReceiverInput<'_>, details: Value) -> Result<HttpMessage, MessageError> {
+        let text = |template: &str| Value::String(input.optional(template));
+        let text_or = |template: &str, default| Value::String(input.text_or(template, default));
         let description =
-            shortened(&letter.text_or(&self.keys.description, DEFAULT_TITLE), PAGERDUTY_DESCRIPTION_MAX);
-        let is_firing = letter.message.is_firing();
+            shortened(&input.text_or(&self.keys.description, DEFAULT_TITLE), PAGERDUTY_DESCRIPTION_MAX);
+        let is_firing = input.message.is_firing();
         let action = if is_firing { "trigger" } else { "resolve" };
-        let key = letter.text(letter.secret(&self.key)?)?;
+        let key = input.text(input.secret(&self.key)?)?;
         if key.is_empty() {
             return Err(MessageError::NoKey("the PagerDuty service"));
         }
@@ -214,7 +214,7 @@ impl Pagerduty {
             let client = |template, default| if is_firing { text_or(template, default) } else { Value::Null };
             let mut message = object([
                 ("service_key", Value::String(key)),
-                ("incident_key", Value::String(letter.incident_key())),
+                ("incident_key", Value::String(input.incident_key())),
                 ("event_type", json!(action)),
                 ("description", Value::String(description)),
                 ("client", client(&self.keys.client, DEFAULT_SENDER)),
@@ -243,7 +243,7 @@ impl Pagerduty {
         payload["severity"] = text_or(&self.keys.severity, "error");
         let message = object([
             ("routing_key", Value::String(key)),
-            ("dedup_key", Value::String(letter.incident_key())),
+            ("dedup_key", Value::String(input.incident_key())),
             ("event_action", json!(action)),
             ("payload", payload),
             ("client", text_or(&self.keys.client, DEFAULT_SENDER)),

@@ -126,7 +126,7 @@ struct Slack {
 
 /// Slack's response to an app's message.
 #[derive(Deserialize)]
-struct SlackAnswer {
+struct SlackResponse {
     ok: bool,
     #[serde(default)]
     error: String,
@@ -167,22 +167,22 @@ pub(super) fn read(
     Some(check.integration(sends_resolved, http, Slack { keys, url: url?, fields, actions }))
 }
 
-fn check_field(field: &mut SlackField, place: &KeyPath, faults: &mut ConfigErrors) {
+fn check_field(field: &mut SlackField, path: &KeyPath, errors: &mut ConfigErrors) {
     if field.title.is_empty() || field.value.is_empty() {
-        faults.add(place, "missing title or value in Slack field configuration");
+        errors.add(path, "missing title or value in Slack field configuration");
     }
 }
 
-fn check_action(action: &mut SlackAction, place: &KeyPath, faults: &mut ConfigErrors) {
+fn check_action(action: &mut SlackAction, path: &KeyPath, errors: &mut ConfigErrors) {
     if let Some(confirmation) = &action.confirm {
-        let place = place.key("confirm");
-        confirmation.report(&place, faults);
+        let path = path.key("confirm");
+        confirmation.report(&path, errors);
         if confirmation.text.is_empty() {
-            faults.add(&place, "missing text in Slack confirmation configuration");
+            errors.add(&path, "missing text in Slack confirmation configuration");
         }
     }
     if action.r#type.is_empty() || action.text.is_empty() {
-        faults.add(place, "missing type or text in Slack action configuration");
+        errors.add(path, "missing type or text in Slack action configuration");
     }
     if !action.url.is_empty() {
         // A button with a link sends nothing.
@@ -190,7 +190,7 @@ fn check_action(action: &mut SlackAction, place: &KeyPath, faults: &mut ConfigEr
         action.value.clear();
         action.confirm = None;
     } else if action.name.is_empty() {
-        faults.add(place, "missing name or url in Slack action configuration");
+        errors.add(path, "missing name or url in Slack action configuration");
     }
 }
 
@@ -214,9 +214,9 @@ impl Integration for Slack {
         ]
     }
 
-    fn build(&self, letter: &ReceiverInput<'_>) -> Result<OutgoingMessage, MessageError> {
-        let text = |template: &str| Value::String(letter.optional(template));
-        let text_or = |template: &str, default| Value::String(letter.text_or(template, default));
+    fn build(&self, input: &ReceiverInput<'_>) -> Result<OutgoingMessage, MessageError> {
+        let text = |template: &str| Value::String(input.optional(template));
+        let text_or = |template: &str, default| Value::String(input.text_or(template, default));
         let markdown = match &self.keys.mrkdwn_in {
             Some(parts) if !parts.is_empty() => json!(parts),
             _ => json!(["fallback", "pretext", "text"]),
@@ -225,14 +225,14 @@ impl Integration for Slack {
             let is_short = field.short.flatten().unwrap_or(self.keys.short_fields);
             json!({ "title": text(&field.title), "value": text(&field.value), "short": is_short })
         });
-        let actions = self.actions.iter().filter_map(|action| slack_action(action, letter).ok());
+        let actions = self.actions.iter().filter_map(|action| slack_action(action, input).ok());
         let mut attachment = object([
             (
                 "title",
-                Value::String(shortened(&letter.text_or(&self.keys.title, DEFAULT_TITLE), SLACK_TITLE_MAX)),
+                Value::String(shortened(&input.text_or(&self.keys.title, DEFAULT_TITLE), SLACK_TITLE_MAX)),
             ),
             ("title_link", text_or(&self.keys.title_link, DEFAULT_LINK)),
-            ("pretext", Value::String(letter.body(&self.keys.pretext, "", SLACK_ATTACHMENT_TEXT))),
+            ("pretext", Value::String(input.body(&self.keys.pretext, "", SLACK_ATTACHMENT_TEXT))),
             ("fields", Value::Array(fields.collect())),
             ("actions", Value::Array(actions.collect())),
             ("image_url", text(&self.keys.image_url)),
@@ -241,7 +241,7 @@ impl Integration for Slack {
             ("mrkdwn_in", markdown),
         ]);
         // These are always there.
-        attachment["text"] = Value::String(letter.body(&self.keys.text, DEFAULT_BODY, SLACK_ATTACHMENT_TEXT));
+        attachment["text"] = Value::String(input.body(&self.keys.text, DEFAULT_BODY, SLACK_ATTACHMENT_TEXT));
         attachment["fallback"] = text_or(&self.keys.fallback, DEFAULT_TITLE);
         attachment["callback_id"] = text(&self.keys.callback_id);
         attachment["footer"] = text(&self.keys.footer);
@@ -251,28 +251,28 @@ impl Integration for Slack {
             ("icon_emoji", text(&self.keys.icon_emoji)),
             ("icon_url", text(&self.keys.icon_url)),
             ("link_names", Value::Bool(self.keys.link_names)),
-            ("text", Value::String(letter.body(&self.keys.message_text, DEFAULT_BODY, SLACK_MESSAGE_TEXT))),
+            ("text", Value::String(input.body(&self.keys.message_text, DEFAULT_BODY, SLACK_MESSAGE_TEXT))),
         ]);
         message["attachments"] = json!([attachment]);
-        Ok(HttpMessage::json("POST", letter.secret(&self.url)?, &message)?.into())
+        Ok(HttpMessage::json("POST", input.secret(&self.url)?, &message)?.into())
     }
 
     /// Slack reports in the body whether it accepted a message.
-    fn judge_success(&self, content_type: &str, body: &[u8], shown: &str) -> DeliveryVerdict {
+    fn judge_success(&self, content_type: &str, body: &[u8], displayed: &str) -> DeliveryVerdict {
         let refused = |error: &str| DeliveryVerdict::Refused(format!("error response from Slack: {error}"));
         if !content_type.starts_with("application/json") {
-            return if body == b"ok" { DeliveryVerdict::Taken } else { refused(shown) };
+            return if body == b"ok" { DeliveryVerdict::Taken } else { refused(displayed) };
         }
-        match serde_json::from_slice::<SlackAnswer>(body) {
-            Ok(SlackAnswer { ok: true, .. }) => DeliveryVerdict::Taken,
-            Ok(answer) => refused(&answer.error),
-            Err(_) => DeliveryVerdict::Busy(format!("the answer of Slack is not JSON: {shown}")),
+        match serde_json::from_slice::<SlackResponse>(body) {
+            Ok(SlackResponse { ok: true, .. }) => DeliveryVerdict::Taken,
+            Ok(response) => refused(&response.error),
+            Err(_) => DeliveryVerdict::Busy(format!("the answer of Slack is not JSON: {displayed}")),
         }
     }
 }
 
-fn slack_action(action: &SlackAction, letter: &ReceiverInput<'_>) -> Result<Value, MessageError> {
-    let text = |template: &str| letter.text(template).map(Value::String);
+fn slack_action(action: &SlackAction, input: &ReceiverInput<'_>) -> Result<Value, MessageError> {
+    let text = |template: &str| input.text(template).map(Value::String);
     let confirmation = match &action.confirm {
         None => Value::Null,
         Some(confirmation) => object([

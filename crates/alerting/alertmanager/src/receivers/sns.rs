@@ -69,7 +69,7 @@ pub(super) fn read(
 ) -> Option<IntegrationConfig> {
     let http = check.http(keys.http_config.as_ref(), global);
     let signature = check.show("sigv4", keys.sigv4.take().unwrap_or_default());
-    let signature = sigv4::build(signature, SERVICE, &http, &check.place.key("sigv4"), check.errors);
+    let signature = sigv4::build(signature, SERVICE, &http, &check.path.key("sigv4"), check.errors);
     check.valid_url("api_url", keys.api_url.as_ref().filter(|url| !url.value.contains("{{")));
     let destinations = [
         ("topic_arn", "TopicArn", keys.topic_arn.clone()),
@@ -103,11 +103,11 @@ impl Integration for Sns {
         all.map(|(key, text)| (key, text.as_str())).collect()
     }
 
-    fn build(&self, letter: &ReceiverInput<'_>) -> Result<OutgoingMessage, MessageError> {
-        let url = letter.text(&self.api_url)?;
+    fn build(&self, input: &ReceiverInput<'_>) -> Result<OutgoingMessage, MessageError> {
+        let url = input.text(&self.api_url)?;
         let url = HttpUrl::parse(if url.is_empty() { DEFAULT_URL } else { &url });
         let url = url.map_err(|error| MessageError::Url("api_url", error))?;
-        let destination = letter.text(&self.destination)?;
+        let destination = input.text(&self.destination)?;
         let destination = destination.trim();
         if destination.is_empty() {
             return Err(MessageError::Empty(self.key));
@@ -116,16 +116,16 @@ impl Integration for Sns {
         let mut put = |name: &str, value: &str| form.push(format!("{name}={}", escape_query(value)));
         put(self.parameter, destination);
         if destination.ends_with(".fifo") {
-            put("MessageGroupId", &letter.incident_key());
+            put("MessageGroupId", &input.incident_key());
             // Not the group's key: SNS would drop every further notification of the group for five minutes.
-            put("MessageDeduplicationId", letter.idempotency_key);
+            put("MessageDeduplicationId", input.idempotency_key);
         }
-        let subject = subject(self, letter);
+        let subject = subject(self, input);
         if !subject.is_empty() {
             put("Subject", &subject);
         }
-        let mut attributes = attributes(self, letter);
-        put("Message", &message(self, letter, &mut attributes));
+        let mut attributes = attributes(self, input);
+        put("Message", &message(self, input, &mut attributes));
         for (number, (name, value)) in (1..).zip(&attributes) {
             put(&format!("MessageAttributes.entry.{number}.Name"), name);
             put(&format!("MessageAttributes.entry.{number}.Value.DataType"), STRING);
@@ -135,26 +135,26 @@ impl Integration for Sns {
         Ok(HttpMessage { method: "POST", url, headers, body: form.join("&").into_bytes() }.into())
     }
 
-    fn is_busy(&self, status: u16, answer: &str) -> bool {
-        status == 429 || is_temporary(answer)
+    fn is_busy(&self, status: u16, response: &str) -> bool {
+        status == 429 || is_temporary(response)
     }
 }
 
 /// Returns whether a refusal passes by itself. SNS reports some with status 400 or 403.
-fn is_temporary(answer: &str) -> bool {
-    let code = answer.split_once("<Code>").and_then(|(_, rest)| rest.split_once('<'));
+fn is_temporary(response: &str) -> bool {
+    let code = response.split_once("<Code>").and_then(|(_, rest)| rest.split_once('<'));
     code.is_some_and(|(code, _)| code.contains("Throttl") || code == "ExpiredToken")
 }
 
 /// Returns the subject as one short line.
-fn subject(sns: &Sns, letter: &ReceiverInput<'_>) -> String {
-    let subject = letter.text(&sns.keys.subject).or_else(|_| letter.text(SUBJECT)).unwrap_or_default();
+fn subject(sns: &Sns, input: &ReceiverInput<'_>) -> String {
+    let subject = input.text(&sns.keys.subject).or_else(|_| input.text(SUBJECT)).unwrap_or_default();
     shortened(subject.replace(char::is_control, " ").trim(), SUBJECT_CHARACTERS_MAX)
 }
 
 /// Returns the attributes that have a name and a value.
-fn attributes(sns: &Sns, letter: &ReceiverInput<'_>) -> BTreeMap<String, String> {
-    let render = |template: &str| letter.text(template).ok().filter(|text| !text.is_empty());
+fn attributes(sns: &Sns, input: &ReceiverInput<'_>) -> BTreeMap<String, String> {
+    let render = |template: &str| input.text(template).ok().filter(|text| !text.is_empty());
     sns.keys
         .attributes
         .iter()
@@ -164,19 +164,19 @@ fn attributes(sns: &Sns, letter: &ReceiverInput<'_>) -> BTreeMap<String, String>
 }
 
 /// Returns the message, which is never empty. If it had to be shortened, an attribute is added that says so.
-fn message(sns: &Sns, letter: &ReceiverInput<'_>, attributes: &mut BTreeMap<String, String>) -> String {
+fn message(sns: &Sns, input: &ReceiverInput<'_>, attributes: &mut BTreeMap<String, String>) -> String {
     let room_bytes = |attributes: &BTreeMap<String, String>| {
         let sizes = attributes.iter().map(|(name, value)| name.len() + STRING.len() + value.len());
         let rest = MESSAGE_BYTES_MAX.saturating_sub(sizes.sum());
         if !sns.keys.phone_number.is_empty() { rest.min(SMS_BYTES_MAX) } else { rest }
     };
-    let (template, mut message) = match letter.text(&sns.keys.message) {
+    let (template, mut message) = match input.text(&sns.keys.message) {
         Ok(message) if !message.trim().is_empty() => (&*sns.keys.message, message),
-        _ => (MESSAGE, letter.text_or(MESSAGE, MESSAGE)),
+        _ => (MESSAGE, input.text_or(MESSAGE, MESSAGE)),
     };
     if message.len() > room_bytes(attributes) {
         attributes.insert(TRUNCATED.0.to_owned(), TRUNCATED.1.to_owned());
-        message = letter.body(template, MESSAGE, SizeLimit::Bytes(room_bytes(attributes)));
+        message = input.body(template, MESSAGE, SizeLimit::Bytes(room_bytes(attributes)));
     }
     message
 }
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_name_their_key() {
+    fn errors_name_their_key() {
         for (sns, expected) in [
             ("subject: a", "sns_configs[0]: exactly one of topic_arn"),
             ("topic_arn: t, phone_number: '+1'", "sns_configs[0]: exactly one of topic_arn"),
@@ -224,10 +224,10 @@ mod tests {
 
     #[test]
     fn throttling_is_temporary() {
-        let answer =
+        let respond =
             |code: &str| format!("<ErrorResponse><Error><Code>{code}</Code><Message>Throttled</Message>");
         for (code, expected) in [("Throttling", true), ("KMSThrottling", true), ("InvalidParameter", false)] {
-            assert_eq!(is_temporary(&answer(code)), expected, "{code}");
+            assert_eq!(is_temporary(&respond(code)), expected, "{code}");
         }
     }
 }

@@ -46,7 +46,7 @@ pub(super) fn workflow(
     check: &mut SectionCheck<'_>,
 ) -> Option<IntegrationConfig> {
     if let Some(summary) = &keys.summary {
-        check.errors.at(&check.place.key("summary"), summary, "unknown key, only msteams_configs has it");
+        check.errors.at(&check.path.key("summary"), summary, "unknown key, only msteams_configs has it");
     }
     let mut http = check.http(keys.http_config.as_ref(), global);
     if keys.http_config.as_ref().is_some_and(|http| http.proxy_url.is_none()) {
@@ -60,9 +60,9 @@ pub(super) fn connector(
     global: &ReceiverDefaults,
     check: &mut SectionCheck<'_>,
 ) -> Option<IntegrationConfig> {
-    let place = check.place;
+    let path = check.path;
     check.errors.warn(format!(
-        "{place}: Microsoft is retiring the connectors of Teams: create a workflow, and use msteamsv2_configs"
+        "{path}: Microsoft is retiring the connectors of Teams: create a workflow, and use msteamsv2_configs"
     ));
     let http = check.http(keys.http_config.as_ref(), global);
     let summary = template("summary", keys.summary.take(), check);
@@ -101,18 +101,18 @@ impl Integration for Teams {
         vec![("title", &self.title), ("text", &self.text)]
     }
 
-    fn build(&self, letter: &ReceiverInput<'_>) -> Result<OutgoingMessage, MessageError> {
+    fn build(&self, input: &ReceiverInput<'_>) -> Result<OutgoingMessage, MessageError> {
         let request = match &self.summary {
-            Some(summary) => teams_connector(self, summary, letter),
-            None => teams_workflow(self, letter),
+            Some(summary) => teams_connector(self, summary, input),
+            None => teams_workflow(self, input),
         };
         Ok(request?.into())
     }
 }
 
-fn teams_workflow(teams: &Teams, letter: &ReceiverInput<'_>) -> Result<HttpMessage, MessageError> {
-    let color = if letter.message.is_firing() { "Attention" } else { "Good" };
-    let title = TEAMS_TITLE.shorten(letter.text_or(&teams.title, DEFAULT_TITLE));
+fn teams_workflow(teams: &Teams, input: &ReceiverInput<'_>) -> Result<HttpMessage, MessageError> {
+    let color = if input.message.is_firing() { "Attention" } else { "Good" };
+    let title = TEAMS_TITLE.shorten(input.text_or(&teams.title, DEFAULT_TITLE));
     let message = json!({
         "type": "message",
         "attachments": [{
@@ -138,23 +138,23 @@ fn teams_workflow(teams: &Teams, letter: &ReceiverInput<'_>) -> Result<HttpMessa
             },
         }],
     });
-    with_teams_text(message, "/attachments/0/content/body/1/text", teams, letter)
+    with_teams_text(message, "/attachments/0/content/body/1/text", teams, input)
 }
 
 fn teams_connector(
     teams: &Teams,
     summary: &str,
-    letter: &ReceiverInput<'_>,
+    input: &ReceiverInput<'_>,
 ) -> Result<HttpMessage, MessageError> {
     let message = json!({
         "@context": "http://schema.org/extensions",
         "type": "MessageCard",
-        "title": TEAMS_TITLE.shorten(letter.text_or(&teams.title, DEFAULT_TITLE)),
-        "summary": TEAMS_TITLE.shorten(letter.text_or(summary, DEFAULT_TITLE)),
+        "title": TEAMS_TITLE.shorten(input.text_or(&teams.title, DEFAULT_TITLE)),
+        "summary": TEAMS_TITLE.shorten(input.text_or(summary, DEFAULT_TITLE)),
         "text": "",
-        "themeColor": if letter.message.is_firing() { "8C1A1A" } else { "2DC72D" },
+        "themeColor": if input.message.is_firing() { "8C1A1A" } else { "2DC72D" },
     });
-    with_teams_text(message, "/text", teams, letter)
+    with_teams_text(message, "/text", teams, input)
 }
 
 /// Completes a card with as much text as the request has room for; `pointer` says where it goes.
@@ -162,10 +162,10 @@ fn with_teams_text(
     mut card: Value,
     pointer: &str,
     teams: &Teams,
-    letter: &ReceiverInput<'_>,
+    input: &ReceiverInput<'_>,
 ) -> Result<HttpMessage, MessageError> {
     let room = SizeLimit::JsonBytes(TEAMS_BYTES_MAX - to_json(&card).len());
-    let text = letter.body(&teams.text, TEAMS_DEFAULT_TEXT, room);
+    let text = input.body(&teams.text, TEAMS_DEFAULT_TEXT, room);
     *card.pointer_mut(pointer).expect("the card has a text") = Value::String(text);
-    HttpMessage::json("POST", letter.secret(&teams.url)?, &card)
+    HttpMessage::json("POST", input.secret(&teams.url)?, &card)
 }

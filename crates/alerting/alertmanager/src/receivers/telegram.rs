@@ -85,9 +85,7 @@ pub(super) fn read(
     }
     let chat_id = check.required(id.or(file), "missing chat_id or chat_id_file on telegram_config");
     if !["", "HTML", "Markdown", "MarkdownV2"].contains(&keys.parse_mode.as_str()) {
-        check
-            .errors
-            .add(&check.place.key("parse_mode"), "must be Markdown, MarkdownV2, HTML or empty string");
+        check.errors.add(&check.path.key("parse_mode"), "must be Markdown, MarkdownV2, HTML or empty string");
     }
     let api_url = check.url("api_url", keys.api_url.as_ref(), &global.telegram.api_url);
     let sends_resolved = keys.send_resolved.flatten().unwrap_or(true);
@@ -107,14 +105,14 @@ impl Integration for Telegram {
         vec![("message", &self.keys.message)]
     }
 
-    fn build(&self, letter: &ReceiverInput<'_>) -> Result<OutgoingMessage, MessageError> {
+    fn build(&self, input: &ReceiverInput<'_>) -> Result<OutgoingMessage, MessageError> {
         let markup = if self.keys.parse_mode == "HTML" { TextMarkup::Html } else { TextMarkup::Plain };
-        let fitted = letter.fitted(&self.keys.message, DEFAULT_BODY, TELEGRAM_TEXT, markup);
+        let fitted = input.fitted(&self.keys.message, DEFAULT_BODY, TELEGRAM_TEXT, markup);
         // Telegram refuses Markdown that is cut or not escaped.
         let parse_mode =
             if fitted.is_intact || markup == TextMarkup::Html { &self.keys.parse_mode } else { "" };
         let message = object([
-            ("chat_id", json!(letter.secret(&self.chat_id)?)),
+            ("chat_id", json!(input.secret(&self.chat_id)?)),
             ("text", Value::String(fitted.text)),
             ("parse_mode", json!(parse_mode)),
             (
@@ -128,7 +126,7 @@ impl Integration for Telegram {
             ("disable_web_page_preview", json!("true")),
         ]);
         let api_url = self.api_url.trim_end_matches('/');
-        let url = format!("{api_url}/bot{}/sendMessage", letter.secret(&self.token)?);
+        let url = format!("{api_url}/bot{}/sendMessage", input.secret(&self.token)?);
         Ok(HttpMessage::json("POST", &url, &message)?.into())
     }
 

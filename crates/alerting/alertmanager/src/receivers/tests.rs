@@ -104,7 +104,7 @@ fn sent(state: &mut AlertmanagerState, now_ms: i64) -> Vec<Value> {
     let mut sent = Vec::new();
     for due in &plan.notifications {
         let message = NotificationMessage::new(&look, &plan, due, "http://am.example.org");
-        let letter = ReceiverInput {
+        let input = ReceiverInput {
             message: &message,
             group_key: &plan.groups[due.group].key,
             idempotency_key: &due.idempotency_key,
@@ -114,11 +114,11 @@ fn sent(state: &mut AlertmanagerState, now_ms: i64) -> Vec<Value> {
         };
         match config.receivers[due.receiver].integrations[due.integration]
             .target
-            .build(&letter)
+            .build(&input)
             .expect("a letter")
         {
             OutgoingMessage::Http(requests) => sent.extend(requests.into_iter().map(displayed)),
-            OutgoingMessage::Mail(mail) => sent.push(shown_mail(&mail, &due.idempotency_key)),
+            OutgoingMessage::Mail(mail) => sent.push(displayed_mail(&mail, &due.idempotency_key)),
         }
     }
     let log = plan.notifications.into_iter().map(|due| (due.key, due.entry)).chain(plan.log).collect();
@@ -139,7 +139,7 @@ fn displayed(request: HttpMessage) -> Value {
     })
 }
 
-fn shown_mail(mail: &EmailMessage, key: &str) -> Value {
+fn displayed_mail(mail: &EmailMessage, key: &str) -> Value {
     let text = String::from_utf8(mail.message.clone()).expect("ASCII");
     assert!(text.contains(&format!("Message-Id: <{key}@example.org>\r\n")), "{text}");
     json!({ "from": mail.from, "to": mail.to, "mail": parts(&text.replace("\r\n", "\n")) })
@@ -183,11 +183,11 @@ fn check(mut ours: Vec<Value>, recorded: &str) {
 #[test]
 fn they_are_those_of_alertmanager() {
     let mut state = AlertmanagerState::default();
-    let told_ms = ENDS_AT_MS - 1000;
+    let reported_ms = ENDS_AT_MS - 1000;
     state
-        .apply(AlertmanagerCommand::PutAlerts(alerts(ENDS_AT_MS + 300_000, told_ms)))
+        .apply(AlertmanagerCommand::PutAlerts(alerts(ENDS_AT_MS + 300_000, reported_ms)))
         .expect("there is room");
-    let mut firing = sent(&mut state, told_ms);
+    let mut firing = sent(&mut state, reported_ms);
     for one in &mut firing {
         if let Some(reason) = one.pointer_mut("/body/notification_reason") {
             // The recorded one was notified of one alert first, and then of both.
@@ -196,7 +196,7 @@ fn they_are_those_of_alertmanager() {
         }
     }
     check(firing, FIRING);
-    assert_eq!(sent(&mut state, told_ms + 1500), Vec::<Value>::new());
+    assert_eq!(sent(&mut state, reported_ms + 1500), Vec::<Value>::new());
     state.apply(AlertmanagerCommand::PutAlerts(alerts(ENDS_AT_MS, ENDS_AT_MS + 200))).expect("there is room");
-    check(sent(&mut state, told_ms + 2000), RESOLVED);
+    check(sent(&mut state, reported_ms + 2000), RESOLVED);
 }

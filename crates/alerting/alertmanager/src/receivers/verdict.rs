@@ -2,8 +2,8 @@
 
 use super::Integration;
 
-/// How much of an answer is shown.
-const SHOWN_CHARACTERS_MAX: usize = 512;
+/// How much of a response is shown.
+const DISPLAYED_CHARACTERS_MAX: usize = 512;
 
 /// The outcome of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,15 +18,16 @@ pub enum DeliveryVerdict {
 
 /// Interprets a receiver's response.
 pub fn judge(target: &dyn Integration, status: u16, content_type: &str, body: &[u8]) -> DeliveryVerdict {
-    let shown: String = String::from_utf8_lossy(body).trim().chars().take(SHOWN_CHARACTERS_MAX).collect();
+    let displayed: String =
+        String::from_utf8_lossy(body).trim().chars().take(DISPLAYED_CHARACTERS_MAX).collect();
     if status / 100 == 2 {
-        return target.judge_success(content_type, body, &shown);
+        return target.judge_success(content_type, body, &displayed);
     }
-    let reason = match shown.is_empty() {
+    let reason = match displayed.is_empty() {
         true => format!("unexpected status code {status}"),
-        false => format!("unexpected status code {status}: {shown}"),
+        false => format!("unexpected status code {status}: {displayed}"),
     };
-    if target.is_busy(status, &shown) || status / 100 == 5 {
+    if target.is_busy(status, &displayed) || status / 100 == 5 {
         DeliveryVerdict::Busy(reason)
     } else {
         DeliveryVerdict::Refused(reason)

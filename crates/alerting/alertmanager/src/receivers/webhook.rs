@@ -51,22 +51,21 @@ impl Integration for Webhook {
         vec![("url", inline(&self.url))]
     }
 
-    fn build(&self, letter: &ReceiverInput<'_>) -> Result<OutgoingMessage, MessageError> {
+    fn build(&self, input: &ReceiverInput<'_>) -> Result<OutgoingMessage, MessageError> {
         let payload = self.keys.payload.as_ref();
-        let payload =
-            payload.and_then(|payload| payload.rendered(&mut |template| letter.text(template)).ok());
-        let url = letter.text(letter.secret(&self.url)?)?;
+        let payload = payload.and_then(|payload| payload.rendered(&mut |template| input.text(template)).ok());
+        let url = input.text(input.secret(&self.url)?)?;
         if url.is_empty() {
             return Err(MessageError::Empty("the webhook's URL"));
         }
         let mut request = match payload {
             Some(payload) => HttpMessage::json("POST", &url, &payload)?,
             None => {
-                let (message, truncated) = letter.message.truncated(self.keys.max_alerts);
-                HttpMessage::json("POST", &url, &message.for_webhook(letter.group_key, truncated))?
+                let (message, truncated) = input.message.truncated(self.keys.max_alerts);
+                HttpMessage::json("POST", &url, &message.for_webhook(input.group_key, truncated))?
             }
         };
-        request.headers.push(("Idempotency-Key", letter.idempotency_key.to_owned()));
+        request.headers.push(("Idempotency-Key", input.idempotency_key.to_owned()));
         Ok(request.into())
     }
 }

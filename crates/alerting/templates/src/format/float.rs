@@ -15,8 +15,8 @@ pub(super) fn digits(number: f64, verb: char, precision: Option<usize>) -> Strin
         'E' => exponential(number, precision.unwrap_or(6)).to_uppercase(),
         'f' | 'F' => {
             let precision = precision.unwrap_or(6);
-            let shown = precision.min(DIGITS_MAX);
-            format!("{number:.shown$}{}", "0".repeat(precision - shown))
+            let displayed = precision.min(DIGITS_MAX);
+            format!("{number:.displayed$}{}", "0".repeat(precision - displayed))
         }
         _ => {
             let text = match precision {
@@ -29,11 +29,11 @@ pub(super) fn digits(number: f64, verb: char, precision: Option<usize>) -> Strin
 }
 
 fn exponential(number: f64, precision: usize) -> String {
-    let shown = precision.min(DIGITS_MAX);
-    let text = format!("{number:.shown$e}");
+    let displayed = precision.min(DIGITS_MAX);
+    let text = format!("{number:.displayed$e}");
     let (mantissa, exponent) = text.split_once('e').expect("the format has an exponent");
     let (sign, exponent) = exponent.strip_prefix('-').map_or(('+', exponent), |exponent| ('-', exponent));
-    format!("{mantissa}{}e{sign}{exponent:0>2}", "0".repeat(precision - shown))
+    format!("{mantissa}{}e{sign}{exponent:0>2}", "0".repeat(precision - displayed))
 }
 
 /// Returns a float's whole mantissa and the exponent of two.
@@ -94,8 +94,8 @@ pub(super) fn with_point(text: &str, verb: char, precision: Option<usize>) -> St
     let body = if is_hexadecimal { &mantissa[2..] } else { mantissa };
     let significant = body.trim_start_matches(['0', '.']).chars().filter(|c| *c != '.').count();
     // Go counts the `x` of `0x` too.
-    let shown = if mantissa == "0" { 1 } else { significant + usize::from(is_hexadecimal) };
+    let displayed = if mantissa == "0" { 1 } else { significant + usize::from(is_hexadecimal) };
     let point = if mantissa.contains('.') { "" } else { "." };
-    let zeros = wanted.saturating_sub(shown).min(super::TEXT_BYTES_MAX);
+    let zeros = wanted.saturating_sub(displayed).min(super::TEXT_BYTES_MAX);
     format!("{mantissa}{point}{}{tail}", "0".repeat(zeros))
 }

@@ -183,7 +183,7 @@ impl<'o> ValuePrinter<'o> {
 
     /// Writes the bytes of a text in hexadecimal.
     fn hexadecimal(&mut self, text: &str, verb: char) {
-        let shown = self.flags.precision.unwrap_or(text.len()).min(text.len());
+        let displayed = self.flags.precision.unwrap_or(text.len()).min(text.len());
         let prefix = if !self.flags.sharp {
             ""
         } else if verb == 'x' {
@@ -192,7 +192,7 @@ impl<'o> ValuePrinter<'o> {
             "0X"
         };
         let mut digits = String::new();
-        for (number, byte) in text.bytes().take(shown).enumerate() {
+        for (number, byte) in text.bytes().take(displayed).enumerate() {
             if number > 0 && self.flags.space {
                 digits.push(' ');
             }

@@ -7,16 +7,16 @@ use model::encoding::escape_query;
 use super::patterns;
 use super::text::{self, OtherLetters};
 use super::{
-    ArgumentKind, CallResult, FunctionArguments, FunctionContext, FunctionFault, FunctionLibrary,
+    ArgumentKind, CallResult, FunctionArguments, FunctionContext, FunctionError, FunctionLibrary,
     TemplateFunction, hosts, humanize,
 };
 use crate::alert::QuerySample;
 use crate::time::GoDuration;
 use crate::value::{ContainerType, ElementKind, SafeKind, TemplateValue};
 
-/// A series of the answer to a query.
+/// A series of the result to a query.
 pub(crate) static SAMPLE: ContainerType = ContainerType::plain("*template.sample", ElementKind::Anything);
-/// The answer to a query.
+/// The result to a query.
 pub(crate) static SAMPLES: ContainerType =
     ContainerType::plain("template.queryResult", ElementKind::Anything);
 
@@ -94,18 +94,18 @@ static FUNCTIONS: &[TemplateFunction] = &[
     TemplateFunction::pure("urlQueryEscape", TEXT, None, |args| Ok(escape_query(args.text(0)).into())),
 ];
 
-/// Returns the answer to a query, or asks for it.
+/// Returns the result to a query, or asks for it.
 fn query(surroundings: &FunctionContext<'_>, args: &FunctionArguments<'_>) -> CallResult {
     let query = args.text(0);
-    let mut asked = surroundings.asked.borrow_mut();
-    asked.insert(query.to_owned());
-    if asked.len() > QUERIES_MAX {
+    let mut requested = surroundings.requested.borrow_mut();
+    requested.insert(query.to_owned());
+    if requested.len() > QUERIES_MAX {
         return Err(format!("more than {QUERIES_MAX} queries").into());
     }
-    match surroundings.answers.get(query) {
+    match surroundings.results.get(query) {
         Some(Ok(samples)) => Ok(TemplateValue::list_of(&SAMPLES, samples.iter().map(sample_value).collect())),
         Some(Err(cause)) => Err(cause.as_str().into()),
-        None => Err(FunctionFault::Asks(query.to_owned())),
+        None => Err(FunctionError::Asks(query.to_owned())),
     }
 }
 

@@ -38,8 +38,8 @@ fn call(args: &FunctionArguments<'_>) -> super::CallResult {
     match args.value(0) {
         crate::value::TemplateValue::Nil => Err("call of nil".into()),
         value => {
-            let shown = format::print(std::slice::from_ref(value))?;
-            Err(format!("non-function {shown} of type {}", value.type_name()).into())
+            let displayed = format::print(std::slice::from_ref(value))?;
+            Err(format!("non-function {displayed} of type {}", value.type_name()).into())
         }
     }
 }

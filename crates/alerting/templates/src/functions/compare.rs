@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use super::{CallResult, FunctionArguments, FunctionFault};
+use super::{CallResult, FunctionArguments, FunctionError};
 use crate::value::TemplateValue;
 
 /// The kind of a value in a comparison.
@@ -14,7 +14,7 @@ enum BasicValue<'v> {
 }
 
 impl<'v> BasicValue<'v> {
-    fn of(value: &'v TemplateValue) -> Option<Self> {
+    fn from_value(value: &'v TemplateValue) -> Option<Self> {
         Some(match value {
             TemplateValue::Bool(value) => Self::Bool(*value),
             TemplateValue::Int(value) | TemplateValue::Named(value, _) => Self::Int(*value),
@@ -26,7 +26,7 @@ impl<'v> BasicValue<'v> {
     }
 }
 
-fn incompatible(one: &TemplateValue, other: &TemplateValue) -> FunctionFault {
+fn incompatible(one: &TemplateValue, other: &TemplateValue) -> FunctionError {
     format!("incompatible types for comparison: {} and {}", one.type_name(), other.type_name()).into()
 }
 
@@ -47,8 +47,8 @@ pub(super) fn not_equal(args: &FunctionArguments<'_>) -> CallResult {
     Ok((!are_equal(args.value(0), args.value(1))?).into())
 }
 
-fn are_equal(one: &TemplateValue, other: &TemplateValue) -> Result<bool, FunctionFault> {
-    match (BasicValue::of(one), BasicValue::of(other)) {
+fn are_equal(one: &TemplateValue, other: &TemplateValue) -> Result<bool, FunctionError> {
+    match (BasicValue::from_value(one), BasicValue::from_value(other)) {
         (Some(BasicValue::Bool(one)), Some(BasicValue::Bool(other))) => Ok(one == other),
         (Some(BasicValue::Int(one)), Some(BasicValue::Int(other))) => Ok(one == other),
         (Some(BasicValue::Float(one)), Some(BasicValue::Float(other))) => Ok(one == other),
@@ -59,8 +59,8 @@ fn are_equal(one: &TemplateValue, other: &TemplateValue) -> Result<bool, Functio
             }
             (TemplateValue::Time(one), TemplateValue::Time(other)) => Ok(one == other),
             _ => {
-                let shown = crate::format::print(std::slice::from_ref(other))?;
-                Err(format!("non-comparable type {shown}: {}", other.type_name()).into())
+                let displayed = crate::format::print(std::slice::from_ref(other))?;
+                Err(format!("non-comparable type {displayed}: {}", other.type_name()).into())
             }
         },
         _ if matches!(one, TemplateValue::Nil) || matches!(other, TemplateValue::Nil) => Ok(false),
@@ -90,10 +90,10 @@ impl ValueOrder {
     }
 }
 
-pub(super) fn order(args: &FunctionArguments<'_>) -> Result<ValueOrder, FunctionFault> {
+pub(super) fn order(args: &FunctionArguments<'_>) -> Result<ValueOrder, FunctionError> {
     let one = args.value(0);
     let other = args.value(1);
-    Ok(ValueOrder(match (BasicValue::of(one), BasicValue::of(other)) {
+    Ok(ValueOrder(match (BasicValue::from_value(one), BasicValue::from_value(other)) {
         (Some(BasicValue::Int(one)), Some(BasicValue::Int(other))) => Some(one.cmp(&other)),
         (Some(BasicValue::Float(one)), Some(BasicValue::Float(other))) => one.partial_cmp(&other),
         (Some(BasicValue::Text(one)), Some(BasicValue::Text(other))) => Some(one.cmp(other)),

@@ -1,6 +1,6 @@
 //! `len`, `index` and `slice`. Strings count in bytes, as in Go.
 
-use super::{CallResult, FunctionArguments, FunctionFault};
+use super::{CallResult, FunctionArguments, FunctionError};
 use crate::value::TemplateValue;
 
 pub(super) fn length(args: &FunctionArguments<'_>) -> CallResult {
@@ -15,7 +15,7 @@ pub(super) fn length(args: &FunctionArguments<'_>) -> CallResult {
 }
 
 /// Returns a position of at most `most`.
-fn position(index: &TemplateValue, most: usize) -> Result<usize, FunctionFault> {
+fn position(index: &TemplateValue, most: usize) -> Result<usize, FunctionError> {
     let index = match index {
         TemplateValue::Int(index) | TemplateValue::Named(index, _) => *index,
         TemplateValue::Duration(duration) => duration.0,
@@ -34,7 +34,7 @@ pub(super) fn index(args: &FunctionArguments<'_>) -> CallResult {
     }
     for index in &args.0[1..] {
         let kind = if matches!(item, TemplateValue::List(_)) { "slice" } else { "string" };
-        let beyond = || FunctionFault::from(format!("reflect: {kind} index out of range"));
+        let beyond = || FunctionError::from(format!("reflect: {kind} index out of range"));
         item = match &item {
             TemplateValue::Nil => return Err("index of nil pointer".into()),
             TemplateValue::List(list) => {

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use model::regexp::{RegexpError, SearchPattern};
 
-use super::{CallResult, FunctionArguments, FunctionFault};
+use super::{CallResult, FunctionArguments, FunctionError};
 use crate::format::{TEXT_BYTES_MAX, backquote};
 
 /// The steps for compiling the shortest pattern.
@@ -31,7 +31,7 @@ pub(crate) struct PatternWork<'a> {
 }
 
 impl PatternWork<'_> {
-    fn count(&mut self, steps: usize) -> Result<(), FunctionFault> {
+    fn count(&mut self, steps: usize) -> Result<(), FunctionError> {
         self.steps += steps;
         if self.steps > self.steps_max {
             return Err("too many steps".into());
@@ -39,7 +39,7 @@ impl PatternWork<'_> {
         Ok(())
     }
 
-    fn count_visits(&mut self, visits: usize) -> Result<(), FunctionFault> {
+    fn count_visits(&mut self, visits: usize) -> Result<(), FunctionError> {
         self.count(visits.div_ceil(VISITS_PER_STEP))
     }
 
@@ -47,7 +47,7 @@ impl PatternWork<'_> {
         &mut self,
         pattern: &str,
         describe: impl FnOnce(RegexpError) -> String,
-    ) -> Result<Rc<SearchPattern>, FunctionFault> {
+    ) -> Result<Rc<SearchPattern>, FunctionError> {
         if let Some(search) = self.compiled.get(pattern) {
             return Ok(Rc::clone(search));
         }

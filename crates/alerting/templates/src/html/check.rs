@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::context::HtmlContext;
 use super::escape::refuse;
-use super::place::HtmlContext;
 use crate::error::TemplateError;
 use crate::format::quote;
 use crate::run::Templates;
@@ -49,56 +49,56 @@ impl<'t> HtmlChecker<'t> {
     fn nodes(&mut self, nodes: &'t [TemplateNode], from: Reached) -> Result<Reached, TemplateError> {
         let mut reached = from;
         for node in nodes {
-            let Some(place) = reached else { return Ok(None) };
-            reached = self.node(node, place)?;
+            let Some(context) = reached else { return Ok(None) };
+            reached = self.node(node, context)?;
         }
         Ok(reached)
     }
 
-    fn node(&mut self, node: &'t TemplateNode, place: HtmlContext) -> Result<Reached, TemplateError> {
+    fn node(&mut self, node: &'t TemplateNode, context: HtmlContext) -> Result<Reached, TemplateError> {
         match node {
-            TemplateNode::Text(at, text) => match place.after(text, &mut |_| ()) {
-                Ok(place) => Ok(Some(place)),
+            TemplateNode::Text(at, text) => match context.after(text, &mut |_| ()) {
+                Ok(context) => Ok(Some(context)),
                 Err(cause) => self.error(*at, cause),
             },
-            TemplateNode::Action(pipeline) if !pipeline.variables.is_empty() => Ok(Some(place)),
-            TemplateNode::Action(pipeline) => match refuse(place) {
-                Ok(()) => Ok(Some(place)),
+            TemplateNode::Action(pipeline) if !pipeline.variables.is_empty() => Ok(Some(context)),
+            TemplateNode::Action(pipeline) => match refuse(context) {
+                Ok(()) => Ok(Some(context)),
                 Err(cause) => self.error(pipeline.at, cause),
             },
-            TemplateNode::If(branches) | TemplateNode::With(branches) => self.branches(branches, place),
+            TemplateNode::If(branches) | TemplateNode::With(branches) => self.branches(branches, context),
             TemplateNode::Range(pipeline, body, otherwise) => {
                 self.loops.push(Vec::new());
-                let once = self.nodes(body, Some(place))?;
-                let after = self.join(pipeline.at, once, Some(place))?;
+                let once = self.nodes(body, Some(context))?;
+                let after = self.join(pipeline.at, once, Some(context))?;
                 let again = self.nodes(body, after)?;
                 let mut end = self.join(pipeline.at, after, again)?;
                 for exit in self.loops.pop().expect("it was pushed above") {
                     end = self.join(pipeline.at, end, Some(exit))?;
                 }
-                let otherwise = self.nodes(otherwise, Some(place))?;
+                let otherwise = self.nodes(otherwise, Some(context))?;
                 self.join(pipeline.at, end, otherwise)
             }
-            TemplateNode::Call(call) => self.call(&call.name, call.at, place),
+            TemplateNode::Call(call) => self.call(&call.name, call.at, context),
             TemplateNode::Break | TemplateNode::Continue => {
-                self.loops.last_mut().expect("the parser refuses it outside of loops").push(place);
+                self.loops.last_mut().expect("the parser refuses it outside of loops").push(context);
                 Ok(None)
             }
         }
     }
 
-    fn branches(&mut self, branches: &'t IfBranches, place: HtmlContext) -> Result<Reached, TemplateError> {
-        let mut end = self.nodes(&branches.otherwise, Some(place))?;
+    fn branches(&mut self, branches: &'t IfBranches, context: HtmlContext) -> Result<Reached, TemplateError> {
+        let mut end = self.nodes(&branches.otherwise, Some(context))?;
         for (pipeline, body) in &branches.arms {
-            let reached = self.nodes(body, Some(place))?;
+            let reached = self.nodes(body, Some(context))?;
             end = self.join(pipeline.at, end, reached)?;
         }
         Ok(end)
     }
 
     /// Follows a template. One that calls itself is assumed to end where it begins.
-    fn call(&mut self, name: &str, at: usize, place: HtmlContext) -> Result<Reached, TemplateError> {
-        let key = (name.to_owned(), place);
+    fn call(&mut self, name: &str, at: usize, context: HtmlContext) -> Result<Reached, TemplateError> {
+        let key = (name.to_owned(), context);
         if let Some(end) = self.ends.get(&key) {
             return Ok(*end);
         }
@@ -108,11 +108,11 @@ impl<'t> HtmlChecker<'t> {
         if self.calls == CALLS_MAX || self.ends.len() == FOLLOWED_MAX {
             return self.error(at, "too many templates call one another".to_owned());
         }
-        self.ends.insert(key.clone(), Some(place));
+        self.ends.insert(key.clone(), Some(context));
         let caller = std::mem::replace(&mut self.source_of, Arc::as_ref(template));
         let loops = std::mem::take(&mut self.loops);
         self.calls += 1;
-        let end = self.nodes(&template.body, Some(place));
+        let end = self.nodes(&template.body, Some(context));
         self.calls -= 1;
         self.loops = loops;
         let end = end?;
@@ -124,7 +124,7 @@ impl<'t> HtmlChecker<'t> {
     /// Returns the context where two branches meet; they must not differ by more than the part of a URL.
     fn join(&self, at: usize, one: Reached, other: Reached) -> Result<Reached, TemplateError> {
         match (one, other) {
-            (None, place) | (place, None) => Ok(place),
+            (None, context) | (context, None) => Ok(context),
             (Some(one), Some(other)) if one == other => Ok(Some(one)),
             (Some(one), Some(other)) if one.with_unclear_url_part() == other.with_unclear_url_part() => {
                 Ok(Some(one.with_unclear_url_part()))

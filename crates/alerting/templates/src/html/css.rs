@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::place::{SPACES, UrlPart};
+use super::context::{SPACES, UrlPart};
 
 /// Replaces a value that could leave its declaration or run a script.
 const UNSAFE_VALUE: &str = "ZgotmplZ";

@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
+use super::context::{AttributeKind, HtmlContext, HtmlElement, QuoteStyle, UrlPart};
 use super::css::{self, CssContext};
-use super::place::{AttributeKind, HtmlContext, HtmlElement, QuoteStyle, UrlPart};
 use crate::format;
 use crate::value::{SafeKind, TemplateValue};
 
@@ -14,14 +14,14 @@ const UNSAFE_URL: &str = "#ZgotmplZ";
 ///
 /// # Errors
 /// Why no action is allowed in this context.
-pub(crate) fn escape(place: HtmlContext, value: &TemplateValue) -> Result<String, String> {
-    refuse(place)?;
+pub(crate) fn escape(context: HtmlContext, value: &TemplateValue) -> Result<String, String> {
+    refuse(context)?;
     let (text, safe) = match value {
         TemplateValue::Nil => (String::new(), None),
         TemplateValue::Safe(safe, text) => (text.to_string(), Some(*safe)),
         _ => (format::print(std::slice::from_ref(value))?, None),
     };
-    Ok(match place {
+    Ok(match context {
         HtmlContext::Text if safe == Some(SafeKind::Html) => text,
         HtmlContext::Comment => String::new(),
         HtmlContext::Value(_, AttributeKind::Url(part), _) => {
@@ -47,8 +47,8 @@ fn escape_css(text: &str, context: CssContext, safe: Option<SafeKind>) -> String
 }
 
 /// Refuses contexts where a value cannot be made safe.
-pub(super) fn refuse(place: HtmlContext) -> Result<(), String> {
-    let reason = match place {
+pub(super) fn refuse(context: HtmlContext) -> Result<(), String> {
+    let reason = match context {
         HtmlContext::Text
         | HtmlContext::Comment
         | HtmlContext::Only(HtmlElement::Title | HtmlElement::Textarea) => return Ok(()),

@@ -1,9 +1,9 @@
 //! Calls of functions and methods.
 
-use super::location::MessagePlace;
+use super::location::ErrorLocation;
 use super::{RunStop, STEPS_MAX, TEXT_BYTES_PER_STEP, TemplateRunner, text_steps};
 use crate::functions::patterns::PatternWork;
-use crate::functions::{FunctionArguments, FunctionBody, FunctionFault, TemplateFunction};
+use crate::functions::{FunctionArguments, FunctionBody, FunctionError, TemplateFunction};
 use crate::syntax::CommandOperand;
 use crate::value::TemplateValue;
 
@@ -12,12 +12,12 @@ impl<'t> TemplateRunner<'t> {
         &mut self,
         dot: &TemplateValue,
         name: &str,
-        place: MessagePlace<'t>,
+        location: ErrorLocation<'t>,
         args: &'t [CommandOperand],
         last: Option<TemplateValue>,
     ) -> Result<TemplateValue, RunStop> {
         let function = self.setting.library.find(name).expect("the parser refuses unknown functions");
-        self.call(dot, function, None, place, args, last)
+        self.call(dot, function, None, location, args, last)
     }
 
     /// Calls a function, or the method of a value. Its errors name the position.
@@ -26,7 +26,7 @@ impl<'t> TemplateRunner<'t> {
         dot: &TemplateValue,
         function: &'static TemplateFunction,
         of: Option<TemplateValue>,
-        place: MessagePlace<'t>,
+        location: ErrorLocation<'t>,
         args: &'t [CommandOperand],
         last: Option<TemplateValue>,
     ) -> Result<TemplateValue, RunStop> {
@@ -53,20 +53,20 @@ impl<'t> TemplateRunner<'t> {
         }
         let read: usize = values.iter().map(text_steps).sum();
         self.count(read)?;
-        let answer = match &function.run {
+        let result = match &function.run {
             FunctionBody::Pure(run) => run(&FunctionArguments(&values)),
             FunctionBody::Within(run) => run(self.setting.surroundings, &FunctionArguments(&values)),
             FunctionBody::Search(run) => {
                 let steps_max = STEPS_MAX - self.steps;
                 let mut work = PatternWork { compiled: &mut self.patterns, steps: 0, steps_max };
-                let answer = run(&mut work, &FunctionArguments(&values));
+                let result = run(&mut work, &FunctionArguments(&values));
                 let steps = work.steps;
                 self.count(steps)?;
-                answer
+                result
             }
             FunctionBody::And | FunctionBody::Or => unreachable!("they were handled above"),
         };
-        match answer {
+        match result {
             Ok(value) => {
                 // All other functions share the items of the lists that they return.
                 let copied = if name == "query" { text_bytes(&value) / TEXT_BYTES_PER_STEP } else { 0 };
@@ -74,9 +74,9 @@ impl<'t> TemplateRunner<'t> {
                 self.count((size_in_steps(&value) + copied).saturating_sub(read))?;
                 Ok(value)
             }
-            Err(FunctionFault::Asks(query)) => Err(RunStop::Asks(query)),
-            Err(FunctionFault::Cause(cause)) => {
-                self.at = place;
+            Err(FunctionError::Asks(query)) => Err(RunStop::Asks(query)),
+            Err(FunctionError::Cause(cause)) => {
+                self.at = location;
                 self.fail(format!("error calling {name}: {cause}"))
             }
         }

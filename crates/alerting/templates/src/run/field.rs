@@ -1,6 +1,6 @@
 //! Commands and operands: constants, variables, and chains of fields.
 
-use super::location::MessagePlace;
+use super::location::ErrorLocation;
 use super::{RunStop, TemplateRunner, text_steps};
 use crate::functions::ArgumentKind;
 use crate::syntax::{CommandOperand, OperandTerm, PipelineCommand};
@@ -17,7 +17,7 @@ impl<'t> TemplateRunner<'t> {
     ) -> Result<TemplateValue, RunStop> {
         let (first, args) = command.words.split_first().expect("a command has a word");
         if !matches!(first.term, OperandTerm::Pipeline(_)) {
-            self.at = MessagePlace::Operand(first);
+            self.at = ErrorLocation::Operand(first);
         }
         match &first.term {
             OperandTerm::Fields(names) => self.chain(dot, dot.clone(), first, names, args, last),
@@ -30,12 +30,14 @@ impl<'t> TemplateRunner<'t> {
                 self.chain(dot, value, first, names, args, last)
             }
             OperandTerm::Function(name) => {
-                self.function(dot, name, MessagePlace::Command(command), args, last)
+                self.function(dot, name, ErrorLocation::Command(command), args, last)
             }
             _ if !args.is_empty() || last.is_some() => {
-                let shown = first.to_string();
-                let bare =
-                    shown.strip_prefix('(').and_then(|inner| inner.strip_suffix(')')).unwrap_or(&shown);
+                let displayed = first.to_string();
+                let bare = displayed
+                    .strip_prefix('(')
+                    .and_then(|inner| inner.strip_suffix(')'))
+                    .unwrap_or(&displayed);
                 self.fail(format!("can't give argument to non-function {bare}"))
             }
             OperandTerm::Nil => self.fail("nil is not a command"),
@@ -69,7 +71,7 @@ impl<'t> TemplateRunner<'t> {
         kind: ArgumentKind,
         operand: &'t CommandOperand,
     ) -> Result<TemplateValue, RunStop> {
-        self.at = MessagePlace::Operand(operand);
+        self.at = ErrorLocation::Operand(operand);
         let value = match &operand.term {
             OperandTerm::Nil if kind.takes_nil() => return Ok(TemplateValue::Nil),
             OperandTerm::Nil => return self.fail(format!("cannot assign nil to {}", kind.name())),
@@ -90,7 +92,7 @@ impl<'t> TemplateRunner<'t> {
             }
             OperandTerm::Pipeline(pipeline) => self.deeper(|runner| runner.pipeline(dot, pipeline))?,
             OperandTerm::Function(name) => {
-                self.function(dot, name, MessagePlace::Operand(operand), &[], None)?
+                self.function(dot, name, ErrorLocation::Operand(operand), &[], None)?
             }
         };
         self.checked(kind, value)
@@ -163,7 +165,7 @@ impl<'t> TemplateRunner<'t> {
             return Ok(TemplateValue::Nil);
         }
         if let Some(method) = value.methods().iter().find(|method| method.name == name) {
-            return self.call(dot, method, Some(value), MessagePlace::Operand(operand), args, last);
+            return self.call(dot, method, Some(value), ErrorLocation::Operand(operand), args, last);
         }
         let has_args = !args.is_empty() || last.is_some();
         match &value {

@@ -6,7 +6,7 @@ use crate::syntax::{CommandOperand, Pipeline, PipelineCommand, Template, Templat
 
 /// The part of a template that a message names.
 #[derive(Clone, Copy)]
-pub(super) enum MessagePlace<'t> {
+pub(super) enum ErrorLocation<'t> {
     /// Nothing was computed yet.
     Start,
     Pipeline(&'t Pipeline),
@@ -15,7 +15,7 @@ pub(super) enum MessagePlace<'t> {
     Call(&'t TemplateCall),
 }
 
-impl MessagePlace<'_> {
+impl ErrorLocation<'_> {
     /// Returns an error at this position.
     pub(super) fn error(self, template: &Template, cause: String) -> TemplateError {
         let (at, text) = match self {

@@ -40,7 +40,7 @@ pub(super) enum TokenKind {
     Sign,
     End,
     /// A lexical error, with its reason.
-    Fault(String),
+    Error(String),
 }
 
 /// A piece of the template.
@@ -61,7 +61,7 @@ impl TemplateToken<'_> {
     pub(super) fn describe(&self) -> String {
         match &self.kind {
             TokenKind::End => "EOF".to_owned(),
-            TokenKind::Fault(cause) => cause.clone(),
+            TokenKind::Error(cause) => cause.clone(),
             TokenKind::Keyword => format!("<{}>", self.text),
             _ if self.text.len() > 10 => {
                 format!("{}...", quote(&self.text.chars().take(10).collect::<String>()))
@@ -96,7 +96,7 @@ impl<'t> TemplateLexer<'t> {
     }
 
     fn error(&self, cause: impl Into<String>) -> TemplateToken<'t> {
-        TemplateToken { kind: TokenKind::Fault(cause.into()), text: "", at: self.at, after_space: false }
+        TemplateToken { kind: TokenKind::Error(cause.into()), text: "", at: self.at, after_space: false }
     }
 
     pub(super) fn next(&mut self) -> TemplateToken<'t> {

@@ -120,7 +120,7 @@ impl<'t> TemplateParser<'t> {
     }
 
     fn unexpected<T>(&self, token: &TemplateToken<'t>, context: &str) -> ParseResult<T> {
-        if !matches!(token.kind, TokenKind::Fault(_)) {
+        if !matches!(token.kind, TokenKind::Error(_)) {
             return self.error(token.at, format!("unexpected {} in {context}", token.describe()));
         }
         let mut cause = token.describe();

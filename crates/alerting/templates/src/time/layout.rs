@@ -170,8 +170,8 @@ impl ZonedTime {
             LayoutElement::Fraction(digits, sign) => format!("{sign}{}", self.fraction(digits)),
             LayoutElement::ShortFraction(digits, sign) => {
                 let digits = self.fraction(digits);
-                let shown = digits.trim_end_matches('0');
-                if shown.is_empty() { String::new() } else { format!("{sign}{shown}") }
+                let displayed = digits.trim_end_matches('0');
+                if displayed.is_empty() { String::new() } else { format!("{sign}{displayed}") }
             }
         }
     }

@@ -7,7 +7,7 @@ use super::{GoDuration, ZERO_SECONDS, ZonedTime};
 use crate::functions::{ArgumentKind, FunctionArguments, TemplateFunction};
 use crate::value::{ContainerType, ElementKind, TemplateValue};
 
-type CallResult = Result<TemplateValue, crate::functions::FunctionFault>;
+type CallResult = Result<TemplateValue, crate::functions::FunctionError>;
 
 const fn ask(name: &'static str, ask: fn(&FunctionArguments<'_>) -> CallResult) -> TemplateFunction {
     TemplateFunction::pure(name, &[], None, ask)

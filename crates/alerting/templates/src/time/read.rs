@@ -30,11 +30,11 @@ pub(crate) fn read(layout: &str, text: &str) -> Result<ZonedTime, String> {
     loop {
         let (before, element, rest) = next_element(layout_rest);
         let name = &layout_rest[before.len()..layout_rest.len() - rest.len()];
-        let fault = |name: &str, at: &str| {
+        let to_error = |name: &str, at: &str| {
             let [layout, text, name, at] = [layout, text, name, at].map(crate::format::quote);
             format!("parsing time {text} as {layout}: cannot parse {at} as {name}")
         };
-        reading.skip(before).ok_or_else(|| fault(before, reading.rest))?;
+        reading.skip(before).ok_or_else(|| to_error(before, reading.rest))?;
         let Some(element) = element else {
             let rest = crate::format::quote(reading.rest);
             let is_over = reading.rest.is_empty();
@@ -42,7 +42,7 @@ pub(crate) fn read(layout: &str, text: &str) -> Result<ZonedTime, String> {
             return if is_over { reading.finish(text) } else { Err(extra()) };
         };
         let at = reading.rest;
-        reading.take(element, rest).ok_or_else(|| fault(name, at))?;
+        reading.take(element, rest).ok_or_else(|| to_error(name, at))?;
         layout_rest = rest;
     }
 }
@@ -195,18 +195,19 @@ impl<'t> TimeReader<'t> {
     }
 
     fn finish(self, text: &str) -> Result<ZonedTime, String> {
-        let fault = |what: &str| format!("parsing time {}: {what} out of range", crate::format::quote(text));
+        let to_error =
+            |what: &str| format!("parsing time {}: {what} out of range", crate::format::quote(text));
         let first = days_to(self.year, 1, 1);
         let (month, day) = match self.year_day {
             None => (self.month.unwrap_or(1), self.day.unwrap_or(1)),
             Some(year_day) if year_day >= 1 && first + year_day <= days_to(self.year + 1, 1, 1) => {
                 (1, year_day)
             }
-            Some(_) => return Err(fault("day-of-year")),
+            Some(_) => return Err(to_error("day-of-year")),
         };
         let days_of_month = days_to(self.year, month + 1, 1) - days_to(self.year, month, 1);
         if self.year_day.is_none() && !(1..=days_of_month).contains(&day) {
-            return Err(fault("day"));
+            return Err(to_error("day"));
         }
         let hour = match self.is_afternoon {
             Some(true) if self.hour < 12 => self.hour + 12,

@@ -2,15 +2,15 @@
 
 use proptest::prelude::*;
 use templates::{
-    AlertData, AlertTemplate, EscapeMode, ExpandOutcome, QueryAnswers, QuerySample, TemplateError,
+    AlertData, AlertTemplate, EscapeMode, ExpandOutcome, QueryResults, QuerySample, TemplateError,
     TemplateSet, TemplateValue, ZonedTime, check_alert_template,
 };
 
 use crate::sample;
 
-fn expand(text: &str, answers: &QueryAnswers) -> Result<ExpandOutcome, TemplateError> {
+fn expand(text: &str, results: &QueryResults) -> Result<ExpandOutcome, TemplateError> {
     let data = AlertData { labels: &[], external_labels: &[], external_url: "", value: 0.0, now_ms: 0 };
-    AlertTemplate::parse("t", text)?.expand(&data, answers)
+    AlertTemplate::parse("t", text)?.expand(&data, results)
 }
 
 fn check_refused(text: &str, cause: &str) {
@@ -93,8 +93,8 @@ fn ordinary_patterns_take_few_steps() {
 #[test]
 fn the_labels_in_the_answer_to_a_query_are_steps() {
     let series = QuerySample { labels: vec![("a".to_owned(), "x".repeat(100_000))], value: 1.0 };
-    let answers = QueryAnswers::from([("q".to_owned(), Ok(vec![series]))]);
-    let error = expand(r#"{{ range 1000 }}{{ $x := query "q" }}{{ end }}"#, &answers).expect_err("100 MB");
+    let results = QueryResults::from([("q".to_owned(), Ok(vec![series]))]);
+    let error = expand(r#"{{ range 1000 }}{{ $x := query "q" }}{{ end }}"#, &results).expect_err("100 MB");
     assert!(error.to_string().contains("more than 1000000 steps"), "{error}");
 }
 
@@ -128,10 +128,10 @@ fn a_template_asks_ten_queries() {
 
 #[test]
 fn only_its_own_queries_count_against_a_template() {
-    let answers: QueryAnswers = (0..20).map(|number| (format!("q{number}"), Ok(Vec::new()))).collect();
+    let results: QueryResults = (0..20).map(|number| (format!("q{number}"), Ok(Vec::new()))).collect();
     let ask = |count: usize| {
         let known = format!(r#"{{{{ range {count} }}}}{{{{ $x := query (printf "q%d" .) }}}}{{{{ end }}}}"#);
-        expand(&format!(r#"{known}{known}{{{{ query "new" }}}}"#), &answers)
+        expand(&format!(r#"{known}{known}{{{{ query "new" }}}}"#), &results)
     };
     assert_eq!(ask(9).expect("it is the tenth"), ExpandOutcome::Asks("new".to_owned()));
     let error = ask(10).expect_err("it is the eleventh");

@@ -1,6 +1,6 @@
 //! Tests of templates as rules and notifications use them.
 
-mod answers;
 mod html;
 mod limits;
+mod reference;
 mod sample;

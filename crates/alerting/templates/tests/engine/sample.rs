@@ -1,7 +1,7 @@
 //! The alert and the notifications that templates in tests see; `go/main.go` has the same.
 
 use templates::{
-    AlertData, AlertTemplate, ExpandOutcome, Labels, NotificationData, NotifiedAlert, QueryAnswers,
+    AlertData, AlertTemplate, ExpandOutcome, Labels, NotificationData, NotifiedAlert, QueryResults,
     QuerySample, TemplateError, ZonedTime,
 };
 
@@ -14,7 +14,7 @@ fn labels(labels: &[(&str, &str)]) -> Labels {
 }
 
 /// Answers a query of a template.
-fn answer(query: &str) -> Result<Vec<QuerySample>, String> {
+fn run_query(query: &str) -> Result<Vec<QuerySample>, String> {
     let series = |value: f64, labels: &[(&str, &str)]| QuerySample { labels: pairs(labels), value };
     match query {
         "up" => Ok(vec![
@@ -45,13 +45,13 @@ pub(crate) fn alert(text: &str) -> Result<String, TemplateError> {
         now_ms: 1_700_000_000_123,
     };
     let template = AlertTemplate::parse("t", text)?;
-    let mut answers = QueryAnswers::new();
+    let mut results = QueryResults::new();
     loop {
-        match template.expand(&data, &answers)? {
+        match template.expand(&data, &results)? {
             ExpandOutcome::Text(text) => return Ok(text),
             ExpandOutcome::Asks(query) => {
-                let answer = answer(&query);
-                assert!(answers.insert(query, answer).is_none(), "nothing is asked twice");
+                let result = run_query(&query);
+                assert!(results.insert(query, result).is_none(), "nothing is asked twice");
             }
         }
     }

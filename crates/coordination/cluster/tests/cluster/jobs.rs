@@ -428,7 +428,7 @@ impl JobsModel {
         }
     }
 
-    fn shown(&self, range: TimeRange) -> Vec<i64> {
+    fn visible(&self, range: TimeRange) -> Vec<i64> {
         let blocks = self.state.catalogue.active_in(range);
         let windows = blocks.flat_map(|meta| self.content[&meta.id].iter().copied());
         let start = |window: &i64| window * WINDOW_MS;
@@ -559,10 +559,10 @@ proptest! {
         };
         for step in steps {
             world.step(step);
-            prop_assert_eq!(&world.shown(TimeRange::ALL), &world.expected);
+            prop_assert_eq!(&world.visible(TimeRange::ALL), &world.expected);
             let range = TimeRange::from_ms(from * WINDOW_MS, (from + length) * WINDOW_MS);
             let within = world.expected.iter().copied().filter(|w| (from..=from + length).contains(w));
-            prop_assert_eq!(world.shown(range), within.collect::<Vec<_>>());
+            prop_assert_eq!(world.visible(range), within.collect::<Vec<_>>());
             prop_assert!(world.state.catalogue.published_until_ms(ShardId(1)) >= TimestampMs(world.windows * WINDOW_MS) || world.windows == 0);
         }
     }

@@ -114,7 +114,7 @@ impl Provider for KubernetesDiscovery {
     type Keys = KubernetesKeys;
 
     fn read(keys: KubernetesKeys, check: &mut ProviderCheck<'_>) -> Option<Self> {
-        let place = check.place;
+        let place = check.path;
         let http = check.http(keys.http);
         let namespaces = keys.namespaces.unwrap_or_default();
         namespaces.report(&place.key("namespaces"), check.errors);

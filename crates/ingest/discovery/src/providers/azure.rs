@@ -110,7 +110,7 @@ impl ListProvider for Azure {
         let known = AZURE_CLOUDS.iter().find(|(name, ..)| environment.eq_ignore_ascii_case(name));
         if known.is_none() {
             let message = format!("there is no cloud configuration matching the name {environment:?}");
-            check.errors.add(&check.place.key("environment"), message);
+            check.errors.add(&check.path.key("environment"), message);
         }
         let (_, manager, login_host) = *known?;
         let subscription_id = check.required("subscription_id", keys.subscription_id);
@@ -149,7 +149,7 @@ impl ListProvider for Azure {
                 let message = format!(
                     "unknown authentication_type {other:?}. Supported types are \"OAuth\", \"ManagedIdentity\", \"SDK\" or \"WorkloadIdentity\""
                 );
-                check.errors.add(&check.place.key("authentication_method"), message);
+                check.errors.add(&check.path.key("authentication_method"), message);
                 return None;
             }
         };

@@ -59,7 +59,7 @@ impl Provider for DnsDiscovery {
     type Keys = DnsKeys;
 
     fn read(keys: DnsKeys, check: &mut ProviderCheck<'_>) -> Option<Self> {
-        let place = check.place;
+        let place = check.path;
         let refresh_interval_ms = check.refresh_interval_ms(keys.refresh_interval.as_ref(), REFRESH_MS);
         let record_type =
             check.errors.convert(&place.key("type"), keys.r#type.as_ref(), parse).unwrap_or_default();

@@ -141,7 +141,7 @@ lenient! {
 pub(super) fn host(host: &str, http: &mut HttpClient, check: &mut ProviderCheck<'_>) -> Option<HttpUrl> {
     if host.is_empty() {
         check.errors.add(
-            &check.place.key("host"),
+            &check.path.key("host"),
             "host missing: write unix:///var/run/docker.sock, or the URL of a Docker engine",
         );
         return None;
@@ -158,7 +158,7 @@ pub(super) fn host(host: &str, http: &mut HttpClient, check: &mut ProviderCheck<
 /// Writes Docker's filters as a parameter.
 pub(super) fn filters(filters: Option<Vec<Option<Filter>>>, check: &mut ProviderCheck<'_>) -> String {
     let mut map = serde_json::Map::new();
-    for (place, filter) in check.errors.items(&check.place.key("filters"), filters, "filter") {
+    for (place, filter) in check.errors.items(&check.path.key("filters"), filters, "filter") {
         filter.report(&place, check.errors);
         let values = map.entry(&filter.name).or_insert_with(|| serde_json::json!({}));
         for value in texts(filter.values) {

@@ -83,7 +83,7 @@ impl Provider for Ec2Discovery {
     type Keys = Ec2Keys;
 
     fn read(keys: Ec2Keys, check: &mut ProviderCheck<'_>) -> Option<Self> {
-        let place = check.place;
+        let place = check.path;
         let http = check.http(keys.http);
         let mut signature = Sigv4::default();
         signature.region = keys.region;

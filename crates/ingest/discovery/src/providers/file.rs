@@ -40,7 +40,7 @@ impl Provider for FileDiscovery {
     type Keys = FileKeys;
 
     fn read(keys: FileKeys, check: &mut ProviderCheck<'_>) -> Option<Self> {
-        let place = check.place;
+        let place = check.path;
         let refresh_interval_ms = check.refresh_interval_ms(keys.refresh_interval.as_ref(), REFRESH_MS);
         let mut files = Vec::new();
         for (index, file) in keys.files.into_iter().flatten().enumerate() {

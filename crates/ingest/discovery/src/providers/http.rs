@@ -48,7 +48,7 @@ impl Provider for HttpDiscovery {
     type Keys = HttpSdKeys;
 
     fn read(keys: HttpSdKeys, check: &mut ProviderCheck<'_>) -> Option<Self> {
-        let place = check.place;
+        let place = check.path;
         let url = keys.url.filter(|url| !url.value.is_empty());
         if url.is_none() {
             check.errors.add(&place.key("url"), "URL is missing");

@@ -52,7 +52,7 @@ impl ListProvider for Kuma {
 
     fn read(keys: KumaKeys, check: &mut ProviderCheck<'_>) -> Option<ListDiscovery<Self>> {
         let http = check.http(keys.http);
-        let fetch = check.errors.duration(&check.place.key("fetch_timeout"), keys.fetch_timeout.as_ref());
+        let fetch = check.errors.duration(&check.path.key("fetch_timeout"), keys.fetch_timeout.as_ref());
         Some(ListDiscovery {
             provider: Self {
                 client_id: given(keys.client_id),

@@ -40,13 +40,13 @@ impl ListProvider for Marathon {
             keys.auth_token,
             keys.auth_token_file,
             names,
-            check.place,
+            check.path,
             check.sources.base_dir,
             check.errors,
         );
         if token.is_some() && http.authentication.is_some() {
             check.errors.add(
-                check.place,
+                check.path,
                 "at most one of auth_token, auth_token_file, basic_auth & authorization must be configured",
             );
         }
@@ -58,7 +58,7 @@ impl ListProvider for Marathon {
             servers.extend(check.server("servers", &text));
         }
         if servers.is_empty() {
-            check.errors.add(&check.place.key("servers"), "must contain at least one Marathon server");
+            check.errors.add(&check.path.key("servers"), "must contain at least one Marathon server");
             return None;
         }
         Some(ListDiscovery {

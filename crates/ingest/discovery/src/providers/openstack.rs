@@ -93,7 +93,7 @@ impl ListProvider for OpenStack {
         if !["public", "internal", "admin"].contains(&availability.as_str()) {
             let message =
                 format!("unknown availability {availability}, must be one of admin, internal or public");
-            check.errors.add(&check.place.key("availability"), message);
+            check.errors.add(&check.path.key("availability"), message);
         }
         let region = check.required("region", keys.region);
         let mut http = HttpKeys::default();
@@ -109,7 +109,7 @@ impl ListProvider for OpenStack {
         let endpoint = or_variable(keys.identity_endpoint, &["OS_AUTH_URL"]);
         if endpoint.is_empty() {
             // Prometheus starts as well, and finds nothing.
-            let place = check.place.key("identity_endpoint");
+            let place = check.path.key("identity_endpoint");
             check
                 .errors
                 .warn(format!("{place}: is missing, and OS_AUTH_URL is not set: no targets are found"));

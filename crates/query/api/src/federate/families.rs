@@ -26,7 +26,7 @@ pub(super) enum FamilyKind {
 }
 
 impl FamilyKind {
-    fn of(value: &SampleValue) -> Self {
+    fn from_value(value: &SampleValue) -> Self {
         match value {
             SampleValue::Float(_) => Self::Float,
             SampleValue::Histogram(histogram) if histogram.uses_custom_buckets() => Self::Classic,
@@ -50,7 +50,7 @@ pub(super) fn in_order(mut newest: Vec<Newest>) -> Vec<Newest> {
     newest.retain(|sample| !sample.labels.metric_name().is_empty());
     newest.sort_by(|a, b| {
         let by_name = a.labels.metric_name().cmp(b.labels.metric_name());
-        let by_kind = || FamilyKind::of(&a.value).cmp(&FamilyKind::of(&b.value));
+        let by_kind = || FamilyKind::from_value(&a.value).cmp(&FamilyKind::from_value(&b.value));
         by_name.then_with(by_kind).then_with(|| a.labels.cmp(&b.labels))
     });
     newest
@@ -60,11 +60,11 @@ pub(super) fn in_order(mut newest: Vec<Newest>) -> Vec<Newest> {
 pub(super) fn group(newest: &[Newest]) -> Vec<FederatedFamily<'_>> {
     let is_together = |a: &Newest, b: &Newest| {
         a.labels.metric_name() == b.labels.metric_name()
-            && FamilyKind::of(&a.value) == FamilyKind::of(&b.value)
+            && FamilyKind::from_value(&a.value) == FamilyKind::from_value(&b.value)
     };
     let mut families = Vec::new();
     for samples in newest.chunk_by(is_together) {
-        let kind = FamilyKind::of(&samples[0].value);
+        let kind = FamilyKind::from_value(&samples[0].value);
         families.push(FederatedFamily { name: samples[0].labels.metric_name(), kind, samples });
     }
     families

@@ -14,13 +14,13 @@ use crate::support::{Memory, admin_routes, send};
 /// Records the requests that it receives.
 #[derive(Default)]
 struct Notes {
-    asked: Mutex<Vec<String>>,
+    requested: Mutex<Vec<String>>,
     error: Option<ErrorKind>,
 }
 
 impl Notes {
     fn note(&self, what: String) -> Result<(), StorageError> {
-        self.asked.lock().expect("not poisoned").push(what);
+        self.requested.lock().expect("not poisoned").push(what);
         self.error.map_or(Ok(()), |kind| Err(StorageError::new(kind, "shard 3 has no leader that answers")))
     }
 }
@@ -74,7 +74,7 @@ async fn check(
     let request = request.body(Body::from(form.to_owned())).expect("a sound request");
     let (status, _, body) = send(&routes, request).await;
     let (expected, error_type, error) = answer;
-    let noted = admin.map(|admin| admin.asked.lock().expect("not poisoned").clone()).unwrap_or_default();
+    let noted = admin.map(|admin| admin.requested.lock().expect("not poisoned").clone()).unwrap_or_default();
     assert_eq!(
         (status, noted.as_slice()),
         (expected, asked.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>().as_slice()),

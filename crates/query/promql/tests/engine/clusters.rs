@@ -171,7 +171,7 @@ proptest! {
 }
 
 /// Returns what was evaluated elsewhere: the text of each node that was asked of both clusters.
-async fn asked(query: &str) -> Vec<String> {
+async fn requested(query: &str) -> Vec<String> {
     let engine = Engine::new(config(false));
     let shape = ClusterShape { manners: [PeerBehaviour::Answers; 2], has_shards: true, is_labelled: true };
     let clusters = Arc::new(TestClusters { all: memory_of(), engine: engine.clone(), shape });
@@ -202,6 +202,6 @@ async fn what_keeps_the_label_is_evaluated_by_each_cluster() {
         ("max by (x) (m) or vector(0)", vec!["max by (x) (m)"]),
         ("absent(m) or absent(m{x=\"7\"})", vec!["absent(m)", "absent(m{x=\"7\"})"]),
     ] {
-        assert_eq!(asked(query).await, expected, "{query}");
+        assert_eq!(requested(query).await, expected, "{query}");
     }
 }

@@ -31,33 +31,33 @@ pub struct EmailMessage {
     pub smtp: SmtpConfig,
 }
 
-pub(super) fn build(email: &Email, letter: &ReceiverInput<'_>) -> Result<EmailMessage, MessageError> {
+pub(super) fn build(email: &Email, input: &ReceiverInput<'_>) -> Result<EmailMessage, MessageError> {
     // Readers show the last part that they understand.
     let parts = [
-        (ContentType::TEXT_PLAIN, letter.body(&email.text, DEFAULT_BODY, PART_SIZE)),
-        (ContentType::TEXT_HTML, letter.fitted(&email.html, DEFAULT_HTML, PART_SIZE, TextMarkup::Html).text),
+        (ContentType::TEXT_PLAIN, input.body(&email.text, DEFAULT_BODY, PART_SIZE)),
+        (ContentType::TEXT_HTML, input.fitted(&email.html, DEFAULT_HTML, PART_SIZE, TextMarkup::Html).text),
     ];
     let mut headers = Vec::new();
     for (name, template) in &email.headers {
         let value = match name.as_str() {
-            "Subject" => Ok(letter.text_or(template, DEFAULT_TITLE)),
-            "From" => letter.text(template).or_else(|_| letter.text(&email.from)),
-            "To" => letter.text(template).or_else(|_| letter.text(&email.to)),
-            _ => letter.text(template),
+            "Subject" => Ok(input.text_or(template, DEFAULT_TITLE)),
+            "From" => input.text(template).or_else(|_| input.text(&email.from)),
+            "To" => input.text(template).or_else(|_| input.text(&email.to)),
+            _ => input.text(template),
         };
         headers.extend(value.ok().map(|value| (name.as_str(), value)));
     }
-    let from = addresses::parse(&letter.text(&email.from)?).map_err(MessageError::Address)?;
+    let from = addresses::parse(&input.text(&email.from)?).map_err(MessageError::Address)?;
     let [from] = from.as_slice() else {
         return Err(MessageError::Senders(from.len()));
     };
-    let to = addresses::parse(&letter.text(&email.to)?).map_err(MessageError::Address)?;
+    let to = addresses::parse(&input.text(&email.to)?).map_err(MessageError::Address)?;
     if headers.iter().all(|(name, _)| *name != "Message-Id") {
         let (_, domain) = from.rsplit_once('@').expect("an address has a domain");
         // Lets a server recognize a mail that it gets twice.
-        headers.push(("Message-Id", format!("<{}@{domain}>", letter.idempotency_key)));
+        headers.push(("Message-Id", format!("<{}@{domain}>", input.idempotency_key)));
     }
-    let time = Timestamp::from_millisecond(letter.sent_at.0).unwrap_or_default();
+    let time = Timestamp::from_millisecond(input.sent_at.0).unwrap_or_default();
     let date = |format: &str| strtime::format(format, time).expect("the formats are constants");
     let by_day = match email.thread {
         EmailThread::Off => None,
@@ -65,7 +65,7 @@ pub(super) fn build(email: &Email, letter: &ReceiverInput<'_>) -> Result<EmailMe
         EmailThread::Daily => Some(date("%Y-%m-%d")),
     };
     if let Some(day) = by_day {
-        let group = &letter.incident_key()[..THREAD_CHARACTERS];
+        let group = &input.incident_key()[..THREAD_CHARACTERS];
         let root = format!("<alert-{group}-{day}@alertmanager>");
         headers.push(("References", root.clone()));
         headers.push(("In-Reply-To", root));
@@ -74,7 +74,7 @@ pub(super) fn build(email: &Email, letter: &ReceiverInput<'_>) -> Result<EmailMe
     Ok(EmailMessage {
         from: from.clone(),
         to,
-        message: mime(headers, parts, letter.idempotency_key),
+        message: mime(headers, parts, input.idempotency_key),
         smtp: email.smtp.clone(),
     })
 }

@@ -77,7 +77,7 @@ impl Provider for ConsulDiscovery {
     type Keys = ConsulKeys;
 
     fn read(keys: ConsulKeys, check: &mut ProviderCheck<'_>) -> Option<Self> {
-        let place = check.place;
+        let place = check.path;
         let mut http = check.http(keys.http);
         let username = given(keys.username);
         let password =

@@ -1,10 +1,10 @@
-//! Compares templates with the answers of the real engines, which are in `cases/`.
+//! Compares templates with the results of the real engines, which are in `cases/`.
 //!
 //! In those files `? ` begins a template, `= ` the text that Go's engine makes of it and `! ` its message; `~ ` follows where
 //! this crate says something else on purpose. `⏎` is a newline, and `␠` a space at the end of a line. `@alerts` puts the
 //! templates below it into a rule, `@notifications` into a notification, and `@html` into one of HTML.
 //!
-//! After a change of the cases, fill in the answers with Go:
+//! After a change of the cases, fill in the results with Go:
 //!
 //! ```sh
 //! cases=$PWD/crates/alerting/templates/tests/engine/cases; cp crates/alerting/templates/tests/engine/go/main.go $(mktemp -d)/; cd $_
@@ -53,7 +53,7 @@ fn check(file: &str) {
     let lines: Vec<_> = content.lines().collect();
     let mut heading = "";
     let mut count = 0;
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     for (number, line) in lines.iter().enumerate() {
         if let Some(name) = line.strip_prefix('@') {
             heading = name;
@@ -68,11 +68,11 @@ fn check(file: &str) {
         let got = got.trim_end();
         count += 1;
         if got != expected && !(got.starts_with('!') && without_column(got) == expected) {
-            faults.push(format!("{file}:{}: {text}\n  expected {expected}\n  got      {got}", number + 1));
+            errors.push(format!("{file}:{}: {text}\n  expected {expected}\n  got      {got}", number + 1));
         }
     }
     assert!(count > 20, "{file} has cases");
-    assert!(faults.is_empty(), "{} of {count} differ:\n{}", faults.len(), faults.join("\n"));
+    assert!(errors.is_empty(), "{} of {count} differ:\n{}", errors.len(), errors.join("\n"));
 }
 
 #[test]

@@ -16,43 +16,43 @@ pub(super) struct DueAlerts {
 }
 
 pub(super) fn find(look: &PlannerInput<'_>, draft: &GroupDraft<'_>, group: usize) -> DueAlerts {
-    let mut told = DueAlerts::default();
+    let mut due = DueAlerts::default();
     let Some(flushed_at) = draft.group.flushed_at.filter(|_| !look.steps.has(&draft.group)) else {
-        return told;
+        return due;
     };
     let route = look.routes.route(draft.group.route);
     let receiver = &look.config.receivers[route.receiver];
     let expires_after = route.repeat_interval_ms.max(route.group_interval_ms).saturating_mul(2);
     let expires_at = flushed_at.saturating_add(expires_after);
     let (resolved, firing): (Vec<usize>, Vec<usize>) =
-        draft.shown.iter().partition(|place| draft.is_resolved(look.alerts[**place]));
-    let fingerprints = |places: &[usize]| {
+        draft.visible.iter().partition(|index| draft.is_resolved(look.alerts[**index]));
+    let fingerprints = |indexes: &[usize]| {
         sorted_fingerprints(
-            places.iter().map(|place| AlertFingerprint::from_labels(&look.alerts[*place].labels)),
+            indexes.iter().map(|index| AlertFingerprint::from_labels(&look.alerts[*index].labels)),
         )
     };
     let entry =
         LogEntry { firing: fingerprints(&firing), resolved: fingerprints(&resolved), flushed_at, expires_at };
-    for (place, (integration, (key, before))) in receiver.integrations.iter().zip(&draft.logged).enumerate() {
+    for (index, (integration, (key, before))) in receiver.integrations.iter().zip(&draft.logged).enumerate() {
         let reason = reason(*before, &entry, integration.sends_resolved, route.repeat_interval_ms);
         let Some(reason) = reason else {
             let corrected = without_hidden(look, draft, *before, flushed_at);
-            told.log.extend(corrected.map(|entry| (key.clone(), entry)));
+            due.log.extend(corrected.map(|entry| (key.clone(), entry)));
             continue;
         };
-        let alerts = if integration.sends_resolved { draft.shown.clone() } else { firing.clone() };
+        let alerts = if integration.sends_resolved { draft.visible.clone() } else { firing.clone() };
         if alerts.is_empty() {
-            told.log.push((key.clone(), entry.clone()));
+            due.log.push((key.clone(), entry.clone()));
             continue;
         }
-        let states = alerts.iter().map(|place| {
-            let alert = look.alerts[*place];
+        let states = alerts.iter().map(|index| {
+            let alert = look.alerts[*index];
             (AlertFingerprint::from_labels(&alert.labels), draft.is_resolved(alert))
         });
-        told.notifications.push(DueNotification {
+        due.notifications.push(DueNotification {
             group,
             receiver: route.receiver,
-            integration: place,
+            integration: index,
             reason,
             idempotency_key: idempotency_key(key, *before, states),
             alerts,
@@ -60,8 +60,8 @@ pub(super) fn find(look: &PlannerInput<'_>, draft: &GroupDraft<'_>, group: usize
             entry: entry.clone(),
         });
     }
-    told.log.extend(keep_step(look, draft, &told, flushed_at, expires_at));
-    told
+    due.log.extend(keep_step(look, draft, &due, flushed_at, expires_at));
+    due
 }
 
 /// Returns the reason for notifying an integration about a group, if there is one.
@@ -98,7 +98,7 @@ fn without_hidden(
     before: Option<&LogEntry>,
     flushed_at: TimestampMs,
 ) -> Option<LogEntry> {
-    let ended = draft.hidden.iter().map(|place| look.alerts[*place]).filter(|alert| draft.is_resolved(alert));
+    let ended = draft.hidden.iter().map(|index| look.alerts[*index]).filter(|alert| draft.is_resolved(alert));
     let ended = sorted_fingerprints(ended.map(|alert| AlertFingerprint::from_labels(&alert.labels)));
     let mut entry = before?.clone();
     let known = entry.firing.len();
@@ -115,15 +115,15 @@ fn without_hidden(
 fn keep_step(
     look: &PlannerInput<'_>,
     draft: &GroupDraft<'_>,
-    told: &DueAlerts,
+    due: &DueAlerts,
     flushed_at: TimestampMs,
     expires_at: TimestampMs,
 ) -> Option<(LogKey, LogEntry)> {
-    let known = draft.shown.iter().chain(&draft.hidden);
-    let over = known.filter(|place| draft.is_resolved(look.alerts[**place])).count();
+    let known = draft.visible.iter().chain(&draft.hidden);
+    let over = known.filter(|index| draft.is_resolved(look.alerts[**index])).count();
     let is_needed = !draft.is_logged
-        && told.notifications.is_empty()
-        && told.log.is_empty()
+        && due.notifications.is_empty()
+        && due.log.is_empty()
         && over > 0
         && over < draft.group.alerts.len();
     let (key, _) = draft.logged.first().filter(|_| is_needed)?;

@@ -180,14 +180,14 @@ impl HtmlContext {
 
     /// Returns the context after some text of a template, and writes its visible part.
     pub(crate) fn after(self, text: &str, write: &mut dyn FnMut(&str)) -> Result<Self, String> {
-        let mut place = self;
+        let mut context = self;
         let mut rest = text;
         while !rest.is_empty() {
-            let (next, length) = place.step(rest, write)?;
-            place = next;
+            let (next, length) = context.step(rest, write)?;
+            context = next;
             rest = &rest[length..];
         }
-        Ok(place)
+        Ok(context)
     }
 
     /// Reads up to the next change of context; returns it and how many bytes were read.
@@ -195,9 +195,9 @@ impl HtmlContext {
         let all = text.len();
         let spaces = all - text.trim_start_matches(SPACES).len();
         let first = text[spaces..].chars().next();
-        let mut take = |place: Self, length: usize| {
+        let mut take = |context: Self, length: usize| {
             write(&text[..length]);
-            Ok((place, length))
+            Ok((context, length))
         };
         match self {
             Self::Text => Ok(text_step(text, write)),
@@ -216,14 +216,14 @@ impl HtmlContext {
                 Some(_) => {
                     let length = name_length(&text[spaces..])?;
                     if length == 0 {
-                        let shown =
+                        let displayed =
                             crate::format::quote(&text[spaces..].chars().take(32).collect::<String>());
-                        return Err(format!("expected space, attr name, or end of tag, but got {shown}"));
+                        return Err(format!("expected space, attr name, or end of tag, but got {displayed}"));
                     }
                     let attribute = AttributeKind::named(element, &text[spaces..spaces + length]);
                     let is_over = spaces + length < all;
-                    let place = if is_over { Self::AfterName } else { Self::AttributeName };
-                    take(place(element, attribute), spaces + length)
+                    let context = if is_over { Self::AfterName } else { Self::AttributeName };
+                    take(context(element, attribute), spaces + length)
                 }
             },
             Self::AttributeName(element, attribute) => {
@@ -318,8 +318,8 @@ fn name_length(text: &str) -> Result<usize, String> {
     let end = text.find(|c| SPACES.contains(&c) || ['=', '>', '\'', '"', '<'].contains(&c));
     match end.map(|end| (end, &text[end..])) {
         Some((_, rest)) if rest.starts_with(['\'', '"', '<']) => {
-            let shown = crate::format::quote(&text.chars().take(32).collect::<String>());
-            Err(format!("{} in attribute name: {shown}", crate::format::quote(&rest[..1])))
+            let displayed = crate::format::quote(&text.chars().take(32).collect::<String>());
+            Err(format!("{} in attribute name: {displayed}", crate::format::quote(&rest[..1])))
         }
         Some((end, _)) => Ok(end),
         None => Ok(text.len()),
