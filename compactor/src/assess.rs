@@ -73,7 +73,7 @@ impl BlockAssessor {
         let live: Vec<_> = state.live(MemberRole::Compactor).map(|member| member.node).collect();
         let is_own = |entry: &&Arc<BlockEntry>| {
             entry.state == BlockState::Active
-                && entry.set_aside.is_none()
+                && entry.quarantined.is_none()
                 && (has_unassessed_note(entry) || uncounted_rules(state, entry).is_some())
                 && rendezvous::owner(&entry.meta.id.0.to_be_bytes(), live.iter().copied())
                     == Some(membership.node)

@@ -111,8 +111,8 @@ impl MergeWorker {
         let active = catalogue.iter().filter(|entry| entry.state == BlockState::Active);
         let notes: usize = active.map(|entry| entry.deletes.len()).sum();
         self.metrics.delete_notes.set(notes as i64);
-        let aside = catalogue.active_set_aside().count();
-        self.metrics.set_aside.set(aside as i64);
+        let aside = catalogue.active_quarantined().count();
+        self.metrics.quarantined.set(aside as i64);
         self.metrics.jobs_open.set(catalogue.jobs().count() as i64);
     }
 

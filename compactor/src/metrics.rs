@@ -64,7 +64,7 @@ service::metrics! {
         /// Blocks set aside here since they cannot be read
         pub(crate) bad_inputs: Counter = "bad_inputs",
         /// Blocks of the catalogue that are not merged since they are damaged
-        pub(crate) set_aside: Gauge = "blocks_set_aside",
+        pub(crate) quarantined: Gauge = "blocks_set_aside",
         /// Blocks that were set aside and found whole again
         pub(crate) taken_back: Counter = "blocks_taken_back",
         /// Deletes of series that are not folded into a block yet, over all active blocks

@@ -103,7 +103,7 @@ mod tests {
             shards: 1,
             replicas: 1,
             exemplars_max: 0,
-            founder_level: cluster::ClusterLevel::NEWEST,
+            bootstrap_level: cluster::ClusterLevel::NEWEST,
             out_of_order_is_set: false,
             earlier_labels: None,
         };
@@ -160,7 +160,7 @@ mod tests {
 
     fn by_time(state: &ControlState, now_ms: i64, retention_ms: i64) -> Vec<BlockId> {
         let expired =
-            expired(&state.catalogue, TimestampMs(now_ms), RetentionRules::of_time(Some(retention_ms)));
+            expired(&state.catalogue, TimestampMs(now_ms), RetentionRules::from_time(Some(retention_ms)));
         assert_eq!((expired.by_size, expired.awaited), (Vec::new(), Vec::new()));
         expired.by_time.into_iter().map(|(id, _)| id).collect()
     }
@@ -380,7 +380,7 @@ mod tests {
     fn the_oldest_blocks_go_when_all_take_too_much_room() {
         // Each block has two objects of one byte.
         let check = |size_bytes, retention_ms, by_time: usize, by_size: &[u128]| {
-            let rules = RetentionRules { size_bytes, ..RetentionRules::of_time(retention_ms) };
+            let rules = RetentionRules { size_bytes, ..RetentionRules::from_time(retention_ms) };
             let expired = expired(&days(&[]).0.catalogue, TimestampMs::MAX, rules);
             assert_eq!((expired.by_time.len(), expired.by_size), (by_time, ids(by_size)));
         };

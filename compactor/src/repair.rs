@@ -72,7 +72,7 @@ impl RepairWorker {
             VerifySchedule { at: Instant::now(), backoff: Backoff::new(self.config.interval, PAUSE_MAX) };
         // Released blocks keep their pause while they exist: if damaged again, they wait longer.
         turns.retain(|id, _| state.catalogue.get(*id).is_some());
-        for entry in state.catalogue.active_set_aside() {
+        for entry in state.catalogue.active_quarantined() {
             let turn = turns.entry(entry.meta.id).or_insert(first);
             if turn.at > Instant::now() {
                 continue;

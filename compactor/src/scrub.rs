@@ -51,7 +51,7 @@ impl ScrubWorker {
                 let state = self.session.state();
                 let Some(fence) = held_fence(&self.session, &state) else { break };
                 let entry = state.catalogue.get(id).filter(|entry| entry.state == BlockState::Active);
-                let Some(entry) = entry.filter(|entry| entry.set_aside.is_none()) else { continue };
+                let Some(entry) = entry.filter(|entry| entry.quarantined.is_none()) else { continue };
                 if let Err(failure) = self.scrub(&entry.meta, state.level, fence).await {
                     self.metrics.failures.inc();
                     warn!(block = %id, error = %failure, cause = failure.cause(), "cannot scrub a block; retrying");
@@ -81,7 +81,7 @@ impl ScrubWorker {
             return Ok(());
         }
         let change =
-            HistoryChange::SetAside { bad: BadBlock { id: meta.id, reason: fault.to_string() }, fence };
+            HistoryChange::Quarantine { bad: BadBlock { id: meta.id, reason: fault.to_string() }, fence };
         let told = self.session.propose(&ControlCommand::ChangeHistory { change }).await;
         told.map(drop).map_err(|source| CompactorError::Commit { step: "quarantining a block", source })
     }

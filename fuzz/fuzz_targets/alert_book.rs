@@ -3,19 +3,19 @@
 
 #![no_main]
 
-use alerts::{AlertBookState, BookCommand};
+use alerts::{AlertCommand, AlertingState};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
-    let mut book = AlertBookState::default();
+    let mut book = AlertingState::default();
     for command in fuzz::records(bytes) {
-        if let Ok(command) = BookCommand::decode(command) {
-            assert_eq!(BookCommand::decode(&command.encode()).as_ref(), Ok(&command));
+        if let Ok(command) = AlertCommand::decode(command) {
+            assert_eq!(AlertCommand::decode(&command.encode()).as_ref(), Ok(&command));
             // A refusal is an answer as well.
             let _ = book.apply(command);
         }
     }
-    let mut copy = AlertBookState::default();
+    let mut copy = AlertingState::default();
     for (name, group) in book.groups() {
         let mut last = None;
         while let Some(command) = group.command_after(name, last.as_ref()) {

@@ -5,4 +5,4 @@
 use fuzz::queries::{DamagedMessage, evaluate};
 use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|input: &[u8]| evaluate(input, DamagedMessage::Answer));
+fuzz_target!(|input: &[u8]| evaluate(input, DamagedMessage::Response));

@@ -35,7 +35,7 @@ pub enum DamagedMessage {
     /// The part of the query that the peer receives.
     Fragment,
     /// A frame of the peer's answer.
-    Answer,
+    Response,
 }
 
 struct QueryChoices {
@@ -127,7 +127,7 @@ impl FragmentEvaluator for DamagingPeer {
         let answer = self.engine.evaluate_fragment(Arc::clone(&self.data), &fragment).await;
         let answer = answer.map_err(|error| StorageError::new(error.kind(), error.to_string()))?;
         let Some(mut frames) = answer else { return Ok(None) };
-        if self.message == DamagedMessage::Answer
+        if self.message == DamagedMessage::Response
             && let Some(frame) = frames.get_mut(usize::from(self.damage.frame))
         {
             *frame = self.damage.applied_to(frame);

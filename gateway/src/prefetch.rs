@@ -119,7 +119,7 @@ fn take_new(
 ) -> Vec<BlockMeta> {
     let gateways: Vec<NodeId> = state.live(MemberRole::Gateway).map(|member| member.node).collect();
     let is_own = |meta: &BlockMeta| {
-        rendezvous::of_shard(meta.shard, gateways.iter().copied())
+        rendezvous::for_shard(meta.shard, gateways.iter().copied())
             .iter()
             .take(replicas)
             .any(|node| *node == own)

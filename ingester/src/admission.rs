@@ -83,7 +83,7 @@ impl AdmissionService<'_> {
                 let peers = answers.iter().flatten().map(|answer| answer.disk_id.to_vec());
                 return Some(NodeIdentity {
                     node,
-                    founding: self.founding(peers.chain([disk_id.to_vec()]).collect()),
+                    bootstrap_id: self.bootstrap_id(peers.chain([disk_id.to_vec()]).collect()),
                 });
             }
             if round % ROUNDS_PER_LOG == 0 {
@@ -107,7 +107,7 @@ impl AdmissionService<'_> {
     }
 
     /// Returns the id of a founding: the same for all founders, and different if any disk differs.
-    fn founding(&self, mut disks: Vec<Vec<u8>>) -> u64 {
+    fn bootstrap_id(&self, mut disks: Vec<Vec<u8>>) -> u64 {
         disks.sort();
         disks.push(self.own.cluster.clone().into_bytes());
         xxhash_rust::xxh3::xxh3_64(&disks.concat())

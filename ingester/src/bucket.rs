@@ -5,9 +5,9 @@
 //! control state there, a large one in `pages`, and `manifest_writer` keeps it current and intact. [`founding`] and [`content`]
 //! read a bucket that no cluster of this process uses yet.
 
+pub mod bootstrap;
 pub mod content;
 pub(crate) mod fence;
-pub mod founding;
 pub(crate) mod ha_spans;
 mod heartbeat;
 mod keeper;

@@ -58,7 +58,8 @@ pub struct NodeIdentity {
     /// Node to which the disk was given.
     pub node: NodeId,
     /// Derived from the disk ids of all founders.
-    pub founding: u64,
+    #[serde(rename = "founding")]
+    pub bootstrap_id: u64,
 }
 
 /// How a node became a member.
@@ -77,7 +78,8 @@ struct DiskSeat {
     #[serde(flatten)]
     identity: NodeIdentity,
     /// Whether the cluster was seen to be founded.
-    founded: bool,
+    #[serde(rename = "founded")]
+    bootstrapped: bool,
     /// Whether the cluster said that the node left for good.
     dismissed: bool,
 }
@@ -199,7 +201,7 @@ impl DataDir {
 
     /// Returns whether a cluster was ever seen from this disk: it must not be founded a second time.
     pub(crate) fn has_seen_cluster(&self) -> bool {
-        self.identity.seat.as_ref().is_some_and(|seat| seat.founded)
+        self.identity.seat.as_ref().is_some_and(|seat| seat.bootstrapped)
     }
 
     /// Assigns a fresh disk to a node, which helps to found the cluster or joins an existing one.
@@ -213,7 +215,7 @@ impl DataDir {
         let cluster = cluster.to_owned();
         let name = name.to_owned();
         let founded = origin == NodeOrigin::Joined;
-        let seat = DiskSeat { cluster, name, identity, founded, dismissed: false };
+        let seat = DiskSeat { cluster, name, identity, bootstrapped: founded, dismissed: false };
         self.write(StoredIdentity { seat: Some(seat), ..self.identity.clone() })
     }
 
@@ -224,7 +226,7 @@ impl DataDir {
 
     /// Notes that the cluster is founded.
     pub(crate) fn note_founded(&mut self) -> Result<(), IngesterError> {
-        self.note(|seat| !std::mem::replace(&mut seat.founded, true))
+        self.note(|seat| !std::mem::replace(&mut seat.bootstrapped, true))
     }
 
     /// Notes the cluster's level, so that no release starts on this disk that cannot read its logs.
@@ -358,7 +360,7 @@ fn unhex(text: &str) -> Option<[u8; 16]> {
 mod tests {
     use super::*;
 
-    const IDENTITY: NodeIdentity = NodeIdentity { node: NodeId(7), founding: u64::MAX };
+    const IDENTITY: NodeIdentity = NodeIdentity { node: NodeId(7), bootstrap_id: u64::MAX };
 
     #[test]
     fn identity_survives_and_belongs_to_one_node() {

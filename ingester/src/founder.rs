@@ -14,8 +14,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, warn};
 
 use crate::IngesterError;
+use crate::bucket::bootstrap::{self, BucketState};
 use crate::bucket::content::{BLOCKS, has_objects};
-use crate::bucket::founding::{self, BucketState};
 use crate::bucket::owner::BucketOwner;
 use crate::bucket::{ClusterBucket, ha_spans};
 use crate::shipping::{self, ShippingError};
@@ -72,7 +72,7 @@ impl ClusterFounder {
         let ingesters = self.first_ingesters.clone();
         let objects = &*self.bucket.objects;
         let is_read_only = self.bucket.config.is_read_only;
-        match founding::look(objects).await.map_err(IngesterError::Bucket)? {
+        match bootstrap::look(objects).await.map_err(IngesterError::Bucket)? {
             BucketState::Nothing if is_read_only => return Err(IngesterError::NothingToRead),
             BucketState::Nothing => {
                 if let Some(owner) = BucketOwner::read(objects).await.map_err(IngesterError::Bucket)? {
@@ -81,13 +81,13 @@ impl ClusterFounder {
                 if has_objects(objects, BLOCKS).await.map_err(IngesterError::Bucket)? {
                     return Err(IngesterError::BlocksWithoutManifest);
                 }
-                founding::check_writable(objects).await.map_err(IngesterError::BucketNotWritable)?;
+                bootstrap::check_writable(objects).await.map_err(IngesterError::BucketNotWritable)?;
                 let settings = self.settings.clone();
                 self.plane.propose(&ControlCommand::Establish { settings, ingesters }).await?;
             }
             BucketState::Lost { mut state, approved } if approved || is_read_only => {
                 if !is_read_only {
-                    founding::check_writable(objects).await.map_err(IngesterError::BucketNotWritable)?;
+                    bootstrap::check_writable(objects).await.map_err(IngesterError::BucketNotWritable)?;
                 }
                 if let Some(alerts) = Box::pin(self.add_shipped(&mut state)).await? {
                     self.plane.restore_alerts(alerts).await?;
@@ -111,8 +111,8 @@ impl ClusterFounder {
         ha_spans::end_elections(&mut manifest.ha_pairs, TimestampMs::now());
         let origin = shipped.origin;
         // In a drill the owner goes on: its logs may lack samples by now that only a later manifest has blocks for.
-        let newest = founding::list_manifests(objects).await?.pop().map(|object| object.location);
-        if newest != Some(founding::manifest_path(manifest.version)) {
+        let newest = bootstrap::list_manifests(objects).await?.pop().map(|object| object.location);
+        if newest != Some(bootstrap::manifest_path(manifest.version)) {
             return Err(ShippingError::Changed);
         }
         let alerts = match &origin.alerts_of {

@@ -40,7 +40,7 @@ pub mod survivor;
 mod unreadable;
 
 pub use admission::{admit, early_routes};
-pub use bucket::{content as bucket_content, founding};
+pub use bucket::{bootstrap, content as bucket_content};
 pub use config::{IngesterConfig, LogConfig};
 pub use data_dir::{DataDir, NodeIdentity};
 pub use error::IngesterError;

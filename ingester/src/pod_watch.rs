@@ -23,7 +23,7 @@ use tracing::warn;
 /// The pause between two probes.
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
 /// How long a machine may take to answer: one lost packet is sent again after a second.
-const PATIENCE: Duration = Duration::from_millis(1250);
+const TIMEOUT: Duration = Duration::from_millis(1250);
 /// How long the name of a pod may take to be resolved.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long an address that answers is used. DNS may have given a pod's earlier one, which another pod has by now.
@@ -133,7 +133,7 @@ async fn resolve(name: &str) -> Option<Place> {
 
 /// Returns whether a machine answers, even with a refusal.
 async fn answers(place: SocketAddr) -> bool {
-    match tokio::time::timeout(PATIENCE, TcpStream::connect(place)).await {
+    match tokio::time::timeout(TIMEOUT, TcpStream::connect(place)).await {
         Ok(Ok(_)) => true,
         Ok(Err(error)) => !matches!(
             error.kind(),

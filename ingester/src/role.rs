@@ -76,7 +76,7 @@ pub struct IngesterRole {
     series_use: Arc<SeriesUse>,
     store: Arc<StoreService>,
     metrics: IngesterMetrics,
-    founding: u64,
+    bootstrap_id: u64,
     chunks_dir: PathBuf,
     data: Arc<Mutex<DataDir>>,
 }
@@ -95,7 +95,7 @@ impl IngesterRole {
         session: Arc<ClusterSession>,
         writer: Arc<ShardWriter>,
     ) -> Result<Self, IngesterError> {
-        let NodeIdentity { node, founding } = identity;
+        let NodeIdentity { node, bootstrap_id: founding } = identity;
         let first = config.first_ingesters.iter().map(|first| (first.node, first.grpc_address.clone()));
         let addresses = Arc::new(PeerAddresses::new(first));
         let connector = session.connector().clone();
@@ -105,7 +105,7 @@ impl IngesterRole {
             cluster: config.settings.name.clone(),
             node,
             // A cluster is founded once, also when the list of first ingesters has grown since by this one.
-            founders: if data.has_seen_cluster() { BTreeSet::new() } else { founders(&config, node) },
+            first_voters: if data.has_seen_cluster() { BTreeSet::new() } else { first_voters(&config, node) },
             level: session.config().software.level,
             lease: config.lease,
             raise_level_after: config.raise_level_after(),
@@ -143,13 +143,13 @@ impl IngesterRole {
             control,
             addresses,
             metrics,
-            founding,
+            bootstrap_id: founding,
         })
     }
 
     /// Returns the gRPC services: Raft, control, appends, reads, and the relay.
     pub fn grpc_routes(&self) -> Routes {
-        let raft = RaftService::new(self.founding, self.node, self.host.clone(), self.context.shutdown());
+        let raft = RaftService::new(self.bootstrap_id, self.node, self.host.clone(), self.context.shutdown());
         let copier = DeleteCopier::new(self.session.clone(), self.bucket.guarded(), self.chunks_dir.clone());
         let ingest = IngestService {
             copier: Arc::new(copier),
@@ -310,7 +310,7 @@ impl IngesterRole {
         LocalNode {
             has_seen_cluster: data.has_seen_cluster(),
             disk_id: data.disk_id(),
-            founding: self.founding,
+            bootstrap_id: self.bootstrap_id,
             shards: Box::new(move || shards.list().iter().map(|replica| shard_status(replica)).collect()),
             health: Box::new(move || health.status()),
         }
@@ -423,7 +423,7 @@ fn shard_status(replica: &ShardReplica) -> GroupStatus {
 }
 
 /// Returns the founders of the control group, if this node is one of them.
-fn founders(config: &IngesterConfig, node: NodeId) -> BTreeSet<NodeId> {
+fn first_voters(config: &IngesterConfig, node: NodeId) -> BTreeSet<NodeId> {
     let first = config.first_ingesters.iter().map(|first| first.node);
     let founders: BTreeSet<NodeId> =
         first.take(planner::control_voters(config.first_ingesters.len())).collect();

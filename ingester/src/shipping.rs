@@ -245,5 +245,11 @@ async fn clean_up(
 
 /// Returns the uuid of this cluster.
 fn own_uuid(bucket: &ClusterBucket) -> Result<String, FenceError> {
-    bucket.feed.state().settings.as_ref().map(|settings| settings.uuid.clone()).ok_or(FenceError::NotFounded)
+    bucket
+        .feed
+        .state()
+        .settings
+        .as_ref()
+        .map(|settings| settings.uuid.clone())
+        .ok_or(FenceError::NotBootstrapped)
 }

@@ -15,8 +15,8 @@ use model::TimestampMs;
 use service::Backoff;
 use tokio::time::Instant;
 
-use crate::answer::FailureKind;
 use crate::delivery::DeliveryOutcome;
+use crate::response::FailureKind;
 
 /// How many notifications one integration is sent at the same time.
 const PLACES: usize = 32;

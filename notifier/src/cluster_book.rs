@@ -114,7 +114,7 @@ impl NotifierBook for ClusterBook {
 
     async fn may_notify(&self) -> bool {
         match self.unavailable_since() {
-            Some(since) => TimestampMs::now() - since >= Alarm::OUTAGE_PATIENCE_MS,
+            Some(since) => TimestampMs::now() - since >= Alarm::OUTAGE_ALARM_DELAY_MS,
             None => self.right.lock().as_ref().is_some_and(|lease| self.session.has_lease(lease)),
         }
     }

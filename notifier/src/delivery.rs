@@ -17,12 +17,12 @@ use http::{HeaderMap, HeaderValue, Method};
 use http_client::{HttpClientError, HttpClientSettings, HttpRequestHead, HttpSession};
 use model::TimestampMs;
 
-use crate::answer::{DeliveryAnswer, FailureKind, retry_after};
 use crate::book::NotifierBook;
 use crate::log_writer::LogWriter;
 use crate::mail;
 use crate::queues::PlannedRound;
 use crate::rendering::{MessageRenderer, TemplateErrors, render_route_labels};
+use crate::response::{DeliveryAnswer, FailureKind, retry_after};
 use crate::setup::NotifierSetup;
 
 /// How long one request may take, unless the receiver says otherwise.

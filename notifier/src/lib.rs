@@ -14,7 +14,6 @@
 //! Invariants: nothing is sent before the book gives this process the right to notify; an accepted notification is committed
 //! before it is repeated; an integration that fails holds up only itself.
 
-mod answer;
 mod api;
 mod attempts;
 mod book;
@@ -28,6 +27,7 @@ mod metrics;
 mod outage;
 mod queues;
 mod rendering;
+mod response;
 mod role;
 mod sample;
 mod setup;

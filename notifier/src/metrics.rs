@@ -10,9 +10,9 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 
-use crate::answer::FailureKind;
 use crate::delivery::{DeliveryOutcome, DeliveryResult};
 use crate::queues::{DeliveryReport, IntegrationKey};
+use crate::response::FailureKind;
 
 /// Seconds, from a quick answer to the longest wait.
 const LATENCY_BUCKETS: [f64; 7] = [0.05, 0.25, 1.0, 5.0, 10.0, 15.0, 20.0];

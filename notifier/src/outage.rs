@@ -28,7 +28,7 @@ impl OutageAlarm {
         self.advance(book.unavailable_since(), now, |began| {
             let description = "A notifier cannot reach a majority of the ingesters.";
             let notice = Alarm::ControlGroupUnavailable.notice(description, base_url, began, now + FIRING_MS);
-            PostedAlert::of_rule(notice, base_url, &book.external_labels(), now)
+            PostedAlert::from_rule(notice, base_url, &book.external_labels(), now)
         })
     }
 
@@ -38,7 +38,7 @@ impl OutageAlarm {
         now: TimestampMs,
         alert: impl FnOnce(TimestampMs) -> PostedAlert,
     ) -> Option<Arc<PostedAlert>> {
-        let began = since.map(|since| since + Alarm::OUTAGE_PATIENCE_MS).filter(|began| *began <= now);
+        let began = since.map(|since| since + Alarm::OUTAGE_ALARM_DELAY_MS).filter(|began| *began <= now);
         match (&mut self.0, began) {
             (None, None) => {}
             (None, Some(began)) => self.0 = Some(Arc::new(alert(began))),
@@ -74,7 +74,7 @@ mod tests {
         let at = TimestampMs;
         let alert = |began| {
             let notice = Alarm::ControlGroupUnavailable.notice("", "", began, began + FIRING_MS);
-            PostedAlert::of_rule(notice, "", &Default::default(), began)
+            PostedAlert::from_rule(notice, "", &Default::default(), began)
         };
         assert_eq!(alarm.advance(None, at(0), alert), None);
         assert_eq!(alarm.advance(since, at(120_999), alert), None);

@@ -10,9 +10,9 @@ use alertmanager_state::LogKey;
 use model::TimestampMs;
 use tokio::time::Instant;
 
-use crate::answer::FailureKind;
 use crate::attempts::{DeliveryAttempts, DeliveryFailure, IntegrationStatus};
 use crate::delivery::DeliveryResult;
+use crate::response::FailureKind;
 use crate::snapshot::NotifierSnapshot;
 
 /// One integration of a receiver. It stays the same across reloads.

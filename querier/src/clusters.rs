@@ -151,7 +151,7 @@ impl ClusterSet {
             clusters.iter_mut().map(move |known| (known, entry.config.since_ms))
         });
         set_times(own.iter_mut().map(|known| (known, self.thanos.own_since_ms)).chain(far));
-        let terms = Arc::new(self.terms(Completeness::Strict, QueryAdmission::EXEMPT));
+        let terms = Arc::new(self.options(Completeness::Strict, QueryAdmission::EXEMPT));
         let remote = |((entry, (_, status)), clusters): ((&Arc<FollowedEntry>, _), _)| {
             RemoteQuerier::new(Arc::clone(entry), status, clusters, Arc::clone(&terms), self.limits.patience)
         };

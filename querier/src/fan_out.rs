@@ -36,7 +36,7 @@ use crate::sources::{
 #[derive(Clone)]
 pub(crate) struct FanOut {
     members: Vec<Arc<FanOutMember>>,
-    terms: Arc<FanOutTerms>,
+    options: Arc<FanOutTerms>,
 }
 
 /// What a fan-out knows besides its sources.
@@ -84,12 +84,12 @@ impl FanOut {
     pub(crate) fn new(sources: Vec<Arc<dyn Source>>, terms: FanOutTerms) -> Self {
         let is_alone = sources.len() == 1;
         let members = sources.into_iter().map(|source| Arc::new(FanOutMember::new(source, is_alone)));
-        Self { members: members.collect(), terms: Arc::new(terms) }
+        Self { members: members.collect(), options: Arc::new(terms) }
     }
 
     /// Returns the members that are expected to have series.
     fn needed(&self, wanted: &[Selection]) -> Vec<&Arc<FanOutMember>> {
-        self.members.iter().filter(|member| member.need(wanted, &self.terms) == Need::Ask).collect()
+        self.members.iter().filter(|member| member.need(wanted, &self.options) == Need::Ask).collect()
     }
 
     /// Asks all sources that may have series; returns their answers in order, and warnings for those that are missing.
@@ -100,11 +100,11 @@ impl FanOut {
         kind: ReadKind,
         call: &SourceCall<'a, T>,
     ) -> Result<(Vec<T>, Vec<String>), StorageError> {
-        check_names(self.terms.unknown.as_deref())?;
+        check_names(self.options.unknown.as_deref())?;
         let mut asked = Vec::with_capacity(self.members.len());
         for member in &self.members {
             asked.push(async move {
-                if let Verdict::Skip { warnings } = member.verdict(wanted, &self.terms).await? {
+                if let Verdict::Skip { warnings } = member.verdict(wanted, &self.options).await? {
                     return Ok((None, warnings));
                 }
                 match call(member.source.as_ref()).await {
@@ -149,7 +149,7 @@ impl FanOut {
     }
 
     fn check_total(&self, request: &SelectRequest, series: usize) -> Result<(), StorageError> {
-        let series_max = request.series_limit.unwrap_or(usize::MAX).min(self.terms.series_max);
+        let series_max = request.series_limit.unwrap_or(usize::MAX).min(self.options.series_max);
         if series > series_max { Err(StorageError::too_many_series(series_max)) } else { Ok(()) }
     }
 
@@ -184,7 +184,7 @@ impl FanOut {
 impl Queryable for FanOut {
     async fn select(&self, request: &SelectRequest, memory: &QueryMemory) -> Result<SeriesSet, StorageError> {
         let found = self.find(request, memory).await?;
-        let set = merge::by_origin(found, request, Arc::clone(&self.terms.clusters)).await?;
+        let set = merge::by_origin(found, request, Arc::clone(&self.options.clusters)).await?;
         self.check_total(request, set.series.len())?;
         Ok(set)
     }
@@ -230,7 +230,7 @@ impl Queryable for FanOut {
     }
 
     async fn cardinality(&self, entries_max: usize) -> Result<SeriesCardinality, StorageError> {
-        check_names(self.terms.unknown.as_deref())?;
+        check_names(self.options.unknown.as_deref())?;
         let sources = || self.members.iter().map(|member| &member.source);
         let is_one = sources().map(|source| source.clusters().len()).sum::<usize>() == 1;
         let only = sources().find(|source| is_one && !source.clusters().is_empty());
@@ -247,7 +247,7 @@ impl Queryable for FanOut {
     }
 
     fn series_max(&self) -> usize {
-        self.terms.series_max
+        self.options.series_max
     }
 
     fn partitions_of(&self, selects: &[SelectRequest]) -> Vec<SeriesPartition> {

@@ -166,7 +166,7 @@ impl QueryObserver for NotedQueries {
     fn finished(&self, report: &QueryReport) {
         self.metrics.finished(report);
         self.log.note(report);
-        if report.is_blocked && self.warnings.take_turn("query", "blocked", BLOCKED_LOG_INTERVAL) {
+        if report.is_blocked && self.warnings.try_log("query", "blocked", BLOCKED_LOG_INTERVAL) {
             tracing::warn!(
                 query = &*report.text,
                 caller = report.caller,

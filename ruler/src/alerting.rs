@@ -12,7 +12,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use alertmanager_state::{AlertmanagerCommand, PostedAlert as NotifiedAlert};
-use alerts::{BookCommand, GroupRight, RuleAlert, RuleChange, RuleId, RuleMemory};
+use alerts::{AlertCommand, GroupRight, RuleAlert, RuleChange, RuleId, RuleMemory};
 use cluster::{ClusterLevel, StateError};
 use config::rules::{AlertingRule, RuleConfig};
 use futures::{StreamExt, TryStreamExt};
@@ -123,7 +123,7 @@ impl GroupAlerts {
             left.is_in_book = true;
             let book = self.session.read_alerts(&self.group.lease()).await?;
             let memories = book.rules().iter().map(|(id, rule)| {
-                let memory = RuleMemory::from_book(rule);
+                let memory = RuleMemory::from_state(rule);
                 (*id, Arc::new(Mutex::new(memory)))
             });
             left.memories = memories.collect();
@@ -145,7 +145,7 @@ impl GroupAlerts {
     }
 
     fn has_book(&self) -> bool {
-        self.session.state().level >= ClusterLevel::ALERT_BOOK
+        self.session.state().level >= ClusterLevel::ALERT_STATE
     }
 
     fn right(&self) -> GroupRight {
@@ -154,7 +154,7 @@ impl GroupAlerts {
 
     async fn take_book(&self, epoch: Epoch) -> Result<(), SessionError> {
         let right = GroupRight { group: self.group.lease(), epoch };
-        self.session.change_alerts(&BookCommand::Take { right, at_ms: TimestampMs::now() }).await
+        self.session.change_alerts(&AlertCommand::Take { right, at_ms: TimestampMs::now() }).await
     }
 
     /// Applies the outcome of a rule's query, and commits the changes.
@@ -185,7 +185,7 @@ impl GroupAlerts {
             metrics: self.metrics.templates.clone(),
         };
         let found = expander.expand(result, queriers).await?;
-        let terms = self.notices.terms((index, rule));
+        let terms = self.notices.options((index, rule));
         let times = self.settings.times;
         let shared = Arc::clone(&memory);
         let work = service::blocking(move || {
@@ -230,7 +230,7 @@ impl GroupAlerts {
 
     /// Commits one part of the changes to a rule's alerts.
     async fn commit_part(&self, part: RuleChange, memory: &SharedMemory) -> Result<(), RulerError> {
-        let command = BookCommand::Change { right: self.right(), rules: vec![part.clone()] };
+        let command = AlertCommand::Change { right: self.right(), rules: vec![part.clone()] };
         memory.lock().note_sent(&part);
         match self.session.change_alerts(&command).await {
             Ok(()) => memory.lock().note_committed(&part),
@@ -267,7 +267,7 @@ impl GroupAlerts {
             let left = memory.leaving(at).into_iter().filter(|end| end.ends_at_ms == at || !is_notifying);
             let source = memory.source();
             let labels = self.external_labels();
-            left.map(|end| NotifiedAlert::of_rule(end, source, &labels, at)).collect()
+            left.map(|end| NotifiedAlert::from_rule(end, source, &labels, at)).collect()
         };
         if ends.is_empty() {
             return Ok(());
@@ -324,7 +324,7 @@ impl GroupAlerts {
         let slots = self.left.memories.iter().filter_map(|(id, memory)| memory.lock().last_slot(*id));
         let slots: Vec<RuleChange> = slots.collect();
         for rules in slots.chunks(RULES_A_COMMAND_MAX) {
-            let command = BookCommand::Change { right: self.right(), rules: rules.to_vec() };
+            let command = AlertCommand::Change { right: self.right(), rules: rules.to_vec() };
             self.session.change_alerts(&command).await.map_err(commit_error)?;
         }
         self.slots_committed_ms = slot_ms;
@@ -340,7 +340,7 @@ impl GroupAlerts {
                 self.tell_ends(memory).await?;
             }
             let right = GroupRight { group: self.group.lease(), epoch };
-            self.session.change_alerts(&BookCommand::Drop { right }).await
+            self.session.change_alerts(&AlertCommand::Drop { right }).await
         };
         if let Err(error) = drop.await {
             warn!(group = self.group.name, %error, "cannot delete the alert state of a removed rule group");

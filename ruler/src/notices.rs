@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use alerts::{AlertNotice, BookCommand, GroupRight, RuleMemory, RuleTerms};
+use alerts::{AlertCommand, AlertNotice, GroupRight, RuleMemory, RuleOptions};
 use cluster::{ClusterLevel, LeaseFence};
 use config::rules::{AlertingRule, RuleConfig};
 use model::{Epoch, TimestampMs};
@@ -38,12 +38,12 @@ pub(crate) struct GroupNotices {
 
 impl GroupNotices {
     /// Returns the settings of the rule at an index.
-    pub(crate) fn terms(&self, (index, rule): (usize, &AlertingRule)) -> RuleTerms {
+    pub(crate) fn options(&self, (index, rule): (usize, &AlertingRule)) -> RuleOptions {
         let ms = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
         let inputs = &self.group.inputs.rules[index];
         let has_lifetime =
             inputs.is_heartbeat && self.session.state().level >= ClusterLevel::HEARTBEAT_LIFETIME;
-        RuleTerms {
+        RuleOptions {
             for_ms: ms(rule.for_ms),
             keep_firing_for_ms: ms(rule.keep_firing_for_ms),
             limit: self.group.limit,
@@ -61,7 +61,7 @@ impl GroupNotices {
         at_ms: TimestampMs,
         (membership, epoch): (LiveMembership, Epoch),
     ) {
-        let notices = memory.lock().notices(at_ms, &self.terms(place), &self.settings.times);
+        let notices = memory.lock().notices(at_ms, &self.options(place), &self.settings.times);
         let lease = LeaseFence { lease: self.group.lease(), epoch };
         self.send(place.1, notices, SendRight::Holder { membership, lease }).await;
     }
@@ -97,8 +97,8 @@ impl GroupNotices {
         loop {
             tokio::time::sleep(TOUCH_INTERVAL).await;
             let has_alerts = memories.iter().any(|(_, memory)| memory.lock().active().next().is_some());
-            if has_alerts && self.session.state().level >= ClusterLevel::ALERT_BOOK {
-                let take = BookCommand::Take {
+            if has_alerts && self.session.state().level >= ClusterLevel::ALERT_STATE {
+                let take = AlertCommand::Take {
                     right: GroupRight { group: self.group.lease(), epoch },
                     at_ms: TimestampMs::now(),
                 };

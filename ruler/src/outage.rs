@@ -8,7 +8,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use alerts::{Alarm, AlertBookState};
+use alerts::{Alarm, AlertingState};
 use model::TimestampMs;
 use proto::control::AlarmCause;
 use session::{ClusterAlarms, ClusterSession, KnownAlerts};
@@ -69,14 +69,14 @@ async fn send(groups: &GroupWorkers, known: &watch::Sender<KnownAlerts>) -> Infa
                 outage.is_only_here = another_evaluates(session).await;
                 if !outage.is_only_here {
                     let states = known.borrow().states.clone();
-                    resend(groups, &states.book).await;
+                    resend(groups, &states.rules).await;
                 }
             }
             if outage.is_only_here {
                 // The others send the alarms, and know when they end.
                 causes.clear();
                 alarms = ClusterAlarms::default();
-            } else if outage.since.elapsed().as_millis() as i64 >= Alarm::OUTAGE_PATIENCE_MS {
+            } else if outage.since.elapsed().as_millis() as i64 >= Alarm::OUTAGE_ALARM_DELAY_MS {
                 let text =
                     format!("ruler {} cannot reach a majority of the ingesters", session.config().name);
                 causes.push(AlarmCause { alarm: Alarm::ControlGroupUnavailable.name().to_owned(), text });
@@ -96,7 +96,7 @@ async fn send(groups: &GroupWorkers, known: &watch::Sender<KnownAlerts>) -> Infa
 }
 
 /// Sends the firing alerts of the configured rules as the book last had them, except heartbeats.
-async fn resend(groups: &GroupWorkers, book: &AlertBookState) {
+async fn resend(groups: &GroupWorkers, book: &AlertingState) {
     let labels = groups.alert_settings().labels_in(&groups.ports.session.state());
     let ends_at_ms = TimestampMs::now() + VALID_MS;
     for (group, _) in groups.with_rules() {

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use alerts::{AlertAnnotations, AlertState, RuleMemory, RuleTerms};
+use alerts::{AlertAnnotations, AlertState, RuleMemory, RuleOptions};
 use config::rules::{RuleConfig, RuleFile};
 use model::{LabelSet, SampleValue, TimestampMs, stale_nan};
 use promql::notation::MemoryStorage;
@@ -50,7 +50,7 @@ pub struct RuleFailure {
 pub struct RuleRehearsal {
     engine: Engine,
     memory: MemoryStorage,
-    terms: RehearsalTerms,
+    options: RehearsalTerms,
     groups: Vec<(LoadedGroup, Vec<RuleProgress>)>,
     /// The last slot; later samples are not visible.
     slot_ms: TimestampMs,
@@ -123,13 +123,13 @@ impl RuleRehearsal {
         }
         let rank = |group: &LoadedGroup| order.iter().position(|name| *name == group.name).unwrap_or(0);
         groups.sort_by_key(|(group, _)| rank(group));
-        Self { engine, memory, terms, groups, slot_ms: TimestampMs::MIN }
+        Self { engine, memory, options: terms, groups, slot_ms: TimestampMs::MIN }
     }
 
     /// Evaluates all rules at a slot; returns those that failed.
     pub async fn evaluate(&mut self, slot_ms: TimestampMs) -> Vec<RuleFailure> {
         self.slot_ms = slot_ms;
-        let Self { engine, memory, terms, groups, .. } = self;
+        let Self { engine, memory, options: terms, groups, .. } = self;
         let mut failures = Vec::new();
         for (group, rules) in groups {
             let time_ms = slot_ms - group.query_offset_ms;
@@ -194,12 +194,12 @@ impl RuleProgress {
         };
         let found = expander.expand(result, queries).await?;
         let ms = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
-        let rule_terms = RuleTerms {
+        let rule_terms = RuleOptions {
             for_ms: ms(rule.for_ms),
             keep_firing_for_ms: ms(rule.keep_firing_for_ms),
             limit,
             interval_ms: terms.interval_ms,
-            ..RuleTerms::default()
+            ..RuleOptions::default()
         };
         self.alerts.evaluate(found, slot_ms, &rule_terms, &AlertSettings::default().times)?;
         let series = self.alerts.series().into_iter();

@@ -208,7 +208,7 @@ fn store(shared: &ScraperShared, target: &Arc<ScrapeTarget>, markers: AppendData
 
 fn note_failure(shared: &ScraperShared, target: &ScrapeTarget, reason: &str) {
     shared.metrics.failed_endings.inc();
-    if shared.endings_log.take_turn("scrape", "ending", LOG_INTERVAL) {
+    if shared.endings_log.try_log("scrape", "ending", LOG_INTERVAL) {
         warn!(url = %target.url, reason, "cannot end the series of a target on time; this is logged once a minute");
     }
 }

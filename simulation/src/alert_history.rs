@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use alerts::{AlertStage, BookCommand, GroupBook, RuleBook, RuleId, RuleMemory};
+use alerts::{AlertCommand, AlertStage, GroupAlertState, RuleAlertState, RuleId, RuleMemory};
 use model::{Epoch, LabelSet, TimestampMs};
 use proto::connect::{Connector, MESSAGE_BYTES_MAX};
 use proto::notifications::FollowRequest;
@@ -46,12 +46,12 @@ pub(crate) struct AlertHistory {
 impl AlertHistory {
     /// Applies a command to a replica's copy; returns how the command breaks a promise.
     fn apply(&mut self, seed: u64, copy: &mut AlertStates, command: &[u8]) -> Result<(), String> {
-        let Ok(BookCommand::Change { right, rules }) = BookCommand::decode(command) else {
+        let Ok(AlertCommand::Change { right, rules }) = AlertCommand::decode(command) else {
             return copy.apply(command).map_err(|error| error.to_string());
         };
-        let before = copy.book.group(&right.group);
+        let before = copy.rules.group(&right.group);
         copy.apply(command).map_err(|error| error.to_string())?;
-        let after = copy.book.group(&right.group);
+        let after = copy.rules.group(&right.group);
         let before = before.as_deref().map(active).unwrap_or_default();
         let after = after.as_deref().inspect(|group| self.commit(group)).map(active).unwrap_or_default();
         self.holders.insert((right.group, right.epoch));
@@ -86,7 +86,7 @@ impl AlertHistory {
     }
 
     /// Records which notices may be sent from now on.
-    fn commit(&mut self, group: &GroupBook) {
+    fn commit(&mut self, group: &GroupAlertState) {
         let notices = group.rules().values().flat_map(|rule| {
             rule.alerts.iter().filter_map(|(labels, alert)| rule.notice(labels, alert, TimestampMs(NO_END)))
         });
@@ -138,9 +138,9 @@ impl AlertHistory {
 }
 
 /// Returns the pending and firing alerts of a group.
-fn active(group: &GroupBook) -> BTreeMap<(RuleId, LabelSet), AlertStage> {
-    let of_rule = |(id, rule): (&RuleId, &RuleBook)| {
-        let memory = RuleMemory::from_book(rule);
+fn active(group: &GroupAlertState) -> BTreeMap<(RuleId, LabelSet), AlertStage> {
+    let of_rule = |(id, rule): (&RuleId, &RuleAlertState)| {
+        let memory = RuleMemory::from_state(rule);
         let alerts = memory.active().map(|(labels, alert)| ((*id, labels.clone()), alert.stage));
         alerts.collect::<Vec<_>>()
     };

@@ -136,7 +136,7 @@ impl SimulationEnvironment {
             shards: self.shards,
             replicas: REPLICAS as u32,
             exemplars_max: 0,
-            founder_level: cluster::ClusterLevel::NEWEST,
+            bootstrap_level: cluster::ClusterLevel::NEWEST,
             out_of_order_is_set: false,
             earlier_labels: None,
         }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use alerts::{AlertTimes, BookCommand, GroupRight};
+use alerts::{AlertCommand, AlertTimes, GroupRight};
 use async_trait::async_trait;
 use cluster::{ClusterLevel, ControlState, MemberRole};
 use config::ValueSources;
@@ -46,7 +46,7 @@ pub(crate) async fn run(environment: SimulationEnvironment, process: RulerProces
     session.wait_joined().await;
     // Below that level alerts live in rulers alone, and do not survive them.
     let mut states = session.watch();
-    let has_book = states.wait_for(|state| state.level >= ClusterLevel::ALERT_BOOK).await.is_ok();
+    let has_book = states.wait_for(|state| state.level >= ClusterLevel::ALERT_STATE).await.is_ok();
     assert!(has_book, "a session keeps its state");
     let results = Arc::new(ResultStore { environment: environment.clone(), process });
     let told = environment.clone();
@@ -87,7 +87,7 @@ async fn use_lost_leases(environment: &SimulationEnvironment, session: &ClusterS
             if held.get(&group) == Some(&epoch) {
                 continue;
             }
-            let command = BookCommand::Change { right: GroupRight { group, epoch }, rules: Vec::new() };
+            let command = AlertCommand::Change { right: GroupRight { group, epoch }, rules: Vec::new() };
             if session.change_alerts(&command).await.is_ok() {
                 let how = format!("{:?}", command.right());
                 environment.violations.record("commands under a lost lease are refused", &how);

@@ -13,11 +13,11 @@
 //! `NORN_TEST_SEED` tries another seed. How the next release is taken up: `CONTRIBUTING.md`.
 
 mod allowed;
-mod answer;
 mod clusters;
 pub(crate) mod data;
 mod grammar;
 pub(crate) mod random;
+mod response;
 mod tenants;
 
 use std::collections::BTreeMap;
@@ -26,8 +26,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use self::allowed::AllowedDifference;
-use self::answer::{AnswerVerdict, EvaluationTimes, QueryAnswer, QueryCase};
 use self::grammar::{QueryGrammar, QueryLanguage};
+use self::response::{AnswerVerdict, EvaluationTimes, QueryAnswer, QueryCase};
 use crate::harness::{ApiClient, NornProcess, free_ports, until};
 use crate::real_programs::{PROMETHEUS, RunningProgram, required_path};
 

@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use alertmanager_state::AlertmanagerState;
 use cluster::{
-    ClusterLevel, ClusterSettings, ControlCommand, ControlResponse as Answer, ControlState, MemberRelease,
-    MemberRole,
+    ClusterLevel, ClusterSettings, ControlCommand, ControlResponse, ControlState, MemberRelease, MemberRole,
 };
 use consensus::{HostConfig, RaftHost};
 use control::{ControlConfig, ControlPlane, LocalNode};
@@ -68,18 +67,18 @@ impl MemControl {
 
     /// Starts a founded group with [`SHORT_LEASE`].
     pub fn start(connector: &Connector) -> Self {
-        Self::new(connector, SHORT_LEASE).founded()
+        Self::new(connector, SHORT_LEASE).bootstrapped()
     }
 
     /// Founds a cluster without members.
-    pub fn founded(self) -> Self {
+    pub fn bootstrapped(self) -> Self {
         let settings = ClusterSettings {
             name: CLUSTER.to_owned(),
             uuid: "00000000000000000000000000000001".to_owned(),
             block_duration_ms: 7_200_000,
             shards: 1,
             replicas: 1,
-            founder_level: ClusterLevel::NEWEST,
+            bootstrap_level: ClusterLevel::NEWEST,
             ..ClusterSettings::default()
         };
         self.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });
@@ -90,12 +89,12 @@ impl MemControl {
     pub fn routes(&self, shards: Vec<GroupStatus>) -> Routes {
         let shards = Box::new(move || shards.clone());
         let health = Box::new(Default::default);
-        let local = LocalNode { has_seen_cluster: false, disk_id: [0; 16], founding: 0, shards, health };
+        let local = LocalNode { has_seen_cluster: false, disk_id: [0; 16], bootstrap_id: 0, shards, health };
         self.plane.routes(local, self.replica.stop.clone())
     }
 
     /// Commits a command that must not be refused.
-    pub fn apply(&self, command: ControlCommand) -> Answer {
+    pub fn apply(&self, command: ControlCommand) -> ControlResponse {
         let plane = self.plane.clone();
         let (sender, answer) = mpsc::channel();
         self.replica.runtime.spawn(async move { drop(sender.send(plane.propose(&command).await)) });
@@ -134,7 +133,7 @@ impl MemControl {
 
     /// Returns how many alerts the book has.
     pub fn alerts(&self) -> usize {
-        self.plane.alerts.known().states.book.alerts()
+        self.plane.alerts.known().states.rules.alerts()
     }
 
     /// Returns what those who notify remember.
@@ -174,7 +173,7 @@ impl MemControl {
             claimed: None,
         };
         match self.apply(command) {
-            Answer::Joined { node, .. } => node,
+            ControlResponse::Joined { node, .. } => node,
             other => panic!("unexpected response to a join: {other:?}"),
         }
     }
@@ -197,7 +196,7 @@ async fn run_replica(lease: Duration, started: mpsc::Sender<ControlPlane>, stop:
     let config = ControlConfig {
         cluster: CLUSTER.to_owned(),
         node,
-        founders: [node].into(),
+        first_voters: [node].into(),
         level: ClusterLevel::NEWEST,
         lease,
         raise_level_after: Duration::MAX,

@@ -233,7 +233,7 @@ impl SteppedCompactor {
     async fn claim_first(&self, bench: &MergeBench) -> JobClaim {
         let rules = MergeRules {
             block_duration_ms: WINDOW_MS,
-            retention: crate::plan::RetentionRules::of_time(None),
+            retention: crate::plan::RetentionRules::from_time(None),
             split: self.merger.config.split,
         };
         let order = merges(&bench.control.state().catalogue, rules).remove(0);
@@ -429,8 +429,8 @@ async fn a_damaged_block_is_set_aside_by_name_and_the_others_go_on() {
     let state = bench.control.state();
     let aside: Vec<(BlockId, &str)> = state
         .catalogue
-        .active_set_aside()
-        .map(|entry| (entry.meta.id, entry.set_aside.as_deref().unwrap_or_default()))
+        .active_quarantined()
+        .map(|entry| (entry.meta.id, entry.quarantined.as_deref().unwrap_or_default()))
         .collect();
     assert_eq!(aside.len(), 1);
     assert_eq!(aside[0].0, bad.id);
@@ -440,7 +440,7 @@ async fn a_damaged_block_is_set_aside_by_name_and_the_others_go_on() {
     // Once it is repaired, it is merged again without further action.
     bench.s3.tamper(&bad.chunks_object.key, Some(good));
     bench.wait_active(&[(1, 1, 0, 4)]).await;
-    assert_eq!(bench.control.state().catalogue.active_set_aside().count(), 0);
+    assert_eq!(bench.control.state().catalogue.active_quarantined().count(), 0);
     assert_eq!(bench.seen().await, bench.published);
     let metrics = context.metrics().encode();
     assert!(metrics.contains("norn_compactor_merge_blocks_taken_back_total 1\n"), "{metrics}");
@@ -475,8 +475,8 @@ async fn whatever_of_a_block_is_damaged_only_that_block_is_set_aside() {
     let state = bench.control.state();
     let aside: BTreeMap<BlockId, String> = state
         .catalogue
-        .active_set_aside()
-        .map(|entry| (entry.meta.id, entry.set_aside.clone().unwrap_or_default()))
+        .active_quarantined()
+        .map(|entry| (entry.meta.id, entry.quarantined.clone().unwrap_or_default()))
         .collect();
     assert_eq!(aside.len(), 3, "{aside:?}");
     for (block, word) in bad.iter().zip(["series.parquet is corrupt", "footer", "does not exist"]) {
@@ -497,7 +497,7 @@ async fn a_store_that_is_away_delays_a_merge_and_nothing_else() {
     bench.control.wait(|state| state.catalogue.orphans().next().is_some()).await;
     assert_eq!(bench.active(), [(1, 0, 0, 1), (1, 0, 1, 2), (1, 0, 2, 3), (1, 0, 3, 4)]);
     assert_eq!(
-        bench.control.state().catalogue.active_set_aside().count(),
+        bench.control.state().catalogue.active_quarantined().count(),
         0,
         "nothing is wrong with the blocks"
     );

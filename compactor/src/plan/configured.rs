@@ -32,9 +32,9 @@ impl ConfiguredRetention {
         let signed = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
         let limit = |ms: u64| Some(signed(ms)).filter(|ms| *ms > 0);
         let base = match (self.raw_ms, in_force) {
-            (Some(ms), _) => RetentionRules::of_time(limit(ms)),
+            (Some(ms), _) => RetentionRules::from_time(limit(ms)),
             (None, Some(in_force)) => in_force.rules,
-            (None, None) => RetentionRules::of_time(Some(DEFAULT_MS)),
+            (None, None) => RetentionRules::from_time(Some(DEFAULT_MS)),
         };
         let rules = RetentionRules {
             raw_ms: base.raw_ms,

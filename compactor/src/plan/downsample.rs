@@ -99,7 +99,7 @@ pub fn downsamplings(
 }
 
 fn is_intact(entry: &BlockEntry) -> bool {
-    entry.state == BlockState::Active && entry.set_aside.is_none()
+    entry.state == BlockState::Active && entry.quarantined.is_none()
 }
 
 struct DownsamplePlanner<'a> {
@@ -129,14 +129,14 @@ impl DownsamplePlanner<'_> {
 
     /// Returns whether a block expires soon, and a coarser resolution is to outlive it.
     fn is_about_to_expire(&self, meta: &BlockMeta) -> bool {
-        let Some(kept_ms) = self.retention.of_resolution(meta.resolution_ms) else { return false };
+        let Some(kept_ms) = self.retention.for_resolution(meta.resolution_ms) else { return false };
         let lead_ms = LEAD_MS_MAX.min(kept_ms / LEAD_PART);
         of_coarser(self.retention, meta.resolution_ms).is_some_and(|coarser_ms| coarser_ms > kept_ms)
             && meta.range.end.saturating_add(kept_ms - lead_ms) <= self.newest_ms
     }
 
     fn is_kept(&self, meta: &BlockMeta, resolution_ms: i64) -> bool {
-        let kept_ms = self.retention.of_resolution(resolution_ms);
+        let kept_ms = self.retention.for_resolution(resolution_ms);
         kept_ms.is_none_or(|kept_ms| meta.range.end.saturating_add(kept_ms) > self.newest_ms)
     }
 

@@ -42,7 +42,7 @@ pub fn expiries(catalogue: &Catalogue, now_ms: TimestampMs, planned: &[JobOrder]
     let until_ms = catalogue.age_reference_ms(now_ms);
     let mut shards: BTreeMap<ShardId, Vec<&BlockEntry>> = BTreeMap::new();
     for entry in
-        catalogue.iter().filter(|entry| entry.state == BlockState::Active && entry.set_aside.is_none())
+        catalogue.iter().filter(|entry| entry.state == BlockState::Active && entry.quarantined.is_none())
     {
         shards.entry(entry.meta.shard).or_default().push(entry);
     }

@@ -184,7 +184,7 @@ fn imports_reach_the_slots_whenever_they_come() {
 #[test]
 fn a_longer_retention_brings_back_what_a_shorter_one_removed() {
     let for_ever = RetentionRules::default();
-    let typo = RetentionRules::of_time(Some(6 * 60_000));
+    let typo = RetentionRules::from_time(Some(6 * 60_000));
     for steps in 0..4 {
         let mut bench = HistoryBench::new();
         bench.import("eu", 137, 2 * HOUR_MS);
@@ -202,7 +202,7 @@ fn a_longer_retention_brings_back_what_a_shorter_one_removed() {
 
 #[test]
 fn retired_blocks_stay_for_two_days_if_the_size_limit_has_room() {
-    let rules = RetentionRules::of_time(Some(DAY_MS));
+    let rules = RetentionRules::from_time(Some(DAY_MS));
     let mut bench = HistoryBench::new();
     bench.import("eu", 0, HOUR_MS);
     bench.settle(rules);

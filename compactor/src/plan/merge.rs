@@ -46,8 +46,9 @@ pub fn merges(catalogue: &Catalogue, rules: MergeRules) -> Vec<JobOrder> {
         catalogue.jobs().flat_map(|(_, job)| job.order.inputs.iter().copied()).collect();
     // Only slots of the same length are merged.
     let mut kinds: BTreeMap<(ShardId, i64), Vec<&BlockMeta>> = BTreeMap::new();
-    let is_free =
-        |entry: &&std::sync::Arc<BlockEntry>| entry.state == BlockState::Active && entry.set_aside.is_none();
+    let is_free = |entry: &&std::sync::Arc<BlockEntry>| {
+        entry.state == BlockState::Active && entry.quarantined.is_none()
+    };
     for entry in catalogue.iter().filter(is_free) {
         kinds.entry((entry.meta.shard, entry.meta.resolution_ms)).or_default().push(&entry.meta);
     }
@@ -56,7 +57,7 @@ pub fn merges(catalogue: &Catalogue, rules: MergeRules) -> Vec<JobOrder> {
         // A window of slots is complete if there are slots until its end and nothing in it is still to be downsampled.
         let newest_ms = blocks.iter().map(|meta| meta.range.end).max().unwrap_or(TimestampMs::MIN);
         let until_ms = if resolution_ms == 0 { catalogue.published_until_ms(shard) } else { newest_ms };
-        let retention_ms = rules.retention.of_resolution(resolution_ms);
+        let retention_ms = rules.retention.for_resolution(resolution_ms);
         let taken = busy.clone();
         found.extend(MergePlanner { catalogue, rules, retention_ms, until_ms, taken, blocks }.plan());
     }

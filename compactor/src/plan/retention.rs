@@ -24,7 +24,7 @@ pub struct ExpiredBlocks {
 /// Returns the longest retention of the coarser resolutions, ms; `None` for the coarsest.
 pub(super) fn of_coarser(rules: RetentionRules, resolution_ms: i64) -> Option<i64> {
     let coarser = [FIVE_MINUTES_MS, HOUR_MS].into_iter().filter(|coarser| *coarser > resolution_ms);
-    coarser.map(|coarser| rules.of_resolution(coarser).unwrap_or(i64::MAX)).max()
+    coarser.map(|coarser| rules.for_resolution(coarser).unwrap_or(i64::MAX)).max()
 }
 
 /// Returns the active blocks to retire, and the retired ones to revive: both are judged alike.
@@ -39,14 +39,14 @@ pub fn expired(catalogue: &Catalogue, now_ms: TimestampMs, rules: RetentionRules
     let mut kept = Vec::new();
     for entry in stored(catalogue).into_iter().filter(|entry| entry.expired_keep_ms().is_none()) {
         let meta = &entry.meta;
-        let retention_ms = rules.of_resolution(meta.resolution_ms);
+        let retention_ms = rules.for_resolution(meta.resolution_ms);
         let is_old = |ms: i64| meta.range.end <= until_ms.saturating_sub(ms);
         let is_awaited = || {
             let kept_ms = of_coarser(rules, meta.resolution_ms).filter(|ms| !is_old(*ms));
             let kept = kept_ms.map(|ms| BlockRange::new(until_ms.saturating_sub(ms), meta.range.end));
             kept.is_some_and(|kept| {
                 catalogue.is_unreduced_in(meta.id, kept)
-                    || !entry.is_retired && catalogue.has_unmerged_slots(meta)
+                    || !entry.is_retired && catalogue.has_unmerged_intervals(meta)
             })
         };
         match retention_ms.filter(|ms| is_old(*ms)) {

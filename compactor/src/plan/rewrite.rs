@@ -23,7 +23,7 @@ pub fn rewrites(catalogue: &Catalogue, planned: &[JobOrder]) -> Vec<JobOrder> {
     };
     let pressing: BTreeSet<DeleteId> = catalogue.deletes().enumerate().filter_map(pressing).collect();
     let is_free = |entry: &&Arc<BlockEntry>| {
-        entry.state == BlockState::Active && entry.set_aside.is_none() && !busy.contains(&entry.meta.id)
+        entry.state == BlockState::Active && entry.quarantined.is_none() && !busy.contains(&entry.meta.id)
     };
     let mut due: Vec<(u64, &BlockEntry)> = Vec::new();
     for entry in catalogue.iter().filter(is_free) {

@@ -6,7 +6,7 @@ use model::{BlockRange, ShardId, TimeRange};
 use super::history_tests::{DAY_MS, HistoryBench, NOW_MS, RAW_FOR_A_WEEK};
 use super::*;
 
-const FOR_EVER: RetentionRules = RetentionRules::of_time(None);
+const FOR_EVER: RetentionRules = RetentionRules::from_time(None);
 
 impl HistoryBench {
     fn blocks(&self, resolution_ms: i64) -> Vec<BlockMeta> {
@@ -130,7 +130,7 @@ fn a_slot_that_a_delete_cuts_is_made_again_or_reported() {
         let order = bench.delete(range);
         let catalogue = &bench.state.catalogue;
         assert_eq!(Some(catalogue.deleted_range(&old, &order)).filter(|range| !range.is_empty()), removed);
-        assert_eq!(catalogue.slots_kept_by(&order).as_slice(), kept);
+        assert_eq!(catalogue.intervals_kept_by(&order).as_slice(), kept);
         bench.settle(FOR_EVER);
         assert_eq!(bench.only_slots() == old, is_raw_forgotten, "{range:?}");
     }

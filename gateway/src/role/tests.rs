@@ -156,7 +156,7 @@ impl GatewayBench {
             shards: 1,
             replicas: 1,
             exemplars_max: 0,
-            founder_level: cluster::ClusterLevel::NEWEST,
+            bootstrap_level: cluster::ClusterLevel::NEWEST,
             out_of_order_is_set: false,
             earlier_labels: None,
         };

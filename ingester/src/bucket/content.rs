@@ -6,7 +6,7 @@ use futures::TryStreamExt;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
 
-use super::founding::{self, MANIFESTS, manifest_path};
+use super::bootstrap::{self, MANIFESTS, manifest_path};
 
 /// The prefix of all block keys.
 pub const BLOCKS: &str = "b";
@@ -39,7 +39,7 @@ pub async fn manifests(objects: &dyn ObjectStore) -> object_store::Result<Vec<(u
 /// # Errors
 /// Any error from the object store; [`object_store::Error::Generic`] when the manifest is damaged.
 pub async fn read_manifest(objects: &dyn ObjectStore, version: u64) -> object_store::Result<ControlState> {
-    founding::read_manifest(objects, &manifest_path(version)).await
+    bootstrap::read_manifest(objects, &manifest_path(version)).await
 }
 
 /// Reads the newest manifest; `None` if there is none.
@@ -58,7 +58,7 @@ pub async fn newest_manifest(objects: &dyn ObjectStore) -> object_store::Result<
 /// # Errors
 /// Any error from the object store.
 pub async fn write_manifest(objects: &dyn ObjectStore, state: &ControlState) -> object_store::Result<()> {
-    founding::mark(objects, state.settings.as_ref().map_or("", |settings| settings.name.as_str())).await?;
+    bootstrap::mark(objects, state.settings.as_ref().map_or("", |settings| settings.name.as_str())).await?;
     objects
         .put(&manifest_path(state.version), super::pages::encode_whole(state.clone().into()).await)
         .await

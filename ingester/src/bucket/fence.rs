@@ -17,7 +17,7 @@ use tracing::{info, warn};
 
 use super::owner::BucketOwner;
 use super::pages::{self, ManifestError, StoredManifest};
-use crate::bucket::founding;
+use crate::bucket::bootstrap;
 
 /// Why the bucket must not be changed now.
 #[derive(Debug, thiserror::Error)]
@@ -45,7 +45,7 @@ pub enum FenceError {
     ReadOnly,
     /// There is no control state yet.
     #[error("the cluster is not bootstrapped yet")]
-    NotFounded,
+    NotBootstrapped,
     /// The control state may be stale.
     #[error("the control state is not up to date")]
     Control(#[from] ConsensusError),
@@ -187,14 +187,14 @@ impl BucketFence {
     }
 
     async fn judge(&self) -> Result<BucketView, FenceError> {
-        let manifests = founding::list_manifests(&*self.objects).await?;
+        let manifests = bootstrap::list_manifests(&*self.objects).await?;
         let newest = match manifests.last() {
             Some(object) => self.read_manifest(object).await?,
             None => None,
         };
         let owner = BucketOwner::read(&*self.objects).await?;
         let state = self.current_state().await?;
-        let own = state.settings.clone().ok_or(FenceError::NotFounded)?;
+        let own = state.settings.clone().ok_or(FenceError::NotBootstrapped)?;
         let is_owner = owner.as_ref().is_some_and(|owner| owner.uuid.as_ref() == Some(&own.uuid));
         let manifest = newest.as_ref().map(|newest| &*newest.state);
         if !is_owner {
@@ -244,7 +244,7 @@ impl BucketFence {
         let Some(refusal) = holder else { return Ok(()) };
         let restored = state.recovery.as_ref().map(|origin| origin.version);
         match newest.map(|manifest| manifest.version).filter(|version| Some(*version) == restored) {
-            Some(version) if founding::is_approved(&*self.objects, version, owner).await? => Ok(()),
+            Some(version) if bootstrap::is_approved(&*self.objects, version, owner).await? => Ok(()),
             _ => Err(refusal),
         }
     }
@@ -283,7 +283,7 @@ impl BucketFence {
     ) -> Result<Option<BucketOwner>, FenceError> {
         let is_due = state.level >= ClusterLevel::OWNED_BUCKET || before.is_some();
         let Some(replica) = self.replica.as_ref().filter(|_| is_due) else { return Ok(None) };
-        let settings = state.settings.as_ref().ok_or(FenceError::NotFounded)?;
+        let settings = state.settings.as_ref().ok_or(FenceError::NotBootstrapped)?;
         let own = BucketOwner {
             generation: before.map_or(1, |before| before.generation + 1),
             uuid: Some(settings.uuid.clone()),

@@ -96,7 +96,7 @@ mod tests {
     use object_store::memory::InMemory;
 
     use super::*;
-    use crate::bucket::founding::tests::owner;
+    use crate::bucket::bootstrap::tests::owner;
     use crate::bucket::rotating_key::WRITES_PER_KEY_MAX;
 
     #[tokio::test]

@@ -14,8 +14,8 @@ use tokio::sync::Mutex;
 use tracing::warn;
 
 use super::FenceError;
+use super::bootstrap::{self, MANIFESTS, MARK, manifest_path};
 use super::fence::{BucketFence, BucketView};
-use super::founding::{self, MANIFESTS, MARK, manifest_path};
 use super::ha_spans;
 use super::metrics::BucketMetrics;
 use super::pages::{self, StoredManifest};
@@ -115,7 +115,7 @@ impl ManifestStore {
                 self.report_damage(&pages::page_path(&damaged.name), &damaged.reason);
                 pages::put_page(&*self.objects, damaged.name, damaged.page).await?;
             }
-            if !founding::has_mark(&*self.objects).await? {
+            if !bootstrap::has_mark(&*self.objects).await? {
                 self.report_damage(&Path::from(MARK), "it is missing");
                 self.mark(&view.state).await?;
             }
@@ -138,7 +138,7 @@ impl ManifestStore {
     }
 
     async fn mark(&self, state: &ControlState) -> object_store::Result<()> {
-        founding::mark(&*self.objects, state.settings.as_ref().map_or("", |settings| &settings.name)).await
+        bootstrap::mark(&*self.objects, state.settings.as_ref().map_or("", |settings| &settings.name)).await
     }
 }
 
@@ -162,8 +162,8 @@ mod tests {
     use tokio::sync::watch;
 
     use super::*;
-    use crate::bucket::founding::BucketState;
-    use crate::bucket::founding::tests::founded;
+    use crate::bucket::bootstrap::BucketState;
+    use crate::bucket::bootstrap::tests::bootstrapped;
     use crate::bucket::pages::tests::large_state;
 
     #[tokio::test]
@@ -174,7 +174,7 @@ mod tests {
         let manifests = ManifestStore::new(objects.clone(), fence.clone(), BucketMetrics::default());
         let mut verified = VerifiedObjects::default();
         manifests.verify(&mut verified).await.unwrap();
-        let is_recoverable = async || match founding::look(&*objects).await {
+        let is_recoverable = async || match bootstrap::look(&*objects).await {
             Ok(BucketState::Lost { state: found, .. }) => *found == *state,
             _ => false,
         };
@@ -207,7 +207,7 @@ mod tests {
     #[tokio::test]
     async fn only_changes_are_written_and_the_newest_ten_stay() {
         let objects: Arc<dyn ObjectStore> = Arc::new(InMemory::new());
-        let states = watch::Sender::new(Arc::new(founded("own")));
+        let states = watch::Sender::new(Arc::new(bootstrapped("own")));
         let fence = Arc::new(BucketFence::of_member(objects.clone(), states.subscribe()));
         let mut expected = Vec::new();
         for shards in 1..=15 {
@@ -224,7 +224,7 @@ mod tests {
             states.send_modify(|state| drop(Arc::make_mut(state).apply(refused)));
             assert_eq!(manifests.flush(ManifestScope::WithPushed).await.expect("memory").version, version);
         }
-        let kept = founding::list_manifests(&*objects).await.expect("memory");
+        let kept = bootstrap::list_manifests(&*objects).await.expect("memory");
         assert_eq!(kept.into_iter().map(|object| object.location).collect::<Vec<_>>(), expected[5..]);
     }
 }

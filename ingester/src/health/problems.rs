@@ -139,7 +139,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_part_at_fault_is_named_once() {
-        let control = MemControl::new(&Connector::default(), LONG_LEASE).founded();
+        let control = MemControl::new(&Connector::default(), LONG_LEASE).bootstrapped();
         let sessions = [
             control.session(MemberRole::Ingester, "b").await,
             control.session(MemberRole::Ingester, "c").await,

@@ -22,7 +22,7 @@ fn state() -> ControlState {
         shards: 1,
         replicas: 3,
         exemplars_max: 0,
-        founder_level: cluster::ClusterLevel::NEWEST,
+        bootstrap_level: cluster::ClusterLevel::NEWEST,
         out_of_order_is_set: false,
         earlier_labels: None,
     };

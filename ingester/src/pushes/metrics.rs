@@ -79,7 +79,7 @@ impl PushObserver for PushReporter {
         let reason = refusal.reason.as_str();
         if refusal.reason != RefusalReason::HaStandby {
             self.log.warn(origin, reason, refusal.samples, || refusal.example.clone());
-        } else if self.log.take_turn(origin, reason, INTENDED_LOG_INTERVAL) {
+        } else if self.log.try_log(origin, reason, INTENDED_LOG_INTERVAL) {
             let example = LossLog::shorten(&refusal.example);
             info!(
                 origin,
@@ -96,7 +96,7 @@ impl PushObserver for PushReporter {
             self.refused(protocol, refusal);
         }
         let protocol = protocol.as_str();
-        if pushed.dropped > 0 && self.log.take_turn(protocol, "relabeling", INTENDED_LOG_INTERVAL) {
+        if pushed.dropped > 0 && self.log.try_log(protocol, "relabeling", INTENDED_LOG_INTERVAL) {
             info!(
                 origin = protocol,
                 samples = pushed.dropped,

@@ -33,7 +33,7 @@ impl ReadOnlyPorts {
     }
 
     fn refusal(&self) -> StorageError {
-        if self.log.take_turn("push", "read_only", LOG_INTERVAL) {
+        if self.log.try_log("push", "read_only", LOG_INTERVAL) {
             warn!(reason = REFUSAL, "push refused");
         }
         StorageError::new(ErrorKind::Unavailable, REFUSAL)

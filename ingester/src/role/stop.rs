@@ -249,7 +249,7 @@ mod tests {
 
     #[tokio::test]
     async fn of_two_nodes_that_count_on_each_other_only_one_stops() {
-        let control = MemControl::new(&Connector::default(), LONG_LEASE).founded();
+        let control = MemControl::new(&Connector::default(), LONG_LEASE).bootstrapped();
         let first = control.session(MemberRole::Ingester, "a").await;
         let second = control.session(MemberRole::Ingester, "b").await;
         let spared = || ready(Vec::new());

@@ -243,7 +243,7 @@ impl WindowCutter {
             parents: Vec::new(),
             resolution_ms: 0,
             sort_range: model::SortRange::ALL,
-            external_labels: self.settings.founding_labels().clone(),
+            external_labels: self.settings.bootstrap_labels().clone(),
             metadata,
         };
         let spool_dir = self.spool_dir.clone();

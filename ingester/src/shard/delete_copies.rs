@@ -39,7 +39,7 @@ pub(crate) struct DeleteCopy<'a> {
     order: DeleteOrder,
     /// The main head and the late ones, each with what was copied from it.
     sources: Vec<(Arc<CopySource>, SampleCounts)>,
-    _turn: MutexGuard<'a, ()>,
+    _guard: MutexGuard<'a, ()>,
 }
 
 struct CopySource {
@@ -77,7 +77,7 @@ impl DeleteCopier {
     /// Waits until earlier deletes are done; later ones wait until the result is dropped.
     pub(crate) async fn begin<'a>(&'a self, replica: &'a ShardReplica, order: DeleteOrder) -> DeleteCopy<'a> {
         let turn = self.lock.lock().await;
-        let mut copy = DeleteCopy { copier: self, replica, order, sources: Vec::new(), _turn: turn };
+        let mut copy = DeleteCopy { copier: self, replica, order, sources: Vec::new(), _guard: turn };
         copy.add_heads(Head::deleted_ranges);
         copy
     }
@@ -161,7 +161,7 @@ impl DeleteCopy<'_> {
             parents: Vec::new(),
             resolution_ms: 0,
             sort_range: model::SortRange::ALL,
-            external_labels: settings.founding_labels().clone(),
+            external_labels: settings.bootstrap_labels().clone(),
             metadata: Vec::new(),
         }))
     }

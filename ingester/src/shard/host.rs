@@ -160,7 +160,7 @@ impl ShardHost {
             if self.shards.get(shard).is_some() || self.unreadable_shards.contains_key(&shard) {
                 continue;
             }
-            match self.start(shard, &founders(placement), settings).await {
+            match self.start(shard, &first_voters(placement), settings).await {
                 Err(crate::IngesterError::Consensus(ConsensusError::Unreadable { reason, .. })) => {
                     let over = self.context.shutdown().child_token();
                     self.unreadable.note(format!("shard {shard}"), NewerFormat(reason), over.clone());
@@ -220,7 +220,7 @@ impl ShardHost {
             series_max: self.series_max,
             exemplars_max: settings.exemplars_max.div_ceil(settings.shards.max(1)),
         };
-        let external = ExternalLabels::new(settings.founding_labels());
+        let external = ExternalLabels::new(settings.bootstrap_labels());
         let level = self.session.config().software.level;
         let (machine, shared) =
             ShardMachine::new(config, level, settings.block_duration_ms, self.chunks_dir.clone(), external);
@@ -304,7 +304,7 @@ impl ShardHost {
 }
 
 /// Returns the founders of a group: a later replica waits until its leader makes it a member.
-fn founders(placement: &GroupPlacement) -> BTreeSet<NodeId> {
+fn first_voters(placement: &GroupPlacement) -> BTreeSet<NodeId> {
     let is_first = placement.epoch == 0 && placement.voters.is_empty();
     placement.replicas.iter().copied().filter(|_| is_first).collect()
 }

@@ -132,7 +132,7 @@ impl PendingProposal {
                 let refusal = append_error(&error, &addresses);
                 for submission in self.gathered {
                     // The receiver is gone if the client's stream broke.
-                    drop(submission.answer.send(Err(refusal.clone())));
+                    drop(submission.response.send(Err(refusal.clone())));
                 }
             }
         }
@@ -193,7 +193,7 @@ fn answer_all(gathered: Vec<BatchSubmission>, known: Vec<Option<KnownRefs>>, out
                 Ok(outcome.encode())
             }
         };
-        drop(submission.answer.send(answer));
+        drop(submission.response.send(answer));
     }
 }
 

@@ -32,7 +32,7 @@ pub(crate) struct BatchSubmission {
     pub(crate) declaring: Option<AppendBatch>,
     /// The newest shard that its writer knew.
     pub(crate) newest: ShardId,
-    pub(crate) answer: oneshot::Sender<Result<Bytes, AppendError>>,
+    pub(crate) response: oneshot::Sender<Result<Bytes, AppendError>>,
     /// The append's span; disabled outside a trace.
     pub(crate) span: Span,
     /// Releases the batch's bytes from the queue limit when it is answered.
@@ -149,7 +149,7 @@ impl ShardReplica {
         let size = batch.len().clamp(1, QUEUE_BYTES_MAX) as u32;
         let room = self.room.clone().try_acquire_many_owned(size).map_err(|_| full())?;
         let (answer, outcome) = oneshot::channel();
-        let submission = BatchSubmission { batch, declaring, newest, answer, span, _room: room };
+        let submission = BatchSubmission { batch, declaring, newest, response: answer, span, _room: room };
         self.queue
             .send(submission)
             .await

@@ -6,7 +6,7 @@ use alertmanager::NotificationReason;
 use alertmanager_state::{LogEntry, LogKey};
 
 use super::*;
-use crate::answer::DeliveryAnswer;
+use crate::response::DeliveryAnswer;
 
 /// An integration whose groups are numbers.
 struct TestedIntegration {

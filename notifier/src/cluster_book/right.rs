@@ -25,9 +25,9 @@ impl ClusterBook {
     pub(super) async fn keep_right(&self) {
         self.session.wait_joined().await;
         let mut states = self.session.watch();
-        let is_ready = |state: &Arc<ControlState>| state.level >= ClusterLevel::ALERT_BOOK;
+        let is_ready = |state: &Arc<ControlState>| state.level >= ClusterLevel::ALERT_STATE;
         if timeout(FOUNDING_PATIENCE, states.wait_for(is_ready)).await.is_err() {
-            let needed = ClusterLevel::ALERT_BOOK;
+            let needed = ClusterLevel::ALERT_STATE;
             warn!(%needed, "notifications paused until the cluster level is high enough: see norn admin level");
         }
         loop {
@@ -54,7 +54,7 @@ impl ClusterBook {
             let state = states.borrow_and_update();
             let is_others =
                 state.leases.get(NOTIFIER_LEASE).is_some_and(|lease| lease.holder != membership.node);
-            state.level >= ClusterLevel::ALERT_BOOK && !is_others
+            state.level >= ClusterLevel::ALERT_STATE && !is_others
         };
         if !is_open {
             return None;

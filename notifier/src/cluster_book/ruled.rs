@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use alertmanager_state::PostedAlert;
-use alerts::{AlertBookState, GroupBook};
+use alerts::{AlertingState, GroupAlertState};
 use model::TimestampMs;
 
 /// How long an alert keeps firing when no ruler holds its group. Heartbeats end sooner: the book has their lifetime.
@@ -24,7 +24,7 @@ pub(super) struct RuledAlerts {
 
 /// A rule group from the book, and the alerts derived from it.
 struct RuledGroup {
-    book: Arc<GroupBook>,
+    state: Arc<GroupAlertState>,
     /// With the address of its stored form in the book; `None` for a pending alert.
     alerts: Vec<(usize, Option<Arc<PostedAlert>>)>,
 }
@@ -62,7 +62,7 @@ impl RuledAlerts {
     /// when few groups have changed.
     pub(super) fn take_up(
         &mut self,
-        book: &AlertBookState,
+        book: &AlertingState,
         external_labels: BTreeMap<String, String>,
     ) -> Arc<[Arc<PostedAlert>]> {
         let mut known = std::mem::take(&mut self.groups);
@@ -73,7 +73,7 @@ impl RuledAlerts {
         let mut is_same = true;
         for (name, book) in book.groups() {
             let group = match known.remove(name) {
-                Some(group) if Arc::ptr_eq(&group.book, book) => group,
+                Some(group) if Arc::ptr_eq(&group.state, book) => group,
                 before => {
                     is_same = false;
                     self.group(book, before)
@@ -90,8 +90,8 @@ impl RuledAlerts {
     }
 
     /// Makes the alerts of a group. One evaluation may take many commands: then only the alerts of the last one are made.
-    fn group(&self, book: &Arc<GroupBook>, before: Option<RuledGroup>) -> RuledGroup {
-        let before = before.filter(|before| before.book.touched_ms() == book.touched_ms());
+    fn group(&self, book: &Arc<GroupAlertState>, before: Option<RuledGroup>) -> RuledGroup {
+        let before = before.filter(|before| before.state.touched_ms() == book.touched_ms());
         let known = before.iter().flat_map(|before| &before.alerts).map(|(address, alert)| (*address, alert));
         // The former book is still allocated, so an equal address means an equal alert.
         let known: HashMap<usize, &Option<Arc<PostedAlert>>> = known.collect();
@@ -100,13 +100,13 @@ impl RuledAlerts {
         let mut alerts = Vec::new();
         for (id, rule) in book.rules() {
             // The end of a heartbeat follows from its rule's last evaluation.
-            let former = before.as_ref().and_then(|before| before.book.rules().get(id));
+            let former = before.as_ref().and_then(|before| before.state.rules().get(id));
             let is_same_slot = former.is_some_and(|former| former.evaluated_ms == rule.evaluated_ms);
             for (labels, stored) in &rule.alerts {
                 let address = stored.as_ptr().addr();
                 let make = || {
                     let notice = rule.notice(labels, stored, ends_at_ms)?;
-                    Some(Arc::new(PostedAlert::of_rule(
+                    Some(Arc::new(PostedAlert::from_rule(
                         notice,
                         &rule.source,
                         &self.external_labels,
@@ -118,21 +118,21 @@ impl RuledAlerts {
                 alerts.push((address, alert));
             }
         }
-        RuledGroup { book: Arc::clone(book), alerts }
+        RuledGroup { state: Arc::clone(book), alerts }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use alerts::{
-        AlertAnnotations, AlertTimes, BookCommand, FoundAlert, GroupRight, RuleChange, RuleId, RuleMemory,
-        RuleTerms,
+        AlertAnnotations, AlertCommand, AlertTimes, FoundAlert, GroupRight, RuleChange, RuleId, RuleMemory,
+        RuleOptions,
     };
     use model::{Epoch, LabelSet};
 
     use super::*;
 
-    const TERMS: RuleTerms = RuleTerms {
+    const TERMS: RuleOptions = RuleOptions {
         for_ms: 0,
         keep_firing_for_ms: 0,
         limit: 0,
@@ -144,13 +144,13 @@ mod tests {
         AlertTimes { lookback_ms: 300_000, outage_tolerance_ms: 0, grace_ms: 0, resend_delay_ms: 1000 };
 
     /// Evaluates a rule that finds these jobs, and records the result in the book.
-    fn evaluate(book: &mut AlertBookState, memory: &mut RuleMemory, jobs: &[&str], slot_ms: i64) {
+    fn evaluate(book: &mut AlertingState, memory: &mut RuleMemory, jobs: &[&str], slot_ms: i64) {
         evaluate_by(&TERMS, book, memory, jobs, slot_ms);
     }
 
     fn evaluate_by(
-        terms: &RuleTerms,
-        book: &mut AlertBookState,
+        terms: &RuleOptions,
+        book: &mut AlertingState,
         memory: &mut RuleMemory,
         jobs: &[&str],
         slot_ms: i64,
@@ -166,18 +166,18 @@ mod tests {
         memory.note_committed(&change);
         let rules = vec![RuleChange { source: "http://norn/graph".into(), ..change }];
         let right = GroupRight { group: "g".to_owned(), epoch: Epoch(1) };
-        book.apply(BookCommand::Take { right: right.clone(), at_ms: TimestampMs(slot_ms) })
+        book.apply(AlertCommand::Take { right: right.clone(), at_ms: TimestampMs(slot_ms) })
             .expect("there is room");
-        book.apply(BookCommand::Change { right, rules }).expect("there is room");
+        book.apply(AlertCommand::Change { right, rules }).expect("there is room");
     }
 
     #[test]
     fn an_outage_of_any_length_prolongs_alerts_but_no_heartbeat() {
         let day = TimestampMs(86_400_000);
         for (lifetime_ms, ends_at) in [(None, day + FIRING_MS), (Some(4000), TimestampMs(5000))] {
-            let mut book = AlertBookState::default();
+            let mut book = AlertingState::default();
             evaluate_by(
-                &RuleTerms { lifetime_ms, ..TERMS },
+                &RuleOptions { lifetime_ms, ..TERMS },
                 &mut book,
                 &mut RuleMemory::default(),
                 &["a"],
@@ -192,7 +192,7 @@ mod tests {
 
     #[test]
     fn alerts_have_the_labels_of_the_cluster_and_last_while_somebody_evaluates_them() {
-        let mut book = AlertBookState::default();
+        let mut book = AlertingState::default();
         let mut memory = RuleMemory::default();
         let mut ruled = RuledAlerts::new(TimestampMs(500));
         let external =

@@ -41,7 +41,8 @@ impl ClusterBook {
             let KnownAlerts { index, states } = known.borrow_and_update().clone();
             is_changed |= index != *self.visible.borrow();
             let has_rulers = self.session.state().live(MemberRole::Ruler).next().is_some();
-            rulers.report((!has_rulers && !states.book.is_empty()).then(|| "no ruler is running".to_owned()));
+            rulers
+                .report((!has_rulers && !states.rules.is_empty()).then(|| "no ruler is running".to_owned()));
             // No ruler can renew its alerts while the cluster is away or this process is suspended, however long that is.
             if now - connected_at >= PROLONG_EACH_MS {
                 alerts.prolong(now);
@@ -52,13 +53,14 @@ impl ClusterBook {
             let labels = self.external_labels();
             is_changed |= !alerts.has_labels(&labels);
             if let Some(notices) = alarms.update(&self.session.alarm_causes(), &self.external_url, now) {
-                let alert = |notice| Arc::new(PostedAlert::of_rule(notice, &self.external_url, &labels, now));
+                let alert =
+                    |notice| Arc::new(PostedAlert::from_rule(notice, &self.external_url, &labels, now));
                 alerts.set_alarms(notices.into_iter().map(alert).collect());
                 is_changed = true;
             }
             if is_changed {
                 let work = service::blocking(move || {
-                    let ruled = alerts.take_up(&states.book, labels);
+                    let ruled = alerts.take_up(&states.rules, labels);
                     (alerts, BookView { state: states.alertmanager, ruled, is_known: true })
                 });
                 let Ok((taken_up, view)) = work.await else { return };

@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use tower::ServiceExt;
 
 /// Far above what a notification takes here, for busy machines.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What a receiver received: the idempotency key, and the message.
 type Got = (String, Value);
@@ -60,7 +60,7 @@ async fn post_alert(router: &Router, ends_at: &str) {
 }
 
 async fn next(got: &mut mpsc::UnboundedReceiver<Got>) -> Got {
-    tokio::time::timeout(PATIENCE, got.recv())
+    tokio::time::timeout(TIMEOUT, got.recv())
         .await
         .expect("a notification in time")
         .expect("the server lives")
@@ -83,6 +83,6 @@ async fn a_receiver_that_fails_is_told_once_when_it_works() {
     let last = next(&mut got).await;
     assert_eq!(last.1["status"], "resolved", "nothing else was told in between");
     assert_ne!(last.0, first.0);
-    context.stop(PATIENCE).await;
+    context.stop(TIMEOUT).await;
     assert!(got.try_recv().is_err());
 }

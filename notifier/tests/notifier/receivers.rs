@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use tower::ServiceExt;
 
 /// Far above what a notification takes here, for busy machines.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A notifier, and the server that `URL` stands for in its receivers. `/hang` never answers, `/limit` answers 429, and
 /// `/gone` 404.
@@ -72,7 +72,7 @@ impl TestedNotifier {
     }
 
     async fn next(&mut self) -> (String, String) {
-        let next = tokio::time::timeout(PATIENCE, self.got.recv()).await.expect("a notification in time");
+        let next = tokio::time::timeout(TIMEOUT, self.got.recv()).await.expect("a notification in time");
         let (path, body) = next.expect("the server lives");
         (path, String::from_utf8(body.into()).expect("UTF-8"))
     }
@@ -91,7 +91,7 @@ impl TestedNotifier {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };
-        tokio::time::timeout(PATIENCE, shown).await.expect("the plan shows it in time")
+        tokio::time::timeout(TIMEOUT, shown).await.expect("the plan shows it in time")
     }
 
     fn metric(&self, series: &str) -> f64 {
@@ -110,7 +110,7 @@ impl TestedNotifier {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };
-        tokio::time::timeout(PATIENCE, reached)
+        tokio::time::timeout(TIMEOUT, reached)
             .await
             .unwrap_or_else(|_| panic!("{series} stays below {value}"));
     }
@@ -303,7 +303,7 @@ async fn mail_authenticates_only_where_the_relay_offers_it() {
         let tested = TestedNotifier::start(&integrations, "").await;
         tested.post([alert("Down")]).await;
         let commands =
-            tokio::time::timeout(PATIENCE, relay(listener, greeting)).await.expect("a mail in time");
+            tokio::time::timeout(TIMEOUT, relay(listener, greeting)).await.expect("a mail in time");
         let envelope = ["MAIL FROM:<n@x>", "RCPT TO:<a@x>", "RCPT TO:<b@x>", "DATA"];
         assert_eq!(commands[1..], login.into_iter().chain(envelope).collect::<Vec<_>>());
     }
@@ -319,7 +319,7 @@ async fn a_relay_without_tls_gets_neither_password_nor_mail() {
     let tested = TestedNotifier::start(&integrations, "").await;
     tested.post([alert("Down")]).await;
     let talk = relay(listener, "250-relay\r\n250 AUTH PLAIN");
-    assert_eq!(tokio::time::timeout(PATIENCE, talk).await.expect("an attempt in time"), ["EHLO localhost"]);
+    assert_eq!(tokio::time::timeout(TIMEOUT, talk).await.expect("an attempt in time"), ["EHLO localhost"]);
 }
 
 #[test]

@@ -193,7 +193,8 @@ impl Admin for SeriesDeletes {
         self.reached_by_all(self.known(is_noted).await?).await?;
         tracing::info!(%id, selectors, is_undoable, "series deleted");
         let state = self.fleet.session.state();
-        let kept = state.catalogue.delete(id).map(|request| state.catalogue.slots_kept_by(&request.order));
+        let kept =
+            state.catalogue.delete(id).map(|request| state.catalogue.intervals_kept_by(&request.order));
         for slot in kept.unwrap_or_default().as_slice() {
             tracing::warn!(
                 %id, selectors, start_ms = slot.start.0, end_ms = slot.end.0,
@@ -241,7 +242,7 @@ impl Admin for SeriesDeletes {
             range: request.order.range(),
             requested_ms: request.at_ms,
             undo_until_ms: request.is_undoable.then(|| request.at_ms.saturating_add(undo_ms)),
-            kept: state.catalogue.slots_kept_by(&request.order).as_slice().to_vec(),
+            kept: state.catalogue.intervals_kept_by(&request.order).as_slice().to_vec(),
         };
         state.catalogue.deletes().map(status).collect()
     }

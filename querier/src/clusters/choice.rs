@@ -89,7 +89,7 @@ fn held<'a>(
 
 impl ClusterSet {
     /// Returns the terms of a query that begins at this querier.
-    pub(crate) fn terms(&self, completeness: Completeness, admission: QueryAdmission) -> SourceTerms {
+    pub(crate) fn options(&self, completeness: Completeness, admission: QueryAdmission) -> SourceTerms {
         SourceTerms { admission, completeness, series_max: self.limits.series_max, versions: HashMap::new() }
     }
 
@@ -115,7 +115,7 @@ impl ClusterSet {
         let held = held(all.into_iter());
         for remote in &mut remotes {
             remote.clusters.retain(|known| uuids.contains(&known.uuid));
-            remote.terms = Arc::clone(&terms);
+            remote.options = Arc::clone(&terms);
         }
         let own = self.own.as_ref().filter(|_| is_own_chosen).map(|own| OwnSource {
             view: ClusterView {
@@ -190,7 +190,7 @@ impl ViewSource for ClusterSet {
         {
             return Arc::new(own.views.pinned(reach.completeness, context.admission()));
         }
-        let chosen = self.named(self.terms(reach.completeness, context.admission()), &reach.clusters);
+        let chosen = self.named(self.options(reach.completeness, context.admission()), &reach.clusters);
         if reach.is_own {
             return Arc::new(chosen.fan_out(Vec::new()));
         }

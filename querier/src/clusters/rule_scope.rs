@@ -30,7 +30,7 @@ impl ViewSource for RuleViews<'_> {
         let Some(own) = all.own.as_ref().filter(|_| all.reads_others()) else { return all.view(context) };
         let completeness = if self.is_partial { Completeness::Partial } else { Completeness::Exact };
         let reach = Reach { completeness, clusters: all.clusters_of(self), ..context.reach().clone() };
-        let mut chosen = all.named(all.terms(completeness, context.admission()), &reach.clusters);
+        let mut chosen = all.named(all.options(completeness, context.admission()), &reach.clusters);
         if let Some(source) = &mut chosen.own {
             source.view = own.views.pinned(Completeness::Exact, context.admission());
         }
@@ -59,7 +59,10 @@ impl ClusterSet {
     pub(crate) fn inherits_global_rules(&self) -> bool {
         let Some(own) = self.own.as_ref().filter(|_| self.reads_others()) else { return false };
         let state = own.views.fleet.session.state();
-        state.settings.as_ref().is_some_and(|settings| settings.founder_level < ClusterLevel::OWN_RULE_SCOPE)
+        state
+            .settings
+            .as_ref()
+            .is_some_and(|settings| settings.bootstrap_level < ClusterLevel::OWN_RULE_SCOPE)
     }
 
     /// Returns the names of the clusters that a rule reads; none for all.

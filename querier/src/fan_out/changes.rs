@@ -23,7 +23,7 @@ impl FanOut {
         since: &DataMark,
         selects: &[SelectRequest],
     ) -> Option<SourceChanges> {
-        if self.terms.unknown.is_some() {
+        if self.options.unknown.is_some() {
             return None;
         }
         let wanted = Selection::from_selects(selects);
@@ -49,7 +49,7 @@ impl FanOut {
         selects: &[SelectRequest],
         wanted: &[Selection],
     ) -> Result<Option<SourceChanges>, NotReusable> {
-        match member.verdict(wanted, &self.terms).await {
+        match member.verdict(wanted, &self.options).await {
             Ok(Verdict::Read) => member.source.changes(since, selects).await.map(Some).ok_or(NotReusable),
             Ok(Verdict::Skip { warnings }) if warnings.is_empty() => Ok(None),
             Ok(Verdict::Skip { .. }) | Err(_) => Err(NotReusable),

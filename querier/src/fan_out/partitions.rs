@@ -26,13 +26,13 @@ pub(super) fn of(fan_out: &FanOut, selects: &[SelectRequest]) -> Option<Vec<Seri
     let is_cut =
         |times: TimeRange| selects.iter().any(|select| select.range.intersect(&times) != select.range);
     // A select reports the unknown name, merges replicas, and cuts samples at `since`.
-    if fan_out.terms.unknown.is_some()
+    if fan_out.options.unknown.is_some()
         || are_alike(clusters())
         || clusters().any(|(_, known)| is_cut(known.times()))
     {
         return None;
     }
-    let is_checked = |member: &&Arc<FanOutMember>| member.need(&wanted, &fan_out.terms) == Need::Check;
+    let is_checked = |member: &&Arc<FanOutMember>| member.need(&wanted, &fan_out.options) == Need::Check;
     let checked: Vec<_> = fan_out.members.iter().filter(is_checked).cloned().collect();
     if let [only] = needed.as_slice()
         && only.source.is_own()
@@ -51,10 +51,10 @@ pub(super) fn of(fan_out: &FanOut, selects: &[SelectRequest]) -> Option<Vec<Seri
         // The first division answers for the sources that are only checked.
         if let Some(checked) = checked.take() {
             members.extend(checked.iter().cloned());
-            let others = FanOut { members: checked, terms: Arc::clone(&fan_out.terms) };
+            let others = FanOut { members: checked, options: Arc::clone(&fan_out.options) };
             evaluator = Arc::new(CheckingEvaluator { evaluator, others, wanted: wanted.clone() });
         }
-        let raw = Arc::new(FanOut { members, terms: Arc::clone(&fan_out.terms) });
+        let raw = Arc::new(FanOut { members, options: Arc::clone(&fan_out.options) });
         divisions.push(SeriesPartition {
             boundaries: Vec::new(),
             spans: vec![evaluator],
@@ -126,7 +126,7 @@ impl FragmentEvaluator for CheckingEvaluator {
         needed: TimeRange,
         memory: &QueryMemory,
     ) -> Result<Option<FragmentResult>, StorageError> {
-        let FanOut { members, terms } = &self.others;
+        let FanOut { members, options: terms } = &self.others;
         let checks: Vec<_> = members.iter().map(|member| member.verdict(&self.wanted, terms)).collect();
         let (result, verdicts) =
             try_join(self.evaluator.evaluate(fragment, needed, memory), try_join_all(checks)).await?;

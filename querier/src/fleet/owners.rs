@@ -53,7 +53,7 @@ impl BlockOwners {
         turn: QueryTurn,
     ) -> Vec<NodeId> {
         let live = state.live(MemberRole::Gateway).map(|member| member.node);
-        let mut order = rendezvous::of_shard(shard, live);
+        let mut order = rendezvous::for_shard(shard, live);
         let owners = self.replicas.min(order.len());
         if owners > 1 {
             order[..owners].rotate_left(turn.0 % owners);
@@ -84,7 +84,7 @@ mod tests {
             shards: 1,
             replicas: 1,
             exemplars_max: 0,
-            founder_level: cluster::ClusterLevel::NEWEST,
+            bootstrap_level: cluster::ClusterLevel::NEWEST,
             out_of_order_is_set: false,
             earlier_labels: None,
         };

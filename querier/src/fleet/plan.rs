@@ -157,7 +157,7 @@ mod tests {
         let blocks: Vec<_> = (0..100).map(block).collect();
         let assign = |blocks: &[ShardBlock], gateways: &[u64]| {
             let gateways = || gateways.iter().copied().map(NodeId);
-            assign(blocks, |shard| rendezvous::of_shard(shard, gateways()).first().copied())
+            assign(blocks, |shard| rendezvous::for_shard(shard, gateways()).first().copied())
         };
         let before = assign(&blocks, &[1, 2, 3]);
         let after = assign(&blocks, &[1, 3]);

@@ -25,7 +25,7 @@ use proto::store::scope::Of;
 use proto::store::served::How;
 use proto::store::store_client::StoreClient;
 use proto::store::{Consistency, Scope, Served, ShardScope};
-use session::{GroupLeaders, LeaderAnswer, LeaderError};
+use session::{GroupLeaders, LeaderAttempt, LeaderError};
 use storage::StorageError;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -272,7 +272,7 @@ impl DataFleet {
         shard: ShardId,
         address: String,
         call: &F,
-    ) -> LeaderAnswer<T, StorageError>
+    ) -> LeaderAttempt<T, StorageError>
     where
         F: Fn(Channel) -> Fut,
         Fut: Future<Output = Result<T, CallError>>,
@@ -280,29 +280,29 @@ impl DataFleet {
         let path = self.session.paths().to(&address);
         let channel = match self.channel_of(&path) {
             Ok(channel) => channel,
-            Err(error) => return LeaderAnswer::Final(error),
+            Err(error) => return LeaderAttempt::Final(error),
         };
         let answer = tokio::select! {
             biased;
             answer = call(channel) => answer,
-            () = self.session.paths().replaced(&path) => return LeaderAnswer::Retry("link failed".to_owned()),
+            () = self.session.paths().replaced(&path) => return LeaderAttempt::Retry("link failed".to_owned()),
         };
         let status = match answer {
-            Ok(answer) => return LeaderAnswer::Done(answer),
-            Err(CallError::Local(error)) => return LeaderAnswer::Final(error),
+            Ok(answer) => return LeaderAttempt::Done(answer),
+            Err(CallError::Local(error)) => return LeaderAttempt::Final(error),
             Err(CallError::Status(status)) => status,
         };
         if !is_worth_another_try(&status) {
             let text = format!("shard {shard} at {address}: {}", status.message());
-            return LeaderAnswer::Final(StorageError::with_source(kind_of(&status), text, status));
+            return LeaderAttempt::Final(StorageError::with_source(kind_of(&status), text, status));
         }
         self.metrics.retries.inc();
         if is_unreachable(&status) {
             self.note_silent(&address);
         }
         match leader_address(&status) {
-            Some(leader) if !self.replicas.is_silent(&leader) => LeaderAnswer::Redirect(leader),
-            _ => LeaderAnswer::Retry(status.message().to_owned()),
+            Some(leader) if !self.replicas.is_silent(&leader) => LeaderAttempt::Redirect(leader),
+            _ => LeaderAttempt::Retry(status.message().to_owned()),
         }
     }
 }

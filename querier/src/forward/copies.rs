@@ -30,7 +30,7 @@ pub(super) const PROBE_PATH: &str = "/-/healthy";
 
 /// How asking one member ended.
 struct ForwardAttempt {
-    answer: Result<Response, String>,
+    response: Result<Response, String>,
     /// Whether the member may have worked on the request, or still may.
     is_copy: bool,
 }
@@ -53,7 +53,7 @@ impl PushForwarder {
                 attempt = running.next() => attempt,
                 () = silence.notified() => continue,
             };
-            let Some(ForwardAttempt { answer, is_copy }) = attempt else {
+            let Some(ForwardAttempt { response: answer, is_copy }) = attempt else {
                 return refusal.unwrap_or_else(|| later(&failure));
             };
             ended_copies += usize::from(is_copy);
@@ -78,7 +78,7 @@ impl PushForwarder {
             answer = &mut answer => {
                 // A request without a body gets no receipt.
                 let is_copy = *received.borrow() || (answer.is_ok() && push.body.is_empty());
-                return ForwardAttempt { answer, is_copy };
+                return ForwardAttempt { response: answer, is_copy };
             }
             () = self.falls_silent(address, received.clone()) => self.ask_last(address, SILENT_FOR),
             () = sleep(RESPONSE_WAIT) => self.ask_last(address, STUCK_FOR),
@@ -89,7 +89,7 @@ impl PushForwarder {
             answer = answer => answer,
             _ = states.wait_for(|state| has_left(state, address)) => Err(format!("{address} is not responding")),
         };
-        ForwardAttempt { answer, is_copy: true }
+        ForwardAttempt { response: answer, is_copy: true }
     }
 
     /// Returns when a member does not confirm a request, or is lost afterwards.

@@ -118,7 +118,7 @@ async fn ingesters_of_the_own_zone_share_a_sender_and_silent_ones_come_last() {
         shards: 1,
         replicas: 1,
         exemplars_max: 0,
-        founder_level: cluster::ClusterLevel::NEWEST,
+        bootstrap_level: cluster::ClusterLevel::NEWEST,
         out_of_order_is_set: false,
         earlier_labels: None,
     };

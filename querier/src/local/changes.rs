@@ -21,7 +21,7 @@ use super::view::ClusterView;
 use crate::fleet::changes::LateRanges;
 
 /// How long the leaders have to answer: without their answers a query is evaluated in full.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns what has changed since a mark; `None` when a leader does not know, or the query may read downsampled blocks.
 pub(crate) async fn since(
@@ -34,7 +34,7 @@ pub(crate) async fn since(
     }
     let heads = view.all_heads().ok()?.heads;
     let shards = heads.len();
-    let answers = view.fleet.ask_changes(view.terms(), mark, &heads, PATIENCE).await;
+    let answers = view.fleet.ask_changes(view.options(), mark, &heads, TIMEOUT).await;
     if view.shards.is_none() && answers.len() == shards {
         // An earlier answer of the same view would miss late samples that this mark counts.
         view.late.set(LateRanges::from_answers(&answers)).ok()?;

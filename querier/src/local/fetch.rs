@@ -52,13 +52,13 @@ impl ClusterView {
     {
         // A partial response should lose no more than the head's own time when the head is away.
         let heads_only = if self.partial { None } else { kept::without_blocks(self, plan, range) };
-        let mut answer = self.fleet.ask(self.terms(), heads_only.as_ref().unwrap_or(plan), &call).await;
+        let mut answer = self.fleet.ask(self.options(), heads_only.as_ref().unwrap_or(plan), &call).await;
         if heads_only.is_some() && answer.as_ref().is_err_and(|error| error.kind == ErrorKind::Conflict) {
             // The heads kept less than expected; the view is not necessarily too old.
             for head in &plan.heads {
                 self.fleet.replicas.forget_held(head.shard);
             }
-            answer = self.fleet.ask(self.terms(), plan, &call).await;
+            answer = self.fleet.ask(self.options(), plan, &call).await;
         }
         self.settle(answer).await
     }
@@ -108,7 +108,7 @@ impl ClusterView {
         };
         let PartAnswers { parts, mut warnings } = match coarse {
             None => self.ask(&plan, request.range, call).await?,
-            Some(_) => self.settle(self.fleet.ask(self.terms(), &plan, call).await).await?,
+            Some(_) => self.settle(self.fleet.ask(self.options(), &plan, call).await).await?,
         };
         warnings.extend(missing);
         let mut held = memory.empty();

@@ -44,7 +44,7 @@ pub(crate) async fn exemplars(
         }
     };
     let plan = view.all_heads()?;
-    let answer = view.fleet.ask(view.terms(), &plan, call).await;
+    let answer = view.fleet.ask(view.options(), &plan, call).await;
     let PartAnswers { parts, warnings } = view.settle(answer).await?;
     let mut found: Vec<SeriesExemplars> = parts.into_iter().flatten().collect();
     found.iter_mut().for_each(|series| series.labels = view.external.attach(&series.labels));
@@ -77,7 +77,7 @@ pub(crate) async fn cardinality(
         }
     };
     let plan = view.all_heads()?;
-    let answer = view.fleet.ask(view.terms(), &plan, call).await;
+    let answer = view.fleet.ask(view.options(), &plan, call).await;
     let mut total = SeriesCardinality::default();
     view.settle(answer).await?.parts.into_iter().for_each(|part| total.merge(part));
     total.metrics.truncate(entries_max);
@@ -99,7 +99,7 @@ pub(crate) async fn metadata(
         }
     };
     let plan = view.all_heads()?;
-    let answer = view.fleet.ask(view.terms(), &plan, call).await;
+    let answer = view.fleet.ask(view.options(), &plan, call).await;
     let PartAnswers { parts, warnings } = view.settle(answer).await?;
     let entries: BTreeSet<_> = parts.into_iter().flatten().map(metadata_from_wire).collect();
     Ok(view.labelled(entries.into_iter().collect(), None, warnings))

@@ -14,7 +14,7 @@ use crate::fleet::changes::LateRanges;
 use crate::fleet::plan::{HeadScope, ReadPlan, head_scope, with_intervals};
 
 /// How long a shard has to answer: most elections are over by then.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns how far before its blocks a shard accepts samples, ms.
 pub(crate) fn window_ms(state: &ControlState) -> i64 {
@@ -39,7 +39,7 @@ async fn ranges(view: &ClusterView) -> &LateRanges {
 async fn ask_ranges(view: &ClusterView) -> LateRanges {
     let heads: Vec<_> = view.state.shard_ids().map(|shard| head_scope(&view.state, shard)).collect();
     LateRanges::from_answers(
-        &view.fleet.ask_changes(view.terms(), &DataMark::default(), &heads, PATIENCE).await,
+        &view.fleet.ask_changes(view.options(), &DataMark::default(), &heads, TIMEOUT).await,
     )
 }
 

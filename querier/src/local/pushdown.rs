@@ -253,7 +253,7 @@ async fn from_heads(
         evaluate(client, request(view, fragment.clone(), scope), memory.clone())
     };
     let answers =
-        Box::pin(view.fleet.ask_heads(ViewTerms { partial: false, ..view.terms() }, node, &call)).await;
+        Box::pin(view.fleet.ask_heads(ViewTerms { partial: false, ..view.options() }, node, &call)).await;
     if group.kept_until_ms.is_some() && answers.as_ref().is_err_and(|error| error.kind == ErrorKind::Conflict)
     {
         // The heads kept less than expected; the view is not necessarily too old.
@@ -301,7 +301,7 @@ async fn from_gateway(
     let mut last = StorageError::new(ErrorKind::Unavailable, "no gateway is live");
     for node in gateways.iter().take(GATEWAYS_ASKED_MAX) {
         let state = view.fleet.session.state();
-        let answer = view.fleet.ask_gateway(view.terms(), &state, *node, &blocks, &call).await;
+        let answer = view.fleet.ask_gateway(view.options(), &state, *node, &blocks, &call).await;
         match view.settle(answer).await? {
             Ok(answer) => return Ok(answer),
             Err(error) => last = error,

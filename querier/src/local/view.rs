@@ -83,7 +83,7 @@ impl ClusterView {
     }
 
     /// Returns the parameters common to all requests of the view.
-    pub(crate) fn terms(&self) -> ViewTerms<'_> {
+    pub(crate) fn options(&self) -> ViewTerms<'_> {
         ViewTerms {
             version: self.state.version,
             newest_shard: self.state.shard_map.newest(),

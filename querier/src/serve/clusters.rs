@@ -110,7 +110,7 @@ async fn select_request(wire: &store::SelectRequest) -> Result<SelectRequest, St
 
 impl ClustersService {
     fn chosen(&self, scope: &Scope, admission: QueryAdmission) -> Result<ChosenClusters, String> {
-        let terms = self.clusters.terms(completeness(scope), admission);
+        let terms = self.clusters.options(completeness(scope), admission);
         let wanted = usize::try_from(scope.series_max).ok().filter(|wanted| *wanted > 0);
         let series_max = terms.series_max.min(wanted.unwrap_or(usize::MAX));
         self.clusters.with_uuids(

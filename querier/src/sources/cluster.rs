@@ -125,7 +125,7 @@ impl Source for RemoteQuerier {
     }
 
     fn completeness(&self) -> Completeness {
-        self.terms.completeness
+        self.options.completeness
     }
 
     async fn select(

@@ -59,7 +59,7 @@ pub(crate) struct RemoteQuerier {
     status: EntryStatus,
     /// The clusters that are read through this entry.
     pub(crate) clusters: Vec<KnownCluster>,
-    pub(crate) terms: Arc<SourceTerms>,
+    pub(crate) options: Arc<SourceTerms>,
     patience: Duration,
     /// By uuid: the versions that the query's change marks are from. Another querier of the cluster may not have them yet.
     marked_versions: Mutex<HashMap<String, u64>>,
@@ -101,7 +101,7 @@ impl RemoteQuerier {
             entry,
             status,
             clusters,
-            terms,
+            options: terms,
             patience,
             marked_versions: Mutex::default(),
             received,
@@ -115,7 +115,7 @@ impl RemoteQuerier {
     pub(crate) fn with(&self, clusters: Vec<KnownCluster>) -> Self {
         let entry = Arc::clone(&self.entry);
         let status = self.status.clone();
-        Self::new(entry, status, clusters, Arc::clone(&self.terms), self.patience)
+        Self::new(entry, status, clusters, Arc::clone(&self.options), self.patience)
     }
 
     /// Returns the time from which the entry's samples are used, if Thanos stores have older ones.
@@ -192,20 +192,20 @@ impl RemoteQuerier {
     }
 
     fn scope_of(&self, clusters: &[KnownCluster]) -> Scope {
-        let completeness = match self.terms.completeness {
+        let completeness = match self.options.completeness {
             Completeness::Exact => WireCompleteness::Exact,
             Completeness::Strict => WireCompleteness::Strict,
             Completeness::Partial => WireCompleteness::Partial,
         };
         let marked = self.marked_versions.lock();
         let version = |known: &KnownCluster| {
-            let version = marked.get(&known.uuid).or_else(|| self.terms.versions.get(&known.uuid))?;
+            let version = marked.get(&known.uuid).or_else(|| self.options.versions.get(&known.uuid))?;
             Some((known.uuid.clone(), *version))
         };
         Scope {
             clusters: clusters.iter().map(|known| known.uuid.clone()).collect(),
             completeness: completeness.into(),
-            series_max: self.terms.series_max as u64,
+            series_max: self.options.series_max as u64,
             versions: clusters.iter().filter_map(version).collect(),
         }
     }
@@ -248,7 +248,7 @@ impl RemoteQuerier {
         if let EntryHealth::Away { reason } = &self.status.health {
             return Err(self.unreachable(reason));
         }
-        self.terms.admission.before_remote_read()?;
+        self.options.admission.before_remote_read()?;
         let begun = Arc::new(Notify::new());
         let ask = async {
             // Boxed, because the future is large.
@@ -268,7 +268,7 @@ impl RemoteQuerier {
                 reason = self.entry.away() => Err(self.unreachable(&reason)),
             }
         };
-        if self.terms.completeness != Completeness::Partial {
+        if self.options.completeness != Completeness::Partial {
             return answer.await;
         }
         let late = |_| self.error(ErrorKind::Timeout, &format!("no answer within {:?}", self.patience));
@@ -295,7 +295,7 @@ impl RemoteQuerier {
         memory: &QueryMemory,
     ) -> Result<PartSet, StorageError> {
         // Release 0.2.0 does not read the limit in the scope.
-        let series_limit = request.series_limit.unwrap_or(usize::MAX).min(self.terms.series_max) as u64;
+        let series_limit = request.series_limit.unwrap_or(usize::MAX).min(self.options.series_max) as u64;
         let select = store::SelectRequest { series_limit, ..select_to_wire(request) };
         let wire = WireSelectRequest { scope: Some(self.scope_of(clusters)), select: Some(select) };
         let call = |mut client: RemoteClient| {

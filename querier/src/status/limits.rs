@@ -42,7 +42,7 @@ pub(crate) async fn ask(view: &ClusterView, values_max: usize) -> Result<SeriesL
             Ok((answer, served))
         }
     };
-    let answer = view.fleet.ask(view.terms(), &view.all_heads()?, call).await;
+    let answer = view.fleet.ask(view.options(), &view.all_heads()?, call).await;
     let answers = view.settle(answer).await?;
     found.warnings = answers.warnings;
     found.series = answers.parts.iter().map(|part| part.series).sum();

@@ -155,7 +155,7 @@ impl ClusterSource for ClusterOverview {
                 BlockState::Active => None,
                 BlockState::Tombstoned { reason, .. } => Some(reason.clone()),
             },
-            set_aside: entry.set_aside.clone(),
+            quarantined: entry.quarantined.clone(),
             deletes: entry.deletes.len(),
         });
         BlocksPage { total, blocks: blocks.collect() }

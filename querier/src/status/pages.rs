@@ -94,7 +94,7 @@ async fn list_or_warning<W: Clone + Send + Sync, M: PackableMessage>(
     call: fn(RemoteClient, W) -> PendingList,
 ) -> Result<(M, Vec<String>), StorageError> {
     match remote.list(request, call).await {
-        Err(error) if ReadKind::List.excuses(remote.terms.completeness, &error) => {
+        Err(error) if ReadKind::List.excuses(remote.options.completeness, &error) => {
             Ok((M::default(), vec![partial_warning(&error)]))
         }
         answer => answer,
@@ -104,8 +104,9 @@ async fn list_or_warning<W: Clone + Send + Sync, M: PackableMessage>(
 #[async_trait]
 impl RulesSource for AllRules {
     async fn groups(&self, alerts: AlertList, clusters: &[String]) -> Result<RuleGroups, StorageError> {
-        let view =
-            self.clusters.named(self.clusters.terms(Completeness::Strict, QueryAdmission::EXEMPT), clusters);
+        let view = self
+            .clusters
+            .named(self.clusters.options(Completeness::Strict, QueryAdmission::EXEMPT), clusters);
         let (mut groups, mut warnings) =
             if view.own.is_some() { self.own.reported(alerts).await } else { (Vec::new(), Vec::new()) };
         if groups.iter().any(|group| !group.has_scope) && self.clusters.inherits_global_rules() {
@@ -125,8 +126,9 @@ impl RulesSource for AllRules {
 #[async_trait]
 impl TargetsSource for AllTargets {
     async fn targets(&self, clusters: &[String]) -> Result<Targets, StorageError> {
-        let view =
-            self.clusters.named(self.clusters.terms(Completeness::Strict, QueryAdmission::EXEMPT), clusters);
+        let view = self
+            .clusters
+            .named(self.clusters.options(Completeness::Strict, QueryAdmission::EXEMPT), clusters);
         let mut targets =
             if view.own.is_some() { self.own.targets(clusters).await? } else { Targets::default() };
         let others = view.targets(&mut targets).await?;

@@ -12,7 +12,7 @@ use storage::StorageError;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
-use usage::{UsageBook, UsageLog};
+use usage::{UsageLog, UsageState};
 
 use crate::metrics::QuerierMetrics;
 
@@ -73,7 +73,7 @@ impl UsageSender {
 
 #[async_trait]
 impl UsageSource for UsageSender {
-    async fn book(&self, tenants: &[Arc<str>]) -> Result<UsageBook, StorageError> {
+    async fn state(&self, tenants: &[Arc<str>]) -> Result<UsageState, StorageError> {
         let read = async {
             self.send().await?;
             self.session.read_usage(tenants.iter().map(ToString::to_string).collect()).await

@@ -47,7 +47,7 @@ impl TestCluster {
                 shards: 2,
                 replicas: 2,
                 exemplars_max: 0,
-                founder_level: cluster::ClusterLevel::NEWEST,
+                bootstrap_level: cluster::ClusterLevel::NEWEST,
                 out_of_order_is_set: false,
                 earlier_labels: None,
             },

@@ -17,7 +17,7 @@ pub(super) struct AlertQueue {
 #[derive(Clone, Debug)]
 struct QueueEntry {
     /// The entry's position in the queue.
-    place: u64,
+    position: u64,
     /// Grows whenever the message is replaced.
     version: u64,
     message: AlertMessage,
@@ -46,7 +46,7 @@ impl AlertQueue {
         }
         let labels = message.labels.clone();
         self.order.insert(version, labels.clone());
-        self.by_labels.insert(labels, QueueEntry { place: version, version, message });
+        self.by_labels.insert(labels, QueueEntry { position: version, version, message });
         let mut pushed_out = 0;
         while self.order.len() > capacity.max(1) {
             if let Some((_, labels)) = self.order.pop_first() {
@@ -91,7 +91,7 @@ impl AlertQueue {
         for (message, version) in batch.messages.iter().zip(&batch.versions) {
             if let Some(entry) = self.by_labels.get(&message.labels).filter(|entry| entry.version == *version)
             {
-                self.order.remove(&entry.place);
+                self.order.remove(&entry.position);
                 self.by_labels.remove(&message.labels);
             }
         }

@@ -16,7 +16,7 @@ const PEAK_KB_MAX: u64 = 2_000_000;
 const HUNG: Duration = Duration::from_secs(120);
 
 /// What a target sends after the usual headers.
-struct Answer {
+struct Response {
     headers: &'static str,
     /// Body that is sent once.
     body: Vec<u8>,
@@ -24,7 +24,7 @@ struct Answer {
     endless: Option<(Vec<u8>, Duration)>,
 }
 
-impl Answer {
+impl Response {
     fn whole(headers: &'static str, body: impl Into<Vec<u8>>) -> Self {
         Self { headers, body: body.into(), endless: None }
     }
@@ -53,7 +53,7 @@ impl Answer {
     }
 }
 
-async fn serve(answer: Answer) -> (String, AbortOnDropHandle<()>) {
+async fn serve(answer: Response) -> (String, AbortOnDropHandle<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();
     let server = tokio::spawn(async move {
@@ -82,24 +82,28 @@ async fn each_gets_a_reason_within_little_memory() {
     let cases = [
         (
             "body_size_limit: 40MB",
-            Answer::endless(b"m 1\n".repeat(20_000), nothing),
+            Response::endless(b"m 1\n".repeat(20_000), nothing),
             "body size limit exceeded",
         ),
-        ("scrape_timeout: 1s", Answer::endless("m", Duration::from_millis(20)), "context deadline exceeded"),
-        ("scrape_timeout: 1s", Answer::whole("Content-Length: 9\r\nX: ", ""), "Get \"http"),
+        (
+            "scrape_timeout: 1s",
+            Response::endless("m", Duration::from_millis(20)),
+            "context deadline exceeded",
+        ),
+        ("scrape_timeout: 1s", Response::whole("Content-Length: 9\r\nX: ", ""), "Get \"http"),
         (
             "body_size_limit: 40MB",
-            Answer::whole("Content-Encoding: zstd\r\n", zeros(200 << 20)),
+            Response::whole("Content-Encoding: zstd\r\n", zeros(200 << 20)),
             "body size limit exceeded",
         ),
-        ("", Answer::whole("", format!("m{{{labels}}} 1\n")), "more than the 1024 labels allowed"),
+        ("", Response::whole("", format!("m{{{labels}}} 1\n")), "more than the 1024 labels allowed"),
         (
             "",
-            Answer::whole("", format!("m{{a=\"{}\"}} 1\n", "x".repeat(50 << 20))),
+            Response::whole("", format!("m{{a=\"{}\"}} 1\n", "x".repeat(50 << 20))),
             "a metric of more than the 4194304 bytes allowed",
         ),
-        ("", Answer::whole("", vec![b'x'; 50 << 20]), "a metric of more than the 4194304 bytes allowed"),
-        ("", Answer::whole("", vec![b'\"'; 50 << 20]), "expected a valid start token"),
+        ("", Response::whole("", vec![b'x'; 50 << 20]), "a metric of more than the 4194304 bytes allowed"),
+        ("", Response::whole("", vec![b'\"'; 50 << 20]), "expected a valid start token"),
     ];
     let cluster = ScraperCluster::start();
     let good = HttpTarget::start(TargetPage::text("good 1\n")).await;

@@ -58,7 +58,7 @@ impl ModelStore {
             shards: 1,
             replicas: 1,
             exemplars_max: 0,
-            founder_level: ClusterLevel::NEWEST,
+            bootstrap_level: ClusterLevel::NEWEST,
             out_of_order_is_set: false,
             earlier_labels: None,
         };

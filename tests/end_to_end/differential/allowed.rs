@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::answer::{AnswerVerdict, QueryAnswer, QueryCase};
+use super::response::{AnswerVerdict, QueryAnswer, QueryCase};
 
 /// A reason why two answers may differ.
 pub(super) struct AllowedDifference {

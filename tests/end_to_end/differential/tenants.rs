@@ -36,7 +36,7 @@ fn with_label(all: &[WrittenSeries], name: &str, value: &str) -> Vec<WrittenSeri
 }
 
 /// Returns the series of the tenant, and those of both tenants.
-fn of_tenants(all: &[WrittenSeries]) -> (Vec<WrittenSeries>, Vec<WrittenSeries>) {
+fn for_tenants(all: &[WrittenSeries]) -> (Vec<WrittenSeries>, Vec<WrittenSeries>) {
     let own = with_label(all, "namespace", "a");
     let mut other = with_label(all, "namespace", "zebra");
     let values = other.iter_mut().flat_map(|series| &mut series.samples).map(|(_, value)| value);
@@ -96,7 +96,7 @@ fn seed() -> u64 {
 async fn a_tenant_gets_the_answers_of_a_norn_of_its_own() {
     let dir = tempfile::tempdir().expect("a directory");
     write_access_file(dir.path());
-    let (own, both) = of_tenants(&data::all());
+    let (own, both) = for_tenants(&data::all());
     let twin = start(BinaryRelease::Today, &dir.path().join("twin"), "global: {}\n", &own).await;
     let config = "norn: {access_file: access.yml, cluster: {shards: 2}}\n";
     let shared = start(BinaryRelease::Today, dir.path(), config, &both).await;
@@ -120,7 +120,7 @@ async fn so_it_does_over_clusters_of_which_one_knows_no_tenants() {
         let config = format!(
             "global: {{external_labels: {{site: {name}}}}}\nnorn: {{cluster: {{name: {name}}}, global: {{listen_address: '{address}'}}}}\n"
         );
-        let (own, both) = of_tenants(part);
+        let (own, both) = for_tenants(part);
         clusters.push(start(release, &dir.path().join(name), &config, &both).await);
         entries.push(format!("{{name: {name}, addresses: ['{address}']}}"));
         readable.extend(with_label(&own, "site", name));

@@ -69,7 +69,7 @@ pub(crate) struct FaultsCluster {
     /// Host on which operator commands run.
     operator: ProcessHost,
     connector: Connector,
-    _turn: MutexGuard<'static, ()>,
+    _guard: MutexGuard<'static, ()>,
 }
 
 /// Allows one cluster at a time: with too little processor time for heartbeats, leaders change without any fault.
@@ -92,7 +92,7 @@ impl FaultsCluster {
         let turn = TURN.lock().await;
         let dir = dir.to_owned();
         let operator = nodes[INGESTERS].host.clone();
-        let mut cluster = Self { dir, nodes, shape, operator, connector, _turn: turn };
+        let mut cluster = Self { dir, nodes, shape, operator, connector, _guard: turn };
         cluster.nodes.iter().for_each(|node| cluster.configure(node));
         for index in 0..cluster.nodes.len() {
             cluster.begin(index);

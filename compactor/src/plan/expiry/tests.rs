@@ -9,7 +9,7 @@ use super::*;
 use crate::plan::history_tests::{DAY_MS, HistoryBench, NOW_MS, RAW_FOR_A_WEEK};
 use crate::plan::{FIVE_MINUTES_MS, HOUR_MS, discarded};
 
-const FOR_EVER: RetentionRules = RetentionRules::of_time(None);
+const FOR_EVER: RetentionRules = RetentionRules::from_time(None);
 const RESOLUTIONS_MS: [i64; 3] = [0, FIVE_MINUTES_MS, HOUR_MS];
 
 /// Returns rules from sources and days; an empty source means all series, and zero days no limit.
@@ -232,7 +232,7 @@ fn rules_are_set_at_their_level_and_again_for_new_external_labels() {
     let settings = std::sync::Arc::make_mut(bench.state.settings.as_mut().expect("it is founded"));
     settings.external_labels.insert("site".into(), "b".into());
     settings.earlier_labels =
-        Some(EarlierLabels { founding: BTreeMap::new(), former: Vec::new(), borders: Vec::new() });
+        Some(EarlierLabels { original: BTreeMap::new(), former: Vec::new(), borders: Vec::new() });
     let command = change(&bench, &configured).expect("selectors may match other series now");
     bench.apply(command);
     let set = bench.state.catalogue.selector_retention().expect("they are set");

@@ -8,7 +8,7 @@ use crate::plan::tests::{block, empty_state, join};
 
 const RULES: MergeRules = MergeRules {
     block_duration_ms: 10,
-    retention: RetentionRules::of_time(None),
+    retention: RetentionRules::from_time(None),
     split: SplitLimits::DEFAULT,
 };
 
@@ -109,7 +109,8 @@ fn shards_are_never_mixed() {
 
 #[test]
 fn windows_longer_than_a_tenth_of_the_retention_stay_as_they_are() {
-    let rules = |retention_ms| MergeRules { retention: RetentionRules::of_time(Some(retention_ms)), ..RULES };
+    let rules =
+        |retention_ms| MergeRules { retention: RetentionRules::from_time(Some(retention_ms)), ..RULES };
     let state = shard_1(0..12);
     check(&state, rules(399), &[]);
     check(

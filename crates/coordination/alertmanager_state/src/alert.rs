@@ -23,11 +23,11 @@ pub struct AlertFingerprint(pub u64);
 impl AlertFingerprint {
     /// Returns the fingerprint of a label set.
     pub fn from_labels(labels: &LabelSet) -> Self {
-        Self::of_pairs(labels.iter())
+        Self::from_pairs(labels.iter())
     }
 
     /// Returns the fingerprint of labels that are sorted by name; a value may be empty.
-    pub fn of_pairs<'a>(labels: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
+    pub fn from_pairs<'a>(labels: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
         let mut hash = 0xcbf2_9ce4_8422_2325_u64;
         for text in labels.into_iter().flat_map(|(name, value)| [name, value]) {
             for byte in text.bytes().chain([0xff]) {
@@ -70,7 +70,7 @@ pub struct PostedAlert {
 impl PostedAlert {
     /// Creates an alert from a ruler's notice. `source` links to the rule's expression, and `external_labels` are those of the
     /// cluster, which its alerts have unless they override them.
-    pub fn of_rule(
+    pub fn from_rule(
         notice: AlertNotice,
         source: &str,
         external_labels: &BTreeMap<String, String>,
@@ -105,7 +105,7 @@ impl PostedAlert {
     /// Validates a posted alert.
     ///
     /// # Errors
-    /// The first fault.
+    /// The first error.
     pub fn check(&self) -> Result<(), InputError> {
         if self.ends_at < self.starts_at {
             return Err(InputError::AlertTimes);
@@ -184,13 +184,13 @@ impl PostedAlert {
 /// The sort key of an alert in messages: job, instance, the number of labels, then label by label. Alerts without a job or an
 /// instance come last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct MessagePlace<'a> {
+pub struct MessageSortKey<'a> {
     job: (bool, &'a str),
     instance: (bool, &'a str),
     labels: &'a LabelSet,
 }
 
-impl<'a> MessagePlace<'a> {
+impl<'a> MessageSortKey<'a> {
     /// Returns the key of the alert with these labels.
     pub fn from_labels(labels: &'a LabelSet) -> Self {
         let value = |name| {
@@ -201,14 +201,14 @@ impl<'a> MessagePlace<'a> {
     }
 }
 
-impl Ord for MessagePlace<'_> {
+impl Ord for MessageSortKey<'_> {
     fn cmp(&self, other: &Self) -> Ordering {
         let values = (self.job, self.instance).cmp(&(other.job, other.instance));
         values.then_with(|| compare_labels(self.labels, other.labels))
     }
 }
 
-impl PartialOrd for MessagePlace<'_> {
+impl PartialOrd for MessageSortKey<'_> {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
@@ -251,7 +251,7 @@ mod tests {
 
     #[test]
     fn fingerprints_are_those_of_alertmanager() {
-        // Seen in an answer of Alertmanager 0.33.
+        // Seen in a response of Alertmanager 0.33.
         for (labels, expected) in
             [(vec![], "cbf29ce484222325"), (vec![("alertname", "x"), ("team", "a")], "06991eb08f04e7b4")]
         {
@@ -307,8 +307,8 @@ mod tests {
         ];
         for (index, left) in ordered.iter().enumerate() {
             for (other, right) in ordered.iter().enumerate() {
-                let places = [left, right].map(|alert| MessagePlace::from_labels(&alert.labels));
-                assert_eq!(places[0].cmp(&places[1]), index.cmp(&other), "{} {}", left.labels, right.labels);
+                let keys = [left, right].map(|alert| MessageSortKey::from_labels(&alert.labels));
+                assert_eq!(keys[0].cmp(&keys[1]), index.cmp(&other), "{} {}", left.labels, right.labels);
             }
         }
     }

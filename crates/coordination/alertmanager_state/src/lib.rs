@@ -6,16 +6,16 @@
 //! No I/O, no clock, no async: times come with the calls. Not here: routing, grouping and receivers (the crate `alertmanager`).
 
 mod alert;
-pub mod answer;
 mod command;
 mod encoding;
 mod error;
 mod log;
 mod matchers;
+pub mod response;
 mod silence;
 mod state;
 
-pub use alert::{AlertAnnotations, AlertFingerprint, MessagePlace, PostedAlert, compare_labels};
+pub use alert::{AlertAnnotations, AlertFingerprint, MessageSortKey, PostedAlert, compare_labels};
 pub use command::{AlertmanagerCommand, COMMAND_BYTES_MAX, VERSION};
 pub use error::{InputError, StateError};
 pub use log::{LogEntry, LogKey, sorted_fingerprints};

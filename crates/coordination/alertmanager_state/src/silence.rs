@@ -44,13 +44,13 @@ impl FromStr for SilenceId {
     type Err = InputError;
 
     fn from_str(text: &str) -> Result<Self, InputError> {
-        let fault = || InputError::Id(text.to_owned());
+        let error = || InputError::Id(text.to_owned());
         let parts: Vec<&str> = text.split('-').collect();
         let lengths: Vec<usize> = parts.iter().map(|part| part.len()).collect();
         if lengths != [8, 4, 4, 4, 12] || !text.bytes().all(|b| b == b'-' || b.is_ascii_hexdigit()) {
-            return Err(fault());
+            return Err(error());
         }
-        let number = u128::from_str_radix(&parts.concat(), 16).map_err(|_| fault())?;
+        let number = u128::from_str_radix(&parts.concat(), 16).map_err(|_| error())?;
         Ok(Self(number.to_be_bytes()))
     }
 }
@@ -131,7 +131,7 @@ impl SilenceDraft {
     /// Checks what does not depend on other silences.
     ///
     /// # Errors
-    /// The first fault.
+    /// The first error.
     pub fn check(&self) -> Result<(), InputError> {
         if self.matcher_sets.is_empty() {
             return Err(InputError::Missing("matcher set"));
@@ -179,18 +179,21 @@ impl SilenceDraft {
 fn check_set(index: usize, set: &[SilenceMatcher]) -> Result<(), String> {
     let mut matches_nothing_given = true;
     let mut patterns_bytes = 0;
-    for (place, matcher) in set.iter().enumerate() {
-        let fault = |fault: String| format!("invalid label matcher {place} in set {index}: {fault}");
+    for (position, matcher) in set.iter().enumerate() {
+        let to_error =
+            |to_error: String| format!("invalid label matcher {position} in set {index}: {to_error}");
         if matcher.name.is_empty() {
-            return Err(fault("invalid label name \"\"".to_owned()));
+            return Err(to_error("invalid label name \"\"".to_owned()));
         }
         let compiled = AlertMatcher::new(matcher.op, matcher.name.as_str(), matcher.value.as_str());
         let compiled = compiled.map_err(|error| {
-            fault(format!("invalid regular expression {}: {error}", quote(&matcher.value)))
+            to_error(format!("invalid regular expression {}: {error}", quote(&matcher.value)))
         })?;
         patterns_bytes += compiled.pattern_size_bytes();
         if patterns_bytes > PATTERNS_BYTES_MAX {
-            return Err(fault(format!("the patterns take more than the {PATTERNS_BYTES_MAX} bytes allowed")));
+            return Err(to_error(format!(
+                "the patterns take more than the {PATTERNS_BYTES_MAX} bytes allowed"
+            )));
         }
         let is_negative = matches!(matcher.op, MatchOp::NotEqual | MatchOp::NotRegex);
         matches_nothing_given &= !is_negative && compiled.matches("");

@@ -38,7 +38,7 @@ impl Alarm {
         Self::DiskAlmostFull,
     ];
     /// How long a process must be without the control group before it raises [`Alarm::ControlGroupUnavailable`].
-    pub const OUTAGE_PATIENCE_MS: i64 = 120_000;
+    pub const OUTAGE_ALARM_DELAY_MS: i64 = 120_000;
 
     /// Returns the value of `alertname`.
     pub fn name(self) -> &'static str {

@@ -1,4 +1,4 @@
-//! The commands of the book, with their one encoding.
+//! The commands of the state, with their one encoding.
 //!
 //! Binary, unlike the other commands of the control group, because a storm of alerts is many of them. The first byte
 //! distinguishes them: it is this format's version, and JSON begins with a printable character.
@@ -126,7 +126,7 @@ impl RuleChange {
         for _ in 0..cursor.count(2)? {
             let labels = read_labels(cursor)?;
             let alert = cursor.bytes()?;
-            // The book keeps bytes, and a ruler that takes the group over relies on them.
+            // The state keeps bytes, and a ruler that takes the group over relies on them.
             RuleAlert::decode(alert).map_err(|_| cursor.malformed("an alert is malformed"))?;
             put.push((labels, Arc::from(alert)));
         }
@@ -144,9 +144,9 @@ pub(crate) fn put_bytes(labels: &LabelSet, alert: &[u8]) -> usize {
     labels.as_bytes().len() + alert.len() + 10
 }
 
-/// Why bytes are no command of the book.
+/// Why bytes are no command of the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BookFormatError {
+pub enum AlertFormatError {
     /// They are damaged.
     #[error("malformed alert state command: {0}")]
     Malformed(ReadError),
@@ -161,9 +161,9 @@ pub enum BookFormatError {
     Empty,
 }
 
-/// A change of the book.
+/// A change of the state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum BookCommand {
+pub enum AlertCommand {
     /// Takes a group over: its previous holder can no longer change it. Idempotent.
     Take {
         /// The group, and the epoch of its lease.
@@ -185,7 +185,7 @@ pub enum BookCommand {
     },
 }
 
-impl BookCommand {
+impl AlertCommand {
     /// Returns the right under which it is proposed.
     pub fn right(&self) -> &GroupRight {
         match self {
@@ -219,14 +219,14 @@ impl BookCommand {
     ///
     /// # Errors
     /// If the bytes are malformed, or of a newer version.
-    pub fn decode(bytes: &[u8]) -> Result<Self, BookFormatError> {
+    pub fn decode(bytes: &[u8]) -> Result<Self, AlertFormatError> {
         match bytes {
-            [VERSION, ..] if bytes.len() > COMMAND_BYTES_MAX => Err(BookFormatError::TooLong(bytes.len())),
+            [VERSION, ..] if bytes.len() > COMMAND_BYTES_MAX => Err(AlertFormatError::TooLong(bytes.len())),
             [VERSION, body @ ..] => {
-                Self::read(&mut ByteCursor::new(body)).map_err(BookFormatError::Malformed)
+                Self::read(&mut ByteCursor::new(body)).map_err(AlertFormatError::Malformed)
             }
-            [version, ..] => Err(BookFormatError::Version(*version)),
-            [] => Err(BookFormatError::Empty),
+            [version, ..] => Err(AlertFormatError::Version(*version)),
+            [] => Err(AlertFormatError::Empty),
         }
     }
 
@@ -264,9 +264,9 @@ mod tests {
     #[test]
     fn bytes_never_change() {
         let right = GroupRight { group: "g".to_owned(), epoch: Epoch(300) };
-        let take = BookCommand::Take { right: right.clone(), at_ms: TimestampMs(1) };
+        let take = AlertCommand::Take { right: right.clone(), at_ms: TimestampMs(1) };
         assert_eq!(take.encode(), b"\x01\x01\x01g\xac\x02\x02");
-        assert_eq!(BookCommand::Drop { right: right.clone() }.encode(), b"\x01\x03\x01g\xac\x02");
+        assert_eq!(AlertCommand::Drop { right: right.clone() }.encode(), b"\x01\x03\x01g\xac\x02");
         let removed = vec![LabelSet::from_pairs([("a", "y")])];
         let rule = RuleChange {
             rule: RuleId(7),
@@ -276,13 +276,13 @@ mod tests {
             removed,
             put: vec![put("x")],
         };
-        let change = BookCommand::Change { right, rules: vec![rule] };
+        let change = AlertCommand::Change { right, rules: vec![rule] };
         let expected = b"\x01\x02\x01g\xac\x02\x01\x07\0\0\0\0\0\0\0\x04\0\x01u\x01\x04\x01a\x01y\x01\x04\x01a\x01x\x0b\0\x02\0\0\0\0\0\0\0\0\0";
         assert_eq!(change.encode(), expected);
         for command in [take, change] {
             let bytes = command.encode();
-            assert!((0..bytes.len()).all(|end| BookCommand::decode(&bytes[..end]).is_err()));
-            assert_eq!(BookCommand::decode(&bytes), Ok(command));
+            assert!((0..bytes.len()).all(|end| AlertCommand::decode(&bytes[..end]).is_err()));
+            assert_eq!(AlertCommand::decode(&bytes), Ok(command));
         }
     }
 
@@ -314,7 +314,7 @@ mod tests {
         let mut joined = whole.clone_head();
         for part in parts {
             let right = GroupRight { group: group.clone(), epoch: Epoch(u64::MAX) };
-            let command = BookCommand::Change { right, rules: vec![part.clone()] };
+            let command = AlertCommand::Change { right, rules: vec![part.clone()] };
             assert!(command.encode().len() <= PART_BYTES);
             joined.removed.extend(part.removed);
             joined.put.extend(part.put);
@@ -337,11 +337,11 @@ mod tests {
                 "malformed alert state command: malformed at byte 3: an unknown kind of command",
             ),
         ] {
-            assert_eq!(BookCommand::decode(bytes).unwrap_err().to_string(), expected);
+            assert_eq!(AlertCommand::decode(bytes).unwrap_err().to_string(), expected);
         }
         let mut long =
-            BookCommand::Drop { right: GroupRight { group: String::new(), epoch: Epoch(1) } }.encode();
+            AlertCommand::Drop { right: GroupRight { group: String::new(), epoch: Epoch(1) } }.encode();
         long.resize(COMMAND_BYTES_MAX + 1, 0);
-        assert_eq!(BookCommand::decode(&long), Err(BookFormatError::TooLong(long.len())));
+        assert_eq!(AlertCommand::decode(&long), Err(AlertFormatError::TooLong(long.len())));
     }
 }

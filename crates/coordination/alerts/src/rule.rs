@@ -1,6 +1,6 @@
 //! One alerting rule's alerts, and how the result of its query changes them.
 //!
-//! At each slot of its group: [`RuleMemory::evaluate`] with the result; [`RuleMemory::changes`] are committed to the book;
+//! At each slot of its group: [`RuleMemory::evaluate`] with the result; [`RuleMemory::changes`] are committed to the alert state;
 //! [`RuleMemory::series`] are stored; [`RuleMemory::notices`] are sent to Alertmanagers. Source of the states: Prometheus
 //! `rules/alerting.go`, `Eval`. It differs where a ruler or the whole cluster was down: see `docs/alerts.md`.
 
@@ -12,14 +12,14 @@ use model::labels::METRIC_NAME;
 use model::{LabelSet, TimeRange, TimestampMs};
 
 use crate::alert::{AlertAnnotations, AlertStage, AlertState, RuleAlert};
-use crate::book::RuleBook;
 use crate::command::{RuleChange, RuleId};
 use crate::gap::settling_ms;
+use crate::state::RuleAlertState;
 
 /// How long a resolved alert keeps being sent, as in Prometheus. It is last sent before that period ends, as the compliance
 /// specification of alert generators requires.
 const RESOLVED_KEPT_MS: i64 = 15 * 60_000;
-/// An alert with longer labels is not put into the book.
+/// An alert with longer labels is not put into the alert state.
 const LABELS_BYTES_MAX: usize = 64 << 10;
 /// The label of `ALERTS` that holds the state.
 const STATE_LABEL: &str = "alertstate";
@@ -46,7 +46,7 @@ impl AlertTimes {
 
 /// The settings of a rule and its group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RuleTerms {
+pub struct RuleOptions {
     /// Duration of `for`.
     pub for_ms: i64,
     /// Duration of `keep_firing_for`.
@@ -101,7 +101,7 @@ pub struct AlertNotice {
     pub ends_at_ms: TimestampMs,
 }
 
-/// One rule's alerts, and what the book knows of them.
+/// One rule's alerts, and what the alert state knows of them.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RuleMemory {
     alerts: BTreeMap<LabelSet, RuleAlert>,
@@ -109,46 +109,46 @@ pub struct RuleMemory {
     evaluated_ms: Option<TimestampMs>,
     /// Until which slot an absent series ends nothing: there was an outage, and data may still be missing.
     settled_ms: TimestampMs,
-    /// The longest gap in the data since the last answer.
+    /// The longest gap in the data since the last result.
     gap_ms: i64,
-    /// The first slot since the last answer at which the data was unavailable.
+    /// The first slot since the last result at which the data was unavailable.
     unavailable_ms: Option<TimestampMs>,
-    in_book: BTreeMap<LabelSet, BookedAlert>,
-    /// In how many changes without an answer each alert was sent: the book may have it as in any of them, or as `in_book` says.
+    committed: BTreeMap<LabelSet, CommittedAlert>,
+    /// In how many changes without a result each alert was sent: the alert state may have it as in any of them, or as `committed` says.
     in_doubt: BTreeMap<LabelSet, u64>,
-    /// The link to the rule's expression, as the book has it.
+    /// The link to the rule's expression, as the alert state has it.
     source: Arc<str>,
-    /// Whether changes are withheld from notices until the book has them.
+    /// Whether changes are withheld from notices until the alert state has them.
     withholds_news: bool,
 }
 
-/// An alert as it is stored in the book.
+/// An alert as it is stored in the alert state.
 #[derive(Clone, Debug, PartialEq)]
-struct BookedAlert {
+struct CommittedAlert {
     stage: AlertStage,
     annotations: AlertAnnotations,
 }
 
-impl From<&RuleAlert> for BookedAlert {
+impl From<&RuleAlert> for CommittedAlert {
     fn from(alert: &RuleAlert) -> Self {
         Self { stage: alert.stage, annotations: Arc::clone(&alert.annotations) }
     }
 }
 
 impl RuleMemory {
-    /// Loads a rule's alerts from the book.
-    pub fn from_book(book: &RuleBook) -> Self {
+    /// Loads a rule's alerts from the alert state.
+    pub fn from_state(state: &RuleAlertState) -> Self {
         let alert = |(labels, bytes): (&LabelSet, &Arc<[u8]>)| {
             let alert = RuleAlert::decode(bytes).expect("the book holds only alerts that were decoded once");
             (labels.clone(), alert)
         };
-        let alerts: BTreeMap<_, _> = book.alerts.iter().map(alert).collect();
-        let in_book =
-            alerts.iter().map(|(labels, alert)| (labels.clone(), BookedAlert::from(alert))).collect();
-        let evaluated_ms = Some(book.evaluated_ms);
-        let source = Arc::clone(&book.source);
-        let settled_ms = book.settled_ms;
-        Self { alerts, evaluated_ms, settled_ms, in_book, source, ..Self::default() }
+        let alerts: BTreeMap<_, _> = state.alerts.iter().map(alert).collect();
+        let committed =
+            alerts.iter().map(|(labels, alert)| (labels.clone(), CommittedAlert::from(alert))).collect();
+        let evaluated_ms = Some(state.evaluated_ms);
+        let source = Arc::clone(&state.source);
+        let settled_ms = state.settled_ms;
+        Self { alerts, evaluated_ms, settled_ms, committed, source, ..Self::default() }
     }
 
     /// Applies the result of the rule's query at a slot.
@@ -159,7 +159,7 @@ impl RuleMemory {
         &mut self,
         found: Vec<FoundAlert>,
         slot_ms: TimestampMs,
-        terms: &RuleTerms,
+        options: &RuleOptions,
         times: &AlertTimes,
     ) -> Result<(), RuleError> {
         let mut present = BTreeMap::new();
@@ -168,10 +168,10 @@ impl RuleMemory {
                 return Err(RuleError::SameLabelset);
             }
         }
-        self.mind_outage(slot_ms, terms, times);
+        self.mind_outage(slot_ms, options, times);
         let is_settling = slot_ms < self.settled_ms;
         self.alerts.retain(|labels, alert| {
-            present.contains_key(labels) || continues_absent(&mut alert.stage, slot_ms, terms, is_settling)
+            present.contains_key(labels) || continues_absent(&mut alert.stage, slot_ms, options, is_settling)
         });
         for (labels, found) in present {
             let FoundAlert { annotations, value, .. } = found;
@@ -184,27 +184,27 @@ impl RuleMemory {
                 Entry::Occupied(known) => {
                     let alert = known.into_mut();
                     alert.value = new.value;
-                    // Equal ones are shared with what the book is known to have.
+                    // Equal ones are shared with what the alert state is known to have.
                     if alert.annotations != new.annotations {
                         alert.annotations = new.annotations;
                     }
                     alert
                 }
-                Entry::Vacant(place) => place.insert(new),
+                Entry::Vacant(entry) => entry.insert(new),
             };
-            advance_present(&mut alert.stage, slot_ms, terms.for_ms);
-            alert.stage.lifetime_ms = terms.lifetime_ms;
+            advance_present(&mut alert.stage, slot_ms, options.for_ms);
+            alert.stage.lifetime_ms = options.lifetime_ms;
         }
         self.evaluated_ms = Some(slot_ms);
         let alerts = self.active().count();
-        if terms.limit > 0 && alerts as u64 > terms.limit {
+        if options.limit > 0 && alerts as u64 > options.limit {
             self.alerts.clear();
-            return Err(RuleError::Limit { limit: terms.limit, alerts });
+            return Err(RuleError::Limit { limit: options.limit, alerts });
         }
         Ok(())
     }
 
-    /// Notes a time in which the cluster stored no samples; it counts once, at the first answer after it.
+    /// Notes a time in which the cluster stored no samples; it counts once, at the first result after it.
     pub fn note_gap(&mut self, gap: TimeRange) {
         if self.evaluated_ms.is_some_and(|evaluated_ms| evaluated_ms < gap.end) {
             self.gap_ms = self.gap_ms.max(gap.end - gap.start);
@@ -217,15 +217,16 @@ impl RuleMemory {
     }
 
     /// Keeps alerts as they are while an outage distorts the result, and discounts a long one from `for`.
-    fn mind_outage(&mut self, slot_ms: TimestampMs, terms: &RuleTerms, times: &AlertTimes) {
+    fn mind_outage(&mut self, slot_ms: TimestampMs, options: &RuleOptions, times: &AlertTimes) {
         let unavailable_ms = self.unavailable_ms.take().map_or(0, |since_ms| slot_ms - since_ms);
         let gap_ms = std::mem::take(&mut self.gap_ms).max(unavailable_ms);
         let Some(evaluated_ms) = self.evaluated_ms.filter(|_| !self.alerts.is_empty()) else { return };
-        let away_ms = slot_ms - evaluated_ms - terms.interval_ms;
+        let away_ms = slot_ms - evaluated_ms - options.interval_ms;
         let is_long = away_ms >= times.lookback_ms;
         let gap_ms = if is_long { gap_ms.max(away_ms) } else { gap_ms };
         if gap_ms > 0 {
-            let settled_ms = slot_ms.saturating_add(settling_ms(gap_ms, &terms.ranges_ms, times.lookback_ms));
+            let settled_ms =
+                slot_ms.saturating_add(settling_ms(gap_ms, &options.ranges_ms, times.lookback_ms));
             self.settled_ms = self.settled_ms.max(settled_ms);
         }
         if !is_long {
@@ -236,18 +237,18 @@ impl RuleMemory {
         for alert in self.alerts.values_mut().filter(|alert| alert.stage.state() == AlertState::Pending) {
             let active_at_ms = &mut alert.stage.active_at_ms;
             *active_at_ms += away_ms;
-            if terms.for_ms >= times.grace_ms {
-                *active_at_ms = (*active_at_ms).max(slot_ms + times.grace_ms - terms.for_ms);
+            if options.for_ms >= times.grace_ms {
+                *active_at_ms = (*active_at_ms).max(slot_ms + times.grace_ms - options.for_ms);
             }
         }
     }
 
-    /// Returns what the book does not know yet; `None` for nothing.
+    /// Returns what the alert state does not know yet; `None` for nothing.
     pub fn changes(&self, rule: RuleId) -> Option<RuleChange> {
         self.changes_if(rule, |known, alert| known.stage != alert.stage)
     }
 
-    /// As [`RuleMemory::changes`], with the annotations of firing alerts that have changed: notifiers read them from the book.
+    /// As [`RuleMemory::changes`], with the annotations of firing alerts that have changed: notifiers read them from the alert state.
     pub fn changes_and_annotations(&self, rule: RuleId) -> Option<RuleChange> {
         self.changes_if(rule, |known, alert| {
             let is_firing = alert.stage.state() == AlertState::Firing;
@@ -258,16 +259,16 @@ impl RuleMemory {
     fn changes_if(
         &self,
         rule: RuleId,
-        differs: impl Fn(&BookedAlert, &RuleAlert) -> bool,
+        differs: impl Fn(&CommittedAlert, &RuleAlert) -> bool,
     ) -> Option<RuleChange> {
         let is_new = |labels: &LabelSet, alert: &RuleAlert| {
-            let is_known = self.in_book.get(labels).is_some_and(|known| !differs(known, alert));
+            let is_known = self.committed.get(labels).is_some_and(|known| !differs(known, alert));
             (!is_known || self.in_doubt.contains_key(labels)) && labels.as_bytes().len() <= LABELS_BYTES_MAX
         };
         let put = self.alerts.iter().filter(|(labels, alert)| is_new(labels, alert));
         let put: Vec<_> = put.map(|(labels, alert)| (labels.clone(), alert.encode().into())).collect();
-        let maybe_in_book = self.in_doubt.keys().filter(|labels| !self.in_book.contains_key(*labels));
-        let removed = self.in_book.keys().chain(maybe_in_book);
+        let maybe_committed = self.in_doubt.keys().filter(|labels| !self.committed.contains_key(*labels));
+        let removed = self.committed.keys().chain(maybe_committed);
         let removed = removed.filter(|labels| !self.alerts.contains_key(*labels));
         let removed: Vec<_> = removed.cloned().collect();
         let is_some = !put.is_empty() || !removed.is_empty();
@@ -275,9 +276,9 @@ impl RuleMemory {
     }
 
     /// Returns a change that records only the last slot; without it a successor would mistake the time since then for an
-    /// outage. `None` when the book has no alerts of the rule.
+    /// outage. `None` when the alert state has no alerts of the rule.
     pub fn last_slot(&self, rule: RuleId) -> Option<RuleChange> {
-        (!self.in_book.is_empty()).then(|| self.progress(rule))
+        (!self.committed.is_empty()).then(|| self.progress(rule))
     }
 
     fn progress(&self, rule: RuleId) -> RuleChange {
@@ -300,7 +301,7 @@ impl RuleMemory {
         }
     }
 
-    /// Notes that the book had no room for a change that was sent. It may still have an earlier one that got no answer.
+    /// Notes that the alert state had no room for a change that was sent. It may still have an earlier one that got no result.
     pub fn note_refused(&mut self, change: &RuleChange) {
         for labels in change.alerts() {
             match self.in_doubt.get_mut(labels) {
@@ -310,7 +311,7 @@ impl RuleMemory {
         }
     }
 
-    /// Notes that the book has a change that was sent.
+    /// Notes that the alert state has a change that was sent.
     pub fn note_committed(&mut self, change: &RuleChange) {
         for labels in change.alerts() {
             self.in_doubt.remove(labels);
@@ -319,22 +320,22 @@ impl RuleMemory {
             self.source = Arc::clone(&change.source);
         }
         for labels in &change.removed {
-            self.in_book.remove(labels);
+            self.committed.remove(labels);
         }
         for (labels, _) in &change.put {
             if let Some(alert) = self.alerts.get(labels) {
-                self.in_book.insert(labels.clone(), BookedAlert::from(alert));
+                self.committed.insert(labels.clone(), CommittedAlert::from(alert));
             }
         }
     }
 
-    /// Returns the alerts that fired as the book has them, and will be gone from it or pending again with the next change. One that
+    /// Returns the alerts that fired as the alert state has them, and will be gone from it or pending again with the next change. One that
     /// has no end yet, since its rule is gone or fails, ends at `at_ms`.
     pub fn leaving(&self, at_ms: TimestampMs) -> Vec<AlertNotice> {
         let fires_no_more =
             |labels: &LabelSet| self.alerts.get(labels).is_none_or(|alert| alert.stage.fired_at_ms.is_none());
-        let left = self.in_book.iter().filter(|(labels, _)| fires_no_more(labels));
-        let notice = |(labels, known): (&LabelSet, &BookedAlert)| {
+        let left = self.committed.iter().filter(|(labels, _)| fires_no_more(labels));
+        let notice = |(labels, known): (&LabelSet, &CommittedAlert)| {
             Some(AlertNotice {
                 labels: labels.clone(),
                 annotations: Arc::clone(&known.annotations),
@@ -345,12 +346,12 @@ impl RuleMemory {
         left.filter_map(notice).collect()
     }
 
-    /// Returns the link to the rule's expression, as the book has it; empty if unknown.
+    /// Returns the link to the rule's expression, as the alert state has it; empty if unknown.
     pub fn source(&self) -> &str {
         &self.source
     }
 
-    /// Forgets all alerts: their rule is gone. The book still has to be updated.
+    /// Forgets all alerts: their rule is gone. The alert state still has to be updated.
     pub fn clear(&mut self) {
         self.alerts.clear();
     }
@@ -372,24 +373,29 @@ impl RuleMemory {
         self.active().flat_map(both).collect()
     }
 
-    /// Withholds from notices what the book does not have yet, until [`RuleMemory::release_news`]: it is about to be committed,
+    /// Withholds from notices what the alert state does not have yet, until [`RuleMemory::release_news`]: it is about to be committed,
     /// and that may fail.
     pub fn withhold_news(&mut self) {
         self.withholds_news = true;
     }
 
-    /// Stops withholding changes: everything that the book accepts is committed.
+    /// Stops withholding changes: everything that the alert state accepts is committed.
     pub fn release_news(&mut self) {
         self.withholds_news = false;
     }
 
     /// Returns the notices that are due at a time, and marks them as sent.
-    pub fn notices(&mut self, at_ms: TimestampMs, terms: &RuleTerms, times: &AlertTimes) -> Vec<AlertNotice> {
-        let ends_at_ms = at_ms + times.validity_ms(terms.interval_ms);
+    pub fn notices(
+        &mut self,
+        at_ms: TimestampMs,
+        options: &RuleOptions,
+        times: &AlertTimes,
+    ) -> Vec<AlertNotice> {
+        let ends_at_ms = at_ms + times.validity_ms(options.interval_ms);
         let mut notices = Vec::new();
-        let in_book = self.withholds_news.then_some(&self.in_book);
+        let committed = self.withholds_news.then_some(&self.committed);
         for (labels, alert) in
-            self.alerts.iter_mut().filter(|(labels, alert)| may_tell(in_book, labels, alert))
+            self.alerts.iter_mut().filter(|(labels, alert)| may_tell(committed, labels, alert))
         {
             let is_due = alert.sent_at_ms.is_none_or(|sent_ms| {
                 alert.stage.resolved_at_ms.is_some_and(|resolved_ms| resolved_ms > sent_ms)
@@ -410,14 +416,14 @@ impl RuleMemory {
 
     /// Returns the firing alerts for receivers that will get no further update from here until `ends_at_ms`.
     pub fn last_notices(&self, ends_at_ms: TimestampMs) -> Vec<AlertNotice> {
-        let in_book = self.withholds_news.then_some(&self.in_book);
-        let firing = self.active().filter(|(labels, alert)| may_tell(in_book, labels, alert));
+        let committed = self.withholds_news.then_some(&self.committed);
+        let firing = self.active().filter(|(labels, alert)| may_tell(committed, labels, alert));
         firing.filter_map(|(labels, alert)| notice(labels, alert, ends_at_ms)).collect()
     }
 }
 
-impl RuleBook {
-    /// Returns the notice for one of the rule's alerts, as the book has it; `None` for a pending one. A firing one ends at
+impl RuleAlertState {
+    /// Returns the notice for one of the rule's alerts, as the alert state has it; `None` for a pending one. A firing one ends at
     /// `ends_at_ms` unless it is updated before, and a heartbeat when its lifetime is over.
     pub fn notice(&self, labels: &LabelSet, stored: &[u8], ends_at_ms: TimestampMs) -> Option<AlertNotice> {
         let alert = RuleAlert::decode(stored).expect("the book holds only alerts that were decoded once");
@@ -426,16 +432,20 @@ impl RuleBook {
     }
 }
 
-/// Returns whether an alert has reached the same state in the book, if that is required.
-fn may_tell(in_book: Option<&BTreeMap<LabelSet, BookedAlert>>, labels: &LabelSet, alert: &RuleAlert) -> bool {
-    in_book.is_none_or(|book| book.get(labels).is_some_and(|known| known.stage == alert.stage))
+/// Returns whether an alert has reached the same state in the alert state, if that is required.
+fn may_tell(
+    committed: Option<&BTreeMap<LabelSet, CommittedAlert>>,
+    labels: &LabelSet,
+    alert: &RuleAlert,
+) -> bool {
+    committed.is_none_or(|state| state.get(labels).is_some_and(|known| known.stage == alert.stage))
 }
 
 /// Returns whether an alert whose series is absent is remembered, and how.
 fn continues_absent(
     stage: &mut AlertStage,
     slot_ms: TimestampMs,
-    terms: &RuleTerms,
+    options: &RuleOptions,
     is_settling: bool,
 ) -> bool {
     match stage.state() {
@@ -445,9 +455,9 @@ fn continues_absent(
         _ if is_settling => true,
         AlertState::Pending => false,
         AlertState::Firing => {
-            if terms.keep_firing_for_ms > 0 {
+            if options.keep_firing_for_ms > 0 {
                 let since_ms = *stage.kept_since_ms.get_or_insert(slot_ms);
-                if slot_ms - since_ms < terms.keep_firing_for_ms {
+                if slot_ms - since_ms < options.keep_firing_for_ms {
                     return true;
                 }
             }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use alerts::{
-    AlertAnnotations, AlertBookState, AlertNotice, AlertState, AlertTimes, BookCommand, FoundAlert,
-    GroupRight, RuleError, RuleId, RuleMemory, RuleTerms,
+    AlertAnnotations, AlertCommand, AlertNotice, AlertState, AlertTimes, AlertingState, FoundAlert,
+    GroupRight, RuleError, RuleId, RuleMemory, RuleOptions,
 };
 use model::{Epoch, LabelSet, TimeRange, TimestampMs};
 use proptest::prelude::*;
@@ -19,13 +19,13 @@ const TIMES: AlertTimes = AlertTimes {
 };
 
 /// `for` and `keep_firing_for`, in minutes.
-fn terms(for_minutes: i64, keep_minutes: i64) -> RuleTerms {
-    RuleTerms {
+fn options(for_minutes: i64, keep_minutes: i64) -> RuleOptions {
+    RuleOptions {
         for_ms: for_minutes * MINUTE,
         keep_firing_for_ms: keep_minutes * MINUTE,
         limit: 0,
         interval_ms: MINUTE,
-        ..RuleTerms::default()
+        ..RuleOptions::default()
     }
 }
 
@@ -40,7 +40,7 @@ fn labels(name: &str) -> LabelSet {
 
 /// Evaluates at slot after slot: `x` the series is there, `_` it is not, `?` no ruler evaluates, `e` the query is not answered.
 /// Returns the states: `p` pending, `f` firing, `r` resolved, `.` none; in upper case where a notice was sent.
-fn states(script: &str, terms: RuleTerms) -> String {
+fn states(script: &str, options: RuleOptions) -> String {
     let mut memory = RuleMemory::default();
     let slot = |(minute, now): (i64, char)| {
         let at_ms = minute * MINUTE;
@@ -48,12 +48,12 @@ fn states(script: &str, terms: RuleTerms) -> String {
             '?' => return '?',
             'e' => {
                 memory.note_unavailable(TimestampMs(at_ms));
-                memory.notices(TimestampMs(at_ms), &terms, &TIMES)
+                memory.notices(TimestampMs(at_ms), &options, &TIMES)
             }
             _ => {
                 let result = if now == 'x' { vec![found("a", minute as f64)] } else { Vec::new() };
-                assert_eq!(memory.evaluate(result, TimestampMs(at_ms), &terms, &TIMES), Ok(()));
-                memory.notices(TimestampMs(at_ms), &terms, &TIMES)
+                assert_eq!(memory.evaluate(result, TimestampMs(at_ms), &options, &TIMES), Ok(()));
+                memory.notices(TimestampMs(at_ms), &options, &TIMES)
             }
         };
         let active = memory.active().next().map(|(_, alert)| alert.stage.state());
@@ -86,7 +86,7 @@ fn alerts_come_and_go() {
         ("after it absence ends nothing until data are back", (0, 0), "x?????????______", "F?????????FFFFFR"),
         ("nor does it forget who was pending", (3, 0), "x?????????_____xx", "p?????????pppppFF"),
     ] {
-        assert_eq!(states(script, terms(for_minutes, keep_minutes)), expected, "{what}");
+        assert_eq!(states(script, options(for_minutes, keep_minutes)), expected, "{what}");
     }
 }
 
@@ -94,33 +94,37 @@ fn alerts_come_and_go() {
 fn who_was_pending_waits_a_grace_after_an_outage() {
     let script = format!("{}{}{}", "x".repeat(10), "?".repeat(20), "x".repeat(12));
     let expected = format!("{}{}{}FF", "p".repeat(10), "?".repeat(20), "p".repeat(10));
-    assert_eq!(states(&script, terms(12, 0)), expected, "2 minutes were left, and it waits 10");
+    assert_eq!(states(&script, options(12, 0)), expected, "2 minutes were left, and it waits 10");
 }
 
 #[test]
 fn after_too_long_an_outage_who_was_pending_is_new() {
     let script = format!("xxx{}xxxxx", "?".repeat(70));
-    assert_eq!(states(&script, terms(4, 0)), format!("ppp{}ppppF", "?".repeat(70)));
+    assert_eq!(states(&script, options(4, 0)), format!("ppp{}ppppF", "?".repeat(70)));
 }
 
 #[test]
 fn unavailable_data_resolves_nothing_during_or_after_an_outage() {
-    let told = states(&format!("x{}", "e".repeat(70)), terms(0, 0));
-    assert_eq!(told, "F".repeat(71));
-    assert_eq!(states("xee______", terms(0, 0)), "FFFFFFFFR", "the lookback refills");
-    let hourly = RuleTerms { ranges_ms: vec![60 * MINUTE], ..terms(0, 0) };
-    let told = states(&format!("x{}{}", "e".repeat(10), "_".repeat(62)), hourly);
-    assert_eq!(told, format!("{}R", "F".repeat(72)), "a rate is too low until the gap has left its range");
+    let notified = states(&format!("x{}", "e".repeat(70)), options(0, 0));
+    assert_eq!(notified, "F".repeat(71));
+    assert_eq!(states("xee______", options(0, 0)), "FFFFFFFFR", "the lookback refills");
+    let hourly = RuleOptions { ranges_ms: vec![60 * MINUTE], ..options(0, 0) };
+    let notified = states(&format!("x{}{}", "e".repeat(10), "_".repeat(62)), hourly);
+    assert_eq!(
+        notified,
+        format!("{}R", "F".repeat(72)),
+        "a rate is too low until the gap has left its range"
+    );
 }
 
 #[test]
 fn a_short_gap_between_two_evaluations_counts_once() {
-    let terms = RuleTerms { ranges_ms: vec![MINUTE], ..terms(0, 0) };
+    let settings = RuleOptions { ranges_ms: vec![MINUTE], ..options(0, 0) };
     let mut memory = RuleMemory::default();
-    memory.evaluate(vec![found("a", 1.0)], TimestampMs(0), &terms, &TIMES).expect("one series");
+    memory.evaluate(vec![found("a", 1.0)], TimestampMs(0), &settings, &TIMES).expect("one series");
     let mut fires_at = |minute: i64| {
         memory.note_gap(TimeRange::from_ms(20_000, 40_000));
-        memory.evaluate(Vec::new(), TimestampMs(minute * MINUTE), &terms, &TIMES).expect("no series");
+        memory.evaluate(Vec::new(), TimestampMs(minute * MINUTE), &settings, &TIMES).expect("no series");
         memory.active().count() == 1
     };
     assert_eq!([fires_at(1), fires_at(2), fires_at(3)], [true, true, false]);
@@ -128,10 +132,10 @@ fn a_short_gap_between_two_evaluations_counts_once() {
 
 #[test]
 fn the_lifetime_of_a_heartbeat_follows_the_times_in_its_stored_form() {
-    let terms = RuleTerms { lifetime_ms: Some(60), ..terms(0, 0) };
+    let settings = RuleOptions { lifetime_ms: Some(60), ..options(0, 0) };
     let mut memory = RuleMemory::default();
     let alert = FoundAlert { annotations: Default::default(), ..found("a", 0.0) };
-    memory.evaluate(vec![alert], TimestampMs(1), &terms, &TIMES).expect("one series");
+    memory.evaluate(vec![alert], TimestampMs(1), &settings, &TIMES).expect("one series");
     let change = memory.changes(RuleId::new("A", [], 0)).expect("it is new");
     assert_eq!(*change.put[0].1, [9, 2, 2, 120, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
 }
@@ -143,7 +147,7 @@ fn raising_for_makes_a_firing_alert_pending_again() {
         let result = memory.evaluate(
             vec![found("a", 1.0)],
             TimestampMs(minute * MINUTE),
-            &terms(for_minutes, 0),
+            &options(for_minutes, 0),
             &TIMES,
         );
         assert_eq!(result, Ok(()));
@@ -158,24 +162,27 @@ fn raising_for_makes_a_firing_alert_pending_again() {
 #[test]
 fn notices_have_prometheus_s_times() {
     let mut memory = RuleMemory::default();
-    let terms = RuleTerms { interval_ms: 2 * MINUTE, ..terms(0, 0) };
-    memory.evaluate(vec![found("a", 7.0)], TimestampMs(1000), &terms, &TIMES).expect("one series");
+    let settings = RuleOptions { interval_ms: 2 * MINUTE, ..options(0, 0) };
+    memory.evaluate(vec![found("a", 7.0)], TimestampMs(1000), &settings, &TIMES).expect("one series");
     let notice = |ends_at_ms| AlertNotice {
         labels: labels("a"),
         annotations: found("a", 7.0).annotations,
         starts_at_ms: TimestampMs(1000),
         ends_at_ms,
     };
-    assert_eq!(memory.notices(TimestampMs(1000), &terms, &TIMES), [notice(TimestampMs(1000 + 8 * MINUTE))]);
-    assert_eq!(memory.notices(TimestampMs(1000 + MINUTE - 1), &terms, &TIMES), []);
     assert_eq!(
-        memory.notices(TimestampMs(1000 + MINUTE), &terms, &TIMES),
+        memory.notices(TimestampMs(1000), &settings, &TIMES),
+        [notice(TimestampMs(1000 + 8 * MINUTE))]
+    );
+    assert_eq!(memory.notices(TimestampMs(1000 + MINUTE - 1), &settings, &TIMES), []);
+    assert_eq!(
+        memory.notices(TimestampMs(1000 + MINUTE), &settings, &TIMES),
         [notice(TimestampMs(1000 + 9 * MINUTE))]
     );
     assert_eq!(memory.last_notices(TimestampMs(99)), [notice(TimestampMs(99))]);
-    memory.evaluate(Vec::new(), TimestampMs(1001 + MINUTE), &terms, &TIMES).expect("nothing");
+    memory.evaluate(Vec::new(), TimestampMs(1001 + MINUTE), &settings, &TIMES).expect("nothing");
     assert_eq!(
-        memory.notices(TimestampMs(1001 + MINUTE), &terms, &TIMES),
+        memory.notices(TimestampMs(1001 + MINUTE), &settings, &TIMES),
         [notice(TimestampMs(1001 + MINUTE))],
         "at once when it is over"
     );
@@ -205,15 +212,15 @@ fn the_timelines_of_the_compliance_tests() {
         ("ZeroFor_SmallFor_SmallFor", 15, &[(120, 315)], &[('F', 150, 270), ('R', 330, 1170)]),
     ];
     for (name, for_s, active, expected) in cases {
-        let terms = RuleTerms { for_ms: for_s * 1000, interval_ms: 30_000, ..terms(0, 0) };
+        let settings = RuleOptions { for_ms: for_s * 1000, interval_ms: 30_000, ..options(0, 0) };
         let mut memory = RuleMemory::default();
-        let mut told = Vec::new();
+        let mut notified = Vec::new();
         for at_s in (0..3600).step_by(30) {
             let is_active = active.iter().any(|(from, to)| (*from..*to).contains(&at_s));
             let result = if is_active { vec![found("a", 11.0)] } else { Vec::new() };
-            memory.evaluate(result, TimestampMs(at_s * 1000), &terms, &TIMES).expect("one series");
-            let notices = memory.notices(TimestampMs(at_s * 1000), &terms, &TIMES);
-            told.extend(notices.iter().map(|notice| {
+            memory.evaluate(result, TimestampMs(at_s * 1000), &settings, &TIMES).expect("one series");
+            let notices = memory.notices(TimestampMs(at_s * 1000), &settings, &TIMES);
+            notified.extend(notices.iter().map(|notice| {
                 let is_over = notice.ends_at_ms <= TimestampMs(at_s * 1000);
                 assert!(is_over || notice.ends_at_ms == TimestampMs((at_s + 240) * 1000), "{name} at {at_s}");
                 (if is_over { 'R' } else { 'F' }, at_s)
@@ -222,16 +229,16 @@ fn the_timelines_of_the_compliance_tests() {
         let expected = expected
             .iter()
             .flat_map(|(state, first, last)| (*first..=*last).step_by(60).map(|at_s| (*state, at_s)));
-        assert_eq!(told, expected.collect::<Vec<_>>(), "{name}");
+        assert_eq!(notified, expected.collect::<Vec<_>>(), "{name}");
     }
 }
 
 #[test]
-fn the_book_gets_annotations_that_changed_when_somebody_notifies() {
+fn the_state_gets_annotations_that_changed_when_somebody_notifies() {
     let mut memory = RuleMemory::default();
     let id = RuleId::new("A", [], 0);
     let mut evaluate = |minute: i64, found: Vec<FoundAlert>| {
-        memory.evaluate(found, TimestampMs(minute * MINUTE), &terms(0, 0), &TIMES).expect("they differ");
+        memory.evaluate(found, TimestampMs(minute * MINUTE), &options(0, 0), &TIMES).expect("they differ");
         let put = |change: Option<alerts::RuleChange>| change.map_or(0, |change| change.put.len());
         let counts = (put(memory.changes(id)), put(memory.changes_and_annotations(id)));
         if let Some(change) = memory.changes_and_annotations(id) {
@@ -245,7 +252,7 @@ fn the_book_gets_annotations_that_changed_when_somebody_notifies() {
 }
 
 #[test]
-fn alerts_that_leave_the_book_have_an_end() {
+fn alerts_that_leave_the_state_have_an_end() {
     let mut memory = RuleMemory::default();
     let id = RuleId::new("A", [], 0);
     let commit = |memory: &mut RuleMemory| {
@@ -253,11 +260,11 @@ fn alerts_that_leave_the_book_have_an_end() {
         memory.note_committed(&change);
     };
     memory
-        .evaluate(vec![found("a", 1.0), found("b", 1.0)], TimestampMs(0), &terms(0, 0), &TIMES)
+        .evaluate(vec![found("a", 1.0), found("b", 1.0)], TimestampMs(0), &options(0, 0), &TIMES)
         .expect("they differ");
     assert_eq!(memory.leaving(TimestampMs(7)), [], "the book never had them");
     commit(&mut memory);
-    memory.evaluate(vec![found("a", 1.0)], TimestampMs(MINUTE), &terms(0, 0), &TIMES).expect("one");
+    memory.evaluate(vec![found("a", 1.0)], TimestampMs(MINUTE), &options(0, 0), &TIMES).expect("one");
     assert_eq!(memory.leaving(TimestampMs(2 * MINUTE)), [], "the book tells the end itself");
     commit(&mut memory);
     memory.clear();
@@ -272,21 +279,21 @@ fn alerts_that_leave_the_book_have_an_end() {
 fn what_may_not_be_committed_is_told_to_nobody() {
     let mut memory = RuleMemory::default();
     let id = RuleId::new("A", [], 0);
-    let terms = terms(0, 0);
+    let settings = options(0, 0);
     let starts =
         |notices: Vec<AlertNotice>| notices.into_iter().map(|notice| notice.labels).collect::<Vec<_>>();
-    memory.evaluate(vec![found("a", 1.0)], TimestampMs(0), &terms, &TIMES).expect("one series");
+    memory.evaluate(vec![found("a", 1.0)], TimestampMs(0), &settings, &TIMES).expect("one series");
     memory.note_committed(&memory.changes(id).expect("it is new"));
     memory
-        .evaluate(vec![found("a", 1.0), found("b", 1.0)], TimestampMs(MINUTE), &terms, &TIMES)
+        .evaluate(vec![found("a", 1.0), found("b", 1.0)], TimestampMs(MINUTE), &settings, &TIMES)
         .expect("they differ");
     memory.withhold_news();
     assert_eq!(starts(memory.last_notices(TimestampMs(2 * MINUTE))), [labels("a")]);
-    assert_eq!(starts(memory.notices(TimestampMs(2 * MINUTE), &terms, &TIMES)), [labels("a")]);
+    assert_eq!(starts(memory.notices(TimestampMs(2 * MINUTE), &settings, &TIMES)), [labels("a")]);
     memory.note_committed(&memory.changes(id).expect("one is new"));
     assert_eq!(starts(memory.last_notices(TimestampMs(2 * MINUTE))), [labels("a"), labels("b")]);
     memory
-        .evaluate(vec![found("a", 1.0), found("c", 1.0)], TimestampMs(2 * MINUTE), &terms, &TIMES)
+        .evaluate(vec![found("a", 1.0), found("c", 1.0)], TimestampMs(2 * MINUTE), &settings, &TIMES)
         .expect("they differ");
     memory.release_news();
     assert_eq!(
@@ -297,15 +304,15 @@ fn what_may_not_be_committed_is_told_to_nobody() {
 }
 
 #[test]
-fn an_alert_is_removed_from_the_book_unless_all_its_changes_were_refused() {
+fn an_alert_is_removed_from_the_state_unless_all_its_changes_were_refused() {
     let id = RuleId::new("A", [], 0);
     for (sent, refused) in [(1, 0), (1, 1), (2, 1), (2, 2)] {
         let mut memory = RuleMemory::default();
-        memory.evaluate(vec![found("a", 1.0)], TimestampMs(0), &terms(2, 0), &TIMES).expect("one series");
+        memory.evaluate(vec![found("a", 1.0)], TimestampMs(0), &options(2, 0), &TIMES).expect("one series");
         let change = memory.changes(id).expect("it is new");
         (0..sent).for_each(|_| memory.note_sent(&change));
         (0..refused).for_each(|_| memory.note_refused(&change));
-        memory.evaluate(Vec::new(), TimestampMs(MINUTE), &terms(2, 0), &TIMES).expect("no series");
+        memory.evaluate(Vec::new(), TimestampMs(MINUTE), &options(2, 0), &TIMES).expect("no series");
         let removed = (sent > refused).then(|| vec![labels("a")]);
         assert_eq!(memory.changes(id).map(|change| change.removed), removed, "{refused} of {sent} refused");
     }
@@ -314,7 +321,7 @@ fn an_alert_is_removed_from_the_book_unless_all_its_changes_were_refused() {
 #[test]
 fn series_tell_of_the_state() {
     let mut memory = RuleMemory::default();
-    memory.evaluate(vec![found("a", 7.0)], TimestampMs(61_999), &terms(1, 0), &TIMES).expect("one series");
+    memory.evaluate(vec![found("a", 7.0)], TimestampMs(61_999), &options(1, 0), &TIMES).expect("one series");
     let series: Vec<_> =
         memory.series().into_iter().map(|(labels, value)| (labels.to_string(), value)).collect();
     let expected = [
@@ -327,7 +334,7 @@ fn series_tell_of_the_state() {
 #[test]
 fn a_bad_result_tells_nobody() {
     let mut memory = RuleMemory::default();
-    let limited = RuleTerms { limit: 1, ..terms(0, 0) };
+    let limited = RuleOptions { limit: 1, ..options(0, 0) };
     memory.evaluate(vec![found("a", 1.0)], TimestampMs(0), &limited, &TIMES).expect("one series");
     let before = memory.clone();
     let same = memory.evaluate(vec![found("b", 1.0), found("b", 2.0)], TimestampMs(MINUTE), &limited, &TIMES);
@@ -340,7 +347,7 @@ fn a_bad_result_tells_nobody() {
     );
 }
 
-/// A ruler's memory of one rule with the cluster's book beside it.
+/// A ruler's memory of one rule with the cluster's state beside it.
 struct TestRuler {
     memory: RuleMemory,
     right: GroupRight,
@@ -348,60 +355,60 @@ struct TestRuler {
 }
 
 impl TestRuler {
-    fn take(book: &mut AlertBookState, epoch: u64) -> Self {
+    fn take(state: &mut AlertingState, epoch: u64) -> Self {
         let right = GroupRight { group: "g".to_owned(), epoch: Epoch(epoch) };
         let rule = RuleId::new("A", [], 0);
-        assert_eq!(book.apply(BookCommand::Take { right: right.clone(), at_ms: TimestampMs(0) }), Ok(()));
-        let group = book.group("g").expect("it was taken");
-        let memory = group.rules().get(&rule).map(RuleMemory::from_book).unwrap_or_default();
+        assert_eq!(state.apply(AlertCommand::Take { right: right.clone(), at_ms: TimestampMs(0) }), Ok(()));
+        let group = state.group("g").expect("it was taken");
+        let memory = group.rules().get(&rule).map(RuleMemory::from_state).unwrap_or_default();
         Self { memory, right, rule }
     }
 
     /// Evaluates, commits through the encoding, and returns what is stored and when each alert that is sent began.
     fn step(
         &mut self,
-        book: &mut AlertBookState,
+        state: &mut AlertingState,
         result: Vec<FoundAlert>,
         at_ms: i64,
-        terms: &RuleTerms,
+        options: &RuleOptions,
     ) -> Seen {
-        self.memory.evaluate(result, TimestampMs(at_ms), terms, &TIMES).expect("no alert twice, no limit");
+        self.memory.evaluate(result, TimestampMs(at_ms), options, &TIMES).expect("no alert twice, no limit");
         for part in self.memory.changes(self.rule).into_iter().flat_map(|change| change.split("g")) {
-            let command = BookCommand::Change { right: self.right.clone(), rules: vec![part.clone()] };
-            let command = BookCommand::decode(&command.encode()).expect("what was encoded");
+            let command = AlertCommand::Change { right: self.right.clone(), rules: vec![part.clone()] };
+            let command = AlertCommand::decode(&command.encode()).expect("what was encoded");
             self.memory.note_sent(&part);
-            assert_eq!(book.apply(command), Ok(()));
+            assert_eq!(state.apply(command), Ok(()));
             self.memory.note_committed(&part);
         }
         assert_eq!(self.memory.changes(self.rule), None, "the book knows all");
         self.seen()
     }
 
-    /// Evaluates and sends the change, which reaches the book if one is given. No answer comes.
+    /// Evaluates and sends the change, which reaches the alert state if one is given. No result comes.
     fn step_unanswered(
         &mut self,
-        book: Option<&mut AlertBookState>,
+        state: Option<&mut AlertingState>,
         result: Vec<FoundAlert>,
         at_ms: i64,
-        terms: &RuleTerms,
+        options: &RuleOptions,
     ) {
-        self.memory.evaluate(result, TimestampMs(at_ms), terms, &TIMES).expect("no alert twice, no limit");
+        self.memory.evaluate(result, TimestampMs(at_ms), options, &TIMES).expect("no alert twice, no limit");
         let Some(change) = self.memory.changes(self.rule) else { return };
         self.memory.note_sent(&change);
-        if let Some(book) = book {
-            let command = BookCommand::Change { right: self.right.clone(), rules: vec![change] };
-            assert_eq!(book.apply(command), Ok(()));
+        if let Some(state) = state {
+            let command = AlertCommand::Change { right: self.right.clone(), rules: vec![change] };
+            assert_eq!(state.apply(command), Ok(()));
         }
     }
 
     fn seen(&self) -> Seen {
         let alerts = self.memory.active().map(|(labels, alert)| (labels.clone(), alert.stage));
-        let told = self
+        let notified = self
             .memory
             .last_notices(TimestampMs(0))
             .into_iter()
             .map(|notice| (notice.labels, notice.starts_at_ms.0));
-        (alerts.collect(), told.collect(), self.memory.series())
+        (alerts.collect(), notified.collect(), self.memory.series())
     }
 }
 
@@ -415,40 +422,40 @@ proptest! {
         for_minutes in 0i64..4,
         keep_minutes in 0i64..4,
     ) {
-        let terms = terms(for_minutes, keep_minutes);
-        let mut lasting_book = AlertBookState::default();
-        let mut book = AlertBookState::default();
-        let mut lasting = TestRuler::take(&mut lasting_book, 1);
-        let mut ruler = TestRuler::take(&mut book, 1);
+        let settings = options(for_minutes, keep_minutes);
+        let mut lasting_state = AlertingState::default();
+        let mut state = AlertingState::default();
+        let mut lasting = TestRuler::take(&mut lasting_state, 1);
+        let mut ruler = TestRuler::take(&mut state, 1);
         for (minute, (series, is_replaced)) in slots.into_iter().enumerate() {
             if is_replaced {
-                ruler = TestRuler::take(&mut book, minute as u64 + 2);
+                ruler = TestRuler::take(&mut state, minute as u64 + 2);
             }
             let at_ms = minute as i64 * MINUTE;
             let result: Vec<_> = series.iter().map(|i| found(&i.to_string(), f64::from(*i))).collect();
-            let expected = lasting.step(&mut lasting_book, result.clone(), at_ms, &terms);
-            prop_assert_eq!(ruler.step(&mut book, result, at_ms, &terms), expected);
+            let expected = lasting.step(&mut lasting_state, result.clone(), at_ms, &settings);
+            prop_assert_eq!(ruler.step(&mut state, result, at_ms, &settings), expected);
         }
     }
 
-    /// A change without an answer may or may not be in the book. After the next answer the book is right either way.
+    /// A change without a result may or may not be in the alert state. After the next result the alert state is right either way.
     #[test]
-    fn the_book_catches_up_after_lost_answers(
+    fn the_state_catches_up_after_lost_answers(
         slots in prop::collection::vec((prop::collection::btree_set(0u8..3, 0..3), any::<Option<bool>>()), 1..20),
         for_minutes in 0i64..4,
         keep_minutes in 0i64..4,
     ) {
-        let terms = terms(for_minutes, keep_minutes);
-        let mut book = AlertBookState::default();
-        let mut ruler = TestRuler::take(&mut book, 1);
+        let settings = options(for_minutes, keep_minutes);
+        let mut state = AlertingState::default();
+        let mut ruler = TestRuler::take(&mut state, 1);
         for (minute, (series, is_applied_unanswered)) in slots.into_iter().enumerate() {
             let at_ms = minute as i64 * MINUTE;
             let result: Vec<_> = series.iter().map(|i| found(&i.to_string(), f64::from(*i))).collect();
             if let Some(is_applied) = is_applied_unanswered {
-                ruler.step_unanswered(is_applied.then_some(&mut book), result, at_ms, &terms);
+                ruler.step_unanswered(is_applied.then_some(&mut state), result, at_ms, &settings);
             } else {
-                let expected = ruler.step(&mut book, result, at_ms, &terms);
-                prop_assert_eq!(TestRuler::take(&mut book.clone(), 2).seen(), expected);
+                let expected = ruler.step(&mut state, result, at_ms, &settings);
+                prop_assert_eq!(TestRuler::take(&mut state.clone(), 2).seen(), expected);
             }
         }
     }
@@ -457,8 +464,8 @@ proptest! {
     #[test]
     fn any_bytes_are_a_command_or_refused(bytes in prop::collection::vec(any::<u8>(), 0..60)) {
         let bytes = [&[alerts::VERSION][..], &bytes].concat();
-        if let Ok(command) = BookCommand::decode(&bytes) {
-            prop_assert_eq!(BookCommand::decode(&command.encode()), Ok(command));
+        if let Ok(command) = AlertCommand::decode(&bytes) {
+            prop_assert_eq!(AlertCommand::decode(&command.encode()), Ok(command));
         }
     }
 }
@@ -468,7 +475,7 @@ fn annotations_are_shared() {
     let annotations = AlertAnnotations::default();
     let alert = FoundAlert { labels: labels("a"), annotations: Arc::clone(&annotations), value: 1.0 };
     let mut memory = RuleMemory::default();
-    memory.evaluate(vec![alert], TimestampMs(0), &terms(0, 0), &TIMES).expect("one series");
-    let told = memory.notices(TimestampMs(0), &terms(0, 0), &TIMES);
-    assert!(Arc::ptr_eq(&told[0].annotations, &annotations), "a storm does not copy texts");
+    memory.evaluate(vec![alert], TimestampMs(0), &options(0, 0), &TIMES).expect("one series");
+    let notified = memory.notices(TimestampMs(0), &options(0, 0), &TIMES);
+    assert!(Arc::ptr_eq(&notified[0].annotations, &annotations), "a storm does not copy texts");
 }

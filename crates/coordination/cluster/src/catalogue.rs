@@ -72,17 +72,17 @@ pub struct BlockEntry {
     pub state: BlockState,
     /// Why no job merges this damaged block; `None` if it is intact. Queries still request it, and report it as
     /// missing.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub set_aside: Option<String>,
+    #[serde(rename = "set_aside", default, skip_serializing_if = "Option::is_none")]
+    pub quarantined: Option<String>,
     /// Deletes that concern samples of the block; readers omit those samples. The value is the maximum number of
     /// samples deleted, if known.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub deletes: BTreeMap<DeleteId, Option<u64>>,
-    /// Windows in which a downsampling found no samples in the block, so that no slots are made for them.
+    /// Windows in which a downsampling found no samples in the block, so that no intervals are made for them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub without_samples: Vec<BlockRange>,
     /// Whether coarser blocks of its time may lack its samples, or keep deleted ones. It is then downsampled whole, and the new
-    /// slots replace the old ones or are merged with them. Level 4.
+    /// intervals replace the old ones or are merged with them. Level 4.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_late: bool,
     /// Whether its tombstone can still be taken back; its objects are not deleted meanwhile. Level 4.
@@ -119,7 +119,7 @@ impl BlockEntry {
         Self {
             meta,
             state: BlockState::Active,
-            set_aside: None,
+            quarantined: None,
             deletes,
             without_samples,
             is_late: false,
@@ -165,7 +165,7 @@ pub struct Catalogue {
     /// Number of finished imports whose notes were dropped. Level 4.
     #[serde(default, skip_serializing_if = "imports::is_zero")]
     imports_forgotten: usize,
-    /// Greatest end (exclusive, ms) of the raw blocks that retention deleted, per shard: the samples behind older slots
+    /// Greatest end (exclusive, ms) of the raw blocks that retention deleted, per shard: the samples behind older intervals
     /// are gone.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     retired_until_ms: BTreeMap<ShardId, TimestampMs>,
@@ -175,7 +175,7 @@ pub struct Catalogue {
     /// The retention rules in force. Level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     selector_retention: Option<Arc<SelectorRetention>>,
-    /// Whether blocks of slots say when they are the only copy of their samples. Level 5.
+    /// Whether blocks of intervals say when they are the only copy of their samples. Level 5.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     notes_only_copies: bool,
 }
@@ -201,10 +201,10 @@ impl Catalogue {
     }
 
     /// Returns the damaged blocks that queries read and jobs no longer merge.
-    pub fn active_set_aside(&self) -> impl Iterator<Item = &Arc<BlockEntry>> {
-        let is_aside =
-            |entry: &&Arc<BlockEntry>| entry.state == BlockState::Active && entry.set_aside.is_some();
-        self.blocks.values().filter(is_aside)
+    pub fn active_quarantined(&self) -> impl Iterator<Item = &Arc<BlockEntry>> {
+        let is_quarantined =
+            |entry: &&Arc<BlockEntry>| entry.state == BlockState::Active && entry.quarantined.is_some();
+        self.blocks.values().filter(is_quarantined)
     }
 
     /// Returns the blocks that queries read and that may hold samples in a closed range. Blocks of other times cost nothing.
@@ -234,7 +234,7 @@ impl Catalogue {
 
     /// Returns this catalogue with other blocks; `None` unless the pages are those of one catalogue.
     pub fn with_pages(&self, pages: Vec<Arc<BlockPage>>) -> Option<Self> {
-        Some(Self { blocks: PagedBlocks::of_pages(pages)?, ..self.clone() })
+        Some(Self { blocks: PagedBlocks::from_pages(pages)?, ..self.clone() })
     }
 
     /// Returns the time (ms) at which a shard's blocks end and its head begins: `TimestampMs::MIN` before the first
@@ -293,11 +293,11 @@ impl Catalogue {
         }
     }
 
-    /// Allows jobs to merge blocks again that were set aside; ignores others.
+    /// Allows jobs to merge blocks again that were quarantined; ignores others.
     pub(crate) fn take_back(&mut self, ids: &[BlockId]) {
         for id in ids {
-            if let Some(entry) = self.blocks.get_mut(id).filter(|entry| entry.set_aside.is_some()) {
-                Arc::make_mut(entry).set_aside = None;
+            if let Some(entry) = self.blocks.get_mut(id).filter(|entry| entry.quarantined.is_some()) {
+                Arc::make_mut(entry).quarantined = None;
             }
         }
     }

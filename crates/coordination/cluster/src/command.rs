@@ -51,14 +51,14 @@ pub struct FirstIngester {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ControlCommand {
-    /// Founds the cluster; once.
+    /// Bootstraps the cluster; once.
     Establish {
         /// Settings of all members.
         settings: ClusterSettings,
         /// First voters of the control group.
         ingesters: Vec<FirstIngester>,
     },
-    /// Founds the cluster with the blocks of a cluster that was completely lost; once.
+    /// Bootstraps the cluster with the blocks of a cluster that was completely lost; once.
     Restore {
         /// Last known control state of that cluster.
         state: Box<ControlState>,
@@ -367,7 +367,7 @@ pub enum ControlCommand {
         /// Newest membership that the proposer checked; refused if a member joined after it.
         newest_member: Epoch,
     },
-    /// Allows jobs to merge blocks again that were set aside as damaged and have been found intact since.
+    /// Allows jobs to merge blocks again that were quarantined as damaged and have been found intact since.
     TakeBackBlocks {
         /// Blocks found intact.
         ids: Vec<BlockId>,

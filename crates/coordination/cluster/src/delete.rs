@@ -109,7 +109,7 @@ pub struct DeleteOrder {
     pub id: DeleteId,
     /// Selects series that satisfy all matchers of at least one selector, including external labels.
     pub selectors: Vec<Vec<MatcherText>>,
-    /// The labels that the selectors refer to; `None` for those that the cluster was founded with. Level 4.
+    /// The labels that the selectors refer to; `None` for those that the cluster was bootstrapped with. Level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub labels: Option<DeleteLabels>,
     /// First millisecond, inclusive.

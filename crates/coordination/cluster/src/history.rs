@@ -106,8 +106,9 @@ pub enum HistoryChange {
         /// Blocks that queries read again.
         ids: Vec<BlockId>,
     },
-    /// Sets an active block aside in which the scrub found damage.
-    SetAside {
+    /// Quarantines an active block in which the scrub found damage.
+    #[serde(rename = "set_aside")]
+    Quarantine {
         /// The block and its fault.
         bad: BadBlock,
         /// Lease of the proposer.

@@ -65,7 +65,7 @@ impl ImportUnit {
 
     /// Returns the names of one attempt's outputs. Epochs are unique, so no other attempt or job has these names.
     pub(crate) fn mint(&self, epoch: Epoch, outputs: u32) -> Vec<BlockId> {
-        let id = JobId::of_text(&format!("import {self}"));
+        let id = JobId::from_text(&format!("import {self}"));
         (0..outputs).map(|output| id.mint(self.range, epoch, output)).collect()
     }
 }

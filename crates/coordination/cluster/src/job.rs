@@ -42,7 +42,7 @@ impl fmt::Display for JobId {
 }
 
 impl JobId {
-    pub(crate) fn of(order: &JobOrder) -> Self {
+    pub(crate) fn from_order(order: &JobOrder) -> Self {
         let inputs: String = order.inputs.iter().map(|id| format!(" {id}")).collect();
         let does = match (order.downsample, order.expiry) {
             (None, None) => "merge".to_owned(),
@@ -51,10 +51,10 @@ impl JobId {
                 format!("downsample {resolution_ms} {} {}", window.start, window.end)
             }
         };
-        Self::of_text(&format!("{does} {} {}{inputs}", order.level, order.outputs))
+        Self::from_text(&format!("{does} {} {}{inputs}", order.level, order.outputs))
     }
 
-    pub(crate) fn of_text(text: &str) -> Self {
+    pub(crate) fn from_text(text: &str) -> Self {
         Self(xxh3_64(text.as_bytes()))
     }
 

@@ -19,10 +19,10 @@ pub const RELEASE: &str = env!("CARGO_PKG_VERSION");
 /// First release that reads each level.
 const LEVELS: [&str; 6] = [
     "0.1.0", // Does not know levels.
-    "0.2.0", // Command::RaiseLevel; compressed appends in the logs of shards; the alert book; notifiers and their state; Command::RequireKey.
+    "0.2.0", // Command::RaiseLevel; compressed appends in the logs of shards; the alert state; notifiers and their state; Command::RequireKey.
     "0.2.0", // Limits of series: Command::SetSeriesLimits and ReportHeads, entries and snapshots of shards; heads that keep published samples.
     "0.2.0", // Packed batches, from writers to leaders and in the logs of shards.
-    "0.3.0", // ClusterSettings::founder_level; the lifetime of heartbeats in the alert book.
+    "0.3.0", // ClusterSettings::founder_level; the lifetime of heartbeats in the alert state.
     "0.4.0", // See the constants of level 5 below.
 ];
 
@@ -34,8 +34,8 @@ pub struct ClusterLevel(pub u32);
 impl ClusterLevel {
     /// Level of the first release, which reports none.
     pub const FIRST: Self = Self(0);
-    /// Since this level the control group keeps an alert book and the state of the notifiers.
-    pub const ALERT_BOOK: Self = Self(1);
+    /// Since this level the control group keeps an alert state and the state of the notifiers.
+    pub const ALERT_STATE: Self = Self(1);
     /// Since this level the shards' logs hold series limits.
     pub const SERIES_LIMITS: Self = Self(2);
     /// Since this level heads keep the end of a published window.
@@ -52,15 +52,15 @@ impl ClusterLevel {
     pub const CANONICAL_SERIES: Self = Self(4);
     /// Since this level the values of appends are packed before they are compressed.
     pub const PACKED_APPENDS: Self = Self(3);
-    /// Rules read only their own cluster by default, if the cluster was founded at this level or a later one.
+    /// Rules read only their own cluster by default, if the cluster was bootstrapped at this level or a later one.
     pub const OWN_RULE_SCOPE: Self = Self(4);
-    /// Since this level the alert book has the lifetime of heartbeats.
+    /// Since this level the alert state has the lifetime of heartbeats.
     pub const HEARTBEAT_LIFETIME: Self = Self(4);
     /// Since this level a delete names the blocks that it concerns by time too, so that it reaches those of a lost log.
     pub const DELETES_BY_TIME: Self = Self(4);
     /// Since this level downsampled blocks can be imported, and the notes of imports can be dropped.
-    pub const IMPORTED_SLOTS: Self = Self(4);
-    /// Since this level the catalogue notes blocks that came after the slots of their time.
+    pub const IMPORTED_INTERVALS: Self = Self(4);
+    /// Since this level the catalogue notes blocks that came after the intervals of their time.
     pub const LATE_BLOCKS: Self = Self(4);
     /// Since this level shards accept samples from before their last cut.
     pub const LATE_SAMPLES: Self = Self(4);
@@ -88,8 +88,8 @@ impl ClusterLevel {
     pub const RELAYS: Self = Self(5);
     /// Since this level the owner's heartbeat and the shipped alert states change their keys in the bucket.
     pub const ROTATING_KEYS: Self = Self(5);
-    /// Since this level the catalogue notes where slots are the only copy of their samples, and a downsampling replaces the others.
-    pub const REPLACED_SLOTS: Self = Self(5);
+    /// Since this level the catalogue notes where intervals are the only copy of their samples, and a downsampling replaces the others.
+    pub const REPLACED_INTERVALS: Self = Self(5);
     /// Since this level shards skip needless staleness markers, refuse deleted samples that come again, and tell deltas apart by their starts.
     pub const STRICT_APPENDS: Self = Self(5);
     /// Since this level ingesters tell writers when series had their last samples.

@@ -182,10 +182,10 @@ mod tests {
 
     #[test]
     fn what_a_log_is_told_has_golden_bytes() {
-        let told = ShardLimits { limits: Arc::new(limits()), slots: 1024, is_full: true, capacity: None };
+        let reported = ShardLimits { limits: Arc::new(limits()), slots: 1024, is_full: true, capacity: None };
         let golden = r#"{"label":"namespace","series":1000,"overrides":{"payments":5000},"total":0,"slots":1024,"is_full":true}"#;
-        assert_eq!(String::from_utf8(told.encode()).as_deref(), Ok(golden));
-        assert_eq!(ShardLimits::decode(golden.as_bytes()), Ok(told));
+        assert_eq!(String::from_utf8(reported.encode()).as_deref(), Ok(golden));
+        assert_eq!(ShardLimits::decode(golden.as_bytes()), Ok(reported));
         assert!(ShardLimits::decode(b"{}").is_err());
         assert_eq!((limits().for_value("payments"), limits().for_value("other")), (5000, 1000));
     }

@@ -51,7 +51,7 @@ pub struct GroupPlacement {
 }
 
 impl GroupPlacement {
-    /// Returns the first placement of a group, which its founders create by themselves.
+    /// Returns the first placement of a group, which its first voters create by themselves.
     pub fn first(replicas: Vec<NodeId>) -> Self {
         Self { replicas, ..Self::default() }
     }
@@ -79,11 +79,11 @@ impl GroupPlacement {
 
     /// Moves a voter to the front; returns `false` if the node does not vote.
     pub(crate) fn prefer(&mut self, node: NodeId) -> bool {
-        let place = self.replicas.iter().position(|replica| *replica == node);
-        if let Some(place) = place {
-            self.replicas[..=place].rotate_right(1);
+        let index = self.replicas.iter().position(|replica| *replica == node);
+        if let Some(index) = index {
+            self.replicas[..=index].rotate_right(1);
         }
-        place.is_some()
+        index.is_some()
     }
 
     /// Records the voters that the group's leader reported in the current epoch.

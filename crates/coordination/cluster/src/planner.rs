@@ -212,15 +212,15 @@ impl<'a> PlacementPlanner<'a> {
         movable: Option<usize>,
     ) -> Option<Vec<NodeId>> {
         let now = &group.replicas;
-        // A group without a report may not be founded yet; only its first voters can found it.
+        // A group without a report may not be bootstrapped yet; only its first voters can found it.
         if group.voters.is_empty() || now.is_empty() || !self.has_majority(&group.voters) {
             return None;
         }
-        if let Some(place) = now.iter().position(|node| self.is_unwanted(*node)) {
+        if let Some(index) = now.iter().position(|node| self.is_unwanted(*node)) {
             return if now.len() > wanted {
-                Some(without(now, now[place]))
+                Some(without(now, now[index]))
             } else {
-                self.replace(now, place, load)
+                self.replace(now, index, load)
             };
         }
         if !group.settled {
@@ -249,12 +249,12 @@ impl<'a> PlacementPlanner<'a> {
 
     /// Replaces a voter with another node. If there is none, not even one that may soon return, a draining node is
     /// removed: otherwise fewer voters would survive fewer disk losses.
-    fn replace(&self, now: &[NodeId], place: usize, load: &BTreeMap<NodeId, usize>) -> Option<Vec<NodeId>> {
+    fn replace(&self, now: &[NodeId], index: usize, load: &BTreeMap<NodeId, usize>) -> Option<Vec<NodeId>> {
         let mut next = now.to_vec();
-        let unwanted = next.remove(place);
+        let unwanted = next.remove(index);
         let others = self.members(&next);
         if let Some(member) = best(self.usable(), &others, load) {
-            next.insert(place, member.node);
+            next.insert(index, member.node);
             return Some(next);
         }
         let comes_back = self.state.members.get(&unwanted).is_some_and(|member| !member.draining);
@@ -274,7 +274,7 @@ impl<'a> PlacementPlanner<'a> {
         let mut givers: Vec<_> =
             members.iter().enumerate().filter(|(_, member)| !self.busy.contains(&member.node)).collect();
         givers.sort_by_key(|(_, member)| Reverse(of(member.node)));
-        for (place, member) in givers {
+        for (index, member) in givers {
             let others: Vec<&ClusterMember> =
                 members.iter().copied().filter(|other| other.node != member.node).collect();
             let candidates = || self.usable().filter(|candidate| candidate.node != member.node);
@@ -291,7 +291,7 @@ impl<'a> PlacementPlanner<'a> {
             let goes = shares_zone(better, &others);
             if (stays && !goes) || (stays == goes && of(better.node) + slots + slots / 2 < of(member.node)) {
                 let mut next = now.to_vec();
-                next[place] = better.node;
+                next[index] = better.node;
                 return Some(next);
             }
         }
@@ -310,9 +310,9 @@ impl<'a> PlacementPlanner<'a> {
         for (id, shard) in map.shards.iter().filter(|(_, shard)| can_change(shard)) {
             let Some(first) = shard.replicas.first() else { continue };
             let now = leads.get(first).copied().unwrap_or(usize::MAX);
-            let place = (1..shard.replicas.len()).filter(|place| leads.contains_key(&shard.replicas[*place]));
-            let best = place.min_by_key(|place| leads[&shard.replicas[*place]]);
-            let Some(best) = best.filter(|place| leads[&shard.replicas[*place]].saturating_add(1) < now)
+            let index = (1..shard.replicas.len()).filter(|index| leads.contains_key(&shard.replicas[*index]));
+            let best = index.min_by_key(|index| leads[&shard.replicas[*index]]);
+            let Some(best) = best.filter(|index| leads[&shard.replicas[*index]].saturating_add(1) < now)
             else {
                 continue;
             };

@@ -91,14 +91,14 @@ impl PushedGroups {
     /// Returns a copy of a group; an empty one if it does not exist.
     fn group(&self, labels: &GroupLabels) -> PushedGroup {
         match self.find(labels) {
-            Ok(place) => (*self.0[place]).clone(),
+            Ok(index) => (*self.0[index]).clone(),
             Err(_) => PushedGroup { labels: labels.clone(), ..PushedGroup::default() },
         }
     }
 
     fn put(&mut self, group: PushedGroup) -> Result<(), StateError> {
         let bytes = group.bytes();
-        let place = self.find(&group.labels);
+        let index = self.find(&group.labels);
         let others = self.0.iter().filter(|other| other.labels != group.labels).map(|other| other.bytes());
         if bytes > GROUP_BYTES_MAX {
             return Err(StateError::Limit(format!(
@@ -110,12 +110,12 @@ impl PushedGroups {
                 "all groups together take more than {GROUPS_BYTES_MAX} bytes"
             )));
         }
-        match place {
-            Ok(place) => self.0[place] = Arc::new(group),
+        match index {
+            Ok(index) => self.0[index] = Arc::new(group),
             Err(_) if self.0.len() >= GROUPS_MAX => {
                 return Err(StateError::Limit(format!("the limit of {GROUPS_MAX} groups is reached")));
             }
-            Err(place) => self.0.insert(place, Arc::new(group)),
+            Err(index) => self.0.insert(index, Arc::new(group)),
         }
         Ok(())
     }

@@ -14,7 +14,7 @@ pub fn preference(key: &[u8], nodes: impl IntoIterator<Item = NodeId>) -> Vec<No
 
 /// Returns the gateways for the blocks of a shard, best first; the first few own them. All blocks of a shard are on the
 /// same gateways, so that each can evaluate queries over them alone.
-pub fn of_shard(shard: ShardId, gateways: impl IntoIterator<Item = NodeId>) -> Vec<NodeId> {
+pub fn for_shard(shard: ShardId, gateways: impl IntoIterator<Item = NodeId>) -> Vec<NodeId> {
     preference(&shard.0.to_be_bytes(), gateways)
 }
 

@@ -43,13 +43,13 @@ pub struct RetentionChange {
 
 impl RetentionRules {
     /// Returns rules with the same retention for all resolutions.
-    pub const fn of_time(retention_ms: Option<i64>) -> Self {
+    pub const fn from_time(retention_ms: Option<i64>) -> Self {
         let ms = retention_ms;
         Self { raw_ms: ms, five_minutes_ms: ms, hour_ms: ms, size_bytes: None }
     }
 
     /// Returns the retention of a resolution (ms, 0 for raw samples).
-    pub fn of_resolution(&self, resolution_ms: i64) -> Option<i64> {
+    pub fn for_resolution(&self, resolution_ms: i64) -> Option<i64> {
         match resolution_ms {
             ..=0 => self.raw_ms,
             1..=FIVE_MINUTES_MS => self.five_minutes_ms,

@@ -135,7 +135,7 @@ impl SelectorRetention {
                 }
                 let is_uncounted = entry.series_by_rule.is_none();
                 let is_due = self.series_within(entry, age_ms) > 0;
-                if entry.set_aside.is_some() {
+                if entry.quarantined.is_some() {
                     progress.blocks_damaged += usize::from(is_uncounted || is_due);
                 } else {
                     progress.blocks_uncounted += usize::from(is_uncounted);

@@ -40,8 +40,9 @@ pub struct WantedSettings {
 /// The external labels that a cluster had before.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EarlierLabels {
-    /// Those that it was founded with.
-    pub founding: BTreeMap<String, String>,
+    /// Those that it was bootstrapped with.
+    #[serde(rename = "founding")]
+    pub original: BTreeMap<String, String>,
     /// Names and values that it no longer has, the oldest first. On a series they still mean this cluster.
     pub former: Vec<(String, String)>,
     /// For the present and former labels that were added from level 5 on, in the order of their changes.
@@ -61,8 +62,8 @@ pub struct LabelBorder {
 impl ClusterSettings {
     /// Returns the labels for the metadata of blocks. They never change: every leader must write the same bytes for a
     /// window, and only blocks with equal labels are merged.
-    pub fn founding_labels(&self) -> &BTreeMap<String, String> {
-        self.earlier_labels.as_ref().map_or(&self.external_labels, |earlier| &earlier.founding)
+    pub fn bootstrap_labels(&self) -> &BTreeMap<String, String> {
+        self.earlier_labels.as_ref().map_or(&self.external_labels, |earlier| &earlier.original)
     }
 
     /// Returns [`EarlierLabels::former`].
@@ -120,7 +121,7 @@ impl ClusterSettings {
             }
         }
         former.drain(..former.len().saturating_sub(FORMER_LABELS_MAX));
-        EarlierLabels { founding: self.founding_labels().clone(), former, borders }
+        EarlierLabels { original: self.bootstrap_labels().clone(), former, borders }
     }
 
     /// Returns the settings after a change at a time.

@@ -24,8 +24,8 @@ use crate::settings::{EarlierLabels, WantedSettings};
 use crate::shard_map::ShardMap;
 
 mod blocks;
+mod bootstrap;
 mod execute;
-mod founding;
 mod history;
 mod jobs;
 mod leases;
@@ -40,7 +40,7 @@ pub use rebuild::SurveyedBlock;
 /// Maximum number of members, including dead ones; further joins are refused.
 const MEMBERS_MAX: usize = 10_000;
 
-/// Settings of all members. Those of [`WantedSettings`] can change; the others are fixed when the cluster is founded.
+/// Settings of all members. Those of [`WantedSettings`] can change; the others are fixed when the cluster is bootstrapped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterSettings {
     /// Name of the cluster.
@@ -65,10 +65,10 @@ pub struct ClusterSettings {
     pub replicas: u32,
     /// Maximum number of exemplars in the heads of all shards; 0 disables them.
     pub exemplars_max: u32,
-    /// Highest level that the founding release read; 0 before level 4. Defaults that a release changes stay as they were
+    /// Highest level that the bootstrapping release read; 0 before level 4. Defaults that a release changes stay as they were
     /// for older clusters.
-    #[serde(default, skip_serializing_if = "ClusterLevel::is_first")]
-    pub founder_level: ClusterLevel,
+    #[serde(rename = "founder_level", default, skip_serializing_if = "ClusterLevel::is_first")]
+    pub bootstrap_level: ClusterLevel,
 }
 
 impl ClusterSettings {
@@ -82,9 +82,10 @@ impl ClusterSettings {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum StateError {
-    /// The cluster is not founded yet: retry.
+    /// The cluster is not bootstrapped yet: retry.
     #[error("the cluster is not bootstrapped yet")]
-    NotFounded,
+    #[serde(rename = "not_founded")]
+    NotBootstrapped,
     /// The command contradicts the state, for example because another member holds the job.
     #[error("{0}")]
     Conflict(String),
@@ -116,7 +117,7 @@ pub struct ControlState {
     /// Whether calls between members need the cluster key, since all members send it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub requires_key: bool,
-    /// `None` before the cluster was founded.
+    /// `None` before the cluster was bootstrapped.
     pub settings: Option<Arc<ClusterSettings>>,
     /// What live ingesters ask for, where it differs from `settings`. Level 4.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -174,7 +175,7 @@ impl ControlState {
         let response = self.execute(command);
         // The level is reached by a raise, a bootstrap or a recovery.
         if response.is_ok()
-            && self.level >= ClusterLevel::REPLACED_SLOTS
+            && self.level >= ClusterLevel::REPLACED_INTERVALS
             && self.catalogue.lacks_only_copies()
         {
             Arc::make_mut(&mut self.catalogue).note_only_copies();

@@ -92,8 +92,8 @@ impl RaftTransport for LocalNetwork {
         messages: MessageStream,
         _: Duration,
     ) -> Result<ResponseStream, TransportError> {
-        let answers = self.host(to)?.handle_stream(group, messages).await.map_err(refused_by(to))?;
-        Ok(answers.map(move |answer| answer.map_err(refused_by(to))).boxed())
+        let responses = self.host(to)?.handle_stream(group, messages).await.map_err(refused_by(to))?;
+        Ok(responses.map(move |response| response.map_err(refused_by(to))).boxed())
     }
 }
 

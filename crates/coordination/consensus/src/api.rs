@@ -13,7 +13,7 @@ use wal::GroupId;
 
 /// State machine to which a group replicates commands. Runs in its own thread, so it may be slow.
 pub trait StateMachine: Send + 'static {
-    /// Applies the command at an index of the log and returns the answer for the proposer.
+    /// Applies the command at an index of the log and returns the response for the proposer.
     ///
     /// Must be deterministic: no clock, no random numbers, no hash map order. Indices grow but have gaps, because the
     /// log also holds entries of its own. A panic stops the group on this node.
@@ -229,7 +229,7 @@ pub struct GroupMembers {
     pub voters: BTreeSet<NodeId>,
     /// Nodes that receive the log but do not vote.
     pub learners: BTreeSet<NodeId>,
-    /// Index of the log entry with this membership; `None` before the group is founded or first heard of.
+    /// Index of the log entry with this membership; `None` before the group is bootstrapped or first heard of.
     pub index: Option<u64>,
     /// Whether a change of voters is unfinished: old and new voters must both have a majority.
     pub is_joint: bool,
@@ -249,7 +249,7 @@ impl GroupMembers {
 pub struct FollowerStatus {
     /// Index of the last entry that the follower confirmed; `None` before the first.
     pub matched_index: Option<u64>,
-    /// Time since the leader sent the last message that was answered; `None` before the first answer.
+    /// Time since the leader sent the last message that was answered; `None` before the first response.
     pub silence: Option<Duration>,
     /// Whether the follower's disk is full.
     pub disk_is_full: bool,

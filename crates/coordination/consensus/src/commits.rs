@@ -43,13 +43,13 @@ impl CommitNotices {
         requests: S,
     ) -> impl Stream<Item = AppendRequest> + use<S> {
         let start = (requests.fuse(), self.awaited.subscribe(), committed_index(first));
-        stream::unfold(start, async |(mut requests, mut awaited, told)| {
+        stream::unfold(start, async |(mut requests, mut awaited, reported)| {
             let mut request = requests.next().await?;
             let mut delay = std::pin::pin!(sleep(DELAY_MAX));
             while request.entries.is_empty() {
                 tokio::select! {
                     biased;
-                    _ = awaited.wait_for(|awaited| *awaited > told) => break,
+                    _ = awaited.wait_for(|awaited| *awaited > reported) => break,
                     () = &mut delay => break,
                     next = requests.next() => match next {
                         Some(next) => request = next,
@@ -57,8 +57,8 @@ impl CommitNotices {
                     },
                 }
             }
-            let told = committed_index(&request);
-            Some((request, (requests, awaited, told)))
+            let reported = committed_index(&request);
+            Some((request, (requests, awaited, reported)))
         })
     }
 }

@@ -1,4 +1,4 @@
-//! Reads a group's committed commands and its snapshot, for a copy outside the group. [`crate::RaftHost::seed_group`] founds a
+//! Reads a group's committed commands and its snapshot, for a copy outside the group. [`crate::RaftHost::seed_group`] bootstraps a
 //! group on such a copy.
 
 use std::io::{self, Read};

@@ -45,7 +45,7 @@ pub(crate) struct HeldFiles {
 }
 
 impl FileName {
-    pub(crate) fn of(file: &SharedFile) -> Self {
+    pub(crate) fn from_file(file: &SharedFile) -> Self {
         Self { hash: file.hash, bytes: file.bytes.len() as u64 }
     }
 
@@ -90,8 +90,8 @@ impl SharedFileStore {
     /// Makes held files durable, by hard link where possible.
     pub(crate) fn add(&self, files: &[SharedFile]) -> io::Result<()> {
         let mut added = Vec::new();
-        for file in files.iter().filter(|file| !self.is_durable(FileName::of(file))) {
-            let name = FileName::of(file);
+        for file in files.iter().filter(|file| !self.is_durable(FileName::from_file(file))) {
+            let name = FileName::from_file(file);
             let linked = self.directory.path().zip(file.path.as_deref());
             let linked = linked.map(|(directory, path)| link(path, &directory.join(name.text())));
             if !matches!(linked, Some(Ok(()))) {
@@ -217,7 +217,7 @@ mod tests {
     fn check(directory: Arc<dyn Disk>, path: Option<&Path>) {
         let files = SharedFileStore::new(Arc::clone(&directory));
         let all: Vec<SharedFile> = ["a", "b", "c"].map(|text| shared(text, path)).to_vec();
-        let names: Vec<FileName> = all.iter().map(FileName::of).collect();
+        let names: Vec<FileName> = all.iter().map(FileName::from_file).collect();
         let first = files.hold(names[..2].to_vec());
         assert_eq!(first.first_missing(), Some(names[0]));
         files.add(&all[..2]).unwrap();
@@ -242,12 +242,11 @@ mod tests {
     #[test]
     fn files_stay_as_long_as_a_snapshot_holds_them() {
         check(Arc::new(MemoryDisk::default()), None);
-        let place = tempfile::tempdir().unwrap();
-        let directory = LockedDirectory::open(place.path()).unwrap().directory("files").unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let directory = LockedDirectory::open(dir.path()).unwrap().directory("files").unwrap();
         check(Arc::clone(&directory), None);
         // A file that cannot be linked is written instead.
-        let directory =
-            LockedDirectory::open(place.path().join("other")).unwrap().directory("files").unwrap();
+        let directory = LockedDirectory::open(dir.path().join("other")).unwrap().directory("files").unwrap();
         check(directory, Some(Path::new("/nonexistent")));
     }
 }

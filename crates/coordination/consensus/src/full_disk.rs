@@ -70,11 +70,11 @@ impl RaftGroup {
         let status = self.status();
         let follower = |node: &NodeId| status.followers.get(node);
         let is_full = |node: &NodeId| follower(node).is_some_and(|follower| follower.disk_is_full);
-        let answers = |node: &NodeId| {
+        let responds = |node: &NodeId| {
             follower(node).and_then(|follower| follower.silence).is_some_and(|silence| silence < SILENCE_MAX)
         };
         let with_room =
-            status.voters.iter().filter(|node| **node == running.me || (answers(node) && !is_full(node)));
+            status.voters.iter().filter(|node| **node == running.me || (responds(node) && !is_full(node)));
         if status.voters.iter().any(is_full) && with_room.count() * 2 <= status.voters.len() {
             return Err(ConsensusError::DiskFull);
         }

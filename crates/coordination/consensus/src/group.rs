@@ -176,9 +176,9 @@ fn followers_of(
 ) -> BTreeMap<NodeId, FollowerStatus> {
     let matched = metrics.replication.iter().flatten().filter(|(node, _)| **node != metrics.id);
     let answered =
-        |node: &u64| metrics.heartbeat.as_ref().and_then(|answers| answers.get(node).copied().flatten());
+        |node: &u64| metrics.heartbeat.as_ref().and_then(|responses| responses.get(node).copied().flatten());
     let status = |(node, matched): (&u64, &Option<crate::types::LogId>)| {
-        let silence = answered(node).map(|answer| answer.into_inner().elapsed());
+        let silence = answered(node).map(|response| response.into_inner().elapsed());
         let matched_index = matched.map(|id| id.index);
         let disk_is_full = follower_reports.disk_is_full(*node);
         (NodeId(*node), FollowerStatus { matched_index, silence, disk_is_full })

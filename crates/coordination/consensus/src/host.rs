@@ -316,7 +316,7 @@ impl RaftHost {
             let disk = Arc::clone(&self.disk);
             let remember = move || {
                 let directory = snapshots_of(&*disk, id)?;
-                VotePromises::of(&log.state(), VotePromises::read(&*directory)?).write(&*directory)
+                VotePromises::from_log(&log.state(), VotePromises::read(&*directory)?).write(&*directory)
             };
             let remembered = self.wal.execution().blocking(remember).await.flatten();
             let failed = |source| ConsensusError::Snapshot { group: id, action: "delete", source };

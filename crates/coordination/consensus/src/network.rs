@@ -104,8 +104,8 @@ impl PeerClient {
         }
         // The transport should observe the timeout, but is not trusted to.
         let call = transport.call(self.target, *group, kind, body, timeout);
-        let answer = match tokio::time::timeout(timeout, call).await {
-            Ok(Ok(answer)) => answer,
+        let response = match tokio::time::timeout(timeout, call).await {
+            Ok(Ok(response)) => response,
             Err(_) | Ok(Err(TransportError::Timeout { .. })) => {
                 let id = me.0;
                 let target = self.target.0;
@@ -114,7 +114,7 @@ impl PeerClient {
             // Both errors make openraft wait before the next attempt: a replica that refuses is starting or stopping.
             Ok(Err(error)) => return Err(RPCError::Unreachable(Unreachable::new(&error))),
         };
-        let decoded = wire::decode(&answer).map(|(answer, _)| answer);
+        let decoded = wire::decode(&response).map(|(response, _)| response);
         decoded.map_err(|reason| RPCError::Unreachable(Unreachable::from_string(reason)))
     }
 }
@@ -127,8 +127,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         request: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
     ) -> RpcResult<AppendResult<TypeConfig>> {
-        let mut answers = self.pipeline(stream::iter([request])).await?.boxed();
-        answers.next().await.unwrap_or_else(|| Err(unanswered()))
+        let mut responses = self.pipeline(stream::iter([request])).await?.boxed();
+        responses.next().await.unwrap_or_else(|| Err(unanswered()))
     }
 
     fn stream_append<'s, S>(

@@ -85,7 +85,7 @@ impl InFlightWindow {
 }
 
 /// The responses of one stream that are still to come.
-struct PendingAnswers {
+struct PendingResponses {
     responses: ResponseStream,
     window: Arc<InFlightWindow>,
     /// The vote of the leader that sends the messages.
@@ -122,14 +122,14 @@ impl PeerClient {
         } else {
             transport.stream(self.target, *group, messages, timeout)
         };
-        let answers = match tokio::time::timeout(timeout, opening).await {
-            Ok(Ok(answers)) => answers,
+        let responses = match tokio::time::timeout(timeout, opening).await {
+            Ok(Ok(responses)) => responses,
             Ok(Err(error)) => return Err(RPCError::Unreachable(Unreachable::new(&error))),
             Err(_) => return Err(self.overdue(timeout)),
         };
         let timeout = move || if is_heartbeat { timeout } else { self.durable_response_timeout() };
-        let pending = PendingAnswers { responses: answers, window, vote, _end: end };
-        Ok(stream::unfold(Some(pending), move |pending| self.next_answer(pending, timeout)).right_stream())
+        let pending = PendingResponses { responses, window, vote, _end: end };
+        Ok(stream::unfold(Some(pending), move |pending| self.next_response(pending, timeout)).right_stream())
     }
 
     /// Encodes each request once the window has room for it.
@@ -156,19 +156,19 @@ impl PeerClient {
     }
 
     /// Returns the next response, and what is pending after it; an error is the last one.
-    async fn next_answer(
+    async fn next_response(
         &self,
-        pending: Option<PendingAnswers>,
+        pending: Option<PendingResponses>,
         timeout: impl Fn() -> Duration,
-    ) -> Option<(AppendResult, Option<PendingAnswers>)> {
+    ) -> Option<(AppendResult, Option<PendingResponses>)> {
         let mut pending = pending?;
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            answer = pending.responses.next() => answer,
+            response = pending.responses.next() => response,
             () = pending.window.stalled(&timeout) => return Some((Err(self.overdue(timeout())), None)),
         };
         let sent = pending.window.answered();
-        let result = match answer {
+        let result = match response {
             Some(Ok(body)) => self.take_reply(&body, pending.vote, sent),
             Some(Err(error)) => Err(RPCError::Unreachable(Unreachable::new(&error))),
             None => return sent.map(|_| (Err(unanswered()), None)),
@@ -251,25 +251,25 @@ pub(crate) fn respond(
     });
     let raft = running.raft.clone();
     // openraft starts a task for the stream, which needs the scope of its random numbers.
-    let (sender, answers) = mpsc::channel(0);
+    let (sender, responses) = mpsc::channel(0);
     let handling = async move { raft.stream_append(requests).map(Ok).forward(sender).await };
     let handling = RaftRuntime::scope(seed, handling).into_stream().filter_map(|_| ready(None));
-    let answers = stream::select(answers, handling).map(move |answer| {
-        let answer = answer.map_err(|fatal| running.stopped(fatal))?;
-        if answer.is_ok() {
+    let responses = stream::select(responses, handling).map(move |response| {
+        let response = response.map_err(|fatal| running.stopped(fatal))?;
+        if response.is_ok() {
             running.contact.accepted();
         }
-        if !matches!(answer, Err(AppendError::HigherVote(_))) {
+        if !matches!(response, Err(AppendError::HigherVote(_))) {
             running.election_timer.restart();
         }
         let rest = if running.promises.is_empty() { &[] } else { wire::RECREATED };
         let report = running.contact.report(running.disk_is_full());
-        Ok(wire::encode_with_rest(&AppendReply::new(&answer, report), rest))
+        Ok(wire::encode_with_rest(&AppendReply::new(&response, report), rest))
     });
     // A refused message is reported after the responses to all earlier ones.
     let last =
         stream::once(async move { refusal.lock().take() }).filter_map(|refusal| ready(refusal.map(Err)));
-    answers.chain(last).boxed()
+    responses.chain(last).boxed()
 }
 
 #[cfg(test)]
@@ -347,8 +347,8 @@ mod tests {
             }
         });
         let client = client_of_stalled_follower();
-        let answers: Vec<AppendResult> = client.pipeline(requests).await.unwrap().collect().await;
-        assert!(matches!(answers[..], [Err(RPCError::Timeout(_))]), "{answers:?}");
+        let responses: Vec<AppendResult> = client.pipeline(requests).await.unwrap().collect().await;
+        assert!(matches!(responses[..], [Err(RPCError::Timeout(_))]), "{responses:?}");
         assert!(tokio::time::timeout(TIMEOUT, released).await.is_ok());
     }
 }

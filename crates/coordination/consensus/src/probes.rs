@@ -63,12 +63,12 @@ impl PeerProbes {
         nodes: &BTreeSet<NodeId>,
         timeout: Duration,
     ) -> BTreeMap<NodeId, PeerLatency> {
-        let answers = join_all(nodes.iter().map(|node| probe_one(transport, *node, timeout))).await;
+        let responses = join_all(nodes.iter().map(|node| probe_one(transport, *node, timeout))).await;
         let mut peers = self.0.lock();
         peers.retain(|node, _| nodes.contains(node));
-        for (node, answer) in nodes.iter().zip(answers) {
+        for (node, response) in nodes.iter().zip(responses) {
             let peer = peers.entry(*node).or_default();
-            let Some((round_trip, reported)) = answer else {
+            let Some((round_trip, reported)) = response else {
                 peer.latency = PeerLatency::default();
                 continue;
             };
@@ -115,7 +115,7 @@ impl PeerProbes {
     }
 }
 
-/// Returns the round trip and the response; `None` without an answer.
+/// Returns the round trip and the response; `None` without a response.
 async fn probe_one(
     transport: &dyn RaftTransport,
     node: NodeId,

@@ -33,7 +33,7 @@ pub(crate) struct VotePromises {
 
 impl VotePromises {
     /// Returns the promises of a log that is about to be deleted, including those it still had to keep.
-    pub(crate) fn of(state: &LogState, earlier: Self) -> Self {
+    pub(crate) fn from_log(state: &LogState, earlier: Self) -> Self {
         let term = state.vote.map_or(0, |vote| vote.term).max(earlier.term);
         let last = state.last.map(|id| (id.term, id.node, id.index)).max(earlier.last);
         let promises = Self { term, last };
@@ -120,11 +120,11 @@ mod tests {
         assert_eq!(VotePromises::default().missing_vote(&empty), None);
         for ((term, node), expected) in [((5, 2), (5, 2)), ((5, 3), (6, 0)), ((7, 1), (8, 0))] {
             let deleted = LogState { vote: Some(SavedVote { term, node, committed: true }), last, ..empty };
-            let promises = VotePromises::of(&deleted, VotePromises::default());
+            let promises = VotePromises::from_log(&deleted, VotePromises::default());
             let next = LogState { vote: promises.missing_vote(&empty), ..empty };
             assert_eq!(next.vote.map(rank), Some(expected));
             assert_eq!(promises.missing_vote(&next), None);
-            assert_eq!(VotePromises::of(&next, promises), promises);
+            assert_eq!(VotePromises::from_log(&next, promises), promises);
         }
     }
 
@@ -137,12 +137,12 @@ mod tests {
             last: Some(LogId { term: 5, node: 1, index: 90 }),
             ..LogState::default()
         };
-        let first = VotePromises::of(&state, VotePromises::default());
+        let first = VotePromises::from_log(&state, VotePromises::default());
         first.write(&disk).expect("a disk");
         assert_eq!(VotePromises::read(&disk).expect("as written"), first);
         let short =
             LogState { vote: Some(SavedVote { term: 3, node: 2, committed: true }), ..LogState::default() };
-        assert_eq!(VotePromises::of(&short, first), first, "a shorter log still has to keep them");
+        assert_eq!(VotePromises::from_log(&short, first), first, "a shorter log still has to keep them");
         let mut bytes = disk.bytes(FILE).expect("it is there");
         bytes[5] ^= 1;
         disk.insert(FILE, bytes);

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::group::RunningGroup;
 
-/// Number of leases without an answer of a majority before the pause starts.
+/// Number of leases without a response of a majority before the pause starts.
 const LEASES_BEFORE_PAUSE: u32 = 2;
 
 /// Length of the pause in leases: one to expire, the rest to elect another leader.

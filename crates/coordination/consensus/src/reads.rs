@@ -121,13 +121,13 @@ impl RaftGroup {
         let leader = self.leader().filter(|leader| *leader != running.me);
         let leader = leader.ok_or(ConsensusError::NotLeader { group, leader: None })?;
         let timeout = self.inner.propose_timeout;
-        let asked = running.transport.call(leader, group, wire::READ_INDEX, wire::encode(&()), timeout);
-        let answer = asked.await.map_err(|source| match source {
+        let call = running.transport.call(leader, group, wire::READ_INDEX, wire::encode(&()), timeout);
+        let response = call.await.map_err(|source| match source {
             // The node no longer leads, or not yet.
             TransportError::Refused { .. } => ConsensusError::NotLeader { group, leader: None },
             source => ConsensusError::Unreachable { group, source },
         })?;
         let malformed = |reason| ConsensusError::Malformed { group, kind: wire::READ_INDEX, reason };
-        wire::decode(&answer).map(|(index, _)| index).map_err(malformed)
+        wire::decode(&response).map(|(index, _)| index).map_err(malformed)
     }
 }

@@ -116,8 +116,8 @@ impl SnapshotTransfer {
     ) -> io::Result<Option<SnapshotPosition>> {
         let wanted = self.wanted();
         let is_whole = !data.is_empty() && crc32c::crc32c(data) == part.crc;
-        if is_whole && wanted.is_some() && part.place == wanted {
-            match part.place.and_then(|place| place.file) {
+        if is_whole && wanted.is_some() && part.position == wanted {
+            match part.position.and_then(|position| position.file) {
                 None => self.append(snapshots, data)?,
                 Some(name) => self.append_to(snapshots, name, data)?,
             }

@@ -104,22 +104,22 @@ async fn compare_with_voters(running: &RunningGroup, timeout: Duration) {
     let voters: Vec<u64> =
         running.raft.metrics().borrow_watched().membership_config.membership().voter_ids().collect();
     let others = voters.iter().filter(|voter| **voter != running.me.0);
-    let answers = join_all(others.map(|voter| ask(running, *voter, timeout))).await;
-    if voters.is_empty() || answers.iter().any(Option::is_none) {
+    let responses = join_all(others.map(|voter| ask(running, *voter, timeout))).await;
+    if voters.is_empty() || responses.iter().any(Option::is_none) {
         return;
     }
-    let longest = answers.iter().flatten().filter_map(|answer| answer.last).max();
+    let longest = responses.iter().flatten().filter_map(|response| response.last).max();
     let is_whole = last_entry(running) >= longest;
     *running.vote_guard.0.lock() = if is_whole { LogTrust::Whole } else { LogTrust::Behind(longest) };
 }
 
 async fn compare_with_leader(running: &RunningGroup, leader: u64, timeout: Duration) {
-    let Some(answer) = ask(running, leader, timeout).await else { return };
+    let Some(response) = ask(running, leader, timeout).await else { return };
     let own = running.log.state();
     // A later leader may have removed entries, and a recreated replica is refilled.
-    let is_excused = is_replaced(&answer.vote, &own) || !running.promises.is_empty();
+    let is_excused = is_replaced(&response.vote, &own) || !running.promises.is_empty();
     let is_lost = |index: &u64| own.last.is_none_or(|last| last.index < *index);
-    if let Some(index) = answer.confirmed_index.filter(is_lost).filter(|_| !is_excused) {
+    if let Some(index) = response.confirmed_index.filter(is_lost).filter(|_| !is_excused) {
         stop(
             running,
             format!(
@@ -131,8 +131,8 @@ async fn compare_with_leader(running: &RunningGroup, leader: u64, timeout: Durat
 
 async fn ask(running: &RunningGroup, node: u64, timeout: Duration) -> Option<ReplicaPosition> {
     let request = wire::encode(&running.me.0);
-    let answer = running.transport.call(NodeId(node), running.id, wire::POSITION, request, timeout).await;
-    wire::decode(&answer.ok()?).ok().map(|(position, _)| position)
+    let response = running.transport.call(NodeId(node), running.id, wire::POSITION, request, timeout).await;
+    wire::decode(&response.ok()?).ok().map(|(position, _)| position)
 }
 
 /// Checks an append message before Raft sees it.

@@ -66,26 +66,29 @@ struct SnapshotProgress {
     index: u64,
     began: Instant,
     /// When the replica last requested a part.
-    asked: Instant,
+    requested_at: Instant,
 }
 
 impl SnapshotReceivers {
     fn note(&self, target: NodeId, index: u64) {
         let now = Instant::now();
         let mut snapshot_receivers = self.0.lock();
-        let filled =
-            snapshot_receivers.entry(target).or_insert(SnapshotProgress { index, began: now, asked: now });
+        let filled = snapshot_receivers.entry(target).or_insert(SnapshotProgress {
+            index,
+            began: now,
+            requested_at: now,
+        });
         if filled.index != index {
-            *filled = SnapshotProgress { index, began: now, asked: now };
+            *filled = SnapshotProgress { index, began: now, requested_at: now };
         }
-        filled.asked = now;
+        filled.requested_at = now;
     }
 
     /// Returns the index after which the log must be kept for replicas that receive a snapshot.
     pub(crate) fn log_needed_after(&self) -> Option<u64> {
         let mut snapshot_receivers = self.0.lock();
         snapshot_receivers.retain(|_, filled| {
-            filled.asked.elapsed() < KEPT_AFTER_PART && filled.began.elapsed() < KEPT_MAX
+            filled.requested_at.elapsed() < KEPT_AFTER_PART && filled.began.elapsed() < KEPT_MAX
         });
         snapshot_receivers.values().map(|filled| filled.index).min()
     }
@@ -93,14 +96,14 @@ impl SnapshotReceivers {
 
 impl SnapshotFile {
     /// Reads the bytes at a position, at most one part.
-    fn read_part(&self, place: SnapshotPosition) -> io::Result<Vec<u8>> {
-        let (file, total_bytes) = match place.file {
+    fn read_part(&self, position: SnapshotPosition) -> io::Result<Vec<u8>> {
+        let (file, total_bytes) = match position.file {
             None => (Arc::clone(&self.file), self.total_bytes),
             Some(name) => (self.files.open(name)?, name.bytes),
         };
-        let length = total_bytes.saturating_sub(place.offset).min(PART_BYTES);
+        let length = total_bytes.saturating_sub(position.offset).min(PART_BYTES);
         let mut data = vec![0; length as usize];
-        let count = file.read_at(&mut data, place.offset)?;
+        let count = file.read_at(&mut data, position.offset)?;
         data.truncate(count);
         Ok(data)
     }
@@ -115,11 +118,11 @@ impl PeerClient {
     ) -> RpcResult<SnapshotResponse<TypeConfig>> {
         let file = &snapshot.snapshot;
         let index = file.meta.last_log_id.map_or(0, |id| id.index);
-        let mut place = None;
+        let mut position = None;
         let mut repeats = 0;
         loop {
             self.network.snapshot_receivers.note(self.target, index);
-            let body = self.encode_part(vote, file, place).await;
+            let body = self.encode_part(vote, file, position).await;
             let body = body.map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))?;
             self.network.snapshot_rate.wait(body.len()).await;
             let timeout = self.network.snapshot_timeout;
@@ -130,12 +133,12 @@ impl PeerClient {
                     return Err(RPCError::Network(NetworkError::from_string(reason)));
                 }
                 SnapshotReply::Wanted(wanted) => {
-                    repeats = if place == Some(wanted) { repeats + 1 } else { 0 };
-                    place = Some(wanted);
+                    repeats = if position == Some(wanted) { repeats + 1 } else { 0 };
+                    position = Some(wanted);
                 }
             }
             if repeats > REPEATS_MAX {
-                tracing::error!(group = %self.network.group, ?place, "snapshot part damaged on this node");
+                tracing::error!(group = %self.network.group, place = ?position, "snapshot part damaged on this node");
                 let reason = "snapshot damaged on the sender";
                 return Err(RPCError::Unreachable(Unreachable::from_string(reason)));
             }
@@ -146,12 +149,12 @@ impl PeerClient {
         &self,
         vote: RaftVote,
         file: &SnapshotFile,
-        place: Option<SnapshotPosition>,
+        position: Option<SnapshotPosition>,
     ) -> io::Result<Bytes> {
         let file = file.clone();
         let encode = move || {
-            let data = place.map_or(Ok(Vec::new()), |place| file.read_part(place))?;
-            let part = SnapshotPart { vote, snapshot: file.id(), place, crc: crc32c::crc32c(&data) };
+            let data = position.map_or(Ok(Vec::new()), |position| file.read_part(position))?;
+            let part = SnapshotPart { vote, snapshot: file.id(), position, crc: crc32c::crc32c(&data) };
             Ok(wire::encode_with_rest(&part, &data))
         };
         self.network.execution.blocking(encode).await.flatten()

@@ -231,7 +231,7 @@ impl SnapshotStore {
         meta: SnapshotMeta,
         shared: &[SharedFile],
     ) -> io::Result<SnapshotFile> {
-        let names = shared.iter().map(FileName::of).collect();
+        let names = shared.iter().map(FileName::from_file).collect();
         let held = self.files.hold(names);
         self.files.add(shared)?;
         let description = SnapshotDescription { meta, files: held.names().to_vec() };

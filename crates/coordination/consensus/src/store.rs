@@ -76,7 +76,7 @@ impl LogStore {
 
     /// Writes the members as the first entry of an empty log; returns whether the log was empty.
     ///
-    /// All founding members write the same entry, as if one had sent it to all: so any majority of them can lead, even
+    /// All first voters write the same entry, as if one had sent it to all: so any majority of them can lead, even
     /// if the first candidate is gone and left nothing but a vote.
     pub(crate) async fn found(&self, members: &BTreeSet<NodeId>) -> io::Result<bool> {
         let state = self.log.state();

@@ -29,7 +29,7 @@ pub(crate) const APPEND: u32 = 3;
 pub(crate) const SNAPSHOT: u32 = 4;
 pub(crate) const TRANSFER_LEADER: u32 = 5;
 pub(crate) const READ_INDEX: u32 = 6;
-/// Asks where a replica's log ends. Releases before 0.3.0 refuse it, which counts as no answer.
+/// Asks where a replica's log ends. Releases before 0.3.0 refuse it, which counts as no response.
 pub(crate) const POSITION: u32 = 7;
 /// Asks a node how slow it is. Releases before 0.4.0 refuse it.
 pub(crate) const PROBE: u32 = 8;
@@ -101,7 +101,7 @@ pub(crate) struct SnapshotPart {
     /// Snapshot to which the part belongs.
     pub(crate) snapshot: SnapshotId,
     /// Position of the data that follow; `None` only asks what is needed.
-    pub(crate) place: Option<SnapshotPosition>,
+    pub(crate) position: Option<SnapshotPosition>,
     /// Checksum of the data (crc32c).
     pub(crate) crc: u32,
 }

@@ -1,4 +1,4 @@
-//! The alert book and the notifiers' state, as applied by this replica: changed by the state machine, read by services.
+//! The alert state and the notifiers' state, as applied by this replica: changed by the state machine, read by services.
 //!
 //! These states are not part of the control state: that would send every alert to every member. Notifiers follow them here:
 //! first both states, then each command as it is applied. A follower that lags too far starts over, so the queue of commands is
@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use alerts::GroupBook;
+use alerts::GroupAlertState;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use session::{AlertStates, KnownAlerts};
@@ -41,9 +41,9 @@ impl AlertFeed {
         self.known.lock().clone()
     }
 
-    /// Returns a rule group's part of the alert book.
-    pub(crate) fn group(&self, name: &str) -> Option<Arc<GroupBook>> {
-        self.known.lock().states.book.group(name)
+    /// Returns a rule group's part of the alert state.
+    pub(crate) fn group(&self, name: &str) -> Option<Arc<GroupAlertState>> {
+        self.known.lock().states.rules.group(name)
     }
 
     /// Returns both states, and everything that is applied to them from now on.

@@ -23,7 +23,7 @@ use crate::{ControlPlane, ProposalError};
 /// The interval between rounds.
 const ROUND: Duration = Duration::from_millis(250);
 /// The interval while there are no shards yet, since all members wait for them.
-const ROUND_OF_FOUNDING: Duration = Duration::from_millis(50);
+const BOOTSTRAP_ROUND: Duration = Duration::from_millis(50);
 /// How long a member that is gone and holds nothing is remembered.
 const FORGET_AFTER: Duration = Duration::from_secs(3600);
 
@@ -60,11 +60,11 @@ impl ControlLeader {
         let mut term_led = None;
         loop {
             let has_shards = !self.plane.feed.state().shard_map.shards.is_empty();
-            let round = if has_shards { ROUND } else { ROUND_OF_FOUNDING };
+            let round = if has_shards { ROUND } else { BOOTSTRAP_ROUND };
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
                 () = tokio::time::sleep(round) => {}
-                // Each step of founding a cluster follows from the one before.
+                // Each step of bootstrapping a cluster follows from the one before.
                 Ok(()) = states.changed(), if !has_shards => {}
                 changed = leadership.changed() => if changed.is_err() { return Ok(()) },
             }

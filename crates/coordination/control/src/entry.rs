@@ -1,7 +1,7 @@
 //! The entries of the control group's log. The first byte tells the kind: see `docs/formats/control-state.md`.
 
 use alertmanager_state::AlertmanagerCommand;
-use alerts::BookCommand;
+use alerts::AlertCommand;
 use bytes::{Buf, BufMut};
 use cluster::{ClusterLevel, ControlCommand};
 use consensus::NewerFormat;
@@ -18,9 +18,9 @@ pub(crate) const PART_BYTES: usize = 1 << 20;
 #[derive(Debug, PartialEq)]
 pub(crate) enum ControlEntry<'a> {
     State(Box<ControlCommand>),
-    Book(BookCommand),
+    Alerts(AlertCommand),
     Alertmanager(AlertmanagerCommand),
-    /// Before the founding: a shipped command of the book or the Alertmanager, or nothing to clear both.
+    /// Before the bootstrap: a shipped command of the state or the Alertmanager, or nothing to clear both.
     RestoredAlerts(&'a [u8]),
     RestorePart(RestorePart<'a>),
     Usage(UsageNotes),
@@ -41,7 +41,7 @@ impl<'a> ControlEntry<'a> {
     pub(crate) fn encode(&self) -> Vec<u8> {
         match self {
             Self::State(command) => command.encode(),
-            Self::Book(command) => command.encode(),
+            Self::Alerts(command) => command.encode(),
             Self::Alertmanager(command) => command.encode(),
             Self::RestoredAlerts(command) => [&[RESTORED_ALERTS], *command].concat(),
             Self::Usage(notes) => [vec![USAGE], notes.encode()].concat(),
@@ -60,7 +60,7 @@ impl<'a> ControlEntry<'a> {
     pub(crate) fn decode(bytes: &'a [u8], level: ClusterLevel) -> Result<Self, NewerFormat> {
         let entry = match bytes {
             [b'{', ..] => Self::State(Box::new(ControlCommand::decode(bytes).map_err(unreadable)?)),
-            [alerts::VERSION, ..] => Self::Book(BookCommand::decode(bytes).map_err(unreadable)?),
+            [alerts::VERSION, ..] => Self::Alerts(AlertCommand::decode(bytes).map_err(unreadable)?),
             [alertmanager_state::VERSION, ..] => {
                 Self::Alertmanager(AlertmanagerCommand::decode(bytes).map_err(unreadable)?)
             }
@@ -83,7 +83,9 @@ impl<'a> ControlEntry<'a> {
     pub(crate) fn needs(&self) -> (ClusterLevel, &str) {
         let level = match self {
             Self::State(command) => return command.needs(),
-            Self::Book(BookCommand::Take { .. } | BookCommand::Change { .. } | BookCommand::Drop { .. })
+            Self::Alerts(
+                AlertCommand::Take { .. } | AlertCommand::Change { .. } | AlertCommand::Drop { .. },
+            )
             | Self::Alertmanager(
                 AlertmanagerCommand::PutAlerts(..)
                 | AlertmanagerCommand::ForgetAlerts { .. }
@@ -93,7 +95,7 @@ impl<'a> ControlEntry<'a> {
                 | AlertmanagerCommand::LogMore { .. }
                 | AlertmanagerCommand::Restore(..)
                 | AlertmanagerCommand::Prune { .. },
-            ) => ClusterLevel::ALERT_BOOK,
+            ) => ClusterLevel::ALERT_STATE,
             Self::RestoredAlerts(_) => ClusterLevel::OWNED_BUCKET,
             Self::RestorePart(_) => ClusterLevel::RESTORE_IN_PARTS,
             Self::Usage(_) => ClusterLevel::USAGE,
@@ -137,7 +139,7 @@ mod tests {
         let notes = UsageNotes { at_ms: TimestampMs(1), reads: Vec::new(), has_lost: false };
         for (entry, level, golden) in [
             (ControlEntry::State(Box::new(clean)), 0, &br#"{"clean_deletes":{"at_ms":1}}"#[..]),
-            (ControlEntry::Book(BookCommand::Drop { right }), 1, b"\x01\x03\x01g\x02"),
+            (ControlEntry::Alerts(AlertCommand::Drop { right }), 1, b"\x01\x03\x01g\x02"),
             (ControlEntry::RestoredAlerts(b""), 4, b"\x1f"),
             (ControlEntry::Usage(notes), 4, b"\x1d{\"at_ms\":1,\"reads\":[],\"has_lost\":false}"),
             (

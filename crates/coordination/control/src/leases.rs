@@ -188,7 +188,7 @@ mod tests {
         (node, epoch)
     }
 
-    fn founded() -> ControlState {
+    fn bootstrapped() -> ControlState {
         let mut state = ControlState::default();
         let settings = ClusterSettings::default();
         state.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });
@@ -197,7 +197,7 @@ mod tests {
 
     #[test]
     fn a_membership_that_is_about_to_end_is_not_renewed() {
-        let mut state = founded();
+        let mut state = bootstrapped();
         let (node, epoch) = join(&mut state, "a", MemberRole::Scraper);
         let table = LeaseTable::default();
         let now = Instant::now();
@@ -221,7 +221,7 @@ mod tests {
 
     #[test]
     fn the_release_of_a_member_is_unknown_between_its_join_and_its_first_sign() {
-        let mut state = founded();
+        let mut state = bootstrapped();
         let table = LeaseTable::default();
         let now = Instant::now();
         let (node, epoch) = join(&mut state, "a", MemberRole::Ingester);
@@ -237,7 +237,7 @@ mod tests {
 
     #[test]
     fn the_oldest_version_is_known_once_all_who_query_were_heard() {
-        let mut state = founded();
+        let mut state = bootstrapped();
         join(&mut state, "s", MemberRole::Scraper);
         let table = LeaseTable::default();
         let now = Instant::now();

@@ -6,13 +6,13 @@
 //! 2. `machine` applies entries, and `snapshot` stores the result; `feed` and `alert_feed` publish it.
 //! 3. `service` answers members, watchers, rulers and notifiers; `leases` remembers their heartbeats.
 //! 4. `duties` are the leader's: it places shards, expires memberships and raises the level.
-//! 5. [`ControlPlane`] puts these together, and `founding` gives it its first state.
+//! 5. [`ControlPlane`] puts these together, and `bootstrap` gives it its first state.
 
 mod alert_feed;
+mod bootstrap;
 mod duties;
 mod entry;
 mod feed;
-mod founding;
 mod leases;
 mod machine;
 mod plane;
@@ -20,9 +20,9 @@ mod service;
 mod snapshot;
 
 pub use alert_feed::AlertFeed;
+pub use bootstrap::ProposalError;
 pub use duties::DutyConfig;
 pub use feed::ControlFeed;
-pub use founding::ProposalError;
 pub use plane::{ControlConfig, ControlPlane};
 pub use service::{LocalNode, consensus_status, group_status};
 pub use snapshot::read_alerts;

@@ -1,32 +1,32 @@
 //! The control group's state machine: entries in, state and answers out.
 //!
-//! It holds four states: the control state, the alert book, the notifiers' state, and usage. A command of the alert book is checked
+//! It holds four states: the control state, the alert state, the notifiers' state, and usage. A command of the alert state is checked
 //! against the leases of the control state at its own log index.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
-use alertmanager_state::answer;
-use alerts::{BookCommand, BookError, GroupRight};
+use alertmanager_state::response;
+use alerts::{AlertCommand, AlertStateError, GroupRight};
 use bytes::Bytes;
 use cluster::{ClusterLevel, ControlCommand, ControlResponse, ControlState, LeaseFence, StateError};
 use consensus::{FrozenState, NewerFormat, SnapshotFiles, StateMachine};
 use parking_lot::Mutex;
 use session::AlertStates;
-use usage::UsageBook;
+use usage::UsageState;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::entry::{ControlEntry, RestorePart, unreadable};
 use crate::snapshot::ControlSnapshot;
 use crate::{AlertFeed, ControlFeed};
 
-/// The usage book as applied here. Readers clone the inner pointer, and so never hold up the log.
-pub(crate) type SharedUsage = Arc<Mutex<Arc<UsageBook>>>;
+/// The usage state as applied here. Readers clone the inner pointer, and so never hold up the log.
+pub(crate) type SharedUsage = Arc<Mutex<Arc<UsageState>>>;
 
 /// Applies the control group's log.
 pub(crate) struct ControlMachine {
     state: Arc<ControlState>,
-    /// The parts of an unfinished restore; empty once the cluster is founded.
+    /// The parts of an unfinished restore; empty once the cluster is bootstrapped.
     restoring: Vec<u8>,
     feed: Arc<ControlFeed>,
     alerts: Arc<AlertFeed>,
@@ -63,16 +63,16 @@ impl ControlMachine {
         response
     }
 
-    fn apply_to_book(&self, index: u64, command: BookCommand, bytes: &[u8]) -> ControlResponse {
+    fn apply_to_alerts(&self, index: u64, command: AlertCommand, bytes: &[u8]) -> ControlResponse {
         let GroupRight { group, epoch } = command.right();
         let held = self.state.check(&LeaseFence { lease: group.clone(), epoch: *epoch });
         let done = self.alerts.change(index, bytes, |states| {
-            held.and_then(|()| states.book.apply(command).map_err(|error| refusal(&error)))
+            held.and_then(|()| states.rules.apply(command).map_err(|error| refusal(&error)))
         });
         done.map_or_else(ControlResponse::Refused, |()| ControlResponse::Done)
     }
 
-    /// Applies a command without a lease, which is safe only before the cluster is founded.
+    /// Applies a command without a lease, which is safe only before the cluster is bootstrapped.
     fn restore_alerts(&self, index: u64, command: &[u8]) -> ControlResponse {
         if command.is_empty() {
             self.alerts.replace(AlertStates::default());
@@ -112,12 +112,12 @@ impl StateMachine for ControlMachine {
     fn apply(&mut self, index: u64, bytes: &[u8]) -> Result<Bytes, NewerFormat> {
         let response = match ControlEntry::decode(bytes, self.level)? {
             ControlEntry::State(command) => self.apply_to_state(index, *command, bytes),
-            ControlEntry::Book(command) => self.apply_to_book(index, command, bytes),
+            ControlEntry::Alerts(command) => self.apply_to_alerts(index, command, bytes),
             ControlEntry::Alertmanager(command) => {
                 let applied = self
                     .alerts
                     .change(index, bytes, |states| Arc::make_mut(&mut states.alertmanager).apply(command));
-                return Ok(answer::encode(&applied).into());
+                return Ok(response::encode(&applied).into());
             }
             ControlEntry::Usage(notes) => {
                 let lost = Arc::make_mut(&mut self.usage.lock()).apply(notes);
@@ -157,11 +157,11 @@ fn conflict(reason: impl ToString) -> ControlResponse {
     ControlResponse::Refused(StateError::Conflict(reason.to_string()))
 }
 
-/// Converts an alert book error into a control state error.
-fn refusal(error: &BookError) -> StateError {
+/// Converts an alert state error into a control state error.
+fn refusal(error: &AlertStateError) -> StateError {
     match error {
-        BookError::Fenced { .. } => StateError::Fenced(error.to_string()),
-        BookError::Full => StateError::Limit(error.to_string()),
+        AlertStateError::Fenced { .. } => StateError::Fenced(error.to_string()),
+        AlertStateError::Full => StateError::Limit(error.to_string()),
     }
 }
 
@@ -183,11 +183,11 @@ mod tests {
     }
 
     fn apply(machine: &mut ControlMachine, command: &[u8]) -> ControlResponse {
-        let answer = machine.apply(0, command).expect("this release knows it");
-        ControlResponse::decode(&answer).expect("an answer")
+        let response = machine.apply(0, command).expect("this release knows it");
+        ControlResponse::decode(&response).expect("an answer")
     }
 
-    /// Founds a cluster with one ruler that holds a group; returns the lease's epoch.
+    /// Bootstraps a cluster with one ruler that holds a group; returns the lease's epoch.
     fn with_holder(machine: &mut ControlMachine) -> Epoch {
         let settings = ClusterSettings::default();
         apply(machine, &ControlCommand::Establish { settings, ingesters: Vec::new() }.encode());
@@ -237,12 +237,12 @@ mod tests {
     }
 
     #[test]
-    fn the_book_listens_to_whoever_holds_the_lease_alone() {
+    fn the_state_listens_to_whoever_holds_the_lease_alone() {
         let mut machine = machine(ClusterLevel::NEWEST);
         let epoch = with_holder(&mut machine);
         let take = |epoch| {
             let right = GroupRight { group: LEASE.to_owned(), epoch };
-            BookCommand::Take { right, at_ms: TimestampMs(1) }.encode()
+            AlertCommand::Take { right, at_ms: TimestampMs(1) }.encode()
         };
         let before = freeze(&mut machine);
         assert_eq!(before, machine.state.encode(), "without a book the snapshot is as it always was");
@@ -264,10 +264,10 @@ mod tests {
     }
 
     #[test]
-    fn alert_states_are_restored_only_before_the_founding() {
+    fn alert_states_are_restored_only_before_the_bootstrap() {
         let mut machine = machine(ClusterLevel::NEWEST);
         let right = GroupRight { group: LEASE.to_owned(), epoch: Epoch(7) };
-        let take = BookCommand::Take { right, at_ms: TimestampMs(1) }.encode();
+        let take = AlertCommand::Take { right, at_ms: TimestampMs(1) }.encode();
         let take = ControlEntry::RestoredAlerts(&take).encode();
         let clear = ControlEntry::RestoredAlerts(&[]).encode();
         for (command, is_there) in [(&take[..], true), (&clear, false), (&take, true)] {
@@ -296,12 +296,12 @@ mod tests {
         let id = SilenceId([7; 16]);
         let at = TimestampMs(0);
         let put = AlertmanagerCommand::PutSilence { edited: None, new_id: id, draft, at }.encode();
-        let answer = machine.apply(9, &put).expect("this release knows it");
-        assert_eq!(answer::decode(&answer), Ok(Ok(CommandResult::Silence(id))));
-        assert!(matches!(news.try_recv(), Ok(FeedUpdate::Applied(9, told)) if told == put));
+        let response = machine.apply(9, &put).expect("this release knows it");
+        assert_eq!(response::decode(&response), Ok(Ok(CommandResult::Silence(id))));
+        assert!(matches!(news.try_recv(), Ok(FeedUpdate::Applied(9, reported)) if reported == put));
         let unknown = AlertmanagerCommand::ExpireSilence { id: SilenceId([8; 16]), at }.encode();
-        let answer = machine.apply(10, &unknown).expect("this release knows it");
-        assert_eq!(answer::decode(&answer), Ok(Err(StateError::UnknownSilence(SilenceId([8; 16])))));
+        let response = machine.apply(10, &unknown).expect("this release knows it");
+        assert_eq!(response::decode(&response), Ok(Err(StateError::UnknownSilence(SilenceId([8; 16])))));
         assert!(news.try_recv().is_err(), "what was refused is told to nobody");
         let mut copy = self::machine(ClusterLevel::NEWEST);
         copy.restore(&mut &freeze(&mut machine)[..], &NoFiles).expect("it is whole");
@@ -330,11 +330,11 @@ mod tests {
     }
 
     #[test]
-    fn a_member_of_the_first_release_stops_at_the_book() {
+    fn a_member_of_the_first_release_stops_at_the_state() {
         let mut machine = machine(ClusterLevel::FIRST);
         let right = GroupRight { group: LEASE.to_owned(), epoch: Epoch(1) };
         let prune = AlertmanagerCommand::Prune { at: TimestampMs(0) };
-        for command in [BookCommand::Drop { right }.encode(), prune.encode()] {
+        for command in [AlertCommand::Drop { right }.encode(), prune.encode()] {
             let refused = machine.apply(0, &command).expect_err("it cannot read it");
             assert!(refused.0.contains("start norn 0.2.0 or newer"), "{refused}");
         }

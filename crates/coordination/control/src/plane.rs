@@ -23,7 +23,7 @@ pub struct ControlConfig {
     /// The node that hosts the replica.
     pub node: NodeId,
     /// The first voters, if this node is one of them and the group may not exist yet; else empty.
-    pub founders: BTreeSet<NodeId>,
+    pub first_voters: BTreeSet<NodeId>,
     /// The highest level that this node reads.
     pub level: ClusterLevel,
     /// How long a membership lives after its last heartbeat.
@@ -64,7 +64,7 @@ impl ControlPlane {
         let alerts = AlertFeed::new();
         let machine = Box::new(ControlMachine::new(feed.clone(), alerts.clone(), config.level));
         let usage = Arc::clone(&machine.usage);
-        let group = host.start_group(GroupId::CONTROL, machine, &config.founders).await?;
+        let group = host.start_group(GroupId::CONTROL, machine, &config.first_voters).await?;
         let level = Arc::new(LevelKeeper::new(config.objects.clone(), config.raise_level_after));
         Ok(Self { group, feed, alerts, usage, config, leases: Arc::default(), level, addresses })
     }

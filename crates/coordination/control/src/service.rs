@@ -9,9 +9,7 @@ mod watch;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cluster::{
-    ControlCommand, ControlResponse as Answer, ControlState, MemberRelease, MemberRole, StateError,
-};
+use cluster::{ControlCommand, ControlResponse, ControlState, MemberRelease, MemberRole, StateError};
 use consensus::{ConsensusError, GroupState, RaftGroup};
 use model::{Epoch, ErrorKind, NodeId};
 use proto::alerts::alert_book_server::AlertBookServer;
@@ -30,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
-use self::alerts::{AlertBookService, AlertProposer};
+use self::alerts::{AlertProposer, AlertStateService};
 use self::notifications::NotificationsService;
 use self::rights::{check_command, check_role};
 use self::usage::UsageService;
@@ -38,8 +36,8 @@ use self::watch::{WatchStream, Watchers};
 use crate::ControlPlane;
 use crate::leases::OldestRead;
 
-/// How long an early join waits for the cluster to be founded, before the member must retry.
-const FOUNDING_WAIT: Duration = Duration::from_secs(1);
+/// How long an early join waits for the cluster to be bootstrapped, before the member must retry.
+const BOOTSTRAP_WAIT: Duration = Duration::from_secs(1);
 
 /// What the service tells about the node that hosts it.
 pub struct LocalNode {
@@ -47,8 +45,8 @@ pub struct LocalNode {
     pub has_seen_cluster: bool,
     /// Random id of the data directory.
     pub disk_id: [u8; 16],
-    /// Which founding of the cluster this is.
-    pub founding: u64,
+    /// Which bootstrap of the cluster this is.
+    pub bootstrap_id: u64,
     /// Returns the status of the node's replicas of shards.
     pub shards: Box<dyn Fn() -> Vec<GroupStatus> + Send + Sync>,
     /// Returns the state of the node's disk and links.
@@ -68,11 +66,11 @@ impl ControlPlane {
         let watchers = Watchers::new(self.feed.clone(), self.group.clone(), shutdown.clone());
         let control = ControlService { plane: self.clone(), local, watchers };
         let proposer = AlertProposer::new(self.group.clone(), self.feed.clone(), self.addresses.clone());
-        let book = AlertBookService { proposer: proposer.clone(), alerts: self.alerts.clone() };
+        let alerts = AlertStateService { proposer: proposer.clone(), alerts: self.alerts.clone() };
         let usage = UsageService { proposer: proposer.clone(), plane: self.clone() };
         let notifications = NotificationsService { proposer, alerts: self.alerts.clone(), shutdown };
         Routes::new(ControlServer::new(control).max_encoding_message_size(MESSAGE_BYTES_MAX))
-            .add_service(AlertBookServer::new(book))
+            .add_service(AlertBookServer::new(alerts))
             .add_service(UsageServer::new(usage))
             .add_service(NotificationsServer::new(notifications).max_encoding_message_size(MESSAGE_BYTES_MAX))
     }
@@ -83,14 +81,14 @@ impl ControlService {
         consensus_status(error, |node| self.plane.addresses.get(node))
     }
 
-    /// Waits for a moment until the cluster is founded, unless another node leads and knows better.
-    async fn is_founded(&self) -> bool {
+    /// Waits for a moment until the cluster is bootstrapped, unless another node leads and knows better.
+    async fn is_bootstrapped(&self) -> bool {
         if self.plane.group.leader().is_some_and(|leader| leader != self.plane.config.node) {
             return true;
         }
         let mut states = self.plane.feed.subscribe();
-        let founded = states.wait_for(|state| state.settings.is_some());
-        tokio::time::timeout(FOUNDING_WAIT, founded).await.is_ok_and(|state| state.is_ok())
+        let bootstrapped = states.wait_for(|state| state.settings.is_some());
+        tokio::time::timeout(BOOTSTRAP_WAIT, bootstrapped).await.is_ok_and(|state| state.is_ok())
     }
 
     /// Refuses a release that does not read the cluster's level.
@@ -109,18 +107,18 @@ impl ControlService {
 
     /// Returns the releases that members have reported to this leader.
     fn software(&self, state: &ControlState) -> Vec<MemberSoftware> {
-        let told = |member: &cluster::ClusterMember| {
+        let report = |member: &cluster::ClusterMember| {
             let MemberRelease { release, level } = self.plane.leases.software(member)?;
             Some(MemberSoftware { node: member.node.0, release, level: level.0 })
         };
-        state.members.values().filter_map(told).collect()
+        state.members.values().filter_map(report).collect()
     }
 
-    async fn propose_command(&self, command: &ControlCommand) -> Result<(u64, Answer), Status> {
+    async fn propose_command(&self, command: &ControlCommand) -> Result<(u64, ControlResponse), Status> {
         let applied = self.plane.group.propose(command.encode().into()).await.map_err(|e| self.refuse(&e))?;
-        let answer =
-            Answer::decode(&applied.response).map_err(|e| status(ErrorKind::Internal, e.to_string()))?;
-        Ok((applied.index, answer))
+        let response = ControlResponse::decode(&applied.response)
+            .map_err(|e| status(ErrorKind::Internal, e.to_string()))?;
+        Ok((applied.index, response))
     }
 }
 
@@ -144,9 +142,9 @@ impl Control for ControlService {
         }
         let role: MemberRole = request.role.parse().map_err(invalid)?;
         check_role(caller, role)?;
-        if !self.is_founded().await {
+        if !self.is_bootstrapped().await {
             // A join that comes too early need not go into the log.
-            return Err(status(ErrorKind::Unavailable, StateError::NotFounded.to_string()));
+            return Err(status(ErrorKind::Unavailable, StateError::NotBootstrapped.to_string()));
         }
         let software = MemberRelease::from_wire(&request.release, request.level);
         let _joining = self.plane.level.begin_join().await;
@@ -169,7 +167,7 @@ impl Control for ControlService {
             return Err(status(ErrorKind::Unavailable, message));
         }
         match self.propose_command(&command).await?.1 {
-            Answer::Joined { node, epoch } => {
+            ControlResponse::Joined { node, epoch } => {
                 // A raise that an earlier leader proposed, or that timed out, may have been applied just before.
                 if let Err(refusal) = self.check_level(&software) {
                     self.propose_command(&ControlCommand::Expire { node, epoch }).await?;
@@ -181,17 +179,17 @@ impl Control for ControlService {
                     node: node.0,
                     epoch: epoch.0,
                     lease_ms,
-                    founding: self.local.founding,
+                    founding: self.local.bootstrap_id,
                 }))
             }
-            Answer::Refused(fault @ (StateError::NotFounded | StateError::NotYet(_))) => {
-                Err(status(ErrorKind::Unavailable, fault.to_string()))
+            ControlResponse::Refused(error @ (StateError::NotBootstrapped | StateError::NotYet(_))) => {
+                Err(status(ErrorKind::Unavailable, error.to_string()))
             }
-            Answer::Refused(fault @ StateError::Forgotten(_)) => {
-                Err(status(ErrorKind::NotFound, fault.to_string()))
+            ControlResponse::Refused(error @ StateError::Forgotten(_)) => {
+                Err(status(ErrorKind::NotFound, error.to_string()))
             }
-            // Once the cluster is founded, a retry would be refused again.
-            Answer::Refused(fault) => Err(status(ErrorKind::Invalid, fault.to_string())),
+            // Once the cluster is bootstrapped, a retry would be refused again.
+            ControlResponse::Refused(error) => Err(status(ErrorKind::Invalid, error.to_string())),
             other => Err(status(ErrorKind::Internal, format!("unexpected response to a join: {other:?}"))),
         }
     }
@@ -262,8 +260,8 @@ impl Control for ControlService {
             );
             return Err(status(ErrorKind::Conflict, message));
         }
-        let (version, answer) = self.propose_command(&command).await?;
-        Ok(Response::new(ProposeResponse { version, response: answer.encode().into() }))
+        let (version, response) = self.propose_command(&command).await?;
+        Ok(Response::new(ProposeResponse { version, response: response.encode().into() }))
     }
 
     async fn status(&self, _request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {

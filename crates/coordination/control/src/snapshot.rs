@@ -7,7 +7,7 @@ use alerts::COMMAND_BYTES_MAX;
 use cluster::{ClusterLevel, ControlState};
 use consensus::{FrozenState, SharedFile};
 use session::AlertStates;
-use usage::UsageBook;
+use usage::UsageState;
 
 use crate::entry::unreadable;
 
@@ -15,14 +15,14 @@ use crate::entry::unreadable;
 const WITH_ALERTS: u8 = 2;
 /// The first byte of a snapshot that was taken between the parts of a restore.
 const WITH_PARTS: u8 = 3;
-/// The first byte of the usage book, which follows the parts of a restore.
+/// The first byte of the usage state, which follows the parts of a restore.
 const WITH_USAGE: u8 = 4;
 
 /// All that the state machine holds.
 pub(crate) struct ControlSnapshot {
     pub(crate) state: Arc<ControlState>,
     pub(crate) alerts: AlertStates,
-    pub(crate) usage: Arc<UsageBook>,
+    pub(crate) usage: Arc<UsageState>,
     /// The parts of an unfinished restore.
     pub(crate) restoring: Vec<u8>,
 }
@@ -52,7 +52,7 @@ impl ControlSnapshot {
         }
         let mut usage = Arc::default();
         if json == [WITH_USAGE] {
-            usage = Arc::new(UsageBook::decode(&read_section(input)?)?);
+            usage = Arc::new(UsageState::decode(&read_section(input)?)?);
             input.read_exact(&mut json)?;
         }
         if json == [WITH_ALERTS] {

@@ -1,6 +1,6 @@
 //! Carries the heartbeats of all groups to a node on one lasting stream, so that their cost does not grow with each shard.
 //!
-//! A link exists only while it works. After a heartbeat without an answer the transport drops it and uses streams of single groups,
+//! A link exists only while it works. After a heartbeat without a response the transport drops it and uses streams of single groups,
 //! which find a node that has moved, or runs an earlier release again.
 
 use std::collections::BTreeMap;
@@ -38,13 +38,13 @@ impl HeartbeatLink {
         Self { queue, _end: end.drop_guard() }
     }
 
-    /// Returns the answer to a heartbeat; `None` if the stream has broken.
+    /// Returns the response to a heartbeat; `None` if the stream has broken.
     pub(crate) async fn send(&self, group: GroupId, body: Bytes) -> Option<Heartbeat> {
-        let (answer, answered) = oneshot::channel();
-        self.queue.send((Heartbeat { group: group.0, body, ..Heartbeat::default() }, answer)).await.ok()?;
+        let (response, answered) = oneshot::channel();
+        self.queue.send((Heartbeat { group: group.0, body, ..Heartbeat::default() }, response)).await.ok()?;
         tokio::select! {
             biased;
-            answer = answered => answer.ok(),
+            response = answered => response.ok(),
             () = self.queue.closed() => None,
         }
     }
@@ -61,19 +61,19 @@ async fn exchange(
     let sent = Arc::clone(&waiting);
     let mut sequence = 0;
     let heartbeats =
-        stream::poll_fn(move |context| queued.poll_recv(context)).map(move |(heartbeat, answer)| {
+        stream::poll_fn(move |context| queued.poll_recv(context)).map(move |(heartbeat, reply)| {
             sequence += 1;
-            sent.lock().insert(sequence, answer);
+            sent.lock().insert(sequence, reply);
             Heartbeat { sequence, ..heartbeat }
         });
     let requests =
         gathered(heartbeats).map(move |heartbeats| HeartbeatRequests { heartbeats, ..head.clone() });
     let mut responses = client.heartbeats(requests.take_until(end.cancelled_owned())).await?.into_inner();
     while let Some(response) = responses.message().await? {
-        for answer in response.answers {
-            if let Some(sender) = waiting.lock().remove(&answer.sequence) {
+        for reply in response.answers {
+            if let Some(sender) = waiting.lock().remove(&reply.sequence) {
                 // Its group may have stopped waiting.
-                drop(sender.send(answer));
+                drop(sender.send(reply));
             }
         }
     }

@@ -18,7 +18,7 @@ use crate::heartbeats::{HEARTBEATS_MAX, gathered};
 /// Passes messages to the groups of this node.
 #[derive(Clone)]
 pub struct RaftService {
-    founding: u64,
+    bootstrap_id: u64,
     node: NodeId,
     host: Arc<RaftHost>,
     shutdown: CancellationToken,
@@ -32,8 +32,8 @@ impl Raft for RaftService {
     async fn call(&self, request: Request<CallRequest>) -> Result<Response<CallResponse>, Status> {
         let request = request.into_inner();
         self.check(request.founding, request.to_node)?;
-        let answer = self.host.handle(GroupId(request.group), request.kind, request.body).await;
-        answered(answer).map(Response::new)
+        let response = self.host.handle(GroupId(request.group), request.kind, request.body).await;
+        answered(response).map(Response::new)
     }
 
     async fn stream(
@@ -49,12 +49,12 @@ impl Raft for RaftService {
         let others = requests.scan((), |(), request| ready(request.ok().map(|request| request.body)));
         let others = others.take_until(self.shutdown.clone().cancelled_owned());
         let messages = stream::iter([first.body]).chain(others).boxed();
-        let answers = self.host.handle_stream(GroupId(first.group), messages).await;
-        let answers = answers.map_err(|error| status(error.kind(), error.to_string()))?;
+        let responses = self.host.handle_stream(GroupId(first.group), messages).await;
+        let responses = responses.map_err(|error| status(error.kind(), error.to_string()))?;
         let shutdown = self.shutdown.clone();
         let stopping = stream::iter([Err(status(ErrorKind::Unavailable, "this node is stopping"))]);
         let stopping = stopping.filter(move |_| ready(shutdown.is_cancelled()));
-        Ok(Response::new(answers.map(answered).chain(stopping).boxed()))
+        Ok(Response::new(responses.map(answered).chain(stopping).boxed()))
     }
 
     async fn heartbeats(
@@ -67,25 +67,27 @@ impl Raft for RaftService {
             ready(request.ok().filter(|request| service.check(request.founding, request.to_node).is_ok()))
         });
         let host = Arc::clone(&self.host);
-        let answers = requests
+        let responses = requests
             .flat_map(|request| stream::iter(request.heartbeats))
-            .map(move |heartbeat| answer_heartbeat(Arc::clone(&host), heartbeat))
+            .map(move |heartbeat| respond_to_heartbeat(Arc::clone(&host), heartbeat))
             .buffer_unordered(HEARTBEATS_MAX)
             .take_until(self.shutdown.clone().cancelled_owned());
-        Ok(Response::new(gathered(answers).map(|answers| Ok(HeartbeatResponses { answers })).boxed()))
+        Ok(Response::new(
+            gathered(responses).map(|responses| Ok(HeartbeatResponses { answers: responses })).boxed(),
+        ))
     }
 }
 
 impl RaftService {
-    /// Creates the service of a node. Messages with another `founding` hash come from another cluster, and are refused.
+    /// Creates the service of a node. Messages with another `bootstrap_id` hash come from another cluster, and are refused.
     ///
     /// Streams end at `shutdown`: a leader never closes its own, and the server would wait for them.
-    pub fn new(founding: u64, node: NodeId, host: Arc<RaftHost>, shutdown: CancellationToken) -> Self {
-        Self { founding, node, host, shutdown }
+    pub fn new(bootstrap_id: u64, node: NodeId, host: Arc<RaftHost>, shutdown: CancellationToken) -> Self {
+        Self { bootstrap_id, node, host, shutdown }
     }
 
-    fn check(&self, founding: u64, other: u64) -> Result<(), Status> {
-        if founding != self.founding {
+    fn check(&self, bootstrap_id: u64, other: u64) -> Result<(), Status> {
+        if bootstrap_id != self.bootstrap_id {
             return Err(status(ErrorKind::Invalid, "this node belongs to another cluster"));
         }
         if other != self.node.0 {
@@ -97,18 +99,18 @@ impl RaftService {
     }
 }
 
-fn answered(answer: Result<Bytes, ConsensusError>) -> Result<CallResponse, Status> {
-    let body = answer.map_err(|error| status(error.kind(), error.to_string()))?;
+fn answered(response: Result<Bytes, ConsensusError>) -> Result<CallResponse, Status> {
+    let body = response.map_err(|error| status(error.kind(), error.to_string()))?;
     Ok(CallResponse { body, serves_heartbeats: true })
 }
 
-async fn answer_heartbeat(host: Arc<RaftHost>, heartbeat: Heartbeat) -> Heartbeat {
+async fn respond_to_heartbeat(host: Arc<RaftHost>, heartbeat: Heartbeat) -> Heartbeat {
     let Heartbeat { sequence, group, body, .. } = heartbeat;
-    let answer = match host.handle_stream(GroupId(group), stream::iter([body]).boxed()).await {
-        Ok(mut answers) => answers.next().await,
+    let response = match host.handle_stream(GroupId(group), stream::iter([body]).boxed()).await {
+        Ok(mut responses) => responses.next().await,
         Err(error) => Some(Err(error)),
     };
-    let (body, refusal) = match answer {
+    let (body, refusal) = match response {
         Some(Ok(body)) => (body, None),
         Some(Err(error)) => (Bytes::new(), Some(error.to_string())),
         None => (Bytes::new(), Some("the group has stopped".to_owned())),

@@ -26,13 +26,13 @@ type HeartbeatLinks = Mutex<BTreeMap<NodeId, Arc<HeartbeatLink>>>;
 
 /// Implements the transport of the consensus crate over gRPC.
 pub struct GrpcTransport {
-    founding: u64,
+    bootstrap_id: u64,
     connector: Connector,
     addresses: Arc<PeerAddresses>,
     links: Arc<HeartbeatLinks>,
 }
 
-/// Removes a link when it is dropped before the answer came. The caller's own timeout just drops the call.
+/// Removes a link when it is dropped before the response came. The caller's own timeout just drops the call.
 struct UnansweredHeartbeat<'a> {
     links: &'a HeartbeatLinks,
     node: NodeId,
@@ -58,10 +58,10 @@ struct RaftPeer {
 }
 
 impl GrpcTransport {
-    /// Creates the transport to the nodes at these addresses. The `founding` hash identifies the cluster: other nodes refuse
+    /// Creates the transport to the nodes at these addresses. The `bootstrap_id` hash identifies the cluster: other nodes refuse
     /// messages with a different one.
-    pub fn new(founding: u64, connector: Connector, addresses: Arc<PeerAddresses>) -> Self {
-        Self { founding, connector, addresses, links: Arc::default() }
+    pub fn new(bootstrap_id: u64, connector: Connector, addresses: Arc<PeerAddresses>) -> Self {
+        Self { bootstrap_id, connector, addresses, links: Arc::default() }
     }
 
     fn peer(&self, node: NodeId) -> Result<RaftPeer, TransportError> {
@@ -133,9 +133,9 @@ impl RaftTransport for GrpcTransport {
         timeout: Duration,
     ) -> Result<Bytes, TransportError> {
         let mut peer = self.peer(to)?;
-        let request = CallRequest { founding: self.founding, to_node: to.0, group: group.0, kind, body };
-        let answer = tokio::time::timeout(timeout, peer.client.call(request)).await;
-        Ok(peer.outcome(answer)?.body)
+        let request = CallRequest { founding: self.bootstrap_id, to_node: to.0, group: group.0, kind, body };
+        let response = tokio::time::timeout(timeout, peer.client.call(request)).await;
+        Ok(peer.outcome(response)?.body)
     }
 
     async fn stream(
@@ -146,22 +146,26 @@ impl RaftTransport for GrpcTransport {
         timeout: Duration,
     ) -> Result<ResponseStream, TransportError> {
         let mut peer = self.peer(to)?;
-        let head =
-            CallRequest { founding: self.founding, to_node: to.0, group: group.0, ..CallRequest::default() };
+        let head = CallRequest {
+            founding: self.bootstrap_id,
+            to_node: to.0,
+            group: group.0,
+            ..CallRequest::default()
+        };
         let requests = OutgoingStream { head, messages };
-        let answers = tokio::time::timeout(timeout, peer.client.stream(requests)).await;
-        let answers = peer.outcome(answers)?;
+        let responses = tokio::time::timeout(timeout, peer.client.stream(requests)).await;
+        let responses = peer.outcome(responses)?;
         let links = Arc::clone(&self.links);
-        let head = HeartbeatRequests { founding: self.founding, to_node: to.0, heartbeats: Vec::new() };
-        let answers = answers.map(move |answer| {
-            let answer = answer.map_err(|status| peer.failure(&status))?;
-            if answer.serves_heartbeats {
+        let head = HeartbeatRequests { founding: self.bootstrap_id, to_node: to.0, heartbeats: Vec::new() };
+        let responses = responses.map(move |response| {
+            let response = response.map_err(|status| peer.failure(&status))?;
+            if response.serves_heartbeats {
                 let open = || Arc::new(HeartbeatLink::open(peer.client.clone(), head.clone()));
                 links.lock().entry(to).or_insert_with(open);
             }
-            Ok(answer.body)
+            Ok(response.body)
         });
-        Ok(answers.boxed())
+        Ok(responses.boxed())
     }
 
     async fn heartbeat(
@@ -176,15 +180,15 @@ impl RaftTransport for GrpcTransport {
         let Some(body) = message.next().await else { return Ok(stream::empty().boxed()) };
         let mut unanswered =
             UnansweredHeartbeat { links: &self.links, node: to, link: Some(Arc::clone(&link)) };
-        let answer = tokio::time::timeout(timeout, link.send(group, body.clone())).await;
-        let Some(answer) = answer.map_err(|_| TransportError::Timeout { node: to })? else {
+        let response = tokio::time::timeout(timeout, link.send(group, body.clone())).await;
+        let Some(response) = response.map_err(|_| TransportError::Timeout { node: to })? else {
             drop(unanswered);
             return self.stream(to, group, stream::iter([body]).boxed(), timeout).await;
         };
         unanswered.link = None;
-        match answer.refusal {
+        match response.refusal {
             Some(reason) => Err(TransportError::Refused { node: to, reason }),
-            None => Ok(stream::iter([Ok(answer.body)]).boxed()),
+            None => Ok(stream::iter([Ok(response.body)]).boxed()),
         }
     }
 }

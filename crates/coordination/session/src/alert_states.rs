@@ -1,4 +1,4 @@
-//! The two states that the control group keeps beside the control state: the alert book, and the state of the
+//! The two states that the control group keeps beside the control state: the alert state, and the state of the
 //! notifiers.
 //!
 //! Ingesters replicate them, notifiers follow them. The first byte of a command selects the state.
@@ -6,13 +6,13 @@
 use std::sync::Arc;
 
 use alertmanager_state::AlertmanagerState;
-use alerts::{AlertBookState, BookCommand, GroupBook};
+use alerts::{AlertCommand, AlertingState, GroupAlertState};
 
 /// Both states. Clones share everything.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AlertStates {
     /// State of the alerting rules.
-    pub book: AlertBookState,
+    pub rules: AlertingState,
     /// State of the notifiers: silences, posted alerts, sent notifications.
     pub alertmanager: Arc<AlertmanagerState>,
 }
@@ -31,7 +31,7 @@ pub enum AlertCommandError {
 impl AlertStates {
     /// Returns whether both states are empty.
     pub fn is_empty(&self) -> bool {
-        self.book.is_empty() && self.alertmanager.is_empty()
+        self.rules.is_empty() && self.alertmanager.is_empty()
     }
 
     /// Applies a command that was already applied to an equal state.
@@ -42,24 +42,24 @@ impl AlertStates {
         use AlertCommandError::{Malformed, Refused};
         if command.first() == Some(&alertmanager_state::VERSION) {
             let command = alertmanager_state::AlertmanagerCommand::decode(command)
-                .map_err(|fault| Malformed(fault.into()))?;
+                .map_err(|error| Malformed(error.into()))?;
             let applied = Arc::make_mut(&mut self.alertmanager).apply(command);
-            return applied.map(drop).map_err(|fault| Refused(fault.into()));
+            return applied.map(drop).map_err(|error| Refused(error.into()));
         }
-        let command = BookCommand::decode(command).map_err(|fault| Malformed(fault.into()))?;
-        self.book.apply(command).map_err(|fault| Refused(fault.into()))
+        let command = AlertCommand::decode(command).map_err(|error| Malformed(error.into()))?;
+        self.rules.apply(command).map_err(|error| Refused(error.into()))
     }
 
     /// Returns commands that build an equal state from an empty one, generated lazily.
     pub fn commands(self) -> impl Iterator<Item = Vec<u8>> + Send + use<> {
         let groups: Vec<_> =
-            self.book.groups().map(|(name, group)| (name.to_owned(), Arc::clone(group))).collect();
+            self.rules.groups().map(|(name, group)| (name.to_owned(), Arc::clone(group))).collect();
         let of_groups = groups.into_iter().flat_map(|(name, group)| group_commands(name, group));
         of_groups.map(|command| command.encode()).chain(self.alertmanager.snapshot())
     }
 }
 
-fn group_commands(name: String, group: Arc<GroupBook>) -> impl Iterator<Item = BookCommand> {
+fn group_commands(name: String, group: Arc<GroupAlertState>) -> impl Iterator<Item = AlertCommand> {
     let first = group.command_after(&name, None);
     std::iter::successors(first, move |last| group.command_after(&name, Some(last)))
 }

@@ -61,10 +61,10 @@ struct RaisedCauses {
 }
 
 impl OwnCauses {
-    pub(crate) fn check(self: &Arc<Self>, alarm: Alarm, patience: Duration) -> AlarmCheck {
+    pub(crate) fn check(self: &Arc<Self>, alarm: Alarm, delay: Duration) -> AlarmCheck {
         let mut raised = self.raised.lock();
         raised.last_id += 1;
-        AlarmCheck { causes: Arc::clone(self), id: raised.last_id, alarm, patience, failing_since: None }
+        AlarmCheck { causes: Arc::clone(self), id: raised.last_id, alarm, delay, failing_since: None }
     }
 
     /// Returns the causes for a heartbeat; `member` says where they are.
@@ -100,7 +100,7 @@ pub struct AlarmCheck {
     causes: Arc<OwnCauses>,
     id: u64,
     alarm: Alarm,
-    patience: Duration,
+    delay: Duration,
     failing_since: Option<Instant>,
 }
 
@@ -116,7 +116,7 @@ impl AlarmCheck {
             }
             return;
         };
-        if self.failing_since.get_or_insert_with(Instant::now).elapsed() >= self.patience
+        if self.failing_since.get_or_insert_with(Instant::now).elapsed() >= self.delay
             && self.causes.raised.lock().by_id.insert(self.id, (self.alarm, cause.clone())).is_none()
         {
             warn!(alarm, cause, "alarm raised");
@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cause_is_raised_after_its_patience_and_ends_with_its_check() {
+    fn a_cause_is_raised_after_its_delay_and_ends_with_its_check() {
         let causes = Arc::<OwnCauses>::default();
         let mut patient = causes.check(Alarm::RulesFailing, Duration::from_secs(3600));
         patient.report(Some("not for long yet".to_owned()));

@@ -4,8 +4,8 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use alertmanager_state::{CommandResult, answer};
-use alerts::{AlertBookState, BookCommand, GroupBook};
+use alertmanager_state::{CommandResult, response};
+use alerts::{AlertCommand, AlertingState, GroupAlertState};
 use cluster::{ControlCommand, ControlResponse, ControlState, MemberRole};
 use model::ErrorKind;
 use proto::alerts::alert_book_client::AlertBookClient;
@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use tokio::time::error::Elapsed;
 use tonic::Status;
 
-use crate::leaders::{GroupLeaders, LeaderAnswer, LeaderError};
+use crate::leaders::{GroupLeaders, LeaderAttempt, LeaderError};
 use crate::{PeerPaths, SessionError};
 
 /// Timeout of one attempt, after which the next ingester is asked.
@@ -87,9 +87,9 @@ impl ControlClient {
             let request = request.clone();
             async move { client.propose(request).await.map(tonic::Response::into_inner) }
         };
-        let answer = self.on_leader(state, call).await?;
-        match ControlResponse::decode(&answer.response).map_err(malformed)? {
-            ControlResponse::Refused(fault) => Err(SessionError::Refused(fault)),
+        let reply = self.on_leader(state, call).await?;
+        match ControlResponse::decode(&reply.response).map_err(malformed)? {
+            ControlResponse::Refused(error) => Err(SessionError::Refused(error)),
             response => Ok(response),
         }
     }
@@ -105,23 +105,23 @@ impl ControlClient {
         self.on_leader(state, call).await
     }
 
-    /// Proposes a command of the alert book.
+    /// Proposes a command of the alert state.
     ///
     /// # Errors
     /// As [`ControlClient::propose`].
     pub async fn change_alerts(
         &self,
         state: &ControlState,
-        command: &BookCommand,
+        command: &AlertCommand,
     ) -> Result<(), SessionError> {
         let request = ChangeRequest { command: command.encode().into() };
         let call = |channel: Channel| {
             let request = request.clone();
             async move { AlertBookClient::new(channel).change(request).await.map(tonic::Response::into_inner) }
         };
-        let answer = self.on_leaders_channel(state, call).await?;
-        match ControlResponse::decode(&answer.response).map_err(malformed)? {
-            ControlResponse::Refused(fault) => Err(SessionError::Refused(fault)),
+        let response = self.on_leaders_channel(state, call).await?;
+        match ControlResponse::decode(&response.response).map_err(malformed)? {
+            ControlResponse::Refused(error) => Err(SessionError::Refused(error)),
             _ => Ok(()),
         }
     }
@@ -142,15 +142,19 @@ impl ControlClient {
             async move { NotificationsClient::new(channel).change(request).await.map(tonic::Response::into_inner) }
         };
         let changed = self.on_leaders_channel(state, call).await?;
-        let answer = answer::decode(&changed.response);
-        Ok((changed.index, answer.map_err(malformed)?))
+        let response = response::decode(&changed.response);
+        Ok((changed.index, response.map_err(malformed)?))
     }
 
     /// Reads the alert state of a rule group.
     ///
     /// # Errors
     /// As [`ControlClient::join`], and when the stream breaks.
-    pub async fn read_alerts(&self, state: &ControlState, group: &str) -> Result<GroupBook, SessionError> {
+    pub async fn read_alerts(
+        &self,
+        state: &ControlState,
+        group: &str,
+    ) -> Result<GroupAlertState, SessionError> {
         let request = ReadRequest { group: group.to_owned() };
         let call = |channel: Channel| {
             let request = request.clone();
@@ -158,15 +162,15 @@ impl ControlClient {
         };
         let mut commands = self.on_leaders_channel(state, call).await?;
         let broken = |message: String| SessionError::Answered { kind: ErrorKind::Unavailable, message };
-        let mut book = AlertBookState::default();
+        let mut alert_state = AlertingState::default();
         loop {
             let next = tokio::time::timeout(ATTEMPT_TIMEOUT, commands.message()).await;
             let next = next.map_err(|_| broken("timed out reading the alert state".to_owned()))?;
             let Some(next) = next.map_err(|status| broken(status.message().to_owned()))? else { break };
-            let command = BookCommand::decode(&next.command).map_err(malformed)?;
-            book.apply(command).map_err(malformed)?;
+            let command = AlertCommand::decode(&next.command).map_err(malformed)?;
+            alert_state.apply(command).map_err(malformed)?;
         }
-        Ok(book.group(group).map(Arc::unwrap_or_clone).unwrap_or_default())
+        Ok(alert_state.group(group).map(Arc::unwrap_or_clone).unwrap_or_default())
     }
 
     /// Returns the addresses of ingesters to try: the last known leader first, then live members, then the seeds.
@@ -201,21 +205,21 @@ impl ControlClient {
         let began = Instant::now();
         let attempt = |address: String| {
             let path = self.paths.to(&address);
-            let answer = self.paths.channel(&path).map(&call);
+            let response = self.paths.channel(&path).map(&call);
             async move {
-                let answer = match answer {
-                    Ok(answer) => tokio::time::timeout(ATTEMPT_TIMEOUT, answer),
-                    Err(invalid) => return LeaderAnswer::Final(SessionError::Malformed(invalid.into())),
+                let response = match response {
+                    Ok(response) => tokio::time::timeout(ATTEMPT_TIMEOUT, response),
+                    Err(invalid) => return LeaderAttempt::Final(SessionError::Malformed(invalid.into())),
                 };
-                let answer = tokio::select! {
+                let response = tokio::select! {
                     biased;
-                    answer = answer => answer,
-                    () = self.paths.replaced(&path) => return LeaderAnswer::Retry("link failed".to_owned()),
+                    response = response => response,
+                    () = self.paths.replaced(&path) => return LeaderAttempt::Retry("link failed".to_owned()),
                 };
-                if matches!(&answer, Ok(Err(status)) if is_unreachable(status)) {
+                if matches!(&response, Ok(Err(status)) if is_unreachable(status)) {
                     self.paths.suspect(&address);
                 }
-                judge(answer)
+                judge(response)
             }
         };
         let called = self.leader.call((), || self.candidates(state), began + CALL_TIMEOUT, attempt).await;
@@ -233,19 +237,19 @@ pub(crate) fn malformed(error: impl std::error::Error) -> SessionError {
 }
 
 /// Decides what follows from the result of one attempt.
-fn judge<T>(answer: Result<Result<T, Status>, Elapsed>) -> LeaderAnswer<T, SessionError> {
-    let status = match answer {
-        Ok(Ok(answer)) => return LeaderAnswer::Done(answer),
+fn judge<T>(response: Result<Result<T, Status>, Elapsed>) -> LeaderAttempt<T, SessionError> {
+    let status = match response {
+        Ok(Ok(response)) => return LeaderAttempt::Done(response),
         Ok(Err(status)) => status,
-        Err(_) => return LeaderAnswer::Retry("timeout".to_owned()),
+        Err(_) => return LeaderAttempt::Retry("timeout".to_owned()),
     };
     match (kind_of_status(&status), leader_address(&status)) {
-        (ErrorKind::NotLeader, Some(leader)) => LeaderAnswer::Redirect(leader),
+        (ErrorKind::NotLeader, Some(leader)) => LeaderAttempt::Redirect(leader),
         (ErrorKind::NotLeader | ErrorKind::Unavailable | ErrorKind::Timeout | ErrorKind::Cancelled, _) => {
-            LeaderAnswer::Retry(status.message().to_owned())
+            LeaderAttempt::Retry(status.message().to_owned())
         }
         (kind, _) => {
-            LeaderAnswer::Final(SessionError::Answered { kind, message: status.message().to_owned() })
+            LeaderAttempt::Final(SessionError::Answered { kind, message: status.message().to_owned() })
         }
     }
 }

@@ -41,7 +41,7 @@ impl SessionError {
     /// Returns the kind, which says what the caller can do.
     pub fn kind(&self) -> ErrorKind {
         match self {
-            Self::NoLeader { .. } | Self::NoMembership | Self::Refused(StateError::NotFounded) => {
+            Self::NoLeader { .. } | Self::NoMembership | Self::Refused(StateError::NotBootstrapped) => {
                 ErrorKind::Unavailable
             }
             Self::Answered { kind, .. } => *kind,

@@ -92,7 +92,7 @@ async fn open(session: &ClusterSession, address: &str) -> Result<StateStream, St
     let channel = session.connector().channel(address).map_err(broken)?;
     // Scrapers are many, and read no blocks.
     match session.config().role {
-        MemberRole::Scraper => StateStream::of_summaries(channel, SILENCE_MAX).await,
+        MemberRole::Scraper => StateStream::from_summaries(channel, SILENCE_MAX).await,
         _ => StateStream::open(channel, session.state().version, SILENCE_MAX).await,
     }
 }

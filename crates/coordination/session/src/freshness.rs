@@ -23,7 +23,7 @@ struct LeaderVersions {
 }
 
 impl StateFreshness {
-    /// Notes the leader's answer to a heartbeat.
+    /// Notes the leader's response to a heartbeat.
     pub(crate) fn note_leader(&self, version: u64, sent: Instant) {
         self.0.send_modify(|versions| {
             versions.awaited.truncate(AWAITED_MAX - 1);

@@ -6,7 +6,7 @@ use cluster::{ClusterLevel, ControlState, DeleteOrder, InvalidDelete, LabelBorde
 use model::TimestampMs;
 use selection::{ExternalLabels, SeriesDelete};
 
-/// Returns the external labels of a cluster, with the former ones; none before it was founded.
+/// Returns the external labels of a cluster, with the former ones; none before it was bootstrapped.
 pub fn external_labels(state: &ControlState) -> ExternalLabels {
     let Some(settings) = &state.settings else { return ExternalLabels::default() };
     ExternalLabels::new(&settings.external_labels).with_former(settings.former_labels().iter().cloned())
@@ -27,7 +27,7 @@ pub fn omitted_labels(state: &ControlState, time_ms: TimestampMs) -> ExternalLab
     ExternalLabels::new(&labels).with_former(former)
 }
 
-/// Returns the labels that the selectors of a delete refer to; `None` for those that the cluster was founded with.
+/// Returns the labels that the selectors of a delete refer to; `None` for those that the cluster was bootstrapped with.
 pub fn labels_of_delete(order: &DeleteOrder) -> Option<ExternalLabels> {
     let labels = order.labels.as_ref()?;
     Some(ExternalLabels::new(&labels.external).with_former(labels.former.iter().cloned()))
@@ -38,7 +38,7 @@ pub fn labels_of_delete(order: &DeleteOrder) -> Option<ExternalLabels> {
 /// # Errors
 /// If this release cannot read a selector.
 pub fn compile_delete(state: &ControlState, order: &DeleteOrder) -> Result<SeriesDelete, InvalidDelete> {
-    let founding = || Some(ExternalLabels::new(state.settings.as_ref()?.founding_labels()));
-    let external = Arc::new(labels_of_delete(order).or_else(founding).unwrap_or_default());
+    let original = || Some(ExternalLabels::new(state.settings.as_ref()?.bootstrap_labels()));
+    let external = Arc::new(labels_of_delete(order).or_else(original).unwrap_or_default());
     Ok(SeriesDelete { selectors: order.compile()?, external, range: order.range() })
 }

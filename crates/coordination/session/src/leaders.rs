@@ -20,7 +20,7 @@ const ELECTION_PAUSE: Duration = Duration::from_millis(50);
 
 /// Result of asking one replica.
 #[derive(Debug, PartialEq)]
-pub enum LeaderAnswer<T, E> {
+pub enum LeaderAttempt<T, E> {
     /// The leader responded.
     Done(T),
     /// The replica does not lead and follows the leader at this address.
@@ -40,14 +40,14 @@ pub enum LeaderError<E> {
     Final(E),
 }
 
-impl<T, E> LeaderAnswer<T, E> {
+impl<T, E> LeaderAttempt<T, E> {
     /// Returns the result for a caller that does not follow a redirect to the leader.
     ///
     /// # Errors
     /// [`LeaderError::NoLeader`] unless the replica at `address` responded.
     pub fn without_redirect(self, address: &str) -> Result<T, LeaderError<E>> {
         match self {
-            Self::Done(answer) => Ok(answer),
+            Self::Done(response) => Ok(response),
             Self::Final(error) => Err(LeaderError::Final(error)),
             Self::Redirect(leader) => {
                 Err(LeaderError::NoLeader(format!("{address} names {leader} as the leader")))
@@ -95,25 +95,25 @@ impl<G: Copy + Eq + Hash> GroupLeaders<G> {
     ) -> Result<T, LeaderError<E>>
     where
         F: Fn(String) -> Fut,
-        Fut: Future<Output = LeaderAnswer<T, E>>,
+        Fut: Future<Output = LeaderAttempt<T, E>>,
     {
         let mut address = first;
         let mut redirects = 0;
         loop {
-            let answer = match attempt(address.clone()).await {
-                LeaderAnswer::Redirect(leader) if leader != address && redirects < REDIRECTS_MAX => {
+            let response = match attempt(address.clone()).await {
+                LeaderAttempt::Redirect(leader) if leader != address && redirects < REDIRECTS_MAX => {
                     redirects += 1;
                     self.set(group, leader.clone());
                     address = leader;
                     continue;
                 }
-                answer => answer.without_redirect(&address),
+                response => response.without_redirect(&address),
             };
-            match answer {
+            match response {
                 Ok(_) => self.set(group, address),
                 Err(_) => drop(self.0.lock().remove(&group)),
             }
-            return answer;
+            return response;
         }
     }
 
@@ -130,7 +130,7 @@ impl<G: Copy + Eq + Hash> GroupLeaders<G> {
     ) -> Result<T, LeaderError<E>>
     where
         F: Fn(String) -> Fut,
-        Fut: Future<Output = LeaderAnswer<T, E>>,
+        Fut: Future<Output = LeaderAttempt<T, E>>,
     {
         let mut last = "no replica is known".to_owned();
         for round in 0.. {
@@ -143,7 +143,7 @@ impl<G: Copy + Eq + Hash> GroupLeaders<G> {
                 let asked = first.clone();
                 match timeout_at(deadline, self.follow(group, first, &attempt)).await {
                     Ok(Err(LeaderError::NoLeader(reason))) => last = reason,
-                    Ok(answer) => return answer,
+                    Ok(response) => return response,
                     Err(_) => last = format!("{asked}: no response in time"),
                 }
             }
@@ -160,12 +160,12 @@ impl<G: Copy + Eq + Hash> GroupLeaders<G> {
 mod tests {
     use super::*;
 
-    type Answer = LeaderAnswer<&'static str, &'static str>;
+    type Response = LeaderAttempt<&'static str, &'static str>;
 
     /// Calls a group of three replicas, which answer by their address and how often anyone was asked before. Returns the
     /// replicas that the call asked.
     async fn check(
-        answer: impl Fn(&str, usize) -> Answer,
+        response: impl Fn(&str, usize) -> Response,
         expected: Result<&str, LeaderError<&str>>,
         asked: &[&str],
     ) {
@@ -174,9 +174,9 @@ mod tests {
         let replicas = || ["a:1", "b:1", "c:1"].map(str::to_owned).into();
         let attempt = |address: String| {
             let mut log = log.lock();
-            let answer = answer(&address, log.len());
+            let response = response(&address, log.len());
             log.push(address);
-            async move { answer }
+            async move { response }
         };
         let deadline = Instant::now() + ELECTION_PAUSE * 4;
         assert_eq!(leaders.call((), replicas, deadline, attempt).await, expected);
@@ -186,40 +186,40 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_follower_names_the_leader() {
-        let answer = |address: &str, _| match address {
-            "c:1" => Answer::Done("yes"),
-            _ => Answer::Redirect("c:1".to_owned()),
+        let respond = |address: &str, _| match address {
+            "c:1" => Response::Done("yes"),
+            _ => Response::Redirect("c:1".to_owned()),
         };
-        check(answer, Ok("yes"), &["a:1", "c:1"]).await;
+        check(respond, Ok("yes"), &["a:1", "c:1"]).await;
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_election_is_waited_for() {
-        let answer = |address: &str, asked| match (address, asked) {
-            ("b:1", 4..) => Answer::Done("yes"),
-            ("b:1", _) => Answer::Redirect("b:1".to_owned()),
-            _ => Answer::Retry("an election is held".to_owned()),
+        let respond = |address: &str, asked| match (address, asked) {
+            ("b:1", 4..) => Response::Done("yes"),
+            ("b:1", _) => Response::Redirect("b:1".to_owned()),
+            _ => Response::Retry("an election is held".to_owned()),
         };
         let error = LeaderError::NoLeader("a:1: an election is held".to_owned());
-        check(answer, Err(error), &["a:1", "b:1", "c:1", "a:1"]).await;
-        let answer =
-            |address: &str, asked| if asked == 3 { Answer::Done("yes") } else { answer(address, asked) };
-        check(answer, Ok("yes"), &["a:1", "b:1", "c:1", "a:1"]).await;
+        check(respond, Err(error), &["a:1", "b:1", "c:1", "a:1"]).await;
+        let respond =
+            |address: &str, asked| if asked == 3 { Response::Done("yes") } else { respond(address, asked) };
+        check(respond, Ok("yes"), &["a:1", "b:1", "c:1", "a:1"]).await;
     }
 
     #[tokio::test(start_paused = true)]
     async fn two_that_name_each_other_are_left_after_some_rounds() {
-        let answer = |address: &str, _| match address {
-            "a:1" => Answer::Redirect("b:1".to_owned()),
-            "b:1" => Answer::Redirect("a:1".to_owned()),
-            _ => Answer::Done("yes"),
+        let respond = |address: &str, _| match address {
+            "a:1" => Response::Redirect("b:1".to_owned()),
+            "b:1" => Response::Redirect("a:1".to_owned()),
+            _ => Response::Done("yes"),
         };
         let both = ["a:1", "b:1", "a:1", "b:1", "b:1", "a:1", "b:1", "a:1", "c:1"];
-        check(answer, Ok("yes"), &both).await;
+        check(respond, Ok("yes"), &both).await;
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_refusal_is_final() {
-        check(|_, _| Answer::Final("no"), Err(LeaderError::Final("no")), &["a:1"]).await;
+        check(|_, _| Response::Final("no"), Err(LeaderError::Final("no")), &["a:1"]).await;
     }
 }

@@ -14,7 +14,7 @@ use tracing::debug;
 use crate::{ClusterSession, LiveMembership, SessionError};
 
 /// Maximum time until this process sees its new lease in the control state.
-const SHOWN_PATIENCE: Duration = Duration::from_secs(5);
+const VISIBLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause before a lease is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
@@ -46,8 +46,9 @@ impl ClusterSession {
         };
         let fence = LeaseFence { lease: name.to_owned(), epoch };
         let mut states = self.watch();
-        let shown = states.wait_for(|state| state.leases.get(name).is_some_and(|lease| lease.epoch >= epoch));
-        match timeout(SHOWN_PATIENCE, shown).await {
+        let visible =
+            states.wait_for(|state| state.leases.get(name).is_some_and(|lease| lease.epoch >= epoch));
+        match timeout(VISIBLE_TIMEOUT, visible).await {
             Ok(Ok(state)) => state.check(&fence).map_err(SessionError::Refused)?,
             _ => {
                 return Err(SessionError::Refused(StateError::Fenced(
@@ -67,7 +68,7 @@ impl ClusterSession {
                 self.membership().is_some_and(|own| holder.is_none_or(|holder| holder == own.node))
             };
             // A membership can come back without a new state.
-            let open = timeout(SHOWN_PATIENCE, states.wait_for(|state| is_open(state))).await;
+            let open = timeout(VISIBLE_TIMEOUT, states.wait_for(|state| is_open(state))).await;
             if open.is_ok_and(|state| state.is_ok()) {
                 match self.take_lease(name).await {
                     Ok(held) => return held,

@@ -38,7 +38,7 @@ pub use causes::{AlarmCheck, AlarmMetrics, bounded_causes};
 pub use control_client::ControlClient;
 pub use error::SessionError;
 pub use identity::{compile_delete, external_labels, labels_of_delete, omitted_labels};
-pub use leaders::{GroupLeaders, LeaderAnswer, LeaderError};
+pub use leaders::{GroupLeaders, LeaderAttempt, LeaderError};
 pub use leases::HeldLease;
 pub use loss_log::LossLog;
 pub use membership::{ClusterSession, LiveMembership, SessionConfig};

@@ -27,14 +27,14 @@ impl LossLog {
         samples: u64,
         example: impl FnOnce() -> String,
     ) {
-        if self.take_turn(origin, reason, INTERVAL) {
+        if self.try_log(origin, reason, INTERVAL) {
             let example = Self::shorten(&example());
             warn!(origin, reason, samples, example, "samples not stored; this is logged once a minute");
         }
     }
 
     /// Returns whether an origin and reason may be logged now, and then not again within `interval`.
-    pub fn take_turn(&self, origin: &'static str, reason: &'static str, interval: Duration) -> bool {
+    pub fn try_log(&self, origin: &'static str, reason: &'static str, interval: Duration) -> bool {
         let now = Instant::now();
         let mut logged = self.logged.lock();
         let is_due = logged.get(&(origin, reason)).is_none_or(|last| now >= *last + interval);
@@ -66,7 +66,7 @@ mod tests {
             (0, "scrape", "too_old", false),
         ] {
             tokio::time::advance(Duration::from_secs(later_seconds)).await;
-            assert_eq!(log.take_turn(origin, reason, INTERVAL), expected, "{origin} {reason}");
+            assert_eq!(log.try_log(origin, reason, INTERVAL), expected, "{origin} {reason}");
         }
     }
 }

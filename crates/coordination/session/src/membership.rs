@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use alertmanager_state::CommandResult;
-use alerts::{Alarm, BookCommand, GroupBook};
+use alerts::{Alarm, AlertCommand, GroupAlertState};
 use cluster::{ControlCommand, ControlResponse, ControlState, MemberRelease, MemberRole};
 use model::{Epoch, ErrorKind, NodeId};
 use parking_lot::Mutex;
@@ -244,9 +244,9 @@ impl ClusterSession {
         }
     }
 
-    /// Returns a check that raises an alarm once it has failed for `patience`.
-    pub fn alarm_check(&self, alarm: Alarm, patience: Duration) -> AlarmCheck {
-        self.own_causes.check(alarm, patience)
+    /// Returns a check that raises an alarm once it has failed for `delay`.
+    pub fn alarm_check(&self, alarm: Alarm, delay: Duration) -> AlarmCheck {
+        self.own_causes.check(alarm, delay)
     }
 
     /// Counts the causes of this session's checks in a gauge. Only the first call has an effect.
@@ -292,11 +292,11 @@ impl ClusterSession {
         self.client.propose(&state, command).await
     }
 
-    /// Proposes a command of the alert book. The cluster must have [`cluster::ClusterLevel::ALERT_BOOK`].
+    /// Proposes a command of the alert state. The cluster must have [`cluster::ClusterLevel::ALERT_STATE`].
     ///
     /// # Errors
     /// As [`ControlClient::propose`].
-    pub async fn change_alerts(&self, command: &BookCommand) -> Result<(), SessionError> {
+    pub async fn change_alerts(&self, command: &AlertCommand) -> Result<(), SessionError> {
         self.client.change_alerts(&self.state(), command).await
     }
 
@@ -304,7 +304,7 @@ impl ClusterSession {
     ///
     /// # Errors
     /// As [`ControlClient::read_alerts`].
-    pub async fn read_alerts(&self, group: &str) -> Result<GroupBook, SessionError> {
+    pub async fn read_alerts(&self, group: &str) -> Result<GroupAlertState, SessionError> {
         self.client.read_alerts(&self.state(), group).await
     }
 
@@ -319,7 +319,7 @@ impl ClusterSession {
         self.client.change_notifications(&self.state(), command).await
     }
 
-    /// Maintains a copy of the alert book and of the notifiers' state, until the future is dropped.
+    /// Maintains a copy of the alert state and of the notifiers' state, until the future is dropped.
     pub async fn follow_alerts(&self, known: &watch::Sender<KnownAlerts>) {
         notifications::follow(self, known).await;
     }
@@ -350,13 +350,14 @@ impl ClusterSession {
         loop {
             let sent = Instant::now();
             match self.client.join(request.clone()).await {
-                Ok(answer) => {
-                    let lease = Duration::from_millis(answer.lease_ms);
-                    let membership = LiveMembership { node: NodeId(answer.node), epoch: Epoch(answer.epoch) };
+                Ok(response) => {
+                    let lease = Duration::from_millis(response.lease_ms);
+                    let membership =
+                        LiveMembership { node: NodeId(response.node), epoch: Epoch(response.epoch) };
                     *self.held.lock() =
                         Some(HeldMembership { membership, joined_at: sent, renewed_at: sent, lease });
                     self.joined.send_replace(true);
-                    info!(role = %config.role, name = config.name, node = answer.node, epoch = answer.epoch, "joined the cluster");
+                    info!(role = %config.role, name = config.name, node = response.node, epoch = response.epoch, "joined the cluster");
                     return Ok(lease);
                 }
                 Err(error) if matches!(error.kind(), ErrorKind::Invalid | ErrorKind::NotFound) => {
@@ -391,13 +392,13 @@ impl ClusterSession {
                 wants_causes: self.all_causes.lock().is_some(),
             };
             match self.client.heartbeat(&self.state(), request).await {
-                Ok(answer) => {
-                    self.oldest_of_all.store(answer.oldest_version, Ordering::Relaxed);
+                Ok(response) => {
+                    self.oldest_of_all.store(response.oldest_version, Ordering::Relaxed);
                     if let Some(causes) = self.all_causes.lock().as_mut() {
-                        *causes = answer.causes;
+                        *causes = response.causes;
                     }
                     *self.held.lock() = Some(HeldMembership { renewed_at: sent, ..held });
-                    self.freshness.note_leader(answer.version, sent);
+                    self.freshness.note_leader(response.version, sent);
                     self.freshness.note_copy(self.state().version);
                 }
                 Err(error) if error.kind() == ErrorKind::NotFound => {

@@ -44,7 +44,7 @@ pub(crate) async fn follow(session: &ClusterSession, known: &watch::Sender<Known
 /// Follows one log. Runs until it is dropped.
 async fn follow_log(session: &ClusterSession, known: &watch::Sender<KnownAlerts>) {
     let mut sources = session.source.subscribe();
-    let mut last_fault = String::new();
+    let mut last_error = String::new();
     loop {
         let Some(address) = sources.borrow_and_update().clone() else {
             sources.changed().await.expect("the sender lives as long as the session");
@@ -57,10 +57,10 @@ async fn follow_log(session: &ClusterSession, known: &watch::Sender<KnownAlerts>
         };
         match ended {
             Ok(()) => debug!(address, "alert stream ended"),
-            Err(fault) if fault == last_fault => {}
-            Err(fault) => {
-                warn!(address, fault, "cannot follow alerts; retrying");
-                last_fault = fault;
+            Err(error) if error == last_error => {}
+            Err(error) => {
+                warn!(address, fault = error, "cannot follow alerts; retrying");
+                last_error = error;
             }
         }
         tokio::time::sleep(RETRY_PAUSE).await;

@@ -1,7 +1,7 @@
 //! Finds a path to a peer that works: the direct link, or a relay through another ingester.
 //!
 //! 1. A caller whose call fails, or stays unanswered for a moment, asks for a check of that peer.
-//! 2. The check probes the direct link, and after a head start up to three relays. The first answer decides.
+//! 2. The check probes the direct link, and after a head start up to three relays. The first response decides.
 //! 3. While a relay is in use the check is repeated, so that calls return to the direct link, or leave a relay that fails.
 //!
 //! A probe waits for no disk and no majority, so a slow peer keeps its direct link. If nothing answers, the peer itself is
@@ -176,9 +176,9 @@ impl PeerPaths {
     async fn probe(&self, path: PeerPath, delay: Duration) -> Option<PeerPath> {
         sleep(delay).await;
         let mut client = ControlClient::new(self.channel(&path).ok()?);
-        let answer = timeout(PROBE_TIMEOUT, client.status(StatusRequest {})).await.ok()?;
-        // Other roles than ingesters lack this method, and their refusal shows as much as an answer.
-        let is_unreachable = answer.is_err_and(|status| proto::error::is_unreachable(&status));
+        let response = timeout(PROBE_TIMEOUT, client.status(StatusRequest {})).await.ok()?;
+        // Other roles than ingesters lack this method, and their refusal shows as much as a response.
+        let is_unreachable = response.is_err_and(|status| proto::error::is_unreachable(&status));
         (!is_unreachable).then_some(path)
     }
 

@@ -116,7 +116,7 @@ impl ClusterSession {
         Ok(found)
     }
 
-    /// Returns the first answer of a replica. Any replica may answer once it has confirmed that it is up to date.
+    /// Returns the first response of a replica. Any replica may answer once it has confirmed that it is up to date.
     async fn ask_shard(&self, shard: ShardId, request: &TimesRequest) -> Result<TimesResponse, String> {
         let mut failure = "it has no replica".to_owned();
         for round in 0..ROUNDS_MAX {

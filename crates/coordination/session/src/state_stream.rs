@@ -67,7 +67,7 @@ impl StateStream {
     }
 
     /// Asks for [`ControlState::summary`] after each change. An earlier release sends a snapshot and commands instead.
-    pub(crate) async fn of_summaries(
+    pub(crate) async fn from_summaries(
         channel: Channel,
         silence_max: Duration,
     ) -> Result<Self, StateStreamError> {
@@ -86,9 +86,9 @@ impl StateStream {
         silence_max: Duration,
     ) -> Result<Self, StateStreamError> {
         let mut client = ControlClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        let answer = in_time(silence_max, client.watch(request)).await;
+        let response = in_time(silence_max, client.watch(request)).await;
         Ok(Self {
-            events: answer.map_err(StateStreamError::Broken)?.into_inner(),
+            events: response.map_err(StateStreamError::Broken)?.into_inner(),
             arrived: None,
             silence_max,
         })

@@ -1,17 +1,17 @@
-//! Calls about the usage book.
+//! Calls about the usage state.
 
 use model::ErrorKind;
 use proto::connect::Channel;
 use proto::control::usage_client::UsageClient;
 use proto::control::{NoteUsageRequest, ReadUsageRequest};
 use tonic::Response;
-use usage::{UsageBook, UsageNotes};
+use usage::{UsageNotes, UsageState};
 
 use crate::control_client::{ATTEMPT_TIMEOUT, malformed};
 use crate::{ClusterSession, SessionError};
 
 impl ClusterSession {
-    /// Adds reads to the usage book, and returns how many found no room.
+    /// Adds reads to the usage state, and returns how many found no room.
     ///
     /// # Errors
     /// If no leader answers, or the cluster's level is too low.
@@ -24,11 +24,11 @@ impl ClusterSession {
         Ok(self.client.on_leaders_channel(&self.state(), call).await?.lost)
     }
 
-    /// Returns the part of the usage book that concerns some tenants; all of it for none.
+    /// Returns the part of the usage state that concerns some tenants; all of it for none.
     ///
     /// # Errors
     /// If no leader answers, or the stream breaks.
-    pub async fn read_usage(&self, tenants: Vec<String>) -> Result<UsageBook, SessionError> {
+    pub async fn read_usage(&self, tenants: Vec<String>) -> Result<UsageState, SessionError> {
         let request = ReadUsageRequest { tenants };
         let call = |channel: Channel| {
             let request = request.clone();
@@ -46,7 +46,7 @@ impl ClusterSession {
             let Some(next) = next.map_err(|status| broken(status.message()))? else { break };
             bytes.extend_from_slice(&next.part);
         }
-        let decoded = tokio::task::spawn_blocking(move || UsageBook::decode(&bytes)).await;
+        let decoded = tokio::task::spawn_blocking(move || UsageState::decode(&bytes)).await;
         decoded.map_err(malformed)?.map_err(malformed)
     }
 }

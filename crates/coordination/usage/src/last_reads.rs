@@ -1,4 +1,4 @@
-//! Looks metrics up in the book.
+//! Looks metrics up in the state.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use model::labels::METRIC_NAME;
 use model::{MatchOp, Matcher, TimestampMs};
 
-use crate::{LastRead, ReadSubject, TEXT_BYTES_MAX, UsageBook};
+use crate::{LastRead, ReadSubject, TEXT_BYTES_MAX, UsageState};
 
 /// The maximum number of patterns that every name is tried against; the most recent ones.
 const PATTERNS_MAX: usize = 2000;
@@ -24,7 +24,7 @@ pub enum MetricUse<'a> {
 
 type TenantRead<'a> = (&'a str, &'a LastRead);
 
-/// The reads of a book from some time on.
+/// The reads of a state from some time on.
 pub struct LastReads<'a> {
     names: HashMap<&'a str, TenantRead<'a>>,
     /// The most recent first.
@@ -37,15 +37,15 @@ pub struct LastReads<'a> {
 
 impl<'a> LastReads<'a> {
     /// Takes the reads from `from_ms` on.
-    pub fn new(book: &'a UsageBook, from_ms: TimestampMs) -> Self {
+    pub fn new(state: &'a UsageState, from_ms: TimestampMs) -> Self {
         let mut all: Vec<(&ReadSubject, TenantRead<'a>)> = Vec::new();
-        for (tenant, known) in &book.tenants {
+        for (tenant, known) in &state.tenants {
             let recent = known.reads.iter().filter(|(_, read)| read.at_ms >= from_ms);
             all.extend(recent.map(|(subject, read)| (subject, (tenant.as_str(), read))));
         }
         all.sort_by_key(|(_, (_, read))| Reverse(read.at_ms));
         let is_complete =
-            book.tenants.values().all(|known| known.lost_ms.is_none_or(|lost_ms| lost_ms < from_ms));
+            state.tenants.values().all(|known| known.lost_ms.is_none_or(|lost_ms| lost_ms < from_ms));
         let mut found =
             Self { names: HashMap::new(), patterns: Vec::new(), selectors: Vec::new(), is_complete };
         for (subject, read) in all {
@@ -72,7 +72,7 @@ impl<'a> LastReads<'a> {
     }
 
     /// Returns the last read of a metric, by its name or by a pattern.
-    pub fn of(&self, name: &str) -> MetricUse<'a> {
+    pub fn for_metric(&self, name: &str) -> MetricUse<'a> {
         let by_pattern =
             self.patterns.iter().find(|(pattern, _)| pattern.matches(name)).map(|(_, read)| read);
         match self.names.get(name).into_iter().chain(by_pattern).max_by_key(|(_, read)| read.at_ms) {
@@ -86,18 +86,21 @@ impl<'a> LastReads<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::book::tests::notes;
+    use crate::state::tests::notes;
     use crate::{DAY_MS, UsageNotes};
 
     #[test]
     fn a_metric_is_unread_only_if_no_read_can_be_missing() {
-        let mut book = UsageBook::default();
-        book.apply(UsageNotes { has_lost: true, ..notes(1, "a", [ReadSubject::Name("go_threads".into())]) });
-        book.apply(notes(2, "b", [ReadSubject::Pattern("go_.*".into())]));
-        let reads = LastReads::new(&book, TimestampMs(0));
-        assert!(matches!(reads.of("go_threads"), MetricUse::Read("b", _)));
-        assert_eq!(reads.of("up"), MetricUse::Unknown);
-        assert_eq!(LastReads::new(&book, TimestampMs(2 * DAY_MS)).of("up"), MetricUse::Unread);
-        assert_eq!(LastReads::new(&book, TimestampMs(3 * DAY_MS)).of("go_threads"), MetricUse::Unread);
+        let mut state = UsageState::default();
+        state.apply(UsageNotes { has_lost: true, ..notes(1, "a", [ReadSubject::Name("go_threads".into())]) });
+        state.apply(notes(2, "b", [ReadSubject::Pattern("go_.*".into())]));
+        let reads = LastReads::new(&state, TimestampMs(0));
+        assert!(matches!(reads.for_metric("go_threads"), MetricUse::Read("b", _)));
+        assert_eq!(reads.for_metric("up"), MetricUse::Unknown);
+        assert_eq!(LastReads::new(&state, TimestampMs(2 * DAY_MS)).for_metric("up"), MetricUse::Unread);
+        assert_eq!(
+            LastReads::new(&state, TimestampMs(3 * DAY_MS)).for_metric("go_threads"),
+            MetricUse::Unread
+        );
     }
 }

@@ -1,22 +1,22 @@
 //! Which metrics were read, by whom and when. The bytes are in `docs/formats/usage.md`.
 //!
 //! 1. A querier notes every selector in its [`UsageLog`], once a day for each tenant.
-//! 2. It hands the new ones to the control group as [`UsageNotes`], which applies them to the [`UsageBook`].
-//! 3. [`LastReads`] tells from the book when a metric was last read. Where a read may have been lost, it says so.
+//! 2. It hands the new ones to the control group as [`UsageNotes`], which applies them to the [`UsageState`].
+//! 3. [`LastReads`] tells from the state when a metric was last read. Where a read may have been lost, it says so.
 
-mod book;
 mod last_reads;
 mod log;
+mod state;
 mod subject;
 
-pub use book::{LastRead, NotedRead, UsageBook, UsageNotes};
 pub use last_reads::{LastReads, MetricUse};
 pub use log::UsageLog;
+pub use state::{LastRead, NotedRead, UsageNotes, UsageState};
 pub use subject::ReadSubject;
 
 /// Stands for the tenant where the caller reads all of them, or there are none.
 pub const ALL_TENANTS: &str = "";
-/// The maximum number of entries of the book, and of those that wait in a querier.
+/// The maximum number of entries of the state, and of those that wait in a querier.
 const ENTRIES_MAX: usize = 200_000;
 /// The maximum length of a name, pattern, selector or reader.
 const TEXT_BYTES_MAX: usize = 256;

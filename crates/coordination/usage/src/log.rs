@@ -24,13 +24,13 @@ struct LogState {
     waiting: Vec<NotedRead>,
     has_lost: bool,
     /// The last day on which the control group heard from this querier.
-    told_day: Option<i64>,
+    reported_day: Option<i64>,
 }
 
 impl UsageLog {
     /// Notes that a tenant reads a selector. `reader` is called only for the day's first read.
     pub fn note(&self, now_ms: TimestampMs, tenant: &str, selector: &[Matcher], reader: impl Fn() -> String) {
-        let subjects = ReadSubject::of(selector);
+        let subjects = ReadSubject::from_selector(selector);
         let day = now_ms.0.div_euclid(DAY_MS);
         let mut state = self.0.lock();
         if state.day != day || state.seen.len() >= ENTRIES_MAX {
@@ -50,10 +50,10 @@ impl UsageLog {
     }
 
     /// Returns the oldest waiting reads, which stay until [`UsageLog::confirm`]. Without any, it returns empty notes once a day:
-    /// they tell the book that reads are still counted.
+    /// they tell the state that reads are still counted.
     pub fn next(&self, now_ms: TimestampMs) -> Option<UsageNotes> {
         let state = self.0.lock();
-        let is_due = !state.waiting.is_empty() || state.told_day != Some(now_ms.0.div_euclid(DAY_MS));
+        let is_due = !state.waiting.is_empty() || state.reported_day != Some(now_ms.0.div_euclid(DAY_MS));
         let mut bytes = 0;
         let fits = |read: &&NotedRead| {
             bytes += read.encoded_bytes_max();
@@ -68,7 +68,7 @@ impl UsageLog {
         let mut state = self.0.lock();
         state.waiting.drain(..notes.reads.len());
         state.has_lost &= !notes.has_lost;
-        state.told_day = Some(notes.at_ms.0.div_euclid(DAY_MS));
+        state.reported_day = Some(notes.at_ms.0.div_euclid(DAY_MS));
     }
 }
 

@@ -23,7 +23,7 @@ pub enum ReadSubject {
 
 impl ReadSubject {
     /// Returns what a selector reads. Of several conditions on the name only one counts, which errs towards "read".
-    pub(crate) fn of(selector: &[Matcher]) -> Vec<Self> {
+    pub(crate) fn from_selector(selector: &[Matcher]) -> Vec<Self> {
         let is_naming = |matcher: &&Matcher| {
             *matcher.name == *METRIC_NAME
                 && !matcher.is_negative()
@@ -57,7 +57,7 @@ mod tests {
     #[test]
     fn selectors_name_metrics_or_are_kept_apart() {
         let of = |op, value: &str| {
-            ReadSubject::of(&[
+            ReadSubject::from_selector(&[
                 Matcher::equal("job", "a"),
                 Matcher::new(op, METRIC_NAME, value).expect("valid"),
             ])

@@ -4,10 +4,10 @@ use std::fmt;
 
 /// A parse error with its position. The message is Prometheus's where it has one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{message} ({place})")]
+#[error("{message} ({position})")]
 pub struct ParseError {
     /// Position of the error.
-    pub place: ParsePosition,
+    pub position: ParsePosition,
     /// What was expected and what was found.
     pub message: String,
 }

@@ -207,6 +207,6 @@ impl<'a> ProtobufReader<'a> {
     }
 
     fn error(&self, message: String) -> ParseError {
-        ParseError { place: ParsePosition::Byte(self.family_start), message }
+        ParseError { position: ParsePosition::Byte(self.family_start), message }
     }
 }

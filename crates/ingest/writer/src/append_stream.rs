@@ -27,7 +27,7 @@ pub(crate) const BUNDLED_BYTES_MAX: usize = 4 << 10;
 struct PendingAppend {
     request: AppendRequest,
     may_bundle: bool,
-    answer: oneshot::Sender<AppendResponse>,
+    response: oneshot::Sender<AppendResponse>,
 }
 
 /// Requests that were sent and wait for their responses, by sequence number; `None` once the stream broke.
@@ -78,7 +78,7 @@ impl AppendStream {
     /// Sends a request and waits for its response; `None` if the stream broke and the outcome is unknown.
     pub(crate) async fn call(&self, request: AppendRequest, may_bundle: bool) -> Option<AppendResponse> {
         let (answer, answered) = oneshot::channel();
-        self.queue.send(PendingAppend { request, may_bundle, answer }).await.ok()?;
+        self.queue.send(PendingAppend { request, may_bundle, response: answer }).await.ok()?;
         answered.await.ok()
     }
 }
@@ -88,8 +88,8 @@ impl StreamDrive {
         let Self { channel, requests, broken } = self;
         let waiting = broken.0.clone();
         let mut sequence = 0;
-        let numbered =
-            ReceiverStream::new(requests).map(move |PendingAppend { mut request, may_bundle, answer }| {
+        let numbered = ReceiverStream::new(requests).map(
+            move |PendingAppend { mut request, may_bundle, response: answer }| {
                 sequence += 1;
                 request.sequence = sequence;
                 // Without the table the stream has ended, and dropping the sender notifies the caller.
@@ -97,7 +97,8 @@ impl StreamDrive {
                     waiting.insert(sequence, answer);
                 }
                 (request, may_bundle)
-            });
+            },
+        );
         let outgoing =
             numbered.ready_chunks(BUNDLE_REQUESTS_MAX).flat_map(|ready| stream::iter(bundled(ready)));
         let mut client = IngestClient::new(channel)

@@ -122,7 +122,7 @@ mod tests {
         let borders = vec![LabelBorder { label: label.clone(), from_ms: TimestampMs(100) }];
         let settings = ClusterSettings {
             external_labels: [label].into(),
-            earlier_labels: Some(EarlierLabels { founding: [].into(), former: Vec::new(), borders }),
+            earlier_labels: Some(EarlierLabels { original: [].into(), former: Vec::new(), borders }),
             out_of_order_window_ms: 50,
             ..ClusterSettings::default()
         };

@@ -3,9 +3,9 @@
 //! An instant query prints a table. A range is drawn ([`plot`]) on a terminal, and is a table elsewhere. `--watch` redraws the
 //! result in place. An empty result is explained if the server supports that. Arrow and Parquet ([`table`]) are for data frames.
 
-mod answer;
 mod plot;
 mod print;
+mod response;
 mod table;
 
 use std::io::{IsTerminal as _, Write};
@@ -18,9 +18,9 @@ use crate::cli::{EvaluateFlags, QueryOutput};
 use crate::tools::screen::TerminalScreen;
 use crate::tools::table::time;
 use crate::tools::{EarlyStop, print_json};
-use answer::QueryAnswer;
 use model::TimestampMs;
 use plot::PlotFrame;
+use response::QueryAnswer;
 
 /// The default number of steps of a range; as fine as a wide terminal shows.
 const STEPS: i64 = 240;

@@ -255,7 +255,7 @@ fn write_block(json: &mut Members<'_>, block: &BlockStatus) {
     json.text("key", &meta.chunks_object.key);
     json.member("parents").array(&meta.parents, |json, parent| json.text(&parent.to_string()));
     json.count("deletes", block.deletes);
-    for (name, reason) in [("tombstoned", &block.tombstoned), ("setAside", &block.set_aside)] {
+    for (name, reason) in [("tombstoned", &block.tombstoned), ("setAside", &block.quarantined)] {
         if let Some(reason) = reason {
             json.text(name, reason);
         }

@@ -154,7 +154,7 @@ async fn search(served: &QueryApi, sought: SearchSubject, params: &Params) -> Re
                 if includes_score {
                     json.member("score").number(*score);
                 }
-                let Some(family) = families.of(value) else { return };
+                let Some(family) = families.for_metric(value) else { return };
                 let metadata =
                     [("type", family.metric_type.as_str()), ("help", &family.help), ("unit", &family.unit)];
                 metadata

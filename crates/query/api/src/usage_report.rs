@@ -10,7 +10,7 @@ use model::regexp::escape;
 use model::{TenantScope, TimestampMs};
 use promql::{QueryOptions, QueryValue, VectorSample};
 use storage::Queryable;
-use usage::{DAY_MS, LastRead, LastReads, MetricUse, UsageBook};
+use usage::{DAY_MS, LastRead, LastReads, MetricUse, UsageState};
 
 use crate::ApiError;
 use crate::endpoint::ApiAnswer;
@@ -25,7 +25,7 @@ const LIMIT_MAX: usize = 10_000;
 
 struct UsageReport {
     caller: Caller,
-    book: UsageBook,
+    state: UsageState,
     /// Reads before this time do not count.
     from_ms: TimestampMs,
     /// With the most series first.
@@ -45,12 +45,12 @@ pub(crate) async fn report(served: Arc<QueryApi>, params: Params) -> Result<ApiA
         TimestampMs(now_ms.saturating_sub(within_ns / 1_000_000).0.div_euclid(DAY_MS) * DAY_MS)
     });
     let caller = params.caller;
-    let book = source.book(caller.tenants()).await?;
+    let book = source.state(caller.tenants()).await?;
     let count = |data| count_series(&served, &caller, data);
     let (mut metrics, series) = served.queries.read_own(&caller, Completeness::Exact, count).await?;
     metrics.sort_by(|a, b| (Reverse(a.series), &a.name).cmp(&(Reverse(b.series), &b.name)));
     metrics.truncate(limit);
-    let report = UsageReport { caller, book, from_ms, metrics, series };
+    let report = UsageReport { caller, state: book, from_ms, metrics, series };
     // Compiling and matching patterns may take long, whatever the size of the answer.
     Ok(ApiAnswer::new(LIMIT_MAX, move |json| report.write(json)))
 }
@@ -85,14 +85,15 @@ async fn count_series(
 
 impl UsageReport {
     fn write(&self, json: &mut JsonWriter) {
-        let reads = LastReads::new(&self.book, self.from_ms);
-        let uses: Vec<_> = self.metrics.iter().map(|metric| (metric, reads.of(&metric.name))).collect();
+        let reads = LastReads::new(&self.state, self.from_ms);
+        let uses: Vec<_> =
+            self.metrics.iter().map(|metric| (metric, reads.for_metric(&metric.name))).collect();
         let unread: Vec<_> =
             uses.iter().filter(|(_, used)| *used == MetricUse::Unread).map(|(metric, _)| *metric).collect();
         let own_selectors = reads.selectors.iter().filter(|(_, (tenant, _))| self.is_own(tenant));
         json.object(|json| {
             json.member("enabled").boolean(true);
-            json.text("since", &rfc3339(self.book.since_ms().unwrap_or_default().max(self.from_ms)));
+            json.text("since", &rfc3339(self.state.since_ms().unwrap_or_default().max(self.from_ms)));
             json.member("complete").boolean(reads.is_complete);
             json.count("series", self.series);
             json.count("unreadSeries", unread.iter().map(|metric| metric.series).sum::<u64>());

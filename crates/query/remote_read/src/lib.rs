@@ -10,7 +10,7 @@
 //!
 //! Source: Prometheus `storage/remote/read.go` and `client.go`.
 
-mod answer;
+mod response;
 mod samples;
 mod server;
 mod servers;
@@ -22,7 +22,7 @@ use model::TimestampMs;
 use parking_lot::RwLock;
 use selection::ExternalLabels;
 
-pub use crate::answer::{MalformedResponse, decode_samples};
+pub use crate::response::{MalformedResponse, decode_samples};
 use crate::server::ReadServer;
 pub use crate::server::samples_request;
 pub use crate::servers::ReadServers;

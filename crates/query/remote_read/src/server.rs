@@ -19,7 +19,7 @@ use selection::{ExternalLabels, seamed};
 use storage::{MemoryError, QueryMemory, QuerySeries, SampleSource, SelectRequest, StorageError};
 use tracing::{Instrument as _, info_span};
 
-use crate::answer::{self, RemoteSeries};
+use crate::response::{self, RemoteSeries};
 use crate::samples::OtherSamples;
 
 /// Maximum number of idle connections.
@@ -33,7 +33,7 @@ pub(crate) enum ReadFault {
     /// The query exceeded a limit, which ends it.
     Limit(StorageError),
     /// The server did not answer, or not as it should.
-    Answer(String),
+    Response(String),
 }
 
 impl From<MemoryError> for ReadFault {
@@ -44,7 +44,7 @@ impl From<MemoryError> for ReadFault {
 
 impl From<String> for ReadFault {
     fn from(reason: String) -> Self {
-        Self::Answer(reason)
+        Self::Response(reason)
     }
 }
 
@@ -91,7 +91,7 @@ impl ReadServer {
         let timeout = Duration::from_millis(self.config.timeout_ms);
         let span = info_span!(target: "spans", "Remote Read", otel.kind = "client", url = %self.config.url);
         let read = tokio::time::timeout(timeout, self.read(&matchers, range, memory)).instrument(span).await;
-        let late = |_| ReadFault::Answer(format!("{}: no answer in time", self.config.url));
+        let late = |_| ReadFault::Response(format!("{}: no answer in time", self.config.url));
         let RemoteSeries { series, memory } = read.map_err(late)??;
         let memory = Arc::new(memory);
         let with_labels = |(labels, samples)| {
@@ -152,9 +152,9 @@ impl ReadServer {
             let text = String::from_utf8_lossy(&text).trim().to_owned();
             return Err(format!("remote server {url} returned http status {status}: {text}").into());
         }
-        let found = answer::read(&mut answer, self.config.message_bytes_max, memory).await;
+        let found = response::read(&mut answer, self.config.message_bytes_max, memory).await;
         let found = found.map_err(|fault| match fault {
-            ReadFault::Answer(reason) => ReadFault::Answer(format!("{url}: {reason}")),
+            ReadFault::Response(reason) => ReadFault::Response(format!("{url}: {reason}")),
             limit => limit,
         })?;
         session.keep(answer);

@@ -41,7 +41,7 @@ impl ReadServers {
             match found {
                 Ok(found) => series.extend(found),
                 Err(ReadFault::Limit(error)) => return Err(error),
-                Err(ReadFault::Answer(reason)) => {
+                Err(ReadFault::Response(reason)) => {
                     warnings.push(format!("remote_read {}: {reason}", server.config.name));
                 }
             }

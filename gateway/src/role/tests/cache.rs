@@ -158,7 +158,7 @@ async fn blocks_published_while_it_runs_are_opened_ahead_by_their_owner() {
     // There is only one thread: the worker sees the current state and waits for the next before this continues.
     tokio::task::yield_now().await;
     let owned = |built: &&BuiltBlock| {
-        cluster::rendezvous::of_shard(built.meta.shard, [1, 2].map(NodeId))[0] == NodeId(1)
+        cluster::rendezvous::for_shard(built.meta.shard, [1, 2].map(NodeId))[0] == NodeId(1)
     };
     for built in after {
         bench.publish(built).await;

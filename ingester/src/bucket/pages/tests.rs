@@ -7,8 +7,8 @@ use model::{BlockId, BlockMeta, BlockRange, ShardId};
 use object_store::memory::InMemory;
 
 use super::*;
-use crate::bucket::founding::manifest_path;
-use crate::bucket::founding::tests::founded;
+use crate::bucket::bootstrap::manifest_path;
+use crate::bucket::bootstrap::tests::bootstrapped;
 
 fn publish(state: &mut Arc<ControlState>, windows: Range<i64>) {
     for window in windows {
@@ -21,7 +21,7 @@ fn publish(state: &mut Arc<ControlState>, windows: Range<i64>) {
 }
 
 pub(crate) fn large_state() -> Arc<ControlState> {
-    let mut state = founded("own");
+    let mut state = bootstrapped("own");
     state.level = ClusterLevel::PAGED_MANIFESTS;
     let mut state = Arc::new(state);
     publish(&mut state, 0..2000);
@@ -94,7 +94,7 @@ async fn earlier_releases_get_one_object_and_no_reader_takes_a_root_for_a_state(
 async fn golden_pages_are_read_and_would_be_written_again() {
     let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/src/bucket/pages/golden");
     let objects = object_store::local::LocalFileSystem::new_with_prefix(directory).unwrap();
-    let manifest = crate::bucket::founding::list_manifests(&objects).await.unwrap().remove(0);
+    let manifest = crate::bucket::bootstrap::list_manifests(&objects).await.unwrap().remove(0);
     let stored = read(&objects, &manifest.location, &Arc::default()).await.unwrap();
     assert_eq!(stored.state.catalogue.active().count(), 32);
     let digests = stored.state.catalogue.pages().map(|page| Some(page.digest()));

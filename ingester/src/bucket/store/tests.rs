@@ -5,8 +5,8 @@ use model::{BlockMeta, BlockRange, TimestampMs};
 use object_store::memory::InMemory;
 
 use super::*;
-use crate::bucket::founding::manifest_path;
-use crate::bucket::founding::tests::{founded, owner};
+use crate::bucket::bootstrap::manifest_path;
+use crate::bucket::bootstrap::tests::{bootstrapped, owner};
 use crate::bucket::owner::BucketOwner;
 
 const KEY: &str = "b/1/series.parquet";
@@ -21,7 +21,7 @@ async fn changes(owners: &[BucketOwner], manifest: Option<ControlState>) -> [Res
         objects.put(&manifest_path(manifest.version), manifest.encode().into()).await.expect("memory");
     }
     objects.put(&Path::from(KEY), PutPayload::new()).await.expect("memory");
-    let store = GuardedStore::of_member(objects.clone(), watch::channel(Arc::new(founded("own"))).1);
+    let store = GuardedStore::of_member(objects.clone(), watch::channel(Arc::new(bootstrapped("own"))).1);
     let written = store.put(&Path::from("new"), PutPayload::new()).await.map(drop);
     let deleted = store.delete(&Path::from(KEY)).await;
     assert_eq!(objects.head(&Path::from("new")).await.is_ok(), written.is_ok());
@@ -34,9 +34,9 @@ async fn only_the_owner_changes_the_bucket() {
     let now_ms = TimestampMs::now();
     let [own, other] = [owner(1, "own", now_ms), owner(2, "other", now_ms)];
     assert_eq!(changes(std::slice::from_ref(&own), None).await, [Ok(()), Ok(())]);
-    assert_eq!(changes(&[], Some(founded("own"))).await, [Ok(()), Ok(())], "before level 4");
-    let deposed = changes(&[own, other], Some(founded("own"))).await;
-    let intruder = changes(&[], Some(founded("other"))).await;
+    assert_eq!(changes(&[], Some(bootstrapped("own"))).await, [Ok(()), Ok(())], "before level 4");
+    let deposed = changes(&[own, other], Some(bootstrapped("own"))).await;
+    let intruder = changes(&[], Some(bootstrapped("other"))).await;
     for outcome in deposed.into_iter().chain(intruder) {
         assert!(outcome.is_err_and(|error| error.contains("belongs to cluster")));
     }
@@ -44,7 +44,7 @@ async fn only_the_owner_changes_the_bucket() {
 
 #[tokio::test]
 async fn a_block_of_the_newest_manifest_is_not_deleted() {
-    let mut manifest = founded("own");
+    let mut manifest = bootstrapped("own");
     let mut meta = BlockMeta { range: BlockRange::from_ms(0, 1), ..BlockMeta::default() };
     meta.series_object.key = KEY.to_owned();
     manifest.apply(ControlCommand::PublishBlock { meta: Box::new(meta) });

@@ -75,7 +75,7 @@ impl ScraperCluster {
 
     pub(crate) fn with_lease(shards: u32, lease: Duration) -> Self {
         let connector = Connector::default();
-        let control = MemControl::new(&connector, lease).founded();
+        let control = MemControl::new(&connector, lease).bootstrapped();
         let node = control.add_member(MemberRole::Ingester, "ingester-0", INGESTER);
         control.apply(ControlCommand::PlaceShards { map: ShardMap::even(vec![vec![node]; shards as usize]) });
         let (records, recorded) = mpsc::unbounded_channel();

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::collections::HashSet;
 
-use alertmanager_state::{AlertFingerprint, LogEntry, LogKey, MessagePlace, PostedAlert, compare_labels};
+use alertmanager_state::{AlertFingerprint, LogEntry, LogKey, MessageSortKey, PostedAlert, compare_labels};
 use model::{LabelSet, TimestampMs};
 
 use super::{AlertGroup, AlertStatus, GroupedAlert, PlannerInput};
@@ -33,7 +33,7 @@ impl<'a> GroupDraft<'a> {
         mut alerts: Vec<usize>,
     ) -> Self {
         let route = look.routes.route(index);
-        alerts.sort_by_cached_key(|index| MessagePlace::from_labels(&look.alerts[*index].labels));
+        alerts.sort_by_cached_key(|index| MessageSortKey::from_labels(&look.alerts[*index].labels));
         let key = route.group_key(&labels);
         let logged = logged(look, route, &key);
         let living = living(look, &alerts, &logged);

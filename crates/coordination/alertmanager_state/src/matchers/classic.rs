@@ -35,7 +35,7 @@ pub(super) fn parse_all(text: &str) -> Result<Vec<AlertMatcher>, String> {
 
 /// Reads one matcher.
 pub(super) fn parse(text: &str) -> Result<AlertMatcher, String> {
-    let fault = || format!("bad matcher format: {text}");
+    let make_error = || format!("bad matcher format: {text}");
     let rest = text.trim_start();
     let is_of_name = |(at, c): (usize, char)| {
         c.is_ascii_alphabetic() || c == '_' || c == ':' || (at > 0 && c.is_ascii_digit())
@@ -45,13 +45,14 @@ pub(super) fn parse(text: &str) -> Result<AlertMatcher, String> {
     let operators =
         [("=~", MatchOp::Regex), ("=", MatchOp::Equal), ("!=", MatchOp::NotEqual), ("!~", MatchOp::NotRegex)];
     let after = |(sign, op): (&str, MatchOp)| Some((rest.trim_start().strip_prefix(sign)?, op));
-    let (value, op) = operators.into_iter().find_map(after).filter(|_| !name.is_empty()).ok_or_else(fault)?;
+    let (value, op) =
+        operators.into_iter().find_map(after).filter(|_| !name.is_empty()).ok_or_else(make_error)?;
     AlertMatcher::new(op, name, unescape(value.trim())?).map_err(|error| error.to_string())
 }
 
 /// Takes off the quotes. `\"`, `\n` and `\\` are escapes, any other backslash stands for itself.
 fn unescape(raw: &str) -> Result<String, String> {
-    let fault = || format!("matcher value contains unescaped double quote: {raw}");
+    let error = || format!("matcher value contains unescaped double quote: {raw}");
     let (quoted, is_quoted) = raw.strip_prefix('"').map_or((raw, false), |rest| (rest, true));
     let mut value = String::new();
     let mut is_closed = !is_quoted;
@@ -64,9 +65,9 @@ fn unescape(raw: &str) -> Result<String, String> {
                 other => value.extend(std::iter::once('\\').chain(other)),
             },
             '"' if is_quoted && rest.as_str().is_empty() => is_closed = true,
-            '"' => return Err(fault()),
+            '"' => return Err(error()),
             c => value.push(c),
         }
     }
-    if is_closed { Ok(value) } else { Err(fault()) }
+    if is_closed { Ok(value) } else { Err(error()) }
 }

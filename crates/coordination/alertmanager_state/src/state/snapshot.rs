@@ -18,7 +18,7 @@ use crate::silence::{SilenceId, StoredSilence};
 #[derive(Debug)]
 pub struct StateSnapshot {
     state: Arc<AlertmanagerState>,
-    place: SnapshotPosition,
+    position: SnapshotPosition,
     /// Commands that are generated but not yet returned.
     made: VecDeque<AlertmanagerCommand>,
 }
@@ -34,7 +34,7 @@ enum SnapshotPosition {
 impl AlertmanagerState {
     /// Returns the snapshot.
     pub fn snapshot(self: Arc<Self>) -> StateSnapshot {
-        StateSnapshot { state: self, place: SnapshotPosition::Alerts(None), made: VecDeque::new() }
+        StateSnapshot { state: self, position: SnapshotPosition::Alerts(None), made: VecDeque::new() }
     }
 }
 
@@ -43,7 +43,7 @@ impl Iterator for StateSnapshot {
 
     fn next(&mut self) -> Option<Vec<u8>> {
         while self.made.is_empty() {
-            self.place = self.make_more()?;
+            self.position = self.make_more()?;
         }
         self.made.pop_front().map(|command| command.encode())
     }
@@ -53,7 +53,7 @@ impl StateSnapshot {
     /// Makes the next commands; `None` when all are made.
     fn make_more(&mut self) -> Option<SnapshotPosition> {
         let state = &self.state;
-        Some(match &self.place {
+        Some(match &self.position {
             SnapshotPosition::Alerts(last) => {
                 let part = part_after(&state.alerts, last.as_ref(), |_, alert| encoding::alert_bytes(alert));
                 let Some((labels, _)) = part.last() else { return Some(SnapshotPosition::Silences(None)) };

@@ -97,7 +97,7 @@ impl Catalogue {
             let entry = self.blocks.get_mut(&block).expect("it was just found");
             Arc::make_mut(entry).deletes.insert(id, None);
         }
-        self.outdate_cut_slots(id);
+        self.outdate_cut_intervals(id);
         self.prune_deletes();
         Ok(())
     }

@@ -86,7 +86,7 @@ impl Catalogue {
     }
 
     /// Activates a unit's blocks and records that it is done. Does not change `published_until`: for later times,
-    /// queries read both the blocks and the head. Slots of the same time are made again. Repeating it changes nothing.
+    /// queries read both the blocks and the head. Intervals of the same time are made again. Repeating it changes nothing.
     /// `version` is the state's version from this command on.
     ///
     /// # Errors
@@ -112,9 +112,10 @@ impl Catalogue {
         for (at, block) in blocks.iter().enumerate() {
             let named = minted.contains(&block.id) && blocks[..at].iter().all(|other| other.id != block.id);
             let within = unit.range.start <= block.range.start && block.range.end <= unit.range.end;
-            let slot_ms = block.resolution_ms;
-            let is_whole = slot_ms == 0
-                || slot_ms > 0 && block.range.closed().whole_intervals(slot_ms) == block.range.closed();
+            let interval_ms = block.resolution_ms;
+            let is_whole = interval_ms == 0
+                || interval_ms > 0
+                    && block.range.closed().whole_intervals(interval_ms) == block.range.closed();
             if !named || !within || !is_whole {
                 let text = format!("block {} has another name or range than its import", block.id);
                 return Err(StateError::Conflict(text));
@@ -122,14 +123,14 @@ impl Catalogue {
         }
         let unused = minted.into_iter().filter(|id| blocks.iter().all(|block| block.id != *id));
         self.orphans.extend(unused.map(|id| (id, None)));
-        if level >= ClusterLevel::IMPORTED_SLOTS {
+        if level >= ClusterLevel::IMPORTED_INTERVALS {
             self.forget_oldest_imports(IMPORT_NOTES_MAX);
         }
         self.imports.insert(unit.to_string(), ImportState::Done);
         for meta in blocks {
             let is_late = match meta.resolution_ms {
-                0 => self.outdate_slots(&meta, at_ms, version, level),
-                _ => self.admit_slots(&meta),
+                0 => self.outdate_intervals(&meta, at_ms, version, level),
+                _ => self.admit_intervals(&meta),
             };
             // Earlier deletes concern only what existed then.
             let only_copy = (self.notes_only_copies && meta.resolution_ms > 0).then_some(meta.range);
@@ -139,16 +140,17 @@ impl Catalogue {
         Ok(())
     }
 
-    /// Prepares for imported slots; returns whether they are late. No raw samples are behind them, so they must never be
+    /// Prepares for imported intervals; returns whether they are late. No raw samples are behind them, so they must never be
     /// ended to be made again, and they lack the samples of the finer blocks of their time.
-    fn admit_slots(&mut self, slots: &BlockMeta) -> bool {
-        let until_ms = self.retired_until_ms(slots.shard).max(slots.range.end);
-        self.retired_until_ms.insert(slots.shard, until_ms);
-        let finer =
-            self.meeting(slots.range, slots).filter(|other| other.resolution_ms < slots.resolution_ms);
+    fn admit_intervals(&mut self, intervals: &BlockMeta) -> bool {
+        let until_ms = self.retired_until_ms(intervals.shard).max(intervals.range.end);
+        self.retired_until_ms.insert(intervals.shard, until_ms);
+        let finer = self
+            .meeting(intervals.range, intervals)
+            .filter(|other| other.resolution_ms < intervals.resolution_ms);
         let finer: Vec<BlockId> = finer.map(|other| other.id).collect();
         self.set_late(&finer, true);
-        self.has_coarser(slots)
+        self.has_coarser(intervals)
     }
 
     /// Returns whether a member has an import in progress.

@@ -1,11 +1,11 @@
-//! Keeps slots complete: readers may use slots instead of finer blocks, and retention deletes finer blocks that have slots.
+//! Keeps intervals complete: readers may use intervals instead of finer blocks, and retention deletes finer blocks that have intervals.
 //!
-//! Invariant: if a finer block and a block of slots are active for the same series and shard, the slots cover all
+//! Invariant: if a finer block and a block of intervals are active for the same series and shard, the intervals cover all
 //! samples of the finer block in their range, unless it is marked as late. So
 //! - a downsampling reads all active blocks of its window (`check_whole`);
-//! - slots are not merged across a gap that is not downsampled yet (`hides`);
-//! - new samples in the time of slots end these slots, so that they are made again (`outdate_slots`). If they are the
-//!   only copy of any samples (`only_copy`), the slots stay and the new block is late;
+//! - intervals are not merged across a gap that is not downsampled yet (`hides`);
+//! - new samples in the time of intervals end these intervals, so that they are made again (`outdate_intervals`). If they are the
+//!   only copy of any samples (`only_copy`), the intervals stay and the new block is late;
 //! - the mark passes to the outputs of merges, and to coarser blocks, until all resolutions have the samples (`pass_late`).
 
 use model::{SortRange, TimeRanges, TimestampMs, uncovered};
@@ -20,7 +20,7 @@ impl Catalogue {
         if entry.is_late {
             return std::iter::once(meta.range.closed()).collect();
         }
-        let is_whole = |id: BlockId| self.get(id).is_some_and(|other| other.set_aside.is_none());
+        let is_whole = |id: BlockId| self.get(id).is_some_and(|other| other.quarantined.is_none());
         let is_coarser = |other: &&BlockMeta| other.resolution_ms > meta.resolution_ms && is_whole(other.id);
         let held = self.meeting(meta.range, meta).filter(is_coarser);
         let held = held.map(|other| (other.range, other.sort_range.clone()));
@@ -37,9 +37,10 @@ impl Catalogue {
             .is_some_and(|entry| self.unreduced(entry).as_slice().iter().any(|left| window.overlaps(left)))
     }
 
-    /// Returns whether old and new slots above a block still wait for their merge.
-    pub fn has_unmerged_slots(&self, meta: &BlockMeta) -> bool {
-        let is_whole = |other: &&BlockMeta| self.get(other.id).is_some_and(|entry| entry.set_aside.is_none());
+    /// Returns whether old and new intervals above a block still wait for their merge.
+    pub fn has_unmerged_intervals(&self, meta: &BlockMeta) -> bool {
+        let is_whole =
+            |other: &&BlockMeta| self.get(other.id).is_some_and(|entry| entry.quarantined.is_none());
         let coarser = self.meeting(meta.range, meta).filter(|other| other.resolution_ms > meta.resolution_ms);
         let coarser: Vec<&BlockMeta> = coarser.filter(is_whole).collect();
         let overlap = |a: &BlockMeta, b: &BlockMeta| {
@@ -50,14 +51,15 @@ impl Catalogue {
         coarser.iter().enumerate().any(|(at, a)| coarser[..at].iter().any(|b| overlap(a, b)))
     }
 
-    /// Returns a finer block that the merged slots would seem to cover although they do not.
-    pub fn hides(&self, slots: &[&BlockMeta]) -> Option<BlockId> {
-        let first = slots.first().filter(|meta| meta.resolution_ms > 0)?;
-        let start = slots.iter().map(|meta| meta.range.start).min()?;
-        let end = slots.iter().map(|meta| meta.range.end).max()?;
+    /// Returns a finer block that the merged intervals would seem to cover although they do not.
+    pub fn hides(&self, intervals: &[&BlockMeta]) -> Option<BlockId> {
+        let first = intervals.first().filter(|meta| meta.resolution_ms > 0)?;
+        let start = intervals.iter().map(|meta| meta.range.start).min()?;
+        let end = intervals.iter().map(|meta| meta.range.end).max()?;
         let hull = BlockRange { start, end };
-        let series = slots.iter().map(|meta| meta.sort_range.clone()).reduce(|all, one| all.hull(&one))?;
-        let held: Vec<_> = slots.iter().map(|meta| (meta.range, meta.sort_range.clone())).collect();
+        let series =
+            intervals.iter().map(|meta| meta.sort_range.clone()).reduce(|all, one| all.hull(&one))?;
+        let held: Vec<_> = intervals.iter().map(|meta| (meta.range, meta.sort_range.clone())).collect();
         let is_hidden = |entry: &BlockEntry| {
             let finer = &entry.meta;
             let held: Vec<_> = held.iter().cloned().chain(without_samples(entry)).collect();
@@ -69,7 +71,7 @@ impl Catalogue {
         finer.map(|meta| meta.id).find(|id| self.get(*id).is_some_and(|entry| is_hidden(entry)))
     }
 
-    /// Returns why a job is incomplete, if so: a block with samples of the window is no input, or merged slots would
+    /// Returns why a job is incomplete, if so: a block with samples of the window is no input, or merged intervals would
     /// hide one.
     pub(super) fn check_whole(&self, order: &JobOrder, inputs: &[&BlockMeta]) -> Result<(), String> {
         let Some(DownsamplingOrder { window, .. }) = order.downsample else {
@@ -101,8 +103,8 @@ impl Catalogue {
         }
     }
 
-    /// Ends the slots that lack samples of a new raw block, if they can be made again. Returns whether the block is late.
-    pub(super) fn outdate_slots(
+    /// Ends the intervals that lack samples of a new raw block, if they can be made again. Returns whether the block is late.
+    pub(super) fn outdate_intervals(
         &mut self,
         raw: &BlockMeta,
         at_ms: TimestampMs,
@@ -111,15 +113,16 @@ impl Catalogue {
     ) -> bool {
         let notes_late = level >= ClusterLevel::LATE_BLOCKS;
         let retired_ms = self.retired_until_ms(raw.shard);
-        // Without such slots, the older ones of their time would seem to cover the samples behind them.
-        let has_late_samples = |slots: &BlockMeta| {
-            let is_like =
-                |other: &BlockMeta| other.resolution_ms == slots.resolution_ms && other.id != slots.id;
-            self.is_late(slots.id) || self.meeting(slots.range, slots).any(is_like)
+        // Without such intervals, the older ones of their time would seem to cover the samples behind them.
+        let has_late_samples = |intervals: &BlockMeta| {
+            let is_like = |other: &BlockMeta| {
+                other.resolution_ms == intervals.resolution_ms && other.id != intervals.id
+            };
+            self.is_late(intervals.id) || self.meeting(intervals.range, intervals).any(is_like)
         };
-        let can_be_made_again = |slots: &BlockMeta| match self.notes_only_copies {
-            true => self.only_copy(slots).is_none(),
-            false => slots.range.start >= retired_ms,
+        let can_be_made_again = |intervals: &BlockMeta| match self.notes_only_copies {
+            true => self.only_copy(intervals).is_none(),
+            false => intervals.range.start >= retired_ms,
         };
         let outdated = self.meeting(raw.range, raw);
         let outdated = outdated.filter(|meta| meta.resolution_ms > 0 && can_be_made_again(meta));
@@ -137,7 +140,7 @@ impl Catalogue {
         let is_read_whole =
             |meta: &&BlockMeta| window.start <= meta.range.start && meta.range.end <= window.end;
         let done: Vec<BlockId> = inputs().filter(is_read_whole).map(|meta| meta.id).collect();
-        // A window of whole slots may reach beyond its inputs, over finer samples that they lack.
+        // A window of whole intervals may reach beyond its inputs, over finer samples that they lack.
         let finer = inputs().flat_map(|input| {
             self.meeting(window, input).filter(move |other| other.resolution_ms < input.resolution_ms)
         });

@@ -44,8 +44,8 @@ impl Catalogue {
         self.check_inputs(order, &inputs).map_err(StateError::Conflict)?;
         self.check_whole(order, &inputs).map_err(StateError::Conflict)?;
         self.check_expiry(order).map_err(StateError::Conflict)?;
-        let aside = |id: &&BlockId| self.get(**id).is_some_and(|entry| entry.set_aside.is_some());
-        if let Some(id) = order.inputs.iter().find(aside) {
+        let quarantined = |id: &&BlockId| self.get(**id).is_some_and(|entry| entry.quarantined.is_some());
+        if let Some(id) = order.inputs.iter().find(quarantined) {
             return Err(StateError::Conflict(format!("block {id} is quarantined")));
         }
         let busy =
@@ -72,7 +72,7 @@ impl Catalogue {
         self.jobs.insert(id, CompactionJob { order, outputs, lease, deletes });
     }
 
-    /// Replaces a job's inputs with its outputs, or adds the outputs of a downsampling in place of older slots. Repeating it
+    /// Replaces a job's inputs with its outputs, or adds the outputs of a downsampling in place of older intervals. Repeating it
     /// changes nothing. `version` is the state's version from this command on.
     ///
     /// # Errors
@@ -95,7 +95,7 @@ impl Catalogue {
         self.check_outputs(job, &outputs).map_err(StateError::Conflict)?;
         let since = self.deletes_since(job).map_err(StateError::Conflict)?;
         let job = self.jobs.remove(&id).expect("it is held");
-        // First, so that finer blocks which only these slots covered become late.
+        // First, so that finer blocks which only these intervals covered become late.
         self.tombstone(&self.replaced_by(&job.order), at_ms, &format!("replaced by job {id}"), version);
         let only_copy = self.merged_only_copy(&job.order.inputs).filter(|_| job.order.downsample.is_none());
         let is_late = level >= ClusterLevel::LATE_BLOCKS && self.pass_late(&job.order, &outputs);
@@ -117,13 +117,13 @@ impl Catalogue {
             self.blocks.insert(entry.meta.id, Arc::new(entry));
         }
         if job.order.downsample.is_some() {
-            since.iter().for_each(|delete| self.outdate_cut_slots(*delete));
+            since.iter().for_each(|delete| self.outdate_cut_intervals(*delete));
         }
         self.prune_deletes();
         Ok(())
     }
 
-    /// Ends a job without a result, and sets unreadable blocks aside. Repeating it is refused and changes nothing.
+    /// Ends a job without a result, and quarantines unreadable blocks. Repeating it is refused and changes nothing.
     ///
     /// # Errors
     /// [`StateError::Fenced`] if the claim with this epoch has ended.
@@ -137,7 +137,7 @@ impl Catalogue {
         let job = self.jobs.remove(&id).expect("it is held");
         for BadBlock { id, reason } in bad {
             if let Some(entry) = self.blocks.get_mut(&id).filter(|_| job.order.inputs.contains(&id)) {
-                Arc::make_mut(entry).set_aside = Some(reason);
+                Arc::make_mut(entry).quarantined = Some(reason);
             }
         }
         self.orphans.extend(job.outputs.into_iter().map(|id| (id, None)));
@@ -165,7 +165,7 @@ impl Catalogue {
         order.inputs.iter().map(active).collect()
     }
 
-    /// Returns why an order does not fit its inputs, if so: all must have one shard and resolution, and no slot may be
+    /// Returns why an order does not fit its inputs, if so: all must have one shard and resolution, and no interval may be
     /// made twice, or looked for again where there were no samples, except for a late block.
     fn check_inputs(&self, order: &JobOrder, inputs: &[&BlockMeta]) -> Result<(), String> {
         let first = inputs[0];

@@ -1,10 +1,10 @@
-//! Blocks of late samples in the catalogue: they overlap published windows, and leave the seam where it is.
+//! Blocks of late samples in the catalogue: they overlap published windows, and leave the boundary where it is.
 //!
 //! Invariant: the late blocks of a shard are added in the order of their [`LatePosition`], each once.
 
 use super::*;
 
-/// The place of a block among the late blocks of its shard.
+/// The position of a block among the late blocks of its shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LatePosition {
     /// When its late head was cut, ms; grows with each cut.
@@ -33,7 +33,7 @@ impl Catalogue {
         self.published_late(shard).is_some_and(|published| position <= published.last)
     }
 
-    /// Adds a block cut from a late head; slots of its time are made again. Repeating it changes nothing.
+    /// Adds a block cut from a late head; intervals of its time are made again. Repeating it changes nothing.
     /// `version` is the state's version from this command on.
     pub(crate) fn publish_late(&mut self, meta: BlockMeta, cut_at_ms: TimestampMs, version: u64) {
         let last = LatePosition { cut_at_ms, start_ms: meta.range.start };
@@ -43,7 +43,7 @@ impl Catalogue {
         let before_ms = self.published_late(meta.shard).map_or(TimestampMs::MIN, |known| known.until_ms);
         let until_ms = before_ms.max(meta.range.end);
         self.published_late.insert(meta.shard, PublishedLate { last, until_ms });
-        let is_late = self.outdate_slots(&meta, cut_at_ms, version, ClusterLevel::LATE_SAMPLES);
+        let is_late = self.outdate_intervals(&meta, cut_at_ms, version, ClusterLevel::LATE_SAMPLES);
         // It needs no notes of deletes: a shard answers a delete only when the blocks cut before it are here.
         self.blocks.insert(meta.id, Arc::new(BlockEntry { is_late, ..BlockEntry::active(meta) }));
     }

@@ -1,4 +1,4 @@
-//! Damaged and lost blocks in the catalogue: setting them aside, giving them up, and taking that back.
+//! Damaged and lost blocks in the catalogue: quarantining them, giving them up, and taking that back.
 
 use super::*;
 use crate::state::StateError;
@@ -9,9 +9,9 @@ impl Catalogue {
         self.purge(ids);
     }
 
-    pub(crate) fn set_aside(&mut self, BadBlock { id, reason }: BadBlock) {
+    pub(crate) fn quarantine(&mut self, BadBlock { id, reason }: BadBlock) {
         if let Some(entry) = self.blocks.get_mut(&id).filter(|entry| entry.state == BlockState::Active) {
-            Arc::make_mut(entry).set_aside = Some(reason);
+            Arc::make_mut(entry).quarantined = Some(reason);
         }
     }
 
@@ -43,12 +43,12 @@ impl Catalogue {
     }
 
     /// Checks that all blocks are active or forgotten.
-    fn check_forgettable(&self, ids: &[BlockId], fault: &str) -> Result<(), StateError> {
+    fn check_forgettable(&self, ids: &[BlockId], error: &str) -> Result<(), StateError> {
         let fits = |entry: &Arc<BlockEntry>| {
             entry.state == BlockState::Active || entry.kept_for == Some(KeepReason::Forgotten)
         };
         match ids.iter().find(|id| !self.get(**id).is_some_and(fits)) {
-            Some(id) => Err(StateError::Conflict(format!("block {id} {fault}"))),
+            Some(id) => Err(StateError::Conflict(format!("block {id} {error}"))),
             None => Ok(()),
         }
     }

@@ -1,9 +1,9 @@
 //! Knows for which times a downsampled block may be the only copy of its samples.
 //!
-//! At all other times, active finer blocks have every sample behind its slots. There a query does not need the slots, and they
-//! may be replaced, or lose a slot that a delete cuts, because they can be made again.
+//! At all other times, active finer blocks have every sample behind its intervals. There a query does not need the intervals, and they
+//! may be replaced, or lose an interval that a delete cuts, because they can be made again.
 //!
-//! Slots become the only copy when they are imported, or when a finer block is retired or forgotten. The note never shrinks and
+//! Intervals become the only copy when they are imported, or when a finer block is retired or forgotten. The note never shrinks and
 //! passes to the outputs of merges, so it may say too much, but never too little. Below cluster level 5 there are no notes, and the
 //! times are estimated from the blocks that are left.
 
@@ -13,7 +13,7 @@ use super::*;
 use crate::delete::DeleteOrder;
 
 impl Catalogue {
-    /// Returns the times for which a block of slots may have samples that no finer block has; `None` if there are no such times,
+    /// Returns the times for which a block of intervals may have samples that no finer block has; `None` if there are no such times,
     /// and for a raw block.
     pub fn only_copy(&self, meta: &BlockMeta) -> Option<BlockRange> {
         if meta.resolution_ms == 0 {
@@ -27,35 +27,35 @@ impl Catalogue {
     }
 
     /// Returns whether a downsampling of a block's whole time and series would replace it.
-    pub fn can_replace(&self, slots: &BlockMeta) -> bool {
-        self.can_rebuild(slots, slots.range)
+    pub fn can_replace(&self, intervals: &BlockMeta) -> bool {
+        self.can_rebuild(intervals, intervals.range)
     }
 
-    /// Returns the times that a delete removes from a block. A slot that the delete cuts goes too if it is made again from finer
+    /// Returns the times that a delete removes from a block. An interval that the delete cuts goes too if it is made again from finer
     /// blocks. Otherwise it stays, since its other samples would be lost.
     pub fn deleted_range(&self, meta: &BlockMeta, order: &DeleteOrder) -> TimeRange {
         if meta.resolution_ms == 0 {
             return order.range();
         }
         let mut range = order.range().whole_intervals(meta.resolution_ms);
-        let [first, last] =
-            cut_slots(meta, order).map(|slot| slot.filter(|slot| self.can_rebuild(meta, *slot)));
-        if let Some(slot) = first {
-            range = TimeRange::new(slot.start, range.end.max(slot.closed().end));
+        let [first, last] = cut_intervals(meta, order)
+            .map(|interval| interval.filter(|interval| self.can_rebuild(meta, *interval)));
+        if let Some(interval) = first {
+            range = TimeRange::new(interval.start, range.end.max(interval.closed().end));
         }
-        if let Some(slot) = last {
-            range = TimeRange::new(range.start.min(slot.start), slot.closed().end);
+        if let Some(interval) = last {
+            range = TimeRange::new(range.start.min(interval.start), interval.closed().end);
         }
         range
     }
 
-    /// Returns the slots that keep samples of a delete, because they also hold others and cannot be made again.
-    pub fn slots_kept_by(&self, order: &DeleteOrder) -> TimeRanges {
+    /// Returns the intervals that keep samples of a delete, because they also hold others and cannot be made again.
+    pub fn intervals_kept_by(&self, order: &DeleteOrder) -> TimeRanges {
         let mut kept = TimeRanges::default();
-        for meta in self.slots_with_note(order) {
-            for slot in cut_slots(meta, order).into_iter().flatten() {
-                if !self.can_rebuild(meta, slot) {
-                    kept.insert(slot.closed());
+        for meta in self.intervals_with_note(order) {
+            for interval in cut_intervals(meta, order).into_iter().flatten() {
+                if !self.can_rebuild(meta, interval) {
+                    kept.insert(interval.closed());
                 }
             }
         }
@@ -67,11 +67,11 @@ impl Catalogue {
         !self.notes_only_copies && self.block_count() > 0
     }
 
-    /// Makes the notes for the slots of earlier releases. Those may lack late samples and keep deleted ones, so the raw blocks
+    /// Makes the notes for the intervals of earlier releases. Those may lack late samples and keep deleted ones, so the raw blocks
     /// beneath them become late.
     pub(crate) fn note_only_copies(&mut self) {
-        let slots = self.iter().map(|entry| &entry.meta).filter(|meta| meta.resolution_ms > 0);
-        let estimates: Vec<_> = slots.map(|meta| (meta.id, self.estimate_only_copy(meta))).collect();
+        let intervals = self.iter().map(|entry| &entry.meta).filter(|meta| meta.resolution_ms > 0);
+        let estimates: Vec<_> = intervals.map(|meta| (meta.id, self.estimate_only_copy(meta))).collect();
         for (id, times) in estimates {
             self.widen_only_copy(id, times);
         }
@@ -80,11 +80,11 @@ impl Catalogue {
         let raw: Vec<BlockId> = raw.map(|meta| meta.id).collect();
         self.set_late(&raw, true);
         for id in self.deletes.keys().copied().collect::<Vec<_>>() {
-            self.outdate_cut_slots(id);
+            self.outdate_cut_intervals(id);
         }
     }
 
-    /// Notes at the slots above active blocks that these blocks are about to be taken away.
+    /// Notes at the intervals above active blocks that these blocks are about to be taken away.
     pub(super) fn pass_only_copy(&mut self, ids: &[BlockId]) {
         if !self.notes_only_copies {
             return;
@@ -92,12 +92,12 @@ impl Catalogue {
         let active =
             ids.iter().filter_map(|id| self.get(*id)).filter(|entry| entry.state == BlockState::Active);
         let mut leaving: Vec<BlockMeta> = active.map(|entry| entry.meta.clone()).collect();
-        // Finest first: slots that leave too pass on what they have just got.
+        // Finest first: intervals that leave too pass on what they have just got.
         leaving.sort_by_key(|meta| meta.resolution_ms);
         let Some(times) = leaving.iter().map(|meta| meta.range).reduce(hull) else { return };
-        // A retired block of slots may come back when these blocks are gone.
+        // A retired block of intervals may come back when these blocks are gone.
         let needed = self.iter().filter(|entry| entry.is_needed() && entry.meta.resolution_ms > 0);
-        let slots: Vec<BlockMeta> = needed
+        let intervals: Vec<BlockMeta> = needed
             .map(|entry| &entry.meta)
             .filter(|meta| meta.range.overlaps(&times.closed()))
             .cloned()
@@ -111,7 +111,7 @@ impl Catalogue {
                     && meta.range.overlaps(&lost.closed())
                     && meta.sort_range.overlaps(&finer.sort_range)
             };
-            for meta in slots.iter().filter(is_above) {
+            for meta in intervals.iter().filter(is_above) {
                 let is_between = |other: &&BlockMeta| {
                     finer.resolution_ms < other.resolution_ms && other.resolution_ms < meta.resolution_ms
                 };
@@ -128,8 +128,8 @@ impl Catalogue {
         inputs.iter().filter_map(|id| self.get(*id)?.only_copy).reduce(hull)
     }
 
-    /// Has the slots that a delete cuts made again, by marking the finer blocks of their time as late.
-    pub(super) fn outdate_cut_slots(&mut self, id: DeleteId) {
+    /// Has the intervals that a delete cuts made again, by marking the finer blocks of their time as late.
+    pub(super) fn outdate_cut_intervals(&mut self, id: DeleteId) {
         let Some(request) = self.deletes.get(&id) else { return };
         // A job waits for a delete that may concern its inputs. Marking others now would repeat their job until it is final.
         let is_concerned = |meta: &&BlockMeta| {
@@ -137,17 +137,18 @@ impl Catalogue {
             !request.is_undoable || note.is_some_and(|samples| *samples != Some(0))
         };
         let mut late = Vec::new();
-        for meta in self.slots_with_note(&request.order) {
-            let slots = cut_slots(meta, &request.order).into_iter().flatten();
-            for slot in slots.filter(|slot| self.can_rebuild(meta, *slot)) {
-                let finer = self.meeting(slot, meta).filter(|other| other.resolution_ms < meta.resolution_ms);
+        for meta in self.intervals_with_note(&request.order) {
+            let intervals = cut_intervals(meta, &request.order).into_iter().flatten();
+            for interval in intervals.filter(|interval| self.can_rebuild(meta, *interval)) {
+                let finer =
+                    self.meeting(interval, meta).filter(|other| other.resolution_ms < meta.resolution_ms);
                 late.extend(finer.filter(is_concerned).map(|other| other.id));
             }
         }
         self.set_late(&late, true);
     }
 
-    /// Returns the slots that a downsampling replaces: those within its window and series that are not the only copy of anything.
+    /// Returns the intervals that a downsampling replaces: those within its window and series that are not the only copy of anything.
     pub(super) fn replaced_by(&self, order: &JobOrder) -> Vec<BlockId> {
         let Some(downsample) = order.downsample else { return Vec::new() };
         let inputs = || order.inputs.iter().filter_map(|id| self.get(*id)).map(|entry| &entry.meta);
@@ -163,18 +164,18 @@ impl Catalogue {
         self.active_in(downsample.window.closed()).filter(is_replaced).map(|meta| meta.id).collect()
     }
 
-    fn can_rebuild(&self, meta: &BlockMeta, slot: BlockRange) -> bool {
-        self.notes_only_copies && self.only_copy(meta).is_none_or(|times| !times.overlaps(&slot.closed()))
+    fn can_rebuild(&self, meta: &BlockMeta, interval: BlockRange) -> bool {
+        self.notes_only_copies && self.only_copy(meta).is_none_or(|times| !times.overlaps(&interval.closed()))
     }
 
-    fn slots_with_note<'a>(&'a self, order: &'a DeleteOrder) -> impl Iterator<Item = &'a BlockMeta> {
+    fn intervals_with_note<'a>(&'a self, order: &'a DeleteOrder) -> impl Iterator<Item = &'a BlockMeta> {
         let has_note =
             |meta: &&BlockMeta| self.get(meta.id).is_some_and(|entry| entry.deletes.contains_key(&order.id));
         self.active_in(order.range()).filter(|meta| meta.resolution_ms > 0).filter(has_note)
     }
 
-    /// No raw block was ever taken away after `retired_until_ms`, and no slots were imported there. Before it, only blocks that were
-    /// there when the slots were made are known to have their samples.
+    /// No raw block was ever taken away after `retired_until_ms`, and no intervals were imported there. Before it, only blocks that were
+    /// there when the intervals were made are known to have their samples.
     fn estimate_only_copy(&self, meta: &BlockMeta) -> Option<BlockRange> {
         let range = BlockRange::new(meta.range.start, meta.range.end.min(self.retired_until_ms(meta.shard)));
         if range.end <= range.start {
@@ -200,8 +201,8 @@ impl Catalogue {
     }
 }
 
-/// Returns the slots of a block within which a delete begins and ends.
-fn cut_slots(meta: &BlockMeta, order: &DeleteOrder) -> [Option<BlockRange>; 2] {
+/// Returns the intervals of a block within which a delete begins and ends.
+fn cut_intervals(meta: &BlockMeta, order: &DeleteOrder) -> [Option<BlockRange>; 2] {
     [order.start_ms, order.end_ms.saturating_add(1)].map(|border_ms| {
         let is_cut = meta.range.contains(border_ms) && border_ms.phase_ms(meta.resolution_ms) != 0;
         is_cut.then(|| BlockRange::window_of(border_ms, meta.resolution_ms))

@@ -64,7 +64,7 @@ pub struct BlockExtent {
 }
 
 impl BlockExtent {
-    fn of(meta: &BlockMeta) -> Self {
+    fn from_meta(meta: &BlockMeta) -> Self {
         let raw_start_ms = if meta.resolution_ms == 0 { meta.range.start } else { TimestampMs::MAX };
         Self { range: meta.range, raw_start_ms, resolution_ms: meta.resolution_ms }
     }
@@ -106,7 +106,7 @@ impl BlockPage {
     }
 
     fn extent(&self) -> Option<BlockExtent> {
-        *self.extent.0.get_or_init(|| self.active().map(BlockExtent::of).reduce(BlockExtent::hull))
+        *self.extent.0.get_or_init(|| self.active().map(BlockExtent::from_meta).reduce(BlockExtent::hull))
     }
 
     fn edit(page: &mut Arc<Self>) -> &mut Entries {
@@ -133,7 +133,7 @@ pub(super) struct PagedBlocks {
 
 impl PagedBlocks {
     /// Returns the blocks of pages; `None` unless they are the pages of those blocks, in order.
-    pub(super) fn of_pages(pages: Vec<Arc<BlockPage>>) -> Option<Self> {
+    pub(super) fn from_pages(pages: Vec<Arc<BlockPage>>) -> Option<Self> {
         let mut blocks = Self::default();
         let mut last = None;
         for page in pages {

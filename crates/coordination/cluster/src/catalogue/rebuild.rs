@@ -5,7 +5,7 @@
 use super::*;
 
 impl Catalogue {
-    pub(crate) fn of_blocks(metas: &[BlockMeta], at_ms: TimestampMs) -> Self {
+    pub(crate) fn from_blocks(metas: &[BlockMeta], at_ms: TimestampMs) -> Self {
         let mut catalogue = Self::default();
         for meta in metas {
             catalogue.blocks.insert(meta.id, Arc::new(BlockEntry::active(meta.clone())));
@@ -14,7 +14,7 @@ impl Catalogue {
                 *until_ms = meta.range.end.max(*until_ms);
             };
             if meta.resolution_ms > 0 {
-                // The samples behind these slots may be gone, so an import must not end them.
+                // The samples behind these intervals may be gone, so an import must not end them.
                 raise(&mut catalogue.retired_until_ms);
             } else if meta.cut_index > 0 {
                 raise(&mut catalogue.published_until_ms);
@@ -33,7 +33,7 @@ impl Catalogue {
             let replaced: Vec<BlockId> = meta.parents.iter().copied().filter(is_replaced).collect();
             catalogue.tombstone(&replaced, at_ms, &format!("merged into block {}", meta.id), 0);
         }
-        // Imported and late samples may have come after the slots of their time. Only a late head's block is named after a
+        // Imported and late samples may have come after the intervals of their time. Only a late head's block is named after a
         // time beyond its end.
         let is_of_late_head =
             |meta: &BlockMeta| meta.parents.is_empty() && (meta.id.0 >> 80) as i64 > meta.range.end.0;

@@ -42,7 +42,7 @@ impl Catalogue {
     ) {
         let active =
             || ids.iter().filter_map(|id| self.get(*id)).filter(|entry| entry.state == BlockState::Active);
-        // Slots that are made while such a block is away lack its samples.
+        // Intervals that are made while such a block is away lack its samples.
         let unreduced: Vec<BlockId> =
             active().filter(|entry| !self.unreduced(entry).is_empty()).map(|entry| entry.meta.id).collect();
         let ids: Vec<BlockId> = active().map(|entry| entry.meta.id).collect();

@@ -26,7 +26,7 @@ impl Catalogue {
     }
 
     /// Returns whether a job must wait until a delete is final or cancelled, since a note on its outputs would not mask the same
-    /// samples: some inputs were cut after the delete, or it begins or ends within a slot.
+    /// samples: some inputs were cut after the delete, or it begins or ends within an interval.
     pub fn awaits_delete(&self, order: &JobOrder) -> bool {
         let inputs = || order.inputs.iter().filter_map(|id| self.blocks.get(id));
         let noted = inputs().flat_map(|input| &input.deletes).filter(|(_, samples)| **samples != Some(0));
@@ -35,11 +35,11 @@ impl Catalogue {
             let is_spared = |input: &Arc<BlockEntry>| {
                 input.meta.range.overlaps(&delete.range()) && !input.deletes.contains_key(&delete.id)
             };
-            let cuts_slot = |DownsamplingOrder { resolution_ms, window }| {
+            let cuts_interval = |DownsamplingOrder { resolution_ms, window }| {
                 let borders = [delete.start_ms, delete.end_ms.saturating_add(1)];
                 borders.iter().any(|ms| window.contains(*ms) && ms.phase_ms(resolution_ms) != 0)
             };
-            inputs().any(is_spared) || order.downsample.is_some_and(cuts_slot)
+            inputs().any(is_spared) || order.downsample.is_some_and(cuts_interval)
         })
     }
 
@@ -121,7 +121,7 @@ impl Catalogue {
         self.restorations += 1;
         let copies = self.blocks.values().filter(|entry| entry.kept_for == Some(KeepReason::Delete(delete)));
         for meta in copies.map(|entry| entry.meta.clone()).collect::<Vec<_>>() {
-            let is_late = self.outdate_slots(&meta, at_ms, version, ClusterLevel::UNDO);
+            let is_late = self.outdate_intervals(&meta, at_ms, version, ClusterLevel::UNDO);
             let entry = Arc::make_mut(self.blocks.get_mut(&meta.id).expect("it was just found"));
             entry.state = BlockState::Active;
             entry.kept_for = None;
@@ -163,6 +163,6 @@ impl Catalogue {
             }
         }
         self.tombstone(&emptied, at_ms, &format!("emptied by delete {id}"), version);
-        self.outdate_cut_slots(id);
+        self.outdate_cut_intervals(id);
     }
 }

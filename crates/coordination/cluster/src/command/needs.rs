@@ -12,14 +12,14 @@ impl ControlCommand {
         let level = match self {
             Self::RaiseLevel { level, release, .. } => return (*level, release),
             Self::Restore { state, .. } => state.level,
-            Self::Join { role, .. } => of_role(*role),
-            Self::ChangeHistory { change } => of_history(change),
-            Self::ChangePushed { change } => of_pushed(change),
+            Self::Join { role, .. } => level_for_role(*role),
+            Self::ChangeHistory { change } => level_for_history(change),
+            Self::ChangePushed { change } => level_for_pushed(change),
             Self::HearSamples { .. } => ClusterLevel::HA_PAIR_SPANS,
             Self::PublishLateBlock { .. } => ClusterLevel::LATE_SAMPLES,
-            Self::ForgetImports { .. } => ClusterLevel::IMPORTED_SLOTS,
+            Self::ForgetImports { .. } => ClusterLevel::IMPORTED_INTERVALS,
             Self::CommitImport { blocks, .. } if blocks.iter().any(|block| block.resolution_ms > 0) => {
-                ClusterLevel::IMPORTED_SLOTS
+                ClusterLevel::IMPORTED_INTERVALS
             }
             Self::ClaimJob { order, .. } if order.expiry.is_some() => ClusterLevel::SELECTOR_RETENTION,
             Self::ReportTargets { .. } => ClusterLevel::SCRAPE_ZONES,
@@ -60,9 +60,9 @@ impl ControlCommand {
     }
 }
 
-fn of_role(role: MemberRole) -> ClusterLevel {
+fn level_for_role(role: MemberRole) -> ClusterLevel {
     match role {
-        MemberRole::Alertmanager => ClusterLevel::ALERT_BOOK,
+        MemberRole::Alertmanager => ClusterLevel::ALERT_STATE,
         MemberRole::Scraper
         | MemberRole::Ingester
         | MemberRole::Gateway
@@ -72,7 +72,7 @@ fn of_role(role: MemberRole) -> ClusterLevel {
     }
 }
 
-fn of_history(change: &HistoryChange) -> ClusterLevel {
+fn level_for_history(change: &HistoryChange) -> ClusterLevel {
     match change {
         HistoryChange::SetRetention { .. }
         | HistoryChange::OpenDelete { .. }
@@ -82,14 +82,14 @@ fn of_history(change: &HistoryChange) -> ClusterLevel {
         | HistoryChange::FinalizeDeletes { .. }
         | HistoryChange::ForgetBlocks { .. }
         | HistoryChange::UnforgetBlocks { .. }
-        | HistoryChange::SetAside { .. } => ClusterLevel::UNDO,
+        | HistoryChange::Quarantine { .. } => ClusterLevel::UNDO,
         HistoryChange::SetSelectorRules { .. }
         | HistoryChange::StartSelectorRules { .. }
         | HistoryChange::CountSeries { .. } => ClusterLevel::SELECTOR_RETENTION,
     }
 }
 
-fn of_pushed(change: &PushedChange) -> ClusterLevel {
+fn level_for_pushed(change: &PushedChange) -> ClusterLevel {
     match change {
         PushedChange::Push(..) | PushedChange::NoteFailure { .. } | PushedChange::Delete { .. } => {
             ClusterLevel::FIRST

@@ -39,7 +39,7 @@ impl ControlState {
                 self.try_edit(|all, version| all.forget(&ids, at_ms, version))
             }
             HistoryChange::UnforgetBlocks { ids } => self.try_edit(|all, _| all.unforget(&ids)),
-            HistoryChange::SetAside { bad, fence } => self.edit_under(&fence, |all, _| all.set_aside(bad)),
+            HistoryChange::Quarantine { bad, fence } => self.edit_under(&fence, |all, _| all.quarantine(bad)),
         }
     }
 }

@@ -15,7 +15,7 @@ impl ControlState {
         member_epoch: Epoch,
     ) -> Result<ControlResponse, StateError> {
         self.check_membership(node, member_epoch)?;
-        let job = JobId::of(&order);
+        let job = JobId::from_order(&order);
         if self.catalogue.claim_of(job, &order, node)?.is_none() {
             let lease = Lease { holder: node, epoch: self.next_epoch() };
             Arc::make_mut(&mut self.catalogue).open_job(job, order, lease);
@@ -86,12 +86,12 @@ impl ControlState {
 
     /// Checks that blocks can belong to this cluster: its shards, its external labels, not cut from a head.
     fn check_imported(&self, blocks: &[BlockMeta]) -> Result<(), StateError> {
-        let settings = self.settings.as_ref().ok_or(StateError::NotFounded)?;
+        let settings = self.settings.as_ref().ok_or(StateError::NotBootstrapped)?;
         let is_ours = |block: &BlockMeta| {
             self.shard_map.shards.contains_key(&block.shard)
-                && block.external_labels == *settings.founding_labels()
+                && block.external_labels == *settings.bootstrap_labels()
                 && block.cut_index == 0
-                && (block.resolution_ms == 0 || self.level >= ClusterLevel::IMPORTED_SLOTS)
+                && (block.resolution_ms == 0 || self.level >= ClusterLevel::IMPORTED_INTERVALS)
         };
         match blocks.iter().find(|block| !is_ours(block)) {
             None => Ok(()),

@@ -18,8 +18,8 @@ impl ControlState {
         self.check_membership(node, member_epoch)?;
         if let Some(lease) = self.leases.get(&name) {
             let own = lease.holder == node;
-            let fault = || StateError::Conflict(format!("lease {name:?} is held by node {}", lease.holder));
-            return if own { Ok(ControlResponse::Leased { epoch: lease.epoch }) } else { Err(fault()) };
+            let error = || StateError::Conflict(format!("lease {name:?} is held by node {}", lease.holder));
+            return if own { Ok(ControlResponse::Leased { epoch: lease.epoch }) } else { Err(error()) };
         }
         if self.leases.len() >= LEASES_MAX {
             return Err(StateError::Limit(format!("{LEASES_MAX} leases are held, which is the limit")));

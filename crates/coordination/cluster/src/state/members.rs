@@ -17,7 +17,7 @@ impl ControlState {
         claimed: Option<NodeId>,
     ) -> Result<ControlResponse, StateError> {
         if self.settings.is_none() {
-            return Err(StateError::NotFounded);
+            return Err(StateError::NotBootstrapped);
         }
         let same_name = |known: &&ClusterMember| known.role == member.role && known.name == member.name;
         let known = self.members.values().find(same_name).cloned();

@@ -33,7 +33,7 @@ impl ControlState {
     ///
     /// # Errors
     /// If there are no blocks, or no shard map fits them.
-    pub fn of_blocks(
+    pub fn from_blocks(
         blocks: &[SurveyedBlock],
         version: u64,
         at_ms: TimestampMs,
@@ -51,7 +51,7 @@ impl ControlState {
             shards,
             replicas: 0,
             exemplars_max: 0,
-            founder_level: ClusterLevel::NEWEST,
+            bootstrap_level: ClusterLevel::NEWEST,
             out_of_order_is_set: false,
             earlier_labels: None,
         };
@@ -61,7 +61,7 @@ impl ControlState {
             level: ClusterLevel::NEWEST,
             settings: Some(Arc::new(settings)),
             shard_map: Arc::new(map),
-            catalogue: Arc::new(Catalogue::of_blocks(&metas, at_ms)),
+            catalogue: Arc::new(Catalogue::from_blocks(&metas, at_ms)),
             retention: Some(ClusterRetention { rules, undo_ms: ClusterRetention::UNDO_MS, change: None }),
             ..Self::default()
         })

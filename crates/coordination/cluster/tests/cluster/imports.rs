@@ -8,7 +8,7 @@ use cluster::{
 };
 use model::{BlockId, BlockMeta, BlockRange, Epoch, NodeId, ShardId, TimestampMs};
 
-fn founded() -> ControlState {
+fn bootstrapped() -> ControlState {
     let settings = ClusterSettings {
         name: "test".to_owned(),
         uuid: "00".to_owned(),
@@ -18,7 +18,7 @@ fn founded() -> ControlState {
         shards: 2,
         replicas: 1,
         exemplars_max: 0,
-        founder_level: cluster::ClusterLevel::NEWEST,
+        bootstrap_level: cluster::ClusterLevel::NEWEST,
         out_of_order_is_set: false,
         earlier_labels: None,
     };
@@ -81,7 +81,7 @@ fn commit(epoch: Epoch, blocks: &[BlockMeta]) -> ControlCommand {
 
 #[test]
 fn a_unit_is_published_at_once_and_once() {
-    let mut state = founded();
+    let mut state = bootstrapped();
     let member = join(&mut state);
     let (epoch, outputs) = claimed(claim(&mut state, member));
     assert_eq!(claimed(claim(&mut state, member)), (epoch, outputs.clone()), "a claim may be repeated");
@@ -103,7 +103,7 @@ fn a_unit_is_published_at_once_and_once() {
 
 #[test]
 fn an_importer_that_died_leaves_orphans_and_no_right() {
-    let mut state = founded();
+    let mut state = bootstrapped();
     let dead = join(&mut state);
     let (old_epoch, old) = claimed(claim(&mut state, dead));
     state.apply(ControlCommand::Expire { node: dead.0, epoch: dead.1 });
@@ -125,7 +125,7 @@ fn an_importer_that_died_leaves_orphans_and_no_right() {
 
 #[test]
 fn blocks_that_are_not_the_unit_s_are_refused() {
-    let mut state = founded();
+    let mut state = bootstrapped();
     let member = join(&mut state);
     let (epoch, outputs) = claimed(claim(&mut state, member));
     let good = block(outputs[0], 1);
@@ -178,14 +178,19 @@ fn reduce(
         panic!("not to be had")
     };
     meanwhile.into_iter().for_each(|command| assert_eq!(state.apply(command), ControlResponse::Done));
-    let slots = BlockMeta {
+    let intervals = BlockMeta {
         resolution_ms: 500,
         level: 1,
         range: BlockRange::from_ms(0, 2000),
         ..block(outputs[0], 1)
     };
     (
-        state.apply(ControlCommand::CommitJob { job, epoch, outputs: vec![slots], at_ms: TimestampMs(3) }),
+        state.apply(ControlCommand::CommitJob {
+            job,
+            epoch,
+            outputs: vec![intervals],
+            at_ms: TimestampMs(3),
+        }),
         outputs[0],
     )
 }
@@ -195,16 +200,16 @@ fn is_active(state: &ControlState, id: BlockId) -> bool {
 }
 
 #[test]
-fn slots_that_lack_imported_samples_are_made_anew() {
-    let mut state = founded();
+fn intervals_that_lack_imported_samples_are_made_anew() {
+    let mut state = bootstrapped();
     let member = join(&mut state);
     let order = with_intervals(&mut state);
-    let (done, slots) = reduce(&mut state, &order, member, None);
+    let (done, intervals) = reduce(&mut state, &order, member, None);
     assert_eq!(done, ControlResponse::Done);
     let (epoch, outputs) = claimed(claim(&mut state, member));
     let imported = block(outputs[0], 1);
     assert_eq!(state.apply(commit(epoch, std::slice::from_ref(&imported))), ControlResponse::Done);
-    assert!(!is_active(&state, slots));
+    assert!(!is_active(&state, intervals));
     // The downsampling is refused without the imported block, and accepted with it.
     let claim = ControlCommand::ClaimJob { order: order.clone(), node: member.0, member_epoch: member.1 };
     assert!(matches!(state.apply(claim), ControlResponse::Refused(StateError::Conflict(_))));
@@ -214,11 +219,11 @@ fn slots_that_lack_imported_samples_are_made_anew() {
 }
 
 #[test]
-fn a_late_block_ends_slots_and_is_published_once() {
-    let mut state = founded();
+fn a_late_block_ends_intervals_and_is_published_once() {
+    let mut state = bootstrapped();
     let member = join(&mut state);
     let order = with_intervals(&mut state);
-    let (_, slots) = reduce(&mut state, &order, member, None);
+    let (_, intervals) = reduce(&mut state, &order, member, None);
     let publish = |state: &mut ControlState, id, cut_at_ms| {
         let meta = Box::new(BlockMeta { cut_index: 9, ..block(BlockId(id), 1) });
         let command = ControlCommand::PublishLateBlock { meta, cut_at_ms: TimestampMs(cut_at_ms) };
@@ -226,7 +231,7 @@ fn a_late_block_ends_slots_and_is_published_once() {
         is_active(state, BlockId(id))
     };
     assert!(publish(&mut state, 10, 5000));
-    assert!(!is_active(&state, slots));
+    assert!(!is_active(&state, intervals));
     assert_eq!(state.catalogue.published_until_ms(ShardId(1)), TimestampMs(3000), "the seam stays");
     assert!(publish(&mut state, 11, 6000));
     let acquire = ControlCommand::AcquireLease {
@@ -250,11 +255,11 @@ fn a_late_block_ends_slots_and_is_published_once() {
 }
 
 #[test]
-fn slots_stay_where_what_they_were_made_of_is_gone() {
-    let mut state = founded();
+fn intervals_stay_where_what_they_were_made_of_is_gone() {
+    let mut state = bootstrapped();
     let member = join(&mut state);
     let order = with_intervals(&mut state);
-    let (_, slots) = reduce(&mut state, &order, member, None);
+    let (_, intervals) = reduce(&mut state, &order, member, None);
     let leased = state.apply(ControlCommand::AcquireLease {
         lease: "retention".to_owned(),
         node: member.0,
@@ -270,21 +275,21 @@ fn slots_stay_where_what_they_were_made_of_is_gone() {
     });
     let (epoch, outputs) = claimed(claim(&mut state, member));
     assert_eq!(state.apply(commit(epoch, &[block(outputs[0], 1)])), ControlResponse::Done);
-    assert!(is_active(&state, slots));
+    assert!(is_active(&state, intervals));
     let copy = ControlState::decode(&state.encode()).expect("its own encoding");
     assert_eq!(copy, state);
 }
 
 #[test]
 fn an_import_during_a_downsampling_of_its_time_refuses_the_commit() {
-    let mut state = founded();
+    let mut state = bootstrapped();
     let member = join(&mut state);
     let order = with_intervals(&mut state);
     let (epoch, outputs) = claimed(claim(&mut state, member));
     let import = commit(epoch, &[block(outputs[0], 1)]);
-    let (refused, slots) = reduce(&mut state, &order, member, Some(import));
+    let (refused, intervals) = reduce(&mut state, &order, member, Some(import));
     assert!(matches!(refused, ControlResponse::Refused(StateError::Conflict(_))), "{refused:?}");
-    assert!(!is_active(&state, slots));
+    assert!(!is_active(&state, intervals));
 }
 
 /// Imports one block of the first shard; returns its id.
@@ -304,9 +309,9 @@ fn import(state: &mut ControlState, member: (NodeId, Epoch), source: &str, resol
 }
 
 #[test]
-fn imported_slots_stay_and_cover_no_other_block() {
+fn imported_intervals_stay_and_cover_no_other_block() {
     for order in [[0, 100, 1000], [1000, 100, 0], [100, 0, 1000]] {
-        let mut state = founded();
+        let mut state = bootstrapped();
         state.level = cluster::ClusterLevel::NEWEST;
         let member = join(&mut state);
         let ids =
@@ -319,7 +324,7 @@ fn imported_slots_stay_and_cover_no_other_block() {
 
 #[test]
 fn a_forgotten_unit_is_imported_again() {
-    let mut state = founded();
+    let mut state = bootstrapped();
     let member = join(&mut state);
     let first = import(&mut state, member, &unit().source, 0);
     assert_eq!(state.apply(ControlCommand::ForgetImports { units: vec![unit()] }), ControlResponse::Done);
@@ -328,14 +333,14 @@ fn a_forgotten_unit_is_imported_again() {
 }
 
 #[test]
-fn imported_slots_are_the_only_copy_and_that_is_stored_from_level_5_on() {
-    let mut state = founded();
+fn imported_intervals_are_the_only_copy_and_that_is_stored_from_level_5_on() {
+    let mut state = bootstrapped();
     state.level = cluster::ClusterLevel(4);
     let member = join(&mut state);
     let text = |state: &ControlState| String::from_utf8(state.encode()).expect("JSON");
     let early = import(&mut state, member, "early", 100);
     assert!(!text(&state).contains("only_cop"), "{}", text(&state));
-    state.level = cluster::ClusterLevel::REPLACED_SLOTS;
+    state.level = cluster::ClusterLevel::REPLACED_INTERVALS;
     let later = import(&mut state, member, "later", 100);
     let stored = text(&state);
     assert_eq!(stored.matches(r#""only_copy":{"start":1000,"end":2000}"#).count(), 2, "{stored}");

@@ -13,7 +13,7 @@ use proptest::prelude::*;
 
 const WINDOW_MS: i64 = 1000;
 
-pub(crate) fn founded() -> ControlState {
+pub(crate) fn bootstrapped() -> ControlState {
     let settings = ClusterSettings {
         name: "test".to_owned(),
         uuid: "00".to_owned(),
@@ -23,7 +23,7 @@ pub(crate) fn founded() -> ControlState {
         shards: 1,
         replicas: 1,
         exemplars_max: 0,
-        founder_level: cluster::ClusterLevel::NEWEST,
+        bootstrap_level: cluster::ClusterLevel::NEWEST,
         out_of_order_is_set: false,
         earlier_labels: None,
     };
@@ -108,7 +108,7 @@ fn is_fenced(response: &ControlResponse) -> bool {
 
 /// Two blocks of shard 1, one of shard 2, and two compactors.
 fn bench() -> (ControlState, (NodeId, Epoch), (NodeId, Epoch)) {
-    let mut state = founded();
+    let mut state = bootstrapped();
     publish(&mut state, 1, 1, 0);
     publish(&mut state, 2, 1, 1);
     publish(&mut state, 3, 2, 0);
@@ -235,14 +235,15 @@ fn a_restart_ends_the_jobs_of_the_process_before() {
 }
 
 #[test]
-fn an_abort_frees_the_inputs_and_sets_bad_ones_aside() {
+fn an_abort_frees_the_inputs_and_quarantines_bad_ones() {
     let (mut state, a, b) = bench();
     let (job, epoch, outputs) = claimed(claim(&mut state, a, &order(&[1, 2], 1)));
     let bad = [2, 3].map(|id| BadBlock { id: BlockId(id), reason: "damaged".to_owned() }).to_vec();
     assert_eq!(state.apply(ControlCommand::AbortJob { job, epoch, bad }), ControlResponse::Done);
     assert_eq!(active(&state), [1, 2, 3]);
-    let aside = state.catalogue.iter().filter_map(|entry| Some((entry.meta.id.0, entry.set_aside.clone()?)));
-    assert_eq!(aside.collect::<Vec<_>>(), [(2, "damaged".to_owned())], "only inputs of the job");
+    let quarantined =
+        state.catalogue.iter().filter_map(|entry| Some((entry.meta.id.0, entry.quarantined.clone()?)));
+    assert_eq!(quarantined.collect::<Vec<_>>(), [(2, "damaged".to_owned())], "only inputs of the job");
     assert_eq!(orphans(&state), [(outputs[0], None)]);
     assert!(is_conflict(&claim(&mut state, b, &order(&[1, 2], 1))), "what is set aside is not merged");
     claimed(claim(&mut state, b, &order(&[1], 1)));
@@ -432,10 +433,10 @@ impl JobsModel {
         let blocks = self.state.catalogue.active_in(range);
         let windows = blocks.flat_map(|meta| self.content[&meta.id].iter().copied());
         let start = |window: &i64| window * WINDOW_MS;
-        let mut shown: Vec<i64> =
+        let mut visible: Vec<i64> =
             windows.filter(|w| range.start.0 <= start(w) && start(w) <= range.end.0).collect();
-        shown.sort_unstable();
-        shown
+        visible.sort_unstable();
+        visible
     }
 }
 
@@ -496,7 +497,7 @@ fn a_downsampling_that_finds_nothing_is_noted() {
 }
 
 #[test]
-fn damaged_slots_hold_nothing_for_retention() {
+fn damaged_intervals_hold_nothing_for_retention() {
     let (mut state, a, _) = bench();
     let (job, epoch, outputs) = claimed(claim(&mut state, a, &intervals(&[1, 2], 0..2)));
     let output = BlockMeta { resolution_ms: WINDOW_MS, ..block(outputs[0].0, 1, 0..2, 1) };
@@ -513,7 +514,7 @@ fn damaged_slots_hold_nothing_for_retention() {
 }
 
 #[test]
-fn slots_are_not_merged_across_what_is_not_reduced() {
+fn intervals_are_not_merged_across_what_is_not_reduced() {
     let (mut state, a, _) = bench();
     publish(&mut state, 11, 1, 2);
     let mut made = Vec::new();
@@ -533,7 +534,7 @@ fn slots_are_not_merged_across_what_is_not_reduced() {
 }
 
 #[test]
-fn slots_are_aligned_and_coarser_than_what_they_are_made_of() {
+fn intervals_are_aligned_and_coarser_than_what_they_are_made_of() {
     let (mut state, a, _) = bench();
     let of = |resolution_ms, start_ms, end_ms| {
         let window = BlockRange::from_ms(start_ms, end_ms);
@@ -551,7 +552,7 @@ proptest! {
     #[test]
     fn every_sample_shows_once_whatever_two_compactors_do(steps in steps(), from in 0..20i64, length in 0..20i64) {
         let mut world = JobsModel {
-            state: founded(),
+            state: bootstrapped(),
             workers: Default::default(),
             content: BTreeMap::new(),
             expected: Vec::new(),
@@ -593,18 +594,18 @@ fn a_merge_may_be_split_by_series_within_what_its_inputs_hold() {
     let (job, epoch, outputs) = claimed(claim(&mut state, a, &only_low));
     for (sort_range, is_fine) in [(SortRange::ALL, false), (high.sort_range, false), (low.sort_range, true)] {
         let output = BlockMeta { samples: 1, level: 2, sort_range, ..part(outputs[0], &None, &None) };
-        let answer = state.apply(ControlCommand::CommitJob {
+        let response = state.apply(ControlCommand::CommitJob {
             job,
             epoch,
             outputs: vec![output],
             at_ms: TimestampMs(2),
         });
-        assert_eq!(answer == ControlResponse::Done, is_fine, "{answer:?}");
+        assert_eq!(response == ControlResponse::Done, is_fine, "{response:?}");
     }
 }
 
 #[test]
-fn a_block_that_was_set_aside_is_taken_back_under_the_lease() {
+fn a_quarantined_block_is_taken_back_under_the_lease() {
     let (mut state, a, _) = bench();
     let order = order(&[1, 2], 1);
     let (job, epoch, _) = claimed(claim(&mut state, a, &order));
@@ -619,8 +620,8 @@ fn a_block_that_was_set_aside_is_taken_back_under_the_lease() {
         ControlCommand::TakeBackBlocks { ids: vec![BlockId(1), BlockId(2), BlockId(99)], fence }
     };
     assert!(is_fenced(&state.apply(take_back(Epoch(0)))));
-    assert_eq!(state.catalogue.active_set_aside().count(), 1);
+    assert_eq!(state.catalogue.active_quarantined().count(), 1);
     assert_eq!(state.apply(take_back(epoch)), ControlResponse::Done);
-    assert_eq!(state.catalogue.active_set_aside().count(), 0);
+    assert_eq!(state.catalogue.active_quarantined().count(), 0);
     claimed(claim(&mut state, a, &order));
 }

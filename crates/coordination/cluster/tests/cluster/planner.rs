@@ -25,7 +25,7 @@ fn nodes(ids: &[u64]) -> Vec<NodeId> {
 }
 
 impl PlannedCluster {
-    /// Founds a cluster with one ingester per zone entry, and `shards` shards.
+    /// Bootstraps a cluster with one ingester per zone entry, and `shards` shards.
     fn new(zones: &[&str], shards: u32) -> Self {
         let mut state = ControlState::default();
         let settings = ClusterSettings {
@@ -37,7 +37,7 @@ impl PlannedCluster {
             shards,
             replicas: 3,
             exemplars_max: 0,
-            founder_level: cluster::ClusterLevel::NEWEST,
+            bootstrap_level: cluster::ClusterLevel::NEWEST,
             out_of_order_is_set: false,
             earlier_labels: None,
         };
@@ -295,7 +295,7 @@ fn a_voter_is_replaced_only_when_it_stays_away_and_a_majority_lives() {
 }
 
 #[test]
-fn a_group_is_left_to_its_founders_until_it_has_had_a_leader() {
+fn a_group_is_left_to_its_first_voters_until_it_has_had_a_leader() {
     let mut bench = PlannedCluster::new(&["", "", "", ""], 1);
     let map = ShardMap::even(vec![nodes(&[1, 2, 3])]);
     let found =

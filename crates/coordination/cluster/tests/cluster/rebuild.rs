@@ -11,7 +11,7 @@ fn block(id: u128, shard: u32, times: (i64, i64), slots: (u64, u64)) -> Surveyed
 }
 
 fn rebuilt(blocks: &[SurveyedBlock]) -> Result<ControlState, RebuildError> {
-    ControlState::of_blocks(blocks, 1, TimestampMs(0))
+    ControlState::from_blocks(blocks, 1, TimestampMs(0))
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use cluster::{ClusterLevel, ControlCommand, ControlResponse, ControlState, RuleSamples, StateError};
 use model::{BlockId, BlockMeta, TimestampMs};
 
-use crate::jobs::{block, founded, join};
+use crate::jobs::{block, bootstrapped, join};
 
 /// Golden bytes. Later releases must read them.
 const SET: &str = r#"{"change_history":{"change":{"set_selector_rules":{"rules":[{"matchers":[{"name":"a","op":"=","value":"b"}],"keep_ms":null},{"matchers":[],"keep_ms":3000}],"from_ms":90000,"fence":{"lease":"l","epoch":2}}}}}"#;
@@ -25,7 +25,7 @@ fn text(state: &ControlState) -> String {
 
 /// An old block of four series with ten samples each, a new block, and the lease.
 fn without_rules() -> ControlState {
-    let mut state = founded();
+    let mut state = bootstrapped();
     let (node, member_epoch) = join(&mut state, "a");
     state.apply(ControlCommand::AcquireLease { lease: "l".into(), node, member_epoch });
     for meta in [BlockMeta { series: 4, samples: 40, ..block(1, 1, 0..1, 0) }, block(2, 1, 3..4, 0)] {

@@ -6,7 +6,7 @@ use cluster::{
 };
 use model::{Epoch, NodeId, TimestampMs};
 
-use crate::state::{founded, join, joined};
+use crate::state::{bootstrapped, join, joined};
 
 type Membership = (NodeId, Epoch);
 
@@ -19,7 +19,7 @@ fn stop(state: &mut ControlState, (node, epoch): Membership) {
 }
 
 fn cluster_of<const N: usize>(names: [&str; N]) -> (ControlState, [Membership; N]) {
-    let mut state = founded();
+    let mut state = bootstrapped();
     state.level = ClusterLevel::CHANGEABLE_SETTINGS;
     let members = names.map(|name| start(&mut state, name));
     (state, members)
@@ -77,11 +77,11 @@ fn only_current_ingesters_of_a_cluster_at_level_4_have_a_say() {
 }
 
 #[test]
-fn former_labels_are_remembered_and_blocks_keep_those_of_the_founding() {
+fn former_labels_are_remembered_and_blocks_keep_those_of_the_bootstrap() {
     let (mut state, [one]) = cluster_of(["i"]);
     let mut former = |wanted: WantedSettings| -> Vec<String> {
         let settings = report(&mut state, one, &wanted);
-        assert!(settings.founding_labels().is_empty());
+        assert!(settings.bootstrap_labels().is_empty());
         settings.former_labels().iter().map(|(_, value)| value.clone()).collect()
     };
     assert!(former(named("a")).is_empty());

@@ -20,13 +20,13 @@ fn settings() -> ClusterSettings {
         shards: 1,
         replicas: 1,
         exemplars_max: 0,
-        founder_level: cluster::ClusterLevel::NEWEST,
+        bootstrap_level: cluster::ClusterLevel::NEWEST,
         out_of_order_is_set: false,
         earlier_labels: None,
     }
 }
 
-pub(crate) fn founded() -> ControlState {
+pub(crate) fn bootstrapped() -> ControlState {
     let mut state = ControlState::default();
     let first = FirstIngester { node: NodeId(1), name: "i".to_owned(), grpc_address: "a:1".to_owned() };
     assert_eq!(
@@ -73,18 +73,18 @@ fn publish(meta: BlockMeta) -> ControlCommand {
 }
 
 #[test]
-fn nobody_joins_before_the_cluster_is_founded() {
+fn nobody_joins_before_the_cluster_is_bootstrapped() {
     let refused = ControlState::default().apply(join("i", MemberRole::Ingester, "d1"));
     assert_eq!(
         refused,
-        ControlResponse::Refused(StateError::NotFounded),
+        ControlResponse::Refused(StateError::NotBootstrapped),
         "this refusal alone is worth another try"
     );
 }
 
 #[test]
 fn a_node_id_belongs_to_one_disk() {
-    let mut state = founded();
+    let mut state = bootstrapped();
     let (node, first) = joined(state.apply(join("i", MemberRole::Ingester, "d1")));
     assert_eq!(node, NodeId(1), "the configured name is the first voter");
     let (node, second) = joined(state.apply(join("i", MemberRole::Ingester, "d1")));
@@ -108,7 +108,7 @@ fn a_node_id_belongs_to_one_disk() {
 
 #[test]
 fn who_left_for_good_is_told_so_and_never_comes_back_under_its_id() {
-    let mut state = founded();
+    let mut state = bootstrapped();
     joined(state.apply(join("i", MemberRole::Ingester, "d1")));
     let (node, epoch) = joined(state.apply(join("i2", MemberRole::Ingester, "d2")));
     let forget = ControlCommand::Forget { node, epoch };
@@ -130,7 +130,7 @@ fn who_left_for_good_is_told_so_and_never_comes_back_under_its_id() {
 
 #[test]
 fn a_dead_ingester_does_not_keep_its_shards_closed() {
-    let mut state = founded();
+    let mut state = bootstrapped();
     let (node, epoch) = joined(state.apply(join("i", MemberRole::Ingester, "d1")));
     state.apply(ControlCommand::PlaceShards { map: ShardMap::even(vec![vec![node]]) });
     let full = ControlCommand::ReportHeads { node, epoch, full: true };
@@ -144,7 +144,7 @@ fn a_dead_ingester_does_not_keep_its_shards_closed() {
 
 #[test]
 fn leases_end_with_their_membership_and_fence_their_holder() {
-    let mut state = founded();
+    let mut state = bootstrapped();
     let (a, a_epoch) = joined(state.apply(join("c0", MemberRole::Compactor, "")));
     let (b, b_epoch) = joined(state.apply(join("c1", MemberRole::Compactor, "")));
     let take =
@@ -171,7 +171,7 @@ fn leases_end_with_their_membership_and_fence_their_holder() {
 
 #[test]
 fn a_window_is_published_once() {
-    let mut state = founded();
+    let mut state = bootstrapped();
     assert_eq!(state.apply(publish(block(1, 1, 0))), ControlResponse::Done);
     assert_eq!(
         state.apply(publish(block(1, 1, 0))),
@@ -196,7 +196,7 @@ fn a_window_is_published_once() {
 
 #[test]
 fn a_block_leaves_by_tombstone_then_purge() {
-    let mut state = founded();
+    let mut state = bootstrapped();
     state.apply(publish(block(1, 1, 0)));
     let (node, member_epoch) = joined(state.apply(join("c0", MemberRole::Compactor, "")));
     let acquired = state.apply(ControlCommand::AcquireLease { lease: "gc".to_owned(), node, member_epoch });
@@ -225,7 +225,7 @@ fn a_block_leaves_by_tombstone_then_purge() {
 
 #[test]
 fn shards_are_placed_once() {
-    let mut state = founded();
+    let mut state = bootstrapped();
     let map = ShardMap::even(vec![vec![NodeId(1)]]);
     assert_eq!(state.apply(ControlCommand::PlaceShards { map: map.clone() }), ControlResponse::Done);
     assert_eq!(state.apply(ControlCommand::PlaceShards { map }), ControlResponse::Done);
@@ -262,8 +262,8 @@ fn any_command() -> impl Strategy<Value = ControlCommand> {
 proptest! {
     #[test]
     fn replicas_agree_also_across_a_snapshot(commands in prop::collection::vec(any_command(), 0..60), cut in 0..60usize) {
-        let mut one = founded();
-        let mut two = founded();
+        let mut one = bootstrapped();
+        let mut two = bootstrapped();
         for (i, command) in commands.iter().enumerate() {
             if i == cut {
                 two = ControlState::decode(&two.encode()).expect("own encoding");
@@ -278,7 +278,7 @@ proptest! {
 
     #[test]
     fn epochs_grow_and_windows_never_overlap(commands in prop::collection::vec(any_command(), 0..80)) {
-        let mut state = founded();
+        let mut state = bootstrapped();
         let mut last_epoch = Epoch(0);
         let mut held = Epoch(0);
         for command in commands {

@@ -108,18 +108,20 @@ impl HostedGroup {
                 running.admit_snapshot(incoming.files_bytes_of(part.snapshot))?;
                 let take = move || incoming.receive(&shared.snapshots, &part, &data);
                 match running.wal.execution().blocking(take).await.flatten().map_err(failed)? {
-                    PartOutcome::Wanted(place) => return Ok(wire::encode(&SnapshotReply::Wanted(place))),
+                    PartOutcome::Wanted(position) => {
+                        return Ok(wire::encode(&SnapshotReply::Wanted(position)));
+                    }
                     PartOutcome::Refused => return Ok(wire::encode(&SnapshotReply::Refused)),
                     PartOutcome::Whole(file) => *file,
                 }
             }
         };
         let snapshot = Snapshot { meta: file.meta.clone(), snapshot: file };
-        let answer = running
+        let response = running
             .raft
             .install_full_snapshot(vote, snapshot)
             .await
             .map_err(|fatal| running.stopped(fatal))?;
-        Ok(wire::encode(&SnapshotReply::Installed(answer.vote)))
+        Ok(wire::encode(&SnapshotReply::Installed(response.vote)))
     }
 }

@@ -1,7 +1,7 @@
-//! Founds a group whose first state is not empty.
+//! Bootstraps a group whose first state is not empty.
 //!
-//! Each founder stores the same state as a snapshot and begins its log after it, as if a leader had sent that snapshot. The
-//! snapshot is stored before the log, so a founder that is killed in between starts over.
+//! Each first voter stores the same state as a snapshot and begins its log after it, as if a leader had sent that snapshot. The
+//! snapshot is stored before the log, so a first voter that is killed in between starts over.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -45,8 +45,8 @@ fn newest(directory: &Arc<dyn Disk>) -> Option<(u64, String)> {
 
 #[test]
 fn a_snapshot_is_read_back_and_replaces_the_one_before() {
-    let place = tempfile::tempdir().unwrap();
-    let directory = LockedDirectory::open(place.path()).unwrap().directory("snapshots").unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let directory = LockedDirectory::open(dir.path()).unwrap().directory("snapshots").unwrap();
     let (snapshots, none) = SnapshotStore::open(Arc::clone(&directory)).unwrap();
     assert!(none.is_none());
     for index in [7, 12] {

@@ -384,7 +384,7 @@ async fn a_replica_is_destroyed_and_comes_back_as_a_learner() {
     host.destroy_group(GROUP).await.unwrap();
     assert_eq!(host.stored_groups(), []);
 
-    // No founders are named, so it founds nothing and waits, also across a loss of power.
+    // No first voters are named, so it bootstraps nothing and waits, also across a loss of power.
     cluster.start_group(leaving, &BTreeSet::new()).await;
     assert_eq!(cluster.nodes[&leaving].group.members(), GroupMembers::default());
     assert!(cluster.nodes[&leaving].ledger.borrow().is_empty(), "nothing of the old replica is left");

@@ -1,4 +1,4 @@
-//! A node comes back with an old snapshot of its disk; a group is founded on a copy of another.
+//! A node comes back with an old snapshot of its disk; a group is bootstrapped on a copy of another.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

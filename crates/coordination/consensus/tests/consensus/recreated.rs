@@ -111,7 +111,7 @@ fn a_recreated_replica_does_not_follow_a_replaced_leader() {
 
 /// One voter's replica is recreated at any moment, also while it leads, among cut links and power failures.
 async fn recreate_at_random(seed: u64) {
-    const PATIENCE: Duration = Duration::from_millis(300);
+    const TIMEOUT: Duration = Duration::from_millis(300);
     let mut random = SeededRandom(seed);
     let mut cluster = TestCluster::simulate(3, seed).await;
     cluster.propose("first").await;
@@ -132,10 +132,10 @@ async fn recreate_at_random(seed: u64) {
         }
         for (node, replica) in &cluster.nodes {
             let command = format!("round {round} on {node}");
-            if let Ok(Ok(_)) = timeout(PATIENCE, replica.group.propose(command.clone().into())).await {
+            if let Ok(Ok(_)) = timeout(TIMEOUT, replica.group.propose(command.clone().into())).await {
                 acknowledged.push(command);
             }
-            if let Ok(Ok(())) = timeout(PATIENCE, replica.group.read_barrier()).await {
+            if let Ok(Ok(())) = timeout(TIMEOUT, replica.group.read_barrier()).await {
                 let last = acknowledged.last().unwrap();
                 let has_last = replica.ledger.borrow().iter().any(|(_, applied)| applied == last);
                 assert!(has_last, "seed {seed}: node {node} lacks {last}");

@@ -135,8 +135,8 @@ fn no_group_stays_between_two_memberships() {
     assert!(joint > 3, "the leader died within {joint} of 40 changes");
 }
 
-/// All nodes lose power while founding the group, and the first candidate never returns.
-async fn founded_without_the_first(seed: u64) {
+/// All nodes lose power while bootstrapping the group, and the first candidate never returns.
+async fn bootstrapped_without_the_first(seed: u64) {
     let mut random = SeededRandom(seed);
     let mut cluster = TestCluster::simulate(3, seed).await;
     tokio::time::sleep(Duration::from_micros(random.below(30_000))).await;
@@ -150,7 +150,7 @@ async fn founded_without_the_first(seed: u64) {
 
 #[test]
 fn a_group_begins_without_the_one_that_was_first() {
-    (0..40).for_each(|seed| in_virtual_time(founded_without_the_first(seed)));
+    (0..40).for_each(|seed| in_virtual_time(bootstrapped_without_the_first(seed)));
 }
 
 /// Reads on all replicas while nodes are isolated, slow or killed: none may lack what its barrier or staleness
@@ -177,7 +177,7 @@ async fn reads(seed: u64) -> (usize, usize) {
             _ => {}
         }
         let command = acknowledged.len().to_string();
-        // A command without an answer may have been applied; repeating it does no harm here.
+        // A command without a response may have been applied; repeating it does no harm here.
         let proposing = tokio::time::timeout(Duration::from_millis(500), cluster.propose(&command));
         if proposing.await.is_ok() {
             acknowledged.push(Instant::now());

@@ -194,13 +194,14 @@ impl RaftTransport for TestTransport {
         }
         // A task of its own, as on another machine: it continues when the caller gives up.
         let handled = tokio::spawn(async move { host.handle(group, kind, body).await });
-        let answer = tokio::time::timeout(timeout, handled).await;
-        let answer = answer.map_err(|_| TransportError::Timeout { node: to })?.map_err(|_| unreachable())?;
+        let response = tokio::time::timeout(timeout, handled).await;
+        let response =
+            response.map_err(|_| TransportError::Timeout { node: to })?.map_err(|_| unreachable())?;
         self.net.delay().await;
         if self.net.cut.lock().contains(&(to.0, self.me)) {
             return Err(TransportError::Timeout { node: to });
         }
-        answer.map_err(|error| TransportError::Refused { node: to, reason: error.to_string() })
+        response.map_err(|error| TransportError::Refused { node: to, reason: error.to_string() })
     }
 
     async fn stream(
@@ -216,12 +217,12 @@ impl RaftTransport for TestTransport {
         let refused =
             move |error: ConsensusError| TransportError::Refused { node: to, reason: error.to_string() };
         let outward = pass(Arc::clone(&self.net), self.me, to.0, messages);
-        let answers = host.handle_stream(group, outward).await.map_err(refused)?;
+        let responses = host.handle_stream(group, outward).await.map_err(refused)?;
         Ok(pass(
             Arc::clone(&self.net),
             to.0,
             self.me,
-            answers.map(move |answer| answer.map_err(refused)).boxed(),
+            responses.map(move |response| response.map_err(refused)).boxed(),
         ))
     }
 }

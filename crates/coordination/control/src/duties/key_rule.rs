@@ -26,7 +26,7 @@ pub(crate) struct KeyRule {
 struct KeyRuleMemory {
     /// Since when all members have sent the key.
     sent_since: Option<Instant>,
-    /// Whether the cluster was founded just now: there is no configuration to go back to.
+    /// Whether the cluster was bootstrapped just now: there is no configuration to go back to.
     is_new: bool,
 }
 

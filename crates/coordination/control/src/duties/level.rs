@@ -40,7 +40,7 @@ pub(crate) struct LevelKeeper {
 
 /// A raise of the level that is due. No member joins until it is dropped.
 pub(crate) struct DueRaise<'a> {
-    _turn: RwLockWriteGuard<'a, ()>,
+    _guard: RwLockWriteGuard<'a, ()>,
 }
 
 impl DueRaise<'_> {
@@ -63,7 +63,7 @@ struct LevelMemory {
     is_urgent: bool,
     is_held: bool,
     /// When the object store was last asked whether the level is held.
-    asked_at: Option<Instant>,
+    requested_at: Option<Instant>,
 }
 
 /// Why the level is not raised now.
@@ -107,7 +107,7 @@ impl LevelKeeper {
         let mut memory = self.memory.lock();
         memory.is_held = hold;
         memory.is_urgent = !hold;
-        memory.asked_at = None;
+        memory.requested_at = None;
         Ok(())
     }
 
@@ -130,7 +130,7 @@ impl LevelKeeper {
         if !self.waited(now) || !self.may_raise(now).await {
             return None;
         }
-        Some(DueRaise { _turn: self.lock.write().await })
+        Some(DueRaise { _guard: self.lock.write().await })
     }
 
     /// Returns whether the rollback period is over.
@@ -144,10 +144,10 @@ impl LevelKeeper {
     async fn may_raise(&self, now: Instant) -> bool {
         {
             let mut memory = self.memory.lock();
-            if memory.asked_at.is_some_and(|at| now.duration_since(at) < ASK_PAUSE) {
+            if memory.requested_at.is_some_and(|at| now.duration_since(at) < ASK_PAUSE) {
                 return false;
             }
-            memory.asked_at = Some(now);
+            memory.requested_at = Some(now);
         }
         let held = match self.objects.head(&Path::from(HOLD)).await {
             Ok(_) => true,
@@ -161,7 +161,7 @@ impl LevelKeeper {
         memory.is_held = held;
         if !held {
             // If this raise does not come about, the next one must not wait.
-            memory.asked_at = None;
+            memory.requested_at = None;
         }
         !held
     }

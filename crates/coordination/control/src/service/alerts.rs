@@ -1,8 +1,8 @@
-//! The service through which rulers store their alerts in the alert book.
+//! The service through which rulers store their alerts in the alert state.
 
 use std::sync::Arc;
 
-use alerts::{BookCommand, COMMAND_BYTES_MAX, GroupBook};
+use alerts::{AlertCommand, COMMAND_BYTES_MAX, GroupAlertState};
 use bytes::Bytes;
 use cluster::ClusterLevel;
 use consensus::{AppliedCommand, RaftGroup};
@@ -60,17 +60,17 @@ impl AlertProposer {
     }
 }
 
-/// gRPC service by which rulers read and change the alert book.
-pub(crate) struct AlertBookService {
+/// gRPC service by which rulers read and change the alert state.
+pub(crate) struct AlertStateService {
     pub(crate) proposer: Arc<AlertProposer>,
     pub(crate) alerts: Arc<AlertFeed>,
 }
 
 #[tonic::async_trait]
-impl AlertBook for AlertBookService {
+impl AlertBook for AlertStateService {
     async fn change(&self, request: Request<ChangeRequest>) -> Result<Response<ChangeResponse>, Status> {
         let command = request.into_inner().command;
-        let entry = ControlEntry::Book(BookCommand::decode(&command).map_err(invalid)?);
+        let entry = ControlEntry::Alerts(AlertCommand::decode(&command).map_err(invalid)?);
         let applied = self.proposer.propose(command, entry.needs().0).await?;
         Ok(Response::new(ChangeResponse { response: applied.response }))
     }
@@ -89,8 +89,11 @@ impl AlertBook for AlertBookService {
 }
 
 /// Returns the commands that rebuild a group, generated one by one as they are sent.
-fn commands(name: String, group: Option<Arc<GroupBook>>) -> impl Stream<Item = Result<ReadResponse, Status>> {
-    futures::stream::unfold(None, move |last: Option<BookCommand>| {
+fn commands(
+    name: String,
+    group: Option<Arc<GroupAlertState>>,
+) -> impl Stream<Item = Result<ReadResponse, Status>> {
+    futures::stream::unfold(None, move |last: Option<AlertCommand>| {
         let next = group.as_ref().and_then(|group| group.command_after(&name, last.as_ref()));
         std::future::ready(next.map(|command| {
             let bytes = command.encode().into();

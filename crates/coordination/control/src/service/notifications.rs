@@ -81,8 +81,8 @@ async fn follow(alerts: &AlertFeed, events: &mpsc::Sender<FollowEvent>) -> Optio
             Err(_) => {
                 let index = alerts.known().index;
                 // Commands applied up to that index may still be queued.
-                let is_told = news.is_empty();
-                FollowEvent { index: if is_told { index } else { 0 }, commands: Vec::new() }
+                let is_reported = news.is_empty();
+                FollowEvent { index: if is_reported { index } else { 0 }, commands: Vec::new() }
             }
         };
         events.send(event).await.ok()?;

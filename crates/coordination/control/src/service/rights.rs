@@ -86,7 +86,7 @@ fn role_of_change(change: &HistoryChange) -> MemberRole {
         | HistoryChange::SetSelectorRules { .. }
         | HistoryChange::CountSeries { .. }
         | HistoryChange::FinalizeDeletes { .. }
-        | HistoryChange::SetAside { .. } => MemberRole::Compactor,
+        | HistoryChange::Quarantine { .. } => MemberRole::Compactor,
         HistoryChange::ReserveCopy { .. }
         | HistoryChange::KeepCopy { .. }
         | HistoryChange::StartSelectorRules { .. }

@@ -1,4 +1,4 @@
-//! The service through which queriers add to the usage book, and read it.
+//! The service through which queriers add to the usage state, and read it.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ pub(crate) struct UsageService {
 impl Usage for UsageService {
     async fn note(&self, request: Request<NoteUsageRequest>) -> Result<Response<NoteUsageResponse>, Status> {
         let notes = UsageNotes::decode(&request.into_inner().notes).map_err(invalid)?;
-        // One querier with a wrong clock must not age the whole book.
+        // One querier with a wrong clock must not age the whole state.
         let entry = ControlEntry::Usage(UsageNotes { at_ms: TimestampMs::now(), ..notes });
         let command = entry.encode();
         if command.len() > alerts::COMMAND_BYTES_MAX {
@@ -44,9 +44,9 @@ impl Usage for UsageService {
         let barrier = self.plane.group.read_barrier().await;
         barrier.map_err(|error| consensus_status(&error, |node| self.plane.addresses.get(node)))?;
         let tenants = request.into_inner().tenants;
-        let book = self.plane.usage.lock().clone();
+        let state = self.plane.usage.lock().clone();
         let encode =
-            move || if tenants.is_empty() { book.encode() } else { book.of_tenants(&tenants).encode() };
+            move || if tenants.is_empty() { state.encode() } else { state.for_tenants(&tenants).encode() };
         let encoded = tokio::task::spawn_blocking(encode).await;
         let mut rest = Bytes::from(encoded.map_err(|error| status(ErrorKind::Internal, error.to_string()))?);
         let parts = std::iter::from_fn(move || {

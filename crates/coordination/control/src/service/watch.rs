@@ -138,13 +138,13 @@ impl Watcher {
 
     /// Returns the version of the snapshot.
     async fn send_snapshot(&self) -> Option<u64> {
-        let turn = self.keep_alive(self.shared.snapshots.acquire()).await?;
+        let guard = self.keep_alive(self.shared.snapshots.acquire()).await?;
         let state = self.shared.feed.state();
         let version = state.version;
         let bytes = self.keep_alive(service::blocking(move || state.encode())).await?.ok()?;
         if !self.accepts_parts && bytes.len() > WHOLE_BYTES_MAX {
             let size = bytes.len();
-            drop((turn, bytes));
+            drop((guard, bytes));
             self.refuse(size).await;
             return None;
         }

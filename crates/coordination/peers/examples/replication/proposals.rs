@@ -13,7 +13,7 @@ use crate::nodes;
 const ENTRY_BYTES: usize = 64 << 10;
 const CLIENTS: usize = 16;
 /// How long each side runs in a round; the sides take turns, since the speed of a shared disk varies.
-const TURN: Duration = Duration::from_secs(3);
+const SIDE_DURATION: Duration = Duration::from_secs(3);
 const ROUNDS: usize = 5;
 /// The raw writer wraps around in a file of this size, as the log does in its segments.
 const RAW_FILE_BYTES: usize = 64 << 20;
@@ -32,7 +32,7 @@ pub(crate) async fn run(directory: &Path) {
         let raw = tokio::task::block_in_place(|| write_and_sync(&raw));
         let mut taken = replicate(&leading.groups[0]).await;
         taken.sort_unstable();
-        let rate = taken.len() as f64 / TURN.as_secs_f64();
+        let rate = taken.len() as f64 / SIDE_DURATION.as_secs_f64();
         let at = |share: f64| taken[(taken.len() as f64 * share) as usize].as_secs_f64() * 1e3;
         println!(
             "round {round}: raw {raw:.0}/s, replicated {rate:.0}/s, ratio {:.2}, p50 {:.1} ms, p99 {:.1} ms",
@@ -56,7 +56,7 @@ fn median(mut values: Vec<f64>) -> f64 {
 
 /// Returns how long each proposal took.
 async fn replicate(group: &RaftGroup) -> Vec<Duration> {
-    let until = Instant::now() + TURN;
+    let until = Instant::now() + SIDE_DURATION;
     let clients: Vec<_> = (0..CLIENTS)
         .map(|_| {
             let group = group.clone();
@@ -88,7 +88,7 @@ fn write_and_sync(file: &File) -> f64 {
     let entry = vec![7; ENTRY_BYTES];
     let began = Instant::now();
     let mut written = 0;
-    while began.elapsed() < TURN {
+    while began.elapsed() < SIDE_DURATION {
         let offset = written * ENTRY_BYTES % RAW_FILE_BYTES;
         file.write_all_at(&entry, offset as u64).expect("the disk works");
         file.sync_data().expect("the disk works");

@@ -212,7 +212,7 @@ impl<'a> LexerCursor<'a> {
     pub(super) fn error(&self, message: String) -> ParseError {
         let before = &self.bytes[..self.entry.min(self.bytes.len())];
         ParseError {
-            place: ParsePosition::Line(memchr::memchr_iter(b'\n', before).count() as u64 + 1),
+            position: ParsePosition::Line(memchr::memchr_iter(b'\n', before).count() as u64 + 1),
             message,
         }
     }

@@ -39,7 +39,7 @@ fn check(format: ExpositionFormat, body: &str, expected: &[&str]) {
 }
 
 fn line_of(error: &ParseError) -> u64 {
-    let ParsePosition::Line(line) = error.place else { panic!("texts have lines: {error}") };
+    let ParsePosition::Line(line) = error.position else { panic!("texts have lines: {error}") };
     line
 }
 
@@ -382,7 +382,7 @@ fn malformed_openmetrics_lines() {
         assert_eq!(error.message, expected, "{body:?}");
     }
     let error = read(ExpositionFormat::OpenMetrics, b"a 1\nb 2\nc\n# EOF\n").expect_err("line 3");
-    assert_eq!(error.place, ParsePosition::Line(3));
+    assert_eq!(error.position, ParsePosition::Line(3));
 }
 
 /// A text that is close enough to an exposition to get deep into the parser.

@@ -7,10 +7,10 @@ use cluster::ClusterLevel;
 use model::{ErrorKind, ShardId};
 use parking_lot::Mutex;
 use proto::append::AppendError;
-use proto::ingest::append_response::Result as Answer;
+use proto::ingest::append_response::Result as Response;
 use proto::ingest::{AppendRequest, AppendResponse};
 use service::spans;
-use session::{LeaderAnswer, LeaderError, PeerPath};
+use session::{LeaderAttempt, LeaderError, PeerPath};
 use storage::{LimitRefusal, StorageError};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{Instrument as _, field, info_span};
@@ -43,7 +43,7 @@ pub(super) enum SampleOrigin {
 }
 
 /// Result of one attempt to send a batch.
-type SendAttempt = LeaderAnswer<BatchAnswer, StorageError>;
+type SendAttempt = LeaderAttempt<BatchAnswer, StorageError>;
 
 impl ShardWriter {
     /// Sends a batch until a leader responds or the deadline passes. Its references hold for `recoveries`.
@@ -77,17 +77,17 @@ impl ShardWriter {
             let timeout = *attempt_timeout.lock();
             async move {
                 if self.recoveries() != recoveries {
-                    return LeaderAnswer::Done(BatchAnswer::Misplaced(shard));
+                    return LeaderAttempt::Done(BatchAnswer::Misplaced(shard));
                 }
                 let answer = tokio::select! {
                     answer = self.attempt(&address, shard, newest, recoveries, batch, origin) => answer,
-                    leader = self.successor(shard, &address) => LeaderAnswer::Redirect(leader),
+                    leader = self.successor(shard, &address) => LeaderAttempt::Redirect(leader),
                     () = sleep(timeout) => {
                         *attempt_timeout.lock() = timeout * 2;
-                        LeaderAnswer::Retry("timeout".to_owned())
+                        LeaderAttempt::Retry("timeout".to_owned())
                     }
                 };
-                if matches!(answer, LeaderAnswer::Redirect(_) | LeaderAnswer::Retry(_)) {
+                if matches!(answer, LeaderAttempt::Redirect(_) | LeaderAttempt::Retry(_)) {
                     self.metrics.retries.inc();
                 }
                 answer
@@ -139,7 +139,7 @@ impl ShardWriter {
         let path = paths.to(address);
         let append_stream = match self.stream_to(address, &path) {
             Ok(append_stream) => append_stream,
-            Err(error) => return LeaderAnswer::Final(error),
+            Err(error) => return LeaderAttempt::Final(error),
         };
         let answer = tokio::select! {
             biased;
@@ -148,7 +148,7 @@ impl ShardWriter {
         };
         let Some(answer) = answer else {
             paths.suspect(address);
-            return LeaderAnswer::Retry("connection broke".to_owned());
+            return LeaderAttempt::Retry("connection broke".to_owned());
         };
         read_answer(address, shard, answer)
     }
@@ -171,9 +171,9 @@ impl ShardWriter {
                     .attempt(&replica, shard, newest, self.recoveries(), nothing, SampleOrigin::Pushed)
                     .await
                 {
-                    LeaderAnswer::Done(_) => Some(replica),
-                    LeaderAnswer::Redirect(leader) => Some(leader),
-                    LeaderAnswer::Retry(_) | LeaderAnswer::Final(_) => None,
+                    LeaderAttempt::Done(_) => Some(replica),
+                    LeaderAttempt::Redirect(leader) => Some(leader),
+                    LeaderAttempt::Retry(_) | LeaderAttempt::Final(_) => None,
                 }
             }
         };
@@ -215,18 +215,18 @@ fn read_answer(address: &str, shard: ShardId, answer: AppendResponse) -> SendAtt
         reason: one.reason,
     };
     match answer.result {
-        Some(Answer::Outcome(bytes)) => match BatchOutcome::decode(&bytes) {
+        Some(Response::Outcome(bytes)) => match BatchOutcome::decode(&bytes) {
             Ok(outcome) => {
                 let refusals = answer.refusals.into_iter().map(refusal).collect();
-                LeaderAnswer::Done(BatchAnswer::Taken(outcome, refusals))
+                LeaderAttempt::Done(BatchAnswer::Taken(outcome, refusals))
             }
             Err(fault) => {
                 let text = format!("{address} sent a malformed outcome");
-                LeaderAnswer::Final(StorageError::with_source(ErrorKind::Internal, text, fault))
+                LeaderAttempt::Final(StorageError::with_source(ErrorKind::Internal, text, fault))
             }
         },
-        Some(Answer::Failure(failure)) => judge(shard, failure.into()),
-        None => LeaderAnswer::Retry("empty response".to_owned()),
+        Some(Response::Failure(failure)) => judge(shard, failure.into()),
+        None => LeaderAttempt::Retry("empty response".to_owned()),
     }
 }
 
@@ -234,16 +234,16 @@ fn read_answer(address: &str, shard: ShardId, answer: AppendResponse) -> SendAtt
 fn judge(shard: ShardId, error: AppendError) -> SendAttempt {
     use ErrorKind::{LimitExceeded, Timeout, Unavailable};
     match error {
-        AppendError::Misplaced(newest) => LeaderAnswer::Done(BatchAnswer::Misplaced(newest)),
+        AppendError::Misplaced(newest) => LeaderAttempt::Done(BatchAnswer::Misplaced(newest)),
         // Retrying here would hold the buffers that up-to-date senders need.
-        AppendError::LateFull(message) => LeaderAnswer::Final(StorageError::new(Unavailable, message)),
-        AppendError::NotLeader { leader_address: Some(leader), .. } => LeaderAnswer::Redirect(leader),
+        AppendError::LateFull(message) => LeaderAttempt::Final(StorageError::new(Unavailable, message)),
+        AppendError::NotLeader { leader_address: Some(leader), .. } => LeaderAttempt::Redirect(leader),
         AppendError::NotLeader { message, .. }
         | AppendError::Failed { kind: Unavailable | Timeout | LimitExceeded, message } => {
-            LeaderAnswer::Retry(message)
+            LeaderAttempt::Retry(message)
         }
         AppendError::Failed { kind, message } => {
-            LeaderAnswer::Final(StorageError::new(kind, format!("shard {shard}: {message}")))
+            LeaderAttempt::Final(StorageError::new(kind, format!("shard {shard}: {message}")))
         }
     }
 }

@@ -147,7 +147,7 @@ impl LoadedSettings {
             out_of_order_is_set: _,
             uuid: _,
             replicas: _,
-            founder_level: _,
+            bootstrap_level: _,
         } = settings;
         let config = &self.current;
         let norn = &config.norn;
@@ -230,7 +230,7 @@ mod tests {
             external_labels: [("cluster".to_owned(), "eu".to_owned())].into(),
             earlier_labels: Some(cluster::EarlierLabels {
                 borders: Vec::new(),
-                founding: BTreeMap::new(),
+                original: BTreeMap::new(),
                 former: vec![("cluster".to_owned(), "old".to_owned())],
             }),
             block_duration_ms: 7_200_000,
@@ -239,7 +239,7 @@ mod tests {
             shards: 4,
             replicas: 3,
             exemplars_max: 100,
-            founder_level: ClusterLevel::FIRST,
+            bootstrap_level: ClusterLevel::FIRST,
         };
         let mut state = ControlState::default();
         state.level = ClusterLevel(level);

@@ -108,7 +108,7 @@ fn cluster_settings(settings: &ProcessSettings) -> Result<ClusterSettings, Fatal
         shards: settings.cluster.shards,
         replicas: settings.cluster.replicas,
         exemplars_max: settings.cluster.exemplars_max,
-        founder_level: cluster::ClusterLevel::NEWEST,
+        bootstrap_level: cluster::ClusterLevel::NEWEST,
         // A cluster is founded at level 0. The ingesters set this once it has level 4.
         out_of_order_is_set: false,
         earlier_labels: None,

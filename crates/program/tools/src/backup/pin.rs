@@ -19,7 +19,7 @@ use crate::contact::ClusterContact;
 /// Like a compactor, a backup reads whole blocks and is not called.
 const ROLE: MemberRole = MemberRole::Compactor;
 /// How long to wait for the membership of a killed backup to end, and for joining.
-const PATIENCE: Duration = Duration::from_secs(40);
+const TIMEOUT: Duration = Duration::from_secs(40);
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// A state whose active blocks the cluster does not delete.
@@ -64,7 +64,7 @@ impl PinnedState {
             let _ = session.watch().wait_for(|state| state.version > seen.version).await;
         };
         let fault = tokio::select! {
-            joined = timeout(PATIENCE, joined) => joined.err().map(|_| "its control group has no leader".to_owned()),
+            joined = timeout(TIMEOUT, joined) => joined.err().map(|_| "its control group has no leader".to_owned()),
             ended = &mut run => Some(match ended {
                 Ok(Err(error)) => service::chain(&error),
                 _ => "the session ended".to_owned(),
@@ -90,7 +90,7 @@ impl PinnedState {
 
 /// Returns the control state once no live member has this name.
 async fn state_without(contact: &ClusterContact, name: &str) -> Result<ControlState, FatalError> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let state = contact.state().await?;
         if state.live(ROLE).all(|member| member.name != name) {

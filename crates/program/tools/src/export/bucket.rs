@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use block::{BlockError, BlockReader, NoDeletions, ObjectStoreReader, SelectLimits};
 use cluster::ControlState;
-use ingester::founding::{self, BucketState};
+use ingester::bootstrap::{self, BucketState};
 use model::labels::METRIC_NAME;
 use model::{LabelSet, MatchOp, Matcher, ShardId, TimeRange, TimestampMs};
 use object_store::ObjectStore;
@@ -91,7 +91,7 @@ async fn open(flags: &ExportTableFlags) -> Result<(Arc<dyn ObjectStore>, Box<Con
     let objects = objects.ok_or_else(|| {
         FatalError::usage("missing object store: give --objstore.dir or --objstore.config-file")
     })?;
-    match founding::look(&*objects).await.map_err(|error| FatalError::of("object store", &error))? {
+    match bootstrap::look(&*objects).await.map_err(|error| FatalError::of("object store", &error))? {
         BucketState::Lost { state, .. } => Ok((objects, state)),
         _ => Err(FatalError::usage(
             "the object store holds no manifest of a cluster: give the one that Norn writes to",

@@ -195,7 +195,7 @@ impl OpenUnit {
             parents: Vec::new(),
             resolution_ms: self.planned.resolution_ms,
             sort_range: part.sort_range.clone(),
-            external_labels: settings.founding_labels().clone(),
+            external_labels: settings.bootstrap_labels().clone(),
             // Blocks of Prometheus do not say what their metrics are.
             metadata: Vec::new(),
         }
@@ -328,7 +328,7 @@ mod tests {
                 uuid: String::new(),
                 external_labels: BTreeMap::from([("cluster".to_owned(), "eu".to_owned())]),
                 exemplars_max: 0,
-                founder_level: cluster::ClusterLevel::NEWEST,
+                bootstrap_level: cluster::ClusterLevel::NEWEST,
                 block_duration_ms: WINDOW_MS,
                 out_of_order_window_ms: 0,
                 shards: 3,

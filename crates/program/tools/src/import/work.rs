@@ -180,7 +180,7 @@ impl ImportWork {
                 "{span}, retention would delete the samples at once: raise it first, or add --skip-expired"
             )));
         }
-        let needed = ClusterLevel::IMPORTED_SLOTS;
+        let needed = ClusterLevel::IMPORTED_INTERVALS;
         if level < needed && (flags.again || self.open_units().any(|planned| planned.resolution_ms > 0)) {
             return Err(FatalError::failed(format!(
                 "downsampled blocks and --again need cluster level {needed}, and the cluster is at {level}: finish its upgrade first"

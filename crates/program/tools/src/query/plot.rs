@@ -5,7 +5,7 @@ use std::io::IsTerminal as _;
 
 use model::TimestampMs;
 
-use super::answer::ResultSeries;
+use super::response::ResultSeries;
 use crate::tools::screen;
 
 /// Terminal colours that are legible on light and dark backgrounds, in the order of the web page.
@@ -72,7 +72,7 @@ struct PlotCanvas<'a> {
 
 impl PlotCanvas<'_> {
     /// Returns the position of a sample, in dots from the upper left.
-    fn place(&self, time_ms: TimestampMs, value: f64) -> (i64, i64) {
+    fn position(&self, time_ms: TimestampMs, value: f64) -> (i64, i64) {
         let PlotFrame { width, height, start_ms, end_ms, .. } = self.frame;
         let (low, high) = self.range;
         let across = (time_ms - *start_ms) as f64 / (*end_ms - *start_ms).max(1) as f64;
@@ -129,9 +129,9 @@ pub(super) fn draw(series: &[ResultSeries], frame: &PlotFrame) -> String {
     for (index, points) in drawn.iter().enumerate() {
         let mut before: Option<(TimestampMs, f64)> = None;
         for (time_ms, value) in *points {
-            let to = canvas.place(*time_ms, *value);
+            let to = canvas.position(*time_ms, *value);
             let near = before.filter(|(then_ms, _)| *time_ms - *then_ms <= frame.step_ms + frame.step_ms / 2);
-            let from = near.map_or(to, |(then_ms, value)| canvas.place(then_ms, value));
+            let from = near.map_or(to, |(then_ms, value)| canvas.position(then_ms, value));
             canvas.line(from, to, index);
             before = Some((*time_ms, *value));
         }

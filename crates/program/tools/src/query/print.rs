@@ -5,7 +5,7 @@ use std::io::{self, Write};
 
 use model::TimestampMs;
 
-use super::answer::ResultSeries;
+use super::response::ResultSeries;
 use crate::tools::table::{TextTable, time};
 
 /// Prints one line per series with its only value.

@@ -3,8 +3,8 @@
 use std::io::Write;
 
 use cluster::ControlState;
+use ingester::bootstrap::{self, BucketState};
 use ingester::bucket::owner::BucketOwner;
-use ingester::founding::{self, BucketState};
 use ingester::shipping::{self, ShippedLogs};
 use model::{ShardId, TimestampMs};
 use object_store::ObjectStore;
@@ -46,7 +46,7 @@ pub(super) async fn run(flags: &RecoverBucketFlags, out: &mut dyn Write) -> Resu
         return Ok(());
     }
     announce_wait(&*objects, out).await?;
-    let approved = founding::approve(&*objects, state.version).await;
+    let approved = bootstrap::approve(&*objects, state.version).await;
     approved.map_err(|error| FatalError::failed(error.to_string()))?;
     // Only now is the owner known to be dead.
     if flags.from_blocks {
@@ -60,7 +60,7 @@ pub(super) async fn run(flags: &RecoverBucketFlags, out: &mut dyn Write) -> Resu
 }
 
 async fn manifest(objects: &dyn ObjectStore) -> Result<ControlState, FatalError> {
-    let looked = founding::look(objects).await;
+    let looked = bootstrap::look(objects).await;
     match looked.map_err(store_fault)? {
         BucketState::Lost { state, .. } => Ok(*state),
         BucketState::Nothing => Err(FatalError::failed(
@@ -83,7 +83,7 @@ async fn keep_disks(
         return Ok(());
     }
     announce_wait(objects, out).await?;
-    let prefix = founding::release(objects).await.map_err(|error| FatalError::failed(error.to_string()))?;
+    let prefix = bootstrap::release(objects).await.map_err(|error| FatalError::failed(error.to_string()))?;
     writeln!(
         out,
         "Manifests and shipped logs were moved to {prefix}/. Start the ingesters: they take ownership of the bucket."

@@ -42,7 +42,7 @@ pub(super) async fn rebuild(
         }
     }
     let version = manifests.last().map_or(0, |(version, _)| *version) + 1;
-    let state = ControlState::of_blocks(&blocks, version, TimestampMs::now());
+    let state = ControlState::from_blocks(&blocks, version, TimestampMs::now());
     let state =
         state.map_err(|reason| FatalError::failed(format!("cannot rebuild from this bucket: {reason}")))?;
     writeln!(out, "Rebuilt from {} blocks. Deleted samples that are still in them come back.", blocks.len())?;

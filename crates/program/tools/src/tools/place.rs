@@ -125,7 +125,7 @@ impl BlockStore {
             let entries = state.catalogue.iter().map(|entry| FoundBlock {
                 id: entry.meta.id,
                 meta: Some(entry.meta.clone()),
-                state: match (&entry.state, &entry.set_aside) {
+                state: match (&entry.state, &entry.quarantined) {
                     (BlockState::Tombstoned { reason, .. }, _) => format!("tombstoned: {reason}"),
                     // Scripts read this value, so it keeps its released name.
                     (BlockState::Active, Some(reason)) => format!("set aside: {reason}"),

@@ -41,7 +41,7 @@ pub struct QueryAdmission(Option<Arc<QueryPermit>>);
 
 struct QueryPermit {
     gate: Arc<QueryGate>,
-    terms: QueueTerms,
+    options: QueueTerms,
     /// `None` before the query is admitted, and once an attempt has found the remote lane full.
     held: Mutex<Option<(GateLane, Place)>>,
 }
@@ -49,8 +49,8 @@ struct QueryPermit {
 impl QueryContext {
     /// Creates the context of a query that arrived at `began`. It has no permit yet.
     pub(super) fn new(gate: &Arc<QueryGate>, reach: Reach, began: Instant, timeout: Duration) -> Self {
-        let terms = gate.terms(&reach.caller);
-        let permit = Arc::new(QueryPermit { gate: Arc::clone(gate), terms, held: Mutex::default() });
+        let terms = gate.options(&reach.caller);
+        let permit = Arc::new(QueryPermit { gate: Arc::clone(gate), options: terms, held: Mutex::default() });
         Self { reach, timeout, deadline: began + timeout, permit, lane: GateLane::Local, outdated_views: 0 }
     }
 
@@ -75,7 +75,7 @@ impl QueryContext {
     /// Waits for a permit until the deadline, unless the query holds one. Cancel-safe.
     pub(super) async fn admit(&self) -> Result<(), ApiError> {
         if !self.is_admitted() {
-            let QueryPermit { gate, terms, held } = &*self.permit;
+            let QueryPermit { gate, options: terms, held } = &*self.permit;
             let place = gate.enter(self.lane, terms, self.deadline, self.timeout).await?;
             *held.lock() = Some((self.lane, place));
         }
@@ -121,7 +121,7 @@ impl QueryAdmission {
         let Some(permit) = &self.0 else { return Ok(()) };
         let mut held = permit.held.lock();
         if matches!(*held, Some((GateLane::Local, _))) {
-            *held = permit.gate.try_enter_remote(&permit.terms).map(|place| (GateLane::Remote, place));
+            *held = permit.gate.try_enter_remote(&permit.options).map(|place| (GateLane::Remote, place));
         }
         if held.is_some() {
             return Ok(());

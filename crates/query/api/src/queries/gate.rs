@@ -59,7 +59,7 @@ impl QueryGate {
     }
 
     /// Returns the queue in which a caller waits.
-    pub(super) fn terms(&self, caller: &Caller) -> QueueTerms {
+    pub(super) fn options(&self, caller: &Caller) -> QueueTerms {
         let limits = caller.limits();
         let name = caller.tenant().cloned();
         let usual = if name.is_some() { self.limits.concurrency_max.div_ceil(2) } else { usize::MAX };

@@ -22,7 +22,7 @@ impl Families {
     }
 
     /// Returns the metadata of a metric's family: under its own name, or under the name without its type's suffix.
-    pub(super) fn of(&self, metric: &str) -> Option<&MetricMetadata> {
+    pub(super) fn for_metric(&self, metric: &str) -> Option<&MetricMetadata> {
         if let Some(own) = self.0.get(metric).and_then(|known| known.first()) {
             return Some(own);
         }
@@ -74,7 +74,7 @@ mod tests {
             ("h_bucket", Some(MetricType::Histogram)),
             ("none", None),
         ] {
-            assert_eq!(families.of(metric).map(|family| family.metric_type), expected, "{metric}");
+            assert_eq!(families.for_metric(metric).map(|family| family.metric_type), expected, "{metric}");
         }
     }
 }

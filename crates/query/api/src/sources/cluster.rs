@@ -174,7 +174,7 @@ pub struct BlockStatus {
     /// Why no new query reads it, when none does.
     pub tombstoned: Option<String>,
     /// Why no job merges it, when it turned out to be damaged.
-    pub set_aside: Option<String>,
+    pub quarantined: Option<String>,
     /// Number of deletes that readers apply to it.
     pub deletes: usize,
 }

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use storage::StorageError;
-use usage::UsageBook;
+use usage::UsageState;
 
 /// Knows which metrics were read in the own cluster.
 #[async_trait]
 pub trait UsageSource: Send + Sync {
     /// Returns the reads that concern some tenants, or all for none, including the latest of this process.
-    async fn book(&self, tenants: &[Arc<str>]) -> Result<UsageBook, StorageError>;
+    async fn state(&self, tenants: &[Arc<str>]) -> Result<UsageState, StorageError>;
 }

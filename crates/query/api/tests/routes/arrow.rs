@@ -37,14 +37,14 @@ type Row = (BTreeMap<String, String>, i64, String);
 
 /// What both forms of an answer say.
 #[derive(Debug, PartialEq)]
-struct Answer {
+struct Response {
     result_type: String,
     warnings: Value,
     infos: Value,
     rows: Vec<Row>,
 }
 
-impl Answer {
+impl Response {
     fn from_json(body: &[u8]) -> Self {
         let envelope: Value = serde_json::from_slice(body).expect("JSON");
         let result_type = envelope["data"]["resultType"].as_str().expect("a type").to_owned();
@@ -147,7 +147,7 @@ async fn get(router: &Router, path: &str, headers: &[(&str, &str)]) -> (u16, Hea
 }
 
 /// Asks for both forms, and returns the answer that they share; `None` if they share an error.
-async fn check(router: &Router, path: &str) -> Option<Answer> {
+async fn check(router: &Router, path: &str) -> Option<Response> {
     let (json_status, _, json) = get(router, path, &[]).await;
     let (status, headers, arrow) = get(router, path, &[("Accept", ARROW_MEDIA_TYPE)]).await;
     assert_eq!(status, json_status, "{path}");
@@ -156,8 +156,8 @@ async fn check(router: &Router, path: &str) -> Option<Answer> {
         return None;
     }
     assert_eq!(headers[header::CONTENT_TYPE], ARROW_MEDIA_TYPE);
-    let answer = Answer::from_arrow(&arrow);
-    assert_eq!(answer, Answer::from_json(&json), "{path}");
+    let answer = Response::from_arrow(&arrow);
+    assert_eq!(answer, Response::from_json(&json), "{path}");
     Some(answer)
 }
 
@@ -183,7 +183,7 @@ fn script_routes(memory: &MemoryStorage) -> Router {
 }
 
 /// Checks each query of a script, and returns the answers of those that have one.
-async fn check_script(text: &str) -> Vec<Answer> {
+async fn check_script(text: &str) -> Vec<Response> {
     let seconds = |time_ms: i64| time_ms as f64 / 1000.0;
     let mut memory = MemoryStorage::default();
     let mut router = None;

@@ -367,7 +367,7 @@ impl ClusterSource for SmallCluster {
                 ..BlockMeta::default()
             },
             tombstoned: None,
-            set_aside: (number == 2).then(|| "damaged".to_owned()),
+            quarantined: (number == 2).then(|| "damaged".to_owned()),
             deletes: 0,
         };
         BlocksPage { total: 3, blocks: (0..3).skip(offset).take(limit).map(block).collect() }

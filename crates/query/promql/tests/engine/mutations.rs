@@ -75,7 +75,7 @@ impl RandomNumbers {
     }
 
     /// Returns an offset between two characters.
-    fn place(&mut self, text: &str) -> usize {
+    fn position(&mut self, text: &str) -> usize {
         let mut at = self.below(text.len() + 1);
         while !text.is_char_boundary(at) {
             at -= 1;
@@ -85,8 +85,8 @@ impl RandomNumbers {
 }
 
 fn mutate(text: &mut String, numbers: &mut RandomNumbers) {
-    let a = numbers.place(text);
-    let b = numbers.place(text);
+    let a = numbers.position(text);
+    let b = numbers.position(text);
     let from = a.min(b);
     let to = a.max(b).min(a.min(b) + 12);
     let to = (from..=to).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(from);
@@ -96,7 +96,7 @@ fn mutate(text: &mut String, numbers: &mut RandomNumbers) {
         2 => text.replace_range(from..to, SPLICES[numbers.below(SPLICES.len())]),
         _ => {
             let copy = text[from..to].to_owned();
-            let at = numbers.place(text);
+            let at = numbers.position(text);
             text.insert_str(at, &copy);
         }
     }

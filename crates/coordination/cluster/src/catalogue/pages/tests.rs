@@ -32,10 +32,10 @@ fn only_its_own_pages_make_a_catalogue() {
     let decoded =
         |page: &Arc<BlockPage>| Arc::new(BlockPage::decode(&page.encode(), page.digest()).unwrap().unwrap());
     let mut pages: Vec<_> = blocks.pages().map(decoded).collect();
-    assert_eq!(PagedBlocks::of_pages(pages.clone()), Some(blocks));
+    assert_eq!(PagedBlocks::from_pages(pages.clone()), Some(blocks));
     assert_eq!(BlockPage::decode(&pages[0].encode(), pages[1].digest()).unwrap(), None);
     pages.swap(1, 2);
-    assert_eq!(PagedBlocks::of_pages(pages), None);
+    assert_eq!(PagedBlocks::from_pages(pages), None);
 }
 
 proptest! {
@@ -70,7 +70,7 @@ proptest! {
         prop_assert_eq!(&serde_json::to_vec(&blocks).unwrap(), &json);
         prop_assert!(serde_json::from_slice::<PagedBlocks>(&json).unwrap() == blocks);
         let active = map.values().filter(|entry| entry.state == BlockState::Active).map(|entry| &entry.meta);
-        prop_assert_eq!(blocks.extent(), active.clone().map(BlockExtent::of).reduce(BlockExtent::hull));
+        prop_assert_eq!(blocks.extent(), active.clone().map(BlockExtent::from_meta).reduce(BlockExtent::hull));
         prop_assert!(blocks.active_in(range).eq(active.filter(|meta| meta.range.overlaps(&range))));
     }
 }

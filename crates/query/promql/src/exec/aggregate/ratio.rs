@@ -11,7 +11,7 @@ use crate::exec::meter::Meter;
 use crate::exec::vector::VectorRows;
 
 /// Returns the position of a hash in `0..=1`.
-fn place(hash: u64) -> f64 {
+fn position(hash: u64) -> f64 {
     hash as f64 / u64::MAX as f64
 }
 
@@ -39,7 +39,8 @@ pub(super) fn evaluate(
             meter.warn(span, text);
         }
     }
-    let places: Vec<f64> = input.series.iter().map(|series| place(series.labels.sampling_hash())).collect();
+    let places: Vec<f64> =
+        input.series.iter().map(|series| position(series.labels.sampling_hash())).collect();
     input.retain_cells(|row, step| keeps(ratios[step].clamp(-1.0, 1.0), places[row]));
     Ok(input)
 }

@@ -15,9 +15,9 @@ const FULL: u8 = 3;
 ///
 /// # Panics
 /// If given a decoding error, which no state returns.
-pub fn encode(answer: &Result<CommandResult, StateError>) -> Vec<u8> {
+pub fn encode(response: &Result<CommandResult, StateError>) -> Vec<u8> {
     let with_id = |kind: u8, id: &SilenceId| [&[kind], &id.0[..]].concat();
-    match answer {
+    match response {
         Ok(CommandResult::Done) => vec![DONE],
         Ok(CommandResult::Silence(id)) => with_id(SILENCE, id),
         Err(StateError::UnknownSilence(id)) => with_id(UNKNOWN_SILENCE, id),
@@ -42,7 +42,7 @@ pub fn decode(bytes: &[u8]) -> Result<Result<CommandResult, StateError>, ReadErr
     let id = |cursor: &mut ByteCursor<'_>| {
         Ok::<_, ReadError>(SilenceId(cursor.take(16)?.try_into().expect("sixteen bytes were taken")))
     };
-    let answer = match cursor.byte()? {
+    let response = match cursor.byte()? {
         DONE => Ok(CommandResult::Done),
         SILENCE => Ok(CommandResult::Silence(id(&mut cursor)?)),
         UNKNOWN_SILENCE => Err(StateError::UnknownSilence(id(&mut cursor)?)),
@@ -53,7 +53,7 @@ pub fn decode(bytes: &[u8]) -> Result<Result<CommandResult, StateError>, ReadErr
         _ => return Err(cursor.malformed("an unknown kind of answer")),
     };
     cursor.finish()?;
-    Ok(answer)
+    Ok(response)
 }
 
 #[cfg(test)]
@@ -63,15 +63,15 @@ mod tests {
     #[test]
     fn answers_read_as_they_were_written() {
         let id = SilenceId([7; 16]);
-        for answer in [
+        for response in [
             Ok(CommandResult::Done),
             Ok(CommandResult::Silence(id)),
             Err(StateError::UnknownSilence(id)),
             Err(StateError::Full { what: "silences".into(), limit: 300 }),
         ] {
-            let bytes = encode(&answer);
+            let bytes = encode(&response);
             assert!((0..bytes.len()).all(|end| decode(&bytes[..end]).is_err()));
-            assert_eq!(decode(&bytes), Ok(answer));
+            assert_eq!(decode(&bytes), Ok(response));
         }
     }
 }

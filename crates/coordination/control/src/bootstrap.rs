@@ -18,9 +18,9 @@ pub enum ProposalError {
     /// It was committed and changed nothing.
     #[error(transparent)]
     Refused(StateError),
-    /// The answer cannot be read.
+    /// The response cannot be read.
     #[error(transparent)]
-    Answer(#[from] FormatError),
+    Response(#[from] FormatError),
     /// The state has this many bytes, which no member would accept.
     #[error("the control state has {0} bytes, more than {max}", max = ControlState::BYTES_MAX)]
     TooLarge(usize),
@@ -43,8 +43,8 @@ impl ControlPlane {
         // The empty command clears what an interrupted attempt left.
         for command in std::iter::once(Vec::new()).chain(states.commands()) {
             match self.commit(ControlEntry::RestoredAlerts(&command).encode()).await {
-                Err(ProposalError::Refused(fault)) => {
-                    error!(%fault, "alert state only partly restored")
+                Err(ProposalError::Refused(error)) => {
+                    error!(fault = %error, "alert state only partly restored")
                 }
                 committed => drop(committed?),
             }
@@ -52,11 +52,11 @@ impl ControlPlane {
         Ok(())
     }
 
-    /// Founds the cluster on the last state of a lost one. A state that is too large for one log entry gets at least
+    /// Bootstraps the cluster on the last state of a lost one. A state that is too large for one log entry gets at least
     /// [`ClusterLevel::RESTORE_IN_PARTS`].
     ///
     /// # Errors
-    /// If an entry is not committed, or the cluster is founded already.
+    /// If an entry is not committed, or the cluster is bootstrapped already.
     pub async fn restore(
         &self,
         mut state: Box<ControlState>,
@@ -84,7 +84,7 @@ impl ControlPlane {
 
     async fn commit(&self, entry: Vec<u8>) -> Result<ControlResponse, ProposalError> {
         match ControlResponse::decode(&self.group.propose(entry.into()).await?.response)? {
-            ControlResponse::Refused(fault) => Err(ProposalError::Refused(fault)),
+            ControlResponse::Refused(error) => Err(ProposalError::Refused(error)),
             response => Ok(response),
         }
     }

@@ -1,7 +1,7 @@
-//! The book: the alerts of all groups, as a pure function of the commands applied to it.
+//! The state: the alerts of all groups, as a pure function of the commands applied to it.
 //!
-//! Its snapshot is a list of commands that rebuild the book from an empty one. A clone shares everything, so a snapshot can be
-//! written while the book changes: a group is copied before it changes.
+//! Its snapshot is a list of commands that rebuild the state from an empty one. A clone shares everything, so a snapshot can be
+//! written while the state changes: a group is copied before it changes.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use model::{Epoch, LabelSet, TimestampMs};
 
-use crate::command::{BookCommand, GroupRight, PART_BYTES, RuleChange, RuleId, put_bytes};
+use crate::command::{AlertCommand, GroupRight, PART_BYTES, RuleChange, RuleId, put_bytes};
 
 /// The maximum number of alerts in all groups together.
 const ALERTS_MAX: usize = 100_000;
@@ -24,7 +24,7 @@ const ABANDONED_MS: i64 = 24 * 3_600_000;
 
 /// Why a command was refused. Nothing was changed, except that abandoned groups may have been dropped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BookError {
+pub enum AlertStateError {
     /// Another ruler has the group, or no ruler has taken it.
     #[error("alerts of {group:?} are not held with epoch {epoch}")]
     Fenced {
@@ -33,32 +33,32 @@ pub enum BookError {
         /// The epoch that was named.
         epoch: Epoch,
     },
-    /// The book would hold too many alerts.
+    /// The state would hold too many alerts.
     #[error("the alert state is full: it holds at most {ALERTS_MAX} alerts, {} MiB together", BYTES_MAX >> 20)]
     Full,
 }
 
 /// All groups that were taken and not dropped.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct AlertBookState {
-    groups: BTreeMap<String, Arc<GroupBook>>,
+pub struct AlertingState {
+    groups: BTreeMap<String, Arc<GroupAlertState>>,
     alerts: usize,
     bytes: usize,
 }
 
 /// One group's alerts.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct GroupBook {
+pub struct GroupAlertState {
     epoch: Epoch,
     /// The newest time in any command of the group.
     touched_ms: TimestampMs,
     /// The rules that have alerts.
-    rules: BTreeMap<RuleId, RuleBook>,
+    rules: BTreeMap<RuleId, RuleAlertState>,
 }
 
 /// One rule's alerts.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct RuleBook {
+pub struct RuleAlertState {
     /// The last slot at which its query was answered.
     pub evaluated_ms: TimestampMs,
     /// Slot of the last change; see [`RuleChange::settled_ms`].
@@ -69,16 +69,16 @@ pub struct RuleBook {
     pub alerts: BTreeMap<LabelSet, Arc<[u8]>>,
 }
 
-impl AlertBookState {
+impl AlertingState {
     /// Applies a command.
     ///
     /// # Errors
-    /// [`BookError`] when it is refused.
-    pub fn apply(&mut self, command: BookCommand) -> Result<(), BookError> {
+    /// [`AlertStateError`] when it is refused.
+    pub fn apply(&mut self, command: AlertCommand) -> Result<(), AlertStateError> {
         match command {
-            BookCommand::Take { right, at_ms } => self.take(right, at_ms),
-            BookCommand::Change { right, rules } => self.change(&right, rules),
-            BookCommand::Drop { right } => {
+            AlertCommand::Take { right, at_ms } => self.take(right, at_ms),
+            AlertCommand::Change { right, rules } => self.change(&right, rules),
+            AlertCommand::Drop { right } => {
                 self.check(&right)?;
                 let gone = self.groups.remove(&right.group);
                 self.discount(&right.group, gone);
@@ -88,12 +88,12 @@ impl AlertBookState {
     }
 
     /// Returns a group that was taken and not dropped.
-    pub fn group(&self, name: &str) -> Option<Arc<GroupBook>> {
+    pub fn group(&self, name: &str) -> Option<Arc<GroupAlertState>> {
         self.groups.get(name).cloned()
     }
 
     /// Returns all groups by name.
-    pub fn groups(&self) -> impl Iterator<Item = (&str, &Arc<GroupBook>)> {
+    pub fn groups(&self) -> impl Iterator<Item = (&str, &Arc<GroupAlertState>)> {
         self.groups.iter().map(|(name, group)| (name.as_str(), group))
     }
 
@@ -107,7 +107,7 @@ impl AlertBookState {
         self.alerts
     }
 
-    fn take(&mut self, right: GroupRight, at_ms: TimestampMs) -> Result<(), BookError> {
+    fn take(&mut self, right: GroupRight, at_ms: TimestampMs) -> Result<(), AlertStateError> {
         if let Some(known) = self.groups.get_mut(&right.group) {
             if known.epoch > right.epoch {
                 return Err(fenced(&right));
@@ -119,13 +119,13 @@ impl AlertBookState {
         }
         let bytes = right.group.len() + GROUP_OVERHEAD_BYTES;
         self.make_room(0, bytes, &right.group, at_ms)?;
-        let group = GroupBook { epoch: right.epoch, touched_ms: at_ms, rules: BTreeMap::new() };
+        let group = GroupAlertState { epoch: right.epoch, touched_ms: at_ms, rules: BTreeMap::new() };
         self.groups.insert(right.group, Arc::new(group));
         self.bytes += bytes;
         Ok(())
     }
 
-    fn change(&mut self, right: &GroupRight, changes: Vec<RuleChange>) -> Result<(), BookError> {
+    fn change(&mut self, right: &GroupRight, changes: Vec<RuleChange>) -> Result<(), AlertStateError> {
         let known = self.check(right)?;
         let new = |change: &RuleChange| {
             let rule = known.rules.get(&change.rule);
@@ -173,7 +173,7 @@ impl AlertBookState {
         Ok(())
     }
 
-    fn check(&self, right: &GroupRight) -> Result<&GroupBook, BookError> {
+    fn check(&self, right: &GroupRight) -> Result<&GroupAlertState, AlertStateError> {
         let group = self.groups.get(&right.group).filter(|group| group.epoch == right.epoch);
         group.map(|group| &**group).ok_or_else(|| fenced(right))
     }
@@ -185,22 +185,22 @@ impl AlertBookState {
         bytes: usize,
         for_group: &str,
         at_ms: TimestampMs,
-    ) -> Result<(), BookError> {
-        let fits = |book: &Self| book.alerts + alerts <= ALERTS_MAX && book.bytes + bytes <= BYTES_MAX;
+    ) -> Result<(), AlertStateError> {
+        let fits = |state: &Self| state.alerts + alerts <= ALERTS_MAX && state.bytes + bytes <= BYTES_MAX;
         if fits(self) {
             return Ok(());
         }
-        let is_abandoned = |group: &GroupBook| at_ms.ms_since(group.touched_ms) > ABANDONED_MS;
+        let is_abandoned = |group: &GroupAlertState| at_ms.ms_since(group.touched_ms) > ABANDONED_MS;
         let abandoned = self.groups.iter().filter(|(name, group)| *name != for_group && is_abandoned(group));
         for name in abandoned.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             let gone = self.groups.remove(&name);
             self.discount(&name, gone);
         }
-        if fits(self) { Ok(()) } else { Err(BookError::Full) }
+        if fits(self) { Ok(()) } else { Err(AlertStateError::Full) }
     }
 
     /// Subtracts a removed group from the totals.
-    fn discount(&mut self, name: &str, gone: Option<Arc<GroupBook>>) {
+    fn discount(&mut self, name: &str, gone: Option<Arc<GroupAlertState>>) {
         let Some(gone) = gone else { return };
         self.bytes -= name.len() + GROUP_OVERHEAD_BYTES;
         self.bytes -= gone.rules.values().map(|rule| rule.source.len()).sum::<usize>();
@@ -211,9 +211,9 @@ impl AlertBookState {
     }
 }
 
-impl GroupBook {
+impl GroupAlertState {
     /// Returns the alerts of each rule that has some.
-    pub fn rules(&self) -> &BTreeMap<RuleId, RuleBook> {
+    pub fn rules(&self) -> &BTreeMap<RuleId, RuleAlertState> {
         &self.rules
     }
 
@@ -223,13 +223,13 @@ impl GroupBook {
         self.touched_ms
     }
 
-    /// Returns the command that follows `last` among those that rebuild the group in a book without it; the first one for
+    /// Returns the command that follows `last` among those that rebuild the group in a state without it; the first one for
     /// `None`. Each is far below the longest command, so a large group can be sent and stored bit by bit.
-    pub fn command_after(&self, name: &str, last: Option<&BookCommand>) -> Option<BookCommand> {
+    pub fn command_after(&self, name: &str, last: Option<&AlertCommand>) -> Option<AlertCommand> {
         let right = GroupRight { group: name.to_owned(), epoch: self.epoch };
         let from = match last {
-            None => return Some(BookCommand::Take { right, at_ms: self.touched_ms }),
-            Some(BookCommand::Change { rules, .. }) => {
+            None => return Some(AlertCommand::Take { right, at_ms: self.touched_ms }),
+            Some(AlertCommand::Change { rules, .. }) => {
                 let last = rules.last()?;
                 Some((last.rule, &last.put.last()?.0))
             }
@@ -247,11 +247,11 @@ impl GroupBook {
                 }
             }),
         };
-        change.map(|change| BookCommand::Change { right, rules: vec![change] })
+        change.map(|change| AlertCommand::Change { right, rules: vec![change] })
     }
 }
 
-impl RuleBook {
+impl RuleAlertState {
     fn part_after(&self, rule: RuleId, last: Option<&LabelSet>) -> RuleChange {
         let mut bytes = 0;
         let after = last.map_or(Unbounded, Excluded);
@@ -272,8 +272,8 @@ fn alert_bytes(labels: &LabelSet, alert: &[u8]) -> usize {
     labels.as_bytes().len() + alert.len() + ALERT_OVERHEAD_BYTES
 }
 
-fn fenced(right: &GroupRight) -> BookError {
-    BookError::Fenced { group: right.group.clone(), epoch: right.epoch }
+fn fenced(right: &GroupRight) -> AlertStateError {
+    AlertStateError::Fenced { group: right.group.clone(), epoch: right.epoch }
 }
 
 #[cfg(test)]
@@ -302,17 +302,16 @@ mod tests {
         }
     }
 
-    fn put(book: &mut AlertBookState, right: &GroupRight, change: RuleChange) -> Result<(), BookError> {
-        change
-            .split(&right.group)
-            .into_iter()
-            .try_for_each(|part| book.apply(BookCommand::Change { right: right.clone(), rules: vec![part] }))
+    fn put(state: &mut AlertingState, right: &GroupRight, change: RuleChange) -> Result<(), AlertStateError> {
+        change.split(&right.group).into_iter().try_for_each(|part| {
+            state.apply(AlertCommand::Change { right: right.clone(), rules: vec![part] })
+        })
     }
 
-    /// Rebuilds a book from the commands of its snapshot.
-    fn copy(book: &AlertBookState) -> AlertBookState {
-        let mut copy = AlertBookState::default();
-        for (name, group) in book.groups() {
+    /// Rebuilds a state from the commands of its snapshot.
+    fn copy(state: &AlertingState) -> AlertingState {
+        let mut copy = AlertingState::default();
+        for (name, group) in state.groups() {
             let mut last = None;
             while let Some(command) = group.command_after(name, last.as_ref()) {
                 assert!(command.encode().len() <= COMMAND_BYTES_MAX);
@@ -325,58 +324,67 @@ mod tests {
 
     #[test]
     fn who_lost_a_group_changes_nothing() {
-        let mut book = AlertBookState::default();
+        let mut state = AlertingState::default();
         let old = right("g", 1);
         let new = right("g", 2);
         let fenced = |right: &GroupRight| Err(super::fenced(right));
-        assert_eq!(put(&mut book, &old, change("a", 1, 0..1, &[])), fenced(&old), "nobody took it");
-        assert_eq!(book.apply(BookCommand::Take { right: old.clone(), at_ms: TimestampMs(1) }), Ok(()));
-        assert_eq!(put(&mut book, &old, change("a", 1, 0..2, &[])), Ok(()));
-        assert_eq!(book.apply(BookCommand::Take { right: new.clone(), at_ms: TimestampMs(1) }), Ok(()));
-        let before = book.clone();
-        assert_eq!(put(&mut book, &old, change("a", 2, 0..0, &[0])), fenced(&old));
-        assert_eq!(book.apply(BookCommand::Take { right: old.clone(), at_ms: TimestampMs(1) }), fenced(&old));
-        assert_eq!(book.apply(BookCommand::Drop { right: old.clone() }), fenced(&old));
-        assert_eq!(book, before);
-        assert_eq!((book.alerts(), copy(&book)), (2, book.clone()));
-        assert_eq!(put(&mut book, &new, change("a", 2, 0..1, &[1])), Ok(()));
-        assert_eq!(book.alerts(), 1);
-        assert_eq!(put(&mut book, &new, change("a", 3, 0..0, &[0, 7])), Ok(()));
-        assert!(book.group("g").expect("it is taken").rules().is_empty());
-        assert_eq!(book.apply(BookCommand::Drop { right: new }), Ok(()));
-        assert_eq!(book, AlertBookState::default(), "the sums are those of an empty book");
+        assert_eq!(put(&mut state, &old, change("a", 1, 0..1, &[])), fenced(&old), "nobody took it");
+        assert_eq!(state.apply(AlertCommand::Take { right: old.clone(), at_ms: TimestampMs(1) }), Ok(()));
+        assert_eq!(put(&mut state, &old, change("a", 1, 0..2, &[])), Ok(()));
+        assert_eq!(state.apply(AlertCommand::Take { right: new.clone(), at_ms: TimestampMs(1) }), Ok(()));
+        let before = state.clone();
+        assert_eq!(put(&mut state, &old, change("a", 2, 0..0, &[0])), fenced(&old));
+        assert_eq!(
+            state.apply(AlertCommand::Take { right: old.clone(), at_ms: TimestampMs(1) }),
+            fenced(&old)
+        );
+        assert_eq!(state.apply(AlertCommand::Drop { right: old.clone() }), fenced(&old));
+        assert_eq!(state, before);
+        assert_eq!((state.alerts(), copy(&state)), (2, state.clone()));
+        assert_eq!(put(&mut state, &new, change("a", 2, 0..1, &[1])), Ok(()));
+        assert_eq!(state.alerts(), 1);
+        assert_eq!(put(&mut state, &new, change("a", 3, 0..0, &[0, 7])), Ok(()));
+        assert!(state.group("g").expect("it is taken").rules().is_empty());
+        assert_eq!(state.apply(AlertCommand::Drop { right: new }), Ok(()));
+        assert_eq!(state, AlertingState::default(), "the sums are those of an empty book");
     }
 
     #[test]
-    fn a_snapshot_of_many_commands_makes_an_equal_book() {
-        let mut book = AlertBookState::default();
+    fn a_snapshot_of_many_commands_makes_an_equal_state() {
+        let mut state = AlertingState::default();
         for (epoch, group) in ["a", "b", "empty"].into_iter().enumerate() {
             let right = right(group, epoch as u64);
-            assert_eq!(book.apply(BookCommand::Take { right: right.clone(), at_ms: TimestampMs(7) }), Ok(()));
+            assert_eq!(
+                state.apply(AlertCommand::Take { right: right.clone(), at_ms: TimestampMs(7) }),
+                Ok(())
+            );
             for rule in ["x", "y", "z"].into_iter().filter(|_| group != "empty") {
-                assert_eq!(put(&mut book, &right, change(rule, 9, 0..3000, &[])), Ok(()));
+                assert_eq!(put(&mut state, &right, change(rule, 9, 0..3000, &[])), Ok(()));
             }
         }
-        assert_eq!(copy(&book), book);
+        assert_eq!(copy(&state), state);
     }
 
     #[test]
-    fn a_full_book_refuses_until_something_goes() {
-        let mut book = AlertBookState::default();
+    fn a_full_state_refuses_until_something_goes() {
+        let mut state = AlertingState::default();
         let a = right("a", 1);
         let b = right("b", 2);
         for right in [&a, &b] {
-            assert_eq!(book.apply(BookCommand::Take { right: right.clone(), at_ms: TimestampMs(0) }), Ok(()));
+            assert_eq!(
+                state.apply(AlertCommand::Take { right: right.clone(), at_ms: TimestampMs(0) }),
+                Ok(())
+            );
         }
-        assert_eq!(put(&mut book, &a, change("x", 0, 0..ALERTS_MAX, &[])), Ok(()));
-        assert_eq!(put(&mut book, &b, change("x", 0, 0..1, &[])), Err(BookError::Full));
-        assert_eq!(put(&mut book, &a, change("x", 1, 0..10, &[])), Ok(()), "what is there may change");
+        assert_eq!(put(&mut state, &a, change("x", 0, 0..ALERTS_MAX, &[])), Ok(()));
+        assert_eq!(put(&mut state, &b, change("x", 0, 0..1, &[])), Err(AlertStateError::Full));
+        assert_eq!(put(&mut state, &a, change("x", 1, 0..10, &[])), Ok(()), "what is there may change");
         let late = ABANDONED_MS + 2;
         assert_eq!(
-            put(&mut book, &b, change("x", late, 0..1, &[])),
+            put(&mut state, &b, change("x", late, 0..1, &[])),
             Ok(()),
             "nobody had the other one for a day"
         );
-        assert_eq!((book.alerts(), book.group("a")), (1, None));
+        assert_eq!((state.alerts(), state.group("a")), (1, None));
     }
 }

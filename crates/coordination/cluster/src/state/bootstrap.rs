@@ -1,4 +1,4 @@
-//! Founds a cluster: from scratch, or on the last state of a lost one.
+//! Bootstraps a cluster: from scratch, or on the last state of a lost one.
 
 use std::sync::Arc;
 
@@ -14,15 +14,15 @@ impl ControlState {
         settings: ClusterSettings,
         first: Vec<FirstIngester>,
     ) -> Result<ControlResponse, StateError> {
-        if let Some(founded) = &self.settings {
+        if let Some(bootstrapped) = &self.settings {
             return Err(StateError::Conflict(format!(
                 "the cluster {:?} is already bootstrapped",
-                founded.name
+                bootstrapped.name
             )));
         }
         let voters = first.iter().map(|first| first.node).take(planner::control_voters(first.len()));
         self.control = GroupPlacement::first(voters.collect());
-        self.add_founders(first);
+        self.add_first_ingesters(first);
         self.settings = Some(Arc::new(settings));
         Ok(ControlResponse::Done)
     }
@@ -60,7 +60,7 @@ impl ControlState {
         self.establish(ClusterSettings { uuid, ..(*settings).clone() }, first)
     }
 
-    fn add_founders(&mut self, first: Vec<FirstIngester>) {
+    fn add_first_ingesters(&mut self, first: Vec<FirstIngester>) {
         for FirstIngester { node, name, grpc_address } in first {
             let member = ClusterMember {
                 node,

@@ -33,7 +33,7 @@ impl NotedRead {
     }
 }
 
-/// The command that adds reads to the book. It is safe to repeat.
+/// The command that adds reads to the state. It is safe to repeat.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageNotes {
     /// The time that the reads count for.
@@ -82,13 +82,13 @@ impl From<StoredReads> for TenantReads {
 
 /// All reads of a cluster since some time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct UsageBook {
+pub struct UsageState {
     /// From when on every read is known, and when a querier last reported.
     counted_ms: Option<(TimestampMs, TimestampMs)>,
     pub(crate) tenants: BTreeMap<String, TenantReads>,
 }
 
-impl UsageBook {
+impl UsageState {
     /// Returns since when reads are counted; `None` if they never were.
     pub fn since_ms(&self) -> Option<TimestampMs> {
         self.counted_ms.map(|(since_ms, _)| since_ms)
@@ -123,7 +123,7 @@ impl UsageBook {
         lost
     }
 
-    /// Moves the book's time on, never back, and returns it. Old entries go once a day.
+    /// Moves the state's time on, never back, and returns it. Old entries go once a day.
     fn advance(&mut self, at_ms: TimestampMs) -> TimestampMs {
         let (since_ms, last_ms) = self.counted_ms.unwrap_or((at_ms, at_ms));
         let now_ms = at_ms.max(last_ms);
@@ -142,18 +142,18 @@ impl UsageBook {
     }
 
     /// Returns the part with the reads of some tenants and of [`ALL_TENANTS`].
-    pub fn of_tenants(&self, tenants: &[String]) -> Self {
+    pub fn for_tenants(&self, tenants: &[String]) -> Self {
         let names = tenants.iter().map(String::as_str).chain([ALL_TENANTS]);
         let found = names.filter_map(|name| Some((name.to_owned(), self.tenants.get(name)?.clone())));
         Self { counted_ms: self.counted_ms, tenants: found.collect() }
     }
 
-    /// Returns the book as JSON.
+    /// Returns the state as JSON.
     pub fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("all keys are texts")
     }
 
-    /// Reads what [`UsageBook::encode`] wrote.
+    /// Reads what [`UsageState::encode`] wrote.
     ///
     /// # Errors
     /// If it is something else.
@@ -199,39 +199,39 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn notes_and_book_have_their_golden_bytes() {
+    fn notes_and_state_have_their_golden_bytes() {
         let command = br#"{"at_ms":86400000,"reads":[{"tenant":"a","subject":{"name":"0"},"reader":"rule"}],"has_lost":false}"#;
         let stored = br#"{"counted_ms":[86400000,86400000],"tenants":{"a":{"reads":[[{"name":"0"},{"at_ms":86400000,"reader":"rule"}]],"lost_ms":null}}}"#;
         assert_eq!(notes(1, "a", names(1)).encode(), command);
-        let mut book = UsageBook::default();
-        book.apply(UsageNotes::decode(command).expect("golden"));
-        assert_eq!(book.encode(), stored);
-        assert_eq!(UsageBook::decode(stored).expect("golden"), book);
+        let mut state = UsageState::default();
+        state.apply(UsageNotes::decode(command).expect("golden"));
+        assert_eq!(state.encode(), stored);
+        assert_eq!(UsageState::decode(stored).expect("golden"), state);
     }
 
     #[test]
     fn a_tenant_fills_only_its_share() {
-        let mut book = UsageBook::default();
-        assert_eq!(book.apply(notes(1, "a", names(TENANT_ENTRIES_MAX + 3))), 3);
-        assert_eq!(book.apply(notes(1, "a", names(5))) + book.apply(notes(1, "b", names(5))), 0);
-        let lost = |book: &UsageBook, tenant| {
-            book.tenants.get(tenant).is_some_and(|known: &TenantReads| known.lost_ms.is_some())
+        let mut state = UsageState::default();
+        assert_eq!(state.apply(notes(1, "a", names(TENANT_ENTRIES_MAX + 3))), 3);
+        assert_eq!(state.apply(notes(1, "a", names(5))) + state.apply(notes(1, "b", names(5))), 0);
+        let lost = |state: &UsageState, tenant| {
+            state.tenants.get(tenant).is_some_and(|known: &TenantReads| known.lost_ms.is_some())
         };
-        assert_eq!([lost(&book, "a"), lost(&book, "b"), lost(&book, ALL_TENANTS)], [true, false, false]);
-        assert_eq!(book.apply(notes(1, ALL_TENANTS, names(ENTRIES_MAX))), TENANT_ENTRIES_MAX + 5);
-        assert!(lost(&book, ALL_TENANTS));
+        assert_eq!([lost(&state, "a"), lost(&state, "b"), lost(&state, ALL_TENANTS)], [true, false, false]);
+        assert_eq!(state.apply(notes(1, ALL_TENANTS, names(ENTRIES_MAX))), TENANT_ENTRIES_MAX + 5);
+        assert!(lost(&state, ALL_TENANTS));
     }
 
     #[test]
     fn counting_starts_again_after_a_silence_and_old_reads_go() {
-        let mut book = UsageBook::default();
+        let mut state = UsageState::default();
         for (day, since) in [(10, 10), (11, 10), (5, 10), (13, 10), (16, 16)] {
-            book.apply(notes(day, "a", names(1)));
-            assert_eq!(book.since_ms(), Some(TimestampMs(since * DAY_MS)), "day {day}");
+            state.apply(notes(day, "a", names(1)));
+            assert_eq!(state.since_ms(), Some(TimestampMs(since * DAY_MS)), "day {day}");
         }
         for day in 17..=420 {
-            book.apply(notes(day, "a", []));
+            state.apply(notes(day, "a", []));
         }
-        assert_eq!((book.since_ms(), book.tenants.len()), (Some(TimestampMs(20 * DAY_MS)), 0));
+        assert_eq!((state.since_ms(), state.tenants.len()), (Some(TimestampMs(20 * DAY_MS)), 0));
     }
 }

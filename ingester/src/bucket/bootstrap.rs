@@ -175,7 +175,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    pub(crate) fn founded(uuid: &str) -> ControlState {
+    pub(crate) fn bootstrapped(uuid: &str) -> ControlState {
         let settings = ClusterSettings {
             name: "test".to_owned(),
             uuid: uuid.to_owned(),
@@ -185,7 +185,7 @@ pub(crate) mod tests {
             shards: 1,
             replicas: 1,
             exemplars_max: 0,
-            founder_level: ClusterLevel::NEWEST,
+            bootstrap_level: ClusterLevel::NEWEST,
             out_of_order_is_set: false,
             earlier_labels: None,
         };
