@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use api::{Completeness, QueryAdmission, QueryContext, Reach, ViewSource};
+use api::{Completeness, QueryAdmission, QueryContext, ReadScope, ViewSource};
 use model::{TimeRange, TimestampMs};
 use storage::Queryable;
 
@@ -163,7 +163,7 @@ impl ClusterSet {
     pub(super) fn with_other_systems(
         &self,
         mut chosen: ChosenClusters,
-        reach: &Reach,
+        reach: &ReadScope,
         admission: QueryAdmission,
     ) -> Arc<dyn Queryable> {
         let mut others: Vec<Arc<dyn Source>> = Vec::new();
@@ -183,7 +183,7 @@ impl ClusterSet {
 
 impl ViewSource for ClusterSet {
     fn view(&self, context: &QueryContext) -> Arc<dyn Queryable> {
-        let reach = context.reach();
+        let reach = context.read_scope();
         let is_alone = !self.reads_others() && self.remote_reads.is_empty() && reach.clusters.is_empty();
         if let Some(own) = &self.own
             && (reach.is_own || is_alone)

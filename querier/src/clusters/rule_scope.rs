@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use api::{Completeness, QueryContext, Reach, ViewSource};
+use api::{Completeness, QueryContext, ReadScope, ViewSource};
 use cluster::ClusterLevel;
 use model::{LabelSet, MatchOp, Matcher};
 use proto::query::RuleScope;
@@ -29,7 +29,8 @@ impl ViewSource for RuleViews<'_> {
         let all = self.clusters;
         let Some(own) = all.own.as_ref().filter(|_| all.reads_others()) else { return all.view(context) };
         let completeness = if self.is_partial { Completeness::Partial } else { Completeness::Exact };
-        let reach = Reach { completeness, clusters: all.clusters_of(self), ..context.reach().clone() };
+        let reach =
+            ReadScope { completeness, clusters: all.clusters_of(self), ..context.read_scope().clone() };
         let mut chosen = all.named(all.options(completeness, context.admission()), &reach.clusters);
         if let Some(source) = &mut chosen.own {
             source.view = own.views.pinned(Completeness::Exact, context.admission());

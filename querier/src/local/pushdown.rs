@@ -233,7 +233,7 @@ impl FragmentEvaluator for SpanOwners {
 /// Returns whether gateways find all samples of a range by themselves: they know no late heads, and choose blocks by time alone.
 async fn gateways_suffice(view: &ClusterView, fragment: &[u8], needed: TimeRange) -> bool {
     intervals::hidden(view, needed, ResolutionRange::default()).is_empty()
-        && !(intervals::are_outdated(view, needed) && promql::prefers_slots(fragment))
+        && !(intervals::are_outdated(view, needed) && promql::prefers_intervals(fragment))
         && late::blocks_suffice(view, needed).await
 }
 

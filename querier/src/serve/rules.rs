@@ -3,7 +3,7 @@
 use std::sync::{Arc, Once};
 
 use access::{Caller, FollowedTenants};
-use api::{Asked, Completeness, Queries, Reach, Steps};
+use api::{Completeness, Queries, QueryRequest, ReadScope, Steps};
 use model::{ErrorKind, TenantScope, TimestampMs};
 use promql::{QueryValue, VectorSample};
 use proto::error::status;
@@ -41,8 +41,9 @@ impl Query for InstantService {
         if views.scope == RuleScope::Unset && self.clusters.inherits_global_rules() {
             self.scope_warning.call_once(|| warn!("{}", ClusterSet::INHERITED_SCOPE));
         }
-        let asked = Asked { text: &request.query, steps: Steps::instant(TimestampMs(request.time_ms)) };
-        let result = self.queries.run_rule(asked, Reach::new(caller, Completeness::Exact), &views).await;
+        let asked =
+            QueryRequest { text: &request.query, steps: Steps::instant(TimestampMs(request.time_ms)) };
+        let result = self.queries.run_rule(asked, ReadScope::new(caller, Completeness::Exact), &views).await;
         let result = result.map_err(|error| status(error.kind(), error.to_string()))?;
         Ok(Response::new(InstantResponse { samples: samples(result.value)?, warnings: result.warnings }))
     }

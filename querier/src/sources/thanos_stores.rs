@@ -18,7 +18,7 @@ mod twins;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::{OtherCluster, QueryAdmission, Reach};
+use api::{OtherCluster, QueryAdmission, ReadScope};
 use config::norn::{GlobalConfig, ThanosSource};
 use model::{LabelSet, TimestampMs};
 use service::ServiceContext;
@@ -94,7 +94,7 @@ impl ThanosStores {
     pub(crate) fn queried(
         &self,
         held: Arc<[HeldCluster]>,
-        reach: &Reach,
+        reach: &ReadScope,
         admission: QueryAdmission,
     ) -> QueriedStores {
         QueriedStores::new(&self.sources, held, reach, admission)

@@ -33,13 +33,15 @@ async fn two_shards(
 ) -> (TestCluster, Arc<TestPeer>, Arc<TestPeer>) {
     let cluster = TestCluster::found(config, external_labels).await;
     // The head still holds what the block holds: nothing of it may be seen twice.
-    let first = PeerPart::of(&[(UP_A, &[(80_000, 1.0), (90_000, 2.0), (100_000, 3.0), (110_000, 4.0)])]);
-    let second = PeerPart::of(&[(UP_B, &[(90_000, 5.0), (110_000, 6.0)])]);
+    let first =
+        PeerPart::from_series(&[(UP_A, &[(80_000, 1.0), (90_000, 2.0), (100_000, 3.0), (110_000, 4.0)])]);
+    let second = PeerPart::from_series(&[(UP_B, &[(90_000, 5.0), (110_000, 6.0)])]);
     let ingester = Arc::new(TestPeer::default().with_shard(1, first).with_shard(2, second));
     cluster.serve("ingester-1", &ingester);
     cluster.serve("ingester-2", &ingester);
-    let gateway =
-        Arc::new(TestPeer::default().with_block(7, PeerPart::of(&[(UP_A, &[(80_000, 1.0), (90_000, 2.0)])])));
+    let gateway = Arc::new(
+        TestPeer::default().with_block(7, PeerPart::from_series(&[(UP_A, &[(80_000, 1.0), (90_000, 2.0)])])),
+    );
     cluster.add_gateway("gateway-0", &gateway);
     cluster.control.apply(block(7, 1, 0, 100_000));
     cluster.settle().await;
@@ -102,7 +104,7 @@ async fn label_queries_are_the_union_of_all_parts() {
 #[tokio::test]
 async fn leaders_are_followed_and_remembered() {
     let cluster = TestCluster::found(QuerierConfig::default(), &[]).await;
-    let part = PeerPart::of(&[(UP_A, &[(1000, 1.0)])]);
+    let part = PeerPart::from_series(&[(UP_A, &[(1000, 1.0)])]);
     let leader = Arc::new(TestPeer::default().with_shard(1, part).with_shard(2, PeerPart::default()));
     let follower = Arc::new(TestPeer::default());
     cluster.serve("ingester-1", &follower);
@@ -220,7 +222,10 @@ async fn a_block_that_one_gateway_finds_damaged_is_read_by_another() {
 async fn a_query_whose_catalogue_is_too_old_starts_again_with_a_newer_one() {
     let (cluster, ingester, gateway) = two_shards(&[], QuerierConfig::default()).await;
     // Shard 2 publishes its window and drops it from the head between the query's plan and its read.
-    gateway.blocks.lock().insert(model::BlockId(8).to_string(), PeerPart::of(&[(UP_B, &[(90_000, 5.0)])]));
+    gateway
+        .blocks
+        .lock()
+        .insert(model::BlockId(8).to_string(), PeerPart::from_series(&[(UP_B, &[(90_000, 5.0)])]));
     let control = cluster.control.clone();
     ingester.shards.lock().get_mut(&2).unwrap().dropped_until_ms = Some(100_000);
     ingester.faults.lock().push_back(Box::new(move || {
@@ -276,7 +281,7 @@ async fn series_are_counted_over_all_who_evaluate() {
         let samples: &[(i64, f64)] = &[(110_000, 1.0)];
         for (shard, series) in [(1, b), (2, b), (2, c)] {
             let shard_label: &[_] = &[series[0], series[1], ("shard", if shard == 1 { "1" } else { "2" })];
-            let part = PeerPart::of(&[(shard_label, samples)]);
+            let part = PeerPart::from_series(&[(shard_label, samples)]);
             ingester.shards.lock().get_mut(&shard).unwrap().series.extend(part.series);
         }
         // Two series of `up`, one of which has samples on both sides of a seam; three of `two`, two of them in one place.
@@ -352,7 +357,7 @@ async fn external_labels_behave_as_if_stored() {
         .get_mut(&2)
         .unwrap()
         .series
-        .extend(PeerPart::of(&[(bare, &[(110_000, 1.0)])]).series);
+        .extend(PeerPart::from_series(&[(bare, &[(110_000, 1.0)])]).series);
     let metric = async |query: &str| {
         let data = cluster.data(&format!("query?query={query}&time=110")).await;
         let result = data["result"].as_array().unwrap().clone();

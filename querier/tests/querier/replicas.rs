@@ -25,7 +25,7 @@ async fn without_leader(
     config: QuerierConfig,
 ) -> (TestCluster, Arc<TestPeer>, Arc<TestPeer>) {
     let cluster = TestCluster::found(config, &[("cluster", "eu")]).await;
-    let up = PeerPart::of(&[(&[("__name__", "up")], &[(1000, 3.0)])]);
+    let up = PeerPart::from_series(&[(&[("__name__", "up")], &[(1000, 3.0)])]);
     let peer = || TestPeer::default().with_shard(1, up.clone()).with_shard(2, PeerPart::default());
     let leader = Arc::new(peer());
     let follower = Arc::new(peer());

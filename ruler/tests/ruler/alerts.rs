@@ -85,7 +85,7 @@ async fn a_query_without_an_answer_resolves_nothing() {
     let active_at_ms = active_at(&ruler);
     assert!(active_at_ms.is_some());
     for _ in 0..8 {
-        bench.find(|event| matches!(event, RulerEvent::Asked(..)).then_some(())).await;
+        bench.find(|event| matches!(event, RulerEvent::QueryRequest(..)).then_some(())).await;
     }
     assert_eq!(active_at(&ruler), active_at_ms);
     stop(context).await;

@@ -30,7 +30,7 @@ use tonic::{Request, Response, Status};
 #[derive(Clone, Debug, PartialEq)]
 enum RulerEvent {
     /// `(querier, query, time)`.
-    Asked(&'static str, String, i64),
+    QueryRequest(&'static str, String, i64),
     /// `(ruler, series as text, time, value)`; the value of a staleness marker is `None`.
     Wrote(&'static str, String, i64, Option<f64>),
 }
@@ -48,7 +48,7 @@ struct TestQuerier {
 impl Query for TestQuerier {
     async fn instant(&self, request: Request<InstantRequest>) -> Result<Response<InstantResponse>, Status> {
         let InstantRequest { query, time_ms, .. } = request.into_inner();
-        drop(self.events.send(RulerEvent::Asked(self.name, query.clone(), time_ms)));
+        drop(self.events.send(RulerEvent::QueryRequest(self.name, query.clone(), time_ms)));
         let sample = |(labels, value): (LabelSet, f64)| Sample {
             labels: labels.as_bytes().to_vec().into(),
             time_ms,
@@ -175,7 +175,7 @@ impl RulerBench {
     async fn wrote(&mut self, series: &str, is_end: bool) {
         let is_meant = |event: &RulerEvent| match event {
             RulerEvent::Wrote(_, written, _, value) => written == series && value.is_none() == is_end,
-            RulerEvent::Asked(..) => false,
+            RulerEvent::QueryRequest(..) => false,
         };
         self.find(|event| is_meant(event).then_some(())).await;
     }
@@ -218,10 +218,12 @@ async fn rules_of_a_group_run_one_after_another_on_aligned_times() {
     let (context, ruler) = bench.start("r").await;
     let mut times = Vec::new();
     for _ in 0..3 {
-        let RulerEvent::Asked("q", query, time) = bench.next().await else { panic!("a query comes first") };
+        let RulerEvent::QueryRequest("q", query, time) = bench.next().await else {
+            panic!("a query comes first")
+        };
         assert_eq!(query, "sum(up)");
         assert_eq!(bench.next().await, RulerEvent::Wrote("r", "one{team=\"a\"}".into(), time, Some(3.0)));
-        assert_eq!(bench.next().await, RulerEvent::Asked("q", "one * 2".into(), time));
+        assert_eq!(bench.next().await, RulerEvent::QueryRequest("q", "one * 2".into(), time));
         assert_eq!(bench.next().await, RulerEvent::Wrote("r", "two{team=\"b\"}".into(), time, Some(6.0)));
         times.push(time);
     }
@@ -271,7 +273,7 @@ async fn a_series_that_vanishes_gets_one_staleness_marker() {
             bench
                 .find(|event| match event {
                     RulerEvent::Wrote(_, series, _, value) => Some((series.clone(), *value)),
-                    RulerEvent::Asked(..) => None,
+                    RulerEvent::QueryRequest(..) => None,
                 })
                 .await,
         );
@@ -334,7 +336,7 @@ async fn another_querier_is_asked_when_one_does_not_answer() {
     let mut asked = Vec::new();
     let time = loop {
         match bench.next().await {
-            RulerEvent::Asked(name, _, time) => asked.push((name, time)),
+            RulerEvent::QueryRequest(name, _, time) => asked.push((name, time)),
             RulerEvent::Wrote("r", series, time, Some(_)) if series == "r" => break time,
             other => panic!("{other:?}"),
         }

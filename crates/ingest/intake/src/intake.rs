@@ -283,7 +283,7 @@ struct PointCounts {
 }
 
 impl PointCounts {
-    fn of(series: &SeriesWrite) -> Self {
+    fn from_series(series: &SeriesWrite) -> Self {
         let mut counts = Self::default();
         counts.add(series);
         counts

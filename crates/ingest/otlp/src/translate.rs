@@ -91,7 +91,7 @@ pub(crate) struct SeriesCollector<'a> {
     /// That of the current metric.
     pub(crate) temporality: PointTemporality,
     /// By labels, and whether the series has deltas.
-    places: HashMap<(LabelSet, bool), usize>,
+    indexes: HashMap<(LabelSet, bool), usize>,
     label_bytes: usize,
     built_bytes: u64,
     /// This request's limit, which grows with its size by [`BUILT_BYTES_PER_BYTE`].
@@ -113,7 +113,7 @@ impl<'a> SeriesCollector<'a> {
         Self {
             rules,
             temporality: PointTemporality::Cumulative,
-            places: HashMap::new(),
+            indexes: HashMap::new(),
             label_bytes: 0,
             built_bytes: 0,
             built_bytes_max: in_proportion.min(BUILT_BYTES_MAX),
@@ -149,7 +149,7 @@ impl<'a> SeriesCollector<'a> {
     /// Reserves the memory of what was collected so far.
     fn reserve(&mut self) -> Result<(), RequestMemoryError> {
         let points = self.points + self.target_info_samples;
-        let bytes = self.label_bytes + self.places.len() * SERIES_BYTES + points * POINT_BYTES;
+        let bytes = self.label_bytes + self.indexes.len() * SERIES_BYTES + points * POINT_BYTES;
         let grown = self.reserved.as_mut().map_err(|error| *error)?.grow_to(bytes);
         grown.inspect_err(|error| self.reserved = Err(*error))
     }
@@ -166,7 +166,7 @@ impl<'a> SeriesCollector<'a> {
         let series = &mut self.translation.request.series;
         let label_bytes = &mut self.label_bytes;
         let is_delta = self.temporality != PointTemporality::Cumulative;
-        *self.places.entry((labels.label_set(name, more), is_delta)).or_insert_with_key(|(labels, _)| {
+        *self.indexes.entry((labels.label_set(name, more), is_delta)).or_insert_with_key(|(labels, _)| {
             *label_bytes += labels.as_bytes().len();
             series.push(SeriesWrite { is_delta, ..SeriesWrite::new(labels.clone()) });
             series.len() - 1

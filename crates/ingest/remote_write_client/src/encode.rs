@@ -160,14 +160,14 @@ fn labels(out: &mut Vec<u8>, labels: &LabelSet) {
 
 /// The symbol table of a 2.0 request.
 struct RequestSymbols<'a> {
-    places: HashMap<&'a str, u64>,
+    indexes: HashMap<&'a str, u64>,
     out: Vec<u8>,
 }
 
 impl<'a> RequestSymbols<'a> {
     fn place(&mut self, text: &'a str) -> u64 {
-        let next = self.places.len() as u64;
-        *self.places.entry(text).or_insert_with(|| {
+        let next = self.indexes.len() as u64;
+        *self.indexes.entry(text).or_insert_with(|| {
             bytes(&mut self.out, 4, text.as_bytes());
             next
         })
@@ -184,7 +184,7 @@ impl<'a> RequestSymbols<'a> {
 }
 
 fn second(items: &[RemoteItem], families: &MetadataByFamily) -> Vec<u8> {
-    let mut symbols = RequestSymbols { places: HashMap::new(), out: Vec::new() };
+    let mut symbols = RequestSymbols { indexes: HashMap::new(), out: Vec::new() };
     // The format wants the empty text first.
     symbols.place("");
     let mut all = Vec::new();

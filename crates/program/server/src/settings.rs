@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::ShownConfig;
+use api::DisplayedConfig;
 use block::ObjectStoreConfig;
 use cluster::MemberRole;
 use cluster::command::FirstIngester;
@@ -85,7 +85,7 @@ pub(crate) struct ProcessSettings {
     /// Whether a standalone process only scrapes and sends.
     pub(crate) is_agent: bool,
     /// The configuration that the API shows.
-    pub(crate) redacted: Arc<RwLock<ShownConfig>>,
+    pub(crate) redacted: Arc<RwLock<DisplayedConfig>>,
     /// Whether there is no configuration file, and the process scrapes itself.
     pub(crate) scrapes_itself: bool,
     pub(crate) cluster: ClusterSettings,

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use crate::ApiError;
-use crate::endpoint::ApiAnswer;
+use crate::endpoint::ApiResponse;
 use crate::params::Params;
 use crate::query_api::QueryApi;
 use crate::targets::rfc3339;
@@ -13,9 +13,9 @@ use crate::targets::rfc3339;
 const TOP_DEFAULT: usize = 100;
 
 /// Lists the running and waiting queries, oldest first.
-pub(crate) async fn list(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
-    let active = served.queries.active(&params.caller);
-    Ok(ApiAnswer::new(active.len() * 8, move |json| {
+pub(crate) async fn list(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
+    let active = api.queries.active(&params.caller);
+    Ok(ApiResponse::new(active.len() * 8, move |json| {
         json.array(&active, |json, query| {
             json.object(|json| {
                 json.count("id", query.id);
@@ -31,11 +31,11 @@ pub(crate) async fn list(served: Arc<QueryApi>, params: Params) -> Result<ApiAns
 }
 
 /// Lists the cost of recent queries by query text, most expensive first.
-pub(crate) async fn top(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
+pub(crate) async fn top(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
     let limit = params.limit()?.unwrap_or(TOP_DEFAULT);
-    let mut costs = served.queries.costs(&params.caller);
+    let mut costs = api.queries.costs(&params.caller);
     costs.truncate(limit);
-    Ok(ApiAnswer::new(costs.len() * 10, move |json| {
+    Ok(ApiResponse::new(costs.len() * 10, move |json| {
         json.array(&costs, |json, cost| {
             json.object(|json| {
                 json.text("query", &cost.text);
@@ -53,11 +53,11 @@ pub(crate) async fn top(served: Arc<QueryApi>, params: Params) -> Result<ApiAnsw
 }
 
 /// Cancels the query whose id is in the path.
-pub(crate) async fn cancel(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
+pub(crate) async fn cancel(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
     let id = &params.path;
-    let fault = |_| ApiError::parameter("id", format!("{id:?} is not the id of a query"));
-    if !served.queries.cancel(&params.caller, id.parse().map_err(fault)?) {
+    let to_error = |_| ApiError::parameter("id", format!("{id:?} is not the id of a query"));
+    if !api.queries.cancel(&params.caller, id.parse().map_err(to_error)?) {
         return Err(ApiError::NotFound(format!("there is no active query with the id {id}")));
     }
-    Ok(ApiAnswer::new(1, |json| json.text_map([("status", "cancelled")])))
+    Ok(ApiResponse::new(1, |json| json.text_map([("status", "cancelled")])))
 }

@@ -12,26 +12,26 @@ use crate::params::{Params, parsing};
 use crate::query_api::QueryApi;
 use crate::sources::Admin;
 
-pub(crate) fn admin(served: &QueryApi) -> Result<&Arc<dyn Admin>, ApiError> {
-    served.admin.as_ref().ok_or(ApiError::AdminDisabled)
+pub(crate) fn admin(api: &QueryApi) -> Result<&Arc<dyn Admin>, ApiError> {
+    api.admin.as_ref().ok_or(ApiError::AdminDisabled)
 }
 
-pub(crate) async fn delete_series(served: Arc<QueryApi>, params: Params) -> Result<(), ApiError> {
-    let admin = admin(&served)?;
-    let (selectors, range) = selection(&served, &params).await?;
+pub(crate) async fn delete_series(api: Arc<QueryApi>, params: Params) -> Result<(), ApiError> {
+    let admin = admin(&api)?;
+    let (selectors, range) = selection(&api, &params).await?;
     Ok(admin.delete_series(selectors, range).await?)
 }
 
 /// Reads what to delete: at least one `match[]`; optional `start` and `end`, both inclusive.
 pub(crate) async fn selection(
-    served: &QueryApi,
+    api: &QueryApi,
     params: &Params,
 ) -> Result<(Vec<Vec<Matcher>>, TimeRange), ApiError> {
     if params.all("match[]").next().is_none() {
         return Err(ApiError::BadData("no match[] parameter provided".to_owned()));
     }
     let range = params.range()?;
-    let parser = served.queries.engine().config().parser;
+    let parser = api.queries.engine().config().parser;
     let selectors = parsing::selectors(params.selector_texts(), parser, matchers).await?;
     Ok((selectors.map_err(|reason| ApiError::parameter("match[]", reason))?, range))
 }
@@ -41,12 +41,12 @@ fn matchers(text: &str, options: ParserOptions) -> Result<Vec<Matcher>, String> 
     promql::parse_matchers(text, options).map_err(|error| error.to_string())
 }
 
-pub(crate) async fn clean_tombstones(served: Arc<QueryApi>, _: Params) -> Result<(), ApiError> {
-    Ok(admin(&served)?.clean_tombstones().await?)
+pub(crate) async fn clean_tombstones(api: Arc<QueryApi>, _: Params) -> Result<(), ApiError> {
+    Ok(admin(&api)?.clean_tombstones().await?)
 }
 
-pub(crate) async fn snapshot(served: Arc<QueryApi>, _: Params) -> Result<(), ApiError> {
-    admin(&served)?;
+pub(crate) async fn snapshot(api: Arc<QueryApi>, _: Params) -> Result<(), ApiError> {
+    admin(&api)?;
     let text = "snapshots are not supported: blocks are in the object store, which norn backup copies";
     Err(ApiError::NotFound(text.to_owned()))
 }

@@ -7,7 +7,7 @@ use model::Regexp;
 
 use crate::ApiError;
 use crate::admin::admin;
-use crate::endpoint::ApiAnswer;
+use crate::endpoint::ApiResponse;
 use crate::params::{Params, parse_bool};
 use crate::query_api::QueryApi;
 
@@ -15,14 +15,14 @@ use crate::query_api::QueryApi;
 const PATTERN_BYTES_MAX: usize = 4096;
 
 /// Lists the blocks in force at this querier, and says whether more can be added here.
-pub(crate) async fn list(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
+pub(crate) async fn list(api: Arc<QueryApi>, _: Params) -> Result<ApiResponse, ApiError> {
     let mut all = Vec::new();
-    for (source, blocks) in served.queries.blocks().by_source() {
+    for (source, blocks) in api.queries.blocks().by_source() {
         all.extend(blocks.iter().map(|block| (source, block.clone())));
     }
-    Ok(ApiAnswer::new(all.len() * 8, move |json| {
+    Ok(ApiResponse::new(all.len() * 8, move |json| {
         json.object(|json| {
-            json.member("changeable").boolean(served.admin.is_some());
+            json.member("changeable").boolean(api.admin.is_some());
             json.member("blocks").array(&all, |json, (source, block)| {
                 json.object(|json| {
                     json.text("source", source);
@@ -40,8 +40,8 @@ pub(crate) async fn list(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, 
 }
 
 /// Takes the keys of an entry of `norn.blocked_queries` as parameters.
-pub(crate) async fn block(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
-    let admin = admin(&served)?;
+pub(crate) async fn block(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
+    let admin = admin(&api)?;
     let pattern = pattern(&params)?.to_owned();
     let mut regex = None;
     if flag(&params, "regex")? {
@@ -59,13 +59,13 @@ pub(crate) async fn block(served: Arc<QueryApi>, params: Params) -> Result<ApiAn
         includes_rules: flag(&params, "include_rules")?,
     };
     admin.block_query(block).await?;
-    Ok(ApiAnswer::new(1, |json| json.text_map([("status", "blocked")])))
+    Ok(ApiResponse::new(1, |json| json.text_map([("status", "blocked")])))
 }
 
 /// Removes the block with a `pattern`.
-pub(crate) async fn unblock(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
-    admin(&served)?.unblock_query(pattern(&params)?).await?;
-    Ok(ApiAnswer::new(1, |json| json.text_map([("status", "unblocked")])))
+pub(crate) async fn unblock(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
+    admin(&api)?.unblock_query(pattern(&params)?).await?;
+    Ok(ApiResponse::new(1, |json| json.text_map([("status", "unblocked")])))
 }
 
 fn pattern(params: &Params) -> Result<&str, ApiError> {

@@ -10,7 +10,7 @@
 //!
 //! Without a spike, or without a suspect that passes, no cause is named. `tests/routes/incidents.rs` measures the method.
 
-mod answer;
+mod findings;
 mod spike;
 mod suspects;
 mod tracks;
@@ -23,15 +23,15 @@ use promql::ast::{BinaryOp, NodeKind};
 use promql::{Expr, MatrixSeries, QueryError, QueryOptions, QueryValue, SeriesPart};
 use storage::MemoryReservation;
 
-use self::answer::{Cause, Findings, Movement};
+use self::findings::{Cause, Findings, Movement};
 use self::spike::GraphLine;
 use self::tracks::{Measure, Tracks};
 use crate::ApiError;
-use crate::endpoint::ApiAnswer;
+use crate::endpoint::ApiResponse;
 use crate::params::Params;
-use crate::query::{options, reach};
+use crate::query::{options, read_scope};
 use crate::query_api::QueryApi;
-use crate::sources::{Asked, Reach, Steps};
+use crate::sources::{QueryRequest, ReadScope, Steps};
 
 /// Maximum number of parts analysed per query.
 const PARTS_MAX: usize = 4;
@@ -98,29 +98,29 @@ struct PartTracks {
 
 /// One request, with what its queries have left behind.
 struct Investigation {
-    served: Arc<QueryApi>,
+    api: Arc<QueryApi>,
     expr: Arc<Expr>,
     options: QueryOptions,
-    reach: Reach,
+    scope: ReadScope,
     step_ms: i64,
     warnings: BTreeSet<String>,
-    /// Results stay reserved until the answer is made of them.
+    /// Results stay reserved until the response is made of them.
     held: Vec<Arc<MemoryReservation>>,
 }
 
 /// `query`; optional `time`, `step` (of the graph), `series` (labels of the line under the pointer, as JSON), `range` (compares
 /// `time` with so long before, instead of looking for a spike), `limit`, and the options of `query`.
-pub(crate) async fn changes(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
-    let time_ms = params.time_or("time", served.queries.now_ms())?;
+pub(crate) async fn changes(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
+    let time_ms = params.time_or("time", api.queries.now_ms())?;
     let range_ms = positive_ms(&params, "range")?;
     let pointed = pointed_line(&params)?;
-    let limit = params.limit()?.unwrap_or(LIMIT_DEFAULT).min(answer::limit_max(params.get("query")));
+    let limit = params.limit()?.unwrap_or(LIMIT_DEFAULT).min(findings::limit_max(params.get("query")));
     let mut case = Investigation {
-        expr: Arc::new(served.parsed_query(&params).await?.map_err(QueryError::Parse)?),
-        options: options(&params, served.queries.engine())?,
-        reach: reach(&params),
+        expr: Arc::new(api.parsed_query(&params).await?.map_err(QueryError::Parse)?),
+        options: options(&params, api.queries.engine())?,
+        scope: read_scope(&params),
         step_ms: positive_ms(&params, "step")?.unwrap_or(STEP_MS),
-        served,
+        api,
         warnings: BTreeSet::new(),
         held: Vec::new(),
     };
@@ -149,8 +149,8 @@ pub(crate) async fn changes(served: Arc<QueryApi>, params: Params) -> Result<Api
     let expr = Arc::clone(&case.expr);
     let findings =
         off_thread(move || Findings::new(&expr, compared, movement, &parts, causes, limit)).await?;
-    let answer = ApiAnswer::new(findings.weight(), move |json| findings.write(json));
-    Ok(answer.with_notices(case.warnings.into_iter().collect(), Vec::new()))
+    let response = ApiResponse::new(findings.weight(), move |json| findings.write(json));
+    Ok(response.with_notices(case.warnings.into_iter().collect(), Vec::new()))
 }
 
 fn positive_ms(params: &Params, name: &'static str) -> Result<Option<i64>, ApiError> {
@@ -190,7 +190,7 @@ impl Investigation {
         pointed: Option<LabelSet>,
     ) -> Result<Option<(Comparison, Movement)>, ApiError> {
         let step_ms = self.step_ms;
-        let after = ((self.served.queries.now_ms() - time_ms) / step_ms).clamp(0, POINTS_AFTER);
+        let after = ((self.api.queries.now_ms() - time_ms) / step_ms).clamp(0, POINTS_AFTER);
         let steps =
             Steps { start_ms: time_ms - POINTS_BEFORE * step_ms, end_ms: time_ms + after * step_ms, step_ms };
         let mut lines = self.evaluate(&self.expr.to_string(), steps).await?;
@@ -319,8 +319,8 @@ impl Investigation {
     }
 
     async fn evaluate(&mut self, query: &str, steps: Steps) -> Result<Vec<MatrixSeries>, ApiError> {
-        let asked = Asked { text: query, steps };
-        let (result, _) = self.served.queries.run(asked, self.reach.clone(), self.options.clone()).await?;
+        let request = QueryRequest { text: query, steps };
+        let (result, _) = self.api.queries.run(request, self.scope.clone(), self.options.clone()).await?;
         self.warnings.extend(result.warnings);
         self.held.push(result.memory);
         Ok(match result.value {

@@ -16,7 +16,7 @@
 use std::sync::Arc;
 
 use crate::ApiError;
-use crate::endpoint::ApiAnswer;
+use crate::endpoint::ApiResponse;
 use crate::json_writer::{JsonWriter, Members};
 use crate::params::Params;
 use crate::query_api::QueryApi;
@@ -36,22 +36,22 @@ const OWN_VALUES_SEARCHED_MAX: usize = 10_000;
 const ELEMENTS_PER_ENTRY: usize = 12;
 
 /// Returns the members, shards and jobs for `/api/v1/status/cluster`.
-pub(crate) async fn cluster(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
-    let mut status = served.cluster.cluster().await?;
+pub(crate) async fn cluster(api: Arc<QueryApi>, _: Params) -> Result<ApiResponse, ApiError> {
+    let mut status = api.cluster.cluster().await?;
     let warnings = std::mem::take(&mut status.warnings);
     let replicas: usize = status.shards.iter().map(|shard| 1 + shard.replicas.len()).sum();
     let weight = (status.members.len() + replicas + status.jobs.len()) * ELEMENTS_PER_ENTRY;
     let write = move |json: &mut JsonWriter| write_cluster(json, &status);
-    Ok(ApiAnswer::new(weight, write).with_notices(warnings, Vec::new()))
+    Ok(ApiResponse::new(weight, write).with_notices(warnings, Vec::new()))
 }
 
 /// Returns how much of each series limit is used.
-pub(crate) async fn limits(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
+pub(crate) async fn limits(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
     let values_max = number(&params, "limit", 1, VALUES_MAX, VALUES_DEFAULT)?;
     let mut limits = match params.caller.own().limited() {
-        None => served.cluster.limits(values_max).await?,
+        None => api.cluster.limits(values_max).await?,
         Some(own) => {
-            let mut limits = served.cluster.limits(OWN_VALUES_SEARCHED_MAX).await?;
+            let mut limits = api.cluster.limits(OWN_VALUES_SEARCHED_MAX).await?;
             limits.values.retain(|one| limits.label == own.label() && own.values().contains(&one.value));
             limits.series = limits.values.iter().map(|one| one.series).sum();
             limits.values.truncate(values_max);
@@ -61,16 +61,16 @@ pub(crate) async fn limits(served: Arc<QueryApi>, params: Params) -> Result<ApiA
     let warnings = std::mem::take(&mut limits.warnings);
     let weight = limits.values.len() * ELEMENTS_PER_ENTRY;
     let write = move |json: &mut JsonWriter| write_limits(json, &limits);
-    Ok(ApiAnswer::new(weight, write).with_notices(warnings, Vec::new()))
+    Ok(ApiResponse::new(weight, write).with_notices(warnings, Vec::new()))
 }
 
 /// Returns a page of the catalogue for `/api/v1/status/blocks`.
-pub(crate) async fn blocks(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
+pub(crate) async fn blocks(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
     let limit = number(&params, "limit", 1, BLOCKS_MAX, BLOCKS_DEFAULT)?;
     let offset = number(&params, "offset", 0, usize::MAX, 0)?;
-    // Sorting is part of the writing, which runs off the async threads for large answers.
-    Ok(ApiAnswer::new(BLOCKS_MAX * ELEMENTS_PER_ENTRY, move |json| {
-        let page = served.cluster.blocks(offset, limit);
+    // Sorting is part of the writing, which runs off the async threads for large responses.
+    Ok(ApiResponse::new(BLOCKS_MAX * ELEMENTS_PER_ENTRY, move |json| {
+        let page = api.cluster.blocks(offset, limit);
         json.object(|json| {
             json.count("total", page.total);
             json.count("offset", offset);
@@ -81,9 +81,9 @@ pub(crate) async fn blocks(served: Arc<QueryApi>, params: Params) -> Result<ApiA
 }
 
 /// `/api/v1/status/tsdb/blocks`: the newest blocks that queries read, in Prometheus's format.
-pub(crate) async fn tsdb_blocks(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
-    Ok(ApiAnswer::new(BLOCKS_MAX * ELEMENTS_PER_ENTRY, move |json| {
-        let mut page = served.cluster.blocks(0, BLOCKS_MAX);
+pub(crate) async fn tsdb_blocks(api: Arc<QueryApi>, _: Params) -> Result<ApiResponse, ApiError> {
+    Ok(ApiResponse::new(BLOCKS_MAX * ELEMENTS_PER_ENTRY, move |json| {
+        let mut page = api.cluster.blocks(0, BLOCKS_MAX);
         page.blocks.retain(|block| block.tombstoned.is_none());
         json.object(|json| json.member("blocks").array(&page.blocks, write_tsdb_block));
     }))

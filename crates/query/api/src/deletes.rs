@@ -8,22 +8,22 @@ use storage::{LabelRequest, Queryable};
 
 use crate::ApiError;
 use crate::admin::{admin, selection};
-use crate::endpoint::ApiAnswer;
+use crate::endpoint::ApiResponse;
 use crate::params::Params;
 use crate::query_api::QueryApi;
 use crate::sources::Completeness;
 
 /// Default number of metrics and of series that a preview names.
-const SHOWN_DEFAULT: usize = 100;
+const DISPLAYED_DEFAULT: usize = 100;
 
 /// Takes the parameters of `delete_series`, and `limit`: counts the series that it would touch, and names some.
-pub(crate) async fn preview(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
-    admin(&served)?;
-    let shown = params.limit()?.unwrap_or(SHOWN_DEFAULT);
-    let (selectors, range) = selection(&served, &params).await?;
+pub(crate) async fn preview(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
+    admin(&api)?;
+    let displayed = params.limit()?.unwrap_or(DISPLAYED_DEFAULT);
+    let (selectors, range) = selection(&api, &params).await?;
     let request = LabelRequest { selectors, range, limit: None };
     let run = async |data: Arc<dyn Queryable>| Ok(data.series(&request).await?);
-    let found = served.queries.read_own(&params.caller, Completeness::Exact, run).await?;
+    let found = api.queries.read_own(&params.caller, Completeness::Exact, run).await?;
     let mut series: Vec<LabelSet> = found.values;
     let series_count = series.len();
     let mut by_name: BTreeMap<&str, usize> = BTreeMap::new();
@@ -32,9 +32,9 @@ pub(crate) async fn preview(served: Arc<QueryApi>, params: Params) -> Result<Api
     let mut metrics: Vec<(&str, usize)> = by_name.into_iter().collect();
     metrics.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
     let metrics: Vec<_> =
-        metrics.into_iter().take(shown).map(|(name, count)| (name.to_owned(), count)).collect();
-    series.truncate(shown);
-    let answer = ApiAnswer::new(series.len() * 8, move |json| {
+        metrics.into_iter().take(displayed).map(|(name, count)| (name.to_owned(), count)).collect();
+    series.truncate(displayed);
+    let response = ApiResponse::new(series.len() * 8, move |json| {
         json.object(|json| {
             json.count("seriesCount", series_count);
             json.count("metricCount", metric_count);
@@ -47,15 +47,15 @@ pub(crate) async fn preview(served: Arc<QueryApi>, params: Params) -> Result<Api
             json.member("series").array(&series, |json, labels| json.labels(labels));
         });
     });
-    Ok(answer.with_notices(found.warnings, Vec::new()))
+    Ok(response.with_notices(found.warnings, Vec::new()))
 }
 
 /// Lists the deletes whose samples are still stored, oldest first. Open ends of a range are left out.
-pub(crate) async fn list(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
-    let deletes = admin(&served)?.deletes();
+pub(crate) async fn list(api: Arc<QueryApi>, _: Params) -> Result<ApiResponse, ApiError> {
+    let deletes = admin(&api)?.deletes();
     let text =
         |time_ms: TimestampMs| jiff::Timestamp::from_millisecond(time_ms.0).ok().map(|time| time.to_string());
-    Ok(ApiAnswer::new(deletes.len() * 8, move |json| {
+    Ok(ApiResponse::new(deletes.len() * 8, move |json| {
         json.array(&deletes, |json, delete| {
             json.object(|json| {
                 json.text("id", &delete.id);
@@ -83,7 +83,7 @@ pub(crate) async fn list(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, 
 }
 
 /// Cancels the delete that the path names.
-pub(crate) async fn cancel(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
-    admin(&served)?.cancel_delete(&params.path).await?;
-    Ok(ApiAnswer::new(1, |json| json.text_map([("status", "cancelled")])))
+pub(crate) async fn cancel(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
+    admin(&api)?.cancel_delete(&params.path).await?;
+    Ok(ApiResponse::new(1, |json| json.text_map([("status", "cancelled")])))
 }

@@ -1,4 +1,4 @@
-//! From a request to an answer: parameters in, Prometheus's envelope out, compressed when the caller accepts gzip.
+//! From a request to a response: parameters in, Prometheus's envelope out, compressed when the caller accepts gzip.
 //!
 //! Large results are written and compressed off the async threads. When the caller goes away, the handler's future is
 //! dropped, and the query with it.
@@ -21,7 +21,7 @@ use crate::json_writer::JsonWriter;
 use crate::origin::RequestOrigin;
 use crate::params::Params;
 use crate::query::arrow::ResultTable;
-use crate::query::reach;
+use crate::query::read_scope;
 use crate::query_api::QueryApi;
 use crate::sources::Completeness;
 
@@ -31,39 +31,39 @@ pub(crate) const INLINE_WEIGHT_MAX: usize = 2048;
 const GZIP_BYTES_MIN: usize = 1400;
 /// About how many bytes an element takes, to reserve the buffer in one piece.
 pub(crate) const BYTES_PER_ELEMENT: usize = 32;
-/// The request headers that choose the form of an answer.
+/// The request headers that choose the form of a response.
 pub(crate) const VARY: &str = "Accept, Accept-Encoding";
 
 type WriteData = Box<dyn FnOnce(&mut JsonWriter) + Send>;
 
 /// A handler of any type, so that the code around it is compiled once for all routes.
-type BoxedHandler = Arc<dyn Fn(Params) -> BoxFuture<'static, Result<ApiAnswer, ApiError>> + Send + Sync>;
+type BoxedHandler = Arc<dyn Fn(Params) -> BoxFuture<'static, Result<ApiResponse, ApiError>> + Send + Sync>;
 
 /// A result that is not yet written.
-pub(crate) struct ApiAnswer {
-    data: AnswerData,
+pub(crate) struct ApiResponse {
+    data: ResponseData,
     warnings: Vec<String>,
     infos: Vec<String>,
 }
 
-enum AnswerData {
+enum ResponseData {
     Json { weight: usize, write: WriteData },
     Arrow(Box<ResultTable>),
 }
 
-impl ApiAnswer {
-    /// Creates an answer from a closure that writes its `data`; `weight` is about how many elements that has.
+impl ApiResponse {
+    /// Creates a response from a closure that writes its `data`; `weight` is about how many elements that has.
     pub(crate) fn new(weight: usize, write: impl FnOnce(&mut JsonWriter) + Send + 'static) -> Self {
-        let data = AnswerData::Json { weight, write: Box::new(write) };
+        let data = ResponseData::Json { weight, write: Box::new(write) };
         Self { data, warnings: Vec::new(), infos: Vec::new() }
     }
 
-    /// Creates an answer that is an Arrow stream, without the envelope.
+    /// Creates a response that is an Arrow stream, without the envelope.
     pub(crate) fn from_table(table: ResultTable) -> Self {
-        Self { data: AnswerData::Arrow(Box::new(table)), warnings: Vec::new(), infos: Vec::new() }
+        Self { data: ResponseData::Arrow(Box::new(table)), warnings: Vec::new(), infos: Vec::new() }
     }
 
-    /// Adds warnings and infos to the answer.
+    /// Adds warnings and infos to the response.
     pub(crate) fn with_notices(self, warnings: Vec<String>, infos: Vec<String>) -> Self {
         Self { warnings, infos, ..self }
     }
@@ -90,33 +90,33 @@ fn envelope(weight: usize, write: WriteData, warnings: &[String], infos: &[Strin
 }
 
 /// Serves a handler for GET and POST alike.
-pub(crate) fn route<H, F>(served: &Arc<QueryApi>, handler: H, reply: Reply) -> Handlers
+pub(crate) fn route<H, F>(api: &Arc<QueryApi>, handler: H, reply: Reply) -> Handlers
 where
     H: Fn(Arc<QueryApi>, Params) -> F + Clone + Send + Sync + 'static,
-    F: Future<Output = Result<ApiAnswer, ApiError>> + Send + 'static,
+    F: Future<Output = Result<ApiResponse, ApiError>> + Send + 'static,
 {
-    route_on(&[Method::GET, Method::POST], served, handler).replying(reply)
+    route_on(&[Method::GET, Method::POST], api, handler).replying(reply)
 }
 
 /// Serves a handler that changes something, for POST only.
-pub(crate) fn post_route<H, F>(served: &Arc<QueryApi>, handler: H, reply: Reply) -> Handlers
+pub(crate) fn post_route<H, F>(api: &Arc<QueryApi>, handler: H, reply: Reply) -> Handlers
 where
     H: Fn(Arc<QueryApi>, Params) -> F + Clone + Send + Sync + 'static,
-    F: Future<Output = Result<ApiAnswer, ApiError>> + Send + 'static,
+    F: Future<Output = Result<ApiResponse, ApiError>> + Send + 'static,
 {
-    route_on(&[Method::POST], served, handler).replying(reply)
+    route_on(&[Method::POST], api, handler).replying(reply)
 }
 
 /// Serves a handler that changes stored data and returns no body, for POST and PUT.
-pub(crate) fn admin_route<H, F>(served: &Arc<QueryApi>, handler: H) -> Handlers
+pub(crate) fn admin_route<H, F>(api: &Arc<QueryApi>, handler: H) -> Handlers
 where
     H: Fn(Arc<QueryApi>, Params) -> F + Clone + Send + Sync + 'static,
     F: Future<Output = Result<(), ApiError>> + Send + 'static,
 {
-    let served = Arc::clone(served);
+    let api = Arc::clone(api);
     let serve = move |request: Request| async move {
         let done = match Params::read(request).await {
-            Ok(params) => handler(served, params).await,
+            Ok(params) => handler(api, params).await,
             Err(error) => Err(error),
         };
         match done {
@@ -127,16 +127,13 @@ where
     on(&[Method::POST, Method::PUT], serve).replying(Reply::Nothing)
 }
 
-fn route_on<H, F>(methods: &[Method], served: &Arc<QueryApi>, handler: H) -> Handlers
+fn route_on<H, F>(methods: &[Method], api: &Arc<QueryApi>, handler: H) -> Handlers
 where
     H: Fn(Arc<QueryApi>, Params) -> F + Clone + Send + Sync + 'static,
-    F: Future<Output = Result<ApiAnswer, ApiError>> + Send + 'static,
+    F: Future<Output = Result<ApiResponse, ApiError>> + Send + 'static,
 {
-    let served = Arc::clone(served);
-    answering(
-        methods,
-        Arc::new(move |params| Box::pin(handler(Arc::clone(&served), served.with_defaults(params)))),
-    )
+    let api = Arc::clone(api);
+    answering(methods, Arc::new(move |params| Box::pin(handler(Arc::clone(&api), api.with_defaults(params)))))
 }
 
 fn answering(methods: &[Method], handler: BoxedHandler) -> Handlers {
@@ -147,13 +144,13 @@ fn answering(methods: &[Method], handler: BoxedHandler) -> Handlers {
             Ok(params) => params,
             Err(error) => return refuse(&error),
         };
-        let allows_partial = reach(&params).completeness == Completeness::Partial;
-        let answer = match origin.around(handler(params)).await {
-            Ok(answer) => answer,
+        let allows_partial = read_scope(&params).completeness == Completeness::Partial;
+        let reply = match origin.around(handler(params)).await {
+            Ok(reply) => reply,
             Err(error) => return refuse(&error),
         };
-        let may_be_partial = allows_partial || !answer.warnings.is_empty();
-        let mut response = respond(answer, takes_gzip).await;
+        let may_be_partial = allows_partial || !reply.warnings.is_empty();
+        let mut response = respond(reply, takes_gzip).await;
         if may_be_partial {
             // A cache in front, such as Thanos's Query Frontend, would keep the hole after the cluster is back.
             response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -163,11 +160,11 @@ fn answering(methods: &[Method], handler: BoxedHandler) -> Handlers {
     on(methods, serve)
 }
 
-async fn respond(answer: ApiAnswer, takes_gzip: bool) -> Response {
-    let ApiAnswer { data, warnings, infos } = answer;
+async fn respond(reply: ApiResponse, takes_gzip: bool) -> Response {
+    let ApiResponse { data, warnings, infos } = reply;
     let (weight, write) = match data {
-        AnswerData::Json { weight, write } => (weight, write),
-        AnswerData::Arrow(table) => {
+        ResponseData::Json { weight, write } => (weight, write),
+        ResponseData::Arrow(table) => {
             return table.respond(warnings, infos, takes_gzip).await.unwrap_or_else(|error| refuse(&error));
         }
     };
@@ -221,7 +218,7 @@ fn json_response(status: StatusCode, body: Vec<u8>) -> Response {
     response
 }
 
-/// Returns whether a caller accepts compressed answers.
+/// Returns whether a caller accepts compressed responses.
 pub(crate) fn takes_gzip(headers: &HeaderMap) -> bool {
     let accepted = headers.get_all(header::ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok());
     accepted.flat_map(|value| value.split(',')).any(|part| {

@@ -48,7 +48,7 @@ pub enum ApiError {
         /// How many may wait.
         queued_max: usize,
     },
-    /// The query was refused a place because of its tenant's other queries.
+    /// The query was refused a permit because of its tenant's other queries.
     #[error("{message}")]
     TenantLimit {
         /// The limit that was reached.
@@ -132,7 +132,7 @@ impl ApiError {
         (row.http, row.prometheus)
     }
 
-    /// Returns the tenant's limit on places or memory that caused the error.
+    /// Returns the tenant's limit on permits or memory that caused the error.
     pub(crate) fn tenant_limit(&self) -> Option<TenantLimit> {
         let memory = match self {
             Self::TenantLimit { limit, .. } => return Some(*limit),
@@ -145,7 +145,7 @@ impl ApiError {
         matches!(memory, MemoryError::Tenant { .. }).then_some(TenantLimit::QueryMemory)
     }
 
-    /// Returns whether a fresh view may give an answer.
+    /// Returns whether a fresh view may give a response.
     pub(crate) fn is_conflict(&self) -> bool {
         self.kind() == ErrorKind::Conflict
     }

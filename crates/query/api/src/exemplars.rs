@@ -6,28 +6,28 @@ use model::{Exemplar, SeriesExemplars};
 use storage::{LabelRequest, LabelResponse};
 
 use crate::ApiError;
-use crate::endpoint::ApiAnswer;
+use crate::endpoint::ApiResponse;
 use crate::json_writer::JsonWriter;
 use crate::params::Params;
-use crate::query::reach;
+use crate::query::read_scope;
 use crate::query_api::QueryApi;
 
 /// `query`, whose selectors count, and optional `start` and `end`. A query without a selector has none.
-pub(crate) async fn exemplars(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
+pub(crate) async fn exemplars(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
     let range = params.range()?;
     if range.is_empty() {
         return Err(ApiError::BadData("end timestamp must not be before start timestamp".to_owned()));
     }
-    let query = served.parsed_query(&params).await?.map_err(|e| ApiError::BadData(e.to_string()))?;
+    let query = api.parsed_query(&params).await?.map_err(|e| ApiError::BadData(e.to_string()))?;
     let selectors: Vec<_> = query.selectors().map(<[_]>::to_vec).collect();
     if selectors.is_empty() {
-        return Ok(ApiAnswer::new(0, |json| json.raw("[]")));
+        return Ok(ApiResponse::new(0, |json| json.raw("[]")));
     }
     let request = LabelRequest { selectors, range, limit: None };
     let run = async |data: Arc<dyn storage::Queryable>| Ok(data.exemplars(&request).await?);
-    let LabelResponse { values, warnings } = served.queries.read(reach(&params), run).await?;
+    let LabelResponse { values, warnings } = api.queries.read(read_scope(&params), run).await?;
     let weight = values.iter().map(|series| 4 + series.exemplars.len() * 4).sum();
-    Ok(ApiAnswer::new(weight, move |json| json.array(&values, write_series))
+    Ok(ApiResponse::new(weight, move |json| json.array(&values, write_series))
         .with_notices(warnings, Vec::new()))
 }
 

@@ -8,12 +8,12 @@ use promql::{
 use storage::ClusterRead;
 
 use crate::ApiError;
-use crate::endpoint::ApiAnswer;
+use crate::endpoint::ApiResponse;
 use crate::json_writer::{JsonWriter, Members};
 use crate::params::Params;
-use crate::query::{options, reach, steps};
+use crate::query::{options, read_scope, steps};
 use crate::query_api::QueryApi;
-use crate::sources::{Asked, Steps};
+use crate::sources::{QueryRequest, Steps};
 
 /// Maximum length of a node's text in the output; its position is always reported in full.
 const TEXT_BYTES_MAX: usize = 80;
@@ -21,35 +21,34 @@ const TEXT_BYTES_MAX: usize = 80;
 const ELEMENTS_PER_NODE: usize = 10;
 
 /// Explains `query` at `time`, or from `start` to `end` in steps of `step`; runs it unless `analyze=false`.
-pub(crate) async fn explain(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
+pub(crate) async fn explain(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
     let query = params.get("query").to_owned();
     // An explanation needs the cost of the whole query.
-    let options =
-        QueryOptions { explain: true, use_cache: false, ..options(&params, served.queries.engine())? };
+    let options = QueryOptions { explain: true, use_cache: false, ..options(&params, api.queries.engine())? };
     let is_range = !params.get("step").is_empty();
-    let range = if is_range { Some(steps(&params, served.queries.limits().points_max)?) } else { None };
-    let time_ms = params.time_or("time", served.queries.now_ms())?;
-    let asked = Asked { text: &query, steps: range.unwrap_or(Steps::instant(time_ms)) };
+    let range = if is_range { Some(steps(&params, api.queries.limits().points_max)?) } else { None };
+    let time_ms = params.time_or("time", api.queries.now_ms())?;
+    let requested = QueryRequest { text: &query, steps: range.unwrap_or(Steps::instant(time_ms)) };
     let (explanation, pushed) = if params.get("analyze") == "false" {
-        (explain_only(served.queries.engine(), asked, &options).await?, Vec::new())
+        (explain_only(api.queries.engine(), requested, &options).await?, Vec::new())
     } else {
-        let (result, _) = served.queries.run(asked, reach(&params), options).await?;
+        let (result, _) = api.queries.run(requested, read_scope(&params), options).await?;
         (result.explanation.map(|one| *one).unwrap_or_default(), result.pushed.runs)
     };
     let weight = explanation.nodes.len() * ELEMENTS_PER_NODE;
-    Ok(ApiAnswer::new(weight, move |json| write(json, &query, &explanation, &pushed, 0)))
+    Ok(ApiResponse::new(weight, move |json| write(json, &query, &explanation, &pushed, 0)))
 }
 
 async fn explain_only(
     engine: &Engine,
-    asked: Asked<'_>,
+    requested: QueryRequest<'_>,
     options: &QueryOptions,
 ) -> Result<QueryExplanation, ApiError> {
-    let Steps { start_ms, end_ms, step_ms } = asked.steps;
-    if asked.steps.is_instant() {
-        return Ok(engine.explain_instant(asked.text, start_ms, options).await?);
+    let Steps { start_ms, end_ms, step_ms } = requested.steps;
+    if requested.steps.is_instant() {
+        return Ok(engine.explain_instant(requested.text, start_ms, options).await?);
     }
-    Ok(engine.explain_range(asked.text, start_ms, end_ms, step_ms, options).await?)
+    Ok(engine.explain_range(requested.text, start_ms, end_ms, step_ms, options).await?)
 }
 
 /// Writes an explanation.

@@ -9,7 +9,7 @@ use promql::function::FunctionSpec;
 use promql::{EngineConfig, FeatureGate};
 
 use crate::ApiError;
-use crate::endpoint::ApiAnswer;
+use crate::endpoint::ApiResponse;
 use crate::params::Params;
 use crate::query_api::QueryApi;
 
@@ -131,15 +131,12 @@ const OPERATORS: [&str; 33] = [
 const EXPERIMENTAL_OPERATORS: [&str; 2] = ["limit_ratio", "limitk"];
 
 /// Answers requests for `/api/v1/features`.
-pub(crate) async fn features(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
-    let mut categories = categories(served.queries.engine().config());
-    let is_given = |flag: &str| served.status.flags.get(flag).is_some_and(|value| value == "true");
+pub(crate) async fn features(api: Arc<QueryApi>, _: Params) -> Result<ApiResponse, ApiError> {
+    let mut categories = categories(api.queries.engine().config());
+    let is_given = |flag: &str| api.status.flags.get(flag).is_some_and(|value| value == "true");
     let lifecycle = is_given("web.enable-lifecycle");
-    categories
-        .entry("api")
-        .or_default()
-        .extend([("admin", served.admin.is_some()), ("lifecycle", lifecycle)]);
-    Ok(ApiAnswer::new(categories.values().map(BTreeMap::len).sum(), move |json| {
+    categories.entry("api").or_default().extend([("admin", api.admin.is_some()), ("lifecycle", lifecycle)]);
+    Ok(ApiResponse::new(categories.values().map(BTreeMap::len).sum(), move |json| {
         json.object(|json| {
             for (name, category) in &categories {
                 json.member(name).object(|json| {

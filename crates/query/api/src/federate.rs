@@ -26,18 +26,18 @@ use crate::ApiError;
 use crate::endpoint::{compress, takes_gzip};
 use crate::params::Params;
 use crate::query_api::QueryApi;
-use crate::sources::{Completeness, Reach};
+use crate::sources::{Completeness, ReadScope};
 use families::Newest;
 use format::{FederateFormat, Wire};
 use protobuf_text::Layout;
 
 /// Serves the handler.
-pub(crate) fn route(served: &Arc<QueryApi>) -> Handlers {
-    let served = Arc::clone(served);
+pub(crate) fn route(api: &Arc<QueryApi>) -> Handlers {
+    let api = Arc::clone(api);
     get(async move |request: Request| {
         let takes_gzip = takes_gzip(request.headers());
         let format = FederateFormat::negotiate(request.headers());
-        match respond(&served, request, format, takes_gzip).await {
+        match respond(&api, request, format, takes_gzip).await {
             Ok(body) => {
                 let content_type = [(header::CONTENT_TYPE, format.content_type())];
                 let mut response = (content_type, body).into_response();
@@ -59,18 +59,18 @@ fn refuse(error: &ApiError) -> Response {
 }
 
 async fn respond(
-    served: &Arc<QueryApi>,
+    api: &Arc<QueryApi>,
     request: Request,
     format: FederateFormat,
     takes_gzip: bool,
 ) -> Result<Vec<u8>, ApiError> {
     let params = Params::read(request).await?;
-    let selectors = served.selectors(&params, ApiError::BadData).await?;
-    served.queries.note_usage(&params.caller, "federation", &selectors);
-    let engine = served.queries.engine();
-    let now_ms = served.queries.now_ms();
+    let selectors = api.selectors(&params, ApiError::BadData).await?;
+    api.queries.note_usage(&params.caller, "federation", &selectors);
+    let engine = api.queries.engine();
+    let now_ms = api.queries.now_ms();
     let range = TimeRange::new(now_ms - engine.config().lookback_ms, now_ms);
-    let memory = served.queries.memory_of(&params.caller);
+    let memory = api.queries.memory_of(&params.caller);
     let requests = &selectors;
     let held = &memory;
     let run = |data: Arc<dyn Queryable>| async move {
@@ -80,7 +80,7 @@ async fn respond(
         }
         Ok::<_, ApiError>(sets)
     };
-    let sets = served.queries.read(Reach::new(&params.caller, Completeness::Strict), run).await?;
+    let sets = api.queries.read(ReadScope::new(&params.caller, Completeness::Strict), run).await?;
     let mut reserved = memory.empty();
     let written = tokio::task::spawn_blocking(move || {
         let newest = newest(&sets, range)?;
@@ -123,7 +123,7 @@ fn newest(sets: &[SeriesSet], range: TimeRange) -> Result<Vec<Newest>, ApiError>
     Ok(newest)
 }
 
-/// Returns the memory that the labels of a series take while the answer is written: two working copies, and one for each
+/// Returns the memory that the labels of a series take while the response is written: two working copies, and one for each
 /// line.
 fn label_bytes(series: &Newest, wire: Wire) -> usize {
     let lines = match &series.value {

@@ -5,16 +5,16 @@
 use std::sync::Arc;
 
 use crate::ApiError;
-use crate::endpoint::ApiAnswer;
+use crate::endpoint::ApiResponse;
 use crate::params::Params;
 use crate::query_api::QueryApi;
 use crate::targets::rfc3339;
 
 const ELEMENTS_PER_PAIR: usize = 5;
 
-pub(crate) async fn list(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
-    let pairs = served.cluster.ha_pairs();
-    Ok(ApiAnswer::new(pairs.len() * ELEMENTS_PER_PAIR, move |json| {
+pub(crate) async fn list(api: Arc<QueryApi>, _: Params) -> Result<ApiResponse, ApiError> {
+    let pairs = api.cluster.ha_pairs();
+    Ok(ApiResponse::new(pairs.len() * ELEMENTS_PER_PAIR, move |json| {
         json.object(|json| {
             json.member("pairs").array(&pairs, |json, pair| {
                 json.object(|json| {

@@ -15,12 +15,12 @@ use promql::{Expr, QueryError, QueryOptions, QueryValue};
 use storage::{LabelRequest, Queryable};
 
 use crate::ApiError;
-use crate::endpoint::ApiAnswer;
+use crate::endpoint::ApiResponse;
 use crate::joins;
 use crate::params::Params;
-use crate::query::{options, reach};
+use crate::query::{options, read_scope};
 use crate::query_api::QueryApi;
-use crate::sources::{Asked, Reach, Steps};
+use crate::sources::{QueryRequest, ReadScope, Steps};
 
 /// Maximum number of selectors checked per query.
 const SELECTORS_MAX: usize = 8;
@@ -54,23 +54,23 @@ struct Hint {
 
 /// A query without a result.
 struct EmptyQuery<'a> {
-    served: &'a QueryApi,
+    api: &'a QueryApi,
     expr: Expr,
     time_ms: TimestampMs,
     options: QueryOptions,
-    reach: Reach,
+    scope: ReadScope,
 }
 
 /// `query`, and optional `time` and the options of `query`.
-pub(crate) async fn hints(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
-    let engine = served.queries.engine();
-    let expr = served.parsed_query(&params).await?.map_err(QueryError::Parse)?;
+pub(crate) async fn hints(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
+    let engine = api.queries.engine();
+    let expr = api.parsed_query(&params).await?.map_err(QueryError::Parse)?;
     let riddle = EmptyQuery {
-        served: &served,
+        api: &api,
         expr,
-        time_ms: params.time_or("time", served.queries.now_ms())?,
+        time_ms: params.time_or("time", api.queries.now_ms())?,
         options: options(&params, engine)?,
-        reach: reach(&params),
+        scope: read_scope(&params),
     };
     let mut hints = riddle.missing_series().await?;
     if hints.is_empty() {
@@ -83,7 +83,7 @@ pub(crate) async fn hints(served: Arc<QueryApi>, params: Params) -> Result<ApiAn
         hints.extend(riddle.unmet_condition());
     }
     hints.truncate(HINTS_MAX);
-    Ok(ApiAnswer::new(hints.len() * 4, move |json| {
+    Ok(ApiResponse::new(hints.len() * 4, move |json| {
         json.array(&hints, |json, hint| {
             json.object(|json| {
                 json.text("text", &hint.text);
@@ -178,12 +178,12 @@ impl EmptyQuery<'_> {
             if found.is_empty() {
                 found = values.iter().map(String::as_str).take(1).collect();
             }
-            let shown = format!("{}{}{}", wrong.name, wrong.op.as_str(), quote(&wrong.value));
+            let displayed = format!("{}{}{}", wrong.name, wrong.op.as_str(), quote(&wrong.value));
             let hint = |value: Option<&str>| {
                 let other = value.map(|value| Matcher::equal(Arc::clone(&wrong.name), value));
                 let text = match value {
                     Some(value) => {
-                        format!("No series has {shown}. Did you mean {}={}?", wrong.name, quote(value))
+                        format!("No series has {displayed}. Did you mean {}={}?", wrong.name, quote(value))
                     }
                     None => format!("No series has the label {}.", wrong.name),
                 };
@@ -238,7 +238,7 @@ impl EmptyQuery<'_> {
 
     /// Names the labels that keep the two sides of an operator apart.
     async fn unmatched_join(&self, params: &Params) -> Result<Option<Hint>, ApiError> {
-        let found = joins::examine(self.served, params, &self.expr).await?;
+        let found = joins::examine(self.api, params, &self.expr).await?;
         Ok(found.into_iter().find(joins::Join::matches_nothing).and_then(|join| {
             let query = join.suggestion.unwrap_or_else(|| self.expr.text_of(join.left));
             Some(Hint { text: join.problem?, query, time_ms: None })
@@ -259,8 +259,8 @@ impl EmptyQuery<'_> {
     async fn last_seen(&self, selector: &str) -> Result<Option<TimestampMs>, ApiError> {
         let steps = Steps { start_ms: self.time_ms - PAST_MS, end_ms: self.time_ms, step_ms: PAST_STEP_MS };
         let query = format!("count({selector})");
-        let asked = Asked { text: &query, steps };
-        let (result, _) = self.served.queries.run(asked, self.reach.clone(), self.options.clone()).await?;
+        let request = QueryRequest { text: &query, steps };
+        let (result, _) = self.api.queries.run(request, self.scope.clone(), self.options.clone()).await?;
         let QueryValue::Matrix(series) = &result.value else { return Ok(None) };
         Ok(series.first().and_then(|series| series.points.last()).map(|(time_ms, _)| *time_ms))
     }
@@ -298,8 +298,8 @@ impl EmptyQuery<'_> {
     }
 
     async fn instant(&self, query: &str) -> Result<QueryValue, ApiError> {
-        let asked = Asked { text: query, steps: Steps::instant(self.time_ms) };
-        let (result, _) = self.served.queries.run(asked, self.reach.clone(), self.options.clone()).await?;
+        let request = QueryRequest { text: query, steps: Steps::instant(self.time_ms) };
+        let (result, _) = self.api.queries.run(request, self.scope.clone(), self.options.clone()).await?;
         Ok(result.value)
     }
 
@@ -307,13 +307,13 @@ impl EmptyQuery<'_> {
     async fn matches(&self, matchers: &[Matcher]) -> Result<bool, ApiError> {
         let request = LabelRequest { limit: Some(1), ..self.request(matchers.to_vec()) };
         let run = async |data: Arc<dyn Queryable>| Ok(data.series(&request).await?);
-        Ok(!self.served.queries.read(self.reach.clone(), run).await?.values.is_empty())
+        Ok(!self.api.queries.read(self.scope.clone(), run).await?.values.is_empty())
     }
 
     async fn values(&self, label: &str, matchers: Vec<Matcher>) -> Result<Vec<String>, ApiError> {
         let request = self.request(matchers);
         let run = async |data: Arc<dyn Queryable>| Ok(data.label_values(label, &request).await?);
-        Ok(self.served.queries.read(self.reach.clone(), run).await?.values)
+        Ok(self.api.queries.read(self.scope.clone(), run).await?.values)
     }
 
     fn request(&self, matchers: Vec<Matcher>) -> LabelRequest {

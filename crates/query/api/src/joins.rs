@@ -9,11 +9,11 @@ use promql::ast::{BinaryExpr, BinaryOp, MatchCardinality, NodeId, NodeKind, Valu
 use promql::{Expr, QueryError, QueryValue};
 
 use crate::ApiError;
-use crate::endpoint::ApiAnswer;
+use crate::endpoint::ApiResponse;
 use crate::params::Params;
-use crate::query::{options, reach};
+use crate::query::{options, read_scope};
 use crate::query_api::QueryApi;
-use crate::sources::{Asked, Steps};
+use crate::sources::{QueryRequest, Steps};
 
 /// Maximum number of operators checked per query; each takes two queries.
 const JOINS_MAX: usize = 8;
@@ -41,10 +41,10 @@ impl Join {
 }
 
 /// `query`, and optional `time` and the options of `query`.
-pub(crate) async fn joins(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
-    let expr = served.parsed_query(&params).await?.map_err(QueryError::Parse)?;
-    let found = examine(&served, &params, &expr).await?;
-    Ok(ApiAnswer::new(found.len() * 8, move |json| {
+pub(crate) async fn joins(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
+    let expr = api.parsed_query(&params).await?.map_err(QueryError::Parse)?;
+    let found = examine(&api, &params, &expr).await?;
+    Ok(ApiResponse::new(found.len() * 8, move |json| {
         json.array(&found, |json, join| {
             json.object(|json| {
                 json.text("query", &expr.text_of(join.node));
@@ -65,7 +65,7 @@ pub(crate) async fn joins(served: Arc<QueryApi>, params: Params) -> Result<ApiAn
 }
 
 /// Examines the joins of the request's query, inner ones first, up to the first that makes the query fail.
-pub(crate) async fn examine(served: &QueryApi, params: &Params, expr: &Expr) -> Result<Vec<Join>, ApiError> {
+pub(crate) async fn examine(api: &QueryApi, params: &Params, expr: &Expr) -> Result<Vec<Join>, ApiError> {
     let is_vector = |id| expr.type_of(id) == ValueType::Vector;
     let operators = expr.nodes().filter_map(|(id, node)| match &node.kind {
         // `or` and `unless` are there for the series that do not match.
@@ -77,8 +77,8 @@ pub(crate) async fn examine(served: &QueryApi, params: &Params, expr: &Expr) -> 
     let operators: Vec<_> = operators.take(JOINS_MAX).collect();
     let mut found = Vec::new();
     for (node, binary) in operators {
-        let left = labels_of(served, params, &expr.text_of(binary.lhs)).await?;
-        let right = labels_of(served, params, &expr.text_of(binary.rhs)).await?;
+        let left = labels_of(api, params, &expr.text_of(binary.lhs)).await?;
+        let right = labels_of(api, params, &expr.text_of(binary.rhs)).await?;
         let operands = Operands { binary: binary.clone(), sides: [left, right] };
         let query = params.get("query").to_owned();
         let rhs_start = expr.node(binary.rhs).span.start as usize;
@@ -94,11 +94,11 @@ pub(crate) async fn examine(served: &QueryApi, params: &Params, expr: &Expr) -> 
     Ok(found)
 }
 
-async fn labels_of(served: &QueryApi, params: &Params, query: &str) -> Result<Vec<LabelSet>, ApiError> {
-    let queries = &served.queries;
+async fn labels_of(api: &QueryApi, params: &Params, query: &str) -> Result<Vec<LabelSet>, ApiError> {
+    let queries = &api.queries;
     let time_ms = params.time_or("time", queries.now_ms())?;
-    let asked = Asked { text: query, steps: Steps::instant(time_ms) };
-    let (result, _) = queries.run(asked, reach(params), options(params, queries.engine())?).await?;
+    let requested = QueryRequest { text: query, steps: Steps::instant(time_ms) };
+    let (result, _) = queries.run(requested, read_scope(params), options(params, queries.engine())?).await?;
     let QueryValue::Vector(samples) = result.value else { return Ok(Vec::new()) };
     Ok(samples.into_iter().map(|sample| sample.labels.without(&[METRIC_NAME])).collect())
 }

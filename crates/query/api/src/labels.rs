@@ -7,56 +7,56 @@ use model::MetricMetadata;
 use storage::{LabelRequest, LabelResponse};
 
 use crate::ApiError;
-use crate::endpoint::{ApiAnswer, BYTES_PER_ELEMENT};
+use crate::endpoint::{ApiResponse, BYTES_PER_ELEMENT};
 use crate::escape::unescape;
 use crate::params::Params;
-use crate::query::reach;
+use crate::query::read_scope;
 use crate::query_api::QueryApi;
 
 /// `/api/v1/labels`: optional `match[]`, `start`, `end`, `limit`.
-pub(crate) async fn names(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
-    let request = request(&served, &params).await?;
+pub(crate) async fn names(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
+    let request = request(&api, &params).await?;
     let run = async |data: Arc<dyn storage::Queryable>| Ok(data.label_names(&request).await?);
-    Ok(texts(served.queries.read(reach(&params), run).await?))
+    Ok(texts(api.queries.read(read_scope(&params), run).await?))
 }
 
 /// `/api/v1/label/{name}/values`: optional `match[]`, `start`, `end`, `limit`.
-pub(crate) async fn values(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
+pub(crate) async fn values(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
     let name = unescape(&params.path);
     if name.is_empty() {
         return Err(ApiError::BadData(format!("invalid label name: {name:?}")));
     }
-    let request = request(&served, &params).await?;
+    let request = request(&api, &params).await?;
     let run = async |data: Arc<dyn storage::Queryable>| Ok(data.label_values(&name, &request).await?);
-    Ok(texts(served.queries.read(reach(&params), run).await?))
+    Ok(texts(api.queries.read(read_scope(&params), run).await?))
 }
 
 /// `/api/v1/series`: at least one `match[]`; optional `start`, `end`, `limit`.
-pub(crate) async fn series(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
+pub(crate) async fn series(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
     if params.all("match[]").next().is_none() {
         return Err(ApiError::BadData("no match[] parameter provided".to_owned()));
     }
     let limit = params.limit()?;
     let range = params.range()?;
-    let selectors = served.selectors(&params, |reason| ApiError::parameter("match[]", reason)).await?;
+    let selectors = api.selectors(&params, |reason| ApiError::parameter("match[]", reason)).await?;
     let request = LabelRequest { selectors, range, limit };
     let run = async |data: Arc<dyn storage::Queryable>| Ok(data.series(&request).await?);
-    let found = served.queries.read(reach(&params), run).await?;
+    let found = api.queries.read(read_scope(&params), run).await?;
     // Quotes and punctuation add less than half to the stored form of usual labels.
     let bytes: usize = found.values.iter().map(|labels| labels.as_bytes().len() * 3 / 2).sum();
-    let answer = ApiAnswer::new(bytes / BYTES_PER_ELEMENT, move |json| {
+    let response = ApiResponse::new(bytes / BYTES_PER_ELEMENT, move |json| {
         json.array(&found.values, |json, labels| json.labels(labels));
     });
-    Ok(answer.with_notices(found.warnings, Vec::new()))
+    Ok(response.with_notices(found.warnings, Vec::new()))
 }
 
 /// `/api/v1/metadata`: optional `metric`, `limit` (families), `limit_per_metric`.
-pub(crate) async fn metadata(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
+pub(crate) async fn metadata(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
     let families_max = count(&params, "limit")?;
     let entries_max = count(&params, "limit_per_metric")?;
     let family = Some(params.get("metric")).filter(|family| !family.is_empty());
     let run = async |data: Arc<dyn storage::Queryable>| Ok(data.metadata(family).await?);
-    let LabelResponse { mut values, warnings } = served.queries.read(reach(&params), run).await?;
+    let LabelResponse { mut values, warnings } = api.queries.read(read_scope(&params), run).await?;
     batch::owners::unmark_metadata(&mut values);
     let mut families: BTreeMap<String, Vec<MetricMetadata>> = BTreeMap::new();
     for entry in values {
@@ -66,7 +66,7 @@ pub(crate) async fn metadata(served: Arc<QueryApi>, params: Params) -> Result<Ap
         }
     }
     let weight = families.len() * 4;
-    let answer = ApiAnswer::new(weight, move |json| {
+    let response = ApiResponse::new(weight, move |json| {
         json.raw("{");
         for (at, (family, entries)) in families.iter().take(families_max.unwrap_or(usize::MAX)).enumerate() {
             json.key(at, family);
@@ -81,7 +81,7 @@ pub(crate) async fn metadata(served: Arc<QueryApi>, params: Params) -> Result<Ap
         }
         json.raw("}");
     });
-    Ok(answer.with_notices(warnings, Vec::new()))
+    Ok(response.with_notices(warnings, Vec::new()))
 }
 
 /// Returns a count; `None` when it is not given or negative, which means all.
@@ -96,14 +96,14 @@ fn count(params: &Params, name: &'static str) -> Result<Option<usize>, ApiError>
     Ok(usize::try_from(count).ok().filter(|_| !is_all))
 }
 
-async fn request(served: &QueryApi, params: &Params) -> Result<LabelRequest, ApiError> {
+async fn request(api: &QueryApi, params: &Params) -> Result<LabelRequest, ApiError> {
     let limit = params.limit()?;
     let range = params.range()?;
-    let selectors = served.selectors(params, ApiError::BadData).await?;
+    let selectors = api.selectors(params, ApiError::BadData).await?;
     Ok(LabelRequest { selectors, range, limit })
 }
 
-fn texts(found: LabelResponse<String>) -> ApiAnswer {
+fn texts(found: LabelResponse<String>) -> ApiResponse {
     let LabelResponse { values, warnings } = found;
-    ApiAnswer::new(values.len(), move |json| json.texts(&values)).with_notices(warnings, Vec::new())
+    ApiResponse::new(values.len(), move |json| json.texts(&values)).with_notices(warnings, Vec::new())
 }

@@ -4,7 +4,7 @@
 //! It knows neither heads nor blocks nor peers. Pushed samples are received by the crate `intake`.
 //!
 //! Read in this order: [`sources`] (the ports), [`queries`] (which query runs when), `params` (request parameters),
-//! `endpoint` (from a request to an answer), then the handlers `query`, `changes`, `hints`, `syntax`, `labels`,
+//! `endpoint` (from a request to a response), then the handlers `query`, `changes`, `hints`, `syntax`, `labels`,
 //! `targets`, `rules`, `status`, `cluster`, `admin`.
 //!
 //! Source: Prometheus `web/api/v1/api.go`, and its error texts.
@@ -62,11 +62,11 @@ pub use queries::{ActiveQuery, BlockList, Queries, QueryAdmission, QueryContext,
 pub use query_api::QueryApi;
 pub use routes::query_routes;
 pub use sources::{
-    ActiveAlert, ActiveTarget, Admin, AlertList, Alertmanagers, Asked, BlockStatus, BlocksPage,
-    ClusterSource, ClusterStatus, Completeness, DeleteStatus, DroppedTarget, HaPairStatus, IngesterHealth,
+    ActiveAlert, ActiveTarget, Admin, AlertList, Alertmanagers, BlockStatus, BlocksPage, ClusterSource,
+    ClusterStatus, Completeness, DeleteStatus, DisplayedConfig, DroppedTarget, HaPairStatus, IngesterHealth,
     JobStatus, LimitedValue, MemberStatus, OtherCluster, ProcessStatus, QueryLimits, QueryObserver,
-    QueryReport, RaftStatus, Reach, ReadCluster, RelabelRule, RelabelStep, ReplicaStatus, RetentionStatus,
-    Rule, RuleGroup, RuleGroups, RuleKind, RulesSource, SeriesLimits, ShardStatus, ShownConfig, Steps,
+    QueryReport, QueryRequest, RaftStatus, ReadCluster, ReadScope, RelabelRule, RelabelStep, ReplicaStatus,
+    RetentionStatus, Rule, RuleGroup, RuleGroups, RuleKind, RulesSource, SeriesLimits, ShardStatus, Steps,
     TargetMetadata, Targets, TargetsMetadata, TargetsSource, UnappliedSetting, UsageSource, ViewSource,
     own_rules, own_targets,
 };

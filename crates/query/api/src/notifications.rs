@@ -10,13 +10,13 @@ use axum::response::sse::{Event, KeepAlive, Sse};
 use futures::stream::pending;
 
 use crate::ApiError;
-use crate::endpoint::ApiAnswer;
+use crate::endpoint::ApiResponse;
 use crate::params::Params;
 use crate::query_api::QueryApi;
 
 /// Answers requests for `/api/v1/notifications`.
-pub(crate) async fn list(_: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
-    Ok(ApiAnswer::new(0, |json| json.texts(&[])))
+pub(crate) async fn list(_: Arc<QueryApi>, _: Params) -> Result<ApiResponse, ApiError> {
+    Ok(ApiResponse::new(0, |json| json.texts(&[])))
 }
 
 /// Keeps the stream open; there are no notifications to send.

@@ -40,8 +40,8 @@ impl RequestOrigin {
     }
 
     /// Runs the handler's future; during it, [`RequestOrigin::current`] returns this origin.
-    pub(crate) fn around<F: Future>(self, answer: F) -> impl Future<Output = F::Output> {
-        ORIGIN.scope(Arc::new(self), answer)
+    pub(crate) fn around<F: Future>(self, response: F) -> impl Future<Output = F::Output> {
+        ORIGIN.scope(Arc::new(self), response)
     }
 
     /// Returns the request that the caller answers; `None` when it answers none.

@@ -1,6 +1,6 @@
 //! `/api/v1/status/self_metrics`: the metrics of this process, for clients that cannot wait for a scrape.
 //!
-//! The answer has the shape that protobuf's JSON gives the families of Prometheus's exposition.
+//! The response has the shape that protobuf's JSON gives the families of Prometheus's exposition.
 //!
 //! Source: Prometheus `web/api/v1/api.go`, `client_model/io/prometheus/client/metrics.proto`.
 
@@ -11,7 +11,7 @@ use model::{LabelSet, MatchOp, Matcher, MetricType};
 use scrape::{ExpositionEntry, ExpositionFormat, ExpositionParser, HistogramForm, ParseError};
 
 use crate::ApiError;
-use crate::endpoint::ApiAnswer;
+use crate::endpoint::ApiResponse;
 use crate::json_writer::{JsonWriter, Members};
 use crate::params::{Params, parsing};
 use crate::query_api::QueryApi;
@@ -42,7 +42,7 @@ struct OwnSeries {
 }
 
 /// Optional `metric_name_pattern`, which must match the whole name.
-pub(crate) async fn self_metrics(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
+pub(crate) async fn self_metrics(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
     let pattern = match params.get("metric_name_pattern") {
         "" => None,
         pattern => {
@@ -53,12 +53,12 @@ pub(crate) async fn self_metrics(served: Arc<QueryApi>, params: Params) -> Resul
         }
     };
     // Collectors read files, so they run off the async threads.
-    let read = tokio::task::spawn_blocking(move || families((served.metrics)().as_bytes())).await;
+    let read = tokio::task::spawn_blocking(move || families((api.metrics)().as_bytes())).await;
     let mut families = read
         .map_err(|error| ApiError::Internal(error.to_string()))?
         .map_err(|error| ApiError::Internal(format!("cannot read this process's metrics: {error}")))?;
     families.retain(|family| pattern.as_ref().is_none_or(|pattern| pattern.matches(&family.name)));
-    Ok(ApiAnswer::new(families.len() * 10, move |json| json.array(&families, OwnFamily::write)))
+    Ok(ApiResponse::new(families.len() * 10, move |json| json.array(&families, OwnFamily::write)))
 }
 
 /// Reads an OpenMetrics text.
@@ -68,9 +68,11 @@ fn families(text: &[u8]) -> Result<Vec<OwnFamily>, ParseError> {
     while let Some(entry) = parser.next_entry()? {
         match entry {
             ExpositionEntry::Type { family, metric_type } => {
-                of_name(&mut families, family).metric_type = metric_type
+                family_named(&mut families, family).metric_type = metric_type
             }
-            ExpositionEntry::Help { family, help } => of_name(&mut families, family).help = help.into_owned(),
+            ExpositionEntry::Help { family, help } => {
+                family_named(&mut families, family).help = help.into_owned()
+            }
             ExpositionEntry::Sample(sample) => {
                 let Some(family) = families.last_mut() else {
                     continue;
@@ -88,7 +90,7 @@ fn families(text: &[u8]) -> Result<Vec<OwnFamily>, ParseError> {
 }
 
 /// Returns the last family if it has this name, else a new one.
-fn of_name<'a>(families: &'a mut Vec<OwnFamily>, name: &str) -> &'a mut OwnFamily {
+fn family_named<'a>(families: &'a mut Vec<OwnFamily>, name: &str) -> &'a mut OwnFamily {
     if families.last().is_none_or(|last| last.name != name) {
         families.push(OwnFamily { name: name.to_owned(), ..OwnFamily::default() });
     }

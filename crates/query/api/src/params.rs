@@ -88,8 +88,9 @@ impl Params {
         if self.get(name).is_empty() {
             return Ok(default_ms);
         }
-        let fault = |reason| ApiError::parameter(name, format!("invalid time value for '{name}': {reason}"));
-        parse_time(self.get(name)).map_err(fault)
+        let to_error =
+            |reason| ApiError::parameter(name, format!("invalid time value for '{name}': {reason}"));
+        parse_time(self.get(name)).map_err(to_error)
     }
 
     /// Returns the range of `start` and `end`, everything where they are not given.
@@ -128,12 +129,12 @@ impl Params {
 
 /// Returns the matchers of one selector, or a message if it is invalid.
 pub(crate) fn selector(text: &str, options: ParserOptions) -> Result<Vec<Matcher>, String> {
-    let shown = |error: promql::ParseError| match error.message.as_str() {
+    let display = |error: promql::ParseError| match error.message.as_str() {
         // Prometheus reports this error without a position.
         "match[] must contain at least one non-empty matcher" => error.message,
         _ => error.to_string(),
     };
-    promql::parse_selector_with(text, options).map_err(shown)
+    promql::parse_selector_with(text, options).map_err(display)
 }
 
 /// Parses a boolean in any form that Go accepts.

@@ -8,14 +8,14 @@
 //!    permit is released and its entry removed.
 //!
 //! Queries, reads of labels, the queries of rules and those of Grafana's alerts each have their own `gate`, where tenants take
-//! `turns`. Every view is `scoped` to its caller here, so no handler can forget that.
+//! `fair_semaphore`. Every view is `scoped` to its caller here, so no handler can forget that.
 
 mod blocked;
 mod context;
+mod fair_semaphore;
 mod gate;
 mod noting;
 mod scoped;
-mod turns;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -39,7 +39,7 @@ use crate::ApiError;
 use crate::costs::{Ended, EndedQuery, QueryCost};
 use crate::origin::RequestOrigin;
 use crate::sources::{
-    Asked, Completeness, QueryLimits, QueryObserver, QueryReport, Reach, Steps, ViewSource,
+    Completeness, QueryLimits, QueryObserver, QueryReport, QueryRequest, ReadScope, Steps, ViewSource,
 };
 
 /// How much of a query's text is kept while it runs, and after.
@@ -103,7 +103,7 @@ pub struct Queries {
     /// Apart from `gate`, so that a dashboard's slow queries do not block the editor's completion.
     label_gate: Arc<QueryGate>,
     rule_gate: Arc<QueryGate>,
-    /// For Grafana's alerts. Any client can claim to be one, so they get none of the places or memory of rules.
+    /// For Grafana's alerts. Any client can claim to be one, so they get none of the permits or memory of rules.
     alert_gate: Arc<QueryGate>,
     blocks: Arc<BlockList>,
     active: Mutex<RunningQueries>,
@@ -111,8 +111,8 @@ pub struct Queries {
 }
 
 /// Creates the tracing span of a query.
-fn query_span(asked: Asked<'_>) -> Span {
-    let Asked { text, steps } = asked;
+fn query_span(request: QueryRequest<'_>) -> Span {
+    let QueryRequest { text, steps } = request;
     let name = if steps.is_instant() { "promqlInstantQuery" } else { "promqlRangeQuery" };
     info_span!(
         target: "spans",
@@ -206,30 +206,32 @@ impl Queries {
     /// The errors of the engine; [`ApiError::QueueFull`] and [`ApiError::QueueTimeout`] when it gets no permit.
     pub async fn run(
         &self,
-        asked: Asked<'_>,
-        reach: Reach,
+        request: QueryRequest<'_>,
+        scope: ReadScope,
         mut options: QueryOptions,
     ) -> Result<(QueryResult, QueryReport), ApiError> {
-        let gate = if reach.is_from_alert { &self.alert_gate } else { &self.gate };
-        options.observer = self.usage_observer(&reach.caller, "query").filter(|_| reach.counts_usage);
-        self.run_tracked(gate, &*self.ports.views, asked, reach, options).instrument(query_span(asked)).await
+        let gate = if scope.is_from_alert { &self.alert_gate } else { &self.gate };
+        options.observer = self.usage_observer(&scope.caller, "query").filter(|_| scope.counts_usage);
+        self.run_tracked(gate, &*self.ports.views, request, scope, options)
+            .instrument(query_span(request))
+            .await
     }
 
-    /// Evaluates the query of a rule over the given views. No other query takes its place or its memory.
+    /// Evaluates the query of a rule over the given views. No other query takes its permit or its memory.
     ///
     /// # Errors
     /// Fails like [`Queries::run`].
     pub async fn run_rule(
         &self,
-        asked: Asked<'_>,
-        reach: Reach,
+        request: QueryRequest<'_>,
+        scope: ReadScope,
         views: &dyn ViewSource,
     ) -> Result<QueryResult, ApiError> {
-        let observer = self.usage_observer(&reach.caller, "rule");
+        let observer = self.usage_observer(&scope.caller, "rule");
         let options = QueryOptions { observer, ..QueryOptions::default() };
         let (result, _) = self
-            .run_tracked(&self.rule_gate, views, asked, reach, options)
-            .instrument(query_span(asked))
+            .run_tracked(&self.rule_gate, views, request, scope, options)
+            .instrument(query_span(request))
             .await?;
         Ok(result)
     }
@@ -239,8 +241,8 @@ impl Queries {
         &self,
         gate: &Arc<QueryGate>,
         views: &dyn ViewSource,
-        asked: Asked<'_>,
-        reach: Reach,
+        request: QueryRequest<'_>,
+        scope: ReadScope,
         options: QueryOptions,
     ) -> Result<(QueryResult, QueryReport), ApiError> {
         let engine_timeout = self.engine().timeout();
@@ -248,26 +250,26 @@ impl Queries {
         let control = self
             .engine()
             .for_rules(gate.is_for_rules)
-            .for_tenant(reach.caller.memory())
+            .for_tenant(scope.caller.memory())
             .control(Some(timeout));
-        let mut tracked = self.track(&reach.caller, asked, control);
-        let answer = match self.blocks.check(asked.text, &reach.caller, gate.is_for_rules) {
+        let mut tracked = self.track(&scope.caller, request, control);
+        let response = match self.blocks.check(request.text, &scope.caller, gate.is_for_rules) {
             Ok(()) => {
-                let context = QueryContext::new(gate, reach, tracked.began, timeout);
-                self.run_attempts(&mut tracked, context, views, asked, options).await
+                let context = QueryContext::new(gate, scope, tracked.began, timeout);
+                self.run_attempts(&mut tracked, context, views, request, options).await
             }
             Err(refusal) => {
                 tracked.report.is_blocked = true;
                 Err(refusal)
             }
         };
-        if let Err(error) = &answer {
+        if let Err(error) = &response {
             count_refusal(&tracked.caller, error);
             let reason = error.to_string();
             Span::current().record("otel.status_description", &reason);
             tracked.report.error = Some(reason);
         }
-        answer
+        response
     }
 
     /// Evaluates a query until its context accepts an attempt.
@@ -276,7 +278,7 @@ impl Queries {
         tracked: &mut TrackedQuery<'_>,
         mut context: QueryContext,
         views: &dyn ViewSource,
-        asked: Asked<'_>,
+        request: QueryRequest<'_>,
         mut options: QueryOptions,
     ) -> Result<(QueryResult, QueryReport), ApiError> {
         options.control = Some(tracked.control.clone());
@@ -288,7 +290,7 @@ impl Queries {
             options.implied_labels = views.implied_labels();
             options.timeout = Some(context.time_left());
             let span = info_span!(target: "spans", "promqlEval");
-            let outcome = self.evaluate(asked, Arc::clone(&view), &options).instrument(span).await;
+            let outcome = self.evaluate(request, Arc::clone(&view), &options).instrument(span).await;
             if !context.must_retry(&outcome) {
                 break (outcome?, view);
             }
@@ -321,20 +323,20 @@ impl Queries {
     }
 
     fn scoped_view(&self, views: &dyn ViewSource, context: &QueryContext) -> Arc<dyn Queryable> {
-        ScopedView::around(views.view(context), &context.reach().caller, self.ports.now_ms)
+        ScopedView::around(views.view(context), &context.read_scope().caller, self.ports.now_ms)
     }
 
     async fn evaluate(
         &self,
-        asked: Asked<'_>,
+        request: QueryRequest<'_>,
         view: Arc<dyn Queryable>,
         options: &QueryOptions,
     ) -> Result<QueryResult, ApiError> {
-        let Steps { start_ms, end_ms, step_ms } = asked.steps;
-        if asked.steps.is_instant() {
-            return Ok(self.engine().instant(view, asked.text, start_ms, options).await?);
+        let Steps { start_ms, end_ms, step_ms } = request.steps;
+        if request.steps.is_instant() {
+            return Ok(self.engine().instant(view, request.text, start_ms, options).await?);
         }
-        Ok(self.engine().range(view, asked.text, start_ms, end_ms, step_ms, options).await?)
+        Ok(self.engine().range(view, request.text, start_ms, end_ms, step_ms, options).await?)
     }
 
     /// Runs a read that is no PromQL query, such as one of labels, in its turn. `read` may be called again with a newer view.
@@ -343,10 +345,10 @@ impl Queries {
     /// The errors of `read`; [`ApiError::QueueFull`] and [`ApiError::QueueTimeout`] when it gets no permit.
     pub(crate) async fn read<T, F: Future<Output = Result<T, ApiError>>>(
         &self,
-        reach: Reach,
+        scope: ReadScope,
         read: impl Fn(Arc<dyn Queryable>) -> F,
     ) -> Result<T, ApiError> {
-        let mut context = self.read_context(reach);
+        let mut context = self.read_context(scope);
         let outcome = loop {
             if let Err(refusal) = context.admit().await {
                 break Err(refusal);
@@ -356,10 +358,10 @@ impl Queries {
                 break outcome;
             }
         };
-        outcome.inspect_err(|error| count_refusal(&context.reach().caller, error))
+        outcome.inspect_err(|error| count_refusal(&context.read_scope().caller, error))
     }
 
-    /// Runs a read for another system, with [`Reach::own`].
+    /// Runs a read for another system, with [`ReadScope::own`].
     ///
     /// # Errors
     /// The errors of `read`; [`ApiError::QueueFull`] and [`ApiError::QueueTimeout`] when it gets no permit.
@@ -369,7 +371,7 @@ impl Queries {
         completeness: Completeness,
         read: impl Fn(Arc<dyn Queryable>) -> F,
     ) -> Result<T, ApiError> {
-        self.read(Reach::own(caller, completeness), read).await
+        self.read(ReadScope::own(caller, completeness), read).await
     }
 
     /// Runs a read for the querier of another cluster. `read` takes a view of its own for each attempt. That view is not scoped,
@@ -382,7 +384,7 @@ impl Queries {
         completeness: Completeness,
         read: impl Fn(QueryAdmission) -> F,
     ) -> Result<T, ApiError> {
-        let mut context = self.read_context(Reach::new(&Caller::UNRESTRICTED, completeness));
+        let mut context = self.read_context(ReadScope::new(&Caller::UNRESTRICTED, completeness));
         loop {
             context.admit().await?;
             let outcome = read(context.admission()).await;
@@ -392,8 +394,8 @@ impl Queries {
         }
     }
 
-    fn read_context(&self, reach: Reach) -> QueryContext {
-        QueryContext::new(&self.label_gate, reach, Instant::now(), self.engine().timeout())
+    fn read_context(&self, scope: ReadScope) -> QueryContext {
+        QueryContext::new(&self.label_gate, scope, Instant::now(), self.engine().timeout())
     }
 
     /// Returns the queries that run or wait within the caller's scope, the oldest first.
@@ -430,10 +432,10 @@ impl Queries {
         true
     }
 
-    fn track(&self, caller: &Caller, asked: Asked<'_>, control: QueryControl) -> TrackedQuery<'_> {
+    fn track(&self, caller: &Caller, request: QueryRequest<'_>, control: QueryControl) -> TrackedQuery<'_> {
         self.ports.observer.started();
         let began = Instant::now();
-        let text = asked.text[..asked.text.floor_char_boundary(TEXT_BYTES_MAX)].into();
+        let text = request.text[..request.text.floor_char_boundary(TEXT_BYTES_MAX)].into();
         let entry = RunningQuery {
             scope: caller.readable().clone(),
             text,
@@ -447,7 +449,7 @@ impl Queries {
         let id = active.last_id;
         active.by_id.insert(id, entry);
         let report = QueryReport {
-            steps: Some(asked.steps),
+            steps: Some(request.steps),
             origin: RequestOrigin::current(),
             caller: caller.name().map(str::to_owned),
             tenant: caller.tenant().cloned(),

@@ -11,11 +11,11 @@ use std::time::Duration;
 use promql::{CostEstimate, Engine, QueryOptions, QueryResult, QueryStats, QueryValue};
 use storage::{ShardRead, StorageError};
 
-use crate::endpoint::{ApiAnswer, BYTES_PER_ELEMENT};
+use crate::endpoint::{ApiResponse, BYTES_PER_ELEMENT};
 use crate::json_writer::{JsonWriter, Members};
 use crate::params::{NANOS_PER_MS, Params, parse_bool, parse_duration_ns};
 use crate::query_api::QueryApi;
-use crate::sources::{Asked, Completeness, QueryReport, Reach, Steps};
+use crate::sources::{Completeness, QueryReport, QueryRequest, ReadScope, Steps};
 use crate::{ApiError, TRUNCATED, explain};
 use arrow::ResultTable;
 pub(crate) use options::options;
@@ -66,29 +66,29 @@ fn json_text(write: impl FnOnce(&mut JsonWriter)) -> String {
 
 /// `/api/v1/query`: `query`, and optional `time`, `timeout`, `lookback_delta`, `limit`, `stats`, `cost`,
 /// `max_series`, `max_samples_read`, `max_query_duration`, `max_source_resolution`.
-pub(crate) async fn instant(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
+pub(crate) async fn instant(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
     let limit = params.limit()?;
-    let time_ms = params.time_or("time", served.queries.now_ms())?;
-    evaluate(&served, &params, Steps::instant(time_ms), limit).await
+    let time_ms = params.time_or("time", api.queries.now_ms())?;
+    evaluate(&api, &params, Steps::instant(time_ms), limit).await
 }
 
 /// `/api/v1/query_range`: `query`, `start`, `end`, `step`, and the options of `query`.
-pub(crate) async fn range(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
+pub(crate) async fn range(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
     let limit = params.limit()?;
-    let steps = steps(&params, served.queries.limits().points_max)?;
-    evaluate(&served, &params, steps, limit).await
+    let steps = steps(&params, api.queries.limits().points_max)?;
+    evaluate(&api, &params, steps, limit).await
 }
 
 async fn evaluate(
-    served: &QueryApi,
+    api: &QueryApi,
     params: &Params,
     steps: Steps,
     limit: Option<usize>,
-) -> Result<ApiAnswer, ApiError> {
-    let (options, stats) = options_and_stats(params, served.queries.engine(), steps)?;
-    let estimate = cost::estimate_if_requested(served, params, steps, &options).await?;
-    let asked = Asked { text: params.get("query"), steps };
-    let (result, report) = served.queries.run(asked, reach(params), options).await?;
+) -> Result<ApiResponse, ApiError> {
+    let (options, stats) = options_and_stats(params, api.queries.engine(), steps)?;
+    let estimate = cost::estimate_if_requested(api, params, steps, &options).await?;
+    let request = QueryRequest { text: params.get("query"), steps };
+    let (result, report) = api.queries.run(request, read_scope(params), options).await?;
     let extras = ResultExtras { stats, report, estimate };
     Ok(respond(result, limit, params, extras)?.with_warning(stats_warning(params)))
 }
@@ -156,8 +156,8 @@ fn options_and_stats(
 /// them. With `count_usage=false`, a query that only inspects metrics does not count as their reader.
 ///
 /// Grafana's alert rules send the header `FromAlert`, and the same parameters as its panels. They ignore warnings, so they get
-/// a complete answer or an error.
-pub(crate) fn reach(params: &Params) -> Reach {
+/// a complete response or an error.
+pub(crate) fn read_scope(params: &Params) -> ReadScope {
     let is_from_alert = parse_bool(params.header("FromAlert")) == Some(true);
     let completeness = match parse_bool(params.get("partial_response")) {
         _ if is_from_alert => Completeness::Exact,
@@ -165,11 +165,11 @@ pub(crate) fn reach(params: &Params) -> Reach {
         _ => Completeness::Strict,
     };
     let counts_usage = parse_bool(params.get("count_usage")) != Some(false);
-    Reach {
+    ReadScope {
         clusters: clusters(params),
         is_from_alert,
         counts_usage,
-        ..Reach::new(&params.caller, completeness)
+        ..ReadScope::new(&params.caller, completeness)
     }
 }
 
@@ -184,7 +184,7 @@ fn respond(
     limit: Option<usize>,
     params: &Params,
     extras: ResultExtras,
-) -> Result<ApiAnswer, ApiError> {
+) -> Result<ApiResponse, ApiError> {
     let mut warnings = std::mem::take(&mut result.warnings);
     let infos = std::mem::take(&mut result.infos);
     if limit.is_some_and(|limit| truncate(&mut result.value, limit)) {
@@ -193,7 +193,7 @@ fn respond(
     let query = params.get("query").to_owned();
     if arrow::is_accepted(params.headers("Accept")) {
         let extras = extras.to_json(&result, &query);
-        return Ok(ApiAnswer::from_table(ResultTable { result, extras }).with_notices(warnings, infos));
+        return Ok(ApiResponse::from_table(ResultTable { result, extras }).with_notices(warnings, infos));
     }
     let weight = element_count(&result.value);
     // The text is reserved beside the value, and both are released when it is written.
@@ -208,7 +208,7 @@ fn respond(
         }
         json.raw("}");
     };
-    Ok(ApiAnswer::new(weight, write).with_notices(warnings, infos))
+    Ok(ApiResponse::new(weight, write).with_notices(warnings, infos))
 }
 
 /// Returns about how many JSON elements a value has.

@@ -34,15 +34,15 @@ use crate::sources::Completeness;
 const BODY_BYTES_MAX: usize = 1 << 20;
 /// How many queries one request has at most.
 const QUERIES_MAX: usize = 100;
-/// How many samples an answer has at most; Prometheus's default.
+/// How many samples a response has at most; Prometheus's default.
 const SAMPLES_MAX: usize = 50_000_000;
 
 const MEDIA_TYPE: &str = "application/x-protobuf";
 
 /// Serves the handler.
-pub(crate) fn route(served: &Arc<QueryApi>) -> Handlers {
-    let served = Arc::clone(served);
-    post(async move |request: Request| respond(&served, request).await.unwrap_or_else(|error| refuse(&error)))
+pub(crate) fn route(api: &Arc<QueryApi>) -> Handlers {
+    let api = Arc::clone(api);
+    post(async move |request: Request| respond(&api, request).await.unwrap_or_else(|error| refuse(&error)))
 }
 
 /// Errors are plain text, as senders of this protocol expect.
@@ -55,18 +55,18 @@ fn refuse(error: &ApiError) -> Response {
     (status, format!("{error}\n")).into_response()
 }
 
-async fn respond(served: &Arc<QueryApi>, request: Request) -> Result<Response, ApiError> {
+async fn respond(api: &Arc<QueryApi>, request: Request) -> Result<Response, ApiError> {
     let request_memory = request_memory(request.extensions());
     let caller = access::Caller::from_request(request.extensions());
     let body = read_body(request.into_body(), BODY_BYTES_MAX, &request_memory).await?;
     let (queries, form) = off_thread(move || decode(&body)).await?.map_err(ApiError::BadData)?;
     reserve_matchers(queries.iter().flat_map(|query| &query.matchers), &request_memory)?;
-    served.queries.note_usage(&caller, "remote read", queries.iter().map(|query| &query.matchers));
-    let memory = served.queries.memory_of(&caller);
+    api.queries.note_usage(&caller, "remote read", queries.iter().map(|query| &query.matchers));
+    let memory = api.queries.memory_of(&caller);
     let requests = &queries;
     let held = &memory;
     let run = |data: Arc<dyn Queryable>| async move {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         let mut samples = 0usize;
         for request in requests {
             let selected = data.select(request, held).await?;
@@ -74,11 +74,11 @@ async fn respond(served: &Arc<QueryApi>, request: Request) -> Result<Response, A
             if samples > SAMPLES_MAX {
                 return Err(too_many());
             }
-            answers.push((request.range, selected));
+            responses.push((request.range, selected));
         }
-        Ok(answers)
+        Ok(responses)
     };
-    let selected = served.queries.read_own(&caller, Completeness::Exact, run).await?;
+    let selected = api.queries.read_own(&caller, Completeness::Exact, run).await?;
     if form == ResponseType::StreamedXorChunks {
         return Ok(chunked::respond(selected));
     }
@@ -95,8 +95,8 @@ async fn respond(served: &Arc<QueryApi>, request: Request) -> Result<Response, A
         }
         compress(&ReadResponse { results })
     });
-    let fault = |error| ApiError::Internal(format!("the answer could not be written: {error}"));
-    let body = encoded.await.map_err(fault)??;
+    let to_error = |error| ApiError::Internal(format!("the answer could not be written: {error}"));
+    let body = encoded.await.map_err(to_error)??;
     Ok(([(header::CONTENT_TYPE, MEDIA_TYPE), (header::CONTENT_ENCODING, "snappy")], body).into_response())
 }
 
@@ -147,7 +147,7 @@ fn select_request(query: &ReadQuery) -> Result<SelectRequest, String> {
         matchers: Matcher::selector(parts).map_err(|error| error.to_string())?,
         range: TimeRange::from_ms(query.start_timestamp_ms, query.end_timestamp_ms),
         wanted: WantedSamples::All,
-        // Samples as they are; where only slots are left, the last one of each.
+        // Samples as they are; where only intervals are left, the last one of each.
         aggregate: IntervalAggregate::Last,
         resolution: ResolutionRange::default(),
         series_limit: None,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use model::{Matcher, TimestampMs};
 
 use crate::ApiError;
-use crate::endpoint::ApiAnswer;
+use crate::endpoint::ApiResponse;
 use crate::json_writer::{JsonWriter, Members};
 use crate::params::Params;
 use crate::query::clusters;
@@ -30,12 +30,12 @@ struct Wanted {
 
 /// Optional `type` (`alert`, `record`), `rule_name[]`, `rule_group[]`, `file[]` and `match[]`; with `group_limit` this many groups at a
 /// time, from `group_next_token` on. With `exclude_alerts` the rules' alerts are left out.
-pub(crate) async fn rules(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
-    let wanted = Wanted::read(&served, &params).await?;
+pub(crate) async fn rules(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
+    let wanted = Wanted::read(&api, &params).await?;
     let limit = page_size(&params)?;
     let alerts = if excludes_alerts(&params)? { AlertList::LeftOut } else { AlertList::Listed };
     let RuleGroups { mut groups, warnings } =
-        own_rules(&*served.rules, &params.caller, alerts, &clusters(&params)).await?;
+        own_rules(&*api.rules, &params.caller, alerts, &clusters(&params)).await?;
     for group in &mut groups {
         let is_meant = wanted.has_group(group);
         group.rules.retain(|rule| is_meant && wanted.has_rule(rule));
@@ -51,7 +51,7 @@ pub(crate) async fn rules(served: Arc<QueryApi>, params: Params) -> Result<ApiAn
     let next = groups.get(limit).map(RuleGroup::token);
     groups.truncate(limit);
     let weight = groups.iter().map(|group| 8 + group.rules.iter().map(Rule::weight).sum::<usize>()).sum();
-    let answer = ApiAnswer::new(weight, move |json| {
+    let response = ApiResponse::new(weight, move |json| {
         json.object(|json| {
             json.member("groups").array(&groups, |json, group| json.object(|json| group.write(json)));
             if let Some(next) = &next {
@@ -59,7 +59,7 @@ pub(crate) async fn rules(served: Arc<QueryApi>, params: Params) -> Result<ApiAn
             }
         });
     });
-    Ok(answer.with_notices(warnings, Vec::new()))
+    Ok(response.with_notices(warnings, Vec::new()))
 }
 
 /// Reads `exclude_alerts` as Go reads booleans.
@@ -94,12 +94,12 @@ fn page_size(params: &Params) -> Result<usize, ApiError> {
 }
 
 impl Wanted {
-    async fn read(served: &QueryApi, params: &Params) -> Result<Self, ApiError> {
+    async fn read(api: &QueryApi, params: &Params) -> Result<Self, ApiError> {
         let kind = params.get("type").to_lowercase();
         if !matches!(kind.as_str(), "" | "alert" | "record") {
             return Err(ApiError::parameter("type", format!("not supported value {kind:?}")));
         }
-        let selectors = served.selectors(params, ApiError::BadData).await?;
+        let selectors = api.selectors(params, ApiError::BadData).await?;
         // Grafana also sends these parameters with empty values.
         let list = |name: &'static str| {
             params.all(name).filter(|text| !text.is_empty()).map(str::to_owned).collect::<Vec<_>>()
@@ -129,23 +129,23 @@ impl Wanted {
 }
 
 /// All alerts that are pending or firing.
-pub(crate) async fn alerts(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
-    let found = own_rules(&*served.rules, &params.caller, AlertList::Listed, &clusters(&params)).await?;
+pub(crate) async fn alerts(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
+    let found = own_rules(&*api.rules, &params.caller, AlertList::Listed, &clusters(&params)).await?;
     let RuleGroups { groups, warnings } = found;
     let alerts = groups.into_iter().flat_map(|group| group.rules).filter_map(|rule| match rule.kind {
         RuleKind::Alerting { alerts, .. } => alerts,
         RuleKind::Recording => None,
     });
     let alerts: Vec<ActiveAlert> = alerts.flatten().collect();
-    let answer = ApiAnswer::new(8 + alerts.len() * ALERT_WEIGHT, move |json| {
+    let response = ApiResponse::new(8 + alerts.len() * ALERT_WEIGHT, move |json| {
         json.object(|json| {
             json.member("alerts").array(&alerts, |json, alert| json.object(|json| alert.write(json)));
         });
     });
-    Ok(answer.with_notices(warnings, Vec::new()))
+    Ok(response.with_notices(warnings, Vec::new()))
 }
 
-/// How many elements of an answer an alert counts for.
+/// How many elements of a response an alert counts for.
 const ALERT_WEIGHT: usize = 16;
 
 impl RuleGroup {
@@ -244,16 +244,16 @@ fn write_evaluation(json: &mut Members<'_>, seconds: f64, last_ms: TimestampMs) 
 }
 
 /// `/api/v1/alertmanagers`: the Alertmanagers that receive alerts.
-pub(crate) async fn alertmanagers(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
-    let Alertmanagers { active, dropped, warnings } = served.rules.alertmanagers().await?;
-    let answer = ApiAnswer::new(1 + active.len() + dropped.len(), move |json| {
+pub(crate) async fn alertmanagers(api: Arc<QueryApi>, _: Params) -> Result<ApiResponse, ApiError> {
+    let Alertmanagers { active, dropped, warnings } = api.rules.alertmanagers().await?;
+    let response = ApiResponse::new(1 + active.len() + dropped.len(), move |json| {
         json.object(|json| {
             for (name, urls) in [("activeAlertmanagers", &active), ("droppedAlertmanagers", &dropped)] {
                 json.member(name).array(urls, |json, url| json.object(|json| json.text("url", url)));
             }
         });
     });
-    Ok(answer.with_notices(warnings, Vec::new()))
+    Ok(response.with_notices(warnings, Vec::new()))
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! `/api/v1/search/*`: metric names, label names and label values that match a partial input.
 //!
-//! The answer is lines of JSON. Each but the last holds a batch of results, the last says whether there are more; there
+//! The response is lines of JSON. Each but the last holds a batch of results, the last says whether there are more; there
 //! is always one batch, to carry the warnings. Errors use the usual format, since nothing is sent before everything is
 //! found.
 //!
@@ -20,7 +20,7 @@ use storage::{LabelRequest, LabelResponse, Queryable};
 use crate::endpoint::{BYTES_PER_ELEMENT, refuse};
 use crate::json_writer::JsonWriter;
 use crate::params::{Params, parse_bool};
-use crate::query::reach;
+use crate::query::read_scope;
 use crate::query_api::QueryApi;
 use crate::{ApiError, TRUNCATED};
 use families::Families;
@@ -80,12 +80,11 @@ struct Terms {
 type Hit = (String, f64);
 
 /// Serves the search.
-pub(crate) fn route(served: &Arc<QueryApi>, sought: SearchSubject) -> Handlers {
-    let served = Arc::clone(served);
+pub(crate) fn route(api: &Arc<QueryApi>, sought: SearchSubject) -> Handlers {
+    let api = Arc::clone(api);
     let serve = async move |request: Request| {
-        let answer =
-            async { search(&served, sought, &served.with_defaults(Params::read(request).await?)).await };
-        match answer.await {
+        let response = async { search(&api, sought, &api.with_defaults(Params::read(request).await?)).await };
+        match response.await {
             Ok(body) => {
                 ([(header::CONTENT_TYPE, "application/x-ndjson; charset=utf-8")], body).into_response()
             }
@@ -95,13 +94,13 @@ pub(crate) fn route(served: &Arc<QueryApi>, sought: SearchSubject) -> Handlers {
     on(&[Method::GET, Method::POST], serve).replying(Reply::Lines)
 }
 
-async fn search(served: &QueryApi, sought: SearchSubject, params: &Params) -> Result<Vec<u8>, ApiError> {
-    let now_ms = served.queries.now_ms();
+async fn search(api: &QueryApi, sought: SearchSubject, params: &Params) -> Result<Vec<u8>, ApiError> {
+    let now_ms = api.queries.now_ms();
     let range = TimeRange::new(params.time_or("start", now_ms - RANGE_MS)?, params.time_or("end", now_ms)?);
     if range.end < range.start {
         return Err(ApiError::BadData("end timestamp must not be before start timestamp".to_owned()));
     }
-    let selectors = served.selectors(params, ApiError::BadData).await?;
+    let selectors = api.selectors(params, ApiError::BadData).await?;
     let terms = Terms::read(params)?;
     let order = order(params, &terms)?;
     let limit = positive(params, "limit", LIMIT_DEFAULT)?;
@@ -129,21 +128,21 @@ async fn search(served: &QueryApi, sought: SearchSubject, params: &Params) -> Re
         Some(label) => Ok(data.label_values(label, &request).await?),
         None => Ok(data.label_names(&request).await?),
     };
-    let LabelResponse { values, mut warnings } = served.queries.read(reach(params), run).await?;
+    let LabelResponse { values, mut warnings } = api.queries.read(read_scope(params), run).await?;
     // `has_more` already reports truncation.
     warnings.retain(|warning| warning != TRUNCATED);
 
     let mut families = Families::default();
     if sought == SearchSubject::MetricNames && flag(params, "include_metadata", false)? {
         let run = async |data: Arc<dyn Queryable>| Ok(data.metadata(None).await?);
-        let mut metadata = served.queries.read(reach(params), run).await?;
+        let mut metadata = api.queries.read(read_scope(params), run).await?;
         batch::owners::unmark_metadata(&mut metadata.values);
         families = Families::new(metadata.values);
         warnings.extend(metadata.warnings);
         warnings.sort();
         warnings.dedup();
     }
-    let answer = move || {
+    let respond = move || {
         let mut hits = terms.hits(values, order);
         let has_more = hits.len() > limit;
         hits.truncate(limit);
@@ -164,11 +163,11 @@ async fn search(served: &QueryApi, sought: SearchSubject, params: &Params) -> Re
             });
         })
     };
-    let written = tokio::task::spawn_blocking(answer).await;
+    let written = tokio::task::spawn_blocking(respond).await;
     written.map_err(|error| ApiError::Internal(format!("the answer could not be written: {error}")))
 }
 
-/// Writes the lines of an answer.
+/// Writes the lines of a response.
 fn write(
     hits: &[Hit],
     batch_size: usize,
@@ -197,19 +196,19 @@ fn write(
 }
 
 fn order(params: &Params, terms: &Terms) -> Result<Order, ApiError> {
-    let fault = |reason: String| Err(ApiError::BadData(reason));
+    let to_error = |reason: String| Err(ApiError::BadData(reason));
     let direction = params.get("sort_dir");
     match (params.get("sort_by"), direction) {
         ("", "") | ("alpha", "" | "asc") => Ok(Order::Ascending),
         ("alpha", "dsc") => Ok(Order::Descending),
-        ("", _) => fault("sort_dir is only valid when sort_by is set".to_owned()),
+        ("", _) => to_error("sort_dir is only valid when sort_by is set".to_owned()),
         ("score", "") if terms.terms.is_empty() => {
-            fault("sort_by=score requires search[] to be set".to_owned())
+            to_error("sort_by=score requires search[] to be set".to_owned())
         }
         ("score", "") => Ok(Order::BestFirst),
-        ("score", _) => fault("sort_dir is not supported for sort_by=score".to_owned()),
-        ("alpha", _) => fault(format!("invalid sort_dir {direction:?}: must be \"asc\" or \"dsc\"")),
-        (by, _) => fault(format!("invalid sort_by {by:?}: must be \"alpha\" or \"score\"")),
+        ("score", _) => to_error("sort_dir is not supported for sort_by=score".to_owned()),
+        ("alpha", _) => to_error(format!("invalid sort_dir {direction:?}: must be \"asc\" or \"dsc\"")),
+        (by, _) => to_error(format!("invalid sort_by {by:?}: must be \"alpha\" or \"score\"")),
     }
 }
 
@@ -217,8 +216,8 @@ fn flag(params: &Params, name: &'static str, default: bool) -> Result<bool, ApiE
     match params.get(name) {
         "" => Ok(default),
         text => {
-            let fault = || ApiError::BadData(format!("invalid {name} {text:?}: must be boolean"));
-            parse_bool(text).ok_or_else(fault)
+            let error = || ApiError::BadData(format!("invalid {name} {text:?}: must be boolean"));
+            parse_bool(text).ok_or_else(error)
         }
     }
 }

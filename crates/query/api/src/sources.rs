@@ -16,11 +16,13 @@ pub use cluster::{
     LimitedValue, MemberStatus, OtherCluster, RaftStatus, ReadCluster, ReplicaStatus, SeriesLimits,
     ShardStatus,
 };
-pub use queries::{Asked, Completeness, QueryLimits, QueryObserver, QueryReport, Reach, Steps, ViewSource};
+pub use queries::{
+    Completeness, QueryLimits, QueryObserver, QueryReport, QueryRequest, ReadScope, Steps, ViewSource,
+};
 pub use rules::{ActiveAlert, AlertList, Alertmanagers, Rule, RuleGroup, RuleGroups, RuleKind, RulesSource};
 pub(crate) use scoped::own_metadata;
 pub use scoped::{own_rules, own_targets};
-pub use status::{ProcessStatus, RetentionStatus, ShownConfig, UnappliedSetting};
+pub use status::{DisplayedConfig, ProcessStatus, RetentionStatus, UnappliedSetting};
 pub use targets::{
     ActiveTarget, DroppedTarget, RelabelRule, RelabelStep, TargetMetadata, Targets, TargetsMetadata,
     TargetsSource,

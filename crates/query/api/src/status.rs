@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::ApiError;
-use crate::endpoint::ApiAnswer;
+use crate::endpoint::ApiResponse;
 use crate::json_writer::JsonWriter;
 use crate::params::Params;
 use crate::query_api::QueryApi;
@@ -14,9 +14,9 @@ const PROMETHEUS_VERSION: &str = "3.16.0";
 
 /// `buildinfo`: Prometheus's six fields, and our own version in a seventh. Never `features`, whose mere
 /// presence makes Grafana mistake the server for Mimir.
-pub(crate) async fn build_info(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
-    let status = served.status.clone();
-    Ok(ApiAnswer::new(1, move |json| {
+pub(crate) async fn build_info(api: Arc<QueryApi>, _: Params) -> Result<ApiResponse, ApiError> {
+    let status = api.status.clone();
+    Ok(ApiResponse::new(1, move |json| {
         json.text_map([
             ("version", PROMETHEUS_VERSION),
             ("revision", &status.revision),
@@ -31,13 +31,13 @@ pub(crate) async fn build_info(served: Arc<QueryApi>, _: Params) -> Result<ApiAn
 }
 
 /// `runtimeinfo`, without the facts of Go's runtime.
-pub(crate) async fn runtime_info(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
-    let status = served.status.clone();
+pub(crate) async fn runtime_info(api: Arc<QueryApi>, _: Params) -> Result<ApiResponse, ApiError> {
+    let status = api.status.clone();
     let config = status.config.read().clone();
     let retention =
-        served.cluster.retention().map_or_else(|| status.storage_retention.clone(), |set| set.summary);
-    let now_ms = served.queries.now_ms();
-    Ok(ApiAnswer::new(1, move |json: &mut JsonWriter| {
+        api.cluster.retention().map_or_else(|| status.storage_retention.clone(), |set| set.summary);
+    let now_ms = api.queries.now_ms();
+    Ok(ApiResponse::new(1, move |json: &mut JsonWriter| {
         json.raw("{");
         for (at, (key, text)) in [
             ("startTime", &rfc3339(status.started_ms)),
@@ -59,19 +59,19 @@ pub(crate) async fn runtime_info(served: Arc<QueryApi>, _: Params) -> Result<Api
 }
 
 /// Answers requests for `/api/v1/status/flags`.
-pub(crate) async fn flags(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
-    let mut flags = served.status.flags.clone();
-    flags.extend(served.status.config.read().flags.clone());
-    flags.extend(served.cluster.retention().into_iter().flat_map(|retention| retention.flags));
-    Ok(ApiAnswer::new(flags.len(), move |json| {
+pub(crate) async fn flags(api: Arc<QueryApi>, _: Params) -> Result<ApiResponse, ApiError> {
+    let mut flags = api.status.flags.clone();
+    flags.extend(api.status.config.read().flags.clone());
+    flags.extend(api.cluster.retention().into_iter().flat_map(|retention| retention.flags));
+    Ok(ApiResponse::new(flags.len(), move |json| {
         json.text_map(flags.iter().map(|(name, value)| (name.as_str(), value.as_str())));
     }))
 }
 
 /// Answers requests for `/api/v1/status/config`: Prometheus's `yaml`, and `notApplied` and `formerExternalLabels` if there are any.
-pub(crate) async fn config(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
-    let config = served.status.config.read().clone();
-    Ok(ApiAnswer::new(1, move |json| {
+pub(crate) async fn config(api: Arc<QueryApi>, _: Params) -> Result<ApiResponse, ApiError> {
+    let config = api.status.config.read().clone();
+    Ok(ApiResponse::new(1, move |json| {
         json.object(|json| {
             json.text("yaml", &config.yaml);
             if !config.not_applied.is_empty() {
@@ -93,24 +93,24 @@ pub(crate) async fn config(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer
 }
 
 /// `scrape_pools/config`: the job `scrapePool`.
-pub(crate) async fn job_config(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
+pub(crate) async fn job_config(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
     let job = params.get("scrapePool");
     if job.is_empty() {
         return Err(ApiError::BadData("missing required parameter \"scrapePool\"".to_owned()));
     }
-    let found = served.status.config.read().jobs.get(job).cloned();
+    let found = api.status.config.read().jobs.get(job).cloned();
     found.map(yaml).ok_or_else(|| {
         ApiError::NotFound(format!("scrape pool {job:?} is not in the configuration file of this server"))
     })
 }
 
-fn yaml(text: String) -> ApiAnswer {
-    ApiAnswer::new(1, move |json| json.text_map([("yaml", text.as_str())]))
+fn yaml(text: String) -> ApiResponse {
+    ApiResponse::new(1, move |json| json.text_map([("yaml", text.as_str())]))
 }
 
 /// `walreplay`: a process answers once its log is replayed.
-pub(crate) async fn wal_replay(_: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
-    Ok(ApiAnswer::new(1, |json| {
+pub(crate) async fn wal_replay(_: Arc<QueryApi>, _: Params) -> Result<ApiResponse, ApiError> {
+    Ok(ApiResponse::new(1, |json| {
         json.object(|json| ["min", "max", "current"].iter().for_each(|name| json.count(name, 0)));
     }))
 }

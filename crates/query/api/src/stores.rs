@@ -9,7 +9,7 @@ use std::sync::Arc;
 use model::TimestampMs;
 
 use crate::ApiError;
-use crate::endpoint::{ApiAnswer, INLINE_WEIGHT_MAX};
+use crate::endpoint::{ApiResponse, INLINE_WEIGHT_MAX};
 use crate::json_writer::{JsonWriter, Members};
 use crate::params::Params;
 use crate::query_api::QueryApi;
@@ -27,13 +27,13 @@ struct Store<'a> {
     other: Option<(&'a OtherCluster, TimestampMs)>,
 }
 
-pub(crate) async fn stores(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
-    let status = served.cluster.cluster().await?;
-    let now_ms = served.queries.now_ms();
+pub(crate) async fn stores(api: Arc<QueryApi>, _: Params) -> Result<ApiResponse, ApiError> {
+    let status = api.cluster.cluster().await?;
+    let now_ms = api.queries.now_ms();
     let checked = rfc3339(now_ms);
     // Sorts all blocks, which is not for async threads.
-    Ok(ApiAnswer::new(INLINE_WEIGHT_MAX + 1, move |json| {
-        let mut blocks = served.cluster.blocks(0, usize::MAX).blocks;
+    Ok(ApiResponse::new(INLINE_WEIGHT_MAX + 1, move |json| {
+        let mut blocks = api.cluster.blocks(0, usize::MAX).blocks;
         blocks.retain(|block| block.tombstoned.is_none());
         let own = || vec![&status.external_labels];
         let ranges = || blocks.iter().map(|block| &block.meta.range);
@@ -47,7 +47,7 @@ pub(crate) async fn stores(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer
             other: None,
         });
         let ingesters: Vec<Store<'_>> = ingesters(&status).collect();
-        let others = served.cluster.others();
+        let others = api.cluster.others();
         let others: Vec<Store<'_>> = others.iter().map(|cluster| other(cluster, now_ms)).collect();
         let write = |json: &mut JsonWriter, store: &Store<'_>| write(json, store, &checked);
         json.object(|json| {
@@ -78,7 +78,7 @@ fn ingesters(status: &ClusterStatus) -> impl Iterator<Item = Store<'_>> {
 fn other(cluster: &OtherCluster, now_ms: TimestampMs) -> Store<'_> {
     Store {
         name: &cluster.name,
-        error: Some(cluster.error.as_str()).filter(|fault| !fault.is_empty()),
+        error: Some(cluster.error.as_str()).filter(|error| !error.is_empty()),
         labels: cluster.clusters.iter().map(|read| &read.labels).collect(),
         min_ms: cluster
             .clusters
@@ -97,7 +97,7 @@ fn write(json: &mut JsonWriter, store: &Store<'_>, checked: &str) {
         json.text("name", store.name);
         json.text("lastCheck", checked);
         match store.error {
-            Some(fault) => json.text("lastError", fault),
+            Some(error) => json.text("lastError", error),
             None => json.member("lastError").raw("null"),
         }
         json.member("labelSets").array(&store.labels, |json, labels| {

@@ -12,7 +12,7 @@ use tokio::task::{JoinError, spawn_blocking};
 
 /// A thread encodes about this much at a time. One such batch waits while the client reads another.
 const BATCH_BYTES: usize = 256 << 10;
-/// How long a client may take to read a batch, since the answer holds memory of queries. Longer than Thanos's query
+/// How long a client may take to read a batch, since the response holds memory of queries. Longer than Thanos's query
 /// timeout: its Querier stops reading one store while it waits for another.
 const READ_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -37,14 +37,14 @@ async fn encode<T: Send + 'static>(
     size_bytes: fn(&T) -> usize,
     sender: mpsc::Sender<Vec<T>>,
 ) -> Result<(), StorageError> {
-    while let Ok(place) = tokio::time::timeout(READ_TIMEOUT, sender.reserve()).await {
-        let Ok(place) = place else { return Ok(()) };
+    while let Ok(permit) = tokio::time::timeout(READ_TIMEOUT, sender.reserve()).await {
+        let Ok(permit) = permit else { return Ok(()) };
         let batch;
         (batch, parts) =
             spawn_blocking(move || (next_batch(&mut parts, size_bytes), parts)).await.map_err(failed)?;
         match batch? {
             batch if batch.is_empty() => return Ok(()),
-            batch => place.send(batch),
+            batch => permit.send(batch),
         }
     }
     let message = format!("the client did not read the answer for {} seconds", READ_TIMEOUT.as_secs());
@@ -79,7 +79,7 @@ mod tests {
 
     type Numbers = BoxStream<'static, Result<u32, StorageError>>;
 
-    /// Returns an answer without end, and a receiver that fails once its source is dropped.
+    /// Returns a response without end, and a receiver that fails once its source is dropped.
     fn endless() -> (Numbers, oneshot::Receiver<()>) {
         let (held, dropped) = oneshot::channel();
         let parts = (0..).map(move |number| {
@@ -89,8 +89,8 @@ mod tests {
         (streamed(parts, |_| BATCH_BYTES), dropped)
     }
 
-    async fn read(answer: Numbers) -> Vec<Result<u32, ErrorKind>> {
-        answer.map(|message| message.map_err(|error| error.kind)).collect().await
+    async fn read(response: Numbers) -> Vec<Result<u32, ErrorKind>> {
+        response.map(|message| message.map_err(|error| error.kind)).collect().await
     }
 
     #[test]
@@ -108,15 +108,15 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_source_is_dropped_when_the_client_leaves_or_stops_reading() {
         let began = Instant::now();
-        let (answer, dropped) = endless();
-        drop(answer);
+        let (response, dropped) = endless();
+        drop(response);
         assert!(dropped.await.is_err());
         assert_eq!(began.elapsed(), Duration::ZERO);
 
-        let (answer, dropped) = endless();
+        let (response, dropped) = endless();
         assert!(dropped.await.is_err());
         assert_eq!(began.elapsed(), READ_TIMEOUT);
-        assert_eq!(read(answer).await, [Ok(0), Err(ErrorKind::Timeout)]);
+        assert_eq!(read(response).await, [Ok(0), Err(ErrorKind::Timeout)]);
     }
 
     #[tokio::test]

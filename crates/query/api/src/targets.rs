@@ -6,7 +6,7 @@ use std::sync::Arc;
 use model::{ErrorKind, TimestampMs};
 
 use crate::ApiError;
-use crate::endpoint::ApiAnswer;
+use crate::endpoint::ApiResponse;
 use crate::json_writer::JsonWriter;
 use crate::params::{Params, parsing, selector};
 use crate::query::clusters;
@@ -19,44 +19,44 @@ use crate::sources::{
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
 /// Optional `state` (`active`, `dropped`, `any`) and `scrapePool`.
-pub(crate) async fn targets(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
+pub(crate) async fn targets(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
     let state = params.get("state").to_lowercase();
-    let is_shown = |kind: &str| state.is_empty() || state == "any" || state == kind;
+    let is_displayed = |kind: &str| state.is_empty() || state == "any" || state == kind;
     let pool = params.get("scrapePool");
     let is_in_pool = |scrape_pool: &str| pool.is_empty() || pool == scrape_pool;
-    let mut targets = own_targets(&*served.targets, &params.caller, &clusters(&params)).await?;
+    let mut targets = own_targets(&*api.targets, &params.caller, &clusters(&params)).await?;
     for target in &mut targets.active {
-        target.global_url = served.status.external.global_url(&target.global_url);
+        target.global_url = api.status.external.global_url(&target.global_url);
     }
-    targets.active.retain(|target| is_shown("active") && is_in_pool(&target.scrape_pool));
+    targets.active.retain(|target| is_displayed("active") && is_in_pool(&target.scrape_pool));
     targets.dropped.retain(|target| is_in_pool(&target.scrape_pool));
     targets.unlisted_dropped.retain(|pool, _| is_in_pool(pool));
     let key = |target: &ActiveTarget| (target.scrape_pool.clone(), target.labels.clone());
     targets.active.sort_by_cached_key(key);
     let dropped_counts = targets.dropped_counts();
-    if !is_shown("dropped") {
+    if !is_displayed("dropped") {
         targets.dropped.clear();
     }
     let warnings = std::mem::take(&mut targets.warnings);
     let weight = targets.active.len() * 20 + targets.dropped.len() * 10;
-    let answer = ApiAnswer::new(weight, move |json| write(json, &targets, &dropped_counts));
-    Ok(answer.with_notices(warnings, Vec::new()))
+    let response = ApiResponse::new(weight, move |json| write(json, &targets, &dropped_counts));
+    Ok(response.with_notices(warnings, Vec::new()))
 }
 
 /// The jobs that have targets.
-pub(crate) async fn scrape_pools(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
-    let found = own_targets(&*served.targets, &params.caller, &clusters(&params)).await?;
+pub(crate) async fn scrape_pools(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
+    let found = own_targets(&*api.targets, &params.caller, &clusters(&params)).await?;
     let Targets { active, dropped, unlisted_dropped, warnings } = found;
     let pools = active.into_iter().map(|target| target.scrape_pool).chain(unlisted_dropped.into_keys());
     let pools: BTreeSet<String> = pools.chain(dropped.into_iter().map(|target| target.scrape_pool)).collect();
     let write = move |json: &mut JsonWriter| {
         json.object(|json| json.member("scrapePools").array(&pools, |json, pool| json.text(pool)));
     };
-    Ok(ApiAnswer::new(1, write).with_notices(warnings, Vec::new()))
+    Ok(ApiResponse::new(1, write).with_notices(warnings, Vec::new()))
 }
 
 /// Optional `match_target`, `metric` and `limit`, after which no further target is shown.
-pub(crate) async fn metadata(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
+pub(crate) async fn metadata(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
     let limit = match params.get("limit") {
         "" => None,
         text => {
@@ -68,7 +68,7 @@ pub(crate) async fn metadata(served: Arc<QueryApi>, params: Params) -> Result<Ap
     let matchers = match params.get("match_target") {
         "" => Vec::new(),
         text => {
-            let options = served.queries.engine().config().parser;
+            let options = api.queries.engine().config().parser;
             let parsed = parsing::promql_text(text, move |text| selector(text, options)).await?;
             parsed.map_err(|reason| ApiError::parameter("match_target", reason))?
         }
@@ -77,7 +77,7 @@ pub(crate) async fn metadata(served: Arc<QueryApi>, params: Params) -> Result<Ap
     let family = params.get("metric").to_owned();
     let mut found = match limit {
         Some(0) => TargetsMetadata::default(),
-        limit => own_metadata(&*served.targets, &params.caller, &family, matchers, limit).await?,
+        limit => own_metadata(&*api.targets, &params.caller, &family, matchers, limit).await?,
     };
     if let Some(limit) = limit {
         let entries = &found.entries;
@@ -86,14 +86,14 @@ pub(crate) async fn metadata(served: Arc<QueryApi>, params: Params) -> Result<Ap
         found.entries.truncate(end.unwrap_or(usize::MAX));
     }
     let TargetsMetadata { entries, warnings } = found;
-    let answer = ApiAnswer::new(entries.len() * 8, move |json| {
+    let response = ApiResponse::new(entries.len() * 8, move |json| {
         json.array(&entries, |json, entry| write_metadata(json, entry, family.is_empty()));
     });
-    Ok(answer.with_notices(warnings, Vec::new()))
+    Ok(response.with_notices(warnings, Vec::new()))
 }
 
 /// Needs `scrapePool`, and `labels` as an object of texts.
-pub(crate) async fn relabel_steps(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
+pub(crate) async fn relabel_steps(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
     for name in ["scrapePool", "labels"] {
         if params.get(name).is_empty() {
             return Err(ApiError::BadData(format!("no {name} parameter provided")));
@@ -101,12 +101,12 @@ pub(crate) async fn relabel_steps(served: Arc<QueryApi>, params: Params) -> Resu
     }
     let labels = serde_json::from_str(params.get("labels"));
     let labels = labels.map_err(|error| ApiError::BadData(format!("error parsing labels: {error}")))?;
-    let steps = served.targets.relabel_steps(params.get("scrapePool"), labels).await;
+    let steps = api.targets.relabel_steps(params.get("scrapePool"), labels).await;
     let steps = steps.map_err(|error| match error.kind {
         ErrorKind::NotFound => ApiError::BadData(format!("error retrieving scrape config: {error}")),
         _ => error.into(),
     })?;
-    Ok(ApiAnswer::new(steps.len() * 20, move |json| {
+    Ok(ApiResponse::new(steps.len() * 20, move |json| {
         json.object(|json| json.member("steps").array(&steps, write_step));
     }))
 }

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use crate::ApiError;
-use crate::endpoint::ApiAnswer;
+use crate::endpoint::ApiResponse;
 use crate::params::Params;
 use crate::query_api::QueryApi;
 
 /// Returns `admin`; with an access file `name`; and for a caller of some tenants `tenants`, `label` and the `values` that it reads.
 /// A caller that is no admin cannot ask for the cluster's status, so it gets the names of the `clusters` here.
-pub(crate) async fn caller(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
+pub(crate) async fn caller(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
     let caller = params.caller;
-    let clusters = if caller.is_admin() { None } else { Some(cluster_names(&served).await?) };
-    Ok(ApiAnswer::new(1, move |json| {
+    let clusters = if caller.is_admin() { None } else { Some(cluster_names(&api).await?) };
+    Ok(ApiResponse::new(1, move |json| {
         json.object(|json| {
             json.member("admin").boolean(caller.is_admin());
             if let Some(name) = caller.name() {
@@ -36,10 +36,10 @@ pub(crate) async fn caller(served: Arc<QueryApi>, params: Params) -> Result<ApiA
 }
 
 /// Returns the names that the parameter `clusters` takes, and whether each is that of the own cluster.
-async fn cluster_names(served: &QueryApi) -> Result<Vec<(String, bool)>, ApiError> {
-    let own = Some(served.cluster.cluster().await?.name).filter(|name| !name.is_empty());
+async fn cluster_names(api: &QueryApi) -> Result<Vec<(String, bool)>, ApiError> {
+    let own = Some(api.cluster.cluster().await?.name).filter(|name| !name.is_empty());
     let mut names: Vec<_> = own.into_iter().map(|name| (name, true)).collect();
-    for entry in served.cluster.others() {
+    for entry in api.cluster.others() {
         if entry.clusters.len() > 1 {
             names.extend(entry.clusters.into_iter().map(|cluster| (cluster.name, false)));
         } else {

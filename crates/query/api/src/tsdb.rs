@@ -6,12 +6,12 @@ use model::SeriesCardinality;
 use model::cardinality::NameCount;
 
 use crate::ApiError;
-use crate::endpoint::ApiAnswer;
+use crate::endpoint::ApiResponse;
 use crate::json_writer::JsonWriter;
 use crate::params::Params;
-use crate::query::reach;
+use crate::query::read_scope;
 use crate::query_api::QueryApi;
-use crate::sources::{Completeness, Reach};
+use crate::sources::{Completeness, ReadScope};
 
 /// Default number of entries per list.
 const LIMIT_DEFAULT: usize = 10;
@@ -19,13 +19,13 @@ const LIMIT_DEFAULT: usize = 10;
 const LIMIT_MAX: usize = 10_000;
 
 /// Answers requests for `/api/v1/status/tsdb`; optional `limit`, and `clusters` with one name.
-pub(crate) async fn tsdb(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
+pub(crate) async fn tsdb(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
     let limit = limit(params.get("limit"))?;
-    let reach = Reach { completeness: Completeness::Exact, ..reach(&params) };
+    let scope = ReadScope { completeness: Completeness::Exact, ..read_scope(&params) };
     let run = async |data: Arc<dyn storage::Queryable>| Ok(data.cardinality(limit).await?);
-    let found = served.queries.read(reach, run).await?;
+    let found = api.queries.read(scope, run).await?;
     let weight = found.metrics.len() + found.labels.len() * 2 + found.pairs.len();
-    Ok(ApiAnswer::new(weight, move |json| write(json, &found, limit)))
+    Ok(ApiResponse::new(weight, move |json| write(json, &found, limit)))
 }
 
 fn limit(text: &str) -> Result<usize, ApiError> {

@@ -13,14 +13,14 @@ use storage::Queryable;
 use usage::{DAY_MS, LastRead, LastReads, MetricUse, UsageState};
 
 use crate::ApiError;
-use crate::endpoint::ApiAnswer;
+use crate::endpoint::ApiResponse;
 use crate::json_writer::{JsonWriter, Members};
 use crate::params::Params;
 use crate::query_api::QueryApi;
 use crate::sources::Completeness;
 use crate::targets::rfc3339;
 
-/// The maximum number of metrics and of selectors in an answer.
+/// The maximum number of metrics and of selectors in a response.
 const LIMIT_MAX: usize = 10_000;
 
 struct UsageReport {
@@ -34,30 +34,30 @@ struct UsageReport {
 }
 
 /// Answers with the `limit` largest metrics. Reads count if they were `within` a duration, or at any time.
-pub(crate) async fn report(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
-    let Some(source) = &served.usage else {
-        return Ok(ApiAnswer::new(1, |json| json.object(|json| json.member("enabled").boolean(false))));
+pub(crate) async fn report(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
+    let Some(source) = &api.usage else {
+        return Ok(ApiResponse::new(1, |json| json.object(|json| json.member("enabled").boolean(false))));
     };
     let limit = params.limit()?.unwrap_or(LIMIT_MAX).min(LIMIT_MAX);
-    let now_ms = served.queries.now_ms();
+    let now_ms = api.queries.now_ms();
     let from_ms = params.duration_ns("within")?.map_or(TimestampMs::ZERO, |within_ns| {
         // Only the first read of a day is noted.
         TimestampMs(now_ms.saturating_sub(within_ns / 1_000_000).0.div_euclid(DAY_MS) * DAY_MS)
     });
     let caller = params.caller;
-    let book = source.state(caller.tenants()).await?;
-    let count = |data| count_series(&served, &caller, data);
-    let (mut metrics, series) = served.queries.read_own(&caller, Completeness::Exact, count).await?;
+    let state = source.state(caller.tenants()).await?;
+    let count = |data| count_series(&api, &caller, data);
+    let (mut metrics, series) = api.queries.read_own(&caller, Completeness::Exact, count).await?;
     metrics.sort_by(|a, b| (Reverse(a.series), &a.name).cmp(&(Reverse(b.series), &b.name)));
     metrics.truncate(limit);
-    let report = UsageReport { caller, state: book, from_ms, metrics, series };
-    // Compiling and matching patterns may take long, whatever the size of the answer.
-    Ok(ApiAnswer::new(LIMIT_MAX, move |json| report.write(json)))
+    let report = UsageReport { caller, state, from_ms, metrics, series };
+    // Compiling and matching patterns may take long, whatever the size of the response.
+    Ok(ApiResponse::new(LIMIT_MAX, move |json| report.write(json)))
 }
 
 /// Returns the caller's own series by metric, and in all. The heads' statistics know no tenants, so a tenant's are counted.
 async fn count_series(
-    served: &QueryApi,
+    api: &QueryApi,
     caller: &Caller,
     data: Arc<dyn Queryable>,
 ) -> Result<(Vec<NameCount>, u64), ApiError> {
@@ -71,8 +71,8 @@ async fn count_series(
         matcher.op.as_str(),
         quote(&matcher.value)
     );
-    let engine = served.queries.engine().clone().for_tenant(caller.memory());
-    let result = engine.instant(data, &query, served.queries.now_ms(), &QueryOptions::default()).await?;
+    let engine = api.queries.engine().clone().for_tenant(caller.memory());
+    let result = engine.instant(data, &query, api.queries.now_ms(), &QueryOptions::default()).await?;
     let QueryValue::Vector(samples) = result.value else { unreachable!("an aggregation yields a vector") };
     let counted = |sample: VectorSample| NameCount {
         name: sample.labels.get(METRIC_NAME).to_owned(),

@@ -19,7 +19,7 @@ pub(crate) enum AnnotationLevel {
 
 /// Where an annotation comes from. Ordered by evaluation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct AnnotationPlace {
+pub(crate) struct AnnotationLocation {
     /// The node that was being evaluated.
     pub(crate) node: NodeId,
     /// The part of the query that the annotation is about.
@@ -29,26 +29,26 @@ pub(crate) struct AnnotationPlace {
 /// The annotations that a query has gathered.
 #[derive(Debug, Default)]
 pub(crate) struct QueryAnnotations {
-    found: BTreeMap<(AnnotationLevel, String), AnnotationPlace>,
+    found: BTreeMap<(AnnotationLevel, String), AnnotationLocation>,
 }
 
 impl QueryAnnotations {
-    pub(crate) fn add(&mut self, level: AnnotationLevel, text: String, place: AnnotationPlace) {
+    pub(crate) fn add(&mut self, level: AnnotationLevel, text: String, location: AnnotationLocation) {
         if self.found.len() >= GATHERED_MAX {
             return;
         }
-        let last = self.found.entry((level, text)).or_insert(place);
-        *last = (*last).max(place);
+        let last = self.found.entry((level, text)).or_insert(location);
+        *last = (*last).max(location);
     }
 
     /// Adds the annotations of another evaluation.
     pub(crate) fn extend(&mut self, other: Self) {
-        other.found.into_iter().for_each(|((level, text), place)| self.add(level, text, place));
+        other.found.into_iter().for_each(|((level, text), location)| self.add(level, text, location));
     }
 
     /// Returns all annotations, in order.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (AnnotationLevel, &str, AnnotationPlace)> {
-        self.found.iter().map(|((level, text), place)| (*level, text.as_str(), *place))
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (AnnotationLevel, &str, AnnotationLocation)> {
+        self.found.iter().map(|((level, text), location)| (*level, text.as_str(), *location))
     }
 
     /// Returns warnings and infos, at most this many of each, and then how many more there were.
@@ -64,8 +64,8 @@ impl QueryAnnotations {
         let mut found = self.iter().filter(|(known, _, _)| *known == level);
         let mut texts = Vec::new();
         // A position takes a pass over the query, so only those that are shown get one.
-        for (_, text, place) in found.by_ref().take(max) {
-            let (line, column) = position(query, place.span.start);
+        for (_, text, location) in found.by_ref().take(max) {
+            let (line, column) = position(query, location.span.start);
             texts.push(format!("PromQL {name}: {text} ({line}:{column})"));
         }
         let more = found.count();
@@ -83,11 +83,12 @@ mod tests {
     #[test]
     fn only_those_that_are_shown_get_a_position() {
         let query = " ".repeat(200_000);
-        let place = AnnotationPlace { node: NodeId(0), span: PositionRange { start: 199_999, end: 200_000 } };
+        let location =
+            AnnotationLocation { node: NodeId(0), span: PositionRange { start: 199_999, end: 200_000 } };
         let mut annotations = QueryAnnotations::default();
-        annotations.add(AnnotationLevel::Info, "i".to_owned(), place);
+        annotations.add(AnnotationLevel::Info, "i".to_owned(), location);
         for number in 0..9000 {
-            annotations.add(AnnotationLevel::Warning, number.to_string(), place);
+            annotations.add(AnnotationLevel::Warning, number.to_string(), location);
         }
         let (warnings, infos) = annotations.into_texts(&query, 1);
         assert_eq!(warnings, ["PromQL warning: 0 (1:200000)", "8999 more warning annotations omitted"]);

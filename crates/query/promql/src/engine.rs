@@ -161,7 +161,7 @@ impl Engine {
         let options = options.clone();
         let explained = move |engine: &Self, query: &str| {
             let (expr, plan) = engine.plan_instant(query, time_ms, &options)?;
-            Ok(QueryExplanation::of(&expr, &plan))
+            Ok(QueryExplanation::from_plan(&expr, &plan))
         };
         self.planned(query, explained).await
     }
@@ -206,7 +206,7 @@ impl Engine {
         let options = options.clone();
         let explained = move |engine: &Self, query: &str| {
             let (expr, plan) = engine.plan_range(query, start_ms, end_ms, step_ms, &options)?;
-            Ok(QueryExplanation::of(&expr, &plan))
+            Ok(QueryExplanation::from_plan(&expr, &plan))
         };
         self.planned(query, explained).await
     }

@@ -79,7 +79,7 @@ pub struct ExplainedSelect {
 
 impl QueryExplanation {
     /// Explains a plan that was not run.
-    pub(crate) fn of(expr: &Expr, plan: &QueryPlan) -> Self {
+    pub(crate) fn from_plan(expr: &Expr, plan: &QueryPlan) -> Self {
         let nodes: Vec<ExplainedNode> = expr.nodes().map(|(id, _)| explained(expr, plan, id)).collect();
         let select = |request: &storage::SelectRequest| {
             let matchers: Vec<String> = request.matchers.iter().map(ToString::to_string).collect();

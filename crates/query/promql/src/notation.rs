@@ -186,14 +186,14 @@ fn item_end(text: &str) -> Result<usize, NotationError> {
 }
 
 fn parse_item(item: &str, points: &mut Vec<SequenceValue>) -> Result<(), String> {
-    let fault = || format!("not a value: {item:?}");
+    let error = || format!("not a value: {item:?}");
     if item.contains("{{") {
         points.extend(histogram::parse_sequence(item)?.into_iter().map(SequenceValue::Histogram));
         return Ok(());
     }
     if let Some(times) = item.strip_prefix('_') {
         let times =
-            if times.is_empty() { Ok(1) } else { times.strip_prefix('x').map_or(Err(fault()), repeated) }?;
+            if times.is_empty() { Ok(1) } else { times.strip_prefix('x').map_or(Err(error()), repeated) }?;
         points.extend(std::iter::repeat_n(SequenceValue::Absent, times));
         return Ok(());
     }
@@ -201,7 +201,7 @@ fn parse_item(item: &str, points: &mut Vec<SequenceValue>) -> Result<(), String>
         points.push(SequenceValue::Float(model::stale_nan()));
         return Ok(());
     }
-    let number = |text: &str| model::float::parse(text).ok_or_else(fault);
+    let number = |text: &str| model::float::parse(text).ok_or_else(error);
     let Some((value, times)) = item.split_once('x') else {
         points.push(SequenceValue::Float(number(item)?));
         return Ok(());

@@ -74,7 +74,7 @@ impl ParserOptions {
 /// Parses and type-checks a query as a stock Prometheus does.
 ///
 /// # Errors
-/// [`ParseError`] with the first fault.
+/// [`ParseError`] with the first error.
 pub fn parse(query: &str) -> Result<Expr, ParseError> {
     parse_with(query, ParserOptions::default())
 }
@@ -82,7 +82,7 @@ pub fn parse(query: &str) -> Result<Expr, ParseError> {
 /// Parses and type-checks a query, with chosen gates.
 ///
 /// # Errors
-/// [`ParseError`] with the first fault.
+/// [`ParseError`] with the first error.
 pub fn parse_with(query: &str, options: ParserOptions) -> Result<Expr, ParseError> {
     let mut parser = QueryParser::new(query, options)?;
     if parser.token.kind == TokenKind::End {
@@ -186,8 +186,8 @@ impl<'a> QueryParser<'a> {
     fn advance(&mut self) -> QueryToken {
         let token = self.token;
         self.last_end = token.span.end;
-        self.token = self.lexer.next().unwrap_or_else(|fault| {
-            self.error = Some(fault);
+        self.token = self.lexer.next().unwrap_or_else(|error| {
+            self.error = Some(error);
             QueryToken {
                 kind: TokenKind::Unreadable,
                 span: PositionRange { start: token.span.end, end: token.span.end },

@@ -6,19 +6,19 @@
 
 mod counts;
 pub(crate) mod info;
+mod interval_borders;
 mod intervals;
 mod modifier;
 mod node;
 mod selects;
-mod slot_borders;
 
 use std::ops::{Index, IndexMut};
 
 use model::{TenantScope, TimeRange, TimestampMs};
 use storage::{DownsampledSpan, SelectRequest};
 
+pub(crate) use self::interval_borders::{IntervalBorders, without_overhang};
 pub(crate) use self::node::NodePlan;
-pub(crate) use self::slot_borders::{SlotBorders, without_overhang};
 use crate::ast::{AtModifier, DurationSpec, Expr, ExprNode, NodeId, NodeKind, RangeMode, SubqueryExpr};
 use crate::engine::{EngineConfig, SourceResolution};
 use crate::error::QueryError;
@@ -73,9 +73,9 @@ pub(crate) enum ResultForm {
     #[default]
     Merged,
     /// Like `Merged`, for rows that cannot equal rows of other parts.
-    MergedApart,
+    MergedClusterLocal,
     /// Values, to be put next to those of others.
-    Apart,
+    ClusterLocal,
 }
 
 /// How the evaluation time of a selector or subquery follows from the time of a step.

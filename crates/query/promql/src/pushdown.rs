@@ -1,9 +1,9 @@
 //! Pushdown: parts of a query are evaluated by the processes that hold the data, and only their results travel.
 //!
-//! 1. [`mark`] chooses the nodes: those whose result can be put together from results over divisions of the series.
-//! 2. [`runs`] cuts the steps of each node, division by division, at its seams: an evaluator evaluates the steps whose
-//!    samples it holds alone; steps that cross a seam are evaluated here, from raw samples, by the same operators.
-//! 3. A [`fragment`] goes to each evaluator, with all of its nodes; the answers are tables (`exec::partial`).
+//! 1. [`mark`] chooses the nodes: those whose result can be put together from results over partitions of the series.
+//! 2. [`runs`] cuts the steps of each node, partition by partition, at its boundaries: an evaluator evaluates the steps whose
+//!    samples it holds alone; steps that cross a boundary are evaluated here, from raw samples, by the same operators.
+//! 3. A [`fragment`] goes to each evaluator, with all of its nodes; the responses are tables (`exec::partial`).
 //! 4. The engine merges the tables and evaluates the rest.
 //!
 //! Where one cluster has everything that a query selects, it evaluates all of the query ([`QueryPushdown::whole`]).
@@ -12,7 +12,7 @@
 //! or has another version, is replaced by evaluation from raw samples; an error reaches the user only where central
 //! evaluation would have one too.
 
-mod apart;
+mod cluster_local;
 pub(crate) mod fragment;
 mod mark;
 mod matched;
@@ -30,9 +30,9 @@ use storage::{
     Boundary, ClusterLabels, FragmentEvaluator, FragmentResult, MemoryError, SeriesPartition, StorageError,
 };
 
-pub(crate) use self::apart::ClusterKeys;
+pub(crate) use self::cluster_local::ClusterKeys;
 use self::fragment::PushdownFragment;
-pub use self::fragment::prefers_slots;
+pub use self::fragment::prefers_intervals;
 pub(crate) use self::mark::{NodeToPush, is_per_series, pushable};
 use self::matched::{SeriesBounds, least_matched, matched};
 pub use self::report::{PushReport, PushedRun};
@@ -46,7 +46,7 @@ use crate::exec::{
 };
 use crate::plan::{NodePlan, NodeTask, QueryPlan};
 
-/// Maximum cutting work on the caller's thread, as pushed nodes times nodes of the query times seams; more
+/// Maximum cutting work on the caller's thread, as pushed nodes times nodes of the query times boundaries; more
 /// would block an async thread.
 const INLINE_CUT_WORK_MAX: usize = 300;
 
@@ -71,12 +71,12 @@ pub(crate) struct PushdownResults {
     /// Everything but the tables, one per evaluation.
     pub(crate) parts: Vec<PartialResult>,
     pub(crate) report: PushReport,
-    /// By node: how many series a selector matched at least, in all divisions together.
+    /// By node: how many series a selector matched at least, in all partitions together.
     pub(crate) selected: Vec<u64>,
 }
 
-/// The tasks of one evaluator, and its answer.
-struct FragmentAnswer {
+/// The tasks of one evaluator, and its response.
+struct FragmentResponse {
     tasks: Vec<NodeTask>,
     parts: Vec<PartialResult>,
     /// By node: how many series a selector matched.
@@ -92,29 +92,29 @@ impl QueryPushdown<'_> {
     /// Only errors that central evaluation would also return.
     pub(crate) async fn run(
         &self,
-        divisions: Vec<SeriesPartition>,
+        partitions: Vec<SeriesPartition>,
         nodes: &[NodeToPush],
     ) -> Result<Option<PushdownResults>, QueryError> {
-        let seams = divisions.iter().map(|division| division.boundaries.clone()).collect();
-        let cuts = self.cuts(seams, nodes).await?;
-        let mut asked = Vec::new();
-        for division in &divisions {
-            for (at, run) in cuts[&division.boundaries].iter().enumerate() {
-                // Spans alternate with the steps that cross the seams between them.
-                let evaluator = (at % 2 == 0).then(|| &division.spans[at / 2]);
-                asked.extend(run.as_ref().map(|run| self.ask(evaluator, division, run)));
+        let boundaries = partitions.iter().map(|partition| partition.boundaries.clone()).collect();
+        let cuts = self.cuts(boundaries, nodes).await?;
+        let mut requested = Vec::new();
+        for partition in &partitions {
+            for (at, run) in cuts[&partition.boundaries].iter().enumerate() {
+                // Spans alternate with the steps that cross the boundaries between them.
+                let evaluator = (at % 2 == 0).then(|| &partition.spans[at / 2]);
+                requested.extend(run.as_ref().map(|run| self.ask(evaluator, partition, run)));
             }
         }
-        let answers: Vec<FragmentAnswer> = try_join_all(asked).await?;
-        if answers.iter().flat_map(|answer| &answer.parts).any(|part| part.unmergeable) {
+        let responses: Vec<FragmentResponse> = try_join_all(requested).await?;
+        if responses.iter().flat_map(|response| &response.parts).any(|part| part.unmergeable) {
             return Ok(None);
         }
         let series_max = self.series_max as u64;
-        let mut parts = answers.iter().map(|answer| &*answer.selected);
-        let asked = |of: &SeriesPartition| cuts[&of.boundaries].iter().flatten().count();
-        let divisions: Vec<Vec<&[u64]>> =
-            divisions.iter().map(|of| parts.by_ref().take(asked(of)).collect()).collect();
-        match matched(&divisions) {
+        let mut parts = responses.iter().map(|response| &*response.selected);
+        let requested = |of: &SeriesPartition| cuts[&of.boundaries].iter().flatten().count();
+        let partitions: Vec<Vec<&[u64]>> =
+            partitions.iter().map(|of| parts.by_ref().take(requested(of)).collect()).collect();
+        match matched(&partitions) {
             SeriesBounds { least, .. } if least > series_max => {
                 return Err(StorageError::too_many_series(self.series_max).into());
             }
@@ -122,22 +122,26 @@ impl QueryPushdown<'_> {
             SeriesBounds { most, .. } if most > series_max => return Ok(None),
             _ => {}
         }
-        let selected = (0..self.plan.nodes.len()).map(|node| least_matched(&divisions, node)).collect();
-        let answers = PushdownResults { selected, ..gather(nodes, answers) };
+        let selected = (0..self.plan.nodes.len()).map(|node| least_matched(&partitions, node)).collect();
+        let responses = PushdownResults { selected, ..gather(nodes, responses) };
         // Only all parts together know the order that such sums depend on.
-        let is_lost = answers.nodes.iter().any(|pushed| is_order_sensitive(&pushed.pieces));
-        Ok((!is_lost).then_some(answers))
+        let is_lost = responses.nodes.iter().any(|pushed| is_order_sensitive(&pushed.pieces));
+        Ok((!is_lost).then_some(responses))
     }
 
-    /// Cuts the nodes' steps at all seams, on the CPU pool when that may take a while.
-    async fn cuts(&self, seams: BTreeSet<Vec<Boundary>>, nodes: &[NodeToPush]) -> Result<Cuts, QueryError> {
-        let count = seams.iter().map(Vec::len).sum();
+    /// Cuts the nodes' steps at all boundaries, on the CPU pool when that may take a while.
+    async fn cuts(
+        &self,
+        boundaries: BTreeSet<Vec<Boundary>>,
+        nodes: &[NodeToPush],
+    ) -> Result<Cuts, QueryError> {
+        let count = boundaries.iter().map(Vec::len).sum();
         let work = nodes.len().saturating_mul(self.expr.nodes.len()).saturating_mul(count);
         let expr = Arc::clone(self.expr);
         let plan = Arc::clone(self.plan);
         let config = Arc::clone(&self.engine.config);
         let nodes = nodes.to_vec();
-        let cut = move || runs::cut(&expr, &plan, &config, seams, &nodes);
+        let cut = move || runs::cut(&expr, &plan, &config, boundaries, &nodes);
         if work <= INLINE_CUT_WORK_MAX { cut() } else { on_pool(cut).await }
     }
 
@@ -145,15 +149,15 @@ impl QueryPushdown<'_> {
     async fn ask(
         &self,
         evaluator: Option<&Arc<dyn FragmentEvaluator>>,
-        division: &SeriesPartition,
+        partition: &SeriesPartition,
         SpanPlan { tasks, plan }: &SpanPlan,
-    ) -> Result<FragmentAnswer, QueryError> {
+    ) -> Result<FragmentResponse, QueryError> {
         let start = Instant::now();
         let mut run = PushedRun::default();
-        let cluster = division.cluster.as_ref().unwrap_or(&self.fragment.cluster);
+        let cluster = partition.cluster.as_ref().unwrap_or(&self.fragment.cluster);
         let mut read = None;
         if let Some(evaluator) = evaluator {
-            let of_whole = tasks.iter().map(|task| self.of_whole(*task, plan)).collect();
+            let of_whole = tasks.iter().map(|task| self.for_whole(*task, plan)).collect();
             let fragment =
                 PushdownFragment { tasks: of_whole, cluster: cluster.clone(), ..self.fragment.clone() };
             if let Some(frames) = self.frames(evaluator.as_ref(), plan, &fragment).await? {
@@ -163,18 +167,19 @@ impl QueryPushdown<'_> {
         let parts;
         (run.owner, parts) = match read {
             Some(read) => read,
-            None => {
-                (PushedRun::HERE.to_owned(), vec![Box::pin(self.here(division, cluster, plan, tasks)).await?])
-            }
+            None => (
+                PushedRun::HERE.to_owned(),
+                vec![Box::pin(self.here(partition, cluster, plan, tasks)).await?],
+            ),
         };
         let selected = plan.nodes.iter().map(|node| series_of(&parts, node)).collect();
         run.seconds = start.elapsed().as_secs_f64();
         run.take(tasks, &parts);
-        Ok(FragmentAnswer { tasks: tasks.clone(), parts, selected, run })
+        Ok(FragmentResponse { tasks: tasks.clone(), parts, selected, run })
     }
 
     /// Returns a task with its steps counted in the whole query.
-    fn of_whole(&self, task: NodeTask, plan: &QueryPlan) -> NodeTask {
+    fn for_whole(&self, task: NodeTask, plan: &QueryPlan) -> NodeTask {
         let whole = self.whole[task.node].grid;
         let grid = plan[task.node].grid;
         if whole.steps <= 1 || whole.step_ms == 0 {
@@ -191,11 +196,13 @@ impl QueryPushdown<'_> {
         &self,
         evaluator: &dyn FragmentEvaluator,
     ) -> Result<Option<(RemoteResult, u64)>, QueryError> {
-        let Some(answer) = self.frames(evaluator, self.plan, &self.fragment).await? else { return Ok(None) };
-        match decode_whole(&answer.frames, &self.budget.memory) {
+        let Some(response) = self.frames(evaluator, self.plan, &self.fragment).await? else {
+            return Ok(None);
+        };
+        match decode_whole(&response.frames, &self.budget.memory) {
             Ok(mut whole) => {
-                name_warnings(&answer.origin, &mut whole.warnings[0]);
-                Ok(Some((whole, answer.frames.iter().map(|frame| frame.len() as u64).sum())))
+                name_warnings(&response.origin, &mut whole.warnings[0]);
+                Ok(Some((whole, response.frames.iter().map(|frame| frame.len() as u64).sum())))
             }
             Err(FrameError::Memory(error)) => Err(error.into()),
             Err(_) => Ok(None),
@@ -210,28 +217,28 @@ impl QueryPushdown<'_> {
         fragment: &PushdownFragment,
     ) -> Result<Option<FragmentResult>, QueryError> {
         match evaluator.evaluate(fragment.encode(), needed(plan), &self.budget.memory).await {
-            Ok(answer) => Ok(answer),
+            Ok(response) => Ok(response),
             Err(error) if is_final(&error) => Err(error.into()),
             Err(_) => Ok(None),
         }
     }
 
-    /// Decodes an answer. `None` when it cannot be used.
+    /// Decodes a response. `None` when it cannot be used.
     async fn read(
         &self,
-        answer: FragmentResult,
+        response: FragmentResult,
         tasks: &[NodeTask],
         plan: &QueryPlan,
         run: &mut PushedRun,
     ) -> Result<Option<Vec<PartialResult>>, QueryError> {
-        run.bytes = answer.frames.iter().map(|frame| frame.len() as u64).sum();
+        run.bytes = response.frames.iter().map(|frame| frame.len() as u64).sum();
         let expr = Arc::clone(self.expr);
         let budget = Arc::clone(self.budget);
         let tasks = tasks.to_vec();
         let selects = plan.selects.len();
-        let read = move || match decode(&answer.frames, &expr, &tasks, &budget.memory) {
+        let read = move || match decode(&response.frames, &expr, &tasks, &budget.memory) {
             Ok(mut parts) => {
-                parts.iter_mut().for_each(|part| name_warnings(&answer.origin, &mut part.warnings));
+                parts.iter_mut().for_each(|part| name_warnings(&response.origin, &mut part.warnings));
                 Ok(parts.iter().all(|part| part.selected.len() == selects).then_some(parts))
             }
             Err(FrameError::Memory(error)) => Err(error.into()),
@@ -243,7 +250,7 @@ impl QueryPushdown<'_> {
     /// Evaluates tasks from raw samples.
     async fn here(
         &self,
-        division: &SeriesPartition,
+        partition: &SeriesPartition,
         cluster: &ClusterLabels,
         plan: &Arc<QueryPlan>,
         tasks: &[NodeTask],
@@ -251,7 +258,7 @@ impl QueryPushdown<'_> {
         let expr = Arc::clone(self.expr);
         let plan = Arc::clone(plan);
         let budget = Arc::clone(self.budget);
-        let raw = Arc::clone(&division.raw);
+        let raw = Arc::clone(&partition.raw);
         self.engine.evaluate_part(raw, expr, plan, tasks.to_vec(), cluster, budget).await
     }
 }
@@ -293,12 +300,12 @@ fn series_of(parts: &[PartialResult], node: &NodePlan) -> u64 {
 }
 
 /// Sorts the tables of all answers by node.
-fn gather(nodes: &[NodeToPush], answers: Vec<FragmentAnswer>) -> PushdownResults {
+fn gather(nodes: &[NodeToPush], responses: Vec<FragmentResponse>) -> PushdownResults {
     let pushed =
         |NodeToPush { node, form }: &NodeToPush| PushedNode { node: *node, form: *form, pieces: Vec::new() };
     let mut gathered =
         PushdownResults { nodes: nodes.iter().map(pushed).collect(), ..PushdownResults::default() };
-    for FragmentAnswer { tasks, parts, run, .. } in answers {
+    for FragmentResponse { tasks, parts, run, .. } in responses {
         gathered.report.runs.push(run);
         for mut part in parts {
             for (task, table) in tasks.iter().zip(std::mem::take(&mut part.tables)) {

@@ -109,7 +109,7 @@ impl Expr {
         parts
     }
 
-    /// Returns whether a node maps the series of a selector one by one. `below` has the answers for earlier nodes.
+    /// Returns whether a node maps the series of a selector one by one. `below` has the responses for earlier nodes.
     fn keeps_series(&self, kind: &NodeKind, below: &[bool]) -> bool {
         let keeps = |id: NodeId| below[id.index()];
         match kind {

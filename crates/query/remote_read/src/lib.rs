@@ -3,7 +3,7 @@
 //! 1. [`RemoteReads`] knows the servers of the configuration, and gives each query those in force ([`ReadServers`]).
 //! 2. For each selector every server that may have data is queried (`server`): matchers and times follow from its
 //!    section.
-//! 3. Its answer comes as samples or in chunks (`answer`), and stays encoded until the engine reads it (`samples`).
+//! 3. Its response comes as samples or in chunks (`response`), and stays encoded until the engine reads it (`samples`).
 //!
 //! A server that does not answer is a warning, never an error, as in Prometheus. Lists of names, values and
 //! series come from the local data only. Received data counts against the memory of the query.

@@ -20,7 +20,7 @@ use storage::{MemoryReservation, QueryMemory};
 use tsdb::ChunkEncoding;
 
 use crate::samples::{ReadChunk, ReadSamples};
-use crate::server::ReadFault;
+use crate::server::ReadFailure;
 
 /// The longest form of a length.
 const LENGTH_BYTES_MAX: usize = 10;
@@ -47,28 +47,28 @@ pub(crate) struct RemoteSeries {
     pub(crate) memory: MemoryReservation,
 }
 
-/// Reads an answer with status 200 to its end.
+/// Reads a response with status 200 to its end.
 pub(crate) async fn read(
-    answer: &mut HttpResponse,
+    response: &mut HttpResponse,
     message_bytes_max: u64,
     memory: &QueryMemory,
-) -> Result<RemoteSeries, ReadFault> {
+) -> Result<RemoteSeries, ReadFailure> {
     let mut answered = RemoteSeries { series: Vec::new(), memory: memory.empty() };
-    let media_type = answer.header(CONTENT_TYPE).to_owned();
+    let media_type = response.header(CONTENT_TYPE).to_owned();
     if media_type.starts_with("application/x-streamed-protobuf; proto=prometheus.ChunkedReadResponse") {
-        read_chunks(answer, message_bytes_max, &mut answered).await?;
+        read_chunks(response, message_bytes_max, &mut answered).await?;
     } else if media_type.starts_with("application/x-protobuf") {
-        read_samples(answer, &mut answered).await?;
+        read_samples(response, &mut answered).await?;
     } else {
         return Err(format!("unsupported content type: {media_type}").into());
     }
     Ok(answered)
 }
 
-async fn read_samples(answer: &mut HttpResponse, answered: &mut RemoteSeries) -> Result<(), ReadFault> {
+async fn read_samples(response: &mut HttpResponse, answered: &mut RemoteSeries) -> Result<(), ReadFailure> {
     let mut body = Vec::new();
     let mut held = answered.memory.beside(0)?;
-    while let Some(data) = answer.chunk().await.map_err(|error| error.to_string())? {
+    while let Some(data) = response.chunk().await.map_err(|error| error.to_string())? {
         held.grow(data.len() as u64)?;
         body.extend_from_slice(&data);
     }
@@ -83,8 +83,8 @@ async fn read_samples(answer: &mut HttpResponse, answered: &mut RemoteSeries) ->
 
 /// Returns the decoded size of the messages in a response of either form. An empty message takes only two bytes
 /// on the wire.
-fn decoded_bytes(answer: &[u8], depth_of_series: u32) -> u64 {
-    let mut fields = MessageFields::new("an answer", answer);
+fn decoded_bytes(response: &[u8], depth_of_series: u32) -> u64 {
+    let mut fields = MessageFields::new("an answer", response);
     let mut total = 0;
     while let Ok(Some((number, value))) = fields.next() {
         let FieldValue::Bytes(message) = value else { continue };
@@ -101,7 +101,7 @@ fn decoded_bytes(answer: &[u8], depth_of_series: u32) -> u64 {
 fn decode_for_query(
     body: &[u8],
     held: &mut MemoryReservation,
-) -> Result<Vec<(LabelSet, ReadSamples)>, ReadFault> {
+) -> Result<Vec<(LabelSet, ReadSamples)>, ReadFailure> {
     let bytes = snap::raw::Decoder::new().decompress_vec(body).map_err(|error| format!("snappy: {error}"))?;
     held.grow(decoded_bytes(&bytes, 2))?;
     let response = ReadResponse::decode(bytes.as_slice()).map_err(|error| error.to_string())?;
@@ -136,12 +136,12 @@ pub fn decode_samples(
 }
 
 async fn read_chunks(
-    answer: &mut HttpResponse,
+    response: &mut HttpResponse,
     message_bytes_max: u64,
     answered: &mut RemoteSeries,
-) -> Result<(), ReadFault> {
+) -> Result<(), ReadFailure> {
     let mut waiting: Vec<u8> = Vec::new();
-    while let Some(data) = answer.chunk().await.map_err(|error| error.to_string())? {
+    while let Some(data) = response.chunk().await.map_err(|error| error.to_string())? {
         // Most of the data is chunks, which are kept as they are.
         answered.memory.grow(data.len() as u64)?;
         waiting.extend_from_slice(&data);

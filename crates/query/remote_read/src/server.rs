@@ -29,20 +29,20 @@ const REASON_BYTES_MAX: usize = 64 << 10;
 
 /// Why a request failed.
 #[derive(Debug)]
-pub(crate) enum ReadFault {
+pub(crate) enum ReadFailure {
     /// The query exceeded a limit, which ends it.
     Limit(StorageError),
     /// The server did not answer, or not as it should.
     Response(String),
 }
 
-impl From<MemoryError> for ReadFault {
+impl From<MemoryError> for ReadFailure {
     fn from(error: MemoryError) -> Self {
         Self::Limit(error.into())
     }
 }
 
-impl From<String> for ReadFault {
+impl From<String> for ReadFailure {
     fn from(reason: String) -> Self {
         Self::Response(reason)
     }
@@ -82,7 +82,7 @@ impl ReadServer {
         external: &ExternalLabels,
         own_start_ms: Option<TimestampMs>,
         memory: &QueryMemory,
-    ) -> Result<Vec<QuerySeries>, ReadFault> {
+    ) -> Result<Vec<QuerySeries>, ReadFailure> {
         let Some(range) = self.range(request.range, own_start_ms) else { return Ok(Vec::new()) };
         if !self.is_meant(&request.matchers) {
             return Ok(Vec::new());
@@ -91,7 +91,7 @@ impl ReadServer {
         let timeout = Duration::from_millis(self.config.timeout_ms);
         let span = info_span!(target: "spans", "Remote Read", otel.kind = "client", url = %self.config.url);
         let read = tokio::time::timeout(timeout, self.read(&matchers, range, memory)).instrument(span).await;
-        let late = |_| ReadFault::Response(format!("{}: no answer in time", self.config.url));
+        let late = |_| ReadFailure::Response(format!("{}: no answer in time", self.config.url));
         let RemoteSeries { series, memory } = read.map_err(late)??;
         let memory = Arc::new(memory);
         let with_labels = |(labels, samples)| {
@@ -106,11 +106,11 @@ impl ReadServer {
     }
 
     /// Returns the times that the server is asked for: without `read_recent` only those before the local data begins.
-    pub(crate) fn range(&self, asked: TimeRange, own_start_ms: Option<TimestampMs>) -> Option<TimeRange> {
+    pub(crate) fn range(&self, requested: TimeRange, own_start_ms: Option<TimestampMs>) -> Option<TimeRange> {
         match own_start_ms.filter(|_| !self.config.reads_recent) {
-            Some(own_start) if asked.start > own_start => None,
-            Some(own_start) => Some(TimeRange { end: asked.end.min(own_start), ..asked }),
-            None => Some(asked),
+            Some(own_start) if requested.start > own_start => None,
+            Some(own_start) => Some(TimeRange { end: requested.end.min(own_start), ..requested }),
+            None => Some(requested),
         }
     }
 
@@ -123,13 +123,14 @@ impl ReadServer {
     }
 
     /// Returns the selector for the server, which may or may not have the cluster's external labels on its series.
-    fn matchers(&self, asked: &[Matcher], external: &ExternalLabels) -> Vec<Matcher> {
+    fn matchers(&self, requested: &[Matcher], external: &ExternalLabels) -> Vec<Matcher> {
         if !self.config.filters_external_labels {
-            return external.localize(asked);
+            return external.localize(requested);
         }
-        let unnamed = external.labels().iter().filter(|(name, _)| !asked.iter().any(|m| *m.name == ***name));
+        let unnamed =
+            external.labels().iter().filter(|(name, _)| !requested.iter().any(|m| *m.name == ***name));
         let added = unnamed.map(|(name, value)| Matcher::equal(name.as_str(), value.as_str()));
-        asked.iter().cloned().chain(added).collect()
+        requested.iter().cloned().chain(added).collect()
     }
 
     async fn read(
@@ -137,7 +138,7 @@ impl ReadServer {
         matchers: &[Matcher],
         range: TimeRange,
         memory: &QueryMemory,
-    ) -> Result<RemoteSeries, ReadFault> {
+    ) -> Result<RemoteSeries, ReadFailure> {
         let kept = self.idle.lock().pop();
         let mut session = kept.unwrap_or_else(|| HttpSession::new(Arc::clone(&self.client)));
         let url = &self.config.url;
@@ -145,19 +146,19 @@ impl ReadServer {
         let accepted = [ResponseType::StreamedXorChunks, ResponseType::Samples];
         let body = Bytes::from(request(&[matchers], range, &accepted));
         let outgoing = HttpRequestHead { method: Method::POST, url, headers: &self.headers, body };
-        let mut answer = session.send(outgoing).await.map_err(|error| error.to_string())?;
-        let status = answer.status();
+        let mut response = session.send(outgoing).await.map_err(|error| error.to_string())?;
+        let status = response.status();
         if !status.is_success() {
-            let text = session.read(answer, REASON_BYTES_MAX).await.unwrap_or_default();
+            let text = session.read(response, REASON_BYTES_MAX).await.unwrap_or_default();
             let text = String::from_utf8_lossy(&text).trim().to_owned();
             return Err(format!("remote server {url} returned http status {status}: {text}").into());
         }
-        let found = response::read(&mut answer, self.config.message_bytes_max, memory).await;
-        let found = found.map_err(|fault| match fault {
-            ReadFault::Response(reason) => ReadFault::Response(format!("{url}: {reason}")),
+        let found = response::read(&mut response, self.config.message_bytes_max, memory).await;
+        let found = found.map_err(|failure| match failure {
+            ReadFailure::Response(reason) => ReadFailure::Response(format!("{url}: {reason}")),
             limit => limit,
         })?;
-        session.keep(answer);
+        session.keep(response);
         let mut idle = self.idle.lock();
         if idle.len() < IDLE_MAX {
             idle.push(session);

@@ -7,7 +7,7 @@ use model::{Matcher, TimeRange, TimestampMs};
 use selection::ExternalLabels;
 use storage::{QueryMemory, SelectRequest, SeriesSet, StorageError};
 
-use crate::server::{ReadFault, ReadServer, unique};
+use crate::server::{ReadFailure, ReadServer, unique};
 
 /// The servers that were configured when a query began.
 pub struct ReadServers {
@@ -27,21 +27,21 @@ impl ReadServers {
     /// Returns the series of all servers, and a warning for each that does not answer. On equal timestamps the first server wins.
     ///
     /// # Errors
-    /// When the answers exceed the query's memory.
+    /// When the responses exceed the query's memory.
     pub async fn select(
         &self,
         request: &SelectRequest,
         memory: &QueryMemory,
     ) -> Result<SeriesSet, StorageError> {
         let ask = |server| ReadServer::select(server, request, &self.external, self.own_start_ms, memory);
-        let answers = join_all(self.servers.iter().map(ask)).await;
+        let responses = join_all(self.servers.iter().map(ask)).await;
         let mut series = Vec::new();
         let mut warnings = Vec::new();
-        for (server, found) in self.servers.iter().zip(answers) {
+        for (server, found) in self.servers.iter().zip(responses) {
             match found {
                 Ok(found) => series.extend(found),
-                Err(ReadFault::Limit(error)) => return Err(error),
-                Err(ReadFault::Response(reason)) => {
+                Err(ReadFailure::Limit(error)) => return Err(error),
+                Err(ReadFailure::Response(reason)) => {
                     warnings.push(format!("remote_read {}: {reason}", server.config.name));
                 }
             }

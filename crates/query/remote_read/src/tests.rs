@@ -55,13 +55,13 @@ fn chunked() -> Vec<u8> {
     body
 }
 
-/// Starts a server with one answer; each request is recorded as `START-END MATCHERS`.
+/// Starts a server with one response; each request is recorded as `START-END MATCHERS`.
 async fn start(media_type: &'static str, body: Vec<u8>) -> (String, Arc<Mutex<Vec<String>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let url = format!("http://{}/read", listener.local_addr().expect("bound"));
-    let asked = Arc::<Mutex<Vec<String>>>::default();
-    let notes = Arc::clone(&asked);
-    let answer = move |request: Bytes| {
+    let requested = Arc::<Mutex<Vec<String>>>::default();
+    let notes = Arc::clone(&requested);
+    let respond = move |request: Bytes| {
         let request = snap::raw::Decoder::new().decompress_vec(&request).expect("snappy");
         let query = ReadRequest::decode(request.as_slice()).expect("a request").queries.remove(0);
         let matchers = query.matchers.iter().map(|m| format!("{}={}", m.name, m.value)).collect::<Vec<_>>();
@@ -72,8 +72,8 @@ async fn start(media_type: &'static str, body: Vec<u8>) -> (String, Arc<Mutex<Ve
         let body = body.clone();
         async move { (status, [("content-type", media_type)], body) }
     };
-    tokio::spawn(async move { axum::serve(listener, Router::new().fallback(answer)).await });
-    (url, asked)
+    tokio::spawn(async move { axum::serve(listener, Router::new().fallback(respond)).await });
+    (url, requested)
 }
 
 /// Selects `up` from 0 to 40 from one server; returns series with their samples, and warnings.
@@ -101,7 +101,7 @@ async fn select_within(
         series_limit: None,
     };
     let set = view.select(&request, &memory).await?;
-    let shown = |series: &storage::QuerySeries| {
+    let display = |series: &storage::QuerySeries| {
         let mut samples = Samples::default();
         series.samples.read(TimeRange::from_ms(0, 40), &mut samples).expect("sound samples");
         let pairs: Vec<String> = samples
@@ -112,7 +112,7 @@ async fn select_within(
             .collect();
         format!("{} {}", series.labels.get("instance"), pairs.join(" "))
     };
-    Ok((set.series.iter().map(shown).collect(), set.warnings))
+    Ok((set.series.iter().map(display).collect(), set.warnings))
 }
 
 #[tokio::test]
@@ -161,11 +161,11 @@ async fn answers_that_explode_end_the_query_and_not_the_process() {
 async fn both_forms_are_read() {
     let streamed = "application/x-streamed-protobuf; proto=prometheus.ChunkedReadResponse";
     for (media_type, body) in [("application/x-protobuf", sampled()), (streamed, chunked())] {
-        let (url, asked) = start(media_type, body).await;
+        let (url, requested) = start(media_type, body).await;
         let (series, warnings) = select(&format!("{{url: '{url}', read_recent: true}}"), 20).await;
         assert_eq!(series, ["other -1@10", "own -1@10 -1@20"], "{media_type}");
         assert_eq!(warnings, Vec::<String>::new());
-        assert_eq!(*asked.lock().expect("no panic under it"), ["0-40 __name__=up,site=here"]);
+        assert_eq!(*requested.lock().expect("no panic under it"), ["0-40 __name__=up,site=here"]);
     }
 }
 
@@ -187,7 +187,7 @@ async fn a_series_that_is_sent_many_times_is_one() {
 
 #[tokio::test]
 async fn only_those_are_asked_who_may_know() {
-    let (url, asked) = start("application/x-protobuf", sampled()).await;
+    let (url, requested) = start("application/x-protobuf", sampled()).await;
     for (keys, own_start_ms, expected) in [
         ("", 20, Some("0-20 __name__=up,site=here")),
         ("", -1, None),
@@ -197,8 +197,8 @@ async fn only_those_are_asked_who_may_know() {
         ("required_matchers: {job: a}", 40, None),
     ] {
         select(&format!("{{url: '{url}', {keys}}}"), own_start_ms).await;
-        let asked = std::mem::take(&mut *asked.lock().expect("no panic under it"));
-        assert_eq!(asked.first().map(String::as_str), expected, "{keys}");
+        let requested = std::mem::take(&mut *requested.lock().expect("no panic under it"));
+        assert_eq!(requested.first().map(String::as_str), expected, "{keys}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! One file of the page, and the answer that carries it.
+//! One file of the page, and the response that carries it.
 
 use std::io::Read as _;
 use std::sync::OnceLock;

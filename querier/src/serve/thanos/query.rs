@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use access::Caller;
-use api::{Asked, Completeness, Reach, Steps};
+use api::{Completeness, ReadScope, Steps};
 use model::{ErrorKind, LabelSet, TimestampMs};
 use promql::{QueryOptions, QueryResult, QueryValue, SourceResolution};
 use proto::convert::histogram_to_prometheus;
@@ -44,8 +44,11 @@ impl QueryTerms {
         }
     }
 
-    fn reach(&self, caller: &Caller) -> Reach {
-        Reach::own(caller, if self.is_partial_enabled { Completeness::Partial } else { Completeness::Exact })
+    fn read_scope(&self, caller: &Caller) -> ReadScope {
+        ReadScope::own(
+            caller,
+            if self.is_partial_enabled { Completeness::Partial } else { Completeness::Exact },
+        )
     }
 }
 
@@ -75,8 +78,8 @@ impl Query for ThanosServices {
             resolution_seconds: request.max_resolution_seconds,
             is_partial_enabled: request.enable_partial_response,
         };
-        let asked = Asked { text: &request.query, steps: Steps::instant(time_ms) };
-        let result = self.queries.run(asked, terms.reach(&caller), terms.options()).await;
+        let asked = api::QueryRequest { text: &request.query, steps: Steps::instant(time_ms) };
+        let result = self.queries.run(asked, terms.read_scope(&caller), terms.options()).await;
         let (result, _) = result.map_err(|error| refuse(&error))?;
         let wrap = |part| QueryResponse {
             result: Some(match part {
@@ -111,8 +114,8 @@ impl Query for ThanosServices {
             resolution_seconds: request.max_resolution_seconds,
             is_partial_enabled: request.enable_partial_response,
         };
-        let asked = Asked { text: &request.query, steps: Steps { start_ms, end_ms, step_ms } };
-        let result = self.queries.run(asked, terms.reach(&caller), terms.options()).await;
+        let asked = api::QueryRequest { text: &request.query, steps: Steps { start_ms, end_ms, step_ms } };
+        let result = self.queries.run(asked, terms.read_scope(&caller), terms.options()).await;
         let (result, _) = result.map_err(|error| refuse(&error))?;
         let wrap = |part| QueryRangeResponse {
             result: Some(match part {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::{Completeness, QueryAdmission, Reach};
+use api::{Completeness, QueryAdmission, ReadScope};
 use futures::future::try_join_all;
 use model::{LabelSet, Matcher, TimeRange, TimestampMs};
 use selection::{SamplePart, seamed};
@@ -52,7 +52,7 @@ impl QueriedStores {
     pub(super) fn new(
         sources: &[Arc<FollowedSource>],
         held: Arc<[HeldCluster]>,
-        reach: &Reach,
+        reach: &ReadScope,
         admission: QueryAdmission,
     ) -> Self {
         let queried = |source: &Arc<FollowedSource>| QueriedSource {

@@ -93,7 +93,7 @@ async fn samples_that_a_head_kept_are_not_read_from_blocks() {
 #[tokio::test]
 async fn shards_of_one_leader_are_asked_together() {
     let cluster = TestCluster::found(QuerierConfig::default(), &[]).await;
-    let part = |of| PeerPart::of(&[(of, &[(1000, 1.0)])]);
+    let part = |of| PeerPart::from_series(&[(of, &[(1000, 1.0)])]);
     let leader = Arc::new(TestPeer::default().with_shard(1, part(UP_A)).with_shard(2, part(UP_B)));
     let follower = Arc::new(TestPeer::default());
     cluster.serve("ingester-1", &follower);

@@ -45,7 +45,7 @@ pub(crate) struct PeerPart {
 
 impl PeerPart {
     /// Creates a part of series written as `(pairs, samples)`.
-    pub(crate) fn of(series: &[(LabelPairs<'_>, &[(i64, f64)])]) -> Self {
+    pub(crate) fn from_series(series: &[(LabelPairs<'_>, &[(i64, f64)])]) -> Self {
         let series = series
             .iter()
             .map(|(pairs, samples)| (LabelSet::from_pairs(pairs.iter().copied()), samples.to_vec()));

@@ -56,7 +56,7 @@ pub(super) fn keep_own(caller: &Caller, series: &mut Vec<SeriesWrite>) -> Option
     let mut refusal = None;
     series.retain_mut(|one| {
         let Err(reason) = labeller.apply(&mut one.labels) else { return true };
-        let points = PointCounts::of(one);
+        let points = PointCounts::from_series(one);
         let example = || format!("{}: {reason}", one.labels.decode().unwrap_or_default());
         let new = || PushRefusal { reason: RefusalReason::OtherTenant, samples: 0, example: example() };
         refusal.get_or_insert_with(new).samples += points.samples + points.histograms;

@@ -130,13 +130,13 @@ impl SenderDecision {
 
     /// Takes out the points that are not stored, and counts them.
     fn apply(&self, series: &mut SeriesWrite) -> PointCounts {
-        let before = PointCounts::of(series);
+        let before = PointCounts::from_series(series);
         series.samples.retain(|(time_ms, _)| self.stored.contains(*time_ms));
         series.histograms.retain(|(time_ms, _)| self.stored.contains(*time_ms));
         if !self.is_elected && series.samples.is_empty() && series.histograms.is_empty() {
             series.exemplars.clear();
         }
-        let after = PointCounts::of(series);
+        let after = PointCounts::from_series(series);
         PointCounts {
             samples: before.samples - after.samples,
             histograms: before.histograms - after.histograms,
@@ -180,7 +180,7 @@ pub(super) async fn keep_elected(
         if !taken.is_empty() {
             dropped.add(decision, &taken);
         }
-        if PointCounts::of(one).is_empty() {
+        if PointCounts::from_series(one).is_empty() {
             return false;
         }
         match &mut one.labels {

@@ -60,7 +60,7 @@ fn relabel_all(
         }
         let labels = builder.build();
         if labels.metric_name().is_empty() {
-            let points = PointCounts::of(&one);
+            let points = PointCounts::from_series(&one);
             let refusal = result.refusal.get_or_insert_with(|| PushRefusal {
                 reason: RefusalReason::Invalid,
                 samples: 0,

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::{ShownConfig, UnappliedSetting};
+use api::{DisplayedConfig, UnappliedSetting};
 use cluster::{ClusterSettings, ControlState};
 use discovery::Config;
 use model::TimestampMs;
@@ -34,7 +34,7 @@ service::metrics! {
 pub(super) struct SettingsReport {
     /// `None` in a querier without a cluster.
     session: Option<Arc<ClusterSession>>,
-    redacted: Arc<RwLock<ShownConfig>>,
+    redacted: Arc<RwLock<DisplayedConfig>>,
     metrics: SettingsMetrics,
     memory: Mutex<ReportMemory>,
 }

@@ -16,16 +16,16 @@ use parking_lot::Mutex;
 use storage::StorageError;
 use tokio::time::Instant;
 
+use super::fair_semaphore::{Permit, QueueOptions};
 use super::gate::{GateLane, QueryGate};
-use super::turns::{Place, QueueTerms};
-use crate::{ApiError, Reach};
+use crate::{ApiError, ReadScope};
 
 /// How many views a query tries under one permit, when each becomes too old while it is read.
 const VIEWS_MAX: usize = 3;
 
 /// The caller, deadline and admission of one query.
 pub struct QueryContext {
-    reach: Reach,
+    scope: ReadScope,
     timeout: Duration,
     deadline: Instant,
     permit: Arc<QueryPermit>,
@@ -41,22 +41,22 @@ pub struct QueryAdmission(Option<Arc<QueryPermit>>);
 
 struct QueryPermit {
     gate: Arc<QueryGate>,
-    options: QueueTerms,
+    options: QueueOptions,
     /// `None` before the query is admitted, and once an attempt has found the remote lane full.
-    held: Mutex<Option<(GateLane, Place)>>,
+    held: Mutex<Option<(GateLane, Permit)>>,
 }
 
 impl QueryContext {
     /// Creates the context of a query that arrived at `began`. It has no permit yet.
-    pub(super) fn new(gate: &Arc<QueryGate>, reach: Reach, began: Instant, timeout: Duration) -> Self {
-        let terms = gate.options(&reach.caller);
-        let permit = Arc::new(QueryPermit { gate: Arc::clone(gate), options: terms, held: Mutex::default() });
-        Self { reach, timeout, deadline: began + timeout, permit, lane: GateLane::Local, outdated_views: 0 }
+    pub(super) fn new(gate: &Arc<QueryGate>, scope: ReadScope, began: Instant, timeout: Duration) -> Self {
+        let options = gate.options(&scope.caller);
+        let permit = Arc::new(QueryPermit { gate: Arc::clone(gate), options, held: Mutex::default() });
+        Self { scope, timeout, deadline: began + timeout, permit, lane: GateLane::Local, outdated_views: 0 }
     }
 
     /// Returns the caller, and what it asks to read.
-    pub fn reach(&self) -> &Reach {
-        &self.reach
+    pub fn read_scope(&self) -> &ReadScope {
+        &self.scope
     }
 
     /// Returns the admission for a view of this query.
@@ -75,9 +75,9 @@ impl QueryContext {
     /// Waits for a permit until the deadline, unless the query holds one. Cancel-safe.
     pub(super) async fn admit(&self) -> Result<(), ApiError> {
         if !self.is_admitted() {
-            let QueryPermit { gate, options: terms, held } = &*self.permit;
-            let place = gate.enter(self.lane, terms, self.deadline, self.timeout).await?;
-            *held.lock() = Some((self.lane, place));
+            let QueryPermit { gate, options, held } = &*self.permit;
+            let permit = gate.enter(self.lane, options, self.deadline, self.timeout).await?;
+            *held.lock() = Some((self.lane, permit));
         }
         Ok(())
     }
@@ -121,7 +121,7 @@ impl QueryAdmission {
         let Some(permit) = &self.0 else { return Ok(()) };
         let mut held = permit.held.lock();
         if matches!(*held, Some((GateLane::Local, _))) {
-            *held = permit.gate.try_enter_remote(&permit.options).map(|place| (GateLane::Remote, place));
+            *held = permit.gate.try_enter_remote(&permit.options).map(|taken| (GateLane::Remote, taken));
         }
         if held.is_some() {
             return Ok(());
@@ -143,14 +143,14 @@ mod tests {
     }
 
     fn admitted(gate: &Arc<QueryGate>) -> QueryContext {
-        let reach = Reach::new(&Caller::UNRESTRICTED, Completeness::Strict);
-        let context = QueryContext::new(gate, reach, Instant::now(), Duration::from_secs(60));
+        let scope = ReadScope::new(&Caller::UNRESTRICTED, Completeness::Strict);
+        let context = QueryContext::new(gate, scope, Instant::now(), Duration::from_secs(60));
         context.admit().now_or_never().expect("the local lane is free").expect("it is admitted");
         context
     }
 
     #[tokio::test]
-    async fn queries_that_wait_for_remote_data_leave_the_local_places_free() {
+    async fn queries_that_wait_for_remote_data_leave_the_local_permits_free() {
         let gate = gate_for_one();
         let hanging = admitted(&gate);
         let outliving = hanging.admission();

@@ -31,7 +31,7 @@ type BodyParts = Box<dyn Iterator<Item = Result<Vec<u8>, TableError>> + Send>;
 /// A result that is not yet written.
 pub(crate) struct ResultTable {
     pub(super) result: QueryResult,
-    /// What the JSON answer has in `data` beside the result, as JSON.
+    /// What the JSON response has in `data` beside the result, as JSON.
     pub(super) extras: Vec<(&'static str, String)>,
 }
 

@@ -5,29 +5,29 @@ use std::sync::Arc;
 use promql::{CostEstimate, QueryOptions, QueryStats};
 use storage::Queryable;
 
-use super::{options, reach, steps};
+use super::{options, read_scope, steps};
 use crate::ApiError;
-use crate::endpoint::ApiAnswer;
+use crate::endpoint::ApiResponse;
 use crate::json_writer::JsonWriter;
 use crate::params::{Params, parse_bool};
 use crate::query_api::QueryApi;
 use crate::sources::Steps;
 
 /// `/api/v1/query_cost`: the parameters of `query`.
-pub(crate) async fn instant(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
-    let time_ms = params.time_or("time", served.queries.now_ms())?;
-    respond(&served, &params, Steps::instant(time_ms)).await
+pub(crate) async fn instant(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
+    let time_ms = params.time_or("time", api.queries.now_ms())?;
+    respond(&api, &params, Steps::instant(time_ms)).await
 }
 
 /// `/api/v1/query_range_cost`: the parameters of `query_range`.
-pub(crate) async fn range(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
-    let steps = steps(&params, served.queries.limits().points_max)?;
-    respond(&served, &params, steps).await
+pub(crate) async fn range(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
+    let steps = steps(&params, api.queries.limits().points_max)?;
+    respond(&api, &params, steps).await
 }
 
-async fn respond(served: &QueryApi, params: &Params, steps: Steps) -> Result<ApiAnswer, ApiError> {
-    let options = options(params, served.queries.engine())?;
-    let estimate = estimate(served, params, steps, &options).await?;
+async fn respond(api: &QueryApi, params: &Params, steps: Steps) -> Result<ApiResponse, ApiError> {
+    let options = options(params, api.queries.engine())?;
+    let estimate = estimate(api, params, steps, &options).await?;
     let warnings = estimate.warnings.clone();
     let write = move |json: &mut JsonWriter| {
         json.object(|json| {
@@ -37,30 +37,30 @@ async fn respond(served: &QueryApi, params: &Params, steps: Steps) -> Result<Api
             });
         });
     };
-    Ok(ApiAnswer::new(1, write).with_notices(warnings, Vec::new()))
+    Ok(ApiResponse::new(1, write).with_notices(warnings, Vec::new()))
 }
 
 /// Estimates what a query costs if the request has `cost=true`.
 pub(super) async fn estimate_if_requested(
-    served: &QueryApi,
+    api: &QueryApi,
     params: &Params,
     steps: Steps,
     options: &QueryOptions,
 ) -> Result<Option<CostEstimate>, ApiError> {
     match (params.get("cost"), parse_bool(params.get("cost"))) {
         ("", _) | (_, Some(false)) => Ok(None),
-        (_, Some(true)) => Box::pin(estimate(served, params, steps, options)).await.map(Some),
+        (_, Some(true)) => Box::pin(estimate(api, params, steps, options)).await.map(Some),
         (_, None) => Err(ApiError::parameter("cost", "must be a boolean")),
     }
 }
 
 async fn estimate(
-    served: &QueryApi,
+    api: &QueryApi,
     params: &Params,
     steps: Steps,
     options: &QueryOptions,
 ) -> Result<CostEstimate, ApiError> {
-    let engine = served.queries.engine();
+    let engine = api.queries.engine();
     let query = params.get("query");
     let Steps { start_ms, end_ms, step_ms } = steps;
     let run = async |data: Arc<dyn Queryable>| {
@@ -69,7 +69,7 @@ async fn estimate(
         }
         Ok(engine.estimate_range(data.as_ref(), query, (start_ms, end_ms, step_ms), options).await?)
     };
-    served.queries.read(reach(params), run).await
+    api.queries.read(read_scope(params), run).await
 }
 
 /// Writes the estimated cost next to the actual cost.

@@ -15,8 +15,8 @@ pub(crate) fn options(params: &Params, engine: &Engine) -> Result<QueryOptions, 
     let lookback_ms = if lookback.is_empty() {
         None
     } else {
-        let fault = |reason| ApiError::BadData(format!("error parsing lookback delta duration: {reason}"));
-        Some(parse_duration_ns(lookback).map_err(fault)? / NANOS_PER_MS).filter(|ms| *ms > 0)
+        let to_error = |reason| ApiError::BadData(format!("error parsing lookback delta duration: {reason}"));
+        Some(parse_duration_ns(lookback).map_err(to_error)? / NANOS_PER_MS).filter(|ms| *ms > 0)
     };
     Ok(QueryOptions {
         lookback_ms,
@@ -34,8 +34,8 @@ pub(crate) fn options(params: &Params, engine: &Engine) -> Result<QueryOptions, 
 fn timeout(params: &Params, engine: &Engine) -> Result<Option<Duration>, ApiError> {
     let positive = |name: &'static str| {
         let duration = params.duration_ns(name)?.map(u64::try_from);
-        let fault = |_| ApiError::parameter(name, format!("{name} must be positive"));
-        Ok::<_, ApiError>(duration.transpose().map_err(fault)?.map(Duration::from_nanos))
+        let to_error = |_| ApiError::parameter(name, format!("{name} must be positive"));
+        Ok::<_, ApiError>(duration.transpose().map_err(to_error)?.map(Duration::from_nanos))
     };
     let timeout = positive("timeout")?;
     if timeout == Some(Duration::ZERO) {
@@ -72,8 +72,8 @@ fn cost(params: &Params, engine: &Engine) -> Result<CostLimits, ApiError> {
     })
 }
 
-fn above(name: &str, asked: impl Display, allowed: impl Display) -> ApiError {
-    ApiError::BadData(format!("requested {name} of {asked} exceeds the server limit of {allowed}"))
+fn above(name: &str, requested: impl Display, allowed: impl Display) -> ApiError {
+    ApiError::BadData(format!("requested {name} of {requested} exceeds the server limit of {allowed}"))
 }
 
 /// Reads the header that decides for one query whether rates use start timestamps.
@@ -83,9 +83,9 @@ fn use_start_timestamps(params: &Params) -> Result<Option<bool>, ApiError> {
     if text.is_empty() {
         return Ok(None);
     }
-    let fault =
+    let error =
         || ApiError::BadData(format!("error parsing {NAME} header: {text:?} is neither true nor false"));
-    parse_bool(text).map(Some).ok_or_else(fault)
+    parse_bool(text).map(Some).ok_or_else(error)
 }
 
 /// Reads `max_source_resolution`, as in Thanos: `auto` leaves the choice to the engine.

@@ -1,4 +1,4 @@
-//! Remote read's answer in chunks: the encoding that Prometheus stores, series after series, never all at once in memory.
+//! Remote read's response in chunks: the encoding that Prometheus stores, series after series, never all at once in memory.
 //!
 //! Each message has its length before it, as a varint, and its CRC-32C, big endian. Source: Prometheus
 //! `storage/remote/chunked.go`.

@@ -144,7 +144,7 @@ pub struct ReadCluster {
 /// The cluster as of now.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClusterStatus {
-    /// Its name; empty before it was founded.
+    /// Its name; empty before it was bootstrapped.
     pub name: String,
     /// The labels that distinguish its series from those of other clusters.
     pub external_labels: BTreeMap<String, String>,

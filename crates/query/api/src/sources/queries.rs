@@ -23,7 +23,7 @@ pub enum Completeness {
 
 /// The scope of a query: whose it is, which clusters it reads, and how complete the result must be.
 #[derive(Clone, Debug)]
-pub struct Reach {
+pub struct ReadScope {
     /// Who asks. [`crate::Queries`] restricts the view to what that may read.
     pub caller: Caller,
     /// Whether the result may lack something.
@@ -39,7 +39,7 @@ pub struct Reach {
     pub counts_usage: bool,
 }
 
-impl Reach {
+impl ReadScope {
     /// Returns the scope of a request for all clusters.
     pub fn new(caller: &Caller, completeness: Completeness) -> Self {
         Self {
@@ -74,7 +74,7 @@ pub trait ViewSource: Send + Sync {
 pub struct QueryLimits {
     /// How many queries run at once in each lane of a gate; more wait, up to their timeout.
     pub concurrency_max: usize,
-    /// How many queries may wait for a place in each lane.
+    /// How many queries may wait for a permit in each lane.
     pub queued_max: usize,
     /// Maximum number of steps of a range query.
     pub points_max: i64,
@@ -114,7 +114,7 @@ impl Steps {
 
 /// Text and steps of a query.
 #[derive(Clone, Copy, Debug)]
-pub struct Asked<'a> {
+pub struct QueryRequest<'a> {
     /// In PromQL, as it was sent.
     pub text: &'a str,
     /// The evaluation times.

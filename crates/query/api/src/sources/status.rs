@@ -24,7 +24,7 @@ pub struct ProcessStatus {
     /// Its command line flags with their values.
     pub flags: BTreeMap<String, String>,
     /// Its configuration, which it may read again.
-    pub config: Arc<RwLock<ShownConfig>>,
+    pub config: Arc<RwLock<DisplayedConfig>>,
     /// Address under which clients reach the process.
     pub external: External,
     /// How long samples are kept by its own settings, for people; shown until the cluster has a retention in force.
@@ -42,7 +42,7 @@ pub struct RetentionStatus {
 
 /// The configuration in force.
 #[derive(Clone, Debug, Default)]
-pub struct ShownConfig {
+pub struct DisplayedConfig {
     /// The configuration as YAML, without secrets.
     pub yaml: String,
     /// The YAML of each scrape job, by its name.

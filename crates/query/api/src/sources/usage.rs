@@ -1,4 +1,4 @@
-//! The port to the usage book.
+//! The port to the usage state.
 
 use std::sync::Arc;
 

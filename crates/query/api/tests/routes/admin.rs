@@ -32,9 +32,9 @@ impl Admin for Notes {
         selectors: Vec<Vec<Matcher>>,
         range: TimeRange,
     ) -> Result<(), StorageError> {
-        let shown: Vec<Vec<String>> =
+        let displayed: Vec<Vec<String>> =
             selectors.iter().map(|matchers| matchers.iter().map(ToString::to_string).collect()).collect();
-        self.note(format!("{shown:?} {} to {}", range.start, range.end))
+        self.note(format!("{displayed:?} {} to {}", range.start, range.end))
     }
 
     fn deletes(&self) -> Vec<api::DeleteStatus> {
@@ -64,8 +64,8 @@ async fn check(
     method: &str,
     path: &str,
     form: &str,
-    asked: &[&str],
-    answer: (u16, &str, &str),
+    requested: &[&str],
+    response: (u16, &str, &str),
 ) {
     let admin = admin.map(Arc::new);
     let routes = admin_routes(Memory::new(), admin.clone().map(|admin| admin as Arc<dyn Admin>));
@@ -73,11 +73,11 @@ async fn check(
     let request = request.header("Content-Type", "application/x-www-form-urlencoded");
     let request = request.body(Body::from(form.to_owned())).expect("a sound request");
     let (status, _, body) = send(&routes, request).await;
-    let (expected, error_type, error) = answer;
+    let (expected, error_type, error) = response;
     let noted = admin.map(|admin| admin.requested.lock().expect("not poisoned").clone()).unwrap_or_default();
     assert_eq!(
         (status, noted.as_slice()),
-        (expected, asked.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>().as_slice()),
+        (expected, requested.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>().as_slice()),
         "{path}"
     );
     if error.is_empty() {
@@ -110,11 +110,11 @@ async fn series_are_deleted_as_the_request_says() {
     let on = || Some(Notes::default());
     let all = "-9223309901257974000 to 9223309901257974999";
     for method in ["POST", "PUT"] {
-        let asked = [&*format!(r#"[["__name__=\"up\""]] {all}"#)];
-        check(on(), method, "delete_series?match[]=up", "", &asked, done).await;
-        let asked = [r#"[["__name__=\"up\"", "job=~\"a|b\""], []] 1500 to 9000"#];
+        let requested = [&*format!(r#"[["__name__=\"up\""]] {all}"#)];
+        check(on(), method, "delete_series?match[]=up", "", &requested, done).await;
+        let requested = [r#"[["__name__=\"up\"", "job=~\"a|b\""], []] 1500 to 9000"#];
         let form = "match[]=up%7Bjob%3D~%22a%7Cb%22%7D&match[]=%7B%7D&start=1.5&end=9";
-        check(on(), method, "delete_series", form, &asked, done).await;
+        check(on(), method, "delete_series", form, &requested, done).await;
         check(on(), method, "clean_tombstones", "", &["clean"], done).await;
     }
 }
@@ -133,8 +133,8 @@ async fn what_is_wrong_is_said_in_prometheus_s_words() {
     let error = "snapshots are not supported: blocks are in the object store, which norn backup copies";
     check(on(), "POST", "snapshot", "", &[], (404, "not_found", error)).await;
     let away = Some(Notes { error: Some(ErrorKind::Unavailable), ..Notes::default() });
-    let answer = (503, "unavailable", "shard 3 has no leader that answers");
-    check(away, "POST", "clean_tombstones", "", &["clean"], answer).await;
+    let response = (503, "unavailable", "shard 3 has no leader that answers");
+    check(away, "POST", "clean_tombstones", "", &["clean"], response).await;
     let routes = admin_routes(Memory::new(), None);
     let request = Request::get("/api/v1/admin/tsdb/delete_series?match[]=up").body(Body::empty());
     assert_eq!(send(&routes, request.expect("a sound request")).await.0, 405);

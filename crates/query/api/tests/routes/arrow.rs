@@ -1,4 +1,4 @@
-//! Answers in Arrow: they equal the answers in JSON, for every query of the engine's scripts.
+//! Answers in Arrow: they equal the responses in JSON, for every query of the engine's scripts.
 
 #[allow(dead_code, reason = "the expectations of a script are for the engine's tests")]
 #[path = "../../../promql/tests/engine/promqltest"]
@@ -35,7 +35,7 @@ use crate::support::{Counts, Memory, NOW_MS, limited_routes, routes, routes_of, 
 /// A sample with its labels. Floats are in Rust's notation, which tells all values apart and has one NaN.
 type Row = (BTreeMap<String, String>, i64, String);
 
-/// What both forms of an answer say.
+/// What both forms of a response say.
 #[derive(Debug, PartialEq)]
 struct Response {
     result_type: String,
@@ -146,7 +146,7 @@ async fn get(router: &Router, path: &str, headers: &[(&str, &str)]) -> (u16, Hea
     send(router, request.body(Body::empty()).expect("a sound request")).await
 }
 
-/// Asks for both forms, and returns the answer that they share; `None` if they share an error.
+/// Asks for both forms, and returns the response that they share; `None` if they share an error.
 async fn check(router: &Router, path: &str) -> Option<Response> {
     let (json_status, _, json) = get(router, path, &[]).await;
     let (status, headers, arrow) = get(router, path, &[("Accept", ARROW_MEDIA_TYPE)]).await;
@@ -156,9 +156,9 @@ async fn check(router: &Router, path: &str) -> Option<Response> {
         return None;
     }
     assert_eq!(headers[header::CONTENT_TYPE], ARROW_MEDIA_TYPE);
-    let answer = Response::from_arrow(&arrow);
-    assert_eq!(answer, Response::from_json(&json), "{path}");
-    Some(answer)
+    let response = Response::from_arrow(&arrow);
+    assert_eq!(response, Response::from_json(&json), "{path}");
+    Some(response)
 }
 
 struct ScriptView(Arc<dyn Queryable>);
@@ -182,12 +182,12 @@ fn script_routes(memory: &MemoryStorage) -> Router {
     routes_of(Arc::new(Queries::new(ports)), None)
 }
 
-/// Checks each query of a script, and returns the answers of those that have one.
+/// Checks each query of a script, and returns the responses of those that have one.
 async fn check_script(text: &str) -> Vec<Response> {
     let seconds = |time_ms: i64| time_ms as f64 / 1000.0;
     let mut memory = MemoryStorage::default();
     let mut router = None;
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for command in script::parse(text).expect("the script is well formed") {
         let eval = match command {
             ScriptCommand::Eval(eval) => eval,
@@ -210,23 +210,23 @@ async fn check_script(text: &str) -> Vec<Response> {
                 format!("query_range?query={query}&start={start}&end={end}&step={step}")
             }
         };
-        answers.extend(check(router.get_or_insert_with(|| script_routes(&memory)), &path).await);
+        responses.extend(check(router.get_or_insert_with(|| script_routes(&memory)), &path).await);
     }
-    answers
+    responses
 }
 
-async fn check_scripts(folder: &Path, answers_min: usize) {
-    let mut answers = Vec::new();
+async fn check_scripts(folder: &Path, responses_min: usize) {
+    let mut responses = Vec::new();
     for entry in std::fs::read_dir(folder).expect("a folder of scripts") {
         let path = entry.expect("an entry").path();
         if path.extension().is_some_and(|extension| extension == "test") {
-            answers.extend(check_script(&std::fs::read_to_string(path).expect("a script")).await);
+            responses.extend(check_script(&std::fs::read_to_string(path).expect("a script")).await);
         }
     }
-    println!("{} answers are equal", answers.len());
-    assert!(answers.len() >= answers_min, "{} queries had an answer", answers.len());
-    assert!(answers.iter().any(|answer| answer.warnings != json!([])));
-    assert!(answers.iter().any(|answer| answer.infos != json!([])));
+    println!("{} answers are equal", responses.len());
+    assert!(responses.len() >= responses_min, "{} queries had an answer", responses.len());
+    assert!(responses.iter().any(|response| response.warnings != json!([])));
+    assert!(responses.iter().any(|response| response.infos != json!([])));
 }
 
 #[tokio::test]
@@ -254,9 +254,9 @@ async fn every_type_of_result_is_a_table() {
 
         eval instant at 5m missing
     ";
-    let answers = check_script(script).await;
+    let responses = check_script(script).await;
     let found: Vec<_> =
-        answers.iter().map(|answer| (answer.result_type.as_str(), answer.rows.len())).collect();
+        responses.iter().map(|response| (response.result_type.as_str(), response.rows.len())).collect();
     assert_eq!(found, [("matrix", 6), ("string", 1), ("scalar", 1), ("vector", 0)]);
 }
 
@@ -284,8 +284,8 @@ async fn the_accept_header_chooses_the_form() {
 async fn statistics_and_the_warning_of_a_limit_are_in_the_metadata() {
     let router = routes(Memory::new());
     let path = "query?query=up&limit=1&stats=true&explain=true";
-    let answer = check(&router, path).await.expect("an answer");
-    assert_eq!((answer.rows.len(), answer.warnings), (1, json!([api::TRUNCATED])));
+    let response = check(&router, path).await.expect("an answer");
+    assert_eq!((response.rows.len(), response.warnings), (1, json!([api::TRUNCATED])));
     let (_, headers, body) = get(&router, path, &[("Accept", ARROW_MEDIA_TYPE)]).await;
     assert_eq!(headers[header::CACHE_CONTROL], "no-store");
     let schema = StreamReader::try_new(&body[..], None).expect("a stream").schema();

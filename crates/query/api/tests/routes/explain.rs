@@ -17,11 +17,11 @@ async fn data(config: EngineConfig, path: &str) -> Value {
 
 /// Returns the nodes as `kind name text`, in order.
 fn nodes(explained: &Value) -> Vec<String> {
-    let shown = |node: &Value| {
+    let display = |node: &Value| {
         let word = |key: &str| node[key].as_str().expect("a text").to_owned();
         format!("{} {} [{}] by {}", word("kind"), word("name"), word("text"), word("evaluatedBy"))
     };
-    explained["nodes"].as_array().expect("a list").iter().map(shown).collect()
+    explained["nodes"].as_array().expect("a list").iter().map(display).collect()
 }
 
 const RANGE: &str = "start=0&end=100&step=10";

@@ -1,6 +1,6 @@
 //! Measures `/api/v1/query_changes` on seeded incidents, with the requests that the web page sends.
 //!
-//! An answer is right when its first cause selects exactly the pods of the planted one. The method's constants were tuned on
+//! A response is right when its first cause selects exactly the pods of the planted one. The method's constants were tuned on
 //! seeds below 10,000. To tune again, set `NORN_TEST_SEED` to such a seed and pass `--nocapture`; then move [`FRESH_SEED`].
 
 use std::collections::BTreeMap;
@@ -153,10 +153,10 @@ impl Scene {
 
     fn routes(&mut self) -> Router {
         let series = self.pods.iter().flat_map(|pod| pod.series(&mut self.dice, self.metric));
-        routes(Memory::of(series.collect()))
+        routes(Memory::from_series(series.collect()))
     }
 
-    /// Clicks at a step, and returns the answer.
+    /// Clicks at a step, and returns the response.
     async fn click(&self, router: &Router, step: usize) -> Value {
         let time = (step as i64 * STEP_MS / 1000).to_string();
         data_of(router, "query_changes", &[("query", &self.query), ("time", &time), ("step", "5")]).await
@@ -199,18 +199,18 @@ async fn the_planted_cause_ranks_first_in_nine_of_ten_incidents() {
         let router = scene.routes();
         // From the first point that differs to the last.
         let click = scene.dice.whole(start..(end + scene.window - 1).min(STEPS));
-        let answer = scene.click(&router, click).await;
+        let response = scene.click(&router, click).await;
         let named: Option<Labels> =
-            serde_json::from_value(answer["causes"][0]["labels"].clone()).expect("labels");
+            serde_json::from_value(response["causes"][0]["labels"].clone()).expect("labels");
         let outcome = match &named {
             Some(named) if scene.pods.iter().all(|pod| has(pod, named) == has(pod, &planted)) => "right",
             Some(_) => "wrong",
-            None if answer["line"].is_null() => "no spike",
+            None if response["line"].is_null() => "no spike",
             None => "no cause",
         };
         if outcome != "right" {
-            let compared =
-                [&answer["before"], &answer["after"]].map(|time| time.as_i64().unwrap_or(0) * 1000 / STEP_MS);
+            let compared = [&response["before"], &response["after"]]
+                .map(|time| time.as_i64().unwrap_or(0) * 1000 / STEP_MS);
             println!(
                 "seed {seed}, {:?}: {outcome}: {named:?} for {planted:?} in {start}..{end}, click {click}, compared {compared:?}: {}",
                 scene.kind, scene.query
@@ -232,11 +232,11 @@ async fn noise_gets_a_cause_in_at_most_five_of_a_hundred_graphs() {
         // People click on what stands out.
         let is_aimed = (seed / KINDS.len() as u64).is_multiple_of(2);
         let click = if is_aimed { scene.extreme(&router).await } else { scene.dice.whole(30..STEPS) };
-        let answer = scene.click(&router, click).await;
-        if !answer["causes"][0].is_null() {
+        let response = scene.click(&router, click).await;
+        if !response["causes"][0].is_null() {
             named.push(format!(
                 "seed {seed}, {:?}, click {click}: {} in {}",
-                scene.kind, answer["causes"][0], answer["line"]
+                scene.kind, response["causes"][0], response["line"]
             ));
         }
     }
@@ -252,9 +252,9 @@ async fn a_surge_of_all_series_gets_a_cause_in_at_most_one_of_twenty_graphs() {
         let factor = scene.dice.real(1.5..3.0);
         scene.pods.iter_mut().flat_map(|pod| &mut pod.load[100..125]).for_each(|load| *load *= factor);
         let router = scene.routes();
-        let answer = scene.click(&router, 120).await;
-        assert!(answer["line"].is_object(), "seed {seed}: no spike");
-        named.extend(answer["causes"].get(0).map(|cause| format!("seed {seed}: {cause}")));
+        let response = scene.click(&router, 120).await;
+        assert!(response["line"].is_object(), "seed {seed}: no spike");
+        named.extend(response["causes"].get(0).map(|cause| format!("seed {seed}: {cause}")));
     }
     println!("{} of 20 surges got a cause: {named:#?}", named.len());
     assert!(named.len() <= 1);
@@ -262,9 +262,9 @@ async fn a_surge_of_all_series_gets_a_cause_in_at_most_one_of_twenty_graphs() {
 
 /// Returns the labels of the causes at step 120.
 async fn causes(scene: &Scene, router: &Router) -> Vec<Value> {
-    let answer = scene.click(router, 120).await;
-    assert!(answer["line"].is_object(), "no spike: {answer}");
-    answer["causes"].as_array().expect("a list").iter().map(|cause| cause["labels"].clone()).collect()
+    let response = scene.click(router, 120).await;
+    assert!(response["line"].is_object(), "no spike: {response}");
+    response["causes"].as_array().expect("a list").iter().map(|cause| cause["labels"].clone()).collect()
 }
 
 /// Returns a sum of requests, whose pods have no label but their name and one of four nodes. `load` has a factor for each node,
@@ -312,7 +312,7 @@ async fn a_label_that_comes_by_a_join_is_found() {
         pod.load.fill(1.0);
         series.extend(pod.series(&mut scene.dice, Metric::Queue));
     }
-    let router = routes(Memory::of(series));
+    let router = routes(Memory::from_series(series));
     for rates in ["rate(requests_total[20s])", "sum by (pod) (rate(requests_total[20s]))"] {
         scene.query = format!("sum({rates} * on (pod) group_left (node) queued)");
         assert_eq!(causes(&scene, &router).await, [json!({"node": "n1"})], "{rates}");
@@ -331,8 +331,8 @@ async fn the_caller_may_choose_the_times_and_the_line() {
     }
     let router = scene.routes();
     let ask = async |more: &[(&str, &str)]| {
-        let asked = [&[("query", scene.query.as_str()), ("time", "525"), ("step", "5")], more].concat();
-        data_of(&router, "query_changes", &asked).await
+        let requested = [&[("query", scene.query.as_str()), ("time", "525"), ("step", "5")], more].concat();
+        data_of(&router, "query_changes", &requested).await
     };
     for range in ["", "2m"] {
         let tallest = ask(&[("range", range)]).await;

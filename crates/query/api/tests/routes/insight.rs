@@ -11,7 +11,7 @@ async fn data(path: &str, parameters: &[(&str, &str)]) -> Value {
     data_of(&routes(Memory::new()), path, parameters).await
 }
 
-/// Returns the data of an answer that must succeed.
+/// Returns the data of a response that must succeed.
 pub(crate) async fn data_of(router: &Router, path: &str, parameters: &[(&str, &str)]) -> Value {
     let form: Vec<String> =
         parameters.iter().map(|(name, value)| format!("{name}={}", escaped(value))).collect();
@@ -104,7 +104,7 @@ async fn an_empty_result_has_a_reason_and_a_way_out() {
     let time = hints[0]["time"].as_i64().expect("a time");
     assert!((1000..1300).contains(&time), "{hints}");
     assert_eq!(data("query_hints", &[("query", "up"), ("time", "500")]).await, json!([]));
-    let hints = data_of(&routes(Memory::of(Vec::new())), "query_hints", &[("query", "up")]).await;
+    let hints = data_of(&routes(Memory::from_series(Vec::new())), "query_hints", &[("query", "up")]).await;
     assert!(hints[0]["text"].as_str().is_some_and(|text| text.contains("first scrape")), "{hints}");
 }
 

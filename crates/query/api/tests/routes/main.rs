@@ -1,6 +1,7 @@
 //! The routes against data in memory.
 
 mod admin;
+mod admission;
 mod arrow;
 mod cluster;
 mod explain;
@@ -10,4 +11,3 @@ mod insight;
 mod requests;
 mod searches;
 mod support;
-mod turns;

@@ -1,4 +1,4 @@
-//! The query routes against data in memory: requests and the exact bytes of their answers.
+//! The query routes against data in memory: requests and the exact bytes of their responses.
 
 use std::io::Read as _;
 use std::sync::Arc;
@@ -353,9 +353,9 @@ async fn body_and_url_are_merged_and_the_body_comes_first() {
 
 #[tokio::test]
 async fn a_stale_view_is_replaced_and_a_missing_shard_is_named() {
-    let with = |conflicts: usize, fault: Option<ErrorKind>| {
+    let with = |conflicts: usize, error: Option<ErrorKind>| {
         let mut memory = Memory::new();
-        (memory.conflicts, memory.error) = (AtomicUsize::new(conflicts), fault);
+        (memory.conflicts, memory.error) = (AtomicUsize::new(conflicts), error);
         memory
     };
     for path in ["query?query=up", "query_range?query=up&start=0&end=1&step=1", "labels"] {
@@ -396,10 +396,10 @@ async fn a_query_ends_when_its_caller_goes_away() {
     memory.hangs = true;
     let router = counted_routes(memory, Arc::clone(&counts));
     let request = Request::get("/api/v1/query?query=up").body(Body::empty()).unwrap();
-    let mut answer = Box::pin(send(&router, request));
-    assert!(futures::poll!(&mut answer).is_pending());
+    let mut response = Box::pin(send(&router, request));
+    assert!(futures::poll!(&mut response).is_pending());
     assert_eq!(counts.running.load(Ordering::SeqCst), 1);
-    drop(answer);
+    drop(response);
     assert_eq!(counts.running.load(Ordering::SeqCst), 0);
     assert_eq!(counts.succeeded.load(Ordering::SeqCst), 0);
 }
@@ -435,8 +435,8 @@ async fn queries_are_formatted() {
     let long = "a".repeat(60);
     let expected = format!(r#""  {long}\n+ on ()\n  {long}""#);
     check(&format!("format_query?query={long}%2Bon()%20{long}"), &expected).await;
-    let fault = "invalid parameter \"query\": 1:4: parse error: unexpected end of input";
-    check_error("format_query?query=1%20%2B", 400, "bad_data", fault).await;
+    let error = "invalid parameter \"query\": 1:4: parse error: unexpected end of input";
+    check_error("format_query?query=1%20%2B", 400, "bad_data", error).await;
     check_error(
         "parse_query?query=rate(up)",
         400,
@@ -445,8 +445,8 @@ async fn queries_are_formatted() {
     )
     .await;
     let deep = "a%2B".repeat(8_000);
-    let fault = "invalid parameter \"query\": the query is nested too deeply to be formatted…";
-    check_error(&format!("format_query?query={deep}a"), 400, "bad_data", fault).await;
+    let error = "invalid parameter \"query\": the query is nested too deeply to be formatted…";
+    check_error(&format!("format_query?query={deep}a"), 400, "bad_data", error).await;
 }
 
 #[tokio::test]

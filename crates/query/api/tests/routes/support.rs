@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use api::{
     ActiveAlert, ActiveTarget, Admin, AlertList, Alertmanagers, BlockStatus, BlocksPage, ClusterSource,
-    ClusterStatus, DroppedTarget, LimitedValue, MemberStatus, ProcessStatus, Queries, QueryApi, QueryContext,
-    QueryLimits, QueryObserver, QueryPorts, QueryReport, RaftStatus, RelabelRule, RelabelStep, ReplicaStatus,
-    Rule, RuleGroup, RuleGroups, RuleKind, RulesSource, SeriesLimits, ShardStatus, ShownConfig, TRUNCATED,
-    TargetMetadata, Targets, TargetsMetadata, TargetsSource, ViewSource,
+    ClusterStatus, DisplayedConfig, DroppedTarget, LimitedValue, MemberStatus, ProcessStatus, Queries,
+    QueryApi, QueryContext, QueryLimits, QueryObserver, QueryPorts, QueryReport, RaftStatus, RelabelRule,
+    RelabelStep, ReplicaStatus, Rule, RuleGroup, RuleGroups, RuleKind, RulesSource, SeriesLimits,
+    ShardStatus, TRUNCATED, TargetMetadata, Targets, TargetsMetadata, TargetsSource, ViewSource,
 };
 use async_trait::async_trait;
 use axum::Router;
@@ -77,7 +77,7 @@ impl Memory {
             labels: LabelSet::from_pairs(pairs.iter().copied()),
             samples: Arc::new(Points((0..=100).map(|i| (i * 10_000, i as f64 * scale)).collect())),
         };
-        Self::of(vec![
+        Self::from_series(vec![
             make(&[("__name__", "up"), ("job", "a"), ("instance", "1")], 1.0),
             make(&[("__name__", "up"), ("job", "a"), ("instance", "2")], 0.5),
             make(&[("__name__", "up"), ("job", "b"), ("http.status", "200")], 1e-9),
@@ -85,7 +85,7 @@ impl Memory {
         ])
     }
 
-    pub(crate) fn of(mut series: Vec<QuerySeries>) -> Self {
+    pub(crate) fn from_series(mut series: Vec<QuerySeries>) -> Self {
         series.sort_by(|a, b| a.labels.cmp(&b.labels));
         Self { series, ..Self::default() }
     }
@@ -488,7 +488,7 @@ pub(crate) fn routes_of(queries: Arc<Queries>, admin: Option<Arc<dyn Admin>>) ->
         cluster: Arc::new(SmallCluster),
         status: ProcessStatus {
             version: "0.1.0".into(),
-            config: Arc::new(RwLock::new(ShownConfig {
+            config: Arc::new(RwLock::new(DisplayedConfig {
                 yaml: "global: {}\n".into(),
                 jobs: BTreeMap::from([("app".into(), "job_name: app\n".into())]),
                 ..Default::default()

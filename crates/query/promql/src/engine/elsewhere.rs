@@ -17,7 +17,7 @@ impl QueryRun<'_> {
     pub(super) fn explained(&self) -> QueryExplanation {
         let PlannedQuery { data, expr, plan, .. } = &self.query;
         let clusters = data.cluster_reads(&plan.selects);
-        QueryExplanation { clusters, ..QueryExplanation::of(expr, plan) }
+        QueryExplanation { clusters, ..QueryExplanation::from_plan(expr, plan) }
     }
 
     /// Sends the whole query to an evaluator that has all of its data. `None` when that evaluator cannot evaluate it.

@@ -116,10 +116,10 @@ impl ReusableQuery<'_> {
         let first_ms = known.first_ms.max(grid.start_ms.saturating_sub(earlier_ms));
         let kept = TimeRange::new(first_ms, grid.time(reused_steps).saturating_sub(1));
         let late = late.clone();
-        let asked = TimeRange::new(grid.start_ms, TimestampMs::MAX);
+        let requested = TimeRange::new(grid.start_ms, TimestampMs::MAX);
         let (all, series) = on_pool(move || {
             let all = joined(&known.series, kept, &late);
-            let series = joined(&all, asked, &[]);
+            let series = joined(&all, requested, &[]);
             Ok((all, series))
         })
         .await?;

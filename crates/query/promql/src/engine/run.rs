@@ -118,10 +118,10 @@ impl QueryRun<'_> {
     /// Evaluates the query with the help of the evaluators that hold the data. `None` when they cannot help.
     async fn pushed(&self) -> Result<Option<QueryResult>, QueryError> {
         let PlannedQuery { engine, data, expr, plan, .. } = &self.query;
-        let divisions = if plan.selects.is_empty() { Vec::new() } else { data.partitions_of(&plan.selects) };
+        let partitions = if plan.selects.is_empty() { Vec::new() } else { data.partitions_of(&plan.selects) };
         // Fragments do not carry implied labels, so such a query matches its vectors here.
-        let is_apart = !divisions.is_empty() && engine.config.implied_labels.is_empty();
-        let keys = ClusterKeys::of(&divisions).filter(|_| is_apart);
+        let is_cluster_local = !partitions.is_empty() && engine.config.implied_labels.is_empty();
+        let keys = ClusterKeys::from_partitions(&partitions).filter(|_| is_cluster_local);
         let push = QueryPushdown {
             engine,
             expr,
@@ -131,12 +131,12 @@ impl QueryRun<'_> {
             series_max: data.series_max(),
             fragment: self.fragment(keys.is_some()),
         };
-        if let (Some(_), [SeriesPartition { spans, .. }]) = (&keys, divisions.as_slice())
+        if let (Some(_), [SeriesPartition { spans, .. }]) = (&keys, partitions.as_slice())
             && let [evaluator] = spans.as_slice()
         {
             return self.elsewhere(&push, evaluator.as_ref()).await;
         }
-        let nodes = if divisions.is_empty() {
+        let nodes = if partitions.is_empty() {
             Vec::new()
         } else {
             pushdown::pushable(expr, plan, &engine.config, keys.as_ref())
@@ -147,9 +147,9 @@ impl QueryRun<'_> {
         let mut rest = QueryPlan::clone(plan);
         rest.leave_out(expr, &nodes.iter().map(|chosen| chosen.node).collect::<Vec<_>>());
         let selected = select(data.as_ref(), &rest, &self.budget);
-        let (answers, selected) = futures::future::try_join(push.run(divisions, &nodes), selected).await?;
-        match answers {
-            Some(answers) => self.execute(Arc::new(rest), selected, answers).await.map(Some),
+        let (responses, selected) = futures::future::try_join(push.run(partitions, &nodes), selected).await?;
+        match responses {
+            Some(responses) => self.execute(Arc::new(rest), selected, responses).await.map(Some),
             None => Ok(None),
         }
     }
@@ -162,7 +162,7 @@ impl QueryRun<'_> {
         let timeout = self.timeout.saturating_sub(spare);
         PushdownFragment {
             query: (*text).to_owned(),
-            settings: FragmentSettings::of(config, plan.lookback_ms, plan.resolution),
+            settings: FragmentSettings::from_config(config, plan.lookback_ms, plan.resolution),
             grid: plan.query,
             end_ms: plan.query_end_ms,
             tasks: Vec::new(),
@@ -181,10 +181,10 @@ impl QueryRun<'_> {
         &self,
         plan: Arc<QueryPlan>,
         selected: SelectedSets,
-        answers: pushdown::PushdownResults,
+        responses: pushdown::PushdownResults,
     ) -> Result<QueryResult, QueryError> {
         let SelectedSets { sets, mut warnings, series } = selected;
-        let pushdown::PushdownResults { nodes, parts, report, .. } = answers;
+        let pushdown::PushdownResults { nodes, parts, report, .. } = responses;
         let PlannedQuery { engine, text, options, .. } = self.query;
         let expr = Arc::clone(&self.query.expr);
         let config = Arc::clone(&engine.config);

@@ -124,7 +124,7 @@ impl Aggregation<'_> {
     ) -> Result<PartialTable, QueryError> {
         let Self { expr: aggregate, meter, .. } = *self;
         if let Some(NodeResult::Text(label)) = &param {
-            return count_values::evaluate(aggregate, label, &input, meter).map(PartialTable::of_rows);
+            return count_values::evaluate(aggregate, label, &input, meter).map(PartialTable::from_rows);
         }
         let groups = if aggregate.grouping.is_empty() && !aggregate.without {
             RowGroups::all(&input)
@@ -158,7 +158,7 @@ impl Aggregation<'_> {
             }
             (op, _) => return fold::evaluate(op, self.operand_span, &input, groups, self.output, meter),
         };
-        rows.map(PartialTable::of_rows)
+        rows.map(PartialTable::from_rows)
     }
 
     fn warn_of_quantiles(&self, quantiles: &[f64]) {

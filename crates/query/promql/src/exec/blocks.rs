@@ -13,8 +13,8 @@ use crate::error::QueryError;
 /// How many series a worker takes at a time: enough to pay for the hand-over, few enough to stop soon.
 pub(super) const SERIES_BLOCK: usize = 256;
 /// How many blocks a worker takes of one query before it looks for those of others: workers finish what they began
-/// first, so without turns a small query would wait for the end of a big one. This costs half a block per turn.
-const BLOCKS_PER_TURN: usize = 8;
+/// first, so without turns a small query would wait for the end of a big one. This costs half a block per round.
+const BLOCKS_PER_ROUND: usize = 8;
 
 /// Runs work over `0..len` in blocks, in parallel; returns the results in order. Stops at the first error.
 pub(super) fn in_blocks<T: Send>(
@@ -47,8 +47,8 @@ fn for_each_block(
     if count <= 1 || meter.workers == EvalWorkers::Caller {
         return (0..count).try_for_each(run);
     }
-    let turn = rayon::current_num_threads() * BLOCKS_PER_TURN;
+    let round = rayon::current_num_threads() * BLOCKS_PER_ROUND;
     (0..count)
-        .step_by(turn)
-        .try_for_each(|first| (first..count.min(first + turn)).into_par_iter().try_for_each(run))
+        .step_by(round)
+        .try_for_each(|first| (first..count.min(first + round)).into_par_iter().try_for_each(run))
 }

@@ -67,8 +67,8 @@ impl<'a> Evaluator<'a> {
             | K::HistogramSum => native::evaluate(function.kind, &operands.vector()),
             K::Info => {
                 let names = name_matchers(self.expr, args);
-                let asked = data_matchers(self.expr, args);
-                function::info::evaluate(&operands.vector(), &names, asked, &self.scan(id, meter))?
+                let requested = data_matchers(self.expr, args);
+                function::info::evaluate(&operands.vector(), &names, requested, &self.scan(id, meter))?
             }
             kind => {
                 let mut vector = match args {

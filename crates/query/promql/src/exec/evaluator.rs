@@ -12,7 +12,7 @@ use super::partial::{PartialTable, PushedNode};
 use super::selector::{SelectorOutput, SeriesScan};
 use super::vector::{VectorRows, changed};
 use super::{EvalWorkers, QueryBudget, binary, result};
-use crate::annotation::{AnnotationLevel, AnnotationPlace, QueryAnnotations};
+use crate::annotation::{AnnotationLevel, AnnotationLocation, QueryAnnotations};
 use crate::ast::{AggregateExpr, Expr, NodeId, NodeKind, PositionRange, UnaryOp, ValueType};
 use crate::engine::EngineConfig;
 use crate::error::QueryError;
@@ -305,8 +305,8 @@ impl<'a> Evaluator<'a> {
                 "the result is approximate: as max_source_resolution allows, a part of the range was read at a resolution of"
             };
             let resolution = model::time::format_duration_ms(coarse.resolution_ms.unsigned_abs());
-            let place = AnnotationPlace { node: id, span: node.span };
-            self.annotations.add(AnnotationLevel::Info, format!("{text} {resolution}"), place);
+            let location = AnnotationLocation { node: id, span: node.span };
+            self.annotations.add(AnnotationLevel::Info, format!("{text} {resolution}"), location);
         }
         self.annotations
     }

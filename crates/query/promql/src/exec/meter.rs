@@ -13,7 +13,7 @@ use storage::MemoryReservation;
 use super::QueryBudget;
 use super::note::{EvalNote, EvalNotes};
 use super::workers::EvalWorkers;
-use crate::annotation::{AnnotationLevel, AnnotationPlace, QueryAnnotations};
+use crate::annotation::{AnnotationLevel, AnnotationLocation, QueryAnnotations};
 use crate::ast::{NodeId, PositionRange};
 use crate::error::QueryError;
 
@@ -133,7 +133,7 @@ impl<'a> Meter<'a> {
     }
 
     fn annotate(&self, level: AnnotationLevel, span: PositionRange, text: String) {
-        self.annotations.lock().add(level, text, AnnotationPlace { node: self.node, span });
+        self.annotations.lock().add(level, text, AnnotationLocation { node: self.node, span });
     }
 
     /// Marks the result as not mergeable with those of other parts of the series, where the query is evaluated in

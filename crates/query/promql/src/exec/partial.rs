@@ -5,7 +5,7 @@
 //! 2. The tables travel as frames ([`frame`]).
 //! 3. The caller merges the tables, always in the same order, and evaluates the nodes above.
 //!
-//! [`crate::push`] chooses the nodes. After labels were removed or overwritten, a part cannot see whether one
+//! [`crate::pushdown`] chooses the nodes. After labels were removed or overwritten, a part cannot see whether one
 //! of its rows equals a row of another part: it then reports that, and its result is not used.
 
 mod floats;
@@ -84,7 +84,7 @@ impl PartialTable {
         Self { rows, sums, is_ascending: false }
     }
 
-    pub(super) fn of_rows(rows: VectorRows) -> Self {
+    pub(super) fn from_rows(rows: VectorRows) -> Self {
         Self::new(rows, Vec::new())
     }
 
@@ -144,22 +144,22 @@ pub(crate) fn cells_of(expr: &Expr, node: NodeId) -> usize {
 
 /// Returns how many cells a step of a task's table has.
 fn cells_of_task(expr: &Expr, task: &NodeTask) -> usize {
-    if task.form == ResultForm::Apart { 1 } else { cells_of(expr, task.node) }
+    if task.form == ResultForm::ClusterLocal { 1 } else { cells_of(expr, task.node) }
 }
 
 /// Returns by node whether its rows have no equals in other parts, so that it does not matter which labels are overwritten.
-fn kept_apart(expr: &Expr, tasks: &[NodeTask]) -> Vec<bool> {
-    let mut apart = vec![false; expr.nodes.len()];
+fn cluster_local_nodes(expr: &Expr, tasks: &[NodeTask]) -> Vec<bool> {
+    let mut cluster_local = vec![false; expr.nodes.len()];
     tasks
         .iter()
         .filter(|task| task.form != ResultForm::Merged)
-        .for_each(|task| apart[task.node.index()] = true);
+        .for_each(|task| cluster_local[task.node.index()] = true);
     for (id, node) in expr.nodes().rev() {
-        if apart[id.index()] {
-            node.for_each_child(|child| apart[child.index()] = true);
+        if cluster_local[id.index()] {
+            node.for_each_child(|child| cluster_local[child.index()] = true);
         }
     }
-    apart
+    cluster_local
 }
 
 /// The value and the number of samples that `scalar` has seen.
@@ -180,7 +180,7 @@ pub(crate) fn execute_part(
     let mut evaluator = Evaluator::new(expr, plan, sets, config, budget, workers, None);
     let mut tables: Vec<Option<PartialTable>> = tasks.iter().map(|_| None).collect();
     let mut memory = budget.memory.empty();
-    let apart = kept_apart(expr, tasks);
+    let cluster_local = cluster_local_nodes(expr, tasks);
     let mut pushed = pushed.into_iter().peekable();
     for (id, node) in expr.nodes() {
         let was_unmergeable = evaluator.is_unmergeable;
@@ -194,7 +194,7 @@ pub(crate) fn execute_part(
             evaluator.evaluate(id, pushed)?;
         }
         // Rows of a task that got equal labels meet when the tables are merged.
-        if apart[id.index()] || task.is_some() && writes_labels(&node.kind) {
+        if cluster_local[id.index()] || task.is_some() && writes_labels(&node.kind) {
             evaluator.is_unmergeable = was_unmergeable;
         }
     }
@@ -218,11 +218,13 @@ impl Evaluator<'_> {
     ) -> Result<(PartialTable, MemoryReservation), QueryError> {
         let (meter, mut operands) = self.begin(task.node)?;
         let table = match (pushed, task.form) {
-            (Some(pushed), ResultForm::Apart) => {
+            (Some(pushed), ResultForm::ClusterLocal) => {
                 rows_of(Some(self.merged(pushed, &mut operands, &meter)?), &meter)?
             }
             (Some(pushed), _) => self.merged_table(pushed, &mut operands, &meter)?,
-            (None, ResultForm::Apart) => rows_of(self.node(task.node, &mut operands, &meter)?, &meter)?,
+            (None, ResultForm::ClusterLocal) => {
+                rows_of(self.node(task.node, &mut operands, &meter)?, &meter)?
+            }
             (None, _) => self.states(task.node, &mut operands, &meter)?,
         };
         let memory = self.end(meter, operands, table.size_bytes())?;
@@ -243,7 +245,7 @@ impl Evaluator<'_> {
                 table.spread(cells_of(self.expr, id), self.plan[id].grid.steps, meter)
             }
             NodeKind::Call(function, _) if function.kind == FunctionKind::Scalar => {
-                Ok(PartialTable::of_rows(seen(&operands.vector())))
+                Ok(PartialTable::from_rows(seen(&operands.vector())))
             }
             _ => rows_of(self.node(id, operands, meter)?, meter),
         }
@@ -259,7 +261,7 @@ pub(super) fn rows_of(data: Option<NodeResult>, meter: &Meter<'_>) -> Result<Par
     let samples = vector.samples();
     meter.hold(samples)?;
     meter.release(samples);
-    Ok(PartialTable::of_rows(vector))
+    Ok(PartialTable::from_rows(vector))
 }
 
 /// Returns for each step some sample, and how many there are; one row without labels, or none.

@@ -2,7 +2,7 @@
 //!
 //! A series is read once into a buffer; the windows of all steps are slices of it. Windows are open at their start and
 //! closed at their end, and hold no staleness markers. Those of `anchored` and `smoothed` ranges also hold the samples
-//! next to the borders. Over downsampled data they are whole slots (`slots`).
+//! next to the borders. Over downsampled data they are whole intervals (`intervals`).
 
 mod counter;
 mod cursor;
@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use storage::Samples;
 
 use self::cursor::WindowCursor;
-use self::intervals::SlotWindows;
+use self::intervals::IntervalWindows;
 use self::pace::BudgetCheck;
 pub(super) use self::samples::split;
 use self::samples::{HistogramSeries, HistogramsSeen, cells_to_histograms};
@@ -57,8 +57,8 @@ pub(super) struct RangeWindow<'a> {
     pub(super) end_ms: TimestampMs,
     /// How far before the start a sample may stand in for it.
     pub(super) before_ms: i64,
-    /// The time over which the samples show the whole change, if they are slots; it may differ from the range.
-    pub(super) slots_ms: Option<i64>,
+    /// The time over which the samples show the whole change, if they are intervals; it may differ from the range.
+    pub(super) intervals_ms: Option<i64>,
     /// The step's time; differs from `end_ms` by offset and `@`.
     pub(super) step_time: TimestampMs,
     /// The scalar arguments at this step, in order.
@@ -145,16 +145,22 @@ impl<'a> RangeCall<'a> {
         buffer: &mut Samples,
         row: &mut VectorRow,
     ) -> Result<(), QueryError> {
-        let (histograms, slots) = self.read(index, buffer)?;
+        let (histograms, intervals) = self.read(index, buffer)?;
         self.check_factors(buffer, &histograms)?;
         if !histograms.is_empty() {
-            return self.fill_mixed(self.range.samples.metric_name(index), buffer, histograms, slots, row);
+            return self.fill_mixed(
+                self.range.samples.metric_name(index),
+                buffer,
+                histograms,
+                intervals,
+                row,
+            );
         }
         // Most queries ask for a rate: it gets a loop of its own, into which it is inlined.
         if self.kind == FunctionKind::Rate && self.range.reference.mode.is_none() {
-            self.fill_floats(buffer, slots, counter::rate, row)?;
+            self.fill_floats(buffer, intervals, counter::rate, row)?;
         } else {
-            self.fill_floats(buffer, slots, self.compute, row)?;
+            self.fill_floats(buffer, intervals, self.compute, row)?;
         }
         if matches!(self.kind, FunctionKind::Rate | FunctionKind::Increase)
             && self.has_overlap(&buffer.timestamps, &buffer.start_timestamps)
@@ -170,12 +176,13 @@ impl<'a> RangeCall<'a> {
         &self,
         index: usize,
         out: &mut Samples,
-    ) -> Result<(HistogramSeries, Option<SlotWindows>), QueryError> {
+    ) -> Result<(HistogramSeries, Option<IntervalWindows>), QueryError> {
         match &self.range.samples {
             RangeSamples::Stored(scan) => {
                 scan.read(&scan.series[index], out)?;
-                let slots = SlotWindows::for_series(self.kind, &scan.reference, &self.grid, &out.timestamps);
-                Ok((split(out), slots))
+                let intervals =
+                    IntervalWindows::for_series(self.kind, &scan.reference, &self.grid, &out.timestamps);
+                Ok((split(out), intervals))
             }
             RangeSamples::Computed(vector, grid) => {
                 out.clear();
@@ -194,7 +201,7 @@ impl<'a> RangeCall<'a> {
     fn fill_floats(
         &self,
         samples: &Samples,
-        slots: Option<SlotWindows>,
+        intervals: Option<IntervalWindows>,
         compute: impl Fn(&RangeWindow<'_>) -> Option<f64>,
         row: &mut VectorRow,
     ) -> Result<(), QueryError> {
@@ -206,14 +213,14 @@ impl<'a> RangeCall<'a> {
             self.scan().map_or(reference, |scan| &scan.reference).steps_near(&samples.timestamps, &self.grid);
         for step in near {
             let step_time = self.grid.time(step);
-            let found = cursor.advance_over(slots.as_ref(), reference.window_end(step_time));
-            let Some((seen, slots_ms)) = found else { continue };
+            let found = cursor.advance_over(intervals.as_ref(), reference.window_end(step_time));
+            let Some((seen, intervals_ms)) = found else { continue };
             if !pace.goes_on(seen.len(), 0) {
                 break;
             }
             let window = window_of(samples, seen, reference, step_time);
             if let Some(value) =
-                compute(&RangeWindow { falls, slots_ms, params: self.params(step), ..window })
+                compute(&RangeWindow { falls, intervals_ms, params: self.params(step), ..window })
             {
                 row.values[step] = value;
             }
@@ -291,8 +298,8 @@ impl<'a> RangeCall<'a> {
             let mut seen = vec![false; steps];
             let mut buffer = Samples::default();
             for index in block {
-                let (histograms, slots) = self.read(index, &mut buffer)?;
-                self.each_window(&buffer, &histograms, slots, |step, _| seen[step] = true);
+                let (histograms, intervals) = self.read(index, &mut buffer)?;
+                self.each_window(&buffer, &histograms, intervals, |step, _| seen[step] = true);
             }
             present.lock().iter_mut().zip(seen).for_each(|(present, seen)| *present |= seen);
             Ok(())
@@ -305,7 +312,7 @@ impl<'a> RangeCall<'a> {
         &self,
         samples: &Samples,
         histograms: &HistogramSeries,
-        slots: Option<SlotWindows>,
+        intervals: Option<IntervalWindows>,
         mut visit: impl FnMut(usize, &RangeWindow<'_>),
     ) {
         let reference = &self.range.reference;
@@ -315,15 +322,15 @@ impl<'a> RangeCall<'a> {
         for step in 0..self.grid.steps {
             let step_time = self.grid.time(step);
             let end_ms = reference.window_end(step_time);
-            let (seen, floats_ms) = cursor.advance_over(slots.as_ref(), end_ms).unzip();
+            let (seen, floats_ms) = cursor.advance_over(intervals.as_ref(), end_ms).unzip();
             let (histograms_seen, histograms_ms) =
-                histogram_cursor.advance_over(slots.as_ref(), end_ms).unzip();
+                histogram_cursor.advance_over(intervals.as_ref(), end_ms).unzip();
             if seen.is_none() && histograms_seen.is_none() {
                 continue;
             }
             let window = RangeWindow {
                 falls,
-                slots_ms: floats_ms.or(histograms_ms).flatten(),
+                intervals_ms: floats_ms.or(histograms_ms).flatten(),
                 histograms: histograms.seen(histograms_seen.unwrap_or_default()),
                 params: self.params(step),
                 ..window_of(samples, seen.unwrap_or_default(), reference, step_time)
@@ -375,7 +382,7 @@ fn window_of<'a>(
         start_ms: end_ms.saturating_sub(reference.range_ms),
         end_ms,
         before_ms: reference.before_ms,
-        slots_ms: None,
+        intervals_ms: None,
         step_time,
         params: [0.0; 2],
     }

@@ -16,7 +16,7 @@ use super::rows::vector_of_rows;
 use super::vector::{SeriesMeta, VectorRow, VectorRows, histogram_samples};
 use crate::ast::{PositionRange, RangeMode};
 use crate::error::QueryError;
-use crate::plan::{NodePlan, SlotBorders, StepGrid, TimeReference};
+use crate::plan::{IntervalBorders, NodePlan, StepGrid, TimeReference};
 use crate::value::MatrixSeries;
 
 /// The size of a decoded float: its time and its value.
@@ -103,7 +103,7 @@ impl SeriesScan<'_> {
 
     /// Reads the samples of a series that the steps look at.
     pub(super) fn read(&self, series: &QuerySeries, out: &mut Samples) -> Result<(), QueryError> {
-        // The newest whole slot of a step, and the one before it, may end before the step's window.
+        // The newest whole interval of a step, and the one before it, may end before the step's window.
         let slack_ms = self.reference.coarse.map_or(0, |coarse| 2 * coarse.resolution_ms);
         self.read_within(
             series,
@@ -238,7 +238,7 @@ fn each_newest(
     grid: &StepGrid,
     mut visit: impl FnMut(usize, usize),
 ) {
-    let borders = SlotBorders::of(reference.coarse, &samples.timestamps);
+    let borders = IntervalBorders::from_times(reference.coarse, &samples.timestamps);
     let mut next = 0;
     for step in reference.steps_near(&samples.timestamps, grid) {
         let end = reference.window_end(grid.time(step));
@@ -249,8 +249,8 @@ fn each_newest(
             continue;
         };
         let time_ms = samples.timestamps[newest];
-        // Within a slot, the state at its start is the newest that is known.
-        let was_newest_at_border = |borders: SlotBorders| {
+        // Within an interval, the state at its start is the newest that is known.
+        let was_newest_at_border = |borders: IntervalBorders| {
             let border_ms = borders.at_or_before(end.saturating_add(1));
             border_ms.saturating_sub(reference.range_ms) < time_ms && time_ms <= border_ms && border_ms < end
         };

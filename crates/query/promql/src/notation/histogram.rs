@@ -20,7 +20,7 @@ pub struct HistogramLiteral {
 
 /// Parses an item that holds literals: one, `x N` of them, or N more that grow or shrink by another.
 pub(super) fn parse_sequence(item: &str) -> Result<Vec<Arc<HistogramLiteral>>, String> {
-    let fault = || format!("not a histogram: {item:?}");
+    let error = || format!("not a histogram: {item:?}");
     let (first, mut rest) = split_literal(item)?;
     let mut step = None;
     if let Some(sign) = rest.chars().next().filter(|c| matches!(c, '+' | '-')) {
@@ -31,7 +31,7 @@ pub(super) fn parse_sequence(item: &str) -> Result<Vec<Arc<HistogramLiteral>>, S
     let times = match rest.strip_prefix('x') {
         Some(times) => repeated(times)?,
         None if rest.is_empty() && step.is_none() => 0,
-        None => return Err(fault()),
+        None => return Err(error()),
     };
     let mut sequence = vec![Arc::new(first)];
     for _ in 0..times {
@@ -51,9 +51,9 @@ pub(super) fn parse_sequence(item: &str) -> Result<Vec<Arc<HistogramLiteral>>, S
 
 /// Splits off a literal.
 fn split_literal(text: &str) -> Result<(HistogramLiteral, &str), String> {
-    let fault = || format!("not a histogram: {text:?}");
-    let inside = text.strip_prefix("{{").ok_or_else(fault)?;
-    let (inside, rest) = inside.split_once("}}").ok_or_else(fault)?;
+    let error = || format!("not a histogram: {text:?}");
+    let inside = text.strip_prefix("{{").ok_or_else(error)?;
+    let (inside, rest) = inside.split_once("}}").ok_or_else(error)?;
     Ok((parse_literal(inside)?, rest))
 }
 

@@ -1,4 +1,4 @@
-//! The type check: one pass over the nodes, children first, up to the first fault.
+//! The type check: one pass over the nodes, children first, up to the first error.
 
 use std::collections::HashSet;
 
@@ -20,7 +20,7 @@ pub(super) fn check(query: &str, expr: &mut Expr) -> Result<Vec<NodeId>, ParseEr
     let data_labels = data_label_selectors(expr);
     let mut checker = TypeChecker { query, expr: &*expr, types, data_labels };
     for (id, node) in expr.nodes() {
-        let value_type = checker.node(id, node).map_err(|error| checker.first_fault(id, error))?;
+        let value_type = checker.node(id, node).map_err(|error| checker.first_error(id, error))?;
         checker.types.push(value_type);
         if let NodeKind::Binary(binary) = &node.kind
             && [binary.lhs, binary.rhs].iter().any(|side| checker.types[side.index()] != ValueType::Vector)
@@ -178,9 +178,9 @@ impl TypeChecker<'_> {
 
     /// Returns the error to report: the number of a call's arguments is checked before their types, so a call around
     /// the faulty node comes first.
-    fn first_fault(&self, faulty: NodeId, fault: ParseError) -> ParseError {
+    fn first_error(&self, faulty: NodeId, error: ParseError) -> ParseError {
         let mut on_path = faulty;
-        let mut first = fault;
+        let mut first = error;
         // Parents follow their children.
         for (id, node) in self.expr.nodes().skip(faulty.index() + 1) {
             let mut is_parent = false;

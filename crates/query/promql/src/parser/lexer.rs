@@ -215,7 +215,7 @@ impl<'a> QueryLexer<'a> {
         if word.contains(':') {
             return TokenKind::MetricIdentifier;
         }
-        match Keyword::of(word) {
+        match Keyword::from_word(word) {
             Some(Keyword::Fill | Keyword::FillLeft | Keyword::FillRight)
                 if !self.query[self.offset..]
                     .trim_start_matches([' ', '\t', '\n', '\r'])
@@ -441,7 +441,7 @@ impl<'a> QueryLexer<'a> {
     fn duration_keyword(&mut self) -> Option<Keyword> {
         let rest = &self.query[self.offset..];
         let end = rest.find(|c: char| !(c.is_ascii_alphabetic() || c == '_')).unwrap_or(rest.len());
-        let word = Keyword::of(&rest[..end]).filter(|word| {
+        let word = Keyword::from_word(&rest[..end]).filter(|word| {
             matches!(word, Keyword::Step | Keyword::Range | Keyword::MinOf | Keyword::MaxOf)
         })?;
         self.offset += end;

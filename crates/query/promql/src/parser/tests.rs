@@ -95,7 +95,7 @@ fn prints_everything() {
 }
 
 #[test]
-fn errors_carry_the_place() {
+fn errors_carry_the_location() {
     for (query, message) in [
         ("", "unknown position: parse error: no expression found in input"),
         (" # nothing", "1:1: parse error: no expression found in input"),

@@ -149,8 +149,8 @@ fn separates_digits(text: &str, is_hex: bool) -> bool {
     let is_digit = |at: usize| {
         bytes.get(at).is_some_and(|b| if is_hex { b.is_ascii_hexdigit() } else { b.is_ascii_digit() })
     };
-    let mut places = (0..bytes.len()).filter(|at| bytes[*at] == b'_');
-    places.all(|at| (at > 0 && is_digit(at - 1) || is_hex && at == 2) && is_digit(at + 1))
+    let mut positions = (0..bytes.len()).filter(|at| bytes[*at] == b'_');
+    positions.all(|at| (at > 0 && is_digit(at - 1) || is_hex && at == 2) && is_digit(at + 1))
 }
 
 /// Reads an integer like Go's `strconv.ParseInt(text, 0, 64)`, for text without signs and underscores.

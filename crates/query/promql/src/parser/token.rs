@@ -69,7 +69,7 @@ pub(crate) struct QueryToken {
 
 impl Keyword {
     /// Finds the keyword of a word.
-    pub(crate) fn of(word: &str) -> Option<Self> {
+    pub(crate) fn from_word(word: &str) -> Option<Self> {
         // The longest keyword has twelve letters.
         if word.len() > 12 {
             return None;

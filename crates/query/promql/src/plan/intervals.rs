@@ -1,34 +1,34 @@
-//! Chooses downsampled data for each selector: the aggregate that represents a slot's samples, and the resolution to prefer.
+//! Chooses downsampled data for each selector: the aggregate that represents an interval's samples, and the resolution to prefer.
 //!
-//! By default that is raw samples. A query that leaves the choice to the engine gets slots if its steps and windows begin and end at
-//! their borders, as Grafana's do, or if a slot is too short to be seen. Even then an instant query prefers raw samples, since it
+//! By default that is raw samples. A query that leaves the choice to the engine gets intervals if its steps and windows begin and end at
+//! their borders, as Grafana's do, or if an interval is too short to be seen. Even then an instant query prefers raw samples, since it
 //! asks for the state at one time; so does every function that no aggregate answers exactly.
 
 use model::IntervalAggregate;
 use storage::{DownsampledSpan, ResolutionRange};
 
-use super::slot_borders::OVERHANG_MS_MAX;
+use super::interval_borders::OVERHANG_MS_MAX;
 use super::{NodePlan, QueryPlan};
 use crate::ast::{Expr, NodeId, NodeKind};
 use crate::engine::SourceResolution;
 use crate::function::FunctionKind;
 
-/// How many slots a step and a window have at least.
-const SLOTS_MIN: i64 = 5;
+/// How many intervals a step and a window have at least.
+const INTERVALS_MIN: i64 = 5;
 /// With shorter steps, [`SourceResolution::Auto`] reads what [`SourceResolution::Finest`] reads.
-pub(crate) const AUTO_STEP_MS_MIN: i64 = SLOTS_MIN * DownsampledSpan::FINE_MS;
+pub(crate) const AUTO_STEP_MS_MIN: i64 = INTERVALS_MIN * DownsampledSpan::FINE_MS;
 /// An error of one part in this many of a window or step is not seen.
 const UNSEEN_PARTS: i64 = 100;
 
 /// The downsampled data that a selector needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct SlotRequest {
+pub(super) struct IntervalRequest {
     pub(super) aggregate: IntervalAggregate,
     /// Whether the result is as exact as with raw samples.
     exact: bool,
 }
 
-impl SlotRequest {
+impl IntervalRequest {
     /// The request of an instant selector.
     pub(super) const LAST: Self = Self { aggregate: IntervalAggregate::Last, exact: true };
 }
@@ -45,7 +45,7 @@ pub(super) fn mark(expr: &Expr, nodes: &mut [NodePlan]) {
                         NodeKind::Range(selector, _) => {
                             nodes[selector.index()].intervals = ask(function.kind)
                         }
-                        // Slots do not keep the times of samples.
+                        // Intervals do not keep the times of samples.
                         NodeKind::Selector(_) if function.kind == FunctionKind::Timestamp => {
                             nodes[arg.index()].intervals.exact = false;
                         }
@@ -58,11 +58,11 @@ pub(super) fn mark(expr: &Expr, nodes: &mut [NodePlan]) {
     }
 }
 
-fn ask(kind: FunctionKind) -> SlotRequest {
+fn ask(kind: FunctionKind) -> IntervalRequest {
     use FunctionKind as K;
     let (aggregate, exact) = match kind {
         K::Rate | K::Increase => (IntervalAggregate::Counter, true),
-        // The last two samples are meant, not the last two slots.
+        // The last two samples are meant, not the last two intervals.
         K::Irate => (IntervalAggregate::Counter, false),
         K::Resets => (IntervalAggregate::Resets, true),
         K::CountOverTime | K::PresentOverTime | K::AbsentOverTime => (IntervalAggregate::Count, true),
@@ -72,7 +72,7 @@ fn ask(kind: FunctionKind) -> SlotRequest {
         K::MaxOverTime => (IntervalAggregate::Max, true),
         _ => (IntervalAggregate::Last, false),
     };
-    SlotRequest { aggregate, exact }
+    IntervalRequest { aggregate, exact }
 }
 
 impl QueryPlan {
@@ -86,27 +86,28 @@ impl QueryPlan {
             SourceResolution::Auto => {}
         }
         let node = &self[id];
-        let may_use_slots = matches!(expr.node(id).kind, NodeKind::Selector(_)) && node.intervals.exact;
+        let may_use_intervals = matches!(expr.node(id).kind, NodeKind::Selector(_)) && node.intervals.exact;
         let lengths_ms = [DownsampledSpan::COARSE_MS, DownsampledSpan::FINE_MS];
-        let fitting = lengths_ms.into_iter().find(|slot_ms| may_use_slots && self.fits(node, *slot_ms));
+        let fitting =
+            lengths_ms.into_iter().find(|interval_ms| may_use_intervals && self.fits(node, *interval_ms));
         ResolutionRange { preferred_ms: fitting.unwrap_or(0), ..ResolutionRange::default() }
     }
 
-    /// Returns whether slots of a length give a selector nearly the answer of raw samples.
-    fn fits(&self, node: &NodePlan, slot_ms: i64) -> bool {
-        let NodePlan { grid, reference, is_ranged, intervals: slots, .. } = node;
+    /// Returns whether intervals of a length give a selector nearly the result of raw samples.
+    fn fits(&self, node: &NodePlan, interval_ms: i64) -> bool {
+        let NodePlan { grid, reference, is_ranged, intervals, .. } = node;
         let step_ms = self.query.step_ms.min(grid.step_ms);
         let window_ms = if *is_ranged { reference.range_ms } else { step_ms };
-        // A slot ends a millisecond before its border, so a step may be at either.
-        let is_at_borders = grid.step_ms % slot_ms == 0
-            && reference.window_end(grid.start_ms).saturating_add(1).phase_ms(slot_ms) <= 1;
-        let is_whole = match slots.aggregate {
+        // An interval ends a millisecond before its border, so a step may be at either.
+        let is_at_borders = grid.step_ms % interval_ms == 0
+            && reference.window_end(grid.start_ms).saturating_add(1).phase_ms(interval_ms) <= 1;
+        let is_whole = match intervals.aggregate {
             _ if !is_ranged => reference.range_ms % DownsampledSpan::FINE_MS == 0,
-            IntervalAggregate::Counter => window_ms % slot_ms <= OVERHANG_MS_MAX,
-            _ => window_ms % slot_ms <= OVERHANG_MS_MAX.min(window_ms / UNSEEN_PARTS),
+            IntervalAggregate::Counter => window_ms % interval_ms <= OVERHANG_MS_MAX,
+            _ => window_ms % interval_ms <= OVERHANG_MS_MAX.min(window_ms / UNSEEN_PARTS),
         };
-        slot_ms <= step_ms.min(window_ms) / SLOTS_MIN
-            && (is_at_borders && is_whole || slot_ms <= window_ms / UNSEEN_PARTS)
+        interval_ms <= step_ms.min(window_ms) / INTERVALS_MIN
+            && (is_at_borders && is_whole || interval_ms <= window_ms / UNSEEN_PARTS)
     }
 }
 
@@ -140,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_are_a_fifth_of_steps_and_windows_at_the_most() {
+    fn intervals_are_a_fifth_of_steps_and_windows_at_the_most() {
         use IntervalAggregate as A;
         check("up", 0, &[(A::Last, 0)]);
         check("up", 60, &[(A::Last, 5)]);

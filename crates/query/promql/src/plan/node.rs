@@ -3,7 +3,7 @@
 
 use model::TimestampMs;
 
-use super::intervals::{self, SlotRequest};
+use super::intervals::{self, IntervalRequest};
 use super::{StepGrid, TimeReference, counts};
 use crate::ast::{Expr, NodeId, NodeKind};
 use crate::function::FunctionKind;
@@ -31,7 +31,7 @@ pub(crate) struct NodePlan {
     pub(crate) counts_only: bool,
     /// Which of the plan's `selects` has its series.
     pub(crate) select: Option<usize>,
-    pub(super) intervals: SlotRequest,
+    pub(super) intervals: IntervalRequest,
 }
 
 /// Returns the node plans that follow from the query alone. Parents evaluate these nodes: selectors under a range
@@ -48,7 +48,7 @@ pub(super) fn plans(expr: &Expr, query: StepGrid, query_end_ms: TimestampMs) -> 
         is_ranged: false,
         counts_only,
         select: None,
-        intervals: SlotRequest::LAST,
+        intervals: IntervalRequest::LAST,
     };
     let mut nodes: Vec<NodePlan> = invariant(expr).into_iter().zip(counts::mark(expr)).map(node).collect();
     for (_, node) in expr.nodes() {

@@ -24,20 +24,20 @@ fn key_of(request: &SelectRequest) -> SelectKey {
 struct DistinctSelects {
     requests: Vec<SelectRequest>,
     /// Empty until a second select is added: most plans have only one.
-    places: HashMap<SelectKey, usize>,
+    indexes: HashMap<SelectKey, usize>,
 }
 
 impl DistinctSelects {
-    /// Adds a select unless an equal one is there; returns its place.
+    /// Adds a select unless an equal one is there; returns its position.
     fn add(&mut self, request: SelectRequest) -> usize {
         let next = self.requests.len();
         if let Some(first) = self.requests.first() {
-            if self.places.is_empty() {
-                self.places.insert(key_of(first), 0);
+            if self.indexes.is_empty() {
+                self.indexes.insert(key_of(first), 0);
             }
-            let place = *self.places.entry(key_of(&request)).or_insert(next);
-            if place < next {
-                return place;
+            let index = *self.indexes.entry(key_of(&request)).or_insert(next);
+            if index < next {
+                return index;
             }
         }
         self.requests.push(request);
@@ -76,13 +76,13 @@ impl QueryPlan {
         mut matchers: Vec<Matcher>,
         wanted: WantedSamples,
     ) -> SelectRequest {
-        let NodePlan { reference, grid, intervals: slots, .. } = &self[id];
+        let NodePlan { reference, grid, intervals, .. } = &self[id];
         self.scope.restrict(&mut matchers);
         SelectRequest {
             matchers,
             range: reference.covered(grid),
             wanted,
-            aggregate: slots.aggregate,
+            aggregate: intervals.aggregate,
             resolution: self.resolution_of(expr, id),
             series_limit: None,
         }
@@ -112,9 +112,9 @@ mod tests {
             let own = (300_000, crate::SourceResolution::Finest);
             let plan = QueryPlan::new(&expr, grid, grid.start_ms, own, &EngineConfig::default());
             let plan = plan.expect(query);
-            let places: Vec<usize> = plan.nodes.iter().filter_map(|node| node.select).collect();
-            assert_eq!(places, expected, "{query}");
-            assert_eq!(plan.selects.len(), places.iter().max().map_or(0, |last| last + 1), "{query}");
+            let indexes: Vec<usize> = plan.nodes.iter().filter_map(|node| node.select).collect();
+            assert_eq!(indexes, expected, "{query}");
+            assert_eq!(plan.selects.len(), indexes.iter().max().map_or(0, |last| last + 1), "{query}");
         }
     }
 }

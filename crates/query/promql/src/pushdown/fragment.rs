@@ -38,7 +38,7 @@ const ALL_ROW_FORMS: u64 = 1 << 5;
 const TASKS_MAX: usize = 10_000;
 
 /// Returns whether an encoded fragment may read downsampled data where finer data exists.
-pub fn prefers_slots(fragment: &[u8]) -> bool {
+pub fn prefers_intervals(fragment: &[u8]) -> bool {
     let Ok(fragment) = PushdownFragment::decode(fragment) else { return false };
     match fragment.settings.resolution {
         SourceResolution::Finest => false,
@@ -68,7 +68,7 @@ pub(crate) struct PushdownFragment {
     pub(crate) memory_bytes_max: u64,
     /// How long the caller waits.
     pub(crate) timeout_ms: u64,
-    /// What the caller can read in the answer.
+    /// What the caller can read in the response.
     pub(crate) row_forms: RowForms,
 }
 
@@ -86,7 +86,7 @@ pub(crate) struct FragmentSettings {
 impl FragmentSettings {
     /// Copies the settings from a configuration and a query's own lookback and resolution. All fields are named
     /// here, so that a new one cannot be forgotten.
-    pub(crate) fn of(config: &EngineConfig, lookback_ms: i64, resolution: SourceResolution) -> Self {
+    pub(crate) fn from_config(config: &EngineConfig, lookback_ms: i64, resolution: SourceResolution) -> Self {
         let EngineConfig {
             lookback_ms: _,
             samples_max: _,
@@ -299,7 +299,7 @@ impl PushdownFragment {
 fn read_cluster(cursor: &mut ByteCursor<'_>, tasks: &mut [NodeTask]) -> Result<ClusterLabels, ReadError> {
     for task in tasks {
         let form = cursor.byte()?;
-        let known = [ResultForm::Merged, ResultForm::MergedApart, ResultForm::Apart]
+        let known = [ResultForm::Merged, ResultForm::MergedClusterLocal, ResultForm::ClusterLocal]
             .into_iter()
             .find(|known| *known as u8 == form);
         task.form = known.ok_or_else(|| cursor.malformed("an unknown form of task"))?;
@@ -393,7 +393,7 @@ mod tests {
     #[test]
     fn reads_what_it_writes_and_nothing_damaged() {
         let mut for_clusters = fragment();
-        for_clusters.tasks[1].form = ResultForm::Apart;
+        for_clusters.tasks[1].form = ResultForm::ClusterLocal;
         for_clusters.cluster = [("cluster".to_owned(), ["eu", ""].map(str::to_owned).into())].into();
         let whole = PushdownFragment { tasks: Vec::new(), row_forms: RowForms::All, ..fragment() };
         let scope = TenantScope::from_values("team", ["", "a"].map(str::to_owned).into()).expect("values");
@@ -461,7 +461,10 @@ mod tests {
             format!("04{middle}01000003")
         );
         let eu = [("c".to_owned(), ["eu".to_owned()].into())].into();
-        assert_eq!(small(vec![task(ResultForm::Apart)], eu), format!("05{middle}010000030201016301026575"));
+        assert_eq!(
+            small(vec![task(ResultForm::ClusterLocal)], eu),
+            format!("05{middle}010000030201016301026575")
+        );
     }
 
     #[test]

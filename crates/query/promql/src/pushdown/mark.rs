@@ -1,19 +1,19 @@
 //! Finds the nodes that may be evaluated by the processes that hold the data: the topmost ones whose result
-//! over all series follows from their results over any division of the series.
+//! over all series follows from their results over any partition of the series.
 //!
 //! There are three kinds of nodes. *Free* ones need no data: any process can evaluate them, so they are parameters and
 //! never worth pushing themselves. *Rows* come series by series: the result over all series is the union of the results
 //! over the parts. *Merged* ones reduce rows, and leave states that can be merged. Everything else is *central*.
 //!
 //! Where the parts are clusters that differ in a label, each cluster evaluates the nodes that keep that label
-//! ([`super::apart`]), and nodes that merge such rows leave states.
+//! ([`super::cluster_local`]), and nodes that merge such rows leave states.
 //!
 //! Only the constructs listed here are pushed; an unknown construct is evaluated centrally.
 
 use model::labels::METRIC_NAME;
 use model::{MatchOp, Matcher};
 
-use super::apart::{ClusterKeys, has_states, kept, merges};
+use super::cluster_local::{ClusterKeys, has_states, kept, merges};
 use crate::ast::{AggregateExpr, AggregateOp, BinaryExpr, Expr, NodeId, NodeKind, UnaryOp, ValueType};
 use crate::engine::EngineConfig;
 use crate::function::{FunctionKind, FunctionSpec};
@@ -64,9 +64,9 @@ pub(crate) fn pushable(
     let kept = keys.map_or_else(|| vec![None; expr.nodes.len()], |keys| kept(expr, keys, &classes));
     let form_of = |id: NodeId| {
         if kept[id.index()].is_some() {
-            ResultForm::Apart
+            ResultForm::ClusterLocal
         } else if merges(&expr.node(id).kind, &kept, &classes) {
-            ResultForm::MergedApart
+            ResultForm::MergedClusterLocal
         } else {
             ResultForm::Merged
         }
@@ -77,8 +77,8 @@ pub(crate) fn pushable(
         let covers = covered[id.index()];
         let form = form_of(id);
         let is_worth_it = match form {
-            ResultForm::Apart => is_whole(expr, plan, id) && expr.type_of(id) == ValueType::Vector,
-            ResultForm::MergedApart => is_whole(expr, plan, id),
+            ResultForm::ClusterLocal => is_whole(expr, plan, id) && expr.type_of(id) == ValueType::Vector,
+            ResultForm::MergedClusterLocal => is_whole(expr, plan, id),
             ResultForm::Merged => is_worth_it(expr, plan, id, classes[id.index()]),
         };
         if covers || is_worth_it {

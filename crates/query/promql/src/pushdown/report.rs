@@ -6,7 +6,7 @@ use crate::plan::NodeTask;
 /// The parts of a query that other processes evaluated; empty when nothing was pushed down.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PushReport {
-    /// In the order of divisions and times.
+    /// In the order of partitions and times.
     pub runs: Vec<PushedRun>,
 }
 
@@ -21,9 +21,9 @@ pub struct PushedRun {
     pub series: u64,
     /// How many samples the evaluator decoded.
     pub samples_read: u64,
-    /// Rows of the answer.
+    /// Rows of the response.
     pub rows: u64,
-    /// Bytes of the answer; 0 if it was evaluated here.
+    /// Bytes of the response; 0 if it was evaluated here.
     pub bytes: u64,
     /// How long it took, network included.
     pub seconds: f64,

@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use futures::future::try_join;
 use storage::{ClusterLabels, Queryable, SeriesSet};
 
-use super::apart::can_merge;
+use super::cluster_local::can_merge;
 use super::fragment::{FragmentError, PushdownFragment, hash_of};
 use super::mark::is_whole;
 use super::{ClusterKeys, NodeToPush, PushdownResults, QueryPushdown, pushable};
@@ -135,7 +135,7 @@ impl Engine {
     }
 }
 
-/// Returns the answer that says that the parts cannot be merged.
+/// Returns the response that says that the parts cannot be merged.
 fn unmergeable(plan: &QueryPlan) -> PartialResult {
     PartialResult { unmergeable: true, selected: vec![0; plan.selects.len()], ..PartialResult::default() }
 }
@@ -188,11 +188,11 @@ impl PlannedFragment {
         data: &dyn Queryable,
         budget: &Arc<QueryBudget>,
     ) -> Result<Option<PartialResult>, QueryError> {
-        let divisions = data.partitions_of(&self.plan.selects);
-        if divisions.is_empty() {
+        let partitions = data.partitions_of(&self.plan.selects);
+        if partitions.is_empty() {
             return Ok(None);
         }
-        let keys = ClusterKeys::of(&divisions);
+        let keys = ClusterKeys::from_partitions(&partitions);
         let mut chosen = pushable(&self.expr, &self.plan, self.engine.config(), keys.as_ref());
         if chosen.is_empty() {
             return Ok(None);
@@ -210,8 +210,8 @@ impl PlannedFragment {
             fragment: PushdownFragment { tasks: Vec::new(), ..self.fragment.clone() },
         };
         let selected = select(data, &rest, budget);
-        let (answers, selected) = try_join(push.run(divisions, &chosen), selected).await?;
-        let Some(PushdownResults { nodes, parts, selected: pushed, .. }) = answers else { return Ok(None) };
+        let (responses, selected) = try_join(push.run(partitions, &chosen), selected).await?;
+        let Some(PushdownResults { nodes, parts, selected: pushed, .. }) = responses else { return Ok(None) };
         let SelectedSets { sets, warnings, series } = selected;
         if !has_labels(&sets, &self.fragment.cluster) {
             return Ok(Some(unmergeable(&self.plan)));
@@ -252,9 +252,12 @@ impl PlannedFragment {
     /// there.
     fn leave_states(&self, chosen: &mut NodeToPush) {
         let task = self.fragment.tasks.iter().find(|task| task.node == chosen.node);
-        let is_merged = task.is_some_and(|task| task.form != ResultForm::Apart);
-        if chosen.form == ResultForm::Apart && is_merged && can_merge(&self.expr.node(chosen.node).kind) {
-            chosen.form = ResultForm::MergedApart;
+        let is_merged = task.is_some_and(|task| task.form != ResultForm::ClusterLocal);
+        if chosen.form == ResultForm::ClusterLocal
+            && is_merged
+            && can_merge(&self.expr.node(chosen.node).kind)
+        {
+            chosen.form = ResultForm::MergedClusterLocal;
         }
     }
 }
@@ -266,8 +269,8 @@ fn fits(expr: &Expr, plan: &QueryPlan, tasks: &[NodeTask], engine: &Engine) -> b
         let Some(node) = expr.nodes.get(task.node.index()) else { return false };
         let is_known = match task.form {
             ResultForm::Merged => merged.iter().any(|chosen| chosen.node == task.node),
-            ResultForm::MergedApart => can_merge(&node.kind) && is_whole(expr, plan, task.node),
-            ResultForm::Apart => {
+            ResultForm::MergedClusterLocal => can_merge(&node.kind) && is_whole(expr, plan, task.node),
+            ResultForm::ClusterLocal => {
                 expr.type_of(task.node) == ValueType::Vector && is_whole(expr, plan, task.node)
             }
         };

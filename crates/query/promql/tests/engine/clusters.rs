@@ -15,7 +15,7 @@ use storage::{
     SeriesPartition, SeriesSet, StorageError,
 };
 
-use crate::data::answers;
+use crate::data::responding;
 use crate::difference::difference;
 use crate::divided::{DividedData, PeerBehaviour, boundaries};
 use crate::pushed::{config, evaluate, manner, memory_of, query, runtime, times};
@@ -57,7 +57,7 @@ impl FragmentEvaluator for TestQuerier {
         _: &QueryMemory,
     ) -> Result<Option<FragmentResult>, StorageError> {
         let frames = match self.manner {
-            PeerBehaviour::Answers => {
+            PeerBehaviour::Responds => {
                 let frames = self.engine.evaluate_fragment(Arc::clone(&self.data), &fragment).await;
                 frames.map_err(|error| StorageError::new(error.kind(), error.to_string()))?
             }
@@ -71,7 +71,7 @@ impl FragmentEvaluator for TestQuerier {
 
 impl TestClusters {
     /// Returns the series of a cluster.
-    fn of(&self, index: usize) -> Arc<dyn Queryable> {
+    fn cluster(&self, index: usize) -> Arc<dyn Queryable> {
         let all = Arc::clone(&self.all);
         let is_labelled = self.shape.is_labelled;
         let value = (index + 1).to_string();
@@ -79,7 +79,7 @@ impl TestClusters {
             if is_labelled { labels.get("x") == value } else { labels.stable_hash() % 2 == index as u64 }
         };
         let is_here = Arc::new(is_here);
-        answers(move |request: &SelectRequest| {
+        responding(move |request: &SelectRequest| {
             let all = Arc::clone(&all);
             let request = request.clone();
             let is_here = Arc::clone(&is_here);
@@ -111,9 +111,9 @@ impl Queryable for TestClusters {
     }
 
     fn partitions(&self) -> Vec<SeriesPartition> {
-        let division = |(index, manner): (usize, &PeerBehaviour)| {
+        let partition = |(index, manner): (usize, &PeerBehaviour)| {
             let engine = self.engine.clone();
-            let raw = self.of(index);
+            let raw = self.cluster(index);
             let data = if self.shape.has_shards {
                 Arc::new(DividedData {
                     data: Arc::clone(&raw),
@@ -131,7 +131,7 @@ impl Queryable for TestClusters {
                 cluster: Some([("x".to_owned(), [value].into())].into()),
             }
         };
-        self.shape.manners.iter().enumerate().map(division).collect()
+        self.shape.manners.iter().enumerate().map(partition).collect()
     }
 
     fn scope(&self) -> TenantScope {
@@ -173,7 +173,7 @@ proptest! {
 /// Returns what was evaluated elsewhere: the text of each node that was asked of both clusters.
 async fn requested(query: &str) -> Vec<String> {
     let engine = Engine::new(config(false));
-    let shape = ClusterShape { manners: [PeerBehaviour::Answers; 2], has_shards: true, is_labelled: true };
+    let shape = ClusterShape { manners: [PeerBehaviour::Responds; 2], has_shards: true, is_labelled: true };
     let clusters = Arc::new(TestClusters { all: memory_of(), engine: engine.clone(), shape });
     let times = crate::pushed::QueryTimes { start_ms: 60_000, step_ms: 10_000, steps: 13 };
     let central = evaluate(&engine, clusters.clone(), query, times, false).await;

@@ -10,7 +10,7 @@ use storage::{LabelRequest, LabelResponse, QueryMemory, Queryable, SelectRequest
 struct SelectFn<F>(F);
 
 /// Returns data that answers selections with a function.
-pub(crate) fn answers<F, A>(select: F) -> Arc<dyn Queryable>
+pub(crate) fn responding<F, A>(select: F) -> Arc<dyn Queryable>
 where
     F: Fn(&SelectRequest) -> A + Send + Sync + 'static,
     A: Future<Output = Result<SeriesSet, StorageError>> + Send + 'static,

@@ -51,7 +51,7 @@ struct FloatPrecision {
 }
 
 impl FloatPrecision {
-    fn of(query: &str) -> Self {
+    fn for_query(query: &str) -> Self {
         let any = |words: &[&str]| words.iter().any(|word| query.contains(word));
         // These occur as names of functions as well, which only makes the test milder.
         let relative = if any(&["sum", "avg", "stddev", "stdvar"]) { 1e-12 } else { 0.0 };
@@ -84,7 +84,7 @@ pub(crate) fn difference(
     central: &Result<QueryResult, QueryError>,
     pushed: &Result<QueryResult, QueryError>,
 ) -> Option<String> {
-    let precision = FloatPrecision::of(query);
+    let precision = FloatPrecision::for_query(query);
     let (central, pushed) = match (central, pushed) {
         (Ok(central), Ok(pushed)) => (central, pushed),
         (Err(central), Err(pushed)) if central.kind() == pushed.kind() => return None,

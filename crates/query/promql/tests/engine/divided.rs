@@ -1,4 +1,4 @@
-//! Data that is divided: by series and, within a division, by time. Each part has an evaluator that sees nothing of the others.
+//! Data that is divided: by series and, within a partition, by time. Each part has an evaluator that sees nothing of the others.
 
 use std::sync::Arc;
 
@@ -70,7 +70,7 @@ impl Queryable for DataSlice {
 /// How an evaluator behaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PeerBehaviour {
-    Answers,
+    Responds,
     /// Does not know this version's fragments.
     Declines,
     IsAway,
@@ -99,7 +99,7 @@ impl FragmentEvaluator for TestPeer {
         let held = self.data.held;
         assert!(held.start <= needed.start && needed.end <= held.end, "{needed:?} is not all in {held:?}");
         let frames = match self.manner {
-            PeerBehaviour::Answers => {
+            PeerBehaviour::Responds => {
                 let data = Arc::clone(&self.data) as Arc<dyn Queryable>;
                 let frames = self.engine.evaluate_fragment(data, &fragment).await;
                 frames.map_err(|error| StorageError::new(error.kind(), error.to_string()))?
@@ -112,11 +112,11 @@ impl FragmentEvaluator for TestPeer {
     }
 }
 
-/// The behaviour of the evaluator before all seams of a division, then each seam with the behaviour of the evaluator
+/// The behaviour of the evaluator before all boundaries of a partition, then each boundary with the behaviour of the evaluator
 /// after it.
 pub(crate) type Manners = (PeerBehaviour, Vec<(i64, PeerBehaviour)>);
 
-/// Data with divisions.
+/// Data with partitions.
 pub(crate) struct DividedData {
     pub(crate) data: Arc<dyn Queryable>,
     pub(crate) engine: Engine,
@@ -154,30 +154,31 @@ impl Queryable for DividedData {
     }
 
     fn partitions(&self) -> Vec<SeriesPartition> {
-        let division = |(part, (first, others)): (usize, &Manners)| {
+        let partition = |(part, (first, others)): (usize, &Manners)| {
             let peer = |manner, start, end| -> Arc<dyn FragmentEvaluator> {
                 let data = self.cut(part, TimeRange::from_ms(start, end));
                 Arc::new(TestPeer { manner, engine: self.engine.clone(), data })
             };
-            // Every second part has two minutes on both sides of its seams.
+            // Every second part has two minutes on both sides of its boundaries.
             let kept_ms = if part % 2 == 0 { 0 } else { 120_000 };
-            let seams = others.iter().map(|(end_ms, _)| Boundary {
+            let boundaries = others.iter().map(|(end_ms, _)| Boundary {
                 end_ms: TimestampMs(*end_ms),
                 begin_ms: TimestampMs(end_ms.saturating_sub(kept_ms)),
             });
-            let seams: Vec<Boundary> = seams.collect();
-            let ends = seams.iter().map(|seam| seam.end_ms.saturating_sub(1)).chain([TimestampMs::MAX]);
-            let begins = seams.iter().map(|seam| seam.begin_ms);
+            let boundaries: Vec<Boundary> = boundaries.collect();
+            let ends =
+                boundaries.iter().map(|boundary| boundary.end_ms.saturating_sub(1)).chain([TimestampMs::MAX]);
+            let begins = boundaries.iter().map(|boundary| boundary.begin_ms);
             let manners = std::iter::once(*first).chain(others.iter().map(|(_, manner)| *manner));
             let spans = std::iter::once(TimestampMs::MIN).chain(begins).zip(manners).zip(ends);
             SeriesPartition {
                 spans: spans.map(|((start, manner), end)| peer(manner, start.0, end.0)).collect(),
-                boundaries: seams,
+                boundaries,
                 raw: self.cut(part, TimeRange::ALL),
                 cluster: None,
             }
         };
-        self.partitions.iter().enumerate().map(division).collect()
+        self.partitions.iter().enumerate().map(partition).collect()
     }
 
     fn scope(&self) -> TenantScope {
@@ -189,24 +190,25 @@ impl Queryable for DividedData {
     }
 }
 
-/// Divides the data of a script, with seams among its usual times.
+/// Divides the data of a script, with boundaries among its usual times.
 pub(crate) fn divided(data: Arc<dyn Queryable>, engine: &Engine) -> Arc<dyn Queryable> {
-    let answers = |seam_ms| (seam_ms, PeerBehaviour::Answers);
-    let seams = [vec![i64::MIN], vec![330_000], vec![330_000, 390_000, 1_200_000]];
-    let division = |seams: Vec<i64>| (PeerBehaviour::Answers, seams.into_iter().map(answers).collect());
-    Arc::new(DividedData { data, engine: engine.clone(), partitions: seams.map(division).into() })
+    let responding = |boundary_ms| (boundary_ms, PeerBehaviour::Responds);
+    let boundaries = [vec![i64::MIN], vec![330_000], vec![330_000, 390_000, 1_200_000]];
+    let partition =
+        |boundaries: Vec<i64>| (PeerBehaviour::Responds, boundaries.into_iter().map(responding).collect());
+    Arc::new(DividedData { data, engine: engine.clone(), partitions: boundaries.map(partition).into() })
 }
 
-/// Returns two shards, one of which has a seam.
+/// Returns two shards, one of which has a boundary.
 pub(crate) fn boundaries() -> Vec<Manners> {
     vec![
-        (PeerBehaviour::Answers, Vec::new()),
-        (PeerBehaviour::Answers, vec![(90_000, PeerBehaviour::Answers)]),
+        (PeerBehaviour::Responds, Vec::new()),
+        (PeerBehaviour::Responds, vec![(90_000, PeerBehaviour::Responds)]),
     ]
 }
 
 /// Sends all evaluation to one peer.
 pub(crate) fn elsewhere(data: Arc<dyn Queryable>, engine: &Engine) -> Arc<dyn Queryable> {
-    let divisions = vec![(PeerBehaviour::Answers, Vec::new())];
-    Arc::new(DividedData { data, engine: engine.clone(), partitions: divisions })
+    let partitions = vec![(PeerBehaviour::Responds, Vec::new())];
+    Arc::new(DividedData { data, engine: engine.clone(), partitions })
 }

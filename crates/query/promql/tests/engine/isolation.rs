@@ -9,13 +9,13 @@ use promql::{Engine, EngineConfig, QueryOptions};
 use storage::{QuerySeries, Queryable, SampleSource, Samples, SeriesSet, StorageError};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
-use crate::data::answers;
+use crate::data::responding;
 use crate::divided::elsewhere;
 
 /// Returns data whose series all share one source. It answers once.
 fn data(series: usize, source: impl SampleSource + 'static) -> Arc<dyn Queryable> {
     let source: Mutex<Option<Arc<dyn SampleSource>>> = Mutex::new(Some(Arc::new(source)));
-    answers(move |_| {
+    responding(move |_| {
         let source = source.lock().expect("no panic holds it").take().expect("selected once");
         let labels =
             |i: usize| LabelSet::from_pairs([("__name__", "m".to_owned()), ("i", format!("{i:06}"))]);

@@ -11,7 +11,7 @@ use promql::{
 };
 use storage::{Queryable, StorageError};
 
-use crate::data::answers;
+use crate::data::responding;
 
 fn memory(lines: &[String]) -> Arc<dyn Queryable> {
     let mut memory = MemoryStorage::default();
@@ -155,7 +155,7 @@ async fn a_query_is_stopped_from_outside() {
     let engine = Engine::new(EngineConfig::default());
     let control = engine.control(None);
     let options = QueryOptions { control: Some(control.clone()), ..QueryOptions::default() };
-    let data = answers(|_| pending());
+    let data = responding(|_| pending());
     let mut query = Box::pin(engine.instant(data, "up", TimestampMs(0), &options));
     assert!(futures::poll!(&mut query).is_pending());
     control.cancel();
@@ -243,8 +243,10 @@ async fn the_deadline_covers_the_selection() {
     let engine = Engine::new(EngineConfig::default());
     let options = QueryOptions { timeout: Some(Duration::from_secs(7)), ..QueryOptions::default() };
     let start = tokio::time::Instant::now();
-    let error =
-        engine.instant(answers(|_| pending()), "up", TimestampMs(0), &options).await.expect_err("no answer");
+    let error = engine
+        .instant(responding(|_| pending()), "up", TimestampMs(0), &options)
+        .await
+        .expect_err("no answer");
     assert_eq!(error.kind(), ErrorKind::Timeout);
     let text = "query timed out in query execution: it took longer than the 7s that --query.timeout or the parameter \
                 timeout allows";
@@ -253,8 +255,9 @@ async fn the_deadline_covers_the_selection() {
 }
 
 #[tokio::test]
-async fn storage_faults_keep_their_kind() {
-    let broken = answers(|_| ready(Err(StorageError::new(ErrorKind::Unavailable, "shard 3 did not answer"))));
+async fn storage_errors_keep_their_kind() {
+    let broken =
+        responding(|_| ready(Err(StorageError::new(ErrorKind::Unavailable, "shard 3 did not answer"))));
     let error = instant(EngineConfig::default(), broken, "up").await.expect_err("broken");
     assert_eq!(error.kind(), ErrorKind::Unavailable);
     assert_eq!(error.to_string(), "shard 3 did not answer");

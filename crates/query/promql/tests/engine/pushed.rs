@@ -84,7 +84,7 @@ pub(crate) fn query() -> impl Strategy<Value = String> {
 
 pub(crate) fn manner() -> impl Strategy<Value = PeerBehaviour> {
     prop_oneof![
-        6 => Just(PeerBehaviour::Answers),
+        6 => Just(PeerBehaviour::Responds),
         1 => Just(PeerBehaviour::Declines),
         1 => Just(PeerBehaviour::IsAway),
         1 => Just(PeerBehaviour::Babbles),
@@ -92,14 +92,14 @@ pub(crate) fn manner() -> impl Strategy<Value = PeerBehaviour> {
 }
 
 fn partitions() -> impl Strategy<Value = Vec<Manners>> {
-    let seam = prop_oneof![
+    let boundary = prop_oneof![
         Just(i64::MIN),
         Just(i64::MAX),
         (-100_000..300_000i64),
         (0..20i64).prop_map(|i| i * 10_000)
     ];
     let spans =
-        prop::collection::btree_map(seam, manner(), 0..4).prop_map(|spans| spans.into_iter().collect());
+        prop::collection::btree_map(boundary, manner(), 0..4).prop_map(|spans| spans.into_iter().collect());
     prop::collection::vec((manner(), spans), 1..4)
 }
 
@@ -128,13 +128,13 @@ proptest! {
     fn pushed_is_central(
         query in query(),
         series in prop::collection::vec((random::points(), random::starts()), 5),
-        divisions in partitions(),
+        all_partitions in partitions(),
         times in times(),
         delayed in any::<bool>(),
     ) {
         let engine = Engine::new(config(delayed));
         let data = random::load(series).snapshot();
-        let divided = Arc::new(DividedData { data, engine: engine.clone(), partitions: divisions });
+        let divided = Arc::new(DividedData { data, engine: engine.clone(), partitions: all_partitions });
         let result = |pushdown| runtime().block_on(evaluate(&engine, divided.clone(), &query, times, pushdown));
         let pushed = result(true);
         let problem = difference(&query, &result(false), &pushed);
@@ -171,13 +171,12 @@ const LINES: [&str; 16] = [
     "c{x=\"4\"} {{schema:0 sum:5 count:3 buckets:[1 2]}}x30",
 ];
 
-/// Evaluates over three divisions, the second of which has only samples after the seam.
+/// Evaluates over three partitions, the second of which has only samples after the boundary.
 async fn check(query: &str) -> QueryResult {
     let engine = Engine::new(config(false));
-    let division = |seam_ms| (PeerBehaviour::Answers, vec![(seam_ms, PeerBehaviour::Answers)]);
-    let divisions = vec![division(100_000), division(i64::MIN), division(145_000)];
-    let divided =
-        Arc::new(DividedData { data: memory(&LINES), engine: engine.clone(), partitions: divisions });
+    let partition = |boundary_ms| (PeerBehaviour::Responds, vec![(boundary_ms, PeerBehaviour::Responds)]);
+    let partitions = vec![partition(100_000), partition(i64::MIN), partition(145_000)];
+    let divided = Arc::new(DividedData { data: memory(&LINES), engine: engine.clone(), partitions });
     let mut last = None;
     for steps in [13, 1] {
         let times = QueryTimes { start_ms: 60_000 + 120_000 / steps, step_ms: 10_000, steps };
@@ -192,7 +191,7 @@ async fn check(query: &str) -> QueryResult {
 /// Evaluates a query, and returns whether any part was pushed down.
 async fn is_pushed(query: &str) -> bool {
     let runs = check(query).await.pushed.runs;
-    // Two divisions have a seam that a step may cross; all else must have been answered, and understood.
+    // Two partitions have a boundary that a step may cross; all else must have been answered, and understood.
     let here = runs.iter().filter(|run| run.owner == promql::PushedRun::HERE).count();
     assert!(here <= 2, "{query}: {runs:?}");
     !runs.is_empty()
@@ -258,7 +257,7 @@ async fn what_does_not_distribute_stays() {
         let runs = result.pushed.runs;
         assert!(runs.is_empty() || query.starts_with("m +"), "{query}: {runs:?}");
     }
-    // Too many nodes to find a seam for each.
+    // Too many nodes to find a boundary for each.
     let chain = vec!["sum(m)"; 1000].join(" or ");
     assert!(!is_pushed(&chain).await, "a chain of 1,000 sums");
 }

@@ -7,15 +7,15 @@ use model::TimestampMs;
 use promql::{Engine, EngineConfig, QueryOptions};
 use storage::{SeriesSet, WantedSamples};
 
-use crate::data::answers;
+use crate::data::responding;
 
 /// Returns what the selectors of a query want, in order; at one time, or at two.
 async fn wanted(query: &str, steps: i64) -> Vec<WantedSamples> {
-    let asked = Arc::new(Mutex::new(Vec::new()));
+    let requested = Arc::new(Mutex::new(Vec::new()));
     let data = {
-        let asked = Arc::clone(&asked);
-        answers(move |request| {
-            asked.lock().expect("no panic holds it").push(request.wanted);
+        let requested = Arc::clone(&requested);
+        responding(move |request| {
+            requested.lock().expect("no panic holds it").push(request.wanted);
             ready(Ok(SeriesSet::default()))
         })
     };
@@ -26,8 +26,8 @@ async fn wanted(query: &str, steps: i64) -> Vec<WantedSamples> {
         _ => engine.range(data, query, TimestampMs(0), TimestampMs((steps - 1) * 1000), 1000, &options).await,
     };
     result.expect("nothing is selected");
-    let asked = asked.lock().expect("no panic holds it");
-    asked.clone()
+    let requested = requested.lock().expect("no panic holds it");
+    requested.clone()
 }
 
 #[tokio::test]

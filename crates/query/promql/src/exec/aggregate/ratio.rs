@@ -16,8 +16,8 @@ fn position(hash: u64) -> f64 {
 }
 
 /// Returns whether a ratio of -1 to 1 keeps a position.
-fn keeps(ratio: f64, place: f64) -> bool {
-    if ratio < 0.0 { place >= 1.0 + ratio } else { place < ratio }
+fn keeps(ratio: f64, position: f64) -> bool {
+    if ratio < 0.0 { position >= 1.0 + ratio } else { position < ratio }
 }
 
 /// Evaluates `limit_ratio`; `span` is the position of the ratio.
@@ -39,9 +39,9 @@ pub(super) fn evaluate(
             meter.warn(span, text);
         }
     }
-    let places: Vec<f64> =
+    let positions: Vec<f64> =
         input.series.iter().map(|series| position(series.labels.sampling_hash())).collect();
-    input.retain_cells(|row, step| keeps(ratios[step].clamp(-1.0, 1.0), places[row]));
+    input.retain_cells(|row, step| keeps(ratios[step].clamp(-1.0, 1.0), positions[row]));
     Ok(input)
 }
 
@@ -51,11 +51,11 @@ mod tests {
 
     #[test]
     fn ratios_and_their_complements_share_the_places() {
-        for place in [0.0, 0.2, 0.5, 0.999] {
+        for position in [0.0, 0.2, 0.5, 0.999] {
             for ratio in [0.1, 0.2, 0.5, 0.9] {
-                assert_ne!(keeps(ratio, place), keeps(ratio - 1.0, place), "{ratio} at {place}");
+                assert_ne!(keeps(ratio, position), keeps(ratio - 1.0, position), "{ratio} at {position}");
             }
-            assert!(keeps(1.0, place) && keeps(-1.0, place) && !keeps(0.0, place));
+            assert!(keeps(1.0, position) && keeps(-1.0, position) && !keeps(0.0, position));
         }
     }
 }

@@ -20,7 +20,7 @@ pub(super) enum BinaryOperand<'a> {
 
 impl<'a> BinaryOperand<'a> {
     /// Returns a row's sample at a step.
-    pub(super) fn of(value: f64, cells: Option<&'a [Cell]>, step: usize) -> Option<Self> {
+    pub(super) fn at_step(value: f64, cells: Option<&'a [Cell]>, step: usize) -> Option<Self> {
         match cells.and_then(|cells| cells[step].as_ref()) {
             Some(histogram) => Some(Self::Histogram(histogram)),
             None => (!is_absent(value)).then_some(Self::Float(value)),
@@ -39,7 +39,7 @@ impl VectorRows {
     /// Returns a row's sample at a step.
     pub(super) fn operand(&self, row: u32, step: usize) -> Option<BinaryOperand<'_>> {
         let row = row as usize;
-        BinaryOperand::of(self.row(row)[step], self.cells(row), step)
+        BinaryOperand::at_step(self.row(row)[step], self.cells(row), step)
     }
 }
 

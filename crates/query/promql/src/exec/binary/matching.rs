@@ -109,7 +109,7 @@ struct SideRow<'a> {
 
 impl<'a> SideRow<'a> {
     fn operand(&self, step: usize) -> Option<BinaryOperand<'a>> {
-        BinaryOperand::of(self.values[step], self.cells, step)
+        BinaryOperand::at_step(self.values[step], self.cells, step)
     }
 }
 

@@ -31,12 +31,12 @@ struct InfoJoin<'a> {
     steps: usize,
 }
 
-/// Joins base series with info series, which `scan` reads. `names` are conditions on the names of info metrics, `asked` those
+/// Joins base series with info series, which `scan` reads. `names` are conditions on the names of info metrics, `requested` those
 /// on their data labels.
 pub(in super::super) fn evaluate(
     base: &VectorRows,
     names: &[Matcher],
-    asked: &[Matcher],
+    requested: &[Matcher],
     scan: &SeriesScan<'_>,
 ) -> Result<VectorRows, QueryError> {
     let meter = scan.meter;
@@ -46,7 +46,7 @@ pub(in super::super) fn evaluate(
     let join = InfoJoin {
         infos: &infos,
         winners: winners(&infos, base)?,
-        data: asked.iter().filter(|matcher| *matcher.name != *METRIC_NAME).collect(),
+        data: requested.iter().filter(|matcher| *matcher.name != *METRIC_NAME).collect(),
         steps: base.steps,
     };
     let parts = in_blocks(base.series.len(), SERIES_BLOCK, meter, |block| {
@@ -169,8 +169,9 @@ impl InfoJoin<'_> {
         let mut added: BTreeMap<&str, &str> = BTreeMap::new();
         for winner in winners {
             for (name, value) in &self.infos.series[*winner as usize].labels {
-                let asked = self.data.is_empty() || self.data.iter().any(|matcher| *matcher.name == *name);
-                if NAME_LABELS.contains(&name) || !asked || !base.get(name).is_empty() {
+                let requested =
+                    self.data.is_empty() || self.data.iter().any(|matcher| *matcher.name == *name);
+                if NAME_LABELS.contains(&name) || !requested || !base.get(name).is_empty() {
                     continue;
                 }
                 if *added.entry(name).or_insert(value) != value {

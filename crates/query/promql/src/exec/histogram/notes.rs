@@ -70,7 +70,7 @@ impl HistogramNotes {
     pub(super) fn texts(self) -> Vec<String> {
         let mut texts = Vec::new();
         for (name, said) in self.0 {
-            let suffix = of_metric(&name);
+            let suffix = metric_note(&name);
             texts.extend(said.nan.into_iter().map(|note| format!("{}{suffix}", note.text())));
             texts.extend(said.raised.map(|raised| raised.text(&suffix)));
         }
@@ -94,9 +94,9 @@ impl RaisedSamples {
 /// Returns the warning for a label that is not a valid bound.
 pub(super) fn bad_bound(bound: &str, name: &str) -> String {
     let bound = model::labels::quote(bound);
-    format!("bucket label \"le\" is missing or has a malformed value of {bound}{}", of_metric(name))
+    format!("bucket label \"le\" is missing or has a malformed value of {bound}{}", metric_note(name))
 }
 
-fn of_metric(name: &str) -> String {
+fn metric_note(name: &str) -> String {
     if name.is_empty() { String::new() } else { format!(" for metric name {}", model::labels::quote(name)) }
 }

@@ -16,7 +16,7 @@ use storage::{MemoryError, MemoryReservation, QueryMemory};
 
 use super::floats::FloatForm;
 use super::{PartialResult, PartialTable, cells_of_task, histogram, sums};
-use crate::annotation::{AnnotationLevel, AnnotationPlace, QueryAnnotations};
+use crate::annotation::{AnnotationLevel, AnnotationLocation, QueryAnnotations};
 use crate::ast::{AggregateExpr, AggregateOp, Expr, NodeId, NodeKind, PositionRange};
 use crate::exec::vector::{ABSENT, Cell, Cells, SeriesMeta, VectorRows, is_absent, no_cells};
 use crate::plan::{NodeTask, ResultForm};
@@ -46,7 +46,7 @@ pub(crate) enum RowForms {
     All,
 }
 
-/// Why frames are not a valid answer to a fragment.
+/// Why frames are not a valid response to a fragment.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FrameError {
     #[error("a frame is damaged: {0}")]
@@ -141,7 +141,7 @@ fn end_frame(part: &PartialResult) -> Bytes {
     part.warnings.iter().for_each(|warning| push_bytes(&mut out, warning.as_bytes()));
     let annotations: Vec<_> = part.annotations.iter().collect();
     push_unsigned(&mut out, annotations.len() as u64);
-    for (level, text, AnnotationPlace { node, span }) in annotations {
+    for (level, text, AnnotationLocation { node, span }) in annotations {
         out.push(u8::from(level == AnnotationLevel::Info));
         push_unsigned(&mut out, node.index() as u64);
         push_unsigned(&mut out, u64::from(span.start));
@@ -171,7 +171,8 @@ pub(crate) fn decode(
     let table =
         |width: &usize| PartialTable { rows: VectorRows::new(*width), sums: Vec::new(), is_ascending: true };
     let empty = || -> Vec<PartialTable> { widths.iter().map(table).collect() };
-    let has_sums = |task: &NodeTask| task.form != ResultForm::Apart && sums_histograms(expr, task.node);
+    let has_sums =
+        |task: &NodeTask| task.form != ResultForm::ClusterLocal && sums_histograms(expr, task.node);
     let sums_steps: Vec<usize> =
         tasks.iter().map(|task| if has_sums(task) { task.steps } else { 0 }).collect();
     let mut parts = Vec::new();
@@ -294,7 +295,7 @@ fn read_end(cursor: &mut ByteCursor<'_>, tables: Vec<PartialTable>) -> Result<Pa
         let level = if cursor.byte()? == 0 { AnnotationLevel::Warning } else { AnnotationLevel::Info };
         let node = NodeId(cursor.u32()?);
         let span = PositionRange { start: cursor.u32()?, end: cursor.u32()? };
-        annotations.add(level, cursor.text()?.to_owned(), AnnotationPlace { node, span });
+        annotations.add(level, cursor.text()?.to_owned(), AnnotationLocation { node, span });
     }
     Ok(PartialResult { tables, annotations, selected, warnings, stats, unmergeable, memory: None })
 }
@@ -335,8 +336,8 @@ mod tests {
         let sum = HistogramTotal::new(&FloatHistogram { sum: 7.0, ..FloatHistogram::default() });
         let sums = SumRow { series: meta("b"), sums: vec![None, Some(Box::new(sum)), None, None, None] };
         let mut annotations = QueryAnnotations::default();
-        let place = AnnotationPlace { node: expr.root(), span: expr.node(expr.root()).span };
-        annotations.add(AnnotationLevel::Info, "mind".to_owned(), place);
+        let location = AnnotationLocation { node: expr.root(), span: expr.node(expr.root()).span };
+        annotations.add(AnnotationLevel::Info, "mind".to_owned(), location);
         let stats = QueryStats { series: 2, samples_read: 99, ..QueryStats::default() };
         let warnings = vec!["partial".to_owned()];
         PartialResult {
@@ -376,7 +377,10 @@ mod tests {
             let at: Vec<bool> = sums.sums.iter().map(Option::is_some).collect();
             assert_eq!(at, [false, true, false, false, false]);
             let notes = |part: &PartialResult| -> Vec<_> {
-                part.annotations.iter().map(|(level, text, place)| (level, text.to_owned(), place)).collect()
+                part.annotations
+                    .iter()
+                    .map(|(level, text, location)| (level, text.to_owned(), location))
+                    .collect()
             };
             assert_eq!(notes(&got), notes(&sent));
             assert_eq!((got.warnings, got.stats, got.unmergeable), (sent.warnings.clone(), sent.stats, true));

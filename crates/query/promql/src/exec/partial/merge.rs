@@ -56,7 +56,7 @@ impl Evaluator<'_> {
         let PushedNode { node: id, form, pieces } = pushed;
         let merger = PieceMerger { steps: self.plan[id].grid.steps, meter };
         let vector = match &self.expr.node(id).kind {
-            _ if form == ResultForm::Apart => merger.union(pieces)?,
+            _ if form == ResultForm::ClusterLocal => merger.union(pieces)?,
             NodeKind::Call(function, _) if function.kind == K::Scalar => {
                 return Ok(NodeResult::Scalar(only_samples(&pieces, merger.steps)));
             }
@@ -95,7 +95,7 @@ impl Evaluator<'_> {
                 _ => {}
             },
             NodeKind::Call(function, _) if function.kind == FunctionKind::Scalar => {
-                return Ok(PartialTable::of_rows(seen_together(&pushed.pieces, merger.steps)));
+                return Ok(PartialTable::from_rows(seen_together(&pushed.pieces, merger.steps)));
             }
             _ => {}
         }

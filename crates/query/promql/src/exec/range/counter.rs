@@ -38,7 +38,7 @@ fn extrapolated_factor(window: &RangeWindow<'_>, counter: bool) -> Option<(f64, 
     let values = window.values;
     let last = times.len() - 1;
     let counts_from_ms =
-        if counter { start_time::of_first(times, window.starts, window.start_ms) } else { None };
+        if counter { start_time::for_first(times, window.starts, window.start_ms) } else { None };
     if last == 0 && counts_from_ms.is_none() {
         return None;
     }
@@ -77,9 +77,9 @@ pub(super) struct WindowCoverage {
 /// samples cover, before the first.
 #[inline(always)]
 pub(super) fn growth(window: &RangeWindow<'_>, sampled: &WindowCoverage, to_zero: Option<f64>) -> f64 {
-    if let Some(slots_ms) = window.slots_ms {
-        // Slots hold the whole change of their time, also where the series begins or ends.
-        return (window.end_ms - window.start_ms) as f64 / slots_ms as f64;
+    if let Some(intervals_ms) = window.intervals_ms {
+        // Intervals hold the whole change of their time, also where the series begins or ends.
+        return (window.end_ms - window.start_ms) as f64 / intervals_ms as f64;
     }
     let seconds = |from: TimestampMs, to: TimestampMs| (to - from) as f64 / 1000.0;
     let mut to_start = seconds(window.start_ms, sampled.first_ms);

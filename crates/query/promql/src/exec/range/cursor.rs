@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use model::TimestampMs;
 
-use super::intervals::SlotWindows;
+use super::intervals::IntervalWindows;
 use crate::ast::RangeMode;
 use crate::plan::TimeReference;
 
@@ -23,14 +23,14 @@ impl<'a> WindowCursor<'a> {
         Self { times, reference, first: 0, next: 0 }
     }
 
-    /// Like [`Self::advance`] for a series that may be downsampled; also returns the length of a window of slots.
+    /// Like [`Self::advance`] for a series that may be downsampled; also returns the length of a window of intervals.
     #[inline(always)]
     pub(super) fn advance_over(
         &mut self,
-        slots: Option<&SlotWindows>,
+        intervals: Option<&IntervalWindows>,
         end_ms: TimestampMs,
     ) -> Option<(Range<usize>, Option<i64>)> {
-        match slots.and_then(|slots| slots.find(self.times, end_ms)) {
+        match intervals.and_then(|intervals| intervals.find(self.times, end_ms)) {
             Some((seen, length_ms)) => (!seen.is_empty()).then_some((seen, Some(length_ms))),
             None => self.advance(end_ms).map(|seen| (seen, None)),
         }

@@ -37,7 +37,7 @@ fn per_second(window: &RangeWindow<'_>, change: f64) -> f64 {
 /// Returns the change from the value at the window's start to that at its end; `None` when all known samples come after
 /// it.
 fn change(window: &RangeWindow<'_>, mode: RangeMode, counter: bool) -> Option<f64> {
-    let first = BorderSample::of(window, 0);
+    let first = BorderSample::from_window(window, 0);
     // A counter that was zero before the end has a value there.
     let is_known =
         counter && first.began_after(lookback_start_ms(window)) && !first.began_after(window.end_ms);
@@ -49,7 +49,7 @@ fn change(window: &RangeWindow<'_>, mode: RangeMode, counter: bool) -> Option<f6
     let mut lost = 0.0;
     if counter {
         let mut before = left;
-        for sample in inside.map(|index| BorderSample::of(window, index)).chain([right]) {
+        for sample in inside.map(|index| BorderSample::from_window(window, index)).chain([right]) {
             if sample.value < before.value || sample.began_again_after(before) {
                 lost += before.value;
             }
@@ -74,7 +74,7 @@ struct BorderSample {
 }
 
 impl BorderSample {
-    fn of(window: &RangeWindow<'_>, index: usize) -> Self {
+    fn from_window(window: &RangeWindow<'_>, index: usize) -> Self {
         let start_ms = window.starts.get(index).copied().unwrap_or(TimestampMs::ZERO);
         Self { time_ms: window.times[index], value: window.values[index], start_ms }
     }
@@ -105,7 +105,7 @@ struct WindowBorders {
 fn borders(window: &RangeWindow<'_>, mode: RangeMode, counter: bool) -> WindowBorders {
     let times = window.times;
     let last = window.times.len() - 1;
-    let sample = |index: usize| BorderSample::of(window, index);
+    let sample = |index: usize| BorderSample::from_window(window, index);
     let begin = usize::from(times[0] <= window.start_ms);
     let end = last + usize::from(times[last] < window.end_ms);
     let left =

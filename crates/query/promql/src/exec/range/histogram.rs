@@ -23,9 +23,9 @@ pub(super) fn accumulated(kind: K, window: &RangeWindow<'_>, notes: &mut EvalNot
     }
     let (first, rest) = window.histograms.values.split_first()?;
     let hidden = window.histograms.hidden;
-    // Sums of slots, of which some are of more than one sample: their mean is that of the samples.
-    let of_slots = kind == K::AvgOverTime && !hidden.is_empty();
-    let kind = if of_slots { K::SumOverTime } else { kind };
+    // Sums of intervals, of which some are of more than one sample: their mean is that of the samples.
+    let from_intervals = kind == K::AvgOverTime && !hidden.is_empty();
+    let kind = if from_intervals { K::SumOverTime } else { kind };
     let mut accumulated = HistogramTotal::new(first);
     for histogram in rest {
         let mixed = match kind {
@@ -39,7 +39,7 @@ pub(super) fn accumulated(kind: K, window: &RangeWindow<'_>, notes: &mut EvalNot
     }
     accumulated.note(notes);
     let mut result = if kind == K::AvgOverTime { accumulated.mean() } else { accumulated.sum() }?;
-    if of_slots {
+    if from_intervals {
         result.divide(window.histograms.values.len() as f64 + total(hidden));
     }
     Some(WindowResult::from(result))
@@ -54,7 +54,7 @@ pub(super) fn extrapolated(kind: K, window: &RangeWindow<'_>, notes: &mut EvalNo
     let seen = window.histograms;
     let counter = kind != K::Delta;
     let counts_from_ms =
-        if counter { start_time::of_first(seen.times, seen.starts, window.start_ms) } else { None };
+        if counter { start_time::for_first(seen.times, seen.starts, window.start_ms) } else { None };
     let first = &seen.values[0];
     let last = seen.times.len() - 1;
     let mut change = match (last, counts_from_ms) {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use model::{FloatHistogram, TimestampMs};
 use storage::Samples;
 
-use super::intervals::SlotWindows;
+use super::intervals::IntervalWindows;
 use super::over_time::total;
 use super::pace::BudgetCheck;
 use super::samples::{HistogramSeries, HistogramsSeen};
@@ -83,7 +83,7 @@ impl RangeCall<'_> {
         metric: &str,
         floats: &Samples,
         mut histograms: HistogramSeries,
-        slots: Option<SlotWindows>,
+        intervals: Option<IntervalWindows>,
         row: &mut VectorRow,
     ) -> Result<(), QueryError> {
         let mut notes = EvalNotes::default();
@@ -96,7 +96,7 @@ impl RangeCall<'_> {
         if matches!(self.kind, K::Rate | K::Increase) {
             histograms.find_resets();
         }
-        self.each_window(floats, &histograms, slots, |step, window| {
+        self.each_window(floats, &histograms, intervals, |step, window| {
             if !pace.goes_on(window.values.len(), window.histograms.values.len()) {
                 return;
             }

@@ -12,7 +12,7 @@ pub(super) fn sum(window: &RangeWindow<'_>) -> Option<f64> {
 
 pub(super) fn avg(window: &RangeWindow<'_>) -> Option<f64> {
     if !window.hidden.is_empty() {
-        // Sums of slots, and how many samples they are of.
+        // Sums of intervals, and how many samples they are of.
         return Some(sum(window)? / count(window)?);
     }
     let mut mean = RunningMean::default();

@@ -26,7 +26,7 @@ pub(super) fn began_again(
 }
 
 /// Returns the start timestamp of a window's first sample, if that is within the window. There may be no starts.
-pub(super) fn of_first(
+pub(super) fn for_first(
     times: &[TimestampMs],
     starts: &[TimestampMs],
     window_start_ms: TimestampMs,

@@ -12,13 +12,13 @@ use promql::function::FunctionKind;
 /// `None` when a function in it depends on the evaluation time.
 pub(crate) fn pinned(query: &str, time_ms: i64) -> Result<Option<(String, Vec<i64>)>, String> {
     let expr = parse(query)?;
-    let Some(mut places) = unpinned(&expr) else {
+    let Some(mut positions) = unpinned(&expr) else {
         return Ok(None);
     };
-    places.sort_unstable();
+    positions.sort_unstable();
     let mut text = query.to_owned();
-    for place in places.into_iter().rev() {
-        text.insert_str(place, &format!(" @ {}", time_ms as f64 / 1000.0));
+    for position in positions.into_iter().rev() {
+        text.insert_str(position, &format!(" @ {}", time_ms as f64 / 1000.0));
     }
     let printed = parse(&text)?.to_string();
     let again = parse(&printed)?.to_string();
@@ -40,25 +40,25 @@ fn parse(query: &str) -> Result<Expr, String> {
 /// Returns where the selectors and subqueries without a fixed time end, those within subqueries excepted: a subquery
 /// is pinned as a whole. `None` when a function in it depends on the evaluation time.
 fn unpinned(expr: &Expr) -> Option<Vec<usize>> {
-    let mut places = Vec::new();
+    let mut positions = Vec::new();
     // By node: whether what is above fixes the time.
     let mut fixed = vec![false; expr.nodes().count()];
     for (id, node) in expr.nodes().rev() {
         let mut fixes_below = fixed[id.index()];
         if !fixes_below {
-            let place = node.span.end as usize;
+            let position = node.span.end as usize;
             match &node.kind {
                 NodeKind::Call(function, _) if depends_on_time(function.kind) => return None,
-                NodeKind::Selector(selector) if selector.at.is_none() => places.push(place),
+                NodeKind::Selector(selector) if selector.at.is_none() => positions.push(position),
                 NodeKind::Range(selector, _) => {
                     if matches!(&expr.node(*selector).kind, NodeKind::Selector(inner) if inner.at.is_none()) {
-                        places.push(place);
+                        positions.push(position);
                     }
                     fixes_below = true;
                 }
                 NodeKind::Subquery(subquery) => {
                     if subquery.at.is_none() {
-                        places.push(place);
+                        positions.push(position);
                     }
                     fixes_below = true;
                 }
@@ -67,7 +67,7 @@ fn unpinned(expr: &Expr) -> Option<Vec<usize>> {
         }
         node.for_each_child(|child| fixed[child.index()] = fixes_below);
     }
-    Some(places)
+    Some(positions)
 }
 
 fn depends_on_time(kind: FunctionKind) -> bool {

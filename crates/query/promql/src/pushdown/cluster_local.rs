@@ -29,9 +29,9 @@ pub(crate) struct ClusterKeys {
 type Mask = u64;
 
 impl ClusterKeys {
-    /// Returns the labels by which divisions differ; `None` when they are not clusters.
-    pub(crate) fn of(divisions: &[SeriesPartition]) -> Option<Self> {
-        let labels: Option<Vec<_>> = divisions.iter().map(|division| division.cluster.as_ref()).collect();
+    /// Returns the labels by which partitions differ; `None` when they are not clusters.
+    pub(crate) fn from_partitions(partitions: &[SeriesPartition]) -> Option<Self> {
+        let labels: Option<Vec<_>> = partitions.iter().map(|partition| partition.cluster.as_ref()).collect();
         Some(Self::new(&labels?))
     }
 
@@ -69,7 +69,7 @@ impl ClusterKeys {
 pub(super) fn kept(expr: &Expr, keys: &ClusterKeys, classes: &[NodeClass]) -> Vec<Option<Mask>> {
     let mut kept: Vec<Option<Mask>> = Vec::with_capacity(expr.nodes.len());
     for (_, node) in expr.nodes() {
-        let nodes = NodeFacts { expr, keys, classes, kept: &kept };
+        let nodes = NodeMasks { expr, keys, classes, kept: &kept };
         let mask = nodes.mask(&node.kind).filter(|mask| keys.tell_apart(*mask));
         kept.push(mask);
     }
@@ -110,16 +110,16 @@ pub(super) fn has_states(op: AggregateOp) -> bool {
         )
 }
 
-/// Facts about the nodes below the current one.
-struct NodeFacts<'a> {
+/// The masks of the nodes below the current one.
+struct NodeMasks<'a> {
     expr: &'a Expr,
     keys: &'a ClusterKeys,
     classes: &'a [NodeClass],
     kept: &'a [Option<Mask>],
 }
 
-impl NodeFacts<'_> {
-    fn of(&self, id: NodeId) -> Option<Mask> {
+impl NodeMasks<'_> {
+    fn for_node(&self, id: NodeId) -> Option<Mask> {
         self.kept[id.index()]
     }
 
@@ -132,9 +132,11 @@ impl NodeFacts<'_> {
         match kind {
             NodeKind::Number(_) | NodeKind::Duration(_) | NodeKind::String(_) => None,
             NodeKind::Selector(_) => Some(self.keys.all()),
-            NodeKind::Paren(child) | NodeKind::Unary(_, child) | NodeKind::Range(child, _) => self.of(*child),
-            NodeKind::Subquery(subquery) => self.of(subquery.expr),
-            NodeKind::Binary(binary) => match (self.of(binary.lhs), self.of(binary.rhs)) {
+            NodeKind::Paren(child) | NodeKind::Unary(_, child) | NodeKind::Range(child, _) => {
+                self.for_node(*child)
+            }
+            NodeKind::Subquery(subquery) => self.for_node(subquery.expr),
+            NodeKind::Binary(binary) => match (self.for_node(binary.lhs), self.for_node(binary.rhs)) {
                 (Some(rows), None) if self.is_free(binary.rhs) => Some(rows),
                 (None, Some(rows)) if self.is_free(binary.lhs) => Some(rows),
                 (Some(lhs), Some(rhs)) => self.matched(binary, lhs, rhs),
@@ -166,7 +168,7 @@ impl NodeFacts<'_> {
     }
 
     fn grouped(&self, aggregate: &AggregateExpr) -> Option<Mask> {
-        let rows = self.of(aggregate.expr)?;
+        let rows = self.for_node(aggregate.expr)?;
         if aggregate.param.is_some_and(|param| !self.is_free(param)) {
             return None;
         }
@@ -188,7 +190,7 @@ impl NodeFacts<'_> {
         let is_series =
             |id: &&NodeId| matches!(self.expr.type_of(**id), ValueType::Vector | ValueType::Matrix);
         let mut series = args.iter().filter(is_series);
-        let rows = self.of(*series.next()?)?;
+        let rows = self.for_node(*series.next()?)?;
         let None = series.next() else { return None };
         if !args.iter().filter(|id| !is_series(id)).all(|id| self.is_free(*id)) {
             return None;

@@ -1,7 +1,7 @@
-//! Places to run, with a queue for each tenant. A free place goes to the waiting tenant that has the fewest, ties in turn. When
+//! Permits to run, with a queue for each tenant. A free permit goes to the waiting tenant that has the fewest, ties in turn. When
 //! the queues together are full, the longest loses its newest query.
 //!
-//! Invariant: while a place is free, whoever waits is at its tenant's limit. A queue exists only while it has queries.
+//! Invariant: while a permit is free, whoever waits is at its tenant's limit. A queue exists only while it has queries.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -14,29 +14,29 @@ pub(super) type QueueName = Option<Arc<str>>;
 
 /// A queue with its limits.
 #[derive(Clone, Debug)]
-pub(super) struct QueueTerms {
+pub(super) struct QueueOptions {
     pub(super) name: QueueName,
     pub(super) running_max: usize,
     pub(super) waiting_max: usize,
 }
 
-/// Why a query gets no place.
+/// Why a query gets no permit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum NoPlace {
+pub(super) enum NoPermit {
     /// Its own queue is at its limit.
     QueueFull,
     /// All queues together are, and its own is the longest.
     AllFull,
 }
 
-pub(super) struct FairPlaces {
+pub(super) struct FairSemaphore {
     running_max: usize,
     waiting_max: usize,
-    state: Mutex<PlacesState>,
+    state: Mutex<SemaphoreState>,
 }
 
 #[derive(Default)]
-struct PlacesState {
+struct SemaphoreState {
     running: usize,
     waiting: usize,
     /// Numbers waiters and turns.
@@ -48,61 +48,61 @@ struct PlacesState {
 struct TenantQueue {
     running: usize,
     running_max: usize,
-    last_turn: u64,
-    waiters: VecDeque<(u64, oneshot::Sender<Place>)>,
+    last_served: u64,
+    waiters: VecDeque<(u64, oneshot::Sender<Permit>)>,
 }
 
-/// A place to run; free again when dropped.
-pub(super) struct Place {
-    places: Arc<FairPlaces>,
+/// A permit to run; free again when dropped.
+pub(super) struct Permit {
+    semaphore: Arc<FairSemaphore>,
     queue: QueueName,
 }
 
 /// Leaves the queue when its query stops waiting.
 struct Waiter<'a> {
-    places: &'a FairPlaces,
+    semaphore: &'a FairSemaphore,
     queue: &'a QueueName,
     id: u64,
 }
 
-impl FairPlaces {
+impl FairSemaphore {
     pub(super) fn new(running_max: usize, waiting_max: usize) -> Arc<Self> {
         Arc::new(Self { running_max, waiting_max, state: Mutex::default() })
     }
 
-    /// Takes a place if that needs no waiting.
-    pub(super) fn try_take(self: &Arc<Self>, terms: &QueueTerms) -> Option<Place> {
+    /// Takes a permit if that needs no waiting.
+    pub(super) fn try_take(self: &Arc<Self>, options: &QueueOptions) -> Option<Permit> {
         let mut state = self.state.lock();
         let has_room = state
             .queues
-            .get(&terms.name)
-            .is_none_or(|own| own.waiters.is_empty() && own.running < terms.running_max);
-        (has_room && state.running < self.running_max).then(|| self.give(&mut state, terms.name.clone()))
+            .get(&options.name)
+            .is_none_or(|own| own.waiters.is_empty() && own.running < options.running_max);
+        (has_room && state.running < self.running_max).then(|| self.give(&mut state, options.name.clone()))
     }
 
-    /// Waits for a place. Cancel-safe.
-    pub(super) async fn take(self: &Arc<Self>, terms: &QueueTerms) -> Result<Place, NoPlace> {
-        if let Some(place) = self.try_take(terms) {
-            return Ok(place);
+    /// Waits for a permit. Cancel-safe.
+    pub(super) async fn take(self: &Arc<Self>, options: &QueueOptions) -> Result<Permit, NoPermit> {
+        if let Some(permit) = self.try_take(options) {
+            return Ok(permit);
         }
         let (sender, receiver) = oneshot::channel();
-        let _waiter = Waiter { places: self, queue: &terms.name, id: self.enqueue(terms, sender)? };
-        // A place may have become free meanwhile, or the tenant's limit was raised.
+        let _waiter = Waiter { semaphore: self, queue: &options.name, id: self.enqueue(options, sender)? };
+        // A permit may have become free meanwhile, or the tenant's limit was raised.
         self.hand_out();
-        receiver.await.map_err(|_| NoPlace::AllFull)
+        receiver.await.map_err(|_| NoPermit::AllFull)
     }
 
-    fn enqueue(&self, terms: &QueueTerms, sender: oneshot::Sender<Place>) -> Result<u64, NoPlace> {
+    fn enqueue(&self, options: &QueueOptions, sender: oneshot::Sender<Permit>) -> Result<u64, NoPermit> {
         let mut state = self.state.lock();
-        let length = state.queues.get(&terms.name).map_or(0, |own| own.waiters.len());
-        if length >= terms.waiting_max {
-            return Err(NoPlace::QueueFull);
+        let length = state.queues.get(&options.name).map_or(0, |own| own.waiters.len());
+        if length >= options.waiting_max {
+            return Err(NoPermit::QueueFull);
         }
         if state.waiting >= self.waiting_max {
             let longest = state.queues.values_mut().max_by_key(|queue| queue.waiters.len());
             longest
                 .filter(|queue| queue.waiters.len() > length + 1)
-                .ok_or(NoPlace::AllFull)?
+                .ok_or(NoPermit::AllFull)?
                 .waiters
                 .pop_back();
             state.waiting -= 1;
@@ -110,29 +110,29 @@ impl FairPlaces {
         state.clock += 1;
         state.waiting += 1;
         let id = state.clock;
-        let own = state.queues.entry(terms.name.clone()).or_default();
-        own.running_max = terms.running_max;
+        let own = state.queues.entry(options.name.clone()).or_default();
+        own.running_max = options.running_max;
         own.waiters.push_back((id, sender));
         Ok(id)
     }
 
-    fn give(self: &Arc<Self>, state: &mut PlacesState, queue: QueueName) -> Place {
+    fn give(self: &Arc<Self>, state: &mut SemaphoreState, queue: QueueName) -> Permit {
         state.running += 1;
         state.clock += 1;
         let own = state.queues.entry(queue.clone()).or_default();
         own.running += 1;
-        own.last_turn = state.clock;
-        Place { places: Arc::clone(self), queue }
+        own.last_served = state.clock;
+        Permit { semaphore: Arc::clone(self), queue }
     }
 
     fn hand_out(self: &Arc<Self>) {
-        // Sent without the lock: a place that nobody waits for any more is dropped, and takes it.
-        while let Some((sender, place)) = self.next_turn() {
-            drop(sender.send(place));
+        // Sent without the lock: a permit that nobody waits for any more is dropped, and takes it.
+        while let Some((sender, permit)) = self.next_waiter() {
+            drop(sender.send(permit));
         }
     }
 
-    fn next_turn(self: &Arc<Self>) -> Option<(oneshot::Sender<Place>, Place)> {
+    fn next_waiter(self: &Arc<Self>) -> Option<(oneshot::Sender<Permit>, Permit)> {
         let mut state = self.state.lock();
         if state.waiting == 0 || state.running >= self.running_max {
             return None;
@@ -142,7 +142,7 @@ impl FairPlaces {
             .iter_mut()
             .filter(|(_, queue)| !queue.waiters.is_empty() && queue.running < queue.running_max);
         let (name, queue) =
-            ready.min_by_key(|(_, queue)| (queue.running, queue.last_turn, queue.waiters[0].0))?;
+            ready.min_by_key(|(_, queue)| (queue.running, queue.last_served, queue.waiters[0].0))?;
         let (_, sender) = queue.waiters.pop_front()?;
         let name = name.clone();
         state.waiting -= 1;
@@ -150,7 +150,7 @@ impl FairPlaces {
     }
 }
 
-impl PlacesState {
+impl SemaphoreState {
     fn forget_if_idle(&mut self, name: &QueueName) {
         if self.queues.get(name).is_some_and(|queue| queue.running == 0 && queue.waiters.is_empty()) {
             self.queues.remove(name);
@@ -158,20 +158,20 @@ impl PlacesState {
     }
 }
 
-impl Drop for Place {
+impl Drop for Permit {
     fn drop(&mut self) {
-        let mut state = self.places.state.lock();
+        let mut state = self.semaphore.state.lock();
         state.running -= 1;
         state.queues.get_mut(&self.queue).expect("a queue lasts while it has a place").running -= 1;
         state.forget_if_idle(&self.queue);
         drop(state);
-        self.places.hand_out();
+        self.semaphore.hand_out();
     }
 }
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        let mut state = self.places.state.lock();
+        let mut state = self.semaphore.state.lock();
         let Some(queue) = state.queues.get_mut(self.queue) else { return };
         if let Ok(at) = queue.waiters.binary_search_by_key(&self.id, |(id, _)| *id) {
             queue.waiters.remove(at);
@@ -188,67 +188,72 @@ mod tests {
 
     use super::*;
 
-    type Asking = BoxFuture<'static, Result<Place, NoPlace>>;
+    type Asking = BoxFuture<'static, Result<Permit, NoPermit>>;
 
     /// Returns a request that has been polled once, and its outcome if that was enough.
     fn ask(
-        places: &Arc<FairPlaces>,
+        semaphore: &Arc<FairSemaphore>,
         tenant: &str,
         running_max: usize,
-    ) -> Result<Result<Place, NoPlace>, Asking> {
-        let terms = QueueTerms { name: Some(tenant.into()), running_max, waiting_max: usize::MAX };
-        let places = Arc::clone(places);
-        let mut asking = async move { places.take(&terms).await }.boxed();
+    ) -> Result<Result<Permit, NoPermit>, Asking> {
+        let options = QueueOptions { name: Some(tenant.into()), running_max, waiting_max: usize::MAX };
+        let semaphore = Arc::clone(semaphore);
+        let mut asking = async move { semaphore.take(&options).await }.boxed();
         (&mut asking).now_or_never().ok_or(asking)
     }
 
     #[test]
-    fn a_flood_of_one_tenant_leaves_the_next_place_to_another() {
-        let places = FairPlaces::new(4, 100);
+    fn a_flood_of_one_tenant_leaves_the_next_permit_to_another() {
+        let semaphore = FairSemaphore::new(4, 100);
         let (mut running, mut waiting, mut refused) = (Vec::new(), Vec::new(), 0);
         for _ in 0..1000 {
-            match ask(&places, "a", 4) {
-                Ok(Ok(place)) => running.push(place),
+            match ask(&semaphore, "a", 4) {
+                Ok(Ok(permit)) => running.push(permit),
                 Ok(Err(_)) => refused += 1,
                 Err(asking) => waiting.push(asking),
             }
         }
         assert_eq!((running.len(), waiting.len(), refused), (4, 100, 896));
-        let Err(mut other) = ask(&places, "b", 4) else { panic!("b waits") };
+        let Err(mut other) = ask(&semaphore, "b", 4) else { panic!("b waits") };
         assert!(
-            matches!((&mut waiting[99]).now_or_never(), Some(Err(NoPlace::AllFull))),
+            matches!((&mut waiting[99]).now_or_never(), Some(Err(NoPermit::AllFull))),
             "a's newest made room"
         );
         running.pop();
         let of_other = (&mut other).now_or_never().expect("b is next").expect("a place");
         assert!((&mut waiting[0]).now_or_never().is_none());
         drop(of_other);
-        assert!((&mut waiting[0]).now_or_never().is_some_and(|place| place.is_ok()));
+        assert!((&mut waiting[0]).now_or_never().is_some_and(|permit| permit.is_ok()));
         drop((running, waiting));
-        let state = places.state.lock();
+        let state = semaphore.state.lock();
         assert_eq!((state.running, state.waiting, state.queues.len()), (0, 0, 0));
     }
 
     #[test]
-    fn a_tenant_at_its_limit_leaves_places_free() {
-        let places = FairPlaces::new(4, 100);
-        let held = [ask(&places, "a", 2), ask(&places, "a", 2), ask(&places, "a", 2), ask(&places, "b", 2)];
+    fn a_tenant_at_its_limit_leaves_permits_free() {
+        let semaphore = FairSemaphore::new(4, 100);
+        let held = [
+            ask(&semaphore, "a", 2),
+            ask(&semaphore, "a", 2),
+            ask(&semaphore, "a", 2),
+            ask(&semaphore, "b", 2),
+        ];
         assert_eq!(held.each_ref().map(Result::is_ok), [true, true, false, true]);
     }
 
     #[test]
     fn equal_tenants_take_turns() {
-        let places = FairPlaces::new(1, 100);
-        let mut held = ask(&places, "first", 1).ok();
+        let semaphore = FairSemaphore::new(1, 100);
+        let mut held = ask(&semaphore, "first", 1).ok();
         let mut waiting: Vec<_> =
-            ["a", "a", "a", "b", "b", "c"].map(|tenant| (tenant, ask(&places, tenant, 1).err())).into();
+            ["a", "a", "a", "b", "b", "c"].map(|tenant| (tenant, ask(&semaphore, tenant, 1).err())).into();
         let mut order = String::new();
         while held.take().is_some() {
             for (tenant, asking) in &mut waiting {
-                if let Some(place) = asking.as_mut().and_then(|asking| asking.now_or_never()) {
+                if let Some(permit) = asking.as_mut().and_then(|asking| asking.now_or_never()) {
                     order += tenant;
                     *asking = None;
-                    held = Some(place);
+                    held = Some(permit);
                 }
             }
         }

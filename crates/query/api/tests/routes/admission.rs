@@ -36,7 +36,7 @@ fn hanging(concurrency_max: usize, queued_max: usize) -> (Router, Arc<Counts>) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn beyond_the_places_queries_wait_and_beyond_the_queue_they_are_refused() {
+async fn beyond_the_permits_queries_wait_and_beyond_the_queue_they_are_refused() {
     let (routes, counts) = hanging(1, 1);
     let mut running = get(&routes, "query?query=up").boxed_local();
     assert!(futures::poll!(&mut running).is_pending());
@@ -83,7 +83,7 @@ async fn alerts_of_grafana_have_places_of_their_own() {
 }
 
 #[tokio::test]
-async fn a_place_is_free_when_its_caller_goes_away() {
+async fn a_permit_is_free_when_its_caller_goes_away() {
     let (routes, counts) = hanging(1, 9);
     let mut gone = get(&routes, "query?query=up").boxed_local();
     assert!(futures::poll!(&mut gone).is_pending());

@@ -42,7 +42,7 @@ pub(super) struct Cause {
     pub(super) share: f64,
 }
 
-/// A cause with what the answer says of it.
+/// A cause with what the response says of it.
 struct NamedCause {
     cause: Cause,
     /// Its part, narrowed to its series.
@@ -68,7 +68,7 @@ struct RankedPart {
     changed: Vec<ChangedSeries>,
 }
 
-/// The whole answer.
+/// The whole response.
 pub(super) struct Findings {
     compared: Comparison,
     movement: Option<Movement>,
