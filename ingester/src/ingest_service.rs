@@ -50,7 +50,7 @@ pub(crate) struct IngestService {
     pub(crate) shutdown: CancellationToken,
 }
 
-type BatchAnswer = Result<Bytes, AppendError>;
+type BatchResponse = Result<Bytes, AppendError>;
 
 #[tonic::async_trait]
 impl Ingest for IngestService {
@@ -189,7 +189,7 @@ impl IngestService {
         request: &AppendRequest,
         batch: Bytes,
         span: Span,
-    ) -> Result<oneshot::Receiver<BatchAnswer>, AppendError> {
+    ) -> Result<oneshot::Receiver<BatchResponse>, AppendError> {
         // Its series references would name other series here. The writer encodes the batch again once it has caught up.
         if request.recoveries.is_some_and(|known| known < self.feed.state().recoveries()) {
             let text = "the batch was made before the cluster was restored from its bucket".to_owned();
@@ -231,7 +231,7 @@ impl IngestService {
         &self,
         sequence: u64,
         (shard, batch): (ShardId, Bytes),
-        submitted: Result<oneshot::Receiver<BatchAnswer>, AppendError>,
+        submitted: Result<oneshot::Receiver<BatchResponse>, AppendError>,
         span: Span,
     ) -> AppendResponse {
         let unknown = || {

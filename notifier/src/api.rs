@@ -149,7 +149,7 @@ pub(crate) fn retired_routes() -> RouteTable {
 }
 
 /// Answers with JSON as Go writes it.
-fn answer(value: &impl Serialize) -> Response {
+fn respond_with(value: &impl Serialize) -> Response {
     let headers = [(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-store")];
     (headers, message::to_json(value)).into_response()
 }

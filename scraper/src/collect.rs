@@ -121,8 +121,9 @@ fn read(
     let limit = body::limit_of(target.job.limits.body_size_bytes);
     let (body, _room) = body::decode(answer.body, answer.encoding, limit, &answer.decoded_room)?;
     reading.counts.body_bytes = body.len() as i64;
-    let format = ExpositionFormat::of_content_type(&answer.content_type, target.job.fallback_scrape_protocol)
-        .map_err(ScraperError::ContentType)?;
+    let format =
+        ExpositionFormat::from_content_type(&answer.content_type, target.job.fallback_scrape_protocol)
+            .map_err(ScraperError::ContentType)?;
     reading.read(format, &body)
 }
 

@@ -103,7 +103,7 @@ impl PushObserver for PushReporter {
                 "dropping samples by norn.push_relabel_configs"
             );
         }
-        let result = match pushed.fate {
+        let result = match pushed.verdict {
             PushVerdict::Stored => "stored",
             PushVerdict::Refused(_) => "refused",
             PushVerdict::PassedOver(_) => "passed_over",

@@ -107,7 +107,7 @@ impl PushedGroupSampler {
                 .intake
                 .push(Protocol::Pushgateway, &access::Caller::UNRESTRICTED, request, Vec::from_iter(repeated))
                 .await;
-            if let PushVerdict::Later(example) | PushVerdict::Failed(example) = pushed.fate {
+            if let PushVerdict::Later(example) | PushVerdict::Failed(example) = pushed.verdict {
                 let refusal = PushRefusal { reason: RefusalReason::Unavailable, samples, example };
                 self.intake.count_lost(Protocol::Pushgateway, &refusal);
                 // The markers are sent again. While shards are away, this list must not grow with every new push.

@@ -16,7 +16,7 @@ use super::body::{self, BodyObject, ReceivedRequest, WRONG_FORM};
 use super::error::ApiFault;
 use super::ownership::{ApiCaller, owns_alert};
 use super::query::{self, QueryParameters, ReceiverFilter, flag};
-use super::{AlertmanagerApi, HiddenBy, HidingState, answer, shown_alert};
+use super::{AlertmanagerApi, HiddenBy, HidingState, respond_with, shown_alert};
 use crate::metrics::StatusLabel;
 
 /// The largest body of alerts that is read on an async thread: a few alerts, which take less time than waking another thread.
@@ -94,7 +94,7 @@ fn listed(api: &AlertmanagerApi, caller: Caller, parameters: &QueryParameters) -
         found
     });
     found.sort_by_key(|(fingerprint, _)| *fingerprint);
-    Ok(answer(&found.into_iter().map(|(_, alert)| alert).collect::<Vec<_>>()))
+    Ok(respond_with(&found.into_iter().map(|(_, alert)| alert).collect::<Vec<_>>()))
 }
 
 pub(super) async fn post(

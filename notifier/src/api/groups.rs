@@ -14,7 +14,7 @@ use super::alerts::AlertFilter;
 use super::error::ApiFault;
 use super::ownership::{ApiCaller, owns_alert};
 use super::query::{QueryParameters, flag};
-use super::{AlertmanagerApi, HidingState, answer, shown_alert};
+use super::{AlertmanagerApi, HidingState, respond_with, shown_alert};
 use crate::rendering::render_route_labels;
 use crate::snapshot::NotifierSnapshot;
 
@@ -33,7 +33,7 @@ fn listed(api: &AlertmanagerApi, caller: Caller, parameters: &QueryParameters) -
     let shown = snapshot.look(&silences, &LastSteps::default(), |look| {
         groups(&snapshot, look, &filter, with_muted, &api.external_url)
     });
-    Ok(answer(&shown))
+    Ok(respond_with(&shown))
 }
 
 fn groups(

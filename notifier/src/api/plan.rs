@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::error::ApiFault;
 use super::ownership::{ApiCaller, owns_alert};
-use super::{AlertmanagerApi, answer, time};
+use super::{AlertmanagerApi, respond_with, time};
 use crate::attempts::DeliveryFailure;
 use crate::queues::{DeliveryReport, IntegrationKey};
 
@@ -33,7 +33,7 @@ pub(super) async fn show(
     let failures = Arc::clone(&api.failures.borrow());
     api.list(move |api| {
         let (snapshot, silences) = api.snapshot();
-        Ok(answer(
+        Ok(respond_with(
             &snapshot.look(&silences, &LastSteps::default(), |look| displayed(look, &failures, &caller)),
         ))
     })

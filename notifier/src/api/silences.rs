@@ -20,7 +20,7 @@ use super::body::{self, BodyObject, ReceivedRequest, TOO_FEW, WRONG_FORM};
 use super::error::ApiFault;
 use super::ownership::{ApiCaller, confine, owns_silence};
 use super::query::{self, QueryParameters, flag};
-use super::{AlertmanagerApi, answer, time};
+use super::{AlertmanagerApi, respond_with, time};
 
 pub(super) async fn list(
     State(api): State<Arc<AlertmanagerApi>>,
@@ -46,7 +46,7 @@ fn listed(api: &AlertmanagerApi, caller: Caller, parameters: &QueryParameters) -
         SilenceState::Pending => (SilenceState::Pending, silence.draft.starts_at.0),
         SilenceState::Expired => (SilenceState::Expired, -silence.draft.ends_at.0),
     });
-    Ok(answer(&found.into_iter().map(|silence| displayed(silence, now)).collect::<Vec<_>>()))
+    Ok(respond_with(&found.into_iter().map(|silence| displayed(silence, now)).collect::<Vec<_>>()))
 }
 
 pub(super) async fn show(
@@ -60,7 +60,7 @@ pub(super) async fn show(
         .silence(id)
         .filter(|silence| owns_silence(&caller, &silence.draft))
         .ok_or(ApiFault::NotFound)?;
-    Ok(answer(&displayed(silence, TimestampMs::now())))
+    Ok(respond_with(&displayed(silence, TimestampMs::now())))
 }
 
 pub(super) async fn expire(
@@ -101,8 +101,8 @@ pub(super) async fn post(
     let draft =
         checked.await?.map_err(|fault| ApiFault::content(format!("Failed to create silence: {fault}")))?;
     match api.book.commit(AlertmanagerCommand::PutSilence { edited, new_id, draft, at: now }).await? {
-        CommandResult::Silence(id) => Ok(answer(&json!({ "silenceID": id.to_string() }))),
-        CommandResult::Done => Ok(answer(&json!({ "silenceID": new_id.to_string() }))),
+        CommandResult::Silence(id) => Ok(respond_with(&json!({ "silenceID": id.to_string() }))),
+        CommandResult::Done => Ok(respond_with(&json!({ "silenceID": new_id.to_string() }))),
     }
 }
 

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::error::ApiFault;
 use super::ownership::ApiCaller;
 use super::query::{QueryParameters, ReceiverFilter};
-use super::{AlertmanagerApi, answer, time};
+use super::{AlertmanagerApi, respond_with, time};
 
 /// The release whose API this is; `amtool` warns when it is not its own.
 const ALERTMANAGER_VERSION: &str = "0.34.0";
@@ -24,7 +24,7 @@ pub(super) async fn status(
     // Clients ask for the version, so everybody gets the rest.
     let original =
         if caller.is_admin() { api.setup.borrow().config.redacted.clone() } else { HIDDEN_CONFIG.to_owned() };
-    answer(&json!({
+    respond_with(&json!({
         // There is no gossip: replicas agree by the book.
         "cluster": { "peers": [], "status": "disabled" },
         "config": { "original": original },
@@ -53,5 +53,5 @@ fn listed_receivers(api: &AlertmanagerApi, parameters: &QueryParameters) -> Resu
     let setup = Arc::clone(&api.setup.borrow());
     let receivers = setup.config.receivers.iter().filter(|receiver| filter.takes_labels(receiver));
     let shown = receivers.map(|receiver| json!({ "labels": receiver.labels, "name": receiver.name }));
-    Ok(answer(&shown.collect::<Vec<Value>>()))
+    Ok(respond_with(&shown.collect::<Vec<Value>>()))
 }

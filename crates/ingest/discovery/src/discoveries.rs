@@ -1,4 +1,4 @@
-//! Runs one finder for each distinct discovery configuration.
+//! Runs one discoverer for each distinct discovery configuration.
 
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
@@ -14,37 +14,37 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::DiscoveryConfig;
 use crate::kubernetes::KubernetesClusters;
 use crate::metrics::DiscoveryMetrics;
-use crate::sink::FinderOutput;
+use crate::sink::DiscovererOutput;
 pub use crate::sink::FoundTargets;
 
-/// Pause before a finder that panicked is restarted.
+/// Pause before a discoverer that panicked is restarted.
 const RESTART_PAUSE: Duration = Duration::from_secs(30);
 
-/// All finders of a process.
+/// All discoverers of a process.
 pub struct DiscoverySet {
-    running: HashMap<DiscoveryConfig, RunningFinder>,
+    running: HashMap<DiscoveryConfig, RunningDiscoverer>,
     changes: Arc<watch::Sender<()>>,
     seen: watch::Receiver<()>,
     metrics: DiscoveryMetrics,
     clusters: KubernetesClusters,
 }
 
-struct RunningFinder {
+struct RunningDiscoverer {
     found: Arc<Mutex<FoundTargets>>,
     is_failing: Arc<AtomicBool>,
-    /// Ends the finder with this entry.
+    /// Ends the discoverer with this entry.
     _task: AbortOnDropHandle<()>,
 }
 
 impl DiscoverySet {
-    /// Makes a set without finders.
+    /// Makes a set without discoverers.
     pub fn new(clusters: KubernetesClusters) -> Self {
         let (changes, seen) = watch::channel(());
         let metrics = clusters.metrics().clone();
         Self { running: HashMap::new(), changes: Arc::new(changes), seen, metrics, clusters }
     }
 
-    /// Starts the finders of configurations that are new, and ends those that are no longer named. Must be called within a
+    /// Starts the discoverers of configurations that are new, and ends those that are no longer named. Must be called within a
     /// tokio runtime.
     pub fn follow<'a>(&mut self, wanted: impl IntoIterator<Item = &'a DiscoveryConfig>) {
         let mut before = std::mem::take(&mut self.running);
@@ -73,22 +73,27 @@ impl DiscoverySet {
         self.seen.changed().await.expect("the sender is kept beside the receiver");
     }
 
-    fn start(&self, discovery: &DiscoveryConfig) -> RunningFinder {
+    fn start(&self, discovery: &DiscoveryConfig) -> RunningDiscoverer {
         let found = Arc::new(Mutex::new(FoundTargets::Waiting));
-        let place = discovery.place();
+        let description = discovery.description();
         let mechanism = discovery.mechanism();
-        let mut sink =
-            FinderOutput::new(found.clone(), self.changes.clone(), self.metrics.clone(), mechanism, place);
+        let mut sink = DiscovererOutput::new(
+            found.clone(),
+            self.changes.clone(),
+            self.metrics.clone(),
+            mechanism,
+            description,
+        );
         let is_failing = sink.failing_flag();
         let discovery = discovery.clone();
         let clusters = self.clusters.clone();
         let task = tokio::spawn(async move {
-            // A finder never ends by itself.
+            // A discoverer never ends by itself.
             while AssertUnwindSafe(discovery.run(&clusters, &mut sink)).catch_unwind().await.is_err() {
                 sink.failed("the discovery provider panicked, see the log");
                 tokio::time::sleep(RESTART_PAUSE).await;
             }
         });
-        RunningFinder { found, is_failing, _task: AbortOnDropHandle::new(task) }
+        RunningDiscoverer { found, is_failing, _task: AbortOnDropHandle::new(task) }
     }
 }

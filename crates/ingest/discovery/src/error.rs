@@ -1,6 +1,6 @@
-//! Errors of the calls that other crates make. Finders report their failures through their sink instead.
+//! Errors of the calls that other crates make. Discoverers report their failures through their sink instead.
 
-/// Why a file, a name or the Kubernetes API gave no answer. The texts come from the library or the server.
+/// Why a file, a name or the Kubernetes API gave no response. The texts come from the library or the server.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DiscoveryError {
     /// A file of targets cannot be read.

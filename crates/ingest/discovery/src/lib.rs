@@ -1,9 +1,9 @@
 //! Finds the targets of `*_sd_configs`.
 //!
-//! 1. [`DiscoverySet`] runs one finder for each configuration in use; jobs with equal ones share it.
-//! 2. A finder (each of `providers` has one, beside its keys) hands everything it knows to its `sink`: all
+//! 1. [`DiscoverySet`] runs one discoverer for each configuration in use; jobs with equal ones share it.
+//! 2. A discoverer (each of `providers` has one, beside its keys) hands everything it knows to its `sink`: all
 //!    groups of targets at once. Groups that stayed the same are the same `Arc`, so the consumer sees what is new.
-//! 3. When a finder fails, its last targets stay. The first failure and the first success after it are logged; a metric shows
+//! 3. When a discoverer fails, its last targets stay. The first failure and the first success after it are logged; a metric shows
 //!    the failure in between.
 //!
 //! Not here: relabeling, what a target is for a scraper, and the resources of prometheus-operator (the crate `operator`).

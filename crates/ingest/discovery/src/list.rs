@@ -1,6 +1,6 @@
 //! Servers that list targets in a form of their own: container engines, schedulers and clouds.
 //!
-//! A [`ListProvider`] requests what it needs and turns the answers into targets. This module sends the requests, follows
+//! A [`ListProvider`] requests what it needs and turns the responses into targets. This module sends the requests, follows
 //! pages, and turns lists into labels.
 
 #[cfg(test)]
@@ -23,10 +23,10 @@ use crate::group::{LabelMap, TargetGroup, TargetTotals, sanitized};
 use crate::kubernetes::KubernetesClusters;
 use crate::providers::http::AGENT;
 use crate::providers::{Provider, ProviderCheck};
-use crate::refresh::{FoundParts, PeriodicFinder, refresh, whole};
-use crate::sink::FinderOutput;
+use crate::refresh::{FoundParts, PeriodicDiscoverer, refresh, whole};
+use crate::sink::DiscovererOutput;
 
-/// The longest answer that is read.
+/// The longest response that is read.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// The maximum size of all answers of one refresh: the pages of a list are kept until its end.
 const REFRESH_BYTES_MAX: usize = 256 << 20;
@@ -77,15 +77,15 @@ impl<P: ListProvider> Provider for ListDiscovery<P> {
         P::read(keys, check)
     }
 
-    fn place(&self) -> String {
+    fn description(&self) -> String {
         self.http
             .unix_socket
             .as_ref()
             .map_or_else(|| self.server.to_string(), |socket| socket.display().to_string())
     }
 
-    async fn run(&self, _: &KubernetesClusters, sink: &mut FinderOutput) {
-        refresh(ListFinder::new(self), sink).await;
+    async fn run(&self, _: &KubernetesClusters, sink: &mut DiscovererOutput) {
+        refresh(ListDiscoverer::new(self), sink).await;
     }
 
     fn missing_credentials(&self) -> Option<&'static str> {
@@ -94,18 +94,18 @@ impl<P: ListProvider> Provider for ListDiscovery<P> {
 }
 
 /// Discovers the targets that one server lists.
-struct ListFinder<P> {
+struct ListDiscoverer<P> {
     list: ListDiscovery<P>,
     asker: ListClient,
 }
 
-impl<P: Clone> ListFinder<P> {
+impl<P: Clone> ListDiscoverer<P> {
     fn new(list: &ListDiscovery<P>) -> Self {
         Self { asker: ListClient::new(list), list: list.clone() }
     }
 }
 
-impl<P: ListProvider> PeriodicFinder for ListFinder<P> {
+impl<P: ListProvider> PeriodicDiscoverer for ListDiscoverer<P> {
     fn interval(&self) -> Duration {
         Duration::from_millis(self.list.refresh_interval_ms)
     }
@@ -182,7 +182,7 @@ impl ListClient {
     /// Asks for a path below the server's own.
     ///
     /// # Errors
-    /// The path and the reason, when there is no answer of the expected form.
+    /// The path and the reason, when there is no response of the expected form.
     pub(crate) async fn get<T: DeserializeOwned>(&mut self, path_and_query: &str) -> Result<T, String> {
         let url = self.url(path_and_query);
         self.get_url(&url).await
@@ -193,7 +193,7 @@ impl ListClient {
         serde_json::from_slice(&text).map_err(|error| format!("{url}: {error}"))
     }
 
-    /// Sends a request and returns the answer's body.
+    /// Sends a request and returns the response's body.
     pub(crate) async fn send(
         &mut self,
         method: Method,
@@ -210,7 +210,7 @@ impl ListClient {
         }
     }
 
-    /// Sends a request and returns the answer, whatever its status.
+    /// Sends a request and returns the response, whatever its status.
     pub(crate) async fn exchange(
         &mut self,
         method: Method,
@@ -218,10 +218,11 @@ impl ListClient {
         body: Bytes,
     ) -> Result<(StatusCode, HeaderMap, Vec<u8>), String> {
         let request = HttpRequestHead { method, url, headers: &self.headers, body };
-        let answer = self.session.send(request).await.map_err(|error| error.to_string())?;
-        let status = answer.status();
-        let headers = answer.headers().clone();
-        let text = self.session.read(answer, RESPONSE_BYTES_MAX).await.map_err(|error| error.to_string())?;
+        let response = self.session.send(request).await.map_err(|error| error.to_string())?;
+        let status = response.status();
+        let headers = response.headers().clone();
+        let text =
+            self.session.read(response, RESPONSE_BYTES_MAX).await.map_err(|error| error.to_string())?;
         let Some(bytes_left) = self.bytes_left.checked_sub(text.len()) else {
             return Err(format!(
                 "{url}: the answers of one refresh take more than the {REFRESH_BYTES_MAX} bytes allowed: ask for fewer targets"

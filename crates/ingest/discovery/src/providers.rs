@@ -1,4 +1,4 @@
-//! The providers of service discovery. Each has a module with its keys, defaults, checks and finder, and a line in
+//! The providers of service discovery. Each has a module with its keys, defaults, checks and discoverer, and a line in
 //! `providers!` here.
 
 mod azure;
@@ -25,20 +25,24 @@ use futures::FutureExt;
 
 use crate::kubernetes::{self, KubernetesClusters};
 use crate::list::ListDiscovery;
-use crate::sink::FinderOutput;
+use crate::sink::DiscovererOutput;
 
 /// A validated entry of one `*_sd_configs`.
 pub(crate) trait Provider: Sized {
     type Keys: Section;
 
-    /// Validates an entry; `None` if a fault makes it unusable.
+    /// Validates an entry; `None` if an error makes it unusable.
     fn read(keys: Self::Keys, check: &mut ProviderCheck<'_>) -> Option<Self>;
 
     /// Returns its name for messages.
-    fn place(&self) -> String;
+    fn description(&self) -> String;
 
     /// Finds targets until it is dropped.
-    fn run(&self, clusters: &KubernetesClusters, sink: &mut FinderOutput) -> impl Future<Output = ()> + Send;
+    fn run(
+        &self,
+        clusters: &KubernetesClusters,
+        sink: &mut DiscovererOutput,
+    ) -> impl Future<Output = ()> + Send;
 
     /// Returns what the author of an operator resource must change if this would use the process's cloud identity.
     fn missing_credentials(&self) -> Option<&'static str> {
@@ -62,7 +66,7 @@ macro_rules! providers {
             }
         }
 
-        /// A service discovery configuration. Equal ones find equal targets, so all jobs with the same one share a finder.
+        /// A service discovery configuration. Equal ones find equal targets, so all jobs with the same one share a discoverer.
         #[derive(Clone, Debug, PartialEq, Eq, Hash)]
         #[allow(clippy::large_enum_variant, reason = "a job has few")]
         pub enum DiscoveryConfig {
@@ -72,12 +76,12 @@ macro_rules! providers {
         impl config::Discovery for DiscoveryConfig {
             type Keys = DiscoveryKeys;
 
-            fn build_all(keys: DiscoveryKeys, place: &KeyPath, sources: ValueSources<'_>, faults: &mut ConfigErrors) -> Vec<Self> {
+            fn build_all(keys: DiscoveryKeys, path: &KeyPath, sources: ValueSources<'_>, errors: &mut ConfigErrors) -> Vec<Self> {
                 let mut all = Vec::new();
                 $(let what = concat!("section in ", stringify!($key));
-                for (place, one) in faults.items(&place.key(stringify!($key)), keys.$key, what) {
-                    one.report(&place, faults);
-                    all.extend(<$provider>::read(one, &mut ProviderCheck { path: &place, sources, errors: faults }).map(Self::$variant));
+                for (path, one) in errors.items(&path.key(stringify!($key)), keys.$key, what) {
+                    one.report(&path, errors);
+                    all.extend(<$provider>::read(one, &mut ProviderCheck { path: &path, sources, errors }).map(Self::$variant));
                 })*
                 all
             }
@@ -89,11 +93,11 @@ macro_rules! providers {
                 match self { $(Self::$variant(_) => stringify!($key).trim_end_matches("_sd_configs"),)* }
             }
 
-            pub(crate) fn place(&self) -> String {
-                match self { $(Self::$variant(one) => one.place(),)* }
+            pub(crate) fn description(&self) -> String {
+                match self { $(Self::$variant(one) => one.description(),)* }
             }
 
-            pub(crate) async fn run(&self, clusters: &KubernetesClusters, sink: &mut FinderOutput) {
+            pub(crate) async fn run(&self, clusters: &KubernetesClusters, sink: &mut DiscovererOutput) {
                 match self { $(Self::$variant(one) => one.run(clusters, sink).boxed().await,)* }
             }
 
@@ -168,16 +172,16 @@ impl ProviderCheck<'_> {
 
     /// Reads one of the words that `role` may have.
     fn role<T: Clone>(&mut self, text: Option<SpannedText>, known: &[(&str, T)]) -> Option<T> {
-        let place = &self.path.key("role");
+        let path = &self.path.key("role");
         let names = || known.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
         let Some(text) = text.filter(|text| !text.value.is_empty()) else {
-            self.errors.add(place, format!("role missing (one of: {})", names()));
+            self.errors.add(path, format!("role missing (one of: {})", names()));
             return None;
         };
         let found = known.iter().find(|(name, _)| *name == text.value).map(|(_, role)| role.clone());
         if found.is_none() {
             self.errors.at(
-                place,
+                path,
                 &text,
                 format!("unknown role {:?}, expected one of {}", text.value, names()),
             );

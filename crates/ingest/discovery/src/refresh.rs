@@ -1,18 +1,18 @@
-//! Finders that search periodically.
+//! Discoverers that search periodically.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::group::TargetGroup;
-use crate::sink::FinderOutput;
+use crate::sink::DiscovererOutput;
 
 /// Result of a search: target groups by part of the configuration, such as a name or service. A part with an error
 /// keeps its earlier groups.
 pub(crate) type FoundParts = BTreeMap<String, Result<Vec<Arc<TargetGroup>>, String>>;
 
 /// Searches for all targets once.
-pub(crate) trait PeriodicFinder {
+pub(crate) trait PeriodicDiscoverer {
     /// Returns the time between two refreshes.
     fn interval(&self) -> Duration;
 
@@ -41,22 +41,22 @@ pub(crate) async fn in_time<T>(
     interval: Duration,
     part: impl Future<Output = Result<T, String>>,
 ) -> Result<T, String> {
-    let answer = tokio::time::timeout(interval.mul_f32(0.8), part).await;
-    answer.unwrap_or_else(|_| Err("no answer within the refresh interval".to_owned()))
+    let response = tokio::time::timeout(interval.mul_f32(0.8), part).await;
+    response.unwrap_or_else(|_| Err("no answer within the refresh interval".to_owned()))
 }
 
 /// Refreshes until it is dropped.
-pub(crate) async fn refresh(mut finder: impl PeriodicFinder, sink: &mut FinderOutput) {
-    let timeout = finder.timeout();
-    let mut ticks = tokio::time::interval(finder.interval());
+pub(crate) async fn refresh(mut discoverer: impl PeriodicDiscoverer, sink: &mut DiscovererOutput) {
+    let timeout = discoverer.timeout();
+    let mut ticks = tokio::time::interval(discoverer.interval());
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut known = BTreeMap::new();
     loop {
         ticks.tick().await;
-        match tokio::time::timeout(timeout, finder.look()).await {
+        match tokio::time::timeout(timeout, discoverer.look()).await {
             Ok(Ok(parts)) => {
-                let fault = replace(&mut known, parts);
-                sink.tell(known.values().flatten().cloned().collect(), fault.as_deref());
+                let error = replace(&mut known, parts);
+                sink.tell(known.values().flatten().cloned().collect(), error.as_deref());
             }
             Ok(Err(reason)) => sink.failed(&reason),
             Err(_) => sink.failed("no answer within the refresh interval"),
@@ -67,15 +67,15 @@ pub(crate) async fn refresh(mut finder: impl PeriodicFinder, sink: &mut FinderOu
 /// Stores the found groups, and returns the error of the first part that failed.
 fn replace(known: &mut BTreeMap<String, Vec<Arc<TargetGroup>>>, parts: FoundParts) -> Option<String> {
     let mut before = std::mem::take(known);
-    let mut fault = None;
+    let mut error = None;
     for (name, found) in parts {
         let groups = found.or_else(|reason| {
-            fault.get_or_insert(reason);
+            error.get_or_insert(reason);
             before.remove(&name).ok_or(())
         });
         known.extend(groups.ok().map(|groups| (name, groups)));
     }
-    fault
+    error
 }
 
 #[cfg(test)]
@@ -90,14 +90,14 @@ mod tests {
         };
         let mut known = BTreeMap::new();
         let failed = || Err("refused".to_owned());
-        for (parts, expected, fault) in [
+        for (parts, expected, error) in [
             ([("a", Ok(group("a:1"))), ("b", failed())], &["a:1"][..], true),
             ([("a", Ok(group("a:2"))), ("b", Ok(group("b:1")))], &["a:2", "b:1"], false),
             ([("a", failed()), ("b", Ok(group("b:2")))], &["a:2", "b:2"], true),
             ([("b", failed()), ("c", failed())], &["b:2"], true),
         ] {
             let parts = parts.into_iter().map(|(name, found)| (name.to_owned(), found)).collect();
-            assert_eq!(replace(&mut known, parts).is_some(), fault);
+            assert_eq!(replace(&mut known, parts).is_some(), error);
             let found: Vec<&str> =
                 known.values().flatten().map(|group| group.targets[0].get("__address__")).collect();
             assert_eq!(found, expected);

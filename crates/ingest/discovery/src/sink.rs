@@ -1,4 +1,4 @@
-//! Receives the results and errors of a finder.
+//! Receives the results and errors of a discoverer.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +10,7 @@ use tracing::{info, warn};
 use crate::group::TargetGroup;
 use crate::metrics::{DiscoveryMetrics, MechanismLabel};
 
-/// What a finder knows so far.
+/// What a discoverer knows so far.
 #[derive(Clone, Debug, Default)]
 pub enum FoundTargets {
     /// The first search has not finished yet.
@@ -20,28 +20,28 @@ pub enum FoundTargets {
     Groups(Arc<[Arc<TargetGroup>]>),
 }
 
-/// Publishes the results of a finder. Dropped with it.
-pub(crate) struct FinderOutput {
+/// Publishes the results of a discoverer. Dropped with it.
+pub(crate) struct DiscovererOutput {
     found: Arc<Mutex<FoundTargets>>,
     changes: Arc<watch::Sender<()>>,
     metrics: DiscoveryMetrics,
     mechanism: &'static str,
     /// The name of the configuration, for messages.
-    place: String,
+    description: String,
     is_failing: Arc<AtomicBool>,
 }
 
-impl FinderOutput {
+impl DiscovererOutput {
     pub(crate) fn new(
         found: Arc<Mutex<FoundTargets>>,
         changes: Arc<watch::Sender<()>>,
         metrics: DiscoveryMetrics,
         mechanism: &'static str,
-        place: String,
+        description: String,
     ) -> Self {
         // Shown as zero from the start.
         drop(metrics.failing.get_or_create(&MechanismLabel { mechanism }));
-        Self { found, changes, metrics, mechanism, place, is_failing: Arc::default() }
+        Self { found, changes, metrics, mechanism, description, is_failing: Arc::default() }
     }
 
     /// Returns a flag that is set while the last search has failed.
@@ -49,10 +49,10 @@ impl FinderOutput {
         Arc::clone(&self.is_failing)
     }
 
-    /// Replaces everything that was found before. `fault` explains why some groups are stale or missing.
-    pub(crate) fn tell(&mut self, groups: Vec<Arc<TargetGroup>>, fault: Option<&str>) {
-        // Report the fault first: a caller that waits only for targets may exit as soon as it has them.
-        match fault {
+    /// Replaces everything that was found before. `error` explains why some groups are stale or missing.
+    pub(crate) fn tell(&mut self, groups: Vec<Arc<TargetGroup>>, error: Option<&str>) {
+        // Report the error first: a caller that waits only for targets may exit as soon as it has them.
+        match error {
             Some(reason) => self.note_failure(reason),
             None => self.recovered(),
         }
@@ -62,7 +62,7 @@ impl FinderOutput {
     fn recovered(&mut self) {
         if self.is_failing.swap(false, Ordering::SeqCst) {
             self.metrics.failing.get_or_create(&MechanismLabel { mechanism: self.mechanism }).dec();
-            info!(mechanism = self.mechanism, place = self.place, "service discovery recovered");
+            info!(mechanism = self.mechanism, place = self.description, "service discovery recovered");
         }
     }
 
@@ -104,7 +104,7 @@ impl FinderOutput {
             self.metrics.failing.get_or_create(&mechanism).inc();
             warn!(
                 mechanism = self.mechanism,
-                place = self.place,
+                place = self.description,
                 reason,
                 "service discovery failed; keeping the previous targets"
             );
@@ -112,7 +112,7 @@ impl FinderOutput {
     }
 }
 
-impl Drop for FinderOutput {
+impl Drop for DiscovererOutput {
     fn drop(&mut self) {
         if self.is_failing.load(Ordering::SeqCst) {
             self.metrics.failing.get_or_create(&MechanismLabel { mechanism: self.mechanism }).dec();

@@ -178,11 +178,11 @@ impl Intake {
         let mut pushed = match dropped.refusals.first() {
             None => self.append(protocol, request).await?,
             Some(refusal) if request.series.is_empty() => {
-                Pushed::of(PushVerdict::PassedOver(refusal.example.clone()))
+                Pushed::from_verdict(PushVerdict::PassedOver(refusal.example.clone()))
             }
             Some(refusal) => {
-                let fate = PushVerdict::PassedOver(format!("partly stored: {}", refusal.example));
-                Pushed { fate, ..self.append(protocol, request).await? }
+                let verdict = PushVerdict::PassedOver(format!("partly stored: {}", refusal.example));
+                Pushed { verdict, ..self.append(protocol, request).await? }
             }
         };
         // Neither is a loss, and a sender treats a count of zero as a failure.
@@ -194,7 +194,7 @@ impl Intake {
         pushed.dropped = unwanted.samples + unwanted.histograms;
         pushed.refusals.extend(dropped.refusals.into_iter().chain(left_out));
         if let Some(message) = refusals::message(&pushed.refusals) {
-            pushed.fate = PushVerdict::Refused(message);
+            pushed.verdict = PushVerdict::Refused(message);
         }
         Ok(pushed)
     }
@@ -239,8 +239,8 @@ impl Intake {
             histograms: histogram_count,
             exemplars: sent.exemplars,
             dropped: 0,
-            refusals: refusals::of_append(&outcome, sent.samples + sent.histograms),
-            fate: PushVerdict::Stored,
+            refusals: refusals::from_append(&outcome, sent.samples + sent.histograms),
+            verdict: PushVerdict::Stored,
         })
     }
 
@@ -314,7 +314,7 @@ pub struct Pushed {
     /// What is not stored, and will not be sent again.
     pub refusals: Vec<PushRefusal>,
     /// The verdict for the sender.
-    pub fate: PushVerdict,
+    pub verdict: PushVerdict,
 }
 
 /// The verdict on a push, as reported to the sender.
@@ -335,15 +335,15 @@ pub enum PushVerdict {
 
 impl Pushed {
     /// Creates the result of a push that fails before anything is stored.
-    pub(crate) fn of(fate: PushVerdict) -> Self {
-        Self { fate, ..Self::default() }
+    pub(crate) fn from_verdict(verdict: PushVerdict) -> Self {
+        Self { verdict, ..Self::default() }
     }
 
     fn failed(error: &StorageError) -> Self {
         // Buffers are full, or this process stops: a retry, here or at another process, can succeed.
         let is_passing = matches!(error.kind, ErrorKind::LimitExceeded | ErrorKind::Cancelled);
         let retry = proto::error::row_of(error.kind).retry || is_passing;
-        let fate = match error.kind {
+        let verdict = match error.kind {
             _ if retry => PushVerdict::Later(error.to_string()),
             ErrorKind::Invalid => return Self::bad_request(error.to_string()),
             _ => {
@@ -351,12 +351,12 @@ impl Pushed {
                 PushVerdict::Failed(error.to_string())
             }
         };
-        Self::of(fate)
+        Self::from_verdict(verdict)
     }
 
     fn bad_request(message: String) -> Self {
         let refusal = PushRefusal { reason: RefusalReason::BadRequest, samples: 1, example: message.clone() };
-        Self { refusals: vec![refusal], ..Self::of(PushVerdict::Refused(message)) }
+        Self { refusals: vec![refusal], ..Self::from_verdict(PushVerdict::Refused(message)) }
     }
 
     /// Returns how many samples and histograms of this push are stored, or were already.
@@ -373,7 +373,7 @@ impl Pushed {
 
     /// Returns the HTTP status; `success` is that of a push of which everything is stored.
     pub fn status(&self, success: StatusCode) -> StatusCode {
-        match self.fate {
+        match self.verdict {
             PushVerdict::Stored => success,
             PushVerdict::Refused(_) => StatusCode::BAD_REQUEST,
             PushVerdict::PassedOver(_) => StatusCode::ACCEPTED,
@@ -384,7 +384,7 @@ impl Pushed {
 
     /// Returns why not everything is stored; `None` when it is.
     pub(crate) fn reason(&self) -> Option<&str> {
-        match &self.fate {
+        match &self.verdict {
             PushVerdict::Stored => None,
             PushVerdict::Refused(reason)
             | PushVerdict::PassedOver(reason)
@@ -393,12 +393,12 @@ impl Pushed {
         }
     }
 
-    /// Creates the HTTP answer.
+    /// Creates the HTTP response.
     pub(crate) fn respond(&self, success: StatusCode) -> Response {
         let status = self.status(success);
         let response = match self.reason() {
             None => status.into_response(),
-            Some(reason) => answer(status, reason),
+            Some(reason) => respond_with(status, reason),
         };
         with_pause(response)
     }
@@ -413,8 +413,8 @@ pub(crate) fn with_pause(mut response: Response) -> Response {
     response
 }
 
-/// Creates an answer of one line.
-pub(crate) fn answer(status: StatusCode, text: &str) -> Response {
+/// Creates a response of one line.
+pub(crate) fn respond_with(status: StatusCode, text: &str) -> Response {
     (status, format!("{text}\n")).into_response()
 }
 

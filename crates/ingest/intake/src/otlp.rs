@@ -1,6 +1,6 @@
 //! OpenTelemetry's metrics by HTTP: `POST` to one of [`OTLP_ENDPOINTS`], protobuf or JSON, plain, gzip or deflate.
 //!
-//! Answers 200 when every point is stored, and also when some can never be: the answer then says how many and
+//! Answers 200 when every point is stored, and also when some can never be: the response then says how many and
 //! why, as the protocol specifies. 400 and 415 are for bodies that cannot be read, 503 with `Retry-After` asks
 //! to send again, and no other status does. Errors are a `google.rpc.Status`, whose text exporters log.
 //!
@@ -23,7 +23,8 @@ use storage::{RequestMemory, SeriesWrite, StorageError};
 
 use crate::body_error;
 use crate::intake::{
-    Intake, Protocol, PushRefusal, PushVerdict, Pushed, RefusalReason, answer, decode_off_thread, with_pause,
+    Intake, Protocol, PushRefusal, PushVerdict, Pushed, RefusalReason, decode_off_thread, respond_with,
+    with_pause,
 };
 use crate::remote_write::BODY_BYTES_MAX;
 
@@ -122,7 +123,7 @@ impl OtlpReceiver {
             left_out.extend(take_deltas(&mut translated.request.series));
         }
         let pushed = self.intake.push(Protocol::Otlp, caller, translated.request, left_out).await;
-        let partial_success = match &pushed.fate {
+        let partial_success = match &pushed.verdict {
             PushVerdict::Stored | PushVerdict::PassedOver(_) => None,
             PushVerdict::Refused(reason) => Some(ExportMetricsPartialSuccess {
                 rejected_data_points: pushed.lost() as i64,
@@ -152,7 +153,7 @@ async fn export(State(receiver): State<OtlpReceiver>, request: Request) -> Respo
         Ok(negotiated) => negotiated,
         Err(reason) => {
             receiver.intake.count_bad_request(Protocol::Otlp, &reason);
-            return answer(StatusCode::UNSUPPORTED_MEDIA_TYPE, &reason);
+            return respond_with(StatusCode::UNSUPPORTED_MEDIA_TYPE, &reason);
         }
     };
     let memory = request_memory(&parts.extensions);
@@ -173,9 +174,9 @@ async fn export(State(receiver): State<OtlpReceiver>, request: Request) -> Respo
     }
 }
 
-/// Creates the answer to a push that is not known to be stored.
+/// Creates the response to a push that is not known to be stored.
 fn refuse(form: Form, pushed: &Pushed) -> Response {
-    let code = match pushed.fate {
+    let code = match pushed.verdict {
         PushVerdict::Later(_) => 14,
         PushVerdict::Refused(_) => 3,
         PushVerdict::Stored | PushVerdict::PassedOver(_) | PushVerdict::Failed(_) => 13,

@@ -26,7 +26,7 @@ use storage::{RequestMemory, StorageError};
 use tokio::task::{JoinError, spawn_blocking};
 
 use crate::body_error;
-use crate::intake::{Intake, Protocol, answer, with_pause};
+use crate::intake::{Intake, Protocol, respond_with, with_pause};
 
 /// Maximum body size; the stored part is smaller still.
 const BODY_BYTES_MAX: usize = 4 << 20;
@@ -113,7 +113,7 @@ impl From<JoinError> for Refusal {
 impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
         let Self(status, reason) = self;
-        with_pause(answer(status, &reason))
+        with_pause(respond_with(status, &reason))
     }
 }
 

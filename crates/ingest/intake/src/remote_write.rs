@@ -23,7 +23,7 @@ use route_table::{Access, Endpoint, RouteTable, post};
 use storage::StorageError;
 
 use crate::body_error;
-use crate::intake::{Intake, Protocol, Pushed, answer, decode_off_thread};
+use crate::intake::{Intake, Protocol, Pushed, decode_off_thread, respond_with};
 use decode::{DecodedWrite, Message, decode};
 
 /// Served by ingesters, and forwarded by queriers.
@@ -56,7 +56,7 @@ async fn write(State(intake): State<Arc<Intake>>, request: Request) -> Response 
             if !request.headers().contains_key(VMAGENT_ENCODING_HEADER) {
                 intake.count_bad_request(Protocol::RemoteWrite1, &reason);
             }
-            return answer(StatusCode::UNSUPPORTED_MEDIA_TYPE, &reason);
+            return respond_with(StatusCode::UNSUPPORTED_MEDIA_TYPE, &reason);
         }
     };
     let pushed = receive(&intake, message, request).await;

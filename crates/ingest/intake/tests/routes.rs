@@ -16,7 +16,7 @@ use model::{ErrorKind, LabelSet, TimeRange, TimeRanges, TimestampMs};
 use storage::{AppendOutcome, Appender, SeriesLabels, StorageError, WriteRequest};
 use tower::ServiceExt;
 
-/// Stores the writes that it receives, and returns a configured answer.
+/// Stores the writes that it receives, and returns a configured response.
 #[derive(Default)]
 struct Kept {
     requests: Mutex<Vec<WriteRequest>>,
@@ -264,8 +264,8 @@ async fn answers_to_2_0_say_how_much_was_written() {
     );
     let (status, headers, _) = post(&kept, V2, b"no snappy".to_vec()).await;
     assert_eq!((status, written(&headers)), (400, [Some("0"); 3]));
-    let fault = Kept { error: Some(ErrorKind::Unavailable), ..Kept::default() };
-    let (status, headers, _) = post(&Arc::new(fault), V2, body_of_v2()).await;
+    let error = Kept { error: Some(ErrorKind::Unavailable), ..Kept::default() };
+    let (status, headers, _) = post(&Arc::new(error), V2, body_of_v2()).await;
     assert_eq!((status, written(&headers)), (503, [Some("0"); 3]));
     assert!(headers.contains_key(header::RETRY_AFTER));
 }
@@ -418,8 +418,8 @@ async fn bodies_that_trickle_keep_nobody_waiting() {
             async { (ask(router.clone(), "POST", "/api/v1/write", &[], body()).await.0, began.elapsed()) };
         let (slow, good) = futures::join!(slow, good);
         assert_eq!(good, (204, std::time::Duration::ZERO), "{path}");
-        for answer in slow {
-            assert_eq!(answer.expect("routers do not fail").status().as_u16(), 503, "{path}");
+        for response in slow {
+            assert_eq!(response.expect("routers do not fail").status().as_u16(), 503, "{path}");
         }
     }
 }
@@ -443,9 +443,13 @@ async fn exporters_send_again_only_what_may_be_stored_later() {
         (ErrorKind::Corrupt, 500, false, 13),
     ] {
         let kept = Arc::new(Kept { error: Some(kind), ..Kept::default() });
-        let answer = ask(routes(&kept, &Arc::default()), "POST", path, protobuf, body.clone()).await;
-        assert_eq!((answer.0, answer.1.contains_key(header::RETRY_AFTER)), (status, is_retried), "{kind:?}");
-        assert!(answer.2.as_bytes().starts_with(&[0x08, code, 0x12]), "{kind:?}: {:?}", answer.2);
+        let response = ask(routes(&kept, &Arc::default()), "POST", path, protobuf, body.clone()).await;
+        assert_eq!(
+            (response.0, response.1.contains_key(header::RETRY_AFTER)),
+            (status, is_retried),
+            "{kind:?}"
+        );
+        assert!(response.2.as_bytes().starts_with(&[0x08, code, 0x12]), "{kind:?}: {:?}", response.2);
     }
 }
 
@@ -460,8 +464,8 @@ async fn groups_are_pushed_shown_and_deleted() {
     };
     assert_eq!(send("PUT", b"# TYPE done gauge\ndone 1\n").await, (200, String::new()));
     let (status, _, text) = ask(router.clone(), "GET", "/api/v1/metrics", &[], Vec::new()).await;
-    let shown: serde_json::Value = serde_json::from_str(&text).expect("it is JSON");
-    assert_eq!((status, &shown["data"][0]["done"]["metrics"][0]["value"]), (200, &"1".into()));
+    let displayed: serde_json::Value = serde_json::from_str(&text).expect("it is JSON");
+    assert_eq!((status, &displayed["data"][0]["done"]["metrics"][0]["value"]), (200, &"1".into()));
     let (status, text) = send("POST", b"done 1 7\n").await;
     let reason = "pushed metrics are invalid or inconsistent with existing metrics: pushed metrics must not have timestamps\n";
     assert_eq!((status, text.as_str()), (400, reason));

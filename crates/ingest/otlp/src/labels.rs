@@ -46,7 +46,7 @@ impl ScopeLabels {
     ///
     /// # Errors
     /// The reason why a promoted attribute cannot become a label.
-    pub(crate) fn of_resource(attributes: &[KeyValue], rules: &OtlpConfig) -> Result<Self, String> {
+    pub(crate) fn from_resource(attributes: &[KeyValue], rules: &OtlpConfig) -> Result<Self, String> {
         let mut origin = Self::default();
         for attribute in attributes.iter().filter(|attribute| rules.promoted.holds(&attribute.key)) {
             let value = text(attribute.value.as_ref()).into_owned();

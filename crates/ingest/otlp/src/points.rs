@@ -175,19 +175,19 @@ impl DataPoint for HistogramDataPoint {
         for (bound, more) in given.filter(|(bound, _)| **bound != f64::INFINITY) {
             out.room()?;
             count = count.saturating_add(*more);
-            let place = out.place(labels, &bucket, Some(("le", &model::float::format_plain(*bound))));
-            add_float(out.series_at(place), when, count as f64);
+            let index = out.index_of(labels, &bucket, Some(("le", &model::float::format_plain(*bound))));
+            add_float(out.series_at(index), when, count as f64);
             if !bound.is_nan() && bounds.last().is_none_or(|(highest, _)| bound > highest) {
-                bounds.push((*bound, place));
+                bounds.push((*bound, index));
             }
         }
-        let last = out.place(labels, &bucket, Some(("le", "+Inf")));
+        let last = out.index_of(labels, &bucket, Some(("le", "+Inf")));
         add_float(out.series_at(last), when, self.count as f64);
         bounds.push((f64::INFINITY, last));
         for exemplar in self.exemplars.iter().map(exemplar) {
             if !exemplar.value.is_nan() {
-                let (_, place) = bounds[bounds.partition_point(|(bound, _)| *bound < exemplar.value)];
-                out.series_at(place).exemplars.push(exemplar);
+                let (_, index) = bounds[bounds.partition_point(|(bound, _)| *bound < exemplar.value)];
+                out.series_at(index).exemplars.push(exemplar);
             }
         }
         Ok(())
@@ -229,8 +229,8 @@ impl DataPoint for SummaryDataPoint {
         add_float(out.series(labels, &format!("{family}_count"), None), when, self.count as f64);
         for quantile in &self.quantile_values {
             out.room()?;
-            let shown = model::float::format_plain(quantile.quantile);
-            let series = out.series(labels, family, Some(("quantile", &shown)));
+            let displayed = model::float::format_plain(quantile.quantile);
+            let series = out.series(labels, family, Some(("quantile", &displayed)));
             // A quantile is not a counter, so it has no start.
             add_float(series, PointTimes { start_ms: TimestampMs::ZERO, ..when }, quantile.value);
         }
@@ -249,8 +249,8 @@ fn exemplar(sent: &SentExemplar) -> Exemplar {
     let others: Vec<_> = others.collect();
     let mut labels: Vec<(String, String)> = ids.map(|(name, id)| (name.to_owned(), id)).into();
     let chars = |labels: &[(String, String)]| {
-        let told = labels.iter().filter(|(_, value)| !value.is_empty());
-        told.map(|(name, value)| name.chars().count() + value.chars().count()).sum::<usize>()
+        let reported = labels.iter().filter(|(_, value)| !value.is_empty());
+        reported.map(|(name, value)| name.chars().count() + value.chars().count()).sum::<usize>()
     };
     if chars(&labels) + chars(&others) <= EXEMPLAR_CHARS_MAX {
         labels.extend(others);

@@ -155,7 +155,7 @@ impl<'a> SeriesCollector<'a> {
     }
 
     /// Returns the index of the series with the labels that [`PointLabels::label_set`] builds; adds the series if it is new.
-    pub(crate) fn place(
+    pub(crate) fn index_of(
         &mut self,
         labels: &PointLabels<'_>,
         name: &str,
@@ -174,8 +174,8 @@ impl<'a> SeriesCollector<'a> {
     }
 
     /// Returns the series at an index from [`Self::place`].
-    pub(crate) fn series_at(&mut self, place: usize) -> &mut SeriesWrite {
-        &mut self.translation.request.series[place]
+    pub(crate) fn series_at(&mut self, index: usize) -> &mut SeriesWrite {
+        &mut self.translation.request.series[index]
     }
 
     /// Returns the series that [`Self::place`] finds or adds.
@@ -185,8 +185,8 @@ impl<'a> SeriesCollector<'a> {
         name: &str,
         more: Option<(&str, &str)>,
     ) -> &mut SeriesWrite {
-        let place = self.place(labels, name, more);
-        self.series_at(place)
+        let index = self.index_of(labels, name, more);
+        self.series_at(index)
     }
 
     /// Adds a histogram, and returns its series.
@@ -214,7 +214,7 @@ impl<'a> SeriesCollector<'a> {
     fn resource(&mut self, metrics: &ResourceMetrics) {
         let attributes = metrics.resource.as_ref().map_or(&[][..], |resource| &resource.attributes);
         let all = || metrics.scope_metrics.iter().flat_map(|scope| &scope.metrics);
-        let mut origin = match ScopeLabels::of_resource(attributes, self.rules) {
+        let mut origin = match ScopeLabels::from_resource(attributes, self.rules) {
             Ok(origin) => origin,
             Err(reason) => return self.reject(all().map(points).sum(), reason),
         };
@@ -300,9 +300,9 @@ impl<'a> SeriesCollector<'a> {
         }
         let first = first.max(last - TARGET_INFO_STEP_MS * TARGET_INFO_MAX);
         let times = (first.0..last.0).step_by(TARGET_INFO_STEP_MS as usize).map(TimestampMs).chain([last]);
-        let place = self.place(&labels, "target_info", None);
-        let samples = &mut self.translation.request.series[place].samples;
-        let known = self.target_info_times.entry(place).or_default();
+        let index = self.index_of(&labels, "target_info", None);
+        let samples = &mut self.translation.request.series[index].samples;
+        let known = self.target_info_times.entry(index).or_default();
         known.times.extend(samples[known.samples_read..].iter().map(|(time_ms, _)| *time_ms));
         known.samples_read = samples.len();
         samples.extend(times.filter(|time_ms| !known.times.contains(time_ms)).map(|time_ms| (time_ms, 1.0)));

@@ -165,7 +165,7 @@ struct RequestSymbols<'a> {
 }
 
 impl<'a> RequestSymbols<'a> {
-    fn place(&mut self, text: &'a str) -> u64 {
+    fn index_of(&mut self, text: &'a str) -> u64 {
         let next = self.indexes.len() as u64;
         *self.indexes.entry(text).or_insert_with(|| {
             bytes(&mut self.out, 4, text.as_bytes());
@@ -174,19 +174,19 @@ impl<'a> RequestSymbols<'a> {
     }
 
     fn labels(&mut self, labels: &'a LabelSet) -> Vec<u8> {
-        let mut places = Vec::new();
+        let mut indexes = Vec::new();
         for (name, value) in labels.iter() {
-            push_unsigned(&mut places, self.place(name));
-            push_unsigned(&mut places, self.place(value));
+            push_unsigned(&mut indexes, self.index_of(name));
+            push_unsigned(&mut indexes, self.index_of(value));
         }
-        places
+        indexes
     }
 }
 
 fn second(items: &[RemoteItem], families: &MetadataByFamily) -> Vec<u8> {
     let mut symbols = RequestSymbols { indexes: HashMap::new(), out: Vec::new() };
     // The format wants the empty text first.
-    symbols.place("");
+    symbols.index_of("");
     let mut all = Vec::new();
     for group in groups(items) {
         let mut series = Vec::new();
@@ -198,8 +198,8 @@ fn second(items: &[RemoteItem], families: &MetadataByFamily) -> Vec<u8> {
         if let Some(family) = family_of(group[0].labels.metric_name(), families) {
             let mut reported = Vec::new();
             varint(&mut reported, 1, type_code(family.metric_type));
-            varint(&mut reported, 3, symbols.place(&family.help));
-            varint(&mut reported, 4, symbols.place(&family.unit));
+            varint(&mut reported, 3, symbols.index_of(&family.help));
+            varint(&mut reported, 4, symbols.index_of(&family.unit));
             bytes(&mut series, 5, &reported);
         }
         bytes(&mut all, 5, &series);
@@ -288,8 +288,8 @@ mod tests {
         let bytes = request(RemoteWriteMessage::V1, &items(), &MetadataByFamily::new());
         let read = proto::prometheus::WriteRequest::decode(&*bytes).expect("it is such a message");
         let [sample, histogram, exemplar] = &*read.timeseries else { panic!("{read:?}") };
-        let shown: Vec<_> = sample.labels.iter().map(|label| (&*label.name, &*label.value)).collect();
-        assert_eq!(shown, [("__name__", "up"), ("a", "b")]);
+        let displayed: Vec<_> = sample.labels.iter().map(|label| (&*label.name, &*label.value)).collect();
+        assert_eq!(displayed, [("__name__", "up"), ("a", "b")]);
         assert_eq!((sample.samples[0].timestamp, sample.samples[0].value), (7, 1.5));
         assert_eq!((histogram.histograms[0].timestamp, histogram.histograms[0].schema), (8, 0));
         assert_eq!(

@@ -42,7 +42,7 @@ impl RemoteEndpoint {
     pub(super) fn new(config: RemoteWrite, metrics: &RemoteMetrics) -> Result<Self, RemoteWriteError> {
         Ok(Self {
             sender: RemoteSender::new(config.clone())?,
-            metrics: metrics.of(&RemoteLabel::from_config(&config)),
+            metrics: metrics.for_receiver(&RemoteLabel::from_config(&config)),
             message: Mutex::new(config.message),
             config,
             series: Mutex::default(),

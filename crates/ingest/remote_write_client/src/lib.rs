@@ -6,7 +6,7 @@
 //!    writing port.
 //! 2. One worker per receiver batches waiting samples into requests (`encode`), several in flight at a time,
 //!    and never two with samples of one series, so that these arrive in order.
-//! 3. A request is retried until the receiver gives a final answer (`send`). Samples that find the queue full meanwhile
+//! 3. A request is retried until the receiver gives a final response (`send`). Samples that find the queue full meanwhile
 //!    are dropped and counted.
 //!
 //! Queue settings and metrics are Prometheus's, but memory limits the queue. A `reload` keeps it, and a restart loses it.

@@ -72,7 +72,7 @@ impl RemoteMetrics {
         }
     }
 
-    pub(super) fn of(&self, label: &RemoteLabel) -> ReceiverMetrics {
+    pub(super) fn for_receiver(&self, label: &RemoteLabel) -> ReceiverMetrics {
         ReceiverMetrics {
             sent: self.sent.get_or_create_owned(label),
             failed: self.failed.get_or_create_owned(label),

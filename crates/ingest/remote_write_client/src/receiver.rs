@@ -201,7 +201,7 @@ impl RemoteReceiver {
         metrics.remaining_seconds.set(self.inflow.lock().seconds_to_fill(free_bytes, Instant::now()) as i64);
     }
 
-    /// Sends one batch until it gets a final answer. After a reload the batch returns to the queue, for the new settings.
+    /// Sends one batch until it gets a final response. After a reload the batch returns to the queue, for the new settings.
     async fn deliver(self: Arc<Self>, mut batch: SendBatch) {
         let endpoint = self.endpoint();
         let remote = &endpoint.config.name;

@@ -22,7 +22,7 @@ use crate::RemoteWriteError;
 
 /// The longest pause that a receiver may ask for.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
-/// The longest answer that is read, so that its connection can be kept.
+/// The longest response that is read, so that its connection can be kept.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 /// Headers by which a receiver of 2.0 says how much it has written.
 const WRITTEN: [&str; 3] = [
@@ -65,11 +65,11 @@ struct WriteResponse {
 
 impl RemoteSender {
     pub(super) fn new(config: RemoteWrite) -> Result<Self, RemoteWriteError> {
-        let fault = |reason: String| RemoteWriteError { url: config.url.to_string(), reason };
+        let to_error = |reason: String| RemoteWriteError { url: config.url.to_string(), reason };
         let mut headers = HeaderMap::new();
         for (name, value) in &config.headers {
-            let name = HeaderName::try_from(name.as_str()).map_err(|error| fault(error.to_string()))?;
-            headers.insert(name, HeaderValue::from_str(value).map_err(|error| fault(error.to_string()))?);
+            let name = HeaderName::try_from(name.as_str()).map_err(|error| to_error(error.to_string()))?;
+            headers.insert(name, HeaderValue::from_str(value).map_err(|error| to_error(error.to_string()))?);
         }
         headers.insert(CONTENT_ENCODING, HeaderValue::from_static("snappy"));
         headers.insert(USER_AGENT, HeaderValue::from_static(concat!("Norn/", env!("CARGO_PKG_VERSION"))));
@@ -84,7 +84,7 @@ impl RemoteSender {
         };
         let timeout = Duration::from_millis(self.config.timeout_ms);
         match tokio::time::timeout(timeout, self.ask(message, body)).await {
-            Ok(Ok(answer)) => judge(message, answer, self.config.queue.retries_429),
+            Ok(Ok(response)) => judge(message, response, self.config.queue.retries_429),
             // Even a missing secret file may come back, so retry.
             Ok(Err(error)) => SendResult::Later(chain(&error), None),
             Err(_) => SendResult::Later("context deadline exceeded".to_owned(), None),
@@ -109,13 +109,13 @@ impl RemoteSender {
         let mut session = idle.unwrap_or_else(|| HttpSession::new(self.client.clone()));
         let url = &self.config.url;
         let headers = &headers;
-        let answer =
+        let response =
             session.send(HttpRequestHead { method: Method::POST, url, headers, body: body.into() }).await?;
-        let status = answer.status();
-        let after = retry_after(answer.header(RETRY_AFTER), Timestamp::from(model::TimestampMs::now()));
-        let written = WRITTEN.map(|name| answer.header(HeaderName::from_static(name)).to_owned());
+        let status = response.status();
+        let after = retry_after(response.header(RETRY_AFTER), Timestamp::from(model::TimestampMs::now()));
+        let written = WRITTEN.map(|name| response.header(HeaderName::from_static(name)).to_owned());
         // The status says all that matters, even if the text breaks off.
-        let text = session.read(answer, RESPONSE_BYTES_MAX).await.unwrap_or_default();
+        let text = session.read(response, RESPONSE_BYTES_MAX).await.unwrap_or_default();
         self.idle.lock().push(session);
         let text = String::from_utf8_lossy(&text[..text.len().min(256)]).into_owned();
         let text = text.lines().next().unwrap_or_default().to_owned();
@@ -138,8 +138,8 @@ fn retry_after(text: &str, now: Timestamp) -> Option<Duration> {
     seconds.map(|seconds| Duration::from_secs(seconds).min(RETRY_AFTER_MAX))
 }
 
-fn judge(message: RemoteWriteMessage, answer: WriteResponse, retries_429: bool) -> SendResult {
-    let WriteResponse { status, after, written, text } = answer;
+fn judge(message: RemoteWriteMessage, response: WriteResponse, retries_429: bool) -> SendResult {
+    let WriteResponse { status, after, written, text } = response;
     let knows_second = written.is_some();
     match message {
         // The written counts are not specified for 1.0, and some receivers get them wrong.
@@ -200,8 +200,8 @@ mod tests {
             (V2, 503, None, later("503 Service Unavailable")),
         ] {
             let status = StatusCode::from_u16(status).expect("a status");
-            let answer = WriteResponse { status, after: None, written, text: "x".to_owned() };
-            assert_eq!(judge(message, answer, false), expected, "{message:?} {status} {written:?}");
+            let response = WriteResponse { status, after: None, written, text: "x".to_owned() };
+            assert_eq!(judge(message, response, false), expected, "{message:?} {status} {written:?}");
         }
     }
 

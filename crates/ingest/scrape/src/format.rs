@@ -35,7 +35,10 @@ impl ExpositionFormat {
     ///
     /// # Errors
     /// When the header names no format that can be read and no other is configured.
-    pub fn of_content_type(header: &str, fallback: Option<ScrapeProtocol>) -> Result<Self, ContentTypeError> {
+    pub fn from_content_type(
+        header: &str,
+        fallback: Option<ScrapeProtocol>,
+    ) -> Result<Self, ContentTypeError> {
         let mut parts = header.split(';').map(|part| part.trim().to_ascii_lowercase());
         let media_type = parts.next().unwrap_or_default();
         let is_second = parts.any(|part| matches!(part.as_str(), "version=2.0.0" | "version=\"2.0.0\""));
@@ -115,7 +118,7 @@ mod tests {
         ];
         for (header, fallback, expected) in cases {
             assert_eq!(
-                ExpositionFormat::of_content_type(header, fallback).map_err(|error| error.to_string()),
+                ExpositionFormat::from_content_type(header, fallback).map_err(|error| error.to_string()),
                 expected.map_err(str::to_owned),
                 "{header}"
             );

@@ -92,12 +92,12 @@ impl LintedExposition {
 
     /// Returns all problems, by name.
     pub fn problems(&self) -> Vec<LintProblem> {
-        let told = self.0.iter().flat_map(|(name, family)| {
+        let reported = self.0.iter().flat_map(|(name, family)| {
             let mut problems = Vec::new();
             family.check(name, &mut problems);
             problems.into_iter().map(|problem| (name.clone(), problem))
         });
-        let mut problems: Vec<LintProblem> = told.collect();
+        let mut problems: Vec<LintProblem> = reported.collect();
         problems.sort();
         problems
     }

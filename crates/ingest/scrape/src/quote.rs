@@ -3,20 +3,20 @@
 use std::fmt::Write;
 
 /// How much of a malformed line an error shows; the rest could be megabytes.
-pub(crate) const SHOWN_BYTES_MAX: usize = 512;
+pub(crate) const DISPLAYED_BYTES_MAX: usize = 512;
 
 /// Returns bytes in quotes, with escapes for unprintable bytes; longer input is cut and ends in an ellipsis.
 pub(crate) fn quote(bytes: &[u8]) -> String {
-    let shown = &bytes[..bytes.len().min(SHOWN_BYTES_MAX)];
-    let mut quoted = String::with_capacity(shown.len() + 2);
+    let displayed = &bytes[..bytes.len().min(DISPLAYED_BYTES_MAX)];
+    let mut quoted = String::with_capacity(displayed.len() + 2);
     quoted.push('"');
-    for chunk in shown.utf8_chunks() {
+    for chunk in displayed.utf8_chunks() {
         chunk.valid().chars().for_each(|c| push(&mut quoted, c));
         for byte in chunk.invalid() {
             write!(quoted, "\\x{byte:02x}").expect("a string takes everything");
         }
     }
-    quoted.push_str(if shown.len() < bytes.len() { "...\"" } else { "\"" });
+    quoted.push_str(if displayed.len() < bytes.len() { "...\"" } else { "\"" });
     quoted
 }
 

@@ -77,8 +77,8 @@ impl AppendStream {
 
     /// Sends a request and waits for its response; `None` if the stream broke and the outcome is unknown.
     pub(crate) async fn call(&self, request: AppendRequest, may_bundle: bool) -> Option<AppendResponse> {
-        let (answer, answered) = oneshot::channel();
-        self.queue.send(PendingAppend { request, may_bundle, response: answer }).await.ok()?;
+        let (response, answered) = oneshot::channel();
+        self.queue.send(PendingAppend { request, may_bundle, response }).await.ok()?;
         answered.await.ok()
     }
 }
@@ -89,12 +89,12 @@ impl StreamDrive {
         let waiting = broken.0.clone();
         let mut sequence = 0;
         let numbered = ReceiverStream::new(requests).map(
-            move |PendingAppend { mut request, may_bundle, response: answer }| {
+            move |PendingAppend { mut request, may_bundle, response: reply }| {
                 sequence += 1;
                 request.sequence = sequence;
                 // Without the table the stream has ended, and dropping the sender notifies the caller.
                 if let Some(waiting) = &mut *waiting.lock() {
-                    waiting.insert(sequence, answer);
+                    waiting.insert(sequence, reply);
                 }
                 (request, may_bundle)
             },
@@ -104,13 +104,13 @@ impl StreamDrive {
         let mut client = IngestClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        let answers = client.append(outgoing).await;
-        let mut answers = answers.map_err(|status| status.message().to_owned())?.into_inner();
-        while let Some(response) = answers.message().await.map_err(|status| status.message().to_owned())? {
-            let answer = broken.0.lock().as_mut().and_then(|waiting| waiting.remove(&response.sequence));
-            if let Some(answer) = answer {
+        let responses = client.append(outgoing).await;
+        let mut responses = responses.map_err(|status| status.message().to_owned())?.into_inner();
+        while let Some(response) = responses.message().await.map_err(|status| status.message().to_owned())? {
+            let reply = broken.0.lock().as_mut().and_then(|waiting| waiting.remove(&response.sequence));
+            if let Some(reply) = reply {
                 // The caller may have stopped waiting; then the response is dropped.
-                drop(answer.send(response));
+                drop(reply.send(response));
             }
         }
         Ok(())

@@ -26,27 +26,27 @@ struct HandleInner {
     altered: Mutex<Option<SeriesHandle>>,
     /// Whether the series was stored in another form before, and limits must let it pass.
     is_renamed: AtomicBool,
-    location: Mutex<Option<SeriesPlace>>,
-    /// The value of `ControlState::recoveries` for which `place` holds.
+    location: Mutex<Option<SeriesLocation>>,
+    /// The value of `ControlState::recoveries` for which `location` holds.
     recoveries: AtomicU32,
 }
 
 /// Shard of a series, and the reference within that shard.
-pub(crate) type SeriesPlace = (ShardId, SeriesRef);
+pub(crate) type SeriesLocation = (ShardId, SeriesRef);
 
 impl SeriesHandle {
     /// Creates a handle from labels only.
     pub fn new(labels: LabelSet) -> Self {
         let hash = labels.stable_hash();
-        Self::placed(SeriesLabels::Set(labels), StoredForm::default(), hash, None, 0)
+        Self::with_location(SeriesLabels::Set(labels), StoredForm::default(), hash, None, 0)
     }
 
     /// Creates a handle from valid labels with the known stable hash of their form.
-    pub(crate) fn placed(
+    pub(crate) fn with_location(
         labels: SeriesLabels,
         form: StoredForm,
         hash: u64,
-        place: Option<SeriesPlace>,
+        location: Option<SeriesLocation>,
         recoveries: u32,
     ) -> Self {
         Self(Arc::new(HandleInner {
@@ -56,7 +56,7 @@ impl SeriesHandle {
             hash,
             altered: Mutex::new(None),
             is_renamed: AtomicBool::new(false),
-            location: Mutex::new(place),
+            location: Mutex::new(location),
             recoveries: AtomicU32::new(recoveries),
         }))
     }
@@ -89,7 +89,8 @@ impl SeriesHandle {
             self.0.unaltered_by.store(form.id, Ordering::Relaxed);
             return None;
         }
-        let handle = Self::placed(SeriesLabels::Set(labels), form.clone(), stored.stable_hash(), None, 0);
+        let handle =
+            Self::with_location(SeriesLabels::Set(labels), form.clone(), stored.stable_hash(), None, 0);
         handle.set_renamed(altered.as_ref().unwrap_or(self).is_kept());
         Some(altered.insert(handle).clone())
     }
@@ -126,22 +127,22 @@ impl SeriesHandle {
     }
 
     /// Returns where the series is stored, if known.
-    pub(crate) fn location(&self) -> Option<SeriesPlace> {
+    pub(crate) fn location(&self) -> Option<SeriesLocation> {
         *self.0.location.lock()
     }
 
     /// Sets or clears where the series is stored.
-    pub(crate) fn set_place(&self, place: Option<SeriesPlace>) {
-        *self.0.location.lock() = place;
-        if place.is_some() {
+    pub(crate) fn set_location(&self, location: Option<SeriesLocation>) {
+        *self.0.location.lock() = location;
+        if location.is_some() {
             self.set_renamed(false);
         }
     }
 
-    /// Forgets a place from before a recovery: the new head gives the same references to other series.
-    pub(crate) fn forget_lost_place(&self, recoveries: u32) {
+    /// Forgets a location from before a recovery: the new head gives the same references to other series.
+    pub(crate) fn forget_lost_location(&self, recoveries: u32) {
         if self.0.recoveries.load(Ordering::Acquire) != recoveries {
-            self.set_place(None);
+            self.set_location(None);
             self.0.recoveries.store(recoveries, Ordering::Release);
         }
     }
@@ -217,11 +218,11 @@ mod tests {
         assert!(!scraped().in_form(&form("eu")).expect("it has that label").is_renamed());
         let handle = scraped();
         assert!(handle.in_form(&form("us")).is_none());
-        handle.set_place(Some((ShardId(1), SeriesRef(7))));
+        handle.set_location(Some((ShardId(1), SeriesRef(7))));
         let stored = handle.in_form(&form("eu")).expect("it has that label");
         assert_eq!((stored.hash(), stored.labels(), stored.location()), (plain.stable_hash(), plain, None));
         assert!(stored.is_renamed());
-        stored.set_place(Some((ShardId(2), SeriesRef(8))));
+        stored.set_location(Some((ShardId(2), SeriesRef(8))));
         assert!(
             handle.in_form(&form("eu")).is_some_and(|again| again.is_same(&stored) && !again.is_renamed())
         );

@@ -13,7 +13,7 @@ use storage::SeriesLabels;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use crate::forms::StoredForm;
-use crate::handle::{SeriesHandle, SeriesPlace};
+use crate::handle::{SeriesHandle, SeriesLocation};
 
 /// The number of series at which a generation may end, and at which it must.
 const GENERATION_SERIES: RangeInclusive<usize> = 1_000_000..=7_000_000;
@@ -41,17 +41,17 @@ impl LabelsFingerprint {
 /// What the cache knows of one series.
 #[derive(Clone, Copy, PartialEq, Debug)]
 #[repr(C, packed(4))]
-pub(crate) struct KnownPlace {
+pub(crate) struct KnownLocation {
     /// Stable hash of the labels as they are stored.
     hash: u64,
     reference: SeriesRef,
     shard: ShardId,
 }
 
-const _: () = assert!(size_of::<(LabelsFingerprint, KnownPlace)>() == 32, "an entry is half a cache line");
+const _: () = assert!(size_of::<(LabelsFingerprint, KnownLocation)>() == 32, "an entry is half a cache line");
 
-impl KnownPlace {
-    pub(crate) fn location(self) -> SeriesPlace {
+impl KnownLocation {
+    pub(crate) fn location(self) -> SeriesLocation {
         (self.shard, self.reference)
     }
 
@@ -69,7 +69,7 @@ impl KnownPlace {
             Some(known) => known.hash,
             None => form.apply(labels.decode().map_err(|error| error.to_string())?).stable_hash(),
         };
-        Ok(SeriesHandle::placed(labels, form.clone(), hash, known.map(Self::location), recoveries))
+        Ok(SeriesHandle::with_location(labels, form.clone(), hash, known.map(Self::location), recoveries))
     }
 }
 
@@ -79,13 +79,13 @@ impl KnownPlace {
 struct Generation {
     positions: HashTable<u32>,
     /// Also those that were removed, under a fingerprint that no series has.
-    entries: Vec<(LabelsFingerprint, KnownPlace)>,
+    entries: Vec<(LabelsFingerprint, KnownLocation)>,
     /// The position after the one that was found last.
     next: usize,
 }
 
 impl Generation {
-    fn get_mut(&mut self, fingerprint: LabelsFingerprint) -> Option<&mut KnownPlace> {
+    fn get_mut(&mut self, fingerprint: LabelsFingerprint) -> Option<&mut KnownLocation> {
         let is_at =
             |position: usize| self.entries.get(position).is_some_and(|(known, _)| *known == fingerprint);
         let position = if is_at(self.next) {
@@ -98,14 +98,14 @@ impl Generation {
     }
 
     /// Adds a series that is not there.
-    fn push(&mut self, fingerprint: LabelsFingerprint, known: KnownPlace) {
+    fn push(&mut self, fingerprint: LabelsFingerprint, known: KnownLocation) {
         let position = self.entries.len() as u32;
         self.entries.push((fingerprint, known));
         let hash_at = |position: &u32| self.entries[*position as usize].0.table_hash();
         self.positions.insert_unique(fingerprint.table_hash(), position, hash_at);
     }
 
-    fn remove(&mut self, fingerprint: LabelsFingerprint) -> Option<KnownPlace> {
+    fn remove(&mut self, fingerprint: LabelsFingerprint) -> Option<KnownLocation> {
         let is_same = |position: &u32| self.entries[*position as usize].0 == fingerprint;
         let (position, _) = self.positions.find_entry(fingerprint.table_hash(), is_same).ok()?.remove();
         let (removed, known) = &mut self.entries[position as usize];
@@ -149,12 +149,12 @@ impl KnownSeries {
             self.old.remove(fingerprint);
             return;
         };
-        self.insert(fingerprint, KnownPlace { hash: handle.hash(), reference, shard });
+        self.insert(fingerprint, KnownLocation { hash: handle.hash(), reference, shard });
     }
 
     /// Returns what is known of a series. Most of the cost is memory latency, so several lookups in a row cost less
     /// than separate ones.
-    pub(crate) fn find(&mut self, fingerprint: LabelsFingerprint) -> Option<KnownPlace> {
+    pub(crate) fn find(&mut self, fingerprint: LabelsFingerprint) -> Option<KnownLocation> {
         self.lookups += 1;
         if let Some(known) = self.young.get_mut(fingerprint) {
             return Some(*known);
@@ -164,7 +164,7 @@ impl KnownSeries {
         Some(known)
     }
 
-    fn insert(&mut self, fingerprint: LabelsFingerprint, known: KnownPlace) {
+    fn insert(&mut self, fingerprint: LabelsFingerprint, known: KnownLocation) {
         if let Some(earlier) = self.young.get_mut(fingerprint) {
             *earlier = known;
             return;
@@ -206,13 +206,13 @@ mod tests {
     }
 
     /// Creates the handle, sets its location, and stores that in the cache.
-    fn push(known: &mut KnownSeries, name: &str, place: Option<SeriesPlace>) -> Option<SeriesPlace> {
+    fn push(known: &mut KnownSeries, name: &str, location: Option<SeriesLocation>) -> Option<SeriesLocation> {
         let fingerprint = fingerprint(&sent(name), known.seed());
-        let handle = KnownPlace::handle(known.find(fingerprint), sent(name), &StoredForm::default(), 0)
+        let handle = KnownLocation::handle(known.find(fingerprint), sent(name), &StoredForm::default(), 0)
             .expect("the labels decode");
         let before = handle.location();
         assert_eq!(handle.hash(), handle.labels().stable_hash(), "the hash is that of the labels");
-        handle.set_place(place);
+        handle.set_location(location);
         known.learn(fingerprint, &handle);
         before
     }
@@ -220,30 +220,31 @@ mod tests {
     #[test]
     fn remembers_where_a_series_is_until_it_is_forgotten() {
         let mut known = KnownSeries::default();
-        let place = |reference| Some((ShardId(3), SeriesRef(reference)));
-        assert_eq!(push(&mut known, "up", place(7)), None);
-        assert_eq!(push(&mut known, "down", place(8)), None);
-        assert_eq!(push(&mut known, "up", place(9)), place(7));
+        let location = |reference| Some((ShardId(3), SeriesRef(reference)));
+        assert_eq!(push(&mut known, "up", location(7)), None);
+        assert_eq!(push(&mut known, "down", location(8)), None);
+        assert_eq!(push(&mut known, "up", location(9)), location(7));
         known.old = std::mem::take(&mut known.young);
-        assert_eq!(push(&mut known, "up", None), place(9), "the older generation is asked as well");
+        assert_eq!(push(&mut known, "up", None), location(9), "the older generation is asked as well");
         assert_eq!(push(&mut known, "up", None), None);
-        assert_eq!(push(&mut known, "down", None), place(8));
+        assert_eq!(push(&mut known, "down", None), location(8));
         assert!(known.young.positions.is_empty() && known.old.positions.is_empty());
     }
 
     #[test]
     fn a_forgotten_series_is_not_found_after_its_neighbour() {
         let mut known = KnownSeries::default();
-        let place = Some((ShardId(3), SeriesRef(7)));
-        for (name, place) in [("a", place), ("b", place), ("b", None), ("a", place)] {
-            push(&mut known, name, place);
+        let location = Some((ShardId(3), SeriesRef(7)));
+        for (name, location) in [("a", location), ("b", location), ("b", None), ("a", location)] {
+            push(&mut known, name, location);
         }
         assert_eq!(push(&mut known, "b", None), None);
     }
 
     #[test]
     fn what_is_used_stays_and_the_number_is_bounded() {
-        let known_at = |number| KnownPlace { hash: number, reference: SeriesRef(number), shard: ShardId(1) };
+        let known_at =
+            |number| KnownLocation { hash: number, reference: SeriesRef(number), shard: ShardId(1) };
         let mut known = KnownSeries { generation_series: 100..=700, ..KnownSeries::default() };
         for number in 1..5000u64 {
             assert!(
@@ -259,19 +260,19 @@ mod tests {
     #[test]
     fn many_series_that_come_in_turn_stay_known_while_others_come_and_go() {
         let mut known = KnownSeries { generation_series: 100..=700, ..KnownSeries::default() };
-        let place = Some((ShardId(1), SeriesRef(1)));
+        let location = Some((ShardId(1), SeriesRef(1)));
         for round in 0..200 {
             for series in 0..500 {
-                assert_eq!(push(&mut known, &format!("s{series}"), place).is_some(), round > 0);
+                assert_eq!(push(&mut known, &format!("s{series}"), location).is_some(), round > 0);
             }
-            push(&mut known, &format!("once{round}"), place);
+            push(&mut known, &format!("once{round}"), location);
         }
         assert_eq!(push(&mut known, "once0", None), None, "forgotten");
     }
 
     #[test]
     fn labels_that_do_not_decode_have_no_handle() {
-        let reason = KnownPlace::handle(None, sent("bad"), &StoredForm::default(), 0).err();
+        let reason = KnownLocation::handle(None, sent("bad"), &StoredForm::default(), 0).err();
         assert_eq!(reason.as_deref(), Some("bad labels"));
     }
 

@@ -47,7 +47,7 @@ mod tests {
         map.origins.insert(ShardId(2), origin);
         let sample = |name: &str, stored_in: Option<u32>, time_ms| {
             let series = SeriesHandle::new(LabelSet::from_pairs([("__name__", name)]));
-            series.set_place(stored_in.map(|shard| (ShardId(shard), SeriesRef(7))));
+            series.set_location(stored_in.map(|shard| (ShardId(shard), SeriesRef(7))));
             HandleSample::float(series, TimestampMs(time_ms), 1.0)
         };
         let steady = sample("steady", Some(1), 1000);

@@ -83,7 +83,7 @@ pub fn divide(map: &ShardMap, all: AppendData) -> Result<Vec<ShardPart>, AppendD
     // A quarter more than the mean, since shards differ.
     let part_samples =
         (all.samples.len() * 5 / 4 / map.runs.len()).min(all.samples.len()).min(BATCH_SAMPLES_MAX);
-    let mut division = Division { map, part_samples, open: BTreeMap::new(), full: Vec::new() };
+    let mut partitioner = Partitioner { map, part_samples, open: BTreeMap::new(), full: Vec::new() };
     let router = map.router();
     let owner = |hash, time_ms| {
         router.shard_of(hash, time_ms).expect("each slot has an owner once shards are placed")
@@ -91,12 +91,12 @@ pub fn divide(map: &ShardMap, all: AppendData) -> Result<Vec<ShardPart>, AppendD
     for sample in all.samples {
         let size = PartSize { samples: sample.weight(), text_bytes: sample.series.labels_bytes() };
         let shard = owner(sample.series.hash(), sample.time_ms);
-        division.add(shard, size, |data| data.samples.push(sample));
+        partitioner.add(shard, size, |data| data.samples.push(sample));
     }
     for exemplar in all.exemplars {
         let text_bytes = exemplar.series.labels_bytes() + exemplar.exemplar.labels.as_bytes().len();
         let shard = owner(exemplar.series.hash(), exemplar.exemplar.time_ms);
-        division.add(shard, PartSize { samples: EXEMPLAR_WEIGHT, text_bytes }, |data| {
+        partitioner.add(shard, PartSize { samples: EXEMPLAR_WEIGHT, text_bytes }, |data| {
             data.exemplars.push(exemplar)
         });
     }
@@ -105,14 +105,14 @@ pub fn divide(map: &ShardMap, all: AppendData) -> Result<Vec<ShardPart>, AppendD
         let text_bytes = entry.family.len() + entry.help.len() + entry.unit.len();
         // Metadata stay with the first owner of a family: two shards would report old and new.
         let shard = owner(family.stable_hash(), TimestampMs::MIN);
-        division.add(shard, PartSize { samples: 0, text_bytes }, |data| data.metadata.push(entry));
+        partitioner.add(shard, PartSize { samples: 0, text_bytes }, |data| data.metadata.push(entry));
     }
-    division.full.extend(division.open.into_values());
-    Ok(division.full)
+    partitioner.full.extend(partitioner.open.into_values());
+    Ok(partitioner.full)
 }
 
 /// Parts while data are being divided.
-struct Division<'a> {
+struct Partitioner<'a> {
     map: &'a ShardMap,
     /// The room for samples with which a part begins.
     part_samples: usize,
@@ -120,7 +120,7 @@ struct Division<'a> {
     full: Vec<ShardPart>,
 }
 
-impl Division<'_> {
+impl Partitioner<'_> {
     fn add(&mut self, shard: ShardId, size: PartSize, push: impl FnOnce(&mut AppendData)) {
         let part = self.open.entry(shard).or_insert_with(|| ShardPart {
             shard,

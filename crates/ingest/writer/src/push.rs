@@ -11,12 +11,12 @@ use parking_lot::Mutex;
 use storage::{AppendOutcome, SeriesWrite, WriteRequest};
 
 use crate::forms::{StoredForm, StoredForms};
-use crate::handle::{HandleExemplar, HandleSample, SeriesHandle, SeriesPlace, WideValue};
-use crate::known::{KnownPlace, KnownSeries, LabelsFingerprint, fingerprint};
+use crate::handle::{HandleExemplar, HandleSample, SeriesHandle, SeriesLocation, WideValue};
+use crate::known::{KnownLocation, KnownSeries, LabelsFingerprint, fingerprint};
 use crate::parts::AppendData;
 
 /// Known locations of series from earlier pushes.
-pub(crate) struct PushedSeriesPlaces {
+pub(crate) struct PushedSeriesLocations {
     known: Mutex<KnownSeries>,
     /// Seed of the fingerprints in `known`.
     seed: u64,
@@ -24,7 +24,7 @@ pub(crate) struct PushedSeriesPlaces {
     forms: Mutex<[u64; 2]>,
 }
 
-impl Default for PushedSeriesPlaces {
+impl Default for PushedSeriesLocations {
     fn default() -> Self {
         let known = KnownSeries::default();
         Self { seed: known.seed(), known: Mutex::new(known), forms: Mutex::default() }
@@ -36,10 +36,10 @@ pub(crate) struct PushedSeries {
     fingerprint: LabelsFingerprint,
     handle: SeriesHandle,
     /// Location known before the push.
-    known: Option<SeriesPlace>,
+    known: Option<SeriesLocation>,
 }
 
-impl PushedSeriesPlaces {
+impl PushedSeriesLocations {
     /// Like [`Self::resolve`], with each sample in the form of its time.
     pub(crate) fn resolve_by_time(
         &self,
@@ -74,7 +74,7 @@ impl PushedSeriesPlaces {
         let mut pushed = Vec::with_capacity(series.len());
         let mut exemplars = Vec::new();
         let mut remembered = self.known.lock();
-        let known: Vec<Option<KnownPlace>> =
+        let known: Vec<Option<KnownLocation>> =
             fingerprints.iter().map(|series| remembered.find(*series)).collect();
         drop(remembered);
         for (series, (fingerprint, known)) in series.into_iter().zip(fingerprints.into_iter().zip(known)) {
@@ -83,7 +83,7 @@ impl PushedSeriesPlaces {
             let is_renamed = known.is_none()
                 && seed_before != seed
                 && self.known.lock().find(crate::known::fingerprint(&labels, seed_before)).is_some();
-            match KnownPlace::handle(known, labels, form, recoveries) {
+            match KnownLocation::handle(known, labels, form, recoveries) {
                 Ok(handle) => {
                     handle.set_renamed(is_renamed);
                     let before = samples.len();
@@ -93,7 +93,11 @@ impl PushedSeriesPlaces {
                     }
                     let exemplar = |exemplar| HandleExemplar { series: handle.clone(), exemplar };
                     exemplars.extend(own.into_iter().map(exemplar));
-                    pushed.push(PushedSeries { fingerprint, handle, known: known.map(KnownPlace::location) });
+                    pushed.push(PushedSeries {
+                        fingerprint,
+                        handle,
+                        known: known.map(KnownLocation::location),
+                    });
                 }
                 Err(reason) => {
                     outcome.invalid_series += 1;
@@ -192,17 +196,17 @@ mod tests {
 
     #[test]
     fn a_known_series_is_hashed_anew_when_its_label_becomes_the_clusters() {
-        let places = PushedSeriesPlaces::default();
+        let locations = PushedSeriesLocations::default();
         let push = |name: &str, form: &StoredForm| {
             let series =
                 vec![SeriesWrite::new(LabelSet::from_pairs([("__name__", name), ("cluster", "eu")]))];
             let request = WriteRequest { series, metadata: Vec::new() };
-            let pushed = places.resolve(request, form, 0, &mut AppendOutcome::default()).1;
+            let pushed = locations.resolve(request, form, 0, &mut AppendOutcome::default()).1;
             let handle = &pushed[0].handle;
             assert_eq!(handle.hash(), handle.labels().stable_hash());
             let seen = (handle.labels().to_string(), handle.is_kept(), handle.is_renamed());
-            handle.set_place(Some((ShardId(1), SeriesRef(7))));
-            places.learn(&pushed);
+            handle.set_location(Some((ShardId(1), SeriesRef(7))));
+            locations.learn(&pushed);
             seen
         };
         let labels = [("cluster".to_owned(), "eu".to_owned())].into();
@@ -215,24 +219,24 @@ mod tests {
 
     #[test]
     fn references_from_before_a_recovery_are_not_used() {
-        let places = PushedSeriesPlaces::default();
+        let locations = PushedSeriesLocations::default();
         let push = |recoveries| {
             let series = SeriesWrite {
                 samples: vec![(TimestampMs(1), 1.0)],
                 ..SeriesWrite::new(LabelSet::from_pairs([("__name__", "up")]))
             };
             let request = WriteRequest { series: vec![series], metadata: Vec::new() };
-            places.resolve(request, &StoredForm::default(), recoveries, &mut AppendOutcome::default()).1
+            locations.resolve(request, &StoredForm::default(), recoveries, &mut AppendOutcome::default()).1
         };
-        let place = Some((ShardId(1), SeriesRef(7)));
+        let location = Some((ShardId(1), SeriesRef(7)));
         let first = push(1);
-        first[0].handle.set_place(place);
-        places.learn(&first);
+        first[0].handle.set_location(location);
+        locations.learn(&first);
         assert_eq!(push(2)[0].handle.location(), None);
         let handle = push(1).remove(0).handle;
-        handle.forget_lost_place(1);
-        assert_eq!(handle.location(), place);
-        handle.forget_lost_place(2);
+        handle.forget_lost_location(1);
+        assert_eq!(handle.location(), location);
+        handle.forget_lost_location(2);
         assert_eq!(handle.location(), None);
     }
 }

@@ -51,9 +51,11 @@ pub(crate) fn summarize(
                 | RefusalKind::OverTotal
                 | RefusalKind::HeadsFull
         );
-        let told = limit_refusals.iter().find(|told| is_new && told.concerns(&labels));
-        let text = told
-            .map_or_else(|| refusal_text(*kind, sample, outcome.first_existing), |told| told.reason.clone());
+        let reported = limit_refusals.iter().find(|reported| is_new && reported.concerns(&labels));
+        let text = reported.map_or_else(
+            || refusal_text(*kind, sample, outcome.first_existing),
+            |reported| reported.reason.clone(),
+        );
         Some(format!("{text}: series {labels}, timestamp {}", sample.time_ms))
     });
     AppendOutcome {

@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use self::send::{BatchAnswer, SampleOrigin};
+use self::send::{BatchResponse, SampleOrigin};
 use crate::append_stream::AppendStream;
 use crate::budget::WriterBudget;
 use crate::encode::encode;
@@ -30,7 +30,7 @@ use crate::forms::StoredForms;
 use crate::handle::{HandleExemplar, HandleSample, SeriesHandle};
 use crate::moved::moved_series;
 use crate::parts::{AppendData, ShardPart, divide};
-use crate::push::PushedSeriesPlaces;
+use crate::push::PushedSeriesLocations;
 use crate::refusals::summarize;
 
 /// Limits of a writer.
@@ -74,7 +74,7 @@ pub struct ShardWriter {
     pending_drives: Mutex<Option<mpsc::UnboundedReceiver<BoxFuture<'static, ()>>>>,
     leaders: GroupLeaders<ShardId>,
     budget: WriterBudget,
-    pushes: PushedSeriesPlaces,
+    pushes: PushedSeriesLocations,
 }
 
 /// Result of appending to one shard.
@@ -99,7 +99,7 @@ impl ShardWriter {
             drives,
             pending_drives: Mutex::new(Some(pending)),
             leaders: GroupLeaders::default(),
-            pushes: PushedSeriesPlaces::default(),
+            pushes: PushedSeriesLocations::default(),
         })
     }
 
@@ -178,7 +178,7 @@ impl ShardWriter {
             parts.iter().flat_map(|part| &part.data.exemplars).collect();
         let mut metadata: Vec<&MetricMetadata> = parts.iter().flat_map(|part| &part.data.metadata).collect();
         let recoveries = self.recoveries();
-        samples.iter().for_each(|sample| sample.series.forget_lost_place(recoveries));
+        samples.iter().for_each(|sample| sample.series.forget_lost_location(recoveries));
         self.declare_moved(shard, newest, recoveries, &samples, deadline).await?;
         let begun_ms = self.session.state().shard_map.begun_ms(shard).unwrap_or(TimestampMs::MIN);
         let mut total = AppendOutcome::default();
@@ -188,14 +188,14 @@ impl ShardWriter {
             let (bytes, declared) = encode(shard, begun_ms, &samples, &exemplars, &metadata);
             let (outcome, refusals) =
                 match self.send(shard, newest, recoveries, bytes, origin, deadline).await? {
-                    BatchAnswer::Taken(outcome, refusals) => (outcome, refusals),
-                    BatchAnswer::Misplaced(known) => {
+                    BatchResponse::Taken(outcome, refusals) => (outcome, refusals),
+                    BatchResponse::Misplaced(known) => {
                         self.metrics.retries.inc();
                         self.know(known, deadline).await?;
                         return Ok(ShardAppend::Misplaced);
                     }
                 };
-            set_places(shard, &declared, &outcome);
+            remember_locations(shard, &declared, &outcome);
             let unknown: Vec<&HandleSample> =
                 outcome.unknown_samples.iter().filter_map(|at| samples.get(*at as usize).copied()).collect();
             total.merge(summarize(&outcome, &samples, refusals));
@@ -204,7 +204,7 @@ impl ShardWriter {
                 self.metrics.refused.inc_by(total.refused());
                 return Ok(ShardAppend::Appended(total));
             }
-            unknown.iter().for_each(|sample| sample.series.set_place(None));
+            unknown.iter().for_each(|sample| sample.series.set_location(None));
             self.metrics.relabelled.inc();
             // Their exemplars arrived before the shard knew the series.
             let series: HashSet<u64> = unknown.iter().map(|sample| sample.series.hash()).collect();
@@ -237,9 +237,9 @@ impl ShardWriter {
         }
         let batch = builder.finish();
         // A batch without samples is never misplaced.
-        let answer = self.send(shard, newest, recoveries, batch, SampleOrigin::Pushed, deadline).await?;
-        if let BatchAnswer::Taken(outcome, _) = answer {
-            set_places(shard, &moved, &outcome);
+        let response = self.send(shard, newest, recoveries, batch, SampleOrigin::Pushed, deadline).await?;
+        if let BatchResponse::Taken(outcome, _) = response {
+            remember_locations(shard, &moved, &outcome);
         }
         Ok(())
     }
@@ -278,8 +278,8 @@ fn unplaced() -> StorageError {
 }
 
 /// Remembers where a shard stores the series that a batch declared.
-fn set_places(shard: ShardId, declared: &[SeriesHandle], outcome: &BatchOutcome) {
+fn remember_locations(shard: ShardId, declared: &[SeriesHandle], outcome: &BatchOutcome) {
     for (handle, reference) in declared.iter().zip(&outcome.declared_refs) {
-        handle.set_place(reference.map(|reference| (shard, reference)));
+        handle.set_location(reference.map(|reference| (shard, reference)));
     }
 }

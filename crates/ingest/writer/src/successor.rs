@@ -24,8 +24,8 @@ pub(crate) async fn successor<F: Future<Output = Option<String>>>(
         return std::future::pending().await;
     }
     for other in others.iter().cycle() {
-        let answer = timeout(SILENCE, ask(other.clone())).await;
-        if let Some(leader) = answer.ok().flatten().filter(|leader| leader != asked) {
+        let response = timeout(SILENCE, ask(other.clone())).await;
+        if let Some(leader) = response.ok().flatten().filter(|leader| leader != asked) {
             return leader;
         }
         sleep(SILENCE).await;

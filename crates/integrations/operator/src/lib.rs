@@ -264,11 +264,11 @@ impl<T> ResourceFollower<T> {
         if selection.objects.is_none() {
             return;
         }
-        let scope = WatchScope::of(selection.namespaces.is_none().then(|| self.namespace.clone()));
+        let scope = WatchScope::for_namespace(selection.namespaces.is_none().then(|| self.namespace.clone()));
         let watch = self.cluster.watch::<K>(scope);
         let changes = [watch.changes()];
         if selection.namespaces.is_some() && self.namespaces.is_none() {
-            let namespaces = self.cluster.watch::<NamespaceLabels>(WatchScope::of(None));
+            let namespaces = self.cluster.watch::<NamespaceLabels>(WatchScope::for_namespace(None));
             self.changes.push(namespaces.changes());
             self.namespaces = Some(namespaces);
         }

@@ -31,7 +31,7 @@ pub(super) struct ResourceFacts {
 const RULE_SCOPE_ANNOTATION: &str = "norn/rule-scope";
 
 /// A kind of resources, by its user-facing name.
-pub(super) trait OperatorResource: ObjectKind<Facts = ResourceFacts> {
+pub(super) trait OperatorResource: ObjectKind<Kept = ResourceFacts> {
     const KIND: &'static str;
 }
 
@@ -49,7 +49,7 @@ macro_rules! resource {
         }
 
         impl ObjectKind for $name {
-            type Facts = ResourceFacts;
+            type Kept = ResourceFacts;
             const NAME: &'static str = $plural;
             const API: &'static str = concat!("apis/monitoring.coreos.com/", $version);
             const PLURAL: &'static str = $plural;
@@ -58,7 +58,7 @@ macro_rules! resource {
                 &self.metadata
             }
 
-            fn into_facts(self) -> ResourceFacts {
+            fn into_metadata(self) -> ResourceFacts {
                 let Metadata {
                     namespace,
                     name,
@@ -92,7 +92,7 @@ pub(super) struct NamespaceLabels {
 }
 
 impl ObjectKind for NamespaceLabels {
-    type Facts = BTreeMap<String, String>;
+    type Kept = BTreeMap<String, String>;
     const NAME: &'static str = "namespace";
     const API: &'static str = "api/v1";
     const PLURAL: &'static str = "namespaces";
@@ -101,7 +101,7 @@ impl ObjectKind for NamespaceLabels {
         &self.metadata
     }
 
-    fn into_facts(self) -> BTreeMap<String, String> {
+    fn into_metadata(self) -> BTreeMap<String, String> {
         self.metadata.labels
     }
 }

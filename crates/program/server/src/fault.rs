@@ -33,7 +33,7 @@ impl FatalError {
     }
 
     /// Creates an error whose details have been printed already.
-    pub fn told(code: u8) -> Self {
+    pub fn reported(code: u8) -> Self {
         Self { line: String::new(), code }
     }
 

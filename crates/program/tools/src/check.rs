@@ -64,7 +64,7 @@ fn metrics(flags: &CheckMetricsFlags) -> Result<(), FatalError> {
         eprintln!("{metric} {problem}");
     }
     if !problems.is_empty() {
-        return Err(FatalError::told(PROBLEMS));
+        return Err(FatalError::reported(PROBLEMS));
     }
     if flags.extended {
         // The reader may have closed the pipe.

@@ -79,7 +79,7 @@ pub(crate) fn run(flags: &TestFlags) -> Result<(), FatalError> {
         let written = results.write_all(report.to_string().as_bytes());
         written.map_err(|error| FatalError::failed(format!("failed to write JUnit XML: {error}")))?;
     }
-    if report.has_failures() { Err(FatalError::told(FAILED)) } else { Ok(()) }
+    if report.has_failures() { Err(FatalError::reported(FAILED)) } else { Ok(()) }
 }
 
 /// Creates a matcher of names in which one of the expressions is found.

@@ -25,7 +25,7 @@ use crate::providers::http::AGENT;
 
 /// The largest page of a list, and the longest line of a watch.
 const MESSAGE_BYTES_MAX: usize = 256 << 20;
-/// How long an answer may take; a page of a large list is a few megabytes.
+/// How long a response may take; a page of a large list is a few megabytes.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns a client of an API server. Its namespace is the default for configurations that name none.
@@ -75,11 +75,11 @@ async fn send(
     parts.headers.insert(USER_AGENT, AGENT);
     parts.headers.insert(http::header::ACCEPT, HeaderValue::from_static("application/json"));
     let request = HttpRequestHead { method: parts.method, url: &url, headers: &parts.headers, body };
-    let answer = HttpSession::new(client).send(request).await?;
-    let status = answer.status();
+    let reply = HttpSession::new(client).send(request).await?;
+    let status = reply.status();
     let url = url.to_string();
-    let frames = try_unfold((answer, 0, url), async |(mut answer, mut read_bytes, url)| {
-        let Some(data) = answer.chunk().await? else { return Ok(None) };
+    let frames = try_unfold((reply, 0, url), async |(mut reply, mut read_bytes, url)| {
+        let Some(data) = reply.chunk().await? else { return Ok(None) };
         // Lists are written in one line, and each event of a watch in one of its own.
         read_bytes = match memchr::memrchr(b'\n', &data) {
             Some(end) => data.len() - end,
@@ -88,17 +88,17 @@ async fn send(
         if read_bytes > MESSAGE_BYTES_MAX {
             return Err(HttpClientError::TooLong { url, limit: MESSAGE_BYTES_MAX });
         }
-        Ok(Some((Frame::data(data), (answer, read_bytes, url))))
+        Ok(Some((Frame::data(data), (reply, read_bytes, url))))
     });
     let mut response = Response::new(StreamBody::new(frames));
     *response.status_mut() = status;
     Ok(response)
 }
 
-/// Waits for an answer, but not for ever.
-pub async fn in_time<T>(answer: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-    let answer = tokio::time::timeout(RESPONSE_TIMEOUT, answer).await;
-    answer.unwrap_or_else(|_| Err(Error::Service("no answer in time".into())))
+/// Waits for a response, but not for ever.
+pub async fn in_time<T>(response: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    let response = tokio::time::timeout(RESPONSE_TIMEOUT, response).await;
+    response.unwrap_or_else(|_| Err(Error::Service("no answer in time".into())))
 }
 
 /// Describes in one line why a request failed.

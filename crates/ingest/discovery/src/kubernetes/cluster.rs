@@ -1,4 +1,4 @@
-//! Clients of API servers, and the watches that all finders of a process share.
+//! Clients of API servers, and the watches that all discoverers of a process share.
 
 use std::any::{Any, TypeId};
 use std::collections::HashMap;
@@ -76,14 +76,14 @@ impl KubernetesCluster {
     }
 
     /// Returns the watch of these objects; starts it if it is not running yet.
-    pub fn watch<K: ObjectKind>(&self, scope: WatchScope) -> Arc<ObjectWatch<K::Facts>> {
+    pub fn watch<K: ObjectKind>(&self, scope: WatchScope) -> Arc<ObjectWatch<K::Kept>> {
         let mut watches = self.watches.lock();
         watches.retain(|_, watch| watch.strong_count() > 0);
         let key = (TypeId::of::<K>(), scope);
         let known = watches.get(&key).and_then(Weak::upgrade).and_then(|known| known.downcast().ok());
         known.unwrap_or_else(|| {
             let watch = Arc::new(ObjectWatch::start::<K>(self.client.clone(), &key.1, self.metrics.clone()));
-            let weak: Weak<dyn Any + Send + Sync> = Arc::<ObjectWatch<K::Facts>>::downgrade(&watch);
+            let weak: Weak<dyn Any + Send + Sync> = Arc::<ObjectWatch<K::Kept>>::downgrade(&watch);
             watches.insert(key, weak);
             watch
         })

@@ -5,9 +5,9 @@ use config::schema::{ConfigErrors, HttpKeys, KeyPath, Section, SpannedText, text
 use config::section;
 use model::labels::quote;
 
-use super::{KubernetesClusters, KubernetesFinder};
+use super::{KubernetesClusters, KubernetesDiscoverer};
 use crate::providers::{Provider, ProviderCheck};
-use crate::sink::FinderOutput;
+use crate::sink::DiscovererOutput;
 
 section! {
     /// One of `kubernetes_sd_configs`.
@@ -114,10 +114,10 @@ impl Provider for KubernetesDiscovery {
     type Keys = KubernetesKeys;
 
     fn read(keys: KubernetesKeys, check: &mut ProviderCheck<'_>) -> Option<Self> {
-        let place = check.path;
+        let path = check.path;
         let http = check.http(keys.http);
         let namespaces = keys.namespaces.unwrap_or_default();
-        namespaces.report(&place.key("namespaces"), check.errors);
+        namespaces.report(&path.key("namespaces"), check.errors);
         let namespaces = NamespaceSelection {
             own: namespaces.own_namespace.unwrap_or(false),
             names: texts(namespaces.names),
@@ -127,7 +127,7 @@ impl Provider for KubernetesDiscovery {
             {
                 if given.as_ref().is_some_and(|text| !text.value.is_empty()) {
                     check.errors.add(
-                        place,
+                        path,
                         format!("cannot use '{key}' and 'namespaces.own_namespace' simultaneously"),
                     );
                 }
@@ -136,21 +136,15 @@ impl Provider for KubernetesDiscovery {
         let role = keys.role.filter(|role| !role.value.is_empty());
         if role.is_none() {
             check.errors.add(
-                &place.key("role"),
+                &path.key("role"),
                 "role missing (one of: pod, service, endpoints, endpointslice, node, ingress)",
             );
         }
-        let role = check.errors.convert(&place.key("role"), role.as_ref(), parse_role);
+        let role = check.errors.convert(&path.key("role"), role.as_ref(), parse_role);
         let attach = keys.attach_metadata.unwrap_or_default();
-        attach.report(&place.key("attach_metadata"), check.errors);
-        let server = kubernetes_server(
-            keys.api_server,
-            keys.kubeconfig_file,
-            http,
-            place,
-            check.sources,
-            check.errors,
-        );
+        attach.report(&path.key("attach_metadata"), check.errors);
+        let server =
+            kubernetes_server(keys.api_server, keys.kubeconfig_file, http, path, check.sources, check.errors);
         let role = role?;
         let selects_nodes = keys
             .selectors
@@ -161,12 +155,12 @@ impl Provider for KubernetesDiscovery {
         if selects_nodes && role == KubernetesRole::Pod && !attach.node.unwrap_or(false) {
             check.errors.warn(format!(
             "{}: selecting nodes has no effect without attach_metadata.node; to select pods by their node, select them by the field spec.nodeName",
-            place.key("selectors")
+            path.key("selectors")
         ));
         }
         Some(Self {
             server,
-            selectors: selectors(keys.selectors, role, &place.key("selectors"), check.errors),
+            selectors: selectors(keys.selectors, role, &path.key("selectors"), check.errors),
             role,
             namespaces,
             attach: AttachMetadata {
@@ -179,38 +173,36 @@ impl Provider for KubernetesDiscovery {
         })
     }
 
-    fn place(&self) -> String {
+    fn description(&self) -> String {
         match self.namespaces.names.as_slice() {
             [] => self.role.as_str().to_owned(),
             names => format!("{} in {}", self.role.as_str(), names.join(", ")),
         }
     }
 
-    async fn run(&self, clusters: &KubernetesClusters, sink: &mut FinderOutput) {
-        KubernetesFinder::new(self, clusters).run(sink).await;
+    async fn run(&self, clusters: &KubernetesClusters, sink: &mut DiscovererOutput) {
+        KubernetesDiscoverer::new(self, clusters).run(sink).await;
     }
 }
 
 fn selectors(
     raw: Option<Vec<Option<SelectorKeys>>>,
     role: KubernetesRole,
-    place: &KeyPath,
-    faults: &mut ConfigErrors,
+    path: &KeyPath,
+    errors: &mut ConfigErrors,
 ) -> Vec<ResourceSelector> {
     let mut selectors: Vec<ResourceSelector> = Vec::new();
-    for (place, selector) in faults.items(place, raw, "selector") {
-        selector.report(&place, faults);
-        let of = faults.convert(&place.key("role"), selector.role.as_ref(), parse_role);
+    for (path, selector) in errors.items(path, raw, "selector") {
+        selector.report(&path, errors);
+        let of = errors.convert(&path.key("role"), selector.role.as_ref(), parse_role);
         let Some(of) = of else { continue };
         if !selectable(role).contains(&of) {
             let allowed: Vec<&str> = selectable(role).iter().map(|role| role.as_str()).collect();
-            faults.add(
-                &place,
-                format!("{} role supports only {} selectors", role.as_str(), allowed.join(", ")),
-            );
+            errors
+                .add(&path, format!("{} role supports only {} selectors", role.as_str(), allowed.join(", ")));
         }
         if selectors.iter().any(|known| known.role == of) {
-            faults.add(&place, format!("duplicated selector role: {}", of.as_str()));
+            errors.add(&path, format!("duplicated selector role: {}", of.as_str()));
         }
         let text = |text: Option<SpannedText>| text.map(|text| text.value).unwrap_or_default();
         selectors.push(ResourceSelector {

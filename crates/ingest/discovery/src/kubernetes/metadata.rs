@@ -1,4 +1,4 @@
-//! The facts kept of each object: its labels, and what other objects need to know of it.
+//! The metadata kept of each object: its labels, and what other objects need to know of it.
 
 mod endpoints;
 mod labelled;
@@ -7,8 +7,8 @@ mod pod;
 use super::objects::{Job, Metadata, ObjectKind, ReplicaSet};
 use crate::group::{LabelMap, sanitized};
 pub(crate) use endpoints::ServiceEndpoints;
-pub(crate) use labelled::LabelFacts;
-pub(crate) use pod::{ContainerFacts, PodFacts};
+pub(crate) use labelled::LabelMetadata;
+pub(crate) use pod::{ContainerMetadata, PodMetadata};
 
 /// The prefix of all labels of this mechanism.
 pub(crate) const META: &str = "__meta_kubernetes_";
@@ -35,7 +35,7 @@ fn add_maps(labels: &mut LabelMap, kind: &str, metadata: &Metadata) {
 
 /// The owner of an object that itself owns others.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct OwnerFacts {
+pub(crate) struct OwnerMetadata {
     /// Kind and name.
     pub(crate) controller: Option<(String, String)>,
 }
@@ -43,7 +43,7 @@ pub(crate) struct OwnerFacts {
 macro_rules! maker {
     ($kind:ident, $name:literal, $api:literal, $plural:literal) => {
         impl ObjectKind for $kind {
-            type Facts = OwnerFacts;
+            type Kept = OwnerMetadata;
             const NAME: &'static str = $name;
             const API: &'static str = $api;
             const PLURAL: &'static str = $plural;
@@ -52,9 +52,9 @@ macro_rules! maker {
                 &self.metadata
             }
 
-            fn into_facts(self) -> OwnerFacts {
+            fn into_metadata(self) -> OwnerMetadata {
                 let controller = self.metadata.controller();
-                OwnerFacts { controller: controller.map(|owner| (owner.kind.clone(), owner.name.clone())) }
+                OwnerMetadata { controller: controller.map(|owner| (owner.kind.clone(), owner.name.clone())) }
             }
         }
     };

@@ -10,8 +10,8 @@ use crate::lenient::{lenient, or_default};
 
 /// A kind of objects, with the path of its collection.
 pub trait ObjectKind: for<'de> Deserialize<'de> + 'static {
-    /// The facts kept of an object.
-    type Facts: PartialEq + Send + Sync + 'static;
+    /// The metadata kept of an object.
+    type Kept: PartialEq + Send + Sync + 'static;
     /// The name for metrics and messages.
     const NAME: &'static str;
     /// The group and version, like `api/v1` or `apis/apps/v1`.
@@ -22,8 +22,8 @@ pub trait ObjectKind: for<'de> Deserialize<'de> + 'static {
     /// Returns the metadata that all objects have.
     fn metadata(&self) -> &Metadata;
 
-    /// Extracts the facts to keep.
-    fn into_facts(self) -> Self::Facts;
+    /// Extracts the metadata to keep.
+    fn into_metadata(self) -> Self::Kept;
 }
 
 /// The metadata common to all objects.

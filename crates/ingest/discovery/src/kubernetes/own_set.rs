@@ -24,7 +24,7 @@ use crate::lenient::lenient;
 /// What `kubectl describe pod` shows beside the condition that is not met.
 const REASON: &str = "NornCannotReachPod";
 
-/// The fate of a pod that stops.
+/// What happens to a pod that stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AfterStop {
     /// The pod is restarted.
@@ -111,8 +111,8 @@ impl OwnSet {
         let pods = Request::new(format!("/api/v1/namespaces/{}/pods", self.namespace));
         let request = pods.patch_subresource("status", pod, &PatchParams::default(), &patch);
         let request = request.map_err(|error| DiscoveryError::Request(error.to_string()))?;
-        let answer = in_time(self.client.request::<IgnoredAny>(request)).await;
-        answer.map(drop).map_err(|error| DiscoveryError::Request(reason(&error)))
+        let response = in_time(self.client.request::<IgnoredAny>(request)).await;
+        response.map(drop).map_err(|error| DiscoveryError::Request(reason(&error)))
     }
 }
 
@@ -171,8 +171,8 @@ mod tests {
             (deleted, "db-0", AfterStop::AllStop),
         ] {
             api.put("statefulsets", object.clone());
-            let told = own_set(&api, pod).await.after_stop().await;
-            assert_eq!(told, Ok(expected), "{pod} of {object}");
+            let reported = own_set(&api, pod).await.after_stop().await;
+            assert_eq!(reported, Ok(expected), "{pod} of {object}");
         }
         api.delete("statefulsets", "default", "db");
         assert_eq!(own_set(&api, "db-0").await.after_stop().await, Ok(AfterStop::AllStop), "it is gone");
@@ -192,9 +192,9 @@ mod tests {
         api.put("nodes", json!({"metadata": {"name": "n1", "labels": {(NODE_ZONE_LABEL): "eu-west-1a"}}}));
         assert_eq!(set.zone().await.as_deref(), Ok("eu-west-1a"));
         api.set_failing(true);
-        let asked = api.requests().len();
+        let requested = api.requests().len();
         let recover = async {
-            while api.requests().len() == asked {
+            while api.requests().len() == requested {
                 tokio::task::yield_now().await;
             }
             api.set_failing(false);

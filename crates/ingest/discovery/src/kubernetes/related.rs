@@ -2,21 +2,21 @@
 
 use std::sync::Arc;
 
-use super::metadata::{LabelFacts, OwnerFacts, PodFacts};
+use super::metadata::{LabelMetadata, OwnerMetadata, PodMetadata};
 
 /// The other objects whose labels an object's targets have.
 #[derive(Clone, Default)]
 pub(crate) struct RelatedObjects {
-    pub(crate) namespace: Option<Arc<LabelFacts>>,
-    pub(crate) service: Option<Arc<LabelFacts>>,
+    pub(crate) namespace: Option<Arc<LabelMetadata>>,
+    pub(crate) service: Option<Arc<LabelMetadata>>,
     /// The node of each endpoint, or of the pod.
-    pub(crate) nodes: Vec<Option<Arc<LabelFacts>>>,
+    pub(crate) nodes: Vec<Option<Arc<LabelMetadata>>>,
     /// The zone of each of those nodes.
     pub(crate) zones: Vec<Option<Arc<String>>>,
     /// The pod of each endpoint.
-    pub(crate) pods: Vec<Option<Arc<PodFacts>>>,
+    pub(crate) pods: Vec<Option<Arc<PodMetadata>>>,
     /// The replica set or the job that made each of the pods, or a pod that has targets of its own.
-    pub(crate) makers: Vec<Option<Arc<OwnerFacts>>>,
+    pub(crate) makers: Vec<Option<Arc<OwnerMetadata>>>,
 }
 
 impl RelatedObjects {

@@ -6,7 +6,9 @@ use model::LabelSet;
 use tracing::warn;
 
 use super::AttachMetadata;
-use super::metadata::{ContainerFacts, LabelFacts, NAMESPACE, OwnerFacts, PodFacts, ServiceEndpoints};
+use super::metadata::{
+    ContainerMetadata, LabelMetadata, NAMESPACE, OwnerMetadata, PodMetadata, ServiceEndpoints,
+};
 use super::related::RelatedObjects;
 use crate::group::{ADDRESS, LabelMap, TargetGroup, TargetTotals, ZONE_LABEL, is_ipv6, join_host_port};
 
@@ -14,7 +16,7 @@ use crate::group::{ADDRESS, LabelMap, TargetGroup, TargetTotals, ZONE_LABEL, is_
 const CONTAINER_ID: &str = "__meta_kubernetes_pod_container_id";
 
 /// Makes the group of a node, a service or an ingress.
-pub(crate) fn of_labelled(object: &LabelFacts, related: &RelatedObjects) -> TargetGroup {
+pub(crate) fn for_labelled(object: &LabelMetadata, related: &RelatedObjects) -> TargetGroup {
     TargetGroup {
         targets: object.targets.clone(),
         labels: with(&object.labels, related.namespace.as_ref().map(|namespace| &namespace.labels)),
@@ -23,7 +25,7 @@ pub(crate) fn of_labelled(object: &LabelFacts, related: &RelatedObjects) -> Targ
 
 /// Makes the group of a pod: a target for each port, and one without a port for each container that has none. A pod without
 /// an address has no targets.
-pub(crate) fn of_pod(pod: &PodFacts, related: &RelatedObjects, attach: AttachMetadata) -> TargetGroup {
+pub(crate) fn for_pod(pod: &PodMetadata, related: &RelatedObjects, attach: AttachMetadata) -> TargetGroup {
     if pod.ip.is_empty() {
         return TargetGroup::default();
     }
@@ -49,7 +51,12 @@ pub(crate) fn of_pod(pod: &PodFacts, related: &RelatedObjects, attach: AttachMet
 }
 
 /// Adds the names of a pod's owners.
-fn add_makers(labels: &mut LabelMap, pod: &PodFacts, maker: Option<&OwnerFacts>, attach: AttachMetadata) {
+fn add_makers(
+    labels: &mut LabelMap,
+    pod: &PodMetadata,
+    maker: Option<&OwnerMetadata>,
+    attach: AttachMetadata,
+) {
     let Some((kind, name)) = &pod.controller else { return };
     if attach.job && kind == "Job" {
         labels.set("__meta_kubernetes_pod_job_name", name);
@@ -66,13 +73,13 @@ fn add_makers(labels: &mut LabelMap, pod: &PodFacts, maker: Option<&OwnerFacts>,
 }
 
 /// Returns address and labels of a container's port.
-fn container_port(pod: &PodFacts, container: &ContainerFacts, port: usize) -> LabelMap {
+fn container_port(pod: &PodMetadata, container: &ContainerMetadata, port: usize) -> LabelMap {
     let mut target = LabelMap::from_iter([(ADDRESS, join_host_port(&pod.ip, container.ports[port].0))]);
     add_container_port(&mut target, container, port);
     target
 }
 
-fn add_container_port(target: &mut LabelMap, container: &ContainerFacts, port: usize) {
+fn add_container_port(target: &mut LabelMap, container: &ContainerMetadata, port: usize) {
     let (number, name, protocol) = &container.ports[port];
     target.add(&container.labels);
     target.set("__meta_kubernetes_pod_container_port_name", name);
@@ -84,7 +91,7 @@ fn add_container_port(target: &mut LabelMap, container: &ContainerFacts, port: u
 /// behind them. The slice of a service's second address family has none: it would repeat those of the first.
 ///
 /// An object that exceeds the limits of a list has no targets, so that it cannot keep the others from being followed.
-pub(crate) fn of_endpoints(
+pub(crate) fn for_endpoints(
     endpoints: &ServiceEndpoints,
     related: &RelatedObjects,
     attach: AttachMetadata,
@@ -103,7 +110,7 @@ pub(crate) fn of_endpoints(
     }
 }
 
-/// Makes the targets of [`of_endpoints`]; `shared_bytes` is the size of their group's labels.
+/// Makes the targets of [`for_endpoints`]; `shared_bytes` is the size of their group's labels.
 fn endpoint_targets(
     endpoints: &ServiceEndpoints,
     related: &RelatedObjects,
@@ -118,7 +125,7 @@ fn endpoint_targets(
         counted.map(|()| targets.push(target))
     };
     // Each pod with its labels, and the ports that the service has of it.
-    let mut pods: BTreeMap<&(String, String), (&PodFacts, LabelSet, BTreeSet<u16>)> = BTreeMap::new();
+    let mut pods: BTreeMap<&(String, String), (&PodMetadata, LabelSet, BTreeSet<u16>)> = BTreeMap::new();
     let first_family = related.service.as_ref().map_or("", |service| &service.first_family);
     let is_second = !first_family.is_empty()
         && endpoints.is_ipv6.is_some_and(|is_ipv6| is_ipv6 != (first_family == "IPv6"));
@@ -176,9 +183,9 @@ fn endpoint_targets(
 }
 
 /// Adds the labels of the container that has a port of a pod.
-fn add_container(target: &mut LabelMap, pod: &PodFacts, port: Option<u16>) {
+fn add_container(target: &mut LabelMap, pod: &PodMetadata, port: Option<u16>) {
     let port_of =
-        |container: &ContainerFacts| container.ports.iter().position(|(number, ..)| Some(*number) == port);
+        |container: &ContainerMetadata| container.ports.iter().position(|(number, ..)| Some(*number) == port);
     let found = pod.containers.iter().find_map(|container| port_of(container).map(|port| (container, port)));
     if let Some((container, port)) = found {
         add_container_port(target, container, port);
@@ -210,7 +217,7 @@ mod tests {
             };
             endpoints.endpoints[0].addresses = vec!["10.0.0.1".to_owned(); count];
             endpoints.endpoints[0].ports = 0..count;
-            of_endpoints(&endpoints, &RelatedObjects::default(), AttachMetadata::default()).targets.len()
+            for_endpoints(&endpoints, &RelatedObjects::default(), AttachMetadata::default()).targets.len()
         };
         assert_eq!(targets(15), 225);
         assert_eq!(targets(1000), 0);

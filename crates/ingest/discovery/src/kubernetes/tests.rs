@@ -319,12 +319,12 @@ async fn endpoints_tell_the_other_ports_of_their_pods_and_their_node_when_asked(
     api.put("namespaces", json!({"metadata": {"name": "shop", "labels": {"team": "a"}}}));
     let mut followed = TestDiscovery::start(slices);
     let targets = followed.until("both ports", |targets| targets.len() == 2).await;
-    let told = |name: &str| targets.iter().map(|target| target.get(name)).collect::<Vec<_>>();
-    assert_eq!(told("__address__"), ["10.0.0.1:8080", "10.0.0.1:9090"]);
-    assert_eq!(told("__meta_kubernetes_pod_container_port_name"), ["", "admin"]);
-    assert_eq!(told("__meta_kubernetes_endpointslice_port_name"), ["http", ""]);
-    assert_eq!(told("__meta_kubernetes_node_label_x"), ["1", ""]);
-    assert_eq!(told("__meta_kubernetes_namespace_label_team"), ["a", "a"]);
+    let report = |name: &str| targets.iter().map(|target| target.get(name)).collect::<Vec<_>>();
+    assert_eq!(report("__address__"), ["10.0.0.1:8080", "10.0.0.1:9090"]);
+    assert_eq!(report("__meta_kubernetes_pod_container_port_name"), ["", "admin"]);
+    assert_eq!(report("__meta_kubernetes_endpointslice_port_name"), ["http", ""]);
+    assert_eq!(report("__meta_kubernetes_node_label_x"), ["1", ""]);
+    assert_eq!(report("__meta_kubernetes_namespace_label_team"), ["a", "a"]);
     // A change of the service alone changes its targets.
     api.put("services", json!({"metadata": {"name": "web", "namespace": "shop", "labels": {"x": "new"}}}));
     let is_new = |targets: &[LabelSet]| {

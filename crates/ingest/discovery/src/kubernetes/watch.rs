@@ -16,7 +16,7 @@ use crate::metrics::DiscoveryMetrics;
 
 /// Namespace (empty if there is none) and name.
 pub(crate) type ObjectKey = (String, String);
-/// The facts of all objects, by key.
+/// The metadata of all objects, by key.
 pub(crate) type WatchedObjects<F> = Arc<BTreeMap<ObjectKey, Arc<F>>>;
 
 /// Status of a watch.
@@ -28,7 +28,7 @@ pub struct WatchState {
     pub error: Option<Arc<str>>,
 }
 
-/// Returns the state of several watches together: complete when all are, with the first fault.
+/// Returns the state of several watches together: complete when all are, with the first error.
 pub fn state_of(changes: &mut [watch::Receiver<WatchState>]) -> WatchState {
     let states = changes.iter_mut().map(|changes| changes.borrow_and_update().clone());
     let none = WatchState { is_complete: true, error: None };
@@ -59,13 +59,13 @@ pub struct WatchScope {
 
 impl WatchScope {
     /// Returns the scope of all objects of a namespace, or of all there are.
-    pub fn of(namespace: Option<String>) -> Self {
+    pub fn for_namespace(namespace: Option<String>) -> Self {
         Self { namespace, label: String::new(), field: String::new() }
     }
 }
 
 impl<F: PartialEq + Send + Sync + 'static> ObjectWatch<F> {
-    pub(crate) fn start<K: ObjectKind<Facts = F>>(
+    pub(crate) fn start<K: ObjectKind<Kept = F>>(
         client: Client,
         scope: &WatchScope,
         metrics: DiscoveryMetrics,
@@ -75,8 +75,11 @@ impl<F: PartialEq + Send + Sync + 'static> ObjectWatch<F> {
             Some(namespace) => format!("/{}/namespaces/{namespace}/{}", K::API, K::PLURAL),
             None => format!("/{}/{}", K::API, K::PLURAL),
         };
-        let copy =
-            Box::new(FactsCopy { objects: Arc::clone(&objects), listed: BTreeMap::new(), read: read::<K> });
+        let copy = Box::new(MetadataCopy {
+            objects: Arc::clone(&objects),
+            listed: BTreeMap::new(),
+            read: read::<K>,
+        });
         let task = WatchTask {
             client,
             path,
@@ -107,25 +110,25 @@ struct ReadObject<F> {
     metadata: F,
 }
 
-fn read<K: ObjectKind>(object: &str) -> serde_json::Result<ReadObject<K::Facts>> {
+fn read<K: ObjectKind>(object: &str) -> serde_json::Result<ReadObject<K::Kept>> {
     let object: K = serde_json::from_str(object)?;
     let metadata = object.metadata();
     let key = (metadata.namespace.clone(), metadata.name.clone());
-    Ok(ReadObject { key, version: metadata.resource_version.clone(), metadata: object.into_facts() })
+    Ok(ReadObject { key, version: metadata.resource_version.clone(), metadata: object.into_metadata() })
 }
 
-/// Keeps the facts of objects. Those that stay equal keep their address, by which readers know them.
-struct FactsCopy<F> {
+/// Keeps the metadata of objects. Those that stay equal keep their address, by which readers know them.
+struct MetadataCopy<F> {
     objects: Arc<Mutex<WatchedObjects<F>>>,
     listed: BTreeMap<ObjectKey, Arc<F>>,
     read: fn(&str) -> serde_json::Result<ReadObject<F>>,
 }
 
-impl<F: PartialEq + Send + Sync> ObjectCopy for FactsCopy<F> {
+impl<F: PartialEq + Send + Sync> ObjectCopy for MetadataCopy<F> {
     fn add_listed(&mut self, object: &str) -> serde_json::Result<usize> {
-        let ReadObject { key, metadata: facts, .. } = (self.read)(object)?;
-        let known = self.objects.lock().get(&key).filter(|known| ***known == facts).cloned();
-        self.listed.insert(key, known.unwrap_or_else(|| Arc::new(facts)));
+        let ReadObject { key, metadata, .. } = (self.read)(object)?;
+        let known = self.objects.lock().get(&key).filter(|known| ***known == metadata).cloned();
+        self.listed.insert(key, known.unwrap_or_else(|| Arc::new(metadata)));
         Ok(self.listed.len())
     }
 
@@ -138,12 +141,12 @@ impl<F: PartialEq + Send + Sync> ObjectCopy for FactsCopy<F> {
     }
 
     fn put(&self, object: &str) -> serde_json::Result<PutObject> {
-        let ReadObject { key, version, metadata: facts } = (self.read)(object)?;
+        let ReadObject { key, version, metadata } = (self.read)(object)?;
         let mut objects = self.objects.lock();
         let known = objects.get(&key);
-        let (was_known, has_changed) = (known.is_some(), known.is_none_or(|known| **known != facts));
+        let (was_known, has_changed) = (known.is_some(), known.is_none_or(|known| **known != metadata));
         if has_changed {
-            Arc::make_mut(&mut objects).insert(key, Arc::new(facts));
+            Arc::make_mut(&mut objects).insert(key, Arc::new(metadata));
         }
         Ok(PutObject { version, was_known, has_changed })
     }

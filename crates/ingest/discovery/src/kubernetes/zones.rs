@@ -31,7 +31,7 @@ lenient! {
 
 impl ObjectKind for ZonedNode {
     /// Empty if the node names no zone.
-    type Facts = String;
+    type Kept = String;
     const NAME: &'static str = "node";
     const API: &'static str = "api/v1";
     const PLURAL: &'static str = "nodes";
@@ -40,7 +40,7 @@ impl ObjectKind for ZonedNode {
         &self.metadata
     }
 
-    fn into_facts(mut self) -> String {
+    fn into_metadata(mut self) -> String {
         self.metadata.labels.remove(NODE_ZONE_LABEL).unwrap_or_default()
     }
 }
@@ -75,7 +75,7 @@ impl ZoneLookup {
             )
             .notify(|error, _| tracing::warn!(error = reason(error), "zone lookup failed; retrying"));
         match tokio::time::timeout(RETRY_TIME_MAX, attempts).await {
-            Ok(Ok(node)) => Ok(node.into_facts()),
+            Ok(Ok(node)) => Ok(node.into_metadata()),
             Ok(Err(error)) => Err(DiscoveryError::Request(reason(&error))),
             Err(_) => Err(DiscoveryError::Request("no answer in time".to_owned())),
         }

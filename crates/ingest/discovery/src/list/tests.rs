@@ -11,14 +11,14 @@ use config::{HttpUrl, ValueSources};
 use super::*;
 use crate::{Config, DiscoveryConfig};
 
-/// Starts a server with these answers by path, and returns what is found by a section that asks it. `SERVER` stands for the
-/// server's address, in the section and in the answers.
-async fn found(section: &str, answers: &[(&'static str, &'static str)]) -> Vec<String> {
+/// Starts a server with these responses by path, and returns what is found by a section that asks it. `SERVER` stands for the
+/// server's address, in the section and in the responses.
+async fn found(section: &str, responses: &[(&'static str, &'static str)]) -> Vec<String> {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();
     let known: BTreeMap<&str, String> =
-        answers.iter().map(|(path, answer)| (*path, answer.replace("SERVER", &address))).collect();
-    let answer = move |uri: Uri| {
+        responses.iter().map(|(path, respond)| (*path, respond.replace("SERVER", &address))).collect();
+    let respond = move |uri: Uri| {
         let found = known.get(uri.path()).cloned();
         async move {
             match found {
@@ -27,7 +27,7 @@ async fn found(section: &str, answers: &[(&'static str, &'static str)]) -> Vec<S
             }
         }
     };
-    let serving = tokio::spawn(async move { axum::serve(listener, Router::new().fallback(answer)).await });
+    let serving = tokio::spawn(async move { axum::serve(listener, Router::new().fallback(respond)).await });
     let text = format!("scrape_configs: [{{job_name: a, {}}}]", section.replace("SERVER", &address));
     let sources = ValueSources { base_dir: Path::new("/"), variable: &|_| None };
     let Config { mut scrape_configs, .. } =
@@ -41,7 +41,7 @@ async fn found(section: &str, answers: &[(&'static str, &'static str)]) -> Vec<S
                         list.server = HttpUrl::parse(&format!("http://{address}")).expect("a URL");
                         list.server.path_and_query.clear();
                     }
-                    ListFinder::new(&list).look().await.unwrap_or_else(|error| panic!("{section}: {error}"))
+                    ListDiscoverer::new(&list).look().await.unwrap_or_else(|error| panic!("{section}: {error}"))
                 })*
                 _ => panic!("{text}"),
             }
@@ -85,8 +85,8 @@ async fn containers_of_docker() {
         {"Id": "c2", "Names": ["/side"], "HostConfig": {"NetworkMode": "container:c1"}, "Ports": [], "NetworkSettings": {"Networks": {}}},
         {"Id": "c3", "Names": ["/host"], "HostConfig": {"NetworkMode": "host"}, "Ports": null,
          "NetworkSettings": {"Networks": {"host": {"NetworkID": "n2", "IPAddress": ""}}}}]"#;
-    let answers = [("/containers/json", containers), ("/networks", NETWORKS)];
-    let found = found("docker_sd_configs: [{host: 'tcp://SERVER', port: 9100}]", &answers).await;
+    let responses = [("/containers/json", containers), ("/networks", NETWORKS)];
+    let found = found("docker_sd_configs: [{host: 'tcp://SERVER', port: 9100}]", &responses).await;
     let expected = [
         "__address__=172.17.0.2:80 docker_container_name=/web docker_port_public=8080 docker_network_name=front \
          docker_container_label_com_example_tier=front docker_port_private=80 docker_network_internal=false",
@@ -107,7 +107,7 @@ async fn a_swarm_by_its_roles() {
     let tasks = r#"[{"ID": "t1", "ServiceID": "s1", "NodeID": "m1", "Slot": 1, "DesiredState": "running", "Status": {"State": "running"},
         "Spec": {"ContainerSpec": {"Labels": {"a": "b"}}},
         "NetworksAttachments": [{"Network": {"ID": "n1"}, "Addresses": ["10.1.0.7/24"]}]}]"#;
-    let answers = [("/nodes", nodes), ("/services", services), ("/tasks", tasks), ("/networks", NETWORKS)];
+    let responses = [("/nodes", nodes), ("/services", services), ("/tasks", tasks), ("/networks", NETWORKS)];
     for (role, expected) in [
         (
             "nodes",
@@ -126,7 +126,7 @@ async fn a_swarm_by_its_roles() {
         ),
     ] {
         let section = format!("dockerswarm_sd_configs: [{{host: 'http://SERVER', role: {role}}}]");
-        check(&found(&section, &answers).await, &[expected]);
+        check(&found(&section, &responses).await, &[expected]);
     }
 }
 
@@ -135,9 +135,9 @@ async fn services_of_nomad_and_applications_of_eureka_and_marathon() {
     let services = r#"[{"Namespace": "default", "Services": [{"ServiceName": "hello", "Tags": ["a"]}]}]"#;
     let instances = r#"[{"Address": "10.0.0.1", "Datacenter": "dc1", "ID": "i1", "Namespace": "default", "NodeID": "n1", "Port": 30456,
         "ServiceName": "hello", "Tags": ["a", "b"]}]"#;
-    let answers = [("/v1/services", services), ("/v1/service/hello", instances)];
+    let responses = [("/v1/services", services), ("/v1/service/hello", instances)];
     let expected = "__address__=10.0.0.1:30456 nomad_service=hello nomad_tags=,a,b, nomad_dc=dc1 nomad_service_port=30456";
-    check(&found("nomad_sd_configs: [{server: 'http://SERVER'}]", &answers).await, &[expected]);
+    check(&found("nomad_sd_configs: [{server: 'http://SERVER'}]", &responses).await, &[expected]);
 
     let apps = r#"<applications><application><name>META</name><instance><instanceId>m:8080</instanceId>
         <hostName>meta.example</hostName><ipAddr>10.0.0.2</ipAddr><status>UP</status><port enabled="true">8080</port>
@@ -187,8 +187,8 @@ async fn servers_of_hosters() {
     let expected = "__address__=1.2.3.5:9100 hetzner_role=hcloud hetzner_server_id=42 hetzner_hcloud_memory_size_gb=2 \
                     hetzner_hcloud_private_ipv4_my_net=10.0.0.2 hetzner_hcloud_label_my_key=v hetzner_hcloud_labelpresent_my_key=true \
                     hetzner_hcloud_location=fsn1 hetzner_public_ipv6_network=2001:db8::/64";
-    let answers = [("/servers", servers), ("/networks", networks)];
-    check(&found("hetzner_sd_configs: [{role: hcloud, port: 9100}]", &answers).await, &[expected]);
+    let responses = [("/servers", servers), ("/networks", networks)];
+    check(&found("hetzner_sd_configs: [{role: hcloud, port: 9100}]", &responses).await, &[expected]);
     let servers = r#"[{"server": {"server_ip": "1.2.3.6", "server_number": 321, "server_name": "old", "product": "EX40", "dc": "FSN1-DC5",
         "status": "ready", "cancelled": false, "subnet": [{"ip": "2a01:4f8::", "mask": "64"}]}}]"#;
     let expected = "__address__=1.2.3.6:80 hetzner_role=robot hetzner_datacenter=fsn1-dc5 hetzner_robot_cancelled=false \
@@ -201,14 +201,14 @@ async fn servers_of_hosters() {
     let addresses = r#"{"data": [{"address": "1.2.3.7", "public": true, "rdns": "a.test"}, {"address": "192.168.1.1", "public": false,
         "rdns": null}, {"address": "2600::1", "public": true}], "pages": 1}"#;
     let ranges = r#"{"data": [{"range": "2600:1::", "prefix": 64, "route_target": "2600::1"}], "pages": 1}"#;
-    let answers = [
+    let responses = [
         ("/linode/instances", instances),
         ("/networking/ips", addresses),
         ("/networking/ipv6/ranges", ranges),
     ];
     let expected = "__address__=1.2.3.7:80 linode_instance_id=26 linode_private_ipv4=192.168.1.1 linode_public_ipv4_rdns=a.test \
                     linode_specs_memory_bytes=4294967296 linode_ipv6_ranges=,2600:1::/64, linode_backups=enabled linode_gpus=0";
-    check(&found("linode_sd_configs: [{region: us-east}]", &answers).await, &[expected]);
+    check(&found("linode_sd_configs: [{region: us-east}]", &responses).await, &[expected]);
 }
 
 #[tokio::test]
@@ -219,8 +219,8 @@ async fn clouds_and_a_mesh() {
                                "accessConfigs": [{"type": "ONE_TO_ONE_NAT", "natIP": "1.2.3.8"}]}]}, {"id": "10"}]}"#;
     let expected = "__address__=10.0.0.3:80 gce_public_ip=1.2.3.8 gce_tags=,x,y, gce_metadata_ssh_keys=k gce_label_team=a gce_project=p \
                     gce_interface_ipv4_nic0=10.0.0.3";
-    let answers = [("/projects/p/zones/a/instances", instances)];
-    check(&found("gce_sd_configs: [{project: p, zone: a}]", &answers).await, &[expected]);
+    let responses = [("/projects/p/zones/a/instances", instances)];
+    check(&found("gce_sd_configs: [{project: p, zone: a}]", &responses).await, &[expected]);
 
     let machines = r#"{"value": [{"id": "/subscriptions/s/resourceGroups/g/providers/Microsoft.Compute/virtualMachines/vm", "name": "vm",
         "location": "westeurope", "tags": {"env": "prod"}, "properties": {"hardwareProfile": {"vmSize": "B1s"},
@@ -228,7 +228,7 @@ async fn clouds_and_a_mesh() {
         "networkProfile": {"networkInterfaces": [{"id": "/nic"}]}}}]}"#;
     let interface = r#"{"properties": {"primary": true, "ipConfigurations": [{"properties": {"privateIPAddress": "10.0.0.4",
         "publicIPAddress": {"properties": {"ipAddress": "1.2.3.9"}}}}]}}"#;
-    let answers = [
+    let responses = [
         ("/subscriptions/s/providers/Microsoft.Compute/virtualMachines", machines),
         ("/subscriptions/s/providers/Microsoft.Compute/virtualMachineScaleSets", r#"{"value": []}"#),
         ("/nic", interface),
@@ -236,7 +236,7 @@ async fn clouds_and_a_mesh() {
     let expected = "__address__=10.0.0.4:80 azure_machine_resource_group=g azure_machine_os_type=Linux azure_machine_tag_env=prod \
                     azure_machine_public_ip=1.2.3.9 azure_machine_size=B1s azure_subscription_id=s";
     let section = "azure_sd_configs: [{subscription_id: s, authentication_method: ManagedIdentity}]";
-    check(&found(section, &answers).await, &[expected]);
+    check(&found(section, &responses).await, &[expected]);
 
     let catalogue = r#"{"token": {"catalog": [
         {"type": "compute", "endpoints": [{"interface": "public", "region": "R", "url": "http://SERVER/compute/v2.1"}]},
@@ -245,7 +245,7 @@ async fn clouds_and_a_mesh() {
         "flavor": {"original_name": "m1"}, "image": {"id": "img"}, "metadata": {"env": "prod"},
         "addresses": {"private": [{"addr": "10.0.0.32"}, {"addr": "1.2.3.10"}]}}]}"#;
     let floating = r#"{"floatingips": [{"port_id": "p1", "fixed_ip_address": "10.0.0.32", "floating_ip_address": "1.2.3.10"}]}"#;
-    let answers = [
+    let responses = [
         ("/v3/auth/tokens", catalogue),
         ("/compute/v2.1/servers/detail", servers),
         ("/network/v2.0/ports", r#"{"ports": [{"id": "p1", "device_id": "i1"}]}"#),
@@ -254,13 +254,16 @@ async fn clouds_and_a_mesh() {
     let expected = "__address__=10.0.0.32:80 openstack_public_ip=1.2.3.10 openstack_address_pool=private openstack_tag_env=prod \
                     openstack_instance_flavor=m1 openstack_project_id=t";
     let section = "openstack_sd_configs: [{identity_endpoint: 'http://SERVER/v3', username: u, password: p, role: instance, region: R}]";
-    check(&found(section, &answers).await, &[expected]);
+    check(&found(section, &responses).await, &[expected]);
 
     let assignments = r#"{"versionInfo": "1", "nonce": "n", "resources": [{"@type": "x", "mesh": "default", "service": "web",
         "labels": {"team": "a"}, "targets": [{"name": "web-1", "scheme": "http", "address": "10.0.0.5:5670", "metricsPath": "/m"}]}]}"#;
     let expected = "__address__=10.0.0.5:5670 __metrics_path__=/m kuma_mesh=default kuma_dataplane=web-1 kuma_label_team=a instance=web-1";
-    let answers = [("/v3/discovery:monitoringassignments", assignments)];
-    check(&found("kuma_sd_configs: [{server: 'http://SERVER', client_id: c}]", &answers).await, &[expected]);
+    let responses = [("/v3/discovery:monitoringassignments", assignments)];
+    check(
+        &found("kuma_sd_configs: [{server: 'http://SERVER', client_id: c}]", &responses).await,
+        &[expected],
+    );
 }
 
 #[tokio::test]
@@ -273,12 +276,12 @@ async fn the_answers_of_a_refresh_share_one_limit() {
     let sources = ValueSources { base_dir: Path::new("/"), variable: &|_| None };
     let config = Config::parse(&text, sources).expect("a configuration");
     let DiscoveryConfig::Docker(list) = &config.scrape_configs[0].discoveries[0] else { panic!("{text}") };
-    let mut finder = ListFinder::new(list);
-    finder.asker.bytes_left = 3;
-    finder.asker.get::<Value>("/networks").await.expect("two bytes fit");
-    let refusal = finder.asker.get::<Value>("/networks").await.expect_err("four do not");
+    let mut discoverer = ListDiscoverer::new(list);
+    discoverer.asker.bytes_left = 3;
+    discoverer.asker.get::<Value>("/networks").await.expect("two bytes fit");
+    let refusal = discoverer.asker.get::<Value>("/networks").await.expect_err("four do not");
     assert!(refusal.contains("the answers of one refresh"), "{refusal}");
-    finder.look().await.expect("each refresh has the whole limit");
+    discoverer.look().await.expect("each refresh has the whole limit");
     serving.abort();
 }
 

@@ -202,7 +202,7 @@ impl ListProvider for Azure {
 async fn token(asker: &mut ListClient, login: &AzureLogin) -> Result<String, String> {
     let resource = format!("https://{}/", asker.server.address);
     let before = asker.headers.clone();
-    let answer = match &login.method {
+    let response = match &login.method {
         AzureMethod::OAuth { tenant_id, client_id, client_secret } => {
             let secret = read_source(client_secret).await.map_err(|error| error.to_string())?;
             let proof = format!("client_secret={}", escape_query(&secret));
@@ -232,8 +232,8 @@ async fn token(asker: &mut ListClient, login: &AzureLogin) -> Result<String, Str
         }
     };
     asker.headers = before;
-    let answer: Value = serde_json::from_slice(&answer?).map_err(|error| error.to_string())?;
-    Ok(text(&answer["access_token"]).to_owned())
+    let response: Value = serde_json::from_slice(&response?).map_err(|error| error.to_string())?;
+    Ok(text(&response["access_token"]).to_owned())
 }
 
 /// Requests a token with an application's credentials.
@@ -259,9 +259,9 @@ async fn all(asker: &mut ListClient, path_and_query: &str) -> Result<Vec<Value>,
     let mut found = Vec::new();
     let mut url = asker.url(path_and_query);
     for _ in 0..PAGES_MAX {
-        let mut answer: Value = asker.get_url(&url).await?;
-        found.extend(answer["value"].as_array_mut().map(std::mem::take).unwrap_or_default());
-        match text(&answer["nextLink"]) {
+        let mut response: Value = asker.get_url(&url).await?;
+        found.extend(response["value"].as_array_mut().map(std::mem::take).unwrap_or_default());
+        match text(&response["nextLink"]) {
             "" => break,
             next => url = HttpUrl::parse(next)?,
         }

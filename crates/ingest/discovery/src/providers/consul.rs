@@ -21,13 +21,13 @@ pub(crate) use self::keys::{ConsulDiscovery, ConsulKeys};
 use crate::group::{ADDRESS, LabelMap, TargetGroup, join_host_port, sanitized};
 use crate::lenient::lenient;
 use crate::providers::http::{AGENT, get};
-use crate::refresh::{FoundParts, PeriodicFinder, in_time};
+use crate::refresh::{FoundParts, PeriodicDiscoverer, in_time};
 
 /// How many services are asked for at a time.
 const SESSIONS: usize = 8;
 
 /// Discovers the targets of one agent.
-pub(crate) struct ConsulFinder {
+pub(crate) struct ConsulDiscoverer {
     sessions: Vec<HttpSession>,
     agent: ConsulAgent,
     /// The agent's own data centre, once it has reported it.
@@ -83,7 +83,7 @@ lenient! {
         status: String,
     }
     /// The agent's description of itself.
-    AgentFacts {
+    AgentMetadata {
         #[serde(rename = "Config")]
         config: AgentConfig,
     }
@@ -93,7 +93,7 @@ lenient! {
     }
 }
 
-impl ConsulFinder {
+impl ConsulDiscoverer {
     pub(crate) fn new(catalogue: &ConsulDiscovery) -> Self {
         let mut headers = HeaderMap::from_iter([(USER_AGENT, AGENT)]);
         let token = catalogue.token.as_ref().and_then(|token| HeaderValue::from_str(token.expose()).ok());
@@ -177,7 +177,7 @@ impl ConsulAgent {
     }
 }
 
-impl PeriodicFinder for ConsulFinder {
+impl PeriodicDiscoverer for ConsulDiscoverer {
     fn interval(&self) -> Duration {
         Duration::from_millis(self.agent.catalogue.refresh_interval_ms)
     }
@@ -188,8 +188,8 @@ impl PeriodicFinder for ConsulFinder {
         let agent = &self.agent;
         let first = &mut self.sessions[0];
         if self.datacenter.is_none() {
-            let facts: AgentFacts = agent.ask(first, "/v1/agent/self", &[]).await?;
-            self.datacenter = Some(facts.config.datacenter);
+            let metadata: AgentMetadata = agent.ask(first, "/v1/agent/self", &[]).await?;
+            self.datacenter = Some(metadata.config.datacenter);
         }
         let datacenter = self.datacenter.as_deref().unwrap_or_default();
         let names = Mutex::new(agent.services(first).await?.into_iter());
@@ -307,8 +307,8 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let server = format!("http://{}/x", listener.local_addr().expect("bound"));
         let serving = tokio::spawn(async move { axum::serve(listener, router).await.expect("it serves") });
-        let mut finder = ConsulFinder::new(&catalogue(&server));
-        let found = finder.look().await.expect("it answers");
+        let mut discoverer = ConsulDiscoverer::new(&catalogue(&server));
+        let found = discoverer.look().await.expect("it answers");
         assert_eq!(found.keys().collect::<Vec<_>>(), ["web"]);
         let found = found["web"].as_ref().expect("its instances");
         assert_eq!(found[0].labels.to_string(), r#"{__meta_consul_dc="dc1", __meta_consul_service="web"}"#);
@@ -334,7 +334,7 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let server = format!("http://{}", listener.local_addr().expect("bound"));
         let serving = tokio::spawn(async move { axum::serve(listener, router).await.expect("it serves") });
-        let mut finder = ConsulFinder::new(&ConsulDiscovery {
+        let mut discoverer = ConsulDiscoverer::new(&ConsulDiscovery {
             datacenter: Some("dc1".to_owned()),
             services: ["web", "slow", "broken", "gone"].map(str::to_owned).to_vec(),
             tags: Vec::new(),
@@ -343,9 +343,9 @@ mod tests {
             filter: Some("a".to_owned()),
             ..catalogue(&server)
         });
-        let found = finder.look().await.expect("it answers");
-        let told: Vec<_> = found.iter().map(|(name, found)| (name.as_str(), found.is_ok())).collect();
-        assert_eq!(told, [("broken", false), ("slow", false), ("web", true)]);
+        let found = discoverer.look().await.expect("it answers");
+        let reported: Vec<_> = found.iter().map(|(name, found)| (name.as_str(), found.is_ok())).collect();
+        assert_eq!(reported, [("broken", false), ("slow", false), ("web", true)]);
         serving.abort();
     }
 }

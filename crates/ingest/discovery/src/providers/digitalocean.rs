@@ -54,9 +54,9 @@ impl ListProvider for DigitalOcean {
 async fn all(asker: &mut ListClient, list: &str) -> Result<Vec<Value>, String> {
     let mut found = Vec::new();
     for page in 1..=PAGES_MAX {
-        let mut answer: Value = asker.get(&format!("/v2/{list}?page={page}&per_page=200")).await?;
-        found.extend(answer[list].as_array_mut().map(std::mem::take).unwrap_or_default());
-        if answer.pointer("/links/pages/next").is_none() {
+        let mut response: Value = asker.get(&format!("/v2/{list}?page={page}&per_page=200")).await?;
+        found.extend(response[list].as_array_mut().map(std::mem::take).unwrap_or_default());
+        if response.pointer("/links/pages/next").is_none() {
             break;
         }
     }

@@ -15,8 +15,8 @@ use super::{Provider, ProviderCheck};
 use crate::DiscoveryError;
 use crate::group::{ADDRESS, LabelMap, TargetGroup, join_host_port};
 use crate::kubernetes::KubernetesClusters;
-use crate::refresh::{FoundParts, PeriodicFinder, in_time, refresh};
-use crate::sink::FinderOutput;
+use crate::refresh::{FoundParts, PeriodicDiscoverer, in_time, refresh};
+use crate::sink::DiscovererOutput;
 
 /// How often names are looked up.
 const REFRESH_MS: u64 = 30_000;
@@ -59,27 +59,27 @@ impl Provider for DnsDiscovery {
     type Keys = DnsKeys;
 
     fn read(keys: DnsKeys, check: &mut ProviderCheck<'_>) -> Option<Self> {
-        let place = check.path;
+        let path = check.path;
         let refresh_interval_ms = check.refresh_interval_ms(keys.refresh_interval.as_ref(), REFRESH_MS);
         let record_type =
-            check.errors.convert(&place.key("type"), keys.r#type.as_ref(), parse).unwrap_or_default();
+            check.errors.convert(&path.key("type"), keys.r#type.as_ref(), parse).unwrap_or_default();
         let names = texts(keys.names);
         if names.is_empty() {
-            check.errors.add(place, "DNS-SD config must contain at least one SRV record name");
+            check.errors.add(path, "DNS-SD config must contain at least one SRV record name");
         }
         let port = keys.port.unwrap_or(0);
         if port == 0 && record_type != DnsRecordType::Srv {
-            check.errors.add(place, "a port is required in DNS-SD configs for all record types except SRV");
+            check.errors.add(path, "a port is required in DNS-SD configs for all record types except SRV");
         }
         Some(Self { names, record_type, port, refresh_interval_ms })
     }
 
-    fn place(&self) -> String {
+    fn description(&self) -> String {
         self.names.join(", ")
     }
 
-    async fn run(&self, _: &KubernetesClusters, sink: &mut FinderOutput) {
-        refresh(DnsFinder::new(self), sink).await;
+    async fn run(&self, _: &KubernetesClusters, sink: &mut DiscovererOutput) {
+        refresh(DnsDiscoverer::new(self), sink).await;
     }
 }
 
@@ -95,17 +95,17 @@ fn parse(text: &str) -> Result<DnsRecordType, String> {
 }
 
 /// Discovers targets by DNS queries.
-pub(crate) struct DnsFinder {
+pub(crate) struct DnsDiscoverer {
     names: DnsDiscovery,
 }
 
-impl DnsFinder {
+impl DnsDiscoverer {
     pub(crate) fn new(names: &DnsDiscovery) -> Self {
         Self { names: names.clone() }
     }
 }
 
-impl PeriodicFinder for DnsFinder {
+impl PeriodicDiscoverer for DnsDiscoverer {
     fn interval(&self) -> Duration {
         Duration::from_millis(self.names.refresh_interval_ms)
     }

@@ -158,8 +158,8 @@ pub(super) fn host(host: &str, http: &mut HttpClient, check: &mut ProviderCheck<
 /// Writes Docker's filters as a parameter.
 pub(super) fn filters(filters: Option<Vec<Option<Filter>>>, check: &mut ProviderCheck<'_>) -> String {
     let mut map = serde_json::Map::new();
-    for (place, filter) in check.errors.items(&check.path.key("filters"), filters, "filter") {
-        filter.report(&place, check.errors);
+    for (path, filter) in check.errors.items(&check.path.key("filters"), filters, "filter") {
+        filter.report(&path, check.errors);
         let values = map.entry(&filter.name).or_insert_with(|| serde_json::json!({}));
         for value in texts(filter.values) {
             values[value] = true.into();

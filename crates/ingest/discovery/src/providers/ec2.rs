@@ -16,15 +16,15 @@ use self::api::{Instance, Instances, Reservation, Zones};
 use super::{Filter, Provider, ProviderCheck};
 use crate::group::{ADDRESS, LabelMap, TargetGroup, TargetTotals, join_host_port, sanitized};
 use crate::kubernetes::KubernetesClusters;
-use crate::refresh::{FoundParts, PeriodicFinder, refresh, whole};
-use crate::sink::FinderOutput;
+use crate::refresh::{FoundParts, PeriodicDiscoverer, refresh, whole};
+use crate::sink::DiscovererOutput;
 
-/// How many instances one answer has.
+/// How many instances one response has.
 const PAGE_INSTANCES: u32 = 1000;
 /// How many pages are read: a server whose pages lead to themselves must not be asked for ever. Filters can leave pages
 /// nearly empty, so this is far more than the allowed targets fill.
 const PAGES_MAX: usize = 10_000;
-/// The longest answer that is read.
+/// The longest response that is read.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// The version of the API.
 const VERSION: &str = "2016-11-15";
@@ -83,7 +83,7 @@ impl Provider for Ec2Discovery {
     type Keys = Ec2Keys;
 
     fn read(keys: Ec2Keys, check: &mut ProviderCheck<'_>) -> Option<Self> {
-        let place = check.path;
+        let path = check.path;
         let http = check.http(keys.http);
         let mut signature = Sigv4::default();
         signature.region = keys.region;
@@ -92,13 +92,13 @@ impl Provider for Ec2Discovery {
         signature.profile = keys.profile;
         signature.role_arn = keys.role_arn;
         signature.external_id = keys.external_id;
-        let sigv4 = config::http_client::sigv4::build(signature, "ec2", &http, place, check.errors);
+        let sigv4 = config::http_client::sigv4::build(signature, "ec2", &http, path, check.errors);
         let mut filters = Vec::new();
-        for (place, filter) in check.errors.items(&place.key("filters"), keys.filters, "filter") {
-            filter.report(&place, check.errors);
+        for (path, filter) in check.errors.items(&path.key("filters"), keys.filters, "filter") {
+            filter.report(&path, check.errors);
             let filter = Ec2Filter { name: filter.name, values: texts(filter.values) };
             if filter.values.is_empty() {
-                check.errors.add(&place, "EC2 SD configuration filter values cannot be empty");
+                check.errors.add(&path, "EC2 SD configuration filter values cannot be empty");
             }
             filters.push(filter);
         }
@@ -111,7 +111,7 @@ impl Provider for Ec2Discovery {
             }
         };
         Some(Self {
-            endpoint: check.errors.convert(&place.key("endpoint"), endpoint.as_ref(), parse),
+            endpoint: check.errors.convert(&path.key("endpoint"), endpoint.as_ref(), parse),
             sigv4: Box::new(sigv4),
             port: keys.port.unwrap_or(PORT),
             filters,
@@ -120,12 +120,12 @@ impl Provider for Ec2Discovery {
         })
     }
 
-    fn place(&self) -> String {
+    fn description(&self) -> String {
         self.sigv4.region.clone().unwrap_or_else(|| "own region".to_owned())
     }
 
-    async fn run(&self, _: &KubernetesClusters, sink: &mut FinderOutput) {
-        refresh(Ec2Finder::new(self), sink).await;
+    async fn run(&self, _: &KubernetesClusters, sink: &mut DiscovererOutput) {
+        refresh(Ec2Discoverer::new(self), sink).await;
     }
 
     fn missing_credentials(&self) -> Option<&'static str> {
@@ -134,7 +134,7 @@ impl Provider for Ec2Discovery {
 }
 
 /// Discovers the instances of one region.
-pub(crate) struct Ec2Finder {
+pub(crate) struct Ec2Discoverer {
     instances: Ec2Discovery,
     client: Arc<HttpClientSettings>,
     session: HttpSession,
@@ -149,7 +149,7 @@ struct Ec2Region {
     zones: Vec<(String, String)>,
 }
 
-impl Ec2Finder {
+impl Ec2Discoverer {
     pub(crate) fn new(instances: &Ec2Discovery) -> Self {
         let client = HttpClientSettings::new(&instances.sigv4.sign(&instances.http));
         let session = HttpSession::new(Arc::clone(&client));
@@ -168,21 +168,22 @@ impl Ec2Finder {
         Ok(region)
     }
 
-    /// Sends a signed form and returns the XML of the answer.
+    /// Sends a signed form and returns the XML of the response.
     async fn ask(&mut self, region: &Ec2Region, form: String) -> Result<String, String> {
         let kind = HeaderValue::from_static("application/x-www-form-urlencoded; charset=utf-8");
         let headers = HeaderMap::from_iter([(CONTENT_TYPE, kind)]);
         let body = format!("{form}&Version={VERSION}").into();
         let request =
             HttpRequestHead { method: Method::POST, url: &region.endpoint, headers: &headers, body };
-        let answer = self.session.send(request).await.map_err(|error| error.to_string())?;
-        let status = answer.status();
-        let text = self.session.read(answer, RESPONSE_BYTES_MAX).await.map_err(|error| error.to_string())?;
+        let response = self.session.send(request).await.map_err(|error| error.to_string())?;
+        let status = response.status();
+        let text =
+            self.session.read(response, RESPONSE_BYTES_MAX).await.map_err(|error| error.to_string())?;
         let text = String::from_utf8(text).map_err(|error| error.to_string())?;
         if status == StatusCode::OK {
             Ok(text)
         } else {
-            Err(api::fault(&text).unwrap_or_else(|| status.to_string()))
+            Err(api::error_message(&text).unwrap_or_else(|| status.to_string()))
         }
     }
 
@@ -223,7 +224,7 @@ impl Ec2Finder {
     }
 }
 
-impl PeriodicFinder for Ec2Finder {
+impl PeriodicDiscoverer for Ec2Discoverer {
     fn interval(&self) -> Duration {
         Duration::from_millis(self.instances.refresh_interval_ms)
     }

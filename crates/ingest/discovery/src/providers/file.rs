@@ -14,7 +14,7 @@ use super::{Provider, ProviderCheck};
 use crate::DiscoveryError;
 use crate::group::{TargetGroup, check_groups, check_text, from_json, listed};
 use crate::kubernetes::KubernetesClusters;
-use crate::sink::FinderOutput;
+use crate::sink::DiscovererOutput;
 
 /// How often the files are checked for changes.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
@@ -40,27 +40,27 @@ impl Provider for FileDiscovery {
     type Keys = FileKeys;
 
     fn read(keys: FileKeys, check: &mut ProviderCheck<'_>) -> Option<Self> {
-        let place = check.path;
+        let path = check.path;
         let refresh_interval_ms = check.refresh_interval_ms(keys.refresh_interval.as_ref(), REFRESH_MS);
         let mut files = Vec::new();
         for (index, file) in keys.files.into_iter().flatten().enumerate() {
             if !is_pattern(&file.value) {
                 let message = format!("path name {} is not valid for file discovery", quote(&file.value));
-                check.errors.at(&place.key("files").index(index), &file, message);
+                check.errors.at(&path.key("files").index(index), &file, message);
             }
             files.push(check.sources.base_dir.join(file.value));
         }
         if files.is_empty() {
-            check.errors.add(place, "file service discovery config must contain at least one path name");
+            check.errors.add(path, "file service discovery config must contain at least one path name");
         }
         Some(Self { files, refresh_interval_ms })
     }
 
-    fn place(&self) -> String {
+    fn description(&self) -> String {
         self.files.iter().map(|file| file.display().to_string()).collect::<Vec<_>>().join(", ")
     }
 
-    async fn run(&self, _: &KubernetesClusters, sink: &mut FinderOutput) {
+    async fn run(&self, _: &KubernetesClusters, sink: &mut DiscovererOutput) {
         run(self, sink).await;
     }
 }
@@ -92,7 +92,7 @@ struct TargetFile {
 }
 
 /// Follows the files for ever.
-pub(crate) async fn run(files: &FileDiscovery, sink: &mut FinderOutput) {
+pub(crate) async fn run(files: &FileDiscovery, sink: &mut DiscovererOutput) {
     let mut state = TargetFiles::default();
     loop {
         let patterns = files.clone();
@@ -104,8 +104,8 @@ pub(crate) async fn run(files: &FileDiscovery, sink: &mut FinderOutput) {
         state = looked;
         if changed {
             let groups = state.known.values().flat_map(|known| known.groups.iter().cloned()).collect();
-            let faults = state.known.values().filter_map(|known| known.error.as_deref());
-            sink.tell(groups, state.error.as_deref().into_iter().chain(faults).next());
+            let errors = state.known.values().filter_map(|known| known.error.as_deref());
+            sink.tell(groups, state.error.as_deref().into_iter().chain(errors).next());
         }
         tokio::time::sleep(LOOK_PAUSE).await;
     }
@@ -119,7 +119,7 @@ impl TargetFiles {
         let reads_all = self.read_all.is_none_or(|last| last.elapsed() >= interval);
         let mut before = std::mem::take(&mut self.known);
         let mut changed = reads_all;
-        let fault_before = self.error.take();
+        let error_before = self.error.take();
         for pattern in &files.files {
             let paths = expand(pattern).unwrap_or_else(|error| {
                 self.error = Some(error.to_string());
@@ -133,7 +133,7 @@ impl TargetFiles {
                     known.looked = looks;
                     match read(&path) {
                         Ok(groups) => (known.groups, known.error) = (groups, None),
-                        Err(fault) => known.error = Some(format!("{}: {fault}", path.display())),
+                        Err(failure) => known.error = Some(format!("{}: {failure}", path.display())),
                     }
                 }
                 self.known.insert(path, known);
@@ -146,7 +146,7 @@ impl TargetFiles {
             // The pattern may still match some of the known files.
             self.known.extend(std::mem::take(&mut before));
         }
-        changed || !before.is_empty() || self.error != fault_before
+        changed || !before.is_empty() || self.error != error_before
     }
 }
 
@@ -178,7 +178,7 @@ mod tests {
 
     use super::*;
 
-    fn told(files: &TargetFiles) -> Vec<String> {
+    fn reported(files: &TargetFiles) -> Vec<String> {
         let groups = files.known.values().flat_map(|known| &known.groups);
         let targets = groups.flat_map(|group| group.targets.iter().map(|target| (target, &group.labels)));
         targets
@@ -211,11 +211,11 @@ mod tests {
         };
         let mut state = TargetFiles::default();
         assert!(state.look(&files));
-        assert_eq!(told(&state), Vec::<String>::new());
+        assert_eq!(reported(&state), Vec::<String>::new());
         fs::write(&yaml, "- targets: ['a:1', 'b:2']\n  labels: {zone: x}\n").expect("a file");
         fs::write(&json, r#"[{"targets": ["c:3"]}]"#).expect("a file");
         assert!(state.look(&files));
-        assert_eq!(told(&state), ["a:1 x", "b:2 x", "c:3 "]);
+        assert_eq!(reported(&state), ["a:1 x", "b:2 x", "c:3 "]);
         let group = &state.known[&yaml].groups[0];
         assert_eq!(group.labels.get("__meta_filepath"), yaml.display().to_string());
         assert!(!state.look(&files));
@@ -223,8 +223,8 @@ mod tests {
         fs::write(&yaml, "- targets: 5").expect("a file");
         fs::remove_file(&json).expect("it is there");
         assert!(state.look(&files));
-        assert_eq!(told(&state), ["a:1 x", "b:2 x"]);
-        assert!(state.known[&yaml].error.as_deref().is_some_and(|fault| fault.contains("a list")));
+        assert_eq!(reported(&state), ["a:1 x", "b:2 x"]);
+        assert!(state.known[&yaml].error.as_deref().is_some_and(|error| error.contains("a list")));
         assert!(!state.look(&files));
     }
 

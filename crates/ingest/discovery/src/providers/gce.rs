@@ -117,9 +117,10 @@ impl ListProvider for Gce {
         let mut targets = Vec::new();
         let mut page = String::new();
         for _ in 0..PAGES_MAX {
-            let answer: Value = asker.get(&format!("{path}?{filter}{page}")).await?;
-            targets.extend(items(&answer["items"]).filter_map(|instance| target(instance, self, self.port)));
-            match text(&answer["nextPageToken"]) {
+            let response: Value = asker.get(&format!("{path}?{filter}{page}")).await?;
+            targets
+                .extend(items(&response["items"]).filter_map(|instance| target(instance, self, self.port)));
+            match text(&response["nextPageToken"]) {
                 "" => break,
                 next => page = format!("&pageToken={}", escape_query(next)),
             }
@@ -181,13 +182,13 @@ fn account(text: &str) -> Result<HttpClient, String> {
 async fn token(asker: &mut ListClient) -> Result<String, String> {
     asker.headers.remove(AUTHORIZATION);
     asker.set_header(HeaderName::from_static("metadata-flavor"), "Google")?;
-    let answer = asker.send(Method::GET, &HttpUrl::parse(MACHINE)?, Bytes::new()).await?;
-    let answer: Value = serde_json::from_slice(&answer).map_err(|error| error.to_string())?;
-    Ok(text(&answer["access_token"]).to_owned())
+    let response = asker.send(Method::GET, &HttpUrl::parse(MACHINE)?, Bytes::new()).await?;
+    let response: Value = serde_json::from_slice(&response).map_err(|error| error.to_string())?;
+    Ok(text(&response["access_token"]).to_owned())
 }
 
 /// Creates a target from an instance; `None` without a network.
-fn target(instance: &Value, place: &Gce, port: u16) -> Option<ListedTarget> {
+fn target(instance: &Value, config: &Gce, port: u16) -> Option<ListedTarget> {
     let interface = items(&instance["networkInterfaces"]).next()?;
     let mut labels = found(
         "__meta_gce_",
@@ -203,10 +204,10 @@ fn target(instance: &Value, place: &Gce, port: u16) -> Option<ListedTarget> {
             ("private_ip", "/networkInterfaces/0/networkIP"),
         ],
     );
-    labels.set("__meta_gce_project", &place.project);
+    labels.set("__meta_gce_project", &config.project);
     add_interfaces(&mut labels, instance);
     labels
-        .set("__meta_gce_tags", enclosed(items(&instance["tags"]["items"]).map(text), &place.tag_separator));
+        .set("__meta_gce_tags", enclosed(items(&instance["tags"]["items"]).map(text), &config.tag_separator));
     for entry in items(&instance["metadata"]["items"]) {
         labels.set(format!("__meta_gce_metadata_{}", sanitized(text(&entry["key"]))), text(&entry["value"]));
     }

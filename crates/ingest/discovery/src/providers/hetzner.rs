@@ -64,9 +64,9 @@ impl ListProvider for Hetzner {
 async fn all(asker: &mut ListClient, list: &str, condition: &str) -> Result<Vec<Value>, String> {
     let mut found = Vec::new();
     for page in 1..=PAGES_MAX {
-        let mut answer: Value = asker.get(&format!("/{list}?page={page}&per_page=50{condition}")).await?;
-        found.extend(answer[list].as_array_mut().map(std::mem::take).unwrap_or_default());
-        if answer.pointer("/meta/pagination/next_page").is_none_or(Value::is_null) {
+        let mut response: Value = asker.get(&format!("/{list}?page={page}&per_page=50{condition}")).await?;
+        found.extend(response[list].as_array_mut().map(std::mem::take).unwrap_or_default());
+        if response.pointer("/meta/pagination/next_page").is_none_or(Value::is_null) {
             break;
         }
     }
@@ -109,7 +109,7 @@ fn cloud_target(server: &Value, networks: &BTreeMap<String, &str>, port: u16) ->
             ("hcloud_image_os_flavor", "/image/os_flavor"),
         ],
     );
-    // The location is inside the data centre, or beside it in newer answers.
+    // The location is inside the data centre, or beside it in newer responses.
     let location = found(
         "__meta_hetzner_hcloud_",
         &server["location"],
@@ -126,10 +126,10 @@ fn cloud_target(server: &Value, networks: &BTreeMap<String, &str>, port: u16) ->
     let memory = server.pointer("/server_type/memory").and_then(Value::as_f64).unwrap_or(0.0);
     labels.set("__meta_hetzner_hcloud_memory_size_gb", (memory as u64).to_string());
     labels.set("__meta_hetzner_role", "hcloud");
-    for place in items(&server["private_net"]) {
-        if let Some(name) = networks.get(&text_of(&place["network"])) {
+    for network in items(&server["private_net"]) {
+        if let Some(name) = networks.get(&text_of(&network["network"])) {
             let name = format!("__meta_hetzner_hcloud_private_ipv4_{}", sanitized(name));
-            labels.set(name, text(&place["ip"]));
+            labels.set(name, text(&network["ip"]));
         }
     }
     add_map(&mut labels, "__meta_hetzner_hcloud_label_", &server["labels"]);

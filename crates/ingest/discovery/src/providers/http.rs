@@ -12,8 +12,8 @@ use http_client::{HttpClientSettings, HttpRequestHead, HttpResponse, HttpSession
 use super::{Provider, ProviderCheck};
 use crate::group::{from_json, listed};
 use crate::kubernetes::KubernetesClusters;
-use crate::refresh::{FoundParts, PeriodicFinder, refresh, whole};
-use crate::sink::FinderOutput;
+use crate::refresh::{FoundParts, PeriodicDiscoverer, refresh, whole};
+use crate::sink::DiscovererOutput;
 
 /// The user agent of this process.
 pub(crate) const AGENT: HeaderValue = HeaderValue::from_static(concat!("Norn/", env!("CARGO_PKG_VERSION")));
@@ -48,34 +48,34 @@ impl Provider for HttpDiscovery {
     type Keys = HttpSdKeys;
 
     fn read(keys: HttpSdKeys, check: &mut ProviderCheck<'_>) -> Option<Self> {
-        let place = check.path;
+        let path = check.path;
         let url = keys.url.filter(|url| !url.value.is_empty());
         if url.is_none() {
-            check.errors.add(&place.key("url"), "URL is missing");
+            check.errors.add(&path.key("url"), "URL is missing");
         }
         let refresh_interval_ms = check.refresh_interval_ms(keys.refresh_interval.as_ref(), REFRESH_MS);
         let http = check.http(keys.http);
-        let parsed = check.errors.convert(&place.key("url"), url.as_ref(), HttpUrl::parse)?;
+        let parsed = check.errors.convert(&path.key("url"), url.as_ref(), HttpUrl::parse)?;
         Some(Self { url: parsed, url_text: without_password(&url?.value), refresh_interval_ms, http })
     }
 
-    fn place(&self) -> String {
+    fn description(&self) -> String {
         self.url_text.clone()
     }
 
-    async fn run(&self, _: &KubernetesClusters, sink: &mut FinderOutput) {
-        refresh(HttpFinder::new(self), sink).await;
+    async fn run(&self, _: &KubernetesClusters, sink: &mut DiscovererOutput) {
+        refresh(HttpDiscoverer::new(self), sink).await;
     }
 }
 
 /// Discovers the targets that one server lists.
-pub(crate) struct HttpFinder {
+pub(crate) struct HttpDiscoverer {
     server: HttpDiscovery,
     session: HttpSession,
     headers: HeaderMap,
 }
 
-impl HttpFinder {
+impl HttpDiscoverer {
     pub(crate) fn new(server: &HttpDiscovery) -> Self {
         let seconds = (server.refresh_interval_ms as f64 / 1000.0).to_string();
         let seconds = HeaderValue::from_str(&seconds).expect("a number is ASCII");
@@ -91,21 +91,22 @@ impl HttpFinder {
     }
 }
 
-impl PeriodicFinder for HttpFinder {
+impl PeriodicDiscoverer for HttpDiscoverer {
     fn interval(&self) -> Duration {
         Duration::from_millis(self.server.refresh_interval_ms)
     }
 
     async fn look(&mut self) -> Result<FoundParts, String> {
-        let answer = send(&mut self.session, &self.server.url, &self.headers).await?;
-        if answer.status() != StatusCode::OK {
-            return Err(format!("server returned HTTP status {}", answer.status()));
+        let response = send(&mut self.session, &self.server.url, &self.headers).await?;
+        if response.status() != StatusCode::OK {
+            return Err(format!("server returned HTTP status {}", response.status()));
         }
-        let content_type = answer.header(CONTENT_TYPE).trim().to_owned();
+        let content_type = response.header(CONTENT_TYPE).trim().to_owned();
         if !is_json(&content_type) {
             return Err(format!("unsupported content type {content_type:?}"));
         }
-        let text = self.session.read(answer, RESPONSE_BYTES_MAX).await.map_err(|error| error.to_string())?;
+        let text =
+            self.session.read(response, RESPONSE_BYTES_MAX).await.map_err(|error| error.to_string())?;
         let groups = from_json(text)?;
         let listed = |group| listed(group, "__meta_url", &self.server.url_text);
         Ok(whole(groups.into_iter().map(listed).collect()))
@@ -123,9 +124,9 @@ pub(crate) async fn get(
     url: &HttpUrl,
     headers: &HeaderMap,
 ) -> Result<(StatusCode, Vec<u8>), String> {
-    let answer = send(session, url, headers).await?;
-    let status = answer.status();
-    let text = session.read(answer, RESPONSE_BYTES_MAX).await.map_err(|error| error.to_string())?;
+    let response = send(session, url, headers).await?;
+    let status = response.status();
+    let text = session.read(response, RESPONSE_BYTES_MAX).await.map_err(|error| error.to_string())?;
     Ok((status, text))
 }
 
@@ -151,7 +152,7 @@ mod tests {
         type Said = (StatusCode, &'static str, &'static str);
         let says: Arc<Mutex<Said>> = Arc::new(Mutex::new((StatusCode::OK, "application/json", "[]")));
         let said = says.clone();
-        let answer = move |headers: HeaderMap| {
+        let respond = move |headers: HeaderMap| {
             assert_eq!(headers["x-prometheus-refresh-interval-seconds"], "1.5");
             let (status, kind, text) = *said.lock().expect("no panic under it");
             async move { (status, [(CONTENT_TYPE, kind)], text) }
@@ -159,18 +160,19 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let url = format!("http://{}/targets?x=1", listener.local_addr().expect("bound"));
         let server = tokio::spawn(async move {
-            axum::serve(listener, Router::new().route("/targets", get(answer))).await.expect("it serves");
+            axum::serve(listener, Router::new().route("/targets", get(respond))).await.expect("it serves");
         });
-        let mut finder = HttpFinder::new(&HttpDiscovery {
+        let mut discoverer = HttpDiscoverer::new(&HttpDiscovery {
             url: HttpUrl::parse(&url).expect("a URL"),
             url_text: url.clone(),
             refresh_interval_ms: 1500,
             http: HttpClient::default(),
         });
-        assert_eq!(finder.look().await, Ok(whole(Vec::new())));
+        assert_eq!(discoverer.look().await, Ok(whole(Vec::new())));
         let list = r#"[{"targets": ["a:1"], "labels": {"b": "c"}}]"#;
         *says.lock().expect("no panic under it") = (StatusCode::OK, "application/json; charset=UTF-8", list);
-        let found = finder.look().await.expect("a list").remove("").expect("the only part").expect("groups");
+        let found =
+            discoverer.look().await.expect("a list").remove("").expect("the only part").expect("groups");
         assert_eq!(found[0].targets[0].to_string(), r#"{__address__="a:1"}"#);
         assert_eq!((found[0].labels.get("__meta_url"), found[0].labels.get("b")), (url.as_str(), "c"));
         for (status, kind, text, reason) in [
@@ -179,7 +181,7 @@ mod tests {
             (StatusCode::OK, "application/json", "[null]", "a blank group of targets"),
         ] {
             *says.lock().expect("no panic under it") = (status, kind, text);
-            assert_eq!(finder.look().await, Err(reason.to_owned()));
+            assert_eq!(discoverer.look().await, Err(reason.to_owned()));
         }
         server.abort();
     }

@@ -43,7 +43,7 @@ pub struct Kuma {
     /// The host name by default.
     client_id: Option<String>,
     fetch_timeout_ms: u64,
-    /// Filled only in the copy that a finder owns.
+    /// Filled only in the copy that a discoverer owns.
     known: LastResponse,
 }
 
@@ -102,13 +102,13 @@ async fn look(
         StatusCode::OK => {}
         status => return Err(format!("{url}: {status}")),
     }
-    let answer: Value = serde_json::from_slice(&body).map_err(|error| format!("{url}: {error}"))?;
+    let response: Value = serde_json::from_slice(&body).map_err(|error| format!("{url}: {error}"))?;
     // Protobuf's JSON may write names in camel case or snake case.
-    let either = |one: &str, other: &str| text(answer.get(one).unwrap_or(&answer[other])).to_owned();
+    let either = |one: &str, other: &str| text(response.get(one).unwrap_or(&response[other])).to_owned();
     *known = LastResponse {
         version: either("versionInfo", "version_info"),
         nonce: either("nonce", "nonce"),
-        targets: items(&answer["resources"]).flat_map(targets).collect(),
+        targets: items(&response["resources"]).flat_map(targets).collect(),
     };
     Ok(known.targets.clone())
 }

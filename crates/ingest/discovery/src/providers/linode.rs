@@ -66,9 +66,9 @@ impl ListProvider for Linode {
 async fn all(asker: &mut ListClient, path: &str) -> Result<Vec<Value>, String> {
     let mut found = Vec::new();
     for page in 1..=PAGES_MAX {
-        let mut answer: Value = asker.get(&format!("{path}?page={page}&page_size=500")).await?;
-        found.extend(answer["data"].as_array_mut().map(std::mem::take).unwrap_or_default());
-        if answer["pages"].as_u64().unwrap_or(1) <= page as u64 {
+        let mut response: Value = asker.get(&format!("{path}?page={page}&page_size=500")).await?;
+        found.extend(response["data"].as_array_mut().map(std::mem::take).unwrap_or_default());
+        if response["pages"].as_u64().unwrap_or(1) <= page as u64 {
             break;
         }
     }
@@ -112,9 +112,9 @@ fn target(instance: &Value, around: &LinodeAddresses<'_>, port: u16) -> ListedTa
     let mut private = None;
     let mut extra = Vec::new();
     for ip in items(&instance["ipv4"]).filter_map(|ip| known(text(ip))) {
-        let place = if ip["public"] == true { &mut public } else { &mut private };
-        match place {
-            None => *place = Some(ip),
+        let target = if ip["public"] == true { &mut public } else { &mut private };
+        match target {
+            None => *target = Some(ip),
             Some(_) => extra.push(text(&ip["address"])),
         }
     }

@@ -71,17 +71,17 @@ impl ListProvider for Marathon {
 
     async fn look(&mut self, asker: &mut ListClient) -> Result<Groups, String> {
         const PATH: &str = "/v2/apps/?embed=apps.tasks";
-        let mut answer = asker.get::<Value>(PATH).await;
+        let mut response = asker.get::<Value>(PATH).await;
         for other in &self.others {
-            if answer.is_ok() {
+            if response.is_ok() {
                 break;
             }
             let path_and_query = format!("{}{PATH}", other.path_and_query);
-            answer = asker.get_url(&HttpUrl { path_and_query, ..other.clone() }).await;
+            response = asker.get_url(&HttpUrl { path_and_query, ..other.clone() }).await;
         }
-        let answer = answer?;
+        let response = response?;
         let mut totals = TargetTotals::default();
-        items(&answer["apps"]).map(|app| group(app, &mut totals).map(Arc::new)).collect()
+        items(&response["apps"]).map(|app| group(app, &mut totals).map(Arc::new)).collect()
     }
 }
 

@@ -109,10 +109,10 @@ impl ListProvider for OpenStack {
         let endpoint = or_variable(keys.identity_endpoint, &["OS_AUTH_URL"]);
         if endpoint.is_empty() {
             // Prometheus starts as well, and finds nothing.
-            let place = check.path.key("identity_endpoint");
+            let path = check.path.key("identity_endpoint");
             check
                 .errors
-                .warn(format!("{place}: is missing, and OS_AUTH_URL is not set: no targets are found"));
+                .warn(format!("{path}: is missing, and OS_AUTH_URL is not set: no targets are found"));
             return None;
         }
         let source = |given: Option<SecretText>, name: &str| {
@@ -149,11 +149,11 @@ impl ListProvider for OpenStack {
     }
 }
 
-async fn look(asker: &mut ListClient, place: &OpenStack) -> Result<Vec<ListedTarget>, String> {
-    let OpenStack { role, ref login, port, .. } = *place;
+async fn look(asker: &mut ListClient, config: &OpenStack) -> Result<Vec<ListedTarget>, String> {
+    let OpenStack { role, ref login, port, .. } = *config;
     let token =
         authenticate(asker, login).await.map_err(|error| format!("could not authenticate: {error}"))?;
-    let endpoint = |kind: &str| endpoint(&token, kind, place);
+    let endpoint = |kind: &str| endpoint(&token, kind, config);
     match role {
         OpenStackRole::Hypervisor => {
             let compute = endpoint("compute")?;
@@ -167,7 +167,7 @@ async fn look(asker: &mut ListClient, place: &OpenStack) -> Result<Vec<ListedTar
             let ports = all(asker, &format!("{network}/v2.0/ports"), "ports").await?;
             let floating = all(asker, &format!("{network}/v2.0/floatingips"), "floatingips").await?;
             let floating = FloatingAddresses::new(&ports, &floating);
-            let tenants = if place.all_tenants { "?all_tenants=true" } else { "" };
+            let tenants = if config.all_tenants { "?all_tenants=true" } else { "" };
             let servers = all(asker, &format!("{compute}/servers/detail{tenants}"), "servers").await?;
             Ok(servers.iter().flat_map(|server| instance_targets(server, &floating, port)).collect())
         }
@@ -224,23 +224,23 @@ async fn authenticate(asker: &mut ListClient, login: &OpenStackLogin) -> Result<
     let url = asker.url(&format!("{version}/auth/tokens"));
     asker.set_header(CONTENT_TYPE, "application/json")?;
     let body = Bytes::from(json!({ "auth": auth }).to_string());
-    let (status, headers, answer) = asker.exchange(Method::POST, &url, body).await?;
+    let (status, headers, response) = asker.exchange(Method::POST, &url, body).await?;
     let token = headers.get("x-subject-token").and_then(|token| token.to_str().ok());
     let token = token.filter(|_| status.is_success()).ok_or_else(|| format!("{url}: {status}"))?;
     asker.set_header(HeaderName::from_static("x-auth-token"), token)?;
-    serde_json::from_slice(&answer).map_err(|error| format!("{url}: {error}"))
+    serde_json::from_slice(&response).map_err(|error| format!("{url}: {error}"))
 }
 
 /// Returns the URL of a service, from the catalogue that comes with a token.
-fn endpoint(token: &Value, kind: &str, place: &OpenStack) -> Result<String, String> {
+fn endpoint(token: &Value, kind: &str, config: &OpenStack) -> Result<String, String> {
     let services = items(&token["token"]["catalog"]).filter(|service| service["type"] == kind);
     let mut endpoints = services.flat_map(|service| items(&service["endpoints"]));
     let found = endpoints.find(|endpoint| {
-        endpoint["interface"] == place.availability
-            && (endpoint["region"] == place.region || endpoint["region_id"] == place.region)
+        endpoint["interface"] == config.availability
+            && (endpoint["region"] == config.region || endpoint["region_id"] == config.region)
     });
     let url = found.map(|endpoint| text(&endpoint["url"]).trim_end_matches('/').to_owned());
-    url.ok_or_else(|| format!("no {} endpoint of {kind} in region {}", place.availability, place.region))
+    url.ok_or_else(|| format!("no {} endpoint of {kind} in region {}", config.availability, config.region))
 }
 
 /// Returns the items of all pages of a list.
@@ -248,9 +248,9 @@ async fn all(asker: &mut ListClient, url: &str, list: &str) -> Result<Vec<Value>
     let mut found = Vec::new();
     let mut url = HttpUrl::parse(url)?;
     for _ in 0..PAGES_MAX {
-        let mut answer: Value = asker.get_url(&url).await?;
-        found.extend(answer[list].as_array_mut().map(std::mem::take).unwrap_or_default());
-        let next = items(&answer[format!("{list}_links")]).find(|link| link["rel"] == "next");
+        let mut response: Value = asker.get_url(&url).await?;
+        found.extend(response[list].as_array_mut().map(std::mem::take).unwrap_or_default());
+        let next = items(&response[format!("{list}_links")]).find(|link| link["rel"] == "next");
         let Some(next) = next else { break };
         url = HttpUrl::parse(text(&next["href"]))?;
     }

@@ -88,7 +88,7 @@ impl SeriesLabeller<'_> {
             }
             // The bytes themselves change, since the writer takes equal bytes for the same series.
             SeriesLabels::Sent(sent) => {
-                let (given, place) = match self.name.find(&sent.bytes) {
+                let (given, location) = match self.name.find(&sent.bytes) {
                     Some(_) => find(&sent.bytes, self.label).ok_or("its labels cannot be read")?,
                     None => ("", 0..0),
                 };
@@ -99,7 +99,7 @@ impl SeriesLabeller<'_> {
                         self.buffer = BytesMut::with_capacity(size.max(BUFFER_BYTES));
                     }
                     // Ours comes first, so that no field that is cut short can swallow it.
-                    for part in [&self.field, &sent.bytes[..place.start], &sent.bytes[place.end..]] {
+                    for part in [&self.field, &sent.bytes[..location.start], &sent.bytes[location.end..]] {
                         self.buffer.extend_from_slice(part);
                     }
                     sent.bytes = self.buffer.split().freeze();
@@ -121,17 +121,17 @@ impl SeriesLabeller<'_> {
     }
 }
 
-/// Returns the first value of a label and the place of its field; both empty if it is absent. A series with the label twice is
+/// Returns the first value of a label and the position of its field; both empty if it is absent. A series with the label twice is
 /// refused when it is decoded.
 fn find<'a>(run: &'a [u8], label: &str) -> Option<(&'a str, Range<usize>)> {
     let mut found = None;
-    let read_whole = visit_labels(run, |(name, value), place| {
-        found = (name == label.as_bytes()).then_some((value, place));
+    let read_whole = visit_labels(run, |(name, value), location| {
+        found = (name == label.as_bytes()).then_some((value, location));
         found.is_none().then_some(())
     });
     match found {
         // Without the empty field, a second one would stand beside ours, and be refused too.
-        Some((value, place)) => Some((std::str::from_utf8(value).ok()?, place)),
+        Some((value, location)) => Some((std::str::from_utf8(value).ok()?, location)),
         None => read_whole.map(|()| ("", 0..0)),
     }
 }

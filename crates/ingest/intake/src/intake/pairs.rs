@@ -14,7 +14,7 @@ use config::norn::HaPairLabels;
 use model::{ErrorKind, TimeRange, TimeRanges, TimestampMs};
 use storage::{SeriesLabels, SeriesWrite, StorageError};
 
-use super::senders::{HaSender, SenderFinder};
+use super::senders::{HaSender, SenderResolver};
 use super::{PointCounts, PushRefusal, RefusalReason};
 
 /// Maximum number of replicas in one request: each may cost an entry in the control group's log.
@@ -109,7 +109,7 @@ impl SenderDecision {
         Self { stored: TimeRanges::default(), is_elected: false, reason: RefusalReason::HaPairLimit, message }
     }
 
-    fn of(
+    fn from_verdict(
         HaSender { pair, replica }: HaSender<'_>,
         HaVerdict { elected, stored, unmatched }: HaVerdict,
     ) -> Self {
@@ -156,7 +156,7 @@ pub(super) async fn keep_elected(
 ) -> Result<DroppedSeries, StorageError> {
     let names = pairs.labels();
     let (senders, paired) =
-        find_senders(SenderFinder::new(&names, caller.tenant().map_or("", |tenant| tenant)), series);
+        find_senders(SenderResolver::new(&names, caller.tenant().map_or("", |tenant| tenant)), series);
     let mut decisions = Vec::with_capacity(senders.len());
     for found in senders {
         decisions.push(if decisions.len() < SENDERS_MAX {
@@ -202,7 +202,7 @@ async fn decide(
     found: SenderInRequest<'_>,
 ) -> Result<SenderDecision, StorageError> {
     match pairs.hear(caller, found.sender, found.times, found.example).await {
-        Ok(verdict) => Ok(SenderDecision::of(found.sender, verdict)),
+        Ok(verdict) => Ok(SenderDecision::from_verdict(found.sender, verdict)),
         Err(error) if error.kind == ErrorKind::Invalid => {
             Ok(SenderDecision::over_limit(format!("HA pair \"{}\" is refused: {error}", found.sender.pair)))
         }
@@ -212,14 +212,14 @@ async fn decide(
 
 /// Lists the replicas in a request in the order of their first series, and the series that come from them.
 fn find_senders<'a>(
-    finder: SenderFinder<'a>,
+    resolver: SenderResolver<'a>,
     series: &'a [SeriesWrite],
 ) -> (Vec<SenderInRequest<'a>>, Vec<PairedSeries>) {
     let mut senders: Vec<SenderInRequest<'a>> = Vec::new();
     let mut indexes = HashMap::new();
     let mut paired: Vec<PairedSeries> = Vec::new();
     for (position, one) in series.iter().enumerate() {
-        let Some((sender, replica_field)) = finder.find(&one.labels) else { continue };
+        let Some((sender, replica_field)) = resolver.find(&one.labels) else { continue };
         let index = match paired.last() {
             Some(previous) if senders[previous.sender].sender == sender => previous.sender,
             _ => *indexes.entry(sender).or_insert_with(|| {

@@ -86,7 +86,7 @@ pub struct PushRefusal {
 }
 
 /// Lists what an append of `sent` samples refused. They share one example, since shards name only their first refusal.
-pub(super) fn of_append(outcome: &AppendOutcome, sent: u64) -> Vec<PushRefusal> {
+pub(super) fn from_append(outcome: &AppendOutcome, sent: u64) -> Vec<PushRefusal> {
     let mut refusals = Vec::new();
     if let Some(example) = describe(outcome) {
         let counts = [
@@ -137,8 +137,9 @@ fn describe(outcome: &AppendOutcome) -> Option<String> {
     let counts = counts.iter().filter(|(count, _)| *count > 0);
     let counts: Vec<String> = counts.map(|(count, text)| format!("{count} {text}")).collect();
     let mut reasons: Vec<String> = outcome.first_refusal.iter().cloned().collect();
-    let is_told = |reason: &str| outcome.first_refusal.as_ref().is_some_and(|first| first.contains(reason));
-    let limits = outcome.limit_refusals.iter().filter(|refusal| !is_told(&refusal.reason));
+    let is_reported =
+        |reason: &str| outcome.first_refusal.as_ref().is_some_and(|first| first.contains(reason));
+    let limits = outcome.limit_refusals.iter().filter(|refusal| !is_reported(&refusal.reason));
     reasons.extend(limits.take(LIMITS_REPORTED_MAX).map(|refusal| refusal.reason.clone()));
     reasons.push(format!("samples refused: {}", counts.join(", ")));
     Some(reasons.join("; "))

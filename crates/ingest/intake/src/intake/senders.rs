@@ -71,19 +71,19 @@ pub struct HaSender<'a> {
     pub replica: &'a str,
 }
 
-pub(super) struct SenderFinder<'a> {
+pub(super) struct SenderResolver<'a> {
     names: &'a HaPairLabels,
     tenant: &'a str,
     /// Most series come from no pair, and a search is much faster than reading their labels.
     replica: Finder<'a>,
 }
 
-impl<'a> SenderFinder<'a> {
+impl<'a> SenderResolver<'a> {
     pub(super) fn new(names: &'a HaPairLabels, tenant: &'a str) -> Self {
         Self { names, tenant, replica: Finder::new(names.replica.as_bytes()) }
     }
 
-    /// Returns the replica that sent a series, and the place of its label if the labels are not decoded; `None` when it names none.
+    /// Returns the replica that sent a series, and the position of its label if the labels are not decoded; `None` when it names none.
     pub(super) fn find(&self, labels: &'a SeriesLabels) -> Option<(HaSender<'a>, Range<usize>)> {
         let names: &'a HaPairLabels = self.names;
         let mut values = [""; PAIR_LABELS_MAX];
@@ -138,7 +138,7 @@ mod tests {
 
     fn check(names: &HaPairLabels, pairs: &[(&str, &str)], expected: Option<(&str, &str)>) {
         for labels in [series(pairs), LabelSet::from_pairs(pairs.iter().copied()).into()] {
-            let found = SenderFinder::new(names, "")
+            let found = SenderResolver::new(names, "")
                 .find(&labels)
                 .map(|(sender, _)| (sender.pair.to_string(), sender.replica));
             assert_eq!(found, expected.map(|(pair, replica)| (pair.to_owned(), replica)), "{pairs:?}");

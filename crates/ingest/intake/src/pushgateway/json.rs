@@ -21,9 +21,9 @@ pub(super) fn respond(groups: &[Arc<PushedGroup>]) -> Response {
 }
 
 fn group(group: &PushedGroup) -> Value {
-    let mut shown = Map::new();
-    shown.insert("labels".to_owned(), json!(group.labels));
-    shown.insert("last_push_successful".to_owned(), json!(group.pushed_ms > group.failed_ms));
+    let mut displayed = Map::new();
+    displayed.insert("labels".to_owned(), json!(group.labels));
+    displayed.insert("last_push_successful".to_owned(), json!(group.pushed_ms > group.failed_ms));
     for (name, help, time_ms) in [
         (PUSH_TIME, "Last Unix time when changing this group in the Pushgateway succeeded.", group.pushed_ms),
         (
@@ -34,7 +34,7 @@ fn group(group: &PushedGroup) -> Value {
     ] {
         let value = format_general(time_ms.seconds());
         let metrics = json!([{ "labels": own_labels(&group.labels), "value": value }]);
-        shown.insert(name.to_owned(), family_of(time_ms, "GAUGE", help, metrics));
+        displayed.insert(name.to_owned(), family_of(time_ms, "GAUGE", help, metrics));
     }
     for (name, family) in &group.families {
         let metric_type = match family.metric_type {
@@ -44,9 +44,9 @@ fn group(group: &PushedGroup) -> Value {
             _ => "UNTYPED".to_owned(),
         };
         let metrics = metrics(name, family);
-        shown.insert(name.clone(), family_of(family.pushed_ms, &metric_type, &family.help, metrics));
+        displayed.insert(name.clone(), family_of(family.pushed_ms, &metric_type, &family.help, metrics));
     }
-    Value::Object(shown)
+    Value::Object(displayed)
 }
 
 fn family_of(time_ms: TimestampMs, metric_type: &str, help: &str, metrics: Value) -> Value {
@@ -91,13 +91,13 @@ fn metrics(name: &str, family: &PushedFamily) -> Value {
             }
         }
     }
-    let shown = metrics.into_iter().map(|(labels, mut metric)| {
+    let displayed = metrics.into_iter().map(|(labels, mut metric)| {
         let labels: GroupLabels =
             labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
         metric.insert("labels".to_owned(), json!(own_labels(&labels)));
         Value::Object(metric)
     });
-    Value::Array(shown.collect())
+    Value::Array(displayed.collect())
 }
 
 #[cfg(test)]
@@ -122,14 +122,14 @@ mod tests {
     #[test]
     fn groups_tell_when_they_were_pushed() {
         let labels = GroupLabels::from([("job".to_owned(), "a".to_owned())]);
-        let shown = group(&PushedGroup {
+        let displayed = group(&PushedGroup {
             labels,
             pushed_ms: TimestampMs(1500),
             failed_ms: TimestampMs(2000),
             ..PushedGroup::default()
         });
-        assert_eq!(shown["last_push_successful"], false);
-        assert_eq!(shown["push_time_seconds"]["metrics"][0]["value"], "1.5");
-        assert_eq!(shown["push_failure_time_seconds"]["time_stamp"], "1970-01-01T00:00:02Z");
+        assert_eq!(displayed["last_push_successful"], false);
+        assert_eq!(displayed["push_time_seconds"]["metrics"][0]["value"], "1.5");
+        assert_eq!(displayed["push_failure_time_seconds"]["time_stamp"], "1970-01-01T00:00:02Z");
     }
 }

@@ -88,7 +88,7 @@ pub(super) fn families(
     let mut families: BTreeMap<String, PushedFamily> = BTreeMap::new();
     let mut parser = ExpositionParser::new(format, HistogramForm::Classic, body);
     let mut series = HashSet::new();
-    let mut fault = None;
+    let mut failure = None;
     let mut labels_bytes = 0;
     let mut samples_bytes = 0;
     while let Some(entry) = parser.next_entry().map_err(|error| error.to_string())? {
@@ -102,7 +102,7 @@ pub(super) fn families(
             ExpositionEntry::Comment | ExpositionEntry::Unit { .. } => {}
             ExpositionEntry::Sample(sample) => {
                 if sample.time_ms.is_some() {
-                    fault.get_or_insert_with(|| "pushed metrics must not have timestamps".to_owned());
+                    failure.get_or_insert_with(|| "pushed metrics must not have timestamps".to_owned());
                 }
                 let sent = parser.labels().map_err(|error| error.to_string())?.build();
                 labels_bytes += sent.as_bytes().len();
@@ -118,16 +118,16 @@ pub(super) fn families(
                     samples_bytes += samples.len() - before;
                 }
                 if !series.insert(own.clone()) {
-                    fault.get_or_insert_with(|| repeated(&all()));
+                    failure.get_or_insert_with(|| repeated(&all()));
                 }
             }
         }
         if let Some(reason) = excess(samples_bytes, labels_bytes) {
-            return fault.map_or(Err(reason), |fault| Ok(Err(fault)));
+            return failure.map_or(Err(reason), |failure| Ok(Err(failure)));
         }
     }
-    if let Some(fault) = fault {
-        return Ok(Err(fault));
+    if let Some(failure) = failure {
+        return Ok(Err(failure));
     }
     families.retain(|_, family| !family.samples.is_empty());
     let pushed = PushedGroup { labels: group.clone(), families, ..PushedGroup::default() };

@@ -150,14 +150,14 @@ pub(super) fn decode(
     body: &[u8],
     memory: &RequestMemory,
 ) -> Result<DecodedWrite, WriteError> {
-    let fault = |error: snap::Error| WriteError::Snappy { reason: error.to_string() };
-    let bytes = snap::raw::decompress_len(body).map_err(fault)?;
+    let to_error = |error: snap::Error| WriteError::Snappy { reason: error.to_string() };
+    let bytes = snap::raw::decompress_len(body).map_err(to_error)?;
     if bytes > BODY_BYTES_MAX {
         return Err(WriteError::TooLarge { bytes });
     }
     memory.reserve(bytes)?;
     let room = Room::new(DECODED_BYTES_MAX, memory);
-    let bytes = Bytes::from(snap::raw::Decoder::new().decompress_vec(body).map_err(fault)?);
+    let bytes = Bytes::from(snap::raw::Decoder::new().decompress_vec(body).map_err(to_error)?);
     match message {
         Message::V1 => v1::decode_within(&bytes, room),
         Message::V2 => v2::decode_within(&bytes, room),

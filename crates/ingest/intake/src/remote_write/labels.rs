@@ -31,7 +31,7 @@ pub(super) fn sent(bytes: Bytes) -> SeriesLabels {
     SeriesLabels::Sent(SentLabels { bytes, decode: |run| decode_labels(run).map_err(InvalidLabels) })
 }
 
-/// Shows each label in a run of label fields to `visit`, with the place of its field. Returns `None` when they cannot be read.
+/// Shows each label in a run of label fields to `visit`, with the position of its field. Returns `None` when they cannot be read.
 pub(crate) fn visit_labels<'a>(
     run: &'a [u8],
     mut visit: impl FnMut(Pair<'a>, Range<usize>) -> Option<()>,

@@ -198,7 +198,7 @@ fn target_info_counts_towards_the_limits() {
 }
 
 /// Translates the JSON of a metric `m`; returns its series, and why points were left out.
-fn of_json(data: &str) -> (Vec<SeriesWrite>, u64, String) {
+fn from_json(data: &str) -> (Vec<SeriesWrite>, u64, String) {
     let json =
         format!(r#"{{"resourceMetrics":[{{"scopeMetrics":[{{"metrics":[{{"name":"m",{data}}}]}}]}}]}}"#);
     let request = crate::from_json(json.as_bytes(), &RequestMemory::default()).unwrap();
@@ -214,7 +214,7 @@ fn what_is_no_number_is_never_stored_as_zero() {
         r#""summary":{"dataPoints":[{"sum":null}]}"#,
         r#""histogram":{"aggregationTemporality":2,"dataPoints":[{"sum":null}]}"#,
     ] {
-        assert!(of_json(data).0[0].samples[0].1.is_nan(), "{data}");
+        assert!(from_json(data).0[0].samples[0].1.is_nan(), "{data}");
     }
     let delta =
         |point| format!(r#""sum":{{"aggregationTemporality":1,"isMonotonic":true,"dataPoints":[{point}]}}"#);
@@ -225,7 +225,7 @@ fn what_is_no_number_is_never_stored_as_zero() {
         (delta(r#"{"asDouble":null}"#), "the delta NaN"),
         (delta(r#"{"asInt":-1}"#), "the delta -1"),
     ] {
-        let (series, rejected, reason) = of_json(&data);
+        let (series, rejected, reason) = from_json(&data);
         assert!(series.is_empty() && rejected == 1 && reason.contains(expected), "{data}: {reason}");
     }
 }
@@ -235,7 +235,7 @@ fn deltas_are_marked_and_always_have_a_start() {
     let point = r#"{"timeUnixNano":"100000000000","count":"1","zeroCount":"1","sum":0,"asInt":"1"}"#;
     for (kind, count) in [("sum", 1), ("histogram", 3), ("exponentialHistogram", 1)] {
         let (series, ..) =
-            of_json(&format!(r#""{kind}":{{"aggregationTemporality":1,"dataPoints":[{point}]}}"#));
+            from_json(&format!(r#""{kind}":{{"aggregationTemporality":1,"dataPoints":[{point}]}}"#));
         assert_eq!(series.len(), count, "{kind}");
         for one in series {
             assert!(one.is_delta && one.starts == [(TimestampMs(100_000), TimestampMs(40_000))], "{one:?}");

@@ -52,7 +52,7 @@ impl<'a> ProtobufFamily<'a> {
             match field {
                 (1, FieldValue::Bytes(name)) => family.name = name,
                 (2, FieldValue::Bytes(help)) => family.help = help,
-                (3, FieldValue::Varint(kind)) => family.kind = ProtobufType::of(kind),
+                (3, FieldValue::Varint(kind)) => family.kind = ProtobufType::from_number(kind),
                 (METRIC, FieldValue::Bytes(_)) => family.has_metrics = true,
                 (5, FieldValue::Bytes(unit)) => family.unit = unit,
                 (1..=5, _) => return Err(fields.wrong_type()),
@@ -124,7 +124,7 @@ impl<'a> ProtobufFamily<'a> {
 }
 
 impl ProtobufType {
-    fn of(number: u64) -> Self {
+    fn from_number(number: u64) -> Self {
         match number {
             0 => Self::Counter,
             1 => Self::Gauge,

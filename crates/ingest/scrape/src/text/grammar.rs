@@ -136,14 +136,14 @@ impl<'a> TextReader<'a> {
         match kind {
             TextToken::Type => {
                 let metric_type = self.dialect.metric_type(text);
-                let fault = || self.cursor.error(format!("invalid metric type {}", quote(text)));
-                self.metric_type = metric_type.ok_or_else(fault)?;
+                let error = || self.cursor.error(format!("invalid metric type {}", quote(text)));
+                self.metric_type = metric_type.ok_or_else(error)?;
                 Ok(ExpositionEntry::Type { family, metric_type: self.metric_type })
             }
             TextToken::Help => {
-                let fault =
+                let error =
                     |_| self.cursor.error(format!("help text {} is not a valid utf8 string", quote(text)));
-                let help = std::str::from_utf8(text).map_err(fault)?;
+                let help = std::str::from_utf8(text).map_err(error)?;
                 // The classic format knows no escaped quote in a help text.
                 let escapes = if self.dialect == TextDialect::Classic { "\\n" } else { "\\n\"" };
                 Ok(ExpositionEntry::Help { family, help: unescape(help, escapes) })

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 
 use super::{ByteSpan, unescape};
 use crate::error::{ParseError, ParsePosition};
-use crate::quote::{SHOWN_BYTES_MAX, quote};
+use crate::quote::{DISPLAYED_BYTES_MAX, quote};
 
 /// The kinds of token, with the names that error messages use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -218,15 +218,15 @@ impl<'a> LexerCursor<'a> {
     }
 
     fn printed(&self, start: usize, end: usize) -> String {
-        let shown = self.slice(start, end);
-        if shown.len() > SHOWN_BYTES_MAX {
-            return quote(shown);
+        let displayed = self.slice(start, end);
+        if displayed.len() > DISPLAYED_BYTES_MAX {
+            return quote(displayed);
         }
-        let mut shown = shown.to_vec();
+        let mut displayed = displayed.to_vec();
         if end > self.bytes.len() {
-            shown.push(b'\n');
+            displayed.push(b'\n');
         }
-        quote(&shown)
+        quote(&displayed)
     }
 }
 

@@ -107,7 +107,7 @@ impl<'a> OpenMetrics2Reader<'a> {
         }
         if self.part + 1 < self.parts.len() {
             self.part += 1;
-            return Ok(Some(self.told()));
+            return Ok(Some(self.part_sample()));
         }
         let entry = self.read_line();
         self.done = !matches!(entry, Ok(Some(_)));
@@ -165,7 +165,7 @@ impl<'a> OpenMetrics2Reader<'a> {
     }
 
     /// Turns the current part into a sample, and builds its key.
-    fn told(&mut self) -> ExpositionEntry<'a> {
+    fn part_sample(&mut self) -> ExpositionEntry<'a> {
         let part = &self.parts[self.part];
         self.key.clear();
         if part.name != PartName::Plain {
@@ -249,8 +249,8 @@ impl<'a> OpenMetrics2Reader<'a> {
 
     fn read_type(&mut self, text: &str) -> Result<MetricType, ParseError> {
         let metric_type = MetricType::parse(text).filter(|_| text != "untyped");
-        let fault = || self.cursor.error(format!("invalid metric type {}", quote(text.as_bytes())));
-        let metric_type = metric_type.ok_or_else(fault)?;
+        let error = || self.cursor.error(format!("invalid metric type {}", quote(text.as_bytes())));
+        let metric_type = metric_type.ok_or_else(error)?;
         if metric_type == MetricType::Info && !self.family.name.ends_with(b"_info") {
             return Err(self.cursor.error("the name of a family of type info ends with _info".to_owned()));
         }
@@ -338,7 +338,7 @@ impl<'a> OpenMetrics2Reader<'a> {
             self.read_rest()?;
             self.parts.push(LinePart::float(PartName::Plain, 0.0, value));
         }
-        Ok(self.told())
+        Ok(self.part_sample())
     }
 
     /// Reads labels from after the opening brace through the closing one. The first text without a value is the
@@ -399,7 +399,7 @@ impl<'a> OpenMetrics2Reader<'a> {
     /// Checks a value without fields against its family's type.
     fn check_value(&self, value: f64) -> Result<(), String> {
         let metric_type = self.family.metric_type;
-        let fault = match metric_type {
+        let error = match metric_type {
             MetricType::Histogram | MetricType::GaugeHistogram | MetricType::Summary => {
                 return Err(format!("composite value required for metric type {:?}", metric_type.as_str()));
             }
@@ -411,7 +411,7 @@ impl<'a> OpenMetrics2Reader<'a> {
             }
             _ => return Ok(()),
         };
-        Err(fault.to_owned())
+        Err(error.to_owned())
     }
 
     fn has_state_label(&self) -> bool {

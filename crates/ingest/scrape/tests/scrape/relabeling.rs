@@ -122,14 +122,14 @@ fn steps_show_what_each_rule_made() {
          {source_labels: [c], regex: '1', action: drop}, {target_label: d, replacement: x}",
     );
     let steps = relabel_steps(labels, &rules);
-    let shown: Vec<_> = steps.iter().map(|step| (step.verdict, step.labels.to_string())).collect();
+    let displayed: Vec<_> = steps.iter().map(|step| (step.verdict, step.labels.to_string())).collect();
     let expected = [
         (RelabelResult::Keep, r#"{a="1", b="2", c="1"}"#),
         (RelabelResult::Keep, r#"{a="1", c="1"}"#),
         (RelabelResult::Drop, "{}"),
         (RelabelResult::Drop, "{}"),
     ];
-    assert_eq!(shown, expected.map(|(verdict, labels)| (verdict, labels.to_owned())));
+    assert_eq!(displayed, expected.map(|(verdict, labels)| (verdict, labels.to_owned())));
 }
 
 proptest! {

@@ -14,7 +14,7 @@ use session::omitted_labels;
 use storage::{AppendOutcome, Appender, SeriesWrite, StorageError, WriteRequest};
 use tokio::time::Instant;
 
-use super::send::{BatchAnswer, SampleOrigin};
+use super::send::{BatchResponse, SampleOrigin};
 use super::{ShardWriter, unplaced};
 use crate::forms::StoredForm;
 use crate::refusals::summarize;
@@ -46,9 +46,9 @@ impl ShardWriter {
             sends.push(self.send(shard, newest, recoveries, batch, SampleOrigin::Pushed, deadline));
         }
         let mut total = AppendOutcome::default();
-        for answer in try_join_all(sends).await? {
+        for response in try_join_all(sends).await? {
             // No split misplaces a batch without samples.
-            let BatchAnswer::Taken(outcome, refusals) = answer else {
+            let BatchResponse::Taken(outcome, refusals) = response else {
                 return Err(StorageError::new(ErrorKind::Unavailable, "the cluster was restored meanwhile"));
             };
             total.merge(summarize(&outcome, &[], refusals));

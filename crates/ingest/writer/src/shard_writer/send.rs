@@ -26,7 +26,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 const ATTEMPT_TIMEOUT_PER_MIB: Duration = Duration::from_secs(1);
 
 /// Response of a shard to a batch.
-pub(super) enum BatchAnswer {
+pub(super) enum BatchResponse {
     /// The shard accepted it, except for series over a limit.
     Taken(BatchOutcome, Vec<LimitRefusal>),
     /// Refused as a whole: some samples belong to another shard. Contains the newest shard, which the sender must know.
@@ -43,7 +43,7 @@ pub(super) enum SampleOrigin {
 }
 
 /// Result of one attempt to send a batch.
-type SendAttempt = LeaderAttempt<BatchAnswer, StorageError>;
+type SendAttempt = LeaderAttempt<BatchResponse, StorageError>;
 
 impl ShardWriter {
     /// Sends a batch until a leader responds or the deadline passes. Its references hold for `recoveries`.
@@ -55,7 +55,7 @@ impl ShardWriter {
         batch: bytes::Bytes,
         origin: SampleOrigin,
         deadline: Instant,
-    ) -> Result<BatchAnswer, StorageError> {
+    ) -> Result<BatchResponse, StorageError> {
         let span = info_span!(
             target: spans::TARGET,
             "append",
@@ -77,20 +77,20 @@ impl ShardWriter {
             let timeout = *attempt_timeout.lock();
             async move {
                 if self.recoveries() != recoveries {
-                    return LeaderAttempt::Done(BatchAnswer::Misplaced(shard));
+                    return LeaderAttempt::Done(BatchResponse::Misplaced(shard));
                 }
-                let answer = tokio::select! {
-                    answer = self.attempt(&address, shard, newest, recoveries, batch, origin) => answer,
+                let response = tokio::select! {
+                    response = self.attempt(&address, shard, newest, recoveries, batch, origin) => response,
                     leader = self.successor(shard, &address) => LeaderAttempt::Redirect(leader),
                     () = sleep(timeout) => {
                         *attempt_timeout.lock() = timeout * 2;
                         LeaderAttempt::Retry("timeout".to_owned())
                     }
                 };
-                if matches!(answer, LeaderAttempt::Redirect(_) | LeaderAttempt::Retry(_)) {
+                if matches!(response, LeaderAttempt::Redirect(_) | LeaderAttempt::Retry(_)) {
                     self.metrics.retries.inc();
                 }
-                answer
+                response
             }
         };
         let sent = self.leaders.call(shard, || self.replicas_of(shard), deadline, attempt);
@@ -141,16 +141,16 @@ impl ShardWriter {
             Ok(append_stream) => append_stream,
             Err(error) => return LeaderAttempt::Final(error),
         };
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            answer = append_stream.call(request, may_bundle) => answer,
+            response = append_stream.call(request, may_bundle) => response,
             () = paths.replaced(&path) => None,
         };
-        let Some(answer) = answer else {
+        let Some(response) = response else {
             paths.suspect(address);
             return LeaderAttempt::Retry("connection broke".to_owned());
         };
-        read_answer(address, shard, answer)
+        read_response(address, shard, response)
     }
 
     /// Returns the level whose compression a batch gets. Only a shard with replicas spans zones, where bytes cost money.
@@ -208,21 +208,21 @@ impl ShardWriter {
 }
 
 /// Decides what follows from a replica's response.
-fn read_answer(address: &str, shard: ShardId, answer: AppendResponse) -> SendAttempt {
+fn read_response(address: &str, shard: ShardId, response: AppendResponse) -> SendAttempt {
     let refusal = |one: proto::ingest::LimitRefusal| LimitRefusal {
         label: one.label,
         value: one.value,
         reason: one.reason,
     };
-    match answer.result {
+    match response.result {
         Some(Response::Outcome(bytes)) => match BatchOutcome::decode(&bytes) {
             Ok(outcome) => {
-                let refusals = answer.refusals.into_iter().map(refusal).collect();
-                LeaderAttempt::Done(BatchAnswer::Taken(outcome, refusals))
+                let refusals = response.refusals.into_iter().map(refusal).collect();
+                LeaderAttempt::Done(BatchResponse::Taken(outcome, refusals))
             }
-            Err(fault) => {
+            Err(error) => {
                 let text = format!("{address} sent a malformed outcome");
-                LeaderAttempt::Final(StorageError::with_source(ErrorKind::Internal, text, fault))
+                LeaderAttempt::Final(StorageError::with_source(ErrorKind::Internal, text, error))
             }
         },
         Some(Response::Failure(failure)) => judge(shard, failure.into()),
@@ -234,7 +234,7 @@ fn read_answer(address: &str, shard: ShardId, answer: AppendResponse) -> SendAtt
 fn judge(shard: ShardId, error: AppendError) -> SendAttempt {
     use ErrorKind::{LimitExceeded, Timeout, Unavailable};
     match error {
-        AppendError::Misplaced(newest) => LeaderAttempt::Done(BatchAnswer::Misplaced(newest)),
+        AppendError::Misplaced(newest) => LeaderAttempt::Done(BatchResponse::Misplaced(newest)),
         // Retrying here would hold the buffers that up-to-date senders need.
         AppendError::LateFull(message) => LeaderAttempt::Final(StorageError::new(Unavailable, message)),
         AppendError::NotLeader { leader_address: Some(leader), .. } => LeaderAttempt::Redirect(leader),

@@ -47,8 +47,8 @@ impl CheckOutcome {
 
     fn into_result(self, is_fatal: bool) -> Result<(), FatalError> {
         match self {
-            Self { has_errors: true, .. } => Err(FatalError::told(ERRORS)),
-            Self { has_problems: true, .. } if is_fatal => Err(FatalError::told(PROBLEMS)),
+            Self { has_errors: true, .. } => Err(FatalError::reported(ERRORS)),
+            Self { has_problems: true, .. } if is_fatal => Err(FatalError::reported(PROBLEMS)),
             _ => Ok(()),
         }
     }
@@ -116,7 +116,7 @@ pub(super) fn web_config(flags: &CheckWebConfigFlags) -> Result<(), FatalError> 
             }
         }
     }
-    if has_errors { Err(FatalError::told(ERRORS)) } else { Ok(()) }
+    if has_errors { Err(FatalError::reported(ERRORS)) } else { Ok(()) }
 }
 
 /// Checks files for `--alertmanager.config-file`, with the templates that they name, which are rendered for sample alerts.

@@ -30,7 +30,7 @@ pub(super) enum MakeError {
 }
 
 /// A series in one foreign block.
-struct SeriesPlace {
+struct SeriesLocation {
     metric: Arc<str>,
     /// Of its labels in the cluster.
     hash: u64,
@@ -45,7 +45,7 @@ pub(super) struct OutputPart {
     shard: ShardId,
     sort_range: SortRange,
     /// In the order of the foreign indexes, which are read through a window; the places of a series together.
-    places: Vec<SeriesPlace>,
+    places: Vec<SeriesLocation>,
 }
 
 impl OutputPart {
@@ -72,7 +72,7 @@ impl OpenUnit {
         limits: SplitLimits,
     ) -> Result<Vec<OutputPart>, MakeError> {
         let range = self.planned.unit.range;
-        let mut of_shard: BTreeMap<ShardId, Vec<SeriesPlace>> = BTreeMap::new();
+        let mut of_shard: BTreeMap<ShardId, Vec<SeriesLocation>> = BTreeMap::new();
         let mut metric: Arc<str> = Arc::from("");
         for (input, block) in (0..).zip(&self.inputs) {
             let mut cursor = block.series();
@@ -89,7 +89,7 @@ impl OpenUnit {
                 }
                 // A reference is a 16th of an offset, as 32 bits in the format's own postings.
                 let place = (input, entry.reference as u32);
-                let series = SeriesPlace {
+                let series = SeriesLocation {
                     metric: Arc::clone(&metric),
                     hash: labels.stable_hash(),
                     location: place,
@@ -128,10 +128,10 @@ impl OpenUnit {
     fn read(
         &self,
         cursors: &mut [SeriesCursor<'_>],
-        places: &[SeriesPlace],
+        places: &[SeriesLocation],
     ) -> Result<Vec<(LabelSet, ImportedSeries)>, MakeError> {
         let mut copies: BTreeMap<LabelSet, Vec<(usize, Replica<'_>, SeriesEntry)>> = BTreeMap::new();
-        for SeriesPlace { location: (input, reference), .. } in places {
+        for SeriesLocation { location: (input, reference), .. } in places {
             let input = *input as usize;
             let meta = self.inputs[input].meta();
             let entry = cursors[input].series_at(u64::from(*reference))?;
@@ -205,7 +205,7 @@ impl OpenUnit {
 /// Cuts the series of a shard into parts that are not too large for a block.
 fn parts_of(
     shard: ShardId,
-    mut places: Vec<SeriesPlace>,
+    mut places: Vec<SeriesLocation>,
     bytes: u64,
     limits: SplitLimits,
 ) -> Vec<OutputPart> {

@@ -13,7 +13,7 @@ use crate::kubernetes::objects::{
 
 /// One address of a service, with the pod or node behind it, if any.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct EndpointFacts {
+pub(crate) struct EndpointMetadata {
     /// The labels of the target, without its address and port.
     pub(crate) labels: LabelSet,
     pub(crate) addresses: Vec<String>,
@@ -33,13 +33,13 @@ pub(crate) struct ServiceEndpoints {
     pub(crate) service: String,
     /// Whether all addresses are IPv6; `None` when they may be of both families.
     pub(crate) is_ipv6: Option<bool>,
-    pub(crate) endpoints: Vec<EndpointFacts>,
+    pub(crate) endpoints: Vec<EndpointMetadata>,
     /// Each port's number, and its labels.
     pub(crate) ports: Vec<(Option<u16>, LabelSet)>,
 }
 
 impl ObjectKind for EndpointSlice {
-    type Facts = ServiceEndpoints;
+    type Kept = ServiceEndpoints;
     const NAME: &'static str = "endpointslice";
     const API: &'static str = "apis/discovery.k8s.io/v1";
     const PLURAL: &'static str = "endpointslices";
@@ -48,7 +48,7 @@ impl ObjectKind for EndpointSlice {
         &self.metadata
     }
 
-    fn into_facts(self) -> ServiceEndpoints {
+    fn into_metadata(self) -> ServiceEndpoints {
         let metadata = &self.metadata;
         let mut labels = LabelMap::from_iter([(NAMESPACE, metadata.namespace.as_str())]);
         labels.set("__meta_kubernetes_endpointslice_address_type", &self.address_type);
@@ -80,7 +80,7 @@ impl ObjectKind for EndpointSlice {
     }
 }
 
-fn slice_endpoint(endpoint: &Endpoint, ports: usize) -> EndpointFacts {
+fn slice_endpoint(endpoint: &Endpoint, ports: usize) -> EndpointMetadata {
     const OF: &str = "__meta_kubernetes_endpointslice_";
     let mut labels = LabelMap::default();
     let conditions = &endpoint.conditions;
@@ -106,7 +106,7 @@ fn slice_endpoint(endpoint: &Endpoint, ports: usize) -> EndpointFacts {
     labels.set(format!("{OF}address_target_kind"), target.map_or("", |target| &target.kind));
     labels.set(format!("{OF}address_target_name"), target.map_or("", |target| &target.name));
     let node = target.filter(|target| target.kind == "Node").map(|target| &target.name);
-    EndpointFacts {
+    EndpointMetadata {
         labels: labels.build(),
         addresses: endpoint.addresses.clone(),
         node: node.or(endpoint.node_name.as_ref()).cloned().unwrap_or_default(),
@@ -116,7 +116,7 @@ fn slice_endpoint(endpoint: &Endpoint, ports: usize) -> EndpointFacts {
 }
 
 impl ObjectKind for Endpoints {
-    type Facts = ServiceEndpoints;
+    type Kept = ServiceEndpoints;
     const NAME: &'static str = "endpoints";
     const API: &'static str = "api/v1";
     const PLURAL: &'static str = "endpoints";
@@ -125,7 +125,7 @@ impl ObjectKind for Endpoints {
         &self.metadata
     }
 
-    fn into_facts(self) -> ServiceEndpoints {
+    fn into_metadata(self) -> ServiceEndpoints {
         let metadata = &self.metadata;
         let mut labels = LabelMap::from_iter([(NAMESPACE, metadata.namespace.as_str())]);
         add_metadata(&mut labels, KubernetesRole::Endpoints.as_str(), metadata);
@@ -149,7 +149,7 @@ impl ObjectKind for Endpoints {
     }
 }
 
-fn old_endpoint(address: &Address, ready: &str, ports: Range<usize>) -> EndpointFacts {
+fn old_endpoint(address: &Address, ready: &str, ports: Range<usize>) -> EndpointMetadata {
     let target = address.target_ref.as_ref();
     let labels = LabelMap::from_iter([
         ("__meta_kubernetes_endpoint_ready", ready),
@@ -160,7 +160,7 @@ fn old_endpoint(address: &Address, ready: &str, ports: Range<usize>) -> Endpoint
     ]);
     let node = target.filter(|target| target.kind == "Node").map(|target| &target.name);
     let node = if address.node_name.is_empty() { node } else { Some(&address.node_name) };
-    EndpointFacts {
+    EndpointMetadata {
         labels: labels.build(),
         addresses: vec![address.ip.clone()],
         node: node.cloned().unwrap_or_default(),

@@ -8,21 +8,21 @@ use crate::kubernetes::objects::{Ingress, Metadata, Namespace, Node, ObjectKind,
 
 /// An object of which others need nothing but labels, with its targets where it has some.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct LabelFacts {
+pub(crate) struct LabelMetadata {
     pub(crate) labels: LabelSet,
     pub(crate) targets: Vec<LabelSet>,
     /// The primary address family of a dual-stack service; empty otherwise.
     pub(crate) first_family: String,
 }
 
-/// Implements [`ObjectKind`] for an object that becomes [`LabelFacts`].
+/// Implements [`ObjectKind`] for an object that becomes [`LabelMetadata`].
 macro_rules! labelled {
     ($kind:ident, $name:literal, $api:literal, $plural:literal, $make:expr) => {
         labelled!($kind, $name, $api, $plural, $make, |_| String::new());
     };
     ($kind:ident, $name:literal, $api:literal, $plural:literal, $make:expr, $family:expr) => {
         impl ObjectKind for $kind {
-            type Facts = LabelFacts;
+            type Kept = LabelMetadata;
             const NAME: &'static str = $name;
             const API: &'static str = $api;
             const PLURAL: &'static str = $plural;
@@ -31,9 +31,9 @@ macro_rules! labelled {
                 &self.metadata
             }
 
-            fn into_facts(self) -> LabelFacts {
+            fn into_metadata(self) -> LabelMetadata {
                 let (labels, targets) = $make(&self);
-                LabelFacts { labels: labels.build(), targets, first_family: $family(&self) }
+                LabelMetadata { labels: labels.build(), targets, first_family: $family(&self) }
             }
         }
     };

@@ -6,9 +6,9 @@ use super::{META, NAMESPACE, add_metadata};
 use crate::group::LabelMap;
 use crate::kubernetes::objects::{Container, Metadata, ObjectKind, Pod};
 
-/// The facts kept of a pod.
+/// The metadata kept of a pod.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct PodFacts {
+pub(crate) struct PodMetadata {
     /// All of the pod's labels, including its namespace.
     pub(crate) labels: LabelSet,
     /// Empty while it has none.
@@ -16,12 +16,12 @@ pub(crate) struct PodFacts {
     pub(crate) node: String,
     /// Kind and name of its controller.
     pub(crate) controller: Option<(String, String)>,
-    pub(crate) containers: Vec<ContainerFacts>,
+    pub(crate) containers: Vec<ContainerMetadata>,
 }
 
-/// The facts kept of a container.
+/// The metadata kept of a container.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct ContainerFacts {
+pub(crate) struct ContainerMetadata {
     /// Name, image, id, and whether it runs before the others.
     pub(crate) labels: LabelSet,
     /// Number, name and protocol.
@@ -29,7 +29,7 @@ pub(crate) struct ContainerFacts {
 }
 
 impl ObjectKind for Pod {
-    type Facts = PodFacts;
+    type Kept = PodMetadata;
     const NAME: &'static str = "pod";
     const API: &'static str = "api/v1";
     const PLURAL: &'static str = "pods";
@@ -38,7 +38,7 @@ impl ObjectKind for Pod {
         &self.metadata
     }
 
-    fn into_facts(self) -> PodFacts {
+    fn into_metadata(self) -> PodMetadata {
         let metadata = &self.metadata;
         let status = &self.status;
         let mut labels = LabelMap::default();
@@ -69,7 +69,7 @@ impl ObjectKind for Pod {
                 ("__meta_kubernetes_pod_container_init", if is_init { "true" } else { "false" }),
             ]);
             let ports = container.ports.iter();
-            ContainerFacts {
+            ContainerMetadata {
                 labels: labels.build(),
                 ports: ports
                     .map(|port| (port.container_port, port.name.clone(), port.protocol.clone()))
@@ -78,7 +78,7 @@ impl ObjectKind for Pod {
         };
         let containers = self.spec.containers.iter().map(|one| container(one, false));
         let containers = containers.chain(self.spec.init_containers.iter().map(|one| container(one, true)));
-        PodFacts {
+        PodMetadata {
             containers: containers.collect(),
             labels: labels.build(),
             controller: controller.map(|owner| (owner.kind.clone(), owner.name.clone())),

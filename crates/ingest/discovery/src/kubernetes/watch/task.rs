@@ -61,7 +61,7 @@ pub(super) trait ObjectCopy: Send + Sync {
 pub(super) struct PutObject {
     pub(super) version: String,
     pub(super) was_known: bool,
-    /// Whether it is new, or any fact about it has changed.
+    /// Whether it is new, or any metadata about it has changed.
     pub(super) has_changed: bool,
 }
 
@@ -89,7 +89,7 @@ struct Bookmark {
     metadata: Metadata,
 }
 
-/// What a watch asks for, and where it puts the answers.
+/// What a watch asks for, and where it puts the responses.
 pub(super) struct WatchTask {
     pub(super) client: Client,
     /// The path of the collection.
@@ -209,8 +209,8 @@ impl WatchTask {
     }
 
     async fn failed(&self, error: &Error, backoff: &mut Backoff) {
-        let fault = Some(Arc::from(format!("{}: {}", self.path, reason(error))));
-        self.state.send_modify(|state| state.error = fault);
+        let failure = Some(Arc::from(format!("{}: {}", self.path, reason(error))));
+        self.state.send_modify(|state| state.error = failure);
         tokio::time::sleep(backoff.next_pause()).await;
     }
 }

@@ -3,11 +3,11 @@
 use config::schema::{ConfigErrors, HttpKeys, KeyPath, Parameters, SecretText, SpannedText, given, texts};
 use config::{HttpAuthentication, HttpClient, HttpUrl, Secret, SecretSource, UrlScheme, section};
 
-use super::ConsulFinder;
+use super::ConsulDiscoverer;
 use crate::kubernetes::KubernetesClusters;
 use crate::providers::{Provider, ProviderCheck};
 use crate::refresh::refresh;
-use crate::sink::FinderOutput;
+use crate::sink::DiscovererOutput;
 
 /// The default time between two refreshes.
 const REFRESH_MS: u64 = 30_000;
@@ -77,7 +77,7 @@ impl Provider for ConsulDiscovery {
     type Keys = ConsulKeys;
 
     fn read(keys: ConsulKeys, check: &mut ProviderCheck<'_>) -> Option<Self> {
-        let place = check.path;
+        let path = check.path;
         let mut http = check.http(keys.http);
         let username = given(keys.username);
         let password =
@@ -85,7 +85,7 @@ impl Provider for ConsulDiscovery {
         if username.is_some() || password.is_some() {
             if http.authentication.is_some() {
                 check.errors.add(
-                place,
+                path,
                 "at most one of consul SD configuration username and password and basic auth can be configured",
             );
             }
@@ -99,10 +99,10 @@ impl Provider for ConsulDiscovery {
         if token.is_some() && is_exclusive {
             check
                 .errors
-                .add(place, "at most one of consul SD token, authorization, or oauth2 can be configured");
+                .add(path, "at most one of consul SD token, authorization, or oauth2 can be configured");
         }
         Some(Self {
-            server: server(keys.server, keys.scheme, keys.path_prefix, place, check.errors)?,
+            server: server(keys.server, keys.scheme, keys.path_prefix, path, check.errors)?,
             token,
             datacenter: given(keys.datacenter),
             namespace: given(keys.namespace),
@@ -119,12 +119,12 @@ impl Provider for ConsulDiscovery {
         })
     }
 
-    fn place(&self) -> String {
+    fn description(&self) -> String {
         self.server.address.clone()
     }
 
-    async fn run(&self, _: &KubernetesClusters, sink: &mut FinderOutput) {
-        refresh(ConsulFinder::new(self), sink).await;
+    async fn run(&self, _: &KubernetesClusters, sink: &mut DiscovererOutput) {
+        refresh(ConsulDiscoverer::new(self), sink).await;
     }
 }
 
@@ -132,23 +132,22 @@ fn server(
     server: Option<SpannedText>,
     scheme: Option<SpannedText>,
     prefix: Option<SpannedText>,
-    place: &KeyPath,
-    faults: &mut ConfigErrors,
+    path: &KeyPath,
+    errors: &mut ConfigErrors,
 ) -> Option<HttpUrl> {
     let parse_scheme = |text: &str| {
         UrlScheme::parse(text).ok_or_else(|| format!("unknown scheme {text}, expected http or https"))
     };
-    let scheme =
-        faults.convert_given(&place.key("scheme"), scheme.as_ref(), parse_scheme).unwrap_or_default();
+    let scheme = errors.convert_given(&path.key("scheme"), scheme.as_ref(), parse_scheme).unwrap_or_default();
     let prefix = prefix.map(|text| text.value).unwrap_or_default();
     let prefix = prefix.trim_matches('/');
     let prefix = if prefix.is_empty() { String::new() } else { format!("/{prefix}") };
     let address = server.as_ref().map_or(SERVER, |text| text.value.trim());
     if address.is_empty() {
-        faults.add(&place.key("server"), "consul SD configuration requires a server address");
+        errors.add(&path.key("server"), "consul SD configuration requires a server address");
         return None;
     }
     let url = HttpUrl::parse(&format!("{}://{address}", scheme.as_str()));
-    let url = url.map_err(|error| faults.add(&place.key("server"), error.to_string())).ok()?;
+    let url = url.map_err(|error| errors.add(&path.key("server"), error.to_string())).ok()?;
     Some(HttpUrl { path_and_query: prefix, ..url })
 }

@@ -38,21 +38,21 @@ async fn serve(socket: UdpSocket) {
         let (length, from) = socket.recv_from(&mut buffer).await.expect("the socket stays open");
         let question = Message::from_vec(&buffer[..length]).expect("a DNS message");
         let query = question.queries[0].clone();
-        let mut answer = Message::response(question.metadata.id, question.metadata.op_code);
-        answer.add_query(query.clone());
+        let mut response = Message::response(question.metadata.id, question.metadata.op_code);
+        response.add_query(query.clone());
         match zone(&query.name().to_string()) {
-            None => answer.metadata.response_code = ResponseCode::ServFail,
+            None => response.metadata.response_code = ResponseCode::ServFail,
             Some(records) => {
                 if records.is_empty() {
-                    answer.metadata.response_code = ResponseCode::NXDomain;
+                    response.metadata.response_code = ResponseCode::NXDomain;
                 }
                 let is_meant = |data: &RData| data.record_type() == query.query_type();
                 for data in records.into_iter().filter(is_meant) {
-                    answer.add_answer(Record::from_rdata(query.name().clone(), 60, data));
+                    response.add_answer(Record::from_rdata(query.name().clone(), 60, data));
                 }
             }
         }
-        socket.send_to(&answer.to_vec().expect("it encodes"), from).await.expect("the resolver listens");
+        socket.send_to(&response.to_vec().expect("it encodes"), from).await.expect("the resolver listens");
     }
 }
 
@@ -104,7 +104,7 @@ async fn records_become_targets() {
         assert_eq!(look(name, record_type, 90).await, Ok(vec![expected.to_owned()]), "{name}");
     }
     assert_eq!(look("none.test.", DnsRecordType::A, 90).await, Ok(Vec::new()));
-    let fault = look("broken.test.", DnsRecordType::A, 90).await.expect_err("nobody can tell");
-    assert!(fault.starts_with("could not resolve \"broken.test.\""), "{fault}");
+    let error = look("broken.test.", DnsRecordType::A, 90).await.expect_err("nobody can tell");
+    assert!(error.starts_with("could not resolve \"broken.test.\""), "{error}");
     server.abort();
 }

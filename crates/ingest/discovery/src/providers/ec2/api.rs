@@ -1,4 +1,4 @@
-//! The answers of EC2's query API, as far as they become labels (Amazon's API reference, `DescribeInstances`).
+//! The responses of EC2's query API, as far as they become labels (Amazon's API reference, `DescribeInstances`).
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -57,12 +57,12 @@ elements! {
     Ipv6Address { address: String = "ipv6Address", is_primary: bool = "isPrimaryIpv6", }
     Zones { zones: ItemSet<Zone> = "availabilityZoneInfo", }
     Zone { name: String = "zoneName", id: String = "zoneId", }
-    Refusal { errors: Faults = "Errors", }
-    Faults { error: Fault = "Error", }
-    Fault { code: String = "Code", message: String = "Message", }
+    Refusal { errors: ErrorList = "Errors", }
+    ErrorList { error: ErrorDetail = "Error", }
+    ErrorDetail { code: String = "Code", message: String = "Message", }
 }
 
-/// Reads an answer.
+/// Reads a response.
 ///
 /// # Errors
 /// With what is wrong with the XML.
@@ -70,8 +70,8 @@ pub(super) fn read<T: DeserializeOwned>(text: &str) -> Result<T, String> {
     quick_xml::de::from_str(text).map_err(|error| format!("answer of EC2: {error}"))
 }
 
-/// Returns the error message in an answer.
-pub(super) fn fault(text: &str) -> Option<String> {
-    let fault = read::<Refusal>(text).ok()?.errors.error;
-    (!fault.code.is_empty()).then(|| format!("{}: {}", fault.code, fault.message))
+/// Returns the error message in a response.
+pub(super) fn error_message(text: &str) -> Option<String> {
+    let error = read::<Refusal>(text).ok()?.errors.error;
+    (!error.code.is_empty()).then(|| format!("{}: {}", error.code, error.message))
 }

@@ -30,7 +30,7 @@ fn page(instances: &str, next: &str) -> String {
 
 #[tokio::test]
 async fn instances_come_page_by_page() {
-    let answer = async |headers: HeaderMap, form: String| {
+    let respond = async |headers: HeaderMap, form: String| {
         let signed = headers["authorization"].to_str().expect("text");
         assert!(signed.starts_with("AWS4-HMAC-SHA256 Credential=AK/"), "{signed}");
         assert!(signed.contains("/eu-west-2/ec2/aws4_request"), "{signed}");
@@ -52,9 +52,9 @@ async fn instances_come_page_by_page() {
     };
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let endpoint = HttpUrl::parse(&format!("http://{}/", listener.local_addr().expect("bound")));
-    let router = Router::new().route("/", post(answer));
+    let router = Router::new().route("/", post(respond));
     let server = tokio::spawn(async move { axum::serve(listener, router).await.expect("it serves") });
-    let mut finder = Ec2Finder::new(&Ec2Discovery {
+    let mut discoverer = Ec2Discoverer::new(&Ec2Discovery {
         endpoint: Some(endpoint.expect("a URL")),
         sigv4: Box::new(Sigv4Config {
             service: "ec2".to_owned(),
@@ -73,7 +73,8 @@ async fn instances_come_page_by_page() {
         refresh_interval_ms: 1000,
         http: HttpClient::default(),
     });
-    let found = finder.look().await.expect("it answers").remove("").expect("the only part").expect("groups");
+    let found =
+        discoverer.look().await.expect("it answers").remove("").expect("the only part").expect("groups");
     let ids: Vec<&str> = found[0].targets.iter().map(|target| target.get("__meta_ec2_instance_id")).collect();
     assert_eq!(ids, ["i-1", "i-2"], "an instance without an address is no target");
     let expected = r#"{__address__="10.0.0.1:9100", __meta_ec2_ami="ami-1", __meta_ec2_availability_zone="eu-west-2a", __meta_ec2_availability_zone_id="euw2-az2", __meta_ec2_instance_id="i-1", __meta_ec2_instance_state="running", __meta_ec2_instance_type="t3.micro", __meta_ec2_owner_id="7", __meta_ec2_primary_subnet_id="s-1", __meta_ec2_private_ip="10.0.0.1", __meta_ec2_region="eu-west-2", __meta_ec2_subnet_id=",s-1,", __meta_ec2_tag_Name="web & more", __meta_ec2_vpc_id="v-1"}"#;
@@ -84,5 +85,5 @@ async fn instances_come_page_by_page() {
     server.abort();
     let refusal =
         "<Response><Errors><Error><Code>AuthFailure</Code><Message>no</Message></Error></Errors></Response>";
-    assert_eq!(api::fault(refusal).as_deref(), Some("AuthFailure: no"));
+    assert_eq!(api::error_message(refusal).as_deref(), Some("AuthFailure: no"));
 }

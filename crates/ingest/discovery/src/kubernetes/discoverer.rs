@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use super::KubernetesDiscovery;
 use super::cluster::{KubernetesCluster, KubernetesClusters};
-use super::metadata::{LabelFacts, OwnerFacts, PodFacts, ServiceEndpoints};
+use super::metadata::{LabelMetadata, OwnerMetadata, PodMetadata, ServiceEndpoints};
 use super::objects::{
     EndpointSlice, Endpoints, Ingress, Job, Namespace, Node, ObjectKind, Pod, ReplicaSet, Service,
 };
@@ -20,7 +20,7 @@ use super::targets;
 use super::watch::{ObjectKey, ObjectWatch, WatchScope, WatchState, WatchedObjects, state_of};
 use super::zones::ZonedNode;
 use crate::group::TargetGroup;
-use crate::sink::FinderOutput;
+use crate::sink::DiscovererOutput;
 
 /// How long to wait before an API server is looked for again.
 const CONNECT_PAUSE: Duration = Duration::from_secs(10);
@@ -28,18 +28,18 @@ const CONNECT_PAUSE: Duration = Duration::from_secs(10);
 const GATHER_PAUSE: Duration = Duration::from_secs(1);
 
 /// Discovers the targets of one configuration.
-pub(crate) struct KubernetesFinder {
+pub(crate) struct KubernetesDiscoverer {
     discovery: KubernetesDiscovery,
     clusters: KubernetesClusters,
 }
 
-impl KubernetesFinder {
+impl KubernetesDiscoverer {
     pub(crate) fn new(discovery: &KubernetesDiscovery, clusters: &KubernetesClusters) -> Self {
         Self { discovery: discovery.clone(), clusters: clusters.clone() }
     }
 
     /// Discovers targets until it is dropped.
-    pub(crate) async fn run(self, sink: &mut FinderOutput) {
+    pub(crate) async fn run(self, sink: &mut DiscovererOutput) {
         let cluster = loop {
             match self.clusters.get(&self.discovery.server).await {
                 Ok(cluster) => break cluster,
@@ -55,9 +55,11 @@ impl KubernetesFinder {
         loop {
             match view.state() {
                 // Without nodes or namespaces, no target has all of its labels.
-                WatchState { is_complete: false, error: Some(fault) } => sink.failed(&fault),
+                WatchState { is_complete: false, error: Some(failure) } => sink.failed(&failure),
                 WatchState { is_complete: false, error: None } => {}
-                WatchState { is_complete: true, error: fault } => sink.tell(view.groups(), fault.as_deref()),
+                WatchState { is_complete: true, error: failure } => {
+                    sink.tell(view.groups(), failure.as_deref())
+                }
             }
             view.changed().await;
             tokio::time::sleep(GATHER_PAUSE).await;
@@ -67,8 +69,8 @@ impl KubernetesFinder {
 
 /// Watch of the objects that become targets.
 enum RoleWatch {
-    Labelled(Arc<ObjectWatch<LabelFacts>>),
-    Pods(Arc<ObjectWatch<PodFacts>>),
+    Labelled(Arc<ObjectWatch<LabelMetadata>>),
+    Pods(Arc<ObjectWatch<PodMetadata>>),
     Endpoints(Arc<ObjectWatch<ServiceEndpoints>>),
 }
 
@@ -77,10 +79,10 @@ struct NamespaceWatches {
     /// The state of each of its watches.
     changes: Vec<watch::Receiver<WatchState>>,
     main: RoleWatch,
-    services: Option<Arc<ObjectWatch<LabelFacts>>>,
-    pods: Option<Arc<ObjectWatch<PodFacts>>>,
-    replica_sets: Option<Arc<ObjectWatch<OwnerFacts>>>,
-    jobs: Option<Arc<ObjectWatch<OwnerFacts>>>,
+    services: Option<Arc<ObjectWatch<LabelMetadata>>>,
+    pods: Option<Arc<ObjectWatch<PodMetadata>>>,
+    replica_sets: Option<Arc<ObjectWatch<OwnerMetadata>>>,
+    jobs: Option<Arc<ObjectWatch<OwnerMetadata>>>,
 }
 
 /// A target group with the objects from which it was made.
@@ -93,9 +95,9 @@ struct MadeGroup {
 /// All watches of one configuration.
 struct DiscoveryView {
     discovery: KubernetesDiscovery,
-    places: Vec<NamespaceWatches>,
-    nodes: Option<Arc<ObjectWatch<LabelFacts>>>,
-    namespaces: Option<Arc<ObjectWatch<LabelFacts>>>,
+    scopes: Vec<NamespaceWatches>,
+    nodes: Option<Arc<ObjectWatch<LabelMetadata>>>,
+    namespaces: Option<Arc<ObjectWatch<LabelMetadata>>>,
     /// The zones of all nodes, whatever the selectors say.
     zones: Option<Arc<ObjectWatch<String>>>,
     /// The state of the watches of nodes and namespaces.
@@ -114,42 +116,42 @@ impl DiscoveryView {
         }
         names.sort();
         names.dedup();
-        let places = names.into_iter().map(|name| NamespaceWatches::new(&discovery, cluster, name)).collect();
+        let scopes = names.into_iter().map(|name| NamespaceWatches::new(&discovery, cluster, name)).collect();
         let mut changes = Vec::new();
         let mut watch =
             WatchStarter { discovery: &discovery, cluster, namespace: None, changes: &mut changes };
         let attach = discovery.attach;
         let nodes = attach.node.then(|| watch.start::<Node>(Some(KubernetesRole::Node)));
         let namespaces = attach.namespace.then(|| watch.start::<Namespace>(None));
-        Self { places, nodes, namespaces, zones: None, changes, made: HashMap::new(), discovery }
+        Self { scopes, nodes, namespaces, zones: None, changes, made: HashMap::new(), discovery }
     }
 
     /// Adds the zones of nodes, if the targets are on nodes. Targets wait for them, so that all scrapers know the same.
     fn watch_zones(&mut self, cluster: &KubernetesCluster) {
         use KubernetesRole::{EndpointSlice, Endpoints, Pod};
         if matches!(self.discovery.role, Pod | Endpoints | EndpointSlice) {
-            let watch = cluster.watch::<ZonedNode>(WatchScope::of(None));
+            let watch = cluster.watch::<ZonedNode>(WatchScope::for_namespace(None));
             self.changes.push(watch.changes());
             self.zones = Some(watch);
         }
     }
 
-    /// Returns whether targets can be made: everything was listed once, except for inaccessible namespaces. The fault is why
+    /// Returns whether targets can be made: everything was listed once, except for inaccessible namespaces. The error is why
     /// some of the objects cannot be followed now.
     fn state(&mut self) -> WatchState {
         let shared = state_of(&mut self.changes);
-        let places = self.places.iter_mut().map(|place| state_of(&mut place.changes));
-        let places: Vec<WatchState> = places.collect();
-        let is_settled = |place: &WatchState| place.is_complete || place.error.is_some();
+        let scopes = self.scopes.iter_mut().map(|scope| state_of(&mut scope.changes));
+        let scopes: Vec<WatchState> = scopes.collect();
+        let is_settled = |scope: &WatchState| scope.is_complete || scope.error.is_some();
         WatchState {
-            is_complete: shared.is_complete && places.iter().all(is_settled),
-            error: shared.error.or_else(|| places.into_iter().find_map(|place| place.error)),
+            is_complete: shared.is_complete && scopes.iter().all(is_settled),
+            error: shared.error.or_else(|| scopes.into_iter().find_map(|scope| scope.error)),
         }
     }
 
     /// Waits until any object or state has changed since it was last read.
     async fn changed(&mut self) {
-        let all = self.places.iter_mut().flat_map(|place| &mut place.changes).chain(&mut self.changes);
+        let all = self.scopes.iter_mut().flat_map(|scope| &mut scope.changes).chain(&mut self.changes);
         let changes = all.map(|changes| Box::pin(changes.changed()));
         // The watches live as long as this view, so no sender is gone.
         let _ = select_all(changes).await;
@@ -158,38 +160,38 @@ impl DiscoveryView {
     fn groups(&mut self) -> Vec<Arc<TargetGroup>> {
         let mut before = std::mem::take(&mut self.made);
         let objects =
-            |watch: &Option<Arc<ObjectWatch<LabelFacts>>>| watch.as_ref().map(|watch| watch.objects());
+            |watch: &Option<Arc<ObjectWatch<LabelMetadata>>>| watch.as_ref().map(|watch| watch.objects());
         let nodes = objects(&self.nodes);
         let namespaces = objects(&self.namespaces);
         let attach = self.discovery.attach;
         let mut groups = Vec::new();
         let is_complete =
-            |place: &&NamespaceWatches| place.changes.iter().all(|changes| changes.borrow().is_complete);
-        for place in self.places.iter().filter(is_complete) {
+            |scope: &&NamespaceWatches| scope.changes.iter().all(|changes| changes.borrow().is_complete);
+        for scope in self.scopes.iter().filter(is_complete) {
             let around = ReferencedObjects {
-                services: objects(&place.services),
-                pods: place.pods.as_ref().map(|pods| pods.objects()),
-                replica_sets: place.replica_sets.as_ref().map(|watch| watch.objects()),
-                jobs: place.jobs.as_ref().map(|watch| watch.objects()),
+                services: objects(&scope.services),
+                pods: scope.pods.as_ref().map(|pods| pods.objects()),
+                replica_sets: scope.replica_sets.as_ref().map(|watch| watch.objects()),
+                jobs: scope.jobs.as_ref().map(|watch| watch.objects()),
                 nodes: nodes.clone(),
                 zones: self.zones.as_ref().map(|watch| watch.objects()),
                 namespaces: namespaces.clone(),
             };
             let mut remake = GroupRebuild { before: &mut before, made: &mut self.made, groups: &mut groups };
-            match &place.main {
+            match &scope.main {
                 RoleWatch::Labelled(watch) => {
-                    remake.all(&watch.objects(), |key, _| around.of(key), targets::of_labelled);
+                    remake.all(&watch.objects(), |key, _| around.for_object(key), targets::for_labelled);
                 }
                 RoleWatch::Pods(watch) => {
                     let make =
-                        |pod: &PodFacts, related: &RelatedObjects| targets::of_pod(pod, related, attach);
-                    remake.all(&watch.objects(), |key, pod| around.of_pod(key, pod), make);
+                        |pod: &PodMetadata, related: &RelatedObjects| targets::for_pod(pod, related, attach);
+                    remake.all(&watch.objects(), |key, pod| around.for_pod(key, pod), make);
                 }
                 RoleWatch::Endpoints(watch) => {
                     let related =
-                        |key: &ObjectKey, object: &ServiceEndpoints| around.of_endpoints(key, object);
+                        |key: &ObjectKey, object: &ServiceEndpoints| around.for_endpoints(key, object);
                     let make = |object: &ServiceEndpoints, related: &RelatedObjects| {
-                        targets::of_endpoints(object, related, attach)
+                        targets::for_endpoints(object, related, attach)
                     };
                     remake.all(&watch.objects(), related, make);
                 }
@@ -235,7 +237,7 @@ struct WatchStarter<'a> {
 }
 
 impl WatchStarter<'_> {
-    fn start<K: ObjectKind>(&mut self, selected: Option<KubernetesRole>) -> Arc<ObjectWatch<K::Facts>> {
+    fn start<K: ObjectKind>(&mut self, selected: Option<KubernetesRole>) -> Arc<ObjectWatch<K::Kept>> {
         let (label, field) = selected.map_or(("", ""), |role| self.discovery.selector(role));
         let scope = WatchScope {
             namespace: self.namespace.clone(),
@@ -250,27 +252,32 @@ impl WatchStarter<'_> {
 
 /// The objects to which others refer; `None` for kinds that are not needed.
 struct ReferencedObjects {
-    services: Option<WatchedObjects<LabelFacts>>,
-    pods: Option<WatchedObjects<PodFacts>>,
-    replica_sets: Option<WatchedObjects<OwnerFacts>>,
-    jobs: Option<WatchedObjects<OwnerFacts>>,
-    nodes: Option<WatchedObjects<LabelFacts>>,
+    services: Option<WatchedObjects<LabelMetadata>>,
+    pods: Option<WatchedObjects<PodMetadata>>,
+    replica_sets: Option<WatchedObjects<OwnerMetadata>>,
+    jobs: Option<WatchedObjects<OwnerMetadata>>,
+    nodes: Option<WatchedObjects<LabelMetadata>>,
     zones: Option<WatchedObjects<String>>,
-    namespaces: Option<WatchedObjects<LabelFacts>>,
+    namespaces: Option<WatchedObjects<LabelMetadata>>,
 }
 
 impl ReferencedObjects {
-    fn of(&self, (namespace, _): &ObjectKey) -> RelatedObjects {
+    fn for_object(&self, (namespace, _): &ObjectKey) -> RelatedObjects {
         RelatedObjects { namespace: find(&self.namespaces, "", namespace), ..RelatedObjects::default() }
     }
 
-    fn of_pod(&self, key: &ObjectKey, pod: &PodFacts) -> RelatedObjects {
+    fn for_pod(&self, key: &ObjectKey, pod: &PodMetadata) -> RelatedObjects {
         let makers = vec![self.maker(&key.0, pod)];
         let zones = vec![find(&self.zones, "", &pod.node)];
-        RelatedObjects { nodes: vec![find(&self.nodes, "", &pod.node)], zones, makers, ..self.of(key) }
+        RelatedObjects {
+            nodes: vec![find(&self.nodes, "", &pod.node)],
+            zones,
+            makers,
+            ..self.for_object(key)
+        }
     }
 
-    fn maker(&self, namespace: &str, pod: &PodFacts) -> Option<Arc<OwnerFacts>> {
+    fn maker(&self, namespace: &str, pod: &PodMetadata) -> Option<Arc<OwnerMetadata>> {
         let (kind, name) = pod.controller.as_ref()?;
         match kind.as_str() {
             "ReplicaSet" => find(&self.replica_sets, namespace, name),
@@ -279,7 +286,7 @@ impl ReferencedObjects {
         }
     }
 
-    fn of_endpoints(&self, key: &ObjectKey, object: &ServiceEndpoints) -> RelatedObjects {
+    fn for_endpoints(&self, key: &ObjectKey, object: &ServiceEndpoints) -> RelatedObjects {
         let pod = |pod: &Option<(String, String)>| {
             let (namespace, name) = pod.as_ref()?;
             find(&self.pods, namespace, name)
@@ -291,7 +298,7 @@ impl ReferencedObjects {
             zones: object.endpoints.iter().map(|endpoint| find(&self.zones, "", &endpoint.node)).collect(),
             makers: pods.iter().map(|pod| self.maker(&key.0, pod.as_ref()?)).collect(),
             pods,
-            ..self.of(key)
+            ..self.for_object(key)
         }
     }
 }
