@@ -140,9 +140,9 @@ async fn start(dir: &Path, store: LocalFileSystem) -> Result<(), ExampleError> {
 
     let client = StoreClient::new(connector.channel(GATEWAY_ADDRESS)?);
     for (which, meta) in [("oldest", metas.first()), ("newest", metas.last())] {
-        let asked = Instant::now();
+        let requested_at = Instant::now();
         let series = select(client.clone(), meta.ok_or("no blocks")?).await?;
-        println!("{series} series of the {which} block in {:.2?}, {}", asked.elapsed(), memory()?);
+        println!("{series} series of the {which} block in {:.2?}, {}", requested_at.elapsed(), memory()?);
     }
     let entries = || walk(cache.path());
     let mut before = 0;

@@ -47,15 +47,15 @@ impl OpenBlocks {
     ///
     /// # Errors
     /// Returns the errors of [`BlockReader::open`] and [`BlockReader::check`].
-    pub(crate) async fn check(&self, meta: &BlockMeta, place: &ObjectLocation) -> Result<(), BlockError> {
-        if !place.is_contained() {
+    pub(crate) async fn check(&self, meta: &BlockMeta, location: &ObjectLocation) -> Result<(), BlockError> {
+        if !location.is_contained() {
             // Open or cached data may be older than the damage.
             self.close(meta.id);
             for (key, range) in opening_reads(meta) {
                 self.reader.forget(key, range).await;
             }
         }
-        self.open(meta).await?.check(place).await
+        self.open(meta).await?.check(location).await
     }
 
     /// Returns an open block; opens it if necessary, even if it was damaged before.
@@ -64,10 +64,10 @@ impl OpenBlocks {
             return Ok(open.clone());
         }
         let reader: Arc<dyn RangeReader> = Arc::clone(&self.reader) as _;
-        let asked = meta.clone();
+        let requested = meta.clone();
         let opens = self.metrics.opens.clone();
         let open = || async move {
-            let opened = BlockReader::open(reader, asked).await;
+            let opened = BlockReader::open(reader, requested).await;
             let result = if opened.is_ok() { "ok" } else { "failed" };
             opens.get_or_create(&ResultLabel { result }).inc();
             opened

@@ -54,12 +54,12 @@ impl CachedReader {
     /// Reads cached pages from memory; returns those used for the second time.
     fn read_memory(&self, keys: &[EntryKey], found: &mut [Option<Bytes>]) -> Vec<(EntryKey, Bytes)> {
         let mut second = Vec::new();
-        for (key, place) in keys.iter().zip(found) {
+        for (key, entry) in keys.iter().zip(found) {
             let Some((bytes, usage)) = self.memory.get(key.name()) else { continue };
             if usage == PageUse::Second {
                 second.push((key.clone(), bytes.clone()));
             }
-            *place = Some(bytes);
+            *entry = Some(bytes);
             self.metrics.memory_hits.inc();
         }
         second
@@ -95,8 +95,8 @@ impl CachedReader {
             async move {
                 let request = EntryKey::new(&missing[0].1.object, whole.clone());
                 let inner = Arc::clone(&self.inner);
-                let asked = request.clone();
-                let read = || async move { read_exact(&*inner, &asked.object, asked.range()).await };
+                let requested = request.clone();
+                let read = || async move { read_exact(&*inner, &requested.object, requested.range()).await };
                 Ok::<_, BlockError>((missing, whole, self.joined.run(request, read).await?))
             }
         });

@@ -13,7 +13,7 @@ use tonic::Status;
 
 /// A requested block and the deletes that apply to it.
 #[derive(Clone)]
-pub(crate) struct AskedBlock {
+pub(crate) struct RequestedBlock {
     pub(crate) meta: BlockMeta,
     pub(crate) deletes: DeleteSet,
     /// See [`cluster::Catalogue::only_copy`].
@@ -45,13 +45,13 @@ impl CompiledDeletes {
     /// # Errors
     /// Kind `Internal` if this version cannot read a selector.
     #[allow(clippy::result_large_err, reason = "tonic's own error type")]
-    pub(crate) fn requested(&self, state: &ControlState, meta: &BlockMeta) -> Result<AskedBlock, Status> {
+    pub(crate) fn requested(&self, state: &ControlState, meta: &BlockMeta) -> Result<RequestedBlock, Status> {
         let catalogue = &state.catalogue;
         let mut deletes = Vec::new();
         for order in catalogue.deletes_of(meta.id) {
             deletes.push(self.compiled(state, order)?.with_range(catalogue.deleted_range(meta, order)));
         }
-        Ok(AskedBlock {
+        Ok(RequestedBlock {
             meta: meta.clone(),
             deletes: DeleteSet::new(deletes),
             only_copy: catalogue.only_copy(meta),
@@ -63,8 +63,8 @@ impl CompiledDeletes {
         if let Some(known) = self.compiled.lock().get(&order.id) {
             return Ok(Arc::clone(known));
         }
-        let fault = |reason| status(ErrorKind::Internal, format!("delete {}: {reason}", order.id));
-        let delete = Arc::new(session::compile_delete(state, order).map_err(fault)?);
+        let to_error = |reason| status(ErrorKind::Internal, format!("delete {}: {reason}", order.id));
+        let delete = Arc::new(session::compile_delete(state, order).map_err(to_error)?);
         let mut compiled = self.compiled.lock();
         compiled.retain(|id, _| state.catalogue.delete(*id).is_some());
         compiled.insert(order.id, Arc::clone(&delete));

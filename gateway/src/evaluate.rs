@@ -10,16 +10,16 @@ use model::BlockId;
 use selection::{ExternalLabels, PartSeries, SeriesSelector, choose, coarse_of, is_needed, merge_series};
 use storage::{QueryMemory, SelectRequest, SeriesSet, StorageError};
 
+use crate::block_errors::BlockErrorMapper;
 use crate::blocks::OpenBlocks;
-use crate::deletes::AskedBlock;
-use crate::fault::BlockFaults;
+use crate::deletes::RequestedBlock;
 use crate::select::SelectQuery;
 
 /// Blocks of one request, as a source for the engine.
 pub(crate) struct BlocksOfRequest {
     pub(crate) blocks: Arc<OpenBlocks>,
-    pub(crate) faults: BlockFaults,
-    pub(crate) requested: Vec<AskedBlock>,
+    pub(crate) error_mapper: BlockErrorMapper,
+    pub(crate) requested: Vec<RequestedBlock>,
     pub(crate) external: Arc<ExternalLabels>,
     pub(crate) series_max: usize,
     pub(crate) bytes_max: u64,
@@ -36,13 +36,17 @@ impl SeriesSelector for BlocksOfRequest {
             series_max: self.series_max,
             bytes_max: self.bytes_max,
         };
-        let needed = self.requested.iter().filter(|asked| is_needed(&asked.meta, asked.only_copy, request));
-        let chosen = choose(needed.map(|asked| &asked.meta), request.range, request.resolution);
+        let needed = self
+            .requested
+            .iter()
+            .filter(|requested| is_needed(&requested.meta, requested.only_copy, request));
+        let chosen = choose(needed.map(|requested| &requested.meta), request.range, request.resolution);
         let coarse = coarse_of(&chosen);
         let ids: BTreeSet<BlockId> = chosen.iter().map(|chosen| chosen.meta.id).collect();
-        let asked = self.requested.iter().filter(|asked| ids.contains(&asked.meta.id)).cloned().collect();
+        let requested =
+            self.requested.iter().filter(|requested| ids.contains(&requested.meta.id)).cloned().collect();
         let SelectedSeries { series, memory: mut held } =
-            selection.run(&self.blocks, &self.faults, asked, memory).await?;
+            selection.run(&self.blocks, &self.error_mapper, requested, memory).await?;
         self.external.check_divisible(series.iter().map(|series| &series.labels))?;
         let part = |BlockSeries { labels, chunks }| PartSeries { labels, chunks };
         let parts: Vec<PartSeries> = series.into_iter().map(part).collect();

@@ -15,13 +15,13 @@
 //!
 //! Read in this order: `role`, `store_service`, `select`, `evaluate`, `blocks`, `quarantine`, `prefetch`, `cache`.
 
+mod block_errors;
 mod blocks;
 mod cache;
 mod config;
 mod deletes;
 mod error;
 mod evaluate;
-mod fault;
 mod frames;
 mod joined;
 mod metered;

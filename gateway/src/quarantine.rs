@@ -27,11 +27,11 @@ use crate::metrics::{DamageLabel, DamageMetrics};
 /// Pause between two checks of the damaged parts.
 const RECHECK_PAUSE: Duration = Duration::from_secs(60);
 /// Maximum number of remembered parts. Further damage is only counted, and fails its query.
-const PLACES_MAX: usize = 10_000;
+const PARTS_MAX: usize = 10_000;
 
 /// A damaged part of a block's object.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct DamagedPlace {
+pub(crate) struct DamagedPart {
     block: BlockId,
     object: String,
     pub(crate) location: ObjectLocation,
@@ -46,13 +46,13 @@ struct KnownDamage {
 /// The damaged parts.
 pub(crate) struct DamageQuarantine {
     catalogue: watch::Receiver<Arc<ControlState>>,
-    places: Mutex<BTreeMap<DamagedPlace, KnownDamage>>,
+    parts: Mutex<BTreeMap<DamagedPart, KnownDamage>>,
     metrics: DamageMetrics,
 }
 
 impl DamageQuarantine {
     pub(crate) fn new(catalogue: watch::Receiver<Arc<ControlState>>, metrics: DamageMetrics) -> Self {
-        Self { catalogue, places: Mutex::default(), metrics }
+        Self { catalogue, parts: Mutex::default(), metrics }
     }
 
     /// Fails if a block is damaged as a whole.
@@ -60,10 +60,10 @@ impl DamageQuarantine {
     /// # Errors
     /// The error of the read that found the damage.
     pub(crate) fn admit(&self, block: BlockId) -> Result<(), BlockError> {
-        let places = self.places.lock();
-        let first = DamagedPlace { block, object: String::new(), location: ObjectLocation::Object };
-        let of_block = places.range(first..).take_while(|(place, _)| place.block == block);
-        match of_block.into_iter().find(|(place, _)| !place.location.is_contained()) {
+        let parts = self.parts.lock();
+        let first = DamagedPart { block, object: String::new(), location: ObjectLocation::Object };
+        let of_block = parts.range(first..).take_while(|(location, _)| location.block == block);
+        match of_block.into_iter().find(|(location, _)| !location.location.is_contained()) {
             Some((_, held)) => Err(BlockError::Shared(Arc::clone(&held.error))),
             None => Ok(()),
         }
@@ -80,36 +80,37 @@ impl DamageQuarantine {
             return Err(error);
         }
         let error = Arc::new(error);
-        if let Some((object, place)) = error.damage() {
+        if let Some((object, location)) = error.damage() {
             let file = if object == meta.series_object.key { "series" } else { "chunks" };
-            self.metrics.found.get_or_create(&DamageLabel { file, part: place.part() }).inc();
-            let place = DamagedPlace { block: meta.id, object: object.to_owned(), location: place.clone() };
-            self.hold(place, meta, &error);
+            self.metrics.found.get_or_create(&DamageLabel { file, part: location.part() }).inc();
+            let location =
+                DamagedPart { block: meta.id, object: object.to_owned(), location: location.clone() };
+            self.hold(location, meta, &error);
         }
         Err(BlockError::Shared(error))
     }
 
-    fn hold(&self, place: DamagedPlace, meta: &BlockMeta, error: &Arc<BlockError>) {
-        let mut places = self.places.lock();
-        if places.len() >= PLACES_MAX || places.contains_key(&place) {
+    fn hold(&self, location: DamagedPart, meta: &BlockMeta, error: &Arc<BlockError>) {
+        let mut parts = self.parts.lock();
+        if parts.len() >= PARTS_MAX || parts.contains_key(&location) {
             return;
         }
-        let lost = if place.location.is_contained() {
+        let lost = if location.location.is_contained() {
             "queries that need these rows fail"
         } else {
             "queries of this block fail"
         };
         tracing::error!(
-            block = %place.block, object = place.object, place = %place.location, error = service::chain(&**error),
+            block = %location.block, object = location.object, place = %location.location, error = service::chain(&**error),
             "a block is damaged, {lost}: put the object back from the bucket's older versions or from a copy; \
-             'norn bucket verify {}' lists all that is damaged", place.block
+             'norn bucket verify {}' lists all that is damaged", location.block
         );
-        places.insert(place, KnownDamage { meta: meta.clone(), error: Arc::clone(error) });
-        self.gauge(&places);
+        parts.insert(location, KnownDamage { meta: meta.clone(), error: Arc::clone(error) });
+        self.gauge(&parts);
     }
 
-    fn gauge(&self, places: &BTreeMap<DamagedPlace, KnownDamage>) {
-        let mut blocks: Vec<BlockId> = places.keys().map(|place| place.block).collect();
+    fn gauge(&self, parts: &BTreeMap<DamagedPart, KnownDamage>) {
+        let mut blocks: Vec<BlockId> = parts.keys().map(|location| location.block).collect();
         blocks.dedup();
         self.metrics.blocks.set(blocks.len() as i64);
     }
@@ -120,19 +121,19 @@ impl DamageQuarantine {
     }
 
     /// Releases the parts of blocks that queries no longer read; returns the others.
-    fn take_stock(&self) -> Vec<(DamagedPlace, BlockMeta)> {
-        let mut places = self.places.lock();
-        places.retain(|place, _| self.is_active(place.block));
-        self.gauge(&places);
-        places.iter().map(|(place, held)| (place.clone(), held.meta.clone())).collect()
+    fn take_stock(&self) -> Vec<(DamagedPart, BlockMeta)> {
+        let mut parts = self.parts.lock();
+        parts.retain(|location, _| self.is_active(location.block));
+        self.gauge(&parts);
+        parts.iter().map(|(location, held)| (location.clone(), held.meta.clone())).collect()
     }
 
-    fn release(&self, place: &DamagedPlace) {
-        let mut places = self.places.lock();
-        if places.remove(place).is_some() {
-            tracing::info!(block = %place.block, object = place.object, place = %place.location, "damage repaired");
+    fn release(&self, location: &DamagedPart) {
+        let mut parts = self.parts.lock();
+        if parts.remove(location).is_some() {
+            tracing::info!(block = %location.block, object = location.object, place = %location.location, "damage repaired");
         }
-        self.gauge(&places);
+        self.gauge(&parts);
     }
 }
 
@@ -151,15 +152,15 @@ pub(crate) async fn run(blocks: Arc<OpenBlocks>, shutdown: CancellationToken) ->
 
 /// Reads every damaged part again, one after the other, and releases intact ones.
 pub(crate) async fn recheck(blocks: &OpenBlocks) {
-    let places = blocks.quarantine.take_stock();
+    let parts = blocks.quarantine.take_stock();
     // A series that cannot be decoded although all checksums match was written that way: reading it again does not
     // help.
-    for (place, meta) in
-        places.into_iter().filter(|(place, _)| !matches!(place.location, ObjectLocation::Series(_)))
+    for (location, meta) in
+        parts.into_iter().filter(|(location, _)| !matches!(location.location, ObjectLocation::Series(_)))
     {
         // If it cannot be read now, nothing new is known.
-        if blocks.check(&meta, &place.location).await.is_ok() {
-            blocks.quarantine.release(&place);
+        if blocks.check(&meta, &location.location).await.is_ok() {
+            blocks.quarantine.release(&location);
         }
     }
 }

@@ -75,13 +75,13 @@ impl Gateway {
         let quarantine = DamageQuarantine::new(catalogue.clone(), metrics.damage.clone());
         let open_bytes_max = config.open_blocks_bytes_max;
         let blocks = OpenBlocks::new(Arc::new(reader), open_bytes_max, quarantine, metrics.blocks.clone());
-        let places = || Arc::new(Semaphore::new(config.selects_in_flight_max.min(Semaphore::MAX_PERMITS)));
+        let permits = || Arc::new(Semaphore::new(config.selects_in_flight_max.min(Semaphore::MAX_PERMITS)));
         let service = StoreService {
             catalogue,
             blocks: Arc::new(blocks),
             deletes: Arc::default(),
-            selects: places(),
-            rule_selects: places(),
+            selects: permits(),
+            rule_selects: permits(),
             select_bytes_max: config.select_bytes_max,
             select_series_max: config.select_series_max,
             metrics,

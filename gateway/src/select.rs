@@ -13,9 +13,9 @@ use selection::{ChosenBlock, CoveredElsewhere, DeleteSet, choose};
 use storage::{MemoryError, QueryMemory, ResolutionRange, StorageError};
 use tonic::Status;
 
+use crate::block_errors::BlockErrorMapper;
 use crate::blocks::OpenBlocks;
-use crate::deletes::{AskedBlock, BlockDeletes};
-use crate::fault::BlockFaults;
+use crate::deletes::{BlockDeletes, RequestedBlock};
 use crate::frames::size_bytes;
 
 /// How many blocks one request reads concurrently: the fewest, and the most.
@@ -25,8 +25,8 @@ const INDEX_BYTES_IN_FLIGHT_MAX: u64 = 64 << 20;
 
 /// Returns how many of these blocks to read concurrently. Each further wave costs two round trips to a cold store, and
 /// each block that is being opened costs the memory of its index.
-pub(crate) fn blocks_in_flight(asked: &[AskedBlock]) -> usize {
-    let largest = asked.iter().map(|asked| asked.meta.series_object.size_bytes).fold(1, u64::max);
+pub(crate) fn blocks_in_flight(requested: &[RequestedBlock]) -> usize {
+    let largest = requested.iter().map(|requested| requested.meta.series_object.size_bytes).fold(1, u64::max);
     (INDEX_BYTES_IN_FLIGHT_MAX / largest).clamp(*BLOCKS_IN_FLIGHT.start(), *BLOCKS_IN_FLIGHT.end()) as usize
 }
 
@@ -104,18 +104,18 @@ impl SelectQuery {
     pub(crate) async fn run(
         self,
         blocks: &OpenBlocks,
-        faults: &BlockFaults,
-        asked: Vec<AskedBlock>,
+        error_mapper: &BlockErrorMapper,
+        requested: Vec<RequestedBlock>,
         memory: &QueryMemory,
     ) -> Result<SelectedSeries, SelectError> {
         let gathered = AtomicU64::new(0);
         // Skip parts of a split block that cannot contain the metric.
-        let may_match = |asked: &AskedBlock| asked.meta.sort_range.may_match(&self.matchers);
-        let asked: Vec<AskedBlock> = asked.into_iter().filter(may_match).collect();
-        let parts = self.parts(&asked);
-        let parts = stream::iter(parts).map(|part| self.one(blocks, faults, part, &gathered, memory));
+        let may_match = |requested: &RequestedBlock| requested.meta.sort_range.may_match(&self.matchers);
+        let requested: Vec<RequestedBlock> = requested.into_iter().filter(may_match).collect();
+        let parts = self.parts(&requested);
+        let parts = stream::iter(parts).map(|part| self.one(blocks, error_mapper, part, &gathered, memory));
         let parts: Vec<(BlockId, SelectedSeries)> =
-            parts.buffer_unordered(blocks_in_flight(&asked)).try_collect().await?;
+            parts.buffer_unordered(blocks_in_flight(&requested)).try_collect().await?;
         let limit = self.series_max;
         let mut memory = memory.empty();
         let parts = parts.into_iter().map(|(block, selected)| {
@@ -137,14 +137,14 @@ impl SelectQuery {
     }
 
     /// Returns the parts to read.
-    fn parts(&self, asked: &[AskedBlock]) -> Vec<BlockPart> {
+    fn parts(&self, requested: &[RequestedBlock]) -> Vec<BlockPart> {
         let deletes: BTreeMap<BlockId, &DeleteSet> =
-            asked.iter().map(|asked| (asked.meta.id, &asked.deletes)).collect();
+            requested.iter().map(|requested| (requested.meta.id, &requested.deletes)).collect();
         let part = |ChosenBlock { meta, range, others }: ChosenBlock<'_>| {
             let deletes = deletes[&meta.id].clone();
             BlockPart { meta: meta.clone(), range, others, deletes }
         };
-        let chosen = choose(asked.iter().map(|asked| &asked.meta), self.range, self.resolution);
+        let chosen = choose(requested.iter().map(|requested| &requested.meta), self.range, self.resolution);
         chosen.into_iter().map(part).collect()
     }
 
@@ -152,20 +152,20 @@ impl SelectQuery {
     async fn one(
         &self,
         blocks: &OpenBlocks,
-        faults: &BlockFaults,
+        error_mapper: &BlockErrorMapper,
         part: BlockPart,
         gathered: &AtomicU64,
         memory: &QueryMemory,
     ) -> Result<(BlockId, SelectedSeries), SelectError> {
         let BlockPart { meta, range, others, deletes } = part;
-        let fault = |e: BlockError| faults.status(&meta, &e);
-        let reader = blocks.get(&meta).await.map_err(fault)?;
+        let to_error = |e: BlockError| error_mapper.status(&meta, &e);
+        let reader = blocks.get(&meta).await.map_err(to_error)?;
         let left = self.bytes_max.saturating_sub(gathered.load(Ordering::Relaxed));
         let limits = SelectLimits { series: self.series_max, bytes: left };
         let selected = reader.select_within(&self.matchers, range, self.aggregate, limits, memory).await;
         let selected = match selected {
             Ok(SelectedSeries { series, memory }) => {
-                // Reads all times: chunks extend beyond the range, and with slots a query looks further back.
+                // Reads all times: chunks extend beyond the range, and with intervals a query looks further back.
                 let left = reader.leave_out(series, Arc::new(BlockDeletes(deletes))).await;
                 let left = match left {
                     Ok(series) => reader.leave_out(series, Arc::new(AnsweredByOthers(others))).await,
@@ -178,7 +178,7 @@ impl SelectQuery {
             Err(BlockError::Memory(error)) => return Err(SelectError::Memory(error)),
             error => error,
         };
-        let selected = blocks.note(&meta, selected).map_err(fault)?;
+        let selected = blocks.note(&meta, selected).map_err(to_error)?;
         let bytes: u64 = selected.series.iter().map(|series| size_bytes(series) as u64).sum();
         let total = gathered.fetch_add(bytes, Ordering::Relaxed) + bytes;
         if total > self.bytes_max {

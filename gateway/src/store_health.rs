@@ -78,7 +78,7 @@ impl StoreHealth {
             loop {
                 self.suspected.notified().await;
                 let since = Instant::now();
-                while !self.answers().await {
+                while !self.responds().await {
                     if since.elapsed() >= DOWN_AFTER && !self.is_down.send_replace(true) {
                         self.up.set(0);
                         warn!("bucket unreachable; uncached reads fail fast");
@@ -96,7 +96,7 @@ impl StoreHealth {
         Ok(())
     }
 
-    async fn answers(&self) -> bool {
+    async fn responds(&self) -> bool {
         self.has_read.store(false, Ordering::Relaxed);
         let probe = timeout(PROBE_TIMEOUT, self.store.head(&Path::from(PROBE_KEY))).await;
         // "Not found" and "forbidden" are answers.

@@ -27,10 +27,10 @@ use storage::ResolutionRange;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tonic::{Request, Response, Status};
 
+use crate::block_errors::BlockErrorMapper;
 use crate::blocks::OpenBlocks;
-use crate::deletes::{AskedBlock, BlockDeletes, CompiledDeletes};
+use crate::deletes::{BlockDeletes, CompiledDeletes, RequestedBlock};
 use crate::evaluate::BlocksOfRequest;
-use crate::fault::BlockFaults;
 use crate::frames::{SelectFrames, size_bytes};
 use crate::metrics::{GatewayMetrics, MethodLabel};
 use crate::select::{SelectQuery, blocks_in_flight};
@@ -107,7 +107,7 @@ fn aggregate_from_wire(code: u32) -> Result<IntervalAggregate, Status> {
 impl StoreService {
     /// Finds the requested blocks, at the request's version of the catalogue or a later one, so that each has all
     /// deletes that the request may know. Tombstoned blocks are still served: earlier queries may read them.
-    async fn requested(&self, scope: Option<Scope>) -> Result<Vec<AskedBlock>, Status> {
+    async fn requested(&self, scope: Option<Scope>) -> Result<Vec<RequestedBlock>, Status> {
         let Some(Scope { catalogue_version, of: Some(Of::Blocks(scope)), .. }) = scope else {
             return Err(status(ErrorKind::Invalid, "the request names no blocks"));
         };
@@ -134,15 +134,15 @@ impl StoreService {
             }
         };
         let gone = |id: &BlockId| status(ErrorKind::NotFound, format!("block {id} is not in the catalogue"));
-        let asked = |id: &BlockId| {
+        let requested = |id: &BlockId| {
             let entry = state.catalogue.get(*id).ok_or_else(|| gone(id))?;
             self.deletes.requested(&state, &entry.meta)
         };
-        ids.iter().map(asked).collect()
+        ids.iter().map(requested).collect()
     }
 
-    fn faults(&self) -> BlockFaults {
-        BlockFaults { catalogue: self.catalogue.clone() }
+    fn error_mapper(&self) -> BlockErrorMapper {
+        BlockErrorMapper { catalogue: self.catalogue.clone() }
     }
 
     async fn permit(&self, for_rule: bool) -> InFlight {
@@ -170,12 +170,12 @@ impl StoreService {
             bytes_max: self.select_bytes_max,
         };
         let for_rule = request.scope.as_ref().is_some_and(|scope| scope.for_rule);
-        let asked = self.requested(request.scope).await?;
+        let requested = self.requested(request.scope).await?;
         let in_flight = self.permit(for_rule).await;
         // The select's own byte limit is already checked; together, selects and queries share the process's memory.
         let memory = self.engine.for_rules(for_rule).memory_up_to(u64::MAX);
         let SelectedSeries { series, mut memory } =
-            selection.run(&self.blocks, &self.faults(), asked, &memory).await?;
+            selection.run(&self.blocks, &self.error_mapper(), requested, &memory).await?;
         self.metrics.series.inc_by(series.len() as u64);
         self.metrics.chunk_bytes.inc_by(series.iter().map(|series| size_bytes(series) as u64).sum());
         let frames = SelectFrames::new(series).map(move |frame| {
@@ -193,7 +193,7 @@ impl StoreService {
         let data = BlocksOfRequest {
             requested: self.requested(scope).await?,
             blocks: Arc::clone(&self.blocks),
-            faults: self.faults(),
+            error_mapper: self.error_mapper(),
             external: Arc::new(
                 ExternalLabels::new(&external_labels.into_iter().collect()).with_former(former),
             ),
@@ -221,29 +221,29 @@ impl StoreService {
         ask: LabelLookup<T>,
     ) -> Result<Vec<T>, Status> {
         let query = Arc::new(LabelQuery::from_wire(&request).await?);
-        let mut asked = self.requested(request.scope).await?;
-        asked.retain(|asked| query.may_match(&asked.meta.sort_range));
+        let mut requested = self.requested(request.scope).await?;
+        requested.retain(|requested| query.may_match(&requested.meta.sort_range));
         let union = Arc::new(Mutex::new(SortedUnion::new(query.limit, bytes_of)));
-        let in_flight = blocks_in_flight(&asked);
-        let are_few = asked.len() <= INLINE_BLOCKS_MAX;
-        let answers = stream::iter(asked).map(|AskedBlock { meta, deletes, .. }| {
+        let in_flight = blocks_in_flight(&requested);
+        let are_few = requested.len() <= INLINE_BLOCKS_MAX;
+        let responses = stream::iter(requested).map(|RequestedBlock { meta, deletes, .. }| {
             let query = Arc::clone(&query);
-            let faults = self.faults();
+            let error_mapper = self.error_mapper();
             let union = Arc::clone(&union);
             async move {
-                let reader = self.blocks.get(&meta).await.map_err(|e| faults.status(&meta, &e))?;
+                let reader = self.blocks.get(&meta).await.map_err(|e| error_mapper.status(&meta, &e))?;
                 let gathered = Arc::clone(&union);
                 let size = WorkSize::small_if(are_few && is_quick(&reader, &query));
                 let ask = move || ask(&reader, &query, &BlockDeletes(deletes), &union);
-                let asked = size.run(ask).await;
-                let asked = asked.map_err(|e| {
+                let requested = size.run(ask).await;
+                let requested = requested.map_err(|e| {
                     status(ErrorKind::Internal, format!("reading the index was aborted: {e}"))
                 })?;
-                self.blocks.note(&meta, asked).map_err(|e| faults.status(&meta, &e))?;
+                self.blocks.note(&meta, requested).map_err(|e| error_mapper.status(&meta, &e))?;
                 fit(gathered.lock().bytes())
             }
         });
-        answers.buffer_unordered(in_flight).try_collect::<()>().await?;
+        responses.buffer_unordered(in_flight).try_collect::<()>().await?;
         let union = std::mem::replace(&mut *union.lock(), SortedUnion::new(0, bytes_of));
         Ok(union.into_values())
     }

@@ -86,7 +86,7 @@ impl PodWatch {
 
 impl Place {
     async fn probe(&mut self) -> bool {
-        let is_there = answers(self.address).await;
+        let is_there = responds(self.address).await;
         if !is_there {
             self.expires_at = Instant::now();
         }
@@ -132,7 +132,7 @@ async fn resolve(name: &str) -> Option<Place> {
 }
 
 /// Returns whether a machine answers, even with a refusal.
-async fn answers(place: SocketAddr) -> bool {
+async fn responds(place: SocketAddr) -> bool {
     match tokio::time::timeout(TIMEOUT, TcpStream::connect(place)).await {
         Ok(Ok(_)) => true,
         Ok(Err(error)) => !matches!(
@@ -207,9 +207,9 @@ mod tests {
     async fn a_refusal_is_an_answer() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound");
-        assert!(answers(address).await);
+        assert!(responds(address).await);
         drop(listener);
-        assert!(answers(address).await, "the machine says that nobody listens");
+        assert!(responds(address).await, "the machine says that nobody listens");
     }
 
     #[tokio::test]

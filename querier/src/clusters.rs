@@ -42,14 +42,14 @@ use crate::sources::{KnownCluster, RemoteQuerier};
 #[derive(Clone, Debug, Default)]
 pub struct GlobalQueries {
     /// Whether this querier has a cluster of its own.
-    pub standing: ClusterStanding,
+    pub querier_mode: QuerierMode,
     /// How long a query that allows partial results waits for a cluster.
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
 /// Whether a querier has a cluster of its own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum ClusterStanding {
+pub enum QuerierMode {
     /// The querier is a member of a cluster.
     #[default]
     Member,
@@ -61,7 +61,7 @@ pub enum ClusterStanding {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FanOutLimits {
     /// How long a query that allows partial results waits for a cluster.
-    pub(crate) patience: Duration,
+    pub(crate) timeout: Duration,
     /// The maximum number of series of a selector, in all sources together.
     pub(crate) series_max: usize,
 }
@@ -151,9 +151,9 @@ impl ClusterSet {
             clusters.iter_mut().map(move |known| (known, entry.config.since_ms))
         });
         set_times(own.iter_mut().map(|known| (known, self.thanos.own_since_ms)).chain(far));
-        let terms = Arc::new(self.options(Completeness::Strict, QueryAdmission::EXEMPT));
+        let options = Arc::new(self.options(Completeness::Strict, QueryAdmission::EXEMPT));
         let remote = |((entry, (_, status)), clusters): ((&Arc<FollowedEntry>, _), _)| {
-            RemoteQuerier::new(Arc::clone(entry), status, clusters, Arc::clone(&terms), self.limits.patience)
+            RemoteQuerier::new(Arc::clone(entry), status, clusters, Arc::clone(&options), self.limits.timeout)
         };
         let remotes = entries.iter().zip(statuses).zip(ways).map(remote).collect();
         (own, remotes)
@@ -189,8 +189,8 @@ impl ClusterSet {
 pub async fn probe_clusters(config: &GlobalConfig) -> Result<Vec<OtherCluster>, QuerierError> {
     let context = ServiceContext::new("probe");
     let _ends_workers = context.shutdown().drop_guard();
-    let no_queries = FanOutLimits { patience: Duration::ZERO, series_max: 0 };
-    let thanos = ThanosStores::new(&context, config, no_queries.patience).map_err(QuerierError::Clusters)?;
+    let no_queries = FanOutLimits { timeout: Duration::ZERO, series_max: 0 };
+    let thanos = ThanosStores::new(&context, config, no_queries.timeout).map_err(QuerierError::Clusters)?;
     let clusters = ClusterSet::new(
         None,
         Arc::default(),

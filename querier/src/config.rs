@@ -23,7 +23,7 @@ pub struct QuerierConfig {
     /// The maximum number of series per select.
     pub series_max: usize,
     /// How long a query waits for a shard that has no responding leader.
-    pub leader_patience: Duration,
+    pub leader_timeout: Duration,
     /// The maximum age of a replica's state for reads while its shard has no leader; zero disables such reads. Rules, and
     /// requests that cannot carry a warning, never use them.
     pub staleness_max: Duration,
@@ -74,7 +74,7 @@ impl Default for QuerierConfig {
             engine: Engine::new(EngineConfig::default()),
             queries: QueryLimits::default(),
             series_max: 1_000_000,
-            leader_patience: Duration::from_secs(5),
+            leader_timeout: Duration::from_secs(5),
             staleness_max: Duration::from_secs(5),
             norn: Arc::default(),
             tenants: None,

@@ -3,7 +3,7 @@
 //! 1. `pruning` decides for each source whether it is asked. An announcement is only a guess, which the source confirms.
 //! 2. The sources are asked at the same time. One that does not answer is an error, or a warning where that is allowed.
 //! 3. `merge` makes one set of their series, by where each came from, and `lists` one list. Limits apply to the total.
-//! 4. `divisions` lets clusters evaluate their parts, and `changes` joins their marks for the result cache.
+//! 4. `partitions` lets clusters evaluate their parts, and `changes` joins their marks for the result cache.
 //!
 //! Not here: how a source is reached (`sources`), and which sources a query has (`clusters`).
 
@@ -36,11 +36,11 @@ use crate::sources::{
 #[derive(Clone)]
 pub(crate) struct FanOut {
     members: Vec<Arc<FanOutMember>>,
-    options: Arc<FanOutTerms>,
+    options: Arc<FanOutOptions>,
 }
 
 /// What a fan-out knows besides its sources.
-pub(crate) struct FanOutTerms {
+pub(crate) struct FanOutOptions {
     /// All clusters of Norn that the querier knows, whether the query reads them or not.
     pub(crate) clusters: Arc<[HeldCluster]>,
     /// The maximum number of series of a selector.
@@ -81,10 +81,10 @@ pub(crate) fn check_names(unknown: Option<&str>) -> Result<(), StorageError> {
 
 impl FanOut {
     /// Where sources of one origin have samples with equal timestamps, the earlier source wins.
-    pub(crate) fn new(sources: Vec<Arc<dyn Source>>, terms: FanOutTerms) -> Self {
+    pub(crate) fn new(sources: Vec<Arc<dyn Source>>, options: FanOutOptions) -> Self {
         let is_alone = sources.len() == 1;
         let members = sources.into_iter().map(|source| Arc::new(FanOutMember::new(source, is_alone)));
-        Self { members: members.collect(), options: Arc::new(terms) }
+        Self { members: members.collect(), options: Arc::new(options) }
     }
 
     /// Returns the members that are expected to have series.
@@ -92,7 +92,7 @@ impl FanOut {
         self.members.iter().filter(|member| member.need(wanted, &self.options) == Need::Ask).collect()
     }
 
-    /// Asks all sources that may have series; returns their answers in order, and warnings for those that are missing.
+    /// Asks all sources that may have series; returns their responses in order, and warnings for those that are missing.
     /// Without selections, all are asked.
     async fn ask<'a, T: Send>(
         &'a self,
@@ -101,14 +101,14 @@ impl FanOut {
         call: &SourceCall<'a, T>,
     ) -> Result<(Vec<T>, Vec<String>), StorageError> {
         check_names(self.options.unknown.as_deref())?;
-        let mut asked = Vec::with_capacity(self.members.len());
+        let mut calls = Vec::with_capacity(self.members.len());
         for member in &self.members {
-            asked.push(async move {
+            calls.push(async move {
                 if let Verdict::Skip { warnings } = member.verdict(wanted, &self.options).await? {
                     return Ok((None, warnings));
                 }
                 match call(member.source.as_ref()).await {
-                    Ok(answer) => Ok((Some(answer), Vec::new())),
+                    Ok(response) => Ok((Some(response), Vec::new())),
                     Err(error) if kind.excuses(member.source.completeness(), &error) => {
                         member.note_missing(&error);
                         Ok((None, vec![partial_warning(&error)]))
@@ -117,8 +117,8 @@ impl FanOut {
                 }
             });
         }
-        let (answers, warnings): (Vec<_>, Vec<_>) = try_join_all(asked).await?.into_iter().unzip();
-        Ok((answers.into_iter().flatten().collect(), warnings.concat()))
+        let (responses, warnings): (Vec<_>, Vec<_>) = try_join_all(calls).await?.into_iter().unzip();
+        Ok((responses.into_iter().flatten().collect(), warnings.concat()))
     }
 
     /// Selects from all sources, without merging.
@@ -132,18 +132,18 @@ impl FanOut {
             alike_warnings(self.needed(&wanted).into_iter().flat_map(|member| member.clusters()));
         let mut request = request.clone();
         if !warnings.is_empty() {
-            // Slots of two clusters cannot be merged as replicas.
+            // Intervals of two clusters cannot be merged as replicas.
             request.resolution.preferred_ms = 0;
         }
-        let (answers, missing) =
+        let (responses, missing) =
             self.ask(&wanted, ReadKind::Samples, &|source| source.select(&request, memory)).await?;
         warnings.extend(missing);
         let mut all = SourceSeries { lists: Vec::new(), warnings, memory: memory.empty(), coarse: None };
-        for answer in answers {
-            all.lists.extend(answer.lists);
-            all.warnings.extend(answer.warnings);
-            all.memory.absorb(answer.memory);
-            all.coarse = coarsest(all.coarse, answer.coarse);
+        for response in responses {
+            all.lists.extend(response.lists);
+            all.warnings.extend(response.warnings);
+            all.memory.absorb(response.memory);
+            all.coarse = coarsest(all.coarse, response.coarse);
         }
         Ok(all)
     }
@@ -192,8 +192,8 @@ impl Queryable for FanOut {
     async fn label_names(&self, request: &LabelRequest) -> Result<LabelResponse<String>, StorageError> {
         let longer = lists::one_more(request);
         let wanted = Selection::from_list(request);
-        let answers = self.ask(&wanted, ReadKind::List, &|source| source.label_names(&longer)).await?;
-        Ok(lists::merged(answers, request.limit))
+        let responses = self.ask(&wanted, ReadKind::List, &|source| source.label_names(&longer)).await?;
+        Ok(lists::merged(responses, request.limit))
     }
 
     async fn label_values(
@@ -203,15 +203,16 @@ impl Queryable for FanOut {
     ) -> Result<LabelResponse<String>, StorageError> {
         let longer = lists::one_more(request);
         let wanted = Selection::from_list(request);
-        let answers = self.ask(&wanted, ReadKind::List, &|source| source.label_values(name, &longer)).await?;
-        Ok(lists::merged(answers, request.limit))
+        let responses =
+            self.ask(&wanted, ReadKind::List, &|source| source.label_values(name, &longer)).await?;
+        Ok(lists::merged(responses, request.limit))
     }
 
     async fn series(&self, request: &LabelRequest) -> Result<LabelResponse<LabelSet>, StorageError> {
         let longer = lists::one_more(request);
         let wanted = Selection::from_list(request);
-        let answers = self.ask(&wanted, ReadKind::List, &|source| source.series(&longer)).await?;
-        Ok(lists::merged(answers, request.limit))
+        let responses = self.ask(&wanted, ReadKind::List, &|source| source.series(&longer)).await?;
+        Ok(lists::merged(responses, request.limit))
     }
 
     async fn metadata(&self, family: Option<&str>) -> Result<LabelResponse<MetricMetadata>, StorageError> {
@@ -251,7 +252,7 @@ impl Queryable for FanOut {
     }
 
     fn partitions_of(&self, selects: &[SelectRequest]) -> Vec<SeriesPartition> {
-        partitions::of(self, selects).unwrap_or_default()
+        partitions::partitions(self, selects).unwrap_or_default()
     }
 
     fn reads(&self) -> Vec<ShardRead> {

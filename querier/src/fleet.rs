@@ -40,7 +40,7 @@ use self::gateway_wait::GatewayWait;
 use self::hedge::PeerPaces;
 use self::liveness::gone;
 use self::nodes::HEDGE_DELAY_MIN;
-use self::owners::{BlockOwners, QueryTurn};
+use self::owners::{BlockOwners, RoundRobin};
 use self::plan::{ReadPlan, ShardBlock, assign};
 use self::reads::HeadReads;
 use self::replicas::KnownReplicas;
@@ -52,10 +52,10 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const GATEWAY_ROUNDS: usize = 2;
 /// How many gateways must find a block damaged before it counts as damaged: another gateway may be able to read it.
 const DAMAGE_FINDS_MAX: usize = 2;
-/// How long a peer may be silent within one answer.
+/// How long a peer may be silent within one response.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// How long a view waits for a newer catalogue version before it reports itself as too old.
-const NEWER_STATE_PATIENCE: Duration = Duration::from_secs(1);
+const NEWER_STATE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why one attempt failed.
 pub(crate) enum CallError {
@@ -81,17 +81,17 @@ pub(crate) struct DataFleet {
     /// Of the reads of heads.
     pub(crate) paces: PeerPaces,
     /// How long a shard may be without a replica that answers.
-    pub(crate) leader_patience: Duration,
+    pub(crate) leader_timeout: Duration,
 }
 
 /// Parameters common to all requests of one view.
 #[derive(Clone, Copy)]
-pub(crate) struct ViewTerms<'a> {
+pub(crate) struct ViewOptions<'a> {
     /// Version of the catalogue.
     pub(crate) version: u64,
     /// The shard that began last in the view's shard map.
     pub(crate) newest_shard: ShardId,
-    pub(crate) turn: QueryTurn,
+    pub(crate) round_robin: RoundRobin,
     /// Whether parts that do not answer become warnings.
     pub(crate) partial: bool,
     /// Records how heads were read, and limits how stale they may be.
@@ -101,17 +101,17 @@ pub(crate) struct ViewTerms<'a> {
     pub(crate) begun: Option<&'a Arc<Notify>>,
 }
 
-/// One peer's answer, and how it read the requested heads.
-pub(crate) type ServedAnswer<T> = (T, Vec<Served>);
+/// One peer's response, and how it read the requested heads.
+pub(crate) type ServedResponse<T> = (T, Vec<Served>);
 
-/// The answers to one request, and the missing parts if a partial response is allowed.
-pub(crate) struct PartAnswers<T> {
+/// The responses to one request, and the missing parts if a partial response is allowed.
+pub(crate) struct PartResponses<T> {
     /// Blocks first, then heads.
     pub(crate) parts: Vec<T>,
     pub(crate) warnings: Vec<String>,
 }
 
-impl<T> PartAnswers<T> {
+impl<T> PartResponses<T> {
     pub(crate) fn joined(all: impl IntoIterator<Item = Self>) -> Self {
         let mut joined = Self { parts: Vec::new(), warnings: Vec::new() };
         for Self { parts, warnings } in all {
@@ -127,7 +127,7 @@ impl DataFleet {
         session: Arc<ClusterSession>,
         metrics: QuerierMetrics,
         owners: BlockOwners,
-        leader_patience: Duration,
+        leader_timeout: Duration,
     ) -> Self {
         Self {
             session,
@@ -136,7 +136,7 @@ impl DataFleet {
             gateway_wait: GatewayWait::default(),
             replicas: KnownReplicas::default(),
             paces: PeerPaces::new(HEDGE_DELAY_MIN),
-            leader_patience,
+            leader_timeout,
         }
     }
 
@@ -146,27 +146,27 @@ impl DataFleet {
     /// The error of the first part that failed, unless a partial response is allowed.
     pub(crate) async fn ask<T, F, Fut>(
         &self,
-        terms: ViewTerms<'_>,
+        options: ViewOptions<'_>,
         plan: &ReadPlan,
         call: F,
-    ) -> Result<PartAnswers<T>, StorageError>
+    ) -> Result<PartResponses<T>, StorageError>
     where
         T: Send,
         F: Fn(StoreClient<Channel>, Scope) -> Fut + Sync,
-        Fut: Future<Output = Result<ServedAnswer<T>, CallError>> + Send,
+        Fut: Future<Output = Result<ServedResponse<T>, CallError>> + Send,
     {
-        let partial = terms.partial;
+        let partial = options.partial;
         let by_node = self.session.state().level >= ClusterLevel::CALLS_BY_NODE;
         // A request has one start, which may depend on where blocks end.
         let groups = self.by_leader(&plan.heads, |head| (head.from_ms, (!by_node).then_some(head.shard)));
-        let heads = groups.iter().map(|group| self.ask_heads(terms, group, &call));
-        let blocks = async { allow_missing(self.ask_blocks(terms, &plan.blocks, &call).await, partial) };
+        let heads = groups.iter().map(|group| self.ask_heads(options, group, &call));
+        let blocks = async { allow_missing(self.ask_blocks(options, &plan.blocks, &call).await, partial) };
         let (blocks, heads) = futures::future::try_join(blocks, try_join_all(heads)).await?;
-        let answers = PartAnswers::joined(std::iter::once(blocks).chain(heads));
-        if !answers.warnings.is_empty() {
+        let responses = PartResponses::joined(std::iter::once(blocks).chain(heads));
+        if !responses.warnings.is_empty() {
             self.metrics.partial.inc();
         }
-        Ok(answers)
+        Ok(responses)
     }
 
     /// Waits until this process knows a newer state than `version`; gives up after a while.
@@ -175,21 +175,21 @@ impl DataFleet {
         let mut states = self.session.watch();
         let newer = states.wait_for(|state| state.version > version);
         // The next view shows whether it arrived in time.
-        drop(tokio::time::timeout(NEWER_STATE_PATIENCE, newer).await);
+        drop(tokio::time::timeout(NEWER_STATE_TIMEOUT, newer).await);
     }
 
     /// Asks the owners of blocks, and others for those whose owner does not answer.
     async fn ask_blocks<T, F, Fut>(
         &self,
-        terms: ViewTerms<'_>,
+        options: ViewOptions<'_>,
         blocks: &[ShardBlock],
         call: &F,
     ) -> Result<Vec<T>, StorageError>
     where
         F: Fn(StoreClient<Channel>, Scope) -> Fut,
-        Fut: Future<Output = Result<ServedAnswer<T>, CallError>>,
+        Fut: Future<Output = Result<ServedResponse<T>, CallError>>,
     {
-        if !blocks.is_empty() && !terms.partial {
+        if !blocks.is_empty() && !options.partial {
             self.gateway_wait.wait(&self.session).await;
         }
         let mut pending = blocks.to_vec();
@@ -205,19 +205,19 @@ impl DataFleet {
             while !pending.is_empty() {
                 let state = self.session.state();
                 let gateway_of =
-                    |shard| self.owners.order(&state, &failed, shard, terms.turn).first().copied();
+                    |shard| self.owners.order(&state, &failed, shard, options.round_robin).first().copied();
                 let shares = assign(&pending, gateway_of);
                 match damage.take() {
                     Some(error) if shares.is_empty() || finds >= DAMAGE_FINDS_MAX => return Err(error),
                     _ if shares.is_empty() => break,
                     _ => {}
                 }
-                let asked =
-                    shares.iter().map(|(node, ids)| self.ask_gateway(terms, &state, *node, ids, call));
-                let answers = join_all(asked).await;
+                let calls =
+                    shares.iter().map(|(node, ids)| self.ask_gateway(options, &state, *node, ids, call));
+                let responses = join_all(calls).await;
                 pending.clear();
-                for ((node, ids), answer) in shares.into_iter().zip(answers) {
-                    match answer? {
+                for ((node, ids), response) in shares.into_iter().zip(responses) {
+                    match response? {
                         Ok(part) => parts.push(part),
                         Err(error) => {
                             self.metrics.retries.inc();
@@ -242,7 +242,7 @@ impl DataFleet {
     /// Asks one gateway. After the inner error, another gateway should be tried.
     pub(crate) async fn ask_gateway<T, F, Fut>(
         &self,
-        terms: ViewTerms<'_>,
+        options: ViewOptions<'_>,
         state: &ControlState,
         node: NodeId,
         blocks: &[ShardBlock],
@@ -250,25 +250,25 @@ impl DataFleet {
     ) -> Result<Result<T, StorageError>, StorageError>
     where
         F: Fn(StoreClient<Channel>, Scope) -> Fut,
-        Fut: Future<Output = Result<ServedAnswer<T>, CallError>>,
+        Fut: Future<Output = Result<ServedResponse<T>, CallError>>,
     {
         let Some(member) = state.members.get(&node) else {
             return Ok(Err(StorageError::new(ErrorKind::Unavailable, format!("node {node} left"))));
         };
-        terms.admission.before_remote_read()?;
+        options.admission.before_remote_read()?;
         let ids = blocks.iter().map(|block| block.id.to_string()).collect();
-        let scope = request_scope(terms, Of::Blocks(BlockScope { ids }));
+        let scope = request_scope(options, Of::Blocks(BlockScope { ids }));
         let name = || format!("gateway {} at {}", member.name, member.grpc_address);
         let address = &member.grpc_address;
         let paths = self.session.paths();
         let mut path = paths.to(address);
         let mut may_repeat = true;
-        let answer = loop {
+        let response = loop {
             let begun = Arc::new(Notify::new());
             let client = store_client(noticing(self.channel_of(&path)?, Some(&begun)));
             tokio::select! {
                 biased;
-                answer = call(client, scope.clone()) => break answer,
+                response = call(client, scope.clone()) => break response,
                 () = paths.replaced(&path), if may_repeat => {}
                 () = gone(address, &begun), if path.is_direct() => {
                     break Err(CallError::Status(Status::unavailable("it accepts no connections")));
@@ -277,8 +277,8 @@ impl DataFleet {
             path = paths.to(address);
             may_repeat = false;
         };
-        match answer {
-            Ok((answer, _)) => Ok(Ok(answer)),
+        match response {
+            Ok((response, _)) => Ok(Ok(response)),
             Err(CallError::Local(error)) => Err(error),
             Err(CallError::Status(status)) => {
                 let text = format!("{}: {}", name(), status.message());
@@ -311,8 +311,8 @@ impl DataFleet {
 }
 
 /// Returns the scope of a request of a view.
-pub(crate) fn request_scope(terms: ViewTerms<'_>, of: Of) -> Scope {
-    Scope { catalogue_version: terms.version, of: Some(of), for_rule: terms.admission.is_for_rule() }
+pub(crate) fn request_scope(options: ViewOptions<'_>, of: Of) -> Scope {
+    Scope { catalogue_version: options.version, of: Some(of), for_rule: options.admission.is_for_rule() }
 }
 
 pub(crate) fn store_client(channel: Channel) -> StoreClient<Channel> {
@@ -321,17 +321,17 @@ pub(crate) fn store_client(channel: Channel) -> StoreClient<Channel> {
 
 /// Turns the error of a part that does not answer into a warning, where that is allowed.
 pub(crate) fn allow_missing<T>(
-    answer: Result<Vec<T>, StorageError>,
+    response: Result<Vec<T>, StorageError>,
     partial: bool,
-) -> Result<PartAnswers<T>, StorageError> {
-    match answer {
-        Ok(parts) => Ok(PartAnswers { parts, warnings: Vec::new() }),
+) -> Result<PartResponses<T>, StorageError> {
+    match response {
+        Ok(parts) => Ok(PartResponses { parts, warnings: Vec::new() }),
         Err(error)
             if partial
                 && matches!(error.kind, ErrorKind::Unavailable | ErrorKind::Timeout)
                 && !MemoryError::caused(&error) =>
         {
-            Ok(PartAnswers { parts: Vec::new(), warnings: vec![format!("partial result: {error}")] })
+            Ok(PartResponses { parts: Vec::new(), warnings: vec![format!("partial result: {error}")] })
         }
         Err(error) => Err(error),
     }

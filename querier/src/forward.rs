@@ -43,7 +43,7 @@ use crate::config::{QuerierConfig, WriteCredentials};
 
 /// The maximum body size, the same as on ingesters.
 const BODY_BYTES_MAX: usize = 32 << 20;
-/// The maximum answer size; an ingester answers with a line or a list of pushed groups.
+/// The maximum response size; an ingester answers with a line or a list of pushed groups.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// The timeout for all attempts together: longer than an ingester waits for its shards.
 const TIMEOUT: Duration = Duration::from_secs(40);
@@ -166,8 +166,8 @@ async fn push(State(forward): State<Arc<PushForwarder>>, request: Request) -> Re
     let path_and_query = parts.uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
     let addresses = forward.order(&forward.session.state(), &sender_of(&parts), body.len());
     let push = ForwardedRequest { method: parts.method, path_and_query, headers: parts.headers, body };
-    let answer = tokio::time::timeout(TIMEOUT, forward.send(&addresses, &push)).await;
-    answer.unwrap_or_else(|_| later(&format!("no {} answered in time", forward.role)))
+    let response = tokio::time::timeout(TIMEOUT, forward.send(&addresses, &push)).await;
+    response.unwrap_or_else(|_| later(&format!("no {} answered in time", forward.role)))
 }
 
 fn name_tenants(headers: &mut HeaderMap, caller: &Caller) {
@@ -255,19 +255,19 @@ impl PushForwarder {
             headers: &push.headers,
             body: push.body.clone(),
         };
-        let answer = if push.method.is_safe() || self.write_credentials == WriteCredentials::Querier {
+        let reply = if push.method.is_safe() || self.write_credentials == WriteCredentials::Querier {
             connection.send(request).await
         } else {
             connection.relay(request).await
         };
-        let answer = answer.map_err(|error| self.failed(address, error.to_string()))?;
-        let status = answer.status();
+        let reply = reply.map_err(|error| self.failed(address, error.to_string()))?;
+        let status = reply.status();
         let reported = FORWARDED_HEADERS.iter().filter_map(|name| {
-            let value = answer.header(name);
+            let value = reply.header(name);
             Some((name.clone(), HeaderValue::from_str(value).ok().filter(|_| !value.is_empty())?))
         });
         let reported: HeaderMap = reported.collect();
-        let body = connection.read(answer, RESPONSE_BYTES_MAX).await;
+        let body = connection.read(reply, RESPONSE_BYTES_MAX).await;
         let body = body.map_err(|error| self.failed(address, error.to_string()))?;
         if status == StatusCode::BAD_REQUEST && body == TLS_WANTED {
             // The sender would think that it made a mistake, and drop its samples.

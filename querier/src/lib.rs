@@ -3,7 +3,7 @@
 //! It keeps no state. A query passes these modules in order, and each imports only those after it:
 //! 1. `serve` receives it over gRPC, or the crate `api` over HTTP. `api` admits it.
 //! 2. `clusters` chooses its sources. With the local cluster alone, it goes straight to step 5.
-//! 3. `fan_out` asks all sources and merges their answers.
+//! 3. `fan_out` asks all sources and merges their responses.
 //! 4. `sources` reads each of them: the local cluster, other clusters, Thanos stores and servers of `remote_read`.
 //! 5. `local` pins a version of the catalogue, and decides what to read and what to push down. Head and blocks of a shard meet
 //!    at an agreed time, so no sample is seen twice. Late samples are the exception: they are read from both, and merged.
@@ -38,7 +38,7 @@ mod serve;
 mod sources;
 mod status;
 
-pub use clusters::{ClusterList, ClusterStanding, GlobalQueries, probe_clusters};
+pub use clusters::{ClusterList, GlobalQueries, QuerierMode, probe_clusters};
 pub use config::{AdminApi, QuerierConfig, WriteCredentials};
 pub use error::QuerierError;
 pub use query_log::QueryLog;

@@ -81,7 +81,7 @@ impl QuerierMetrics {
         metrics
     }
 
-    /// Counts an answer of a head.
+    /// Counts a response of a head.
     pub(crate) fn count_read(&self, how: How) {
         match how {
             How::Leader => self.leader_reads.inc(),

@@ -21,7 +21,7 @@ use tonic::service::Routes;
 
 use crate::admin::deletes::SeriesDeletes;
 use crate::admin::query_blocks;
-use crate::clusters::{ClusterList, ClusterSet, ClusterStanding, FanOutLimits, OwnCluster};
+use crate::clusters::{ClusterList, ClusterSet, FanOutLimits, OwnCluster, QuerierMode};
 use crate::config::AdminApi;
 use crate::fleet::DataFleet;
 use crate::fleet::owners::BlockOwners;
@@ -42,7 +42,7 @@ use crate::{QuerierConfig, QuerierError, forward};
 /// How often the other clusters are checked for the alarm.
 const CLUSTER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long another cluster may be unreachable before an alarm is raised: longer than a restart of its querier takes.
-const CLUSTER_ALARM_PATIENCE: Duration = Duration::from_secs(90);
+const CLUSTER_ALARM_DELAY: Duration = Duration::from_secs(90);
 
 /// The querier role of one process.
 pub struct QuerierRole {
@@ -88,7 +88,7 @@ impl QuerierRole {
             Arc::clone(&session),
             metrics.clone(),
             BlockOwners::new(config.norn.gateway.replication_factor as usize),
-            config.leader_patience,
+            config.leader_timeout,
         ));
         let log = Arc::<QueryLog>::default();
         let views = ClusterViews {
@@ -96,18 +96,18 @@ impl QuerierRole {
             series_max: config.series_max,
             staleness_max: config.staleness_max,
         };
-        let is_member = config.global.standing == ClusterStanding::Member;
+        let is_member = config.global.querier_mode == QuerierMode::Member;
         let own = is_member.then(|| Arc::new(OwnCluster::new(views.clone(), TimestampMs::now)));
         let remote_reads = Arc::clone(&config.remote_reads);
-        let patience = config.global.patience;
+        let timeout = config.global.timeout;
         let thanos =
-            ThanosStores::new(context, &config.norn.global, patience).map_err(QuerierError::Clusters)?;
+            ThanosStores::new(context, &config.norn.global, timeout).map_err(QuerierError::Clusters)?;
         let engine_of_own = config.engine.clone();
-        let limits = FanOutLimits { patience, series_max: config.series_max };
+        let limits = FanOutLimits { timeout, series_max: config.series_max };
         let clusters = Arc::new(ClusterSet::new(own, remote_reads, thanos, limits, engine_of_own));
         let cluster_list = Arc::new(ClusterList::new(Arc::clone(&clusters), context.clone()));
         cluster_list.set(&config.norn.global)?;
-        // A querier without a cluster has no book; the clusters that it asks note its reads.
+        // A querier without a cluster has no state; the clusters that it asks note its reads.
         let usage = (config.norn.counts_usage && is_member)
             .then(|| Arc::new(UsageSender::new(Arc::clone(&session), metrics.clone())));
         let queries = Queries::new(QueryPorts {
@@ -264,7 +264,7 @@ impl QuerierRole {
 
     /// Raises an alarm while another cluster or a Thanos store does not answer.
     fn check_clusters(&self) {
-        let mut check = self.session.alarm_check(Alarm::ClusterUnreachable, CLUSTER_ALARM_PATIENCE);
+        let mut check = self.session.alarm_check(Alarm::ClusterUnreachable, CLUSTER_ALARM_DELAY);
         let clusters = Arc::clone(&self.clusters);
         let shutdown = self.context.shutdown();
         self.context.spawn("check of other clusters", async move {

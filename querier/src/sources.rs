@@ -59,7 +59,7 @@ pub(crate) trait Source: Send + Sync {
     /// Returns whether it has series for a selector, as far as that is known without a request.
     fn prospect(&self, wanted: &Selection) -> Prospect;
 
-    /// Returns whether an answer may lack this source as a whole. `Exact` for one that turns its own missing parts into warnings.
+    /// Returns whether a response may lack this source as a whole. `Exact` for one that turns its own missing parts into warnings.
     fn completeness(&self) -> Completeness;
 
     async fn select(
@@ -86,15 +86,15 @@ pub(crate) trait Source: Send + Sync {
     async fn changes(&self, since: &DataMark, selects: &[SelectRequest]) -> Option<SourceChanges>;
 
     /// Returns its part in pushdown; `None` if it shares series with another source, so that no part can be evaluated alone.
-    fn division(self: Arc<Self>, selects: &[SelectRequest]) -> Option<SourceDivision>;
+    fn partition(self: Arc<Self>, selects: &[SelectRequest]) -> Option<SourcePartition>;
 
-    /// Returns the divisions of its shards, for a query that reads nothing else; none if this process cannot reach them.
-    fn shard_divisions(&self, selects: &[SelectRequest]) -> Vec<SeriesPartition>;
+    /// Returns the partitions of its shards, for a query that reads nothing else; none if this process cannot reach them.
+    fn shard_partitions(&self, selects: &[SelectRequest]) -> Vec<SeriesPartition>;
 
     /// Returns how its shards were read so far. A remote source reports that in warnings instead.
     fn shard_reads(&self) -> Vec<ShardRead>;
 
-    /// Returns the warnings about its view of the own cluster. A remote source has them in its answers.
+    /// Returns the warnings about its view of the own cluster. A remote source has them in its responses.
     fn view_warnings(&self) -> Vec<String>;
 
     /// Returns its part in a query, for `explain`.
@@ -106,7 +106,7 @@ pub(crate) type Listed<T> = Result<LabelResponse<T>, StorageError>;
 
 /// What all sources of one query are asked under.
 #[derive(Clone)]
-pub(crate) struct SourceTerms {
+pub(crate) struct SourceOptions {
     pub(crate) admission: QueryAdmission,
     pub(crate) completeness: Completeness,
     /// The maximum number of series of a selector, in all sources together.
@@ -146,7 +146,7 @@ pub(crate) enum Prospect {
     Likely,
 }
 
-/// The answer of one source to a select.
+/// The response of one source to a select.
 pub(crate) struct SourceSeries {
     pub(crate) lists: Vec<(SeriesOrigin, SeriesList)>,
     pub(crate) warnings: Vec<String>,
@@ -194,7 +194,7 @@ impl SeriesOrigin {
 }
 
 /// A source's part in pushdown.
-pub(crate) struct SourceDivision {
+pub(crate) struct SourcePartition {
     /// The external labels of its series.
     pub(crate) label_sets: Vec<LabelSet>,
     /// `None` for a source that only sends samples.

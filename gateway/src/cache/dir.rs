@@ -95,17 +95,17 @@ impl CacheDir {
         for file in fs::read_dir(folder)? {
             let file = file?;
             let Some(text) = file.file_name().to_str().map(str::to_owned) else { continue };
-            let facts = match file.metadata() {
+            let metadata = match file.metadata() {
                 // Evicted or renamed since the folder was listed.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                facts => facts?,
+                metadata => metadata?,
             };
             if text.ends_with(UNFINISHED_SUFFIX) {
-                if facts.modified()? < self.opened {
+                if metadata.modified()? < self.opened {
                     fs::remove_file(file.path())?;
                 }
             } else if let Some(name) = EntryName::parse(&text) {
-                found.push((facts.modified()?, name, facts.len()));
+                found.push((metadata.modified()?, name, metadata.len()));
             }
         }
         Ok(())
@@ -270,11 +270,11 @@ impl CacheDir {
 #[expect(clippy::disallowed_methods, reason = "compared with the times of files")]
 fn read(path: &Path) -> io::Result<Bytes> {
     let mut file = File::open(path)?;
-    let facts = file.metadata()?;
-    let mut bytes = Vec::with_capacity(facts.len() as usize + 1);
+    let metadata = file.metadata()?;
+    let mut bytes = Vec::with_capacity(metadata.len() as usize + 1);
     file.read_to_end(&mut bytes)?;
     let now = SystemTime::now();
-    if now.duration_since(facts.modified()?).is_ok_and(|age| age > USE_TIME_PRECISION) {
+    if now.duration_since(metadata.modified()?).is_ok_and(|age| age > USE_TIME_PRECISION) {
         // Only affects the order after a restart, so failures do not matter.
         let _ = file.set_modified(now);
     }

@@ -204,7 +204,7 @@ impl GatewayBench {
         request: SelectRequest,
     ) -> Result<(BTreeMap<LabelSet, Vec<(i64, f64)>>, Vec<usize>), Status> {
         let mut frames = self.client.clone().select(request).await?.into_inner();
-        let mut answer = BTreeMap::new();
+        let mut response = BTreeMap::new();
         let mut sizes = Vec::new();
         let mut last = None;
         while let Some(frame) = frames.message().await? {
@@ -219,13 +219,13 @@ impl GatewayBench {
                 for chunk in &chunks {
                     chunk::decode(chunk, &mut samples).expect("whole");
                 }
-                answer.insert(
+                response.insert(
                     labels,
                     samples.timestamps.into_iter().map(|time| time.0).zip(samples.floats).collect(),
                 );
             }
         }
-        Ok((answer, sizes))
+        Ok((response, sizes))
     }
 
     fn store_reads(&self) -> u64 {
@@ -259,13 +259,13 @@ async fn blocks_are_merged_in_label_order_and_sent_in_bounded_frames() {
     let second = block_of(5, "b", 3);
     bench.publish(&first).await;
     bench.publish(&second).await;
-    let (answer, sizes) = bench.select(select_all(&[&second.meta, &first.meta])).await.expect("healthy");
+    let (response, sizes) = bench.select(select_all(&[&second.meta, &first.meta])).await.expect("healthy");
     let of = |metric: &str, pods: usize, range| {
         (0..pods).map(|pod| (labels(metric, pod), samples(pod, range))).collect::<BTreeMap<_, _>>()
     };
     let mut expected = of("a", 1500, first.meta.range);
     expected.extend(of("b", 3, second.meta.range));
-    assert!(answer == expected);
+    assert!(response == expected);
     assert!(sizes.len() > 1, "{sizes:?}");
     assert!(sizes.iter().all(|size| *size < 1 << 21), "{sizes:?}");
 }
@@ -279,12 +279,12 @@ async fn one_series_of_two_blocks_has_the_chunks_of_both_in_time_order() {
     bench.publish(&late).await;
     let pod = Matcher { name: "pod".into(), value: "pod-001".into(), ..Default::default() };
     let request = SelectRequest { matchers: vec![pod], ..select_all(&[&late.meta, &early.meta]) };
-    let (answer, _) = bench.select(request.clone()).await.expect("healthy");
+    let (response, _) = bench.select(request.clone()).await.expect("healthy");
     let range = BlockRange::from_ms(4 * HOUR_MS, 6 * HOUR_MS);
-    assert!(answer == BTreeMap::from([(labels("a", 1), samples(1, range))]));
-    let (answer, _) =
+    assert!(response == BTreeMap::from([(labels("a", 1), samples(1, range))]));
+    let (response, _) =
         bench.select(SelectRequest { end_ms: 5 * HOUR_MS - 1, ..request }).await.expect("healthy");
-    assert!(answer == BTreeMap::from([(labels("a", 1), samples(1, early.meta.range))]));
+    assert!(response == BTreeMap::from([(labels("a", 1), samples(1, early.meta.range))]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -300,8 +300,8 @@ async fn a_part_of_a_split_that_cannot_hold_the_metric_costs_no_request() {
         let name = Matcher { name: "__name__".into(), value: metric.into(), ..Default::default() };
         SelectRequest { matchers: vec![name], ..select_all(&[&low.meta, &high.meta]) }
     };
-    let (answer, _) = bench.select(request("a")).await.expect("healthy");
-    assert_eq!((answer.len(), bench.store_reads()), (3, 3), "both objects of one block, and a page");
+    let (response, _) = bench.select(request("a")).await.expect("healthy");
+    assert_eq!((response.len(), bench.store_reads()), (3, 3), "both objects of one block, and a page");
     let selectors = vec![Selector { matchers: request("x").matchers }];
     let names = LabelsRequest {
         scope: scope(&[&low.meta, &high.meta], 0),
@@ -413,7 +413,7 @@ async fn deleted_samples_are_left_out_at_once() {
     let version = bench.catalogue.borrow().version;
     let request = select_all(&[&late.meta, &early.meta]);
     let request = SelectRequest { scope: scope(&[&late.meta, &early.meta], version), ..request };
-    let (answer, _) = bench.select(request.clone()).await.expect("healthy");
+    let (response, _) = bench.select(request.clone()).await.expect("healthy");
     let range = BlockRange::from_ms(4 * HOUR_MS, 6 * HOUR_MS);
     let keep = |pod: usize, time_ms: i64| match pod {
         1 => !(half..=5 * HOUR_MS + 1).contains(&time_ms),
@@ -421,10 +421,10 @@ async fn deleted_samples_are_left_out_at_once() {
     };
     let left = |pod: usize| samples(pod, range).into_iter().filter(|(time, _)| keep(pod, *time)).collect();
     let expected: BTreeMap<_, Vec<_>> = (0..3).map(|pod| (labels("a", pod), left(pod))).collect();
-    assert!(answer == expected);
+    assert!(response == expected);
     let behind = SelectRequest { start_ms: 5 * HOUR_MS + 2, ..request.clone() };
-    let (answer, _) = bench.select(behind).await.expect("healthy");
-    let visible = answer[&labels("a", 1)].first().map(|(time_ms, _)| *time_ms);
+    let (response, _) = bench.select(behind).await.expect("healthy");
+    let visible = response[&labels("a", 1)].first().map(|(time_ms, _)| *time_ms);
     assert_eq!(visible, Some(5 * HOUR_MS + STEP_MS), "chunks reach beyond the range, deletes too");
     let listed = LabelsRequest { scope: request.scope, end_ms: 5 * HOUR_MS - 1, ..Default::default() };
     let sets = bench.client.clone().series(listed).await.expect("healthy").into_inner().labels;
@@ -437,11 +437,11 @@ async fn a_query_of_a_newer_catalogue_waits_for_it() {
     let built = block_of(4, "a", 3);
     block::upload(&*bench.objects, &built).await.expect("memory");
     let request = SelectRequest { scope: scope(&[&built.meta], 1), ..select_all(&[]) };
-    let (answer, ()) = tokio::join!(bench.select(request), async {
+    let (response, ()) = tokio::join!(bench.select(request), async {
         tokio::task::yield_now().await;
         bench.add_to_catalogue(&built.meta);
     });
-    assert_eq!(answer.expect("arrived").0.len(), 3);
+    assert_eq!(response.expect("arrived").0.len(), 3);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -473,7 +473,7 @@ async fn selects_share_the_memory_of_the_process() {
     let bench = GatewayBench::new(GatewayConfig::default()).await;
     let built = block_of(4, "a", 50);
     bench.publish(&built).await;
-    let (answer, _) = bench.select(select_all(&[&built.meta])).await.expect("healthy");
+    let (response, _) = bench.select(select_all(&[&built.meta])).await.expect("healthy");
     assert_eq!(bench.gateway.service.engine.memory().used(), 0, "given back with the last frame");
 
     let total = built.meta.chunks_object.size_bytes * 3 / 2;
@@ -489,5 +489,5 @@ async fn selects_share_the_memory_of_the_process() {
     assert!(error.message().contains("--query.max-total-memory-bytes"), "{}", error.message());
     assert_eq!(pool.used(), other.bytes());
     drop(other);
-    assert!(small.select(select_all(&[&built.meta])).await.expect("alone").0 == answer);
+    assert!(small.select(select_all(&[&built.meta])).await.expect("alone").0 == response);
 }

@@ -96,7 +96,7 @@ pub(crate) struct BucketFence {
     replica: Option<ControlReplica>,
     /// The manifest that was read last: it may have megabytes.
     cached: Mutex<Option<(ObjectMeta, StoredManifest)>>,
-    standing: watch::Sender<BucketStanding>,
+    status: watch::Sender<BucketStanding>,
 }
 
 impl BucketFence {
@@ -105,7 +105,7 @@ impl BucketFence {
         objects: Arc<dyn ObjectStore>,
         states: watch::Receiver<Arc<ControlState>>,
     ) -> Self {
-        Self { objects, states, replica: None, cached: Mutex::default(), standing: watch::Sender::default() }
+        Self { objects, states, replica: None, cached: Mutex::default(), status: watch::Sender::default() }
     }
 
     pub(crate) fn of_ingester(
@@ -120,8 +120,8 @@ impl BucketFence {
         }
     }
 
-    pub(crate) fn standing(&self) -> watch::Receiver<BucketStanding> {
-        self.standing.subscribe()
+    pub(crate) fn status(&self) -> watch::Receiver<BucketStanding> {
+        self.status.subscribe()
     }
 
     /// Returns the control state; at an ingester, with all that was committed before the call.
@@ -135,7 +135,7 @@ impl BucketFence {
     /// Asks the bucket, with three requests or more.
     pub(crate) async fn check(&self) -> Result<BucketView, FenceError> {
         let checked = Box::pin(self.judge()).await;
-        self.standing.send_modify(|standing| match &checked {
+        self.status.send_modify(|standing| match &checked {
             Ok(view) => {
                 standing.has_passed = true;
                 standing.owner.clone_from(&view.owner);
@@ -149,7 +149,7 @@ impl BucketFence {
             }
             Err(_) => {}
         });
-        if checked.is_ok() && self.standing.borrow().old_disks.is_some() {
+        if checked.is_ok() && self.status.borrow().old_disks.is_some() {
             return Err(FenceError::OldDisks("a later state of this cluster".to_owned()));
         }
         checked
@@ -163,7 +163,7 @@ impl BucketFence {
     /// Relies on the last check if that passed. Enough for objects that have this cluster's uuid in their names.
     pub(crate) async fn check_unless_passed(&self) -> Result<(), FenceError> {
         let has_passed = {
-            let standing = self.standing.borrow();
+            let standing = self.status.borrow();
             standing.has_passed && standing.problem().is_none()
         };
         if has_passed { Ok(()) } else { self.check().await.map(drop) }
@@ -182,8 +182,7 @@ impl BucketFence {
 
     /// Records that the bucket has a part of this cluster's history that the disks lacked when the process started.
     pub(crate) fn note_old_disks(&self, what: String) {
-        self.standing
-            .send_modify(|standing| standing.old_disks = Some(FenceError::OldDisks(what).to_string()));
+        self.status.send_modify(|standing| standing.old_disks = Some(FenceError::OldDisks(what).to_string()));
     }
 
     async fn judge(&self) -> Result<BucketView, FenceError> {

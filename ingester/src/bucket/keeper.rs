@@ -87,7 +87,7 @@ impl BucketKeeper {
 
     async fn round(&self, writer: &mut HeartbeatWriter, interval: Duration) -> Result<(), FenceError> {
         let ClusterBucket { objects, fence, control, feed, metrics, .. } = &self.bucket;
-        let standings = fence.standing();
+        let standings = fence.status();
         let standing = standings.borrow().clone();
         let is_still_owner = match standing.owner.as_ref().filter(|_| standing.problem().is_none()) {
             Some(owner) => !owner.is_replaced(&**objects).await?,
@@ -108,7 +108,7 @@ impl BucketKeeper {
     fn must_send_heartbeats(&self) -> bool {
         self.bucket.control.is_leader()
             && self.bucket.feed.state().level >= ClusterLevel::OWNED_BUCKET
-            && self.bucket.fence.standing().borrow().problem().is_none()
+            && self.bucket.fence.status().borrow().problem().is_none()
     }
 
     fn report_failure(&self, error: String, status: &Mutex<HeartbeatStatus>) {
@@ -141,7 +141,7 @@ impl BucketKeeper {
     }
 
     async fn report(&self) {
-        let mut standings = self.bucket.fence.standing();
+        let mut standings = self.bucket.fence.status();
         let answered = standings.wait_for(|standing| standing.has_passed || standing.problem().is_some());
         drop(tokio::time::timeout(FIRST_CHECK_PATIENCE, answered).await);
         let mut alarm = self.session.alarm_check(Alarm::NoBlockPublished, Duration::ZERO);

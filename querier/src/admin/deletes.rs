@@ -2,7 +2,7 @@
 //!
 //! From level 4 on the catalogue first opens the delete, so that it can be listed and cancelled whatever happens next.
 //!
-//! 1. The leader of each shard appends the order to its log and masks the samples in its head; its answer contains the entry's
+//! 1. The leader of each shard appends the order to its log and masks the samples in its head; its response contains the entry's
 //!    index.
 //! 2. The catalogue records the order with these indexes, and so knows which blocks were cut before.
 //! 3. Every live querier has reached that version of the catalogue; gateways wait for the version of a query by themselves.
@@ -35,13 +35,13 @@ use super::query_blocks;
 use crate::fleet::DataFleet;
 
 /// How long a shard's leader may take to write the matching samples of its head to a block.
-const COPY_PATIENCE: Duration = Duration::from_secs(120);
+const COPY_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the other queriers have to reach the catalogue's new version: longer than the lease of one that is gone.
-const REACH_PATIENCE: Duration = Duration::from_secs(30);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for one attempt at one querier.
-const REACH_ATTEMPT: Duration = Duration::from_secs(2);
+const CATCH_UP_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause before a querier that did not answer is asked again.
-const REACH_PAUSE: Duration = Duration::from_millis(200);
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(200);
 
 /// Implements the API's interface for deleting series and blocking queries.
 pub(crate) struct SeriesDeletes {
@@ -91,7 +91,7 @@ impl SeriesDeletes {
             let request = request.clone();
             async move { Ok(client.delete(request).await?.into_inner()) }
         };
-        let copying = if request.is_undoable { COPY_PATIENCE } else { Duration::ZERO };
+        let copying = if request.is_undoable { COPY_TIMEOUT } else { Duration::ZERO };
         let taken = self.fleet.ask_leader(shard, copying, call).await;
         let DeleteResponse { index, frozen_until_ms } = taken.map_err(|error| match error.kind {
             ErrorKind::LimitExceeded => StorageError { kind: ErrorKind::Unavailable, ..error },
@@ -115,7 +115,7 @@ impl SeriesDeletes {
     /// Waits until this process's control state satisfies `is_known`; returns its version.
     async fn known(&self, is_known: impl FnMut(&Arc<ControlState>) -> bool) -> Result<u64, StorageError> {
         let mut states = self.fleet.session.watch();
-        let known = tokio::time::timeout(REACH_PATIENCE, states.wait_for(is_known)).await;
+        let known = tokio::time::timeout(CATCH_UP_TIMEOUT, states.wait_for(is_known)).await;
         match known {
             Ok(Ok(state)) => Ok(state.version),
             _ => Err(unavailable("this querier receives no updates from the control group")),
@@ -131,12 +131,12 @@ impl SeriesDeletes {
                 if self.reached_by(&address, version).await {
                     reached.insert(node);
                 } else {
-                    tokio::time::sleep(REACH_PAUSE).await;
+                    tokio::time::sleep(CATCH_UP_PAUSE).await;
                 }
             }
         };
-        let asked = tokio::time::timeout(REACH_PATIENCE, ask_all).await;
-        asked.map_err(|_| {
+        let call = tokio::time::timeout(CATCH_UP_TIMEOUT, ask_all).await;
+        call.map_err(|_| {
             let missing = self.next_querier(&reached).map_or_else(String::new, |(_, address)| address);
             unavailable(format!("the change is made, but querier {missing} may not know it: try again"))
         })
@@ -152,8 +152,8 @@ impl SeriesDeletes {
     async fn reached_by(&self, address: &str, version: u64) -> bool {
         let Ok(channel) = self.fleet.channel(address) else { return false };
         let mut client = QueryClient::new(channel);
-        let asked = client.reach(Request::new(ReachRequest { version }));
-        matches!(tokio::time::timeout(REACH_ATTEMPT, asked).await, Ok(Ok(_)))
+        let call = client.reach(Request::new(ReachRequest { version }));
+        matches!(tokio::time::timeout(CATCH_UP_ATTEMPT_TIMEOUT, call).await, Ok(Ok(_)))
     }
 }
 
@@ -195,9 +195,9 @@ impl Admin for SeriesDeletes {
         let state = self.fleet.session.state();
         let kept =
             state.catalogue.delete(id).map(|request| state.catalogue.intervals_kept_by(&request.order));
-        for slot in kept.unwrap_or_default().as_slice() {
+        for interval in kept.unwrap_or_default().as_slice() {
             tracing::warn!(
-                %id, selectors, start_ms = slot.start.0, end_ms = slot.end.0,
+                %id, selectors, start_ms = interval.start.0, end_ms = interval.end.0,
                 "downsampled data keeps deleted samples in this interval, since it cannot be made again; delete the whole interval to remove them"
             );
         }

@@ -8,11 +8,11 @@ use model::{TimeRange, TimestampMs};
 use storage::Queryable;
 
 use super::{ClusterSet, own};
-use crate::fan_out::{FanOut, FanOutTerms};
+use crate::fan_out::{FanOut, FanOutOptions};
 use crate::local::view::ClusterView;
 use crate::sources::{
     HeldCluster, KnownCluster, OriginRole, OwnSource, RemoteQuerier, RemoteReadSource, SeriesOrigin, Source,
-    SourceTerms,
+    SourceOptions,
 };
 
 /// The clusters of Norn that a query reads.
@@ -32,8 +32,9 @@ impl ChosenClusters {
     pub(crate) fn fan_out(self, others: Vec<Arc<dyn Source>>) -> FanOut {
         let own = self.own.map(|own| Arc::new(own) as Arc<dyn Source>);
         let remotes = self.remotes.into_iter().map(|remote| Arc::new(remote) as Arc<dyn Source>);
-        let terms = FanOutTerms { clusters: self.held, series_max: self.series_max, unknown: self.unknown };
-        FanOut::new(own.into_iter().chain(remotes).chain(others).collect(), terms)
+        let options =
+            FanOutOptions { clusters: self.held, series_max: self.series_max, unknown: self.unknown };
+        FanOut::new(own.into_iter().chain(remotes).chain(others).collect(), options)
     }
 
     /// Leaves the time before `since` to the stores of Thanos, for all series of a cluster whatever their labels.
@@ -88,18 +89,23 @@ fn held<'a>(
 }
 
 impl ClusterSet {
-    /// Returns the terms of a query that begins at this querier.
-    pub(crate) fn options(&self, completeness: Completeness, admission: QueryAdmission) -> SourceTerms {
-        SourceTerms { admission, completeness, series_max: self.limits.series_max, versions: HashMap::new() }
+    /// Returns the options of a query that begins at this querier.
+    pub(crate) fn options(&self, completeness: Completeness, admission: QueryAdmission) -> SourceOptions {
+        SourceOptions {
+            admission,
+            completeness,
+            series_max: self.limits.series_max,
+            versions: HashMap::new(),
+        }
     }
 
     /// Returns the clusters for which a condition holds, given the name of their entry.
     fn choose(
         &self,
-        terms: SourceTerms,
+        options: SourceOptions,
         mut is_chosen: impl FnMut(&str, &KnownCluster) -> bool,
     ) -> ChosenClusters {
-        let terms = Arc::new(terms);
+        let options = Arc::new(options);
         let (known, mut remotes) = self.parties();
         let is_own_chosen = known.as_ref().is_none_or(|known| is_chosen(&known.name, known));
         let mut all: Vec<_> =
@@ -115,27 +121,27 @@ impl ClusterSet {
         let held = held(all.into_iter());
         for remote in &mut remotes {
             remote.clusters.retain(|known| uuids.contains(&known.uuid));
-            remote.options = Arc::clone(&terms);
+            remote.options = Arc::clone(&options);
         }
         let own = self.own.as_ref().filter(|_| is_own_chosen).map(|own| OwnSource {
             view: ClusterView {
-                series_max: terms.series_max,
-                ..own.views.pinned(terms.completeness, terms.admission.clone())
+                series_max: options.series_max,
+                ..own.views.pinned(options.completeness, options.admission.clone())
             },
             known,
             engine: self.engine.clone(),
         });
-        let mut chosen = ChosenClusters { own, remotes, unknown: None, held, series_max: terms.series_max };
+        let mut chosen = ChosenClusters { own, remotes, unknown: None, held, series_max: options.series_max };
         chosen.split_entries();
         chosen
     }
 
     /// Returns the named clusters, or all if `names` is empty. A name is that of a configuration entry, or one of
     /// [`KnownCluster::names`].
-    pub(crate) fn named(&self, terms: SourceTerms, names: &[String]) -> ChosenClusters {
+    pub(crate) fn named(&self, options: SourceOptions, names: &[String]) -> ChosenClusters {
         let mut unknown: BTreeSet<&str> = names.iter().map(String::as_str).collect();
         let wanted = unknown.clone();
-        let mut chosen = self.choose(terms, |entry, known| {
+        let mut chosen = self.choose(options, |entry, known| {
             let mut is_named = wanted.is_empty();
             for name in known.names().chain([entry]) {
                 unknown.remove(name);
@@ -143,16 +149,20 @@ impl ClusterSet {
             }
             is_named
         });
-        // A cluster that is not founded has no name.
+        // A cluster that is not bootstrapped has no name.
         chosen.own.take_if(|own| own.known.is_none() && !names.is_empty());
         chosen.unknown = unknown.into_iter().find(|name| !self.thanos.has(name)).map(str::to_owned);
         chosen
     }
 
     /// Returns the clusters with these ids, or an error that names one that this querier does not serve.
-    pub(crate) fn with_uuids(&self, uuids: &[String], terms: SourceTerms) -> Result<ChosenClusters, String> {
+    pub(crate) fn with_uuids(
+        &self,
+        uuids: &[String],
+        options: SourceOptions,
+    ) -> Result<ChosenClusters, String> {
         let mut missing: BTreeSet<&str> = uuids.iter().map(String::as_str).collect();
-        let chosen = self.choose(terms, |_, known| missing.remove(known.uuid.as_str()));
+        let chosen = self.choose(options, |_, known| missing.remove(known.uuid.as_str()));
         match missing.first() {
             Some(missing) => Err(format!("cluster {missing} is not behind this querier any more")),
             None => Ok(chosen),
@@ -163,13 +173,13 @@ impl ClusterSet {
     pub(super) fn with_other_systems(
         &self,
         mut chosen: ChosenClusters,
-        reach: &ReadScope,
+        scope: &ReadScope,
         admission: QueryAdmission,
     ) -> Arc<dyn Queryable> {
         let mut others: Vec<Arc<dyn Source>> = Vec::new();
         if !self.thanos.is_empty() {
             chosen.begin_at_since();
-            others.push(Arc::new(self.thanos.queried(Arc::clone(&chosen.held), reach, admission.clone())));
+            others.push(Arc::new(self.thanos.queried(Arc::clone(&chosen.held), scope, admission.clone())));
         }
         if let Some(OwnSource { view, .. }) = chosen.own.as_ref().filter(|_| !self.remote_reads.is_empty()) {
             let external = session::external_labels(&view.state);
@@ -183,17 +193,17 @@ impl ClusterSet {
 
 impl ViewSource for ClusterSet {
     fn view(&self, context: &QueryContext) -> Arc<dyn Queryable> {
-        let reach = context.read_scope();
-        let is_alone = !self.reads_others() && self.remote_reads.is_empty() && reach.clusters.is_empty();
+        let scope = context.read_scope();
+        let is_alone = !self.reads_others() && self.remote_reads.is_empty() && scope.clusters.is_empty();
         if let Some(own) = &self.own
-            && (reach.is_own || is_alone)
+            && (scope.is_own || is_alone)
         {
-            return Arc::new(own.views.pinned(reach.completeness, context.admission()));
+            return Arc::new(own.views.pinned(scope.completeness, context.admission()));
         }
-        let chosen = self.named(self.options(reach.completeness, context.admission()), &reach.clusters);
-        if reach.is_own {
+        let chosen = self.named(self.options(scope.completeness, context.admission()), &scope.clusters);
+        if scope.is_own {
             return Arc::new(chosen.fan_out(Vec::new()));
         }
-        self.with_other_systems(chosen, reach, context.admission())
+        self.with_other_systems(chosen, scope, context.admission())
     }
 }

@@ -73,7 +73,7 @@ impl ClusterList {
             known = now;
             match read_all(&config).and_then(|configs| self.clusters.set(&self.context, configs)) {
                 Ok(()) => info!("clusters reloaded"),
-                Err(fault) => warn!(fault, "invalid cluster file; keeping the previous clusters"),
+                Err(error) => warn!(fault = error, "invalid cluster file; keeping the previous clusters"),
             }
         }
         Ok(())
@@ -87,7 +87,7 @@ impl ClusterList {
 pub(super) fn read_all(config: &GlobalConfig) -> Result<Vec<RemoteCluster>, String> {
     let mut clusters = config.clusters.clone();
     for file in files(config)? {
-        let in_file = |fault: &dyn std::fmt::Display| format!("{}: {fault}", file.display());
+        let in_file = |failure: &dyn std::fmt::Display| format!("{}: {failure}", file.display());
         let text = config::read_text(&file).map_err(|error| in_file(&error))?;
         let base_dir = file.parent().unwrap_or(Path::new("."));
         for cluster in parse_clusters(&text, base_dir).map_err(|error| in_file(&error))? {
@@ -104,14 +104,14 @@ pub(super) fn read_all(config: &GlobalConfig) -> Result<Vec<RemoteCluster>, Stri
 fn check_mirrors(clusters: &[RemoteCluster]) -> Result<(), String> {
     for cluster in clusters {
         let Some(mirrored) = &cluster.mirror_of else { continue };
-        let fault = match clusters.iter().find(|other| other.name == *mirrored) {
+        let error = match clusters.iter().find(|other| other.name == *mirrored) {
             Some(other) if other.name != cluster.name && other.mirror_of.is_none() => continue,
             Some(_) => "is a mirror itself",
             None => "is not among the clusters",
         };
         let name = &cluster.name;
         return Err(format!(
-            "norn.global.clusters: {name}: mirror_of: {mirrored:?} {fault}: name the cluster that both hold"
+            "norn.global.clusters: {name}: mirror_of: {mirrored:?} {error}: name the cluster that both hold"
         ));
     }
     Ok(())

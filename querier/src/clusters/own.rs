@@ -47,7 +47,7 @@ impl OwnCluster {
         Self { views, now_ms, own_values: RwLock::default() }
     }
 
-    /// Returns the cluster's announcement; `None` before the cluster is founded.
+    /// Returns the cluster's announcement; `None` before the cluster is bootstrapped.
     pub(crate) fn known(&self) -> Option<KnownCluster> {
         let state = self.views.fleet.session.state();
         let settings = state.settings.as_ref()?;

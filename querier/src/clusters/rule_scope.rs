@@ -2,7 +2,7 @@
 //!
 //! A rule reads its own cluster, so that another cluster's outage stops no alert here and its series fire none. Without a
 //! setting there are two exceptions: a rule also reads the clusters that its matchers name, and the rules of a cluster that was
-//! founded when all rules were global stay so.
+//! bootstrapped when all rules were global stay so.
 
 use std::sync::Arc;
 
@@ -29,13 +29,13 @@ impl ViewSource for RuleViews<'_> {
         let all = self.clusters;
         let Some(own) = all.own.as_ref().filter(|_| all.reads_others()) else { return all.view(context) };
         let completeness = if self.is_partial { Completeness::Partial } else { Completeness::Exact };
-        let reach =
+        let scope =
             ReadScope { completeness, clusters: all.clusters_of(self), ..context.read_scope().clone() };
-        let mut chosen = all.named(all.options(completeness, context.admission()), &reach.clusters);
+        let mut chosen = all.named(all.options(completeness, context.admission()), &scope.clusters);
         if let Some(source) = &mut chosen.own {
             source.view = own.views.pinned(Completeness::Exact, context.admission());
         }
-        all.with_other_systems(chosen, &reach, context.admission())
+        all.with_other_systems(chosen, &scope, context.admission())
     }
 
     /// Returns the external labels if the rule reads only the own cluster, else none. Such a rule was written for Prometheus, where

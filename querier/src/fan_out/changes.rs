@@ -13,7 +13,7 @@ use super::pruning::{FanOutMember, Verdict};
 use crate::sources::same_labels::alike_warnings;
 use crate::sources::{KnownCluster, Selection, SourceChanges};
 
-/// A source cannot say what has changed, or the answer needs a warning, which only an evaluation gives.
+/// A source cannot say what has changed, or the response needs a warning, which only an evaluation gives.
 struct NotReusable;
 
 impl FanOut {
@@ -27,11 +27,11 @@ impl FanOut {
             return None;
         }
         let wanted = Selection::from_selects(selects);
-        let asked = self.members.iter().map(|member| self.changes_of(member, since, selects, &wanted));
-        let answers = try_join_all(asked.collect::<Vec<_>>()).await.ok()?;
+        let calls = self.members.iter().map(|member| self.changes_of(member, since, selects, &wanted));
+        let responses = try_join_all(calls.collect::<Vec<_>>()).await.ok()?;
         let mut all = SourceChanges { now: Vec::new(), unchanged_until_ms: TimestampMs::MAX };
         let mut read = Vec::new();
-        for (member, changes) in self.members.iter().zip(answers) {
+        for (member, changes) in self.members.iter().zip(responses) {
             let Some(changes) = changes else { continue };
             read.extend(member.clusters());
             all.now.extend(changes.now);

@@ -6,7 +6,7 @@ use storage::{LabelRequest, LabelResponse};
 use crate::local::merge::{merge_values, truncate};
 
 /// The lists of the sources that answered, and warnings for the others.
-type Answers<T> = (Vec<LabelResponse<T>>, Vec<String>);
+type Responses<T> = (Vec<LabelResponse<T>>, Vec<String>);
 
 /// Requests one extra result, which shows whether there are more.
 pub(super) fn one_more(request: &LabelRequest) -> LabelRequest {
@@ -14,7 +14,7 @@ pub(super) fn one_more(request: &LabelRequest) -> LabelRequest {
 }
 
 /// Puts lists one after another.
-pub(super) fn joined<T>((lists, warnings): Answers<T>) -> LabelResponse<T> {
+pub(super) fn joined<T>((lists, warnings): Responses<T>) -> LabelResponse<T> {
     let mut all = LabelResponse { values: Vec::new(), warnings };
     for list in lists {
         all.values.extend(list.values);
@@ -25,8 +25,8 @@ pub(super) fn joined<T>((lists, warnings): Answers<T>) -> LabelResponse<T> {
 }
 
 /// Merges lists, and truncates the result to `limit`.
-pub(super) fn merged<T: Ord>(answers: Answers<T>, limit: Option<usize>) -> LabelResponse<T> {
-    let LabelResponse { values, mut warnings } = joined(answers);
+pub(super) fn merged<T: Ord>(responses: Responses<T>, limit: Option<usize>) -> LabelResponse<T> {
+    let LabelResponse { values, mut warnings } = joined(responses);
     let mut values = merge_values([values]);
     if truncate(&mut values, limit) {
         warnings.push(TRUNCATED.to_owned());

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | one origin | any | one series: replicas by Thanos's rule, and each holder in its own time range |
 //! | several | carry the external labels of a cluster | copies of that cluster's series, as by federation: one series |
-//! | several | name no cluster | different series: each gets the label [`ORIGIN_LABEL`], and the answer warns |
+//! | several | name no cluster | different series: each gets the label [`ORIGIN_LABEL`], and the response warns |
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ pub(super) async fn side_by_side(mut lists: Vec<Vec<PartSeries>>) -> Result<Vec<
     service::blocking(sort).await.map_err(not_merged)
 }
 
-/// Merges the answers to a select. `clusters` are all that the querier knows.
+/// Merges the responses to a select. `clusters` are all that the querier knows.
 pub(super) async fn by_origin(
     found: SourceSeries,
     request: &SelectRequest,
@@ -124,7 +124,7 @@ impl SeriesMerger {
         let mut origins: BTreeMap<&str, Vec<&SeriesCopy<'_>>> = BTreeMap::new();
         copies.iter().for_each(|copy| origins.entry(&copy.0.name).or_default().push(copy));
         let mut samples =
-            origins.values().map(|copies| self.of_origin(copies)).collect::<Result<Vec<_>, _>>()?;
+            origins.values().map(|copies| self.merge_origin(copies)).collect::<Result<Vec<_>, _>>()?;
         if samples.len() == 1 {
             merged.push(QuerySeries { labels, samples: samples.remove(0) });
             return Ok(());
@@ -164,7 +164,7 @@ impl SeriesMerger {
     }
 
     /// Joins the copies of one origin.
-    fn of_origin(&mut self, copies: &[&SeriesCopy<'_>]) -> Result<Arc<dyn SampleSource>, StorageError> {
+    fn merge_origin(&mut self, copies: &[&SeriesCopy<'_>]) -> Result<Arc<dyn SampleSource>, StorageError> {
         let mut replicas: BTreeMap<(TimestampMs, TimestampMs), Vec<Arc<dyn SampleSource>>> = BTreeMap::new();
         let mut supplements = Vec::new();
         for (SeriesOrigin { times, role, .. }, series) in copies.iter().copied() {
@@ -179,7 +179,7 @@ impl SeriesMerger {
             let times = TimeRange::new(start_ms, end_ms);
             parts.push((
                 times,
-                if copies.len() == 1 { copies.remove(0) } else { self.of_replicas(&copies, times)? },
+                if copies.len() == 1 { copies.remove(0) } else { self.merge_replicas(&copies, times)? },
             ));
         }
         parts.extend(supplements);
@@ -187,7 +187,7 @@ impl SeriesMerger {
     }
 
     /// Merges replicas by Thanos's rule. `times` is the range in which they are used.
-    fn of_replicas(
+    fn merge_replicas(
         &mut self,
         copies: &[Arc<dyn SampleSource>],
         times: TimeRange,
@@ -198,9 +198,9 @@ impl SeriesMerger {
         if self.kind == SeriesKind::Counter
             && is_first
             && let Some(last_ms) = samples.timestamps.last()
-            && let Some(shown) = shown_at(copies, *last_ms)?
+            && let Some(raw_value) = value_at(copies, *last_ms)?
         {
-            samples = ending_at(&samples, shown);
+            samples = ending_at(&samples, raw_value);
         }
         Ok(Arc::new(DecodedSamples { samples, _memory: None }))
     }
@@ -247,7 +247,7 @@ fn agree(one: &Samples, other: &Samples) -> bool {
 }
 
 /// Returns the value at `time_ms` of the first copy that has a sample at that time.
-fn shown_at(copies: &[Arc<dyn SampleSource>], time_ms: TimestampMs) -> Result<Option<f64>, StorageError> {
+fn value_at(copies: &[Arc<dyn SampleSource>], time_ms: TimestampMs) -> Result<Option<f64>, StorageError> {
     for copy in copies {
         let mut samples = Samples::default();
         copy.read(TimeRange::new(time_ms, time_ms), &mut samples)?;

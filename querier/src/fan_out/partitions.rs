@@ -1,4 +1,4 @@
-//! Pushdown over several sources. To the engine each source is a division that evaluates whatever it is asked, since its series
+//! Pushdown over several sources. To the engine each source is a partition that evaluates whatever it is asked, since its series
 //! differ from those of the others in an external label. The part of a source that only sends samples is evaluated here.
 
 use std::collections::BTreeSet;
@@ -16,10 +16,10 @@ use storage::{
 use super::FanOut;
 use super::pruning::{FanOutMember, Need, Verdict};
 use crate::sources::same_labels::are_alike;
-use crate::sources::{Selection, SourceDivision};
+use crate::sources::{Selection, SourcePartition};
 
-/// Returns the divisions of a query; `None` if it must be evaluated from the merged samples of all sources.
-pub(super) fn of(fan_out: &FanOut, selects: &[SelectRequest]) -> Option<Vec<SeriesPartition>> {
+/// Returns the partitions of a query; `None` if it must be evaluated from the merged samples of all sources.
+pub(super) fn partitions(fan_out: &FanOut, selects: &[SelectRequest]) -> Option<Vec<SeriesPartition>> {
     let wanted = Selection::from_selects(selects);
     let needed = fan_out.needed(&wanted);
     let clusters = || needed.iter().flat_map(|member| member.clusters());
@@ -38,36 +38,36 @@ pub(super) fn of(fan_out: &FanOut, selects: &[SelectRequest]) -> Option<Vec<Seri
         && only.source.is_own()
         && checked.is_empty()
     {
-        return Some(only.source.shard_divisions(selects));
+        return Some(only.source.shard_partitions(selects));
     }
-    let parts: Vec<SourceDivision> =
-        needed.iter().map(|member| Arc::clone(&member.source).division(selects)).collect::<Option<_>>()?;
+    let parts: Vec<SourcePartition> =
+        needed.iter().map(|member| Arc::clone(&member.source).partition(selects)).collect::<Option<_>>()?;
     let labels = labels_of(&parts)?;
     let mut checked = Some(checked).filter(|checked| !checked.is_empty());
-    let mut divisions = Vec::with_capacity(parts.len());
+    let mut partitions = Vec::with_capacity(parts.len());
     for ((member, part), labels) in needed.into_iter().zip(parts).zip(labels) {
         let mut members = vec![Arc::clone(member)];
         let mut evaluator = part.evaluator.unwrap_or_else(|| Arc::new(SamplesOnly));
-        // The first division answers for the sources that are only checked.
+        // The first partition answers for the sources that are only checked.
         if let Some(checked) = checked.take() {
             members.extend(checked.iter().cloned());
             let others = FanOut { members: checked, options: Arc::clone(&fan_out.options) };
             evaluator = Arc::new(CheckingEvaluator { evaluator, others, wanted: wanted.clone() });
         }
         let raw = Arc::new(FanOut { members, options: Arc::clone(&fan_out.options) });
-        divisions.push(SeriesPartition {
+        partitions.push(SeriesPartition {
             boundaries: Vec::new(),
             spans: vec![evaluator],
             raw,
             cluster: Some(labels),
         });
     }
-    Some(divisions)
+    Some(partitions)
 }
 
 /// Returns the values that each part has for the external labels of clusters. `None` if no part has an evaluator, or no label tells
 /// a part without one from each of the others.
-fn labels_of(parts: &[SourceDivision]) -> Option<Vec<ClusterLabels>> {
+fn labels_of(parts: &[SourcePartition]) -> Option<Vec<ClusterLabels>> {
     let clusters = || parts.iter().filter(|part| part.evaluator.is_some());
     clusters().next()?;
     let sets = clusters().flat_map(|part| &part.label_sets);
@@ -75,11 +75,11 @@ fn labels_of(parts: &[SourceDivision]) -> Option<Vec<ClusterLabels>> {
     let values = |sets: &[LabelSet], name: &str| {
         sets.iter().map(|set| set.get(name).to_owned()).collect::<BTreeSet<_>>()
     };
-    let differ = |a: &SourceDivision, b: &SourceDivision| {
+    let differ = |a: &SourcePartition, b: &SourcePartition| {
         names.iter().any(|name| values(&a.label_sets, name).is_disjoint(&values(&b.label_sets, name)))
     };
     let mut stores = parts.iter().filter(|part| part.evaluator.is_none());
-    let labels = |part: &SourceDivision| -> ClusterLabels {
+    let labels = |part: &SourcePartition| -> ClusterLabels {
         names.iter().map(|name| ((*name).to_owned(), values(&part.label_sets, name))).collect()
     };
     stores
@@ -126,8 +126,8 @@ impl FragmentEvaluator for CheckingEvaluator {
         needed: TimeRange,
         memory: &QueryMemory,
     ) -> Result<Option<FragmentResult>, StorageError> {
-        let FanOut { members, options: terms } = &self.others;
-        let checks: Vec<_> = members.iter().map(|member| member.verdict(&self.wanted, terms)).collect();
+        let FanOut { members, options } = &self.others;
+        let checks: Vec<_> = members.iter().map(|member| member.verdict(&self.wanted, options)).collect();
         let (result, verdicts) =
             try_join(self.evaluator.evaluate(fragment, needed, memory), try_join_all(checks)).await?;
         Ok(result.filter(|_| verdicts.iter().all(|verdict| *verdict == Verdict::EMPTY)))

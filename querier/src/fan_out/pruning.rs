@@ -1,10 +1,10 @@
 //! Decides whether a source is asked.
 //!
 //! An announcement may be seconds or minutes old, and a series with a new value of `cluster` may have arrived since. So a source that
-//! has nothing by its announcement gets a small request for matching series, while the others already work. Only its answer leaves
+//! has nothing by its announcement gets a small request for matching series, while the others already work. Only its response leaves
 //! it out. When it does not answer:
 //!
-//! | the source's labels | the query | the answer |
+//! | the source's labels | the query | the response |
 //! |---|---|---|
 //! | announced or configured | asks for other clusters by their external labels | is complete |
 //! | announced or configured | asks for another value, or for older times | warns |
@@ -23,11 +23,11 @@ use model::{ErrorKind, MatchOp, Matcher, TimeRange};
 use parking_lot::Mutex;
 use storage::{ClusterRead, LabelRequest, SelectRequest, StorageError};
 
-use super::FanOutTerms;
+use super::FanOutOptions;
 use crate::sources::{HeldCluster, KnownCluster, Prospect, Selection, Source};
 
 /// How long a query about other clusters waits for a cluster to confirm that it has nothing.
-const CHECK_PATIENCE: Duration = Duration::from_secs(2);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many series a check asks for. One would do, but a cluster drops some of the first ones when it attaches its labels.
 const CHECK_SERIES_MAX: usize = 100;
 
@@ -79,12 +79,12 @@ impl FanOutMember {
         wanted.iter().map(|one| self.source.prospect(one)).max().unwrap_or(Prospect::Likely)
     }
 
-    pub(super) fn need(&self, wanted: &[Selection], terms: &FanOutTerms) -> Need {
+    pub(super) fn need(&self, wanted: &[Selection], options: &FanOutOptions) -> Need {
         let names_another = |one: &Selection| {
             self.source
                 .clusters()
                 .iter()
-                .all(|known| names_other_cluster(&one.matchers, known, &terms.clusters))
+                .all(|known| names_other_cluster(&one.matchers, known, &options.clusters))
         };
         match self.prospect(wanted) {
             Prospect::Excluded => Need::Nothing,
@@ -102,9 +102,9 @@ impl FanOutMember {
     pub(super) async fn verdict(
         &self,
         wanted: &[Selection],
-        terms: &FanOutTerms,
+        options: &FanOutOptions,
     ) -> Result<Verdict, StorageError> {
-        match self.need(wanted, terms) {
+        match self.need(wanted, options) {
             Need::Nothing => return Ok(Verdict::EMPTY),
             Need::Ask => return Ok(Verdict::Read),
             Need::Check => {}
@@ -118,7 +118,7 @@ impl FanOutMember {
         if let Some(verdict) = earlier {
             return Ok(verdict);
         }
-        let verdict = self.check(wanted, &terms.clusters).await?;
+        let verdict = self.check(wanted, &options.clusters).await?;
         self.checked.lock().push((wanted.to_vec(), verdict.clone()));
         Ok(verdict)
     }
@@ -129,30 +129,30 @@ impl FanOutMember {
             self.source.clusters().iter().all(excludes)
         };
         let given_up = async {
-            tokio::time::sleep(CHECK_PATIENCE).await;
+            tokio::time::sleep(CHECK_TIMEOUT).await;
             if !is_about_others() {
                 pending::<()>().await;
             }
         };
         let request = check_request(wanted);
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            answer = self.source.series(&request) => answer,
+            response = self.source.series(&request) => response,
             () = given_up => return Ok(Verdict::EMPTY),
         };
-        match answer {
+        match response {
             Ok(found) if !found.values.is_empty() => Ok(Verdict::Read),
             Ok(found) if found.warnings.is_empty() => Ok(Verdict::EMPTY),
             Err(error) if error.kind == ErrorKind::Conflict => Err(error),
             _ if is_about_others() => Ok(Verdict::EMPTY),
             Ok(found) => Ok(Verdict::Skip { warnings: found.warnings }),
             Err(error) if self.source.completeness() == Completeness::Exact => Err(error),
-            Err(error) => Ok(Verdict::Skip { warnings: vec![self.doubt(wanted, &error)] }),
+            Err(error) => Ok(Verdict::Skip { warnings: vec![self.unconfirmed_warning(wanted, &error)] }),
         }
     }
 
     /// Returns the warning for a source that could not confirm that it has no series.
-    fn doubt(&self, wanted: &[Selection], error: &StorageError) -> String {
+    fn unconfirmed_warning(&self, wanted: &[Selection], error: &StorageError) -> String {
         match self.prospect(wanted) {
             Prospect::Unknown => format!(
                 "a cluster whose labels are not known was left out, since the query names another one: set external_labels in its \

@@ -15,17 +15,17 @@ use super::nodes::NodeHeads;
 use super::plan::HeadScope;
 use super::reads::HeadReads;
 use super::select::in_time;
-use super::{DataFleet, ViewTerms};
+use super::{DataFleet, ViewOptions};
 
 /// The times of late samples that the blocks of a view lack, for each shard that has answered.
 pub(crate) struct LateRanges(BTreeMap<ShardId, Vec<TimeRange>>);
 
 impl LateRanges {
-    pub(crate) fn from_answers(answers: &[ShardChanges]) -> Self {
+    pub(crate) fn from_responses(responses: &[ShardChanges]) -> Self {
         let mut by_shard = BTreeMap::new();
-        for answer in answers {
-            if let Some(mark) = &answer.now {
-                let ranges = answer.late.iter().map(|late| TimeRange::from_ms(late.start_ms, late.end_ms));
+        for response in responses {
+            if let Some(mark) = &response.now {
+                let ranges = response.late.iter().map(|late| TimeRange::from_ms(late.start_ms, late.end_ms));
                 by_shard.insert(ShardId(mark.shard), ranges.collect());
             }
         }
@@ -47,7 +47,7 @@ impl DataFleet {
     /// Asks the leaders of some shards, each once for those that it leads. Omits shards that do not answer in time.
     pub(crate) async fn ask_changes(
         &self,
-        terms: ViewTerms<'_>,
+        options: ViewOptions<'_>,
         mark: &DataMark,
         heads: &[HeadScope],
         timeout: Duration,
@@ -59,16 +59,16 @@ impl DataFleet {
         }
         // Stale reads are not accepted.
         let reads = HeadReads::new(Duration::ZERO);
-        let terms = ViewTerms { reads: &reads, ..terms };
+        let options = ViewOptions { reads: &reads, ..options };
         let groups = self.by_leader(heads, |_| ());
-        let asked = groups.iter().map(|group| self.ask_node_changes(terms, group, &since, deadline));
-        join_all(asked).await.concat()
+        let calls = groups.iter().map(|group| self.ask_node_changes(options, group, &since, deadline));
+        join_all(calls).await.concat()
     }
 
     /// Asks the presumed leader of some shards, and each shard by itself if that fails.
     async fn ask_node_changes(
         &self,
-        terms: ViewTerms<'_>,
+        options: ViewOptions<'_>,
         NodeHeads { leader, heads }: &NodeHeads,
         since: &[ChangeMark],
         deadline: Instant,
@@ -78,18 +78,18 @@ impl DataFleet {
             async move { Ok((in_time(client.changes(request)).await?.into_inner().shards, Vec::new())) }
         };
         if let Some(leader) = leader {
-            let together = self.ask_together(terms, leader, heads, Consistency::Leader, &call);
-            if let Ok(Ok(Some(answer))) = timeout_at(deadline, together).await {
-                return answer;
+            let together = self.ask_together(options, leader, heads, Consistency::Leader, &call);
+            if let Ok(Ok(Some(response))) = timeout_at(deadline, together).await {
+                return response;
             }
         }
-        let one_by_one = heads.iter().map(|head| timeout_at(deadline, self.ask_head(terms, *head, &call)));
-        let mut answers = Vec::new();
-        for answer in join_all(one_by_one).await {
-            if let Ok(Ok(shards)) = answer {
-                answers.extend(shards);
+        let one_by_one = heads.iter().map(|head| timeout_at(deadline, self.ask_head(options, *head, &call)));
+        let mut responses = Vec::new();
+        for response in join_all(one_by_one).await {
+            if let Ok(Ok(shards)) = response {
+                responses.extend(shards);
             }
         }
-        answers
+        responses
     }
 }

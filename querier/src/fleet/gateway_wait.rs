@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::liveness::takes_connections;
 
-/// Longer than a gateway takes to join once there is a control group, and shorter than Grafana waits for an answer.
+/// Longer than a gateway takes to join once there is a control group, and shorter than Grafana waits for a response.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -35,7 +35,7 @@ impl GatewayWait {
         } else {
             let probes: FuturesUnordered<_> = state
                 .live(MemberRole::Gateway)
-                .map(|member| may_answer(&member.grpc_address, paths))
+                .map(|member| may_respond(&member.grpc_address, paths))
                 .collect();
             probes.any(std::future::ready).await
         };
@@ -65,11 +65,11 @@ impl GatewayWait {
 }
 
 /// Only a gateway that is called directly, by IP and port, is probed.
-async fn may_answer(address: &str, paths: &PeerPaths) -> bool {
+async fn may_respond(address: &str, paths: &PeerPaths) -> bool {
     let Ok(socket) = address.parse() else { return true };
-    let may_answer = !paths.to(address).is_direct() || takes_connections(socket).await;
-    if !may_answer {
+    let may_respond = !paths.to(address).is_direct() || takes_connections(socket).await;
+    if !may_respond {
         paths.suspect(address);
     }
-    may_answer
+    may_respond
 }

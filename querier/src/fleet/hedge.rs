@@ -1,4 +1,4 @@
-//! Hedged calls: asks a second server when the first is slower than usual or seems unreachable. The first answer wins.
+//! Hedged calls: asks a second server when the first is slower than usual or seems unreachable. The first response wins.
 //!
 //! Each peer has its own usual time and its own budget, so a slow one neither delays nor uses up the hedges of the others.
 
@@ -27,7 +27,7 @@ const RECENT_MAX: usize = 100;
 /// When a call may be hedged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HedgePolicy {
-    /// Only when the first server seems unreachable, because the answer is large.
+    /// Only when the first server seems unreachable, because the response is large.
     WhenLost,
     /// Also when the first server takes longer than usual.
     WhenSilent,
@@ -121,7 +121,7 @@ impl CallPace {
     }
 }
 
-/// Returns the first answer of two calls. The second call is made when the first has not begun to answer for a while, or once
+/// Returns the first response of two calls. The second call is made when the first has not begun to answer for a while, or once
 /// `lost` signals that the first server seems unreachable.
 pub(crate) async fn hedged<T, E>(
     (pace, policy): (&CallPace, HedgePolicy),
@@ -130,7 +130,7 @@ pub(crate) async fn hedged<T, E>(
     first: impl Future<Output = Result<T, E>>,
     second: impl Future<Output = Result<T, E>>,
 ) -> Result<T, E> {
-    let asked_at = Instant::now();
+    let requested_at = Instant::now();
     if policy == HedgePolicy::WhenSilent {
         pace.count_call();
     }
@@ -138,8 +138,8 @@ pub(crate) async fn hedged<T, E>(
         if policy == HedgePolicy::WhenLost {
             return pending().await;
         }
-        sleep_until(asked_at + pace.silence_min).await;
-        sleep_until(asked_at + pace.usual()).await;
+        sleep_until(requested_at + pace.silence_min).await;
+        sleep_until(requested_at + pace.usual()).await;
         if !pace.may_repeat() {
             pending::<()>().await;
         }
@@ -155,18 +155,18 @@ pub(crate) async fn hedged<T, E>(
     tokio::pin!(first);
     tokio::select! {
         biased;
-        answer = &mut first => {
-            if answer.is_ok() && policy == HedgePolicy::WhenSilent {
-                pace.answered(asked_at.elapsed());
+        response = &mut first => {
+            if response.is_ok() && policy == HedgePolicy::WhenSilent {
+                pace.answered(requested_at.elapsed());
             }
-            return answer;
+            return response;
         }
         () = silence => {}
     }
     tokio::select! {
-        answer = &mut first => answer,
-        answer = second => match answer {
-            Ok(answer) => Ok(answer),
+        response = &mut first => response,
+        response = second => match response {
+            Ok(response) => Ok(response),
             Err(_) => first.await,
         },
     }
@@ -176,9 +176,9 @@ pub(crate) async fn hedged<T, E>(
 mod tests {
     use super::*;
 
-    async fn after(ms: u64, answer: Result<u8, ()>) -> Result<u8, ()> {
+    async fn after(ms: u64, response: Result<u8, ()>) -> Result<u8, ()> {
         tokio::time::sleep(Duration::from_millis(ms)).await;
-        answer
+        response
     }
 
     /// Calls a cluster that is never reported as unreachable.
@@ -195,26 +195,26 @@ mod tests {
     async fn warmed_up(took_ms: u64) -> CallPace {
         let pace = CallPace::default();
         for _ in 1..CALLS_PER_HEDGE {
-            let answer = slow(&pace, &Notify::new(), after(took_ms, Ok(1)), after(0, Ok(2))).await;
-            assert_eq!(answer, Ok(1));
+            let response = slow(&pace, &Notify::new(), after(took_ms, Ok(1)), after(0, Ok(2))).await;
+            assert_eq!(response, Ok(1));
         }
         pace
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_silent_querier_costs_the_usual_time_and_a_round_trip() {
-        for (usual_ms, patience_ms) in [(30, 200), (700, 700)] {
+        for (usual_ms, timeout_ms) in [(30, 200), (700, 700)] {
             // There are too few calls so far to allow a hedge.
             let pace = warmed_up(usual_ms).await;
-            let asked_at = Instant::now();
-            let answer = slow(&pace, &Notify::new(), pending(), after(30, Ok(2))).await;
-            assert_eq!(answer, Ok(2));
-            let took_ms = asked_at.elapsed().as_millis();
+            let requested_at = Instant::now();
+            let response = slow(&pace, &Notify::new(), pending(), after(30, Ok(2))).await;
+            assert_eq!(response, Ok(2));
+            let took_ms = requested_at.elapsed().as_millis();
             // Timers may be a millisecond late.
-            assert!((patience_ms + 30..patience_ms + 35).contains(&took_ms), "{took_ms} ms");
+            assert!((timeout_ms + 30..timeout_ms + 35).contains(&took_ms), "{took_ms} ms");
             // One call in twenty may be hedged.
-            let answer = slow(&pace, &Notify::new(), after(5000, Ok(1)), after(0, Ok(2))).await;
-            assert_eq!(answer, Ok(1));
+            let response = slow(&pace, &Notify::new(), after(5000, Ok(1)), after(0, Ok(2))).await;
+            assert_eq!(response, Ok(1));
         }
     }
 
@@ -233,13 +233,13 @@ mod tests {
         let paces = PeerPaces::new(SILENCE_MIN);
         for _ in 1..CALLS_PER_HEDGE {
             for (peer, took_ms) in [("slow:1", 5000), ("quick:1", 10)] {
-                let answer = slow(&paces.get(peer), &Notify::new(), after(took_ms, Ok(1)), pending()).await;
-                assert_eq!(answer, Ok(1));
+                let response = slow(&paces.get(peer), &Notify::new(), after(took_ms, Ok(1)), pending()).await;
+                assert_eq!(response, Ok(1));
             }
         }
         for (peer, expected) in [("slow:1", Ok(1)), ("quick:1", Ok(2))] {
-            let answer = slow(&paces.get(peer), &Notify::new(), after(1000, Ok(1)), after(0, Ok(2))).await;
-            assert_eq!(answer, expected, "{peer}");
+            let response = slow(&paces.get(peer), &Notify::new(), after(1000, Ok(1)), after(0, Ok(2))).await;
+            assert_eq!(response, expected, "{peer}");
         }
     }
 
@@ -259,11 +259,11 @@ mod tests {
             let pace = CallPace::default();
             let gone = || tokio::time::sleep(Duration::from_secs(3));
             let begun = Notify::new();
-            let answer = hedged((&pace, policy), &begun, gone(), pending(), after(30, Ok(2))).await;
-            assert_eq!(answer, Ok(2));
+            let response = hedged((&pace, policy), &begun, gone(), pending(), after(30, Ok(2))).await;
+            assert_eq!(response, Ok(2));
             begun.notify_one();
-            let answer = hedged((&pace, policy), &begun, gone(), after(5000, Ok(1)), after(0, Ok(2))).await;
-            assert_eq!(answer, Ok(1), "what has begun to come is waited for");
+            let response = hedged((&pace, policy), &begun, gone(), after(5000, Ok(1)), after(0, Ok(2))).await;
+            assert_eq!(response, Ok(1), "what has begun to come is waited for");
         }
     }
 }

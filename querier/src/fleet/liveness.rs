@@ -9,18 +9,18 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
-/// How long a peer may take to begin its answer before its machine is probed, and the time between probes.
-const PATIENCE: Duration = Duration::from_millis(750);
+/// How long a peer may take to begin its response before its machine is probed, and the time between probes.
+const PROBE_INTERVAL: Duration = Duration::from_millis(750);
 /// How long a connection may take. A lost packet is sent again only after a second, so one is not proof of death.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(400);
 /// How many connections in a row must fail.
 const ATTEMPTS: usize = 2;
 
-/// Returns once a peer that has not begun to answer stops accepting connections. Never returns if the answer has begun, or if
+/// Returns once a peer that has not begun to answer stops accepting connections. Never returns if the response has begun, or if
 /// the peer is not reached by IP and port, as within one process.
 pub(crate) async fn gone(address: &str, begun: &Notify) {
     let Ok(address) = address.parse::<SocketAddr>() else { return std::future::pending().await };
-    while tokio::time::timeout(PATIENCE, begun.notified()).await.is_err() {
+    while tokio::time::timeout(PROBE_INTERVAL, begun.notified()).await.is_err() {
         let mut failures = 0;
         while failures < ATTEMPTS && !takes_connections(address).await {
             failures += 1;
@@ -47,12 +47,15 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound").to_string();
         let begun = Notify::new();
-        let slow = tokio::time::timeout(PATIENCE * 3, gone(&address, &begun)).await;
+        let slow = tokio::time::timeout(PROBE_INTERVAL * 3, gone(&address, &begun)).await;
         assert!(slow.is_err(), "it is there, and takes its time");
         drop(listener);
         gone(&address, &begun).await;
         begun.notify_one();
-        assert!(tokio::time::timeout(PATIENCE * 3, gone(&address, &begun)).await.is_err(), "it has begun");
-        assert!(tokio::time::timeout(PATIENCE * 3, gone("standalone", &begun)).await.is_err());
+        assert!(
+            tokio::time::timeout(PROBE_INTERVAL * 3, gone(&address, &begun)).await.is_err(),
+            "it has begun"
+        );
+        assert!(tokio::time::timeout(PROBE_INTERVAL * 3, gone("standalone", &begun)).await.is_err());
     }
 }

@@ -19,7 +19,8 @@ use super::hedge::{HedgePolicy, hedged};
 use super::plan::HeadScope;
 use super::replicas::{late, shard_scope};
 use super::{
-    CallError, DataFleet, PartAnswers, ServedAnswer, ViewTerms, allow_missing, request_scope, store_client,
+    CallError, DataFleet, PartResponses, ServedResponse, ViewOptions, allow_missing, request_scope,
+    store_client,
 };
 
 /// The minimum delay before followers are asked beside a slow leader.
@@ -58,68 +59,71 @@ impl DataFleet {
     /// Those of [`DataFleet::ask_head`], unless they become warnings of a partial response.
     pub(crate) async fn ask_heads<T, F, Fut>(
         &self,
-        terms: ViewTerms<'_>,
+        options: ViewOptions<'_>,
         group: &NodeHeads,
         call: &F,
-    ) -> Result<PartAnswers<T>, StorageError>
+    ) -> Result<PartResponses<T>, StorageError>
     where
         T: Send,
         F: Fn(StoreClient<Channel>, Scope) -> Fut + Sync,
-        Fut: Future<Output = Result<ServedAnswer<T>, CallError>> + Send,
+        Fut: Future<Output = Result<ServedResponse<T>, CallError>> + Send,
     {
         let begun = Arc::new(Notify::new());
-        let watched = ViewTerms { begun: Some(&begun), ..terms };
+        let watched = ViewOptions { begun: Some(&begun), ..options };
         let leader = self.ask_leader_first(watched, group, call);
-        let followers = async { Box::pin(self.ask_followers(terms, group, call)).await };
+        let followers = async { Box::pin(self.ask_followers(options, group, call)).await };
         let pace = self.paces.get(group.leader.as_deref().unwrap_or_default());
         hedged((&pace, HedgePolicy::WhenSilent), &begun, pending(), leader, followers).await
     }
 
     async fn ask_leader_first<T, F, Fut>(
         &self,
-        terms: ViewTerms<'_>,
+        options: ViewOptions<'_>,
         NodeHeads { leader, heads }: &NodeHeads,
         call: &F,
-    ) -> Result<PartAnswers<T>, StorageError>
+    ) -> Result<PartResponses<T>, StorageError>
     where
         T: Send,
         F: Fn(StoreClient<Channel>, Scope) -> Fut + Sync,
-        Fut: Future<Output = Result<ServedAnswer<T>, CallError>> + Send,
+        Fut: Future<Output = Result<ServedResponse<T>, CallError>> + Send,
     {
         if let Some(leader) = leader.as_ref().filter(|_| heads.len() > 1)
-            && let Some(answer) = self.ask_together(terms, leader, heads, Consistency::Leader, call).await?
+            && let Some(response) =
+                self.ask_together(options, leader, heads, Consistency::Leader, call).await?
         {
-            return Ok(PartAnswers { parts: vec![answer], warnings: Vec::new() });
+            return Ok(PartResponses { parts: vec![response], warnings: Vec::new() });
         }
         let one_by_one = heads.iter().map(|head| async {
-            allow_missing(self.ask_head(terms, *head, call).await.map(|part| vec![part]), terms.partial)
+            allow_missing(self.ask_head(options, *head, call).await.map(|part| vec![part]), options.partial)
         });
-        Ok(PartAnswers::joined(try_join_all(one_by_one).await?))
+        Ok(PartResponses::joined(try_join_all(one_by_one).await?))
     }
 
     /// Asks the next replica of each shard, once.
     async fn ask_followers<T, F, Fut>(
         &self,
-        terms: ViewTerms<'_>,
+        options: ViewOptions<'_>,
         group: &NodeHeads,
         call: &F,
-    ) -> Result<PartAnswers<T>, StorageError>
+    ) -> Result<PartResponses<T>, StorageError>
     where
         F: Fn(StoreClient<Channel>, Scope) -> Fut,
-        Fut: Future<Output = Result<ServedAnswer<T>, CallError>>,
+        Fut: Future<Output = Result<ServedResponse<T>, CallError>>,
     {
-        let no_answer = || StorageError::new(model::ErrorKind::Unavailable, "no follower answers");
+        let no_response = || StorageError::new(model::ErrorKind::Unavailable, "no follower answers");
         let mut followers: BTreeMap<String, Vec<HeadScope>> = BTreeMap::new();
         for head in &group.heads {
             let other =
                 self.replicas_of(head.shard).into_iter().find(|other| Some(other) != group.leader.as_ref());
-            followers.entry(other.ok_or_else(no_answer)?).or_default().push(*head);
+            followers.entry(other.ok_or_else(no_response)?).or_default().push(*head);
         }
         self.metrics.hedged.inc();
-        let asked = followers.iter().map(|(address, heads)| async move {
-            self.ask_together(terms, address, heads, Consistency::Replica, call).await?.ok_or_else(no_answer)
+        let calls = followers.iter().map(|(address, heads)| async move {
+            self.ask_together(options, address, heads, Consistency::Replica, call)
+                .await?
+                .ok_or_else(no_response)
         });
-        Ok(PartAnswers { parts: try_join_all(asked).await?, warnings: Vec::new() })
+        Ok(PartResponses { parts: try_join_all(calls).await?, warnings: Vec::new() })
     }
 
     /// Asks one ingester for several shards at once, and accepts no stale read. `None` when it does not answer for all of them.
@@ -128,7 +132,7 @@ impl DataFleet {
     /// Errors that retrying on another replica would not fix.
     pub(crate) async fn ask_together<T, F, Fut>(
         &self,
-        terms: ViewTerms<'_>,
+        options: ViewOptions<'_>,
         address: &str,
         heads: &[HeadScope],
         consistency: Consistency,
@@ -136,28 +140,28 @@ impl DataFleet {
     ) -> Result<Option<T>, StorageError>
     where
         F: Fn(StoreClient<Channel>, Scope) -> Fut,
-        Fut: Future<Output = Result<ServedAnswer<T>, CallError>>,
+        Fut: Future<Output = Result<ServedResponse<T>, CallError>>,
     {
         let begun = Arc::new(Notify::new());
-        let client = store_client(noticing(noticing(self.channel(address)?, terms.begun), Some(&begun)));
-        let scope = |head: &HeadScope| shard_scope(terms, *head, consistency, Duration::ZERO);
+        let client = store_client(noticing(noticing(self.channel(address)?, options.begun), Some(&begun)));
+        let scope = |head: &HeadScope| shard_scope(options, *head, consistency, Duration::ZERO);
         let of = match heads {
             [head] => Of::Shard(scope(head)),
             _ => Of::Shards(ShardsScope { shards: heads.iter().map(scope).collect() }),
         };
-        let answer = tokio::select! {
-            // An answer within the process is ready at once, and then needs no timer.
+        let response = tokio::select! {
+            // A response within the process is ready at once, and then needs no timer.
             biased;
-            answer = call(client, request_scope(terms, of)) => answer,
+            response = call(client, request_scope(options, of)) => response,
             () = late(Some(&begun)) => {
                 self.note_silent(address);
                 return Ok(None);
             }
         };
-        match answer {
-            Ok((answer, served)) => {
-                self.note_served(terms.reads, &served);
-                Ok(Some(answer))
+        match response {
+            Ok((response, served)) => {
+                self.note_served(options.reads, &served);
+                Ok(Some(response))
             }
             Err(CallError::Local(error)) => Err(error),
             Err(CallError::Status(_)) => Ok(None),

@@ -1,6 +1,6 @@
 //! Which gateway is asked for the blocks of a shard: one of its owners, round-robin, and then the others.
 //!
-//! All blocks of a shard are asked of one gateway, so that it can evaluate over them alone. A query takes one turn and keeps to
+//! All blocks of a shard are asked of one gateway, so that it can evaluate over them alone. A query takes one position in the round-robin and keeps to
 //! it. A gateway that did not answer is asked last for a while: until its membership ends, the control state still calls it
 //! live, and every query would have to discover the failure again.
 
@@ -18,7 +18,7 @@ const FAILED_FOR: Duration = Duration::from_secs(5);
 
 /// A query's sequence number, for round-robin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct QueryTurn(usize);
+pub(crate) struct RoundRobin(usize);
 
 /// The owners of blocks.
 pub(crate) struct BlockOwners {
@@ -34,9 +34,9 @@ impl BlockOwners {
         Self { replicas: replicas.max(1), next: AtomicUsize::new(0), failed: Mutex::default() }
     }
 
-    /// Returns the next turn.
-    pub(crate) fn turn(&self) -> QueryTurn {
-        QueryTurn(self.next.fetch_add(1, Ordering::Relaxed))
+    /// Returns the next position in the round-robin.
+    pub(crate) fn next_round_robin(&self) -> RoundRobin {
+        RoundRobin(self.next.fetch_add(1, Ordering::Relaxed))
     }
 
     /// Notes that a gateway did not answer.
@@ -50,13 +50,13 @@ impl BlockOwners {
         state: &ControlState,
         excluded: &BTreeSet<NodeId>,
         shard: ShardId,
-        turn: QueryTurn,
+        round_robin: RoundRobin,
     ) -> Vec<NodeId> {
         let live = state.live(MemberRole::Gateway).map(|member| member.node);
         let mut order = rendezvous::for_shard(shard, live);
         let owners = self.replicas.min(order.len());
         if owners > 1 {
-            order[..owners].rotate_left(turn.0 % owners);
+            order[..owners].rotate_left(round_robin.0 % owners);
         }
         order.retain(|gateway| !excluded.contains(gateway));
         let now = Instant::now();
@@ -108,25 +108,25 @@ mod tests {
         let state = state(5);
         let owners = BlockOwners::new(2);
         let none = BTreeSet::new();
-        let order = |turn| owners.order(&state, &none, ShardId(7), turn);
-        let first = order(owners.turn());
-        let second = order(owners.turn());
+        let order = |round_robin| owners.order(&state, &none, ShardId(7), round_robin);
+        let first = order(owners.next_round_robin());
+        let second = order(owners.next_round_robin());
         assert_eq!((first[0], first[1], &first[2..]), (second[1], second[0], &second[2..]));
-        assert_eq!(order(owners.turn()), first);
+        assert_eq!(order(owners.next_round_robin()), first);
         owners.failed(first[0]);
-        assert_eq!(order(QueryTurn(0)), [&first[1..], &first[..1]].concat());
-        assert_eq!(order(QueryTurn(1)), [&first[1..], &first[..1]].concat());
+        assert_eq!(order(RoundRobin(0)), [&first[1..], &first[..1]].concat());
+        assert_eq!(order(RoundRobin(1)), [&first[1..], &first[..1]].concat());
         let excluded = BTreeSet::from([first[1]]);
-        assert_eq!(owners.order(&state, &excluded, ShardId(7), QueryTurn(0)).last(), Some(&first[0]));
+        assert_eq!(owners.order(&state, &excluded, ShardId(7), RoundRobin(0)).last(), Some(&first[0]));
         tokio::time::advance(FAILED_FOR).await;
-        assert_eq!(order(QueryTurn(0)), first);
+        assert_eq!(order(RoundRobin(0)), first);
     }
 
     #[test]
     fn one_gateway_or_none_is_enough() {
         let owners = BlockOwners::new(3);
         let none = BTreeSet::new();
-        assert_eq!(owners.order(&state(1), &none, ShardId(1), QueryTurn(1)).len(), 1);
-        assert_eq!(owners.order(&state(0), &none, ShardId(1), QueryTurn(1)), []);
+        assert_eq!(owners.order(&state(1), &none, ShardId(1), RoundRobin(1)).len(), 1);
+        assert_eq!(owners.order(&state(0), &none, ShardId(1), RoundRobin(1)), []);
     }
 }

@@ -16,7 +16,7 @@ pub(crate) struct HeadScope {
     pub(crate) shard: ShardId,
     /// First ms that the head answers for.
     pub(crate) from_ms: TimestampMs,
-    /// The minimum log index that every answer must reflect, so that no sample shows whose delete was acknowledged.
+    /// The minimum log index that every response must reflect, so that no sample shows whose delete was acknowledged.
     pub(crate) index_min: u64,
 }
 
@@ -38,16 +38,16 @@ pub(crate) struct ReadPlan {
 
 /// Returns the blocks that a read of a range may need, and some just before them. It is what [`selection::choose`] must be given.
 pub(crate) fn blocks_near(state: &ControlState, range: TimeRange) -> impl Iterator<Item = &BlockMeta> {
-    state.catalogue.active_in(widest_reach(state, range))
+    state.catalogue.active_in(widest_search_range(state, range))
 }
 
 /// Returns the range that a read searches in the coarsest blocks.
-pub(crate) fn widest_reach(state: &ControlState, range: TimeRange) -> TimeRange {
+pub(crate) fn widest_search_range(state: &ControlState, range: TimeRange) -> TimeRange {
     let resolution_ms = state.catalogue.extent().map_or(0, |extent| extent.resolution_ms);
     search_range(&BlockMeta { resolution_ms, ..BlockMeta::default() }, range)
 }
 
-/// Returns a range with the time before it that the slots which it reads depend on.
+/// Returns a range with the time before it that the intervals which it reads depend on.
 pub(crate) fn with_intervals(state: &ControlState, range: TimeRange) -> TimeRange {
     let read = blocks_near(state, range).filter(|meta| meta.range.overlaps(&search_range(meta, range)));
     read.max_by_key(|meta| meta.resolution_ms).map_or(range, |meta| search_range(meta, range))
@@ -64,7 +64,7 @@ pub(crate) fn head_scope(state: &ControlState, shard: ShardId) -> HeadScope {
 /// Makes the plan for a closed range, of some shards or of all.
 ///
 /// # Errors
-/// Kind `Unavailable` before the cluster was founded and its shards were placed.
+/// Kind `Unavailable` before the cluster was bootstrapped and its shards were placed.
 pub(crate) fn plan(
     state: &ControlState,
     range: TimeRange,

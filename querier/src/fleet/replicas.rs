@@ -33,15 +33,16 @@ use tokio::time::Instant;
 use super::plan::HeadScope;
 use super::reads::HeadReads;
 use super::{
-    CallError, DataFleet, ServedAnswer, ViewTerms, is_worth_another_try, kind_of, request_scope, store_client,
+    CallError, DataFleet, ServedResponse, ViewOptions, is_worth_another_try, kind_of, request_scope,
+    store_client,
 };
 
 /// The pause before the next round when no replica answered.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// How long a shard's leader may take to begin its answer before another replica is asked, too.
-const BEGIN_PATIENCE: Duration = Duration::from_secs(1);
+/// How long a shard's leader may take to begin its response before another replica is asked, too.
+const BEGIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a query waits for a leader before it accepts a stale read: most elections are over by then.
-const LEADER_PATIENCE: Duration = Duration::from_secs(1);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a replica that did not answer is asked last.
 const SILENT_FOR: Duration = Duration::from_secs(5);
 
@@ -55,8 +56,8 @@ pub(crate) struct KnownReplicas {
     silent: Mutex<HashMap<String, Instant>>,
 }
 
-/// Why there is no answer.
-type NoAnswer = LeaderError<StorageError>;
+/// Why there is no response.
+type NoResponse = LeaderError<StorageError>;
 
 impl KnownReplicas {
     fn is_silent(&self, address: &str) -> bool {
@@ -125,35 +126,35 @@ impl DataFleet {
     /// Kind `Unavailable` naming the shard when no replica answers in time, else the first other error.
     pub(crate) async fn ask_head<T, F, Fut>(
         &self,
-        terms: ViewTerms<'_>,
+        options: ViewOptions<'_>,
         head: HeadScope,
         call: &F,
     ) -> Result<T, StorageError>
     where
         T: Send,
         F: Fn(StoreClient<Channel>, Scope) -> Fut + Sync,
-        Fut: Future<Output = Result<ServedAnswer<T>, CallError>> + Send,
+        Fut: Future<Output = Result<ServedResponse<T>, CallError>> + Send,
     {
         let began = Instant::now();
         loop {
-            let is_last = began.elapsed() >= self.leader_patience;
-            let age_max = if is_last || began.elapsed() >= LEADER_PATIENCE {
-                terms.reads.age_max
+            let is_last = began.elapsed() >= self.leader_timeout;
+            let age_max = if is_last || began.elapsed() >= LEADER_TIMEOUT {
+                options.reads.age_max
             } else {
                 Duration::ZERO
             };
             let ask = |channel, consistency| {
-                let of = Of::Shard(shard_scope(terms, head, consistency, age_max));
-                call(store_client(noticing(channel, terms.begun)), request_scope(terms, of))
+                let of = Of::Shard(shard_scope(options, head, consistency, age_max));
+                call(store_client(noticing(channel, options.begun)), request_scope(options, of))
             };
             match self.ask_replicas(head.shard, &ask).await {
-                Ok((answer, served)) => {
-                    self.note_served(terms.reads, &served);
-                    return Ok(answer);
+                Ok((response, served)) => {
+                    self.note_served(options.reads, &served);
+                    return Ok(response);
                 }
-                Err(NoAnswer::Final(error)) => return Err(error),
-                Err(NoAnswer::NoLeader(reason)) if is_last => return Err(no_leader(head.shard, &reason)),
-                Err(NoAnswer::NoLeader(reason)) => {
+                Err(NoResponse::Final(error)) => return Err(error),
+                Err(NoResponse::NoLeader(reason)) if is_last => return Err(no_leader(head.shard, &reason)),
+                Err(NoResponse::NoLeader(reason)) => {
                     tracing::debug!(shard = %head.shard, reason, "retrying a shard request");
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
@@ -187,18 +188,18 @@ impl DataFleet {
         F: Fn(Channel) -> Fut,
         Fut: Future<Output = Result<T, CallError>>,
     {
-        let deadline = Instant::now() + self.leader_patience + work;
+        let deadline = Instant::now() + self.leader_timeout + work;
         let attempt = |address: String| self.ask_one(shard, address, &call);
-        let asked = self.replicas.leaders.call(shard, || self.replicas_of(shard), deadline, attempt).await;
-        asked.map_err(|error| match error {
-            NoAnswer::Final(error) => error,
-            NoAnswer::NoLeader(last) => no_leader(shard, &last),
+        let pending = self.replicas.leaders.call(shard, || self.replicas_of(shard), deadline, attempt).await;
+        pending.map_err(|error| match error {
+            NoResponse::Final(error) => error,
+            NoResponse::NoLeader(last) => no_leader(shard, &last),
         })
     }
 
     /// Asks the leader, and then one replica after the other: the next one when one refuses, or does not begin to answer in
-    /// time. While only silent ones are left, those that refused are asked again: they may have elected a leader. The first answer wins.
-    async fn ask_replicas<T, F, Fut>(&self, shard: ShardId, ask: &F) -> Result<T, NoAnswer>
+    /// time. While only silent ones are left, those that refused are asked again: they may have elected a leader. The first response wins.
+    async fn ask_replicas<T, F, Fut>(&self, shard: ShardId, ask: &F) -> Result<T, NoResponse>
     where
         T: Send,
         F: Fn(Channel, Consistency) -> Fut + Sync,
@@ -206,7 +207,7 @@ impl DataFleet {
     {
         let replicas = self.replicas_of(shard);
         let Some(first) = replicas.first() else {
-            return Err(NoAnswer::NoLeader("no replica is known".to_owned()));
+            return Err(NoResponse::NoLeader("no replica is known".to_owned()));
         };
         // A replica that is not the leader may still be up to date, so the first one is tried again.
         let mut others: Vec<&String> = replicas.iter().skip(1).chain([first]).collect();
@@ -215,7 +216,7 @@ impl DataFleet {
         let mut refusing = Vec::new();
         let mut last = String::new();
         let mut latest = None;
-        let mut running = FuturesUnordered::<BoxFuture<'_, (Option<&String>, Result<T, NoAnswer>)>>::new();
+        let mut running = FuturesUnordered::<BoxFuture<'_, (Option<&String>, Result<T, NoResponse>)>>::new();
         let mut begun = Some(Arc::new(Notify::new()));
         let leader_begun = begun.clone();
         running.push(Box::pin(async move {
@@ -226,16 +227,16 @@ impl DataFleet {
         loop {
             tokio::select! {
                 biased;
-                answer = running.next() => match answer {
-                    Some((address, Err(NoAnswer::NoLeader(reason)))) => {
+                response = running.next() => match response {
+                    Some((address, Err(NoResponse::NoLeader(reason)))) => {
                         last = reason;
                         refusing.extend(address);
                         if address.is_some() && address == latest.as_ref() {
                             begun = None;
                         }
                     }
-                    Some((_, answer)) => return answer,
-                    None => return Err(NoAnswer::NoLeader(last)),
+                    Some((_, response)) => return response,
+                    None => return Err(NoResponse::NoLeader(last)),
                 },
                 () = late(begun.as_deref()) => {
                     let leader = self.replicas.leaders.get(shard);
@@ -282,13 +283,13 @@ impl DataFleet {
             Ok(channel) => channel,
             Err(error) => return LeaderAttempt::Final(error),
         };
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            answer = call(channel) => answer,
+            response = call(channel) => response,
             () = self.session.paths().replaced(&path) => return LeaderAttempt::Retry("link failed".to_owned()),
         };
-        let status = match answer {
-            Ok(answer) => return LeaderAttempt::Done(answer),
+        let status = match response {
+            Ok(response) => return LeaderAttempt::Done(response),
             Err(CallError::Local(error)) => return LeaderAttempt::Final(error),
             Err(CallError::Status(status)) => status,
         };
@@ -308,7 +309,7 @@ impl DataFleet {
 }
 
 pub(crate) fn shard_scope(
-    terms: ViewTerms<'_>,
+    options: ViewOptions<'_>,
     head: HeadScope,
     consistency: Consistency,
     age_max: Duration,
@@ -318,8 +319,8 @@ pub(crate) fn shard_scope(
         from_ms: head.from_ms.0,
         consistency: consistency.into(),
         age_ms_max: age_max.as_millis() as u64,
-        seen_index: terms.reads.seen_index(head.shard).max(head.index_min),
-        newest_shard: terms.newest_shard.0,
+        seen_index: options.reads.seen_index(head.shard).max(head.index_min),
+        newest_shard: options.newest_shard.0,
     }
 }
 
@@ -328,10 +329,10 @@ fn no_leader(shard: ShardId, last: &str) -> StorageError {
     StorageError::new(ErrorKind::Unavailable, text)
 }
 
-/// Returns when an answer should have begun and has not; never when none is awaited.
+/// Returns when a response should have begun and has not; never when none is awaited.
 pub(crate) async fn late(begun: Option<&Notify>) {
     if let Some(begun) = begun
-        && tokio::time::timeout(BEGIN_PATIENCE, begun.notified()).await.is_err()
+        && tokio::time::timeout(BEGIN_TIMEOUT, begun.notified()).await.is_err()
     {
         return;
     }

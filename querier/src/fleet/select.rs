@@ -13,7 +13,7 @@ use selection::PartSeries;
 use storage::{MemoryReservation, QueryMemory, StorageError};
 use tonic::Status;
 
-use super::{CallError, SILENCE_MAX, ServedAnswer};
+use super::{CallError, SILENCE_MAX, ServedResponse};
 
 /// One peer's series, and their memory reservation.
 pub(crate) struct SelectedSeries {
@@ -26,7 +26,7 @@ pub(crate) async fn select(
     mut client: StoreClient<Channel>,
     request: SelectRequest,
     memory: QueryMemory,
-) -> Result<ServedAnswer<SelectedSeries>, CallError> {
+) -> Result<ServedResponse<SelectedSeries>, CallError> {
     let mut frames = in_time(client.select(request)).await?.into_inner();
     // A failed attempt releases its memory.
     let mut memory = memory.empty();
@@ -42,7 +42,7 @@ pub(crate) async fn select(
     Ok((SelectedSeries { series, memory }, served))
 }
 
-/// Waits for an answer; a peer that is silent for too long counts as unreachable.
+/// Waits for a response; a peer that is silent for too long counts as unreachable.
 pub(crate) async fn in_time<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     let silent = |_| status(ErrorKind::Timeout, format!("silent for {} seconds", SILENCE_MAX.as_secs()));
     tokio::time::timeout(SILENCE_MAX, call).await.map_err(silent)?

@@ -20,12 +20,12 @@ use super::{ForwardedRequest, PushForwarder, SILENT_FOR, STUCK_FOR, later};
 /// How many members may work on one request.
 const COPIES_MAX: usize = 2;
 /// How long a member may take to confirm that it has a request, or to answer a probe.
-const PATIENCE: Duration = Duration::from_secs(1);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a member may work on a request before another gets it too: longer than an election, or than finding a relay.
 const RESPONSE_WAIT: Duration = Duration::from_secs(6);
 /// The pause before each probe of a member that works on a request.
 const PROBE_PAUSE: Duration = Duration::from_millis(500);
-/// Any answer to this shows that the process runs.
+/// Any response to this shows that the process runs.
 pub(super) const PROBE_PATH: &str = "/-/healthy";
 
 /// How asking one member ended.
@@ -53,17 +53,17 @@ impl PushForwarder {
                 attempt = running.next() => attempt,
                 () = silence.notified() => continue,
             };
-            let Some(ForwardAttempt { response: answer, is_copy }) = attempt else {
+            let Some(ForwardAttempt { response, is_copy }) = attempt else {
                 return refusal.unwrap_or_else(|| later(&failure));
             };
             ended_copies += usize::from(is_copy);
-            match answer {
-                Ok(answer) if answer.status() != StatusCode::SERVICE_UNAVAILABLE => return answer,
+            match response {
+                Ok(response) if response.status() != StatusCode::SERVICE_UNAVAILABLE => return response,
                 // Another ingester would wait for the same shard.
-                Ok(answer) if is_copy && self.role == MemberRole::Ingester && !push.body.is_empty() => {
-                    return answer;
+                Ok(response) if is_copy && self.role == MemberRole::Ingester && !push.body.is_empty() => {
+                    return response;
                 }
-                Ok(answer) => refusal = Some(answer),
+                Ok(response) => refusal = Some(response),
                 Err(reason) => failure = reason,
             }
         }
@@ -72,35 +72,36 @@ impl PushForwarder {
     /// Asks one member. If it falls silent or is stuck, notifies `silence` and goes on waiting while it is a member.
     async fn attempt(&self, address: &str, push: &ForwardedRequest, silence: &Notify) -> ForwardAttempt {
         let (receipt, received) = watch::channel(false);
-        let mut answer = pin!(self.ask(address, push, receipt));
+        let mut response = pin!(self.ask(address, push, receipt));
         tokio::select! {
             biased;
-            answer = &mut answer => {
+            response = &mut response => {
                 // A request without a body gets no receipt.
-                let is_copy = *received.borrow() || (answer.is_ok() && push.body.is_empty());
-                return ForwardAttempt { response: answer, is_copy };
+                let is_copy = *received.borrow() || (response.is_ok() && push.body.is_empty());
+                return ForwardAttempt { response, is_copy };
             }
             () = self.falls_silent(address, received.clone()) => self.ask_last(address, SILENT_FOR),
             () = sleep(RESPONSE_WAIT) => self.ask_last(address, STUCK_FOR),
         }
         silence.notify_one();
         let mut states = self.session.watch();
-        let answer = tokio::select! {
-            answer = answer => answer,
+        let response = tokio::select! {
+            response = response => response,
             _ = states.wait_for(|state| has_left(state, address)) => Err(format!("{address} is not responding")),
         };
-        ForwardAttempt { response: answer, is_copy: true }
+        ForwardAttempt { response, is_copy: true }
     }
 
     /// Returns when a member does not confirm a request, or is lost afterwards.
     async fn falls_silent(&self, address: &str, mut received: watch::Receiver<bool>) {
-        let mut is_alive = timeout(PATIENCE, received.changed()).await.is_ok();
+        let mut is_alive = timeout(CONFIRM_TIMEOUT, received.changed()).await.is_ok();
         while is_alive {
             sleep(PROBE_PAUSE).await;
             let probe =
                 ForwardedRequest { path_and_query: PROBE_PATH.to_owned(), ..ForwardedRequest::default() };
-            let answer = timeout(PATIENCE, self.ask(address, &probe, watch::Sender::new(false))).await;
-            is_alive = matches!(answer, Ok(Ok(_))) && !has_left(&self.session.state(), address);
+            let response =
+                timeout(CONFIRM_TIMEOUT, self.ask(address, &probe, watch::Sender::new(false))).await;
+            is_alive = matches!(response, Ok(Ok(_))) && !has_left(&self.session.state(), address);
         }
     }
 }

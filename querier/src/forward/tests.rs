@@ -86,9 +86,9 @@ async fn the_first_good_answer_counts() {
         (vec![&busy, &gone], 503, "the one that lives knows why"),
     ] {
         let order: Vec<String> = order.into_iter().cloned().collect();
-        let answer = forward("").send(&order, &a_push()).await;
-        assert_eq!(answer.headers()["x-prometheus-remote-write-samples-written"], "3", "{why}");
-        assert_eq!(text(answer).await, (status, sent.to_owned()), "{why}");
+        let response = forward("").send(&order, &a_push()).await;
+        assert_eq!(response.headers()["x-prometheus-remote-write-samples-written"], "3", "{why}");
+        assert_eq!(text(response).await, (status, sent.to_owned()), "{why}");
     }
     let nobody = forward("").send(&[], &a_push()).await;
     assert_eq!(nobody.headers()[RETRY_AFTER], "1");
@@ -102,8 +102,8 @@ async fn a_server_that_wants_tls_is_no_fault_of_the_sender() {
     let refuse = || async { (StatusCode::BAD_REQUEST, TLS_WANTED) };
     tokio::spawn(async move { axum::serve(listener, Router::new().fallback(refuse)).await });
     let advice = "expects HTTPS: give this querier an --http.config.file with tls_config";
-    let answer = forward("").send(std::slice::from_ref(&address), &a_push()).await;
-    assert_eq!(text(answer).await, (503, format!("{address} {advice}\n")));
+    let response = forward("").send(std::slice::from_ref(&address), &a_push()).await;
+    assert_eq!(text(response).await, (503, format!("{address} {advice}\n")));
 }
 
 #[tokio::test]

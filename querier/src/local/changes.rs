@@ -20,7 +20,7 @@ use super::intervals;
 use super::view::ClusterView;
 use crate::fleet::changes::LateRanges;
 
-/// How long the leaders have to answer: without their answers a query is evaluated in full.
+/// How long the leaders have to answer: without their responses a query is evaluated in full.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns what has changed since a mark; `None` when a leader does not know, or the query may read downsampled blocks.
@@ -34,15 +34,15 @@ pub(crate) async fn since(
     }
     let heads = view.all_heads().ok()?.heads;
     let shards = heads.len();
-    let answers = view.fleet.ask_changes(view.options(), mark, &heads, TIMEOUT).await;
-    if view.shards.is_none() && answers.len() == shards {
-        // An earlier answer of the same view would miss late samples that this mark counts.
-        view.late.set(LateRanges::from_answers(&answers)).ok()?;
+    let responses = view.fleet.ask_changes(view.options(), mark, &heads, TIMEOUT).await;
+    if view.shards.is_none() && responses.len() == shards {
+        // An earlier response of the same view would miss late samples that this mark counts.
+        view.late.set(LateRanges::from_responses(&responses)).ok()?;
     }
     let era = era(&view.state);
     let mut now = DataMark { era, ..DataMark::default() };
     let mut unchanged_until_ms = if mark.era == era { TimestampMs::MAX } else { TimestampMs::MIN };
-    for ShardChanges { now: shard_mark, unchanged_until_ms: until_ms, .. } in answers {
+    for ShardChanges { now: shard_mark, unchanged_until_ms: until_ms, .. } in responses {
         let ChangeMark { shard, memory, count } = shard_mark?;
         now.shards.insert(ShardId(shard), ShardMark { memory, count });
         unchanged_until_ms = unchanged_until_ms.min(TimestampMs(until_ms));

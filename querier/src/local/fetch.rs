@@ -16,12 +16,12 @@ use super::view::ClusterView;
 use super::{kept, late};
 use crate::fleet::plan::ReadPlan;
 use crate::fleet::select::{SelectedSeries, select};
-use crate::fleet::{CallError, PartAnswers, ServedAnswer};
+use crate::fleet::{CallError, PartResponses, ServedResponse};
 
 /// What a select reads.
 pub(crate) struct SelectPlan {
     pub(crate) reads: ReadPlan,
-    /// The span of the slots among the blocks.
+    /// The span of the intervals among the blocks.
     pub(crate) coarse: Option<DownsampledSpan>,
     /// The resolution to ask gateways for.
     pub(crate) resolution: ResolutionRange,
@@ -30,7 +30,7 @@ pub(crate) struct SelectPlan {
 
 /// The series that heads and blocks returned for a selector.
 pub(crate) struct FoundParts {
-    /// One list per answer, without external labels.
+    /// One list per response, without external labels.
     pub(crate) lists: Vec<Vec<PartSeries>>,
     pub(crate) warnings: Vec<String>,
     pub(crate) memory: MemoryReservation,
@@ -44,23 +44,23 @@ impl ClusterView {
         plan: &ReadPlan,
         range: TimeRange,
         call: F,
-    ) -> Result<PartAnswers<T>, StorageError>
+    ) -> Result<PartResponses<T>, StorageError>
     where
         T: Send + 'static,
         F: Fn(StoreClient<Channel>, wire::Scope) -> Fut + Sync,
-        Fut: Future<Output = Result<ServedAnswer<T>, CallError>> + Send,
+        Fut: Future<Output = Result<ServedResponse<T>, CallError>> + Send,
     {
         // A partial response should lose no more than the head's own time when the head is away.
         let heads_only = if self.partial { None } else { kept::without_blocks(self, plan, range) };
-        let mut answer = self.fleet.ask(self.options(), heads_only.as_ref().unwrap_or(plan), &call).await;
-        if heads_only.is_some() && answer.as_ref().is_err_and(|error| error.kind == ErrorKind::Conflict) {
+        let mut response = self.fleet.ask(self.options(), heads_only.as_ref().unwrap_or(plan), &call).await;
+        if heads_only.is_some() && response.as_ref().is_err_and(|error| error.kind == ErrorKind::Conflict) {
             // The heads kept less than expected; the view is not necessarily too old.
             for head in &plan.heads {
                 self.fleet.replicas.forget_held(head.shard);
             }
-            answer = self.fleet.ask(self.options(), plan, &call).await;
+            response = self.fleet.ask(self.options(), plan, &call).await;
         }
-        self.settle(answer).await
+        self.settle(response).await
     }
 
     /// Returns how many series a select may match.
@@ -106,7 +106,7 @@ impl ClusterView {
                 memory.clone(),
             )
         };
-        let PartAnswers { parts, mut warnings } = match coarse {
+        let PartResponses { parts, mut warnings } = match coarse {
             None => self.ask(&plan, request.range, call).await?,
             Some(_) => self.settle(self.fleet.ask(self.options(), &plan, call).await).await?,
         };
@@ -121,7 +121,7 @@ impl ClusterView {
     }
 }
 
-/// Returns the time from which a peer may send samples. A head's late samples among slots would be taken for slots.
+/// Returns the time from which a peer may send samples. A head's late samples among intervals would be taken for intervals.
 fn first_sample_ms(scope: &wire::Scope, coarse: Option<DownsampledSpan>) -> TimestampMs {
     let head = match &scope.of {
         Some(Of::Shard(head)) => Some(head),

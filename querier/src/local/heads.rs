@@ -13,10 +13,10 @@ use storage::{LabelRequest, LabelResponse, StorageError};
 
 use super::view::ClusterView;
 use crate::fleet::select::in_time;
-use crate::fleet::{CallError, PartAnswers};
+use crate::fleet::{CallError, PartResponses};
 
 /// Each shard is asked for this multiple of the wanted entries, and for a minimum number. Series are spread over shards by
-/// hash, so an entry that is large overall is then rarely missing from a shard's answer.
+/// hash, so an entry that is large overall is then rarely missing from a shard's response.
 const ENTRIES_FACTOR: usize = 4;
 const ENTRIES_MIN: usize = 1000;
 
@@ -34,9 +34,9 @@ pub(crate) async fn exemplars(
     let call = |mut client: StoreClient<Channel>, scope| {
         let request = ExemplarsRequest { scope: Some(scope), ..base.clone() };
         async move {
-            let mut answer = in_time(client.exemplars(request)).await?.into_inner();
-            let served = std::mem::take(&mut answer.served);
-            let found = exemplars_from_wire(answer).map_err(|error| {
+            let mut response = in_time(client.exemplars(request)).await?.into_inner();
+            let served = std::mem::take(&mut response.served);
+            let found = exemplars_from_wire(response).map_err(|error| {
                 let text = format!("a peer sent malformed labels: {error}");
                 CallError::Local(StorageError::with_source(ErrorKind::Corrupt, text, error))
             });
@@ -44,8 +44,8 @@ pub(crate) async fn exemplars(
         }
     };
     let plan = view.all_heads()?;
-    let answer = view.fleet.ask(view.options(), &plan, call).await;
-    let PartAnswers { parts, warnings } = view.settle(answer).await?;
+    let response = view.fleet.ask(view.options(), &plan, call).await;
+    let PartResponses { parts, warnings } = view.settle(response).await?;
     let mut found: Vec<SeriesExemplars> = parts.into_iter().flatten().collect();
     found.iter_mut().for_each(|series| series.labels = view.external.attach(&series.labels));
     found.retain(|series| request.selectors.iter().any(|m| ExternalLabels::accepts(m, &series.labels)));
@@ -67,19 +67,19 @@ pub(crate) async fn cardinality(
     view: &ClusterView,
     entries_max: usize,
 ) -> Result<SeriesCardinality, StorageError> {
-    let asked = entries_max.saturating_mul(ENTRIES_FACTOR).max(ENTRIES_MIN) as u64;
+    let requested = entries_max.saturating_mul(ENTRIES_FACTOR).max(ENTRIES_MIN) as u64;
     let call = |mut client: StoreClient<Channel>, scope| {
-        let request = CardinalityRequest { scope: Some(scope), entries_max: asked };
+        let request = CardinalityRequest { scope: Some(scope), entries_max: requested };
         async move {
-            let mut answer = in_time(client.cardinality(request)).await?.into_inner();
-            let served = std::mem::take(&mut answer.served);
-            Ok((cardinality_from_wire(answer), served))
+            let mut response = in_time(client.cardinality(request)).await?.into_inner();
+            let served = std::mem::take(&mut response.served);
+            Ok((cardinality_from_wire(response), served))
         }
     };
     let plan = view.all_heads()?;
-    let answer = view.fleet.ask(view.options(), &plan, call).await;
+    let response = view.fleet.ask(view.options(), &plan, call).await;
     let mut total = SeriesCardinality::default();
-    view.settle(answer).await?.parts.into_iter().for_each(|part| total.merge(part));
+    view.settle(response).await?.parts.into_iter().for_each(|part| total.merge(part));
     total.metrics.truncate(entries_max);
     total.pairs.truncate(entries_max);
     Ok(total)
@@ -94,13 +94,13 @@ pub(crate) async fn metadata(
     let call = |mut client: StoreClient<Channel>, scope| {
         let request = MetadataRequest { scope: Some(scope), family: family.to_owned() };
         async move {
-            let answer = in_time(client.metadata(request)).await?.into_inner();
-            Ok((answer.metadata, answer.served))
+            let response = in_time(client.metadata(request)).await?.into_inner();
+            Ok((response.metadata, response.served))
         }
     };
     let plan = view.all_heads()?;
-    let answer = view.fleet.ask(view.options(), &plan, call).await;
-    let PartAnswers { parts, warnings } = view.settle(answer).await?;
+    let response = view.fleet.ask(view.options(), &plan, call).await;
+    let PartResponses { parts, warnings } = view.settle(response).await?;
     let entries: BTreeSet<_> = parts.into_iter().flatten().map(metadata_from_wire).collect();
     Ok(view.labelled(entries.into_iter().collect(), None, warnings))
 }

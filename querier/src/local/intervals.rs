@@ -1,9 +1,9 @@
 //! Decides which resolutions a select reads, and adds the series that exist only downsampled.
 //!
-//! Blocks are chosen by time, so a finer block hides the slots of its time. That is right unless the slots are the only copy of
+//! Blocks are chosen by time, so a finer block hides the intervals of its time. That is right unless the intervals are the only copy of
 //! some samples, as after an import. Then the select is done in two steps:
-//! 1. the chosen blocks and the heads answer, for a range that is widened to whole slots;
-//! 2. the hidden blocks answer, finest first, and each series keeps only the slots in which it has no samples yet.
+//! 1. the chosen blocks and the heads answer, for a range that is widened to whole intervals;
+//! 2. the hidden blocks answer, finest first, and each series keeps only the intervals in which it has no samples yet.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -18,17 +18,17 @@ use super::late;
 use super::view::ClusterView;
 use crate::fleet::plan::{ReadPlan, ShardBlock, blocks_near};
 
-const LATE_AMONG_SLOTS: &str = "late samples for a time of which only downsampled data is left are not shown until they are downsampled too";
+const LATE_AMONG_INTERVALS: &str = "late samples for a time of which only downsampled data is left are not shown until they are downsampled too";
 
 /// Returns the blocks of a view that a read of a range may need. Blocks next to the range matter too: where they have samples, no
-/// slots are needed.
+/// intervals are needed.
 fn blocks(view: &ClusterView, range: TimeRange) -> impl Iterator<Item = &BlockMeta> {
     let is_in_view =
         |meta: &&BlockMeta| view.shards.as_ref().is_none_or(|shards| shards.contains(&meta.shard));
     blocks_near(&view.state, range).filter(is_in_view)
 }
 
-/// Returns the blocks of slots that finer blocks hide, although they may have other series.
+/// Returns the blocks of intervals that finer blocks hide, although they may have other series.
 pub(crate) fn hidden(view: &ClusterView, range: TimeRange, resolution: ResolutionRange) -> Vec<&BlockMeta> {
     let catalogue = &view.state.catalogue;
     if catalogue.extent().is_none_or(|extent| extent.resolution_ms == 0) {
@@ -38,14 +38,14 @@ pub(crate) fn hidden(view: &ClusterView, range: TimeRange, resolution: Resolutio
     intervals_beneath(&near, |meta| catalogue.only_copy(meta), range, resolution)
 }
 
-/// Returns whether slots of a range lack samples of a finer block. They may wait for long, as for a delete that can be cancelled.
+/// Returns whether intervals of a range lack samples of a finer block. They may wait for long, as for a delete that can be cancelled.
 pub(crate) fn are_outdated(view: &ClusterView, range: TimeRange) -> bool {
     let catalogue = &view.state.catalogue;
     let is_late = |meta: &BlockMeta| catalogue.get(meta.id).is_some_and(|entry| entry.is_late);
     catalogue.extent().is_some_and(|extent| extent.resolution_ms > 0) && blocks(view, range).any(is_late)
 }
 
-/// Returns whether a select may get values of downsampled slots.
+/// Returns whether a select may get values of downsampled intervals.
 pub(crate) fn are_read(view: &ClusterView, request: &SelectRequest) -> bool {
     blocks(view, request.range).any(|meta| meta.resolution_ms > 0)
         && (!hidden(view, request.range, request.resolution).is_empty()
@@ -64,26 +64,26 @@ fn plan_by_time(view: &ClusterView, request: &SelectRequest) -> Result<SelectPla
     Ok(SelectPlan { reads, coarse: coarse_of(&chosen), resolution: request.resolution, warnings: Vec::new() })
 }
 
-/// Returns whether late samples may be waiting in the time of a plan's slots.
+/// Returns whether late samples may be waiting in the time of a plan's intervals.
 async fn misses_late_samples(view: &ClusterView, plan: &SelectPlan, range: TimeRange) -> bool {
-    let Some(slots) = plan.coarse else { return false };
-    // The slots may all be before the range.
-    let end_ms = range.end.min(slots.until_ms.saturating_sub(1)).max(range.start);
+    let Some(intervals) = plan.coarse else { return false };
+    // The intervals may all be before the range.
+    let end_ms = range.end.min(intervals.until_ms.saturating_sub(1)).max(range.start);
     !late::blocks_suffice(view, TimeRange::new(range.start, end_ms)).await
 }
 
-/// Plans a select, without the series that only hidden slots have.
+/// Plans a select, without the series that only hidden intervals have.
 async fn plan(view: &ClusterView, request: &SelectRequest) -> Result<SelectPlan, StorageError> {
     let plan = plan_by_time(view, request)?;
     let is_outdated = plan.coarse.is_some() && are_outdated(view, request.range);
     if !is_outdated && !misses_late_samples(view, &plan, request.range).await {
         return Ok(plan);
     }
-    // Slots lack the late samples, or count them already: only raw samples can be merged with them.
+    // Intervals lack the late samples, or count them already: only raw samples can be merged with them.
     let resolution = ResolutionRange { preferred_ms: 0, ..request.resolution };
     let mut plan = plan_by_time(view, &SelectRequest { resolution, ..request.clone() })?;
-    if plan.coarse.is_some_and(|slots| late::is_known_before(view, request.range, slots.until_ms)) {
-        plan.warnings.push(LATE_AMONG_SLOTS.to_owned());
+    if plan.coarse.is_some_and(|intervals| late::is_known_before(view, request.range, intervals.until_ms)) {
+        plan.warnings.push(LATE_AMONG_INTERVALS.to_owned());
     }
     Ok(plan)
 }
@@ -103,7 +103,7 @@ pub(crate) async fn find(
         return view.fetch(request, first, memory).await;
     };
     Box::pin(async move {
-        // Gateways read two slots before a range.
+        // Gateways read two intervals before a range.
         let start_ms = request.range.start.max(TimestampMs::MIN.saturating_add(4 * longest_ms));
         let reached =
             BlockRange::new(start_ms.saturating_sub(2 * longest_ms), request.range.end.saturating_add(1));
@@ -115,9 +115,9 @@ pub(crate) async fn find(
             ..request.clone()
         };
         let mut found = view.fetch(&wide, plan(view, &wide).await?, memory).await?;
-        for (slot_ms, blocks) in by_resolution {
-            let slots = view.fetch_planned(request, only(&blocks, slot_ms), memory).await?;
-            add_missing(&mut found, slots, slot_ms, range, &view.external)?;
+        for (interval_ms, blocks) in by_resolution {
+            let intervals = view.fetch_planned(request, only(&blocks, interval_ms), memory).await?;
+            add_missing(&mut found, intervals, interval_ms, range, &view.external)?;
         }
         Ok(found)
     })
@@ -125,21 +125,21 @@ pub(crate) async fn find(
 }
 
 /// Returns the plan that reads some blocks of one resolution and nothing else.
-fn only(blocks: &[&BlockMeta], slot_ms: i64) -> SelectPlan {
+fn only(blocks: &[&BlockMeta], interval_ms: i64) -> SelectPlan {
     let blocks = blocks.iter().map(|meta| ShardBlock { shard: meta.shard, id: meta.id }).collect();
     SelectPlan {
         reads: ReadPlan { heads: Vec::new(), blocks },
-        coarse: Some(DownsampledSpan::new(slot_ms, TimestampMs::MAX)),
-        resolution: ResolutionRange { preferred_ms: slot_ms, coarsest_ms: slot_ms },
+        coarse: Some(DownsampledSpan::new(interval_ms, TimestampMs::MAX)),
+        resolution: ResolutionRange { preferred_ms: interval_ms, coarsest_ms: interval_ms },
         warnings: Vec::new(),
     }
 }
 
-/// Adds the slots in which their series has no samples yet. `known` is the range in which `found` has all samples.
+/// Adds the intervals in which their series has no samples yet. `known` is the range in which `found` has all samples.
 fn add_missing(
     found: &mut FoundParts,
-    slots: FoundParts,
-    slot_ms: i64,
+    intervals: FoundParts,
+    interval_ms: i64,
     known: TimeRange,
     external: &ExternalLabels,
 ) -> Result<(), StorageError> {
@@ -151,10 +151,10 @@ fn add_missing(
         let times = answered.entry(external.attach(&series.labels)).or_insert_with(|| unknown.clone());
         for chunk in &series.chunks {
             let held = BlockRange::new(chunk.start_ms, chunk.end_ms.saturating_add(1));
-            times.insert(in_whole_intervals(held, slot_ms).closed());
+            times.insert(in_whole_intervals(held, interval_ms).closed());
         }
     }
-    for list in slots.lists {
+    for list in intervals.lists {
         let mut missing = Vec::new();
         for PartSeries { labels, chunks } in list {
             let times = answered.get(&external.attach(&labels)).unwrap_or(&unknown);
@@ -166,13 +166,13 @@ fn add_missing(
                 )
             })?;
             let Some(last_ms) = chunks.iter().map(|chunk| chunk.end_ms).max() else { continue };
-            let span = DownsampledSpan::new(slot_ms, BlockRange::window_of(last_ms, slot_ms).end);
+            let span = DownsampledSpan::new(interval_ms, BlockRange::window_of(last_ms, interval_ms).end);
             found.coarse = Some(found.coarse.map_or(span, |known| known.hull(span)));
             missing.push(PartSeries { labels, chunks });
         }
         found.lists.push(missing);
     }
-    found.warnings.extend(slots.warnings);
-    found.memory.absorb(slots.memory);
+    found.warnings.extend(intervals.warnings);
+    found.memory.absorb(intervals.memory);
     Ok(())
 }

@@ -17,7 +17,7 @@ use super::late;
 use super::merge::{merge_values, truncate};
 use super::view::ClusterView;
 use crate::fleet::select::in_time;
-use crate::fleet::{CallError, PartAnswers, ServedAnswer};
+use crate::fleet::{CallError, PartResponses, ServedResponse};
 
 /// Which of the list calls.
 #[derive(Clone, Copy)]
@@ -32,7 +32,7 @@ impl ClusterView {
         &self,
         request: &LabelRequest,
     ) -> Result<LabelResponse<String>, StorageError> {
-        let PartAnswers { parts, warnings } = self.texts(ListKind::Names, request).await?;
+        let PartResponses { parts, warnings } = self.texts(ListKind::Names, request).await?;
         let mut values = merge_values(parts);
         for name in self.external.former().iter().map(|(name, _)| name).collect::<BTreeSet<_>>() {
             // Series may have a label that the cluster no longer has with former values alone.
@@ -58,11 +58,11 @@ impl ClusterView {
         name: &str,
         request: &LabelRequest,
     ) -> Result<LabelResponse<String>, StorageError> {
-        let PartAnswers { mut parts, warnings } = self.texts(ListKind::Values(name), request).await?;
+        let PartResponses { mut parts, warnings } = self.texts(ListKind::Values(name), request).await?;
         if self.external.former().iter().any(|(former, _)| former == name) {
             for part in &mut parts {
-                let shown = part.iter().map(|stored| self.external.displayed_value(name, stored));
-                *part = shown.filter(|value| !value.is_empty()).map(str::to_owned).collect();
+                let displayed = part.iter().map(|stored| self.external.displayed_value(name, stored));
+                *part = displayed.filter(|value| !value.is_empty()).map(str::to_owned).collect();
             }
         }
         if let Some(value) = self.external.get(name)
@@ -78,7 +78,7 @@ impl ClusterView {
         request: &LabelRequest,
     ) -> Result<LabelResponse<LabelSet>, StorageError> {
         let lists = self.list(ListKind::Series, self.labels_request(request)).await?;
-        let PartAnswers { mut parts, mut warnings } = read_lists(lists, JoinedList::label_sets)?;
+        let PartResponses { mut parts, mut warnings } = read_lists(lists, JoinedList::label_sets)?;
         let longest = parts.iter().map(Vec::len).max().unwrap_or(0);
         if !self.external.is_empty() {
             for part in &mut parts {
@@ -123,25 +123,25 @@ impl ClusterView {
         &self,
         kind: ListKind<'_>,
         base: LabelsRequest,
-    ) -> Result<PartAnswers<JoinedList>, StorageError> {
+    ) -> Result<PartResponses<JoinedList>, StorageError> {
         let call = |client: StoreClient<Channel>, scope| {
             list_at_peer(client, kind, LabelsRequest { scope: Some(scope), ..base.clone() })
         };
         let range = TimeRange::from_ms(base.start_ms, base.end_ms);
         let mut plan = self.plan(range)?;
         let missing = late::add_heads(self, &mut plan, range).await?;
-        let mut answers = self.ask(&plan, range, call).await?;
-        answers.warnings.extend(missing);
+        let mut responses = self.ask(&plan, range, call).await?;
+        responses.warnings.extend(missing);
         // A head and the blocks before it often list the same.
-        answers.parts.dedup();
-        Ok(answers)
+        responses.parts.dedup();
+        Ok(responses)
     }
 
     async fn texts(
         &self,
         kind: ListKind<'_>,
         request: &LabelRequest,
-    ) -> Result<PartAnswers<Vec<String>>, StorageError> {
+    ) -> Result<PartResponses<Vec<String>>, StorageError> {
         read_lists(self.list(kind, self.labels_request(request)).await?, JoinedList::texts)
     }
 
@@ -208,7 +208,7 @@ async fn list_at_peer(
     mut client: StoreClient<Channel>,
     kind: ListKind<'_>,
     request: LabelsRequest,
-) -> Result<ServedAnswer<JoinedList>, CallError> {
+) -> Result<ServedResponse<JoinedList>, CallError> {
     Ok(match kind {
         ListKind::Names => in_time(client.label_names(request)).await?.into_inner().into_parts(),
         ListKind::Values(name) => {
@@ -220,12 +220,12 @@ async fn list_at_peer(
 }
 
 fn read_lists<T>(
-    PartAnswers { parts, warnings }: PartAnswers<JoinedList>,
+    PartResponses { parts, warnings }: PartResponses<JoinedList>,
     read: fn(&JoinedList) -> Result<Vec<T>, ListError>,
-) -> Result<PartAnswers<Vec<T>>, StorageError> {
+) -> Result<PartResponses<Vec<T>>, StorageError> {
     let parts = parts.iter().map(read).collect::<Result<_, _>>();
     let parts = parts.map_err(|error| StorageError::with_source(error.kind(), error.to_string(), error))?;
-    Ok(PartAnswers { parts, warnings })
+    Ok(PartResponses { parts, warnings })
 }
 
 /// Returns whether a request selects a series that has its external labels.

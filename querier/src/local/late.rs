@@ -1,7 +1,7 @@
 //! Finds the shards whose late heads have samples of a time that blocks answer for (`docs/design/shards.md#late-samples`).
 //!
 //! The catalogue cannot say that: a late sample is readable as soon as it is acknowledged. So a view asks the leaders, once, when
-//! it first needs such a time. Their answers come with those about changes.
+//! it first needs such a time. Their responses come with those about changes.
 
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ async fn ranges(view: &ClusterView) -> &LateRanges {
 
 async fn ask_ranges(view: &ClusterView) -> LateRanges {
     let heads: Vec<_> = view.state.shard_ids().map(|shard| head_scope(&view.state, shard)).collect();
-    LateRanges::from_answers(
+    LateRanges::from_responses(
         &view.fleet.ask_changes(view.options(), &DataMark::default(), &heads, TIMEOUT).await,
     )
 }
@@ -51,7 +51,7 @@ pub(crate) async fn earliest_ms(view: &ClusterView) -> Option<TimestampMs> {
     ranges(view).await.earliest_ms()
 }
 
-/// Returns whether the blocks of a view are known to have all samples of a range that are before their seams. Where there are slots,
+/// Returns whether the blocks of a view are known to have all samples of a range that are before their boundaries. Where there are intervals,
 /// that includes those before the range, from which an increase is measured.
 pub(crate) async fn blocks_suffice(view: &ClusterView, range: TimeRange) -> bool {
     let range = with_intervals(&view.state, range);

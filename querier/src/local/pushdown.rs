@@ -26,9 +26,9 @@ use super::kept::KeptSamples;
 use super::view::ClusterView;
 use super::{intervals, late};
 use crate::fleet::nodes::NodeHeads;
-use crate::fleet::plan::{HeadScope, ReadPlan, blocks_near, widest_reach};
+use crate::fleet::plan::{HeadScope, ReadPlan, blocks_near, widest_search_range};
 use crate::fleet::select::in_time;
-use crate::fleet::{CallError, ServedAnswer, ViewTerms};
+use crate::fleet::{CallError, ServedResponse, ViewOptions};
 
 /// How many gateways are asked before the engine reads samples instead.
 const GATEWAYS_ASKED_MAX: usize = 2;
@@ -36,18 +36,18 @@ const GATEWAYS_ASKED_MAX: usize = 2;
 /// Partitions the series that a view has in a range; empty before its shards are placed.
 pub(crate) fn partitions(view: &ClusterView, range: TimeRange) -> Vec<SeriesPartition> {
     let Ok(ReadPlan { mut heads, .. }) = view.all_heads() else { return Vec::new() };
-    let mut divisions = Vec::new();
+    let mut partitions = Vec::new();
     for ShardFamily { shards, borders_ms } in families(&view.state, range) {
         let members: Vec<_> = heads.extract_if(.., |head| shards.contains(&head.shard)).collect();
-        divisions.push(family_partition(view, borders_ms, &members));
+        partitions.push(family_partition(view, borders_ms, &members));
     }
     // A range that no block reaches needs nothing that heads have kept.
     let kept = blocks_near(&view.state, range).next().map(|_| KeptSamples::new(view, &heads));
     for node in view.fleet.by_leader(&heads, |head| boundary(view, kept.as_ref(), head)) {
-        let seam = boundary(view, kept.as_ref(), &node.heads[0]);
-        divisions.push(node_partition(view, node, seam));
+        let head_boundary = boundary(view, kept.as_ref(), &node.heads[0]);
+        partitions.push(node_partition(view, node, head_boundary));
     }
-    divisions
+    partitions
 }
 
 /// Returns where a shard's blocks end, and from when its head has all samples.
@@ -56,17 +56,17 @@ fn boundary(view: &ClusterView, kept: Option<&KeptSamples>, head: &HeadScope) ->
 }
 
 /// Builds the partition for shards that share a leader and a boundary.
-fn node_partition(view: &ClusterView, mut node: NodeHeads, seam: Boundary) -> SeriesPartition {
+fn node_partition(view: &ClusterView, mut node: NodeHeads, boundary: Boundary) -> SeriesPartition {
     let view = narrowed(view, &node.heads);
     for head in &mut node.heads {
-        head.from_ms = seam.begin_ms;
+        head.from_ms = boundary.begin_ms;
     }
-    let kept_until_ms = (seam.begin_ms < seam.end_ms).then_some(seam.end_ms);
+    let kept_until_ms = (boundary.begin_ms < boundary.end_ms).then_some(boundary.end_ms);
     let blocks = SpanOwner::Blocks(Arc::clone(&view));
     let heads = SpanOwner::Heads(HeadGroup { view: Arc::clone(&view), node, kept_until_ms });
     let spans: Vec<Arc<dyn FragmentEvaluator>> =
         vec![Arc::new(SpanOwners(vec![blocks])), Arc::new(SpanOwners(vec![heads]))];
-    SeriesPartition { boundaries: vec![seam], spans, raw: view, cluster: None }
+    SeriesPartition { boundaries: vec![boundary], spans, raw: view, cluster: None }
 }
 
 /// Builds one partition for shards between which series moved. The location of samples changes at each border, and where blocks
@@ -76,14 +76,15 @@ fn family_partition(
     borders_ms: BTreeSet<TimestampMs>,
     heads: &[HeadScope],
 ) -> SeriesPartition {
-    let seams_ms: BTreeSet<TimestampMs> = heads.iter().map(|head| head.from_ms).chain(borders_ms).collect();
+    let boundaries_ms: BTreeSet<TimestampMs> =
+        heads.iter().map(|head| head.from_ms).chain(borders_ms).collect();
     let mut spans = vec![family_span(view, heads, TimestampMs::MIN)];
-    let mut seams = Vec::new();
-    for seam_ms in seams_ms {
-        seams.push(Boundary::at(seam_ms));
-        spans.push(family_span(view, heads, seam_ms));
+    let mut boundaries = Vec::new();
+    for boundary_ms in boundaries_ms {
+        boundaries.push(Boundary::at(boundary_ms));
+        spans.push(family_span(view, heads, boundary_ms));
     }
-    SeriesPartition { boundaries: seams, spans, raw: narrowed(view, heads), cluster: None }
+    SeriesPartition { boundaries, spans, raw: narrowed(view, heads), cluster: None }
 }
 
 /// Returns the peers that hold a family's samples from a time until the next border.
@@ -134,7 +135,7 @@ fn by_gateway(view: &ClusterView) -> Vec<(Vec<NodeId>, Vec<ShardId>)> {
     let none = BTreeSet::new();
     let mut groups = BTreeMap::new();
     for shard in view.shards.iter().flat_map(|shards| shards.iter()) {
-        let gateways = view.fleet.owners.order(&view.state, &none, *shard, view.turn);
+        let gateways = view.fleet.owners.order(&view.state, &none, *shard, view.round_robin);
         groups.entry(gateways.first().copied()).or_insert((gateways, Vec::new())).1.push(*shard);
     }
     groups.into_values().collect()
@@ -208,7 +209,7 @@ impl FragmentEvaluator for SpanOwners {
         needed: TimeRange,
         memory: &QueryMemory,
     ) -> Result<Option<FragmentResult>, StorageError> {
-        let mut asked = Vec::new();
+        let mut calls = Vec::new();
         for owner in &self.0 {
             if let SpanOwner::Blocks(view) = owner
                 && !gateways_suffice(view, &fragment, needed).await
@@ -216,12 +217,12 @@ impl FragmentEvaluator for SpanOwners {
                 return Ok(None);
             }
             if owner.has(needed)? {
-                asked.push(owner.respond(fragment.clone(), needed, memory));
+                calls.push(owner.respond(fragment.clone(), needed, memory));
             }
         }
-        // With nothing to read there is no answer either: the engine evaluates that at once by itself.
-        let answers = futures::future::try_join_all(asked).await?;
-        let joined = joined(answers);
+        // With nothing to read there is no response either: the engine evaluates that at once by itself.
+        let responses = futures::future::try_join_all(calls).await?;
+        let joined = joined(responses);
         Ok(joined.map(|(frames, memory)| FragmentResult {
             frames,
             memory: Some(Arc::new(memory)),
@@ -245,16 +246,17 @@ async fn from_heads(
 ) -> Result<PeerFrames, StorageError> {
     let HeadGroup { view, node, .. } = group;
     let start_ms = group.kept_until_ms.map_or(needed.start, |until_ms| needed.start.max(until_ms));
-    // Imported blocks may reach beyond the seam: then no single evaluator has all samples of a series.
+    // Imported blocks may reach beyond the boundary: then no single evaluator has all samples of a series.
     if !view.plan(TimeRange::new(start_ms, needed.end))?.blocks.is_empty() {
         return Ok(None);
     }
     let call = |client: StoreClient<Channel>, scope| {
         evaluate(client, request(view, fragment.clone(), scope), memory.clone())
     };
-    let answers =
-        Box::pin(view.fleet.ask_heads(ViewTerms { partial: false, ..view.options() }, node, &call)).await;
-    if group.kept_until_ms.is_some() && answers.as_ref().is_err_and(|error| error.kind == ErrorKind::Conflict)
+    let responses =
+        Box::pin(view.fleet.ask_heads(ViewOptions { partial: false, ..view.options() }, node, &call)).await;
+    if group.kept_until_ms.is_some()
+        && responses.as_ref().is_err_and(|error| error.kind == ErrorKind::Conflict)
     {
         // The heads kept less than expected; the view is not necessarily too old.
         for head in &node.heads {
@@ -262,7 +264,7 @@ async fn from_heads(
         }
         return Ok(None);
     }
-    Ok(joined(view.settle(answers).await?.parts))
+    Ok(joined(view.settle(responses).await?.parts))
 }
 
 async fn from_blocks(
@@ -275,15 +277,15 @@ async fn from_blocks(
         // The engine then selects the samples itself, which waits for a gateway.
         return Ok(None);
     }
-    let mut asked = Vec::new();
+    let mut calls = Vec::new();
     for (gateways, shards) in by_gateway(view) {
         let view = view.only(shards.into_iter());
         if !view.plan(needed)?.blocks.is_empty() {
             let fragment = fragment.clone();
-            asked.push(async move { from_gateway(&view, &gateways, fragment, needed, memory).await });
+            calls.push(async move { from_gateway(&view, &gateways, fragment, needed, memory).await });
         }
     }
-    Ok(joined(futures::future::try_join_all(asked).await?))
+    Ok(joined(futures::future::try_join_all(calls).await?))
 }
 
 async fn from_gateway(
@@ -293,28 +295,28 @@ async fn from_gateway(
     needed: TimeRange,
     memory: &QueryMemory,
 ) -> Result<PeerFrames, StorageError> {
-    // The gateway chooses among these. Finer blocks right before the range tell it that no slots are needed there.
-    let blocks = view.plan(widest_reach(&view.state, needed))?.blocks;
+    // The gateway chooses among these. Finer blocks right before the range tell it that no intervals are needed there.
+    let blocks = view.plan(widest_search_range(&view.state, needed))?.blocks;
     let call = |client: StoreClient<Channel>, scope| {
         evaluate(client, request(view, fragment.clone(), scope), memory.clone())
     };
     let mut last = StorageError::new(ErrorKind::Unavailable, "no gateway is live");
     for node in gateways.iter().take(GATEWAYS_ASKED_MAX) {
         let state = view.fleet.session.state();
-        let answer = view.fleet.ask_gateway(view.options(), &state, *node, &blocks, &call).await;
-        match view.settle(answer).await? {
-            Ok(answer) => return Ok(answer),
+        let response = view.fleet.ask_gateway(view.options(), &state, *node, &blocks, &call).await;
+        match view.settle(response).await? {
+            Ok(response) => return Ok(response),
             Err(error) => last = error,
         }
     }
     Err(last)
 }
 
-/// Concatenates answers; `None` if one is missing, or there are none.
-fn joined(answers: impl IntoIterator<Item = PeerFrames>) -> PeerFrames {
+/// Concatenates responses; `None` if one is missing, or there are none.
+fn joined(responses: impl IntoIterator<Item = PeerFrames>) -> PeerFrames {
     let mut all: PeerFrames = None;
-    for answer in answers {
-        let (frames, memory) = answer?;
+    for response in responses {
+        let (frames, memory) = response?;
         match &mut all {
             Some((known, held)) => {
                 known.extend(frames);
@@ -331,13 +333,13 @@ async fn evaluate(
     mut client: StoreClient<Channel>,
     request: EvaluateRequest,
     memory: QueryMemory,
-) -> Result<ServedAnswer<PeerFrames>, CallError> {
-    let mut stream = client.evaluate(request).await.map_err(own_fault)?.into_inner();
+) -> Result<ServedResponse<PeerFrames>, CallError> {
+    let mut stream = client.evaluate(request).await.map_err(own_error)?.into_inner();
     let mut frames = Vec::new();
     let mut served = Vec::new();
     let mut held = memory.empty();
     // The first frame arrives only after the whole evaluation has finished.
-    let mut next = stream.try_next().await.map_err(own_fault)?;
+    let mut next = stream.try_next().await.map_err(own_error)?;
     while let Some(mut message) = next {
         let refused = |error: MemoryError| CallError::Local(error.into());
         held.grow(message.frame.len() as u64).map_err(refused)?;
@@ -349,7 +351,7 @@ async fn evaluate(
 }
 
 /// Passes on the peer's own message for an invalid query or an exceeded limit.
-fn own_fault(status: Status) -> CallError {
+fn own_error(status: Status) -> CallError {
     match kind_of_status(&status) {
         kind @ (ErrorKind::LimitExceeded | ErrorKind::TooManySeries | ErrorKind::Evaluation) => {
             CallError::Local(StorageError::new(kind, status.message()))

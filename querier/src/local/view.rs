@@ -12,10 +12,10 @@ use storage::{ShardRead, StorageError};
 use tokio::sync::OnceCell;
 
 use crate::fleet::changes::LateRanges;
-use crate::fleet::owners::QueryTurn;
+use crate::fleet::owners::RoundRobin;
 use crate::fleet::plan::{ReadPlan, plan};
 use crate::fleet::reads::HeadReads;
-use crate::fleet::{DataFleet, ViewTerms};
+use crate::fleet::{DataFleet, ViewOptions};
 
 /// Pins the control state as it is when a query asks for a view.
 #[derive(Clone)]
@@ -44,7 +44,7 @@ impl ClusterViews {
             })),
             late: Arc::default(),
             shards: None,
-            turn: self.fleet.owners.turn(),
+            round_robin: self.fleet.owners.next_round_robin(),
             admission,
         }
     }
@@ -67,27 +67,27 @@ pub(crate) struct ClusterView {
     pub(crate) late: Arc<OnceCell<LateRanges>>,
     /// Restricts the view to these shards; `None` for all.
     pub(crate) shards: Option<Arc<BTreeSet<ShardId>>>,
-    pub(crate) turn: QueryTurn,
+    pub(crate) round_robin: RoundRobin,
     pub(crate) admission: QueryAdmission,
 }
 
 impl ClusterView {
-    /// Returns the answer. If the view turned out to be too old, first waits for a newer control state.
-    pub(crate) async fn settle<T>(&self, answer: Result<T, StorageError>) -> Result<T, StorageError> {
-        if let Err(error) = &answer
+    /// Returns the response. If the view turned out to be too old, first waits for a newer control state.
+    pub(crate) async fn settle<T>(&self, response: Result<T, StorageError>) -> Result<T, StorageError> {
+        if let Err(error) = &response
             && error.kind == ErrorKind::Conflict
         {
             self.fleet.await_newer(self.state.version).await;
         }
-        answer.map_err(|error| self.name_limit(error))
+        response.map_err(|error| self.name_limit(error))
     }
 
     /// Returns the parameters common to all requests of the view.
-    pub(crate) fn options(&self) -> ViewTerms<'_> {
-        ViewTerms {
+    pub(crate) fn options(&self) -> ViewOptions<'_> {
+        ViewOptions {
             version: self.state.version,
             newest_shard: self.state.shard_map.newest(),
-            turn: self.turn,
+            round_robin: self.round_robin,
             partial: self.partial,
             reads: &self.reads,
             admission: &self.admission,

@@ -37,7 +37,7 @@ use tonic::{Request, Response, Status};
 use crate::clusters::{ChosenClusters, ClusterSet};
 use crate::fan_out::FanOut;
 use crate::local::queryable::PartSet;
-use crate::sources::{ClusterMark, KnownCluster, SourceChanges, SourceTerms, mark_from_wire, mark_to_wire};
+use crate::sources::{ClusterMark, KnownCluster, SourceChanges, SourceOptions, mark_from_wire, mark_to_wire};
 use crate::status::pages::{label_alerts, label_targets};
 use crate::status::rules::RulersPort;
 use crate::status::targets::{ScrapersPort, distinct_dropped};
@@ -47,7 +47,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 /// How often a keepalive is sent.
 const LIFE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a request waits for a control state that another querier of the cluster already has.
-const VERSION_PATIENCE: Duration = Duration::from_secs(2);
+const VERSION_TIMEOUT: Duration = Duration::from_secs(2);
 /// A part is sent as soon as it holds this many bytes; a single series is never divided.
 const FRAME_BYTES: usize = 1 << 20;
 /// Larger frames of a result are compressed on other threads.
@@ -67,7 +67,7 @@ pub(crate) struct ClustersService {
     pub(crate) shutdown: CancellationToken,
 }
 
-type AnswerStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 fn refused(error: &ApiError) -> Status {
     status(error.kind(), error.to_string())
@@ -110,12 +110,12 @@ async fn select_request(wire: &store::SelectRequest) -> Result<SelectRequest, St
 
 impl ClustersService {
     fn chosen(&self, scope: &Scope, admission: QueryAdmission) -> Result<ChosenClusters, String> {
-        let terms = self.clusters.options(completeness(scope), admission);
+        let options = self.clusters.options(completeness(scope), admission);
         let wanted = usize::try_from(scope.series_max).ok().filter(|wanted| *wanted > 0);
-        let series_max = terms.series_max.min(wanted.unwrap_or(usize::MAX));
+        let series_max = options.series_max.min(wanted.unwrap_or(usize::MAX));
         self.clusters.with_uuids(
             &scope.clusters,
-            SourceTerms { series_max, versions: scope.versions.clone(), ..terms },
+            SourceOptions { series_max, versions: scope.versions.clone(), ..options },
         )
     }
 
@@ -125,7 +125,7 @@ impl ClustersService {
         self.chosen(&scope, QueryAdmission::EXEMPT).map_err(|text| status(ErrorKind::Unavailable, text))
     }
 
-    /// Waits for the control state that the caller's change mark is from. An answer from an older one would be cached as current.
+    /// Waits for the control state that the caller's change mark is from. A response from an older one would be cached as current.
     async fn reach_version(&self, scope: &Scope) -> Result<(), Status> {
         let Some(own) = self.clusters.own.as_ref().filter(|_| !scope.versions.is_empty()) else {
             return Ok(());
@@ -135,7 +135,7 @@ impl ClustersService {
         };
         let mut states = own.views.fleet.session.watch();
         let reached = async { states.wait_for(|state| state.version >= version).await.is_ok() };
-        if tokio::time::timeout(VERSION_PATIENCE, reached).await.unwrap_or(false) {
+        if tokio::time::timeout(VERSION_TIMEOUT, reached).await.unwrap_or(false) {
             return Ok(());
         }
         Err(status(ErrorKind::Unavailable, "this querier's control state is behind that of the others"))
@@ -227,9 +227,9 @@ fn listed(list: &impl PackableMessage, warnings: Vec<String>) -> Response<ListRe
 
 #[tonic::async_trait]
 impl ClustersApi for ClustersService {
-    type WatchStream = AnswerStream<Announcement>;
-    type SelectStream = AnswerStream<SelectPart>;
-    type EvaluateStream = AnswerStream<EvaluatePart>;
+    type WatchStream = ResponseStream<Announcement>;
+    type SelectStream = ResponseStream<SelectPart>;
+    type EvaluateStream = ResponseStream<EvaluatePart>;
 
     async fn watch(&self, _: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let all = Arc::clone(&self.clusters);

@@ -41,9 +41,10 @@ impl Query for InstantService {
         if views.scope == RuleScope::Unset && self.clusters.inherits_global_rules() {
             self.scope_warning.call_once(|| warn!("{}", ClusterSet::INHERITED_SCOPE));
         }
-        let asked =
+        let query_request =
             QueryRequest { text: &request.query, steps: Steps::instant(TimestampMs(request.time_ms)) };
-        let result = self.queries.run_rule(asked, ReadScope::new(caller, Completeness::Exact), &views).await;
+        let result =
+            self.queries.run_rule(query_request, ReadScope::new(caller, Completeness::Exact), &views).await;
         let result = result.map_err(|error| status(error.kind(), error.to_string()))?;
         Ok(Response::new(InstantResponse { samples: samples(result.value)?, warnings: result.warnings }))
     }

@@ -36,7 +36,7 @@ use tonic::service::Routes;
 
 use crate::clusters::ClusterSet;
 
-/// The messages of one answer.
+/// The messages of one response.
 type MessageStream<T> = BoxStream<'static, Result<T, Status>>;
 
 /// Answers as a Thanos store does.
@@ -104,7 +104,7 @@ fn wire_label((name, value): (&str, &str)) -> wire::Label {
     wire::Label { name: name.as_bytes().to_vec(), value: value.as_bytes().to_vec() }
 }
 
-/// Returns a short answer.
+/// Returns a short response.
 fn messages<T: Send + 'static>(messages: impl IntoIterator<Item = T>) -> MessageStream<T> {
     let messages: Vec<Result<T, Status>> = messages.into_iter().map(Ok).collect();
     stream::iter(messages).boxed()

@@ -22,7 +22,7 @@ use storage::{
 use super::remote::select_to_wire;
 use super::{
     ClusterMark, KnownCluster, Listed, OriginRole, Prospect, RemoteQuerier, Selection, SeriesList,
-    SeriesOrigin, Source, SourceChanges, SourceDivision, SourceSeries, coarsest,
+    SeriesOrigin, Source, SourceChanges, SourcePartition, SourceSeries, coarsest,
 };
 use crate::fleet::select::labels_from_wire;
 use crate::local::queryable::PartSet;
@@ -209,17 +209,17 @@ impl Source for RemoteQuerier {
             selects: selects.iter().map(select_to_wire).collect(),
             since: self.clusters.iter().filter_map(mark).collect(),
         };
-        let answer = self.ask_for_changes(request).await.filter(|answer| answer.known)?;
-        let now = answer.now.into_iter().map(mark_from_wire).collect();
-        Some(SourceChanges { now, unchanged_until_ms: TimestampMs(answer.unchanged_until_ms) })
+        let response = self.ask_for_changes(request).await.filter(|response| response.known)?;
+        let now = response.now.into_iter().map(mark_from_wire).collect();
+        Some(SourceChanges { now, unchanged_until_ms: TimestampMs(response.unchanged_until_ms) })
     }
 
-    fn division(self: Arc<Self>, _selects: &[SelectRequest]) -> Option<SourceDivision> {
+    fn partition(self: Arc<Self>, _selects: &[SelectRequest]) -> Option<SourcePartition> {
         let label_sets = self.clusters.iter().map(|known| LabelSet::from_pairs(&known.external)).collect();
-        Some(SourceDivision { label_sets, evaluator: Some(self) })
+        Some(SourcePartition { label_sets, evaluator: Some(self) })
     }
 
-    fn shard_divisions(&self, _: &[SelectRequest]) -> Vec<SeriesPartition> {
+    fn shard_partitions(&self, _: &[SelectRequest]) -> Vec<SeriesPartition> {
         Vec::new()
     }
 

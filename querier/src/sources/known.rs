@@ -25,7 +25,7 @@ pub(crate) struct KnownCluster {
     pub(crate) own_values: BTreeMap<String, Option<BTreeSet<String>>>,
     /// Where its oldest block begins, ms; only late samples may be older. `None` while a shard has no block.
     pub(crate) start_ms: Option<TimestampMs>,
-    /// The queriers that forward its answers, the nearest first.
+    /// The queriers that forward its responses, the nearest first.
     pub(crate) path: Vec<String>,
     /// The time from which its samples are used, ms, if another cluster with the same external labels has older ones.
     pub(crate) since_ms: Option<TimestampMs>,

@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     ClusterMark, KnownCluster, Listed, OriginRole, Prospect, Selection, SeriesList, SeriesOrigin, Source,
-    SourceChanges, SourceDivision, SourceSeries,
+    SourceChanges, SourcePartition, SourceSeries,
 };
 use crate::local::queryable::PartSet;
 use crate::local::view::ClusterView;
@@ -26,7 +26,7 @@ const EVALUATOR_NAME: &str = "the own cluster";
 /// A pinned view of the own cluster.
 pub(crate) struct OwnSource {
     pub(crate) view: ClusterView,
-    /// `None` before the cluster is founded.
+    /// `None` before the cluster is bootstrapped.
     pub(crate) known: Option<KnownCluster>,
     /// Evaluates fragments, as remote queriers do for their clusters.
     pub(crate) engine: Engine,
@@ -101,13 +101,13 @@ impl Source for OwnSource {
         Some(SourceChanges { now, unchanged_until_ms })
     }
 
-    fn division(self: Arc<Self>, _selects: &[SelectRequest]) -> Option<SourceDivision> {
+    fn partition(self: Arc<Self>, _selects: &[SelectRequest]) -> Option<SourcePartition> {
         let label_sets = vec![self.view.external.label_set().clone()];
         self.known.as_ref()?;
-        Some(SourceDivision { label_sets, evaluator: Some(self) })
+        Some(SourcePartition { label_sets, evaluator: Some(self) })
     }
 
-    fn shard_divisions(&self, selects: &[SelectRequest]) -> Vec<SeriesPartition> {
+    fn shard_partitions(&self, selects: &[SelectRequest]) -> Vec<SeriesPartition> {
         self.view.partitions_of(selects)
     }
 

@@ -33,7 +33,7 @@ use tokio::sync::Notify;
 use tonic::{Response, Status, Streaming};
 
 use self::list::unpack_list;
-use super::SourceTerms;
+use super::SourceOptions;
 use super::known::KnownCluster;
 use super::usage::ClusterUsage;
 use super::watch::{EntryHealth, FollowedEntry, WatchedStatus as EntryStatus};
@@ -45,8 +45,8 @@ use crate::local::queryable::PartSet;
 /// How many bytes of samples one entry may send for one query.
 const SAMPLES_BYTES_MAX: u64 = 256 << 20;
 
-/// How long an entry has to say what has changed: without its answer a query is evaluated in full.
-const CHANGES_PATIENCE: Duration = Duration::from_secs(2);
+/// How long an entry has to say what has changed: without its response a query is evaluated in full.
+const CHANGES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The gRPC client for one remote querier.
 pub(crate) type RemoteClient = ClustersClient<Channel>;
@@ -59,8 +59,8 @@ pub(crate) struct RemoteQuerier {
     status: EntryStatus,
     /// The clusters that are read through this entry.
     pub(crate) clusters: Vec<KnownCluster>,
-    pub(crate) options: Arc<SourceTerms>,
-    patience: Duration,
+    pub(crate) options: Arc<SourceOptions>,
+    timeout: Duration,
     /// By uuid: the versions that the query's change marks are from. Another querier of the cluster may not have them yet.
     marked_versions: Mutex<HashMap<String, u64>>,
     /// Bytes of samples received for the query.
@@ -92,8 +92,8 @@ impl RemoteQuerier {
         entry: Arc<FollowedEntry>,
         status: EntryStatus,
         clusters: Vec<KnownCluster>,
-        terms: Arc<SourceTerms>,
-        patience: Duration,
+        options: Arc<SourceOptions>,
+        timeout: Duration,
     ) -> Self {
         let received = AtomicU64::default();
         let failed = OnceLock::new();
@@ -101,8 +101,8 @@ impl RemoteQuerier {
             entry,
             status,
             clusters,
-            options: terms,
-            patience,
+            options,
+            timeout,
             marked_versions: Mutex::default(),
             received,
             failed,
@@ -115,7 +115,7 @@ impl RemoteQuerier {
     pub(crate) fn with(&self, clusters: Vec<KnownCluster>) -> Self {
         let entry = Arc::clone(&self.entry);
         let status = self.status.clone();
-        Self::new(entry, status, clusters, Arc::clone(&self.options), self.patience)
+        Self::new(entry, status, clusters, Arc::clone(&self.options), self.timeout)
     }
 
     /// Returns the time from which the entry's samples are used, if Thanos stores have older ones.
@@ -211,7 +211,7 @@ impl RemoteQuerier {
     }
 
     /// Tries queriers in order until one is reachable.
-    async fn in_turn<T, Fut: Future<Output = Result<T, CallError>>>(
+    async fn try_in_order<T, Fut: Future<Output = Result<T, CallError>>>(
         &self,
         addresses: &[String],
         begun: &Arc<Notify>,
@@ -222,7 +222,7 @@ impl RemoteQuerier {
             let client =
                 self.entry.client(address, begun).map_err(|text| self.error(ErrorKind::Internal, &text))?;
             match call(client).await {
-                Ok(answer) => return Ok(answer),
+                Ok(response) => return Ok(response),
                 Err(CallError::Local(error)) => return Err(error),
                 Err(CallError::Status(status)) if is_unreachable(&status) => {
                     last = format!("{address}: {}", status.message());
@@ -252,39 +252,39 @@ impl RemoteQuerier {
         let begun = Arc::new(Notify::new());
         let ask = async {
             // Boxed, because the future is large.
-            let first = Box::pin(self.in_turn(&self.status.addresses, &begun, &call));
+            let first = Box::pin(self.try_in_order(&self.status.addresses, &begun, &call));
             match self.status.addresses.as_slice() {
                 [_, others @ ..] if !others.is_empty() => {
                     let unheard = Arc::new(Notify::new());
-                    let second = Box::pin(self.in_turn(others, &unheard, &call));
+                    let second = Box::pin(self.try_in_order(others, &unheard, &call));
                     hedged((&self.entry.pace, hedge), &begun, self.entry.lost(), first, second).await
                 }
                 _ => first.await,
             }
         };
-        let answer = async {
+        let response = async {
             tokio::select! {
-                answer = ask => answer,
+                response = ask => response,
                 reason = self.entry.away() => Err(self.unreachable(&reason)),
             }
         };
         if self.options.completeness != Completeness::Partial {
-            return answer.await;
+            return response.await;
         }
-        let late = |_| self.error(ErrorKind::Timeout, &format!("no answer within {:?}", self.patience));
-        tokio::time::timeout(self.patience, answer).await.map_err(late)?
+        let late = |_| self.error(ErrorKind::Timeout, &format!("no answer within {:?}", self.timeout));
+        tokio::time::timeout(self.timeout, response).await.map_err(late)?
     }
 
-    /// Asks what has changed; `None` without an answer in time.
+    /// Asks what has changed; `None` without a response in time.
     pub(crate) async fn ask_for_changes(&self, request: ChangesRequest) -> Option<ChangesResponse> {
         let call = |mut client: RemoteClient| {
             let request = request.clone();
             async move { Ok::<_, CallError>(client.changes(request).await?.into_inner()) }
         };
-        let asked = self.usage.timed(self.ask(HedgePolicy::WhenLost, call));
-        let answer = tokio::time::timeout(CHANGES_PATIENCE, asked).await.ok()?.ok()?;
-        self.marked_versions.lock().extend(answer.now.iter().map(|mark| (mark.uuid.clone(), mark.version)));
-        Some(answer)
+        let pending = self.usage.timed(self.ask(HedgePolicy::WhenLost, call));
+        let response = tokio::time::timeout(CHANGES_TIMEOUT, pending).await.ok()?.ok()?;
+        self.marked_versions.lock().extend(response.now.iter().map(|mark| (mark.uuid.clone(), mark.version)));
+        Some(response)
     }
 
     /// Selects from some of the entry's clusters.
@@ -307,11 +307,11 @@ impl RemoteQuerier {
 
     async fn read(
         &self,
-        answer: Response<Streaming<SelectPart>>,
+        response: Response<Streaming<SelectPart>>,
         request: &SelectRequest,
         memory: &QueryMemory,
     ) -> Result<PartSet, CallError> {
-        let mut parts = answer.into_inner();
+        let mut parts = response.into_inner();
         let warnings = self.release_warning().into_iter().collect();
         let mut set = PartSet { series: Vec::new(), warnings, memory: memory.empty(), coarse: None };
         let refused = |error: MemoryError| CallError::Local(error.into());

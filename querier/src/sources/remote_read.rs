@@ -14,7 +14,7 @@ use storage::{
 
 use super::{
     KnownCluster, Listed, Prospect, Selection, SeriesList, SeriesOrigin, Source, SourceChanges,
-    SourceDivision, SourceSeries, no_cardinality,
+    SourcePartition, SourceSeries, no_cardinality,
 };
 
 /// All servers, as one query reads them.
@@ -91,7 +91,7 @@ impl Source for RemoteReadSource {
         None
     }
 
-    fn shard_divisions(&self, _: &[SelectRequest]) -> Vec<SeriesPartition> {
+    fn shard_partitions(&self, _: &[SelectRequest]) -> Vec<SeriesPartition> {
         Vec::new()
     }
 
@@ -103,7 +103,7 @@ impl Source for RemoteReadSource {
         Vec::new()
     }
 
-    fn division(self: Arc<Self>, _selects: &[SelectRequest]) -> Option<SourceDivision> {
+    fn partition(self: Arc<Self>, _selects: &[SelectRequest]) -> Option<SourcePartition> {
         None
     }
 

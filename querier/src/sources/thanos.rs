@@ -12,7 +12,7 @@ use storage::{
 
 use super::thanos_stores::QueriedStores;
 use super::{
-    KnownCluster, Listed, Prospect, Selection, Source, SourceChanges, SourceDivision, SourceSeries,
+    KnownCluster, Listed, Prospect, Selection, Source, SourceChanges, SourcePartition, SourceSeries,
     no_cardinality,
 };
 
@@ -31,7 +31,7 @@ impl Source for QueriedStores {
     }
 
     fn prospect(&self, wanted: &Selection) -> Prospect {
-        // Hidden history is not read, but the answer must warn of it.
+        // Hidden history is not read, but the response must warn of it.
         let is_concerned = self.are_asked(wanted) || !self.hidden_history(wanted).is_empty();
         if is_concerned { Prospect::Likely } else { Prospect::Excluded }
     }
@@ -76,7 +76,7 @@ impl Source for QueriedStores {
         None
     }
 
-    fn shard_divisions(&self, _: &[SelectRequest]) -> Vec<SeriesPartition> {
+    fn shard_partitions(&self, _: &[SelectRequest]) -> Vec<SeriesPartition> {
         Vec::new()
     }
 
@@ -88,8 +88,8 @@ impl Source for QueriedStores {
         Vec::new()
     }
 
-    fn division(self: Arc<Self>, selects: &[SelectRequest]) -> Option<SourceDivision> {
-        Some(SourceDivision { label_sets: self.apart_from_norn(selects)?, evaluator: None })
+    fn partition(self: Arc<Self>, selects: &[SelectRequest]) -> Option<SourcePartition> {
+        Some(SourcePartition { label_sets: self.apart_from_norn(selects)?, evaluator: None })
     }
 
     fn report(&self, selects: &[SelectRequest]) -> Vec<ClusterRead> {

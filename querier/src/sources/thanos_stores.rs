@@ -1,7 +1,7 @@
 //! Thanos stores that queries read alongside Norn's clusters: sidecars, receivers, store gateways, and Queriers over them.
 //!
 //! 1. [`FollowedSource`] follows an entry of `norn.global.thanos`: where its stores are, and what each has (`endpoint`).
-//! 2. [`QueriedStores`] decides what one query uses of them (`queried`). A cluster that Norn holds is dropped from their answers, or
+//! 2. [`QueriedStores`] decides what one query uses of them (`queried`). A cluster that Norn holds is dropped from their responses, or
 //!    cut off at the time from which Norn holds it ([`HeldCluster`]), so that nothing is counted twice.
 //! 3. A selector is sent to the stores that may have matching data (`select`). Replicas become one series by Thanos's own rule,
 //!    so that a query gives the same result in Norn and Thanos (`samples`, `selection::merge_replicas`). `lists` asks for labels.
@@ -35,17 +35,17 @@ pub(crate) struct ThanosStores {
 }
 
 impl ThanosStores {
-    /// Follows the sources of the configuration. A query that may be partial waits `patience` for a store.
+    /// Follows the sources of the configuration. A query that may be partial waits `timeout` for a store.
     ///
     /// # Errors
     /// A message that names the source and the certificate that is invalid.
     pub(crate) fn new(
         context: &ServiceContext,
         config: &GlobalConfig,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Self, String> {
         let follow = |config: &ThanosSource| {
-            let source = Arc::new(FollowedSource::new(context, config.clone(), patience)?);
+            let source = Arc::new(FollowedSource::new(context, config.clone(), timeout)?);
             let following = Arc::clone(&source).follow(context.shutdown());
             context.spawn(format!("thanos {}", config.name), following);
             Ok(source)
@@ -94,9 +94,9 @@ impl ThanosStores {
     pub(crate) fn queried(
         &self,
         held: Arc<[HeldCluster]>,
-        reach: &ReadScope,
+        scope: &ReadScope,
         admission: QueryAdmission,
     ) -> QueriedStores {
-        QueriedStores::new(&self.sources, held, reach, admission)
+        QueriedStores::new(&self.sources, held, scope, admission)
     }
 }

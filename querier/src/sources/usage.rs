@@ -13,15 +13,15 @@ pub(crate) struct ClusterUsage {
 }
 
 impl ClusterUsage {
-    /// Waits for an answer, and records when it arrived.
-    pub(crate) async fn timed<T>(&self, answer: impl Future<Output = T>) -> T {
+    /// Waits for a response, and records when it arrived.
+    pub(crate) async fn timed<T>(&self, response: impl Future<Output = T>) -> T {
         let began = self.began.get_or_init(Instant::now);
-        let answer = answer.await;
+        let response = response.await;
         self.took_micros.fetch_max(began.elapsed().as_micros() as u64, Ordering::Relaxed);
-        answer
+        response
     }
 
-    /// Records that a part of an answer arrived.
+    /// Records that a part of a response arrived.
     pub(crate) fn received(&self, bytes: usize) {
         self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
@@ -35,7 +35,7 @@ impl ClusterUsage {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Returns the time from the first request to the last answer.
+    /// Returns the time from the first request to the last response.
     pub(crate) fn took(&self) -> Duration {
         Duration::from_micros(self.took_micros.load(Ordering::Relaxed))
     }

@@ -124,7 +124,7 @@ impl FollowedEntry {
         self.status.clone()
     }
 
-    /// Returns a client for a querier, which notifies when an answer begins.
+    /// Returns a client for a querier, which notifies when a response begins.
     pub(crate) fn client(
         &self,
         address: &str,
@@ -203,14 +203,14 @@ impl EntryFollower {
 
     /// Resolves the queriers' addresses and returns the errors. A name that fails to resolve keeps its last addresses.
     async fn look_up(&self) -> Vec<String> {
-        let (found, faults) = look_up(&self.config.addresses).await;
-        if faults.is_empty() || self.status.borrow().addresses.is_empty() {
+        let (found, errors) = look_up(&self.config.addresses).await;
+        if errors.is_empty() || self.status.borrow().addresses.is_empty() {
             self.status.send_if_modified(|status| {
                 status.addresses = Arc::new(found);
                 false
             });
         }
-        faults
+        errors
     }
 
     /// Resolves names periodically, so that other queriers are known when the watched one fails.
@@ -233,22 +233,22 @@ impl EntryFollower {
         let late = |_| "no answer in time".to_owned();
         let reported = |status: tonic::Status| status.message().to_owned();
         let stream = tokio::time::timeout(FIRST_WORD_MAX, client.watch(WatchRequest {})).await;
-        let mut stream = match stream.map_err(late).and_then(|answer| answer.map_err(reported)) {
+        let mut stream = match stream.map_err(late).and_then(|response| response.map_err(reported)) {
             Ok(stream) => stream.into_inner(),
             Err(reason) => return (false, reason),
         };
-        let mut patience = FIRST_WORD_MAX;
+        let mut timeout = FIRST_WORD_MAX;
         let mut has_heard = false;
         let mut measured_at: Option<Instant> = None;
         loop {
-            let next = match tokio::time::timeout(patience, stream.message()).await {
+            let next = match tokio::time::timeout(timeout, stream.message()).await {
                 Ok(Ok(Some(next))) => next,
                 Ok(Ok(None)) => return (has_heard, "it stopped".to_owned()),
                 Ok(Err(status)) => return (has_heard, status.message().to_owned()),
-                Err(_) => return (has_heard, format!("silent for {} s", patience.as_secs())),
+                Err(_) => return (has_heard, format!("silent for {} s", timeout.as_secs())),
             };
             self.heard(address, next);
-            (patience, has_heard) = (SILENCE_MAX, true);
+            (timeout, has_heard) = (SILENCE_MAX, true);
             if measured_at.is_none_or(|measured_at| measured_at.elapsed() >= MEASURE_INTERVAL) {
                 self.measure(&mut client).await;
                 measured_at = Some(Instant::now());
@@ -258,10 +258,10 @@ impl EntryFollower {
 
     /// Measures the round trip: the connection is already open, and a querier begins to answer a watcher at once.
     async fn measure(&self, client: &mut ClustersClient<Channel>) {
-        let asked_at = Instant::now();
+        let requested_at = Instant::now();
         if let Ok(Ok(_)) = tokio::time::timeout(ROUND_TRIP_MAX, client.watch(WatchRequest {})).await {
             self.status.send_if_modified(|status| {
-                status.round_trip = Some(asked_at.elapsed());
+                status.round_trip = Some(requested_at.elapsed());
                 false
             });
         }
@@ -291,10 +291,10 @@ impl EntryFollower {
             }
             status.health = EntryHealth::Live;
             status.heard_at = Some(Instant::now());
-            let place = status.addresses.iter().position(|known| known == address);
-            if let Some(place) = place.filter(|place| *place > 0) {
+            let position = status.addresses.iter().position(|known| known == address);
+            if let Some(position) = position.filter(|position| *position > 0) {
                 // From now on this one is asked first.
-                Arc::make_mut(&mut status.addresses).rotate_left(place);
+                Arc::make_mut(&mut status.addresses).rotate_left(position);
             }
             if !announcement.unchanged {
                 let clusters: Vec<_> = announcement.clusters.into_iter().map(KnownCluster::from).collect();
@@ -310,7 +310,7 @@ impl EntryFollower {
 /// Resolves configured addresses; returns every `host:port` found, and an error for each name that failed.
 pub(crate) async fn look_up(addresses: &[ClusterAddress]) -> (Vec<String>, Vec<String>) {
     let mut found = Vec::new();
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     for address in addresses {
         let looked_up = match address {
             ClusterAddress::Fixed(address) => Ok(vec![address.clone()]),
@@ -321,11 +321,11 @@ pub(crate) async fn look_up(addresses: &[ClusterAddress]) -> (Vec<String>, Vec<S
         };
         match looked_up {
             Ok(addresses) => found.extend(addresses),
-            Err(fault) => faults.push(fault),
+            Err(failure) => errors.push(failure),
         }
     }
     found.dedup();
-    (found, faults)
+    (found, errors)
 }
 
 async fn in_time<T>(look_up: impl Future<Output = Result<T, String>>) -> Result<T, String> {

@@ -11,7 +11,7 @@ use storage::StorageError;
 use crate::fleet::select::in_time;
 use crate::local::view::ClusterView;
 
-/// Each shard is asked for this multiple of the wanted values, so that a value that is large overall is in every answer.
+/// Each shard is asked for this multiple of the wanted values, so that a value that is large overall is in every response.
 const VALUES_FACTOR: usize = 4;
 /// How many metrics and labels are reported per value.
 const NAMES_MAX: usize = 5;
@@ -37,17 +37,17 @@ pub(crate) async fn ask(view: &ClusterView, values_max: usize) -> Result<SeriesL
         let values_max = (values_max * VALUES_FACTOR) as u64;
         let request = LimitUseRequest { scope: Some(scope), values_max };
         async move {
-            let mut answer = in_time(client.limit_use(request)).await?.into_inner();
-            let served = std::mem::take(&mut answer.served);
-            Ok((answer, served))
+            let mut response = in_time(client.limit_use(request)).await?.into_inner();
+            let served = std::mem::take(&mut response.served);
+            Ok((response, served))
         }
     };
-    let answer = view.fleet.ask(view.options(), &view.all_heads()?, call).await;
-    let answers = view.settle(answer).await?;
-    found.warnings = answers.warnings;
-    found.series = answers.parts.iter().map(|part| part.series).sum();
-    found.is_total_reached = answers.parts.iter().any(|part| part.is_total_reached);
-    found.values = merge(answers.parts, values_max);
+    let response = view.fleet.ask(view.options(), &view.all_heads()?, call).await;
+    let responses = view.settle(response).await?;
+    found.warnings = responses.warnings;
+    found.series = responses.parts.iter().map(|part| part.series).sum();
+    found.is_total_reached = responses.parts.iter().any(|part| part.is_total_reached);
+    found.values = merge(responses.parts, values_max);
     found.values.iter_mut().for_each(|value| value.limit = limits.for_value(&value.value));
     Ok(found)
 }

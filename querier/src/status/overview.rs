@@ -90,18 +90,18 @@ struct IngesterReports {
 
 async fn ask(connector: &Connector, ingester: &ClusterMember) -> Result<StatusResponse, String> {
     let mut client = ControlClient::new(connector.channel(&ingester.grpc_address)?);
-    let answer = tokio::time::timeout(RESPONSE_TIMEOUT, client.status(StatusRequest {})).await;
-    let answer = answer.map_err(|_| format!("no answer within {} s", RESPONSE_TIMEOUT.as_secs()))?;
-    Ok(answer.map_err(|status| status.message().to_owned())?.into_inner())
+    let response = tokio::time::timeout(RESPONSE_TIMEOUT, client.status(StatusRequest {})).await;
+    let response = response.map_err(|_| format!("no answer within {} s", RESPONSE_TIMEOUT.as_secs()))?;
+    Ok(response.map_err(|status| status.message().to_owned())?.into_inner())
 }
 
 /// Asks all live ingesters.
 async fn ask_all(state: &ControlState, connector: &Connector) -> IngesterReports {
     let ingesters: Vec<&ClusterMember> = state.live(MemberRole::Ingester).collect();
-    let answers = join_all(ingesters.iter().map(|ingester| ask(connector, ingester))).await;
+    let responses = join_all(ingesters.iter().map(|ingester| ask(connector, ingester))).await;
     let mut reported = IngesterReports::default();
-    for (ingester, answer) in ingesters.into_iter().zip(answers) {
-        match answer {
+    for (ingester, response) in ingesters.into_iter().zip(responses) {
+        match response {
             Ok(status) => {
                 let of_node = |group: GroupStatus| ((group.group, ingester.node), raft(group));
                 reported.replicas.extend(status.groups.into_iter().map(of_node));
@@ -114,8 +114,8 @@ async fn ask_all(state: &ControlState, connector: &Connector) -> IngesterReports
                 }
             }
             Err(reason) => {
-                let place = format!("ingester {} at {}", ingester.name, ingester.grpc_address);
-                reported.warnings.push(format!("{place} does not report its replicas: {reason}"));
+                let location = format!("ingester {} at {}", ingester.name, ingester.grpc_address);
+                reported.warnings.push(format!("{location} does not report its replicas: {reason}"));
             }
         }
     }

@@ -48,11 +48,11 @@ impl ChosenClusters {
         call: fn(RemoteClient, W) -> PendingList,
     ) -> Result<Vec<(M, Vec<String>)>, StorageError> {
         check_names(self.unknown.as_deref())?;
-        let mut asked = Vec::with_capacity(self.remotes.len());
+        let mut calls = Vec::with_capacity(self.remotes.len());
         for remote in &self.remotes {
-            asked.push(list_or_warning(remote, request(remote.scope()), call));
+            calls.push(list_or_warning(remote, request(remote.scope()), call));
         }
-        try_join_all(asked).await
+        try_join_all(calls).await
     }
 
     /// Returns the rule groups of remote clusters in wire format, and warnings for missing ones.
@@ -97,7 +97,7 @@ async fn list_or_warning<W: Clone + Send + Sync, M: PackableMessage>(
         Err(error) if ReadKind::List.excuses(remote.options.completeness, &error) => {
             Ok((M::default(), vec![partial_warning(&error)]))
         }
-        answer => answer,
+        response => response,
     }
 }
 

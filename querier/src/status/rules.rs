@@ -45,21 +45,21 @@ impl RulersPort {
     pub(crate) async fn reported(&self, alerts: AlertList) -> (Vec<wire::Group>, Vec<String>) {
         let state = self.session.state();
         let rulers: Vec<&ClusterMember> = state.live(MemberRole::Ruler).collect();
-        let answers = join_all(rulers.iter().map(|ruler| self.ask(ruler, alerts))).await;
+        let responses = join_all(rulers.iter().map(|ruler| self.ask(ruler, alerts))).await;
         let mut groups: Vec<wire::Group> = Vec::new();
         let mut warnings = Vec::new();
-        for (ruler, answer) in rulers.into_iter().zip(answers) {
-            match answer {
-                Ok(answer) => groups.extend(answer.groups),
+        for (ruler, response) in rulers.into_iter().zip(responses) {
+            match response {
+                Ok(response) => groups.extend(response.groups),
                 Err(reason) => warnings.push(missing(ruler, &reason)),
             }
         }
         // The ruler that evaluates a group knows its state. The order is Prometheus's.
-        let mut places: HashMap<(String, String), usize> = HashMap::new();
+        let mut indexes: HashMap<(String, String), usize> = HashMap::new();
         let mut found: Vec<wire::Group> = Vec::new();
         for group in groups {
-            let place = *places.entry((group.file.clone(), group.name.clone())).or_insert(found.len());
-            match found.get_mut(place) {
+            let index = *indexes.entry((group.file.clone(), group.name.clone())).or_insert(found.len());
+            match found.get_mut(index) {
                 Some(known) if group.held => *known = group,
                 Some(_) => {}
                 None => found.push(group),
@@ -80,15 +80,15 @@ impl RulesSource for RulersPort {
     async fn alertmanagers(&self) -> Result<Alertmanagers, StorageError> {
         let state = self.session.state();
         let rulers: Vec<&ClusterMember> = state.live(MemberRole::Ruler).collect();
-        let answers = join_all(rulers.iter().map(|ruler| self.ask_alertmanagers(ruler))).await;
+        let responses = join_all(rulers.iter().map(|ruler| self.ask_alertmanagers(ruler))).await;
         let mut active = BTreeSet::new();
         let mut dropped = BTreeSet::new();
         let mut warnings = Vec::new();
-        for (ruler, answer) in rulers.into_iter().zip(answers) {
-            match answer {
-                Ok(answer) => {
-                    active.extend(answer.active);
-                    dropped.extend(answer.dropped);
+        for (ruler, response) in rulers.into_iter().zip(responses) {
+            match response {
+                Ok(response) => {
+                    active.extend(response.active);
+                    dropped.extend(response.dropped);
                 }
                 Err(reason) => warnings.push(missing(ruler, &reason)),
             }

@@ -43,16 +43,17 @@ impl ScrapersPort {
     }
 }
 
-/// Returns the answer of a scraper or ruler, or why there is none.
-pub(crate) fn reported<T>(answer: Result<Result<Response<T>, Status>, Elapsed>) -> Result<T, String> {
-    let answer = answer.map_err(|_| format!("no answer within {} seconds", RESPONSE_TIMEOUT.as_secs()))?;
-    answer.map(Response::into_inner).map_err(|status| status.message().to_owned())
+/// Returns the response of a scraper or ruler, or why there is none.
+pub(crate) fn reported<T>(response: Result<Result<Response<T>, Status>, Elapsed>) -> Result<T, String> {
+    let response =
+        response.map_err(|_| format!("no answer within {} seconds", RESPONSE_TIMEOUT.as_secs()))?;
+    response.map(Response::into_inner).map_err(|status| status.message().to_owned())
 }
 
-/// Returns the warning that a member's part of an answer is missing.
+/// Returns the warning that a member's part of a response is missing.
 pub(crate) fn missing(member: &ClusterMember, reason: &str) -> String {
-    let place = format!("{} {} at {}", member.role, member.name, member.grpc_address);
-    format!("partial result: {place} does not answer: {reason}")
+    let location = format!("{} {} at {}", member.role, member.name, member.grpc_address);
+    format!("partial result: {location} does not answer: {reason}")
 }
 
 impl ScrapersPort {
@@ -60,14 +61,14 @@ impl ScrapersPort {
     pub(crate) async fn reported(&self) -> (TargetsResponse, Vec<String>) {
         let state = self.session.state();
         let scrapers: Vec<&ClusterMember> = state.live(MemberRole::Scraper).collect();
-        let answers = join_all(scrapers.iter().map(|scraper| self.ask(scraper))).await;
+        let responses = join_all(scrapers.iter().map(|scraper| self.ask(scraper))).await;
         let mut targets = TargetsResponse::default();
         let mut warnings = Vec::new();
-        for (scraper, answer) in scrapers.into_iter().zip(answers) {
-            match answer {
-                Ok(answer) => {
-                    targets.active.extend(answer.active);
-                    targets.dropped.extend(answer.dropped);
+        for (scraper, response) in scrapers.into_iter().zip(responses) {
+            match response {
+                Ok(response) => {
+                    targets.active.extend(response.active);
+                    targets.dropped.extend(response.dropped);
                 }
                 Err(reason) => warnings.push(missing(scraper, &reason)),
             }
@@ -119,14 +120,14 @@ impl TargetsSource for ScrapersPort {
         let scrapers: Vec<&ClusterMember> = state.live(MemberRole::Scraper).collect();
         let ask = async |scraper: &ClusterMember| {
             let mut client = self.client(scraper)?;
-            let answer = tokio::time::timeout(RESPONSE_TIMEOUT, client.metadata(request.clone())).await;
-            reported(answer)
+            let response = tokio::time::timeout(RESPONSE_TIMEOUT, client.metadata(request.clone())).await;
+            reported(response)
         };
-        let answers = join_all(scrapers.iter().map(|scraper| ask(scraper))).await;
+        let responses = join_all(scrapers.iter().map(|scraper| ask(scraper))).await;
         let mut found = TargetsMetadata::default();
-        for (scraper, answer) in scrapers.into_iter().zip(answers) {
-            match answer {
-                Ok(answer) => found.entries.extend(answer.entries.into_iter().map(target_metadata)),
+        for (scraper, response) in scrapers.into_iter().zip(responses) {
+            match response {
+                Ok(response) => found.entries.extend(response.entries.into_iter().map(target_metadata)),
                 Err(reason) => found.warnings.push(missing(scraper, &reason)),
             }
         }
@@ -153,12 +154,12 @@ impl TargetsSource for ScrapersPort {
                 }
             };
             match tokio::time::timeout(RESPONSE_TIMEOUT, client.relabel_steps(request.clone())).await {
-                Ok(Ok(answer)) => return Ok(answer.into_inner().steps.into_iter().map(step).collect()),
+                Ok(Ok(response)) => return Ok(response.into_inner().steps.into_iter().map(step).collect()),
                 Ok(Err(status)) if status.code() == Code::NotFound => {
                     return Err(StorageError::new(ErrorKind::NotFound, status.message()));
                 }
-                answer => {
-                    let reason = reported(answer).err().unwrap_or_default();
+                response => {
+                    let reason = reported(response).err().unwrap_or_default();
                     last = StorageError::new(ErrorKind::Unavailable, missing(scraper, &reason));
                 }
             }

@@ -1,4 +1,4 @@
-//! Sends what this querier saw read to the control group, and reads the book from there.
+//! Sends what this querier saw read to the control group, and reads the state from there.
 
 use std::convert::Infallible;
 use std::sync::Arc;

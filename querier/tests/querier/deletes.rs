@@ -80,17 +80,16 @@ async fn a_delete_is_acknowledged_when_all_know_of_it() {
     cluster
         .connector
         .serve_in_process("ingester-2", Routes::new(IngestServer::from_arc(Arc::clone(&leader))));
-    let (asked, mut was_asked) = watch::channel(None);
+    let (requested, mut was_requested) = watch::channel(None);
     let (go, lets_go) = watch::channel(false);
-    cluster.connector.serve_in_process(
-        "querier-1",
-        Routes::new(QueryServer::new(OtherQuerier { requested: asked, lets_go })),
-    );
+    cluster
+        .connector
+        .serve_in_process("querier-1", Routes::new(QueryServer::new(OtherQuerier { requested, lets_go })));
     cluster.control.add_member(MemberRole::Querier, "querier-1", "querier-1");
     cluster.control.apply(block(7, 1, 0, 100_000));
     cluster.settle().await;
-    let (answer, ()) = tokio::join!(cluster.post(DELETE), async {
-        let version = *was_asked.wait_for(Option::is_some).await.expect("it is asked");
+    let (response, ()) = tokio::join!(cluster.post(DELETE), async {
+        let version = *was_requested.wait_for(Option::is_some).await.expect("it is asked");
         let state = cluster.session.state();
         let noted: Vec<String> =
             state.catalogue.deletes().map(|request| request.order.id.to_string()).collect();
@@ -98,7 +97,7 @@ async fn a_delete_is_acknowledged_when_all_know_of_it() {
         assert!(version >= Some(state.version), "{version:?}");
         go.send_replace(true);
     });
-    assert_eq!(answer, (204, String::new()));
+    assert_eq!(response, (204, String::new()));
     let taken = leader.taken.lock().expect("not poisoned").clone();
     let mut shards: Vec<u32> = taken.iter().map(|(shard, _)| *shard).collect();
     shards.sort_unstable();

@@ -1,4 +1,4 @@
-//! The querier against a cluster in this process: which peers are asked for what, how the answers are merged, and what is
+//! The querier against a cluster in this process: which peers are asked for what, how the responses are merged, and what is
 //! reported when a peer does not answer.
 
 mod overview;
@@ -49,11 +49,11 @@ async fn two_shards(
 }
 
 fn impatient() -> QuerierConfig {
-    QuerierConfig { leader_patience: Duration::ZERO, ..QuerierConfig::default() }
+    QuerierConfig { leader_timeout: Duration::ZERO, ..QuerierConfig::default() }
 }
 
 #[tokio::test]
-async fn the_seam_between_head_and_block_does_not_show() {
+async fn the_boundary_between_head_and_block_does_not_show() {
     let (cluster, ingester, gateway) = two_shards(&[], QuerierConfig::default()).await;
     let data = cluster
         .data("query_range?query=count_over_time(up[30s])&start=90&end=110&step=10&pushdown=false")
@@ -63,13 +63,13 @@ async fn the_seam_between_head_and_block_does_not_show() {
         {"metric": {"job": "b"}, "values": [[90, "1"], [100, "1"], [110, "2"]]},
     ]);
     assert_eq!(data, json!({"resultType": "matrix", "result": expected}));
-    let mut asked = ingester.take_asked();
-    asked.sort();
-    assert_eq!(asked, [format!("shard 1 from {}", 100_000), format!("shard 2 from {}", i64::MIN)]);
-    assert_eq!(gateway.take_asked(), ["blocks 1"]);
+    let mut requested = ingester.take_requested();
+    requested.sort();
+    assert_eq!(requested, [format!("shard 1 from {}", 100_000), format!("shard 2 from {}", i64::MIN)]);
+    assert_eq!(gateway.take_requested(), ["blocks 1"]);
     // Nothing of this range is in the first shard's head.
     cluster.data("query?query=up[5s]&time=90").await;
-    assert_eq!(ingester.take_asked(), [format!("shard 2 from {}", i64::MIN)]);
+    assert_eq!(ingester.take_requested(), [format!("shard 2 from {}", i64::MIN)]);
 }
 
 #[tokio::test]
@@ -117,9 +117,9 @@ async fn leaders_are_followed_and_remembered() {
         cluster.data("query?query=sum(up)&time=1&pushdown=false").await["result"][0]["value"],
         json!([1, "1"])
     );
-    assert_eq!(follower.take_asked().len(), 2);
+    assert_eq!(follower.take_requested().len(), 2);
     cluster.data("query?query=sum(up)&time=1&pushdown=false").await;
-    assert_eq!(follower.take_asked(), Vec::<String>::new());
+    assert_eq!(follower.take_requested(), Vec::<String>::new());
     // The leader goes, comes back after an election, and the query waits for it.
     leader.fail_once(Status::unavailable("electing"));
     leader.fail_once(Status::unavailable("electing"));
@@ -203,7 +203,7 @@ async fn a_block_that_one_gateway_finds_damaged_is_read_by_another() {
     let (code, body) = cluster.fetch(alone).await;
     assert_eq!(code, 500, "{body}");
     assert!(body["error"].as_str().unwrap().contains("object x is corrupt: footer"), "{body}");
-    assert_eq!(first.take_asked().len(), 1, "it is not asked twice");
+    assert_eq!(first.take_requested().len(), 1, "it is not asked twice");
 
     let second = Arc::new(TestPeer::default());
     *second.blocks.lock() = first.blocks.lock().clone();
@@ -234,9 +234,9 @@ async fn a_query_whose_catalogue_is_too_old_starts_again_with_a_newer_one() {
     }));
     let data = cluster.data("query?query=sum(count_over_time(up[1m]))&time=110").await;
     assert_eq!(data["result"][0]["value"], json!([110, "6"]));
-    let asked = ingester.take_asked();
-    assert!(asked.contains(&format!("shard 2 from {}", i64::MIN)), "{asked:?}");
-    assert!(asked.contains(&"shard 2 from 100000".to_owned()), "{asked:?}");
+    let requested = ingester.take_requested();
+    assert!(requested.contains(&format!("shard 2 from {}", i64::MIN)), "{requested:?}");
+    assert!(requested.contains(&"shard 2 from 100000".to_owned()), "{requested:?}");
 }
 
 #[tokio::test]
@@ -284,7 +284,7 @@ async fn series_are_counted_over_all_who_evaluate() {
             let part = PeerPart::from_series(&[(shard_label, samples)]);
             ingester.shards.lock().get_mut(&shard).unwrap().series.extend(part.series);
         }
-        // Two series of `up`, one of which has samples on both sides of a seam; three of `two`, two of them in one place.
+        // Two series of `up`, one of which has samples on both sides of a boundary; three of `two`, two of them in one place.
         for (query, series, times) in [
             ("sum(last_over_time(up[5s]))", 2, "start=110&end=112&step=1"),
             ("sum(up)", 2, "start=80&end=120&step=4"),
@@ -318,7 +318,7 @@ async fn peers_stop_when_the_caller_goes_away() {
     let (sender, mut events) = tokio::sync::mpsc::unbounded_channel();
     *ingester.endless.lock() = Some(sender);
     let cluster = Arc::new(cluster);
-    // One is read here, since it spans a seam; one is pushed down; one comes from a rule.
+    // One is read here, since it spans a boundary; one is pushed down; one comes from a rule.
     for (query, of_a_rule) in [("up", false), ("sum(last_over_time(up[5s]))", false), ("up", true)] {
         let asking = Arc::clone(&cluster);
         let mut client = client.clone();
@@ -391,15 +391,15 @@ async fn other_roles_query_over_grpc() {
     let mut ask = async |query: &str| {
         let request =
             InstantRequest { query: query.to_owned(), time_ms: 110_000, ..InstantRequest::default() };
-        client.instant(request).await.map(|answer| answer.into_inner().samples)
+        client.instant(request).await.map(|response| response.into_inner().samples)
     };
     let samples = ask("up").await.unwrap();
-    let shown: Vec<_> = samples
+    let displayed: Vec<_> = samples
         .iter()
         .map(|s| (model::LabelSet::from_bytes(&s.labels).unwrap().to_string(), s.time_ms, s.value))
         .collect();
     let expected = |job: &str, value| (format!("up{{cluster=\"eu\", job=\"{job}\"}}"), 110_000, value);
-    assert_eq!(shown, [expected("a", 4.0), expected("b", 6.0)], "templates need the external labels");
+    assert_eq!(displayed, [expected("a", 4.0), expected("b", 6.0)], "templates need the external labels");
     assert_eq!(ask("1 + 1").await.unwrap()[0].value, 2.0);
     assert_eq!(ask("up[5m]").await.unwrap_err().code(), tonic::Code::InvalidArgument);
     assert_eq!(ask("up{").await.unwrap_err().code(), tonic::Code::InvalidArgument);

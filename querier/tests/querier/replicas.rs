@@ -1,11 +1,11 @@
-//! Which replica of a shard answers when the leader does not, and what the answer says of it.
+//! Which replica of a shard answers when the leader does not, and what the response says of it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::support::TestCluster;
-use crate::support::peer::{PeerPart, ReplicaStanding, TestPeer};
+use crate::support::peer::{PeerPart, ReplicaStatus, TestPeer};
 use cluster::{ControlCommand, DeleteId, DeleteOrder, MatcherText, ShardDelete};
 use model::{ShardId, TimestampMs};
 use proto::query::InstantRequest;
@@ -21,7 +21,7 @@ const QUERIES: [&str; 2] =
 
 /// Two shards with a leader that is down and a follower in the given state; the first has a series.
 async fn without_leader(
-    standing: ReplicaStanding,
+    status: ReplicaStatus,
     config: QuerierConfig,
 ) -> (TestCluster, Arc<TestPeer>, Arc<TestPeer>) {
     let cluster = TestCluster::found(config, &[("cluster", "eu")]).await;
@@ -29,22 +29,22 @@ async fn without_leader(
     let peer = || TestPeer::default().with_shard(1, up.clone()).with_shard(2, PeerPart::default());
     let leader = Arc::new(peer());
     let follower = Arc::new(peer());
-    *leader.standing.lock() = ReplicaStanding { node: 1, applied_index: 10, ..ReplicaStanding::default() };
+    *leader.status.lock() = ReplicaStatus { node: 1, applied_index: 10, ..ReplicaStatus::default() };
     *leader.down.lock() = Some(Status::unavailable("killed"));
-    *follower.standing.lock() = ReplicaStanding { node: 2, applied_index: 10, ..standing };
+    *follower.status.lock() = ReplicaStatus { node: 2, applied_index: 10, ..status };
     cluster.serve("ingester-1", &leader);
     cluster.serve("ingester-2", &follower);
     cluster.settle().await;
     (cluster, leader, follower)
 }
 
-fn stale(age_ms: u64) -> ReplicaStanding {
-    ReplicaStanding { how: How::Stale, age_ms, ..ReplicaStanding::default() }
+fn stale(age_ms: u64) -> ReplicaStatus {
+    ReplicaStatus { how: How::Stale, age_ms, ..ReplicaStatus::default() }
 }
 
 /// Waits for no election.
 fn impatient() -> QuerierConfig {
-    QuerierConfig { leader_patience: Duration::ZERO, ..QuerierConfig::default() }
+    QuerierConfig { leader_timeout: Duration::ZERO, ..QuerierConfig::default() }
 }
 
 /// Returns how shards were read by the statistics: replica, what it was, and how many seconds may be missing.
@@ -60,8 +60,8 @@ fn row(shard: &Value) -> (&str, &str, f64) {
 
 #[tokio::test]
 async fn a_follower_that_makes_sure_answers_exactly() {
-    let standing = ReplicaStanding { how: How::Follower, ..ReplicaStanding::default() };
-    let (cluster, leader, _) = without_leader(standing, QuerierConfig::default()).await;
+    let replica_status = ReplicaStatus { how: How::Follower, ..ReplicaStatus::default() };
+    let (cluster, leader, _) = without_leader(replica_status, QuerierConfig::default()).await;
     for query in QUERIES {
         let (status, body) = cluster.fetch(query).await;
         assert_eq!((status, &body["data"]["result"][0]["value"]), (200, &json!([1, "3"])), "{body}");
@@ -128,7 +128,7 @@ async fn a_query_waits_for_an_election_before_it_takes_stale_data() {
         Box::new(|| None) as Box<_>,
         Box::new(|| None) as Box<_>,
         Box::new(move || {
-            elected.standing.lock().how = How::Leader;
+            elected.status.lock().how = How::Leader;
             None
         }) as Box<_>,
     ]);
@@ -142,7 +142,7 @@ async fn no_read_falls_behind_an_earlier_one_or_a_delete() {
     let path = "label/cluster/values";
     for (applied_index, status) in [(9, 503), (10, 200)] {
         let (cluster, leader, follower) = without_leader(stale(1), impatient()).await;
-        follower.standing.lock().applied_index = applied_index;
+        follower.status.lock().applied_index = applied_index;
         *leader.down.lock() = None;
         let killed = || Some(Status::unavailable("killed"));
         leader.faults.lock().extend([Box::new(|| None) as Box<_>, Box::new(|| None) as Box<_>]);
@@ -174,26 +174,26 @@ async fn no_read_falls_behind_an_earlier_one_or_a_delete() {
     });
     cluster.settle().await;
     assert_eq!(cluster.fetch(QUERIES[0]).await.0, 503, "its head may still show what was deleted");
-    follower.standing.lock().applied_index = 11;
+    follower.status.lock().applied_index = 11;
     assert_eq!(cluster.fetch(QUERIES[0]).await.0, 200);
 }
 
 #[tokio::test]
 async fn a_silent_leader_is_not_waited_for_alone() {
-    let standing = ReplicaStanding { how: How::Follower, ..ReplicaStanding::default() };
-    let (cluster, leader, follower) = without_leader(standing, QuerierConfig::default()).await;
+    let status = ReplicaStatus { how: How::Follower, ..ReplicaStatus::default() };
+    let (cluster, leader, follower) = without_leader(status, QuerierConfig::default()).await;
     *leader.down.lock() = None;
     leader.mute.store(true, Ordering::Relaxed);
     for query in QUERIES {
         let (_, body) = cluster.fetch(query).await;
         assert_eq!(read_by(&body), [("ingester-2", "follower", 0.0); 2], "{body}");
     }
-    assert!(!follower.take_asked().is_empty());
+    assert!(!follower.take_requested().is_empty());
 }
 
 #[tokio::test]
 async fn one_call_reads_all_shards_of_a_leader() {
-    let (cluster, leader, _) = without_leader(ReplicaStanding::default(), QuerierConfig::default()).await;
+    let (cluster, leader, _) = without_leader(ReplicaStatus::default(), QuerierConfig::default()).await;
     *leader.down.lock() = None;
     cluster.control.raise_level();
     cluster.settle().await;
@@ -206,8 +206,8 @@ async fn one_call_reads_all_shards_of_a_leader() {
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_is_asked_beside_a_slow_leader_but_not_for_every_call() {
-    let standing = ReplicaStanding { how: How::Follower, ..ReplicaStanding::default() };
-    let (cluster, leader, follower) = without_leader(standing, QuerierConfig::default()).await;
+    let status = ReplicaStatus { how: How::Follower, ..ReplicaStatus::default() };
+    let (cluster, leader, follower) = without_leader(status, QuerierConfig::default()).await;
     *leader.down.lock() = None;
     cluster.control.raise_level();
     cluster.settle().await;
@@ -220,6 +220,6 @@ async fn a_follower_is_asked_beside_a_slow_leader_but_not_for_every_call() {
         assert_eq!(read_by(&body), [("ingester-2", "follower", 0.0); 2]);
         // Once the leader is given up, each shard is asked by itself.
         let calls = follower.calls.swap(0, Ordering::Relaxed);
-        assert_eq!(calls == 1, is_hedged, "{calls} calls: {:?}", follower.take_asked());
+        assert_eq!(calls == 1, is_hedged, "{calls} calls: {:?}", follower.take_requested());
     }
 }

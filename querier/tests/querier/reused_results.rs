@@ -16,7 +16,7 @@ use querier::QuerierConfig;
 
 const SERIES: u64 = 7;
 const WINDOW_MS: i64 = 50_000;
-const SLOT_MS: i64 = 10_000;
+const INTERVAL_MS: i64 = 10_000;
 const SHARDS_MAX: usize = 5;
 /// Changes, each followed by queries.
 const ROUNDS: usize = 120;
@@ -151,7 +151,7 @@ impl World {
             5 => self.delete(),
             6 | 7 => self.publish(shard),
             8 => self.merge(shard, None),
-            9 => self.merge(shard, Some(SLOT_MS)),
+            9 => self.merge(shard, Some(INTERVAL_MS)),
             10 => self.import(),
             11 => self.retire(shard),
             12 => {
@@ -243,13 +243,13 @@ impl World {
 
     /// Merges the first two blocks of a shard, or downsamples the first one.
     fn merge(&mut self, shard: u32, resolution_ms: Option<i64>) {
-        let has_slots = |meta: &BlockMeta| {
-            let slots = self.blocks.values().filter(|(other, _)| other.resolution_ms > 0);
-            slots
+        let has_intervals = |meta: &BlockMeta| {
+            let intervals = self.blocks.values().filter(|(other, _)| other.resolution_ms > 0);
+            intervals
                 .into_iter()
                 .any(|(other, _)| other.shard == meta.shard && other.range.overlaps(&meta.range.closed()))
         };
-        let raw: Vec<BlockMeta> = self.raw(shard).into_iter().filter(|meta| !has_slots(meta)).collect();
+        let raw: Vec<BlockMeta> = self.raw(shard).into_iter().filter(|meta| !has_intervals(meta)).collect();
         let count = if resolution_ms.is_some() { 1 } else { 2 };
         if raw.len() < count || self.imported.contains(&shard) {
             return;
@@ -271,7 +271,7 @@ impl World {
         for (labels, samples) in ids.iter().flat_map(|id| self.blocks[id].1.clone()) {
             merged.entry(labels).or_default().extend(samples);
         }
-        // The peer reads all blocks that it is asked for, so slots hold what the raw block has.
+        // The peer reads all blocks that it is asked for, so intervals hold what the raw block has.
         if resolution_ms.is_none() {
             ids.iter().for_each(|id| drop(self.blocks.remove(id)));
         }

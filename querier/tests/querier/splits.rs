@@ -31,7 +31,7 @@ fn series() -> Vec<(LabelSet, Vec<(i64, f64)>)> {
     (0..SERIES).map(one).collect()
 }
 
-/// Founds a cluster with these splits, and with blocks up to these times (ms) by shard.
+/// Bootstraps a cluster with these splits, and with blocks up to these times (ms) by shard.
 async fn cluster(splits: &[Split], published: &[(u32, i64)]) -> (TestCluster, Arc<TestPeer>) {
     let cluster = TestCluster::found(QuerierConfig::default(), &[]).await;
     let mut map = ShardMap::even(vec![vec![NodeId(1), NodeId(2)]; 2]);

@@ -33,7 +33,7 @@ pub(crate) struct TestCluster {
 }
 
 impl TestCluster {
-    /// Founds a cluster with two shards, both replicated on `ingester-1` and `ingester-2`.
+    /// Bootstraps a cluster with two shards, both replicated on `ingester-1` and `ingester-2`.
     pub(crate) async fn found(config: QuerierConfig, external_labels: &[(&str, &str)]) -> Self {
         let connector = Connector::default();
         let control = MemControl::new(&connector, LONG_LEASE);
@@ -85,7 +85,7 @@ impl TestCluster {
     pub(crate) fn serve(&self, name: &str, peer: &Arc<TestPeer>) {
         let state = self.control.state();
         let member = state.members.values().find(|member| member.name == name);
-        peer.standing.lock().node = member.map_or(0, |member| member.node.0);
+        peer.status.lock().node = member.map_or(0, |member| member.node.0);
         self.connector.serve_in_process(name, Routes::new(StoreServer::from_arc(Arc::clone(peer))));
     }
 

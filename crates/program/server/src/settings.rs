@@ -24,7 +24,7 @@ use discovery::Config;
 use ingester::bucket::BucketConfig;
 use model::{Matcher, NodeId};
 use parking_lot::RwLock;
-use querier::ClusterStanding;
+use querier::QuerierMode;
 use service::http::WebPaths;
 use tracing::warn;
 
@@ -90,7 +90,7 @@ pub(crate) struct ProcessSettings {
     pub(crate) scrapes_itself: bool,
     pub(crate) cluster: ClusterSettings,
     /// Whether this process belongs to a cluster, or only reads others.
-    pub(crate) standing: ClusterStanding,
+    pub(crate) querier_mode: QuerierMode,
     pub(crate) node: NodeSettings,
     pub(crate) web: WebPaths,
     pub(crate) access: AccessFlags,
@@ -287,11 +287,11 @@ fn objstore_of_role(
 }
 
 /// Returns whether a process belongs to a cluster. A querier without one may read others.
-fn standing_of(role: MemberRole, norn: &NornConfig) -> ClusterStanding {
+fn standing_of(role: MemberRole, norn: &NornConfig) -> QuerierMode {
     let reads_others =
         norn.global.lists_clusters || !norn.global.cluster_files.is_empty() || !norn.global.thanos.is_empty();
     let is_tier = role == MemberRole::Querier && norn.cluster.ingesters.is_empty() && reads_others;
-    if is_tier { ClusterStanding::Tier } else { ClusterStanding::Member }
+    if is_tier { QuerierMode::Tier } else { QuerierMode::Member }
 }
 
 /// Makes the settings of `norn <role>`.
@@ -304,7 +304,7 @@ pub(crate) fn role(
     let norn = &config.norn;
     let missing = |key: &str, advice: &str| missing_key(flags, key, advice);
     let standing = standing_of(role, norn);
-    if norn.cluster.ingesters.is_empty() && standing == ClusterStanding::Member {
+    if norn.cluster.ingesters.is_empty() && standing == QuerierMode::Member {
         return Err(missing(
             "norn.cluster.ingesters",
             "list the bootstrap ingesters of the cluster, each as {name, address}",
@@ -318,7 +318,7 @@ pub(crate) fn role(
     let scrape_file = Some(flags.prometheus_file.as_ref().unwrap_or(&flags.config_file).clone());
     let place = ProcessPlace { mode: ProcessMode::Role(role), node, data_dir, objects, scrape_file };
     let mut settings = merge(place, config, &flags.storage, &flags.process, shown);
-    settings.standing = standing;
+    settings.querier_mode = standing;
     settings.ignored_fault = ignored_fault;
     settings.objects = settings.objects.filter(|_| uses_bucket(role));
     settings.cluster.stateful_set = flags.stateful_set.clone();
@@ -355,7 +355,7 @@ fn merge(
         is_agent: false,
         connections_max: process.web.connections_max,
         cluster: cluster_settings(mode, &config, storage.block_duration),
-        standing: ClusterStanding::Member,
+        querier_mode: QuerierMode::Member,
         node,
         web: process.web.paths(),
         access: process.web.access.clone(),

@@ -147,8 +147,8 @@ async fn equal_queries_at_the_same_time_ask_once() {
     s3.faults().delay(Duration::from_millis(100));
     let before = s3.counters();
     let queries = (0..8).map(|_| bench.select_bytes(select_metric(&built.meta, "b")));
-    let answers = futures::future::join_all(queries).await;
-    assert!(answers.iter().all(|answer| answer.0 == SERIES));
+    let responses = futures::future::join_all(queries).await;
+    assert!(responses.iter().all(|response| response.0 == SERIES));
     assert_eq!(reads_between(before, s3.counters()).0, 3, "two to open, one of pages");
 }
 

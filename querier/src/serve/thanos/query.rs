@@ -23,14 +23,14 @@ use super::{MessageStream, ThanosServices, messages, refuse};
 const BATCH_SERIES_MAX: usize = 1_000;
 
 /// The parameters of a request besides its query and steps.
-struct QueryTerms {
+struct RequestOptions {
     timeout_seconds: i64,
     lookback_seconds: i64,
     resolution_seconds: i64,
     is_partial_enabled: bool,
 }
 
-impl QueryTerms {
+impl RequestOptions {
     fn options(&self) -> QueryOptions {
         let positive = |seconds: i64| u64::try_from(seconds).ok().filter(|seconds| *seconds > 0);
         QueryOptions {
@@ -52,8 +52,8 @@ impl QueryTerms {
     }
 }
 
-/// One message of the answer to an instant or range query.
-enum AnswerPart {
+/// One message of the response to an instant or range query.
+enum ResponsePart {
     Warning(String),
     Series(TimeSeries),
     Batch(TimeSeriesBatch),
@@ -72,21 +72,24 @@ impl Query for ThanosServices {
             0 => TimestampMs::now(),
             seconds => TimestampMs(seconds.saturating_mul(1000)),
         };
-        let terms = QueryTerms {
+        let request_options = RequestOptions {
             timeout_seconds: request.timeout_seconds,
             lookback_seconds: request.lookback_delta_seconds,
             resolution_seconds: request.max_resolution_seconds,
             is_partial_enabled: request.enable_partial_response,
         };
-        let asked = api::QueryRequest { text: &request.query, steps: Steps::instant(time_ms) };
-        let result = self.queries.run(asked, terms.read_scope(&caller), terms.options()).await;
+        let query_request = api::QueryRequest { text: &request.query, steps: Steps::instant(time_ms) };
+        let result = self
+            .queries
+            .run(query_request, request_options.read_scope(&caller), request_options.options())
+            .await;
         let (result, _) = result.map_err(|error| refuse(&error))?;
         let wrap = |part| QueryResponse {
             result: Some(match part {
-                AnswerPart::Warning(warning) => query_response::Result::Warnings(warning),
-                AnswerPart::Series(series) => query_response::Result::Timeseries(series),
-                AnswerPart::Batch(batch) => query_response::Result::TimeseriesBatch(batch),
-                AnswerPart::Stats(stats) => query_response::Result::Stats(stats),
+                ResponsePart::Warning(warning) => query_response::Result::Warnings(warning),
+                ResponsePart::Series(series) => query_response::Result::Timeseries(series),
+                ResponsePart::Batch(batch) => query_response::Result::TimeseriesBatch(batch),
+                ResponsePart::Stats(stats) => query_response::Result::Stats(stats),
             }),
         };
         Ok(Response::new(messages(parts(result, request.response_batch_size)?.into_iter().map(wrap))))
@@ -108,21 +111,25 @@ impl Query for ThanosServices {
                 "zero or negative query resolution step widths are not accepted",
             ));
         }
-        let terms = QueryTerms {
+        let request_options = RequestOptions {
             timeout_seconds: request.timeout_seconds,
             lookback_seconds: request.lookback_delta_seconds,
             resolution_seconds: request.max_resolution_seconds,
             is_partial_enabled: request.enable_partial_response,
         };
-        let asked = api::QueryRequest { text: &request.query, steps: Steps { start_ms, end_ms, step_ms } };
-        let result = self.queries.run(asked, terms.read_scope(&caller), terms.options()).await;
+        let query_request =
+            api::QueryRequest { text: &request.query, steps: Steps { start_ms, end_ms, step_ms } };
+        let result = self
+            .queries
+            .run(query_request, request_options.read_scope(&caller), request_options.options())
+            .await;
         let (result, _) = result.map_err(|error| refuse(&error))?;
         let wrap = |part| QueryRangeResponse {
             result: Some(match part {
-                AnswerPart::Warning(warning) => query_range_response::Result::Warnings(warning),
-                AnswerPart::Series(series) => query_range_response::Result::Timeseries(series),
-                AnswerPart::Batch(batch) => query_range_response::Result::TimeseriesBatch(batch),
-                AnswerPart::Stats(stats) => query_range_response::Result::Stats(stats),
+                ResponsePart::Warning(warning) => query_range_response::Result::Warnings(warning),
+                ResponsePart::Series(series) => query_range_response::Result::Timeseries(series),
+                ResponsePart::Batch(batch) => query_range_response::Result::TimeseriesBatch(batch),
+                ResponsePart::Stats(stats) => query_range_response::Result::Stats(stats),
             }),
         };
         Ok(Response::new(messages(parts(result, request.response_batch_size)?.into_iter().map(wrap))))
@@ -131,25 +138,25 @@ impl Query for ThanosServices {
 
 /// Cuts a result into messages: warnings, series, and the statistics at the end.
 #[allow(clippy::result_large_err, reason = "tonic's own error type")]
-fn parts(result: QueryResult, batch_size: i64) -> Result<Vec<AnswerPart>, Status> {
+fn parts(result: QueryResult, batch_size: i64) -> Result<Vec<ResponsePart>, Status> {
     let stats = QueryStats {
         samples_total: i64::try_from(result.stats.samples_read).unwrap_or(i64::MAX),
         peak_samples: i64::try_from(result.stats.samples_peak).unwrap_or(i64::MAX),
     };
-    let mut parts: Vec<AnswerPart> = result.warnings.into_iter().map(AnswerPart::Warning).collect();
+    let mut parts: Vec<ResponsePart> = result.warnings.into_iter().map(ResponsePart::Warning).collect();
     let series = series_of(result.value)?;
     match usize::try_from(batch_size).unwrap_or(0).min(BATCH_SERIES_MAX) {
-        0 | 1 => parts.extend(series.into_iter().map(AnswerPart::Series)),
+        0 | 1 => parts.extend(series.into_iter().map(ResponsePart::Series)),
         size => {
             let mut series = series.into_iter().peekable();
             while series.peek().is_some() {
-                parts.push(AnswerPart::Batch(TimeSeriesBatch {
+                parts.push(ResponsePart::Batch(TimeSeriesBatch {
                     series: series.by_ref().take(size).collect(),
                 }));
             }
         }
     }
-    parts.push(AnswerPart::Stats(stats));
+    parts.push(ResponsePart::Stats(stats));
     Ok(parts)
 }
 

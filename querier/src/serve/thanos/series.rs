@@ -2,7 +2,7 @@
 //!
 //! - Series come in the order of the labels that they are sent with: a Querier merges stores without sorting again.
 //! - Chunks of one series never overlap. Overlapping ones count as another replica, whose samples are dropped.
-//! - Samples are sent in the field `raw`, also for downsampled slots: which aggregate is wanted is known from the request, and
+//! - Samples are sent in the field `raw`, also for downsampled intervals: which aggregate is wanted is known from the request, and
 //!   a Querier accepts `raw` for every aggregate.
 
 use std::collections::BTreeSet;
@@ -27,7 +27,7 @@ use super::{MessageStream, ThanosServices, completeness, matchers, refuse, wire_
 const CHUNK_SAMPLES: usize = 120;
 /// A message is sent once it holds this many bytes of chunks and labels.
 const MESSAGE_BYTES: usize = 1 << 20;
-const COARSER_THAN_ASKED: &str =
+const COARSER_THAN_REQUESTED: &str =
     "the result is approximate: only downsampled data is left of a part of its time";
 
 /// Series ready to send: without replica labels, and only those of the requested shard.
@@ -67,7 +67,7 @@ async fn select(
         return Err(status(ErrorKind::Invalid, "no matchers specified"));
     }
     let range = TimeRange::from_ms(request.min_time, request.max_time);
-    let (aggregate, resolution) = wanted_slots(request);
+    let (aggregate, resolution) = wanted_intervals(request);
     let wanted = SelectRequest {
         matchers: matchers.clone(),
         range,
@@ -93,8 +93,8 @@ async fn select(
             let mut set = data.select(wanted, memory).await?;
             let mut warnings = std::mem::take(&mut set.warnings);
             warnings.extend(data.warnings());
-            if set.coarse.is_some_and(|slots| slots.resolution_ms > resolution.preferred_ms) {
-                warnings.push(COARSER_THAN_ASKED.to_owned());
+            if set.coarse.is_some_and(|intervals| intervals.resolution_ms > resolution.preferred_ms) {
+                warnings.push(COARSER_THAN_REQUESTED.to_owned());
             }
             Ok((Vec::new(), set, warnings))
         }
@@ -117,13 +117,13 @@ async fn select(
     if let Ok(limit @ 1..) = usize::try_from(request.limit) {
         series.truncate(limit);
     }
-    // A Querier that aborts would fail on warnings, although the answer is complete.
+    // A Querier that aborts would fail on warnings, although the response is complete.
     let warnings = if completeness == api::Completeness::Exact { Vec::new() } else { warnings };
     Ok(SentSeries { series, warnings, _held: held })
 }
 
-/// Returns which value of downsampled slots stands for their samples, and how long slots may be.
-fn wanted_slots(request: &SeriesRequest) -> (IntervalAggregate, ResolutionRange) {
+/// Returns which value of downsampled intervals stands for their samples, and how long intervals may be.
+fn wanted_intervals(request: &SeriesRequest) -> (IntervalAggregate, ResolutionRange) {
     let aggregates: Vec<Aggr> = request.aggregates().collect();
     let aggregate = match aggregates.as_slice() {
         [Aggr::Min] => IntervalAggregate::Min,

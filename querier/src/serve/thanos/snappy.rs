@@ -19,7 +19,7 @@ const BYTES_MAX: usize = 4 << 20;
 /// The prefix of each message: a compression flag and the length.
 const PREFIX_BYTES: usize = 5;
 
-/// Decompresses the messages of a request if they are compressed with snappy, and then compresses those of its answer.
+/// Decompresses the messages of a request if they are compressed with snappy, and then compresses those of its response.
 pub(super) async fn translate(request: Request, next: Next) -> Response {
     if request.headers().get(ENCODING).is_none_or(|encoding| encoding != "snappy") {
         return next.run(request).await;
@@ -29,9 +29,9 @@ pub(super) async fn translate(request: Request, next: Next) -> Response {
     let read = axum::body::to_bytes(body, BYTES_MAX).await.map_err(|error| error.to_string());
     match read.and_then(|body| plain(&body)) {
         Ok(body) => {
-            let mut answer = next.run(Request::from_parts(head, Body::from(body.freeze()))).await;
-            answer.headers_mut().insert(ENCODING, HeaderValue::from_static("snappy"));
-            answer.map(|body| Body::new(body.map_frame(|frame| frame.map_data(|data| compressed(&data)))))
+            let mut response = next.run(Request::from_parts(head, Body::from(body.freeze()))).await;
+            response.headers_mut().insert(ENCODING, HeaderValue::from_static("snappy"));
+            response.map(|body| Body::new(body.map_frame(|frame| frame.map_data(|data| compressed(&data)))))
         }
         Err(reason) => {
             let reason = format!("a request cannot be decompressed: {reason}");
@@ -96,10 +96,10 @@ mod tests {
 
     #[test]
     fn messages_are_compressed_one_by_one() {
-        let answer = [message(0, &[7; 10_000]), message(0, b""), message(0, b"short")].concat();
-        let sent = compressed(&answer);
+        let response = [message(0, &[7; 10_000]), message(0, b""), message(0, b"short")].concat();
+        let sent = compressed(&response);
         assert!(sent.len() < 1000, "{} bytes", sent.len());
-        assert_eq!(plain(&sent).as_deref(), Ok(&answer[..]));
+        assert_eq!(plain(&sent).as_deref(), Ok(&response[..]));
     }
 
     #[test]

@@ -37,32 +37,32 @@ impl FragmentEvaluator for RemoteQuerier {
         let wire = EvaluateRequest { scope: Some(self.scope()), fragment };
         let call = |mut client: RemoteClient| {
             let wire = wire.clone();
-            async move { self.frames(client.evaluate(wire).await.map_err(own_fault)?, memory).await }
+            async move { self.frames(client.evaluate(wire).await.map_err(own_error)?, memory).await }
         };
-        let answer = self.usage.timed(self.ask(HedgePolicy::WhenSilent, call)).await;
-        self.has_declined.fetch_or(matches!(answer, Ok(None)), Ordering::Relaxed);
-        if let Err(error) = answer.as_ref()
+        let response = self.usage.timed(self.ask(HedgePolicy::WhenSilent, call)).await;
+        self.has_declined.fetch_or(matches!(response, Ok(None)), Ordering::Relaxed);
+        if let Err(error) = response.as_ref()
             && is_missing(error)
         {
             // The first error is kept.
             let _ = self.failed.set((error.kind, error.message.clone()));
         }
-        answer
+        response
     }
 }
 
 impl RemoteQuerier {
     async fn frames(
         &self,
-        answer: Response<Streaming<EvaluatePart>>,
+        response: Response<Streaming<EvaluatePart>>,
         memory: &QueryMemory,
     ) -> Result<Option<FragmentResult>, CallError> {
-        let mut parts = answer.into_inner();
+        let mut parts = response.into_inner();
         let mut frames = Vec::new();
         let mut held = memory.empty();
         let mut received = 0;
         // The first part arrives only after the whole evaluation has finished.
-        let mut next = parts.message().await.map_err(own_fault)?;
+        let mut next = parts.message().await.map_err(own_error)?;
         while let Some(EvaluatePart { frame }) = next {
             let packed = frame.unwrap_or_default();
             received += packed.zstd.len() as u64;
@@ -84,7 +84,7 @@ impl RemoteQuerier {
 }
 
 /// Reports an error in the query itself as a local one would read; an error for a remote limit names its cluster.
-fn own_fault(status: Status) -> CallError {
+fn own_error(status: Status) -> CallError {
     match kind_of_status(&status) {
         ErrorKind::Evaluation => CallError::Local(StorageError::new(ErrorKind::Evaluation, status.message())),
         _ => CallError::Status(status),

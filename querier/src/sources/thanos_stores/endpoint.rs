@@ -70,7 +70,7 @@ impl StoreEndpoint {
         Self { error: Some("nothing is known yet".into()), ..Self::new(NO_ADDRESS.to_owned()) }
     }
 
-    pub(super) fn announced(address: String, info: &InfoResponse, asked: Instant) -> Self {
+    pub(super) fn announced(address: String, info: &InfoResponse, requested_at: Instant) -> Self {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let labels = |set: &wire::LabelSet| {
             LabelSet::from_pairs(set.labels.iter().map(|label| (text(&label.name), text(&label.value))))
@@ -81,7 +81,7 @@ impl StoreEndpoint {
             times: info.store.as_ref().map(|store| TimeRange::from_ms(store.min_time, store.max_time)),
             label_sets: info.label_sets.iter().map(labels).chain(any).collect(),
             is_receiver: info.component_type == "receive",
-            heard: Some((Instant::now(), asked.elapsed())),
+            heard: Some((Instant::now(), requested_at.elapsed())),
             error: None,
         }
     }
@@ -107,11 +107,11 @@ impl StoreEndpoint {
 pub(super) struct FollowedSource {
     pub(super) config: ThanosSource,
     /// How long a query that may be partial waits for a store.
-    pub(super) patience: Duration,
+    pub(super) timeout: Duration,
     /// Logs once that the stores have history which is not read.
     pub(super) history_warning: Once,
     connector: Connector,
-    /// Never empty: without an address there is one that stands for all, and has a fault.
+    /// Never empty: without an address there is one that stands for all, and has an error.
     endpoints: watch::Sender<Arc<Vec<StoreEndpoint>>>,
     /// Cancelled once every store has answered or failed.
     looked_at: CancellationToken,
@@ -121,7 +121,7 @@ impl FollowedSource {
     pub(super) fn new(
         context: &ServiceContext,
         config: ThanosSource,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Self, String> {
         let called = CalledEntry {
             location: format!("norn.global.thanos: {}", config.name),
@@ -134,7 +134,7 @@ impl FollowedSource {
         let endpoints = watch::Sender::new(Arc::new(vec![StoreEndpoint::unresolved()]));
         Ok(Self {
             config,
-            patience,
+            timeout,
             history_warning: Once::new(),
             connector,
             endpoints,
@@ -156,8 +156,8 @@ impl FollowedSource {
         loop {
             let endpoints = Arc::clone(&changes.borrow_and_update());
             let endpoint = endpoints.iter().find(|endpoint| endpoint.address == address);
-            if let Some(fault) = endpoint.and_then(|endpoint| endpoint.error.clone()) {
-                return fault;
+            if let Some(error) = endpoint.and_then(|endpoint| endpoint.error.clone()) {
+                return error;
             }
             changes.changed().await.expect("the source holds the sender");
         }
@@ -166,7 +166,7 @@ impl FollowedSource {
     /// Returns the source's status, for display: that of its worst store, and the labels that all stores share.
     pub(super) fn displayed(&self) -> OtherCluster {
         let endpoints = self.endpoints();
-        let fault =
+        let to_error =
             |endpoint: &StoreEndpoint| Some(format!("{}: {}", endpoint.address, endpoint.error.as_ref()?));
         let mut sets = endpoints.iter().flat_map(|endpoint| endpoint.label_sets.iter());
         let first = sets.next().cloned().unwrap_or_else(LabelSet::empty);
@@ -176,7 +176,7 @@ impl FollowedSource {
         let heard = || endpoints.iter().filter_map(|endpoint| endpoint.heard);
         OtherCluster {
             name: self.config.name.clone(),
-            error: endpoints.iter().find_map(fault).unwrap_or_default(),
+            error: endpoints.iter().find_map(to_error).unwrap_or_default(),
             clusters: vec![ReadCluster {
                 name: self.config.name.clone(),
                 labels: shared.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
@@ -207,8 +207,8 @@ impl FollowedSource {
             round = round.wrapping_add(1);
             if self.is_resolved() {
                 let endpoints = self.endpoints();
-                let asked = join_all(endpoints.iter().map(|endpoint| self.ask(endpoint))).await;
-                self.endpoints.send_replace(Arc::new(asked));
+                let calls = join_all(endpoints.iter().map(|endpoint| self.ask(endpoint))).await;
+                self.endpoints.send_replace(Arc::new(calls));
             }
             self.looked_at.cancel();
             if shutdown.run_until_cancelled(tokio::time::sleep(ASK_INTERVAL)).await.is_none() {
@@ -219,12 +219,12 @@ impl FollowedSource {
 
     /// Resolves names; a name that fails to resolve keeps its last addresses.
     async fn find(&self) {
-        let (found, faults) = look_up(&self.config.addresses).await;
+        let (found, errors) = look_up(&self.config.addresses).await;
         let known = self.endpoints();
-        for fault in &faults {
-            warn!(source = self.config.name, fault, "cannot resolve Thanos stores");
+        for error in &errors {
+            warn!(source = self.config.name, fault = error, "cannot resolve Thanos stores");
         }
-        if !faults.is_empty() && self.is_resolved() {
+        if !errors.is_empty() && self.is_resolved() {
             return;
         }
         let endpoint = |address: String| {
@@ -237,19 +237,20 @@ impl FollowedSource {
 
     async fn ask(&self, endpoint: &StoreEndpoint) -> StoreEndpoint {
         let StoreEndpoint { address, .. } = endpoint;
-        let asked = Instant::now();
+        let requested_at = Instant::now();
         let ask = async {
             let mut client = InfoClient::new(self.connector.channel(address)?);
-            let answer = tokio::time::timeout(RESPONSE_TIMEOUT, client.info(InfoRequest {})).await;
-            let answer = answer.map_err(|_| format!("no answer within {} s", RESPONSE_TIMEOUT.as_secs()))?;
-            answer.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
+            let response = tokio::time::timeout(RESPONSE_TIMEOUT, client.info(InfoRequest {})).await;
+            let response =
+                response.map_err(|_| format!("no answer within {} s", RESPONSE_TIMEOUT.as_secs()))?;
+            response.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
         };
         match ask.await {
             Ok(reported) => {
                 if endpoint.heard.is_none() || endpoint.error.is_some() {
                     info!(source = self.config.name, address, "Thanos store reachable");
                 }
-                StoreEndpoint::announced(address.clone(), &reported, asked)
+                StoreEndpoint::announced(address.clone(), &reported, requested_at)
             }
             Err(reason) => {
                 if endpoint.error.is_none() {

@@ -18,7 +18,7 @@ use super::queried::{QueriedSource, QueriedStores};
 use super::select;
 use crate::sources::Selection;
 
-/// Size of a listed series without its labels: its place in the list, and the counts of its shared bytes.
+/// Size of a listed series without its labels: its position in the list, and the counts of its shared bytes.
 const SERIES_BYTES: usize = size_of::<LabelSet>() + 2 * size_of::<usize>();
 
 /// One request to one store.
@@ -66,9 +66,9 @@ impl QueriedStores {
                 without_replica_labels: call.replica_labels().to_vec(),
                 ..LabelNamesRequest::default()
             };
-            let mut answer = call.client.label_names(request).await?.into_inner();
-            answer.names.retain(|name| !call.replica_labels().contains(name));
-            Ok(LabelResponse { values: answer.names, warnings: answer.warnings })
+            let mut response = call.client.label_names(request).await?.into_inner();
+            response.names.retain(|name| !call.replica_labels().contains(name));
+            Ok(LabelResponse { values: response.names, warnings: response.warnings })
         })
         .await
     }
@@ -91,8 +91,8 @@ impl QueriedStores {
                 partial_response_strategy: PartialResponseStrategy::Warn.into(),
                 ..LabelValuesRequest::default()
             };
-            let answer = call.client.label_values(request).await?.into_inner();
-            Ok(LabelResponse { values: answer.values, warnings: answer.warnings })
+            let response = call.client.label_values(request).await?.into_inner();
+            Ok(LabelResponse { values: response.values, warnings: response.warnings })
         })
         .await
     }
@@ -159,21 +159,21 @@ impl QueriedStores {
         );
         for queried in &self.sources {
             let source = &queried.source;
-            let asked = wanted.iter().flat_map(|one| self.listed_by(queried, &one.matchers, one.range));
-            for (matchers, range) in asked.collect::<Vec<_>>() {
+            let calls = wanted.iter().flat_map(|one| self.listed_by(queried, &one.matchers, one.range));
+            for (matchers, range) in calls.collect::<Vec<_>>() {
                 let ask = &ask;
                 let matchers = &matchers;
                 let ask_one = |address: String| async move {
                     let client = source
                         .client(&address)
                         .map_err(|reason| source.error(&address, ErrorKind::Unavailable, &reason))?;
-                    let asked = ask(ListCall {
+                    let calls = ask(ListCall {
                         source: queried,
                         client,
                         matchers: select::matchers(matchers),
                         range,
                     });
-                    asked.await.map_err(|status| {
+                    calls.await.map_err(|status| {
                         let error = source.error(&address, kind_of_status(&status), status.message());
                         // A sidecar refuses what its Prometheus cannot list, such as a label with `/` in its name.
                         if select::is_limit(&error) {

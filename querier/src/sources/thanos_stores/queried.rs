@@ -52,18 +52,18 @@ impl QueriedStores {
     pub(super) fn new(
         sources: &[Arc<FollowedSource>],
         held: Arc<[HeldCluster]>,
-        reach: &ReadScope,
+        scope: &ReadScope,
         admission: QueryAdmission,
     ) -> Self {
         let queried = |source: &Arc<FollowedSource>| QueriedSource {
             source: Arc::clone(source),
-            is_chosen: reach.clusters.is_empty() || reach.clusters.contains(&source.config.name),
+            is_chosen: scope.clusters.is_empty() || scope.clusters.contains(&source.config.name),
             usage: ClusterUsage::default(),
         };
         Self {
             sources: sources.iter().map(queried).collect(),
             held,
-            completeness: reach.completeness,
+            completeness: scope.completeness,
             admission,
         }
     }
@@ -211,13 +211,13 @@ impl QueriedStores {
                 self.may_have(source, endpoint, (&request.matchers, request.range))
             };
             let times = |labels: &LabelSet| self.times(source, labels);
-            let terms = (self.completeness, &source.usage);
+            let options = (self.completeness, &source.usage);
             selects.push(source.usage.timed(source.source.select(
                 &self.admission,
                 request,
                 may_have,
                 times,
-                terms,
+                options,
                 memory,
             )));
         }

@@ -28,7 +28,7 @@ pub(super) fn read(chunks: &[AggrChunk], aggregate: IntervalAggregate) -> Result
     for chunk in chunks {
         let mut read = match &chunk.raw {
             Some(raw) => decode(raw)?,
-            None => read_slots(chunk, aggregate, &mut counter)?,
+            None => read_intervals(chunk, aggregate, &mut counter)?,
         };
         if adds_up {
             read = counter.add_up(&read, all.timestamps.last().copied());
@@ -49,16 +49,16 @@ pub(super) fn read(chunks: &[AggrChunk], aggregate: IntervalAggregate) -> Result
 
 /// Returns a counter's raw value at a time, if a sample of the chunks has it. Within a downsampled chunk a reset does not show,
 /// except at its end.
-pub(super) fn shown_at(chunks: &[AggrChunk], time_ms: TimestampMs) -> Option<f64> {
+pub(super) fn value_at(chunks: &[AggrChunk], time_ms: TimestampMs) -> Option<f64> {
     chunks.iter().find_map(|chunk| {
         let mut counter = CounterJoin::default();
         let samples = match &chunk.raw {
             Some(raw) => decode(raw),
-            None => read_slots(chunk, IntervalAggregate::Counter, &mut counter),
+            None => read_intervals(chunk, IntervalAggregate::Counter, &mut counter),
         };
         let samples = samples.ok()?;
         let position = samples.timestamps.binary_search(&time_ms).ok()?;
-        let end = counter.shown.filter(|_| position + 1 == samples.len());
+        let end = counter.raw_value.filter(|_| position + 1 == samples.len());
         end.or(Some(samples.floats[position])).filter(|value| !value.is_nan())
     })
 }
@@ -77,7 +77,7 @@ fn part(chunk: &Option<Chunk>) -> Result<&Chunk, ChunkDecodeError> {
     chunk.as_ref().ok_or(ChunkDecodeError::Malformed("the requested aggregate is missing"))
 }
 
-fn read_slots(
+fn read_intervals(
     chunk: &AggrChunk,
     aggregate: IntervalAggregate,
     counter: &mut CounterJoin,
@@ -96,7 +96,7 @@ fn read_slots(
         IntervalAggregate::Counter | IntervalAggregate::Resets => {
             let part = part(&chunk.counter)?;
             let mut samples = Samples::default();
-            counter.shown = tsdb::decode_counter(encoding(part)?, &part.data, &mut samples)?;
+            counter.raw_value = tsdb::decode_counter(encoding(part)?, &part.data, &mut samples)?;
             Ok(samples)
         }
     }
@@ -132,7 +132,7 @@ struct CounterJoin {
     /// The last value, and the counter's total increase.
     last: Option<(f64, f64)>,
     /// The counter's raw value at the end of the chunk being added.
-    shown: Option<f64>,
+    raw_value: Option<f64>,
 }
 
 impl CounterJoin {
@@ -157,8 +157,8 @@ impl CounterJoin {
             };
             risen.push_value(*time_ms, TimestampMs::ZERO, value);
         }
-        if let (Some(shown), Some((last, _))) = (self.shown.take(), self.last.as_mut()) {
-            *last = shown;
+        if let (Some(raw_value), Some((last, _))) = (self.raw_value.take(), self.last.as_mut()) {
+            *last = raw_value;
         }
         risen
     }
@@ -197,15 +197,16 @@ mod tests {
     }
 
     #[test]
-    fn slots_say_how_many_samples_they_stand_for() {
-        let slots = AggrChunk {
+    fn intervals_say_how_many_samples_they_stand_for() {
+        let intervals = AggrChunk {
             sum: chunk(&[(10, 6.0), (20, 8.0)]),
             count: chunk(&[(10, 3.0), (20, 4.0)]),
             ..AggrChunk::default()
         };
-        let average = read(std::slice::from_ref(&slots), IntervalAggregate::Average).expect("it is whole");
+        let average =
+            read(std::slice::from_ref(&intervals), IntervalAggregate::Average).expect("it is whole");
         assert_eq!((average.floats.as_slice(), average.hidden.as_slice()), (&[6.0, 8.0][..], &[2, 3][..]));
-        assert_eq!(read(&[slots], IntervalAggregate::Last), Ok(samples(&[(10, 2.0), (20, 2.0)])));
+        assert_eq!(read(&[intervals], IntervalAggregate::Last), Ok(samples(&[(10, 2.0), (20, 2.0)])));
     }
 
     #[test]
@@ -216,9 +217,9 @@ mod tests {
             [counter(&[(0, 10.0), (10, 12.0), (10, 2.0)]), counter(&[(20, 3.0), (30, 5.0), (30, 5.0)])];
         let risen = read(&chunks, IntervalAggregate::Counter);
         assert_eq!(risen, Ok(samples(&[(0, 10.0), (10, 12.0), (20, 13.0), (30, 15.0)])));
-        let shown = [0, 10, 20, 25, 30].map(|time_ms| shown_at(&chunks, TimestampMs(time_ms)));
-        assert_eq!(shown, [Some(10.0), Some(2.0), Some(3.0), None, Some(5.0)]);
-        assert_eq!(shown_at(&[raw(&[(0, 1.0), (10, 7.0)])], TimestampMs(10)), Some(7.0));
+        let raw_value = [0, 10, 20, 25, 30].map(|time_ms| value_at(&chunks, TimestampMs(time_ms)));
+        assert_eq!(raw_value, [Some(10.0), Some(2.0), Some(3.0), None, Some(5.0)]);
+        assert_eq!(value_at(&[raw(&[(0, 1.0), (10, 7.0)])], TimestampMs(10)), Some(7.0));
     }
 
     #[test]

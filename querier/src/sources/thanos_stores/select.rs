@@ -85,9 +85,9 @@ impl FollowedSource {
             tokio::select! {
                 biased;
                 reason = self.lost(address) => Err(self.error(address, ErrorKind::Unavailable, &reason)),
-                answer = ask(address.clone()) => answer,
-                () = tokio::time::sleep(self.patience), if is_partial => {
-                    Err(self.error(address, ErrorKind::Timeout, &format!("no answer within {:?}", self.patience)))
+                response = ask(address.clone()) => response,
+                () = tokio::time::sleep(self.timeout), if is_partial => {
+                    Err(self.error(address, ErrorKind::Timeout, &format!("no answer within {:?}", self.timeout)))
                 }
             }
         };
@@ -95,14 +95,14 @@ impl FollowedSource {
         if !asked.is_empty() {
             admission.before_remote_read()?;
         }
-        let answers = join_all(asked.iter().copied().map(one)).await;
-        let answered = asked.iter().zip(&answers).filter(|(_, answer)| answer.is_ok());
+        let responses = join_all(asked.iter().copied().map(one)).await;
+        let answered = asked.iter().zip(&responses).filter(|(_, response)| response.is_ok());
         let answered: Vec<&StoreEndpoint> = answered.map(|(endpoint, _)| *endpoint).collect();
         let mut found = Vec::new();
         let mut warnings = Vec::new();
-        for (endpoint, answer) in asked.iter().zip(answers) {
-            match answer {
-                Ok(answer) => found.push(answer),
+        for (endpoint, response) in asked.iter().zip(responses) {
+            match response {
+                Ok(response) => found.push(response),
                 Err(error) if is_limit(&error) => return Err(error),
                 Err(error) if twins::is_covered(endpoint, &answered, &self.config.replica_labels, range) => {
                     warnings.push(format!("a replica is missing, and another one answered: {error}"));
@@ -167,12 +167,12 @@ impl FollowedSource {
         };
         let sent = |(labels, replicas)| Some(SentSeries { times: times(&labels)?, labels, replicas });
         let sent: Vec<SentSeries> = found.into_iter().filter_map(sent).collect();
-        let terms = (request.range, request.aggregate, dedup);
+        let options = (request.range, request.aggregate, dedup);
         let name = self.config.name.clone();
         // While samples are decoded, both forms are in memory.
         let mut decoded = memory.empty();
         let merged = tokio::task::spawn_blocking(move || {
-            let merged = merge(sent, terms, &mut decoded);
+            let merged = merge(sent, options, &mut decoded);
             merged.map(|series| (series, decoded)).map_err(|error| StorageError {
                 message: format!("thanos {name:?}: {}", error.message),
                 ..error
@@ -254,13 +254,13 @@ fn size_bytes(series: &wire::Series) -> u64 {
 pub(super) fn labels(labels: &[wire::Label]) -> Result<LabelSet, String> {
     let text = |bytes: &[u8]| {
         std::str::from_utf8(bytes).map(str::to_owned).map_err(|_| {
-            let shown: Vec<String> = labels
+            let displayed: Vec<String> = labels
                 .iter()
                 .map(|l| {
                     format!("{}={:?}", String::from_utf8_lossy(&l.name), String::from_utf8_lossy(&l.value))
                 })
                 .collect();
-            format!("a label of {{{}}} is not UTF-8", shown.join(", "))
+            format!("a label of {{{}}} is not UTF-8", displayed.join(", "))
         })
     };
     let pairs: Result<Vec<(String, String)>, String> =
@@ -298,9 +298,9 @@ fn merge(
         if kind == SeriesKind::Counter
             && counted.end < range.end
             && let Some(last_ms) = samples.timestamps.last()
-            && let Some(shown) = replicas.values().find_map(|chunks| samples::shown_at(chunks, *last_ms))
+            && let Some(raw_value) = replicas.values().find_map(|chunks| samples::value_at(chunks, *last_ms))
         {
-            samples = ending_at(&samples, shown);
+            samples = ending_at(&samples, raw_value);
         }
         if !samples.is_empty() {
             merged.push((labels, samples));

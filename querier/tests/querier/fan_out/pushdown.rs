@@ -1,4 +1,4 @@
-//! Which peers evaluate or answer for a query, around the seam between a shard's blocks and its head.
+//! Which peers evaluate or answer for a query, around the boundary between a shard's blocks and its head.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -32,7 +32,7 @@ async fn what_peers_evaluate_is_what_their_samples_say() {
     ] {
         let escapes = [('+', "%2B"), (' ', "%20"), ('"', "%22"), ('{', "%7B"), ('}', "%7D")];
         let query = escapes.iter().fold(query.to_owned(), |query, (c, escaped)| query.replace(*c, escaped));
-        // Steps before the first shard's seam, across it and after it; the second has none.
+        // Steps before the first shard's boundary, across it and after it; the second has none.
         for times in ["query_range?start=80&end=120&step=4", "query?time=110", "query?time=90"] {
             let path = format!("{times}&query={query}");
             let pushed = cluster.data(&path).await;
@@ -52,22 +52,22 @@ async fn heads_that_kept_the_end_of_a_window_evaluate_the_first_steps_after_it()
     ingester.shards.lock().get_mut(&1).expect("it has it").dropped_until_ms = Some(0);
     let recent = "query_range?query=sum(count_over_time(up[15s]))&start=80&end=120&step=4";
     let recent_central = cluster.data(&format!("{recent}&pushdown=false")).await;
-    gateway.take_asked();
+    gateway.take_requested();
     assert_eq!(cluster.data(recent).await, recent_central);
-    assert_eq!(gateway.take_asked(), [""; 0], "the head has what all steps need");
+    assert_eq!(gateway.take_requested(), [""; 0], "the head has what all steps need");
     let path = "query_range?query=sum(count_over_time(up[15s]))&start=40&end=120&step=4";
     let central = cluster.data(&format!("{path}&pushdown=false")).await;
-    gateway.take_asked();
+    gateway.take_requested();
     assert_eq!(cluster.data(path).await, central);
     assert_eq!(
-        gateway.take_asked(),
+        gateway.take_requested(),
         ["blocks 1"],
         "it evaluates what lies before, and is asked for no samples"
     );
     // A head that has dropped more than it said is not mistaken for a view that is too old.
     ingester.shards.lock().get_mut(&1).expect("it has it").dropped_until_ms = Some(100_000);
     assert_eq!(cluster.data(path).await, central);
-    assert_eq!(gateway.take_asked().len(), 2);
+    assert_eq!(gateway.take_requested().len(), 2);
 }
 
 #[tokio::test]
@@ -75,19 +75,19 @@ async fn samples_that_a_head_kept_are_not_read_from_blocks() {
     let (cluster, ingester, gateway) = two_shards(&[], QuerierConfig::default()).await;
     let path = "query?query=up[30s]&time=120";
     let expected = cluster.data(path).await;
-    assert_eq!(gateway.take_asked(), ["blocks 1"], "the head has not said what it kept");
+    assert_eq!(gateway.take_requested(), ["blocks 1"], "the head has not said what it kept");
     ingester.shards.lock().get_mut(&1).expect("it has it").dropped_until_ms = Some(0);
     assert_eq!(cluster.data(path).await, expected);
-    gateway.take_asked();
+    gateway.take_requested();
     assert_eq!(cluster.data(path).await, expected);
-    assert_eq!(gateway.take_asked(), [""; 0]);
+    assert_eq!(gateway.take_requested(), [""; 0]);
     assert_eq!(cluster.data("label/__name__/values?start=90&end=120").await, json!(["up"]));
-    assert_eq!(gateway.take_asked(), [""; 0]);
+    assert_eq!(gateway.take_requested(), [""; 0]);
     assert_eq!(cluster.data(&format!("{path}&partial_response=true")).await, expected);
-    assert_eq!(gateway.take_asked(), ["blocks 1"], "blocks must still answer when the head is away");
+    assert_eq!(gateway.take_requested(), ["blocks 1"], "blocks must still answer when the head is away");
     ingester.shards.lock().get_mut(&1).expect("it has it").dropped_until_ms = Some(100_000);
     assert_eq!(cluster.data(path).await, expected);
-    assert_eq!(gateway.take_asked(), ["blocks 1"], "the head has dropped more than it said");
+    assert_eq!(gateway.take_requested(), ["blocks 1"], "the head has dropped more than it said");
 }
 
 #[tokio::test]
@@ -114,7 +114,7 @@ async fn who_does_not_evaluate_is_read_instead() {
     let path = "query_range?query=sum(up)&start=80&end=120&step=4";
     let data = cluster.data(path).await;
     assert_eq!(
-        gateway.take_asked(),
+        gateway.take_requested(),
         ["blocks 1"; 3],
         "asked in vain, then read, as is what lies across the seam"
     );

@@ -57,7 +57,7 @@ impl PeerPart {
 
 /// The role of a replica, and how recent its state is.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct ReplicaStanding {
+pub(crate) struct ReplicaStatus {
     pub(crate) node: u64,
     pub(crate) how: How,
     pub(crate) age_ms: u64,
@@ -72,7 +72,7 @@ pub(crate) struct TestPeer {
     /// Each is asked once, first come first, before the peer answers; `None` lets the call pass.
     pub(crate) faults: Mutex<VecDeque<Fault>>,
     /// Its role in the shards that it has.
-    pub(crate) standing: Mutex<ReplicaStanding>,
+    pub(crate) status: Mutex<ReplicaStatus>,
     /// Fails every call while it is set.
     pub(crate) down: Mutex<Option<Status>>,
     /// Selects and evaluations do not even begin while it is set.
@@ -91,7 +91,7 @@ pub(crate) struct TestPeer {
     pub(crate) evaluations: AtomicUsize,
 }
 
-impl ReplicaStanding {
+impl ReplicaStatus {
     /// Enforces the rules for which replica may answer.
     fn admit(&self, scope: &ShardScope) -> Result<(), Status> {
         match self.how {
@@ -123,7 +123,7 @@ impl TestPeer {
     }
 
     /// Returns the scopes of the calls since the last time.
-    pub(crate) fn take_asked(&self) -> Vec<String> {
+    pub(crate) fn take_requested(&self) -> Vec<String> {
         std::mem::take(&mut *self.requested.lock())
     }
 
@@ -134,7 +134,7 @@ impl TestPeer {
         }
     }
 
-    /// Returns what a scope names, with the first ms that the answer may hold.
+    /// Returns what a scope names, with the first ms that the response may hold.
     fn parts(&self, scope: Option<Scope>) -> Result<Vec<(PeerPart, i64)>, Status> {
         let of = scope.and_then(|scope| scope.of).expect("a querier names a scope");
         let shard = |shard: &ShardScope| format!("shard {} from {}", shard.shard, shard.from_ms);
@@ -154,7 +154,7 @@ impl TestPeer {
         let head = |shard: &ShardScope| {
             let part = self.shards.lock().get(&shard.shard).cloned();
             let part = part.ok_or_else(|| proto::error::not_leader(None))?;
-            self.standing.lock().admit(shard)?;
+            self.status.lock().admit(shard)?;
             if part.dropped_until_ms.is_some_and(|until_ms| shard.from_ms < until_ms) {
                 return Err(Status::aborted("the head has dropped what the query needs"));
             }
@@ -178,7 +178,7 @@ impl TestPeer {
             Some(Of::Shards(several)) => &several.shards,
             _ => &[],
         };
-        let ReplicaStanding { node, how, age_ms, applied_index: seen_index } = *self.standing.lock();
+        let ReplicaStatus { node, how, age_ms, applied_index: seen_index } = *self.status.lock();
         let held_from_ms = |shard: u32| self.shards.lock().get(&shard).and_then(|part| part.dropped_until_ms);
         shards
             .iter()

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ::querier::{AdminApi, ClusterStanding, GlobalQueries, QuerierConfig, QuerierRole, WriteCredentials};
+use ::querier::{AdminApi, GlobalQueries, QuerierConfig, QuerierMode, QuerierRole, WriteCredentials};
 use api::{External, ProcessStatus, QueryLimits};
 use cluster::MemberRole;
 use model::TimestampMs;
@@ -18,10 +18,10 @@ use crate::settings::{ProcessMode, ProcessSettings};
 pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalError> {
     let settings = builder.settings;
     let config = builder.session_config(MemberRole::Querier);
-    let session = match settings.standing {
-        ClusterStanding::Member => builder.session(config),
+    let session = match settings.querier_mode {
+        QuerierMode::Member => builder.session(config),
         // A querier without a cluster does not join one.
-        ClusterStanding::Tier => ClusterSession::new(config, builder.connector.clone()),
+        QuerierMode::Tier => ClusterSession::new(config, builder.connector.clone()),
     };
     let query = &settings.query;
     let remote_reads = Arc::<RemoteReads>::default();
@@ -42,7 +42,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         tenants: builder.place.admission.tenants(),
         status: status(builder),
         remote_reads,
-        global: GlobalQueries { standing: settings.standing, patience: query.cluster_timeout },
+        global: GlobalQueries { querier_mode: settings.querier_mode, timeout: query.cluster_timeout },
         push_client: settings.http_client.clone(),
         write_credentials: write_credentials(settings),
         ..QuerierConfig::default()
@@ -57,7 +57,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     builder.reloaded().engine = Some(builder.engine.clone());
     let http = match settings.mode {
         ProcessMode::Standalone => querier.http_routes(),
-        ProcessMode::Role(_) if settings.standing == ClusterStanding::Tier => querier.http_routes(),
+        ProcessMode::Role(_) if settings.querier_mode == QuerierMode::Tier => querier.http_routes(),
         ProcessMode::Role(_) => {
             querier.http_routes().merge(querier.push_routes()).merge(querier.alertmanager_routes())
         }

@@ -126,7 +126,7 @@ fn a_role_says_which_key_it_misses() {
     }
     let others = "norn: {global: {clusters: [{name: eu, addresses: ['a:1']}]}}\n";
     let made = settings("norn querier --config.file=FILE", others).expect("it needs no cluster of its own");
-    assert_eq!((made.standing, made.node.grpc.as_ref()), (ClusterStanding::Tier, None));
+    assert_eq!((made.querier_mode, made.node.grpc.as_ref()), (QuerierMode::Tier, None));
     let made = settings("norn querier --config.file=FILE", &advertised).expect("valid");
     let grpc = made.node.grpc.as_ref().expect("a querier is called");
     assert_eq!(grpc.address, "0.0.0.0:9095");

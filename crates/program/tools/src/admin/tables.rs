@@ -54,7 +54,7 @@ fn leader(replicas: &[ReplicaStatus]) -> Option<&ReplicaStatus> {
 }
 
 /// Returns whether an ingester reported the status of its replicas.
-fn answers(status: &ClusterStatus, node: u64) -> bool {
+fn responds(status: &ClusterStatus, node: u64) -> bool {
     groups(status)
         .flat_map(|(_, replicas)| replicas)
         .any(|replica| replica.node == node && replica.raft.is_some())
@@ -91,7 +91,7 @@ pub(super) fn members(status: &ClusterStatus) -> AdminTable {
             |count: usize| if member.role == "ingester" { count.to_string() } else { String::new() };
         let state = match (member.live, member.draining) {
             (false, _) => "dead",
-            _ if member.role == "ingester" && !answers(status, member.node) => "no answer",
+            _ if member.role == "ingester" && !responds(status, member.node) => "no answer",
             (true, true) => "draining",
             (true, false) => "live",
         };

@@ -10,11 +10,11 @@ use tokio::sync::watch;
 use tonic::Status;
 
 /// Distinguishes damage from blocks that were deleted meanwhile.
-pub(crate) struct BlockFaults {
+pub(crate) struct BlockErrorMapper {
     pub(crate) catalogue: watch::Receiver<Arc<ControlState>>,
 }
 
-impl BlockFaults {
+impl BlockErrorMapper {
     /// Returns the status for a failed read of a block; the message names the object or the block, and the causes.
     ///
     /// A missing object is damage while the catalogue has the block; otherwise the caller should retry with a new
