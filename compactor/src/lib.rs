@@ -2,7 +2,7 @@
 //!
 //! **Merging** is done by every compactor: each claims jobs in the catalogue ([`plan::merges`] lists the possible jobs,
 //! `merge` runs one). A commit replaces the inputs with the outputs in one command, so each version of the catalogue
-//! has either. **Downsampling** uses the same kind of job, but keeps the inputs, and replaces older slots
+//! has either. **Downsampling** uses the same kind of job, but keeps the inputs, and replaces older intervals
 //! ([`plan::downsamplings`]).
 //!
 //! **Deletes of series** are applied by every merge; [`plan::rewrites`] selects blocks to rewrite for them. All
@@ -23,7 +23,7 @@
 //!
 //! Invariants: nothing is deleted before its tombstone is final and old enough; a final tombstone is never removed, so
 //! deleting twice, late, or under a lost lease does no harm; a block whose objects cannot be deleted stays tombstoned
-//! and is retried in the next round, without delaying others. An unreadable block is set aside without delaying others;
+//! and is retried in the next round, without delaying others. An unreadable block is quarantined without delaying others;
 //! once its objects are intact again, it is merged again.
 //!
 //! The catalogue knows every object that may exist, so the bucket is never listed: if an ingester dies after an upload,

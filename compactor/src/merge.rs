@@ -10,7 +10,7 @@
 //! A worker that dies before the commit has changed nothing that queries see: its membership expires, the inputs are
 //! free again, and garbage collection deletes its uploads. A worker that was only slow fails at the commit.
 //!
-//! A damaged or missing input is set aside in the catalogue, and the job is planned again without it. After other
+//! A damaged or missing input is quarantined in the catalogue, and the job is planned again without it. After other
 //! failures the job is released and retried after the interval; meanwhile other jobs run, unless the object store or
 //! the control group is unavailable.
 
@@ -111,8 +111,8 @@ impl MergeWorker {
         let active = catalogue.iter().filter(|entry| entry.state == BlockState::Active);
         let notes: usize = active.map(|entry| entry.deletes.len()).sum();
         self.metrics.delete_notes.set(notes as i64);
-        let aside = catalogue.active_quarantined().count();
-        self.metrics.quarantined.set(aside as i64);
+        let quarantined = catalogue.active_quarantined().count();
+        self.metrics.quarantined.set(quarantined as i64);
         self.metrics.jobs_open.set(catalogue.jobs().count() as i64);
     }
 
@@ -321,7 +321,7 @@ impl MergeWorker {
         committed.map(drop).map_err(|source| CompactorError::Commit { step: "committing a merge", source })
     }
 
-    /// Aborts a job after an error. Returns the error, unless a damaged input caused it, which is then set aside.
+    /// Aborts a job after an error. Returns the error, unless a damaged input caused it, which is then quarantined.
     async fn give_up(&self, claim: &JobClaim, error: CompactorError) -> Result<(), CompactorError> {
         let bad: Vec<BadBlock> = bad_input(&error).into_iter().collect();
         let command = ControlCommand::AbortJob { job: claim.job, epoch: claim.epoch, bad: bad.clone() };

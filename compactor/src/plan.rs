@@ -5,12 +5,12 @@ mod downsample;
 mod expiry;
 #[cfg(test)]
 mod history_tests;
+#[cfg(test)]
+mod interval_tests;
 mod merge;
 mod retention;
 mod rewrite;
 mod round;
-#[cfg(test)]
-mod slot_tests;
 
 pub use cluster::RetentionRules;
 pub use configured::ConfiguredRetention;
@@ -91,7 +91,7 @@ mod tests {
         }
     }
 
-    /// Creates the state of a founded cluster.
+    /// Creates the state of a bootstrapped cluster.
     pub(super) fn empty_state() -> ControlState {
         let mut state = ControlState::default();
         let settings = cluster::ClusterSettings {
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_waits_for_slots_of_all_its_series_whatever_its_borders() {
+    fn a_block_waits_for_intervals_of_all_its_series_whatever_its_borders() {
         let rules = RetentionRules { raw_ms: Some(DAY_MS), ..RetentionRules::default() };
         let low =
             model::SortRange { start: None, end: Some(model::SortKey { metric: "m".to_owned(), hash: 0 }) };
@@ -389,7 +389,7 @@ mod tests {
         check(Some(19), None, 0, &[0]);
         check(Some(5), Some(5 * DAY_MS), 5, &[5, 6, 7]);
         check(Some(0), None, 0, &[0, 1, 2, 3, 4, 5, 6, 7, 8, 9]);
-        // Blocks that wait for slots also count.
+        // Blocks that wait for intervals also count.
         let rules =
             RetentionRules { raw_ms: Some(5 * DAY_MS), size_bytes: Some(16), ..RetentionRules::default() };
         let expired = expired(&days(&[]).0.catalogue, TimestampMs::MAX, rules);

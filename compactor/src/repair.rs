@@ -52,12 +52,12 @@ impl RepairWorker {
 
     async fn run_rounds(&self) {
         self.session.wait_joined().await;
-        let mut turns = BTreeMap::new();
+        let mut schedules = BTreeMap::new();
         loop {
             tokio::time::sleep(self.config.interval).await;
             let state = self.session.state();
             if let Some(fence) = held_fence(&self.session, &state) {
-                self.round(&state, &fence, &mut turns).await;
+                self.round(&state, &fence, &mut schedules).await;
             }
         }
     }
@@ -66,14 +66,14 @@ impl RepairWorker {
         &self,
         state: &ControlState,
         fence: &LeaseFence,
-        turns: &mut BTreeMap<BlockId, VerifySchedule>,
+        schedules: &mut BTreeMap<BlockId, VerifySchedule>,
     ) {
         let first =
             VerifySchedule { at: Instant::now(), backoff: Backoff::new(self.config.interval, PAUSE_MAX) };
         // Released blocks keep their pause while they exist: if damaged again, they wait longer.
-        turns.retain(|id, _| state.catalogue.get(*id).is_some());
+        schedules.retain(|id, _| state.catalogue.get(*id).is_some());
         for entry in state.catalogue.active_quarantined() {
-            let turn = turns.entry(entry.meta.id).or_insert(first);
+            let turn = schedules.entry(entry.meta.id).or_insert(first);
             if turn.at > Instant::now() {
                 continue;
             }
@@ -89,8 +89,8 @@ impl RepairWorker {
         let reader = ObjectStoreReader::new(Arc::clone(&self.config.objects));
         match block::verify(&reader, meta, &|_| {}).await {
             Ok(found) => {
-                if let Some(fault) = found.errors.first() {
-                    debug!(block = %meta.id, faults = found.errors.len(), %fault, "block still damaged");
+                if let Some(failure) = found.errors.first() {
+                    debug!(block = %meta.id, faults = found.errors.len(), fault = %failure, "block still damaged");
                 }
                 found.errors.is_empty()
             }

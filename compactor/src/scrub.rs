@@ -3,7 +3,7 @@
 //!
 //! It runs on the compactor with the retention lease, one block at a time. A block's name decides when in the interval it is due, so
 //! the work is spread evenly and needs no stored progress. A block that is due while no compactor runs waits for the next interval.
-//! A damaged block is set aside, which raises an alert and hands it to the repair worker.
+//! A damaged block is quarantined, which raises an alert and hands it to the repair worker.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -74,16 +74,16 @@ impl ScrubWorker {
             found.map_err(|source| CompactorError::Assess { block: meta.id, source: Box::new(source) })?;
         self.metrics.blocks.inc();
         self.metrics.bytes.inc_by(found.bytes);
-        let Some(fault) = found.errors.first() else { return Ok(()) };
+        let Some(error) = found.errors.first() else { return Ok(()) };
         self.metrics.damaged.inc();
-        error!(block = %meta.id, faults = found.errors.len(), %fault, "the scrub found a damaged block; restore its objects");
+        error!(block = %meta.id, faults = found.errors.len(), fault = %error, "the scrub found a damaged block; restore its objects");
         if level < ClusterLevel::UNDO {
             return Ok(());
         }
         let change =
-            HistoryChange::Quarantine { bad: BadBlock { id: meta.id, reason: fault.to_string() }, fence };
-        let told = self.session.propose(&ControlCommand::ChangeHistory { change }).await;
-        told.map(drop).map_err(|source| CompactorError::Commit { step: "quarantining a block", source })
+            HistoryChange::Quarantine { bad: BadBlock { id: meta.id, reason: error.to_string() }, fence };
+        let reported = self.session.propose(&ControlCommand::ChangeHistory { change }).await;
+        reported.map(drop).map_err(|source| CompactorError::Commit { step: "quarantining a block", source })
     }
 }
 
@@ -91,8 +91,8 @@ impl ScrubWorker {
 fn is_due(id: BlockId, last_ms: TimestampMs, now_ms: TimestampMs, interval_ms: i64) -> bool {
     // The low bits of a name are a hash.
     let phase_ms = (id.0 as i64).rem_euclid(interval_ms);
-    let turns = |time_ms: TimestampMs| time_ms.saturating_sub(phase_ms).0.div_euclid(interval_ms);
-    turns(now_ms) > turns(last_ms)
+    let rounds = |time_ms: TimestampMs| time_ms.saturating_sub(phase_ms).0.div_euclid(interval_ms);
+    rounds(now_ms) > rounds(last_ms)
 }
 
 #[cfg(test)]

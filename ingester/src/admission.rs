@@ -52,8 +52,8 @@ pub async fn admit(
         data.renew()?;
     }
     let admission = AdmissionService { own, first, connector };
-    let (identity, origin) = match admission.founder(data.disk_id()).await {
-        Some(identity) => (identity, NodeOrigin::Founder),
+    let (identity, origin) = match admission.bootstrap_identity(data.disk_id()).await {
+        Some(identity) => (identity, NodeOrigin::Bootstrap),
         None => (admission.join(data).await?, NodeOrigin::Joined),
     };
     data.give(&own.cluster, &own.name, identity, origin)?;
@@ -71,23 +71,23 @@ impl AdmissionService<'_> {
         self.first.iter().filter(|first| first.name != self.own.name)
     }
 
-    /// Returns the node that helps to found the cluster; `None` when there is one already.
-    async fn founder(&self, disk_id: [u8; 16]) -> Option<NodeIdentity> {
+    /// Returns the node that helps to bootstrap the cluster; `None` when there is one already.
+    async fn bootstrap_identity(&self, disk_id: [u8; 16]) -> Option<NodeIdentity> {
         let own = self.first.iter().find(|first| first.name == self.own.name).map(|first| first.node);
         for round in 0u32.. {
-            let answers = join_all(self.peers().map(|peer| self.ask(&peer.grpc_address))).await;
-            if answers.iter().flatten().any(|answer| answer.established) {
+            let responses = join_all(self.peers().map(|peer| self.ask(&peer.grpc_address))).await;
+            if responses.iter().flatten().any(|response| response.established) {
                 return None;
             }
-            if let Some(node) = own.filter(|_| answers.iter().all(Option::is_some)) {
-                let peers = answers.iter().flatten().map(|answer| answer.disk_id.to_vec());
+            if let Some(node) = own.filter(|_| responses.iter().all(Option::is_some)) {
+                let peers = responses.iter().flatten().map(|response| response.disk_id.to_vec());
                 return Some(NodeIdentity {
                     node,
                     bootstrap_id: self.bootstrap_id(peers.chain([disk_id.to_vec()]).collect()),
                 });
             }
             if round % ROUNDS_PER_LOG == 0 {
-                let silent = self.peers().zip(&answers).filter(|(_, answer)| answer.is_none());
+                let silent = self.peers().zip(&responses).filter(|(_, response)| response.is_none());
                 let silent: Vec<&str> = silent.map(|(peer, _)| peer.name.as_str()).collect();
                 let what =
                     if own.is_some() { "all initial ingesters" } else { "the cluster to be bootstrapped" };
@@ -102,11 +102,11 @@ impl AdmissionService<'_> {
     async fn ask(&self, address: &str) -> Option<StatusResponse> {
         let channel = self.connector.channel(address).ok()?;
         let mut client = GeneratedControlClient::new(channel);
-        let answer = tokio::time::timeout(PEER_TIMEOUT, client.status(StatusRequest {})).await;
-        answer.ok()?.ok().map(Response::into_inner)
+        let response = tokio::time::timeout(PEER_TIMEOUT, client.status(StatusRequest {})).await;
+        response.ok()?.ok().map(Response::into_inner)
     }
 
-    /// Returns the id of a founding: the same for all founders, and different if any disk differs.
+    /// Returns the id of a bootstrap: the same for all first voters, and different if any disk differs.
     fn bootstrap_id(&self, mut disks: Vec<Vec<u8>>) -> u64 {
         disks.sort();
         disks.push(self.own.cluster.clone().into_bytes());
@@ -120,8 +120,8 @@ impl AdmissionService<'_> {
         let request = JoinRequest { disk_id: data.disk_id().to_vec().into(), ..self.own.join_request() };
         loop {
             match client.join(request.clone()).await {
-                Ok(answer) => {
-                    return Ok(NodeIdentity { node: NodeId(answer.node), founding: answer.founding });
+                Ok(response) => {
+                    return Ok(NodeIdentity { node: NodeId(response.node), bootstrap_id: response.founding });
                 }
                 Err(error @ SessionError::Answered { kind: ErrorKind::Invalid, .. }) => {
                     return Err(IngesterError::Refused(error));
@@ -137,13 +137,13 @@ impl AdmissionService<'_> {
 
 /// Returns the routes that an ingester serves before it knows its node id. They report whether it has seen the cluster.
 pub fn early_routes(data: &DataDir) -> Routes {
-    Routes::new(ControlServer::new(EarlyAnswer {
+    Routes::new(ControlServer::new(EarlyResponse {
         has_seen_cluster: data.has_seen_cluster(),
         disk_id: data.disk_id(),
     }))
 }
 
-struct EarlyAnswer {
+struct EarlyResponse {
     has_seen_cluster: bool,
     disk_id: [u8; 16],
 }
@@ -153,7 +153,7 @@ fn starting() -> Status {
 }
 
 #[tonic::async_trait]
-impl Control for EarlyAnswer {
+impl Control for EarlyResponse {
     type WatchStream = futures::stream::Empty<Result<proto::control::WatchEvent, Status>>;
 
     async fn join(&self, _request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {

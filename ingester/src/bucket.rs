@@ -2,7 +2,7 @@
 //!
 //! Order: [`owner`] is the record that names the owner, `fence` decides whether this cluster may change the bucket, `store`
 //! applies that to each write and deletion, and `keeper` sends the `heartbeat` and reports a lost right. `manifest` has the
-//! control state there, a large one in `pages`, and `manifest_writer` keeps it current and intact. [`founding`] and [`content`]
+//! control state there, a large one in `pages`, and `manifest_writer` keeps it current and intact. [`bootstrap`] and [`content`]
 //! read a bucket that no cluster of this process uses yet.
 
 pub mod bootstrap;
@@ -81,7 +81,7 @@ impl BucketConfig {
 /// [`FenceError::Foreign`] if it does; [`FenceError::Store`].
 pub async fn check_owner(objects: Arc<dyn ObjectStore>, state: &ControlState) -> Result<(), FenceError> {
     let (_sender, states) = watch::channel(Arc::new(state.clone()));
-    BucketFence::of_member(objects, states).check().await.map(drop)
+    BucketFence::for_member(objects, states).check().await.map(drop)
 }
 
 /// The bucket as the workers of one ingester share it.
@@ -113,7 +113,7 @@ impl ClusterBucket {
         let metrics = BucketMetrics::default();
         context.metrics().register(|registry| metrics.register(registry));
         let interval = config.heartbeat_interval();
-        let fence = BucketFence::of_ingester(objects.clone(), feed.subscribe(), control.clone(), interval);
+        let fence = BucketFence::for_ingester(objects.clone(), feed.subscribe(), control.clone(), interval);
         let fence = Arc::new(fence);
         let manifests = Arc::new(ManifestStore::new(objects.clone(), fence.clone(), metrics.clone()));
         Self { objects, config, fence, manifests, metrics, control, feed, spool_dir }

@@ -19,7 +19,7 @@ pub struct IngesterConfig {
     pub name: String,
     /// The ingesters that found the cluster, the same list on each of them; node ids are positions, counted from 1.
     pub first_ingesters: Vec<FirstIngester>,
-    /// The settings for founding the cluster, if it is not founded yet.
+    /// The settings for bootstrapping the cluster, if it is not bootstrapped yet.
     pub settings: ClusterSettings,
     /// The object store for blocks.
     pub objects: Arc<dyn ObjectStore>,

@@ -40,7 +40,8 @@ struct StoredIdentity {
     requires_key: bool,
     disk_id: String,
     /// `None` before the first start.
-    seat: Option<DiskSeat>,
+    #[serde(rename = "seat")]
+    disk_identity: Option<DiskIdentity>,
 }
 
 /// The highest level of the entries that the logs on a disk may contain.
@@ -51,13 +52,13 @@ struct DiskLevel {
     release: String,
 }
 
-/// The node that a disk was assigned to, and in which founding of the cluster. A cluster that was founded again after a total
+/// The node that a disk was assigned to, and in which bootstrap of the cluster. A cluster that was bootstrapped again after a total
 /// loss must reject an old disk that turns up later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeIdentity {
     /// Node to which the disk was given.
     pub node: NodeId,
-    /// Derived from the disk ids of all founders.
+    /// Derived from the disk ids of all first voters.
     #[serde(rename = "founding")]
     pub bootstrap_id: u64,
 }
@@ -66,18 +67,18 @@ pub struct NodeIdentity {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NodeOrigin {
     /// The node is one of the first ingesters, and there was no cluster yet.
-    Founder,
+    Bootstrap,
     /// An existing cluster admitted the node.
     Joined,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct DiskSeat {
+struct DiskIdentity {
     cluster: String,
     name: String,
     #[serde(flatten)]
     identity: NodeIdentity,
-    /// Whether the cluster was seen to be founded.
+    /// Whether the cluster was seen to be bootstrapped.
     #[serde(rename = "founded")]
     bootstrapped: bool,
     /// Whether the cluster said that the node left for good.
@@ -176,7 +177,7 @@ impl DataDir {
 
     /// Returns the node that this disk was given to, whatever its name.
     pub fn node(&self) -> Option<NodeId> {
-        self.identity.seat.as_ref().map(|seat| seat.identity.node)
+        self.identity.disk_identity.as_ref().map(|disk_identity| disk_identity.identity.node)
     }
 
     /// Returns the node that this disk was given to.
@@ -188,23 +189,25 @@ impl DataDir {
         cluster: &str,
         name: &str,
     ) -> Result<Option<NodeIdentity>, IngesterError> {
-        match &self.identity.seat {
+        match &self.identity.disk_identity {
             None => Ok(None),
-            Some(seat) if seat.cluster == cluster && seat.name == name => Ok(Some(seat.identity)),
-            Some(seat) => Err(IngesterError::WrongIdentity {
+            Some(disk_identity) if disk_identity.cluster == cluster && disk_identity.name == name => {
+                Ok(Some(disk_identity.identity))
+            }
+            Some(disk_identity) => Err(IngesterError::WrongIdentity {
                 path: self.path.clone(),
-                found: format!("ingester {:?} of cluster {:?}", seat.name, seat.cluster),
+                found: format!("ingester {:?} of cluster {:?}", disk_identity.name, disk_identity.cluster),
                 expected: format!("ingester {name:?} of cluster {cluster:?}"),
             }),
         }
     }
 
-    /// Returns whether a cluster was ever seen from this disk: it must not be founded a second time.
+    /// Returns whether a cluster was ever seen from this disk: it must not be bootstrapped a second time.
     pub(crate) fn has_seen_cluster(&self) -> bool {
-        self.identity.seat.as_ref().is_some_and(|seat| seat.bootstrapped)
+        self.identity.disk_identity.as_ref().is_some_and(|disk_identity| disk_identity.bootstrapped)
     }
 
-    /// Assigns a fresh disk to a node, which helps to found the cluster or joins an existing one.
+    /// Assigns a fresh disk to a node, which helps to bootstrap the cluster or joins an existing one.
     pub(crate) fn give(
         &mut self,
         cluster: &str,
@@ -214,19 +217,19 @@ impl DataDir {
     ) -> Result<(), IngesterError> {
         let cluster = cluster.to_owned();
         let name = name.to_owned();
-        let founded = origin == NodeOrigin::Joined;
-        let seat = DiskSeat { cluster, name, identity, bootstrapped: founded, dismissed: false };
-        self.write(StoredIdentity { seat: Some(seat), ..self.identity.clone() })
+        let bootstrapped = origin == NodeOrigin::Joined;
+        let disk_identity = DiskIdentity { cluster, name, identity, bootstrapped, dismissed: false };
+        self.write(StoredIdentity { disk_identity: Some(disk_identity), ..self.identity.clone() })
     }
 
     /// Returns whether the node left the cluster for good: nothing on this disk is of use any more.
     pub(crate) fn was_dismissed(&self) -> bool {
-        self.identity.seat.as_ref().is_some_and(|seat| seat.dismissed)
+        self.identity.disk_identity.as_ref().is_some_and(|disk_identity| disk_identity.dismissed)
     }
 
-    /// Notes that the cluster is founded.
-    pub(crate) fn note_founded(&mut self) -> Result<(), IngesterError> {
-        self.note(|seat| !std::mem::replace(&mut seat.bootstrapped, true))
+    /// Notes that the cluster is bootstrapped.
+    pub(crate) fn note_bootstrapped(&mut self) -> Result<(), IngesterError> {
+        self.note(|disk_identity| !std::mem::replace(&mut disk_identity.bootstrapped, true))
     }
 
     /// Notes the cluster's level, so that no release starts on this disk that cannot read its logs.
@@ -255,12 +258,12 @@ impl DataDir {
 
     /// Notes that the node left the cluster for good: at the next start this disk is a fresh one.
     pub(crate) fn note_dismissed(&mut self) -> Result<(), IngesterError> {
-        self.note(|seat| !std::mem::replace(&mut seat.dismissed, true))
+        self.note(|disk_identity| !std::mem::replace(&mut disk_identity.dismissed, true))
     }
 
-    fn note(&mut self, change: impl FnOnce(&mut DiskSeat) -> bool) -> Result<(), IngesterError> {
+    fn note(&mut self, change: impl FnOnce(&mut DiskIdentity) -> bool) -> Result<(), IngesterError> {
         let mut identity = self.identity.clone();
-        match identity.seat.as_mut().map(change) {
+        match identity.disk_identity.as_mut().map(change) {
             Some(true) => self.write(identity),
             _ => Ok(()),
         }
@@ -303,7 +306,7 @@ fn new_identity(dir: &Path) -> io::Result<StoredIdentity> {
         level: None,
         requires_key: false,
         disk_id: hex(&random_id()),
-        seat: None,
+        disk_identity: None,
     };
     write_identity(dir, &identity)?;
     Ok(identity)
@@ -369,14 +372,14 @@ mod tests {
         let disk_id = data.disk_id();
         assert_eq!(data.identity_of("c", "i-0").expect("fresh"), None);
         assert!(DataDir::open(dir.path()).is_err(), "locked while open");
-        data.give("c", "i-0", IDENTITY, NodeOrigin::Founder).expect("fresh");
+        data.give("c", "i-0", IDENTITY, NodeOrigin::Bootstrap).expect("fresh");
         drop(data);
         let mut data = DataDir::open(dir.path()).expect("unlocked by drop");
         assert_eq!((data.disk_id(), data.has_seen_cluster()), (disk_id, false));
         assert_eq!(data.identity_of("c", "i-0").expect("the same node"), Some(IDENTITY));
         assert!(matches!(data.identity_of("c", "i-1"), Err(IngesterError::WrongIdentity { .. })));
         assert!(matches!(data.identity_of("d", "i-0"), Err(IngesterError::WrongIdentity { .. })));
-        data.note_founded().expect("writable");
+        data.note_bootstrapped().expect("writable");
         fs::create_dir_all(data.raft_dir().join("wal")).expect("writable");
         assert!(data.has_seen_cluster());
         data.renew().expect("writable");
@@ -390,7 +393,7 @@ mod tests {
         let file = dir.path().join(IDENTITY_FILE);
         let text = || fs::read_to_string(&file).expect("it was written");
         let mut data = DataDir::open(dir.path()).expect("fresh");
-        data.give("c", "i-0", IDENTITY, NodeOrigin::Founder).expect("writable");
+        data.give("c", "i-0", IDENTITY, NodeOrigin::Bootstrap).expect("writable");
         data.note_level(ClusterLevel::FIRST).expect("writable");
         assert!(text().contains("\"format\": 2") && !text().contains("level"), "the first release reads it");
         data.note_level(ClusterLevel(1)).expect("writable");

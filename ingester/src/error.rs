@@ -63,7 +63,7 @@ pub enum IngesterError {
     /// The bucket could not be read, so it is unknown whether it is empty.
     #[error("cannot check whether the object store holds the blocks of a cluster")]
     Bucket(#[source] object_store::Error),
-    /// The bucket refused a write before the cluster was founded.
+    /// The bucket refused a write before the cluster was bootstrapped.
     #[error("the object store refuses writes (norn doctor checks its rights)")]
     BucketNotWritable(#[source] object_store::Error),
     /// The first control state was not committed.

@@ -95,8 +95,8 @@ impl HealthWatch {
 
     async fn watch(&self) {
         let mut lasting = LastingProblems::default();
-        let mut shown_problems = Vec::new();
-        let mut shown_peers = Vec::new();
+        let mut displayed_problems = Vec::new();
+        let mut displayed_peers = Vec::new();
         for part in [problems::DISK, problems::NETWORK] {
             self.metrics.unhealthy.get_or_create(&PartLabels { part, peer: String::new() }).set(0);
         }
@@ -108,9 +108,9 @@ impl HealthWatch {
             let problems = lasting.update(problems::find(own, &peers, &state));
             *self.health.status.lock() = to_status(own, &peers, &problems);
             self.metrics.fsync.set(own.sync.as_secs_f64());
-            shown_peers = self.show_round_trips(&shown_peers, &peers, &state);
-            self.show_changes(&shown_problems, &problems);
-            shown_problems = problems;
+            displayed_peers = self.show_round_trips(&displayed_peers, &peers, &state);
+            self.show_changes(&displayed_problems, &problems);
+            displayed_problems = problems;
             consensus::sleep_to_tick(PROBE_INTERVAL).await;
         }
     }
@@ -122,18 +122,18 @@ impl HealthWatch {
         peers: &BTreeMap<NodeId, PeerLatency>,
         state: &ControlState,
     ) -> Vec<PeerLabel> {
-        let mut shown = Vec::new();
+        let mut displayed = Vec::new();
         for (node, peer) in peers {
             if let (Some(member), Some(time)) = (state.members.get(node), peer.round_trip) {
                 let label = PeerLabel { peer: member.name.clone() };
                 self.metrics.round_trip.get_or_create(&label).set(time.as_secs_f64());
-                shown.push(label);
+                displayed.push(label);
             }
         }
-        for gone in before.iter().filter(|label| !shown.contains(label)) {
+        for gone in before.iter().filter(|label| !displayed.contains(label)) {
             self.metrics.round_trip.remove(gone);
         }
-        shown
+        displayed
     }
 
     /// Logs the problems that have begun or ended, and sets their gauges.

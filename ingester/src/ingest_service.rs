@@ -13,7 +13,7 @@ use futures::{Stream, StreamExt};
 use model::{Epoch, ErrorKind, NodeId, ShardId};
 use proto::append::AppendError;
 use proto::error::{not_leader, status};
-use proto::ingest::append_response::Result as Answer;
+use proto::ingest::append_response::Result as AppendResult;
 use proto::ingest::ingest_server::Ingest;
 use proto::ingest::{AppendRequest, AppendResponse, DeleteRequest, DeleteResponse};
 use service::spans;
@@ -28,14 +28,14 @@ use crate::metrics::IngesterMetrics;
 use crate::shard::HostedShards;
 use crate::shard::command::ShardCommand;
 use crate::shard::delete_copies::{CopyError, DeleteCopier};
-use crate::shard::deletes::{TakenDelete, decode_answer};
+use crate::shard::deletes::{TakenDelete, decode_response};
 use crate::shard::late_budget::LateBudget;
 use peers::PeerAddresses;
 
 /// The maximum number of batches in flight per stream; at the limit, the stream is not read. Each shard's queue bounds their bytes.
 const STREAM_IN_FLIGHT_MAX: usize = 4096;
-/// How long a delete waits for a frozen late head to be published: less than a querier waits for its answer.
-const LATE_PUBLISH_PATIENCE: Duration = Duration::from_secs(25);
+/// How long a delete waits for a frozen late head to be published: less than a querier waits for its response.
+const LATE_PUBLISH_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Accepts appends for the shards led here.
 #[derive(Clone)]
@@ -60,9 +60,9 @@ impl Ingest for IngestService {
         &self,
         request: Request<Streaming<AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
-        let (answers, stream) = mpsc::channel(STREAM_IN_FLIGHT_MAX);
+        let (responses, stream) = mpsc::channel(STREAM_IN_FLIGHT_MAX);
         // The task ends with its stream, or with the process. The headers go out at once: a writer waits for them.
-        tokio::spawn(self.clone().serve(request.into_inner(), answers));
+        tokio::spawn(self.clone().serve(request.into_inner(), responses));
         Ok(Response::new(Box::pin(ReceiverStream::new(stream))))
     }
 
@@ -139,7 +139,7 @@ impl IngestService {
         let entry = ShardCommand::Delete { stamp_ms, order }.encode();
         let applied = replica.group.propose(entry).await.map_err(refusal)?;
         let unknown = || status(ErrorKind::Internal, "unexpected response to a delete");
-        let taken = decode_answer(&applied.response).ok_or_else(unknown)?;
+        let taken = decode_response(&applied.response).ok_or_else(unknown)?;
         let taken = taken.map_err(|reason| status(ErrorKind::LimitExceeded, reason))?;
         if is_undoable {
             copy.save().await.map_err(not_copied)?;
@@ -147,7 +147,7 @@ impl IngestService {
         drop(copy);
         // The catalogue notes a delete only at the late blocks that it has already.
         let published =
-            tokio::time::timeout(LATE_PUBLISH_PATIENCE, replica.late_published_before(taken.index));
+            tokio::time::timeout(LATE_PUBLISH_TIMEOUT, replica.late_published_before(taken.index));
         published.await.map_err(|_| {
             let text =
                 format!("the delete waits for late samples of shard {shard} to reach the bucket: try again");
@@ -159,13 +159,13 @@ impl IngestService {
     async fn serve(
         self,
         mut requests: Streaming<AppendRequest>,
-        answers: mpsc::Sender<Result<AppendResponse, Status>>,
+        responses: mpsc::Sender<Result<AppendResponse, Status>>,
     ) {
         let mut in_progress = FuturesUnordered::new();
         loop {
             tokio::select! {
                 () = self.shutdown.cancelled() => return,
-                Some(answer) = in_progress.next() => if answers.send(Ok(answer)).await.is_err() { return },
+                Some(response) = in_progress.next() => if responses.send(Ok(response)).await.is_err() { return },
                 message = requests.message(), if in_progress.len() < STREAM_IN_FLIGHT_MAX => {
                     // A broken stream and an ended one are the same: its writer is gone.
                     let Ok(Some(message)) = message else { return };
@@ -252,10 +252,10 @@ impl IngestService {
             }
         }
         let result = match outcome {
-            Ok(bytes) => Answer::Outcome(bytes),
+            Ok(bytes) => AppendResult::Outcome(bytes),
             Err(refusal) => {
                 span.record("otel.status_description", field::display(&refusal));
-                Answer::Failure(refusal.into())
+                AppendResult::Failure(refusal.into())
             }
         };
         AppendResponse { sequence, result: Some(result), refusals }

@@ -3,7 +3,7 @@
 //! Life cycle:
 //! 1. [`DataDir::open`] locks the data directory and reads, or makes, the identity of its disk.
 //! 2. [`admit`] finds out which node this disk belongs to; [`IngesterRole::build`] opens the Raft host and joins the control group.
-//! 3. [`IngesterRole::start`] spawns the workers: `founder`, the control leader's duties, one host that starts the shards the
+//! 3. [`IngesterRole::start`] spawns the workers: `bootstrapper`, the control leader's duties, one host that starts the shards the
 //!    control state places here, and for each shard a proposer, a cutter and a snapshotter (`shard`); for each group the
 //!    reconciler of its members (`membership`), which `health` tells who should lead. `pushes` receives pushed samples. `limits` keeps new series out.
 //!    [`bucket`] guards the right to the bucket, and [`shipping`] copies the logs there.
@@ -13,6 +13,7 @@
 //! blocks, and a deposed one does no harm, because a block's name and bytes follow from the log.
 
 mod admission;
+mod bootstrapper;
 pub mod bucket;
 mod config;
 mod data_dir;
@@ -20,7 +21,6 @@ mod digest_service;
 mod disk_reserve;
 mod error;
 mod evaluate;
-mod founder;
 mod health;
 mod ingest_service;
 mod limits;

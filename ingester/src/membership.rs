@@ -102,10 +102,10 @@ impl GroupMembership {
         // In a short log, a node that never answered lags by few entries, but would still stall a change of voters.
         let is_there = |node: NodeId| {
             let follower = status.followers.get(&node);
-            follower.is_some_and(|told| {
-                told.matched_index.is_some()
-                    && told.silence.is_some_and(|s| s < SILENCE_MAX)
-                    && !told.disk_is_full
+            follower.is_some_and(|reported| {
+                reported.matched_index.is_some()
+                    && reported.silence.is_some_and(|s| s < SILENCE_MAX)
+                    && !reported.disk_is_full
             })
         };
         let lag = |node| self.group.lag_of(node).filter(|_| is_there(node));
@@ -155,9 +155,9 @@ impl GroupMembership {
         let began = Instant::now();
         let last_index = self.group.status().last_log_index;
         let has_confirmed = || {
-            self.group.status().followers.get(&node).is_some_and(|told| {
-                told.matched_index >= last_index
-                    && told.silence.is_some_and(|silence| silence <= began.elapsed())
+            self.group.status().followers.get(&node).is_some_and(|reported| {
+                reported.matched_index >= last_index
+                    && reported.silence.is_some_and(|silence| silence <= began.elapsed())
             })
         };
         while !has_confirmed() {

@@ -216,12 +216,12 @@ impl IngesterMetrics {
         shards: Arc<HostedShards>,
         shutdown: CancellationToken,
     ) -> Result<(), crate::IngesterError> {
-        let mut shown = Vec::new();
+        let mut exported = Vec::new();
         loop {
             let replicas = shards.list();
             let before =
-                std::mem::replace(&mut shown, replicas.iter().map(|replica| replica.shard).collect());
-            before.into_iter().filter(|shard| !shown.contains(shard)).for_each(|gone| self.forget(gone));
+                std::mem::replace(&mut exported, replicas.iter().map(|replica| replica.shard).collect());
+            before.into_iter().filter(|shard| !exported.contains(shard)).for_each(|gone| self.forget(gone));
             let mut series = 0;
             let mut exemplars = Vec::new();
             for replica in replicas {

@@ -12,6 +12,6 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Returns `None` when the ingester is silent, or takes no calls because it is stopping.
 pub(crate) async fn replicas_at(session: &ClusterSession, address: &str) -> Option<Vec<GroupStatus>> {
     let mut client = ControlClient::new(session.connector().channel(address).ok()?);
-    let answer = tokio::time::timeout(RESPONSE_TIMEOUT, client.status(StatusRequest {})).await;
-    Some(answer.ok()?.ok()?.into_inner().groups)
+    let response = tokio::time::timeout(RESPONSE_TIMEOUT, client.status(StatusRequest {})).await;
+    Some(response.ok()?.ok()?.into_inner().groups)
 }

@@ -29,7 +29,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long an address that answers is used. DNS may have given a pod's earlier one, which another pod has by now.
 const RESOLVED_FOR: Duration = Duration::from_secs(30);
 /// The pause before a pod is reported to Kubernetes again. If only this node cannot reach it, its kubelet marks it ready again.
-const TOLD_FOR: Duration = Duration::from_secs(30);
+const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Probes the pods behind Services: queriers and ingesters.
 pub(crate) struct PodWatch {
@@ -40,9 +40,9 @@ pub(crate) struct PodWatch {
 }
 
 /// The resolved address of each membership.
-type Places = BTreeMap<(NodeId, Epoch), Place>;
+type PodAddresses = BTreeMap<(NodeId, Epoch), PodAddress>;
 
-struct Place {
+struct PodAddress {
     address: SocketAddr,
     /// When the name is resolved again.
     expires_at: Instant,
@@ -51,8 +51,8 @@ struct Place {
 impl PodWatch {
     /// Runs until shutdown.
     pub(crate) async fn run(self, shutdown: CancellationToken) -> Result<(), crate::IngesterError> {
-        let mut places = Places::new();
-        let mut told = BTreeMap::<String, Instant>::new();
+        let mut addresses = PodAddresses::new();
+        let mut reported = BTreeMap::<String, Instant>::new();
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
@@ -62,29 +62,30 @@ impl PodWatch {
                 continue;
             }
             let state = self.feed.state();
-            find_places(&state, self.node, &mut places).await;
-            let looks =
-                places.iter_mut().map(|((node, _), place)| async move { (*node, place.probe().await) });
+            resolve_addresses(&state, self.node, &mut addresses).await;
+            let looks = addresses
+                .iter_mut()
+                .map(|((node, _), address)| async move { (*node, address.probe().await) });
             let silent = silent_pods(&state, &join_all(looks).await);
-            told.retain(|_, at| at.elapsed() < TOLD_FOR);
-            let news: Vec<&String> = silent.iter().filter(|pod| !told.contains_key(*pod)).collect();
+            reported.retain(|_, at| at.elapsed() < REPORT_INTERVAL);
+            let news: Vec<&String> = silent.iter().filter(|pod| !reported.contains_key(*pod)).collect();
             // A leader that is cut off cannot judge which pods are reachable.
             if news.is_empty() || !self.group.is_leader() || self.group.read_barrier().await.is_err() {
                 continue;
             }
             for pod in news {
-                let probed = places.iter().find(|((node, _), _)| state.members[node].name == *pod);
-                if let Some((_, place)) = probed
-                    && report(&self.set, pod, place.address).await
+                let probed = addresses.iter().find(|((node, _), _)| state.members[node].name == *pod);
+                if let Some((_, address)) = probed
+                    && report(&self.set, pod, address.address).await
                 {
-                    told.insert(pod.clone(), Instant::now());
+                    reported.insert(pod.clone(), Instant::now());
                 }
             }
         }
     }
 }
 
-impl Place {
+impl PodAddress {
     async fn probe(&mut self) -> bool {
         let is_there = responds(self.address).await;
         if !is_there {
@@ -109,31 +110,32 @@ async fn report(set: &OwnSet, pod: &str, silent: SocketAddr) -> bool {
 }
 
 /// Resolves the addresses that are missing or expired, and forgets members that left.
-async fn find_places(state: &ControlState, own: NodeId, places: &mut Places) {
+async fn resolve_addresses(state: &ControlState, own: NodeId, addresses: &mut PodAddresses) {
     let behind_services =
         [MemberRole::Querier, MemberRole::Ingester].into_iter().flat_map(|role| state.live(role));
     let members: BTreeMap<(NodeId, Epoch), &ClusterMember> = behind_services
         .filter(|member| member.node != own)
         .map(|member| ((member.node, member.epoch), member))
         .collect();
-    places.retain(|key, _| members.contains_key(key));
+    addresses.retain(|key, _| members.contains_key(key));
     let now = Instant::now();
-    let due =
-        members.into_iter().filter(|(key, _)| places.get(key).is_none_or(|place| place.expires_at <= now));
+    let due = members
+        .into_iter()
+        .filter(|(key, _)| addresses.get(key).is_none_or(|address| address.expires_at <= now));
     let lookups =
         join_all(due.map(|(key, member)| async move { Some((key, resolve(&member.http_address).await?)) }));
     // After a failed lookup the old address stays: DNS may have gone down with the pod's node.
-    places.extend(lookups.await.into_iter().flatten());
+    addresses.extend(lookups.await.into_iter().flatten());
 }
 
-async fn resolve(name: &str) -> Option<Place> {
+async fn resolve(name: &str) -> Option<PodAddress> {
     let address = tokio::time::timeout(LOOKUP_TIMEOUT, lookup_host(name)).await.ok()?.ok()?.next()?;
-    Some(Place { address, expires_at: Instant::now() + RESOLVED_FOR })
+    Some(PodAddress { address, expires_at: Instant::now() + RESOLVED_FOR })
 }
 
 /// Returns whether a machine answers, even with a refusal.
-async fn responds(place: SocketAddr) -> bool {
-    match tokio::time::timeout(TIMEOUT, TcpStream::connect(place)).await {
+async fn responds(address: SocketAddr) -> bool {
+    match tokio::time::timeout(TIMEOUT, TcpStream::connect(address)).await {
         Ok(Ok(_)) => true,
         Ok(Err(error)) => !matches!(
             error.kind(),
@@ -144,9 +146,9 @@ async fn responds(place: SocketAddr) -> bool {
 }
 
 /// Returns the names of pods in which no process answers. Empty if most are silent, because then this node is the isolated one.
-fn silent_pods(state: &ControlState, answers: &[(NodeId, bool)]) -> BTreeSet<String> {
+fn silent_pods(state: &ControlState, responses: &[(NodeId, bool)]) -> BTreeSet<String> {
     let pods = |answered: bool| -> BTreeSet<String> {
-        let meant = answers.iter().filter(|(_, is_there)| *is_there == answered);
+        let meant = responses.iter().filter(|(_, is_there)| *is_there == answered);
         meant.filter_map(|(node, _)| Some(state.members.get(node)?.name.clone())).collect()
     };
     let there = pods(true);
@@ -191,9 +193,9 @@ mod tests {
     fn a_pod_is_silent_when_none_of_its_processes_answers() {
         let state = state();
         let check = |silent_nodes: &[u64], expected: &[&str], why: &str| {
-            let answers: Vec<(NodeId, bool)> =
+            let responses: Vec<(NodeId, bool)> =
                 state.members.keys().map(|node| (*node, !silent_nodes.contains(&node.0))).collect();
-            let found = silent_pods(&state, &answers);
+            let found = silent_pods(&state, &responses);
             assert_eq!(found.iter().map(String::as_str).collect::<Vec<_>>(), expected, "{why}");
         };
         let nodes: Vec<u64> = state.members.keys().map(|node| node.0).collect();
@@ -215,14 +217,14 @@ mod tests {
     #[tokio::test]
     async fn members_that_left_are_forgotten() {
         let mut state = state();
-        let mut places = Places::new();
+        let mut addresses = PodAddresses::new();
         let own = *state.members.keys().next().expect("members");
-        find_places(&state, own, &mut places).await;
-        assert_eq!(places.len(), 5, "all but this node");
-        let (node, epoch) = *places.keys().next().expect("five");
+        resolve_addresses(&state, own, &mut addresses).await;
+        assert_eq!(addresses.len(), 5, "all but this node");
+        let (node, epoch) = *addresses.keys().next().expect("five");
         state.apply(ControlCommand::Expire { node, epoch });
-        find_places(&state, own, &mut places).await;
-        assert_eq!(places.len(), 4);
+        resolve_addresses(&state, own, &mut addresses).await;
+        assert_eq!(addresses.len(), 4);
     }
 
     #[tokio::test]
@@ -230,10 +232,10 @@ mod tests {
         let state = state();
         let member = state.members.values().next().expect("members");
         let key = (member.node, member.epoch);
-        let stale = Place { address: ([127, 0, 0, 2], 1).into(), expires_at: Instant::now() };
-        let mut places = Places::from([(key, stale)]);
-        find_places(&state, NodeId(0), &mut places).await;
-        assert_eq!(places[&key].address.to_string(), member.http_address);
+        let stale = PodAddress { address: ([127, 0, 0, 2], 1).into(), expires_at: Instant::now() };
+        let mut addresses = PodAddresses::from([(key, stale)]);
+        resolve_addresses(&state, NodeId(0), &mut addresses).await;
+        assert_eq!(addresses[&key].address.to_string(), member.http_address);
     }
 
     #[tokio::test]

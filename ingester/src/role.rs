@@ -30,10 +30,10 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use writer::ShardWriter;
 
+use crate::bootstrapper::ClusterBootstrapper;
 use crate::bucket::ClusterBucket;
 use crate::digest_service::DigestService;
 use crate::disk_reserve::{DiskMetrics, DiskReserve};
-use crate::founder::ClusterFounder;
 use crate::health::{ClusterHealth, HealthMetrics, HealthWatch};
 use crate::ingest_service::IngestService;
 use crate::limits::memory::HeadsMemory;
@@ -95,16 +95,16 @@ impl IngesterRole {
         session: Arc<ClusterSession>,
         writer: Arc<ShardWriter>,
     ) -> Result<Self, IngesterError> {
-        let NodeIdentity { node, bootstrap_id: founding } = identity;
+        let NodeIdentity { node, bootstrap_id } = identity;
         let first = config.first_ingesters.iter().map(|first| (first.node, first.grpc_address.clone()));
         let addresses = Arc::new(PeerAddresses::new(first));
         let connector = session.connector().clone();
-        let transport = Arc::new(GrpcTransport::new(founding, connector, addresses.clone()));
+        let transport = Arc::new(GrpcTransport::new(bootstrap_id, connector, addresses.clone()));
         let host = open_host(&config, node, &data, transport).await?;
         let control = ControlConfig {
             cluster: config.settings.name.clone(),
             node,
-            // A cluster is founded once, also when the list of first ingesters has grown since by this one.
+            // A cluster is bootstrapped once, also when the list of first ingesters has grown since by this one.
             first_voters: if data.has_seen_cluster() { BTreeSet::new() } else { first_voters(&config, node) },
             level: session.config().software.level,
             lease: config.lease,
@@ -143,7 +143,7 @@ impl IngesterRole {
             control,
             addresses,
             metrics,
-            bootstrap_id: founding,
+            bootstrap_id,
         })
     }
 
@@ -279,14 +279,14 @@ impl IngesterRole {
             first_ingesters: self.config.first_ingesters.clone(),
         };
         self.context.spawn("control leader", self.control.clone().run_duties(duties, shutdown()));
-        let founder = ClusterFounder {
+        let bootstrapper = ClusterBootstrapper {
             plane: self.control.clone(),
             bucket: self.bucket.clone(),
             settings: self.config.settings.clone(),
             first_ingesters: self.config.first_ingesters.clone(),
             gate: self.context.gate("founding"),
         };
-        self.context.spawn("founder", founder.run(shutdown()));
+        self.context.spawn("founder", bootstrapper.run(shutdown()));
         let membership = GroupMembership {
             name: GroupName::Control,
             node: self.node,
@@ -422,15 +422,15 @@ fn shard_status(replica: &ShardReplica) -> GroupStatus {
     GroupStatus { series: head.series, samples: head.samples, ..control::group_status(&replica.group) }
 }
 
-/// Returns the founders of the control group, if this node is one of them.
+/// Returns the first voters of the control group, if this node is one of them.
 fn first_voters(config: &IngesterConfig, node: NodeId) -> BTreeSet<NodeId> {
     let first = config.first_ingesters.iter().map(|first| first.node);
-    let founders: BTreeSet<NodeId> =
+    let first_voters: BTreeSet<NodeId> =
         first.take(planner::control_voters(config.first_ingesters.len())).collect();
-    if founders.contains(&node) { founders } else { BTreeSet::new() }
+    if first_voters.contains(&node) { first_voters } else { BTreeSet::new() }
 }
 
-/// Records on disk that the cluster is founded, and its level, as soon as they are known.
+/// Records on disk that the cluster is bootstrapped, and its level, as soon as they are known.
 async fn keep_notes(
     feed: Arc<ControlFeed>,
     data: Arc<Mutex<DataDir>>,
@@ -439,14 +439,14 @@ async fn keep_notes(
 ) -> Result<(), IngesterError> {
     let mut states = feed.subscribe();
     loop {
-        let (is_founded, level, requires_key) = {
+        let (is_bootstrapped, level, requires_key) = {
             let state = states.borrow_and_update();
             metrics.set(&state);
             (state.settings.is_some(), state.level, state.requires_key)
         };
-        if is_founded {
+        if is_bootstrapped {
             let mut data = data.lock();
-            data.note_founded()?;
+            data.note_bootstrapped()?;
             data.note_level(level)?;
             if requires_key {
                 data.note_required_key()?;

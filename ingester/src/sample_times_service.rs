@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status};
 
 use crate::store_service::{StoreService, on_head};
 
-/// The most times of one series in an answer.
+/// The most times of one series in a response.
 const TIMES_MAX: u32 = 64;
 
 /// The gRPC service. It admits reads as the service of queriers does.

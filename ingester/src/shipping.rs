@@ -157,7 +157,7 @@ impl ShippingLoop<'_> {
     async fn rounds(&self, shipper: &mut dyn LogShipper, progress: &Mutex<ShippingProgress>) {
         tokio::time::sleep(self.first_pause).await;
         let mut verifier = LogVerifier::new(self.bucket, self.group, &self.log);
-        let mut last_fault = String::new();
+        let mut last_error = String::new();
         loop {
             let began = Instant::now();
             let began_ms = TimestampMs::now();
@@ -171,7 +171,7 @@ impl ShippingLoop<'_> {
             };
             match outcome {
                 Ok(interval) => {
-                    last_fault.clear();
+                    last_error.clear();
                     *progress.lock() =
                         ShippingProgress { next_round: began + interval, shipped_ms: Some(began_ms) };
                     if verifier.finds_damage(shipper, began + interval / 2).await {
@@ -184,9 +184,9 @@ impl ShippingLoop<'_> {
                 Err(error) => {
                     shipper.reset();
                     self.bucket.metrics.shipping_failures.inc();
-                    let fault = service::chain(&error);
-                    if std::mem::replace(&mut last_fault, fault.clone()) != fault {
-                        warn!(log = self.log, error = fault, "cannot ship the log; retrying");
+                    let failure = service::chain(&error);
+                    if std::mem::replace(&mut last_error, failure.clone()) != failure {
+                        warn!(log = self.log, error = failure, "cannot ship the log; retrying");
                     }
                     let interval = self.bucket.config.shipping_interval.unwrap_or(RETRY_PAUSE);
                     tokio::time::sleep(interval.min(RETRY_PAUSE)).await;

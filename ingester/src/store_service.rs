@@ -46,7 +46,7 @@ pub(crate) const SELECTION_CACHE_BYTES_MAX: u64 = 64 << 20;
 /// The maximum length of each list in a head's cardinality statistics.
 const CARDINALITY_ENTRIES_MAX: usize = 10_000;
 
-/// The maximum bytes of exemplars per answer.
+/// The maximum bytes of exemplars per response.
 const EXEMPLARS_BYTES_MAX: usize = 32 << 20;
 /// The maximum size of an exemplar on the wire, without its labels.
 const EXEMPLAR_OVERHEAD_BYTES: usize = 32;

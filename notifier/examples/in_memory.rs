@@ -1,4 +1,4 @@
-//! Runs the role by itself on loopback, with a book in memory that is forgotten at the end: for trying it out, and for
+//! Runs the role by itself on loopback, with a store in memory that is forgotten at the end: for trying it out, and for
 //! comparing it with Alertmanager by `amtool`.
 //!
 //! ```text
@@ -9,7 +9,7 @@ use std::error::Error;
 use std::path::Path;
 use std::sync::Arc;
 
-use notifier::{MemoryBook, NotifierConfig, NotifierRole, NotifierSetup};
+use notifier::{MemoryStore, NotifierConfig, NotifierRole, NotifierSetup};
 use service::ServiceContext;
 use service::http::{HttpSite, base_routes, serve};
 use tokio::net::TcpListener;
@@ -27,7 +27,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         version: "example".to_owned(),
         tenants: None,
     };
-    let notifier = NotifierRole::new(config, &context, Arc::new(MemoryBook::default()), setup);
+    let notifier = NotifierRole::new(config, &context, Arc::new(MemoryStore::default()), setup);
     let router =
         base_routes(&context).merge(notifier.http_routes()).merge(notifier.retired_routes()).into_router();
     notifier.start();

@@ -1,6 +1,6 @@
 //! Alertmanager's API, version 2, as its `openapi.yaml` of release 0.34 defines it.
 //!
-//! Every replica answers from its copy of the book. Errors have the status and the form that clients of Alertmanager expect: a
+//! Every replica answers from its copy of the store. Errors have the status and the form that clients of Alertmanager expect: a
 //! wrong type is 400, a missing field 422 with a code, invalid content 400 with a message.
 
 mod alerts;
@@ -35,11 +35,11 @@ use serde_json::{Value, json};
 use service::BlockingLimit;
 use tokio::sync::watch;
 
-use self::error::ApiFault;
-use crate::book::{BookView, NotifierBook};
+use self::error::ApiError;
 use crate::metrics::NotifierMetrics;
 use crate::setup::NotifierSetup;
 use crate::snapshot::NotifierSnapshot;
+use crate::store::{NotifierStore, StateView};
 use crate::worker::FailureReasons;
 
 /// The maximum size of a request body.
@@ -49,8 +49,8 @@ pub(crate) const LISTINGS_MAX: usize = 4;
 
 /// The state that the handlers share.
 pub(crate) struct AlertmanagerApi {
-    pub(crate) book: Arc<dyn NotifierBook>,
-    pub(crate) view: watch::Receiver<BookView>,
+    pub(crate) store: Arc<dyn NotifierStore>,
+    pub(crate) view: watch::Receiver<StateView>,
     pub(crate) setup: watch::Receiver<Arc<NotifierSetup>>,
     pub(crate) tenants: FollowedTenants,
     pub(crate) external_url: String,
@@ -68,8 +68,8 @@ impl AlertmanagerApi {
     /// Waits for its turn, and makes a list off the async threads.
     async fn list(
         self: Arc<Self>,
-        make: impl FnOnce(&Self) -> Result<Response, ApiFault> + Send + 'static,
-    ) -> Result<Response, ApiFault> {
+        make: impl FnOnce(&Self) -> Result<Response, ApiError> + Send + 'static,
+    ) -> Result<Response, ApiError> {
         let api = Arc::clone(&self);
         self.listings.run(move || make(&api)).await?
     }
@@ -82,7 +82,7 @@ impl AlertmanagerApi {
     }
 
     /// Returns the present view with its silences. Compiles new patterns: not for the async threads.
-    fn indexed_view(&self) -> (BookView, Arc<SilenceIndex>) {
+    fn indexed_view(&self) -> (StateView, Arc<SilenceIndex>) {
         let mut kept = self.silences.lock();
         // Read under the lock: an older view would drop patterns that another request has just compiled.
         let view = self.view.borrow().clone();
@@ -97,14 +97,14 @@ pub(crate) fn routes(api: Arc<AlertmanagerApi>) -> RouteTable {
     let not_allowed = |allowed: &'static str| {
         move |method: Method| async move {
             let message = format!("method {method} is not allowed, but [{allowed}] are");
-            ApiFault::coded(StatusCode::METHOD_NOT_ALLOWED, 405, message)
+            ApiError::coded(StatusCode::METHOD_NOT_ALLOWED, 405, message)
         }
     };
     let read = not_allowed("GET");
     let both = not_allowed("POST,GET");
     let one = not_allowed("DELETE,GET");
     let unknown = async |uri: Uri| {
-        ApiFault::coded(StatusCode::NOT_FOUND, 404, format!("path {} was not found", uri.path()))
+        ApiError::coded(StatusCode::NOT_FOUND, 404, format!("path {} was not found", uri.path()))
     };
     let routes = [
         Endpoint::new(Read, "/api/v2/status", "Show Alertmanager status and configuration")
@@ -128,11 +128,11 @@ pub(crate) fn routes(api: Arc<AlertmanagerApi>) -> RouteTable {
     RouteTable::with_state(api, routes).wrap(|_, route| route.layer(loaded.clone()))
 }
 
-/// Refuses requests until the book is loaded: otherwise a resolved alert would look like one that never fired.
+/// Refuses requests until the store is loaded: otherwise a resolved alert would look like one that never fired.
 async fn refuse_unknown(State(api): State<Arc<AlertmanagerApi>>, request: Request, next: Next) -> Response {
     if !api.view.borrow().is_known {
         let message = "this Alertmanager has just started and does not know the cluster's alerts yet";
-        return ApiFault::Sentence(StatusCode::SERVICE_UNAVAILABLE, message.to_owned()).into_response();
+        return ApiError::Sentence(StatusCode::SERVICE_UNAVAILABLE, message.to_owned()).into_response();
     }
     next.run(request).await
 }
@@ -174,7 +174,7 @@ struct HiddenBy {
 }
 
 impl HidingState<'_> {
-    fn of(&self, alert: &PostedAlert) -> HiddenBy {
+    fn for_alert(&self, alert: &PostedAlert) -> HiddenBy {
         let silences = self.silences.silenced_by(&alert.labels, self.at);
         let inhibitor = self.inhibitors.inhibited_by(&alert.labels, self.at);
         HiddenBy {
@@ -185,11 +185,11 @@ impl HidingState<'_> {
 }
 
 /// Returns an alert as the API shows it.
-fn shown_alert(alert: &PostedAlert, hidden: &HiddenBy, muted_by: &[String], receivers: &[&str]) -> Value {
+fn displayed_alert(alert: &PostedAlert, hidden: &HiddenBy, muted_by: &[String], receivers: &[&str]) -> Value {
     let is_active = hidden.silenced_by.is_empty() && hidden.inhibited_by.is_empty() && muted_by.is_empty();
     let labels: message::TextMap =
         alert.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-    let mut shown = json!({
+    let mut displayed = json!({
         "annotations": *alert.annotations,
         "endsAt": time(alert.ends_at),
         "fingerprint": AlertFingerprint::from_labels(&alert.labels).to_string(),
@@ -205,7 +205,7 @@ fn shown_alert(alert: &PostedAlert, hidden: &HiddenBy, muted_by: &[String], rece
         "labels": labels,
     });
     if !alert.generator_url.is_empty() {
-        shown["generatorURL"] = json!(alert.generator_url);
+        displayed["generatorURL"] = json!(alert.generator_url);
     }
-    shown
+    displayed
 }

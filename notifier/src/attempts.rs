@@ -19,7 +19,7 @@ use crate::delivery::DeliveryOutcome;
 use crate::response::FailureKind;
 
 /// How many notifications one integration is sent at the same time.
-const PLACES: usize = 32;
+const PERMITS: usize = 32;
 /// How many notifications of one plan are queued for an integration. The others stay due, for a later plan.
 const QUEUED_MAX: usize = 1024;
 /// The pauses after failed attempts.
@@ -34,11 +34,11 @@ pub(crate) struct DeliveryAttempts {
     groups: HashMap<String, DeliveryAttempt>,
     /// Indexes into the last plan's notifications, oldest first.
     queue: VecDeque<usize>,
-    /// Attempts in flight, and those that failed since the last plan: keeping their places limits the rate of failures.
-    places_taken: usize,
+    /// Attempts in flight, and those that failed since the last plan: keeping their permits limits the rate of failures.
+    permits_taken: usize,
     /// Why the last attempt failed, unless it succeeded.
     last_failure: Option<FailureCause>,
-    /// The end of the last `Retry-After`. From then on there is one place, until the queue is empty.
+    /// The end of the last `Retry-After`. From then on there is one permit, until the queue is empty.
     paused_until: Option<Instant>,
     /// The end of the first pause that lasted beyond the last plan.
     next: Option<Instant>,
@@ -127,7 +127,7 @@ impl DeliveryAttempts {
         }
         expired.extend(earlier.values().filter_map(|attempt| self.held_back_by(attempt)));
         self.groups.extend(earlier.into_iter().filter(|(_, attempt)| attempt.started_at().is_some()));
-        self.places_taken = self.groups.values().filter_map(DeliveryAttempt::started_at).count();
+        self.permits_taken = self.groups.values().filter_map(DeliveryAttempt::started_at).count();
         ready.sort();
         self.queue = ready.into_iter().take(QUEUED_MAX).map(|(_, _, index)| index).collect();
         if self.queue.is_empty() {
@@ -145,16 +145,16 @@ impl DeliveryAttempts {
         matches!(attempt.state, AttemptState::Ready(_)).then_some(cause.kind)
     }
 
-    /// Takes from the queue as many as there are free places. `planned` are the notifications of the last plan.
+    /// Takes from the queue as many as there are free permits. `planned` are the notifications of the last plan.
     pub(crate) fn start(&mut self, planned: &[DueNotification], now: Instant) -> Vec<usize> {
-        let places = self.paused_until.map_or(PLACES, |until| usize::from(until <= now));
-        let count = places.saturating_sub(self.places_taken).min(self.queue.len());
+        let permits = self.paused_until.map_or(PERMITS, |until| usize::from(until <= now));
+        let count = permits.saturating_sub(self.permits_taken).min(self.queue.len());
         let started: Vec<usize> = self.queue.drain(..count).collect();
         for due in started.iter().map(|index| &planned[*index]) {
             let attempt = self.groups.get_mut(&due.key.group).expect("what is queued has not been sent");
             attempt.state = AttemptState::UnderWay(now);
         }
-        self.places_taken += count;
+        self.permits_taken += count;
         started
     }
 
@@ -164,20 +164,20 @@ impl DeliveryAttempts {
         else {
             return;
         };
-        let DeliveryOutcome::Answered(answer) = outcome else {
+        let DeliveryOutcome::Answered(response) = outcome else {
             attempt.state = AttemptState::Ready(attempt.due_since);
             return;
         };
-        let reason = match &answer.verdict {
+        let reason = match &response.verdict {
             DeliveryVerdict::Taken => {
                 self.groups.remove(group);
-                self.places_taken -= 1;
+                self.permits_taken -= 1;
                 self.last_failure.take_if(|_| self.paused_until.is_none_or(|until| until <= now));
                 return;
             }
             DeliveryVerdict::Busy(reason) => {
                 attempt.state = AttemptState::Ready(now + attempt.backoff.next_pause());
-                self.paused_until = self.paused_until.max(answer.retry_after.map(|pause| now + pause));
+                self.paused_until = self.paused_until.max(response.retry_after.map(|pause| now + pause));
                 reason
             }
             DeliveryVerdict::Refused(reason) => {
@@ -185,7 +185,7 @@ impl DeliveryAttempts {
                 reason
             }
         };
-        attempt.cause = Some(FailureCause { reason: reason.clone(), kind: answer.kind });
+        attempt.cause = Some(FailureCause { reason: reason.clone(), kind: response.kind });
         self.last_failure.clone_from(&attempt.cause);
     }
 

@@ -17,17 +17,17 @@ use http::{HeaderMap, HeaderValue, Method};
 use http_client::{HttpClientError, HttpClientSettings, HttpRequestHead, HttpSession};
 use model::TimestampMs;
 
-use crate::book::NotifierBook;
 use crate::log_writer::LogWriter;
 use crate::mail;
 use crate::queues::PlannedRound;
 use crate::rendering::{MessageRenderer, TemplateErrors, render_route_labels};
-use crate::response::{DeliveryAnswer, FailureKind, retry_after};
+use crate::response::{DeliveryResponse, FailureKind, retry_after};
 use crate::setup::NotifierSetup;
+use crate::store::NotifierStore;
 
 /// How long one request may take, unless the receiver says otherwise.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// How much of an answer is read.
+/// How much of a response is read.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
 /// A notification with everything needed to send it.
@@ -47,7 +47,7 @@ pub(crate) struct DeliveryResult {
     pub(crate) key: LogKey,
     pub(crate) entry: LogEntry,
     pub(crate) outcome: DeliveryOutcome,
-    /// Whether the delivery is recorded in the book.
+    /// Whether the delivery is recorded in the store.
     pub(crate) is_logged: bool,
     pub(crate) took: Duration,
     /// The errors of templates that were replaced by their defaults.
@@ -58,17 +58,17 @@ pub(crate) struct DeliveryResult {
 #[derive(Debug)]
 pub(crate) enum DeliveryOutcome {
     /// The receiver responded, or nothing could be sent.
-    Answered(DeliveryAnswer),
+    Answered(DeliveryResponse),
     /// This process may not notify any more; nothing was sent.
     Deposed,
 }
 
-/// Sends the notification with this index in a plan. It always returns a result, since only that frees the integration's place.
+/// Sends the notification with this index in a plan. It always returns a result, since only that frees the integration's permit.
 pub(crate) async fn deliver(
     round: Arc<PlannedRound>,
     index: usize,
     external_url: String,
-    book: Arc<dyn NotifierBook>,
+    store: Arc<dyn NotifierStore>,
     log: Arc<LogWriter>,
 ) -> DeliveryResult {
     let started = Instant::now();
@@ -81,7 +81,7 @@ pub(crate) async fn deliver(
     let attempt = async {
         // The plan is large, and must not be kept while a receiver hangs.
         let job = off_thread(move || DeliveryJob::new(&round, index, &external_url)).await;
-        send(job, &*book, &mut template_errors).await
+        send(job, &*store, &mut template_errors).await
     };
     let outcome = match tokio::time::timeout(limit, AssertUnwindSafe(attempt).catch_unwind()).await {
         Ok(Ok(outcome)) => outcome,
@@ -90,11 +90,11 @@ pub(crate) async fn deliver(
         }
         Err(_) => {
             let verdict = DeliveryVerdict::Busy(format!("no answer within {} s", limit.as_secs_f64()));
-            DeliveryOutcome::Answered(DeliveryAnswer { kind: FailureKind::Timeout, ..verdict.into() })
+            DeliveryOutcome::Answered(DeliveryResponse { kind: FailureKind::Timeout, ..verdict.into() })
         }
     };
     let took = started.elapsed();
-    let is_logged = matches!(&outcome, DeliveryOutcome::Answered(answer) if answer.verdict == DeliveryVerdict::Taken)
+    let is_logged = matches!(&outcome, DeliveryOutcome::Answered(response) if response.verdict == DeliveryVerdict::Taken)
         && log.note(key.clone(), entry.clone()).await;
     DeliveryResult { key, entry, outcome, is_logged, took, template_errors }
 }
@@ -135,9 +135,9 @@ impl DeliveryJob {
     ) -> (Result<OutgoingMessage, alertmanager::MessageError>, Vec<String>) {
         let templates = &self.setup.templates;
         let receiver = &self.setup.config.receivers[self.receiver];
-        let mut faults = render_route_labels(templates, &receiver.name, &mut self.message, self.now);
+        let mut problems = render_route_labels(templates, &receiver.name, &mut self.message, self.now);
         let errors = TemplateErrors::default();
-        let letter = ReceiverInput {
+        let input = ReceiverInput {
             message: &self.message,
             group_key: &self.key.group,
             idempotency_key: &self.idempotency_key,
@@ -146,15 +146,15 @@ impl DeliveryJob {
                 .reporting_to(&errors),
             secrets,
         };
-        let parcel = receiver.integrations[self.integration].target.build(&letter);
-        faults.extend(errors.borrow().iter().map(ToString::to_string));
-        (parcel, faults)
+        let parcel = receiver.integrations[self.integration].target.build(&input);
+        problems.extend(errors.borrow().iter().map(ToString::to_string));
+        (parcel, problems)
     }
 }
 
 async fn send(
     job: DeliveryJob,
-    book: &dyn NotifierBook,
+    store: &dyn NotifierStore,
     template_errors: &mut Vec<String>,
 ) -> DeliveryOutcome {
     let setup = Arc::clone(&job.setup);
@@ -172,9 +172,11 @@ async fn send(
     *template_errors = errors;
     let parcel = match parcel {
         Ok(parcel) => parcel,
-        Err(fault) => return DeliveryOutcome::Answered(DeliveryVerdict::Refused(fault.to_string()).into()),
+        Err(failure) => {
+            return DeliveryOutcome::Answered(DeliveryVerdict::Refused(failure.to_string()).into());
+        }
     };
-    if !book.may_notify().await {
+    if !store.may_notify().await {
         return DeliveryOutcome::Deposed;
     }
     DeliveryOutcome::Answered(match parcel {
@@ -188,18 +190,18 @@ async fn ask_all(
     client: &Arc<HttpClientSettings>,
     requests: Vec<HttpMessage>,
     target: &dyn Integration,
-) -> DeliveryAnswer {
+) -> DeliveryResponse {
     let mut session = HttpSession::new(Arc::clone(client));
     for request in requests {
-        let answer = ask(&mut session, request, target).await;
-        if answer.verdict != DeliveryVerdict::Taken {
-            return answer;
+        let response = ask(&mut session, request, target).await;
+        if response.verdict != DeliveryVerdict::Taken {
+            return response;
         }
     }
     DeliveryVerdict::Taken.into()
 }
 
-async fn ask(session: &mut HttpSession, request: HttpMessage, target: &dyn Integration) -> DeliveryAnswer {
+async fn ask(session: &mut HttpSession, request: HttpMessage, target: &dyn Integration) -> DeliveryResponse {
     let mut headers = HeaderMap::new();
     for (name, value) in request.headers {
         match HeaderValue::from_str(&value) {
@@ -213,17 +215,17 @@ async fn ask(session: &mut HttpSession, request: HttpMessage, target: &dyn Integ
     let method = if request.method == "PUT" { Method::PUT } else { Method::POST };
     let outgoing =
         HttpRequestHead { method, url: &request.url, headers: &headers, body: request.body.into() };
-    let answer = match session.send(outgoing).await {
-        Ok(answer) => answer,
+    let response = match session.send(outgoing).await {
+        Ok(response) => response,
         Err(error) => return DeliveryVerdict::Busy(without_url(&error)).into(),
     };
-    let status = answer.status().as_u16();
-    let content_type = answer.header(http::header::CONTENT_TYPE).to_owned();
-    let retry_after = retry_after(answer.header(http::header::RETRY_AFTER), TimestampMs::now());
+    let status = response.status().as_u16();
+    let content_type = response.header(http::header::CONTENT_TYPE).to_owned();
+    let retry_after = retry_after(response.header(http::header::RETRY_AFTER), TimestampMs::now());
     // The status says enough when the rest cannot be read.
-    let body = session.read(answer, RESPONSE_BYTES_MAX).await.unwrap_or_default();
+    let body = session.read(response, RESPONSE_BYTES_MAX).await.unwrap_or_default();
     let verdict = receivers::judge(target, status, &content_type, &body);
-    DeliveryAnswer { verdict, kind: FailureKind::of_status(status), retry_after }
+    DeliveryResponse { verdict, kind: FailureKind::from_status(status), retry_after }
 }
 
 fn name_of(name: &'static str) -> http::HeaderName {

@@ -1,7 +1,7 @@
-//! Adjusts the resolved alerts of the alert book to what the planner needs. Pure.
+//! Adjusts the resolved alerts of the alert state to what the planner needs. Pure.
 //!
-//! An alert may leave the book before all receivers are notified that it is resolved: then it is stored as if it had been
-//! posted. A resolved alert may also stay in the book after all receivers are notified: then it is left out here, so that it
+//! An alert may leave the alert state before all receivers are notified that it is resolved: then it is stored as if it had been
+//! posted. A resolved alert may also stay in the alert state after all receivers are notified: then it is left out here, so that it
 //! does not keep its group alive.
 
 use std::collections::{HashMap, HashSet};
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use alertmanager_state::PostedAlert;
 use model::{LabelSet, TimestampMs};
 
-use crate::book::BookView;
+use crate::store::StateView;
 
 /// The active notifier's record of resolved rule alerts.
 #[derive(Debug, Default)]
@@ -18,21 +18,21 @@ pub(crate) struct RuledEnds {
     /// Alerts that were firing when last seen, or resolved and not yet notified.
     open: HashMap<LabelSet, Arc<PostedAlert>>,
     /// Alerts that are resolved and notified, with their end times.
-    told: HashMap<LabelSet, TimestampMs>,
-    /// The book's alerts at the last update, before and after filtering.
+    notified: HashMap<LabelSet, TimestampMs>,
+    /// The alert state's alerts at the last update, before and after filtering.
     last: Option<[Arc<[Arc<PostedAlert>]>; 2]>,
 }
 
 impl RuledEnds {
-    /// Updates from the current book. Returns the alerts that have left it and whose resolution must still be sent.
-    pub(crate) fn take_up(&mut self, view: &mut BookView, now: TimestampMs) -> Vec<PostedAlert> {
+    /// Updates from the current state. Returns the alerts that have left it and whose resolution must still be sent.
+    pub(crate) fn take_up(&mut self, view: &mut StateView, now: TimestampMs) -> Vec<PostedAlert> {
         if let Some([_, left]) = self.last.as_ref().filter(|[before, _]| Arc::ptr_eq(before, &view.ruled)) {
             view.ruled = Arc::clone(left);
             return Vec::new();
         }
         let known: HashSet<&LabelSet> = view.ruled.iter().map(|alert| &alert.labels).collect();
-        self.told.retain(|labels, _| known.contains(labels));
-        let is_open = |alert: &&Arc<PostedAlert>| self.told.get(&alert.labels) != Some(&alert.ends_at);
+        self.notified.retain(|labels, _| known.contains(labels));
+        let is_open = |alert: &&Arc<PostedAlert>| self.notified.get(&alert.labels) != Some(&alert.ends_at);
         let open: Vec<Arc<PostedAlert>> = view.ruled.iter().filter(is_open).cloned().collect();
         let now_open = open.iter().map(|alert| (alert.labels.clone(), Arc::clone(alert))).collect();
         let before = std::mem::replace(&mut self.open, now_open);
@@ -47,8 +47,8 @@ impl RuledEnds {
     }
 
     /// Records that a resolved alert needs no further notification.
-    pub(crate) fn note_told(&mut self, alert: &PostedAlert) {
-        self.told.insert(alert.labels.clone(), alert.ends_at);
+    pub(crate) fn note_notified(&mut self, alert: &PostedAlert) {
+        self.notified.insert(alert.labels.clone(), alert.ends_at);
         self.last = None;
     }
 }
@@ -76,11 +76,11 @@ mod tests {
     #[test]
     fn what_is_gone_ends_unless_that_was_told() {
         let mut ends = RuledEnds::default();
-        let mut look = |alerts: &[&Arc<PostedAlert>], now: i64, told: Option<&Arc<PostedAlert>>| {
+        let mut look = |alerts: &[&Arc<PostedAlert>], now: i64, notified: Option<&Arc<PostedAlert>>| {
             let ruled = alerts.iter().map(|alert| Arc::clone(alert)).collect();
-            let mut view = BookView { ruled, ..BookView::default() };
+            let mut view = StateView { ruled, ..StateView::default() };
             let gone = ends.take_up(&mut view, TimestampMs(now));
-            told.into_iter().for_each(|alert| ends.note_told(alert));
+            notified.into_iter().for_each(|alert| ends.note_notified(alert));
             (gone.iter().map(|alert| alert.known_end().0).collect::<Vec<_>>(), view.ruled.len())
         };
         let fires = alert("a", 1, 1000);

@@ -1,23 +1,22 @@
 //! The role behind `norn alertmanager`: sends notifications for alerts, and serves Alertmanager's API.
 //!
 //! The crate `alertmanager`, which is pure, decides what is stored, which receiver is notified when, and with which text; this
-//! crate does the I/O. Stateless: everything that must outlive a process is in the [`NotifierBook`], which a cluster keeps
-//! ([`ClusterBook`]).
+//! crate does the I/O. Stateless: everything that must outlive a process is in the [`NotifierStore`], which a cluster keeps
+//! ([`ClusterStore`]).
 //!
 //! 1. [`NotifierSetup`] is an `alertmanager.yml` with its templates, read and checked (`setup`). A new one can replace it at
 //!    any time.
-//! 2. The worker (`worker`) makes a plan whenever the book or the setup changes and when the last plan says so, puts
-//!    notifications into `queues`, hands them to `delivery`, and records accepted ones in the book. Only the process that holds
+//! 2. The worker (`worker`) makes a plan whenever the store or the setup changes and when the last plan says so, puts
+//!    notifications into `queues`, hands them to `delivery`, and records accepted ones in the store. Only the process that holds
 //!    the right to notify does that.
-//! 3. The API (`api`) answers from the book, on every replica.
+//! 3. The API (`api`) answers from the store, on every replica.
 //!
-//! Invariants: nothing is sent before the book gives this process the right to notify; an accepted notification is committed
+//! Invariants: nothing is sent before the store gives this process the right to notify; an accepted notification is committed
 //! before it is repeated; an integration that fails holds up only itself.
 
 mod api;
 mod attempts;
-mod book;
-mod cluster_book;
+mod cluster_store;
 mod delivery;
 mod ends;
 mod log_writer;
@@ -32,10 +31,11 @@ mod role;
 mod sample;
 mod setup;
 mod snapshot;
+mod store;
 mod worker;
 
-pub use book::{BookError, BookView, MemoryBook, NotifierBook};
-pub use cluster_book::ClusterBook;
+pub use cluster_store::ClusterStore;
 pub use role::{NotifierConfig, NotifierRole};
 pub use sample::SampleFindings;
 pub use setup::{NotifierSetup, SetupError};
+pub use store::{CommitError, MemoryStore, NotifierStore, StateView};

@@ -1,7 +1,7 @@
-//! Records delivered notifications in the book.
+//! Records delivered notifications in the store.
 //!
 //! While a command is in flight, new entries gather for the next one. Simultaneous deliveries thus need few commands, and the
-//! book's followers see few changes.
+//! store's followers see few changes.
 
 use std::sync::Arc;
 
@@ -9,11 +9,11 @@ use alertmanager_state::{AlertmanagerCommand, LogEntry, LogKey};
 use parking_lot::Mutex;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
-use crate::book::NotifierBook;
+use crate::store::NotifierStore;
 
 /// Writes queued entries to the notification log, in batches.
 pub(crate) struct LogWriter {
-    book: Arc<dyn NotifierBook>,
+    store: Arc<dyn NotifierStore>,
     waiting: Mutex<Vec<WaitingEntry>>,
     /// Held by the task that writes.
     lock: tokio::sync::Mutex<()>,
@@ -25,15 +25,15 @@ struct WaitingEntry {
 }
 
 impl LogWriter {
-    pub(crate) fn new(book: Arc<dyn NotifierBook>) -> Arc<Self> {
-        Arc::new(Self { book, waiting: Mutex::default(), lock: tokio::sync::Mutex::default() })
+    pub(crate) fn new(store: Arc<dyn NotifierStore>) -> Arc<Self> {
+        Arc::new(Self { store, waiting: Mutex::default(), lock: tokio::sync::Mutex::default() })
     }
 
-    /// Returns once the book has an entry; `false` when it cannot be written.
+    /// Returns once the store has an entry; `false` when it cannot be written.
     pub(crate) async fn note(&self, key: LogKey, entry: LogEntry) -> bool {
         let (is_noted, mut noted) = oneshot::channel();
         self.waiting.lock().push(WaitingEntry { entry: (key, entry), is_noted });
-        let _turn = self.lock.lock().await;
+        let _guard = self.lock.lock().await;
         match noted.try_recv() {
             // The previous writer included this entry in its batch.
             Ok(is_noted) => return is_noted,
@@ -52,10 +52,11 @@ impl LogWriter {
     }
 
     async fn write(&self, entries: Vec<(LogKey, LogEntry)>) -> bool {
-        if self.book.unavailable_since().is_some() {
+        if self.store.unavailable_since().is_some() {
             return false;
         }
-        let commands = AlertmanagerCommand::log(entries).into_iter().map(|command| self.book.commit(command));
+        let commands =
+            AlertmanagerCommand::log(entries).into_iter().map(|command| self.store.commit(command));
         futures::future::join_all(commands).await.iter().all(Result::is_ok)
     }
 }
@@ -68,23 +69,23 @@ mod tests {
     use tokio::sync::{Semaphore, watch};
 
     use super::*;
-    use crate::book::{BookError, BookView, MemoryBook};
+    use crate::store::{CommitError, MemoryStore, StateView};
 
-    /// A book that commits as often as it is allowed to.
-    struct SlowBook {
-        book: MemoryBook,
+    /// A store that commits as often as it is allowed to.
+    struct SlowStore {
+        store: MemoryStore,
         commands: Semaphore,
     }
 
     #[async_trait]
-    impl NotifierBook for SlowBook {
-        async fn commit(&self, command: AlertmanagerCommand) -> Result<CommandResult, BookError> {
+    impl NotifierStore for SlowStore {
+        async fn commit(&self, command: AlertmanagerCommand) -> Result<CommandResult, CommitError> {
             self.commands.acquire().await.expect("nobody closes it").forget();
-            self.book.commit(command).await
+            self.store.commit(command).await
         }
 
-        fn follow(&self) -> watch::Receiver<BookView> {
-            self.book.follow()
+        fn follow(&self) -> watch::Receiver<StateView> {
+            self.store.follow()
         }
 
         fn unavailable_since(&self) -> Option<TimestampMs> {
@@ -98,8 +99,8 @@ mod tests {
 
     #[tokio::test]
     async fn what_comes_while_a_command_is_under_way_shares_the_next_one() {
-        let book = Arc::new(SlowBook { book: MemoryBook::default(), commands: Semaphore::new(0) });
-        let writer = LogWriter::new(Arc::clone(&book) as Arc<dyn NotifierBook>);
+        let store = Arc::new(SlowStore { store: MemoryStore::default(), commands: Semaphore::new(0) });
+        let writer = LogWriter::new(Arc::clone(&store) as Arc<dyn NotifierStore>);
         let note = |group: usize| {
             let writer = Arc::clone(&writer);
             let receiver = "r".to_owned();
@@ -111,10 +112,10 @@ mod tests {
             async move { writer.note(key, entry).await }
         };
         let all = futures::future::join_all((0..50).map(note));
-        let allow = async { book.commands.add_permits(50) };
+        let allow = async { store.commands.add_permits(50) };
         let (noted, ()) = tokio::join!(all, allow);
         assert!(noted.into_iter().all(|is_noted| is_noted));
-        assert_eq!(book.follow().borrow().state.log().count(), 50);
-        assert_eq!(book.commands.available_permits(), 48, "one command had the first, and one all others");
+        assert_eq!(store.follow().borrow().state.log().count(), 50);
+        assert_eq!(store.commands.available_permits(), 48, "one command had the first, and one all others");
     }
 }

@@ -14,7 +14,7 @@ use crate::delivery::{DeliveryOutcome, DeliveryResult};
 use crate::queues::{DeliveryReport, IntegrationKey};
 use crate::response::FailureKind;
 
-/// Seconds, from a quick answer to the longest wait.
+/// Seconds, from a quick response to the longest wait.
 const LATENCY_BUCKETS: [f64; 7] = [0.05, 0.25, 1.0, 5.0, 10.0, 15.0, 20.0];
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -92,17 +92,17 @@ service::metrics! {
 impl NotifierMetrics {
     /// Counts one attempt, and its notification unless that is retried.
     pub(crate) fn attempted(&self, result: &DeliveryResult) {
-        let DeliveryOutcome::Answered(answer) = &result.outcome else { return };
+        let DeliveryOutcome::Answered(response) = &result.outcome else { return };
         let label = IntegrationLabel { integration: result.key.integration.clone() };
         self.requests.get_or_create(&label).inc();
         self.latency_seconds.get_or_create(&label).observe(result.took.as_secs_f64());
-        if answer.verdict == DeliveryVerdict::Taken {
+        if response.verdict == DeliveryVerdict::Taken {
             self.sent.get_or_create(&label).inc();
         } else {
             self.requests_failed.get_or_create(&label).inc();
         }
-        if matches!(answer.verdict, DeliveryVerdict::Refused(_)) {
-            self.count_failed(&label.integration, answer.kind);
+        if matches!(response.verdict, DeliveryVerdict::Refused(_)) {
+            self.count_failed(&label.integration, response.kind);
         }
         if !result.template_errors.is_empty() {
             self.template_failures.get_or_create(&(&IntegrationKey::from(&result.key)).into()).inc();

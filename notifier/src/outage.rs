@@ -8,12 +8,12 @@ use alertmanager_state::PostedAlert;
 use alerts::Alarm;
 use model::TimestampMs;
 
-use crate::book::NotifierBook;
+use crate::store::NotifierStore;
 
 /// How far ahead the end of the alert is while it fires.
 const FIRING_MS: i64 = 3_600_000;
 
-/// The alert, while it fires and until its end is in the book.
+/// The alert, while it fires and until its end is in the store.
 #[derive(Debug, Default)]
 pub(crate) struct OutageAlarm(Option<Arc<PostedAlert>>);
 
@@ -21,14 +21,14 @@ impl OutageAlarm {
     /// Returns the alert, if any. `base_url` is for the link to its runbook.
     pub(crate) fn look(
         &mut self,
-        book: &dyn NotifierBook,
+        store: &dyn NotifierStore,
         base_url: &str,
         now: TimestampMs,
     ) -> Option<Arc<PostedAlert>> {
-        self.advance(book.unavailable_since(), now, |began| {
+        self.advance(store.unavailable_since(), now, |began| {
             let description = "A notifier cannot reach a majority of the ingesters.";
             let notice = Alarm::ControlGroupUnavailable.notice(description, base_url, began, now + FIRING_MS);
-            PostedAlert::from_rule(notice, base_url, &book.external_labels(), now)
+            PostedAlert::from_rule(notice, base_url, &store.external_labels(), now)
         })
     }
 
@@ -57,7 +57,7 @@ impl OutageAlarm {
         self.0.clone()
     }
 
-    /// Forgets the alert: its end is in the book.
+    /// Forgets the alert: its end is in the store.
     pub(crate) fn forget(&mut self) {
         self.0 = None;
     }

@@ -1,6 +1,6 @@
 //! A queue for each integration, so that one that hangs or fails delays no other.
 //!
-//! The book is the only record of what is due: each plan fills the queues anew, and what does not fit stays due.
+//! The store is the only record of what is due: each plan fills the queues anew, and what does not fit stays due.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -111,7 +111,7 @@ impl DeliveryQueues {
         }
     }
 
-    /// Takes the notifications for which there is a place: their plan, and their index in it.
+    /// Takes the notifications for which there is a permit: their plan, and their index in it.
     pub(crate) fn start(&mut self, now: Instant) -> Vec<(Arc<PlannedRound>, usize)> {
         let Some(round) = &self.round else { return Vec::new() };
         let started = self

@@ -115,7 +115,7 @@ pub(crate) fn render_route_labels(
     let names_others = |template: &String| template.contains("outeLabels");
     let (last, first): (TextMap, TextMap) =
         configured.into_iter().partition(|(_, template)| names_others(template));
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     for labels in [first, last] {
         if labels.is_empty() {
             continue;
@@ -125,12 +125,12 @@ pub(crate) fn render_route_labels(
         for (name, template) in labels {
             match renderer.text(&template) {
                 Ok(text) => drop(rendered.insert(name, text)),
-                Err(fault) => faults.push(format!("route label {name}: {fault}")),
+                Err(error) => errors.push(format!("route label {name}: {error}")),
             }
         }
         message.route_labels.extend(rendered);
     }
-    faults
+    errors
 }
 
 fn notification(receiver: &str, message: &NotificationMessage) -> NotificationData {

@@ -1,4 +1,4 @@
-//! What a receiver's answer means for retries and metrics.
+//! What a receiver's response means for retries and metrics.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
 
 /// The result of an attempt.
 #[derive(Debug)]
-pub(crate) struct DeliveryAnswer {
+pub(crate) struct DeliveryResponse {
     pub(crate) verdict: DeliveryVerdict,
     /// Means nothing if the notification was accepted.
     pub(crate) kind: FailureKind,
@@ -27,7 +27,7 @@ pub(crate) enum FailureKind {
     Timeout,
 }
 
-impl From<DeliveryVerdict> for DeliveryAnswer {
+impl From<DeliveryVerdict> for DeliveryResponse {
     fn from(verdict: DeliveryVerdict) -> Self {
         Self { verdict, kind: FailureKind::Other, retry_after: None }
     }
@@ -36,7 +36,7 @@ impl From<DeliveryVerdict> for DeliveryAnswer {
 impl FailureKind {
     pub(crate) const ALL: [Self; 4] = [Self::Other, Self::Client, Self::Server, Self::Timeout];
 
-    pub(crate) fn of_status(status: u16) -> Self {
+    pub(crate) fn from_status(status: u16) -> Self {
         match status {
             400..500 => Self::Client,
             500..600 => Self::Server,

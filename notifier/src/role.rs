@@ -15,7 +15,6 @@ use tokio::task::JoinSet;
 use tracing::warn;
 
 use crate::api::{self, AlertmanagerApi};
-use crate::book::NotifierBook;
 use crate::ends::RuledEnds;
 use crate::log_writer::LogWriter;
 use crate::merged_setup::MergedSetup;
@@ -23,6 +22,7 @@ use crate::metrics::NotifierMetrics;
 use crate::outage::OutageAlarm;
 use crate::queues::DeliveryQueues;
 use crate::setup::NotifierSetup;
+use crate::store::NotifierStore;
 use crate::worker::{FailureReasons, NotifierWorker};
 
 /// How long the start waits for `AlertmanagerConfig` resources.
@@ -43,7 +43,7 @@ pub struct NotifierConfig {
 pub struct NotifierRole {
     config: NotifierConfig,
     context: ServiceContext,
-    book: Arc<dyn NotifierBook>,
+    store: Arc<dyn NotifierStore>,
     setup: Arc<MergedSetup>,
     metrics: NotifierMetrics,
     failures: watch::Sender<FailureReasons>,
@@ -55,7 +55,7 @@ impl NotifierRole {
     pub fn new(
         config: NotifierConfig,
         context: &ServiceContext,
-        book: Arc<dyn NotifierBook>,
+        store: Arc<dyn NotifierStore>,
         setup: NotifierSetup,
     ) -> Self {
         let metrics = NotifierMetrics::default();
@@ -63,7 +63,7 @@ impl NotifierRole {
         let notifier = Self {
             config,
             context: context.clone(),
-            book,
+            store,
             setup: Arc::new(MergedSetup::new(setup)),
             metrics,
             failures: watch::Sender::default(),
@@ -76,8 +76,8 @@ impl NotifierRole {
     /// Returns `/api/v2`, to be mounted beside the routes of others.
     pub fn http_routes(&self) -> RouteTable {
         api::routes(Arc::new(AlertmanagerApi {
-            book: Arc::clone(&self.book),
-            view: self.book.follow(),
+            store: Arc::clone(&self.store),
+            view: self.store.follow(),
             setup: self.setup.subscribe(),
             tenants: self.config.tenants.clone(),
             external_url: self.config.external_url.clone(),
@@ -98,12 +98,12 @@ impl NotifierRole {
     /// Spawns the worker that notifies whenever this replica may.
     pub fn start(&self) {
         let worker = NotifierWorker {
-            book: Arc::clone(&self.book),
+            store: Arc::clone(&self.store),
             setup: self.setup.subscribe(),
             tenants: self.config.tenants.clone(),
             external_url: self.config.external_url.clone(),
             metrics: self.metrics.clone(),
-            log_writer: LogWriter::new(Arc::clone(&self.book)),
+            log_writer: LogWriter::new(Arc::clone(&self.store)),
             sends: JoinSet::new(),
             queues: DeliveryQueues::default(),
             failures: self.failures.clone(),

@@ -30,14 +30,14 @@ impl NotifierSetup {
         for receiver in &self.config.receivers {
             for integration in &receiver.integrations {
                 let kind = integration.kind;
-                let place = format!("{}.{kind}_configs[{}]", receiver.name, integration.index);
+                let location = format!("{}.{kind}_configs[{}]", receiver.name, integration.index);
                 let (errors, refusal) = self.render_sample(&receiver.name, integration);
-                findings.errors.extend(refusal.map(|refusal| format!("{place}: {refusal}")));
+                findings.errors.extend(refusal.map(|refusal| format!("{location}: {refusal}")));
                 for error in errors {
                     if error.depends_on_data() {
-                        findings.warnings.push(format!("{place} fails for a sample alert: {error}"));
+                        findings.warnings.push(format!("{location} fails for a sample alert: {error}"));
                     } else {
-                        findings.errors.push(format!("{place}: {error}"));
+                        findings.errors.push(format!("{location}: {error}"));
                     }
                 }
             }
@@ -59,7 +59,7 @@ impl NotifierSetup {
         let mut refusal = None;
         for ends_at in std::iter::once(None).chain(integration.sends_resolved.then_some(Some(now))) {
             let message = NotificationMessage::sample(receiver, now, ends_at);
-            let letter = ReceiverInput {
+            let input = ReceiverInput {
                 message: &message,
                 group_key: "{}:{}",
                 idempotency_key: "sample",
@@ -68,7 +68,7 @@ impl NotifierSetup {
                     .reporting_to(&errors),
                 secrets: &secrets,
             };
-            refusal = refusal.or(integration.target.build(&letter).err());
+            refusal = refusal.or(integration.target.build(&input).err());
         }
         (errors.into_inner(), refusal.filter(|_| integration.target.has_fixed_destination()))
     }

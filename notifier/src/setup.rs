@@ -27,7 +27,7 @@ pub enum SetupError {
     Config {
         /// Path of the file.
         path: PathBuf,
-        /// All of its faults.
+        /// All of its errors.
         reason: ConfigError,
     },
     /// A pattern of template files is invalid, or a folder cannot be read.
@@ -38,8 +38,8 @@ pub enum SetupError {
     Templates(Vec<TemplateError>),
 }
 
-fn list(faults: &[TemplateError]) -> String {
-    faults.iter().map(TemplateError::to_string).collect::<Vec<_>>().join("\n  ")
+fn list(errors: &[TemplateError]) -> String {
+    errors.iter().map(TemplateError::to_string).collect::<Vec<_>>().join("\n  ")
 }
 
 /// A validated configuration with its templates and HTTP clients.
@@ -58,7 +58,7 @@ impl NotifierSetup {
     /// Reads a configuration and the templates that it names.
     ///
     /// # Errors
-    /// [`SetupError`] with all faults of the file, or of the templates.
+    /// [`SetupError`] with all errors of the file, or of the templates.
     pub fn read(path: &Path, variable: &dyn Fn(&str) -> Option<String>) -> Result<Self, SetupError> {
         let read = |path: &Path| {
             config::read_text(path).map_err(|reason| SetupError::Read { path: path.to_owned(), reason })
@@ -86,16 +86,16 @@ impl NotifierSetup {
     /// Creates a setup from a configuration and template files, each with its name.
     ///
     /// # Errors
-    /// [`SetupError::Templates`] with the faults of all templates.
+    /// [`SetupError::Templates`] with the errors of all templates.
     pub fn new(config: AlertmanagerConfig, files: &[(String, String)]) -> Result<Self, SetupError> {
         let mut templates = TemplateSet::with_defaults();
         let added = files.iter().filter_map(|(name, text)| templates.add(name, text).err());
-        let mut faults: Vec<TemplateError> = added.collect();
-        if faults.is_empty() {
-            faults = template_faults(&templates, &config.receivers);
+        let mut errors: Vec<TemplateError> = added.collect();
+        if errors.is_empty() {
+            errors = template_errors(&templates, &config.receivers);
         }
-        if !faults.is_empty() {
-            return Err(SetupError::Templates(faults));
+        if !errors.is_empty() {
+            return Err(SetupError::Templates(errors));
         }
         Ok(Self::assemble(config, templates))
     }
@@ -123,13 +123,13 @@ impl NotifierSetup {
         // Positions are left out: the resource's author has never seen this text.
         let part = part.map_err(|error| match error {
             ConfigError::Syntax { message, .. } => message,
-            ConfigError::Invalid(faults) => {
-                let faults = faults.iter().map(|fault| format!("{}: {}", fault.path, fault.message));
-                faults.collect::<Vec<_>>().join("; ")
+            ConfigError::Invalid(errors) => {
+                let errors = errors.iter().map(|failure| format!("{}: {}", failure.path, failure.message));
+                errors.collect::<Vec<_>>().join("; ")
             }
         })?;
-        match template_faults(&self.templates, &part.receivers).first() {
-            Some(fault) => Err(fault.to_string()),
+        match template_errors(&self.templates, &part.receivers).first() {
+            Some(failure) => Err(failure.to_string()),
             None => Ok(part),
         }
     }
@@ -162,7 +162,7 @@ impl NotifierSetup {
     }
 }
 
-fn template_faults(templates: &TemplateSet, receivers: &[ReceiverConfig]) -> Vec<TemplateError> {
+fn template_errors(templates: &TemplateSet, receivers: &[ReceiverConfig]) -> Vec<TemplateError> {
     let texts = receivers.iter().flat_map(|receiver| {
         receiver.integrations.iter().flat_map(|integration| texts(&receiver.name, integration))
     });
@@ -172,9 +172,9 @@ fn template_faults(templates: &TemplateSet, receivers: &[ReceiverConfig]) -> Vec
 /// Returns the templates of an integration, each with its location and how it is rendered.
 fn texts<'a>(receiver: &str, integration: &'a IntegrationConfig) -> Vec<(String, &'a str, EscapeMode)> {
     let kind = integration.kind;
-    let place = |(key, text): (&str, &'a str)| {
+    let location = |(key, text): (&str, &'a str)| {
         let mode = if integration.target.is_html(key) { EscapeMode::Html } else { EscapeMode::Text };
         (format!("{receiver}.{kind}_configs[{}].{key}", integration.index), text, mode)
     };
-    integration.target.templates().into_iter().map(place).collect()
+    integration.target.templates().into_iter().map(location).collect()
 }

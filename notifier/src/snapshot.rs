@@ -7,12 +7,12 @@ use alertmanager::{AlertOwners, LastSteps, PlannerInput, SilenceIndex};
 use alertmanager_state::PostedAlert;
 use model::{LabelSet, TimestampMs};
 
-use crate::book::BookView;
 use crate::setup::NotifierSetup;
+use crate::store::StateView;
 
-/// The book and the setup as they are at a moment.
+/// The store and the setup as they are at a moment.
 pub(crate) struct NotifierSnapshot {
-    pub(crate) view: BookView,
+    pub(crate) view: StateView,
     pub(crate) setup: Arc<NotifierSetup>,
     pub(crate) now: TimestampMs,
     /// Among alerts with the same labels, a firing one wins, and then one from the cluster's own rules.
@@ -32,7 +32,7 @@ impl AlertOwners for TenantOwners {
 
 impl NotifierSnapshot {
     pub(crate) fn new(
-        view: BookView,
+        view: StateView,
         setup: Arc<NotifierSetup>,
         tenants: &FollowedTenants,
         now: TimestampMs,

@@ -1,6 +1,6 @@
-//! The notification worker: plans, sends, and records accepted notifications in the book.
+//! The notification worker: plans, sends, and records accepted notifications in the store.
 //!
-//! A notification that was sent while the book cannot be written is remembered here, and counts as sent.
+//! A notification that was sent while the store cannot be written is remembered here, and counts as sent.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -17,7 +17,6 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use crate::book::{BookView, NotifierBook};
 use crate::delivery::{DeliveryOutcome, DeliveryResult, deliver};
 use crate::ends::RuledEnds;
 use crate::log_writer::LogWriter;
@@ -26,17 +25,18 @@ use crate::outage::OutageAlarm;
 use crate::queues::{DeliveryQueues, DeliveryReport, PlannedRound};
 use crate::setup::NotifierSetup;
 use crate::snapshot::NotifierSnapshot;
+use crate::store::{NotifierStore, StateView};
 
 /// The shortest time from one plan to the next, so that a storm of changes costs one plan.
 const PLAN_PAUSE: Duration = Duration::from_millis(500);
-/// How often to check whether this process may notify, and which entries of the book have expired.
+/// How often to check whether this process may notify, and which entries of the store have expired.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The reasons for undelivered notifications, per integration and group.
 pub(crate) type FailureReasons = Arc<DeliveryReport>;
 
 pub(crate) struct NotifierWorker {
-    pub(crate) book: Arc<dyn NotifierBook>,
+    pub(crate) store: Arc<dyn NotifierStore>,
     pub(crate) setup: watch::Receiver<Arc<NotifierSetup>>,
     pub(crate) tenants: FollowedTenants,
     pub(crate) external_url: String,
@@ -47,12 +47,12 @@ pub(crate) struct NotifierWorker {
     pub(crate) queues: DeliveryQueues,
     /// The reasons for undelivered notifications, for the API.
     pub(crate) failures: watch::Sender<FailureReasons>,
-    /// Sent notifications that are not in the book yet.
+    /// Sent notifications that are not in the store yet.
     pub(crate) unlogged: BTreeMap<LogKey, LogEntry>,
     pub(crate) silences: SilenceIndex,
     /// Which groups are done, by the routes of one setup.
     pub(crate) steps: LastSteps,
-    /// Raises an alert when the book cannot be written.
+    /// Raises an alert when the store cannot be written.
     pub(crate) outage: OutageAlarm,
     pub(crate) ends: RuledEnds,
 }
@@ -60,11 +60,11 @@ pub(crate) struct NotifierWorker {
 impl NotifierWorker {
     /// Runs until it is dropped.
     pub(crate) async fn run(mut self) -> Result<(), Infallible> {
-        let mut view = self.book.follow();
+        let mut view = self.store.follow();
         loop {
             let planned_at = Instant::now();
             // In this order: a right that comes from an outage must find the outage's alert.
-            let may_notify = self.book.may_notify().await;
+            let may_notify = self.store.may_notify().await;
             let outage = self.look_for_outage().await;
             self.metrics.may_notify.set(i64::from(may_notify));
             // Planning is slow with many alerts, so one plan covers all results that have arrived.
@@ -85,7 +85,7 @@ impl NotifierWorker {
                 }
                 // The other firing alerts are no longer known, and another process may be sending them.
                 Some(alert) => {
-                    let alone = BookView { ruled: [alert].into(), ..BookView::default() };
+                    let alone = StateView { ruled: [alert].into(), ..StateView::default() };
                     self.step(alone, setup).await
                 }
                 None => {
@@ -109,8 +109,8 @@ impl NotifierWorker {
     }
 
     /// Waits until there is a reason for another plan: the time, a change, or the end of an attempt. Meanwhile the queues
-    /// refill the places that become free.
-    async fn wait(&mut self, view: &mut watch::Receiver<BookView>, earliest: Instant, mut next: Instant) {
+    /// refill the permits that become free.
+    async fn wait(&mut self, view: &mut watch::Receiver<StateView>, earliest: Instant, mut next: Instant) {
         loop {
             tokio::select! {
                 biased;
@@ -130,15 +130,15 @@ impl NotifierWorker {
     fn start_deliveries(&mut self) {
         for (round, index) in self.queues.start(Instant::now()) {
             let log = Arc::clone(&self.log_writer);
-            self.sends.spawn(deliver(round, index, self.external_url.clone(), Arc::clone(&self.book), log));
+            self.sends.spawn(deliver(round, index, self.external_url.clone(), Arc::clone(&self.store), log));
         }
     }
 
-    /// Returns the alert of an ongoing outage. Once the outage is over, the alert is put into the book, and the active notifier
+    /// Returns the alert of an ongoing outage. Once the outage is over, the alert is put into the store, and the active notifier
     /// sends its resolution.
     async fn look_for_outage(&mut self) -> Option<Arc<PostedAlert>> {
         let now = TimestampMs::now();
-        let alert = self.outage.look(&*self.book, &self.external_url, now)?;
+        let alert = self.outage.look(&*self.store, &self.external_url, now)?;
         if !alert.is_resolved(now) {
             return Some(alert);
         }
@@ -150,8 +150,8 @@ impl NotifierWorker {
         None
     }
 
-    /// Returns the view with the resolutions that the alert book lacks. Those of alerts that have left it are committed first.
-    async fn with_ends(&mut self, mut view: BookView) -> BookView {
+    /// Returns the view with the resolutions that the alert state lacks. Those of alerts that have left it are committed first.
+    async fn with_ends(&mut self, mut view: StateView) -> StateView {
         let gone = self.ends.take_up(&mut view, TimestampMs::now());
         for command in AlertmanagerCommand::put_alerts(gone) {
             self.commit(command).await;
@@ -160,7 +160,7 @@ impl NotifierWorker {
     }
 
     /// Makes a plan and starts the deliveries that are due. Returns when to plan again.
-    async fn step(&mut self, view: BookView, setup: Arc<NotifierSetup>) -> Option<Instant> {
+    async fn step(&mut self, view: StateView, setup: Arc<NotifierSetup>) -> Option<Instant> {
         self.log(Vec::new()).await;
         let now = TimestampMs::now();
         let state = Arc::clone(&view.state);
@@ -173,7 +173,7 @@ impl NotifierWorker {
         // An alert's resolution is logged before the alert is removed: in the opposite order it would count as not sent.
         if self.log(round.plan.log.clone()).await {
             let finished = || round.plan.finished.iter().map(|index| &round.snapshot.alerts[*index]);
-            finished().for_each(|alert| self.ends.note_told(alert));
+            finished().for_each(|alert| self.ends.note_notified(alert));
             let posted = finished().filter(|alert| state.alert(&alert.labels).is_some());
             let labels: Vec<LabelSet> = posted.map(|alert| alert.labels.clone()).collect();
             for command in AlertmanagerCommand::forget_alerts(labels, now) {
@@ -189,7 +189,7 @@ impl NotifierWorker {
     /// Plans and fills the queues on a thread of its own: with many alerts that is slow.
     async fn plan(
         &mut self,
-        mut view: BookView,
+        mut view: StateView,
         setup: Arc<NotifierSetup>,
         now: TimestampMs,
     ) -> Option<Arc<PlannedRound>> {
@@ -231,41 +231,41 @@ impl NotifierWorker {
         self.log(taken).await;
     }
 
-    /// Records the result of an attempt. Returns its entry for the log, if the book does not have that yet.
+    /// Records the result of an attempt. Returns its entry for the log, if the store does not have that yet.
     fn note(&mut self, delivered: DeliveryResult) -> Option<(LogKey, LogEntry)> {
         self.queues.ended(&delivered, Instant::now());
         self.metrics.attempted(&delivered);
         let DeliveryResult { key, entry, outcome, is_logged, template_errors, .. } = delivered;
-        let DeliveryOutcome::Answered(answer) = outcome else { return None };
-        let place = format!("{}/{}[{}]", key.receiver, key.integration, key.index);
+        let DeliveryOutcome::Answered(response) = outcome else { return None };
+        let location = format!("{}/{}[{}]", key.receiver, key.integration, key.index);
         for error in template_errors {
             warn!(
-                receiver = place,
+                receiver = location,
                 group = key.group,
                 error,
                 "a template failed; its default is used if it has one"
             );
         }
-        match answer.verdict {
+        match response.verdict {
             DeliveryVerdict::Taken => {
-                info!(receiver = place, group = key.group, "notification sent");
+                info!(receiver = location, group = key.group, "notification sent");
                 return (!is_logged).then_some((key, entry));
             }
             DeliveryVerdict::Busy(reason) => warn!(
-                receiver = place,
+                receiver = location,
                 group = key.group,
                 reason,
-                retry_after_seconds = answer.retry_after.map(|pause| pause.as_secs_f64()),
+                retry_after_seconds = response.retry_after.map(|pause| pause.as_secs_f64()),
                 "notification failed; retrying"
             ),
             DeliveryVerdict::Refused(reason) => {
-                warn!(receiver = place, group = key.group, reason, "notification refused by the receiver");
+                warn!(receiver = location, group = key.group, reason, "notification refused by the receiver");
             }
         }
         None
     }
 
-    /// Records sent notifications in the book, with those that could not be recorded before. Returns whether all are recorded.
+    /// Records sent notifications in the store, with those that could not be recorded before. Returns whether all are recorded.
     async fn log(&mut self, entries: Vec<(LogKey, LogEntry)>) -> bool {
         self.unlogged.extend(entries);
         if self.unlogged.is_empty() {
@@ -281,10 +281,10 @@ impl NotifierWorker {
     }
 
     async fn commit(&self, command: AlertmanagerCommand) -> bool {
-        if self.book.unavailable_since().is_some() {
+        if self.store.unavailable_since().is_some() {
             return false;
         }
-        match self.book.commit(command).await {
+        match self.store.commit(command).await {
             Ok(_) => true,
             Err(error) => {
                 warn!(%error, "cannot save alert state; retrying");
@@ -293,7 +293,7 @@ impl NotifierWorker {
         }
     }
 
-    fn count(&self, view: &BookView) {
+    fn count(&self, view: &StateView) {
         let now = TimestampMs::now();
         let alerts = view.state.alerts().chain(view.ruled.iter());
         let active = alerts.filter(|alert| !alert.is_resolved(now)).count();

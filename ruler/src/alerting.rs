@@ -1,11 +1,11 @@
-//! The alerts of one group in this process: evaluated by its rules, stored in the cluster's alert book, and sent to
+//! The alerts of one group in this process: evaluated by its rules, stored in the cluster's alert state, and sent to
 //! Alertmanagers.
 //!
-//! 1. [`GroupAlerts::begin`] takes the group over in the book, and continues with the alerts that another ruler left there.
+//! 1. [`GroupAlerts::begin`] takes the group over in the alert state, and continues with the alerts that another ruler left there.
 //! 2. [`GroupAlerts::evaluate`] applies a rule's result, and commits the changes. A ruler that cannot commit sends nothing.
-//! 3. [`GroupAlerts::send_alerts`] passes the alerts that are due on (`notices`). Built-in notifiers read them from the book instead.
+//! 3. [`GroupAlerts::send_alerts`] passes the alerts that are due on (`notices`). Built-in notifiers read them from the alert state instead.
 //!
-//! Below the cluster level that introduces the book, alerts exist only in this process.
+//! Below the cluster level that introduces the alert state, alerts exist only in this process.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -29,9 +29,9 @@ use crate::notices::{GroupNotices, SharedMemory};
 use crate::query::{LiveQueriers, QuerySample};
 use crate::{AlertSettings, RulerError};
 
-/// How often the last slots of rules with alerts are committed to the book, if nothing else changed.
+/// How often the last slots of rules with alerts are committed to the alert state, if nothing else changed.
 const SLOTS_COMMITTED_EACH_MS: i64 = 60_000;
-/// The longest link to a rule that the book gets; a longer one is left out.
+/// The longest link to a rule that the alert state gets; a longer one is left out.
 const SOURCE_BYTES_MAX: usize = 8 << 10;
 /// How many commands with alerts of one rule are in flight at a time. The control group accepts that many bytes at once.
 const COMMANDS_AT_ONCE: usize = 4;
@@ -59,8 +59,8 @@ pub(crate) struct LeftAlerts {
     memories: BTreeMap<RuleId, SharedMemory>,
     /// The epoch of the lease under which they are complete.
     epoch: Option<Epoch>,
-    /// Whether the group was taken over in the book with that epoch.
-    is_in_book: bool,
+    /// Whether the group was taken over in the alert state with that epoch.
+    is_in_state: bool,
 }
 
 /// A rule's alerts after an evaluation.
@@ -106,7 +106,7 @@ impl GroupAlerts {
     /// removed rules have no index.
     ///
     /// # Errors
-    /// When the book cannot be reached, or the lease is lost already.
+    /// When the alert state cannot be reached, or the lease is lost already.
     pub(crate) async fn begin(
         &mut self,
         epoch: Epoch,
@@ -118,33 +118,33 @@ impl GroupAlerts {
         }
         self.gaps.inherit(&self.session).await;
         let mut left = LeftAlerts { epoch: Some(epoch), ..LeftAlerts::default() };
-        if !self.rules.is_empty() && self.has_book() {
-            self.take_book(epoch).await?;
-            left.is_in_book = true;
-            let book = self.session.read_alerts(&self.group.lease()).await?;
-            let memories = book.rules().iter().map(|(id, rule)| {
+        if !self.rules.is_empty() && self.has_alert_state() {
+            self.take_state(epoch).await?;
+            left.is_in_state = true;
+            let state = self.session.read_alerts(&self.group.lease()).await?;
+            let memories = state.rules().iter().map(|(id, rule)| {
                 let memory = RuleMemory::from_state(rule);
                 (*id, Arc::new(Mutex::new(memory)))
             });
             left.memories = memories.collect();
         }
         self.left = left;
-        let place = |id: &RuleId| self.rules.iter().find(|(_, known)| *known == id).map(|(place, _)| *place);
+        let index = |id: &RuleId| self.rules.iter().find(|(_, known)| *known == id).map(|(index, _)| *index);
         let series =
             |memory: &SharedMemory| memory.lock().series().into_iter().map(|(labels, _)| labels).collect();
-        let found = self.left.memories.iter().map(|(id, memory)| (place(id), series(memory))).collect();
+        let found = self.left.memories.iter().map(|(id, memory)| (index(id), series(memory))).collect();
         self.clear_gone();
         Ok(found)
     }
 
-    /// Forgets the alerts of removed rules; the next commit of slots updates the book.
+    /// Forgets the alerts of removed rules; the next commit of slots updates the alert state.
     fn clear_gone(&self) {
         let is_gone = |id: &RuleId| !self.rules.values().any(|known| known == id);
         let gone = self.left.memories.iter().filter(|(id, _)| is_gone(id));
         gone.for_each(|(_, memory)| memory.lock().clear());
     }
 
-    fn has_book(&self) -> bool {
+    fn has_alert_state(&self) -> bool {
         self.session.state().level >= ClusterLevel::ALERT_STATE
     }
 
@@ -152,7 +152,7 @@ impl GroupAlerts {
         GroupRight { group: self.group.lease(), epoch: self.left.epoch.unwrap_or_default() }
     }
 
-    async fn take_book(&self, epoch: Epoch) -> Result<(), SessionError> {
+    async fn take_state(&self, epoch: Epoch) -> Result<(), SessionError> {
         let right = GroupRight { group: self.group.lease(), epoch };
         self.session.change_alerts(&AlertCommand::Take { right, at_ms: TimestampMs::now() }).await
     }
@@ -165,15 +165,15 @@ impl GroupAlerts {
         &mut self,
         (index, rule): (usize, &AlertingRule),
         slot_ms: TimestampMs,
-        answer: Result<Vec<QuerySample>, RulerError>,
+        rule_result: Result<Vec<QuerySample>, RulerError>,
         queriers: &LiveQueriers,
     ) -> Result<AlertEvaluation, RulerError> {
         let id = self.rules[&index];
         let memory = Arc::clone(self.left.memories.entry(id).or_default());
-        if answer.as_ref().is_err_and(RulerError::is_unavailable) {
+        if rule_result.as_ref().is_err_and(RulerError::is_unavailable) {
             memory.lock().note_unavailable(slot_ms);
         }
-        let result = answer?;
+        let result = rule_result?;
         if let Some(gap) = self.gaps.last() {
             memory.lock().note_gap(gap);
         }
@@ -185,12 +185,12 @@ impl GroupAlerts {
             metrics: self.metrics.templates.clone(),
         };
         let found = expander.expand(result, queriers).await?;
-        let terms = self.notices.options((index, rule));
+        let options = self.notices.options((index, rule));
         let times = self.settings.times;
         let shared = Arc::clone(&memory);
         let work = service::blocking(move || {
             let mut memory = shared.lock();
-            let outcome = memory.evaluate(found, slot_ms, &terms, &times);
+            let outcome = memory.evaluate(found, slot_ms, &options, &times);
             memory.withhold_news();
             let active = memory.active().map(|(labels, alert)| (labels.clone(), alert.clone())).collect();
             (outcome, AlertEvaluation { series: memory.series(), active })
@@ -203,19 +203,19 @@ impl GroupAlerts {
         Ok(evaluation)
     }
 
-    /// Commits the changes to a rule's alerts that the book does not have yet.
+    /// Commits the changes to a rule's alerts that the alert state does not have yet.
     async fn commit(
         &mut self,
         id: RuleId,
         memory: &SharedMemory,
         slot_ms: TimestampMs,
     ) -> Result<(), RulerError> {
-        if !self.left.is_in_book {
-            if !self.has_book() {
+        if !self.left.is_in_state {
+            if !self.has_alert_state() {
                 return Ok(());
             }
-            self.take_book(self.left.epoch.unwrap_or_default()).await.map_err(commit_error)?;
-            self.left.is_in_book = true;
+            self.take_state(self.left.epoch.unwrap_or_default()).await.map_err(commit_error)?;
+            self.left.is_in_state = true;
         }
         self.tell_ends(memory).await.map_err(commit_error)?;
         let change = match self.has_new_annotations(slot_ms) {
@@ -257,13 +257,13 @@ impl GroupAlerts {
             && self.session.state().leases.contains_key(NOTIFIER_LEASE)
     }
 
-    /// Reports to the notifiers the end of alerts that the book is about to forget: afterwards their labels would be lost.
+    /// Reports to the notifiers the end of alerts that the alert state is about to forget: afterwards their labels would be lost.
     async fn tell_ends(&self, memory: &SharedMemory) -> Result<(), SessionError> {
         let at = TimestampMs::now();
         let is_notifying = self.session.state().leases.contains_key(NOTIFIER_LEASE);
         let ends: Vec<NotifiedAlert> = {
             let memory = memory.lock();
-            // A running notifier already knows of an end that has been in the book.
+            // A running notifier already knows of an end that has been in the alert state.
             let left = memory.leaving(at).into_iter().filter(|end| end.ends_at_ms == at || !is_notifying);
             let source = memory.source();
             let labels = self.external_labels();
@@ -283,10 +283,10 @@ impl GroupAlerts {
         Ok(())
     }
 
-    /// Returns the link to a rule's expression, for notifiers that read the book.
+    /// Returns the link to a rule's expression, for notifiers that read the alert state.
     fn source(&self, id: RuleId) -> Arc<str> {
-        let place = self.rules.iter().find(|(_, known)| **known == id).map(|(place, _)| *place);
-        let link = match place.map(|place| &self.group.rules[place]) {
+        let index = self.rules.iter().find(|(_, known)| **known == id).map(|(index, _)| *index);
+        let link = match index.map(|index| &self.group.rules[index]) {
             Some(RuleConfig::Alerting(rule)) => generator_url(&self.external_url(), &rule.expr),
             _ => return Arc::default(),
         };
@@ -301,12 +301,12 @@ impl GroupAlerts {
         if self.has_new_annotations(slot_ms) {
             self.annotations_committed_ms = slot_ms;
         }
-        // For notifiers a heartbeat ends a few resend delays after the slot that the book has.
+        // For notifiers a heartbeat ends a few resend delays after the slot that the alert state has.
         let each_ms = match self.group.inputs.rules.iter().any(|rule| rule.is_heartbeat) {
             true => SLOTS_COMMITTED_EACH_MS.min(self.settings.times.resend_delay_ms),
             false => SLOTS_COMMITTED_EACH_MS,
         };
-        if !self.left.is_in_book || (slot_ms - self.slots_committed_ms).abs() < each_ms {
+        if !self.left.is_in_state || (slot_ms - self.slots_committed_ms).abs() < each_ms {
             return Ok(());
         }
         let gone: Vec<RuleId> = self
@@ -331,9 +331,9 @@ impl GroupAlerts {
         Ok(())
     }
 
-    /// Removes from the book a group whose rules are gone.
-    pub(crate) async fn drop_from_book(&self, left: &LeftAlerts) {
-        let Some(epoch) = left.epoch.filter(|_| left.is_in_book) else { return };
+    /// Removes from the alert state a group whose rules are gone.
+    pub(crate) async fn drop_from_state(&self, left: &LeftAlerts) {
+        let Some(epoch) = left.epoch.filter(|_| left.is_in_state) else { return };
         let drop = async {
             for memory in left.memories.values() {
                 memory.lock().clear();
@@ -350,12 +350,12 @@ impl GroupAlerts {
     /// Sends a rule's alerts to the Alertmanagers.
     pub(crate) async fn send_alerts(
         &self,
-        place: (usize, &AlertingRule),
+        index: (usize, &AlertingRule),
         at_ms: TimestampMs,
         membership: LiveMembership,
     ) {
-        if let Some(memory) = self.rules.get(&place.0).and_then(|id| self.left.memories.get(id)) {
-            self.notices.send_due(place, memory, at_ms, (membership, self.right().epoch)).await;
+        if let Some(memory) = self.rules.get(&index.0).and_then(|id| self.left.memories.get(id)) {
+            self.notices.send_due(index, memory, at_ms, (membership, self.right().epoch)).await;
         }
     }
 

@@ -13,16 +13,16 @@ use crate::status::GroupProblem;
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long rules may fail before an alarm is raised. With an interval of a minute and the default `group_wait`, a person knows
 /// within three minutes.
-const FAILING_PATIENCE: Duration = Duration::from_secs(60);
+const FAILING_ALARM_DELAY: Duration = Duration::from_secs(60);
 /// How long all scrapers may be gone before an alarm is raised.
-const SCRAPERS_PATIENCE: Duration = Duration::from_secs(90);
+const SCRAPERS_ALARM_DELAY: Duration = Duration::from_secs(90);
 
 /// Runs until it is dropped.
 pub(crate) async fn run(groups: &GroupWorkers) -> Infallible {
     let session = &groups.ports.session;
     let mut stalled = session.alarm_check(Alarm::RulesNotEvaluated, Duration::ZERO);
-    let mut failing = session.alarm_check(Alarm::RulesFailing, FAILING_PATIENCE);
-    let mut scrapers = session.alarm_check(Alarm::TargetsNotScraped, SCRAPERS_PATIENCE);
+    let mut failing = session.alarm_check(Alarm::RulesFailing, FAILING_ALARM_DELAY);
+    let mut scrapers = session.alarm_check(Alarm::TargetsNotScraped, SCRAPERS_ALARM_DELAY);
     let mut had_scrapers = false;
     session.wait_joined().await;
     loop {

@@ -22,9 +22,9 @@ use storage::{Appender, SeriesWrite, WriteRequest};
 use tracing::warn;
 use writer::marker_delay;
 
+use crate::assignment::live_rulers;
 use crate::load::LoadedGroup;
 use crate::schedule::GroupSchedule;
-use crate::turn::live_rulers;
 use crate::worker::TAKE_LATER_GRACE;
 
 /// How far back the samples of another ruler are looked for: the default lookback, and two intervals of that length.

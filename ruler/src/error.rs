@@ -23,7 +23,7 @@ pub enum RulerError {
         #[source]
         source: io::Error,
     },
-    /// Rule files are not valid: all their faults, each with its location.
+    /// Rule files are not valid: all their errors, each with its location.
     #[error("{}", .0.join("\n"))]
     Invalid(Vec<String>),
     /// A task on the CPU pool died.
@@ -84,7 +84,7 @@ impl RulerError {
         matches!(self, Self::Query { kind: ErrorKind::Unavailable | ErrorKind::NotLeader, .. })
     }
 
-    /// Returns whether the query got no answer, which says nothing about its result.
+    /// Returns whether the query got no response, which says nothing about its result.
     pub(crate) fn is_unanswered(&self) -> bool {
         matches!(
             self,

@@ -22,7 +22,7 @@ use crate::query::{QuerySample, RuleQueries};
 const ALERT_NAME: &str = "alertname";
 /// How many queries one alert may ask for, one after another.
 const ROUNDS_MAX: usize = 10;
-/// How many series the answers to all templates of a rule may have together.
+/// How many series the results to all templates of a rule may have together.
 const ANSWERED_SERIES_MAX: usize = 1_000_000;
 /// How many queries the templates of a rule may ask for, for all its alerts together.
 const QUESTIONS_MAX: usize = 10_000;
@@ -87,19 +87,19 @@ impl TemplateExpander {
                 break;
             }
             for query in std::mem::take(&mut round.requested) {
-                let answer = if answered > ANSWERED_SERIES_MAX || round.results.len() >= QUESTIONS_MAX {
+                let result = if answered > ANSWERED_SERIES_MAX || round.results.len() >= QUESTIONS_MAX {
                     Err("the templates of this rule exceed their query limit".to_owned())
                 } else {
-                    this.answer(&query, queries).await
+                    this.run_queries(&query, queries).await
                 };
-                answered += answer.as_ref().map_or(0, Vec::len);
-                round.results.insert(query, answer);
+                answered += result.as_ref().map_or(0, Vec::len);
+                round.results.insert(query, result);
             }
         }
         Ok(round.found.into_iter().flatten().collect())
     }
 
-    async fn answer<Q: RuleQueries>(
+    async fn run_queries<Q: RuleQueries>(
         &self,
         query: &str,
         queries: &Q,
@@ -114,12 +114,12 @@ impl TemplateExpander {
 
     /// Expands the remaining templates whose queries are answered. Slow for many alerts.
     fn run(&self, mut round: ExpansionRound, is_last: bool) -> ExpansionRound {
-        let ExpansionRound { samples, found, results: answers, requested: asked, added } = &mut round;
+        let ExpansionRound { samples, found, results, requested, added } = &mut round;
         let templates = [self.parse(&self.rule.labels), self.parse(&self.rule.annotations)];
         for (sample, found) in samples.iter().zip(found).filter(|(_, found)| found.is_none()) {
-            match self.alert(&templates, sample, answers, added, is_last) {
+            match self.alert(&templates, sample, results, added, is_last) {
                 Ok(alert) => *found = Some(alert),
-                Err(query) => drop(asked.insert(query)),
+                Err(query) => drop(requested.insert(query)),
             }
         }
         round
@@ -140,7 +140,7 @@ impl TemplateExpander {
         &self,
         [labels_of_rule, annotations_of_rule]: &[ParsedTemplates<'_>; 2],
         sample: &QuerySample,
-        answers: &QueryResults,
+        results: &QueryResults,
         added: &ExternalLabels,
         is_last: bool,
     ) -> Result<FoundAlert, String> {
@@ -156,7 +156,7 @@ impl TemplateExpander {
         };
         let text = |template: &Result<AlertTemplate, TemplateError>| {
             let expanded = template.as_ref().map_err(TemplateError::clone);
-            self.text(expanded.and_then(|template| template.expand(&data, answers)), is_last)
+            self.text(expanded.and_then(|template| template.expand(&data, results)), is_last)
         };
         let mut labels = sample.labels.to_builder();
         labels.remove(METRIC_NAME);
@@ -195,13 +195,13 @@ impl TemplateExpander {
     }
 }
 
-/// Checks the templates of a rule; returns a fault for each invalid one.
+/// Checks the templates of a rule; returns an error for each invalid one.
 pub(crate) fn check_templates(rule: &AlertingRule) -> impl Iterator<Item = (String, TemplateError)> {
     let name = format!("__alert_{}", rule.alert);
     let labels = rule.labels.iter().map(|(label, text)| (format!("label {label:?}"), text));
     let annotations = rule.annotations.iter().map(|(label, text)| (format!("annotation {label:?}"), text));
-    labels.chain(annotations).filter_map(move |(place, text)| {
-        templates::check_alert_template(&name, text).err().map(|error| (place, error))
+    labels.chain(annotations).filter_map(move |(index, text)| {
+        templates::check_alert_template(&name, text).err().map(|error| (index, error))
     })
 }
 

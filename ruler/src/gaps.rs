@@ -41,7 +41,7 @@ impl DataGaps {
     /// Asks the other rulers, once. An outage may have killed this one, which then takes its groups back from those that saw it.
     pub(crate) async fn inherit(&self, session: &ClusterSession) {
         let latest = async || {
-            let gaps = ask_others(session).await.into_iter().filter_map(|answer| answer.last_gap);
+            let gaps = ask_others(session).await.into_iter().filter_map(|response| response.last_gap);
             gaps.map(|gap| TimeRange::from_ms(gap.start_ms, gap.end_ms)).max_by_key(|gap| gap.end)
         };
         self.inherited.get_or_init(latest).await;

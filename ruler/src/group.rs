@@ -31,7 +31,7 @@ use crate::status::SharedStatus;
 const QUERIES_AT_ONCE_MAX: usize = 4;
 
 /// The outcome of one rule's query.
-struct RuleAnswer {
+struct RuleResult {
     index: usize,
     began: Instant,
     began_ms: TimestampMs,
@@ -130,10 +130,10 @@ impl GroupEvaluator {
     /// Begins to evaluate under a lease: continues with the alerts that the former holder left.
     ///
     /// # Errors
-    /// When the alert book cannot be reached, or the lease is lost already.
+    /// When the alert state cannot be reached, or the lease is lost already.
     pub(crate) async fn begin(&mut self, epoch: Epoch) -> Result<(), SessionError> {
-        for (place, series) in self.alerts.begin(epoch).await? {
-            match place {
+        for (position, series) in self.alerts.begin(epoch).await? {
+            match position {
                 Some(index) => self.previous[index].extend(series),
                 None => self.inherited.extend(series),
             }
@@ -144,7 +144,7 @@ impl GroupEvaluator {
     /// Ends the series and alerts of a group whose rules are gone.
     pub(crate) async fn end_all(&self, left: GroupMemory) {
         self.endings.end_removed(left.series, self.unlisted.clone());
-        self.alerts.drop_from_book(&left.alerts).await;
+        self.alerts.drop_from_state(&left.alerts).await;
     }
 
     /// Ends the series of earlier workers and rulers that an evaluation did not write. Those of a rule that `failed` stay, as its own do.
@@ -196,13 +196,13 @@ impl GroupEvaluator {
             }
             let queries =
                 futures::stream::iter(run.clone()).map(|index| ask(&queriers, &group, index, slot_ms));
-            let mut answers = queries.buffer_unordered(QUERIES_AT_ONCE_MAX);
-            while let Some(answer) = answers.next().await {
+            let mut results = queries.buffer_unordered(QUERIES_AT_ONCE_MAX);
+            while let Some(result) = results.next().await {
                 if self.session.membership() != Some(membership) {
                     return EvaluationEnd::Stopped;
                 }
-                let rule = &group.rules[answer.index];
-                match self.apply(rule, answer, slot_ms, membership).await {
+                let rule = &group.rules[result.index];
+                match self.apply(rule, result, slot_ms, membership).await {
                     // A rule at a limit has run to its end, so `previous` has all its series.
                     Ok(series) | Err(RulerError::SeriesRefused { series, .. }) => samples += series,
                     Err(RulerError::Deposed) => return EvaluationEnd::Stopped,
@@ -238,11 +238,11 @@ impl GroupEvaluator {
     async fn apply(
         &mut self,
         rule: &RuleConfig,
-        answer: RuleAnswer,
+        rule_result: RuleResult,
         slot_ms: TimestampMs,
         membership: LiveMembership,
     ) -> Result<usize, RulerError> {
-        let RuleAnswer { index, began, began_ms, result } = answer;
+        let RuleResult { index, began, began_ms, result } = rule_result;
         let result = match rule {
             RuleConfig::Recording(rule) => self.record((index, rule), result, slot_ms).await,
             RuleConfig::Alerting(rule) => self.alert((index, rule), result, slot_ms, membership).await,
@@ -273,10 +273,10 @@ impl GroupEvaluator {
     async fn record(
         &mut self,
         (index, rule): (usize, &RecordingRule),
-        answer: Result<Vec<QuerySample>, RulerError>,
+        result: Result<Vec<QuerySample>, RulerError>,
         slot_ms: TimestampMs,
     ) -> Result<usize, RulerError> {
-        let named = self.name(answer?, rule).await?;
+        let named = self.name(result?, rule).await?;
         if let (Some(tenants), Some(owner)) = (&self.tenants, &self.group.owner)
             && !named.is_empty()
             && let Some(message) = tenants.borrow().exceeds_cluster_rate(&owner.tenant, named.len() as u64)
@@ -290,11 +290,11 @@ impl GroupEvaluator {
     async fn alert(
         &mut self,
         (index, rule): (usize, &AlertingRule),
-        answer: Result<Vec<QuerySample>, RulerError>,
+        result: Result<Vec<QuerySample>, RulerError>,
         slot_ms: TimestampMs,
         membership: LiveMembership,
     ) -> Result<usize, RulerError> {
-        let evaluation = self.alerts.evaluate((index, rule), slot_ms, answer, &self.queriers).await;
+        let evaluation = self.alerts.evaluate((index, rule), slot_ms, result, &self.queriers).await;
         if matches!(evaluation, Err(RulerError::Alerts(alerts::RuleError::Limit { .. }))) {
             self.status.note_alerts(index, Vec::new());
         }
@@ -388,8 +388,8 @@ impl GroupEvaluator {
     }
 }
 
-async fn ask(queriers: &LiveQueriers, group: &LoadedGroup, index: usize, slot_ms: TimestampMs) -> RuleAnswer {
+async fn ask(queriers: &LiveQueriers, group: &LoadedGroup, index: usize, slot_ms: TimestampMs) -> RuleResult {
     let (began, began_ms) = (Instant::now(), TimestampMs::now());
     let result = queriers.instant(group.rules[index].expr(), slot_ms - group.query_offset_ms).await;
-    RuleAnswer { index, began, began_ms, result }
+    RuleResult { index, began, began_ms, result }
 }

@@ -34,7 +34,7 @@ struct ParsedRule<'a> {
 }
 
 impl GroupInputs {
-    pub(crate) fn of(rules: &[RuleConfig], options: ParserOptions) -> Self {
+    pub(crate) fn from_rules(rules: &[RuleConfig], options: ParserOptions) -> Self {
         let parse =
             |rule| ParsedRule { rule, expr: promql::parse_with(RuleConfig::expr(rule), options).ok() };
         let parsed: Vec<ParsedRule<'_>> = rules.iter().map(parse).collect();
@@ -103,7 +103,7 @@ mod tests {
     fn inputs(rules: &str) -> GroupInputs {
         let file =
             config::rules::parse(&format!("groups: [{{name: g, rules: [{rules}]}}]")).expect("valid rules");
-        GroupInputs::of(&file.groups[0].rules, ParserOptions::default())
+        GroupInputs::from_rules(&file.groups[0].rules, ParserOptions::default())
     }
 
     #[test]

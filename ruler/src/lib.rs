@@ -3,25 +3,25 @@
 //!
 //! Stateless: rules come from files (`load`) and from `PrometheusRule`s, and may change at any time (`groups`); queries go to a
 //! live querier (`query`), results to the shards through the writing port. Each rule group is a lease, `ruler/<file>/<group>`,
-//! so that one ruler of the cluster evaluates it; which ruler follows from the group's name and the live rulers (`turn`). The
+//! so that one ruler of the cluster evaluates it; which ruler follows from the group's name and the live rulers (`assignment`). The
 //! life of a group in one process is:
-//! 1. wait until the group is this ruler's turn, and take its lease;
+//! 1. wait until the group is assigned to this ruler, and take its lease;
 //! 2. at each slot of the group's schedule (`schedule`) evaluate its rules, each only after the results that it may read are
-//!    stored (`group`, `inputs`); alerts are committed to the cluster's alert book before they are sent (`alerting`, `expand`,
+//!    stored (`group`, `inputs`); alerts are committed to the cluster's alert state before they are sent (`alerting`, `expand`,
 //!    `notices`, `senders`);
 //! 3. when the lease or the membership is lost, or another ruler should have it, stop, forget the last results, and start over.
 //!
 //! Beside the groups, `checks` notices rules that stall or fail and gaps in the data (`gaps`), and `outage` sends Norn's alarms.
-//! [`RuleRehearsal`] runs the same steps over samples in memory, for tests of rules.
+//! [`RuleTester`] runs the same steps over samples in memory, for tests of rules.
 //!
 //! Invariants: nothing is written without a live membership that holds the lease; a rule whose query fails, or whose
 //! result breaks a limit, writes nothing; series that vanish from a rule's result get a staleness marker at that time. A
 //! hand-over ends only the series that vanished meanwhile (`endings`), and resets no alert. Source of all behaviour: Prometheus 3, `rules/`.
 
 mod alerting;
+mod assignment;
 mod checks;
 mod config;
-mod doubts;
 mod endings;
 mod error;
 mod expand;
@@ -30,6 +30,7 @@ mod group;
 mod groups;
 mod inputs;
 mod joins;
+mod lints;
 mod load;
 mod metrics;
 mod notices;
@@ -37,21 +38,20 @@ mod outage;
 mod peers;
 mod query;
 mod record;
-mod rehearsal;
 mod role;
+mod rule_test;
 mod rules_service;
 mod schedule;
 mod senders;
 mod status;
-mod turn;
 mod worker;
 
 pub use crate::config::{AlertSettings, AlertmanagerAccess, RulerConfig};
-pub use doubts::doubts;
 pub use error::RulerError;
 pub use joins::unsafe_joins;
+pub use lints::lints;
 pub use load::{RuleSyntax, parse_rules};
-pub use rehearsal::{RehearsalTerms, RuleFailure, RuleRehearsal};
 pub use role::{RuleFiles, RulerRole};
+pub use rule_test::{RuleFailure, RuleTestOptions, RuleTester};
 pub use senders::KnownAlertmanagers;
 pub use status::{GroupStatus, RuleHealth, RuleStatus};

@@ -1,4 +1,4 @@
-//! Reads all rule files, and reports all their faults.
+//! Reads all rule files, and reports all their errors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -58,7 +58,7 @@ impl LoadedGroup {
 /// Reads every file that the patterns match; also returns the patterns that match no file.
 ///
 /// # Errors
-/// [`RulerError::Pattern`] and [`RulerError::Read`] for what cannot be read; [`RulerError::Invalid`] with the faults of
+/// [`RulerError::Pattern`] and [`RulerError::Read`] for what cannot be read; [`RulerError::Invalid`] with the errors of
 /// all files together.
 pub(crate) fn load(config: &RulerConfig) -> Result<(Vec<NamedFile>, Vec<PathBuf>), RulerError> {
     let mut files = BTreeSet::new();
@@ -71,16 +71,16 @@ pub(crate) fn load(config: &RulerConfig) -> Result<(Vec<NamedFile>, Vec<PathBuf>
         files.extend(found);
     }
     let mut read = Vec::new();
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     for path in files {
         let text =
             config::read_text(&path).map_err(|source| RulerError::Read { path: path.clone(), source })?;
         match parse_rules(&path, &text, config.syntax) {
             Ok(file) => read.push(NamedFile { name: path.display().to_string(), file, owner: None }),
-            Err(more) => faults.extend(more),
+            Err(more) => errors.extend(more),
         }
     }
-    if faults.is_empty() { Ok((read, unmatched)) } else { Err(RulerError::Invalid(faults)) }
+    if errors.is_empty() { Ok((read, unmatched)) } else { Err(RulerError::Invalid(errors)) }
 }
 
 /// The syntax that rule files may use beyond what a stock Prometheus reads.
@@ -95,28 +95,29 @@ pub struct RuleSyntax {
 /// Parses a rule file, including its expressions and templates.
 ///
 /// # Errors
-/// All faults, each with `path` and its position in the text.
+/// All errors, each with `path` and its position in the text.
 pub fn parse_rules(path: &Path, text: &str, syntax: RuleSyntax) -> Result<RuleFile, Vec<String>> {
     let file = config::rules::parse_with(text, syntax.unknown_keys)
         .map_err(|error| vec![format!("{}: {}", path.display(), chain(&error))])?;
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     for group in &file.groups {
         for rule in &group.rules {
             let (name, expr, position) = match rule {
                 RuleConfig::Recording(rule) => (&rule.record, &rule.expr, rule.position),
                 RuleConfig::Alerting(rule) => (&rule.alert, &rule.expr, rule.position),
             };
-            let place = || format!("{}: {position}: group {:?}, rule {name:?}", path.display(), group.name);
+            let location =
+                || format!("{}: {position}: group {:?}, rule {name:?}", path.display(), group.name);
             if let Err(error) = promql::parse_with(expr, syntax.parser) {
-                faults.push(format!("{}: could not parse expression: {error}", place()));
+                errors.push(format!("{}: could not parse expression: {error}", location()));
             }
             if let RuleConfig::Alerting(rule) = rule {
                 let wrong = check_templates(rule);
-                faults.extend(wrong.map(|(what, error)| format!("{}: {what}: {error}", place())));
+                errors.extend(wrong.map(|(what, error)| format!("{}: {what}: {error}", location())));
             }
         }
     }
-    if faults.is_empty() { Ok(file) } else { Err(faults) }
+    if errors.is_empty() { Ok(file) } else { Err(errors) }
 }
 
 /// Returns a file's groups, with defaults applied.
@@ -133,7 +134,7 @@ pub(crate) fn resolve(file: &NamedFile, config: &RulerConfig) -> impl Iterator<I
         limit: group.limit,
         reads: group.reads.or(config.norn.rules),
         owner: file.owner.clone(),
-        inputs: GroupInputs::of(&group.rules, config.syntax.parser),
+        inputs: GroupInputs::from_rules(&group.rules, config.syntax.parser),
         rules: group.rules.iter().map(|rule| with_labels(rule, &group.labels)).collect(),
         name: group.name.clone(),
     })
@@ -188,21 +189,21 @@ mod tests {
     }
 
     #[test]
-    fn all_faults_of_all_files_are_reported_with_their_places() {
+    fn all_errors_of_all_files_are_reported_with_their_locations() {
         let bad_expr =
             "groups:\n- name: g\n  rules:\n  - record: r\n    expr: sum(\n  - alert: a\n    expr: 1 +\n";
         let error = load_texts(&[("a.yml", bad_expr), ("b.yml", "groups: 7\n")]).unwrap_err();
-        let RulerError::Invalid(faults) = &error else { panic!("{error}") };
-        assert_eq!(faults.len(), 3, "{faults:?}");
+        let RulerError::Invalid(errors) = &error else { panic!("{error}") };
+        assert_eq!(errors.len(), 3, "{errors:?}");
         assert!(
-            faults[0].contains("a.yml: line 5, column 11: group \"g\", rule \"r\": could not parse"),
-            "{faults:?}"
+            errors[0].contains("a.yml: line 5, column 11: group \"g\", rule \"r\": could not parse"),
+            "{errors:?}"
         );
         assert!(
-            faults[1].contains("a.yml: line 7, column 11: group \"g\", rule \"a\": could not parse"),
-            "{faults:?}"
+            errors[1].contains("a.yml: line 7, column 11: group \"g\", rule \"a\": could not parse"),
+            "{errors:?}"
         );
-        assert!(faults[2].contains("b.yml: "), "{faults:?}");
+        assert!(errors[2].contains("b.yml: "), "{errors:?}");
     }
 
     #[test]
@@ -217,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn no_file_is_no_fault() {
+    fn no_file_is_no_error() {
         assert!(load_texts(&[]).unwrap().is_empty());
     }
 }

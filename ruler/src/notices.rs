@@ -19,7 +19,7 @@ use crate::senders::{AlertSenders, SendRight};
 
 /// How long alerts keep firing after this process has lost the cluster, unless a successor updates them.
 const LAST_WORD_HOLDS_MS: i64 = 3_600_000;
-/// How often a group with alerts shows in the book that it has a ruler. Notifiers end the alerts of a group without one.
+/// How often a group with alerts shows in the alert state that it has a ruler. Notifiers end the alerts of a group without one.
 const TOUCH_INTERVAL: Duration = Duration::from_secs(600);
 /// The shortest time between two searches for overdue rules.
 const RESEND_CHECK_MS_MIN: i64 = 100;
@@ -56,14 +56,14 @@ impl GroupNotices {
     /// Sends the alerts of a rule that are due.
     pub(crate) async fn send_due(
         &self,
-        place: (usize, &AlertingRule),
+        index: (usize, &AlertingRule),
         memory: &SharedMemory,
         at_ms: TimestampMs,
         (membership, epoch): (LiveMembership, Epoch),
     ) {
-        let notices = memory.lock().notices(at_ms, &self.options(place), &self.settings.times);
+        let notices = memory.lock().notices(at_ms, &self.options(index), &self.settings.times);
         let lease = LeaseFence { lease: self.group.lease(), epoch };
-        self.send(place.1, notices, SendRight::Holder { membership, lease }).await;
+        self.send(index.1, notices, SendRight::Holder { membership, lease }).await;
     }
 
     /// Keeps the alerts of rules firing that fail, hang or wait for others. Runs beside the evaluations until it is dropped.
@@ -78,10 +78,10 @@ impl GroupNotices {
                 (self.settings.times.validity_ms(self.group.interval_ms) / 8).max(RESEND_CHECK_MS_MIN);
             loop {
                 let now_ms = TimestampMs::now();
-                for (place, memory) in self.prolonged(&memories) {
+                for (index, memory) in self.prolonged(&memories) {
                     let evaluated_ms = memory.lock().evaluated_ms();
                     if evaluated_ms.is_some_and(|at_ms| now_ms - at_ms > self.group.interval_ms + check_ms) {
-                        self.send_due(place, memory, now_ms, right).await;
+                        self.send_due(index, memory, now_ms, right).await;
                     }
                 }
                 tokio::time::sleep(Duration::from_millis(check_ms as u64)).await;
@@ -89,11 +89,11 @@ impl GroupNotices {
         };
         tokio::select! {
             never = resend => never,
-            never = self.touch_book(&memories, right.1) => never,
+            never = self.touch_state(&memories, right.1) => never,
         }
     }
 
-    async fn touch_book(&self, memories: &[(usize, SharedMemory)], epoch: Epoch) -> Infallible {
+    async fn touch_state(&self, memories: &[(usize, SharedMemory)], epoch: Epoch) -> Infallible {
         loop {
             tokio::time::sleep(TOUCH_INTERVAL).await;
             let has_alerts = memories.iter().any(|(_, memory)| memory.lock().active().next().is_some());

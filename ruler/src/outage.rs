@@ -1,7 +1,7 @@
 //! What every ruler sends to Alertmanagers besides the alerts of its groups: Norn's alarms, and during an outage of the control
 //! group the alerts of all groups.
 //!
-//! The ruler that held a group may have died in the outage, so each ruler follows the alert book. Alertmanagers merge what
+//! The ruler that held a group may have died in the outage, so each ruler follows the alert state. Alertmanagers merge what
 //! several rulers send.
 
 use std::convert::Infallible;
@@ -20,7 +20,7 @@ use crate::peers::ask_others;
 use crate::senders::SendRight;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the control group must be away before alerts are sent from the book: a ruler that was only paused is back by then.
+/// How long the control group must be away before alerts are sent from the alert state: a ruler that was only paused is back by then.
 const RESEND_AFTER: Duration = Duration::from_secs(5);
 /// How often they are sent again, and for how long they are valid.
 const RESEND_INTERVAL: Duration = Duration::from_secs(30);
@@ -95,12 +95,12 @@ async fn send(groups: &GroupWorkers, known: &watch::Sender<KnownAlerts>) -> Infa
     }
 }
 
-/// Sends the firing alerts of the configured rules as the book last had them, except heartbeats.
-async fn resend(groups: &GroupWorkers, book: &AlertingState) {
+/// Sends the firing alerts of the configured rules as the alert state last had them, except heartbeats.
+async fn resend(groups: &GroupWorkers, state: &AlertingState) {
     let labels = groups.alert_settings().labels_in(&groups.ports.session.state());
     let ends_at_ms = TimestampMs::now() + VALID_MS;
     for (group, _) in groups.with_rules() {
-        let Some(booked) = book.group(&group.lease()) else { continue };
+        let Some(booked) = state.group(&group.lease()) else { continue };
         for (index, id) in rule_ids(&group.rules) {
             let Some(rule) = booked.rules().get(&id).filter(|_| !group.inputs.rules[index].is_heartbeat)
             else {
@@ -120,5 +120,5 @@ async fn resend(groups: &GroupWorkers, book: &AlertingState) {
 
 /// Returns whether another ruler holds a group, which it can only while it reaches the control group.
 async fn another_evaluates(session: &ClusterSession) -> bool {
-    ask_others(session).await.iter().flat_map(|answer| &answer.groups).any(|group| group.held)
+    ask_others(session).await.iter().flat_map(|response| &response.groups).any(|group| group.held)
 }

@@ -12,18 +12,18 @@ use session::ClusterSession;
 /// How long another ruler may take to answer.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns the answers of those that answer in time.
+/// Returns the responses of those that answer in time.
 pub(crate) async fn ask_others(session: &ClusterSession) -> Vec<GroupsResponse> {
     let state = session.state();
     let others = state.live(MemberRole::Ruler).filter(|ruler| ruler.name != session.config().name);
-    let asked: Vec<_> = others.map(|ruler| ask(session, ruler)).collect();
-    join_all(asked).await.into_iter().flatten().collect()
+    let calls: Vec<_> = others.map(|ruler| ask(session, ruler)).collect();
+    join_all(calls).await.into_iter().flatten().collect()
 }
 
 async fn ask(session: &ClusterSession, ruler: &ClusterMember) -> Option<GroupsResponse> {
     let channel = session.connector().channel(&ruler.grpc_address).ok()?;
     let mut client = RulesClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let answer =
+    let response =
         tokio::time::timeout(PEER_TIMEOUT, client.groups(GroupsRequest { without_alerts: true })).await;
-    Some(answer.ok()?.ok()?.into_inner())
+    Some(response.ok()?.ok()?.into_inner())
 }

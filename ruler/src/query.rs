@@ -121,19 +121,19 @@ impl LiveQueriers {
     async fn ask_one(&self, address: &str, request: InstantRequest) -> Result<InstantResponse, Status> {
         let paths = self.session.paths();
         let path = paths.to(address);
-        let asked = async {
+        let call = async {
             tokio::select! {
                 biased;
-                answer = self.ask_by(&path, request.clone()) => answer,
+                response = self.ask_by(&path, request.clone()) => response,
                 () = paths.replaced(&path) => self.ask_by(&paths.to(address), request).await,
             }
         };
         let late = |_| Status::new(Code::DeadlineExceeded, "no answer in time");
-        let answer = tokio::time::timeout(self.timeout, asked).await.map_err(late)?;
-        if answer.as_ref().is_err_and(is_unreachable) {
+        let response = tokio::time::timeout(self.timeout, call).await.map_err(late)?;
+        if response.as_ref().is_err_and(is_unreachable) {
             paths.suspect(address);
         }
-        answer
+        response
     }
 
     async fn ask_by(&self, path: &PeerPath, request: InstantRequest) -> Result<InstantResponse, Status> {

@@ -122,7 +122,7 @@ impl RulerRole {
         let read =
             |name: &str, text: &str, owner| match parse_rules(Path::new(name), text, RuleSyntax::default()) {
                 Ok(file) => Ok(NamedFile { name: name.to_owned(), file, owner }),
-                Err(faults) => Err(faults.join("; ")),
+                Err(errors) => Err(errors.join("; ")),
             };
         let follow = async move {
             while seen.changed().await.is_ok() {

@@ -59,7 +59,7 @@ fn group_to_wire(group: GroupStatus) -> WireGroup {
 
 fn rule_to_wire(status: RuleStatus) -> WireRule {
     let state = status.state().to_owned();
-    let told = WireRule {
+    let reported = WireRule {
         query: status.query,
         health: status.health.as_str().to_owned(),
         last_error: status.last_error,
@@ -69,7 +69,7 @@ fn rule_to_wire(status: RuleStatus) -> WireRule {
     };
     match status.rule {
         RuleConfig::Recording(rule) => {
-            WireRule { name: rule.record, labels: rule.labels.into_iter().collect(), ..told }
+            WireRule { name: rule.record, labels: rule.labels.into_iter().collect(), ..reported }
         }
         RuleConfig::Alerting(rule) => WireRule {
             alerting: true,
@@ -80,7 +80,7 @@ fn rule_to_wire(status: RuleStatus) -> WireRule {
             annotations: rule.annotations.into_iter().collect(),
             alerts: status.alerts.iter().map(alert_to_wire).collect(),
             state,
-            ..told
+            ..reported
         },
     }
 }

@@ -1,15 +1,15 @@
 //! Sends alerts to Alertmanagers.
 //!
-//! 1. `places` lists the Alertmanagers; the list changes with the configuration and with discovery.
+//! 1. `endpoints` lists the Alertmanagers; the list changes with the configuration and with discovery.
 //! 2. Each has a `sender` with a `queue` of its own, which holds the newest state of each alert.
 //! 3. [`AlertSenders::send`] relabels alerts and puts them into all queues.
 //!
 //! Source: Prometheus `notifier/`. Unlike there, no alert is dropped because an Alertmanager is unreachable for a while, and
 //! alerts wait until discovery has answered.
 
+mod endpoints;
 mod message;
 mod metrics;
-mod places;
 mod queue;
 mod sender;
 
@@ -31,10 +31,10 @@ use session::ClusterSession;
 use tokio::sync::watch;
 use tracing::warn;
 
+use self::endpoints::{AlertmanagerEndpoint, AlertmanagerEndpoints};
 use self::message::AlertMessage;
 pub(crate) use self::message::SendRight;
 pub(crate) use self::metrics::SendersMetrics;
-use self::places::{AlertmanagerEndpoint, AlertmanagerEndpoints};
 use self::queue::AlertQueue;
 use self::sender::AlertSender;
 
@@ -60,7 +60,7 @@ struct CurrentSenders {
     senders: Vec<(AlertmanagerEndpoint, Arc<AlertSender>)>,
     /// Alerts queued before any Alertmanager was known.
     waiting: AlertQueue,
-    places: AlertmanagerEndpoints,
+    endpoints: AlertmanagerEndpoints,
 }
 
 /// The URLs of the known Alertmanagers.
@@ -99,8 +99,8 @@ impl AlertSenders {
     /// Returns the known Alertmanagers.
     pub(crate) fn known(&self) -> KnownAlertmanagers {
         let present = self.present.lock();
-        let active = present.senders.iter().map(|(place, _)| place.url.to_string()).collect();
-        KnownAlertmanagers { active, dropped: present.places.dropped.clone() }
+        let active = present.senders.iter().map(|(endpoint, _)| endpoint.url.to_string()).collect();
+        KnownAlertmanagers { active, dropped: present.endpoints.dropped.clone() }
     }
 
     /// Keeps the senders in line with the configuration and discovery, until shutdown.
@@ -113,8 +113,8 @@ impl AlertSenders {
                 let wanted: Vec<&DiscoveryConfig> =
                     config.alertmanagers.iter().flat_map(|entry| &entry.discoveries).collect();
                 discoveries.follow(wanted);
-                let places = AlertmanagerEndpoints::new(&config, |discovery| discoveries.found(discovery));
-                self.replace(config, places);
+                let endpoints = AlertmanagerEndpoints::new(&config, |discovery| discoveries.found(discovery));
+                self.replace(config, endpoints);
                 tokio::select! {
                     () = discoveries.changed() => tokio::time::sleep(GATHER_PAUSE).await,
                     // The sender lives as long as this.
@@ -128,15 +128,15 @@ impl AlertSenders {
 
     /// Updates the senders to match the endpoints. A sender whose Alertmanager remains keeps running, unless its settings
     /// changed.
-    fn replace(&self, alerting: AlertingConfig, places: AlertmanagerEndpoints) {
+    fn replace(&self, alerting: AlertingConfig, endpoints: AlertmanagerEndpoints) {
         let mut present = self.present.lock();
-        for fault in places.errors.iter().filter(|fault| !present.places.errors.contains(fault)) {
-            warn!(fault, "ignoring an invalid Alertmanager");
+        for error in endpoints.errors.iter().filter(|error| !present.endpoints.errors.contains(error)) {
+            warn!(fault = error, "ignoring an invalid Alertmanager");
         }
         let mut before = std::mem::take(&mut present.senders);
-        for place in &places.active {
-            let config = &alerting.alertmanagers[place.entry];
-            let known = before.iter().position(|(known, _)| known.url == place.url);
+        for endpoint in &endpoints.active {
+            let config = &alerting.alertmanagers[endpoint.entry];
+            let known = before.iter().position(|(known, _)| known.url == endpoint.url);
             let known = known.map(|at| before.remove(at));
             let is_same = |(known, _): &(AlertmanagerEndpoint, Arc<AlertSender>)| {
                 let before = &present.alerting.alertmanagers[known.entry];
@@ -145,9 +145,10 @@ impl AlertSenders {
             let sender = match known {
                 Some(known) if is_same(&known) => known.1,
                 known => {
-                    let metrics = self.metrics.sender(&place.url);
+                    let metrics = self.metrics.sender(&endpoint.url);
                     let over = self.context.shutdown().child_token();
-                    let sender = Arc::new(AlertSender::new(place.url.clone(), self.capacity, metrics, over));
+                    let sender =
+                        Arc::new(AlertSender::new(endpoint.url.clone(), self.capacity, metrics, over));
                     if let Some((_, before)) = known {
                         before.over.cancel();
                         sender.put(before.take_queue().into_messages());
@@ -155,19 +156,19 @@ impl AlertSenders {
                     let timeout = Duration::from_millis(config.timeout_ms);
                     let client = HttpClientSettings::dialing(&config.http, self.dialer.clone());
                     let run = Arc::clone(&sender).run(Arc::clone(&self.session), client, timeout);
-                    self.context.spawn(format!("sender to {}", place.url), run);
+                    self.context.spawn(format!("sender to {}", endpoint.url), run);
                     sender
                 }
             };
-            present.senders.push((place.clone(), sender));
+            present.senders.push((endpoint.clone(), sender));
         }
-        for (place, gone) in before {
+        for (endpoint, gone) in before {
             gone.over.cancel();
-            self.metrics.forget(&place.url);
+            self.metrics.forget(&endpoint.url);
         }
         self.metrics.alertmanagers.set(present.senders.len() as i64);
-        (present.alerting, present.places) = (alerting, places);
-        if !present.senders.is_empty() || !present.places.is_waiting {
+        (present.alerting, present.endpoints) = (alerting, endpoints);
+        if !present.senders.is_empty() || !present.endpoints.is_waiting {
             let waiting: Vec<AlertMessage> = std::mem::take(&mut present.waiting).into_messages().collect();
             present.put(&waiting);
         }
@@ -218,7 +219,7 @@ impl AlertSenders {
             relabeled(&message, &present.alerting.alert_relabel)
         };
         let messages: Vec<AlertMessage> = notices.into_iter().filter_map(message).collect();
-        if present.senders.is_empty() && (present.places.is_waiting || !self.is_settled(&present)) {
+        if present.senders.is_empty() && (present.endpoints.is_waiting || !self.is_settled(&present)) {
             for message in messages {
                 let dropped = present.waiting.put(message, self.capacity);
                 self.metrics.count_dropped_early(dropped as u64);
@@ -240,8 +241,8 @@ impl CurrentSenders {
         if messages.is_empty() {
             return;
         }
-        for (place, sender) in &self.senders {
-            let rules = &self.alerting.alertmanagers[place.entry].alert_relabel;
+        for (endpoint, sender) in &self.senders {
+            let rules = &self.alerting.alertmanagers[endpoint.entry].alert_relabel;
             sender.put(messages.iter().filter_map(|message| relabeled(message, rules)));
         }
     }

@@ -116,7 +116,7 @@ fn rule_status(rule: &RuleConfig) -> RuleStatus {
     }
 }
 
-/// How long after its slot a group may be without any answer before it counts as not evaluated.
+/// How long after its slot a group may be without any result before it counts as not evaluated.
 const STALLED_AFTER: Duration = Duration::from_secs(60);
 
 /// What is wrong with a group.
@@ -132,7 +132,7 @@ struct GroupProgress {
     status: GroupStatus,
     /// When a query was last answered, or this process was last not responsible for the group.
     answered_at: Instant,
-    /// The rules that have failed since the group is held here, and whether each lacked an answer.
+    /// The rules that have failed since the group is held here, and whether each lacked a result.
     failed: BTreeMap<usize, bool>,
 }
 
@@ -208,21 +208,21 @@ impl SharedStatus {
     pub(crate) fn problem(&self, now: Instant) -> Option<GroupProblem> {
         let progress = self.0.lock();
         let GroupProgress { status, answered_at, failed } = &*progress;
-        let place = || format!("group {:?} of {}", status.name, status.file);
+        let location = || format!("group {:?} of {}", status.name, status.file);
         let first_failed = failed.keys().next().map(|index| &status.rules[*index]);
         if now.saturating_duration_since(*answered_at) > status.interval + STALLED_AFTER {
             let otherwise = if status.held { "its queries hang" } else { "no ruler can take it" };
             let reason = first_failed.map_or(otherwise, |rule| &rule.last_error);
-            return Some(GroupProblem::Stalled(format!("{}: {reason}", place())));
+            return Some(GroupProblem::Stalled(format!("{}: {reason}", location())));
         }
-        // A group without any answer is about to count as stalled, and one alarm is enough.
+        // A group without any result is about to count as stalled, and one alarm is enough.
         let is_stalling =
             failed.values().filter(|is_unanswered| **is_unanswered).count() == status.rules.len();
         let rule = first_failed.filter(|_| !is_stalling)?;
         Some(GroupProblem::Failing(format!(
             "rule {:?} in {}: {}",
             rule.rule.name(),
-            place(),
+            location(),
             rule.last_error
         )))
     }

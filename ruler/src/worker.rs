@@ -1,4 +1,4 @@
-//! The worker of one group: waits for its turn, evaluates slot after slot, gives the group back.
+//! The worker of one group: waits until it is assigned, evaluates slot after slot, gives the group back.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -12,9 +12,9 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use crate::assignment::{GroupAssignment, assignment, live_rulers};
 use crate::group::{EvaluationEnd, GroupEvaluator, GroupMemory};
 use crate::schedule::GroupSchedule;
-use crate::turn::{GroupTurn, live_rulers, turn};
 
 /// How long a free group is left to the ruler that should have it: a heartbeat and an election.
 pub(crate) const TAKE_LATER_GRACE: Duration = Duration::from_secs(5);
@@ -61,7 +61,7 @@ impl GroupWorker {
             self.evaluator.inherit(former.await.unwrap_or_default());
         }
         let was_retired = tokio::select! {
-            () = self.run_turns() => false,
+            () = self.follow_assignments() => false,
             () = shutdown.cancelled() => false,
             () = retired.cancelled() => true,
         };
@@ -84,14 +84,14 @@ impl GroupWorker {
     async fn give_up(&self) {
         let session = &self.evaluator.session;
         let Some(membership) = session.membership() else { return };
-        if let GroupTurn::Hold(epoch) | GroupTurn::GiveBack(epoch) =
-            self.turn_of(&session.state(), membership, &[])
+        if let GroupAssignment::Hold(epoch) | GroupAssignment::GiveBack(epoch) =
+            self.assignment_of(&session.state(), membership, &[])
         {
             self.give_back(epoch).await;
         }
     }
 
-    async fn run_turns(&mut self) {
+    async fn follow_assignments(&mut self) {
         self.evaluator.session.wait_joined().await;
         loop {
             let held = self.take().await;
@@ -116,20 +116,21 @@ impl GroupWorker {
                 tokio::time::sleep(RETRY_PAUSE).await;
                 continue;
             };
-            match self.turn_of(&session.state(), membership, &left_over_among) {
-                GroupTurn::Hold(epoch) => return GroupLease { membership, epoch, left_over_among },
-                GroupTurn::GiveBack(epoch) => self.give_back(epoch).await,
-                GroupTurn::Take => self.try_take().await,
-                GroupTurn::TakeLater => {
+            match self.assignment_of(&session.state(), membership, &left_over_among) {
+                GroupAssignment::Hold(epoch) => return GroupLease { membership, epoch, left_over_among },
+                GroupAssignment::GiveBack(epoch) => self.give_back(epoch).await,
+                GroupAssignment::Take => self.try_take().await,
+                GroupAssignment::TakeLater => {
                     let taken = states.wait_for(|state| !self.is_left_over(state, membership));
                     if tokio::time::timeout(TAKE_LATER_GRACE, taken).await.is_err() {
                         left_over_among = live_rulers(&session.state());
                         self.try_take().await;
                     }
                 }
-                GroupTurn::Wait => {
-                    let free =
-                        states.wait_for(|state| self.turn_of(state, membership, &[]) != GroupTurn::Wait);
+                GroupAssignment::Wait => {
+                    let free = states.wait_for(|state| {
+                        self.assignment_of(state, membership, &[]) != GroupAssignment::Wait
+                    });
                     // The limit bounds how long a lapsed membership goes unnoticed here.
                     drop(tokio::time::timeout(TAKE_LATER_GRACE, free).await);
                 }
@@ -137,17 +138,17 @@ impl GroupWorker {
         }
     }
 
-    fn turn_of(
+    fn assignment_of(
         &self,
         state: &ControlState,
         membership: LiveMembership,
         left_over_among: &[NodeId],
-    ) -> GroupTurn {
-        turn(state, &self.lease, membership.node, left_over_among)
+    ) -> GroupAssignment {
+        assignment(state, &self.lease, membership.node, left_over_among)
     }
 
     fn is_left_over(&self, state: &ControlState, membership: LiveMembership) -> bool {
-        self.turn_of(state, membership, &[]) == GroupTurn::TakeLater
+        self.assignment_of(state, membership, &[]) == GroupAssignment::TakeLater
     }
 
     /// Asks for the lease; the control state shows afterwards whether it was given.
@@ -179,8 +180,9 @@ impl GroupWorker {
                 "cannot load the alert state of a rule group; retrying"
             );
             tokio::time::sleep(RETRY_PAUSE).await;
-            let turn = self.turn_of(&self.evaluator.session.state(), held.membership, &held.left_over_among);
-            if turn != GroupTurn::Hold(held.epoch) {
+            let assignment =
+                self.assignment_of(&self.evaluator.session.state(), held.membership, &held.left_over_among);
+            if assignment != GroupAssignment::Hold(held.epoch) {
                 return false;
             }
         }
@@ -225,11 +227,14 @@ impl GroupWorker {
     async fn until_not_held(&self, held: &GroupLease) -> Option<Epoch> {
         let mut states = self.evaluator.session.watch();
         let not_held = |state: &ControlState| {
-            !matches!(self.turn_of(state, held.membership, &held.left_over_among), GroupTurn::Hold(_))
+            !matches!(
+                self.assignment_of(state, held.membership, &held.left_over_among),
+                GroupAssignment::Hold(_)
+            )
         };
         let state = states.wait_for(|state| not_held(state)).await;
-        match state.map(|state| self.turn_of(&state, held.membership, &held.left_over_among)) {
-            Ok(GroupTurn::GiveBack(epoch)) => Some(epoch),
+        match state.map(|state| self.assignment_of(&state, held.membership, &held.left_over_among)) {
+            Ok(GroupAssignment::GiveBack(epoch)) => Some(epoch),
             _ => None,
         }
     }

@@ -56,15 +56,15 @@ pub(crate) fn decode(
         BodyEncoding::Identity => (body, None),
         BodyEncoding::Gzip => read_to_limit(MultiGzDecoder::new(body.as_slice()), "gzip", limit, room)?,
         BodyEncoding::Zstd => {
-            let mut decoder = zstd::Decoder::with_buffer(body.as_slice()).map_err(fault("zstd"))?;
-            decoder.window_log_max(ZSTD_WINDOW_LOG_MAX).map_err(fault("zstd"))?;
+            let mut decoder = zstd::Decoder::with_buffer(body.as_slice()).map_err(decode_error("zstd"))?;
+            decoder.window_log_max(ZSTD_WINDOW_LOG_MAX).map_err(decode_error("zstd"))?;
             read_to_limit(decoder, "zstd", limit, room)?
         }
     };
     if decoded.0.len() as u64 >= limit { Err(ScraperError::BodyTooLarge) } else { Ok(decoded) }
 }
 
-fn fault(encoding: &'static str) -> impl Fn(std::io::Error) -> ScraperError {
+fn decode_error(encoding: &'static str) -> impl Fn(std::io::Error) -> ScraperError {
     move |error| ScraperError::Encoding(format!("{encoding}: {error}"))
 }
 
@@ -81,7 +81,7 @@ fn read_to_limit(
     let mut allowed = USUAL_BYTES.min(limit);
     loop {
         let step = (allowed - decoded.len()) as u64;
-        decoder.by_ref().take(step).read_to_end(&mut decoded).map_err(fault(encoding))?;
+        decoder.by_ref().take(step).read_to_end(&mut decoded).map_err(decode_error(encoding))?;
         if decoded.len() < allowed || allowed == limit {
             return Ok((decoded, share));
         }

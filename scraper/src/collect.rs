@@ -20,7 +20,7 @@ use crate::target::ScrapeTarget;
 /// Statistics of a scrape, even a failed one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ScrapeCounts {
-    /// Samples in the answer.
+    /// Samples in the response.
     pub(crate) scraped: u64,
     /// Samples after metric relabeling.
     pub(crate) kept: u64,
@@ -74,7 +74,7 @@ impl TargetMemory {
 ///
 /// A failed scrape appends nothing of its body: markers for everything that was current.
 pub(crate) fn collect(
-    answer: Result<ScrapeResponse, ScraperError>,
+    response: Result<ScrapeResponse, ScraperError>,
     target: &ScrapeTarget,
     time_ms: TimestampMs,
     known: &mut TargetMemory,
@@ -83,7 +83,7 @@ pub(crate) fn collect(
     known.series.begin();
     known.families.begin();
     let mut reading = BodyReader::new(target, time_ms, known);
-    let result = answer.and_then(|answer| read(answer, target, &mut reading));
+    let result = response.and_then(|response| read(response, target, &mut reading));
     let mut collected = reading.collected;
     let mut counts = reading.counts;
     let result = result.and_then(|()| check_rate(target, tenants, counts.kept));
@@ -114,15 +114,15 @@ fn check_rate(target: &ScrapeTarget, tenants: Option<&Tenants>, samples: u64) ->
 }
 
 fn read(
-    answer: ScrapeResponse,
+    response: ScrapeResponse,
     target: &ScrapeTarget,
     reading: &mut BodyReader<'_>,
 ) -> Result<(), ScraperError> {
     let limit = body::limit_of(target.job.limits.body_size_bytes);
-    let (body, _room) = body::decode(answer.body, answer.encoding, limit, &answer.decoded_room)?;
+    let (body, _room) = body::decode(response.body, response.encoding, limit, &response.decoded_room)?;
     reading.counts.body_bytes = body.len() as i64;
     let format =
-        ExpositionFormat::from_content_type(&answer.content_type, target.job.fallback_scrape_protocol)
+        ExpositionFormat::from_content_type(&response.content_type, target.job.fallback_scrape_protocol)
             .map_err(ScraperError::ContentType)?;
     reading.read(format, &body)
 }

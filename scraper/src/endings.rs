@@ -114,7 +114,7 @@ async fn find_left_open(
     excepted: &[SeriesHandle],
     marker_ms: TimestampMs,
 ) -> Result<Vec<SeriesHandle>, SampleTimesError> {
-    let _turn = shared.lookups.acquire().await.expect("the semaphore is never closed");
+    let _guard = shared.lookups.acquire().await.expect("the semaphore is never closed");
     let external = session::omitted_labels(&shared.session.state(), marker_ms);
     let labels = external.canonical(&target.labels);
     let range = TimeRange::new(marker_ms.saturating_sub(LOOKUP_RANGE_MS), marker_ms.saturating_sub(1));

@@ -72,11 +72,11 @@ impl TargetClient {
     /// Requests the metrics once, within the timeout. Cancel-safe: the next call opens a new connection.
     ///
     /// # Errors
-    /// [`ScraperError`] when there is no answer with status 200 within timeout and size.
+    /// [`ScraperError`] when there is no response with status 200 within timeout and size.
     pub(crate) async fn fetch(&mut self, target: &ScrapeTarget) -> Result<ScrapeResponse, ScraperError> {
         let timeout = Duration::from_millis(target.timeout_ms);
-        let answer = tokio::time::timeout(timeout, self.ask(target)).await;
-        answer.unwrap_or_else(|_| Err(ScraperError::Timeout { url: target.url.to_string() }))
+        let response = tokio::time::timeout(timeout, self.ask(target)).await;
+        response.unwrap_or_else(|_| Err(ScraperError::Timeout { url: target.url.to_string() }))
     }
 
     async fn ask(&mut self, target: &ScrapeTarget) -> Result<ScrapeResponse, ScraperError> {
@@ -86,16 +86,16 @@ impl TargetClient {
             headers: &self.headers,
             body: Bytes::new(),
         };
-        let mut answer = self.session.send(request).await?;
-        if answer.status() != http::StatusCode::OK {
-            return Err(ScraperError::Status(answer.status()));
+        let mut response = self.session.send(request).await?;
+        if response.status() != http::StatusCode::OK {
+            return Err(ScraperError::Status(response.status()));
         }
-        let encoding = BodyEncoding::parse(answer.header(CONTENT_ENCODING));
-        let content_type = answer.header(CONTENT_TYPE).to_owned();
+        let encoding = BodyEncoding::parse(response.header(CONTENT_ENCODING));
+        let content_type = response.header(CONTENT_TYPE).to_owned();
         let limit = limit_of(target.job.limits.body_size_bytes);
         let mut body = Vec::with_capacity(self.expected_bytes);
         let mut room = self.take_room(0).await;
-        while let Some(data) = answer.chunk().await? {
+        while let Some(data) = response.chunk().await? {
             // No encoding makes a body larger than its limit by much; the exact check follows after decoding.
             if (body.len() + data.len()) as u64 > limit {
                 return Err(ScraperError::BodyTooLarge);
@@ -107,7 +107,7 @@ impl TargetClient {
             body.extend_from_slice(&data);
         }
         self.expected_bytes = body.len();
-        self.session.keep(answer);
+        self.session.keep(response);
         Ok(ScrapeResponse {
             body,
             encoding,

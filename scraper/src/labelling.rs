@@ -13,7 +13,7 @@ use crate::target::ScrapeTarget;
 /// Prefix of exposed labels that conflict with a label of the target.
 const EXPORTED_PREFIX: &str = "exported_";
 /// Maximum length of a name or value in messages.
-const SHOWN_CHARS_MAX: usize = 50;
+const DISPLAYED_CHARS_MAX: usize = 50;
 
 /// Returns the labels of a series; `None` if metric relabelling drops it.
 ///
@@ -62,26 +62,26 @@ fn add_target_labels(labels: &mut LabelSetBuilder, target: &LabelSet) {
 }
 
 fn check(labels: &LabelSet, job: &ScrapeConfig) -> Result<(), ScraperError> {
-    let fault = |message: String| Err(ScraperError::Labels(message));
+    let to_error = |message: String| Err(ScraperError::Labels(message));
     let metric = labels.metric_name();
     if metric.is_empty() {
-        return fault("missing metric name (__name__ label)".to_owned());
+        return to_error("missing metric name (__name__ label)".to_owned());
     }
     let legacy = job.name_validation == NameValidation::Legacy;
     let odd = |name: &str| legacy && !is_legacy_label_name(name);
     if (legacy && !is_legacy_metric_name(metric)) || labels.iter().any(|(name, _)| odd(name)) {
-        return fault(format!("invalid metric name or label names: {labels}"));
+        return to_error(format!("invalid metric name or label names: {labels}"));
     }
     check_limits(labels, &job.limits)
 }
 
 fn check_limits(labels: &LabelSet, limits: &ScrapeLimits) -> Result<(), ScraperError> {
-    let fault = |message: String| Err(ScraperError::LabelLimit(message));
+    let to_error = |message: String| Err(ScraperError::LabelLimit(message));
     let count = labels.len() as u64;
     let metric = displayed(labels.metric_name());
     if limits.labels > 0 && count > limits.labels {
         let limit = limits.labels;
-        return fault(format!(
+        return to_error(format!(
             "label_limit exceeded (metric: {metric}, number of labels: {count}, limit: {limit})"
         ));
     }
@@ -89,17 +89,17 @@ fn check_limits(labels: &LabelSet, limits: &ScrapeLimits) -> Result<(), ScraperE
         let name_limit = limits.label_name_length;
         let value_limit = limits.label_value_length;
         if name != METRIC_NAME && name_limit > 0 && name.len() as u64 > name_limit {
-            let shown = displayed(name);
+            let printed = displayed(name);
             let length = name.len();
-            return fault(format!(
-                "label_name_length_limit exceeded (metric: {metric}, label name: {shown}, length: {length}, limit: {name_limit})"
+            return to_error(format!(
+                "label_name_length_limit exceeded (metric: {metric}, label name: {printed}, length: {length}, limit: {name_limit})"
             ));
         }
         if value_limit > 0 && value.len() as u64 > value_limit {
             let name = displayed(name);
             let length = value.len();
             let value = model::labels::quote(&displayed(value));
-            return fault(format!(
+            return to_error(format!(
                 "label_value_length_limit exceeded (metric: {metric}, label name: {name}, value: {value}, length: {length}, limit: {value_limit})"
             ));
         }
@@ -108,7 +108,7 @@ fn check_limits(labels: &LabelSet, limits: &ScrapeLimits) -> Result<(), ScraperE
 }
 
 fn displayed(text: &str) -> String {
-    text.chars().take(SHOWN_CHARS_MAX).collect()
+    text.chars().take(DISPLAYED_CHARS_MAX).collect()
 }
 
 #[cfg(test)]

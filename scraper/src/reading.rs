@@ -172,7 +172,7 @@ impl<'a> BodyReader<'a> {
         let job = &self.target.job;
         let time_ms = sample.time_ms.filter(|_| job.honor_timestamps);
         let is_timed = time_ms.is_some() && !job.track_timestamps_staleness;
-        let (meaning, turn) = self.known.series.touch(line, is_timed);
+        let (meaning, occurrence) = self.known.series.touch(line, is_timed);
         let LineSeries { series, part } = meaning.clone();
         // Counted here, since those of a converted histogram pile up before it is pushed.
         if !exemplars.is_empty() && (series.is_some() || part.is_some()) {
@@ -189,7 +189,7 @@ impl<'a> BodyReader<'a> {
         }
         self.counts.scraped += 1;
         let Some(series) = series else { return Ok(()) };
-        self.push(line, turn, series, ExposedSample { time_ms, ..sample }, exemplars)
+        self.push(line, occurrence, series, ExposedSample { time_ms, ..sample }, exemplars)
     }
 
     /// Adds the histogram that was assembled as a separate sample.
@@ -206,16 +206,16 @@ impl<'a> BodyReader<'a> {
             self.known.series.insert(&whole.key, LineSeries { series: Some(series.clone()), part: None })
         });
         let is_timed = time_ms.is_some() && !self.target.job.track_timestamps_staleness;
-        let (_, turn) = self.known.series.touch(line, is_timed);
+        let (_, occurrence) = self.known.series.touch(line, is_timed);
         let value = SampleValue::Histogram(Arc::new(histogram));
-        self.push(line, turn, series, ExposedSample { value, time_ms, start_ms }, exemplars)
+        self.push(line, occurrence, series, ExposedSample { value, time_ms, start_ms }, exemplars)
     }
 
     /// Adds a sample, within the limits of the job.
     fn push(
         &mut self,
         line: LineId,
-        turn: LineOccurrence,
+        occurrence: LineOccurrence,
         series: SeriesHandle,
         sample: ExposedSample,
         exemplars: Vec<SampleExemplar>,
@@ -228,7 +228,7 @@ impl<'a> BodyReader<'a> {
         if is_full {
             return Ok(());
         }
-        if turn == LineOccurrence::Again && sample.time_ms.is_none() {
+        if occurrence == LineOccurrence::Again && sample.time_ms.is_none() {
             self.counts.repeated += 1;
             return Ok(());
         }

@@ -98,8 +98,8 @@ impl LoopReconciler {
         // Dropping the senders hands the targets over.
         self.running.clear();
         while let Some(ended) = self.loops.join_next().await {
-            if let Err(fault) = ended {
-                error!(%fault, "scrape loop failed while stopping");
+            if let Err(error) = ended {
+                error!(fault = %error, "scrape loop failed while stopping");
             }
         }
         Ok(())

@@ -35,10 +35,11 @@ pub(crate) struct ScrapeService {
 #[tonic::async_trait]
 impl Scrape for ScrapeService {
     async fn targets(&self, _request: Request<TargetsRequest>) -> Result<Response<TargetsResponse>, Status> {
-        let shown = self.board.displayed();
-        let mut active: Vec<WireTarget> = shown.active.values().map(|status| self.active(status)).collect();
+        let displayed = self.board.displayed();
+        let mut active: Vec<WireTarget> =
+            displayed.active.values().map(|status| self.active(status)).collect();
         active.sort_by(|a, b| (&a.scrape_pool, &a.scrape_url).cmp(&(&b.scrape_pool, &b.scrape_url)));
-        let dropped = shown.dropped.iter().map(dropped).collect();
+        let dropped = displayed.dropped.iter().map(dropped).collect();
         Ok(Response::new(TargetsResponse { active, dropped, ..TargetsResponse::default() }))
     }
 
@@ -49,19 +50,19 @@ impl Scrape for ScrapeService {
         let TargetMetadataRequest { family, matchers, limit } = request.into_inner();
         let matchers = target_matchers_from_wire(&matchers).await?;
         let limit = if limit == 0 { METADATA_MAX } else { METADATA_MAX.min(limit as usize) };
-        let mut shown: Vec<Arc<TargetStatus>> = self.board.displayed().active.into_values().collect();
+        let mut displayed: Vec<Arc<TargetStatus>> = self.board.displayed().active.into_values().collect();
         let is_meant = |labels: &LabelSet| matchers.iter().all(|m| m.matches(labels.get(&m.name)));
-        shown.retain(|status| is_meant(&status.target.labels));
-        shown.sort_by(|a, b| a.target.labels.cmp(&b.target.labels));
+        displayed.retain(|status| is_meant(&status.target.labels));
+        displayed.sort_by(|a, b| a.target.labels.cmp(&b.target.labels));
         let mut entries = Vec::new();
-        for status in shown {
+        for status in displayed {
             // The metadata of a target are returned completely or not at all.
             if entries.len() >= limit {
                 break;
             }
             let all = status.metadata();
-            let told = all.iter().filter(|known| family.is_empty() || known.family == family);
-            entries.extend(told.map(|known| told_metadata(&status, known)));
+            let reported = all.iter().filter(|known| family.is_empty() || known.family == family);
+            entries.extend(reported.map(|known| reported_metadata(&status, known)));
         }
         Ok(Response::new(TargetMetadataResponse { entries }))
     }
@@ -116,7 +117,7 @@ impl ScrapeService {
     }
 }
 
-fn told_metadata(status: &TargetStatus, known: &MetricMetadata) -> TargetMetadata {
+fn reported_metadata(status: &TargetStatus, known: &MetricMetadata) -> TargetMetadata {
     TargetMetadata {
         labels: label_map(&status.target.labels).into_iter().collect(),
         family: known.family.clone(),

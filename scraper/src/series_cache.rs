@@ -293,8 +293,8 @@ impl SeriesCache {
         let gone: HashSet<u64> = vanished.iter().map(SeriesHandle::hash).collect();
         let there = self.lines.iter().filter_map(|line| line.meaning.series.as_ref()).map(SeriesHandle::hash);
         let kept: HashSet<u64> = there.filter(|hash| gone.contains(hash)).collect();
-        let mut told = HashSet::new();
-        vanished.retain(|series| !kept.contains(&series.hash()) && told.insert(series.hash()));
+        let mut reported = HashSet::new();
+        vanished.retain(|series| !kept.contains(&series.hash()) && reported.insert(series.hash()));
     }
 }
 
@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn free_places_are_given_back() {
+    fn free_permits_are_given_back() {
         let mut cache = unlimited();
         let many: Vec<String> = (0..1000).map(|number| format!("s{number}")).collect();
         scrape(&mut cache, &many.join(","), true);

@@ -160,7 +160,7 @@ impl StatusBoard {
         self.targets.lock().clone()
     }
 
-    pub(crate) fn show(&self, shown: ReportedTargets) {
-        *self.targets.lock() = shown;
+    pub(crate) fn show(&self, displayed: ReportedTargets) {
+        *self.targets.lock() = displayed;
     }
 }

@@ -120,12 +120,12 @@ impl TargetLoop {
             let started = Instant::now();
             self.observe_interval(&target, started);
             let span = span_of(&target);
-            let answer = tokio::select! {
+            let response = tokio::select! {
                 biased;
                 reason = &mut end => break reason,
-                answer = fetch(&mut self.fetcher, &target).instrument(span.clone()) => answer,
+                response = fetch(&mut self.fetcher, &target).instrument(span.clone()) => response,
             };
-            self.finish(answer, &target, time_ms, started).instrument(span).await;
+            self.finish(response, &target, time_ms, started).instrument(span).await;
             planned = schedule.following(planned, TimestampMs::now());
         };
         reason.ok()
@@ -150,15 +150,15 @@ impl TargetLoop {
     /// Collects one scrape, adds its report, and queues it.
     async fn finish(
         &mut self,
-        answer: Result<ScrapeResponse, ScraperError>,
+        reply: Result<ScrapeResponse, ScraperError>,
         target: &Arc<ScrapeTarget>,
         time_ms: TimestampMs,
         started: Instant,
     ) {
-        if let Ok(response) = &answer {
+        if let Ok(response) = &reply {
             self.shared.metrics.count_bytes(&self.shared.zone, &target.zone, response.body.len());
         }
-        let (mut collected, counts, result) = self.collect(answer, target.clone(), time_ms).await;
+        let (mut collected, counts, result) = self.collect(reply, target.clone(), time_ms).await;
         let duration_seconds = started.elapsed().as_secs_f64();
         self.shared.metrics.count_repeated(counts.repeated);
         if counts.repeated > 0 {
@@ -195,18 +195,18 @@ impl TargetLoop {
     /// Runs the collection on a CPU thread, with at most one per processor at a time.
     async fn collect(
         &mut self,
-        answer: Result<ScrapeResponse, ScraperError>,
+        response: Result<ScrapeResponse, ScraperError>,
         target: Arc<ScrapeTarget>,
         time_ms: TimestampMs,
     ) -> (AppendData, ScrapeCounts, Result<(), ScraperError>) {
-        let _turn = self.shared.cpu.acquire().await.expect("the semaphore is never closed");
+        let _guard = self.shared.cpu.acquire().await.expect("the semaphore is never closed");
         let mut known = self.known.take().expect("it is put back after each collection");
         if self.status.take_lost() {
             known.forget_sent();
         }
         let tenants = self.shared.tenants.as_ref().map(|tenants| Arc::clone(&tenants.borrow()));
         let work = tokio::task::spawn_blocking(move || {
-            let done = collect(answer, &target, time_ms, &mut known, tenants.as_deref());
+            let done = collect(response, &target, time_ms, &mut known, tenants.as_deref());
             let families = (!done.0.metadata.is_empty()).then(|| known.families.all());
             (known, done, families)
         });
@@ -216,11 +216,11 @@ impl TargetLoop {
                 self.known = Some(known);
                 done
             }
-            Err(fault) => {
+            Err(failure) => {
                 self.known = Some(TargetMemory::new(self.shared.series.clone()));
                 // The list of series was lost with the cache.
                 self.inherited.get_or_insert_with(OpenSeries::unknown).is_incomplete = true;
-                let error = ScraperError::Internal(format!("collecting samples failed: {fault}"));
+                let error = ScraperError::Internal(format!("collecting samples failed: {failure}"));
                 (AppendData::default(), ScrapeCounts::default(), Err(error))
             }
         }

@@ -63,7 +63,7 @@ fn about(inbox: &WebhookInbox, name: &str) -> Vec<Value> {
     messages.filter(|message| message["commonLabels"]["alertname"] == name).collect()
 }
 
-async fn told(inbox: &WebhookInbox, name: &str, status: &str) {
+async fn notified(inbox: &WebhookInbox, name: &str, status: &str) {
     until("a message", async || {
         let messages = about(inbox, name);
         if messages.iter().any(|message| message["status"] == status) {
@@ -88,14 +88,14 @@ async fn an_alertmanager_that_outlives_all_disks_notifies_again() {
     for _ in 0..200 {
         post(&place.http, "Before").await;
     }
-    told(&inbox, "Before", "firing").await;
+    notified(&inbox, "Before", "firing").await;
     (0..INGESTERS).for_each(|index| cluster.kill(index));
     (0..INGESTERS).for_each(|index| fs::remove_dir_all(cluster.data(index)).expect("it lies there"));
     let bucket = format!("--objstore.dir={}", dir.path().join("objects").display());
     cluster.command(&["recover", "bucket", &bucket, "--yes"]).await.expect("it reads the bucket");
     (0..INGESTERS).for_each(|index| cluster.begin(index));
     post(&place.http, "After").await;
-    told(&inbox, "After", "firing").await;
+    notified(&inbox, "After", "firing").await;
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn a_parted_network_is_told_once_and_a_lost_majority_soon() {
         let addresses = places.map(|place| place.http);
         let holder = the_one(&addresses).await;
         post(&addresses[holder], "Before").await;
-        told(&inbox, "Before", "firing").await;
+        notified(&inbox, "Before", "firing").await;
 
         // It still reaches its receiver, but of the cluster only the ingester on its host.
         for other in (0..NetworkLab::CLIENT).filter(|other| *other != holder) {
@@ -127,7 +127,7 @@ fn a_parted_network_is_told_once_and_a_lost_majority_soon() {
         })
         .await;
         post(&addresses[next], "Parted").await;
-        told(&inbox, "Parted", "firing").await;
+        notified(&inbox, "Parted", "firing").await;
         lab.heal();
         the_one(&addresses).await;
 
@@ -137,12 +137,12 @@ fn a_parted_network_is_told_once_and_a_lost_majority_soon() {
                 lab.cut(other, host);
             }
         }
-        told(&inbox, OUTAGE, "firing").await;
+        notified(&inbox, OUTAGE, "firing").await;
         let after_s = (now_ms() - parted_at) / 1000;
         tell(format_args!("faults: people hear that the majority is gone after {after_s} s"));
         assert!(after_s <= 180, "{after_s} s");
         lab.heal();
-        told(&inbox, OUTAGE, "resolved").await;
+        notified(&inbox, OUTAGE, "resolved").await;
         for name in ["Before", "Parted"] {
             assert_eq!(about(&inbox, name).len(), 1, "{name} is told once");
         }

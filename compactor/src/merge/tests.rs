@@ -413,7 +413,7 @@ async fn several_compactors_share_the_work() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_block_is_set_aside_by_name_and_the_others_go_on() {
+async fn a_damaged_block_is_quarantined_by_name_and_the_others_go_on() {
     let mut bench = MergeBench::new();
     let mut blocks = Vec::new();
     for window in 0..4 {
@@ -427,14 +427,18 @@ async fn a_damaged_block_is_set_aside_by_name_and_the_others_go_on() {
     let context = bench.worker("c-0").await.start();
     bench.wait_active(&[(1, 0, 2, 3), (1, 1, 0, 4)]).await;
     let state = bench.control.state();
-    let aside: Vec<(BlockId, &str)> = state
+    let quarantined: Vec<(BlockId, &str)> = state
         .catalogue
         .active_quarantined()
         .map(|entry| (entry.meta.id, entry.quarantined.as_deref().unwrap_or_default()))
         .collect();
-    assert_eq!(aside.len(), 1);
-    assert_eq!(aside[0].0, bad.id);
-    assert!(aside[0].1.contains(&bad.chunks_object.key) && aside[0].1.contains("rows"), "{}", aside[0].1);
+    assert_eq!(quarantined.len(), 1);
+    assert_eq!(quarantined[0].0, bad.id);
+    assert!(
+        quarantined[0].1.contains(&bad.chunks_object.key) && quarantined[0].1.contains("rows"),
+        "{}",
+        quarantined[0].1
+    );
     let metrics = context.metrics().encode();
     assert!(metrics.contains("norn_compactor_merge_bad_inputs_total 1\n"), "{metrics}");
     // Once it is repaired, it is merged again without further action.
@@ -449,7 +453,7 @@ async fn a_damaged_block_is_set_aside_by_name_and_the_others_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whatever_of_a_block_is_damaged_only_that_block_is_set_aside() {
+async fn whatever_of_a_block_is_damaged_only_that_block_is_quarantined() {
     let mut bench = MergeBench::new();
     let mut bad = Vec::new();
     for shard in 1..=3 {
@@ -473,14 +477,14 @@ async fn whatever_of_a_block_is_damaged_only_that_block_is_set_aside() {
     let active: Vec<_> = (1..=3).flat_map(|shard| [(shard, 0, 2, 3), (shard, 1, 0, 4)]).collect();
     bench.wait_active(&active).await;
     let state = bench.control.state();
-    let aside: BTreeMap<BlockId, String> = state
+    let quarantined: BTreeMap<BlockId, String> = state
         .catalogue
         .active_quarantined()
         .map(|entry| (entry.meta.id, entry.quarantined.clone().unwrap_or_default()))
         .collect();
-    assert_eq!(aside.len(), 3, "{aside:?}");
+    assert_eq!(quarantined.len(), 3, "{quarantined:?}");
     for (block, word) in bad.iter().zip(["series.parquet is corrupt", "footer", "does not exist"]) {
-        assert!(aside[&block.id].contains(word), "{} should say {word}", aside[&block.id]);
+        assert!(quarantined[&block.id].contains(word), "{} should say {word}", quarantined[&block.id]);
     }
     stop(context).await;
 }
@@ -581,7 +585,7 @@ async fn what_is_deleted_leaves_the_blocks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn slots_are_not_made_again_and_again_of_what_is_deleted() {
+async fn intervals_are_not_made_again_and_again_of_what_is_deleted() {
     let mut bench = MergeBench::new();
     for window in [0, 20] {
         bench.publish(1, window).await;

@@ -1,14 +1,14 @@
 //! Plans downsampling: a pure function of the catalogue.
 //!
-//! 1. Raw blocks are downsampled to slots of five minutes, and those to slots of an hour. By default that happens shortly before a
+//! 1. Raw blocks are downsampled to intervals of five minutes, and those to intervals of an hour. By default that happens shortly before a
 //!    block expires, and only if a coarser resolution is kept longer. Age is measured against the blocks, so no clock is needed.
 //! 2. Each part of a block that no coarser block covers is one job. Small outputs are merged like raw blocks.
-//! 3. Times with samples in several blocks wait until these are merged, since slots need all samples.
-//! 4. No slots are made that retention would delete at once.
-//! 5. A block may start or end within a slot, as imported ones do. Its windows are widened to whole slots, and a slot that
+//! 3. Times with samples in several blocks wait until these are merged, since intervals need all samples.
+//! 4. No intervals are made that retention would delete at once.
+//! 5. A block may start or end within an interval, as imported ones do. Its windows are widened to whole intervals, and an interval that
 //!    it shares with other blocks is a job that reads all of them.
-//! 6. A late block is downsampled whole, although its time has slots. The window is widened over old slots that can be made again,
-//!    so that the commit replaces them. Other old slots are merged with the new ones.
+//! 6. A late block is downsampled whole, although its time has intervals. The window is widened over old intervals that can be made again,
+//!    so that the commit replaces them. Other old intervals are merged with the new ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,11 +18,11 @@ use model::{BlockId, BlockMeta, BlockRange, ShardId, TimeRanges, TimestampMs};
 use selection::in_whole_intervals;
 
 use super::RetentionRules;
-use super::retention::of_coarser;
+use super::retention::coarser_retention;
 
-/// Length of the finer slots: five minutes, in ms.
+/// Length of the finer intervals: five minutes, in ms.
 pub const FIVE_MINUTES_MS: i64 = 300_000;
-/// Length of the coarser slots: one hour, in ms.
+/// Length of the coarser intervals: one hour, in ms.
 pub const HOUR_MS: i64 = 3_600_000;
 
 /// How long before its expiry a block is downsampled: two windows of a head, and at most a tenth of its retention.
@@ -131,7 +131,7 @@ impl DownsamplePlanner<'_> {
     fn is_about_to_expire(&self, meta: &BlockMeta) -> bool {
         let Some(kept_ms) = self.retention.for_resolution(meta.resolution_ms) else { return false };
         let lead_ms = LEAD_MS_MAX.min(kept_ms / LEAD_PART);
-        of_coarser(self.retention, meta.resolution_ms).is_some_and(|coarser_ms| coarser_ms > kept_ms)
+        coarser_retention(self.retention, meta.resolution_ms).is_some_and(|coarser_ms| coarser_ms > kept_ms)
             && meta.range.end.saturating_add(kept_ms - lead_ms) <= self.newest_ms
     }
 
@@ -144,19 +144,19 @@ impl DownsamplePlanner<'_> {
     fn job(&self, entry: &BlockEntry, resolution_ms: i64) -> Option<(BlockRange, Vec<BlockId>)> {
         let meta = &entry.meta;
         let window = next_window(&self.shards[&meta.shard], entry, resolution_ms)?;
-        // Slots that retention deletes at once are still made if slots of an hour need them.
+        // Intervals that retention deletes at once are still made if intervals of an hour need them.
         let is_wanted = self.is_kept(meta, resolution_ms)
             || self.is_kept(meta, HOUR_MS) && self.catalogue.is_unreduced_in(meta.id, window);
         if !is_wanted {
             return None;
         }
-        let widened = self.over_old_slots(meta, window, resolution_ms);
+        let widened = self.over_old_intervals(meta, window, resolution_ms);
         [widened, window].into_iter().find_map(|window| Some((window, self.inputs(meta, window)?)))
     }
 
-    /// Widens a window over the slots of its time that can be made again. Those of other series are left out, since the job has one
+    /// Widens a window over the intervals of its time that can be made again. Those of other series are left out, since the job has one
     /// output.
-    fn over_old_slots(&self, meta: &BlockMeta, window: BlockRange, resolution_ms: i64) -> BlockRange {
+    fn over_old_intervals(&self, meta: &BlockMeta, window: BlockRange, resolution_ms: i64) -> BlockRange {
         let mut widened = window;
         for old in self.shards[&meta.shard].overlapping(window) {
             if old.resolution_ms == resolution_ms
@@ -172,7 +172,7 @@ impl DownsamplePlanner<'_> {
     /// Returns the inputs for a window of a block; `None` if it cannot be downsampled now.
     fn inputs(&self, meta: &BlockMeta, window: BlockRange) -> Option<Vec<BlockId>> {
         let shard = &self.shards[&meta.shard];
-        // Slots of an hour would hide raw samples beside the block that have no slots of five minutes yet.
+        // Intervals of an hour would hide raw samples beside the block that have no intervals of five minutes yet.
         let is_widened = window.start < meta.range.start || meta.range.end < window.end;
         let is_pending = |other: &BlockMeta| {
             other.resolution_ms < meta.resolution_ms && self.catalogue.is_unreduced_in(other.id, window)
@@ -237,21 +237,21 @@ fn next_window(shard: &ShardBlocks<'_>, entry: &BlockEntry, resolution_ms: i64) 
     if entry.is_late {
         return Some(in_whole_intervals(entry.meta.range, resolution_ms));
     }
-    first_left(shard, entry, resolution_ms).or_else(|| cut_slot(shard, entry, resolution_ms))
+    first_left(shard, entry, resolution_ms).or_else(|| cut_interval(shard, entry, resolution_ms))
 }
 
-/// Returns a slot in which a block starts or ends, and which is not made yet.
-fn cut_slot(shard: &ShardBlocks<'_>, entry: &BlockEntry, resolution_ms: i64) -> Option<BlockRange> {
+/// Returns an interval in which a block starts or ends, and which is not made yet.
+fn cut_interval(shard: &ShardBlocks<'_>, entry: &BlockEntry, resolution_ms: i64) -> Option<BlockRange> {
     let borders = [entry.meta.range.start, entry.meta.range.end].into_iter();
     let cutting = borders.filter(|border_ms| border_ms.phase_ms(resolution_ms) != 0);
-    cutting.map(|border_ms| BlockRange::window_of(border_ms, resolution_ms)).find(|slot| {
-        !shard.overlapping(*slot).any(|other| other.resolution_ms == resolution_ms)
-            && !entry.without_samples.iter().any(|empty| empty.overlaps(&slot.closed()))
+    cutting.map(|border_ms| BlockRange::window_of(border_ms, resolution_ms)).find(|interval| {
+        !shard.overlapping(*interval).any(|other| other.resolution_ms == resolution_ms)
+            && !entry.without_samples.iter().any(|empty| empty.overlaps(&interval.closed()))
     })
 }
 
-/// Returns the first part of a block, in whole slots, that no slots cover and no other block has samples in. A part
-/// that is covered for some series counts as covered: no slot may be made twice.
+/// Returns the first part of a block, in whole intervals, that no intervals cover and no other block has samples in. A part
+/// that is covered for some series counts as covered: no interval may be made twice.
 fn first_left(shard: &ShardBlocks<'_>, entry: &BlockEntry, resolution_ms: i64) -> Option<BlockRange> {
     let meta = &entry.meta;
     let whole = in_whole_intervals(meta.range, resolution_ms);
@@ -260,8 +260,8 @@ fn first_left(shard: &ShardBlocks<'_>, entry: &BlockEntry, resolution_ms: i64) -
         (other.resolution_ms == resolution_ms || is_like) && other.sort_range.overlaps(&meta.sort_range)
     };
     let there = shard.overlapping(whole).filter(is_there).map(|other| other.range);
-    let whole_slots = |range: BlockRange| in_whole_intervals(range, resolution_ms).closed();
-    let held: TimeRanges = there.chain(entry.without_samples.iter().copied()).map(whole_slots).collect();
+    let whole_intervals = |range: BlockRange| in_whole_intervals(range, resolution_ms).closed();
+    let held: TimeRanges = there.chain(entry.without_samples.iter().copied()).map(whole_intervals).collect();
     let mut start_ms = whole.start;
     for range in held.as_slice() {
         if start_ms < range.start {
@@ -307,7 +307,8 @@ mod tests {
             Some(DownsamplingOrder { window, .. }) => window,
             None => BlockRange { start: metas[0].range.start, end: metas[metas.len() - 1].range.end },
         };
-        let resolution_ms = order.downsample.map_or(metas[0].resolution_ms, |slots| slots.resolution_ms);
+        let resolution_ms =
+            order.downsample.map_or(metas[0].resolution_ms, |intervals| intervals.resolution_ms);
         let meta = BlockMeta {
             id: outputs[0],
             shard: ShardId(1),
@@ -326,11 +327,11 @@ mod tests {
 
     /// Returns resolution and window of each job, in hours; five minutes are 0.
     fn planned(state: &ControlState, rules: DownsampleRules) -> Vec<(i64, i64, i64)> {
-        let shown = |order: JobOrder| {
+        let display = |order: JobOrder| {
             let DownsamplingOrder { resolution_ms, window } = order.downsample.expect("a downsampling");
             (resolution_ms / HOUR_MS, window.start.0 / HOUR_MS, window.end.0 / HOUR_MS)
         };
-        all(state, rules).into_iter().map(shown).collect()
+        all(state, rules).into_iter().map(display).collect()
     }
 
     #[test]
@@ -346,7 +347,7 @@ mod tests {
         let taken: BTreeSet<BlockId> = order.inputs.iter().copied().collect();
         assert_eq!(downsamplings(&state.catalogue, RULES, RetentionRules::default(), &taken).len(), 2);
         run(&mut state, &order);
-        // The first window ends eight hours before the newest published block, so its slots are downsampled to an hour.
+        // The first window ends eight hours before the newest published block, so its intervals are downsampled to an hour.
         assert_eq!(planned(&state, RULES), [(1, 0, 2), (0, 2, 4), (0, 4, 6)]);
         let order = all(&state, RULES).remove(0);
         run(&mut state, &order);
@@ -390,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_that_cut_slots_are_reduced_to_whole_ones() {
+    fn blocks_that_cut_intervals_are_reduced_to_whole_ones() {
         let mut state = empty_state();
         let border_ms = HOUR_MS + FIVE_MINUTES_MS + 1;
         for (id, start_ms, end_ms) in
@@ -464,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_that_are_too_old_are_not_made() {
+    fn intervals_that_are_too_old_are_not_made() {
         let state = state(0..6);
         let check = |five_minutes: Option<i64>, hour: Option<i64>, expected: &[(i64, i64, i64)]| {
             let of_hours = |hours: Option<i64>| hours.map(|hours| hours * HOUR_MS);

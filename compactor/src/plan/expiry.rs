@@ -62,7 +62,7 @@ pub fn expiries(catalogue: &Catalogue, now_ms: TimestampMs, planned: &[JobOrder]
 
 /// Returns the longest `keep` among the rules whose series can leave a block now. `shard` has the blocks of its shard.
 ///
-/// Slots wait until the finer blocks of their time have lost those series. Otherwise slots of which nothing remains would be
+/// Intervals wait until the finer blocks of their time have lost those series. Otherwise intervals of which nothing remains would be
 /// made again and again.
 fn due_keep_ms(
     retention: &SelectorRetention,

@@ -146,7 +146,7 @@ impl HistoryBench {
 }
 
 #[test]
-fn imports_reach_the_slots_whenever_they_come() {
+fn imports_reach_the_intervals_whenever_they_come() {
     let hours_only = RetentionRules { five_minutes_ms: Some(14 * DAY_MS), ..RAW_FOR_A_WEEK };
     let ages = [DownsampleRules::EARLY, DownsampleRules::default()];
     for (rules, downsampling) in

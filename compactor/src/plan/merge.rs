@@ -5,7 +5,7 @@
 //!    merged, largest first, so that a backlog is merged once and not level by level. If earlier merges were split by
 //!    series, each part is merged with the parts of other times that share series with it.
 //!
-//! Slots are merged like raw blocks, but not across a time that is not downsampled yet: the result would seem to cover
+//! Intervals are merged like raw blocks, but not across a time that is not downsampled yet: the result would seem to cover
 //! it.
 //!
 //! Blocks of different shards are never merged: the boundary between head and blocks, and the pushdown of queries, are
@@ -44,7 +44,7 @@ pub struct MergeRules {
 pub fn merges(catalogue: &Catalogue, rules: MergeRules) -> Vec<JobOrder> {
     let busy: BTreeSet<BlockId> =
         catalogue.jobs().flat_map(|(_, job)| job.order.inputs.iter().copied()).collect();
-    // Only slots of the same length are merged.
+    // Only intervals of the same length are merged.
     let mut kinds: BTreeMap<(ShardId, i64), Vec<&BlockMeta>> = BTreeMap::new();
     let is_free = |entry: &&std::sync::Arc<BlockEntry>| {
         entry.state == BlockState::Active && entry.quarantined.is_none()
@@ -54,7 +54,7 @@ pub fn merges(catalogue: &Catalogue, rules: MergeRules) -> Vec<JobOrder> {
     }
     let mut found = Vec::new();
     for ((shard, resolution_ms), blocks) in kinds {
-        // A window of slots is complete if there are slots until its end and nothing in it is still to be downsampled.
+        // A window of intervals is complete if there are intervals until its end and nothing in it is still to be downsampled.
         let newest_ms = blocks.iter().map(|meta| meta.range.end).max().unwrap_or(TimestampMs::MIN);
         let until_ms = if resolution_ms == 0 { catalogue.published_until_ms(shard) } else { newest_ms };
         let retention_ms = rules.retention.for_resolution(resolution_ms);

@@ -14,15 +14,15 @@ pub struct ExpiredBlocks {
     pub by_time: Vec<(BlockId, i64)>,
     /// Blocks above the size limit, oldest first.
     pub by_size: Vec<BlockId>,
-    /// Blocks older than their retention that are kept until coarser slots with a longer retention cover all their
-    /// samples, and older slots are replaced. The size limit may delete waiting blocks.
+    /// Blocks older than their retention that are kept until coarser intervals with a longer retention cover all their
+    /// samples, and older intervals are replaced. The size limit may delete waiting blocks.
     pub awaited: Vec<BlockId>,
     /// Retired blocks that these rules keep, coarsest first.
     pub revived: Vec<BlockId>,
 }
 
 /// Returns the longest retention of the coarser resolutions, ms; `None` for the coarsest.
-pub(super) fn of_coarser(rules: RetentionRules, resolution_ms: i64) -> Option<i64> {
+pub(super) fn coarser_retention(rules: RetentionRules, resolution_ms: i64) -> Option<i64> {
     let coarser = [FIVE_MINUTES_MS, HOUR_MS].into_iter().filter(|coarser| *coarser > resolution_ms);
     coarser.map(|coarser| rules.for_resolution(coarser).unwrap_or(i64::MAX)).max()
 }
@@ -42,7 +42,7 @@ pub fn expired(catalogue: &Catalogue, now_ms: TimestampMs, rules: RetentionRules
         let retention_ms = rules.for_resolution(meta.resolution_ms);
         let is_old = |ms: i64| meta.range.end <= until_ms.saturating_sub(ms);
         let is_awaited = || {
-            let kept_ms = of_coarser(rules, meta.resolution_ms).filter(|ms| !is_old(*ms));
+            let kept_ms = coarser_retention(rules, meta.resolution_ms).filter(|ms| !is_old(*ms));
             let kept = kept_ms.map(|ms| BlockRange::new(until_ms.saturating_sub(ms), meta.range.end));
             kept.is_some_and(|kept| {
                 catalogue.is_unreduced_in(meta.id, kept)

@@ -15,7 +15,7 @@ pub(crate) const COMMAND_BLOCKS_MAX: usize = 500;
 pub struct RetentionRound {
     /// To be committed in this order.
     pub commands: Vec<ControlCommand>,
-    /// The number of blocks past their retention that wait for their slots.
+    /// The number of blocks past their retention that wait for their intervals.
     pub awaited: usize,
 }
 

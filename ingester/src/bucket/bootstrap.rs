@@ -1,4 +1,4 @@
-//! Checks the bucket before a cluster is founded on it.
+//! Checks the bucket before a cluster is bootstrapped on it.
 //!
 //! A bucket belongs to a cluster once the cluster has written its mark there, before its first manifest. If every disk is
 //! empty, either that cluster is lost or the wrong bucket is configured. Only an operator knows which, and confirms a loss with
@@ -137,7 +137,7 @@ pub(crate) async fn is_approved(
 }
 
 /// Approves that a cluster with empty disks is restored from the manifest of a version. Waits for
-/// [`BucketOwner::patience`] first.
+/// [`BucketOwner::timeout`] first.
 ///
 /// # Errors
 /// [`TakeoverError::Alive`] if the owner sends a heartbeat meanwhile; any error from the object store.

@@ -1,5 +1,5 @@
 //! Reads and writes manifests, and looks for blocks, in a bucket that no running cluster of this process uses: for backups,
-//! verification and founding.
+//! verification and bootstrap.
 
 use cluster::ControlState;
 use futures::TryStreamExt;

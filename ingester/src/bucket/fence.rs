@@ -56,18 +56,18 @@ pub enum FenceError {
 
 /// What the checks have found so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct BucketStanding {
+pub(crate) struct BucketStatus {
     /// Whether a check has passed since the process started.
     pub(crate) has_passed: bool,
     /// This cluster's record at the last check that passed; `None` before level 4.
     pub(crate) owner: Option<BucketOwner>,
-    /// Why the last check that got an answer did not pass.
+    /// Why the last check that got a response did not pass.
     pub(crate) refusal: Option<String>,
     /// Set for good if the process started on disks that are older than the bucket.
     pub(crate) old_disks: Option<String>,
 }
 
-impl BucketStanding {
+impl BucketStatus {
     pub(crate) fn problem(&self) -> Option<&String> {
         self.old_disks.as_ref().or(self.refusal.as_ref())
     }
@@ -96,19 +96,19 @@ pub(crate) struct BucketFence {
     replica: Option<ControlReplica>,
     /// The manifest that was read last: it may have megabytes.
     cached: Mutex<Option<(ObjectMeta, StoredManifest)>>,
-    status: watch::Sender<BucketStanding>,
+    status: watch::Sender<BucketStatus>,
 }
 
 impl BucketFence {
     /// Returns the fence of a member whose state may lag. It neither claims the bucket nor detects old disks.
-    pub(crate) fn of_member(
+    pub(crate) fn for_member(
         objects: Arc<dyn ObjectStore>,
         states: watch::Receiver<Arc<ControlState>>,
     ) -> Self {
         Self { objects, states, replica: None, cached: Mutex::default(), status: watch::Sender::default() }
     }
 
-    pub(crate) fn of_ingester(
+    pub(crate) fn for_ingester(
         objects: Arc<dyn ObjectStore>,
         states: watch::Receiver<Arc<ControlState>>,
         group: RaftGroup,
@@ -116,11 +116,11 @@ impl BucketFence {
     ) -> Self {
         Self {
             replica: Some(ControlReplica { group, heartbeat_interval }),
-            ..Self::of_member(objects, states)
+            ..Self::for_member(objects, states)
         }
     }
 
-    pub(crate) fn status(&self) -> watch::Receiver<BucketStanding> {
+    pub(crate) fn status(&self) -> watch::Receiver<BucketStatus> {
         self.status.subscribe()
     }
 
@@ -135,17 +135,17 @@ impl BucketFence {
     /// Asks the bucket, with three requests or more.
     pub(crate) async fn check(&self) -> Result<BucketView, FenceError> {
         let checked = Box::pin(self.judge()).await;
-        self.status.send_modify(|standing| match &checked {
+        self.status.send_modify(|status| match &checked {
             Ok(view) => {
-                standing.has_passed = true;
-                standing.owner.clone_from(&view.owner);
-                standing.refusal = None;
+                status.has_passed = true;
+                status.owner.clone_from(&view.owner);
+                status.refusal = None;
             }
-            Err(error @ FenceError::OldDisks(_)) if !standing.has_passed => {
-                standing.old_disks = Some(error.to_string());
+            Err(error @ FenceError::OldDisks(_)) if !status.has_passed => {
+                status.old_disks = Some(error.to_string());
             }
             Err(error @ (FenceError::OldDisks(_) | FenceError::Foreign { .. })) => {
-                standing.refusal = Some(error.to_string());
+                status.refusal = Some(error.to_string());
             }
             Err(_) => {}
         });
@@ -163,8 +163,8 @@ impl BucketFence {
     /// Relies on the last check if that passed. Enough for objects that have this cluster's uuid in their names.
     pub(crate) async fn check_unless_passed(&self) -> Result<(), FenceError> {
         let has_passed = {
-            let standing = self.status.borrow();
-            standing.has_passed && standing.problem().is_none()
+            let status = self.status.borrow();
+            status.has_passed && status.problem().is_none()
         };
         if has_passed { Ok(()) } else { self.check().await.map(drop) }
     }
@@ -182,7 +182,7 @@ impl BucketFence {
 
     /// Records that the bucket has a part of this cluster's history that the disks lacked when the process started.
     pub(crate) fn note_old_disks(&self, what: String) {
-        self.status.send_modify(|standing| standing.old_disks = Some(FenceError::OldDisks(what).to_string()));
+        self.status.send_modify(|status| status.old_disks = Some(FenceError::OldDisks(what).to_string()));
     }
 
     async fn judge(&self) -> Result<BucketView, FenceError> {

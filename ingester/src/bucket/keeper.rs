@@ -18,8 +18,8 @@ use super::owner::HEARTBEATS_MISSED;
 use super::{ClusterBucket, FenceError};
 use crate::shard::HostedShards;
 
-/// How long readiness waits for the first answer of the bucket.
-const FIRST_CHECK_PATIENCE: Duration = Duration::from_secs(2);
+/// How long readiness waits for the first response of the bucket.
+const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause while the control group has no leader.
 const ELECTION_PAUSE: Duration = Duration::from_millis(100);
 /// Followers check once in this many heartbeats: they only report.
@@ -87,16 +87,16 @@ impl BucketKeeper {
 
     async fn round(&self, writer: &mut HeartbeatWriter, interval: Duration) -> Result<(), FenceError> {
         let ClusterBucket { objects, fence, control, feed, metrics, .. } = &self.bucket;
-        let standings = fence.status();
-        let standing = standings.borrow().clone();
-        let is_still_owner = match standing.owner.as_ref().filter(|_| standing.problem().is_none()) {
+        let statuses = fence.status();
+        let status = statuses.borrow().clone();
+        let is_still_owner = match status.owner.as_ref().filter(|_| status.problem().is_none()) {
             Some(owner) => !owner.is_replaced(&**objects).await?,
             None => false,
         };
         if !is_still_owner {
             fence.check().await?;
         }
-        let owner = standings.borrow().owner.clone();
+        let owner = statuses.borrow().owner.clone();
         let Some(owner) = owner.filter(|_| control.is_leader()) else { return Ok(()) };
         if !owner.is_intact(&**objects).await? {
             metrics.report_damage(&owner.path(), "it is missing or unreadable");
@@ -141,18 +141,18 @@ impl BucketKeeper {
     }
 
     async fn report(&self) {
-        let mut standings = self.bucket.fence.status();
-        let answered = standings.wait_for(|standing| standing.has_passed || standing.problem().is_some());
-        drop(tokio::time::timeout(FIRST_CHECK_PATIENCE, answered).await);
+        let mut statuses = self.bucket.fence.status();
+        let answered = statuses.wait_for(|status| status.has_passed || status.problem().is_some());
+        drop(tokio::time::timeout(FIRST_CHECK_TIMEOUT, answered).await);
         let mut alarm = self.session.alarm_check(Alarm::NoBlockPublished, Duration::ZERO);
         let mut reported = None;
         loop {
-            let standing = standings.borrow_and_update().clone();
-            if let Some(reason) = &standing.old_disks {
+            let status = statuses.borrow_and_update().clone();
+            if let Some(reason) = &status.old_disks {
                 // Answers would lack samples, and the remedy would discard what is written now.
                 self.shards.refuse(reason);
             }
-            let problem = standing.problem().cloned();
+            let problem = status.problem().cloned();
             match &problem {
                 Some(reason) => self.gate.close(reason.clone()),
                 None => self.gate.open(),
@@ -163,7 +163,7 @@ impl BucketKeeper {
             self.bucket.metrics.bucket_fenced.set(i64::from(problem.is_some()));
             alarm.report(problem.clone());
             reported = problem;
-            standings.changed().await.expect("the fence holds the sender");
+            statuses.changed().await.expect("the fence holds the sender");
         }
     }
 }

@@ -170,7 +170,7 @@ mod tests {
     async fn whatever_a_recovery_could_not_read_is_written_again() {
         let objects: Arc<dyn ObjectStore> = Arc::new(InMemory::new());
         let state = large_state();
-        let fence = Arc::new(BucketFence::of_member(objects.clone(), watch::channel(state.clone()).1));
+        let fence = Arc::new(BucketFence::for_member(objects.clone(), watch::channel(state.clone()).1));
         let manifests = ManifestStore::new(objects.clone(), fence.clone(), BucketMetrics::default());
         let mut verified = VerifiedObjects::default();
         manifests.verify(&mut verified).await.unwrap();
@@ -208,7 +208,7 @@ mod tests {
     async fn only_changes_are_written_and_the_newest_ten_stay() {
         let objects: Arc<dyn ObjectStore> = Arc::new(InMemory::new());
         let states = watch::Sender::new(Arc::new(bootstrapped("own")));
-        let fence = Arc::new(BucketFence::of_member(objects.clone(), states.subscribe()));
+        let fence = Arc::new(BucketFence::for_member(objects.clone(), states.subscribe()));
         let mut expected = Vec::new();
         for shards in 1..=15 {
             // Each is a new process, which also deletes what the others wrote.

@@ -107,14 +107,14 @@ impl BucketOwner {
 
     pub(super) async fn read_from(objects: &dyn ObjectStore, path: &Path) -> object_store::Result<Self> {
         let bytes = objects.get(path).await?.bytes().await?;
-        serde_json::from_slice(&bytes).map_err(|fault| object_store::Error::Generic {
+        serde_json::from_slice(&bytes).map_err(|error| object_store::Error::Generic {
             store: "owner",
-            source: format!("{path} is damaged ({fault}): delete it").into(),
+            source: format!("{path} is damaged ({error}): delete it").into(),
         })
     }
 
     /// Returns how long to watch for a heartbeat before this owner counts as dead.
-    pub fn patience(&self, now_ms: TimestampMs) -> Duration {
+    pub fn heartbeat_timeout(&self, now_ms: TimestampMs) -> Duration {
         if now_ms.ms_since(self.heartbeat_ms) >= STALE_AFTER_MS {
             return Duration::ZERO;
         }
@@ -164,7 +164,7 @@ impl BucketOwner {
 /// Returns the owner, if any, once it has missed its heartbeats.
 pub(crate) async fn wait_until_dead(objects: &dyn ObjectStore) -> Result<Option<BucketOwner>, TakeoverError> {
     let Some(owner) = BucketOwner::read_with_heartbeat(objects).await? else { return Ok(None) };
-    let deadline = tokio::time::Instant::now() + owner.patience(TimestampMs::now());
+    let deadline = tokio::time::Instant::now() + owner.heartbeat_timeout(TimestampMs::now());
     while tokio::time::Instant::now() < deadline {
         tokio::time::sleep(LOOK_PAUSE).await;
         if let Some(living) = BucketOwner::read_with_heartbeat(objects).await?.filter(|now| *now != owner) {

@@ -33,11 +33,11 @@ impl GuardedStore {
 
     /// Returns the store of a member that follows `states`: it changes the bucket only while its cluster owns it, and deletes no
     /// block that the newest manifest needs.
-    pub fn of_member(
+    pub fn for_member(
         objects: Arc<dyn ObjectStore>,
         states: watch::Receiver<Arc<ControlState>>,
     ) -> Arc<dyn ObjectStore> {
-        Self::fenced(objects.clone(), Arc::new(BucketFence::of_member(objects, states)))
+        Self::fenced(objects.clone(), Arc::new(BucketFence::for_member(objects, states)))
     }
 
     pub(crate) fn fenced(objects: Arc<dyn ObjectStore>, fence: Arc<BucketFence>) -> Arc<dyn ObjectStore> {

@@ -33,7 +33,7 @@ service::metrics! {
         heads_bytes: Gauge = "heads_bytes",
         /// Memory limit of the heads of this node; above it, new series are refused
         heads_bytes_max: Gauge = "heads_bytes_max",
-        shown: Arc<Mutex<BTreeSet<LimitedValue>>>,
+        exported: Arc<Mutex<BTreeSet<LimitedValue>>>,
         counted: Arc<Mutex<BTreeSet<LimitedValue>>>,
     }
 }
@@ -41,9 +41,9 @@ service::metrics! {
 impl LimitMetrics {
     /// Shows these values with their series and limits, and no others.
     pub(crate) fn show(&self, values: Vec<(LimitedValue, u64, u64)>) {
-        let mut shown = self.shown.lock();
+        let mut exported = self.exported.lock();
         let now: BTreeSet<LimitedValue> = values.iter().map(|(value, ..)| value.clone()).collect();
-        for gone in shown.difference(&now) {
+        for gone in exported.difference(&now) {
             self.series.remove(gone);
             self.series_max.remove(gone);
         }
@@ -51,7 +51,7 @@ impl LimitMetrics {
             self.series.get_or_create(&value).set(series as i64);
             self.series_max.get_or_create(&value).set(i64::try_from(max).unwrap_or(i64::MAX));
         }
-        *shown = now;
+        *exported = now;
     }
 
     /// Counts samples that were refused.

@@ -75,11 +75,12 @@ impl SeriesUse {
         loop {
             let replicas = self.shards.list();
             self.known.lock().retain(|shard, _| replicas.iter().any(|replica| replica.shard == *shard));
-            let mut shown = BTreeMap::new();
+            let mut exported = BTreeMap::new();
             for replica in replicas {
-                self.look(&replica, &mut shown).await;
+                self.look(&replica, &mut exported).await;
             }
-            self.metrics.show(shown.into_iter().map(|(value, (series, max))| (value, series, max)).collect());
+            self.metrics
+                .show(exported.into_iter().map(|(value, (series, max))| (value, series, max)).collect());
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
                 () = tokio::time::sleep(ROUND) => {}
@@ -89,7 +90,7 @@ impl SeriesUse {
     }
 
     /// Counts the series of one head, and adds what a leader shows.
-    async fn look(&self, replica: &ShardReplica, shown: &mut BTreeMap<LimitedValue, (u64, u64)>) {
+    async fn look(&self, replica: &ShardReplica, exported: &mut BTreeMap<LimitedValue, (u64, u64)>) {
         let limits = replica.limits();
         let head = replica.head();
         let of_shard = Arc::clone(&limits);
@@ -106,7 +107,7 @@ impl SeriesUse {
                 (LimitedValue { label: String::new(), value: String::new() }, total, limits.limits.total);
             for (value, series, max) in counts.iter().map(of_value).chain([all]) {
                 if is_above_half(series, max, &limits) {
-                    let entry = shown.entry(value).or_insert((0, max));
+                    let entry = exported.entry(value).or_insert((0, max));
                     entry.0 += series;
                 }
             }
@@ -181,8 +182,8 @@ impl SeriesUse {
         let series = head.stats().series;
         let is_total_reached = is_at_total(&limits, series);
         let now = Instant::now();
-        let value = |(place, count): (usize, NameCount)| {
-            let makeup = if place < MAKEUPS_MAX {
+        let value = |(index, count): (usize, NameCount)| {
+            let makeup = if index < MAKEUPS_MAX {
                 head.makeup(&label, &count.name)
             } else {
                 SeriesBreakdown::default()
@@ -207,7 +208,7 @@ impl SeriesUse {
         LimitUseResponse {
             series,
             is_total_reached,
-            values: counts.into_iter().enumerate().map(|(place, count)| value((place, count))).collect(),
+            values: counts.into_iter().enumerate().map(|(index, count)| value((index, count))).collect(),
             label: label.clone(),
             served: Vec::new(),
         }

@@ -1,6 +1,6 @@
 //! Groups of pushed metrics, kept in the control state: a push is answered once a majority has it on disk.
 //!
-//! The sampler stores a group's series only after the answer, too late to tell the sender of a limit on series. So where
+//! The sampler stores a group's series only after the response, too late to tell the sender of a limit on series. So where
 //! limits apply, a push first reserves its new series in their shards, and is refused as a whole if one has no room.
 
 use std::collections::BTreeMap;

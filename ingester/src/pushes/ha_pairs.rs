@@ -28,7 +28,7 @@ pub(super) struct HaPairsPort {
     pub(super) labels: ArcSwap<HaPairLabels>,
     /// Held during a proposal, since a sender has many requests in flight.
     asking: tokio::sync::Mutex<()>,
-    /// The latest answers, which the local control state may not have yet.
+    /// The latest responses, which the local control state may not have yet.
     responses: Mutex<BTreeMap<String, ElectedReplica>>,
     /// What elected replicas stored while the control group did not answer, by pair.
     unrecorded: Mutex<BTreeMap<String, HaReport>>,
@@ -62,7 +62,12 @@ impl HaPairsPort {
     }
 
     /// Returns the state of a pair, if a report would not change it.
-    fn standing(&self, pair: &str, report: &HaReport, level: ClusterLevel) -> Option<ElectedReplica> {
+    fn unchanged_election(
+        &self,
+        pair: &str,
+        report: &HaReport,
+        level: ClusterLevel,
+    ) -> Option<ElectedReplica> {
         self.known(pair).filter(|known| {
             if level >= ClusterLevel::HA_PAIR_SPANS {
                 known.after(report).is_none()
@@ -79,13 +84,13 @@ impl HaPairsPort {
         report: &HaReport,
         level: ClusterLevel,
     ) -> Result<ElectedReplica, StorageError> {
-        if let Some(elected) = self.standing(pair, report, level) {
+        if let Some(elected) = self.unchanged_election(pair, report, level) {
             return Ok(elected);
         }
         // A refused command would still be an entry in the log, for each request of each surplus pair.
         let room = self.session.state().check_room_for_pair(pair, report.at_ms);
-        room.map_err(|fault| StorageError::new(ErrorKind::Invalid, fault.to_string()))?;
-        let _turn = self.asking.lock().await;
+        room.map_err(|failure| StorageError::new(ErrorKind::Invalid, failure.to_string()))?;
+        let _guard = self.asking.lock().await;
         match self.record(pair, report, level).await {
             Ok(ControlResponse::HaPair(elected)) => Ok(elected),
             Ok(other) => {
@@ -93,8 +98,8 @@ impl HaPairsPort {
                 Err(StorageError::new(ErrorKind::Internal, message))
             }
             // Sending again would not help.
-            Err(SessionError::Refused(fault)) => {
-                Err(StorageError::new(ErrorKind::Invalid, fault.to_string()))
+            Err(SessionError::Refused(failure)) => {
+                Err(StorageError::new(ErrorKind::Invalid, failure.to_string()))
             }
             // While no election is possible, the elected replica is still accepted.
             Err(error) => match self.known(pair).filter(|known| known.replica == report.replica) {
@@ -119,13 +124,13 @@ impl HaPairsPort {
             self.propose(pair, &earlier, level).await?;
             self.unrecorded.lock().remove(pair);
         }
-        match self.standing(pair, report, level) {
+        match self.unchanged_election(pair, report, level) {
             Some(elected) => Ok(ControlResponse::HaPair(elected)),
             None => self.propose(pair, report, level).await,
         }
     }
 
-    /// Proposes a report, and remembers the answer. It is a [`ControlResponse::HaPair`] at every level.
+    /// Proposes a report, and remembers the response. It is a [`ControlResponse::HaPair`] at every level.
     async fn propose(
         &self,
         name: &str,
@@ -150,12 +155,12 @@ impl HaPairsPort {
             other => return Ok(other),
         };
         let state = self.session.state();
-        let mut answers = self.responses.lock();
-        answers.retain(|pair, answer| match state.ha_pairs.get(pair) {
-            Some(agreed) => recency(agreed) < recency(answer),
-            None => !answer.is_silent(report.at_ms),
+        let mut responses = self.responses.lock();
+        responses.retain(|pair, response| match state.ha_pairs.get(pair) {
+            Some(agreed) => recency(agreed) < recency(response),
+            None => !response.is_silent(report.at_ms),
         });
-        answers.insert(name.to_owned(), elected.clone());
+        responses.insert(name.to_owned(), elected.clone());
         Ok(ControlResponse::HaPair(elected))
     }
 

@@ -144,10 +144,10 @@ impl IngesterRole {
             .flat_map(|group| group.members().voters)
             .filter(|node| *node != self.node && state.members.get(node).is_some_and(|member| member.live))
             .collect();
-        let answers = join_all(voters.into_iter().map(|node| async move {
+        let responses = join_all(voters.into_iter().map(|node| async move {
             Some((node, replicas_at(&self.session, &self.addresses.get(node)?).await?))
         }));
-        answers.await.into_iter().flatten().collect()
+        responses.await.into_iter().flatten().collect()
     }
 
     async fn hand_over_one(&self, group: &RaftGroup) {
@@ -176,7 +176,7 @@ async fn request_stop<F: Future<Output = Vec<u32>>>(
     let mut needed = needed_by().await;
     if needed.is_empty() {
         let held = session.take_lease(STOP_LEASE).await?;
-        // The previous holder may have left since the first answer.
+        // The previous holder may have left since the first response.
         needed = needed_by().await;
         if needed.is_empty() {
             return Ok(());
@@ -199,8 +199,8 @@ fn is_spared(
     if others.clone().count() < majority {
         return true;
     }
-    let told = others.filter_map(|voter| peers.get(voter)?.iter().find(|status| status.group == group));
-    let votes = told.filter(|status| matches!(status.state.as_str(), "leader" | "follower"));
+    let reported = others.filter_map(|voter| peers.get(voter)?.iter().find(|status| status.group == group));
+    let votes = reported.filter(|status| matches!(status.state.as_str(), "leader" | "follower"));
     let votes: Vec<u64> = votes.map(|status| status.last_log_index).collect();
     let newest = votes.iter().copied().fold(last_index, u64::max);
     votes.iter().filter(|index| *index + LAG_MAX >= newest).count() >= majority

@@ -38,14 +38,14 @@ const ROUND_MIN: Duration = Duration::from_millis(200);
 /// The pauses after failed steps.
 pub(super) const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 /// How long steps may fail before an alarm is raised; with short windows, as long as a window.
-const ALARM_PATIENCE_MAX: Duration = Duration::from_secs(300);
-const ALARM_PATIENCE_MIN: Duration = Duration::from_secs(30);
+const ALARM_DELAY_MAX: Duration = Duration::from_secs(300);
+const ALARM_DELAY_MIN: Duration = Duration::from_secs(30);
 /// Where late samples are accepted, a cut waits at most one in this many parts of a window.
 const ALLOWANCE_PART: i64 = 4;
 /// How many blocks a node builds at a time. The windows of all shards end together, and writes need cores too.
 const BUILDS_MAX: usize = 2;
 
-/// The turns of a node's cutters to build a block.
+/// The permits of a node's cutters to build a block.
 #[derive(Clone)]
 pub(crate) struct BlockBuilds(Arc<Semaphore>);
 
@@ -96,7 +96,7 @@ impl WindowCutter {
         let mut sealed = self.replica.sealed();
         let mut quiet = QuietPeriod { samples: 0, since: Instant::now() };
         let mut backoff = RETRY_BACKOFF;
-        let mut check = self.session.alarm_check(Alarm::NoBlockPublished, self.alarm_patience());
+        let mut check = self.session.alarm_check(Alarm::NoBlockPublished, self.alarm_delay());
         loop {
             let wait = tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
@@ -140,9 +140,9 @@ impl WindowCutter {
     }
 
     /// Returns how long steps may fail before an alarm is raised.
-    pub(super) fn alarm_patience(&self) -> Duration {
+    pub(super) fn alarm_delay(&self) -> Duration {
         let window = Duration::from_millis(self.settings.block_duration_ms as u64);
-        window.clamp(ALARM_PATIENCE_MIN, ALARM_PATIENCE_MAX)
+        window.clamp(ALARM_DELAY_MIN, ALARM_DELAY_MAX)
     }
 
     /// Returns how long after its end a window stays open, ms.
@@ -252,7 +252,7 @@ impl WindowCutter {
             let series = series.map(|HeadSeries { labels, chunks }| BlockSeries { labels, chunks });
             block::build_in_files(&spec, series, &spool_dir)
         };
-        let _turn = self.builds.0.acquire().await.expect("the semaphore is never closed");
+        let _guard = self.builds.0.acquire().await.expect("the semaphore is never closed");
         service::blocking(build).await.expect("building a block does not panic and is not cancelled")
     }
 }

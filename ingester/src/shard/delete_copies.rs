@@ -76,8 +76,8 @@ impl DeleteCopier {
 
     /// Waits until earlier deletes are done; later ones wait until the result is dropped.
     pub(crate) async fn begin<'a>(&'a self, replica: &'a ShardReplica, order: DeleteOrder) -> DeleteCopy<'a> {
-        let turn = self.lock.lock().await;
-        let mut copy = DeleteCopy { copier: self, replica, order, sources: Vec::new(), _guard: turn };
+        let lock = self.lock.lock().await;
+        let mut copy = DeleteCopy { copier: self, replica, order, sources: Vec::new(), _guard: lock };
         copy.add_heads(Head::deleted_ranges);
         copy
     }

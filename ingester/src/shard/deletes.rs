@@ -1,6 +1,6 @@
 //! Deletes of a shard: from a log entry to the head, once for each id.
 //!
-//! A repeated entry, however late, gets the same answer as the first time and changes nothing: samples written since then stay.
+//! A repeated entry, however late, gets the same response as the first time and changes nothing: samples written since then stay.
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
@@ -15,7 +15,7 @@ use selection::ExternalLabels;
 /// How many of the latest deletes are remembered.
 const REMEMBERED_MAX: usize = 1000;
 
-/// The first byte of an answer.
+/// The first byte of a response.
 const TAKEN: u8 = 0;
 const REFUSED: u8 = 1;
 
@@ -31,7 +31,7 @@ pub(crate) struct TakenDelete {
 /// The most recently applied deletes of a shard.
 #[derive(Debug, Default)]
 pub(crate) struct ShardDeletes {
-    /// The labels that the cluster was founded with, for orders that name none. They are the same whenever a log is applied.
+    /// The labels that the cluster was bootstrapped with, for orders that name none. They are the same whenever a log is applied.
     external: Arc<ExternalLabels>,
     /// The latest last.
     taken: VecDeque<(DeleteId, TakenDelete)>,
@@ -42,7 +42,7 @@ impl ShardDeletes {
         Self { external: Arc::new(external), taken: VecDeque::new() }
     }
 
-    /// Applies an entry to all heads of the shard, and returns the answer to it.
+    /// Applies an entry to all heads of the shard, and returns the response to it.
     pub(crate) fn apply(&mut self, heads: &[Arc<Head>], order: &[u8], here: TakenDelete) -> Bytes {
         match self.delete(heads, order, here) {
             Ok(taken) => encode_taken(taken),
@@ -107,7 +107,7 @@ impl ShardDeletes {
             let mut entry = [0; 16 + TAKEN_BYTES];
             input.read_exact(&mut entry)?;
             let id = u128::from_le_bytes(entry[..16].try_into().expect("sixteen bytes"));
-            let taken = decode_answer(&entry[16..]);
+            let taken = decode_response(&entry[16..]);
             let taken =
                 taken.and_then(Result::ok).ok_or_else(|| io::Error::other("a delete is malformed"))?;
             self.taken.push_back((DeleteId(id), taken));
@@ -116,7 +116,7 @@ impl ShardDeletes {
     }
 }
 
-/// The length of the answer to an accepted delete.
+/// The length of the response to an accepted delete.
 const TAKEN_BYTES: usize = 18;
 
 fn encode_taken(taken: TakenDelete) -> Bytes {
@@ -128,8 +128,8 @@ fn encode_taken(taken: TakenDelete) -> Bytes {
     out.freeze()
 }
 
-/// Reads the answer to a delete: its position in the log, or why it was refused; `None` when the bytes are malformed.
-pub(crate) fn decode_answer(bytes: &[u8]) -> Option<Result<TakenDelete, String>> {
+/// Reads the response to a delete: its position in the log, or why it was refused; `None` when the bytes are malformed.
+pub(crate) fn decode_response(bytes: &[u8]) -> Option<Result<TakenDelete, String>> {
     let (kind, mut rest) = bytes.split_first()?;
     match *kind {
         TAKEN if rest.len() == TAKEN_BYTES - 1 => {
@@ -200,7 +200,7 @@ mod tests {
     fn a_delete_is_done_once_also_after_a_restart() {
         let (head, mut deletes) = bench();
         let first = deletes.apply(std::slice::from_ref(&head), &order(1, "__name__", "=", "up"), HERE);
-        assert_eq!(decode_answer(&first), Some(Ok(HERE)));
+        assert_eq!(decode_response(&first), Some(Ok(HERE)));
         assert_eq!(seen(&head), []);
         write(&head, 30);
         let mut snapshot = Vec::new();
@@ -252,8 +252,8 @@ mod tests {
     fn what_cannot_be_is_refused_with_a_reason() {
         let (head, mut deletes) = bench();
         for bad in [order(1, "a", "=~", "("), b"{}".to_vec()] {
-            let answer = deletes.apply(std::slice::from_ref(&head), &bad, HERE);
-            assert!(matches!(decode_answer(&answer), Some(Err(_))), "{bad:?}");
+            let response = deletes.apply(std::slice::from_ref(&head), &bad, HERE);
+            assert!(matches!(decode_response(&response), Some(Err(_))), "{bad:?}");
         }
         assert_eq!(seen(&head).len(), 2);
     }

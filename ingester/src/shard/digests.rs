@@ -53,11 +53,11 @@ impl HeadDigests {
 
     /// Requests the digest of the current state of a shard's heads, at an entry.
     pub(crate) fn take(&self, index: u64, heads: &[Arc<Head>]) {
-        let Ok(place) = self.jobs.try_reserve() else {
+        let Ok(permit) = self.jobs.try_reserve() else {
             return self.keep(index, Err("this replica still computes an earlier one".to_owned()));
         };
         let images = heads.iter().map(|head| HeadImage::new(head, &self.directory)).collect();
-        place.send(DigestJob { index, images });
+        permit.send(DigestJob { index, images });
     }
 
     fn keep(&self, index: u64, digest: Result<HeadDigest, String>) {

@@ -20,7 +20,7 @@ pub(crate) struct HandedOver(Vec<(ShardId, TimestampMs)>);
 
 impl HandedOver {
     /// Applies a handover, unless the head already has samples at or after its time. Repeating a handover to the same shard
-    /// returns the first answer.
+    /// returns the first response.
     pub(crate) fn apply(&mut self, head: &Head, to: ShardId, from_ms: TimestampMs) -> Bytes {
         let known = self.0.iter().find(|(shard, _)| *shard == to).map(|(_, from_ms)| *from_ms);
         let is_free =
@@ -79,9 +79,9 @@ impl HandedOver {
     }
 }
 
-/// Decodes the answer to a handover: the time from which it applies, or `None` if it came too late.
-pub(crate) fn decode_taken(answer: &[u8]) -> Option<TimestampMs> {
-    answer.try_into().ok().map(i64::from_le_bytes).map(TimestampMs)
+/// Decodes the response to a handover: the time from which it applies, or `None` if it came too late.
+pub(crate) fn decode_taken(response: &[u8]) -> Option<TimestampMs> {
+    response.try_into().ok().map(i64::from_le_bytes).map(TimestampMs)
 }
 
 #[cfg(test)]

@@ -303,7 +303,7 @@ impl ShardHost {
     }
 }
 
-/// Returns the founders of a group: a later replica waits until its leader makes it a member.
+/// Returns the first voters of a group: a later replica waits until its leader makes it a member.
 fn first_voters(placement: &GroupPlacement) -> BTreeSet<NodeId> {
     let is_first = placement.epoch == 0 && placement.voters.is_empty();
     placement.replicas.iter().copied().filter(|_| is_first).collect()

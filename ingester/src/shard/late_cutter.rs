@@ -56,8 +56,7 @@ impl LateCutter {
     async fn reconcile(&self) {
         let replica = &self.cutter.replica;
         let shard = replica.shard;
-        let mut check =
-            self.cutter.session.alarm_check(Alarm::NoBlockPublished, self.cutter.alarm_patience());
+        let mut check = self.cutter.session.alarm_check(Alarm::NoBlockPublished, self.cutter.alarm_delay());
         let mut progress = None;
         let mut backoff = RETRY_BACKOFF;
         loop {

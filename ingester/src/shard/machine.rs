@@ -110,9 +110,9 @@ impl ShardMachine {
     ) -> Result<Bytes, NewerFormat> {
         // The leader decodes each batch before it proposes it, so only a newer release's can fail. All are read before the
         // first is applied: the entry is applied whole or not at all.
-        let batches = batches.map_err(|fault| {
+        let batches = batches.map_err(|failure| {
             NewerFormat(format!(
-                "a batch that this release does not know ({fault}): start the release that wrote it"
+                "a batch that this release does not know ({failure}): start the release that wrote it"
             ))
         })?;
         if batches.iter().any(AppendBatch::is_reservation) {
@@ -229,9 +229,9 @@ impl StateMachine for ShardMachine {
                 self.append(stamp_ms, batches, newest, ChunkSchedule::Staggered)?
             }
             ShardCommand::HandOver { from_ms, to } => {
-                let answer = self.handed_over.apply(&self.shared.head.load(), to, from_ms);
+                let response = self.handed_over.apply(&self.shared.head.load(), to, from_ms);
                 self.shared.handed_over.store(Arc::new(self.handed_over.clone()));
-                answer
+                response
             }
             ShardCommand::Cut { end_ms, stamp_ms } => {
                 self.cut(index, end_ms, stamp_ms);
@@ -263,9 +263,9 @@ impl StateMachine for ShardMachine {
                 let frozen_until_ms = self.sealed.map(|sealed| sealed.range.end);
                 let here = TakenDelete { index, frozen_until_ms };
                 let heads = self.heads();
-                let answer = self.deletes.apply(&heads, &order, here);
+                let response = self.deletes.apply(&heads, &order, here);
                 self.shared.changes.deleted(&order);
-                answer
+                response
             }
             ShardCommand::Limit { limits, .. } => {
                 self.limit(limits);

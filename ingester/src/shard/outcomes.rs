@@ -1,4 +1,4 @@
-//! The answer of apply to an append: an outcome for each batch. The bytes are specified in `docs/formats/shard-log.md`.
+//! The response of apply to an append: an outcome for each batch. The bytes are specified in `docs/formats/shard-log.md`.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use model::ShardId;
@@ -8,14 +8,14 @@ use super::command::{put_list, take_list, take_shard};
 /// The first byte of a misplaced batch's outcome; other outcomes begin with their version.
 const MISPLACED: u8 = 0xff;
 
-/// Encodes the answers to an append, in the order of its batches.
+/// Encodes the responses to an append, in the order of its batches.
 pub(crate) fn encode_outcomes(outcomes: &[Bytes]) -> Bytes {
     let mut out = BytesMut::new();
     put_list(&mut out, outcomes);
     out.freeze()
 }
 
-/// Reads the answers to an append; `None` when the bytes are malformed.
+/// Reads the responses to an append; `None` when the bytes are malformed.
 pub(crate) fn decode_outcomes(mut bytes: Bytes) -> Option<Vec<Bytes>> {
     take_list(&mut bytes).filter(|_| bytes.is_empty())
 }

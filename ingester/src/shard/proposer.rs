@@ -127,7 +127,7 @@ impl PendingProposal {
         let proposed = async { self.propose(now_ms?).await }.await;
         drop(spans);
         match proposed {
-            Ok(applied) => answer_all(self.gathered, known, decode_outcomes(applied.response)),
+            Ok(applied) => respond_to_all(self.gathered, known, decode_outcomes(applied.response)),
             Err(error) => {
                 let refusal = append_error(&error, &addresses);
                 for submission in self.gathered {
@@ -180,11 +180,15 @@ impl PendingProposal {
     }
 }
 
-fn answer_all(gathered: Vec<BatchSubmission>, known: Vec<Option<KnownRefs>>, outcomes: Option<Vec<Bytes>>) {
+fn respond_to_all(
+    gathered: Vec<BatchSubmission>,
+    known: Vec<Option<KnownRefs>>,
+    outcomes: Option<Vec<Bytes>>,
+) {
     let outcomes = outcomes.filter(|outcomes| outcomes.len() == gathered.len());
     let outcomes = outcomes.expect("apply answers an append with one outcome a batch");
     for ((submission, known), outcome) in gathered.into_iter().zip(known).zip(outcomes) {
-        let answer = match (decode_misplaced(&outcome), known) {
+        let response = match (decode_misplaced(&outcome), known) {
             (Some(shard), _) => Err(AppendError::Misplaced(shard)),
             (None, None) => Ok(outcome),
             (None, Some(known)) => {
@@ -193,7 +197,7 @@ fn answer_all(gathered: Vec<BatchSubmission>, known: Vec<Option<KnownRefs>>, out
                 Ok(outcome.encode())
             }
         };
-        drop(submission.response.send(answer));
+        drop(submission.response.send(response));
     }
 }
 

@@ -134,7 +134,7 @@ impl ShardReplica {
         span: Span,
     ) -> Result<oneshot::Receiver<Result<Bytes, AppendError>>, AppendError> {
         let decoded = AppendBatch::decode(&batch);
-        let decoded = decoded.map_err(|fault| AppendError::failed(ErrorKind::Invalid, fault.to_string()))?;
+        let decoded = decoded.map_err(|error| AppendError::failed(ErrorKind::Invalid, error.to_string()))?;
         if let Some(budget) = late_budget {
             budget.admit(self, &decoded)?;
         }
@@ -148,8 +148,8 @@ impl ShardReplica {
         };
         let size = batch.len().clamp(1, QUEUE_BYTES_MAX) as u32;
         let room = self.room.clone().try_acquire_many_owned(size).map_err(|_| full())?;
-        let (answer, outcome) = oneshot::channel();
-        let submission = BatchSubmission { batch, declaring, newest, response: answer, span, _room: room };
+        let (response, outcome) = oneshot::channel();
+        let submission = BatchSubmission { batch, declaring, newest, response, span, _room: room };
         self.queue
             .send(submission)
             .await

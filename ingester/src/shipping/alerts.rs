@@ -1,4 +1,4 @@
-//! Ships the alert book and the notifiers' state, with silences and the notification log, and reads them back.
+//! Ships the alert state and the notifiers' state, with silences and the notification log, and reads them back.
 //!
 //! They are small, so each round in which they changed overwrites one object with all of them. From cluster level 5 on, its
 //! key rotates.

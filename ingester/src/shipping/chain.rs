@@ -46,7 +46,7 @@ impl LogPart {
     }
 
     /// Reads the name of an object; `None` unless the cluster with this uuid shipped it.
-    pub(super) fn of(object: &ObjectMeta, uuid: &str) -> Option<Self> {
+    pub(super) fn from_object(object: &ObjectMeta, uuid: &str) -> Option<Self> {
         let (numbers, kind) =
             object.location.filename()?.strip_prefix(uuid)?.strip_prefix('_')?.split_once('.')?;
         match (kind, &numbers.split('_').collect::<Vec<_>>()[..]) {
@@ -88,7 +88,7 @@ impl LogChain {
         let mut snapshots = Vec::new();
         let mut ranges = Vec::new();
         for object in listed {
-            match LogPart::of(object, uuid) {
+            match LogPart::from_object(object, uuid) {
                 Some(LogPart::Snapshot { index, dropped_until_ms }) if index <= index_max => {
                     snapshots.push((index, dropped_until_ms, object));
                 }
@@ -138,7 +138,7 @@ mod tests {
                 e_tag: None,
                 version: None,
             };
-            assert_eq!(LogPart::of(&object, "own"), Some(part));
+            assert_eq!(LogPart::from_object(&object, "own"), Some(part));
             object
         };
         parts.iter().map(object).collect()

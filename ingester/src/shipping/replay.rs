@@ -1,7 +1,7 @@
 //! Builds the first state of a recovered shard from its shipped log, and the HA pairs that go with the recovered samples.
 //!
-//! Each founder of the group does so by itself. The control state fixes where the log ends, and apply is deterministic, so they
-//! all reach the same state. Nothing is stored before the state is complete: a founder that is killed starts over.
+//! Each first voter of the group does so by itself. The control state fixes where the log ends, and apply is deterministic, so they
+//! all reach the same state. Nothing is stored before the state is complete: a first voter that is killed starts over.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -20,18 +20,18 @@ use crate::bucket::ha_spans::{self, HaPairs};
 use crate::shard::command::ShardCommand;
 use crate::shard::machine::SharedState;
 
-/// Stores the first state of a shard if the cluster was recovered and this node founds the group now. Returns the machine.
+/// Stores the first state of a shard if the cluster was recovered and this node bootstraps the group now. Returns the machine.
 pub(crate) async fn seed(
     bucket: &ClusterBucket,
     host: &RaftHost,
-    (shard, founders): (ShardId, &BTreeSet<NodeId>),
+    (shard, first_voters): (ShardId, &BTreeSet<NodeId>),
     mut machine: Box<dyn StateMachine>,
     shared: &SharedState,
 ) -> Result<Box<dyn StateMachine>, ShippingError> {
     let state = bucket.feed.state();
     let group = GroupId(shard.0);
     let seed = state.recovery.as_ref().and_then(|origin| origin.shards.get(&shard));
-    let Some(seed) = seed.filter(|_| !founders.is_empty() && !host.has_log(group)) else {
+    let Some(seed) = seed.filter(|_| !first_voters.is_empty() && !host.has_log(group)) else {
         return Ok(machine);
     };
     let began = Instant::now();
@@ -47,7 +47,7 @@ pub(crate) async fn seed(
             .await?;
     }
     let samples = shared.head.load().stats().samples;
-    let machine = host.seed_group(group, machine, index, founders).await?;
+    let machine = host.seed_group(group, machine, index, first_voters).await?;
     info!(%shard, samples, took = ?began.elapsed(), "shard recovered from the bucket");
     Ok(machine)
 }

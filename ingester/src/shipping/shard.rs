@@ -103,7 +103,7 @@ async fn unknown_entry(
     listed: &[ObjectMeta],
 ) -> Result<Option<u64>, ShippingError> {
     let uuid = own_uuid(bucket)?;
-    let parts = listed.iter().filter_map(|object| LogPart::of(object, &uuid));
+    let parts = listed.iter().filter_map(|object| LogPart::from_object(object, &uuid));
     let Some(last) = parts.max_by_key(|part| part.last_index()) else { return Ok(None) };
     group.read_barrier().await?;
     let index = last.last_index();
@@ -144,7 +144,7 @@ impl LogShipper for ShardShipper {
         self.is_damaged = false;
         if !self.is_clean {
             let is_unneeded = |object: &ObjectMeta| {
-                LogPart::of(object, &uuid).is_none_or(|part| part.is_covered_by(end.snapshot_index))
+                LogPart::from_object(object, &uuid).is_none_or(|part| part.is_covered_by(end.snapshot_index))
             };
             self.is_clean = clean_up(&self.bucket, &log, &is_unneeded).await;
         }

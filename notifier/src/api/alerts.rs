@@ -13,10 +13,10 @@ use serde_json::Value;
 use service::WorkSize;
 
 use super::body::{self, BodyObject, ReceivedRequest, WRONG_FORM};
-use super::error::ApiFault;
+use super::error::ApiError;
 use super::ownership::{ApiCaller, owns_alert};
 use super::query::{self, QueryParameters, ReceiverFilter, flag};
-use super::{AlertmanagerApi, HiddenBy, HidingState, respond_with, shown_alert};
+use super::{AlertmanagerApi, HiddenBy, HidingState, displayed_alert, respond_with};
 use crate::metrics::StatusLabel;
 
 /// The largest body of alerts that is read on an async thread: a few alerts, which take less time than waking another thread.
@@ -33,10 +33,10 @@ pub(super) struct AlertFilter {
 }
 
 impl AlertFilter {
-    pub(super) fn read(caller: Caller, parameters: &QueryParameters) -> Result<Self, ApiFault> {
+    pub(super) fn read(caller: Caller, parameters: &QueryParameters) -> Result<Self, ApiError> {
         Ok(Self {
             caller,
-            matchers: query::matchers(parameters, "filter").map_err(ApiFault::content)?,
+            matchers: query::matchers(parameters, "filter").map_err(ApiError::content)?,
             receivers: ReceiverFilter::read(parameters)?,
             with_active: flag(parameters, "active"),
             with_silenced: flag(parameters, "silenced"),
@@ -53,7 +53,7 @@ impl AlertFilter {
         {
             return None;
         }
-        let hidden = hiding.of(alert);
+        let hidden = hiding.for_alert(alert);
         let is_silenced = !hidden.silenced_by.is_empty();
         let is_inhibited = !hidden.inhibited_by.is_empty();
         let is_wanted = (self.with_active || is_silenced || is_inhibited)
@@ -67,11 +67,11 @@ pub(super) async fn list(
     State(api): State<Arc<AlertmanagerApi>>,
     ApiCaller(caller): ApiCaller,
     Query(parameters): Query<QueryParameters>,
-) -> Result<Response, ApiFault> {
+) -> Result<Response, ApiError> {
     api.list(move |api| listed(api, caller, &parameters)).await
 }
 
-fn listed(api: &AlertmanagerApi, caller: Caller, parameters: &QueryParameters) -> Result<Response, ApiFault> {
+fn listed(api: &AlertmanagerApi, caller: Caller, parameters: &QueryParameters) -> Result<Response, ApiError> {
     let filter = AlertFilter::read(caller, parameters)?;
     let (snapshot, silences) = api.snapshot();
     let mut found = snapshot.look(&silences, &LastSteps::default(), |look| {
@@ -87,7 +87,7 @@ fn listed(api: &AlertmanagerApi, caller: Caller, parameters: &QueryParameters) -
             if filter.receivers.takes(look.config, &receivers) {
                 found.push((
                     AlertFingerprint::from_labels(&alert.labels),
-                    shown_alert(alert, &hidden, &[], &receivers),
+                    displayed_alert(alert, &hidden, &[], &receivers),
                 ));
             }
         }
@@ -101,22 +101,22 @@ pub(super) async fn post(
     State(api): State<Arc<AlertmanagerApi>>,
     ApiCaller(caller): ApiCaller,
     request: Request,
-) -> Result<Response, ApiFault> {
+) -> Result<Response, ApiError> {
     let request = body::receive(request).await?;
     let size = WorkSize::small_if(request.body.len() <= SMALL_BODY_BYTES_MAX);
-    let book = Arc::clone(&api.book);
-    let (commands, faults) = size.run(move || read_posted(&api, &caller, &request)).await??;
+    let store = Arc::clone(&api.store);
+    let (commands, errors) = size.run(move || read_posted(&api, &caller, &request)).await??;
     // Valid alerts are accepted even if others are invalid.
-    futures::future::try_join_all(commands.into_iter().map(|command| book.commit(command))).await?;
-    if faults.is_empty() { Ok(().into_response()) } else { Err(ApiFault::content(faults.join("\n"))) }
+    futures::future::try_join_all(commands.into_iter().map(|command| store.commit(command))).await?;
+    if errors.is_empty() { Ok(().into_response()) } else { Err(ApiError::content(errors.join("\n"))) }
 }
 
-/// Reads posted alerts. Returns the commands that store the valid ones, and the faults of the others.
+/// Reads posted alerts. Returns the commands that store the valid ones, and the errors of the others.
 fn read_posted(
     api: &AlertmanagerApi,
     caller: &Caller,
     request: &ReceivedRequest,
-) -> Result<(Vec<AlertmanagerCommand>, Vec<String>), ApiFault> {
+) -> Result<(Vec<AlertmanagerCommand>, Vec<String>), ApiError> {
     let posted = body::read(request, "alerts")?;
     let now = TimestampMs::now();
     let resolve_timeout_ms = api.setup.borrow().config.resolve_timeout_ms;
@@ -129,7 +129,7 @@ fn read_posted(
         _ => return Err(body::unreadable("alerts", "it is not a list")),
     };
     let mut valid = Vec::new();
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     for alert in posted {
         let alert =
             alert.check()?.into_alert(caller, now, i64::try_from(resolve_timeout_ms).unwrap_or(i64::MAX));
@@ -140,9 +140,9 @@ fn read_posted(
         api.metrics.received.get_or_create(&StatusLabel { status }).inc();
         match alert {
             Ok(alert) => valid.push(alert),
-            Err(fault) => {
+            Err(error) => {
                 api.metrics.invalid.inc();
-                faults.push(fault);
+                errors.push(error);
             }
         }
     }
@@ -157,9 +157,9 @@ fn read_posted(
             refusal = refusal.take().or_else(|| caller.exceeds_share("alerts", held, ALERTS_MAX));
             !is_new || refusal.is_none()
         });
-        faults.extend(refusal);
+        errors.extend(refusal);
     }
-    Ok((AlertmanagerCommand::put_alerts(state.news(valid)), faults))
+    Ok((AlertmanagerCommand::put_alerts(state.news(valid)), errors))
 }
 
 /// An alert as it was posted.
@@ -173,7 +173,7 @@ struct PostedBody {
 }
 
 impl PostedBody {
-    fn read(index: usize, alert: &Value) -> Result<Self, ApiFault> {
+    fn read(index: usize, alert: &Value) -> Result<Self, ApiError> {
         let object = BodyObject::new(alert, "alerts", format!("{index}."))?;
         Ok(Self {
             index,
@@ -186,7 +186,7 @@ impl PostedBody {
     }
 
     /// Refuses a body that does not have the form of an alert.
-    fn check(self) -> Result<Self, ApiFault> {
+    fn check(self) -> Result<Self, ApiError> {
         if self.labels.is_none() {
             return Err(body::required(&format!("{}.labels", self.index)));
         }
@@ -196,7 +196,7 @@ impl PostedBody {
                 self.index,
                 quote(&self.generator_url)
             );
-            return Err(ApiFault::invalid(WRONG_FORM, message));
+            return Err(ApiError::invalid(WRONG_FORM, message));
         }
         Ok(self)
     }

@@ -14,7 +14,7 @@ use request_body::BodyError;
 use serde_json::{Map, Value};
 use storage::RequestMemory;
 
-use super::error::ApiFault;
+use super::error::ApiError;
 
 /// The maximum number of JSON objects per body: an alert has three.
 const OBJECTS_MAX: usize = 300_000;
@@ -48,14 +48,14 @@ pub(crate) async fn receive(request: Request) -> Result<ReceivedRequest, BodyErr
 }
 
 /// Reads a body that must be JSON; `what` names its contents.
-pub(crate) fn read(request: &ReceivedRequest, what: &str) -> Result<Value, ApiFault> {
+pub(crate) fn read(request: &ReceivedRequest, what: &str) -> Result<Value, ApiError> {
     let ReceivedRequest { headers, body, memory } = request;
     let given = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let given = given.unwrap_or("application/octet-stream");
     let media_type = given.split(';').next().unwrap_or_default().trim();
     if !media_type.eq_ignore_ascii_case("application/json") {
         let message = format!("unsupported media type {}, only [application/json] are allowed", quote(given));
-        return Err(ApiFault::coded(StatusCode::UNSUPPORTED_MEDIA_TYPE, 415, message));
+        return Err(ApiError::coded(StatusCode::UNSUPPORTED_MEDIA_TYPE, 415, message));
     }
     if body.is_empty() {
         return Err(required(what));
@@ -96,12 +96,12 @@ fn check_counts(body: &[u8]) -> Result<usize, String> {
 }
 
 /// Refuses a body that is not JSON, or has the wrong type.
-pub(crate) fn unreadable(what: &str, reason: impl std::fmt::Display) -> ApiFault {
-    ApiFault::coded(StatusCode::BAD_REQUEST, 400, format!("parsing {what} body failed, because {reason}"))
+pub(crate) fn unreadable(what: &str, reason: impl std::fmt::Display) -> ApiError {
+    ApiError::coded(StatusCode::BAD_REQUEST, 400, format!("parsing {what} body failed, because {reason}"))
 }
 
-pub(crate) fn required(place: &str) -> ApiFault {
-    ApiFault::invalid(REQUIRED, format!("{place} in body is required"))
+pub(crate) fn required(location: &str) -> ApiError {
+    ApiError::invalid(REQUIRED, format!("{location} in body is required"))
 }
 
 /// A JSON object in a body, with its path.
@@ -114,10 +114,10 @@ pub(crate) struct BodyObject<'a> {
 }
 
 impl<'a> BodyObject<'a> {
-    pub(crate) fn new(value: &'a Value, what: &'static str, place: String) -> Result<Self, ApiFault> {
+    pub(crate) fn new(value: &'a Value, what: &'static str, location: String) -> Result<Self, ApiError> {
         let members =
-            value.as_object().ok_or_else(|| wrong_type(what, place.trim_end_matches('.'), "an object"))?;
-        Ok(Self { members, what, location: place })
+            value.as_object().ok_or_else(|| wrong_type(what, location.trim_end_matches('.'), "an object"))?;
+        Ok(Self { members, what, location })
     }
 
     /// Reads a member; `None` when it is missing or `null`.
@@ -126,26 +126,26 @@ impl<'a> BodyObject<'a> {
         name: &str,
         expected: &str,
         read: impl FnOnce(&'a Value) -> Option<T>,
-    ) -> Result<Option<T>, ApiFault> {
+    ) -> Result<Option<T>, ApiError> {
         let Some(value) = self.members.get(name).filter(|value| !value.is_null()) else { return Ok(None) };
         read(value)
             .map(Some)
             .ok_or_else(|| wrong_type(self.what, &format!("{}{name}", self.location), expected))
     }
 
-    pub(crate) fn text(&self, name: &str) -> Result<Option<&'a str>, ApiFault> {
+    pub(crate) fn text(&self, name: &str) -> Result<Option<&'a str>, ApiError> {
         self.member(name, "a string", Value::as_str)
     }
 
-    pub(crate) fn flag(&self, name: &str) -> Result<Option<bool>, ApiFault> {
+    pub(crate) fn flag(&self, name: &str) -> Result<Option<bool>, ApiError> {
         self.member(name, "true or false", Value::as_bool)
     }
 
-    pub(crate) fn list(&self, name: &str) -> Result<Option<&'a Vec<Value>>, ApiFault> {
+    pub(crate) fn list(&self, name: &str) -> Result<Option<&'a Vec<Value>>, ApiError> {
         self.member(name, "a list", Value::as_array)
     }
 
-    pub(crate) fn texts(&self, name: &str) -> Result<Option<BTreeMap<String, String>>, ApiFault> {
+    pub(crate) fn texts(&self, name: &str) -> Result<Option<BTreeMap<String, String>>, ApiError> {
         self.member(name, "an object with strings", |value| {
             let texts = value.as_object()?.iter();
             texts.map(|(name, text)| Some((name.clone(), text.as_str()?.to_owned()))).collect()
@@ -153,20 +153,20 @@ impl<'a> BodyObject<'a> {
     }
 
     /// Reads a time. Go writes an unset time as the first day of the year 1.
-    pub(crate) fn time(&self, name: &str) -> Result<Option<TimestampMs>, ApiFault> {
+    pub(crate) fn time(&self, name: &str) -> Result<Option<TimestampMs>, ApiError> {
         let time =
             self.member(name, "a time like 2026-08-01T12:00:00Z", |value| parse_time(value.as_str()?))?;
         Ok(time.flatten())
     }
 
     /// Refuses the object when a member is missing.
-    pub(crate) fn require<T>(&self, name: &str, member: Option<T>) -> Result<T, ApiFault> {
+    pub(crate) fn require<T>(&self, name: &str, member: Option<T>) -> Result<T, ApiError> {
         member.ok_or_else(|| required(&format!("{}{name}", self.location)))
     }
 }
 
-fn wrong_type(what: &str, place: &str, expected: &str) -> ApiFault {
-    unreadable(what, format_args!("{} is not {expected}", if place.is_empty() { "it" } else { place }))
+fn wrong_type(what: &str, location: &str, expected: &str) -> ApiError {
+    unreadable(what, format_args!("{} is not {expected}", if location.is_empty() { "it" } else { location }))
 }
 
 /// Parses a time with or without a zone, or a date. The outer `None` means invalid, the inner one an unset time.

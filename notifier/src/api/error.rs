@@ -7,11 +7,11 @@ use request_body::BodyError;
 use serde_json::json;
 use tokio::task::JoinError;
 
-use crate::book::BookError;
+use crate::store::CommitError;
 
 /// An error response.
 #[derive(Debug)]
-pub(crate) enum ApiFault {
+pub(crate) enum ApiError {
     /// A plain message, for invalid content.
     Sentence(StatusCode, String),
     /// A code with a message, for a malformed request.
@@ -20,7 +20,7 @@ pub(crate) enum ApiFault {
     NotFound,
 }
 
-impl ApiFault {
+impl ApiError {
     /// Refuses the content of a request.
     pub(crate) fn content(message: impl Into<String>) -> Self {
         Self::Sentence(StatusCode::BAD_REQUEST, message.into())
@@ -37,8 +37,8 @@ impl ApiFault {
     }
 }
 
-impl From<BookError> for ApiFault {
-    fn from(error: BookError) -> Self {
+impl From<CommitError> for ApiError {
+    fn from(error: CommitError) -> Self {
         let status = match error.kind() {
             ErrorKind::NotFound => {
                 return Self::Sentence(StatusCode::NOT_FOUND, "silence not found".to_owned());
@@ -51,7 +51,7 @@ impl From<BookError> for ApiFault {
     }
 }
 
-impl From<BodyError> for ApiFault {
+impl From<BodyError> for ApiError {
     fn from(error: BodyError) -> Self {
         let status = match error {
             BodyError::TooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
@@ -62,14 +62,14 @@ impl From<BodyError> for ApiFault {
     }
 }
 
-impl From<JoinError> for ApiFault {
+impl From<JoinError> for ApiError {
     fn from(_: JoinError) -> Self {
         let message = "the request was aborted: see the server's log, and try again";
         Self::Sentence(StatusCode::INTERNAL_SERVER_ERROR, message.to_owned())
     }
 }
 
-impl IntoResponse for ApiFault {
+impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let (status, value) = match self {
             Self::NotFound => return StatusCode::NOT_FOUND.into_response(),

@@ -11,10 +11,10 @@ use axum::response::Response;
 use serde_json::{Value, json};
 
 use super::alerts::AlertFilter;
-use super::error::ApiFault;
+use super::error::ApiError;
 use super::ownership::{ApiCaller, owns_alert};
 use super::query::{QueryParameters, flag};
-use super::{AlertmanagerApi, HidingState, respond_with, shown_alert};
+use super::{AlertmanagerApi, HidingState, displayed_alert, respond_with};
 use crate::rendering::render_route_labels;
 use crate::snapshot::NotifierSnapshot;
 
@@ -22,18 +22,18 @@ pub(super) async fn list(
     State(api): State<Arc<AlertmanagerApi>>,
     ApiCaller(caller): ApiCaller,
     Query(parameters): Query<QueryParameters>,
-) -> Result<Response, ApiFault> {
+) -> Result<Response, ApiError> {
     api.list(move |api| listed(api, caller, &parameters)).await
 }
 
-fn listed(api: &AlertmanagerApi, caller: Caller, parameters: &QueryParameters) -> Result<Response, ApiFault> {
+fn listed(api: &AlertmanagerApi, caller: Caller, parameters: &QueryParameters) -> Result<Response, ApiError> {
     let filter = AlertFilter::read(caller, parameters)?;
     let with_muted = flag(parameters, "muted");
     let (snapshot, silences) = api.snapshot();
-    let shown = snapshot.look(&silences, &LastSteps::default(), |look| {
+    let displayed = snapshot.look(&silences, &LastSteps::default(), |look| {
         groups(&snapshot, look, &filter, with_muted, &api.external_url)
     });
-    Ok(respond_with(&shown))
+    Ok(respond_with(&displayed))
 }
 
 fn groups(
@@ -54,9 +54,9 @@ fn groups(
         }
         let alerts = group.alerts.iter().map(|grouped| grouped.alert);
         let alerts: Vec<_> =
-            alerts.filter_map(|place| Some((place, filter.find(look.alerts[place], &hiding)?))).collect();
-        for (place, _) in &alerts {
-            receivers.entry(*place).or_default().push(receiver);
+            alerts.filter_map(|index| Some((index, filter.find(look.alerts[index], &hiding)?))).collect();
+        for (index, _) in &alerts {
+            receivers.entry(*index).or_default().push(receiver);
         }
         if !alerts.is_empty() {
             found.push((group, receiver, alerts));
@@ -64,22 +64,22 @@ fn groups(
     }
     receivers.values_mut().for_each(|names| names.sort_unstable());
     let wanted = found.into_iter().filter(|(group, _, _)| with_muted || group.muted_by.is_empty());
-    let shown = wanted.map(|(group, receiver, alerts)| {
-        let shown = alerts.iter().map(|(place, hidden)| {
-            shown_alert(look.alerts[*place], hidden, &group.muted_by, &receivers[place])
+    let displayed = wanted.map(|(group, receiver, alerts)| {
+        let displayed = alerts.iter().map(|(index, hidden)| {
+            displayed_alert(look.alerts[*index], hidden, &group.muted_by, &receivers[index])
         });
         let labels: TextMap =
             group.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
         // The labels of a route may be made of any alert of the group.
         let is_own = group.alerts.iter().all(|grouped| owns_alert(&filter.caller, look.alerts[grouped.alert]));
         json!({
-            "alerts": shown.collect::<Vec<_>>(),
+            "alerts": displayed.collect::<Vec<_>>(),
             "labels": labels,
             "receiver": { "name": receiver },
             "routeLabels": if is_own { route_labels(snapshot, look, &group, external_url) } else { TextMap::new() },
         })
     });
-    shown.collect()
+    displayed.collect()
 }
 
 /// Returns the labels of a group's route, rendered for its alerts. One that cannot be rendered is left out.

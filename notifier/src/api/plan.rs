@@ -14,7 +14,7 @@ use axum::extract::State;
 use axum::response::Response;
 use serde_json::{Value, json};
 
-use super::error::ApiFault;
+use super::error::ApiError;
 use super::ownership::{ApiCaller, owns_alert};
 use super::{AlertmanagerApi, respond_with, time};
 use crate::attempts::DeliveryFailure;
@@ -29,7 +29,7 @@ const HIDDEN: &str = "the reason is hidden, since it may quote another tenant's 
 pub(super) async fn show(
     State(api): State<Arc<AlertmanagerApi>>,
     ApiCaller(caller): ApiCaller,
-) -> Result<Response, ApiFault> {
+) -> Result<Response, ApiError> {
     let failures = Arc::clone(&api.failures.borrow());
     api.list(move |api| {
         let (snapshot, silences) = api.snapshot();
@@ -61,10 +61,10 @@ fn displayed(look: &PlannerInput<'_>, report: &DeliveryReport, caller: &Caller) 
                     .filter(|grouped| is_own(grouped) && !look.alerts[grouped.alert].is_resolved(look.now));
                 let key = (group.key.as_str(), receiver);
                 let alerts = alerts.map(|grouped| {
-                    let mut shown = status(&grouped.status);
-                    shown["fingerprint"] =
+                    let mut displayed = status(&grouped.status);
+                    displayed["fingerprint"] =
                         json!(AlertFingerprint::from_labels(&look.alerts[grouped.alert].labels).to_string());
-                    shown
+                    displayed
                 });
                 json!({
                     "key": group.key,
@@ -92,8 +92,8 @@ fn failures<'a>(
     let mut by_group: HashMap<GroupName<'a>, Vec<Value>> = HashMap::new();
     let mut add = |key, reason: &str, failure: &DeliveryFailure| {
         let again_at = failure.again_at.map(time);
-        let shown = json!({ "integration": name(key), "reason": reason, "nextAttemptAt": again_at });
-        by_group.entry(group_of(key)).or_default().push(shown);
+        let displayed = json!({ "integration": name(key), "reason": reason, "nextAttemptAt": again_at });
+        by_group.entry(group_of(key)).or_default().push(displayed);
     };
     for (key, failure) in &report.failures {
         add(key, if shared.contains(&group_of(key)) { HIDDEN } else { &failure.reason }, failure);
@@ -141,8 +141,8 @@ fn name(key: &LogKey) -> String {
     format!("{}[{}]", key.integration, key.index)
 }
 
-fn status(fate: &AlertStatus) -> Value {
-    match fate {
+fn status(status: &AlertStatus) -> Value {
+    match status {
         AlertStatus::Notified => json!({ "state": "told" }),
         AlertStatus::Silenced(silences) => {
             let ids: Vec<String> = silences.iter().map(ToString::to_string).collect();

@@ -7,7 +7,7 @@ use alertmanager::receivers::ReceiverConfig;
 use alertmanager_state::{AlertMatcher, parse_matcher};
 use model::{MatchOp, Regexp};
 
-use super::error::ApiFault;
+use super::error::ApiError;
 
 /// How much memory the patterns of one parameter may take together: a few bytes of text may take megabytes once they are compiled.
 const PATTERNS_BYTES_MAX: usize = 64 << 20;
@@ -54,14 +54,14 @@ pub(crate) struct ReceiverFilter {
 }
 
 impl ReceiverFilter {
-    pub(crate) fn read(parameters: &QueryParameters) -> Result<Self, ApiFault> {
+    pub(crate) fn read(parameters: &QueryParameters) -> Result<Self, ApiError> {
         let pattern = parameters.iter().rev().find(|(key, _)| key == "receiver").map(|(_, value)| value);
         let name = pattern.map(|pattern| Regexp::for_matching(pattern)).transpose();
         let name =
-            name.map_err(|error| ApiFault::content(format!("failed to parse receiver param: {error}")))?;
+            name.map_err(|error| ApiError::content(format!("failed to parse receiver param: {error}")))?;
         let labels = matchers(parameters, "receiver_matchers");
         let labels = labels.map_err(|error| {
-            ApiFault::content(format!("failed to parse receiver_matchers param: {error}"))
+            ApiError::content(format!("failed to parse receiver_matchers param: {error}"))
         })?;
         Ok(Self { name, labels })
     }

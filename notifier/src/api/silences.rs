@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::body::{self, BodyObject, ReceivedRequest, TOO_FEW, WRONG_FORM};
-use super::error::ApiFault;
+use super::error::ApiError;
 use super::ownership::{ApiCaller, confine, owns_silence};
 use super::query::{self, QueryParameters, flag};
 use super::{AlertmanagerApi, respond_with, time};
@@ -26,12 +26,12 @@ pub(super) async fn list(
     State(api): State<Arc<AlertmanagerApi>>,
     ApiCaller(caller): ApiCaller,
     Query(parameters): Query<QueryParameters>,
-) -> Result<Response, ApiFault> {
+) -> Result<Response, ApiError> {
     api.list(move |api| listed(api, caller, &parameters)).await
 }
 
-fn listed(api: &AlertmanagerApi, caller: Caller, parameters: &QueryParameters) -> Result<Response, ApiFault> {
-    let filter = query::matchers(parameters, "filter").map_err(ApiFault::content)?;
+fn listed(api: &AlertmanagerApi, caller: Caller, parameters: &QueryParameters) -> Result<Response, ApiError> {
+    let filter = query::matchers(parameters, "filter").map_err(ApiError::content)?;
     let state = Arc::clone(&api.view.borrow().state);
     let now = TimestampMs::now();
     let is_wanted = |silence: &&Arc<StoredSilence>| {
@@ -53,13 +53,13 @@ pub(super) async fn show(
     State(api): State<Arc<AlertmanagerApi>>,
     ApiCaller(caller): ApiCaller,
     Path(id): Path<String>,
-) -> Result<Response, ApiFault> {
+) -> Result<Response, ApiError> {
     let id = read_id(&id)?;
     let state = Arc::clone(&api.view.borrow().state);
     let silence = state
         .silence(id)
         .filter(|silence| owns_silence(&caller, &silence.draft))
-        .ok_or(ApiFault::NotFound)?;
+        .ok_or(ApiError::NotFound)?;
     Ok(respond_with(&displayed(silence, TimestampMs::now())))
 }
 
@@ -67,12 +67,12 @@ pub(super) async fn expire(
     State(api): State<Arc<AlertmanagerApi>>,
     ApiCaller(caller): ApiCaller,
     Path(id): Path<String>,
-) -> Result<Response, ApiFault> {
+) -> Result<Response, ApiError> {
     let id = read_id(&id)?;
     if !api.view.borrow().state.silence(id).is_some_and(|silence| owns_silence(&caller, &silence.draft)) {
-        return Err(ApiFault::NotFound);
+        return Err(ApiError::NotFound);
     }
-    api.book.commit(AlertmanagerCommand::ExpireSilence { id, at: TimestampMs::now() }).await?;
+    api.store.commit(AlertmanagerCommand::ExpireSilence { id, at: TimestampMs::now() }).await?;
     Ok(().into_response())
 }
 
@@ -80,7 +80,7 @@ pub(super) async fn post(
     State(api): State<Arc<AlertmanagerApi>>,
     ApiCaller(caller): ApiCaller,
     request: Request,
-) -> Result<Response, ApiFault> {
+) -> Result<Response, ApiError> {
     let request = body::receive(request).await?;
     let given_id = given_id(&request.headers);
     // Even a short pattern may take long to compile.
@@ -98,16 +98,17 @@ pub(super) async fn post(
         let (_, silences) = checking.indexed_view();
         silences.check_room(edited, new_id, &draft, now).map(|()| draft).map_err(|error| error.to_string())
     });
-    let draft =
-        checked.await?.map_err(|fault| ApiFault::content(format!("Failed to create silence: {fault}")))?;
-    match api.book.commit(AlertmanagerCommand::PutSilence { edited, new_id, draft, at: now }).await? {
+    let draft = checked
+        .await?
+        .map_err(|failure| ApiError::content(format!("Failed to create silence: {failure}")))?;
+    match api.store.commit(AlertmanagerCommand::PutSilence { edited, new_id, draft, at: now }).await? {
         CommandResult::Silence(id) => Ok(respond_with(&json!({ "silenceID": id.to_string() }))),
         CommandResult::Done => Ok(respond_with(&json!({ "silenceID": new_id.to_string() }))),
     }
 }
 
-fn not_found() -> ApiFault {
-    ApiFault::Sentence(axum::http::StatusCode::NOT_FOUND, "silence not found".to_owned())
+fn not_found() -> ApiError {
+    ApiError::Sentence(axum::http::StatusCode::NOT_FOUND, "silence not found".to_owned())
 }
 
 /// Checks that a tenant changes only a silence of its own, and has room for a new one.
@@ -116,7 +117,7 @@ fn check_tenant(
     caller: &Caller,
     edited: Option<SilenceId>,
     new_id: SilenceId,
-) -> Result<(), ApiFault> {
+) -> Result<(), ApiError> {
     if caller.tenant().is_none() {
         return Ok(());
     }
@@ -131,25 +132,25 @@ fn check_tenant(
     let held = state.silences().filter(|silence| is_own(silence)).count() + usize::from(edited.is_none());
     caller
         .exceeds_share("silences", held, SILENCES_MAX)
-        .map_or(Ok(()), |message| Err(ApiFault::content(message)))
+        .map_or(Ok(()), |message| Err(ApiError::content(message)))
 }
 
 /// Reads a valid silence. Returns it between the id of the one that it changes and the time at which it was checked.
 fn read_checked(
     caller: &Caller,
     request: &ReceivedRequest,
-) -> Result<(String, SilenceDraft, TimestampMs), ApiFault> {
+) -> Result<(String, SilenceDraft, TimestampMs), ApiError> {
     let posted = body::read(request, "silence")?;
     let (edited, mut draft) = read_draft(&posted)?;
-    confine(caller, &mut draft).map_err(|fault| ApiFault::content(format!("invalid silence: {fault}")))?;
+    confine(caller, &mut draft).map_err(|error| ApiError::content(format!("invalid silence: {error}")))?;
     let now = TimestampMs::now();
     if draft.starts_at >= draft.ends_at {
-        return Err(ApiFault::content("Failed to create silence: start time must be before end time"));
+        return Err(ApiError::content("Failed to create silence: start time must be before end time"));
     }
     if draft.ends_at < now {
-        return Err(ApiFault::content("Failed to create silence: end time can't be in the past"));
+        return Err(ApiError::content("Failed to create silence: end time can't be in the past"));
     }
-    draft.check().map_err(|fault| ApiFault::content(format!("invalid silence: {fault}")))?;
+    draft.check().map_err(|error| ApiError::content(format!("invalid silence: {error}")))?;
     Ok((edited, draft, now))
 }
 
@@ -158,14 +159,14 @@ fn given_id(headers: &HeaderMap) -> Option<SilenceId> {
     headers.get("idempotency-key")?.to_str().ok()?.parse().ok()
 }
 
-fn read_id(id: &str) -> Result<SilenceId, ApiFault> {
-    let fault =
-        || ApiFault::invalid(WRONG_FORM, format!("silenceID in path must be of type uuid: {}", quote(id)));
-    id.parse().map_err(|_| fault())
+fn read_id(id: &str) -> Result<SilenceId, ApiError> {
+    let error =
+        || ApiError::invalid(WRONG_FORM, format!("silenceID in path must be of type uuid: {}", quote(id)));
+    id.parse().map_err(|_| error())
 }
 
 /// Reads a silence with the id of the one that it changes, which may be empty.
-fn read_draft(posted: &Value) -> Result<(String, SilenceDraft), ApiFault> {
+fn read_draft(posted: &Value) -> Result<(String, SilenceDraft), ApiError> {
     let silence = BodyObject::new(posted, "silence", String::new())?;
     let id = silence.text("id")?.unwrap_or_default().to_owned();
     let matchers = silence.list("matchers")?;
@@ -185,7 +186,7 @@ fn read_draft(posted: &Value) -> Result<(String, SilenceDraft), ApiFault> {
     let ends_at = silence.require("endsAt", ends_at)?;
     silence.require("matchers", matchers)?;
     if read.is_empty() {
-        return Err(ApiFault::invalid(TOO_FEW, "matchers in body should have at least 1 items"));
+        return Err(ApiError::invalid(TOO_FEW, "matchers in body should have at least 1 items"));
     }
     let matchers = read.into_iter().zip(&items).map(|(matcher, item)| matcher.check(item));
     let matchers = matchers.collect::<Result<_, _>>()?;
@@ -211,7 +212,7 @@ struct PostedMatcher<'a> {
     is_equal: bool,
 }
 
-fn read_matcher<'a>(item: &BodyObject<'a>) -> Result<PostedMatcher<'a>, ApiFault> {
+fn read_matcher<'a>(item: &BodyObject<'a>) -> Result<PostedMatcher<'a>, ApiError> {
     Ok(PostedMatcher {
         name: item.text("name")?,
         value: item.text("value")?,
@@ -221,7 +222,7 @@ fn read_matcher<'a>(item: &BodyObject<'a>) -> Result<PostedMatcher<'a>, ApiFault
 }
 
 impl PostedMatcher<'_> {
-    fn check(self, item: &BodyObject<'_>) -> Result<SilenceMatcher, ApiFault> {
+    fn check(self, item: &BodyObject<'_>) -> Result<SilenceMatcher, ApiError> {
         let is_regex = item.require("isRegex", self.is_regex)?;
         let op = match (is_regex, self.is_equal) {
             (false, true) => MatchOp::Equal,
@@ -256,7 +257,7 @@ fn displayed(silence: &StoredSilence, now: TimestampMs) -> Value {
             "value": matcher.value,
         })
     });
-    let mut shown = json!({
+    let mut displayed = json!({
         "id": silence.id.to_string(),
         "status": { "state": draft.state(now).as_str() },
         "updatedAt": time(silence.updated_at),
@@ -268,7 +269,7 @@ fn displayed(silence: &StoredSilence, now: TimestampMs) -> Value {
     });
     let annotations: &BTreeMap<String, String> = &draft.annotations;
     if !annotations.is_empty() {
-        shown["annotations"] = json!(annotations);
+        displayed["annotations"] = json!(annotations);
     }
-    shown
+    displayed
 }

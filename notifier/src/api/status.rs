@@ -6,7 +6,7 @@ use axum::extract::{Query, State};
 use axum::response::Response;
 use serde_json::{Value, json};
 
-use super::error::ApiFault;
+use super::error::ApiError;
 use super::ownership::ApiCaller;
 use super::query::{QueryParameters, ReceiverFilter};
 use super::{AlertmanagerApi, respond_with, time};
@@ -25,7 +25,7 @@ pub(super) async fn status(
     let original =
         if caller.is_admin() { api.setup.borrow().config.redacted.clone() } else { HIDDEN_CONFIG.to_owned() };
     respond_with(&json!({
-        // There is no gossip: replicas agree by the book.
+        // There is no gossip: replicas agree by the store.
         "cluster": { "peers": [], "status": "disabled" },
         "config": { "original": original },
         "uptime": time(api.started_at),
@@ -43,15 +43,15 @@ pub(super) async fn status(
 pub(super) async fn receivers(
     State(api): State<Arc<AlertmanagerApi>>,
     Query(parameters): Query<QueryParameters>,
-) -> Result<Response, ApiFault> {
+) -> Result<Response, ApiError> {
     // Even a short pattern may take long to compile.
     api.list(move |api| listed_receivers(api, &parameters)).await
 }
 
-fn listed_receivers(api: &AlertmanagerApi, parameters: &QueryParameters) -> Result<Response, ApiFault> {
+fn listed_receivers(api: &AlertmanagerApi, parameters: &QueryParameters) -> Result<Response, ApiError> {
     let filter = ReceiverFilter::read(parameters)?;
     let setup = Arc::clone(&api.setup.borrow());
     let receivers = setup.config.receivers.iter().filter(|receiver| filter.takes_labels(receiver));
-    let shown = receivers.map(|receiver| json!({ "labels": receiver.labels, "name": receiver.name }));
-    Ok(respond_with(&shown.collect::<Vec<Value>>()))
+    let displayed = receivers.map(|receiver| json!({ "labels": receiver.labels, "name": receiver.name }));
+    Ok(respond_with(&displayed.collect::<Vec<Value>>()))
 }

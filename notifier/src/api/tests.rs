@@ -1,4 +1,4 @@
-//! Sends the API the requests that Alertmanager 0.33 got, and compares the answers with the recorded ones.
+//! Sends the API the requests that Alertmanager 0.33 got, and compares the responses with the recorded ones.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use tower::ServiceExt;
 
 use super::*;
-use crate::{MemoryBook, NotifierConfig, NotifierRole};
+use crate::{MemoryStore, NotifierConfig, NotifierRole};
 
 const CONFIG: &str = include_str!("../../tests/recorded/api.yml");
 const RECORDED: &str = include_str!("../../tests/recorded/api.json");
@@ -23,8 +23,8 @@ fn router() -> Router {
     let config = alertmanager::file::parse(CONFIG, sources).expect("a valid file");
     let setup = NotifierSetup::new(config, &[]).expect("valid templates");
     let context = service::ServiceContext::new("test");
-    let book = Arc::new(MemoryBook::default());
-    NotifierRole::new(NotifierConfig::default(), &context, book, setup).http_routes().into_router()
+    let store = Arc::new(MemoryStore::default());
+    NotifierRole::new(NotifierConfig::default(), &context, store, setup).http_routes().into_router()
 }
 
 async fn ask(router: &Router, case: &Value, ids: &[(String, String)]) -> (u16, String) {
@@ -81,12 +81,12 @@ async fn answers_are_those_of_alertmanager() {
     let router = router();
     let cases: Vec<Value> = serde_json::from_str(RECORDED).expect("JSON");
     let mut ids: Vec<(String, String)> = Vec::new();
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     for case in &cases {
         let (status, text) = ask(&router, case, &ids).await;
         if let Some(name) = case["save"].as_str() {
-            let answer: Value = serde_json::from_str(&text).expect("JSON");
-            ids.push((format!("${name}"), answer["silenceID"].as_str().expect("an id").to_owned()));
+            let response: Value = serde_json::from_str(&text).expect("JSON");
+            ids.push((format!("${name}"), response["silenceID"].as_str().expect("an id").to_owned()));
         }
         // Of two names for one silence the first was recorded.
         let text = ids.iter().fold(text, |text, (name, id)| text.replace(id, name));
@@ -99,13 +99,13 @@ async fn answers_are_those_of_alertmanager() {
         let mut theirs = case["answer"].clone();
         normal(&mut theirs, &|text| text.starts_with(RECORDED_AT));
         if (status, &ours) != (case["status"].as_u64().expect("a status") as u16, &theirs) {
-            faults.push(format!(
+            errors.push(format!(
                 "{} {}\n  ours   {status} {ours}\n  theirs {} {theirs}",
                 case["path"], case["body"], case["status"]
             ));
         }
     }
-    assert!(faults.is_empty(), "{} of {}:\n{}", faults.len(), cases.len(), faults.join("\n"));
+    assert!(errors.is_empty(), "{} of {}:\n{}", errors.len(), cases.len(), errors.join("\n"));
 }
 
 #[tokio::test]

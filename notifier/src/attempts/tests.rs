@@ -6,7 +6,7 @@ use alertmanager::NotificationReason;
 use alertmanager_state::{LogEntry, LogKey};
 
 use super::*;
-use crate::response::DeliveryAnswer;
+use crate::response::DeliveryResponse;
 
 /// An integration whose groups are numbers.
 struct TestedIntegration {
@@ -66,8 +66,8 @@ impl TestedIntegration {
     }
 
     /// Ends an attempt, and returns the groups that start.
-    fn end(&mut self, group: usize, answer: impl Into<DeliveryAnswer>, second: u64) -> Vec<usize> {
-        self.attempts.ended(&group.to_string(), &DeliveryOutcome::Answered(answer.into()), self.at(second));
+    fn end(&mut self, group: usize, response: impl Into<DeliveryResponse>, second: u64) -> Vec<usize> {
+        self.attempts.ended(&group.to_string(), &DeliveryOutcome::Answered(response.into()), self.at(second));
         self.start(second)
     }
 
@@ -86,7 +86,7 @@ fn busy() -> DeliveryVerdict {
 #[test]
 fn the_oldest_goes_first_and_a_failed_one_goes_behind() {
     let mut tested = TestedIntegration::new();
-    let last = 1 + PLACES;
+    let last = 1 + PERMITS;
     assert_eq!(tested.plan(1..last + 1, 0), Vec::from_iter(1..last));
     assert_eq!(tested.plan(0..last + 1, 1), NONE);
     assert_eq!(tested.end(1, DeliveryVerdict::Taken, 1), [last], "group 0 sorts first, but is younger");
@@ -112,7 +112,7 @@ fn what_does_not_fit_into_the_queue_comes_with_a_later_plan() {
 fn retry_after_pauses_all_groups_which_then_go_one_by_one() {
     let mut tested = TestedIntegration::new();
     assert_eq!(tested.plan(0..1, 0), [0]);
-    tested.end(0, DeliveryAnswer { retry_after: Some(Duration::from_secs(30)), ..busy().into() }, 0);
+    tested.end(0, DeliveryResponse { retry_after: Some(Duration::from_secs(30)), ..busy().into() }, 0);
     assert_eq!(tested.plan(0..3, 29), NONE);
     assert_eq!(tested.attempts.next(), Some(tested.at(30)));
     assert_eq!(tested.failure(29), Some(("down".to_owned(), Some(TimestampMs(1000)))));
@@ -133,10 +133,10 @@ fn failures_say_why_and_when_it_is_tried_again() {
     tested.end(0, busy(), 7);
     tested.end(1, DeliveryVerdict::Refused("not like this".to_owned()), 7);
     let failures: HashMap<_, _> = tested.attempts.failures(tested.at(7), TimestampMs(500)).collect();
-    let shown = |group| failures.get(group).map(|failure| (failure.reason.as_str(), failure.again_at));
-    assert_eq!(shown("0"), Some(("down", Some(TimestampMs(1500)))));
-    assert_eq!(shown("1"), Some(("not like this", None)));
-    assert_eq!(shown("2"), None);
+    let display = |group| failures.get(group).map(|failure| (failure.reason.as_str(), failure.again_at));
+    assert_eq!(display("0"), Some(("down", Some(TimestampMs(1500)))));
+    assert_eq!(display("1"), Some(("not like this", None)));
+    assert_eq!(display("2"), None);
     assert_eq!(tested.plan(0..3, 8), [0]);
     tested.step = TimestampMs(1);
     assert_eq!(tested.plan(0..3, 9), [1], "a refused one is tried at its next step");
@@ -147,7 +147,7 @@ fn failures_say_why_and_when_it_is_tried_again() {
 #[test]
 fn a_notification_expires_once_however_often_it_was_retried() {
     let mut tested = TestedIntegration::new();
-    let server_error = || DeliveryAnswer { kind: FailureKind::Server, ..busy().into() };
+    let server_error = || DeliveryResponse { kind: FailureKind::Server, ..busy().into() };
     assert_eq!(tested.plan(0..4, 0), [0, 1, 2, 3]);
     tested.end(0, server_error(), 0);
     tested.end(1, server_error(), 0);
@@ -159,7 +159,7 @@ fn a_notification_expires_once_however_often_it_was_retried() {
     tested.step = TimestampMs(1);
     assert_eq!(tested.plan(0..4, 9), [0, 1, 2]);
     assert_eq!(tested.expired, [FailureKind::Server], "group 0; group 3 is still in flight");
-    tested.end(3, DeliveryAnswer { kind: FailureKind::Timeout, ..busy().into() }, 9);
+    tested.end(3, DeliveryResponse { kind: FailureKind::Timeout, ..busy().into() }, 9);
     tested.plan(0..3, 9);
     assert_eq!(tested.expired, [FailureKind::Server, FailureKind::Timeout], "group 3 is no longer due");
 }
@@ -167,12 +167,12 @@ fn a_notification_expires_once_however_often_it_was_retried() {
 #[test]
 fn a_notification_that_was_never_tried_fails_only_if_its_integration_does() {
     let mut tested = TestedIntegration::new();
-    tested.plan(0..PLACES + 1, 0);
+    tested.plan(0..PERMITS + 1, 0);
     tested.step = TimestampMs(1);
-    tested.plan(0..PLACES + 1, 1);
+    tested.plan(0..PERMITS + 1, 1);
     assert_eq!(tested.expired, []);
     tested.end(0, busy(), 1);
     tested.step = TimestampMs(2);
-    tested.plan(0..PLACES + 1, 2);
+    tested.plan(0..PERMITS + 1, 2);
     assert_eq!(tested.expired, [FailureKind::Other; 2]);
 }

@@ -1,4 +1,4 @@
-//! The whole role with a book in memory and a real receiver on loopback.
+//! The whole role with a store in memory and a real receiver on loopback.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use axum::Router;
 use axum::body::{Body, Bytes};
 use axum::http::{HeaderMap, Request, StatusCode};
 use axum::routing::post;
-use notifier::{MemoryBook, NotifierConfig, NotifierRole, NotifierSetup};
+use notifier::{MemoryStore, NotifierConfig, NotifierRole, NotifierSetup};
 use serde_json::{Value, json};
 use service::ServiceContext;
 use tokio::net::TcpListener;
@@ -71,7 +71,7 @@ async fn a_receiver_that_fails_is_told_once_when_it_works() {
     let (url, mut got) = receiver(1).await;
     let context = ServiceContext::new("test");
     let notifier =
-        NotifierRole::new(NotifierConfig::default(), &context, Arc::new(MemoryBook::default()), setup(&url));
+        NotifierRole::new(NotifierConfig::default(), &context, Arc::new(MemoryStore::default()), setup(&url));
     let router = notifier.http_routes().into_router();
     notifier.start();
     post_alert(&router, "2100-01-01T00:00:00Z").await;

@@ -8,7 +8,7 @@ use axum::Router;
 use axum::body::{Body, Bytes};
 use axum::http::{Request, StatusCode, Uri};
 use axum::response::IntoResponse;
-use notifier::{MemoryBook, NotifierConfig, NotifierRole, NotifierSetup};
+use notifier::{MemoryStore, NotifierConfig, NotifierRole, NotifierSetup};
 use serde_json::{Value, json};
 use service::ServiceContext;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -60,7 +60,7 @@ impl TestedNotifier {
         let context = ServiceContext::new("test");
         let setup = setup(&integrations.replace("URL", &url), templates);
         let role =
-            NotifierRole::new(NotifierConfig::default(), &context, Arc::new(MemoryBook::default()), setup);
+            NotifierRole::new(NotifierConfig::default(), &context, Arc::new(MemoryStore::default()), setup);
         role.start();
         Self { context, api: role.http_routes().into_router(), got, _role: role }
     }
@@ -79,7 +79,7 @@ impl TestedNotifier {
 
     /// Waits until the plan shows something under a key of a group, and returns that.
     async fn planned(&self, group: usize, key: &str) -> Value {
-        let shown = async {
+        let displayed = async {
             loop {
                 let request = Request::get("/api/v2/alerts/plan").body(Body::empty()).expect("a request");
                 let body = self.api.clone().oneshot(request).await.expect("an answer").into_body();
@@ -91,7 +91,7 @@ impl TestedNotifier {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };
-        tokio::time::timeout(TIMEOUT, shown).await.expect("the plan shows it in time")
+        tokio::time::timeout(TIMEOUT, displayed).await.expect("the plan shows it in time")
     }
 
     fn metric(&self, series: &str) -> f64 {
@@ -270,11 +270,11 @@ async fn relay(listener: TcpListener, greeting: &str) -> Vec<String> {
     let (reader, mut writer) = stream.into_split();
     let mut lines = BufReader::new(reader).lines();
     let mut commands = Vec::new();
-    let mut answer = "220 relay";
+    let mut response = "220 relay";
     loop {
-        writer.write_all(format!("{answer}\r\n").as_bytes()).await.expect("the client listens");
+        writer.write_all(format!("{response}\r\n").as_bytes()).await.expect("the client listens");
         let Some(line) = lines.next_line().await.expect("a line") else { return commands };
-        answer = match &line[..4] {
+        response = match &line[..4] {
             "EHLO" => greeting,
             "AUTH" => "235 welcome",
             "DATA" => {

@@ -66,7 +66,7 @@ impl AlertQueue {
     ) -> (SendingBatch, usize) {
         let mut batch = SendingBatch::default();
         let mut outdated = Vec::new();
-        for (place, labels) in &self.order {
+        for (position, labels) in &self.order {
             if batch.messages.len() == count_max {
                 break;
             }
@@ -75,11 +75,11 @@ impl AlertQueue {
                     batch.messages.push(entry.message.clone());
                     batch.versions.push(entry.version);
                 }
-                None => outdated.push(*place),
+                None => outdated.push(*position),
             }
         }
-        for place in &outdated {
-            if let Some(labels) = self.order.remove(place) {
+        for position in &outdated {
+            if let Some(labels) = self.order.remove(position) {
                 self.by_labels.remove(&labels);
             }
         }

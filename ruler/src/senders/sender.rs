@@ -30,8 +30,8 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The longest pause: a resend delay, after which the alerts are sent again in any case.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// How long an Alertmanager may take no alerts before the others are told of that.
-const ALARM_PATIENCE: Duration = Duration::from_secs(60);
-/// The longest answer that is read, so that its connection can be kept.
+const ALARM_DELAY: Duration = Duration::from_secs(60);
+/// The longest response that is read, so that its connection can be kept.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
 /// One Alertmanager with its queue.
@@ -45,7 +45,7 @@ pub(super) struct AlertSender {
     pub(super) over: CancellationToken,
 }
 
-/// What an answer means for the alerts.
+/// What a response means for the alerts.
 enum SendVerdict {
     Taken,
     /// The alerts will never be accepted.
@@ -92,7 +92,7 @@ impl AlertSender {
             let mut connection = HttpSession::new(client);
             let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
             let mut is_failing = false;
-            let mut check = session.alarm_check(Alarm::NotificationsFailing, ALARM_PATIENCE);
+            let mut check = session.alarm_check(Alarm::NotificationsFailing, ALARM_DELAY);
             loop {
                 let batch = self.next_batch(&session);
                 if batch.messages.is_empty() {
@@ -159,9 +159,9 @@ impl AlertSender {
         timeout: Duration,
     ) -> SendVerdict {
         let began = Instant::now();
-        let answer = tokio::time::timeout(timeout, self.ask(connection, body(&batch.messages))).await;
+        let response = tokio::time::timeout(timeout, self.ask(connection, body(&batch.messages))).await;
         self.metrics.latency.observe(began.elapsed().as_secs_f64());
-        match answer {
+        match response {
             Ok(Ok((status, _))) if status.is_success() => SendVerdict::Taken,
             Ok(Ok((status, text))) => {
                 let reason = format!("bad response status {status}: {text}");
@@ -184,10 +184,10 @@ impl AlertSender {
         headers.insert(USER_AGENT, HeaderValue::from_static(concat!("Norn/", env!("CARGO_PKG_VERSION"))));
         let request =
             HttpRequestHead { method: Method::POST, url: &self.url, headers: &headers, body: body.into() };
-        let answer = connection.send(request).await?;
-        let status = answer.status();
+        let response = connection.send(request).await?;
+        let status = response.status();
         // The status says all that matters, even if the text breaks off.
-        let text = connection.read(answer, RESPONSE_BYTES_MAX).await.unwrap_or_default();
+        let text = connection.read(response, RESPONSE_BYTES_MAX).await.unwrap_or_default();
         let text = String::from_utf8_lossy(&text);
         Ok((status, text.lines().next().unwrap_or_default().chars().take(256).collect()))
     }

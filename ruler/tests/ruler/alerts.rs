@@ -21,13 +21,13 @@ async fn an_alert_is_stored_and_told_and_outlives_its_ruler() {
     let mut bench = RulerBench::new(ONE_ALERT);
     bench.add_querier("q", |_, _| Ok(vec![(set(&[("__name__", "up"), ("instance", "a:1")]), 0.0)]));
     bench.control.raise_level();
-    let mut told = bench.add_alertmanager().await;
+    let mut notified = bench.add_alertmanager().await;
     let (first, ruler) = bench.start("r0").await;
     bench
         .wrote(r#"ALERTS{alertname="Down", alertstate="firing", instance="a:1", severity="page"}"#, false)
         .await;
     bench.wrote(r#"ALERTS_FOR_STATE{alertname="Down", instance="a:1", severity="page"}"#, false).await;
-    let alerts = told.recv().await.expect("the Alertmanager runs");
+    let alerts = notified.recv().await.expect("the Alertmanager runs");
     assert_eq!(alerts.len(), 1, "{alerts:?}");
     let labels = serde_json::json!({"alertname": "Down", "instance": "a:1", "severity": "page"});
     assert_eq!((&alerts[0]["labels"], &alerts[0]["annotations"]["summary"]), (&labels, &"It is down".into()));
@@ -37,21 +37,21 @@ async fn an_alert_is_stored_and_told_and_outlives_its_ruler() {
     assert!(active_at_ms.is_some());
     assert_eq!(bench.control.alerts(), 1);
     stop(first).await;
-    while told.try_recv().is_ok() {}
+    while notified.try_recv().is_ok() {}
     let (second, ruler) = bench.start("r1").await;
     bench.find(|event| matches!(event, RulerEvent::Wrote("r1", ..)).then_some(())).await;
     assert_eq!(active_at(&ruler), active_at_ms, "another ruler goes on with it");
-    let again = told.recv().await.expect("the Alertmanager runs");
+    let again = notified.recv().await.expect("the Alertmanager runs");
     assert_eq!(again[0]["startsAt"], alerts[0]["startsAt"]);
     stop(second).await;
 }
 
 #[tokio::test]
 async fn an_alert_outlives_a_change_of_its_group() {
-    for is_in_book in [true, false] {
+    for is_in_state in [true, false] {
         let mut bench = RulerBench::new(ONE_ALERT);
         bench.add_querier("q", |_, _| Ok(vec![(set(&[("instance", "a:1")]), 0.0)]));
-        if is_in_book {
+        if is_in_state {
             bench.control.raise_level();
         }
         let (context, ruler) = bench.start("r").await;
@@ -67,7 +67,7 @@ async fn an_alert_outlives_a_change_of_its_group() {
         bench.control.wait(|state| state.leases.is_empty()).await;
         assert_eq!(bench.control.alerts(), 0, "the rule is gone, and its alerts with it");
         let ends = bench.control.notified().alerts().count();
-        assert_eq!(ends, usize::from(is_in_book), "whoever notifies later can tell the end");
+        assert_eq!(ends, usize::from(is_in_state), "whoever notifies later can tell the end");
         stop(context).await;
     }
 }
@@ -75,8 +75,8 @@ async fn an_alert_outlives_a_change_of_its_group() {
 #[tokio::test]
 async fn a_query_without_an_answer_resolves_nothing() {
     let mut bench = RulerBench::new(ONE_ALERT);
-    let asked = std::sync::atomic::AtomicUsize::new(0);
-    bench.add_querier("q", move |_, _| match asked.fetch_add(1, std::sync::atomic::Ordering::Relaxed) {
+    let requested = std::sync::atomic::AtomicUsize::new(0);
+    bench.add_querier("q", move |_, _| match requested.fetch_add(1, std::sync::atomic::Ordering::Relaxed) {
         1..=5 => Err(status(ErrorKind::Unavailable, "shard 1 has no leader")),
         _ => Ok(vec![(set(&[("instance", "a:1")]), 0.0)]),
     });

@@ -35,8 +35,8 @@ enum RulerEvent {
     Wrote(&'static str, String, i64, Option<f64>),
 }
 
-type Answer = Result<Vec<(LabelSet, f64)>, Status>;
-type Script = Arc<dyn Fn(&str, i64) -> Answer + Send + Sync>;
+type QueryResult = Result<Vec<(LabelSet, f64)>, Status>;
+type Script = Arc<dyn Fn(&str, i64) -> QueryResult + Send + Sync>;
 
 struct TestQuerier {
     name: &'static str,
@@ -104,7 +104,11 @@ impl RulerBench {
         Self { dir, alerting: AlertingConfig::default(), connector, control, sender, events }
     }
 
-    fn add_querier(&self, name: &'static str, script: impl Fn(&str, i64) -> Answer + Send + Sync + 'static) {
+    fn add_querier(
+        &self,
+        name: &'static str,
+        script: impl Fn(&str, i64) -> QueryResult + Send + Sync + 'static,
+    ) {
         let address = format!("{name}.test:1");
         let querier = TestQuerier { name, script: Arc::new(script), events: self.sender.clone() };
         self.connector.serve_in_process(&address, Routes::new(QueryServer::new(querier)));
@@ -113,7 +117,7 @@ impl RulerBench {
 
     /// Has rulers send to an Alertmanager, and returns what it receives: the alerts of each request.
     async fn add_alertmanager(&mut self) -> mpsc::UnboundedReceiver<Vec<serde_json::Value>> {
-        let (sender, told) = mpsc::unbounded_channel();
+        let (sender, notified) = mpsc::unbounded_channel();
         let take = async move |Json(alerts): Json<Vec<serde_json::Value>>| drop(sender.send(alerts));
         let routes = axum::Router::new().route("/api/v2/alerts", post(take));
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
@@ -123,7 +127,7 @@ impl RulerBench {
         let text = format!("alerting: {{alertmanagers: [{{static_configs: [{{targets: ['{address}']}}]}}]}}");
         let sources = config::ValueSources { base_dir: std::path::Path::new(""), variable: &|_| None };
         self.alerting = discovery::Config::parse(&text, sources).expect("a valid section").alerting;
-        told
+        notified
     }
 
     fn config(&self) -> RulerConfig {
@@ -333,16 +337,16 @@ async fn another_querier_is_asked_when_one_does_not_answer() {
     }
     let before = now_ms();
     let (context, _ruler) = bench.start("r").await;
-    let mut asked = Vec::new();
+    let mut requested = Vec::new();
     let time = loop {
         match bench.next().await {
-            RulerEvent::QueryRequest(name, _, time) => asked.push((name, time)),
+            RulerEvent::QueryRequest(name, _, time) => requested.push((name, time)),
             RulerEvent::Wrote("r", series, time, Some(_)) if series == "r" => break time,
             other => panic!("{other:?}"),
         }
     };
-    assert_eq!(asked.last(), Some(&("q1", time)));
-    assert!(asked.iter().all(|(_, asked)| *asked == time), "{asked:?}");
+    assert_eq!(requested.last(), Some(&("q1", time)));
+    assert!(requested.iter().all(|(_, requested)| *requested == time), "{requested:?}");
     assert!((before - 7000..=now_ms() - 7000).contains(&time), "the offset lies in the past");
     stop(context).await;
 }

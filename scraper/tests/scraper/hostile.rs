@@ -53,13 +53,13 @@ impl Response {
     }
 }
 
-async fn serve(answer: Response) -> (String, AbortOnDropHandle<()>) {
+async fn serve(response: Response) -> (String, AbortOnDropHandle<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();
     let server = tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             // A scraper that has seen enough ends the connection.
-            drop(answer.send(stream).await);
+            drop(response.send(stream).await);
         }
     });
     (address, AbortOnDropHandle::new(server))
@@ -114,8 +114,8 @@ async fn each_gets_a_reason_within_little_memory() {
     );
     let mut servers = Vec::new();
     let mut expected = Vec::new();
-    for (at, (more, answer, reason)) in cases.into_iter().enumerate() {
-        let (address, server) = serve(answer).await;
+    for (at, (more, response, reason)) in cases.into_iter().enumerate() {
+        let (address, server) = serve(response).await;
         let timeout = if more.contains("timeout") { "" } else { ", scrape_timeout: 10s" };
         let more = if more.is_empty() { String::new() } else { format!(", {more}") };
         config += &format!(
@@ -127,7 +127,7 @@ async fn each_gets_a_reason_within_little_memory() {
     let running = cluster.scraper("scraper-0", &config).await;
     for (job, reason) in expected {
         let mut last = String::new();
-        let told = async {
+        let reported = async {
             while !last.contains(reason) {
                 // The others are scraped meanwhile.
                 cluster.find(|record| record.series.starts_with("good{")).await;
@@ -136,8 +136,8 @@ async fn each_gets_a_reason_within_little_memory() {
                 last = target.map(|target| target.last_error.clone()).unwrap_or_default();
             }
         };
-        let is_told = tokio::time::timeout(HUNG, told).await.is_ok();
-        assert!(is_told && last.len() < 2000, "{job}: {last}, expected {reason}");
+        let is_reported = tokio::time::timeout(HUNG, reported).await.is_ok();
+        assert!(is_reported && last.len() < 2000, "{job}: {last}, expected {reason}");
     }
     let peak = peak_kb();
     assert!(peak < PEAK_KB_MAX, "{peak} kB");
@@ -162,7 +162,7 @@ async fn new_series_are_left_out_when_memory_is_full() {
         record.series.starts_with("up{") && record.time_ms > known.time_ms
     });
     assert_eq!(added.await.value, 1.0);
-    let told = &cluster.targets(&running).await.active[0];
-    assert_eq!(told.health, "up");
-    assert!(told.last_error.contains("1 samples of new series were left out"), "{}", told.last_error);
+    let reported = &cluster.targets(&running).await.active[0];
+    assert_eq!(reported.health, "up");
+    assert!(reported.last_error.contains("1 samples of new series were left out"), "{}", reported.last_error);
 }

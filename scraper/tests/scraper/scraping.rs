@@ -120,7 +120,7 @@ async fn the_request_is_prometheuss_over_one_connection() {
 
     let sample = cluster.find(|record| record.series.starts_with("g{")).await;
     assert_eq!(sample.value, 1.0);
-    target.asked(3).await;
+    target.until_requested(3).await;
     assert_eq!(target.connections(), 1, "the connection is kept");
     let (path, headers) = target.last_request();
     assert_eq!(path, "/probe?module=a+b");
@@ -148,7 +148,7 @@ async fn what_vanishes_gets_a_staleness_marker() {
     assert!(marker.series.starts_with("goes{"), "{marker:?}");
     // A further scrape marks nothing.
     let seen = target.requests();
-    target.asked(seen + 2).await;
+    target.until_requested(seen + 2).await;
     let next = cluster.find(|record| record.is_stale() || record.time_ms > marker.time_ms + 1500).await;
     assert!(!next.is_stale(), "{next:?}");
 }
@@ -280,8 +280,8 @@ async fn scrapes_during_an_election_arrive_afterwards_in_order() {
     let _running = cluster.scraper("scraper-0", &job("node", &target, "")).await;
     let first = cluster.find(|record| record.series.starts_with("m{")).await;
     cluster.set_appends_fail(true);
-    let asked = target.requests();
-    target.asked(asked + 3).await;
+    let requested = target.requests();
+    target.until_requested(requested + 3).await;
     cluster.set_appends_fail(false);
     let mut times = vec![first.time_ms];
     while times.len() < 5 {
@@ -304,9 +304,9 @@ async fn follow_redirect(host: &str, credentials: Option<&str>) {
     let cluster = ScraperCluster::start();
     let there = HttpTarget::start(TargetPage::text("m 1\n")).await;
     let (_, port) = there.address.rsplit_once(':').expect("an address has a port");
-    let place = format!("{host}:{port}");
+    let location = format!("{host}:{port}");
     let mut page = TargetPage { status: 302, ..TargetPage::text("") };
-    page.headers.push(("location", format!("http://{place}/there?x=1")));
+    page.headers.push(("location", format!("http://{location}/there?x=1")));
     let here = HttpTarget::start(page).await;
     let more = ", authorization: {credentials: secret}";
     let _running = cluster.scraper("scraper-0", &job("node", &here, more)).await;
@@ -316,7 +316,7 @@ async fn follow_redirect(host: &str, credentials: Option<&str>) {
     let (path, headers) = there.last_request();
     let arrived = headers.get("authorization").map(|value| value.to_str().expect("text"));
     assert_eq!((path.as_str(), arrived), ("/there?x=1", credentials), "redirected to {host}");
-    assert_eq!(headers["host"], place);
+    assert_eq!(headers["host"], location);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -329,7 +329,7 @@ async fn what_cannot_wait_is_dropped_and_counted() {
     cluster.set_appends_fail(true);
     let running = cluster.scraper_with("scraper-0", limits, WriterConfig::default()).await;
     // A scrape is queued or dropped before the next one is asked for: by the fourth request, two were dropped.
-    target.asked(4).await;
+    target.until_requested(4).await;
     cluster.set_appends_fail(false);
     let first = cluster.find(|record| record.series.starts_with("m{")).await;
     let later = cluster.find(|record| record.series.starts_with("m{")).await;
@@ -366,7 +366,7 @@ async fn a_scraper_without_rights_does_not_append_without_pause() {
     let target = HttpTarget::start(TargetPage::text("m 1\n")).await;
     cluster.set_deposed(true);
     let _running = cluster.scraper("scraper-0", &job("node", &target, "")).await;
-    target.asked(3).await;
+    target.until_requested(3).await;
     // The target is asked each second, and there are two shards.
     let refused = cluster.refused_appends();
     assert!((1..10 * target.requests()).contains(&refused), "{refused} appends");
@@ -382,7 +382,7 @@ async fn what_waits_too_long_is_dropped_and_counted() {
     let limits = ScraperConfig { retry_for, ..ScraperConfig::new(jobs(&job("node", &target, ""))) };
     cluster.set_appends_fail(true);
     let running = cluster.scraper_with("scraper-0", limits, WriterConfig::default()).await;
-    target.asked(3).await;
+    target.until_requested(3).await;
     cluster.set_appends_fail(false);
     cluster.find(|record| record.series.starts_with("m{")).await;
     let metrics = running.context.metrics().encode();

@@ -106,7 +106,7 @@ fn a_block_is_rewritten_once_and_only_if_it_has_series_to_remove() {
 }
 
 #[test]
-fn slots_that_are_due_before_their_raw_block_are_not_made_again_and_again() {
+fn intervals_that_are_due_before_their_raw_block_are_not_made_again_and_again() {
     let mut bench = HistoryBench::new();
     bench.import("debug", 10 * DAY_MS, 11 * DAY_MS);
     bench.settle(FOR_EVER);

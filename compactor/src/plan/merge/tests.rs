@@ -140,7 +140,7 @@ fn a_window_with_a_block_in_a_job_waits() {
 }
 
 #[test]
-fn a_block_set_aside_hinders_no_other() {
+fn a_quarantined_block_hinders_no_other() {
     let mut state = shard_1(0..4);
     let (node, member_epoch) = join(&mut state, "worker");
     let order = merges(&state.catalogue, RULES).remove(0);

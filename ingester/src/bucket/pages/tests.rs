@@ -71,13 +71,13 @@ async fn a_lost_or_damaged_page_is_named() {
     let state = large_state();
     let stored = write(&objects, &state, None).await;
     let manifest = [manifest_path(state.version)];
-    let fault =
+    let make_error =
         async || read(&objects, &manifest[0], &Arc::default()).await.err().map(|error| error.to_string());
     let page = page_path(&stored.pages[3]);
     objects.put(&page, PutPayload::from_static(b"{}")).await.unwrap();
-    assert_eq!(fault().await, Some(format!("{page} is damaged")));
+    assert_eq!(make_error().await, Some(format!("{page} is damaged")));
     objects.delete(&page).await.unwrap();
-    assert_eq!(fault().await, Some(format!("{page} is missing")));
+    assert_eq!(make_error().await, Some(format!("{page} is missing")));
 }
 
 #[tokio::test]

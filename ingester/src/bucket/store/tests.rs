@@ -21,7 +21,7 @@ async fn changes(owners: &[BucketOwner], manifest: Option<ControlState>) -> [Res
         objects.put(&manifest_path(manifest.version), manifest.encode().into()).await.expect("memory");
     }
     objects.put(&Path::from(KEY), PutPayload::new()).await.expect("memory");
-    let store = GuardedStore::of_member(objects.clone(), watch::channel(Arc::new(bootstrapped("own"))).1);
+    let store = GuardedStore::for_member(objects.clone(), watch::channel(Arc::new(bootstrapped("own"))).1);
     let written = store.put(&Path::from("new"), PutPayload::new()).await.map(drop);
     let deleted = store.delete(&Path::from(KEY)).await;
     assert_eq!(objects.head(&Path::from("new")).await.is_ok(), written.is_ok());

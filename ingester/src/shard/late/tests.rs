@@ -56,8 +56,8 @@ impl TestShard {
         let series = builder.declare(&LabelSet::from_pairs([("__name__", name)]));
         times_ms.iter().for_each(|time_ms| builder.push_declared(series, TimestampMs(*time_ms), 1.0));
         let batches = vec![builder.finish()];
-        let answer = self.apply(&ShardCommand::Append { stamp_ms: NOW_MS, batches, newest: ShardId(1) });
-        BatchOutcome::decode(&decode_outcomes(answer).expect("outcomes")[0]).expect("an outcome")
+        let response = self.apply(&ShardCommand::Append { stamp_ms: NOW_MS, batches, newest: ShardId(1) });
+        BatchOutcome::decode(&decode_outcomes(response).expect("outcomes")[0]).expect("an outcome")
     }
 
     fn refusal(&mut self, name: &str, time_ms: i64) -> Option<RefusalKind> {

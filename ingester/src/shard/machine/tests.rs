@@ -24,9 +24,9 @@ impl TestLog {
         let index = builder.declare(&LabelSet::from_pairs([("__name__", "up")]));
         builder.push_declared(index, TimestampMs(time_ms), 1.0);
         let batches = vec![builder.finish()];
-        let answer =
+        let response =
             self.apply(&ShardCommand::Append { stamp_ms: TimestampMs(10_000), batches, newest: ShardId(1) });
-        let outcomes = decode_outcomes(answer).expect("outcomes");
+        let outcomes = decode_outcomes(response).expect("outcomes");
         BatchOutcome::decode(&outcomes[0]).expect("an outcome").accepted == 1
     }
 
@@ -97,9 +97,9 @@ fn append_of_team(log: &mut TestLog, team: &str, name: &str) -> Option<batch::Re
     let index = builder.declare(&LabelSet::from_pairs(labels));
     builder.push_declared(index, TimestampMs(10_000 + log.1 as i64), 1.0);
     let batches = vec![builder.finish()];
-    let answer =
+    let response =
         log.apply(&ShardCommand::Append { stamp_ms: TimestampMs(90_000), batches, newest: ShardId(1) });
-    let outcomes = decode_outcomes(answer).expect("outcomes");
+    let outcomes = decode_outcomes(response).expect("outcomes");
     BatchOutcome::decode(&outcomes[0]).expect("an outcome").first_refusal.map(|(_, kind)| kind)
 }
 
@@ -113,9 +113,9 @@ fn append_value(log: &mut TestLog, start_ms: Option<i64>, time_ms: i64, value: f
         builder.widen_last_as_delta(TimestampMs(start_ms), None);
     }
     let batches = vec![builder.finish()];
-    let answer =
+    let response =
         log.apply(&ShardCommand::Append { stamp_ms: TimestampMs(9000), batches, newest: ShardId(1) });
-    let outcomes = decode_outcomes(answer).expect("outcomes");
+    let outcomes = decode_outcomes(response).expect("outcomes");
     BatchOutcome::decode(&outcomes[0]).expect("an outcome")
 }
 
@@ -230,8 +230,8 @@ fn a_reservation_adds_series_within_the_limits_and_stores_no_sample() {
     let before = ClusterLevel(ClusterLevel::RESERVATIONS.0 - 1);
     assert!(machine(before).apply(1, &entry).is_err());
     log.1 += 1;
-    let answer = log.0.apply(log.1, &entry).expect("of this release");
-    let outcome = BatchOutcome::decode(&decode_outcomes(answer).expect("outcomes")[0]).expect("an outcome");
+    let response = log.0.apply(log.1, &entry).expect("of this release");
+    let outcome = BatchOutcome::decode(&decode_outcomes(response).expect("outcomes")[0]).expect("an outcome");
     assert_eq!(outcome.first_refusal, Some((1, batch::RefusalKind::OverLabelLimit)));
     assert_eq!((outcome.over_limit, outcome.refused()), (29, 29));
     let stats = log.0.shared.head.load().stats();

@@ -9,7 +9,7 @@ use batch::{AppendBatch, BatchOutcome, SeriesSlot};
 use futures::{Stream, StreamExt};
 use model::{LabelSet, MetricMetadata, SeriesRef};
 use parking_lot::Mutex;
-use proto::ingest::append_response::Result as Answer;
+use proto::ingest::append_response::Result as AppendResult;
 use proto::ingest::ingest_server::Ingest;
 use proto::ingest::{AppendRequest, AppendResponse, DeleteRequest, DeleteResponse, Failure};
 use tokio::sync::mpsc;
@@ -65,9 +65,9 @@ impl Ingest for FakeIngest {
         requests: Request<Streaming<AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
         let inner = self.inner.clone();
-        let answers =
+        let responses =
             requests.into_inner().map(move |request| request.map(|request| inner.respond(&request)));
-        Ok(Response::new(Box::pin(answers)))
+        Ok(Response::new(Box::pin(responses)))
     }
 
     async fn delete(&self, _: Request<DeleteRequest>) -> Result<Response<DeleteResponse>, Status> {
@@ -86,13 +86,13 @@ impl FakeIngestInner {
         let result = match refused {
             Some((kind, message)) => {
                 self.faults.refused.fetch_add(1, Ordering::SeqCst);
-                Answer::Failure(Failure {
+                AppendResult::Failure(Failure {
                     kind: kind.to_owned(),
                     message: message.to_owned(),
                     ..Failure::default()
                 })
             }
-            None => Answer::Outcome(self.apply(request).encode()),
+            None => AppendResult::Outcome(self.apply(request).encode()),
         };
         AppendResponse { sequence: request.sequence, result: Some(result), refusals: Vec::new() }
     }

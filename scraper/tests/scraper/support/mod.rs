@@ -196,8 +196,8 @@ impl ScraperCluster {
     /// Asks a scraper for its targets.
     pub(crate) async fn targets(&self, running: &RunningScraper) -> TargetsResponse {
         let channel = self.connector.channel(&running.address).expect("served");
-        let answer = ScrapeClient::new(channel).targets(TargetsRequest {}).await.expect("answers");
-        answer.into_inner()
+        let response = ScrapeClient::new(channel).targets(TargetsRequest {}).await.expect("answers");
+        response.into_inner()
     }
 }
 
@@ -212,8 +212,8 @@ impl ScraperCluster {
         let channel = self.connector.channel(&running.address).expect("served");
         let labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         let request = RelabelStepsRequest { scrape_pool: job.to_owned(), labels };
-        let answer = ScrapeClient::new(channel).relabel_steps(request).await;
-        answer.map(|answer| answer.into_inner().steps).map_err(|status| status.code())
+        let response = ScrapeClient::new(channel).relabel_steps(request).await;
+        response.map(|response| response.into_inner().steps).map_err(|status| status.code())
     }
 }
 

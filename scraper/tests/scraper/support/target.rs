@@ -74,7 +74,7 @@ impl HttpTarget {
     }
 
     /// Waits until the target was asked this many times in all.
-    pub(crate) async fn asked(&self, times: usize) {
+    pub(crate) async fn until_requested(&self, times: usize) {
         let mut requests = self.shared.requests.subscribe();
         requests.wait_for(|count| *count >= times).await.expect("the target lives");
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cluster::MemberRole;
-use notifier::{ClusterBook, NotifierConfig, NotifierRole, NotifierSetup};
+use notifier::{ClusterStore, NotifierConfig, NotifierRole, NotifierSetup};
 use operator::OperatorFollower;
 use service::ServiceContext;
 
@@ -14,13 +14,13 @@ use crate::settings::ProcessMode;
 /// The notifier with its book.
 struct AlertmanagerRole {
     context: ServiceContext,
-    book: Arc<ClusterBook>,
+    store: Arc<ClusterStore>,
     notifier: Arc<NotifierRole>,
 }
 
 impl StartRole for AlertmanagerRole {
     fn start(&self) {
-        self.book.start(&self.context);
+        self.store.start(&self.context);
         self.notifier.start();
     }
 }
@@ -41,7 +41,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         version: env!("CARGO_PKG_VERSION").to_owned(),
         tenants: builder.place.admission.tenants(),
     };
-    let book = ClusterBook::new(
+    let book = ClusterStore::new(
         session,
         settings.config.global.external_labels.clone(),
         config.external_url.clone(),
@@ -57,7 +57,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         ProcessMode::Standalone => notifier.http_routes(),
         ProcessMode::Role(_) => notifier.http_routes().merge(notifier.retired_routes()),
     };
-    let role = AlertmanagerRole { context: builder.context.clone(), book, notifier };
+    let role = AlertmanagerRole { context: builder.context.clone(), store: book, notifier };
     Ok(BuiltRole { http, grpc: None, clusters: None, role: Box::new(role), ingester: None })
 }
 

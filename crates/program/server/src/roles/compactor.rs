@@ -22,7 +22,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     let session = builder.session(builder.session_config(MemberRole::Compactor));
     let RetentionSettings { configured, scrub_interval_ms } = builder.settings.retention;
     let spool_dir = builder.settings.data_dir.join("compactor");
-    let objects = GuardedStore::of_member(builder.objects(), session.watch());
+    let objects = GuardedStore::for_member(builder.objects(), session.watch());
     let config = CompactorConfig {
         selector_rules: selector_rules(&builder.settings.config.norn)?,
         downsampling: builder.settings.downsampling,

@@ -251,7 +251,7 @@ fn judge(read: Result<RuleFile, Vec<String>>, checks: &RuleChecks<'_>, outcome: 
     let failing = samples::failing_templates(&file);
     // Such a rule loads and fires, so a check that passed before an upgrade must not fail unless it asks for this.
     let doubts = if lints(LintScope::Alerts) {
-        [ruler::doubts(&file, checks.interval_ms), failing].concat()
+        [ruler::lints(&file, checks.interval_ms), failing].concat()
     } else {
         failing.iter().for_each(|failing| println!("  WARNING: {failing}"));
         Vec::new()

@@ -93,7 +93,7 @@ async fn keep_disks(
 
 async fn announce_wait(objects: &dyn ObjectStore, out: &mut dyn Write) -> Result<(), EarlyStop> {
     let owner = BucketOwner::read_with_heartbeat(objects).await.map_err(store_fault)?;
-    let seconds = owner.map_or(0, |owner| owner.patience(TimestampMs::now()).as_secs());
+    let seconds = owner.map_or(0, |owner| owner.heartbeat_timeout(TimestampMs::now()).as_secs());
     if seconds > 0 {
         writeln!(out, "Waiting for {seconds} s without a heartbeat of the cluster that owns the bucket.")?;
         out.flush()?;

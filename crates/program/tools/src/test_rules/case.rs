@@ -10,7 +10,7 @@ use promql::notation::{
     LoadedSeries, MemoryStorage, SequenceValue, histogram_text, parse_metric, parse_series, parse_values,
 };
 use promql::{Engine, EngineConfig, QueryOptions, QueryValue};
-use ruler::{RehearsalTerms, RuleRehearsal};
+use ruler::{RuleTestOptions, RuleTester};
 
 use super::displayed::{ShownAlert, ShownSample, alert_failure, dump, samples_text};
 use super::{TestOptions, diff};
@@ -19,7 +19,7 @@ use super::{TestOptions, diff};
 struct EvaluatedTest<'a> {
     test: &'a RuleTest,
     engine: Engine,
-    rehearsal: RuleRehearsal,
+    rehearsal: RuleTester,
     is_fuzzy: bool,
 }
 
@@ -54,12 +54,12 @@ pub(super) async fn run(
         parser: options.features.parser(),
         ..EngineConfig::default()
     });
-    let terms = RehearsalTerms {
+    let terms = RuleTestOptions {
         interval_ms,
         external_labels: test.external_labels.clone(),
         external_url: test.external_url.clone(),
     };
-    let rehearsal = RuleRehearsal::new(engine.clone(), memory, rules, &file.group_eval_order, terms);
+    let rehearsal = RuleTester::new(engine.clone(), memory, rules, &file.group_eval_order, terms);
     let mut running = EvaluatedTest { test, engine, rehearsal, is_fuzzy: file.fuzzy_compare };
     let (mut failures, is_whole) = running.alerts(interval_ms, options.flags.diff).await;
     if is_whole {

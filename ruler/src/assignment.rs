@@ -10,7 +10,7 @@ use model::{Epoch, NodeId};
 
 /// What to do about one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum GroupTurn {
+pub(crate) enum GroupAssignment {
     /// Evaluate: the lease is held with this epoch.
     Hold(Epoch),
     /// Take the lease.
@@ -30,15 +30,20 @@ pub(crate) fn live_rulers(state: &ControlState) -> Vec<NodeId> {
 
 /// Returns what `node` has to do about a group. `left_over_among` are the live rulers among which it was left over; empty
 /// when it was not.
-pub(crate) fn turn(state: &ControlState, lease: &str, node: NodeId, left_over_among: &[NodeId]) -> GroupTurn {
+pub(crate) fn assignment(
+    state: &ControlState,
+    lease: &str,
+    node: NodeId,
+    left_over_among: &[NodeId],
+) -> GroupAssignment {
     let rulers = live_rulers(state);
     let should_have = rendezvous::owner(lease.as_bytes(), rulers.iter().copied()) == Some(node);
     match state.leases.get(lease) {
-        Some(held) if held.holder != node => GroupTurn::Wait,
-        Some(held) if should_have || rulers == left_over_among => GroupTurn::Hold(held.epoch),
-        Some(held) => GroupTurn::GiveBack(held.epoch),
-        None if should_have => GroupTurn::Take,
-        None => GroupTurn::TakeLater,
+        Some(held) if held.holder != node => GroupAssignment::Wait,
+        Some(held) if should_have || rulers == left_over_among => GroupAssignment::Hold(held.epoch),
+        Some(held) => GroupAssignment::GiveBack(held.epoch),
+        None if should_have => GroupAssignment::Take,
+        None => GroupAssignment::TakeLater,
     }
 }
 
@@ -52,9 +57,9 @@ mod tests {
 
     const LEASE: &str = "ruler/f/g";
 
-    struct TurnBench(MemControl);
+    struct AssignmentBench(MemControl);
 
-    impl TurnBench {
+    impl AssignmentBench {
         fn new() -> Self {
             Self(MemControl::start(&Connector::default()))
         }
@@ -71,8 +76,8 @@ mod tests {
             }
         }
 
-        fn turn(&self, node: NodeId, left_over_among: &[NodeId]) -> GroupTurn {
-            turn(&self.0.state(), LEASE, node, left_over_among)
+        fn assignment(&self, node: NodeId, left_over_among: &[NodeId]) -> GroupAssignment {
+            assignment(&self.0.state(), LEASE, node, left_over_among)
         }
 
         /// Joins rulers until there is one that should have the group and one that should not.
@@ -85,27 +90,39 @@ mod tests {
 
     #[test]
     fn the_one_that_should_takes_at_once_and_the_other_later() {
-        let bench = TurnBench::new();
+        let bench = AssignmentBench::new();
         let (owner, other) = bench.two_rulers();
-        assert_eq!(bench.turn(owner, &[]), GroupTurn::Take);
-        assert_eq!(bench.turn(other, &[]), GroupTurn::TakeLater);
+        assert_eq!(bench.assignment(owner, &[]), GroupAssignment::Take);
+        assert_eq!(bench.assignment(other, &[]), GroupAssignment::TakeLater);
         let epoch = bench.take(owner);
-        assert_eq!(bench.turn(owner, &[]), GroupTurn::Hold(epoch));
-        assert_eq!(bench.turn(other, &[]), GroupTurn::Wait);
+        assert_eq!(bench.assignment(owner, &[]), GroupAssignment::Hold(epoch));
+        assert_eq!(bench.assignment(other, &[]), GroupAssignment::Wait);
         bench.0.expire(owner);
-        assert_eq!(bench.turn(other, &[]), GroupTurn::Take, "alone, it is the one that should");
+        assert_eq!(bench.assignment(other, &[]), GroupAssignment::Take, "alone, it is the one that should");
     }
 
     #[test]
     fn a_group_is_given_back_unless_it_was_left_over() {
-        let bench = TurnBench::new();
+        let bench = AssignmentBench::new();
         let (owner, other) = bench.two_rulers();
         let epoch = bench.take(other);
-        assert_eq!(bench.turn(other, &[]), GroupTurn::GiveBack(epoch), "it was alone and is no more");
-        assert_eq!(bench.turn(other, &[other]), GroupTurn::GiveBack(epoch), "a ruler came since");
+        assert_eq!(
+            bench.assignment(other, &[]),
+            GroupAssignment::GiveBack(epoch),
+            "it was alone and is no more"
+        );
+        assert_eq!(bench.assignment(other, &[other]), GroupAssignment::GiveBack(epoch), "a ruler came since");
         let both = live_rulers(&bench.0.state());
-        assert_eq!(bench.turn(other, &both), GroupTurn::Hold(epoch), "the one that should have it left it");
+        assert_eq!(
+            bench.assignment(other, &both),
+            GroupAssignment::Hold(epoch),
+            "the one that should have it left it"
+        );
         bench.0.expire(owner);
-        assert_eq!(bench.turn(other, &[]), GroupTurn::Hold(epoch), "alone, it is the one that should");
+        assert_eq!(
+            bench.assignment(other, &[]),
+            GroupAssignment::Hold(epoch),
+            "alone, it is the one that should"
+        );
     }
 }

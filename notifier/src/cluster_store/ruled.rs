@@ -1,4 +1,4 @@
-//! Converts the contents of the alert book into alerts for notifiers. Pure.
+//! Converts the contents of the alert state into alerts for notifiers. Pure.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use alertmanager_state::PostedAlert;
 use alerts::{AlertingState, GroupAlertState};
 use model::TimestampMs;
 
-/// How long an alert keeps firing when no ruler holds its group. Heartbeats end sooner: the book has their lifetime.
+/// How long an alert keeps firing when no ruler holds its group. Heartbeats end sooner: the alert state has their lifetime.
 const FIRING_MS: i64 = 3_600_000;
 
 /// The alerts of the cluster's own rules.
@@ -22,10 +22,10 @@ pub(super) struct RuledAlerts {
     all: Option<Arc<[Arc<PostedAlert>]>>,
 }
 
-/// A rule group from the book, and the alerts derived from it.
+/// A rule group from the alert state, and the alerts derived from it.
 struct RuledGroup {
     state: Arc<GroupAlertState>,
-    /// With the address of its stored form in the book; `None` for a pending alert.
+    /// With the address of its stored form in the alert state; `None` for a pending alert.
     alerts: Vec<(usize, Option<Arc<PostedAlert>>)>,
 }
 
@@ -62,7 +62,7 @@ impl RuledAlerts {
     /// when few groups have changed.
     pub(super) fn take_up(
         &mut self,
-        book: &AlertingState,
+        state: &AlertingState,
         external_labels: BTreeMap<String, String>,
     ) -> Arc<[Arc<PostedAlert>]> {
         let mut known = std::mem::take(&mut self.groups);
@@ -71,12 +71,12 @@ impl RuledAlerts {
             known.clear();
         }
         let mut is_same = true;
-        for (name, book) in book.groups() {
+        for (name, state) in state.groups() {
             let group = match known.remove(name) {
-                Some(group) if Arc::ptr_eq(&group.state, book) => group,
+                Some(group) if Arc::ptr_eq(&group.state, state) => group,
                 before => {
                     is_same = false;
-                    self.group(book, before)
+                    self.group(state, before)
                 }
             };
             self.groups.insert(name.to_owned(), group);
@@ -90,18 +90,18 @@ impl RuledAlerts {
     }
 
     /// Makes the alerts of a group. One evaluation may take many commands: then only the alerts of the last one are made.
-    fn group(&self, book: &Arc<GroupAlertState>, before: Option<RuledGroup>) -> RuledGroup {
-        let before = before.filter(|before| before.state.touched_ms() == book.touched_ms());
+    fn group(&self, state: &Arc<GroupAlertState>, before: Option<RuledGroup>) -> RuledGroup {
+        let before = before.filter(|before| before.state.touched_ms() == state.touched_ms());
         let known = before.iter().flat_map(|before| &before.alerts).map(|(address, alert)| (*address, alert));
-        // The former book is still allocated, so an equal address means an equal alert.
+        // The former state is still allocated, so an equal address means an equal alert.
         let known: HashMap<usize, &Option<Arc<PostedAlert>>> = known.collect();
-        let touched_at = book.touched_ms();
+        let touched_at = state.touched_ms();
         let ends_at_ms = touched_at.max(self.since).saturating_add(FIRING_MS);
         let mut alerts = Vec::new();
-        for (id, rule) in book.rules() {
+        for (id, rule) in state.rules() {
             // The end of a heartbeat follows from its rule's last evaluation.
             let former = before.as_ref().and_then(|before| before.state.rules().get(id));
-            let is_same_slot = former.is_some_and(|former| former.evaluated_ms == rule.evaluated_ms);
+            let is_same_interval = former.is_some_and(|former| former.evaluated_ms == rule.evaluated_ms);
             for (labels, stored) in &rule.alerts {
                 let address = stored.as_ptr().addr();
                 let make = || {
@@ -113,12 +113,14 @@ impl RuledAlerts {
                         touched_at,
                     )))
                 };
-                let alert =
-                    known.get(&address).filter(|_| is_same_slot).map_or_else(make, |alert| (*alert).clone());
+                let alert = known
+                    .get(&address)
+                    .filter(|_| is_same_interval)
+                    .map_or_else(make, |alert| (*alert).clone());
                 alerts.push((address, alert));
             }
         }
-        RuledGroup { state: Arc::clone(book), alerts }
+        RuledGroup { state: Arc::clone(state), alerts }
     }
 }
 
@@ -132,7 +134,7 @@ mod tests {
 
     use super::*;
 
-    const TERMS: RuleOptions = RuleOptions {
+    const OPTIONS: RuleOptions = RuleOptions {
         for_ms: 0,
         keep_firing_for_ms: 0,
         limit: 0,
@@ -143,14 +145,14 @@ mod tests {
     const TIMES: AlertTimes =
         AlertTimes { lookback_ms: 300_000, outage_tolerance_ms: 0, grace_ms: 0, resend_delay_ms: 1000 };
 
-    /// Evaluates a rule that finds these jobs, and records the result in the book.
-    fn evaluate(book: &mut AlertingState, memory: &mut RuleMemory, jobs: &[&str], slot_ms: i64) {
-        evaluate_by(&TERMS, book, memory, jobs, slot_ms);
+    /// Evaluates a rule that finds these jobs, and records the result in the alert state.
+    fn evaluate(state: &mut AlertingState, memory: &mut RuleMemory, jobs: &[&str], slot_ms: i64) {
+        evaluate_by(&OPTIONS, state, memory, jobs, slot_ms);
     }
 
     fn evaluate_by(
-        terms: &RuleOptions,
-        book: &mut AlertingState,
+        options: &RuleOptions,
+        state: &mut AlertingState,
         memory: &mut RuleMemory,
         jobs: &[&str],
         slot_ms: i64,
@@ -160,55 +162,56 @@ mod tests {
             annotations: AlertAnnotations::default(),
             value: 0.0,
         });
-        memory.evaluate(found.collect(), TimestampMs(slot_ms), terms, &TIMES).expect("they differ");
+        memory.evaluate(found.collect(), TimestampMs(slot_ms), options, &TIMES).expect("they differ");
         let id = RuleId::new("Down", [], 0);
         let change = memory.changes(id).expect("something changed");
         memory.note_committed(&change);
         let rules = vec![RuleChange { source: "http://norn/graph".into(), ..change }];
         let right = GroupRight { group: "g".to_owned(), epoch: Epoch(1) };
-        book.apply(AlertCommand::Take { right: right.clone(), at_ms: TimestampMs(slot_ms) })
+        state
+            .apply(AlertCommand::Take { right: right.clone(), at_ms: TimestampMs(slot_ms) })
             .expect("there is room");
-        book.apply(AlertCommand::Change { right, rules }).expect("there is room");
+        state.apply(AlertCommand::Change { right, rules }).expect("there is room");
     }
 
     #[test]
     fn an_outage_of_any_length_prolongs_alerts_but_no_heartbeat() {
         let day = TimestampMs(86_400_000);
         for (lifetime_ms, ends_at) in [(None, day + FIRING_MS), (Some(4000), TimestampMs(5000))] {
-            let mut book = AlertingState::default();
+            let mut state = AlertingState::default();
             evaluate_by(
-                &RuleOptions { lifetime_ms, ..TERMS },
-                &mut book,
+                &RuleOptions { lifetime_ms, ..OPTIONS },
+                &mut state,
                 &mut RuleMemory::default(),
                 &["a"],
                 1000,
             );
             let mut ruled = RuledAlerts::new(TimestampMs(500));
-            assert!(ruled.take_up(&book, BTreeMap::new())[0].is_resolved(day));
+            assert!(ruled.take_up(&state, BTreeMap::new())[0].is_resolved(day));
             ruled.prolong(day);
-            assert_eq!(ruled.take_up(&book, BTreeMap::new())[0].ends_at, ends_at);
+            assert_eq!(ruled.take_up(&state, BTreeMap::new())[0].ends_at, ends_at);
         }
     }
 
     #[test]
     fn alerts_have_the_labels_of_the_cluster_and_last_while_somebody_evaluates_them() {
-        let mut book = AlertingState::default();
+        let mut state = AlertingState::default();
         let mut memory = RuleMemory::default();
         let mut ruled = RuledAlerts::new(TimestampMs(500));
         let external =
             BTreeMap::from([("job", "none"), ("zone", "z")].map(|(n, v)| (n.to_owned(), v.to_owned())));
-        evaluate(&mut book, &mut memory, &["a", "b"], 1000);
-        let first = ruled.take_up(&book, external.clone());
+        evaluate(&mut state, &mut memory, &["a", "b"], 1000);
+        let first = ruled.take_up(&state, external.clone());
         let seen: Vec<_> = first.iter().map(|alert| (alert.labels.to_string(), alert.ends_at.0)).collect();
         let labels = |job| format!("{{alertname=\"Down\", job=\"{job}\", zone=\"z\"}}");
         assert_eq!(seen, [(labels("a"), 1000 + FIRING_MS), (labels("b"), 1000 + FIRING_MS)]);
         assert_eq!((first[0].starts_at.0, first[0].generator_url.as_str()), (1000, "http://norn/graph"));
-        assert!(Arc::ptr_eq(&first, &ruled.take_up(&book, external.clone())), "nothing is made twice");
-        evaluate(&mut book, &mut memory, &["a"], 2000);
-        let second = ruled.take_up(&book, external.clone());
+        assert!(Arc::ptr_eq(&first, &ruled.take_up(&state, external.clone())), "nothing is made twice");
+        evaluate(&mut state, &mut memory, &["a"], 2000);
+        let second = ruled.take_up(&state, external.clone());
         assert_eq!([second[0].ends_at.0, second[1].ends_at.0], [2000 + FIRING_MS, 2000]);
         let mut late = RuledAlerts::new(TimestampMs(i64::from(u32::MAX)));
-        let after_outage = late.take_up(&book, external);
+        let after_outage = late.take_up(&state, external);
         assert!(!after_outage[0].is_resolved(late.since), "whoever has just begun ends nothing");
     }
 }

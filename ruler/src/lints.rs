@@ -6,14 +6,14 @@ use templates::{ValueUse, value_use};
 
 /// Returns a warning, with its location, for each doubtful construct in a file's alerting rules. `interval_ms` is the default
 /// evaluation interval; `None` if unknown.
-pub fn doubts(file: &RuleFile, interval_ms: Option<u64>) -> Vec<String> {
+pub fn lints(file: &RuleFile, interval_ms: Option<u64>) -> Vec<String> {
     let mut found = Vec::new();
     for group in &file.groups {
         for rule in &group.rules {
             let config::rules::RuleConfig::Alerting(rule) = rule else { continue };
-            let place = format!("{}: group {:?}, rule {:?}", rule.position, group.name, rule.alert);
-            let doubts = for_rule(rule, group, group.interval_ms.or(interval_ms));
-            found.extend(doubts.into_iter().map(|doubt| format!("{place}: {doubt}")));
+            let location = format!("{}: group {:?}, rule {:?}", rule.position, group.name, rule.alert);
+            let lints = for_rule(rule, group, group.interval_ms.or(interval_ms));
+            found.extend(lints.into_iter().map(|lint| format!("{location}: {lint}")));
         }
     }
     found
@@ -59,7 +59,7 @@ mod tests {
     fn check(rule: &str, interval_ms: Option<u64>, expected: &[&str]) {
         let text = format!("groups:\n- name: g\n  rules:\n  - alert: A\n    expr: up\n    {rule}\n");
         let file = config::rules::parse(&text).expect("a rule file");
-        let found = doubts(&file, interval_ms);
+        let found = lints(&file, interval_ms);
         assert_eq!(found.len(), expected.len(), "{found:?}");
         for (found, expected) in found.iter().zip(expected) {
             assert!(found.starts_with("line 5, column 11: group \"g\", rule \"A\": "), "{found}");

@@ -11,22 +11,22 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
-use super::ClusterBook;
+use super::ClusterStore;
 
 /// The pause before the lease is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// How long to wait without a change before checking again whether the lease is free.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a newly founded cluster may take to reach its level.
-const FOUNDING_PATIENCE: Duration = Duration::from_secs(30);
+/// How long a newly bootstrapped cluster may take to reach its level.
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
 
-impl ClusterBook {
+impl ClusterStore {
     /// Takes the right whenever it is free, and notes when it is lost. Runs until it is dropped.
     pub(super) async fn keep_right(&self) {
         self.session.wait_joined().await;
         let mut states = self.session.watch();
         let is_ready = |state: &Arc<ControlState>| state.level >= ClusterLevel::ALERT_STATE;
-        if timeout(FOUNDING_PATIENCE, states.wait_for(is_ready)).await.is_err() {
+        if timeout(BOOTSTRAP_TIMEOUT, states.wait_for(is_ready)).await.is_err() {
             let needed = ClusterLevel::ALERT_STATE;
             warn!(%needed, "notifications paused until the cluster level is high enough: see norn admin level");
         }
@@ -67,7 +67,8 @@ impl ClusterBook {
             }
         };
         // This command follows everything that other processes committed while they had the right.
-        let (_, is_shown) = self.change(&AlertmanagerCommand::Prune { at: TimestampMs::now() }).await.ok()?;
-        is_shown.then_some(lease)
+        let (_, is_displayed) =
+            self.change(&AlertmanagerCommand::Prune { at: TimestampMs::now() }).await.ok()?;
+        is_displayed.then_some(lease)
     }
 }

@@ -1,4 +1,4 @@
-//! Old and new slots under all planners: what can be made again is replaced, and what cannot is kept.
+//! Old and new intervals under all planners: what can be made again is replaced, and what cannot is kept.
 
 use cluster::{ClusterLevel, ControlCommand, DeleteId, DeleteOrder, HistoryChange, ShardDelete};
 use model::{BlockRange, ShardId, TimeRange};
@@ -14,9 +14,9 @@ impl HistoryBench {
         blocks.filter(|meta| meta.resolution_ms == resolution_ms).cloned().collect()
     }
 
-    fn only_slots(&self) -> BlockMeta {
-        let [slots] = self.blocks(FIVE_MINUTES_MS).try_into().expect("one block of slots");
-        slots
+    fn only_intervals(&self) -> BlockMeta {
+        let [intervals] = self.blocks(FIVE_MINUTES_MS).try_into().expect("one block of slots");
+        intervals
     }
 
     fn delete(&mut self, range: TimeRange) -> DeleteOrder {
@@ -39,11 +39,11 @@ impl HistoryBench {
 }
 
 #[test]
-fn slots_of_an_earlier_release_are_replaced_before_their_raw_samples_go() {
+fn intervals_of_an_earlier_release_are_replaced_before_their_raw_samples_go() {
     let mut bench = HistoryBench::at_level(ClusterLevel(4));
     bench.import("eu", 0, HOUR_MS);
     bench.import("eu", DAY_MS, DAY_MS + HOUR_MS);
-    // Raw blocks are merged up to a day, and slots up to a fortnight.
+    // Raw blocks are merged up to a day, and intervals up to a fortnight.
     let before = RetentionRules { raw_ms: Some(120 * DAY_MS), ..FOR_EVER };
     bench.import("eu", 20 * DAY_MS, 20 * DAY_MS + HOUR_MS);
     bench.settle(before);
@@ -66,7 +66,7 @@ fn slots_of_an_earlier_release_are_replaced_before_their_raw_samples_go() {
 }
 
 #[test]
-fn slots_that_are_the_only_copy_outlast_new_raw_samples_of_their_time() {
+fn intervals_that_are_the_only_copy_outlast_new_raw_samples_of_their_time() {
     for level in [ClusterLevel(4), ClusterLevel::NEWEST] {
         let mut bench = HistoryBench::at_level(level);
         bench.import("eu", 0, HOUR_MS);
@@ -85,12 +85,12 @@ fn slots_that_are_the_only_copy_outlast_new_raw_samples_of_their_time() {
             bench.state.level = ClusterLevel::NEWEST;
             bench.settle(FOR_EVER);
             assert_eq!(
-                [FIVE_MINUTES_MS, HOUR_MS].map(|slot_ms| bench.missing(slot_ms)),
+                [FIVE_MINUTES_MS, HOUR_MS].map(|interval_ms| bench.missing(interval_ms)),
                 [0, 0],
                 "{source} at {level}"
             );
             assert_eq!(
-                bench.state.catalogue.only_copy(&bench.only_slots()),
+                bench.state.catalogue.only_copy(&bench.only_intervals()),
                 Some(BlockRange::from_ms(0, HOUR_MS))
             );
         }
@@ -98,19 +98,19 @@ fn slots_that_are_the_only_copy_outlast_new_raw_samples_of_their_time() {
 }
 
 #[test]
-fn a_rewrite_for_a_retention_rule_leaves_slots_replaceable() {
+fn a_rewrite_for_a_retention_rule_leaves_intervals_replaceable() {
     let mut bench = HistoryBench::new();
     bench.import("paid", 0, HOUR_MS);
     bench.import("debug", 0, HOUR_MS);
     bench.set_rules(&[("debug", 30)]);
     bench.settle(FOR_EVER);
-    assert_eq!(bench.state.catalogue.only_copy(&bench.only_slots()), None);
+    assert_eq!(bench.state.catalogue.only_copy(&bench.only_intervals()), None);
     bench.import("late", 0, HOUR_MS);
     assert_eq!(bench.blocks(FIVE_MINUTES_MS), [], "they lack the new samples");
 }
 
 #[test]
-fn a_slot_that_a_delete_cuts_is_made_again_or_reported() {
+fn an_interval_that_a_delete_cuts_is_made_again_or_reported() {
     let minutes = |start: i64, end: i64| TimeRange::from_ms(start * 60_000, end * 60_000 - 1);
     for (range, is_raw_forgotten, removed, kept) in [
         (minutes(6, 7), false, Some(minutes(5, 10)), &[][..]),
@@ -126,12 +126,12 @@ fn a_slot_that_a_delete_cuts_is_made_again_or_reported() {
             let change = HistoryChange::ForgetBlocks { ids: vec![bench.blocks(0)[0].id], at_ms: NOW_MS };
             bench.apply(ControlCommand::ChangeHistory { change });
         }
-        let old = bench.only_slots();
+        let old = bench.only_intervals();
         let order = bench.delete(range);
         let catalogue = &bench.state.catalogue;
         assert_eq!(Some(catalogue.deleted_range(&old, &order)).filter(|range| !range.is_empty()), removed);
         assert_eq!(catalogue.intervals_kept_by(&order).as_slice(), kept);
         bench.settle(FOR_EVER);
-        assert_eq!(bench.only_slots() == old, is_raw_forgotten, "{range:?}");
+        assert_eq!(bench.only_intervals() == old, is_raw_forgotten, "{range:?}");
     }
 }

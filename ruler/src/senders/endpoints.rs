@@ -37,31 +37,31 @@ pub(super) struct AlertmanagerEndpoints {
 
 impl AlertmanagerEndpoints {
     pub(super) fn new(alerting: &AlertingConfig, found: impl Fn(&DiscoveryConfig) -> FoundTargets) -> Self {
-        let mut places = Self::default();
+        let mut endpoints = Self::default();
         let mut urls = HashSet::new();
         for (entry, config) in alerting.alertmanagers.iter().enumerate() {
             let mut groups: Vec<Arc<TargetGroup>> =
                 config.static_configs.iter().map(|group| Arc::new(TargetGroup::from(group))).collect();
             for found in config.discoveries.iter().map(&found) {
                 match found {
-                    FoundTargets::Waiting => places.is_waiting = true,
+                    FoundTargets::Waiting => endpoints.is_waiting = true,
                     FoundTargets::Groups(found) => groups.extend(found.iter().cloned()),
                 }
             }
             for group in &groups {
                 for target in &group.targets {
-                    match place(config, target, &group.labels) {
+                    match endpoint(config, target, &group.labels) {
                         Ok(url) if urls.insert(url.clone()) => {
-                            places.active.push(AlertmanagerEndpoint { url, entry })
+                            endpoints.active.push(AlertmanagerEndpoint { url, entry })
                         }
                         Ok(_) => {}
-                        Err(EndpointError::Dropped(url)) => places.dropped.push(url),
-                        Err(EndpointError::Faulty(fault)) => places.errors.push(fault),
+                        Err(EndpointError::Dropped(url)) => endpoints.dropped.push(url),
+                        Err(EndpointError::Faulty(error)) => endpoints.errors.push(error),
                     }
                 }
             }
         }
-        places
+        endpoints
     }
 }
 
@@ -72,7 +72,7 @@ enum EndpointError {
     Faulty(String),
 }
 
-fn place(
+fn endpoint(
     config: &AlertmanagersConfig,
     target: &LabelSet,
     of_group: &LabelSet,
@@ -139,16 +139,17 @@ alerting:
     relabel_configs: [{target_label: __scheme__, replacement: ftp}]
 "#,
         );
-        let places = AlertmanagerEndpoints::new(&alerting, |_| FoundTargets::Waiting);
-        let active: Vec<_> = places.active.iter().map(|place| (place.url.to_string(), place.entry)).collect();
+        let endpoints = AlertmanagerEndpoints::new(&alerting, |_| FoundTargets::Waiting);
+        let active: Vec<_> =
+            endpoints.active.iter().map(|endpoint| (endpoint.url.to_string(), endpoint.entry)).collect();
         let expected = [
             ("http://a:9093/api/v2/alerts", 0),
             ("https://z.b:1/am/api/v2/alerts", 1),
             ("http://c:1/other", 2),
         ];
         assert_eq!(active, expected.map(|(url, entry)| (url.to_owned(), entry)));
-        assert_eq!(places.dropped, ["http://drop:1/api/v2/alerts"]);
-        assert_eq!(places.errors, ["\"ftp\" is not a valid scheme for an Alertmanager"]);
-        assert!(places.is_waiting, "one entry does not know yet");
+        assert_eq!(endpoints.dropped, ["http://drop:1/api/v2/alerts"]);
+        assert_eq!(endpoints.errors, ["\"ftp\" is not a valid scheme for an Alertmanager"]);
+        assert!(endpoints.is_waiting, "one entry does not know yet");
     }
 }

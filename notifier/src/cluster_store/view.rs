@@ -1,4 +1,4 @@
-//! Keeps the view of the book current: the alerts of rules, Norn's alarms, and the notifiers' own state.
+//! Keeps the view of the store current: the alerts of rules, Norn's alarms, and the notifiers' own state.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,26 +12,26 @@ use session::{ClusterAlarms, KnownAlerts};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::ClusterBook;
+use super::ClusterStore;
 use super::ruled::RuledAlerts;
-use crate::book::{BookView, NotifierBook as _};
+use crate::store::{NotifierStore as _, StateView};
 
-/// How often alarms and the membership are checked while the book does not change.
+/// How often alarms and the membership are checked while the store does not change.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long all rulers may be gone before an alarm is raised.
-const RULERS_PATIENCE: Duration = Duration::from_secs(90);
+const RULERS_ALARM_DELAY: Duration = Duration::from_secs(90);
 /// How often the alerts of rules are prolonged during an outage.
 const PROLONG_EACH_MS: i64 = 60_000;
 
-impl ClusterBook {
-    /// Publishes the known state to the followers of this book.
+impl ClusterStore {
+    /// Publishes the known state to the followers of this store.
     pub(super) async fn show(&self, mut known: watch::Receiver<KnownAlerts>, gate: &ReadyGate) {
         // The cluster's external labels are part of its alerts' identity.
         self.session.wait_joined().await;
         if known.changed().await.is_err() {
             return;
         }
-        let mut rulers = self.session.alarm_check(Alarm::RulesNotEvaluated, RULERS_PATIENCE);
+        let mut rulers = self.session.alarm_check(Alarm::RulesNotEvaluated, RULERS_ALARM_DELAY);
         let mut alarms = ClusterAlarms::default();
         let mut connected_at = TimestampMs::now();
         let mut alerts = RuledAlerts::new(connected_at);
@@ -61,7 +61,7 @@ impl ClusterBook {
             if is_changed {
                 let work = service::blocking(move || {
                     let ruled = alerts.take_up(&states.rules, labels);
-                    (alerts, BookView { state: states.alertmanager, ruled, is_known: true })
+                    (alerts, StateView { state: states.alertmanager, ruled, is_known: true })
                 });
                 let Ok((taken_up, view)) = work.await else { return };
                 alerts = taken_up;

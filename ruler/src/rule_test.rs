@@ -23,9 +23,9 @@ use crate::query::{QuerySample, RuleQueries};
 use crate::record::name_results;
 use crate::{AlertSettings, RulerConfig, RulerError};
 
-/// Settings for all rules of a [`RuleRehearsal`].
+/// Settings for all rules of a [`RuleTester`].
 #[derive(Clone, Debug, Default)]
-pub struct RehearsalTerms {
+pub struct RuleTestOptions {
     /// How far apart the slots are.
     pub interval_ms: i64,
     /// `$externalLabels` of templates.
@@ -47,10 +47,10 @@ pub struct RuleFailure {
 }
 
 /// Evaluates rules over samples in memory.
-pub struct RuleRehearsal {
+pub struct RuleTester {
     engine: Engine,
     memory: MemoryStorage,
-    options: RehearsalTerms,
+    options: RuleTestOptions,
     groups: Vec<(LoadedGroup, Vec<RuleProgress>)>,
     /// The last slot; later samples are not visible.
     slot_ms: TimestampMs,
@@ -98,7 +98,7 @@ impl RuleQueries for MemoryQueries<'_> {
     }
 }
 
-impl RuleRehearsal {
+impl RuleTester {
     /// Prepares the rules of files, each with its name. Groups are evaluated in the order of `order`, which names some of them; the
     /// others come together with its first one.
     pub fn new(
@@ -106,7 +106,7 @@ impl RuleRehearsal {
         memory: MemoryStorage,
         files: &[(String, RuleFile)],
         order: &[String],
-        terms: RehearsalTerms,
+        options: RuleTestOptions,
     ) -> Self {
         let config = RulerConfig::default();
         let named = files.iter().map(|(name, file)| NamedFile {
@@ -123,19 +123,20 @@ impl RuleRehearsal {
         }
         let rank = |group: &LoadedGroup| order.iter().position(|name| *name == group.name).unwrap_or(0);
         groups.sort_by_key(|(group, _)| rank(group));
-        Self { engine, memory, options: terms, groups, slot_ms: TimestampMs::MIN }
+        Self { engine, memory, options, groups, slot_ms: TimestampMs::MIN }
     }
 
     /// Evaluates all rules at a slot; returns those that failed.
     pub async fn evaluate(&mut self, slot_ms: TimestampMs) -> Vec<RuleFailure> {
         self.slot_ms = slot_ms;
-        let Self { engine, memory, options: terms, groups, .. } = self;
+        let Self { engine, memory, options, groups, .. } = self;
         let mut failures = Vec::new();
         for (group, rules) in groups {
             let time_ms = slot_ms - group.query_offset_ms;
             for (rule, progress) in group.rules.iter().zip(rules) {
                 let queries = MemoryQueries { engine, data: memory.snapshot_until(slot_ms) };
-                let series = progress.evaluate(rule, (slot_ms, time_ms), group.limit, terms, &queries).await;
+                let series =
+                    progress.evaluate(rule, (slot_ms, time_ms), group.limit, options, &queries).await;
                 drop(queries);
                 let stored = series.map_err(|error| chain(&error));
                 let stored = stored.and_then(|series| progress.store(memory, series, time_ms));
@@ -174,7 +175,7 @@ impl RuleProgress {
         rule: &RuleConfig,
         (slot_ms, time_ms): (TimestampMs, TimestampMs),
         limit: u64,
-        terms: &RehearsalTerms,
+        options: &RuleTestOptions,
         queries: &MemoryQueries<'_>,
     ) -> Result<Vec<(LabelSet, SampleValue)>, RulerError> {
         let rule = match rule {
@@ -187,21 +188,21 @@ impl RuleProgress {
         let result = queries.ask(&rule.expr, time_ms).await?;
         let expander = TemplateExpander {
             rule: rule.clone(),
-            external_labels: ExternalLabels::new(&terms.external_labels),
-            external_url: terms.external_url.clone(),
+            external_labels: ExternalLabels::new(&options.external_labels),
+            external_url: options.external_url.clone(),
             slot_ms,
             metrics: TemplateMetrics::default(),
         };
         let found = expander.expand(result, queries).await?;
         let ms = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
-        let rule_terms = RuleOptions {
+        let rule_options = RuleOptions {
             for_ms: ms(rule.for_ms),
             keep_firing_for_ms: ms(rule.keep_firing_for_ms),
             limit,
-            interval_ms: terms.interval_ms,
+            interval_ms: options.interval_ms,
             ..RuleOptions::default()
         };
-        self.alerts.evaluate(found, slot_ms, &rule_terms, &AlertSettings::default().times)?;
+        self.alerts.evaluate(found, slot_ms, &rule_options, &AlertSettings::default().times)?;
         let series = self.alerts.series().into_iter();
         Ok(series.map(|(labels, value)| (labels, SampleValue::Float(value))).collect())
     }

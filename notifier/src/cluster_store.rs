@@ -1,6 +1,6 @@
-//! The book of a cluster: its control group stores the state of all notifiers, and gives one of them the right to notify.
+//! The store of a cluster: its control group stores the state of all notifiers, and gives one of them the right to notify.
 //!
-//! 1. The session keeps a copy of the alert book and of the notifiers' state; [`ruled`] derives alerts from the alert book.
+//! 1. The session keeps a copy of the alert state and of the notifiers' state; [`ruled`] derives alerts from the alert state.
 //! 2. [`right`] takes the lease whenever it is free.
 //! 3. [`view`] joins the alerts of rules with Norn's alarms, and notices an outage of the control group.
 //!
@@ -25,15 +25,15 @@ use service::ServiceContext;
 use session::{ClusterSession, HeldLease};
 use tokio::sync::watch;
 
-use crate::book::{BookError, BookView, NotifierBook};
+use crate::store::{CommitError, NotifierStore, StateView};
 
 /// How long to wait for the local copy to show a commit: far longer than that takes, unless the copy is being rebuilt.
-const SHOWN_TIMEOUT: Duration = Duration::from_secs(5);
+const VISIBLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Notification state that the control group stores.
-pub struct ClusterBook {
+pub struct ClusterStore {
     session: Arc<ClusterSession>,
-    view: watch::Sender<BookView>,
+    view: watch::Sender<StateView>,
     /// The index in the control group's log that the view has reached.
     visible: watch::Sender<u64>,
     /// The lease, while this process believes that it has it.
@@ -44,8 +44,8 @@ pub struct ClusterBook {
     external_url: String,
 }
 
-impl ClusterBook {
-    /// Makes the book of the cluster that a session belongs to. `configured_labels` stand in for the cluster's external labels
+impl ClusterStore {
+    /// Makes the store of the cluster that a session belongs to. `configured_labels` stand in for the cluster's external labels
     /// until it is reached. Alarms link to runbooks below `external_url`.
     pub fn new(
         session: Arc<ClusterSession>,
@@ -64,16 +64,16 @@ impl ClusterBook {
     }
 
     /// Spawns the worker that follows the cluster and takes the right to notify when it is free. The process is not ready before it
-    /// has seen the book.
+    /// has seen the store.
     pub fn start(self: &Arc<Self>, context: &ServiceContext) {
-        let book = Arc::clone(self);
+        let store = Arc::clone(self);
         let gate = context.gate("alerts");
         let shutdown = context.shutdown();
         context.spawn("alertmanager's book", async move {
             let known = watch::Sender::default();
             let work = async {
-                let shown = book.show(known.subscribe(), &gate);
-                tokio::join!(book.session.follow_alerts(&known), shown, book.keep_right())
+                let visible = store.show(known.subscribe(), &gate);
+                tokio::join!(store.session.follow_alerts(&known), visible, store.keep_right())
             };
             shutdown.run_until_cancelled(work).await;
             Ok::<(), Infallible>(())
@@ -81,23 +81,24 @@ impl ClusterBook {
     }
 
     /// Commits a command. Also returns whether the view shows it already.
-    async fn change(&self, command: &AlertmanagerCommand) -> Result<(CommandResult, bool), BookError> {
+    async fn change(&self, command: &AlertmanagerCommand) -> Result<(CommandResult, bool), CommitError> {
         let changed = self.session.change_notifications(command).await;
-        let (index, applied) = changed.map_err(|error| BookError::Unavailable(service::chain(&error)))?;
+        let (index, applied) = changed.map_err(|error| CommitError::Unavailable(service::chain(&error)))?;
         let applied = applied?;
-        let mut shown = self.visible.subscribe();
-        let is_shown = tokio::time::timeout(SHOWN_TIMEOUT, shown.wait_for(|shown| *shown >= index)).await;
-        Ok((applied, is_shown.is_ok_and(|shown| shown.is_ok())))
+        let mut visible = self.visible.subscribe();
+        let is_displayed =
+            tokio::time::timeout(VISIBLE_TIMEOUT, visible.wait_for(|visible| *visible >= index)).await;
+        Ok((applied, is_displayed.is_ok_and(|visible| visible.is_ok())))
     }
 }
 
 #[async_trait]
-impl NotifierBook for ClusterBook {
-    async fn commit(&self, command: AlertmanagerCommand) -> Result<CommandResult, BookError> {
+impl NotifierStore for ClusterStore {
+    async fn commit(&self, command: AlertmanagerCommand) -> Result<CommandResult, CommitError> {
         self.change(&command).await.map(|(applied, _)| applied)
     }
 
-    fn follow(&self) -> watch::Receiver<BookView> {
+    fn follow(&self) -> watch::Receiver<StateView> {
         self.view.subscribe()
     }
 

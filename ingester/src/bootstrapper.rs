@@ -1,4 +1,4 @@
-//! Founds the cluster if this node leads a control group without one, and the bucket allows it.
+//! Bootstraps the cluster if this node leads a control group without one, and the bucket allows it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,24 +26,24 @@ const ROUND: Duration = Duration::from_millis(50);
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
 
 /// Runs on every ingester, but acts only while it is the leader.
-pub(crate) struct ClusterFounder {
+pub(crate) struct ClusterBootstrapper {
     pub(crate) plane: ControlPlane,
     pub(crate) bucket: ClusterBucket,
     pub(crate) settings: ClusterSettings,
     pub(crate) first_ingesters: Vec<FirstIngester>,
-    /// Says why the cluster is not founded.
+    /// Says why the cluster is not bootstrapped.
     pub(crate) gate: ReadyGate,
 }
 
-impl ClusterFounder {
+impl ClusterBootstrapper {
     /// Runs until shutdown.
     pub(crate) async fn run(self, shutdown: CancellationToken) -> Result<(), IngesterError> {
-        shutdown.run_until_cancelled(Box::pin(self.until_founded())).await;
+        shutdown.run_until_cancelled(Box::pin(self.until_bootstrapped())).await;
         shutdown.cancelled().await;
         Ok(())
     }
 
-    async fn until_founded(&self) {
+    async fn until_bootstrapped(&self) {
         let ControlPlane { group, feed, .. } = &self.plane;
         let mut leadership = group.leadership();
         let mut logged = String::new();
@@ -67,7 +67,7 @@ impl ClusterFounder {
         self.gate.open();
     }
 
-    /// Founds the cluster: from scratch, or on the blocks of a lost cluster if an operator approved that.
+    /// Bootstraps the cluster: from scratch, or on the blocks of a lost cluster if an operator approved that.
     async fn found(&self) -> Result<(), IngesterError> {
         let ingesters = self.first_ingesters.clone();
         let objects = &*self.bucket.objects;

@@ -8,20 +8,20 @@ use async_trait::async_trait;
 use model::{ErrorKind, TimestampMs};
 use tokio::sync::watch;
 
-/// The contents of the book at one moment.
+/// The contents of the store at one moment.
 #[derive(Clone, Debug, Default)]
-pub struct BookView {
+pub struct StateView {
     /// Posted alerts, silences, and the log of notifications.
     pub state: Arc<AlertmanagerState>,
     /// Alerts of the cluster's own rules, and its alarms: firing ones, and resolved ones until all receivers are notified.
     pub ruled: Arc<[Arc<PostedAlert>]>,
-    /// Whether the book has been loaded: until then, the other fields mean nothing.
+    /// Whether the store has been loaded: until then, the other fields mean nothing.
     pub is_known: bool,
 }
 
 /// Why a command was not committed.
 #[derive(Clone, Debug, thiserror::Error)]
-pub enum BookError {
+pub enum CommitError {
     /// The state refused the command.
     #[error(transparent)]
     Refused(#[from] StateError),
@@ -30,7 +30,7 @@ pub enum BookError {
     Unavailable(String),
 }
 
-impl BookError {
+impl CommitError {
     /// Returns what a caller can do about it.
     pub fn kind(&self) -> ErrorKind {
         match self {
@@ -44,20 +44,20 @@ impl BookError {
 
 /// The replicated state, as the role sees it.
 #[async_trait]
-pub trait NotifierBook: Send + Sync + 'static {
-    /// Commits a command. When it returns, [`NotifierBook::follow`] shows its effect.
+pub trait NotifierStore: Send + Sync + 'static {
+    /// Commits a command. When it returns, [`NotifierStore::follow`] shows its effect.
     ///
     /// # Errors
-    /// [`BookError`]; after [`BookError::Unavailable`] the same command may be sent again.
-    async fn commit(&self, command: AlertmanagerCommand) -> Result<CommandResult, BookError>;
+    /// [`CommitError`]; after [`CommitError::Unavailable`] the same command may be sent again.
+    async fn commit(&self, command: AlertmanagerCommand) -> Result<CommandResult, CommitError>;
 
-    /// Returns a receiver of the book's contents.
-    fn follow(&self) -> watch::Receiver<BookView>;
+    /// Returns a receiver of the store's contents.
+    fn follow(&self) -> watch::Receiver<StateView>;
 
-    /// Returns since when the book cannot be written, as far as this process knows.
+    /// Returns since when the store cannot be written, as far as this process knows.
     fn unavailable_since(&self) -> Option<TimestampMs>;
 
-    /// Returns the labels that all alerts of the book's cluster have.
+    /// Returns the labels that all alerts of the store's cluster have.
     fn external_labels(&self) -> BTreeMap<String, String> {
         BTreeMap::new()
     }
@@ -66,27 +66,27 @@ pub trait NotifierBook: Send + Sync + 'static {
     async fn may_notify(&self) -> bool;
 }
 
-/// A book of one process that forgets everything when it ends. It always may notify.
+/// A store of one process that forgets everything when it ends. It always may notify.
 #[derive(Debug)]
-pub struct MemoryBook {
-    view: watch::Sender<BookView>,
+pub struct MemoryStore {
+    view: watch::Sender<StateView>,
 }
 
-impl Default for MemoryBook {
+impl Default for MemoryStore {
     fn default() -> Self {
-        Self { view: watch::Sender::new(BookView { is_known: true, ..BookView::default() }) }
+        Self { view: watch::Sender::new(StateView { is_known: true, ..StateView::default() }) }
     }
 }
 
 #[async_trait]
-impl NotifierBook for MemoryBook {
-    async fn commit(&self, command: AlertmanagerCommand) -> Result<CommandResult, BookError> {
+impl NotifierStore for MemoryStore {
+    async fn commit(&self, command: AlertmanagerCommand) -> Result<CommandResult, CommitError> {
         let mut applied = Ok(CommandResult::Done);
         self.view.send_modify(|view| applied = Arc::make_mut(&mut view.state).apply(command));
         Ok(applied?)
     }
 
-    fn follow(&self) -> watch::Receiver<BookView> {
+    fn follow(&self) -> watch::Receiver<StateView> {
         self.view.subscribe()
     }
 
