@@ -1,4 +1,4 @@
-//! The command line: Prometheus's flags where Prometheus has one, and faults in one line.
+//! The command line: Prometheus's flags where Prometheus has one, and errors in one line.
 //!
 //! The crates `server` and `tools` define their commands; this module joins them, and formats usage errors.
 
@@ -15,7 +15,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 use server::cli::{IgnoredFlags, ServerCommand, is_foreign_flag};
-use server::fault::FatalError;
+use server::fatal::FatalError;
 use tools::ToolCommand;
 
 /// What `norn --help` says beyond the commands.
@@ -51,19 +51,19 @@ pub(crate) enum CliCommand {
     Tool(Box<ToolCommand>),
 }
 
-/// Why there is no command to run: a fault, or help that was asked for.
+/// Why there is no command to run: an error, or help that was asked for.
 pub(crate) enum NoCommand {
     /// One line for standard error.
-    Fault(FatalError),
+    Fatal(FatalError),
     /// Text for standard output.
     Text(clap::Error),
 }
 
 impl NoCommand {
-    /// Prints the fault or the help, and returns the exit code.
+    /// Prints the error or the help, and returns the exit code.
     pub(crate) fn print(&self) -> ExitCode {
         match self {
-            Self::Fault(fault) => fault.print(),
+            Self::Fatal(error) => error.print(),
             Self::Text(text) => {
                 // If standard output is closed, the error cannot be reported either.
                 let _ = text.print();
@@ -76,7 +76,7 @@ impl NoCommand {
 /// A command with the flags as Prometheus shows them: names with values, defaults included.
 pub(crate) struct CommandLine {
     pub(crate) command: CliCommand,
-    pub(crate) shown: BTreeMap<String, String>,
+    pub(crate) flag_values: BTreeMap<String, String>,
     pub(crate) ignored: IgnoredFlags,
 }
 
@@ -97,7 +97,7 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Com
     let command = arguments.get(1).and_then(|command| command.to_str()).unwrap_or_default();
     if is_server_flag(command) {
         let advice = format!("missing command: to run like Prometheus, write norn standalone {command}");
-        return Err(NoCommand::Fault(FatalError::usage(advice)));
+        return Err(NoCommand::Fatal(FatalError::usage(advice)));
     }
     let (arguments, of_prometheus) = if ServerCommand::has_subcommand(command) {
         prometheus::take(arguments)?
@@ -110,7 +110,7 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Com
     let root = RootCommand::command();
     let definition = root.find_subcommand(name).expect("the parser knew it");
     let ignored = IgnoredFlags { of_prometheus, of_other_roles: foreign_flags(definition, given) };
-    Ok(CommandLine { command, shown: shown(definition, given), ignored })
+    Ok(CommandLine { command, flag_values: flag_values(definition, given), ignored })
 }
 
 /// Returns whether an argument looks like a flag of Prometheus, which needs no command before it.
@@ -128,15 +128,15 @@ fn foreign_flags(command: &Command, given: &ArgMatches) -> Vec<String> {
 }
 
 /// Returns a command's flags with their values, also under their former names.
-fn shown(command: &Command, given: &ArgMatches) -> BTreeMap<String, String> {
-    let mut shown = BTreeMap::new();
+fn flag_values(command: &Command, given: &ArgMatches) -> BTreeMap<String, String> {
+    let mut flag_values = BTreeMap::new();
     for flag in command.get_arguments().filter(|flag| !flag.is_hide_set()) {
         let values = given.get_raw(flag.get_id().as_str()).into_iter().flatten();
         let value = values.map(|value| value.to_string_lossy()).collect::<Vec<_>>().join(",");
         let names = flag.get_long().into_iter().chain(flag.get_all_aliases().into_iter().flatten());
-        shown.extend(names.map(|name| (name.to_owned(), value.clone())));
+        flag_values.extend(names.map(|name| (name.to_owned(), value.clone())));
     }
-    shown
+    flag_values
 }
 
 fn explain(error: clap::Error) -> NoCommand {
@@ -144,7 +144,7 @@ fn explain(error: clap::Error) -> NoCommand {
     if matches!(error.kind(), DisplayHelp | DisplayVersion | DisplayHelpOnMissingArgumentOrSubcommand) {
         return NoCommand::Text(error);
     }
-    NoCommand::Fault(FatalError::usage(line(&error)))
+    NoCommand::Fatal(FatalError::usage(line(&error)))
 }
 
 /// Says in one line what is wrong with a command line and what to do.
@@ -214,7 +214,7 @@ mod tests {
 
     fn error(text: &str) -> String {
         match parse_text(text) {
-            Err(NoCommand::Fault(fault)) => fault.to_string(),
+            Err(NoCommand::Fatal(error)) => error.to_string(),
             _ => panic!("{text} has no fault"),
         }
     }
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_are_one_line_that_says_what_to_do() {
+    fn errors_are_one_line_that_says_what_to_do() {
         for (arguments, expected) in [
             (
                 "norn standalone --web.listen-adress=:1",
@@ -269,7 +269,7 @@ mod tests {
             ("storage.tsdb.retention.time", "30d"),
             ("enable-feature", "a,b,c"),
         ] {
-            assert_eq!(line.shown[flag], value);
+            assert_eq!(line.flag_values[flag], value);
         }
     }
 
@@ -286,7 +286,7 @@ mod tests {
             let Ok(line) = parse_text(&text) else { panic!("{text} is refused") };
             assert_eq!(line.ignored.of_other_roles, ignored, "{role}");
             assert_eq!(
-                ["timeout", "patience"].map(|name| &line.shown[&format!("query.cluster-{name}")]),
+                ["timeout", "patience"].map(|name| &line.flag_values[&format!("query.cluster-{name}")]),
                 ["1s"; 2]
             );
             let Err(NoCommand::Text(help)) = parse_text(&format!("norn {role} --help")) else {

@@ -24,8 +24,8 @@ fn main() -> ExitCode {
         Err(exit) => return exit.print(),
     };
     let done = match line.command {
-        CliCommand::Server(command) => server::run(&command, line.shown, &line.ignored),
+        CliCommand::Server(command) => server::run(&command, line.flag_values, &line.ignored),
         CliCommand::Tool(command) => tools::run(&command),
     };
-    done.map_or_else(|fault| fault.print(), |()| ExitCode::SUCCESS)
+    done.map_or_else(|error| error.print(), |()| ExitCode::SUCCESS)
 }

@@ -40,7 +40,7 @@ const RANGE_MS: i64 = 15_000;
 
 /// The answer to a query of a range vector.
 #[derive(Deserialize)]
-struct QueryAnswer {
+struct QueryResponse {
     data: QueryData,
     #[serde(default)]
     warnings: Vec<String>,
@@ -149,7 +149,8 @@ impl QuerierUsers {
             let uri = format!("/api/v1/query?query={METRIC}%5B{RANGE_MS}ms%5D&time={time}");
             let request = Request::get(uri).body(Body::empty()).expect("a valid request");
             let Some(body) = self.call(request).await else { continue };
-            let answer: QueryAnswer = serde_json::from_slice(&body).expect("a successful answer is a matrix");
+            let answer: QueryResponse =
+                serde_json::from_slice(&body).expect("a successful answer is a matrix");
             // An answer with a warning has said that it may lack something.
             if !answer.warnings.is_empty() {
                 tracing::debug!(machine, warnings = ?answer.warnings, "a user's answer has warnings");

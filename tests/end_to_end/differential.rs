@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 use self::allowed::AllowedDifference;
 use self::grammar::{QueryGrammar, QueryLanguage};
-use self::response::{AnswerVerdict, EvaluationTimes, QueryAnswer, QueryCase};
+use self::response::{AnswerVerdict, EvaluationTimes, QueryCase, QueryResponse};
 use crate::harness::{ApiClient, NornProcess, free_ports, until};
 use crate::real_programs::{PROMETHEUS, RunningProgram, required_path};
 
@@ -148,8 +148,8 @@ impl QueryTally {
         &mut self,
         allowed: &[AllowedDifference],
         case: &QueryCase,
-        ours: &QueryAnswer,
-        theirs: &QueryAnswer,
+        ours: &QueryResponse,
+        theirs: &QueryResponse,
     ) {
         self.telling += usize::from(!theirs.series.is_empty());
         self.errors += usize::from(theirs.status != 200);
@@ -167,8 +167,8 @@ impl QueryTally {
 }
 
 /// Shows a case and what differs in its answers.
-fn show(case: &QueryCase, ours: &QueryAnswer, theirs: &QueryAnswer) -> String {
-    let head = |answer: &QueryAnswer, other: &QueryAnswer| {
+fn show(case: &QueryCase, ours: &QueryResponse, theirs: &QueryResponse) -> String {
+    let head = |answer: &QueryResponse, other: &QueryResponse| {
         let status = format!("{} {} {}", answer.status, answer.error_type, answer.error);
         let notes: Vec<&String> = answer.warnings.difference(&other.warnings).collect();
         let infos: Vec<&String> = answer.infos.difference(&other.infos).collect();
@@ -181,10 +181,10 @@ fn show(case: &QueryCase, ours: &QueryAnswer, theirs: &QueryAnswer) -> String {
             .collect();
         format!("{status} {} {notes:?} {infos:?} {only:?}", answer.result_type)
     };
-    let order = |answer: &QueryAnswer| {
+    let order = |answer: &QueryResponse| {
         answer.series.iter().take(4).map(|(labels, _)| format!("{labels:?}")).collect::<Vec<_>>().join(" ")
     };
-    let notes = |answer: &QueryAnswer| (answer.warnings.clone(), answer.infos.clone());
+    let notes = |answer: &QueryResponse| (answer.warnings.clone(), answer.infos.clone());
     if ours.by_labels() == theirs.by_labels() && notes(ours) == notes(theirs) && !ours.series.is_empty() {
         return format!("{case:?}\n    norn:       {}\n    prometheus: {}", order(ours), order(theirs));
     }

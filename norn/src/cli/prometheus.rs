@@ -5,7 +5,7 @@
 
 use std::ffi::{OsStr, OsString};
 
-use server::fault::FatalError;
+use server::fatal::FatalError;
 
 use super::NoCommand;
 
@@ -78,7 +78,7 @@ pub(super) fn take(arguments: Vec<OsString>) -> Result<(Vec<OsString>, Vec<Strin
             continue;
         };
         if let Some((_, advice)) = REFUSED.iter().find(|(refused, _)| is(refused, name)) {
-            return Err(NoCommand::Fault(FatalError::usage(format!("--{name}: {advice}"))));
+            return Err(NoCommand::Fatal(FatalError::usage(format!("--{name}: {advice}"))));
         }
         if VALUES.contains(&name) {
             taken.push(name.to_owned());
@@ -114,7 +114,7 @@ mod tests {
             Ok((kept, taken)) => {
                 Ok((kept.join(OsStr::new(" ")).into_string().expect("text"), taken.join(" ")))
             }
-            Err(NoCommand::Fault(fault)) => Err(fault.to_string()),
+            Err(NoCommand::Fatal(error)) => Err(error.to_string()),
             Err(NoCommand::Text(_)) => panic!("{line} asks for no help"),
         }
     }

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::response::{AnswerVerdict, QueryAnswer, QueryCase};
+use super::response::{AnswerVerdict, QueryCase, QueryResponse};
 
 /// A reason why two answers may differ.
 pub(super) struct AllowedDifference {
     /// What is different, and why that is no fault.
     pub(super) reason: &'static str,
     /// Returns whether it explains all that is different: our answer first.
-    pub(super) covers: fn(&QueryCase, &QueryAnswer, &QueryAnswer) -> bool,
+    pub(super) covers: fn(&QueryCase, &QueryResponse, &QueryResponse) -> bool,
 }
 
 const DUPLICATES: AllowedDifference = AllowedDifference {
@@ -217,7 +217,7 @@ pub(super) const OLDER: &[AllowedDifference] = &[
         reason: "after 3.5, durations are read differently, so what is wrong with them is said differently",
         covers: |case, ours, theirs| {
             let told =
-                |answer: &QueryAnswer| answer.error.contains("duration") || answer.error.contains("colon");
+                |answer: &QueryResponse| answer.error.contains("duration") || answer.error.contains("colon");
             let has_durations = case.query.contains(['[', '@']) || case.query.contains("offset");
             let refused = theirs.status == 200 || is_parse_error(theirs);
             has_durations && is_parse_error(ours) && refused && (told(ours) || told(theirs))
@@ -281,7 +281,7 @@ fn forget_many(ours: &mut BTreeSet<String>, theirs: &mut BTreeSet<String>) {
 }
 
 /// Removes the buckets of histograms that count NaN. Each has four numbers, after count and sum.
-fn remove_nan_buckets(answer: &mut QueryAnswer) {
+fn remove_nan_buckets(answer: &mut QueryResponse) {
     for (_, value) in answer.series.iter_mut().flat_map(|(_, points)| points) {
         if value.len() > 2 {
             let buckets = value.split_off(2);
@@ -290,19 +290,19 @@ fn remove_nan_buckets(answer: &mut QueryAnswer) {
     }
 }
 
-fn has_nan(answer: &QueryAnswer) -> bool {
+fn has_nan(answer: &QueryResponse) -> bool {
     answer.series.iter().any(|(_, points)| points.iter().any(|(_, value)| value == &["NaN"]))
 }
 
-fn has_errors(ours: &QueryAnswer, theirs: &QueryAnswer) -> bool {
+fn has_errors(ours: &QueryResponse, theirs: &QueryResponse) -> bool {
     ours.status != 200 || theirs.status != 200
 }
 
-fn is_parse_error(answer: &QueryAnswer) -> bool {
+fn is_parse_error(answer: &QueryResponse) -> bool {
     answer.error.contains(": parse error: ")
 }
 
-fn same(ours: &QueryAnswer, theirs: &QueryAnswer, case: &QueryCase) -> bool {
+fn same(ours: &QueryResponse, theirs: &QueryResponse, case: &QueryCase) -> bool {
     !matches!(ours.compare(theirs, case), AnswerVerdict::Different(_))
 }
 

@@ -34,7 +34,7 @@ pub(super) struct QueryCase {
 
 /// Answer of one server, comparable with that of another.
 #[derive(Clone, Debug, Default)]
-pub(super) struct QueryAnswer {
+pub(super) struct QueryResponse {
     pub(super) status: u16,
     pub(super) error_type: String,
     pub(super) error: String,
@@ -58,7 +58,7 @@ pub(super) enum AnswerVerdict {
 
 impl QueryCase {
     /// Asks a server.
-    pub(super) async fn ask(&self, api: &ApiClient) -> Result<QueryAnswer, String> {
+    pub(super) async fn ask(&self, api: &ApiClient) -> Result<QueryResponse, String> {
         let seconds = |ms: i64| {
             let sign = if ms < 0 { "-" } else { "" };
             format!("{sign}{}.{:03}", ms.unsigned_abs() / 1000, ms.unsigned_abs() % 1000)
@@ -74,11 +74,11 @@ impl QueryCase {
         all.extend(parameters.iter().map(|(name, value)| (*name, value.as_str())));
         let (status, text) = api.ask(path, &all).await?;
         let json = serde_json::from_str(&text).map_err(|e| format!("{self:?}: {status} {e}: {text}"))?;
-        QueryAnswer::read(status, &json).ok_or_else(|| format!("{self:?}: {status} {text}"))
+        QueryResponse::read(status, &json).ok_or_else(|| format!("{self:?}: {status} {text}"))
     }
 }
 
-impl QueryAnswer {
+impl QueryResponse {
     fn read(status: u16, json: &Value) -> Option<Self> {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let texts = |value: &Value| value.as_array().into_iter().flatten().map(text).collect();

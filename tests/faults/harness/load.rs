@@ -34,7 +34,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause before a failed request is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// Maximum number of violations to print.
-const SHOWN_MAX: usize = 10;
+const DISPLAYED_MAX: usize = 10;
 
 /// A running load.
 pub(crate) struct ClusterLoad {
@@ -155,7 +155,7 @@ impl ClusterLoad {
             panic!("the load ended by itself: {ended:?}");
         }
         let violations = self.shared.violations.lock();
-        let shown: Vec<String> = violations.iter().take(SHOWN_MAX).map(ToString::to_string).collect();
+        let shown: Vec<String> = violations.iter().take(DISPLAYED_MAX).map(ToString::to_string).collect();
         assert!(violations.is_empty(), "{} wrong answers, such as:\n{}", violations.len(), shown.join("\n"));
     }
 }

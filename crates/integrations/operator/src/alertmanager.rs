@@ -3,7 +3,7 @@
 //! Its receivers and time intervals get the prefix `NAMESPACE/NAME/`. Its route always continues, and its route and inhibit
 //! rules apply to alerts of its namespace, as far as the [`MatcherStrategy`] says so.
 //!
-//! A value of the wrong shape is passed on as it is: reading the part then names the fault.
+//! A value of the wrong shape is passed on as it is: reading the part then names the error.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use serde_json::{Map, Value, json};
 use tokio::sync::watch;
 
 use super::keys::convert;
-use super::resources::{AlertmanagerConfigResource, ResourceFacts};
+use super::resources::{AlertmanagerConfigResource, ResourceMetadata};
 use super::secrets::ReadSecrets;
 use super::{OperatorFollower, ResourceFollower, TranslatedResource, files, replace_if_changed};
 
@@ -56,7 +56,7 @@ impl OperatorFollower {
         let trusted = self.config.file_namespaces.clone().unwrap_or_else(|| vec![own_namespace.clone()]);
         let strategy = self.config.matcher_strategy;
         let current = file.clone();
-        let translate = move |resource: &ResourceFacts, secrets: &ReadSecrets| {
+        let translate = move |resource: &ResourceMetadata, secrets: &ReadSecrets| {
             let sees_all_alerts = match strategy {
                 MatcherStrategy::OnNamespace => false,
                 MatcherStrategy::OnOtherNamespaces => resource.namespace == own_namespace,
@@ -77,7 +77,7 @@ impl OperatorFollower {
 }
 
 fn translate(
-    resource: &ResourceFacts,
+    resource: &ResourceMetadata,
     secrets: &ReadSecrets,
     rights: NamespaceRights,
 ) -> Result<Value, String> {
@@ -144,25 +144,25 @@ fn matchers(section: &mut Object, key: &str, enforced: Option<Value>) -> Result<
 }
 
 fn matcher(given: &Value) -> Result<Value, String> {
-    let fault = |reason: &str| format!("matcher {given}: {reason}");
+    let to_error = |reason: &str| format!("matcher {given}: {reason}");
     let name = given["name"].as_str().filter(|name| !name.is_empty());
-    let name = name.ok_or_else(|| fault("expected the keys name, value and matchType"))?;
+    let name = name.ok_or_else(|| to_error("expected the keys name, value and matchType"))?;
     let value = given.get("value").map_or(Some(""), Value::as_str);
-    let value = value.ok_or_else(|| fault("put the value in quotes"))?;
+    let value = value.ok_or_else(|| to_error("put the value in quotes"))?;
     let op = match given["match_type"].as_str().unwrap_or_default() {
         "" if given["regex"] == true => MatchOp::Regex,
         "" | "=" => MatchOp::Equal,
         "!=" => MatchOp::NotEqual,
         "=~" => MatchOp::Regex,
         "!~" => MatchOp::NotRegex,
-        _ => return Err(fault("matchType must be one of =, !=, =~ and !~")),
+        _ => return Err(to_error("matchType must be one of =, !=, =~ and !~")),
     };
     // Child routes have no schema, so nothing else would catch a misspelled key.
     let mut keys = given.as_object().into_iter().flat_map(Object::keys);
     if let Some(key) = keys.find(|key| !["name", "value", "match_type", "regex"].contains(&key.as_str())) {
-        return Err(fault(&format!("unknown key {key:?}")));
+        return Err(to_error(&format!("unknown key {key:?}")));
     }
-    let matcher = AlertMatcher::new(op, name, value).map_err(|reason| fault(&reason.to_string()))?;
+    let matcher = AlertMatcher::new(op, name, value).map_err(|reason| to_error(&reason.to_string()))?;
     Ok(json!(matcher.to_string()))
 }
 

@@ -6,7 +6,7 @@ use config::operator::{EnforcedKind, EnforcedLimits, ExcludedResource};
 use model::Matcher;
 use serde_json::{Value, json};
 
-use super::resources::ResourceFacts;
+use super::resources::ResourceMetadata;
 
 /// Sets the label for all resources that are not exempt.
 #[derive(Clone, Debug)]
@@ -26,14 +26,18 @@ impl NamespaceEnforcer {
     }
 
     /// Labels targets and samples, after the user's own relabeling.
-    pub(super) fn apply_to_jobs(&self, kind: EnforcedKind, resource: &ResourceFacts, jobs: &mut [Value]) {
+    pub(super) fn apply_to_jobs(&self, kind: EnforcedKind, resource: &ResourceMetadata, jobs: &mut [Value]) {
         if !self.exempts(kind, resource) {
             label_samples(jobs, &self.label, &resource.namespace);
         }
     }
 
     /// Restricts every selector and labels every result. Fails on an invalid expression.
-    pub(super) fn apply_to_rules(&self, resource: &ResourceFacts, groups: &mut Value) -> Result<(), String> {
+    pub(super) fn apply_to_rules(
+        &self,
+        resource: &ResourceMetadata,
+        groups: &mut Value,
+    ) -> Result<(), String> {
         if self.exempts(EnforcedKind::PrometheusRules, resource) {
             return Ok(());
         }
@@ -51,7 +55,7 @@ impl NamespaceEnforcer {
         Ok(())
     }
 
-    fn exempts(&self, kind: EnforcedKind, resource: &ResourceFacts) -> bool {
+    fn exempts(&self, kind: EnforcedKind, resource: &ResourceMetadata) -> bool {
         let is_excluded = match &self.excluded {
             Some(entries) => {
                 entries.iter().any(|entry| entry.covers(kind, &resource.namespace, &resource.name))

@@ -43,7 +43,7 @@ pub use self::alertmanager::AlertmanagerResources;
 use enforce::NamespaceEnforcer;
 use limits::{LimitNotice, TenantUse};
 use resources::{
-    NamespaceLabels, OperatorResource, PodMonitor, Probe, PrometheusRule, ResourceFacts,
+    NamespaceLabels, OperatorResource, PodMonitor, Probe, PrometheusRule, ResourceMetadata,
     ScrapeConfigResource, ServiceMonitor,
 };
 use secrets::ReadSecrets;
@@ -66,7 +66,7 @@ pub struct OperatorFollower {
     tenants: FollowedTenants,
 }
 
-fn owner_of(tenants: &FollowedTenants, resource: &ResourceFacts) -> Option<NamespaceOwner> {
+fn owner_of(tenants: &FollowedTenants, resource: &ResourceMetadata) -> Option<NamespaceOwner> {
     tenants.as_ref()?.borrow().confinement(&resource.namespace)
 }
 
@@ -81,7 +81,7 @@ struct TranslatedResource<T> {
 
 /// Translates a resource, or returns why it is invalid.
 type TranslateResource<T> =
-    Box<dyn Fn(&ResourceFacts, &ReadSecrets) -> Result<TranslatedResource<T>, String> + Send + Sync>;
+    Box<dyn Fn(&ResourceMetadata, &ReadSecrets) -> Result<TranslatedResource<T>, String> + Send + Sync>;
 
 /// One kind of resource, with the selected namespaces.
 struct FollowedKind<T> {
@@ -89,7 +89,7 @@ struct FollowedKind<T> {
     /// Group and version, as events name them.
     api_version: &'static str,
     selection: ResourceSelection,
-    watch: Arc<ObjectWatch<ResourceFacts>>,
+    watch: Arc<ObjectWatch<ResourceMetadata>>,
     changes: [watch::Receiver<WatchState>; 1],
     translate: TranslateResource<T>,
 }
@@ -119,7 +119,9 @@ impl OperatorFollower {
     ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             type ToJobs = Box<
-                dyn Fn(&ResourceFacts, &ReadSecrets) -> Result<Vec<serde_json::Value>, String> + Send + Sync,
+                dyn Fn(&ResourceMetadata, &ReadSecrets) -> Result<Vec<serde_json::Value>, String>
+                    + Send
+                    + Sync,
             >;
             let config = &self.config;
             let mut follower = ResourceFollower::new(self.connect().await, config);
@@ -158,7 +160,7 @@ impl OperatorFollower {
             let role = config.endpoints_role;
             let service_monitor = checked(
                 EnforcedKind::ServiceMonitors,
-                Box::new(move |resource: &ResourceFacts, secrets: &ReadSecrets| {
+                Box::new(move |resource: &ResourceMetadata, secrets: &ReadSecrets| {
                     translate::service_monitor(resource, secrets, role)
                 }),
             );
@@ -185,7 +187,7 @@ impl OperatorFollower {
         let enforcer = NamespaceEnforcer::new(&self.config.enforced, &follower.namespace);
         follower.tenants = self.tenants.clone();
         let tenants = self.tenants.clone();
-        let translate = move |resource: &ResourceFacts, _: &ReadSecrets| {
+        let translate = move |resource: &ResourceMetadata, _: &ReadSecrets| {
             let file = format!("{}-{}-{}.yaml", resource.namespace, resource.name, resource.uid);
             let mut groups = translate::rule_groups(resource);
             enforcer.apply_to_rules(resource, &mut groups)?;
@@ -284,11 +286,11 @@ impl<T> ResourceFollower<T> {
 
     /// Keeps the translated resources up to date, also when `global` changes. `publish` gets them with the current problems.
     async fn run<G>(mut self, mut global: watch::Receiver<G>, publish: impl Fn(Arc<[T]>, Vec<String>)) {
-        let mut fault: Option<Arc<str>> = None;
+        let mut error: Option<Arc<str>> = None;
         let mut secrets_read = Instant::now();
         loop {
             let now = self.state();
-            if now.error.is_some() != fault.is_some() {
+            if now.error.is_some() != error.is_some() {
                 match &now.error {
                     Some(reason) => {
                         warn!(%reason, "cannot watch some of the operator's resources; keeping their last state")
@@ -296,7 +298,7 @@ impl<T> ResourceFollower<T> {
                     None => info!("watching the operator's resources again"),
                 }
             }
-            fault = now.error;
+            error = now.error;
             if now.is_complete {
                 if secrets_read.elapsed() >= SECRETS_PAUSE {
                     self.secrets.expire();
@@ -304,7 +306,7 @@ impl<T> ResourceFollower<T> {
                 }
                 global.borrow_and_update();
                 let made = self.make().await;
-                let unwatched = fault.iter().map(|reason| format!("cannot watch resources: {reason}"));
+                let unwatched = error.iter().map(|reason| format!("cannot watch resources: {reason}"));
                 let left_out = self.rejected.iter().map(|((kind, namespace, name), reason)| {
                     format!("{kind} {namespace}/{name} is left out: {reason}")
                 });
@@ -330,7 +332,7 @@ impl<T> ResourceFollower<T> {
     }
 
     /// Returns whether resources can be translated: all were listed once, except for kinds that cannot be followed, like those
-    /// that the cluster has no definition of. The fault is why some cannot.
+    /// that the cluster has no definition of. The error is why some cannot.
     fn state(&mut self) -> WatchState {
         let shared = state_of(&mut self.changes);
         let kinds = self.followed.iter_mut().map(|followed| state_of(&mut followed.changes));

@@ -13,7 +13,7 @@ use model::time::{format_duration_ms, parse_duration_ms};
 use serde_json::Value;
 
 use super::ResourceKey;
-use super::resources::ResourceFacts;
+use super::resources::ResourceMetadata;
 
 /// What a resource takes of its tenant's limits.
 pub(super) struct TenantUse {
@@ -35,7 +35,7 @@ impl TenantUse {
     /// Gives the jobs of a monitor their tenant, and raises their intervals.
     pub(super) fn from_jobs(
         owner: NamespaceOwner,
-        resource: &ResourceFacts,
+        resource: &ResourceMetadata,
         jobs: &mut [Arc<ScrapeConfig>],
     ) -> Self {
         let interval_ms_min = owner.limits.scrape_interval_ms_min.unwrap_or(0);
@@ -56,7 +56,7 @@ impl TenantUse {
     }
 
     /// Counts the rules of a resource. The ruler raises their intervals, since it knows the default.
-    pub(super) fn from_rules(owner: NamespaceOwner, resource: &ResourceFacts, groups: &Value) -> Self {
+    pub(super) fn from_rules(owner: NamespaceOwner, resource: &ResourceMetadata, groups: &Value) -> Self {
         let interval_ms_min = owner.limits.rule_interval_ms_min.unwrap_or(0);
         let mut rules = 0;
         let mut raised = None;

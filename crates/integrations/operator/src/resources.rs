@@ -13,9 +13,9 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use tracing::debug;
 
-/// The facts kept of a resource.
+/// The metadata kept of a resource.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct ResourceFacts {
+pub(super) struct ResourceMetadata {
     pub(super) namespace: String,
     pub(super) name: String,
     pub(super) uid: String,
@@ -31,7 +31,7 @@ pub(super) struct ResourceFacts {
 const RULE_SCOPE_ANNOTATION: &str = "norn/rule-scope";
 
 /// A kind of resources, by its user-facing name.
-pub(super) trait OperatorResource: ObjectKind<Kept = ResourceFacts> {
+pub(super) trait OperatorResource: ObjectKind<Kept = ResourceMetadata> {
     const KIND: &'static str;
 }
 
@@ -49,7 +49,7 @@ macro_rules! resource {
         }
 
         impl ObjectKind for $name {
-            type Kept = ResourceFacts;
+            type Kept = ResourceMetadata;
             const NAME: &'static str = $plural;
             const API: &'static str = concat!("apis/monitoring.coreos.com/", $version);
             const PLURAL: &'static str = $plural;
@@ -58,7 +58,7 @@ macro_rules! resource {
                 &self.metadata
             }
 
-            fn into_metadata(self) -> ResourceFacts {
+            fn into_metadata(self) -> ResourceMetadata {
                 let Metadata {
                     namespace,
                     name,
@@ -72,7 +72,7 @@ macro_rules! resource {
                 // One that is nested too deeply to be read must not fail the whole list.
                 let spec = self.spec.and_then(|spec| serde_json::from_str(spec.get()).ok());
                 let spec = spec.unwrap_or_default();
-                ResourceFacts { namespace, name, uid, created, labels, rule_scope, spec }
+                ResourceMetadata { namespace, name, uid, created, labels, rule_scope, spec }
             }
         }
     };
@@ -111,7 +111,7 @@ pub(super) async fn tell(
     cluster: &KubernetesCluster,
     api_version: &str,
     kind: &str,
-    resource: &ResourceFacts,
+    resource: &ResourceMetadata,
     reason_code: &str,
     message: String,
 ) {

@@ -183,9 +183,12 @@ async fn what_is_not_valid_is_left_out_alone_and_told() {
     assert_eq!(jobs.len(), 1);
     assert_eq!((jobs[0].job_name.as_str(), jobs[0].scrape_interval_ms), ("scrapeConfig/own/good", 7000));
     assert_eq!(jobs[0].discoveries.len(), 2);
-    let told: Vec<String> = api.created().iter().map(|event| event["message"].to_string()).collect();
-    assert!(told[0].contains("bad") && told[0].contains("not a valid duration string"), "{told:?}");
-    assert!(told[1].contains("secretless") && told[1].contains("not found"), "{told:?}");
+    let reported: Vec<String> = api.created().iter().map(|event| event["message"].to_string()).collect();
+    assert!(
+        reported[0].contains("bad") && reported[0].contains("not a valid duration string"),
+        "{reported:?}"
+    );
+    assert!(reported[1].contains("secretless") && reported[1].contains("not found"), "{reported:?}");
 }
 
 #[tokio::test]
@@ -197,14 +200,14 @@ async fn files_of_the_scraper_are_for_namespaces_that_may_name_them() {
         api.put("servicemonitors", resource(namespace, "x", spec.clone()));
     }
     for (file_namespaces, expected) in [(None, &["own"][..]), (Some(vec!["third".to_owned()]), &["third"])] {
-        let told = api.created().len();
+        let reported = api.created().len();
         let service_monitors = selection(Some(json!({})), Some(json!({})));
         let config = OperatorConfig { service_monitors, file_namespaces, ..operator_config(&api) };
-        let jobs = jobs_until(config, |jobs| !jobs.is_empty() && api.created().len() == told + 2).await;
+        let jobs = jobs_until(config, |jobs| !jobs.is_empty() && api.created().len() == reported + 2).await;
         let names: Vec<&str> = jobs.iter().map(|job| job.job_name.as_str()).collect();
         let expected = expected.iter().map(|namespace| format!("serviceMonitor/{namespace}/x/0"));
         assert_eq!(names, expected.collect::<Vec<_>>());
-        let message = api.created()[told]["message"].to_string();
+        let message = api.created()[reported]["message"].to_string();
         assert!(message.contains("bearer_token_file names a file of the scraper"), "{message}");
     }
 }
@@ -249,12 +252,12 @@ async fn the_scraper_s_identity_is_for_namespaces_that_may_name_files() {
     let jobs =
         jobs_until(OperatorConfig { scrape_configs, ..operator_config(&api) }, |jobs| !jobs.is_empty()).await;
     let names: Vec<&str> = jobs.iter().map(|job| job.job_name.trim_start_matches("scrapeConfig/")).collect();
-    let told: Vec<String> = api.created().iter().map(|event| event["message"].to_string()).collect();
-    assert_eq!(names, ["other/a", "other/b", "other/c", "own/d"], "{told:?}");
+    let reported: Vec<String> = api.created().iter().map(|event| event["message"].to_string()).collect();
+    assert_eq!(names, ["other/a", "other/b", "other/c", "own/d"], "{reported:?}");
     for (name, _, reason) in refused {
         assert!(
-            told.iter().any(|message| message.contains(name) && message.contains(reason)),
-            "{name}: {told:?}"
+            reported.iter().any(|message| message.contains(name) && message.contains(reason)),
+            "{name}: {reported:?}"
         );
     }
     let DiscoveryConfig::Kubernetes(objects) = &jobs[0].discoveries[0] else { panic!("another discovery") };
@@ -364,7 +367,7 @@ async fn exempt_monitors_keep_the_namespaces_of_their_samples() {
 #[test]
 fn rules_read_and_write_only_their_namespace() {
     let enforced = |namespace: &str, rule: Value| {
-        let facts = ResourceFacts {
+        let metadata = ResourceMetadata {
             namespace: namespace.to_owned(),
             name: "n".to_owned(),
             uid: "u".to_owned(),
@@ -373,10 +376,10 @@ fn rules_read_and_write_only_their_namespace() {
             rule_scope: Some("all".to_owned()),
             spec: json!({"groups": [{"name": "g", "rules": [rule]}]}),
         };
-        let mut groups = translate::rule_groups(&facts);
+        let mut groups = translate::rule_groups(&metadata);
         assert_eq!(groups[0]["scope"], "all");
         let applied =
-            NamespaceEnforcer::new(&enforcing(json!(null)), "own").apply_to_rules(&facts, &mut groups);
+            NamespaceEnforcer::new(&enforcing(json!(null)), "own").apply_to_rules(&metadata, &mut groups);
         applied.map(|()| groups[0]["rules"][0].take())
     };
     for (given, expected) in [

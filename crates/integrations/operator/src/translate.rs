@@ -8,7 +8,7 @@ use discovery::sanitized;
 use serde_json::{Map, Value, json};
 
 use super::keys::{convert, is_blank};
-use super::resources::ResourceFacts;
+use super::resources::ResourceMetadata;
 use super::secrets::ReadSecrets;
 
 /// Keys of a resource that its jobs have as they are.
@@ -56,7 +56,7 @@ const BARE_JOB_SIZE: usize = 20;
 const TEXT_BYTES_PER_SETTING: usize = 64;
 
 /// Returns the groups of a `PrometheusRule`.
-pub(super) fn rule_groups(resource: &ResourceFacts) -> Value {
+pub(super) fn rule_groups(resource: &ResourceMetadata) -> Value {
     let mut groups = resource.spec["groups"].clone();
     for group in groups.as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut) {
         if let Some(scope) = &resource.rule_scope {
@@ -67,7 +67,7 @@ pub(super) fn rule_groups(resource: &ResourceFacts) -> Value {
 }
 
 /// Returns a warning for each setting of a monitor that has no effect.
-pub(super) fn unread(resource: &ResourceFacts) -> Vec<String> {
+pub(super) fn unread(resource: &ResourceMetadata) -> Vec<String> {
     let keys = resource.spec.as_object().into_iter().flatten();
     let unread = keys.filter(|(key, value)| match key.as_str() {
         "scrapeClass" => !is_blank(value),
@@ -79,7 +79,7 @@ pub(super) fn unread(resource: &ResourceFacts) -> Vec<String> {
 /// Translates a `ServiceMonitor`: one job for each of its endpoints. `role` says how endpoints are found where the resource
 /// does not.
 pub(super) fn service_monitor(
-    resource: &ResourceFacts,
+    resource: &ResourceMetadata,
     secrets: &ReadSecrets,
     role: KubernetesRole,
 ) -> Result<Vec<Value>, String> {
@@ -131,7 +131,7 @@ pub(super) fn service_monitor(
 }
 
 /// Translates a `PodMonitor`: one job for each of its endpoints.
-pub(super) fn pod_monitor(resource: &ResourceFacts, secrets: &ReadSecrets) -> Result<Vec<Value>, String> {
+pub(super) fn pod_monitor(resource: &ResourceMetadata, secrets: &ReadSecrets) -> Result<Vec<Value>, String> {
     let spec = &resource.spec;
     let selector = selector(&spec["selector"])?;
     let endpoint = |(index, endpoint): (usize, &Value)| {
@@ -165,7 +165,7 @@ pub(super) fn pod_monitor(resource: &ResourceFacts, secrets: &ReadSecrets) -> Re
 }
 
 /// Translates a `Probe`: one job, whose targets are probed by its prober.
-pub(super) fn probe(resource: &ResourceFacts, secrets: &ReadSecrets) -> Result<Vec<Value>, String> {
+pub(super) fn probe(resource: &ResourceMetadata, secrets: &ReadSecrets) -> Result<Vec<Value>, String> {
     let spec = &resource.spec;
     let prober = &resource.spec["prober"];
     let Some(url) = prober["url"].as_str().filter(|url| !url.is_empty()) else {
@@ -206,7 +206,10 @@ pub(super) fn probe(resource: &ResourceFacts, secrets: &ReadSecrets) -> Result<V
 }
 
 /// Translates a `ScrapeConfig`, which is written almost like a job.
-pub(super) fn scrape_config(resource: &ResourceFacts, secrets: &ReadSecrets) -> Result<Vec<Value>, String> {
+pub(super) fn scrape_config(
+    resource: &ResourceMetadata,
+    secrets: &ReadSecrets,
+) -> Result<Vec<Value>, String> {
     let spec = &resource.spec;
     let mut job = JobBuilder::new("scrapeConfig", resource, None, secrets);
     job.take(spec, &["jobName", "relabelings", "scrapeClass"])?;
@@ -289,14 +292,19 @@ fn selector(value: &Value) -> Result<LabelSelector, String> {
 
 /// A job under construction.
 struct JobBuilder<'a> {
-    resource: &'a ResourceFacts,
+    resource: &'a ResourceMetadata,
     secrets: &'a ReadSecrets,
     keys: Map<String, Value>,
     rules: Vec<Value>,
 }
 
 impl<'a> JobBuilder<'a> {
-    fn new(kind: &str, resource: &'a ResourceFacts, index: Option<usize>, secrets: &'a ReadSecrets) -> Self {
+    fn new(
+        kind: &str,
+        resource: &'a ResourceMetadata,
+        index: Option<usize>,
+        secrets: &'a ReadSecrets,
+    ) -> Self {
         let mut name = format!("{kind}/{}/{}", resource.namespace, resource.name);
         if let Some(index) = index {
             name.push_str(&format!("/{index}"));

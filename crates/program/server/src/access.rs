@@ -21,7 +21,7 @@ use service::files::FollowedValue;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::fault::FatalError;
+use crate::fatal::FatalError;
 use crate::settings;
 
 /// Where `norn cluster` writes its key, relative to the directory that it was started in.
@@ -84,7 +84,10 @@ pub fn for_other_clusters(
 ///
 /// # Errors
 /// One line that names the file.
-pub fn of_command(key_file: Option<&Path>, norn: &NornConfig) -> Result<CallCredentials, FatalError> {
+pub fn command_credentials(
+    key_file: Option<&Path>,
+    norn: &NornConfig,
+) -> Result<CallCredentials, FatalError> {
     let mut norn = norn.clone();
     let local = || Some(PathBuf::from(LOCAL_KEY)).filter(|file| file.exists());
     norn.cluster.key_file = key_file.map(Path::to_owned).or(norn.cluster.key_file).or_else(local);

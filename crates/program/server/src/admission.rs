@@ -20,7 +20,7 @@ use session::ClusterSession;
 use tonic::Status;
 use tonic::service::Routes;
 
-use crate::fault::FatalError;
+use crate::fatal::FatalError;
 use crate::settings::ProcessMode;
 use crate::tenant_label::TenantLabelCheck;
 

@@ -11,13 +11,13 @@ use http::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use http_client::{HttpClientError, HttpClientSettings, HttpRequestHead, HttpSession};
 
 use crate::cli::HttpFlags;
-use crate::fault::FatalError;
+use crate::fatal::FatalError;
 use crate::first_contact::FirstContact;
 
-/// The largest answer that is read.
+/// The largest response that is read.
 const RESPONSE_BYTES_MAX: usize = 2 << 30;
 /// How much of an error response is shown.
-const SHOWN_MAX: usize = 500;
+const DISPLAYED_MAX: usize = 500;
 
 /// The address of a server.
 #[derive(Clone, Debug)]
@@ -32,10 +32,10 @@ pub struct ServerAddress {
 /// Headers with values that are known beforehand.
 pub type FixedHeaders<'a> = &'a [(HeaderName, &'static str)];
 
-/// Why there is no answer, as a message that names the server.
+/// Why there is no response, as a message that names the server.
 #[derive(Debug)]
 pub struct ServerError {
-    /// The status of the answer; none when there was no answer.
+    /// The status of the response; none when there was no response.
     pub status: Option<u16>,
     /// One line with the URL and the reason.
     pub text: String,
@@ -73,7 +73,7 @@ impl ServerAddress {
         Self { first_contact: Some(Arc::default()), ..self }
     }
 
-    /// Sends a request with parameters in the URL, which must be short, and returns the body of the answer.
+    /// Sends a request with parameters in the URL, which must be short, and returns the body of the response.
     pub async fn get(&self, path: &str, parameters: &[(&str, &str)]) -> Result<Vec<u8>, ServerError> {
         self.call(Method::GET, &format!("{path}?{}", form(parameters)), &[], Vec::new()).await
     }
@@ -84,7 +84,7 @@ impl ServerAddress {
         self.post(path, &headers, form(parameters).into_bytes()).await
     }
 
-    /// Like [`Self::ask`], and asks for an answer of this media type.
+    /// Like [`Self::ask`], and asks for a response of this media type.
     pub async fn ask_for(
         &self,
         media_type: &'static str,
@@ -122,21 +122,21 @@ impl ServerAddress {
             let request =
                 HttpRequestHead { method: method.clone(), url: &url, headers: &headers, body: body.clone() };
             let mut session = HttpSession::new(Arc::clone(&self.client));
-            session.send(request).await.map(|answer| (session, answer))
+            session.send(request).await.map(|response| (session, response))
         };
         let sent = match &self.first_contact {
             Some(contact) => contact.call(send, is_dial_error).await,
             None => send().await,
         };
-        let (mut session, answer) = sent.map_err(failed)?;
-        let status = answer.status();
-        let body = session.read(answer, RESPONSE_BYTES_MAX).await.map_err(failed)?;
+        let (mut session, response) = sent.map_err(failed)?;
+        let status = response.status();
+        let body = session.read(response, RESPONSE_BYTES_MAX).await.map_err(failed)?;
         if status.is_success() {
             return Ok(body);
         }
-        let place = format!("{}{}", self.url, target.split('?').next().unwrap_or(target));
+        let location = format!("{}{}", self.url, target.split('?').next().unwrap_or(target));
         let status = status.as_u16();
-        Err(ServerError { status: Some(status), text: format!("{place}: {status} {}", reason(&body)) })
+        Err(ServerError { status: Some(status), text: format!("{location}: {status} {}", reason(&body)) })
     }
 }
 
@@ -151,28 +151,28 @@ fn is_dial_error(error: &HttpClientError) -> bool {
 /// One line with what is wrong in it.
 pub(crate) fn read_http_config(file: Option<&Path>) -> Result<HttpClient, FatalError> {
     let Some(file) = file else { return Ok(HttpClient::default()) };
-    let fault = |error: &dyn std::fmt::Display| {
+    let to_error = |error: &dyn std::fmt::Display| {
         FatalError::usage(format!("--http.config.file {}: {error}", file.display()))
     };
-    let text = config::read_text(file).map_err(|error| fault(&error))?;
+    let text = config::read_text(file).map_err(|error| to_error(&error))?;
     let variable = |name: &str| std::env::var(name).ok();
     let sources = ValueSources { base_dir: file.parent().unwrap_or(Path::new("")), variable: &variable };
-    config::parse_http_client(&text, sources).map_err(|error| fault(&error))
+    config::parse_http_client(&text, sources).map_err(|error| to_error(&error))
 }
 
 /// Hides user and password of an invalid URL. Its parts are unknown, so all between the scheme and the last `@` is hidden.
 fn without_user(url: &str) -> String {
-    let Some((user, place)) = url.rsplit_once('@') else { return url.to_owned() };
+    let Some((user, location)) = url.rsplit_once('@') else { return url.to_owned() };
     let scheme = user.find("://").map_or("", |end| &user[..end + 3]);
-    format!("{scheme}<secret>@{place}")
+    format!("{scheme}<secret>@{location}")
 }
 
 /// Returns the reason in a response: the error in Prometheus's envelope, or the start of the body.
 fn reason(body: &[u8]) -> String {
     let envelope: Option<serde_json::Value> = serde_json::from_slice(body).ok();
     let error = envelope.as_ref().and_then(|envelope| envelope["error"].as_str()).map(str::to_owned);
-    let shown = || String::from_utf8_lossy(&body[..body.len().min(SHOWN_MAX)]).trim().to_owned();
-    error.unwrap_or_else(shown)
+    let display = || String::from_utf8_lossy(&body[..body.len().min(DISPLAYED_MAX)]).trim().to_owned();
+    error.unwrap_or_else(display)
 }
 
 /// Encodes parameters for a URL or a form.
@@ -214,13 +214,13 @@ mod tests {
             ("http://me:MARKER@host:port", "--url http://<secret>@host:port: "),
             ("http://me:MARKER/MARKER@host", "--url http://<secret>@host: "),
         ] {
-            let fault = server(url).expect_err(url).to_string();
-            assert!(fault.starts_with(named) && !fault.contains("MARKER"), "{fault}");
+            let error = server(url).expect_err(url).to_string();
+            assert!(error.starts_with(named) && !error.contains("MARKER"), "{error}");
         }
     }
 
     #[test]
-    fn faults_of_the_client_s_file_name_it() {
+    fn errors_of_the_client_s_file_name_it() {
         let dir = tempfile::tempdir().expect("a directory");
         let file = dir.path().join("http.yml");
         for (text, expected) in [
@@ -228,9 +228,9 @@ mod tests {
             ("basic_auht: {}", "unknown key, did you mean \"basic_auth\"?"),
         ] {
             std::fs::write(&file, text).expect("a file");
-            let fault =
-                read_http_config(Some(&file)).err().map(|fault| fault.to_string()).unwrap_or_default();
-            assert!(fault.contains(expected) && fault.is_empty() == expected.is_empty(), "{text}: {fault}");
+            let error =
+                read_http_config(Some(&file)).err().map(|error| error.to_string()).unwrap_or_default();
+            assert!(error.contains(expected) && error.is_empty() == expected.is_empty(), "{text}: {error}");
         }
     }
 

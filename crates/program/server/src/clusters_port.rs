@@ -19,7 +19,7 @@ use tonic::Status;
 use tonic::service::Routes;
 
 use crate::admission::Admission;
-use crate::fault::FatalError;
+use crate::fatal::FatalError;
 use crate::settings::ProcessSettings;
 use crate::{access, listen};
 

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use rustix::fs::{FlockOperation, flock};
 
-use crate::fault::FatalError;
+use crate::fatal::FatalError;
 
 /// The file that is locked; it holds the pid of the process that locked it last.
 const LOCK_FILE: &str = "lock";
@@ -75,13 +75,13 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("a/b");
         let held = DataDir::open(&path).expect("it is made");
-        let fault = DataDir::open(&path).expect_err("it is held").to_string();
+        let error = DataDir::open(&path).expect_err("it is held").to_string();
         let expected = format!(
             "data directory {}: held by another norn (pid {}): stop it or choose another --data.dir",
             path.display(),
             std::process::id()
         );
-        assert_eq!(fault, expected);
+        assert_eq!(error, expected);
         drop(held);
         DataDir::open(&path).expect("it is free again");
     }
@@ -91,8 +91,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let file = dir.path().join("file");
         fs::write(&file, "x").expect("a file");
-        let fault = DataDir::open(&file.join("data")).expect_err("a file is in the way").to_string();
-        assert!(fault.contains("not a directory: make it writable"), "{fault}");
-        assert!(!fault.contains('\n'), "{fault}");
+        let error = DataDir::open(&file.join("data")).expect_err("a file is in the way").to_string();
+        assert!(error.contains("not a directory: make it writable"), "{error}");
+        assert!(!error.contains('\n'), "{error}");
     }
 }

@@ -51,7 +51,7 @@ impl RouteGuard {
             if endpoint.path == own_metrics::PATH {
                 route = route.layer(middleware::from_fn_with_state(
                     self.admission.tenants(),
-                    own_metrics::label_answer,
+                    own_metrics::label_response,
                 ));
             }
             route.layer(middleware::from_fn_with_state((endpoint.access, Arc::clone(self)), guard))

@@ -11,8 +11,8 @@
 //! Children die with the launcher, also by `kill -9`: each asks the kernel for SIGKILL when its parent thread ends, which
 //! is why everything here runs on the main thread.
 
+mod auth;
 mod children;
-mod doors;
 mod plan;
 mod ready;
 mod restarted;
@@ -32,19 +32,19 @@ use tracing::warn;
 
 use crate::cli::ClusterFlags;
 use crate::data_dir::DataDir;
-use crate::fault::FatalError;
+use crate::fatal::FatalError;
 use crate::features::FeatureFlags;
 use crate::signals::StopSignals;
 use crate::{access, listen, settings};
+use auth::WebAccess;
 use children::{ChildProcesses, EndedChild};
-use doors::WebAccess;
 use plan::{ClusterPlan, PlannedProcess};
 use restarted::RestartedProcesses;
 
 /// How long one stage of the stop may take before its processes are killed; longer than a process gives itself.
 const STAGE_DEADLINE: Duration = Duration::from_secs(15);
 /// How often the launcher prints which processes it is waiting for.
-const PATIENCE: Duration = Duration::from_secs(15);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Runs a local cluster until SIGINT or SIGTERM, or until its last process ended.
 ///
@@ -100,17 +100,17 @@ pub(crate) fn die_with_parent(launcher: u32) -> Result<(), FatalError> {
 
 async fn launch(flags: &ClusterFlags) -> Result<(), FatalError> {
     let began = Instant::now();
-    let fault = |error: io::Error| FatalError::failed(format!("signals: {error}"));
-    let mut signals = StopSignals::listen().map_err(fault)?;
-    let mut hangups = signal(SignalKind::hangup()).map_err(fault)?;
+    let to_error = |error: io::Error| FatalError::failed(format!("signals: {error}"));
+    let mut signals = StopSignals::listen().map_err(to_error)?;
+    let mut hangups = signal(SignalKind::hangup()).map_err(to_error)?;
     fs::create_dir_all(&flags.data_dir).map_err(|error| cannot_write(&flags.data_dir, &error))?;
     let data_dir = flags.data_dir.canonicalize();
     let data_dir = data_dir.map_err(|error| cannot_write(&flags.data_dir, &error))?;
     let _held = DataDir::open(&data_dir.join(plan::DIRECTORY))?;
-    let doors = WebAccess::new(flags, &data_dir)?;
+    let auth = WebAccess::new(flags, &data_dir)?;
     let plan = match flags.clusters {
-        Some(count) => ClusterPlan::of_clusters(flags, count, &data_dir)?,
-        None => ClusterPlan::new(flags, &data_dir, doors.as_ref())?,
+        Some(count) => ClusterPlan::for_clusters(flags, count, &data_dir)?,
+        None => ClusterPlan::new(flags, &data_dir, auth.as_ref())?,
     };
     for (address, setting) in plan.addresses() {
         listen::wait_until_free(address, setting).await?;
@@ -121,10 +121,10 @@ async fn launch(flags: &ClusterFlags) -> Result<(), FatalError> {
         let key = data_dir.join(plan::DIRECTORY).join(plan::KEY);
         access::make(&key).map_err(|error| cannot_write(&key, &error))?;
     }
-    let client = match &doors {
-        Some(doors) => {
-            doors.write_token().map_err(|error| cannot_write(&data_dir, &error))?;
-            doors.client()?
+    let client = match &auth {
+        Some(auth) => {
+            auth.write_token().map_err(|error| cannot_write(&data_dir, &error))?;
+            auth.client()?
         }
         None => Arc::default(),
     };
@@ -185,15 +185,15 @@ async fn start(
     children: &mut ChildProcesses,
 ) -> Result<(), FatalError> {
     let all_ready = async {
-        let mut told = Instant::now();
+        let mut reported = Instant::now();
         loop {
             let waiting = ready::not_ready(plan, client).await;
             let Some((name, reason)) = waiting.first() else {
                 return ready::first_samples(plan, client).await;
             };
-            if told.elapsed() >= PATIENCE {
+            if reported.elapsed() >= PROGRESS_INTERVAL {
                 println!("waiting for {} of {}: {name}: {reason}", waiting.len(), plan.nodes.len());
-                told = Instant::now();
+                reported = Instant::now();
             }
             tokio::time::sleep(ready::PAUSE).await;
         }

@@ -1,8 +1,8 @@
 //! The server: turns flags and files into a process that runs one role or all of them.
 //!
-//! 1. `cli` defines the flags, `settings` reads the files they name; every fault is one line on standard error and exit code 2.
+//! 1. `cli` defines the flags, `settings` reads the files they name; every error is one line on standard error and exit code 2.
 //! 2. `process` makes the service context, binds the listeners, builds the `roles`, serves until SIGTERM or SIGINT, and
-//!    stops gracefully within a deadline; a fault on the way is one line and exit code 1.
+//!    stops gracefully within a deadline; an error on the way is one line and exit code 1.
 //! 3. `reload` applies changes of the configuration file while the process runs.
 //! 4. `access` reads the cluster key, which processes and commands present to one another.
 //! 5. `web_access` controls access over HTTP, and `guard` which pages may have a browser change something.
@@ -18,7 +18,7 @@ pub mod cli;
 pub mod client;
 mod clusters_port;
 mod data_dir;
-pub mod fault;
+pub mod fatal;
 pub mod features;
 pub mod first_contact;
 mod guard;
@@ -44,15 +44,15 @@ use std::collections::BTreeMap;
 use cluster::MemberRole;
 
 use crate::cli::{IgnoredFlags, ServerCommand};
-use crate::fault::FatalError;
+use crate::fatal::FatalError;
 
-/// Runs a command until a signal stops it. `shown` holds the flags and values that the API reports.
+/// Runs a command until a signal stops it. `flag_values` holds the flags and values that the API reports.
 ///
 /// # Errors
 /// One line, when the process cannot start or continue.
 pub fn run(
     command: &ServerCommand,
-    shown: BTreeMap<String, String>,
+    flag_values: BTreeMap<String, String>,
     ignored: &IgnoredFlags,
 ) -> Result<(), FatalError> {
     let (role, flags) = match command {
@@ -64,7 +64,7 @@ pub fn run(
         }
         ServerCommand::Standalone(flags) => {
             flags.launcher_pid.map(launcher::die_with_parent).transpose()?;
-            return process::run(settings::standalone(flags, shown)?, &flags.process.logs, ignored);
+            return process::run(settings::standalone(flags, flag_values)?, &flags.process.logs, ignored);
         }
         ServerCommand::Scraper(flags) => (MemberRole::Scraper, flags),
         ServerCommand::Ingester(flags) => (MemberRole::Ingester, flags),
@@ -75,5 +75,5 @@ pub fn run(
         ServerCommand::Alertmanager(flags) => (MemberRole::Alertmanager, flags),
     };
     flags.launcher_pid.map(launcher::die_with_parent).transpose()?;
-    process::run(settings::role(role, flags, shown)?, &flags.process.logs, ignored)
+    process::run(settings::role(role, flags, flag_values)?, &flags.process.logs, ignored)
 }

@@ -7,21 +7,21 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::time::Instant;
 
-use crate::fault::FatalError;
+use crate::fatal::FatalError;
 
 /// How long a port may stay in use before that is an error. The processes of a launcher that was killed end a moment after it.
-const FREE_PATIENCE: Duration = Duration::from_secs(1);
+const BIND_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause between two attempts to bind such a port.
 const FREE_PAUSE: Duration = Duration::from_millis(20);
 /// How many connections may wait in the kernel until they are accepted.
 const BACKLOG: u32 = 1024;
 
-/// Checks that `address` can be bound, at the latest after [`FREE_PATIENCE`].
+/// Checks that `address` can be bound, at the latest after [`BIND_TIMEOUT`].
 ///
 /// # Errors
 /// Those of [`bind`].
 pub(crate) async fn wait_until_free(address: &str, setting: &str) -> Result<(), FatalError> {
-    let deadline = Instant::now() + FREE_PATIENCE;
+    let deadline = Instant::now() + BIND_TIMEOUT;
     loop {
         match bind(address, setting).await {
             Err(_) if Instant::now() < deadline => tokio::time::sleep(FREE_PAUSE).await,
@@ -103,17 +103,17 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn each_fault_is_one_line_that_names_the_flag() {
+    async fn each_error_is_one_line_that_names_the_flag() {
         let held = bind("127.0.0.1:0", "--web.listen-address").await.expect("a free port");
         let address = held.local_addr().expect("bound").to_string();
-        let fault = bind(&address, "--web.listen-address").await.expect_err("the port is taken").to_string();
+        let error = bind(&address, "--web.listen-address").await.expect_err("the port is taken").to_string();
         let expected = format!(
             "listen tcp {address}: address already in use: stop the other process or choose another --web.listen-address"
         );
-        assert_eq!(fault, expected);
-        let fault = bind("nonsense", "--web.listen-address").await.expect_err("not an address").to_string();
+        assert_eq!(error, expected);
+        let error = bind("nonsense", "--web.listen-address").await.expect_err("not an address").to_string();
         assert_eq!(
-            fault,
+            error,
             "listen tcp nonsense: not an address of the form host:port: correct --web.listen-address"
         );
     }
@@ -137,12 +137,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_port_may_become_free_within_the_patience() {
+    async fn a_port_may_become_free_within_the_timeout() {
         let taken = bind("127.0.0.1:0", "--flag").await.expect("a free port");
         let address = taken.local_addr().expect("it is bound").to_string();
         wait_until_free(&address, "--flag").await.expect_err("it stays in use");
         let free = async {
-            tokio::time::sleep(FREE_PATIENCE / 2).await;
+            tokio::time::sleep(BIND_TIMEOUT / 2).await;
             drop(taken);
         };
         let (checked, ()) = tokio::join!(wait_until_free(&address, "--flag"), free);

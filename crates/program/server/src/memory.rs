@@ -17,7 +17,7 @@ const REQUESTS_PERCENT: u64 = 5;
 const SCRAPED_SERIES_PERCENT: u64 = 25;
 /// The memory limit of the bodies that a scraper receives, in percent; decompressed, they may take as much again.
 const SCRAPED_BODIES_PERCENT: u64 = 15;
-/// Twice the largest body; more would only serve targets that never end their answer.
+/// Twice the largest body; more would only serve targets that never end their response.
 const SCRAPED_BODIES_BYTES_MAX: u64 = 1 << 30;
 /// The memory limit of the queues of remote write, in percent. They are nearly empty while the receivers are healthy.
 const REMOTE_WRITE_PERCENT: u64 = 10;

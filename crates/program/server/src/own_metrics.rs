@@ -11,11 +11,11 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use model::labels::{is_legacy_label_name, quote};
 
-/// The route whose answers are labeled.
+/// The route whose responses are labeled.
 pub(crate) const PATH: &str = "/metrics";
 
-/// Labels the answer of [`PATH`], if the tenants need that.
-pub(crate) async fn label_answer(
+/// Labels the response of [`PATH`], if the tenants need that.
+pub(crate) async fn label_response(
     State(tenants): State<FollowedTenants>,
     request: Request,
     next: Next,

@@ -32,7 +32,7 @@ use crate::admission::Admission;
 use crate::cli::{IgnoredFlags, LogFlags};
 use crate::clusters_port::ClustersPort;
 use crate::data_dir::DataDir;
-use crate::fault::FatalError;
+use crate::fatal::FatalError;
 use crate::guard::RouteGuard;
 use crate::mimir_prefix::PrefixedPaths;
 use crate::settings::{self, ProcessMode, ProcessSettings};
@@ -95,7 +95,7 @@ async fn serve(mut settings: ProcessSettings) -> Result<(), FatalError> {
     let objects = open_objects(&settings, &context)?;
     let early_grpc = grpc.as_ref().map(second_handle).transpose()?;
     let request_pool = request_pool::create(settings.request_memory_bytes_max, &context);
-    let place = roles::ProcessContext {
+    let process = roles::ProcessContext {
         http_address: http_address.clone(),
         grpc_address,
         early_grpc,
@@ -110,7 +110,7 @@ async fn serve(mut settings: ProcessSettings) -> Result<(), FatalError> {
     let guard = RouteGuard::new(&settings, admission, request_pool);
     let early = serve_early(&context, &http, &site, &guard)?;
     let mut built = tokio::select! {
-        built = roles::build(&settings, place, &context) => built?,
+        built = roles::build(&settings, process, &context) => built?,
         _ = signals.next() => return Ok(()),
     };
     let (reloader, reload_route) = reload::prepare(&settings, std::mem::take(&mut built.reloaded), &context);
@@ -120,14 +120,14 @@ async fn serve(mut settings: ProcessSettings) -> Result<(), FatalError> {
     let router = router(routes, &guard, &settings);
     context.spawn("http server", service::http::serve(&context, http, router, site));
     drop(early);
-    answer_calls(&context, grpc, built.grpc.take(), &built.guard);
-    answer_clusters(&context, clusters, built.clusters.take());
+    serve_calls(&context, grpc, built.grpc.take(), &built.guard);
+    serve_clusters(&context, clusters, built.clusters.take());
     built.start();
     gate.open();
     tokio::select! {
         () = until_stopped(&context, &settings, (scheme, &http_address, bound), began) => {}
         signal = signals.next() => info!(signal, "stopping"),
-        fault = given_up(built.ingester.as_deref()) => return Err(fault),
+        failure = given_up(built.ingester.as_deref()) => return Err(failure),
     }
     stop(&context, built.ingester.as_deref(), &mut signals).await;
     Ok(())
@@ -172,20 +172,20 @@ async fn given_up(ingester: Option<&ingester::IngesterRole>) -> FatalError {
         }
         noted = dismissed(ingester) => match noted {
             Ok(()) => FatalError::failed("this node was removed from the cluster: restart it to join as a new one"),
-            Err(error) => FatalError::of("ingester", &error),
+            Err(error) => FatalError::from_error("ingester", &error),
         },
     }
 }
 
 /// Serves the queriers of other clusters where there is a socket for them.
-fn answer_clusters(context: &ServiceContext, port: Option<ClustersPort>, routes: Option<Routes>) {
+fn serve_clusters(context: &ServiceContext, port: Option<ClustersPort>, routes: Option<Routes>) {
     if let (Some(port), Some(routes)) = (port, routes) {
         port.serve(routes, context);
     }
 }
 
 /// Serves the cluster where there is a socket for it.
-fn answer_calls(
+fn serve_calls(
     context: &ServiceContext,
     listener: Option<TcpListener>,
     routes: Option<Routes>,
@@ -283,16 +283,18 @@ fn open_objects(
     settings: &ProcessSettings,
     context: &ServiceContext,
 ) -> Result<Option<Arc<dyn ObjectStore>>, FatalError> {
-    let fault = |error| FatalError::usage(format!("object store: {error}"));
+    let to_error = |error| FatalError::usage(format!("object store: {error}"));
     let Some(config) = &settings.objects else { return Ok(None) };
     if settings.bucket.is_read_only {
         return block::open_store(config)
             .map(ingester::bucket::GuardedStore::read_only)
             .map(Some)
-            .map_err(fault);
+            .map_err(to_error);
     }
-    let ObjectStoreConfig::S3(s3) = config else { return block::open_store(config).map(Some).map_err(fault) };
-    let bucket = block::open_bucket(s3).map_err(fault)?;
+    let ObjectStoreConfig::S3(s3) = config else {
+        return block::open_store(config).map(Some).map_err(to_error);
+    };
+    let bucket = block::open_bucket(s3).map_err(to_error)?;
     // Other roles only read.
     if matches!(
         settings.mode,

@@ -41,7 +41,7 @@ use crate::settings::{self, ProcessSettings};
 /// How many requests to reload may wait.
 const REQUESTS_MAX: usize = 16;
 
-/// The result of a reload: the fault, if there is one.
+/// The result of a reload: the error, if there is one.
 type ReloadResult = Result<(), String>;
 
 service::metrics! {
@@ -90,7 +90,7 @@ pub(crate) struct ConfigReloader {
     ruler: RulerConfig,
     /// How often the file is checked; `None` for never.
     interval: Option<Duration>,
-    /// The last fault, which is logged once.
+    /// The last error, which is logged once.
     error: Option<String>,
     metrics: ReloadMetrics,
     report: Arc<SettingsReport>,
@@ -137,14 +137,14 @@ pub(crate) fn prepare(
         roles,
         ruler: roles::ruler::by_flags(settings),
         interval: settings.reload_interval,
-        error: settings.ignored_fault.clone(),
+        error: settings.ignored_error.clone(),
         metrics,
         report,
         requests,
     };
-    if let Some(fault) = &reloader.error {
+    if let Some(error) = &reloader.error {
         error!(
-            fault,
+            fault = error,
             "the configuration is invalid in a part that this role does not use; starting without it"
         );
         reloader.metrics.successful.set(0);
@@ -162,11 +162,11 @@ pub(crate) fn prepare(
 
 async fn reload(State(requests): State<mpsc::Sender<oneshot::Sender<ReloadResult>>>) -> (StatusCode, String) {
     let (done, outcome) = oneshot::channel();
-    let asked = requests.send(done).await;
-    let outcome = if asked.is_ok() { outcome.await.ok() } else { None };
+    let requested = requests.send(done).await;
+    let outcome = if requested.is_ok() { outcome.await.ok() } else { None };
     match outcome.unwrap_or_else(|| Err("the process is stopping".to_owned())) {
         Ok(()) => (StatusCode::OK, String::new()),
-        Err(fault) => (StatusCode::INTERNAL_SERVER_ERROR, format!("failed to reload config: {fault}\n")),
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("failed to reload config: {error}\n")),
     }
 }
 
@@ -187,7 +187,7 @@ impl ConfigReloader {
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
                 () = next_look => self.look(),
-                // After a SIGHUP, a fault is reported only in the log.
+                // After a SIGHUP, an error is reported only in the log.
                 Some(()) = hangups.recv() => drop(self.reload()),
                 Some(done) = self.requests.recv() => {
                     // The client may have disconnected.
@@ -197,7 +197,7 @@ impl ConfigReloader {
         }
     }
 
-    /// Reloads if the files differ from the configuration in force. A persistent fault is logged once.
+    /// Reloads if the files differ from the configuration in force. A persistent error is logged once.
     fn look(&mut self) {
         if let Some(alertmanager) = &mut self.alertmanager {
             // The reload logs its own fault.
@@ -215,7 +215,7 @@ impl ConfigReloader {
             }
             // The reload logs its own fault.
             Ok((config, rules)) => drop(self.apply(config, rules)),
-            Err(fault) => drop(self.failed(fault)),
+            Err(error) => drop(self.failed(error)),
         }
     }
 
@@ -229,23 +229,23 @@ impl ConfigReloader {
     }
 
     fn reload_own(&mut self) -> ReloadResult {
-        // An explicit reload reports a fault again.
+        // An explicit reload reports an error again.
         self.error = None;
         match self.read() {
             Ok((config, rules)) => self.apply(config, rules),
-            Err(fault) => self.failed(fault),
+            Err(error) => self.failed(error),
         }
     }
 
     /// Reads the configuration file, and the rule files if this process has a ruler.
     fn read(&self) -> Result<(Config, Option<RuleFiles>), String> {
         let Some(file) = &self.file else { return Err("there is no configuration file".to_owned()) };
-        let mut config = settings::read(file).map_err(|fault| fault.to_string())?;
+        let mut config = settings::read(file).map_err(|error| error.to_string())?;
         if let Some(file) = &self.node_file {
-            config.take_norn_from(settings::read(file).map_err(|fault| fault.to_string())?);
+            config.take_norn_from(settings::read(file).map_err(|error| error.to_string())?);
         }
         let added = settings::launcher_jobs::add(&mut config, self.launcher_jobs.as_deref());
-        added.map_err(|fault| fault.to_string())?;
+        added.map_err(|error| error.to_string())?;
         self.access_file.check_name(&config)?;
         if self.is_agent {
             crate::agent::check(&config)?;
@@ -253,7 +253,7 @@ impl ConfigReloader {
         crate::tenant_label::check_config(&self.roles.tenants, &config)?;
         let rules = self.roles.ruler.as_ref().map(|_| {
             let config = roles::ruler::with_file(&self.ruler, &config);
-            RuleFiles::read(config).map_err(|fault| format!("rules: {fault}"))
+            RuleFiles::read(config).map_err(|error| format!("rules: {error}"))
         });
         Ok((config, rules.transpose()?))
     }
@@ -271,12 +271,12 @@ impl ConfigReloader {
     }
 
     fn apply(&mut self, config: Config, rules: Option<RuleFiles>) -> ReloadResult {
-        if let Some(Err(fault)) = self.roles.cluster_list.as_ref().map(|list| list.set(&config.norn.global)) {
-            return self.failed(fault.to_string());
+        if let Some(Err(error)) = self.roles.cluster_list.as_ref().map(|list| list.set(&config.norn.global)) {
+            return self.failed(error.to_string());
         }
         let set = |remotes: &Arc<RemoteReceivers>| remotes.set(&self.context, &config.remote_write);
-        if let Some(Err(fault)) = self.roles.remotes.as_ref().map(set) {
-            return self.failed(format!("remote_write: {fault}"));
+        if let Some(Err(error)) = self.roles.remotes.as_ref().map(set) {
+            return self.failed(format!("remote_write: {error}"));
         }
         if let Some(scraper) = &self.roles.scraper {
             scraper.reload(config.scrape_configs.clone(), config.global.clone());
@@ -321,13 +321,13 @@ impl ConfigReloader {
         Ok(())
     }
 
-    fn failed(&mut self, fault: String) -> ReloadResult {
+    fn failed(&mut self, error: String) -> ReloadResult {
         self.metrics.successful.set(0);
         self.report.refused();
-        if self.error.as_ref() != Some(&fault) {
-            error!(fault, "invalid configuration file; keeping the previous configuration");
-            self.error = Some(fault.clone());
+        if self.error.as_ref() != Some(&error) {
+            error!(fault = error, "invalid configuration file; keeping the previous configuration");
+            self.error = Some(error.clone());
         }
-        Err(fault)
+        Err(error)
     }
 }

@@ -35,7 +35,7 @@ use tonic::service::Routes;
 use tracing::warn;
 use writer::{ShardWriter, WriterConfig, WriterMetrics};
 
-use crate::fault::FatalError;
+use crate::fatal::FatalError;
 use crate::settings::{ProcessMode, ProcessSettings, STANDALONE};
 use crate::{access, self_watch};
 
@@ -143,10 +143,10 @@ struct BuiltRole {
 /// One line, when a role cannot be built.
 pub(crate) async fn build(
     settings: &ProcessSettings,
-    mut place: ProcessContext,
+    mut process: ProcessContext,
     context: &ServiceContext,
 ) -> Result<BuiltRoles, FatalError> {
-    let early_grpc = Mutex::new(place.early_grpc.take());
+    let early_grpc = Mutex::new(process.early_grpc.take());
     let engine = Engine::new(querier::engine(settings));
     engine.limit_cost(settings.features.cost_limits(&settings.config.global));
     let credentials = access::open(&settings.config.norn)?;
@@ -157,7 +157,7 @@ pub(crate) async fn build(
         );
     }
     let guard = CallGuard::new(credentials.clone());
-    if settings.access.web_config_file().is_some() || place.admission.has_file() {
+    if settings.access.web_config_file().is_some() || process.admission.has_file() {
         guard.close_to_exporters();
     }
     let session_metrics = SessionMetrics::default();
@@ -166,12 +166,12 @@ pub(crate) async fn build(
     context.metrics().register(|registry| alarm_metrics.register(registry));
     let builder = RoleBuilder {
         settings,
-        place,
+        process,
         early_grpc,
         context,
         connector: Connector::new(credentials),
         guard: Arc::clone(&guard),
-        roles_answer: CancellationToken::new(),
+        roles_ready: CancellationToken::new(),
         writer: OnceLock::new(),
         first_session: OnceLock::new(),
         alarm_metrics,
@@ -191,7 +191,7 @@ pub(crate) async fn build(
     };
     match settings.mode {
         ProcessMode::Role(role) => {
-            builder.roles_answer.cancel();
+            builder.roles_ready.cancel();
             let part = builder.part(role).await?;
             built.grpc = part.grpc.clone();
             built.take(part);
@@ -209,7 +209,7 @@ pub(crate) async fn build(
                 }
                 built.take(part);
             }
-            builder.roles_answer.cancel();
+            builder.roles_ready.cancel();
         }
     }
     built.reloaded = builder.finish(built.ingester.clone());
@@ -247,13 +247,13 @@ fn in_process_address(role: MemberRole) -> String {
 
 struct RoleBuilder<'a> {
     settings: &'a ProcessSettings,
-    place: ProcessContext,
+    process: ProcessContext,
     early_grpc: Mutex<Option<TcpListener>>,
     context: &'a ServiceContext,
     connector: Connector,
     guard: Arc<CallGuard>,
     /// Cancelled when the roles of this process can call one another: sessions begin then.
-    roles_answer: CancellationToken,
+    roles_ready: CancellationToken,
     writer: OnceLock<Arc<ShardWriter>>,
     first_session: OnceLock<Arc<ClusterSession>>,
     alarm_metrics: AlarmMetrics,
@@ -268,7 +268,7 @@ struct RoleBuilder<'a> {
 impl RoleBuilder<'_> {
     /// Connects what needs the finished roles, and returns those that a reload concerns.
     fn finish(self, ingester: Option<Arc<IngesterRole>>) -> ReloadableRoles {
-        let admission = &self.place.admission;
+        let admission = &self.process.admission;
         let session = self.first_session.into_inner();
         if let Some(session) = &session {
             admission.follow_labels(Arc::clone(session), self.settings.mode, self.context);
@@ -307,7 +307,7 @@ impl RoleBuilder<'_> {
         let settings = self.settings;
         let grpc_address = match settings.mode {
             ProcessMode::Standalone => in_process_address(role),
-            ProcessMode::Role(_) => self.place.grpc_address.clone().unwrap_or_default(),
+            ProcessMode::Role(_) => self.process.grpc_address.clone().unwrap_or_default(),
         };
         SessionConfig {
             cluster: settings.cluster.name.clone(),
@@ -316,7 +316,7 @@ impl RoleBuilder<'_> {
             name: settings.node.name.clone(),
             zone: settings.node.zone.clone(),
             grpc_address,
-            http_address: self.place.http_address.clone(),
+            http_address: self.process.http_address.clone(),
             disk_id: None,
             claimed: None,
             software: cluster::MemberRelease::own(),
@@ -365,10 +365,10 @@ impl RoleBuilder<'_> {
             Ok::<(), SessionError>(())
         });
         let running = session.clone();
-        let answer = self.roles_answer.clone();
+        let ready = self.roles_ready.clone();
         let shutdown = self.context.shutdown();
         self.context.spawn(format!("{role} session"), async move {
-            answer.cancelled().await;
+            ready.cancelled().await;
             running.run(shutdown).await
         });
         if self.first_session.set(session.clone()).is_ok() {
@@ -405,6 +405,6 @@ impl RoleBuilder<'_> {
 
     /// Returns the object store; settings ensure that roles that need one have one.
     fn objects(&self) -> Arc<dyn ObjectStore> {
-        self.place.objects.clone().expect("the settings of this role name an object store")
+        self.process.objects.clone().expect("the settings of this role name an object store")
     }
 }

@@ -33,7 +33,7 @@ use crate::cli::{
     StorageFlags,
 };
 use crate::client::read_http_config;
-use crate::fault::FatalError;
+use crate::fatal::FatalError;
 use crate::features::FeatureFlags;
 pub(crate) use given::GivenSettings;
 pub(crate) use node::NodeSettings;
@@ -45,7 +45,7 @@ pub use unused::read_for;
 const BLOCK_DURATION_MS: u64 = 2 * 3_600_000;
 /// How many exemplars a cluster keeps, as with Prometheus.
 const EXEMPLARS_MAX: u32 = 100_000;
-/// How many shards a cluster of processes is founded with by default.
+/// How many shards a cluster of processes is bootstrapped with by default.
 const SHARDS: u32 = 4;
 /// How many replicas a shard of a cluster has.
 const REPLICAS: u32 = 3;
@@ -80,8 +80,8 @@ pub(crate) struct ProcessSettings {
     pub(crate) mode: ProcessMode,
     /// The Prometheus part of the configuration.
     pub(crate) config: Config,
-    /// A fault of the configuration at the start, in a part that this process does not use.
-    pub(crate) ignored_fault: Option<String>,
+    /// An error of the configuration at the start, in a part that this process does not use.
+    pub(crate) ignored_error: Option<String>,
     /// Whether a standalone process only scrapes and sends.
     pub(crate) is_agent: bool,
     /// The configuration that the API shows.
@@ -144,7 +144,7 @@ impl ProcessSettings {
     }
 }
 
-/// The settings for founding the cluster.
+/// The settings for bootstrapping the cluster.
 pub(crate) struct ClusterSettings {
     pub(crate) name: String,
     pub(crate) shards: u32,
@@ -164,7 +164,7 @@ pub(crate) struct ClusterSettings {
 /// Reads a configuration file, and those with further jobs that it names.
 ///
 /// # Errors
-/// The file's name, the position and the fault.
+/// The file's name, the position and the error.
 pub fn read(file: &Path) -> Result<Config, FatalError> {
     read_with(file, &Config::parse)
 }
@@ -182,17 +182,17 @@ fn read_with(
     let base_dir = file.parent().unwrap_or(Path::new("."));
     let variable = |name: &str| std::env::var(name).ok();
     let sources = ValueSources { base_dir, variable: &variable };
-    let fault = |file: &Path, error: &dyn std::fmt::Display| {
+    let to_error = |file: &Path, error: &dyn std::fmt::Display| {
         FatalError::usage(format!("configuration file {}: {error}", file.display()))
     };
-    let mut config = parse(&text, sources).map_err(|error| fault(file, &error))?;
+    let mut config = parse(&text, sources).map_err(|error| to_error(file, &error))?;
     for pattern in std::mem::take(&mut config.scrape_config_files) {
         let files = service::files::expand(&pattern);
-        for more in files.map_err(|error| fault(file, &format!("scrape_config_files: {error}")))? {
-            let text = config::read_text(&more).map_err(|error| fault(&more, &error))?;
+        for more in files.map_err(|error| to_error(file, &format!("scrape_config_files: {error}")))? {
+            let text = config::read_text(&more).map_err(|error| to_error(&more, &error))?;
             let base_dir = more.parent().unwrap_or(Path::new("."));
             let added = config.add_scrape_file(&text, ValueSources { base_dir, ..sources });
-            added.map_err(|error| fault(&more, &error))?;
+            added.map_err(|error| to_error(&more, &error))?;
         }
     }
     Ok(config)
@@ -227,7 +227,7 @@ fn config_of_standalone(flags: &StandaloneFlags) -> Result<Config, FatalError> {
 /// Makes the settings of `norn standalone`.
 pub(crate) fn standalone(
     flags: &StandaloneFlags,
-    shown: BTreeMap<String, String>,
+    flag_values: BTreeMap<String, String>,
 ) -> Result<ProcessSettings, FatalError> {
     let config = config_of_standalone(flags)?;
     let norn = &config.norn;
@@ -238,27 +238,27 @@ pub(crate) fn standalone(
         flags.grpc_listen_address.as_deref(),
         flags.otlp_listen_address.as_deref(),
     );
-    let place = ProcessPlace {
+    let defaults = ProcessDefaults {
         mode: ProcessMode::Standalone,
         node,
         data_dir: flags.data_dir.clone(),
         objects: Some(objects),
         scrape_file: flags.config_file.clone(),
     };
-    let mut settings = merge(place, config, &flags.storage, &flags.process, shown);
+    let mut settings = merge(defaults, config, &flags.storage, &flags.process, flag_values);
     settings.is_agent = flags.is_agent;
     Ok(settings)
 }
 
 /// Reads the section `norn` of a role's own file, and the rest, which may be in a Prometheus file.
-/// Also returns a fault in a part that the role does not use.
+/// Also returns an error in a part that the role does not use.
 fn config_of_role(role: MemberRole, flags: &RoleFlags) -> Result<(Config, Option<String>), FatalError> {
     let (mut config, mut ignored) = read_for(Some(role), &flags.config_file)?;
     if let Some(file) = &flags.prometheus_file {
-        let (main, fault) = read_for(Some(role), file)?;
+        let (main, error) = read_for(Some(role), file)?;
         let node = std::mem::replace(&mut config, main);
         config.take_norn_from(node);
-        ignored = fault.or(ignored);
+        ignored = error.or(ignored);
     }
     launcher_jobs::add(&mut config, flags.launcher_jobs.as_deref())?;
     Ok((config, ignored))
@@ -287,7 +287,7 @@ fn objstore_of_role(
 }
 
 /// Returns whether a process belongs to a cluster. A querier without one may read others.
-fn standing_of(role: MemberRole, norn: &NornConfig) -> QuerierMode {
+fn querier_mode_of(role: MemberRole, norn: &NornConfig) -> QuerierMode {
     let reads_others =
         norn.global.lists_clusters || !norn.global.cluster_files.is_empty() || !norn.global.thanos.is_empty();
     let is_tier = role == MemberRole::Querier && norn.cluster.ingesters.is_empty() && reads_others;
@@ -298,13 +298,13 @@ fn standing_of(role: MemberRole, norn: &NornConfig) -> QuerierMode {
 pub(crate) fn role(
     role: MemberRole,
     flags: &RoleFlags,
-    shown: BTreeMap<String, String>,
+    flag_values: BTreeMap<String, String>,
 ) -> Result<ProcessSettings, FatalError> {
-    let (config, ignored_fault) = config_of_role(role, flags)?;
+    let (config, ignored_error) = config_of_role(role, flags)?;
     let norn = &config.norn;
     let missing = |key: &str, advice: &str| missing_key(flags, key, advice);
-    let standing = standing_of(role, norn);
-    if norn.cluster.ingesters.is_empty() && standing == QuerierMode::Member {
+    let querier_mode = querier_mode_of(role, norn);
+    if norn.cluster.ingesters.is_empty() && querier_mode == QuerierMode::Member {
         return Err(missing(
             "norn.cluster.ingesters",
             "list the bootstrap ingesters of the cluster, each as {name, address}",
@@ -313,13 +313,13 @@ pub(crate) fn role(
     let objects = objstore_of_role(role, flags, norn)?;
     let data_dir =
         flags.data_dir.clone().or_else(|| norn.storage.path.clone()).unwrap_or_else(|| PathBuf::from("data"));
-    let node = NodeSettings::of_role(role, standing, flags, &norn.node)
+    let node = NodeSettings::for_role(role, querier_mode, flags, &norn.node)
         .map_err(|(key, advice)| missing(key, advice))?;
     let scrape_file = Some(flags.prometheus_file.as_ref().unwrap_or(&flags.config_file).clone());
-    let place = ProcessPlace { mode: ProcessMode::Role(role), node, data_dir, objects, scrape_file };
-    let mut settings = merge(place, config, &flags.storage, &flags.process, shown);
-    settings.querier_mode = standing;
-    settings.ignored_fault = ignored_fault;
+    let defaults = ProcessDefaults { mode: ProcessMode::Role(role), node, data_dir, objects, scrape_file };
+    let mut settings = merge(defaults, config, &flags.storage, &flags.process, flag_values);
+    settings.querier_mode = querier_mode;
+    settings.ignored_error = ignored_error;
     settings.objects = settings.objects.filter(|_| uses_bucket(role));
     settings.cluster.stateful_set = flags.stateful_set.clone();
     settings.http_client = read_http_config(flags.http_config_file.as_deref())?;
@@ -329,7 +329,7 @@ pub(crate) fn role(
 }
 
 /// What a standalone process and a single role each determine in their own way.
-struct ProcessPlace {
+struct ProcessDefaults {
     mode: ProcessMode,
     node: NodeSettings,
     data_dir: PathBuf,
@@ -339,19 +339,19 @@ struct ProcessPlace {
 
 /// Merges the file with the flags that all servers have.
 fn merge(
-    place: ProcessPlace,
+    defaults: ProcessDefaults,
     config: Config,
     storage: &StorageFlags,
     process: &ProcessFlags,
-    shown: BTreeMap<String, String>,
+    flag_values: BTreeMap<String, String>,
 ) -> ProcessSettings {
-    let ProcessPlace { mode, node, data_dir, objects, scrape_file } = place;
+    let ProcessDefaults { mode, node, data_dir, objects, scrape_file } = defaults;
     let norn = &config.norn;
     ProcessSettings {
         mode,
         redacted: Arc::default(),
         scrapes_itself: scrape_file.is_none(),
-        ignored_fault: None,
+        ignored_error: None,
         is_agent: false,
         connections_max: process.web.connections_max,
         cluster: cluster_settings(mode, &config, storage.block_duration),
@@ -379,7 +379,7 @@ fn merge(
         node_file: None,
         launcher_jobs: None,
         reload_interval: process.reload.interval(&process.features),
-        flags: shown,
+        flags: flag_values,
         config,
     }
 }
@@ -438,7 +438,7 @@ pub fn objstore(flag: Option<&Path>, norn: &NornConfig) -> Result<Option<ObjectS
         Some(ObjstoreSource::File(file)) => Some(file.as_path()),
         _ => None,
     };
-    let (place, text) = match (flag.or(given), &norn.objstore) {
+    let (location, text) = match (flag.or(given), &norn.objstore) {
         (Some(file), _) => {
             let text = config::read_text(file);
             let cannot = |error| {
@@ -452,7 +452,7 @@ pub fn objstore(flag: Option<&Path>, norn: &NornConfig) -> Result<Option<ObjectS
         (None, _) => return Ok(None),
     };
     let objects = ObjectStoreConfig::from_thanos_yaml(&text);
-    objects.map(Some).map_err(|error| FatalError::usage(format!("{place}: {error}")))
+    objects.map(Some).map_err(|error| FatalError::usage(format!("{location}: {error}")))
 }
 
 fn out_of_order_window_ms(config: &Config, block_duration_ms: u64) -> u64 {

@@ -16,7 +16,7 @@ use service::tls::{self, ClientCertificates, ServerTls};
 use tracing::warn;
 
 use crate::cli::AccessFlags;
-use crate::fault::FatalError;
+use crate::fatal::FatalError;
 
 /// Cipher suites of which HTTP/2 needs one where TLS 1.2 is spoken (RFC 9113, section 9.2.2).
 const HTTP_2_SUITES: [&str; 2] =
@@ -45,7 +45,7 @@ impl WebAccess {
         if file.is_none() && flags.token_file.is_none() {
             return Ok(Self::default());
         }
-        let fault =
+        let to_error =
             |reason: &dyn std::fmt::Display| FatalError::usage(format!("--web.config.file: {reason}"));
         let token = match &flags.token_file {
             Some(file) => {
@@ -53,7 +53,7 @@ impl WebAccess {
             }
             None => new_token().map_err(|error| error.to_string()),
         };
-        let token = token.map_err(|reason| fault(&reason))?;
+        let token = token.map_err(|reason| to_error(&reason))?;
         let make = move |files: &mut FollowedFiles| -> Result<_, FatalError> {
             let Some(file) = &file else { return Ok(AccessRules::default()) };
             let (rules, warnings) = read(file, files)?;
@@ -61,7 +61,7 @@ impl WebAccess {
             Ok(rules)
         };
         let rules = Arc::new(
-            FollowedValue::new("web configuration", make).map_err(|error| fault(&error.to_string()))?,
+            FollowedValue::new("web configuration", make).map_err(|error| to_error(&error.to_string()))?,
         );
         let has_tls = rules.get().tls.is_some();
         context.spawn("web configuration", Arc::clone(&rules).follow(context.shutdown()));
@@ -116,13 +116,13 @@ pub fn read(file: &Path, files: &mut FollowedFiles) -> Result<(AccessRules, Vec<
 fn rules(config: WebConfig, files: &mut FollowedFiles) -> Result<AccessRules, String> {
     let mut rules = AccessRules::default();
     for (user, hash) in &config.users {
-        let fault = |reason| format!("basic_auth_users.{user}: {reason}");
-        AccessRules::check_hash(hash.expose()).map_err(fault)?;
+        let to_error = |reason| format!("basic_auth_users.{user}: {reason}");
+        AccessRules::check_hash(hash.expose()).map_err(to_error)?;
         rules.users.insert(user.clone(), hash.expose().to_owned());
     }
     for (name, value) in &config.headers {
-        let fault = || format!("http_server_config.headers.{name}: invalid header value");
-        rules.headers.push((name.parse().map_err(|_| fault())?, value.parse().map_err(|_| fault())?));
+        let to_error = || format!("http_server_config.headers.{name}: invalid header value");
+        rules.headers.push((name.parse().map_err(|_| to_error())?, value.parse().map_err(|_| to_error())?));
     }
     rules.limiter = config.rate_limit.map(|limit| RateLimiter::new(limit.interval, limit.burst));
     if let Some(tls) = &config.tls {
@@ -236,17 +236,20 @@ mod tests {
         ] {
             let file = dir.path().join("web.yml");
             std::fs::write(&file, &text).expect("a file");
-            let fault = read(&file, &mut FollowedFiles::default())
+            let failure = read(&file, &mut FollowedFiles::default())
                 .err()
                 .map(|error| error.to_string())
                 .unwrap_or_default();
-            assert!(fault.contains(expected) && fault.is_empty() == expected.is_empty(), "{text}: {fault}");
-            assert!(!fault.contains("doe"), "{fault}");
+            assert!(
+                failure.contains(expected) && failure.is_empty() == expected.is_empty(),
+                "{text}: {failure}"
+            );
+            assert!(!failure.contains("doe"), "{failure}");
         }
     }
 
     #[test]
-    fn a_process_scrapes_itself_through_closed_doors() {
+    fn a_process_scrapes_itself_with_authentication() {
         let own = |has_tls| Some(OwnClient { token: new_token().expect("randomness"), has_tls });
         for (own, scheme) in [(None, "Http"), (own(false), "Http"), (own(true), "Https")] {
             let is_closed = own.is_some();

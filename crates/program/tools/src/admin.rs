@@ -15,11 +15,11 @@ use std::time::Duration;
 use api::ClusterStatus;
 use cluster::{ClusterMember, ControlCommand, ControlState, MemberRole};
 use model::{NodeId, ShardId};
-use server::fault::FatalError;
+use server::fatal::FatalError;
 use tokio::time::Instant;
 
 use crate::cli::{
-    AdminCommand, AdminFlags, ClusterPlace, DrainFlags, DrainNode, LeadFlags, LevelAction, NodeFlags,
+    AdminCommand, AdminFlags, ClusterAddressFlags, DrainFlags, DrainNode, LeadFlags, LevelAction, NodeFlags,
     TopFlags,
 };
 use crate::contact::ClusterContact;
@@ -36,19 +36,20 @@ const LEAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// One line: no ingester answers, there is no such node or shard, or replicas differ.
 pub(crate) fn run(flags: &AdminFlags) -> Result<(), FatalError> {
     print(async |out| {
-        let admin = AdminClient { contact: ClusterContact::of(&flags.place)?, place: &flags.place };
+        let admin =
+            AdminClient { contact: ClusterContact::from_flags(&flags.cluster)?, cluster: &flags.cluster };
         match &flags.command {
             AdminCommand::Members => admin.show(out, tables::members).await,
             AdminCommand::Shards => admin.show(out, tables::shards).await,
             AdminCommand::Leaders => admin.show(out, tables::leaders).await,
             AdminCommand::Lag => admin.show(out, tables::lag).await,
             AdminCommand::HaPairs => tables::ha_pairs(&querier::ha_pairs(&admin.contact.state().await?))
-                .print(out, flags.place.output),
+                .print(out, flags.cluster.output),
             AdminCommand::Transfer(flags) => admin.transfer(flags, out).await,
             AdminCommand::Drain(flags) => admin.drain(flags, out).await,
             AdminCommand::Replace(flags) => admin.replace(flags, out).await,
             AdminCommand::Verify(flags) => verify::run(&admin, flags, out).await,
-            AdminCommand::Deletes(deletes) => deletes::run(deletes, flags.place.output, out).await,
+            AdminCommand::Deletes(deletes) => deletes::run(deletes, flags.cluster.output, out).await,
             AdminCommand::Retention(flags) => retention::run(&admin, flags, out).await,
             AdminCommand::Level(flags) => admin.level(flags.action, out).await,
         }
@@ -61,7 +62,8 @@ pub(crate) fn run(flags: &AdminFlags) -> Result<(), FatalError> {
 /// One line when no ingester answers.
 pub(crate) fn top(flags: &TopFlags) -> Result<(), FatalError> {
     print(async |out| {
-        let admin = AdminClient { contact: ClusterContact::of(&flags.place)?, place: &flags.place };
+        let admin =
+            AdminClient { contact: ClusterContact::from_flags(&flags.cluster)?, cluster: &flags.cluster };
         top::run(&admin, flags, out).await
     })
 }
@@ -72,14 +74,15 @@ pub(crate) fn top(flags: &TopFlags) -> Result<(), FatalError> {
 /// As [`run`].
 pub(crate) fn drain(flags: &DrainFlags) -> Result<(), FatalError> {
     print(async |out| {
-        let admin = AdminClient { contact: ClusterContact::of(&flags.place)?, place: &flags.place };
+        let admin =
+            AdminClient { contact: ClusterContact::from_flags(&flags.cluster)?, cluster: &flags.cluster };
         admin.drain(&flags.drain, out).await
     })
 }
 
 struct AdminClient<'a> {
     contact: ClusterContact,
-    place: &'a ClusterPlace,
+    cluster: &'a ClusterAddressFlags,
 }
 
 impl AdminClient<'_> {
@@ -97,7 +100,7 @@ impl AdminClient<'_> {
         for warning in &status.warnings {
             eprintln!("{warning}");
         }
-        table(&status).print(out, self.place.output)
+        table(&status).print(out, self.cluster.output)
     }
 
     async fn level(&self, action: Option<LevelAction>, out: &mut dyn Write) -> Result<(), EarlyStop> {
@@ -117,9 +120,9 @@ impl AdminClient<'_> {
         while Instant::now() < deadline {
             let status = self.status().await?;
             let of_shard = status.shards.iter().find(|status| status.shard == shard.0);
-            let told =
+            let reported =
                 of_shard.and_then(|status| status.replicas.iter().find(|replica| replica.node == node.0));
-            if told.and_then(|replica| replica.raft.as_ref()).is_some_and(|raft| raft.state == "leader") {
+            if reported.and_then(|replica| replica.raft.as_ref()).is_some_and(|raft| raft.state == "leader") {
                 writeln!(out, "{} leads shard {shard}", flags.node)?;
                 return Ok(());
             }
@@ -175,15 +178,15 @@ impl AdminClient<'_> {
         out: &mut dyn Write,
     ) -> Result<(), EarlyStop> {
         let deadline = Instant::now() + timeout;
-        let mut told = None;
+        let mut reported = None;
         loop {
             let state = self.contact.state().await?;
             let votes = state.control.hosts().any(|node| node == member.node);
             let left = state.shard_map.replicas_on(member.node).count() + usize::from(votes);
-            if told != Some(left) {
+            if reported != Some(left) {
                 writeln!(out, "{}: {left} replicas left to move", member.name)?;
                 out.flush()?;
-                told = Some(left);
+                reported = Some(left);
             }
             if left == 0 {
                 writeln!(

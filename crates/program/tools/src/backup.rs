@@ -22,9 +22,9 @@ use futures::{StreamExt, stream};
 use ingester::bucket_content;
 use model::{BlockId, BlockMeta, TimestampMs};
 use object_store::ObjectStore;
-use server::fault::FatalError;
+use server::fatal::FatalError;
 
-use crate::cli::{BackupFlags, PlaceFlags};
+use crate::cli::{BackupFlags, BlockSourceFlags};
 use crate::tools::inventory::{BucketInventory, needed, objects_of};
 use crate::tools::table::time;
 use crate::tools::{EarlyStop, open_objects, ownership, print};
@@ -54,9 +54,9 @@ struct CopiedBlocks {
 pub(crate) fn run(flags: &BackupFlags) -> Result<(), FatalError> {
     print(async |out| {
         let advice = "missing source bucket: give --objstore.dir or --objstore.config-file";
-        let source = open_objects(&flags.place)?.ok_or_else(|| FatalError::usage(advice))?;
+        let source = open_objects(&flags.source)?.ok_or_else(|| FatalError::usage(advice))?;
         let destination = BackupDestination::new(open_destination(flags)?);
-        if flags.place.addresses.is_empty() {
+        if flags.source.addresses.is_empty() {
             let state = stored_state(&*source, flags.manifest).await?;
             return back_up(&*source, &destination, state, flags, out).await;
         }
@@ -77,12 +77,12 @@ fn open_destination(flags: &BackupFlags) -> Result<Arc<dyn ObjectStore>, EarlySt
         let failed = |error| FatalError::usage(format!("--to.dir {}: {error}", dir.display()));
         std::fs::create_dir_all(dir).map_err(failed)?;
     }
-    let place = PlaceFlags {
+    let source = BlockSourceFlags {
         objstore_dir: flags.to_dir.clone(),
         objstore_file: flags.to_file.clone(),
-        ..PlaceFlags::default()
+        ..BlockSourceFlags::default()
     };
-    Ok(open_objects(&place)?.expect("one of the two flags is required"))
+    Ok(open_objects(&source)?.expect("one of the two flags is required"))
 }
 
 async fn stored_state(source: &dyn ObjectStore, version: Option<u64>) -> Result<ControlState, FatalError> {
@@ -90,7 +90,7 @@ async fn stored_state(source: &dyn ObjectStore, version: Option<u64>) -> Result<
         Some(version) => bucket_content::read_manifest(source, version).await.map(Some),
         None => bucket_content::newest_manifest(source).await,
     };
-    let state = state.map_err(|error| FatalError::of("reading the manifest", &error))?;
+    let state = state.map_err(|error| FatalError::from_error("reading the manifest", &error))?;
     state.ok_or_else(|| {
         FatalError::failed("the source has no manifest: correct --objstore.dir or --objstore.config-file")
     })
@@ -104,9 +104,10 @@ async fn back_up(
     out: &mut dyn Write,
 ) -> Result<(), EarlyStop> {
     let origin =
-        if flags.place.addresses.is_empty() { BackupOrigin::Manifest } else { BackupOrigin::RunningCluster };
-    let lineage =
-        lineage::read(source, &state).await.map_err(|error| FatalError::of("reading the source", &error))?;
+        if flags.source.addresses.is_empty() { BackupOrigin::Manifest } else { BackupOrigin::RunningCluster };
+    let lineage = lineage::read(source, &state)
+        .await
+        .map_err(|error| FatalError::from_error("reading the source", &error))?;
     state.version = destination.claim(&state, &lineage, origin).await?;
     let copied = copy_blocks(source, destination.objects(), &state, out).await?;
     if copied.damaged > 0 && copied.damaged == state.catalogue.active().count() {
@@ -117,7 +118,7 @@ async fn back_up(
     }
     Arc::make_mut(&mut state.catalogue).leave_out(&copied.gone);
     let written = bucket_content::write_manifest(destination.objects(), &state).await;
-    written.map_err(|error| FatalError::of("writing the manifest", &error))?;
+    written.map_err(|error| FatalError::from_error("writing the manifest", &error))?;
     let CopiedBlocks { blocks, bytes, damaged, .. } = copied;
     let all = needed(&state.catalogue).count();
     writeln!(out, "manifest {}: {all} blocks; copied {blocks} blocks, {bytes} bytes", state.version)?;
@@ -155,7 +156,7 @@ async fn copy_blocks(
     state: &ControlState,
     out: &mut dyn Write,
 ) -> Result<CopiedBlocks, EarlyStop> {
-    let inventory = &BucketInventory::of(destination).await?;
+    let inventory = &BucketInventory::from_store(destination).await?;
     let copy_block = async |meta: &BlockMeta| {
         let mut bytes = 0;
         for object in objects_of(meta).into_iter().filter(|object| inventory.error(object).is_some()) {
@@ -184,7 +185,9 @@ async fn copy_blocks(
                 writeln!(out, "{id}  skipped, not used by queries: {error}")?;
                 copied.gone.push(id);
             }
-            Err(error) => return Err(FatalError::of("backup not finished; run it again", &error).into()),
+            Err(error) => {
+                return Err(FatalError::from_error("backup not finished; run it again", &error).into());
+            }
         }
     }
     Ok(copied)

@@ -12,7 +12,7 @@ use std::io::{Read, Write};
 use scrape::lint::LintedExposition;
 use serde_json::{Value, json};
 use server::client::ServerAddress;
-use server::fault::FatalError;
+use server::fatal::FatalError;
 use server::settings;
 
 use crate::cli::{CheckCommand, CheckMetricsFlags, CheckSdFlags, CheckServerFlags};
@@ -46,9 +46,9 @@ fn server(flags: &CheckServerFlags, path: &str) -> Result<(), FatalError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime =
         runtime.map_err(|error| FatalError::failed(format!("cannot start the runtime: {error}")))?;
-    let answer = runtime.block_on(server.get(path, &[]))?;
+    let response = runtime.block_on(server.get(path, &[]))?;
     // The reader may have closed the pipe.
-    let _ = std::io::stdout().lock().write_all(&answer);
+    let _ = std::io::stdout().lock().write_all(&response);
     Ok(())
 }
 
@@ -78,7 +78,7 @@ fn discovery(flags: &CheckSdFlags) -> Result<(), FatalError> {
     // The log says why nothing is found.
     service::logs::init("warn", "logfmt").map_err(FatalError::usage)?;
     let mut jobs = settings::read(&flags.config_file)
-        .map_err(|fault| FatalError::failed(fault.to_string()))?
+        .map_err(|failure| FatalError::failed(failure.to_string()))?
         .scrape_configs;
     let Some(job) = jobs.iter().position(|job| job.job_name == flags.job) else {
         let names: Vec<&str> = jobs.iter().map(|job| job.job_name.as_str()).collect();

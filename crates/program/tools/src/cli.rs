@@ -12,7 +12,7 @@ mod transfer;
 use clap::Subcommand;
 
 pub(crate) use admin::{
-    AdminCommand, AdminFlags, ClusterPlace, DrainFlags, DrainNode, KeyFlags, LeadFlags, LevelAction,
+    AdminCommand, AdminFlags, ClusterAddressFlags, DrainFlags, DrainNode, KeyFlags, LeadFlags, LevelAction,
     NodeFlags, VerifyReplicasFlags,
 };
 pub(crate) use doctor::{DoctorCheck, DoctorFlags, RoundTripFlags};
@@ -23,9 +23,9 @@ pub(crate) use query::{EvaluateFlags, QueryOutput, TopFlags};
 pub(crate) use recover::{RecoverBucketFlags, RecoverCommand, RecoverDiskFlags, RecoverFlags};
 pub(crate) use test_rules::{TestCommand, TestFlags, TestRulesFlags};
 pub(crate) use tools::{
-    BlockCommand, BlockFlags, BucketCommand, BucketFlags, CheckAlertmanagerConfigFlags, CheckCommand,
-    CheckConfigFlags, CheckMetricsFlags, CheckRulesFlags, CheckSdFlags, CheckServerFlags,
-    CheckWebConfigFlags, DumpFlags, InspectFlags, LintScope, LsFlags, OutputFormat, PlaceFlags, VerifyFlags,
+    BlockCommand, BlockFlags, BlockSourceFlags, BucketCommand, BucketFlags, CheckAlertmanagerConfigFlags,
+    CheckCommand, CheckConfigFlags, CheckMetricsFlags, CheckRulesFlags, CheckSdFlags, CheckServerFlags,
+    CheckWebConfigFlags, DumpFlags, InspectFlags, LintScope, LsFlags, OutputFormat, VerifyFlags,
 };
 pub(crate) use transfer::{
     ExportBlocksFlags, ExportFlags, ExportTableFlags, ExportTextFlags, ImportFlags, LabelsLayout,

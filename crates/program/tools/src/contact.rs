@@ -7,13 +7,13 @@ use std::time::Duration;
 use cluster::{ControlCommand, ControlResponse, ControlState, MemberRole};
 use config::NornConfig;
 use proto::connect::{CallCredentials, Connector};
-use server::fault::FatalError;
+use server::fatal::FatalError;
 use server::first_contact::FirstContact;
 use server::{access, settings};
 use session::{ControlClient, StateStream, StateStreamError, StateUpdate};
 use tonic::{Code, Status};
 
-use crate::cli::ClusterPlace;
+use crate::cli::ClusterAddressFlags;
 
 /// How long an ingester may be silent while it sends the control state.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -54,14 +54,14 @@ impl ClusterContact {
     ///
     /// # Errors
     /// One line when a file that they name cannot be read.
-    pub(crate) fn of(place: &ClusterPlace) -> Result<Self, FatalError> {
-        let file = place.config_file.clone().or_else(access::config_of_environment);
+    pub(crate) fn from_flags(cluster: &ClusterAddressFlags) -> Result<Self, FatalError> {
+        let file = cluster.config_file.clone().or_else(access::config_of_environment);
         let norn = match file {
             Some(file) => settings::read_for(None, &file)?.0.norn,
-            None => local_cluster(&place.addresses).unwrap_or_default(),
+            None => local_cluster(&cluster.addresses).unwrap_or_default(),
         };
-        let credentials = access::of_command(place.key_file.as_deref(), &norn)?;
-        let mut addresses = place.addresses.clone();
+        let credentials = access::command_credentials(cluster.key_file.as_deref(), &norn)?;
+        let mut addresses = cluster.addresses.clone();
         if addresses.is_empty() {
             addresses = norn.cluster.ingesters.into_iter().map(|ingester| ingester.address).collect();
         }
@@ -147,9 +147,10 @@ impl ClusterContact {
 }
 
 /// Returns the configuration of the `norn cluster` of this directory, if it runs and no other cluster is asked for.
-fn local_cluster(asked: &[String]) -> Option<NornConfig> {
+fn local_cluster(requested: &[String]) -> Option<NornConfig> {
     let norn = settings::read(Path::new(LOCAL_CONFIG)).ok()?.norn;
-    let is_meant = |address: &String| (asked.is_empty() || asked.contains(address)) && listens(address);
+    let is_meant =
+        |address: &String| (requested.is_empty() || requested.contains(address)) && listens(address);
     norn.cluster.ingesters.iter().any(|ingester| is_meant(&ingester.address)).then_some(norn)
 }
 

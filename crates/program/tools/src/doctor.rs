@@ -1,6 +1,6 @@
 //! `norn doctor`: checks what an installation needs before it starts, with the code that the roles use.
 //!
-//! Each finding is one line, and a failure or warning ends with its remedy. All checks run, so that one run shows all faults.
+//! Each finding is one line, and a failure or warning ends with its remedy. All checks run, so that one run shows all errors.
 
 mod files;
 mod kubernetes;
@@ -11,7 +11,7 @@ use std::fmt::Display;
 use clap::ValueEnum as _;
 use discovery::Config;
 use futures::future::join_all;
-use server::fault::FatalError;
+use server::fatal::FatalError;
 
 use crate::cli::{DoctorCheck, DoctorFlags};
 

@@ -19,7 +19,7 @@ use std::io::{self, BufWriter, Read as _, Write};
 
 use model::{BlockId, BlockRange, LabelSet, MatchOp, Matcher, Samples, TimeRange, TimestampMs, labels};
 use server::client::ServerAddress;
-use server::fault::FatalError;
+use server::fatal::FatalError;
 use storage::DownsampledSpan;
 use tsdb::BlockWriter;
 
@@ -41,7 +41,7 @@ struct RunningExport {
     selectors: Vec<Vec<Matcher>>,
     range: TimeRange,
     progress: Progress,
-    /// The times of the points that were slots, if there were any.
+    /// The times of the points that were intervals, if there were any.
     downsampled: Option<TimeRange>,
 }
 
@@ -66,7 +66,7 @@ pub(crate) fn text(flags: &ExportTextFlags) -> Result<(), FatalError> {
             None => export.write_text(&mut BufWriter::new(io::stdout()), &mut write).await?,
         }
         export.progress.finish();
-        export.warn_of_slots();
+        export.warn_of_intervals();
         eprintln!("{left}, in {:.1} s", export.progress.elapsed().as_secs_f64());
         Ok(())
     })
@@ -89,12 +89,12 @@ pub(crate) fn blocks(flags: &ExportBlocksFlags) -> Result<(), FatalError> {
         for window in windows(export.range, duration_ms) {
             // Blocks are aligned, as Prometheus's own are, even where less was asked for.
             let block = BlockRange::window_of(window.start, duration_ms);
-            let fault = |error: tsdb::TsdbError| FatalError::of("writing a block", &error);
+            let to_error = |error: tsdb::TsdbError| FatalError::from_error("writing a block", &error);
             let id = random_id(block).map_err(cannot)?;
-            let mut writer = BlockWriter::create(&flags.output, id, block).map_err(fault)?;
+            let mut writer = BlockWriter::create(&flags.output, id, block).map_err(to_error)?;
             for name in &names {
                 for (labels, samples) in export.metric(name, window).await? {
-                    writer.add(&labels, &samples).map_err(fault)?;
+                    writer.add(&labels, &samples).map_err(to_error)?;
                 }
             }
             if writer.samples() == 0 {
@@ -103,7 +103,7 @@ pub(crate) fn blocks(flags: &ExportBlocksFlags) -> Result<(), FatalError> {
                 continue;
             }
             samples += writer.samples();
-            let written = writer.finish().map_err(fault)?;
+            let written = writer.finish().map_err(to_error)?;
             let stats = &written.meta.stats;
             export.progress.suspend(|| {
                 println!(
@@ -116,7 +116,7 @@ pub(crate) fn blocks(flags: &ExportBlocksFlags) -> Result<(), FatalError> {
             blocks += 1;
         }
         export.progress.finish();
-        export.warn_of_slots();
+        export.warn_of_intervals();
         println!("{blocks} blocks, {samples} samples, in {:.1} s", export.progress.elapsed().as_secs_f64());
         Ok(())
     })
@@ -138,12 +138,14 @@ fn windows(range: TimeRange, window_ms: i64) -> impl Iterator<Item = TimeRange> 
     })
 }
 
-/// Returns the times that are those of slots. Remote read does not mark them, but each is at the last millisecond of five
+/// Returns the times that are those of intervals. Remote read does not mark them, but each is at the last millisecond of five
 /// minutes, and no other sample is in these.
-fn slots_among(times: &[TimestampMs]) -> impl Iterator<Item = TimestampMs> {
-    let slot_ms = DownsampledSpan::FINE_MS;
-    let slots = times.chunk_by(move |a, b| a.align_down(slot_ms) == b.align_down(slot_ms));
-    slots.map(|slot| slot[0]).filter(move |first_ms| first_ms.phase_ms(slot_ms) == slot_ms - 1)
+fn intervals_among(times: &[TimestampMs]) -> impl Iterator<Item = TimestampMs> {
+    let interval_ms = DownsampledSpan::FINE_MS;
+    let intervals = times.chunk_by(move |a, b| a.align_down(interval_ms) == b.align_down(interval_ms));
+    intervals
+        .map(|interval| interval[0])
+        .filter(move |first_ms| first_ms.phase_ms(interval_ms) == interval_ms - 1)
 }
 
 fn widened(range: Option<TimeRange>, time_ms: TimestampMs) -> Option<TimeRange> {
@@ -170,11 +172,11 @@ impl RunningExport {
         if range.is_empty() {
             return Err(FatalError::usage("--start is after --end: there is nothing between them"));
         }
-        Ok(Self { server, selectors, range, progress: Progress::of_samples(0), downsampled: None })
+        Ok(Self { server, selectors, range, progress: Progress::for_samples(0), downsampled: None })
     }
 
     /// Warns if the server had only downsampled data for some time.
-    fn warn_of_slots(&self) {
+    fn warn_of_intervals(&self) {
         if let Some(TimeRange { start, end }) = self.downsampled {
             eprintln!(
                 "warning: from {} to {} only downsampled data is left, and only the last sample of each 5m or 1h was written; \
@@ -187,7 +189,7 @@ impl RunningExport {
 
     /// Returns the names of the metrics in the range.
     async fn names(&self) -> Result<Vec<String>, FatalError> {
-        self.server.metric_names(&self.selectors, self.range).await.map_err(|error| error.fault())
+        self.server.metric_names(&self.selectors, self.range).await.map_err(|error| error.into_fatal())
     }
 
     async fn write_text(
@@ -221,7 +223,8 @@ impl RunningExport {
                     });
                     for (labels, samples) in fresh {
                         self.progress.add(samples.len() as u64, name);
-                        self.downsampled = slots_among(&samples.timestamps).fold(self.downsampled, widened);
+                        self.downsampled =
+                            intervals_among(&samples.timestamps).fold(self.downsampled, widened);
                         found.entry(labels).or_default().extend_from(&samples, 0..samples.len());
                     }
                 }
@@ -230,7 +233,7 @@ impl RunningExport {
                     parts.push(TimeRange::new(middle + 1, part.end));
                     parts.push(TimeRange::new(part.start, middle));
                 }
-                Err(error) => return Err(error.fault()),
+                Err(error) => return Err(error.into_fatal()),
             }
         }
         Ok(found.into_iter().collect())

@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 use cluster::{ClusterRetention, ControlState};
 use object_store::{ObjectStore, ObjectStoreExt as _};
-use server::fault::FatalError;
+use server::fatal::FatalError;
 use server::{access, settings};
 use tsdb::TsdbMeta;
 
@@ -50,7 +50,7 @@ pub(crate) fn run(flags: &ImportFlags) -> Result<(), FatalError> {
 }
 
 async fn import(flags: &ImportFlags) -> Result<(), FatalError> {
-    let target = ImportTarget::of(flags)?;
+    let target = ImportTarget::from_flags(flags)?;
     let state = target.cluster.state().await?;
     let source = BlockSource::open(&flags.source)?;
     let in_force = state
@@ -97,16 +97,16 @@ async fn list(source: &BlockSource, flags: &ImportFlags) -> Result<SourceListing
         return Err(FatalError::usage("--start is not before --end: there is nothing between them"));
     }
     let mut listing = source.list().await?;
-    let place = flags.source.display();
+    let location = flags.source.display();
     if listing.found.is_empty() && listing.refused.is_empty() {
-        return Err(FatalError::usage(format!("{place}: there is no block")));
+        return Err(FatalError::usage(format!("{location}: there is no block")));
     }
     let others = listing.found.extract_if(.., |found| !plan::is_of(&found.meta, &flags.block_labels));
     let others: Vec<TsdbMeta> = others.map(|found| found.meta).collect();
     if listing.found.is_empty() && !others.is_empty() {
         let sets = plan::sets_of_labels(&others);
         return Err(FatalError::usage(format!(
-            "{place}: no block has all labels of --block-label; the external labels there: {sets}"
+            "{location}: no block has all labels of --block-label; the external labels there: {sets}"
         )));
     }
     Ok(listing)
@@ -121,7 +121,7 @@ struct ImportTarget {
 }
 
 impl ImportTarget {
-    fn of(flags: &ImportFlags) -> Result<Self, FatalError> {
+    fn from_flags(flags: &ImportFlags) -> Result<Self, FatalError> {
         let config = flags.config_file.as_deref().map(settings::read).transpose()?.unwrap_or_default();
         if !flags.dry_run {
             scratch::choose(flags.data_dir.as_deref().or(config.norn.storage.path.as_deref()))?;
@@ -146,7 +146,7 @@ impl ImportTarget {
         })?;
         let objects = block::open_store(&objects);
         let name = name.unwrap_or_else(|| settings::CLUSTER_NAME.to_owned());
-        let credentials = access::of_command(flags.key_file.as_deref(), &config.norn)?;
+        let credentials = access::command_credentials(flags.key_file.as_deref(), &config.norn)?;
         let storage = &config.norn.storage;
         let raw_ms = storage.retention_ms.or(config.tsdb.retention_ms);
         let stated = [raw_ms, storage.retention_5m_ms.or(raw_ms), storage.retention_1h_ms.or(raw_ms)];
@@ -168,7 +168,7 @@ impl ImportTarget {
                 "the object store does not hold the cluster's block {}: give the cluster's own object store",
                 newest.id
             ))),
-            Err(error) => Err(FatalError::of("the object store", &error)),
+            Err(error) => Err(FatalError::from_error("the object store", &error)),
         }
     }
 }

@@ -6,7 +6,7 @@ use config::ValueSources;
 use config::discovery::KubernetesServer;
 use discovery::kubernetes::make_secret;
 use server::access;
-use server::fault::FatalError;
+use server::fatal::FatalError;
 
 use crate::cli::KeyFlags;
 

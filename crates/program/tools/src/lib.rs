@@ -21,7 +21,7 @@ mod recover;
 mod test_rules;
 mod tools;
 
-use server::fault::FatalError;
+use server::fatal::FatalError;
 
 pub use crate::cli::ToolCommand;
 use crate::cli::{ExportCommand, ImportCommand};

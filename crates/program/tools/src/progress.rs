@@ -17,11 +17,11 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    pub(crate) fn of_samples(total: u64) -> Self {
+    pub(crate) fn for_samples(total: u64) -> Self {
         Self::new(total, "samples")
     }
 
-    pub(crate) fn of_bytes(total: u64) -> Self {
+    pub(crate) fn for_bytes(total: u64) -> Self {
         Self::new(total, "bytes")
     }
 
@@ -85,8 +85,8 @@ mod tests {
     fn a_line_has_count_total_and_rate() {
         assert_eq!([0.0, 999.0, 1234.0, 5.67e8, 2e13].map(short), ["0", "999", "1.2k", "567.0M", "20.0T"]);
         for (progress, expected) in [
-            (Progress::of_samples(1000), "block a: 500 of 1.0k samples, 250/s"),
-            (Progress::of_bytes(0), "block a: 500 bytes, 250/s"),
+            (Progress::for_samples(1000), "block a: 500 of 1.0k samples, 250/s"),
+            (Progress::for_bytes(0), "block a: 500 bytes, 250/s"),
         ] {
             progress.add(500, "block a");
             assert_eq!(progress.text(Duration::from_secs(2), "block a"), expected);

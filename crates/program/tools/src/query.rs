@@ -12,7 +12,7 @@ use std::io::{IsTerminal as _, Write};
 
 use sample_table::{ARROW_MEDIA_TYPE, TableFormat};
 use server::client::{ServerAddress, ServerError};
-use server::fault::FatalError;
+use server::fatal::FatalError;
 
 use crate::cli::{EvaluateFlags, QueryOutput};
 use crate::tools::screen::TerminalScreen;
@@ -20,7 +20,7 @@ use crate::tools::table::time;
 use crate::tools::{EarlyStop, print_json};
 use model::TimestampMs;
 use plot::PlotFrame;
-use response::QueryAnswer;
+use response::QueryResponse;
 
 /// The default number of steps of a range; as fine as a wide terminal shows.
 const STEPS: i64 = 240;
@@ -52,18 +52,18 @@ async fn show(flags: &EvaluateFlags, server: &ServerAddress, out: &mut dyn Write
         let time_ms = TimestampMs::now();
         let flags = EvaluateFlags { time_ms, ..flags.clone() };
         let mut text = Vec::new();
-        let shown = match (once(&flags, server, &mut text).await, &last) {
+        let displayed = match (once(&flags, server, &mut text).await, &last) {
             (Ok(()), _) => {
                 let text = String::from_utf8_lossy(&text).into_owned();
                 last = Some((text.clone(), time_ms));
                 format!("{}  {}\n\n{text}", time(time_ms.align_down(1000)), flags.query)
             }
-            (Err(EarlyStop::Fault(fault)), Some((text, since_ms))) => {
-                format!("◆ not updated since {}: {fault}\n\n{text}", time(since_ms.align_down(1000)))
+            (Err(EarlyStop::Fatal(error)), Some((text, since_ms))) => {
+                format!("◆ not updated since {}: {error}\n\n{text}", time(since_ms.align_down(1000)))
             }
             (Err(stop), _) => break Err(stop),
         };
-        screen.draw(out, &shown)?;
+        screen.draw(out, &displayed)?;
         if !screen.pause(interval).await {
             break Ok(());
         }
@@ -89,23 +89,23 @@ async fn once(flags: &EvaluateFlags, server: &ServerAddress, out: &mut dyn Write
             let Some((start_ms, step_ms)) = start_and_step(flags) else {
                 return Err(FatalError::usage("--output=plot needs --range").into());
             };
-            let answer = read_json(flags, server).await?;
-            let frame = PlotFrame::of_terminal(start_ms, flags.time_ms, step_ms, usize::from(flags.lines));
-            Ok(out.write_all(plot::draw(&answer.series, &frame).as_bytes())?)
+            let response = read_json(flags, server).await?;
+            let frame = PlotFrame::for_terminal(start_ms, flags.time_ms, step_ms, usize::from(flags.lines));
+            Ok(out.write_all(plot::draw(&response.series, &frame).as_bytes())?)
         }
     }
 }
 
 /// Evaluates, and writes warnings and hints to standard error.
-async fn read_json(flags: &EvaluateFlags, server: &ServerAddress) -> Result<QueryAnswer, FatalError> {
-    let answer = QueryAnswer::read(&evaluate(flags, server, "application/json").await?);
-    let answer = answer.map_err(|reason| FatalError::failed(format!("{}: {reason}", flags.url)))?;
+async fn read_json(flags: &EvaluateFlags, server: &ServerAddress) -> Result<QueryResponse, FatalError> {
+    let response = QueryResponse::read(&evaluate(flags, server, "application/json").await?);
+    let response = response.map_err(|reason| FatalError::failed(format!("{}: {reason}", flags.url)))?;
     let is_watched = flags.watch.is_some();
-    answer.notices.iter().filter(|_| !is_watched).for_each(|notice| eprintln!("{notice}"));
-    if answer.series.is_empty() && !is_watched {
+    response.notices.iter().filter(|_| !is_watched).for_each(|notice| eprintln!("{notice}"));
+    if response.series.is_empty() && !is_watched {
         hints(flags, server).await.iter().for_each(|hint| eprintln!("{hint}"));
     }
-    Ok(answer)
+    Ok(response)
 }
 
 async fn write_table(
@@ -130,7 +130,7 @@ fn with_advice(mut error: ServerError, flags: &EvaluateFlags) -> FatalError {
     error.into()
 }
 
-/// Sends the instant or range query, and returns the body of the answer.
+/// Sends the instant or range query, and returns the body of the response.
 async fn evaluate(
     flags: &EvaluateFlags,
     server: &ServerAddress,
@@ -163,12 +163,12 @@ fn start_and_step(flags: &EvaluateFlags) -> Option<(TimestampMs, i64)> {
 async fn hints(flags: &EvaluateFlags, server: &ServerAddress) -> Vec<String> {
     let end = flags.time_ms.seconds().to_string();
     let body = server.ask("/api/v1/query_hints", &[("query", &flags.query), ("time", &end)]).await;
-    let told: serde_json::Value =
+    let reported: serde_json::Value =
         body.ok().and_then(|body| serde_json::from_slice(&body).ok()).unwrap_or_default();
     let line = |hint: &serde_json::Value| {
         let time_ms = hint["time"].as_f64().map(|seconds| (seconds * 1000.0) as i64);
         let at = time_ms.map(|time_ms| format!(" --time={}", time(TimestampMs(time_ms)))).unwrap_or_default();
         Some(format!("{}\n  Try: {}{at}", hint["text"].as_str()?, hint["query"].as_str()?))
     };
-    told["data"].as_array().into_iter().flatten().filter_map(line).collect()
+    reported["data"].as_array().into_iter().flatten().filter_map(line).collect()
 }

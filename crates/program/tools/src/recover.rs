@@ -6,7 +6,7 @@ mod disk;
 mod from_blocks;
 mod missing;
 
-use server::fault::FatalError;
+use server::fatal::FatalError;
 
 use crate::cli::{RecoverCommand, RecoverFlags};
 use crate::tools::print;

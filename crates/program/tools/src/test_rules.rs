@@ -1,6 +1,6 @@
 //! `norn test rules`: unit tests of rules, in promtool's files and with its messages and exit codes.
 //!
-//! [`case`] runs one test; [`shown`] and [`diff`] print the expected and the actual results; [`junit`] writes them for other
+//! [`case`] runs one test; [`displayed`] and [`diff`] print the expected and the actual results; [`junit`] writes them for other
 //! programs. Source: Prometheus `cmd/promtool/unittest.go`.
 
 mod case;
@@ -19,7 +19,7 @@ use config::rule_tests::RuleTestFile;
 use config::rules::{RuleFile, UnknownKeys};
 use model::{MatchOp, Matcher};
 use ruler::RuleSyntax;
-use server::fault::FatalError;
+use server::fatal::FatalError;
 use server::features::FeatureFlags;
 use service::files::expand;
 
@@ -97,9 +97,9 @@ async fn test_file(path: &Path, options: &TestOptions<'_>) -> (JunitSuite, Vec<S
     let mut suite = JunitSuite::new(path.display().to_string());
     let (file, rules) = match read(path, options) {
         Ok(read) => read,
-        Err(fault) => {
-            suite.abort(fault.clone());
-            return (suite, vec![fault]);
+        Err(error) => {
+            suite.abort(error.clone());
+            return (suite, vec![error]);
         }
     };
     let mut failures = Vec::new();
@@ -110,7 +110,7 @@ async fn test_file(path: &Path, options: &TestOptions<'_>) -> (JunitSuite, Vec<S
         let name = if test.name.is_empty() { format!("unnamed#{index}") } else { test.name.clone() };
         let found = match &rules {
             Ok(rules) => case::run(&name, test, &file, rules, options).await,
-            Err(faults) => faults.clone(),
+            Err(errors) => errors.clone(),
         };
         failures.extend_from_slice(&found);
         suite.add(name, found);
@@ -136,7 +136,7 @@ fn read_rules(folder: &Path, file: &RuleTestFile, options: &TestOptions<'_>) -> 
         if options.flags.ignore_unknown_fields { UnknownKeys::Ignored } else { UnknownKeys::Refused };
     let syntax = RuleSyntax { parser: options.features.parser(), unknown_keys };
     let mut rules = Vec::new();
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     for pattern in file.rule_files.iter().filter(|pattern| !pattern.is_empty()) {
         let pattern = folder.join(pattern);
         let found = expand(&pattern).map_err(|error| error.to_string())?;
@@ -147,9 +147,9 @@ fn read_rules(folder: &Path, file: &RuleTestFile, options: &TestOptions<'_>) -> 
             let text = config::read_text(&path).map_err(|error| vec![format!("{}: {error}", path.display())]);
             match text.and_then(|text| ruler::parse_rules(&path, &text, syntax)) {
                 Ok(file) => rules.push((path.display().to_string(), file)),
-                Err(more) => faults.extend(more),
+                Err(more) => errors.extend(more),
             }
         }
     }
-    Ok(if faults.is_empty() { Ok(rules) } else { Err(faults) })
+    Ok(if errors.is_empty() { Ok(rules) } else { Err(errors) })
 }

@@ -1,6 +1,6 @@
 //! Commands that inspect blocks: they read, and only `forget` changes the catalogue.
 //!
-//! Each is a function from flags to text on standard output, or a fault in one line. They may list the bucket, which the
+//! Each is a function from flags to text on standard output, or an error in one line. They may list the bucket, which the
 //! serving path never does.
 
 mod dump;
@@ -9,8 +9,8 @@ mod inspect;
 pub(crate) mod inventory;
 mod ls;
 pub(crate) mod ownership;
-mod place;
 pub(crate) mod screen;
+mod source;
 pub(crate) mod table;
 #[cfg(test)]
 mod tests;
@@ -18,10 +18,10 @@ mod verify;
 
 use std::io::{self, Write};
 
-use server::fault::FatalError;
+use server::fatal::FatalError;
 
 use crate::cli::{BlockCommand, BlockFlags, BucketCommand, BucketFlags};
-pub(crate) use place::open_objects;
+pub(crate) use source::open_objects;
 
 /// Runs `norn bucket`.
 ///
@@ -49,14 +49,14 @@ pub(crate) fn block(flags: &BlockFlags) -> Result<(), FatalError> {
 /// Why a command ended early.
 #[derive(Debug)]
 pub(crate) enum EarlyStop {
-    Fault(FatalError),
+    Fatal(FatalError),
     /// Standard output cannot be written.
     Output(io::Error),
 }
 
 impl From<FatalError> for EarlyStop {
-    fn from(fault: FatalError) -> Self {
-        Self::Fault(fault)
+    fn from(error: FatalError) -> Self {
+        Self::Fatal(error)
     }
 }
 
@@ -68,13 +68,13 @@ impl From<io::Error> for EarlyStop {
 
 impl From<block::BlockError> for EarlyStop {
     fn from(error: block::BlockError) -> Self {
-        Self::Fault(FatalError::failed(service::chain(&error)))
+        Self::Fatal(FatalError::failed(service::chain(&error)))
     }
 }
 
 impl From<sample_table::TableError> for EarlyStop {
     fn from(error: sample_table::TableError) -> Self {
-        Self::Fault(FatalError::failed(service::chain(&error)))
+        Self::Fatal(FatalError::failed(service::chain(&error)))
     }
 }
 
@@ -89,7 +89,7 @@ pub(crate) fn print(
     let done = runtime.block_on(command(&mut out));
     let flushed = out.flush();
     match done.and_then(|()| Ok(flushed?)) {
-        Err(EarlyStop::Fault(fault)) => Err(fault),
+        Err(EarlyStop::Fatal(failure)) => Err(failure),
         Err(EarlyStop::Output(error)) if error.kind() != io::ErrorKind::BrokenPipe => {
             Err(FatalError::failed(format!("standard output: {error}")))
         }

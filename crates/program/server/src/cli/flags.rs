@@ -12,7 +12,7 @@ use model::TimestampMs;
 use model::time::{format_duration_ms, parse_duration_ms};
 
 use super::web::WebFlags;
-use crate::fault::FatalError;
+use crate::fatal::FatalError;
 use crate::features::FeatureFlags;
 
 /// The default interval for checking the configuration file, if automatic reload is enabled.

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_say_what_to_write() {
+    fn errors_say_what_to_write() {
         for (url, expected) in [
             ("\"http://host\"", "URL must not begin or end with quotes"),
             ("host.example.com/a", "a URL has a scheme: write http://host.example.com/a"),

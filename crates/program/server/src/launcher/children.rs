@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 use tokio::task::JoinSet;
 
-use crate::fault::FatalError;
+use crate::fatal::FatalError;
 use crate::launcher::plan::PlannedProcess;
 
 /// All child processes.

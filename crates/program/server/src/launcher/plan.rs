@@ -14,9 +14,9 @@ use cluster::MemberRole;
 pub(super) use self::files::quoted;
 use self::files::{objstore, scrape_itself, section};
 use crate::cli::{ClusterFlags, is_foreign_flag};
-use crate::fault::FatalError;
+use crate::fatal::FatalError;
 use crate::features::FeatureFlags;
-use crate::launcher::doors::WebAccess;
+use crate::launcher::auth::WebAccess;
 
 /// The directory under the data directory that holds all of a local cluster's processes.
 pub(crate) const DIRECTORY: &str = "cluster";
@@ -71,7 +71,7 @@ impl ClusterPlan {
     pub(crate) fn new(
         flags: &ClusterFlags,
         data_dir: &Path,
-        doors: Option<&WebAccess>,
+        auth: Option<&WebAccess>,
     ) -> Result<Self, FatalError> {
         // An Alertmanager runs only if a configuration file for it is given.
         let alertmanager = flags.process.alerts.alertmanager_file.as_deref().map(absolute).transpose()?;
@@ -111,23 +111,23 @@ impl ClusterPlan {
             .map(|node| (node.directory.join("norn.yml"), section(flags, node, &nodes, &objstore)))
             .collect();
         if flags.config_file.is_none() {
-            sections.insert(own_config, scrape_itself(&nodes, doors));
+            sections.insert(own_config, scrape_itself(&nodes, auth));
         } else {
             let jobs = directory.join("jobs.yml");
-            sections.insert(jobs.clone(), scrape_itself(&nodes, doors));
+            sections.insert(jobs.clone(), scrape_itself(&nodes, auth));
             // Queriers show what is scraped.
-            let shown = nodes
+            let displayed = nodes
                 .iter_mut()
                 .filter(|node| matches!(node.role, Some(MemberRole::Scraper | MemberRole::Querier)));
-            shown.for_each(|node| node.arguments.push(format!("--launcher.jobs={}", jobs.display())));
+            displayed.for_each(|node| node.arguments.push(format!("--launcher.jobs={}", jobs.display())));
         }
         for node in nodes.iter_mut() {
-            node.arguments.extend(doors.map(|doors| doors.arguments(node.role)).unwrap_or_default());
+            node.arguments.extend(auth.map(|auth| auth.arguments(node.role)).unwrap_or_default());
         }
-        sections.extend(doors.map(|doors| (doors.client_file(), doors.client_config())));
+        sections.extend(auth.map(|auth| (auth.client_file(), auth.client_config())));
         let querier = nodes.iter().find(|node| node.role == Some(MemberRole::Querier)).expect("there is one");
         let address = crate::listen::reachable(&querier.http_address);
-        let url = format!("{}://{address}{}", scheme(doors), querier.route_prefix);
+        let url = format!("{}://{address}{}", scheme(auth), querier.route_prefix);
         if let (Some(file), Some(node)) = (alertmanager, nodes.last_mut()) {
             node.arguments.push(format!("--alertmanager.config-file={}", file.display()));
             if flags.process.web.external_url.is_none() {
@@ -240,8 +240,8 @@ fn node(
     }
 }
 
-fn scheme(doors: Option<&WebAccess>) -> &'static str {
-    if doors.is_some_and(|doors| doors.has_tls) { "https" } else { "http" }
+fn scheme(auth: Option<&WebAccess>) -> &'static str {
+    if auth.is_some_and(|auth| auth.has_tls) { "https" } else { "http" }
 }
 
 /// Quotes a word for a shell, when it needs to be.

@@ -13,7 +13,7 @@ use crate::launcher::plan::{ClusterPlan, PlannedProcess};
 
 /// The pause between two rounds of polling.
 pub(crate) const PAUSE: Duration = Duration::from_millis(50);
-/// How long one answer may take.
+/// How long one response may take.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the first scrapes of small clusters may take.
 const SAMPLES_TIMEOUT: Duration = Duration::from_secs(30);
@@ -27,8 +27,8 @@ pub(crate) async fn not_ready<'a>(
 ) -> Vec<(&'a str, String)> {
     let mut waiting = Vec::new();
     for node in &plan.nodes {
-        let asked = tokio::time::timeout(RESPONSE_TIMEOUT, ask(plan, node, client)).await;
-        if let Err(reason) = asked.unwrap_or_else(|_| Err("no answer in time".to_owned())) {
+        let call = tokio::time::timeout(RESPONSE_TIMEOUT, ask(plan, node, client)).await;
+        if let Err(reason) = call.unwrap_or_else(|_| Err("no answer in time".to_owned())) {
             waiting.push((node.name.as_str(), reason));
         }
     }
@@ -44,8 +44,8 @@ pub(crate) async fn first_samples(plan: &ClusterPlan, client: &Arc<HttpClientSet
     let count = async || {
         let server = ServerAddress::with_client(&plan.url, Arc::clone(client)).ok()?;
         let body = server.get("/api/v1/query", &[("query", "count by (cluster) (up)")]).await.ok()?;
-        let answer: serde_json::Value = serde_json::from_slice(&body).ok()?;
-        Some(answer["data"]["result"].as_array()?.len())
+        let response: serde_json::Value = serde_json::from_slice(&body).ok()?;
+        Some(response["data"]["result"].as_array()?.len())
     };
     let scraped = async {
         while count().await != Some(clusters) {

@@ -36,7 +36,7 @@ impl AccessFileInForce {
         }
     }
 
-    /// Returns the faults of the file's present content. The worker that follows the file logs and counts them.
+    /// Returns the errors of the file's present content. The worker that follows the file logs and counts them.
     pub(super) fn check_content(&self) -> ReloadResult {
         let Some(file) = &self.file else { return Ok(()) };
         let policy = AccessPolicy::read(file, &self.external_labels, &mut FollowedFiles::default());

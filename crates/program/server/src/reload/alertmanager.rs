@@ -12,7 +12,7 @@ use super::ReloadResult;
 pub(super) struct AlertmanagerFile {
     pub(super) file: PathBuf,
     pub(super) notifier: Arc<NotifierRole>,
-    /// The last fault, which is logged once unless a reload is requested.
+    /// The last error, which is logged once unless a reload is requested.
     pub(super) error: Option<String>,
 }
 
@@ -27,14 +27,14 @@ impl AlertmanagerFile {
                 }
                 Ok(())
             }
-            Err(fault) => {
-                let fault = fault.to_string();
+            Err(error) => {
+                let error = error.to_string();
                 self.notifier.reload_failed();
-                if is_asked || self.error.as_ref() != Some(&fault) {
-                    error!(fault, "invalid Alertmanager configuration; keeping the previous one");
+                if is_asked || self.error.as_ref() != Some(&error) {
+                    error!(fault = error, "invalid Alertmanager configuration; keeping the previous one");
                 }
-                self.error = Some(fault.clone());
-                Err(fault)
+                self.error = Some(error.clone());
+                Err(error)
             }
         }
     }

@@ -21,7 +21,7 @@ use super::unapplied::{self, LoadedSettings, REASONS};
 use crate::settings::{GivenSettings, ProcessSettings};
 
 /// How long the ingesters may take to agree before that is logged: they reload one after the other.
-const AGREEMENT_PATIENCE: Duration = Duration::from_secs(10);
+const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 service::metrics! {
     struct SettingsMetrics in "norn_config_settings" {
@@ -87,9 +87,9 @@ impl SettingsReport {
     pub(super) fn loaded(&self, config: &Config) {
         self.memory.lock().settings.load(config.clone());
         self.update();
-        let mut shown = self.redacted.write();
-        shown.loaded_ms = TimestampMs::now();
-        shown.is_outdated = false;
+        let mut redacted = self.redacted.write();
+        redacted.loaded_ms = TimestampMs::now();
+        redacted.is_outdated = false;
     }
 
     /// Returns which settings of the cluster the loaded configurations have given.
@@ -104,7 +104,7 @@ impl SettingsReport {
 
     async fn follow(self: Arc<Self>, session: Arc<ClusterSession>) {
         let mut states = session.watch();
-        let mut ticks = tokio::time::interval(AGREEMENT_PATIENCE);
+        let mut ticks = tokio::time::interval(AGREEMENT_TIMEOUT);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut seen = Arc::<ControlState>::default();
         let mut waiting = Vec::new();
@@ -149,12 +149,13 @@ impl SettingsReport {
         let flag = |settings: &ClusterSettings| {
             ("storage.block-duration".to_owned(), format_duration_ms(settings.block_duration_ms as u64))
         };
-        let mut shown = self.redacted.write();
-        shown.yaml = config.yaml;
-        shown.jobs = config.jobs;
-        shown.not_applied = not_applied;
-        shown.former_labels = settings.map(|settings| settings.former_labels().to_vec()).unwrap_or_default();
-        shown.flags = BTreeMap::from_iter(settings.map(flag));
+        let mut redacted = self.redacted.write();
+        redacted.yaml = config.yaml;
+        redacted.jobs = config.jobs;
+        redacted.not_applied = not_applied;
+        redacted.former_labels =
+            settings.map(|settings| settings.former_labels().to_vec()).unwrap_or_default();
+        redacted.flags = BTreeMap::from_iter(settings.map(flag));
     }
 }
 

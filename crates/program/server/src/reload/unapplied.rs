@@ -13,7 +13,7 @@ use crate::settings::{GivenSettings, ProcessMode};
 
 /// The process must restart.
 const RESTART: &str = "restart";
-/// It is fixed when the cluster is founded.
+/// It is fixed when the cluster is bootstrapped.
 const BOOTSTRAP: &str = "bootstrap";
 /// The ingesters do not all have this value.
 pub(super) const AGREEMENT: &str = "agreement";
@@ -99,14 +99,14 @@ impl LoadedSettings {
 
     /// Returns the configuration with the values in force.
     pub(super) fn in_force(&self, state: &ControlState) -> RedactedConfig {
-        let is_shown = |value: &ClusterValue| {
+        let is_displayed = |value: &ClusterValue| {
             // The defaults of what is fixed, and the file of `norn`, are not shown.
             let is_changeable = SETTING_EFFECTS.contains(&(value.key, SettingEffect::Cluster));
             let is_in_file = self.current.redacted_node.is_none() || !value.key.starts_with("norn.");
             is_in_file && (is_changeable || value.own.is_some())
         };
         let values: Vec<_> =
-            self.differing(state).filter(is_shown).map(|value| (value.key, value.in_force)).collect();
+            self.differing(state).filter(is_displayed).map(|value| (value.key, value.in_force)).collect();
         self.current.in_force_since(&self.started, &values)
     }
 
@@ -280,9 +280,9 @@ mod tests {
             let text = texts.iter().find(|text| Config::parse(text, sources).is_ok()).expect(key);
             let settings = reloaded(text, MemberRole::Ruler);
             assert_eq!(reasons(&settings, 4), [(*key, reason)]);
-            let shown = reloaded(&settings.in_force(&cluster(4)).yaml, MemberRole::Ingester);
+            let redacted = reloaded(&settings.in_force(&cluster(4)).yaml, MemberRole::Ingester);
             assert_eq!(
-                reasons(&shown, 4).iter().find(|(_, reason)| *reason != RESTART),
+                reasons(&redacted, 4).iter().find(|(_, reason)| *reason != RESTART),
                 None,
                 "{key} is shown as in force"
             );

@@ -8,10 +8,10 @@ use operator::OperatorFollower;
 use service::ServiceContext;
 
 use super::{BuiltRole, RoleBuilder, StartRole};
-use crate::fault::FatalError;
+use crate::fatal::FatalError;
 use crate::settings::ProcessMode;
 
-/// The notifier with its book.
+/// The notifier with its store.
 struct AlertmanagerRole {
     context: ServiceContext,
     store: Arc<ClusterStore>,
@@ -31,22 +31,22 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         FatalError::usage("norn.alertmanager.config_file is missing: name an alertmanager.yml, or give --alertmanager.config-file")
     })?;
     let setup = NotifierSetup::read(file, &|name| std::env::var(name).ok());
-    let setup = setup.map_err(|fault| FatalError::usage(format!("--alertmanager.config-file: {fault}")))?;
+    let setup = setup.map_err(|error| FatalError::usage(format!("--alertmanager.config-file: {error}")))?;
     let session = match settings.mode {
         ProcessMode::Standalone => builder.lent_session(),
         ProcessMode::Role(_) => builder.session(builder.session_config(MemberRole::Alertmanager)),
     };
     let config = NotifierConfig {
-        external_url: external_url(&settings.external_url, &builder.place.http_address),
+        external_url: external_url(&settings.external_url, &builder.process.http_address),
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        tenants: builder.place.admission.tenants(),
+        tenants: builder.process.admission.tenants(),
     };
-    let book = ClusterStore::new(
+    let store = ClusterStore::new(
         session,
         settings.config.global.external_labels.clone(),
         config.external_url.clone(),
     );
-    let notifier = Arc::new(NotifierRole::new(config, builder.context, book.clone(), setup));
+    let notifier = Arc::new(NotifierRole::new(config, builder.context, store.clone(), setup));
     let operator = settings.config.norn.operator.as_ref();
     if let Some(operator) = operator.filter(|operator| operator.alertmanager_configs.objects.is_some()) {
         let operator = OperatorFollower::new(operator.clone(), builder.clusters());
@@ -57,7 +57,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         ProcessMode::Standalone => notifier.http_routes(),
         ProcessMode::Role(_) => notifier.http_routes().merge(notifier.retired_routes()),
     };
-    let role = AlertmanagerRole { context: builder.context.clone(), store: book, notifier };
+    let role = AlertmanagerRole { context: builder.context.clone(), store, notifier };
     Ok(BuiltRole { http, grpc: None, clusters: None, role: Box::new(role), ingester: None })
 }
 

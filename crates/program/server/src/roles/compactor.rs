@@ -8,7 +8,7 @@ use cluster::MemberRole;
 use route_table::RouteTable;
 
 use super::{BuiltRole, RoleBuilder, StartRole};
-use crate::fault::FatalError;
+use crate::fatal::FatalError;
 use crate::settings::{RetentionSettings, selector_rules};
 
 /// The compactor of a read-only cluster: its retention would hide blocks, and its merges could not be stored.
@@ -30,7 +30,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         ..CompactorConfig::new(objects, configured, spool_dir)
     };
     let compactor = Compactor::build(config, builder.context, session).await;
-    let compactor = compactor.map_err(|error| FatalError::of("compactor", &error))?;
+    let compactor = compactor.map_err(|error| FatalError::from_error("compactor", &error))?;
     Ok(BuiltRole {
         http: RouteTable::default(),
         grpc: compactor.grpc_routes(),

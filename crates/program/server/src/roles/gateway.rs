@@ -10,7 +10,7 @@ use cluster::MemberRole;
 use route_table::RouteTable;
 
 use super::{BuiltRole, RoleBuilder};
-use crate::fault::FatalError;
+use crate::fatal::FatalError;
 use crate::memory;
 
 pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalError> {
@@ -39,7 +39,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     };
     let gateway =
         Gateway::build(config, builder.context, session, builder.objects(), builder.engine.clone()).await;
-    let gateway = gateway.map_err(|error| FatalError::of("gateway", &error))?;
+    let gateway = gateway.map_err(|error| FatalError::from_error("gateway", &error))?;
     Ok(BuiltRole {
         http: RouteTable::default(),
         grpc: Some(gateway.grpc_routes()),
@@ -54,7 +54,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
 fn are_on_one_disk(one: &Path, other: &Path) -> bool {
     let disk = |path: &Path| {
         let path = std::path::absolute(path).ok()?;
-        path.ancestors().find_map(|path| path.metadata().ok()).map(|facts| facts.dev())
+        path.ancestors().find_map(|path| path.metadata().ok()).map(|metadata| metadata.dev())
     };
     disk(one).is_some_and(|one| Some(one) == disk(other))
 }

@@ -15,7 +15,7 @@ use tonic::service::Routes;
 use tracing::{info, warn};
 
 use super::{BuiltRole, RoleBuilder};
-use crate::fault::FatalError;
+use crate::fatal::FatalError;
 use crate::settings::{GivenSettings, ProcessMode, ProcessSettings};
 use crate::{access, listen, memory};
 
@@ -38,7 +38,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     }
     let first = &settings.cluster.first_ingesters;
     let identity = ::ingester::admit(&mut data, &own, first, &builder.connector).await;
-    let identity = identity.map_err(|error| FatalError::of("ingester", &error))?;
+    let identity = identity.map_err(|error| FatalError::from_error("ingester", &error))?;
     drop(early);
     let session =
         builder.session(SessionConfig { disk_id: Some(data.disk_id()), claimed: Some(identity.node), ..own });
@@ -67,14 +67,14 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
             otlp: settings.config.otlp.clone(),
             ha_pairs: settings.config.norn.ha_pairs.clone().unwrap_or_default(),
             sample_interval: Duration::from_millis(settings.config.global.scrape_interval_ms),
-            request_pool: Arc::clone(&builder.place.request_pool),
-            tenants: builder.place.admission.tenants(),
+            request_pool: Arc::clone(&builder.process.request_pool),
+            tenants: builder.process.admission.tenants(),
         },
         engine: builder.engine.clone(),
         log: LogConfig::default(),
     };
     let ingester = IngesterRole::build(config, identity, data, builder.context, session, writer).await;
-    let ingester = Arc::new(ingester.map_err(|error| FatalError::of("ingester", &error))?);
+    let ingester = Arc::new(ingester.map_err(|error| FatalError::from_error("ingester", &error))?);
     ingester.want_settings(GivenSettings::from_settings(settings).request(&settings.config));
     serve_otlp(builder, ingester.otlp_routes()).await?;
     Ok(BuiltRole {
@@ -96,7 +96,7 @@ pub(crate) fn series_limits(config: Option<&config::norn::SeriesLimits>) -> Seri
     })
 }
 
-/// Returns the settings for founding the cluster, in case this node founds it.
+/// Returns the settings for bootstrapping the cluster, in case this node bootstraps it.
 fn cluster_settings(settings: &ProcessSettings) -> Result<ClusterSettings, FatalError> {
     let uuid = access::random_hex::<16>();
     Ok(ClusterSettings {
@@ -109,7 +109,7 @@ fn cluster_settings(settings: &ProcessSettings) -> Result<ClusterSettings, Fatal
         replicas: settings.cluster.replicas,
         exemplars_max: settings.cluster.exemplars_max,
         bootstrap_level: cluster::ClusterLevel::NEWEST,
-        // A cluster is founded at level 0. The ingesters set this once it has level 4.
+        // A cluster is bootstrapped at level 0. The ingesters set this once it has level 4.
         out_of_order_is_set: false,
         earlier_labels: None,
     })
@@ -128,22 +128,22 @@ fn treat_keyless(builder: &RoleBuilder<'_>, data: &DataDir) -> Result<(), FatalE
 
 /// Accepts OpenTelemetry metrics over gRPC, unless that would be a way around the rules of HTTP.
 async fn serve_otlp(builder: &RoleBuilder<'_>, routes: Routes) -> Result<(), FatalError> {
-    let RoleBuilder { settings, context, place, .. } = builder;
+    let RoleBuilder { settings, context, process, .. } = builder;
     let Some(otlp) = &settings.node.otlp else { return Ok(()) };
-    if settings.access.web_config_file().is_some() && !place.admission.has_file() {
+    if settings.access.web_config_file().is_some() && !process.admission.has_file() {
         info!("OTLP over gRPC has no authentication, so --web.config.file disables it: use OTLP over HTTP");
         return Ok(());
     }
-    if place.admission.http.has_tls() {
+    if process.admission.http.has_tls() {
         info!(
             "OTLP over gRPC has no TLS, so tls_server_config of --web.config.file disables it: use OTLP over HTTP"
         );
         return Ok(());
     }
-    let routes = place.admission.for_exporters(routes);
+    let routes = process.admission.for_exporters(routes);
     let listener = match listen::bind(&otlp.listen.address, otlp.listen.setting).await {
-        Err(fault) if otlp.is_usual => {
-            info!(%fault, "the default port for OTLP over gRPC is unavailable");
+        Err(error) if otlp.is_usual => {
+            info!(fault = %error, "the default port for OTLP over gRPC is unavailable");
             return Ok(());
         }
         listener => listener?,

@@ -11,7 +11,7 @@ use remote_read::RemoteReads;
 use session::ClusterSession;
 
 use super::{BuiltRole, RoleBuilder};
-use crate::fault::FatalError;
+use crate::fatal::FatalError;
 use crate::memory;
 use crate::settings::{ProcessMode, ProcessSettings};
 
@@ -39,7 +39,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         staleness_max: query.staleness_max,
         admin_api: if settings.admin_api { AdminApi::On } else { AdminApi::Off },
         norn: Arc::new(settings.config.norn.clone()),
-        tenants: builder.place.admission.tenants(),
+        tenants: builder.process.admission.tenants(),
         status: status(builder),
         remote_reads,
         global: GlobalQueries { querier_mode: settings.querier_mode, timeout: query.cluster_timeout },
@@ -99,7 +99,7 @@ fn status(builder: &RoleBuilder<'_>) -> ProcessStatus {
     let settings = builder.settings;
     // Scraper and querier mean the same `localhost` only if they run in one process.
     let scrapes = settings.mode == ProcessMode::Standalone;
-    let port = builder.place.http_address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+    let port = builder.process.http_address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
     let directory = std::env::current_dir().unwrap_or_default();
     ProcessStatus {
         version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -12,7 +12,7 @@ use remote_write_client::ForwardingAppender;
 use route_table::RouteTable;
 
 use super::{BuiltRole, RoleBuilder};
-use crate::fault::FatalError;
+use crate::fatal::FatalError;
 use crate::settings::ProcessSettings;
 
 pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalError> {
@@ -22,7 +22,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     let operator = settings.config.norn.operator.as_ref().filter(|config| config.rules.objects.is_some());
     let operator = operator.map(|config| {
         OperatorFollower::new(config.clone(), builder.clusters())
-            .with_tenants(builder.place.admission.tenants())
+            .with_tenants(builder.process.admission.tenants())
     });
     let config = with_file(&by_flags(settings), &settings.config);
     let appender = Arc::new(ForwardingAppender::new(writer, builder.remotes()?));

@@ -14,7 +14,7 @@ use session::SessionConfig;
 use tracing::warn;
 
 use super::{BuiltRole, RoleBuilder};
-use crate::fault::FatalError;
+use crate::fatal::FatalError;
 use crate::memory;
 use crate::settings::ProcessMode;
 
@@ -46,7 +46,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     let config = ScraperConfig {
         global: settings.global.clone(),
         norn: Arc::new(settings.norn.clone()),
-        tenants: builder.place.admission.tenants(),
+        tenants: builder.process.admission.tenants(),
         zone,
         clusters,
         remotes: builder.remotes()?,
@@ -57,7 +57,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         ..ScraperConfig::new(settings.scrape_configs.clone())
     };
     let scraper = Scraper::build(config, builder.context, session, writer).await;
-    let scraper = Arc::new(scraper.map_err(|error| FatalError::of("scraper", &error))?);
+    let scraper = Arc::new(scraper.map_err(|error| FatalError::from_error("scraper", &error))?);
     builder.reloaded().scraper = Some(Arc::clone(&scraper));
     Ok(BuiltRole {
         http: RouteTable::default(),

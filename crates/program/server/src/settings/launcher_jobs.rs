@@ -5,7 +5,7 @@ use std::path::Path;
 use config::ValueSources;
 use discovery::Config;
 
-use crate::fault::FatalError;
+use crate::fatal::FatalError;
 
 /// The job's name. A file that has a job of this name scrapes the cluster in its own way.
 pub(crate) const JOB: &str = "norn";
@@ -18,8 +18,8 @@ pub(crate) fn add(config: &mut Config, file: Option<&Path>) -> Result<(), FatalE
     let Some(file) = file.filter(|_| config.scrape_configs.iter().all(|job| job.job_name != JOB)) else {
         return Ok(());
     };
-    let fault = |error: &dyn std::fmt::Display| FatalError::usage(format!("{}: {error}", file.display()));
-    let text = config::read_text(file).map_err(|error| fault(&error))?;
+    let to_error = |error: &dyn std::fmt::Display| FatalError::usage(format!("{}: {error}", file.display()));
+    let text = config::read_text(file).map_err(|error| to_error(&error))?;
     let sources = ValueSources { base_dir: file.parent().unwrap_or(Path::new(".")), variable: &|_| None };
-    config.add_scrape_file(&text, sources).map_err(|error| fault(&error))
+    config.add_scrape_file(&text, sources).map_err(|error| to_error(&error))
 }

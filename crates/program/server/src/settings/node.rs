@@ -79,9 +79,9 @@ impl NodeSettings {
     ///
     /// # Errors
     /// The missing key, and what to set it to.
-    pub(crate) fn of_role(
+    pub(crate) fn for_role(
         role: MemberRole,
-        standing: QuerierMode,
+        querier_mode: QuerierMode,
         flags: &RoleFlags,
         config: &NodeConfig,
     ) -> Result<Self, (&'static str, &'static str)> {
@@ -89,7 +89,7 @@ impl NodeSettings {
         let given = |flag: &Option<String>, key: &Option<String>| {
             flag.clone().filter(|text| !text.is_empty()).or_else(|| key.clone())
         };
-        let is_tier = standing == QuerierMode::Tier;
+        let is_tier = querier_mode == QuerierMode::Tier;
         let name = given(&flags.node_name, &config.name).or_else(|| is_tier.then(|| GLOBAL.to_owned()));
         let name = name.ok_or(("norn.node.name", "set a name that is unique within the role"))?;
         let pick = |flag: &Option<String>, key: &Option<String>, default: &str| {

@@ -10,7 +10,7 @@ use tracing::warn;
 
 use super::ms;
 use crate::cli::{DownsamplingFlags, RetentionFlags};
-use crate::fault::FatalError;
+use crate::fatal::FatalError;
 
 /// The time in which each block is verified once by default.
 const SCRUB_INTERVAL_MS: u64 = 30 * 86_400_000;
@@ -56,12 +56,13 @@ pub fn selector_rules(norn: &NornConfig) -> Result<Vec<SelectorRule>, FatalError
     let configured = &norn.storage.retention_rules;
     let mut rules = Vec::new();
     for (index, rule) in configured.iter().enumerate() {
-        let fault =
+        let to_error =
             |text: &str| FatalError::usage(format!("norn.storage.retention_rules[{index}].match: {text}"));
-        let matchers = promql::parse_matchers(&rule.selector, ParserOptions::default())
-            .map_err(|error| fault(&format!("{error}: write a series selector, like '{{job=\"node\"}}'")))?;
+        let matchers = promql::parse_matchers(&rule.selector, ParserOptions::default()).map_err(|error| {
+            to_error(&format!("{error}: write a series selector, like '{{job=\"node\"}}'"))
+        })?;
         if matchers.is_empty() && index + 1 < configured.len() {
-            return Err(fault(
+            return Err(to_error(
                 "{} matches all series, so the rules after it would match none: move it to the end",
             ));
         }

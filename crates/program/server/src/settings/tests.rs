@@ -16,7 +16,7 @@ fn settings(arguments: &str, text: &str) -> Result<ProcessSettings, String> {
         Some(name) => role(name, &cli::parse(&arguments), BTreeMap::new()),
         None => standalone(&cli::parse(&arguments), BTreeMap::new()),
     };
-    made.map_err(|fault| fault.to_string().replace(&file.display().to_string(), "FILE"))
+    made.map_err(|error| error.to_string().replace(&file.display().to_string(), "FILE"))
 }
 
 #[test]
@@ -87,9 +87,9 @@ fn flags_are_shown_as_they_hold() {
             ],
         ),
     ] {
-        let shown = settings(line, text).expect("valid").flags_in_force();
+        let redacted = settings(line, text).expect("valid").flags_in_force();
         for (flag, value) in expected {
-            assert_eq!(shown[flag], value, "{flag} of {line}");
+            assert_eq!(redacted[flag], value, "{flag} of {line}");
         }
     }
 }
@@ -121,8 +121,8 @@ fn a_role_says_which_key_it_misses() {
             "FILE: norn.objstore is missing: configure the object store, or give --objstore.config-file",
         ),
     ] {
-        let fault = settings(&format!("norn {role} --config.file=FILE"), &text).err();
-        assert_eq!(fault.as_deref(), Some(expected), "{role}");
+        let error = settings(&format!("norn {role} --config.file=FILE"), &text).err();
+        assert_eq!(error.as_deref(), Some(expected), "{role}");
     }
     let others = "norn: {global: {clusters: [{name: eu, addresses: ['a:1']}]}}\n";
     let made = settings("norn querier --config.file=FILE", others).expect("it needs no cluster of its own");
@@ -139,14 +139,14 @@ fn retention_rules_are_parsed_or_refused_in_one_line() {
     let rules = |rules: &str| {
         let text = format!("norn: {{storage: {{retention_rules: [{rules}]}}}}");
         let made = settings("norn standalone --config.file=FILE", &text)?;
-        let parsed = selector_rules(&made.config.norn).map_err(|fault| fault.to_string())?;
+        let parsed = selector_rules(&made.config.norn).map_err(|error| error.to_string())?;
         Ok::<Vec<_>, String>(parsed.iter().map(|rule| (rule.selector_text(), rule.keep_ms)).collect())
     };
     let expected = vec![(r#"{__name__=~"slo:.*"}"#.to_owned(), None), ("{}".to_owned(), Some(86_400_000))];
     assert_eq!(rules(r#"{match: '{__name__=~"slo:.*"}', keep: 0d}, {match: '{}', keep: 1d}"#), Ok(expected));
     let too_many = vec!["{match: up, keep: 1d}"; 101].join(", ");
     let too_long = format!("{{match: {}, keep: 1d}}", "a".repeat(4097));
-    for (text, place, remedy) in [
+    for (text, location, remedy) in [
         ("{match: up}", "[0].keep: missing", "like 30d"),
         ("{match: up, keep: 3 years}", "[0].keep: ", "like 30s"),
         ("{keep: 1d}", "[0].match: missing", "'{}' for all series"),
@@ -161,9 +161,9 @@ fn retention_rules_are_parsed_or_refused_in_one_line() {
         (&too_many, ": 101 rules", "join the selectors"),
         (&too_long, "[0].match: 4097 bytes", "split it"),
     ] {
-        let fault = rules(text).expect_err(text);
-        let has_place = fault.contains(&format!("norn.storage.retention_rules{place}"));
-        assert!(has_place && fault.contains(remedy) && !fault.contains('\n'), "{fault}");
+        let error = rules(text).expect_err(text);
+        let has_permit = error.contains(&format!("norn.storage.retention_rules{location}"));
+        assert!(has_permit && error.contains(remedy) && !error.contains('\n'), "{error}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Lets a process start although its configuration has a fault in a part that only other roles use.
+//! Lets a process start although its configuration has an error in a part that only other roles use.
 //!
 //! All roles usually share one file. Without this, a typo in a scrape job would end each ingester at its next restart.
 
@@ -8,7 +8,7 @@ use cluster::MemberRole::{self, Querier, Ruler, Scraper};
 use config::ValueSources;
 use discovery::Config;
 
-use crate::fault::FatalError;
+use crate::fatal::FatalError;
 
 /// The keys that only some roles use.
 const USERS: [(&str, &[MemberRole]); 11] = [
@@ -25,20 +25,20 @@ const USERS: [(&str, &[MemberRole]); 11] = [
     ("remote_read", &[Querier]),
 ];
 
-/// Reads a configuration file for a role, or for a command if `role` is `None`. Also returns the fault that was ignored.
+/// Reads a configuration file for a role, or for a command if `role` is `None`. Also returns the error that was ignored.
 ///
 /// # Errors
-/// Those of [`super::read`], if there is a fault in a part that the caller uses.
+/// Those of [`super::read`], if there is an error in a part that the caller uses.
 pub fn read_for(role: Option<MemberRole>, file: &Path) -> Result<(Config, Option<String>), FatalError> {
-    let fault = match super::read(file) {
+    let error = match super::read(file) {
         Ok(config) => return Ok((config, None)),
-        Err(fault) => fault,
+        Err(error) => error,
     };
     let unused = USERS.iter().filter(|(_, users)| !role.is_some_and(|role| users.contains(&role)));
     let unused: Vec<&str> = unused.map(|(key, _)| *key).collect();
     let parse = |text: &str, sources: ValueSources<'_>| config::parse_without(text, sources, &unused);
     match super::read_with(file, &parse) {
-        Ok(config) => Ok((config, Some(fault.to_string()))),
-        Err(_) => Err(fault),
+        Ok(config) => Ok((config, Some(error.to_string()))),
+        Err(_) => Err(error),
     }
 }

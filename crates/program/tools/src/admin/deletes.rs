@@ -4,7 +4,7 @@ use std::io::Write;
 
 use serde_json::Value;
 use server::client::ServerAddress;
-use server::fault::FatalError;
+use server::fatal::FatalError;
 
 use super::tables::AdminTable;
 use crate::cli::{DeletesCommand, DeletesFlags, OutputFormat, PreviewFlags};
@@ -31,10 +31,10 @@ pub(super) async fn run(
             server.ask(&format!("{DELETES}/{id}/cancel"), &[]).await
         }
     };
-    let answer = serde_json::from_slice::<Value>(&body.map_err(FatalError::from)?);
-    let answer = answer
+    let response = serde_json::from_slice::<Value>(&body.map_err(FatalError::from)?);
+    let response = response
         .map_err(|error| FatalError::failed(format!("the answer is not JSON: {error}: correct --url")))?;
-    let data = &answer["data"];
+    let data = &response["data"];
     match &flags.command {
         _ if output == OutputFormat::Json => print_json(out, data),
         DeletesCommand::Ls => list(data).print(out, output),

@@ -8,7 +8,7 @@ use cluster::{
 };
 use model::TimestampMs;
 use serde_json::{Value, json};
-use server::fault::FatalError;
+use server::fatal::FatalError;
 
 use super::AdminClient;
 use crate::cli::{OutputFormat, RetentionRulesFlags};
@@ -31,7 +31,7 @@ pub(super) async fn run(
         retention.from_ms = retention.from_ms.min(now_ms);
     }
     let progress = retention.progress(&state.catalogue, now_ms);
-    if admin.place.output == OutputFormat::Json {
+    if admin.cluster.output == OutputFormat::Json {
         return print_json(out, &as_json(&retention, &progress));
     }
     print_rules(&retention, &progress, out)?;

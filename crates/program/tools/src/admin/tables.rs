@@ -278,9 +278,9 @@ mod tests {
         }
     }
 
-    fn text(shown: AdminTable) -> String {
+    fn text(displayed: AdminTable) -> String {
         let mut out = Vec::new();
-        shown.print(&mut out, OutputFormat::Table).expect("memory");
+        displayed.print(&mut out, OutputFormat::Table).expect("memory");
         String::from_utf8(out).expect("text")
     }
 

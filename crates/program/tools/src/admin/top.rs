@@ -14,7 +14,7 @@ use crate::tools::screen::TerminalScreen;
 use crate::tools::table::time;
 
 /// With more shards than this, their squares do not fit beside one another.
-const PLACED_SHARDS_MAX: usize = 60;
+const DRAWN_SHARDS_MAX: usize = 60;
 
 /// The samples of each shard at one moment.
 type SampleCounts = (Instant, BTreeMap<u32, u64>);
@@ -31,20 +31,20 @@ pub(super) async fn run(
     }
     let mut screen = TerminalScreen::open(out)?;
     let mut counted: SampleCounts = (Instant::now(), samples(&first));
-    let mut shown = view(&first, None)?;
+    let mut displayed = view(&first, None)?;
     let mut since = TimestampMs::now();
-    screen.draw(out, &shown)?;
+    screen.draw(out, &displayed)?;
     while screen.pause(flags.interval).await {
         match admin.status().await {
             Ok(status) => {
                 let now = (Instant::now(), samples(&status));
-                shown = view(&status, Some(rate(&counted, &now)))?;
+                displayed = view(&status, Some(rate(&counted, &now)))?;
                 (counted, since) = (now, TimestampMs::now());
-                screen.draw(out, &shown)?;
+                screen.draw(out, &displayed)?;
             }
-            Err(EarlyStop::Fault(fault)) => {
+            Err(EarlyStop::Fatal(error)) => {
                 let since = time(since.align_down(1000));
-                screen.draw(out, &format!("◆ not updated since {since}: {fault}\n{shown}"))?;
+                screen.draw(out, &format!("◆ not updated since {since}: {error}\n{displayed}"))?;
             }
             Err(stop) => return Err(stop),
         }
@@ -81,10 +81,11 @@ fn view(status: &ClusterStatus, rate: Option<f64>) -> Result<String, EarlyStop> 
 }
 
 /// Puts the web page's marks before states and missing leaders.
-fn marked(mut shown: tables::AdminTable) -> tables::AdminTable {
-    let states = shown.heading.iter().enumerate().filter(|(_, title)| ["STATE", "LEADER"].contains(title));
+fn marked(mut displayed: tables::AdminTable) -> tables::AdminTable {
+    let states =
+        displayed.heading.iter().enumerate().filter(|(_, title)| ["STATE", "LEADER"].contains(title));
     for (column, _) in states {
-        for row in &mut shown.rows {
+        for row in &mut displayed.rows {
             let mark = match row[column].as_str() {
                 "live" | "settled" => '●',
                 "draining" | "changing" | "degraded" => '▲',
@@ -94,13 +95,13 @@ fn marked(mut shown: tables::AdminTable) -> tables::AdminTable {
             row[column] = format!("{mark} {}", row[column]);
         }
     }
-    shown
+    displayed
 }
 
 /// Returns one line per ingester with a square for each shard, as on the web page.
 fn placement(status: &ClusterStatus) -> String {
     let ingesters: Vec<_> = status.members.iter().filter(|member| member.role == "ingester").collect();
-    if ingesters.len() < 2 || !(2..=PLACED_SHARDS_MAX).contains(&status.shards.len()) {
+    if ingesters.len() < 2 || !(2..=DRAWN_SHARDS_MAX).contains(&status.shards.len()) {
         return String::new();
     }
     let width = ingesters.iter().map(|member| member.name.chars().count()).max().unwrap_or_default();
@@ -130,8 +131,8 @@ fn samples(status: &ClusterStatus) -> BTreeMap<u32, u64> {
 
 /// Returns a value from the status of the replica that has applied the most.
 fn newest(shard: &ShardStatus, number: fn(&api::RaftStatus) -> u64) -> u64 {
-    let told = shard.replicas.iter().filter_map(|replica| replica.raft.as_ref());
-    told.max_by_key(|raft| raft.applied_index).map(number).unwrap_or_default()
+    let reported = shard.replicas.iter().filter_map(|replica| replica.raft.as_ref());
+    reported.max_by_key(|raft| raft.applied_index).map(number).unwrap_or_default()
 }
 
 fn headline(status: &ClusterStatus, rate: Option<f64>) -> String {

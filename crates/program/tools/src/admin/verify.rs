@@ -11,7 +11,7 @@ use proto::connect::Connector;
 use proto::control::digests_client::DigestsClient;
 use proto::control::{GetDigestRequest, GetDigestResponse, TakeDigestRequest};
 use proto::error::kind_of_status;
-use server::fault::FatalError;
+use server::fatal::FatalError;
 
 use super::AdminClient;
 use super::tables::AdminTable;
@@ -40,19 +40,19 @@ pub(super) async fn run(
     let mut silent = BTreeSet::new();
     for shard in known {
         let placement = &state.shard_map.shards[&shard];
-        let (index, answers) = digests(&state, &admin.contact.connector, shard, placement).await?;
+        let (index, responses) = digests(&state, &admin.contact.connector, shard, placement).await?;
         let hashes: BTreeSet<&[u8]> =
-            answers.iter().filter_map(|(_, told)| Some(&told.as_ref().ok()?.hash[..])).collect();
+            responses.iter().filter_map(|(_, reported)| Some(&reported.as_ref().ok()?.hash[..])).collect();
         if hashes.len() > 1 {
             different.push(shard.to_string());
         }
-        for (node, told) in &answers {
-            silent.extend(told.is_err().then(|| name(&state, *node)));
-            rows.push(row(&state, shard, index, *node, told));
+        for (node, reported) in &responses {
+            silent.extend(reported.is_err().then(|| name(&state, *node)));
+            rows.push(row(&state, shard, index, *node, reported));
         }
     }
     AdminTable { heading: &["SHARD", "ENTRY", "NODE", "SERIES", "SAMPLES", "DIGEST"], rows }
-        .print(out, admin.place.output)?;
+        .print(out, admin.cluster.output)?;
     if !different.is_empty() {
         return Err(FatalError::failed(format!("replicas differ: shard {}", different.join(", "))).into());
     }
@@ -66,7 +66,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-type DigestAnswer = Result<GetDigestResponse, String>;
+type DigestResponse = Result<GetDigestResponse, String>;
 
 /// Returns the entry at which the replicas of a shard were compared, and the result of each.
 async fn digests(
@@ -74,7 +74,7 @@ async fn digests(
     connector: &Connector,
     shard: ShardId,
     placement: &GroupPlacement,
-) -> Result<(u64, Vec<(NodeId, DigestAnswer)>), FatalError> {
+) -> Result<(u64, Vec<(NodeId, DigestResponse)>), FatalError> {
     let mut last = "no replica is known".to_owned();
     let deadline = Instant::now() + LEADER_TIMEOUT;
     while Instant::now() < deadline {
@@ -122,21 +122,27 @@ async fn get(
     shard: ShardId,
     node: NodeId,
     index: u64,
-) -> DigestAnswer {
+) -> DigestResponse {
     let mut client = client(state, connector, node)?;
-    let answer = client.get(GetDigestRequest { shard: shard.0, index });
-    let answer = tokio::time::timeout(DIGEST_TIMEOUT, answer).await;
-    let answer = answer.map_err(|_| format!("no answer within {DIGEST_TIMEOUT:?}"))?;
-    answer.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
+    let response = client.get(GetDigestRequest { shard: shard.0, index });
+    let response = tokio::time::timeout(DIGEST_TIMEOUT, response).await;
+    let response = response.map_err(|_| format!("no answer within {DIGEST_TIMEOUT:?}"))?;
+    response.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
 }
 
 fn name(state: &ControlState, node: NodeId) -> String {
     state.members.get(&node).map_or_else(|| node.to_string(), |member| member.name.clone())
 }
 
-fn row(state: &ControlState, shard: ShardId, index: u64, node: NodeId, told: &DigestAnswer) -> Vec<String> {
+fn row(
+    state: &ControlState,
+    shard: ShardId,
+    index: u64,
+    node: NodeId,
+    reported: &DigestResponse,
+) -> Vec<String> {
     let mut row = vec![shard.to_string(), index.to_string(), name(state, node)];
-    match told {
+    match reported {
         Ok(digest) => {
             let hash: String = digest.hash.iter().map(|byte| format!("{byte:02x}")).collect();
             row.extend([digest.series.to_string(), digest.samples.to_string(), hash]);

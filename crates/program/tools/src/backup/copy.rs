@@ -76,8 +76,8 @@ impl CheckedParts<'_> {
     }
 }
 
-fn damaged(object: &ObjectMeta, fault: String) -> CopyError {
-    CopyError::Damaged { key: object.key.clone(), error: fault }
+fn damaged(object: &ObjectMeta, error: String) -> CopyError {
+    CopyError::Damaged { key: object.key.clone(), error }
 }
 
 fn read_error(object: &ObjectMeta, error: object_store::Error) -> CopyError {

@@ -15,7 +15,7 @@ use ingester::shipping::LOGS;
 use model::TimestampMs;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutPayload};
-use server::fault::FatalError;
+use server::fatal::FatalError;
 
 use super::lineage::{self, BackupOrigin, identity};
 use crate::tools::EarlyStop;
@@ -29,7 +29,7 @@ const RECOVERY: &str = "recovery";
 pub(super) struct BackupDestination(Arc<dyn ObjectStore>);
 
 fn failed(error: object_store::Error) -> FatalError {
-    FatalError::of("the bucket of the backup", &error)
+    FatalError::from_error("the bucket of the backup", &error)
 }
 
 fn refusal(content: &str) -> FatalError {
@@ -130,7 +130,7 @@ impl BackupDestination {
         for (_, manifest) in &manifests[..superseded] {
             self.0.delete(&manifest.location).await.map_err(failed)?;
         }
-        let inventory = BucketInventory::of(&*self.0).await?;
+        let inventory = BucketInventory::from_store(&*self.0).await?;
         let unneeded: Vec<&str> = inventory.keys().filter(|key| !kept.contains(*key)).collect();
         for key in &unneeded {
             self.0.delete(&Path::from(*key)).await.map_err(failed)?;

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{ControlState, MemberRelease, MemberRole};
-use server::fault::FatalError;
+use server::fatal::FatalError;
 use session::{ClusterSession, SessionConfig, SessionError, VersionPin};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::cli::{BackupFlags, ClusterPlace};
+use crate::cli::{BackupFlags, ClusterAddressFlags};
 use crate::contact::ClusterContact;
 
 /// Like a compactor, a backup reads whole blocks and is not called.
@@ -32,13 +32,13 @@ pub(super) struct PinnedState {
 
 impl PinnedState {
     pub(super) async fn take(flags: &BackupFlags) -> Result<Self, FatalError> {
-        let addresses = flags.place.addresses.clone();
-        let place = ClusterPlace {
+        let addresses = flags.source.addresses.clone();
+        let cluster = ClusterAddressFlags {
             addresses: addresses.clone(),
-            key_file: flags.place.key_file.clone(),
-            ..ClusterPlace::default()
+            key_file: flags.source.key_file.clone(),
+            ..ClusterAddressFlags::default()
         };
-        let contact = ClusterContact::of(&place)?;
+        let contact = ClusterContact::from_flags(&cluster)?;
         let destination = flags.to_dir.iter().chain(&flags.to_file).find_map(|path| path.canonicalize().ok());
         let hash = crc32c::crc32c(destination.unwrap_or_default().as_os_str().as_encoded_bytes());
         let name = format!("backup-{hash:08x}");
@@ -63,15 +63,15 @@ impl PinnedState {
             // The sender lives as long as the session.
             let _ = session.watch().wait_for(|state| state.version > seen.version).await;
         };
-        let fault = tokio::select! {
+        let failure = tokio::select! {
             joined = timeout(TIMEOUT, joined) => joined.err().map(|_| "its control group has no leader".to_owned()),
             ended = &mut run => Some(match ended {
                 Ok(Err(error)) => service::chain(&error),
                 _ => "the session ended".to_owned(),
             }),
         };
-        if let Some(fault) = fault {
-            return Err(FatalError::failed(format!("cannot join the cluster: {fault}")));
+        if let Some(failure) = failure {
+            return Err(FatalError::failed(format!("cannot join the cluster: {failure}")));
         }
         let (state, pin) = session.pin();
         Ok(Self { state, _pin: pin, shutdown, run })

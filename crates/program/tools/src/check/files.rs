@@ -1,4 +1,4 @@
-//! `norn check config` and `norn check rules`: report all faults of files, before a process is given them.
+//! `norn check config` and `norn check rules`: report all errors of files, before a process is given them.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,7 +10,7 @@ use config::rules::{RuleConfig, RuleFile, UnknownKeys};
 use discovery::{Config, DiscoveryConfig};
 use notifier::NotifierSetup;
 use ruler::RuleSyntax;
-use server::fault::FatalError;
+use server::fatal::FatalError;
 use server::{settings, web_access};
 use service::files::{FollowedFiles, expand};
 
@@ -76,7 +76,7 @@ pub(super) fn config(flags: &CheckConfigFlags) -> Result<(), FatalError> {
     for file in &flags.config_files {
         let mut checks = RuleChecks::new(&flags.lint, flags.ignore_unknown_fields);
         println!("Checking {}", file.display());
-        let read = settings::read(file).map_err(|fault| fault.to_string());
+        let read = settings::read(file).map_err(|error| error.to_string());
         let rule_files = match read.and_then(|config| complete(config, flags.syntax_only)) {
             Ok((config, rule_files)) => {
                 if !rule_files.is_empty() {
@@ -142,7 +142,7 @@ pub(super) fn alertmanager_config(flags: &CheckAlertmanagerConfigFlags) -> Resul
 
 /// Returns a configuration with the rule files that it names, after checking that all other files that it names exist.
 fn complete(mut config: Config, is_syntax_only: bool) -> Result<(Config, Vec<PathBuf>), String> {
-    settings::selector_rules(&config.norn).map_err(|fault| fault.to_string())?;
+    settings::selector_rules(&config.norn).map_err(|failure| failure.to_string())?;
     if is_syntax_only {
         return Ok((config, Vec::new()));
     }
@@ -243,27 +243,27 @@ fn check_rules(file: &Path, checks: &RuleChecks<'_>, outcome: &mut CheckOutcome)
 fn judge(read: Result<RuleFile, Vec<String>>, checks: &RuleChecks<'_>, outcome: &mut CheckOutcome) {
     let file = match read {
         Ok(file) => file,
-        Err(faults) => return outcome.error(format!("\n{}", faults.join("\n"))),
+        Err(errors) => return outcome.error(format!("\n{}", errors.join("\n"))),
     };
     file.warnings.iter().for_each(|warning| println!("  {warning}"));
     let lints = |lint: LintScope| lint.is_among(checks.lint);
     let duplicates = if lints(LintScope::DuplicateRules) { duplicates(&file) } else { Vec::new() };
     let failing = samples::failing_templates(&file);
     // Such a rule loads and fires, so a check that passed before an upgrade must not fail unless it asks for this.
-    let doubts = if lints(LintScope::Alerts) {
+    let warnings = if lints(LintScope::Alerts) {
         [ruler::lints(&file, checks.interval_ms), failing].concat()
     } else {
         failing.iter().for_each(|failing| println!("  WARNING: {failing}"));
         Vec::new()
     };
-    if duplicates.is_empty() && doubts.is_empty() {
+    if duplicates.is_empty() && warnings.is_empty() {
         let rules: usize = file.groups.iter().map(|group| group.rules.len()).sum();
         println!("  SUCCESS: {rules} rules found");
     }
     if !duplicates.is_empty() {
         outcome.problem(duplicates_text(&duplicates));
     }
-    doubts.iter().for_each(|doubt| outcome.problem(doubt));
+    warnings.iter().for_each(|text| outcome.problem(text));
 }
 
 fn duplicates_text(duplicates: &[(&str, &BTreeMap<String, String>)]) -> String {

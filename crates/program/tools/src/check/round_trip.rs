@@ -10,7 +10,7 @@ use prost::Message as _;
 use proto::prometheus::{Label, Sample, TimeSeries, WriteRequest};
 use server::cli::HttpFlags;
 use server::client::{ServerAddress, ServerError};
-use server::fault::FatalError;
+use server::fatal::FatalError;
 use tokio::time::Instant;
 
 use crate::cli::RoundTripFlags;
@@ -77,8 +77,8 @@ async fn read(server: &ServerAddress, time_ms: TimestampMs) -> Result<(), Server
     // A remote cluster that is down says nothing about this one.
     let parameters = [("query", &*query), ("time", &*time), ("partial_response", "true")];
     let body = server.get("/api/v1/query", &parameters).await?;
-    let answer: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
-    if answer["data"]["result"][0].is_object() {
+    let response: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+    if response["data"]["result"][0].is_object() {
         return Ok(());
     }
     Err(ServerError { status: None, text: format!("the write was accepted, but {query} finds nothing") })

@@ -14,8 +14,8 @@ pub(super) fn failing_templates(file: &RuleFile) -> Vec<String> {
                 // Templates that cannot be parsed were reported when the file was read.
                 let error =
                     AlertTemplate::parse(name, text).ok().and_then(|template| template.error_on_sample());
-                let place = format!("{}: group {:?}, rule {:?}", rule.position, group.name, rule.alert);
-                found.extend(error.map(|error| format!("{place}: {error}")));
+                let location = format!("{}: group {:?}, rule {:?}", rule.position, group.name, rule.alert);
+                found.extend(error.map(|error| format!("{location}: {error}")));
             }
         }
     }

@@ -14,7 +14,7 @@ pub(crate) fn check(config: &Config) -> Result<Vec<String>, String> {
     let Some(file) = &config.norn.access_file else { return Ok(Vec::new()) };
     let policy = AccessPolicy::read(file, &config.global.external_labels, &mut FollowedFiles::default());
     let mut policy = policy.map_err(|error| format!("norn.access_file: {error}"))?;
-    // `norn check alertmanager-config` reports the faults of that file.
+    // `norn check alertmanager-config` reports the errors of that file.
     let routing = config.norn.alertmanager_file.as_deref().and_then(|file| {
         let sources = ValueSources { base_dir: file.parent()?, variable: &|name| std::env::var(name).ok() };
         alertmanager::file::parse(&config::read_text(file).ok()?, sources).ok()
@@ -46,22 +46,22 @@ fn mixes(routing: &AlertmanagerConfig, label: &str) -> Vec<String> {
     found
 }
 
-fn mixed_routes(route: &AlertRoute, place: &str, label: &str, found: &mut Vec<String>) {
+fn mixed_routes(route: &AlertRoute, location: &str, label: &str, found: &mut Vec<String>) {
     if fixes(&route.matchers, label) {
         return;
     }
     let is_mixed = match &route.group_by {
         Some(GroupBy::Labels(names)) => !names.iter().any(|name| name == label),
         Some(GroupBy::All) => false,
-        None => place == "route",
+        None => location == "route",
     };
     if is_mixed {
         found.push(format!(
-            "{place}.group_by: a notification can have alerts of several tenants: add {label}"
+            "{location}.group_by: a notification can have alerts of several tenants: add {label}"
         ));
     }
     for (index, child) in route.routes.iter().enumerate() {
-        mixed_routes(child, &format!("{place}.routes[{index}]"), label, found);
+        mixed_routes(child, &format!("{location}.routes[{index}]"), label, found);
     }
 }
 
@@ -88,7 +88,7 @@ route:
 ";
         let sources = ValueSources { base_dir: std::path::Path::new(""), variable: &|_| None };
         let found = mixes(&alertmanager::file::parse(text, sources).expect("a valid file"), "team");
-        let places: Vec<_> = found.iter().filter_map(|line| line.split(':').next()).collect();
-        assert_eq!(places, ["route.routes[0].group_by"]);
+        let locations: Vec<_> = found.iter().filter_map(|line| line.split(':').next()).collect();
+        assert_eq!(locations, ["route.routes[0].group_by"]);
     }
 }

@@ -11,7 +11,7 @@ use super::tools::OutputFormat;
 
 /// Flags that name a running cluster.
 #[derive(Args, Clone, Debug, Default)]
-pub(crate) struct ClusterPlace {
+pub(crate) struct ClusterAddressFlags {
     /// gRPC address of an ingester of the cluster; may be repeated [default: norn.cluster.ingesters, then
     /// those of norn cluster in ./data, then 127.0.0.1:9095 or 127.0.0.1:19100]
     #[arg(long = "cluster.address", value_name = "ADDRESS", value_delimiter = ',', global = true)]
@@ -33,7 +33,7 @@ pub struct AdminFlags {
     #[command(subcommand)]
     pub(crate) command: AdminCommand,
     #[command(flatten)]
-    pub(crate) place: ClusterPlace,
+    pub(crate) cluster: ClusterAddressFlags,
 }
 
 /// What to do with a cluster.
@@ -120,7 +120,7 @@ pub struct DrainFlags {
     #[command(flatten)]
     pub(crate) drain: DrainNode,
     #[command(flatten)]
-    pub(crate) place: ClusterPlace,
+    pub(crate) cluster: ClusterAddressFlags,
 }
 
 /// Flags of `norn key`.

@@ -7,14 +7,14 @@ use clap::{Args, Subcommand};
 use model::TimestampMs;
 use server::cli::{HttpFlags, duration_or_zero, time_ms};
 
-use super::admin::ClusterPlace;
-use super::tools::PlaceFlags;
+use super::admin::ClusterAddressFlags;
+use super::tools::BlockSourceFlags;
 
 /// Flags of `norn backup`.
 #[derive(Args, Clone, Debug)]
 pub struct BackupFlags {
     #[command(flatten)]
-    pub(crate) place: PlaceFlags,
+    pub(crate) source: BlockSourceFlags,
     /// Directory of the backup; it is created if missing
     #[arg(long = "to.dir", value_name = "DIR", conflicts_with = "to_file")]
     pub(crate) to_dir: Option<PathBuf>,
@@ -39,7 +39,7 @@ pub(crate) struct ForgetFlags {
     #[arg(long = "undo")]
     pub(crate) undo: bool,
     #[command(flatten)]
-    pub(crate) place: ClusterPlace,
+    pub(crate) cluster: ClusterAddressFlags,
 }
 
 /// `norn admin retention`.

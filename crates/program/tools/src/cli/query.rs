@@ -6,7 +6,7 @@ use clap::{Args, ValueEnum};
 use model::TimestampMs;
 use server::cli::{HttpFlags, duration, time_ms};
 
-use super::admin::ClusterPlace;
+use super::admin::ClusterAddressFlags;
 
 /// How a result is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -71,7 +71,7 @@ pub struct EvaluateFlags {
 #[derive(Args, Clone, Debug)]
 pub struct TopFlags {
     #[command(flatten)]
-    pub(crate) place: ClusterPlace,
+    pub(crate) cluster: ClusterAddressFlags,
     /// Refresh interval
     #[arg(long = "interval", value_name = "DURATION", value_parser = duration, default_value = "2s")]
     pub(crate) interval: Duration,

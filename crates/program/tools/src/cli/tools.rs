@@ -10,7 +10,7 @@ use super::history::ForgetFlags;
 
 /// Where blocks are.
 #[derive(Args, Clone, Debug, Default)]
-pub(crate) struct PlaceFlags {
+pub(crate) struct BlockSourceFlags {
     /// Directory of a filesystem object store; standalone uses `<data dir>/objects`
     #[arg(long = "objstore.dir", value_name = "DIR", conflicts_with = "objstore_file")]
     pub(crate) objstore_dir: Option<PathBuf>,
@@ -59,7 +59,7 @@ pub(crate) enum BucketCommand {
 #[derive(Args, Clone, Debug)]
 pub(crate) struct LsFlags {
     #[command(flatten)]
-    pub(crate) place: PlaceFlags,
+    pub(crate) source: BlockSourceFlags,
     /// Output format
     #[arg(long = "output", value_enum, default_value = "table")]
     pub(crate) output: OutputFormat,
@@ -72,7 +72,7 @@ pub(crate) struct InspectFlags {
     #[arg(value_name = "ULID")]
     pub(crate) block: String,
     #[command(flatten)]
-    pub(crate) place: PlaceFlags,
+    pub(crate) source: BlockSourceFlags,
     /// Output format
     #[arg(long = "output", value_enum, default_value = "table")]
     pub(crate) output: OutputFormat,
@@ -91,7 +91,7 @@ pub(crate) struct VerifyFlags {
     #[arg(long = "quick", requires = "all")]
     pub(crate) quick: bool,
     #[command(flatten)]
-    pub(crate) place: PlaceFlags,
+    pub(crate) source: BlockSourceFlags,
     /// Output format
     #[arg(long = "output", value_enum, default_value = "table")]
     pub(crate) output: OutputFormat,
@@ -124,7 +124,7 @@ pub(crate) struct DumpFlags {
     #[arg(long = "limit", value_name = "COUNT", default_value_t = 20)]
     pub(crate) limit: usize,
     #[command(flatten)]
-    pub(crate) place: PlaceFlags,
+    pub(crate) source: BlockSourceFlags,
     /// Output format; JSON has one line per series
     #[arg(long = "output", value_enum, default_value = "table")]
     pub(crate) output: OutputFormat,

@@ -16,7 +16,7 @@ use crate::cli::DoctorFlags;
 
 const CORRECT: &str = "correct the file";
 
-/// Returns as much of the configuration as can be read, so that a bad scrape job hides no other fault.
+/// Returns as much of the configuration as can be read, so that a bad scrape job hides no other error.
 pub(super) fn usable_config(flags: &DoctorFlags) -> Config {
     let read = |file: &Path| {
         let read =
@@ -37,23 +37,23 @@ pub(super) fn config(flags: &DoctorFlags) -> Vec<Finding> {
                 findings.push(Finding::Passed(format!("{} is valid", file.display())));
                 match crate::check::tenants::check(&config) {
                     Ok(warnings) => findings.extend(warnings.into_iter().map(Finding::Warning)),
-                    Err(fault) => findings.extend(faults_of_file(&fault)),
+                    Err(error) => findings.extend(errors_of_file(&error)),
                 }
                 findings.extend(config.warnings.into_iter().map(Finding::Warning));
             }
-            Err(fault) => findings.extend(faults_of_file(&fault.to_string())),
+            Err(error) => findings.extend(errors_of_file(&error.to_string())),
         }
     }
     findings
 }
 
-/// Splits an error that lists several faults below a heading.
-fn faults_of_file(error: &str) -> Vec<Finding> {
-    let Some((heading, faults)) = error.split_once(" faults:\n") else {
+/// Splits an error that lists several errors below a heading.
+fn errors_of_file(error: &str) -> Vec<Finding> {
+    let Some((heading, errors)) = error.split_once(" faults:\n") else {
         return vec![Finding::failure(error, CORRECT)];
     };
-    let place = heading.trim_end_matches(|last: char| last.is_ascii_digit());
-    faults.lines().map(|fault| Finding::failure(format!("{place}{fault}"), CORRECT)).collect()
+    let location = heading.trim_end_matches(|last: char| last.is_ascii_digit());
+    errors.lines().map(|failure| Finding::failure(format!("{location}{failure}"), CORRECT)).collect()
 }
 
 pub(super) fn rules(flags: &DoctorFlags, config: &Config) -> Vec<Finding> {
@@ -64,7 +64,7 @@ pub(super) fn rules(flags: &DoctorFlags, config: &Config) -> Vec<Finding> {
         let ruler = RulerConfig { rule_files: vec![pattern.clone()], syntax, ..RulerConfig::default() };
         let name = pattern.display();
         match RuleFiles::read(ruler) {
-            Err(error) => findings.extend(faults_of_file(&service::chain(&error))),
+            Err(error) => findings.extend(errors_of_file(&service::chain(&error))),
             Ok(_) if expand(pattern).is_ok_and(|files| files.is_empty()) => {
                 findings.push(Finding::warning(
                     format!("no file matches {name}"),
@@ -83,7 +83,7 @@ pub(super) fn alertmanager(flags: &DoctorFlags, config: &Config) -> Vec<Finding>
     };
     let setup = match NotifierSetup::read(file, &|name| std::env::var(name).ok()) {
         Ok(setup) => setup,
-        Err(error) => return faults_of_file(&error.to_string()),
+        Err(error) => return errors_of_file(&error.to_string()),
     };
     let samples = setup.render_samples();
     let mut findings: Vec<_> =
@@ -99,18 +99,18 @@ pub(super) fn credentials(flags: &DoctorFlags, config: &Config) -> Vec<Finding> 
     let norn = &config.norn;
     let mut opened = Vec::new();
     if norn.cluster.key_file.is_some() || norn.cluster.tls.is_some() {
-        opened.push(("norn.cluster", access::open(norn).err().map(|fault| fault.to_string())));
+        opened.push(("norn.cluster", access::open(norn).err().map(|error| error.to_string())));
     }
     if norn.global.tls.is_some() {
-        let fault = access::for_other_clusters(norn, &ServiceContext::new("doctor")).err();
-        opened.push(("norn.global.tls", fault.map(|fault| fault.to_string())));
+        let error = access::for_other_clusters(norn, &ServiceContext::new("doctor")).err();
+        opened.push(("norn.global.tls", error.map(|error| error.to_string())));
     }
     if let Some(file) = &flags.web_config_file {
-        let fault = web_access::read(file, &mut FollowedFiles::default()).err();
-        opened.push(("--web.config.file", fault.map(|fault| format!("{}: {fault}", file.display()))));
+        let error = web_access::read(file, &mut FollowedFiles::default()).err();
+        opened.push(("--web.config.file", error.map(|error| format!("{}: {error}", file.display()))));
     }
-    let finding = |(setting, fault)| match fault {
-        Some(fault) => Finding::failure(fault, "mount or correct the file"),
+    let finding = |(setting, error)| match error {
+        Some(error) => Finding::failure(error, "mount or correct the file"),
         None => Finding::Passed(format!("the files of {setting} are valid")),
     };
     opened.into_iter().map(finding).collect()

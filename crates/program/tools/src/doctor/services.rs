@@ -40,7 +40,7 @@ const REMEDIES: [(&[&str], &str); 8] = [
 pub(super) async fn bucket(flags: &DoctorFlags, config: &Config) -> Result<Vec<Finding>, Finding> {
     let remedy = "correct the object store's settings";
     let objects = settings::objstore(flags.objstore_file.as_deref(), &config.norn);
-    let Some(objects) = objects.map_err(|fault| Finding::failure(fault, remedy))? else {
+    let Some(objects) = objects.map_err(|failure| Finding::failure(failure, remedy))? else {
         return Ok(Vec::new());
     };
     let (name, opened) = match &objects {
@@ -92,10 +92,10 @@ fn refusal(error: object_store::Error) -> Finding {
 }
 
 pub(super) async fn clusters(config: &Config) -> Vec<Finding> {
-    let finding = |OtherCluster { name, error: fault, clusters, .. }| {
-        if !fault.is_empty() {
+    let finding = |OtherCluster { name, error, clusters, .. }| {
+        if !error.is_empty() {
             Finding::failure(
-                format!("{name}: {fault}"),
+                format!("{name}: {error}"),
                 "check its addresses and tls here, and norn.global.listen_address there",
             )
         } else if clusters.iter().any(|cluster| cluster.labels.is_empty()) {
@@ -109,6 +109,6 @@ pub(super) async fn clusters(config: &Config) -> Vec<Finding> {
     };
     match querier::probe_clusters(&config.norn.global).await {
         Ok(clusters) => clusters.into_iter().map(finding).collect(),
-        Err(fault) => vec![Finding::failure(fault, "correct the entry, or mount its files")],
+        Err(error) => vec![Finding::failure(error, "correct the entry, or mount its files")],
     }
 }

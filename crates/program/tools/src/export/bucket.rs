@@ -17,12 +17,12 @@ use model::{LabelSet, MatchOp, Matcher, ShardId, TimeRange, TimestampMs};
 use object_store::ObjectStore;
 use sample_table::TableLayout;
 use selection::{ChosenBlock, DeleteSet, ExternalLabels, choose};
-use server::fault::FatalError;
+use server::fatal::FatalError;
 use storage::{QueryMemory, ResolutionRange};
 
 use super::rows::{SeriesChunks, aggregates_of};
 use super::table_file::TableFile;
-use crate::cli::{ExportTableFlags, LabelsLayout, PlaceFlags};
+use crate::cli::{BlockSourceFlags, ExportTableFlags, LabelsLayout};
 use crate::progress::Progress;
 use crate::tools::table::time;
 use crate::tools::{self, EarlyStop, open_objects};
@@ -48,12 +48,12 @@ pub(crate) fn table(flags: &ExportTableFlags) -> Result<(), FatalError> {
         for group in overlapping(chosen) {
             export.write(group, &mut file).await?;
         }
-        warn_of_hidden_slots(&state, export.range);
-        let TableExport { progress, samples, intervals: slots, .. } = export;
+        warn_of_hidden_intervals(&state, export.range);
+        let TableExport { progress, samples, intervals, .. } = export;
         file.finish()?;
         progress.finish();
         let seconds = progress.elapsed().as_secs_f64();
-        writeln!(out, "{samples} samples and {slots} rows of downsampled data, in {seconds:.1} s")?;
+        writeln!(out, "{samples} samples and {intervals} rows of downsampled data, in {seconds:.1} s")?;
         let until_ms = state.shard_ids().map(|shard| state.catalogue.published_until_ms(shard)).min();
         match until_ms.filter(|until_ms| *until_ms > TimestampMs::MIN) {
             Some(until_ms) => writeln!(
@@ -68,7 +68,7 @@ pub(crate) fn table(flags: &ExportTableFlags) -> Result<(), FatalError> {
 }
 
 /// Names the blocks that may have series which the finer blocks of the same time lack.
-fn warn_of_hidden_slots(state: &ControlState, range: TimeRange) {
+fn warn_of_hidden_intervals(state: &ControlState, range: TimeRange) {
     let blocks: Vec<_> = state.catalogue.active_in(range).collect();
     let only_copy = |meta: &model::BlockMeta| state.catalogue.only_copy(meta);
     for meta in selection::intervals_beneath(&blocks, only_copy, range, ResolutionRange::default()) {
@@ -82,16 +82,16 @@ fn warn_of_hidden_slots(state: &ControlState, range: TimeRange) {
 
 /// Opens the bucket and reads its newest manifest.
 async fn open(flags: &ExportTableFlags) -> Result<(Arc<dyn ObjectStore>, Box<ControlState>), EarlyStop> {
-    let place = PlaceFlags {
+    let source = BlockSourceFlags {
         objstore_dir: flags.objstore_dir.clone(),
         objstore_file: flags.objstore_file.clone(),
-        ..PlaceFlags::default()
+        ..BlockSourceFlags::default()
     };
-    let objects = open_objects(&place)?;
+    let objects = open_objects(&source)?;
     let objects = objects.ok_or_else(|| {
         FatalError::usage("missing object store: give --objstore.dir or --objstore.config-file")
     })?;
-    match bootstrap::look(&*objects).await.map_err(|error| FatalError::of("object store", &error))? {
+    match bootstrap::look(&*objects).await.map_err(|error| FatalError::from_error("object store", &error))? {
         BucketState::Lost { state, .. } => Ok((objects, state)),
         _ => Err(FatalError::usage(
             "the object store holds no manifest of a cluster: give the one that Norn writes to",
@@ -170,7 +170,7 @@ impl<'a> TableExport<'a> {
             external,
             selectors,
             range,
-            progress: Progress::of_samples(0),
+            progress: Progress::for_samples(0),
             samples: 0,
             intervals: 0,
         })
@@ -219,7 +219,7 @@ impl<'a> TableExport<'a> {
             for (labels, chunks) in self.read(&blocks, &local, &metrics).await? {
                 let rows = chunks
                     .rows(self.range, resolution_ms)
-                    .map_err(|error| FatalError::of(&labels.to_string(), &error))?;
+                    .map_err(|error| FatalError::from_error(&labels.to_string(), &error))?;
                 *(if resolution_ms == 0 { &mut self.samples } else { &mut self.intervals }) +=
                     rows.len() as u64;
                 self.progress.add(rows.len() as u64, &what);
@@ -263,7 +263,7 @@ impl<'a> TableExport<'a> {
                             .iter()
                             .for_each(|range| erased.insert(*range));
                         let left = chunk::without(series.chunks, &erased)
-                            .map_err(|error| FatalError::of(&labels.to_string(), &error))?;
+                            .map_err(|error| FatalError::from_error(&labels.to_string(), &error))?;
                         found.entry(labels).or_default().add(*aggregate, left);
                     }
                 }

@@ -3,22 +3,22 @@
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderName};
 use model::{LabelSet, Matcher, Samples, TimeRange, TimestampMs};
 use server::client::{ServerAddress, ServerError};
-use server::fault::FatalError;
+use server::fatal::FatalError;
 
-/// The largest answer that is decompressed.
+/// The largest response that is decompressed.
 const DECODED_BYTES_MAX: usize = 2 << 30;
 
-/// Why there is no answer.
+/// Why there is no response.
 #[derive(Debug)]
 pub(super) enum ReadError {
-    /// The server refused the request as too large for one answer.
+    /// The server refused the request as too large for one response.
     TooMuch(String),
     /// The server did not answer, or refused the request.
     Failed(String),
 }
 
 impl ReadError {
-    pub(super) fn fault(self) -> FatalError {
+    pub(super) fn into_fatal(self) -> FatalError {
         let (Self::TooMuch(text) | Self::Failed(text)) = self;
         FatalError::failed(text)
     }
@@ -55,8 +55,8 @@ impl RemoteReadServer {
         parameters.extend(selectors.iter().map(|selector| ("match[]", &**selector)));
         let body = self.0.get("/api/v1/label/__name__/values", &parameters).await?;
         let malformed = || ReadError::Failed("malformed list of metric names".to_owned());
-        let answer: serde_json::Value = serde_json::from_slice(&body).map_err(|_| malformed())?;
-        let names = answer["data"].as_array().ok_or_else(malformed)?;
+        let response: serde_json::Value = serde_json::from_slice(&body).map_err(|_| malformed())?;
+        let names = response["data"].as_array().ok_or_else(malformed)?;
         names.iter().map(|name| name.as_str().map(str::to_owned).ok_or_else(malformed)).collect()
     }
 
@@ -72,8 +72,8 @@ impl RemoteReadServer {
             (CONTENT_ENCODING, "snappy"),
             (HeaderName::from_static("x-prometheus-remote-read-version"), "0.1.0"),
         ];
-        let answer = self.0.post("/api/v1/read", &headers, body).await?;
-        remote_read::decode_samples(&answer, DECODED_BYTES_MAX)
+        let response = self.0.post("/api/v1/read", &headers, body).await?;
+        remote_read::decode_samples(&response, DECODED_BYTES_MAX)
             .map_err(|error| ReadError::Failed(error.to_string()))
     }
 }

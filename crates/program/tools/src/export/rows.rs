@@ -1,10 +1,10 @@
-//! Decodes the chunks of one series into rows of the exported table: one for each sample, or for each slot.
+//! Decodes the chunks of one series into rows of the exported table: one for each sample, or for each interval.
 
 use chunk::{ChunkError, EncodedChunk};
 use model::{IntervalAggregate, Samples, TimeRange, TimestampMs};
 use sample_table::{IntervalTotals, TableRow};
 
-/// What a row needs of a slot. The thinned counter has the last sample also where a staleness marker ends the slot.
+/// What a row needs of an interval. The thinned counter has the last sample also where a staleness marker ends the interval.
 const OF_INTERVALS: [IntervalAggregate; 4] =
     [IntervalAggregate::Counter, IntervalAggregate::Average, IntervalAggregate::Min, IntervalAggregate::Max];
 
@@ -13,7 +13,7 @@ pub(super) fn aggregates_of(resolution_ms: i64) -> &'static [IntervalAggregate] 
     if resolution_ms == 0 { &OF_INTERVALS[..1] } else { &OF_INTERVALS }
 }
 
-/// The chunks of a series in blocks of one resolution, in the order of [`OF_SLOTS`].
+/// The chunks of a series in blocks of one resolution, in the order of [`OF_INTERVALS`].
 #[derive(Default)]
 pub(super) struct SeriesChunks([Vec<EncodedChunk>; 4]);
 
@@ -44,7 +44,7 @@ impl SeriesChunks {
         let sums = read(1, range.start)?;
         let least = read(2, range.start)?;
         let greatest = read(3, range.start)?;
-        let slot = |(at, time_ms): (usize, &TimestampMs)| {
+        let interval = |(at, time_ms): (usize, &TimestampMs)| {
             let until =
                 |end_ms: TimestampMs| points.timestamps.partition_point(|point_ms| *point_ms <= end_ms);
             let last = (until(time_ms.saturating_sub(resolution_ms))..until(*time_ms)).rfind(is_live);
@@ -59,7 +59,7 @@ impl SeriesChunks {
             };
             TableRow { time_ms: *time_ms, interval: Some(totals), ..last.map(row_of).unwrap_or_default() }
         };
-        Ok(sums.timestamps.iter().enumerate().map(slot).collect())
+        Ok(sums.timestamps.iter().enumerate().map(interval).collect())
     }
 }
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use model::LabelSet;
 use sample_table::{TableFormat, TableLayout, TableMetadata, TableRow, TableWriter};
-use server::fault::FatalError;
+use server::fatal::FatalError;
 use tempfile::NamedTempFile;
 
 use crate::tools::EarlyStop;

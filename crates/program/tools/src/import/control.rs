@@ -9,7 +9,7 @@ use std::time::Duration;
 use cluster::{ControlCommand, ControlResponse, ControlState, ImportUnit, MemberRole};
 use model::{BlockId, BlockMeta, Epoch, ErrorKind, TimestampMs};
 use proto::connect::{CallCredentials, Connector};
-use server::fault::FatalError;
+use server::fatal::FatalError;
 use session::{ClusterSession, LiveMembership, SessionConfig, SessionError};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -21,7 +21,7 @@ const NAME: &str = "import";
 /// The importer's role: like a compactor, it writes blocks and commits them.
 const ROLE: MemberRole = MemberRole::Compactor;
 /// How long to wait for another importer (longer than a lease), and how often to check on it.
-const OTHER_PATIENCE: Duration = Duration::from_secs(40);
+const IMPORTER_TIMEOUT: Duration = Duration::from_secs(40);
 const OTHER_PAUSE: Duration = Duration::from_millis(500);
 /// How long joining may take.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
@@ -80,8 +80,8 @@ impl ImportCluster {
     }
 
     async fn await_other(&self) -> Result<(), FatalError> {
-        let deadline = tokio::time::Instant::now() + OTHER_PATIENCE;
-        let mut told = false;
+        let deadline = tokio::time::Instant::now() + IMPORTER_TIMEOUT;
+        let mut reported = false;
         loop {
             let state = self.state().await?;
             let is_other = state.live(ROLE).any(|member| member.name == NAME);
@@ -91,11 +91,11 @@ impl ImportCluster {
             if tokio::time::Instant::now() >= deadline {
                 return Err(FatalError::failed("another import is running: retry when it ends"));
             }
-            if !told {
+            if !reported {
                 eprintln!(
                     "another import is running, or was killed just now: waiting until its membership ends"
                 );
-                told = true;
+                reported = true;
             }
             tokio::time::sleep(OTHER_PAUSE).await;
         }
@@ -167,7 +167,7 @@ impl ImportSession {
         for _ in 1..PROPOSALS_MAX {
             match self.session.propose(command).await {
                 Err(error) if error.kind() == ErrorKind::Unavailable => {}
-                answer => return answer,
+                response => return response,
             }
         }
         self.session.propose(command).await

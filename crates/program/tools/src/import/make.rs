@@ -36,22 +36,22 @@ struct SeriesLocation {
     hash: u64,
     /// The position of the block in the unit, and the reference in its index.
     location: (u32, u32),
-    /// The first place of the same series in any block.
-    first_place: (u32, u32),
+    /// The first location of the same series in any block.
+    first_location: (u32, u32),
 }
 
 /// The series of one block that is made.
 pub(super) struct OutputPart {
     shard: ShardId,
     sort_range: SortRange,
-    /// In the order of the foreign indexes, which are read through a window; the places of a series together.
-    places: Vec<SeriesLocation>,
+    /// In the order of the foreign indexes, which are read through a window; the locations of a series together.
+    locations: Vec<SeriesLocation>,
 }
 
 impl OutputPart {
     /// Returns how many series of foreign blocks it reads.
-    pub(super) fn places(&self) -> usize {
-        self.places.len()
+    pub(super) fn series_count(&self) -> usize {
+        self.locations.len()
     }
 }
 
@@ -88,19 +88,22 @@ impl OpenUnit {
                     metric = labels.metric_name().into();
                 }
                 // A reference is a 16th of an offset, as 32 bits in the format's own postings.
-                let place = (input, entry.reference as u32);
+                let location = (input, entry.reference as u32);
                 let series = SeriesLocation {
                     metric: Arc::clone(&metric),
                     hash: labels.stable_hash(),
-                    location: place,
-                    first_place: place,
+                    location,
+                    first_location: location,
                 };
                 of_shard.entry(shard).or_default().push(series);
             }
         }
         let bytes = self.inputs.iter().map(|block| block.size_bytes()).max().unwrap_or(0)
             / of_shard.len().max(1) as u64;
-        Ok(of_shard.into_iter().flat_map(|(shard, places)| parts_of(shard, places, bytes, limits)).collect())
+        Ok(of_shard
+            .into_iter()
+            .flat_map(|(shard, locations)| parts_of(shard, locations, bytes, limits))
+            .collect())
     }
 
     /// Builds one block; `None` when it has no sample. `on_read` is told how many foreign series were read since its last call.
@@ -112,26 +115,27 @@ impl OpenUnit {
         mut on_read: impl FnMut(usize),
     ) -> Result<Option<MergedBlock>, MakeError> {
         let mut cursors: Vec<SeriesCursor<'_>> = self.inputs.iter().map(|block| block.series()).collect();
-        let series = part.places.chunk_by(|a, b| a.first_place == b.first_place).flat_map(|places| {
-            on_read(places.len());
-            match self.read(&mut cursors, places) {
-                Ok(series) => series.into_iter().map(Ok).collect(),
-                Err(error) => vec![Err(error)],
-            }
-        });
+        let series =
+            part.locations.chunk_by(|a, b| a.first_location == b.first_location).flat_map(|locations| {
+                on_read(locations.len());
+                match self.read(&mut cursors, locations) {
+                    Ok(series) => series.into_iter().map(Ok).collect(),
+                    Err(error) => vec![Err(error)],
+                }
+            });
         let built =
             block::build_imported(&self.spec(part, id, settings), series, &tempfile::env::temp_dir())?;
         Ok(Some(built).filter(|built| built.meta.samples > 0))
     }
 
-    /// Reads the series at places with one hash: nearly always one series.
+    /// Reads the series at locations with one hash: nearly always one series.
     fn read(
         &self,
         cursors: &mut [SeriesCursor<'_>],
-        places: &[SeriesLocation],
+        locations: &[SeriesLocation],
     ) -> Result<Vec<(LabelSet, ImportedSeries)>, MakeError> {
         let mut copies: BTreeMap<LabelSet, Vec<(usize, Replica<'_>, SeriesEntry)>> = BTreeMap::new();
-        for SeriesLocation { location: (input, reference), .. } in places {
+        for SeriesLocation { location: (input, reference), .. } in locations {
             let input = *input as usize;
             let meta = self.inputs[input].meta();
             let entry = cursors[input].series_at(u64::from(*reference))?;
@@ -154,10 +158,10 @@ impl OpenUnit {
         let mut raw: BTreeMap<Replica<'_>, Samples> = BTreeMap::new();
         let mut parts = Vec::new();
         for (input, replica, entry) in copies {
-            let slot_ms = self.inputs[input].meta().resolution_ms();
-            if slot_ms > 0 {
+            let interval_ms = self.inputs[input].meta().resolution_ms();
+            if interval_ms > 0 {
                 let chunks = cursors[input].read_aggregates(&entry, range.closed())?;
-                parts.push((replica, aggregates::of_chunks(chunks, slot_ms, range)));
+                parts.push((replica, aggregates::from_chunks(chunks, interval_ms, range)));
                 continue;
             }
             let mut samples = Samples::default();
@@ -205,36 +209,38 @@ impl OpenUnit {
 /// Cuts the series of a shard into parts that are not too large for a block.
 fn parts_of(
     shard: ShardId,
-    mut places: Vec<SeriesLocation>,
+    mut locations: Vec<SeriesLocation>,
     bytes: u64,
     limits: SplitLimits,
 ) -> Vec<OutputPart> {
-    places.sort_by(|a, b| (&a.metric, a.hash, a.location).cmp(&(&b.metric, b.hash, b.location)));
+    locations.sort_by(|a, b| (&a.metric, a.hash, a.location).cmp(&(&b.metric, b.hash, b.location)));
     let mut series = 0;
-    for same in places.chunk_by_mut(|a, b| a.hash == b.hash && a.metric == b.metric) {
-        let first_place = same[0].location;
-        same.iter_mut().for_each(|place| place.first_place = first_place);
+    for same in locations.chunk_by_mut(|a, b| a.hash == b.hash && a.metric == b.metric) {
+        let first_location = same[0].location;
+        same.iter_mut().for_each(|location| location.first_location = first_location);
         series += 1;
     }
     let series_per_part = u64::div_ceil(series, limits.parts_of(series, bytes) as u64);
-    let mut parts = vec![OutputPart { shard, sort_range: SortRange::ALL, places: Vec::new() }];
+    let mut parts = vec![OutputPart { shard, sort_range: SortRange::ALL, locations: Vec::new() }];
     let mut taken = 0;
-    for place in places {
-        let begins_series = place.location == place.first_place;
+    for location in locations {
+        let begins_series = location.location == location.first_location;
         if begins_series && taken == series_per_part {
-            let key = Some(SortKey { metric: place.metric.to_string(), hash: place.hash });
+            let key = Some(SortKey { metric: location.metric.to_string(), hash: location.hash });
             parts.last_mut().expect("there is one at least").sort_range.end.clone_from(&key);
             parts.push(OutputPart {
                 shard,
                 sort_range: SortRange { start: key, end: None },
-                places: Vec::new(),
+                locations: Vec::new(),
             });
             taken = 0;
         }
         taken += u64::from(begins_series);
-        parts.last_mut().expect("there is one at least").places.push(place);
+        parts.last_mut().expect("there is one at least").locations.push(location);
     }
-    parts.iter_mut().for_each(|part| part.places.sort_by_key(|place| (place.first_place, place.location)));
+    parts
+        .iter_mut()
+        .for_each(|part| part.locations.sort_by_key(|location| (location.first_location, location.location)));
     parts
 }
 

@@ -8,7 +8,7 @@ use selection::ExternalLabels;
 use tsdb::TsdbMeta;
 
 /// How many sets of external labels an error lists.
-const LABEL_SETS_SHOWN_MAX: usize = 10;
+const LABEL_SETS_DISPLAYED_MAX: usize = 10;
 
 /// Returns the units by which releases before 0.3.0 noted the import of a block: one for each window of the cluster.
 pub(super) fn units_before_0_3(meta: &TsdbMeta, window_ms: i64) -> impl Iterator<Item = ImportUnit> {
@@ -68,8 +68,9 @@ pub(super) fn sets_of_labels(metas: &[TsdbMeta]) -> String {
         pairs.collect::<Vec<_>>().join(",")
     };
     let sets: BTreeSet<String> = metas.iter().map(text).collect();
-    let shown = sets.iter().take(LABEL_SETS_SHOWN_MAX).map(String::as_str).collect::<Vec<_>>().join("; ");
-    if shown.is_empty() { "none".to_owned() } else { shown }
+    let displayed =
+        sets.iter().take(LABEL_SETS_DISPLAYED_MAX).map(String::as_str).collect::<Vec<_>>().join("; ");
+    if displayed.is_empty() { "none".to_owned() } else { displayed }
 }
 
 /// Labels that all series of a block get: its own external labels and those given on the command line.

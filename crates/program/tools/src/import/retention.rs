@@ -3,14 +3,14 @@
 use model::{BlockRange, TimestampMs};
 use storage::DownsampledSpan;
 
-/// How long raw samples, slots of five minutes and slots of an hour are kept, ms; `None` for ever.
+/// How long raw samples, intervals of five minutes and intervals of an hour are kept, ms; `None` for ever.
 pub(super) type KeptFor = [Option<i64>; 3];
 
-/// The fate of imported samples.
+/// What happens to imported samples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RetentionVerdict {
     Kept,
-    /// They are downsampled, and only the slots are kept.
+    /// They are downsampled, and only the intervals are kept.
     Reduced,
     /// Nothing is kept of them.
     Expired,
@@ -26,9 +26,10 @@ pub(super) fn judge(
     let resolutions_ms = [0, DownsampledSpan::FINE_MS, DownsampledSpan::COARSE_MS];
     let is_kept =
         |kept_ms: Option<i64>| kept_ms.is_none_or(|kept_ms| range.end > now_ms.saturating_sub(kept_ms));
-    let mut forms = resolutions_ms.into_iter().zip(kept_for).filter(|(slot_ms, _)| *slot_ms >= resolution_ms);
+    let mut forms =
+        resolutions_ms.into_iter().zip(kept_for).filter(|(interval_ms, _)| *interval_ms >= resolution_ms);
     match forms.find(|(_, kept_ms)| is_kept(*kept_ms)) {
-        Some((slot_ms, _)) if slot_ms == resolution_ms => RetentionVerdict::Kept,
+        Some((interval_ms, _)) if interval_ms == resolution_ms => RetentionVerdict::Kept,
         Some(_) => RetentionVerdict::Reduced,
         None => RetentionVerdict::Expired,
     }
@@ -47,7 +48,8 @@ mod tests {
             ([Some(900), Some(900), None], [Reduced, Reduced, Kept]),
             ([Some(1), None, Some(1)], [Reduced, Kept, Expired]),
         ] {
-            let verdict = |slot_ms| judge(kept_for, BlockRange::from_ms(0, 100), slot_ms, TimestampMs(1000));
+            let verdict =
+                |interval_ms| judge(kept_for, BlockRange::from_ms(0, 100), interval_ms, TimestampMs(1000));
             assert_eq!([0, 300_000, 3_600_000].map(verdict), expected, "{kept_for:?}");
         }
     }

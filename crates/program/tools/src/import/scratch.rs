@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use server::fault::FatalError;
+use server::fatal::FatalError;
 
 /// Makes the data directory, or else the working directory, the place of temporary files if the system has none.
 ///

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use futures::{StreamExt as _, TryStreamExt as _};
 use object_store::path::Path as Key;
 use object_store::{ObjectStore, ObjectStoreExt as _};
-use server::fault::FatalError;
+use server::fatal::FatalError;
 use storage::DownsampledSpan;
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt as _;
@@ -65,19 +65,21 @@ pub(super) struct OpenedBlock {
 
 impl BlockSource {
     /// Opens what the command line names: a directory, or the file that configures a bucket.
-    pub(super) fn open(place: &Path) -> Result<Self, FatalError> {
+    pub(super) fn open(location: &Path) -> Result<Self, FatalError> {
         let cannot =
-            |error: std::io::Error| FatalError::usage(format!("cannot read {}: {error}", place.display()));
-        if fs::metadata(place).map_err(cannot)?.is_file() {
-            let text = config::read_text(place).map_err(cannot)?;
+            |error: std::io::Error| FatalError::usage(format!("cannot read {}: {error}", location.display()));
+        if fs::metadata(location).map_err(cannot)?.is_file() {
+            let text = config::read_text(location).map_err(cannot)?;
             let config = block::ObjectStoreConfig::from_thanos_yaml(&text);
-            let fault = |error: block::BlockError| FatalError::usage(format!("{}: {error}", place.display()));
-            return Ok(Self::Bucket(block::open_store(&config.map_err(fault)?).map_err(fault)?));
+            let to_error =
+                |error: block::BlockError| FatalError::usage(format!("{}: {error}", location.display()));
+            return Ok(Self::Bucket(block::open_store(&config.map_err(to_error)?).map_err(to_error)?));
         }
-        if place.join(META_FILE).is_file() {
-            return Ok(Self::Dirs(vec![place.to_owned()]));
+        if location.join(META_FILE).is_file() {
+            return Ok(Self::Dirs(vec![location.to_owned()]));
         }
-        let entries = fs::read_dir(place).map_err(cannot)?.collect::<Result<Vec<_>, _>>().map_err(cannot)?;
+        let entries =
+            fs::read_dir(location).map_err(cannot)?.collect::<Result<Vec<_>, _>>().map_err(cannot)?;
         let mut dirs: Vec<PathBuf> =
             entries.iter().map(fs::DirEntry::path).filter(|dir| dir.join(META_FILE).is_file()).collect();
         dirs.sort();
@@ -89,10 +91,11 @@ impl BlockSource {
         let listed: Vec<ListedBlock> = match self {
             Self::Dirs(dirs) => dirs.iter().map(|dir| look_in_dir(dir)).collect(),
             Self::Bucket(store) => {
-                let fault = |error: object_store::Error| FatalError::of("the source's bucket", &error);
-                let prefixes = store.list_with_delimiter(None).await.map_err(fault)?.common_prefixes;
+                let to_error =
+                    |error: object_store::Error| FatalError::from_error("the source's bucket", &error);
+                let prefixes = store.list_with_delimiter(None).await.map_err(to_error)?.common_prefixes;
                 let read = prefixes.into_iter().map(|prefix| look_in_bucket(store.as_ref(), prefix));
-                futures::stream::iter(read).buffered(METAS_IN_FLIGHT).try_collect().await.map_err(fault)?
+                futures::stream::iter(read).buffered(METAS_IN_FLIGHT).try_collect().await.map_err(to_error)?
             }
         };
         let mut listing = SourceListing::default();
@@ -179,11 +182,11 @@ fn checked(block: ForeignBlock, size_of: impl Fn(&str) -> Option<u64>) -> Listed
 
 /// Copies a block of a bucket into a directory.
 async fn fetch(store: &dyn ObjectStore, ulid: &str) -> Result<OpenedBlock, String> {
-    let fault =
+    let to_error =
         |error: &dyn std::error::Error| format!("cannot fetch block {ulid}: {}", service::chain(error));
-    let dir = tempfile::tempdir().map_err(|error| fault(&error))?;
+    let dir = tempfile::tempdir().map_err(|error| to_error(&error))?;
     let prefix = Key::from(ulid);
-    let objects: Vec<_> = store.list(Some(&prefix)).try_collect().await.map_err(|error| fault(&error))?;
+    let objects: Vec<_> = store.list(Some(&prefix)).try_collect().await.map_err(|error| to_error(&error))?;
     for object in objects {
         let name = object.location.as_ref().strip_prefix(&format!("{ulid}/")).unwrap_or_default().to_owned();
         let is_segment = name.strip_prefix("chunks/").is_some_and(|rest| !rest.contains('/'));
@@ -192,14 +195,14 @@ async fn fetch(store: &dyn ObjectStore, ulid: &str) -> Result<OpenedBlock, Strin
         }
         let path = dir.path().join(&name);
         let made = path.parent().map_or(Ok(()), fs::create_dir_all);
-        made.map_err(|error| fault(&error))?;
-        let got = store.get(&object.location).await.map_err(|error| fault(&error))?;
+        made.map_err(|error| to_error(&error))?;
+        let got = store.get(&object.location).await.map_err(|error| to_error(&error))?;
         let mut stream = got.into_stream();
-        let mut file = tokio::fs::File::create(&path).await.map_err(|error| fault(&error))?;
-        while let Some(part) = stream.try_next().await.map_err(|error| fault(&error))? {
-            file.write_all(&part).await.map_err(|error| fault(&error))?;
+        let mut file = tokio::fs::File::create(&path).await.map_err(|error| to_error(&error))?;
+        while let Some(part) = stream.try_next().await.map_err(|error| to_error(&error))? {
+            file.write_all(&part).await.map_err(|error| to_error(&error))?;
         }
-        file.flush().await.map_err(|error| fault(&error))?;
+        file.flush().await.map_err(|error| to_error(&error))?;
     }
     Ok(OpenedBlock { dir: dir.path().to_owned(), _fetched: Some(dir) })
 }
@@ -232,7 +235,7 @@ mod tests {
 
     async fn check(source: &BlockSource, expected: &[&str], left_out: usize, refused: usize) {
         let SourceListing { found, left_out: left, refused: bad } =
-            source.list().await.unwrap_or_else(|fault| panic!("{fault}"));
+            source.list().await.unwrap_or_else(|error| panic!("{error}"));
         let ulids: Vec<&str> = found.iter().map(|found| found.meta.ulid.as_str()).collect();
         assert_eq!(
             (ulids.as_slice(), left.len(), bad.len()),
@@ -272,7 +275,7 @@ mod tests {
         let config = dir.path().join("bucket.yml");
         let text = format!("type: FILESYSTEM\nconfig:\n  directory: {}\n", bucket.display());
         fs::write(&config, text).expect("writable");
-        let open = |place: &Path| BlockSource::open(place).unwrap_or_else(|fault| panic!("{fault}"));
+        let open = |location: &Path| BlockSource::open(location).unwrap_or_else(|error| panic!("{error}"));
         check(&open(&config), &[&early, &late], 2, 2).await;
         // Deletion marks are ignored in a directory: they belong to Thanos.
         check(&open(&bucket), &[&early, &marked, &late], 0, 2).await;

@@ -9,7 +9,7 @@ use cluster::ImportUnit;
 use futures::{StreamExt as _, TryStreamExt as _};
 use model::BlockMeta;
 use object_store::ObjectStore;
-use server::fault::FatalError;
+use server::fatal::FatalError;
 use tsdb::TsdbBlock;
 
 use super::control::{ClaimResult, ImportSession};
@@ -33,8 +33,8 @@ impl From<MakeError> for ImportError {
 }
 
 impl From<FatalError> for ImportError {
-    fn from(fault: FatalError) -> Self {
-        Self::Stop(fault)
+    fn from(error: FatalError) -> Self {
+        Self::Stop(error)
     }
 }
 
@@ -65,7 +65,7 @@ impl<'a> UnitTransfer<'a> {
         work: &'a ImportWork,
     ) -> Self {
         let total = work.open_units().map(|planned| planned.samples).sum();
-        let progress = Arc::new(Progress::of_samples(total));
+        let progress = Arc::new(Progress::for_samples(total));
         Self {
             importer,
             objects,
@@ -81,7 +81,7 @@ impl<'a> UnitTransfer<'a> {
     pub(super) async fn forget(&self) -> Result<(), FatalError> {
         let units: Vec<ImportUnit> = self.work.open_units().map(|planned| planned.unit.clone()).collect();
         let forgotten = self.importer.forget(&units).await;
-        forgotten.map_err(|error| FatalError::of("forgetting earlier imports", &error))
+        forgotten.map_err(|error| FatalError::from_error("forgetting earlier imports", &error))
     }
 
     /// Imports all open units; returns how many could not be.
@@ -102,7 +102,7 @@ impl<'a> UnitTransfer<'a> {
                         .suspend(|| eprintln!("{} is not imported: {reason}", work.describe(planned)));
                     failed += 1;
                 }
-                Err(ImportError::Stop(fault)) => return Err(fault),
+                Err(ImportError::Stop(error)) => return Err(error),
             }
         }
         Ok(failed)
@@ -143,15 +143,15 @@ impl<'a> UnitTransfer<'a> {
             ClaimResult::Ours(epoch, ids) => (epoch, ids),
         };
         let settings = state.settings.as_ref().expect("only a founded cluster has a plan");
-        let samples_per_place =
-            planned.samples / parts.iter().map(OutputPart::places).sum::<usize>().max(1) as u64;
+        let samples_per_series =
+            planned.samples / parts.iter().map(OutputPart::series_count).sum::<usize>().max(1) as u64;
         let objects = &self.objects;
         let made = parts.into_iter().zip(ids).map(|(part, id)| {
             let unit = Arc::clone(&unit);
             let settings = settings.clone();
             let progress = Arc::clone(&self.progress);
             let what = format!("at {}", time(planned.unit.range.start));
-            let on_read = move |places: usize| progress.add(places as u64 * samples_per_place, &what);
+            let on_read = move |series: usize| progress.add(series as u64 * samples_per_series, &what);
             async move {
                 let Some(built) = blocking(move || unit.build(&part, id, &settings, on_read)).await? else {
                     return Ok(None);

@@ -28,7 +28,7 @@ pub(super) struct UnitRules {
     pub(super) external: ExternalLabels,
     /// Labels that tell replicas apart.
     pub(super) replica_labels: Vec<String>,
-    /// The times to import; widened to whole slots where those are imported.
+    /// The times to import; widened to whole intervals where those are imported.
     pub(super) wanted: BlockRange,
     /// When shards were split.
     pub(super) splits_ms: BTreeSet<TimestampMs>,
@@ -83,7 +83,7 @@ pub(super) struct PlannedUnit {
     pub(super) labels: Arc<StreamLabels>,
     /// Positions of the foreign blocks.
     pub(super) blocks: Vec<usize>,
-    /// About how many samples, or slots, are read.
+    /// About how many samples, or intervals, are read.
     pub(super) samples: u64,
 }
 
@@ -101,7 +101,7 @@ pub(super) fn cut(metas: &[&TsdbMeta], rules: &UnitRules) -> Vec<PlannedUnit> {
             let mut start = range.start.max(rules.wanted.start);
             while start < range.end.min(rules.wanted.end) {
                 let resolution_ms =
-                    resolutions.range(..=start).next_back().map_or(0, |(_, slot_ms)| *slot_ms);
+                    resolutions.range(..=start).next_back().map_or(0, |(_, interval_ms)| *interval_ms);
                 let change = resolutions.range(start + 1..).next().map(|(time_ms, _)| *time_ms);
                 let split = rules.splits_ms.range(start + 1..).next().copied();
                 let latest =
@@ -150,11 +150,11 @@ fn range_of(meta: &TsdbMeta) -> BlockRange {
     BlockRange::new(meta.min_time, meta.max_time)
 }
 
-fn in_whole_intervals(range: BlockRange, slot_ms: i64) -> BlockRange {
-    let slot_ms = slot_ms.max(1);
+fn in_whole_intervals(range: BlockRange, interval_ms: i64) -> BlockRange {
+    let interval_ms = interval_ms.max(1);
     BlockRange::new(
-        range.start.align_down(slot_ms),
-        range.end.saturating_add(slot_ms - 1).align_down(slot_ms),
+        range.start.align_down(interval_ms),
+        range.end.saturating_add(interval_ms - 1).align_down(interval_ms),
     )
 }
 
@@ -179,22 +179,23 @@ fn overlapping(metas: &[&TsdbMeta], mut blocks: Vec<usize>) -> Vec<(BlockRange, 
 
 /// Returns the coarsest resolution of any block, by the times at which it changes.
 fn resolutions(metas: &[&TsdbMeta]) -> BTreeMap<TimestampMs, i64> {
-    let times = [DownsampledSpan::COARSE_MS, DownsampledSpan::FINE_MS].map(|slot_ms| {
-        let blocks = metas.iter().filter(|meta| meta.resolution_ms() == slot_ms);
+    let times = [DownsampledSpan::COARSE_MS, DownsampledSpan::FINE_MS].map(|interval_ms| {
+        let blocks = metas.iter().filter(|meta| meta.resolution_ms() == interval_ms);
         let whole = |meta: &&TsdbMeta| {
             let start = meta.min_time.align_down(DownsampledSpan::COARSE_MS);
-            in_whole_intervals(BlockRange::new(start, meta.max_time), slot_ms).closed()
+            in_whole_intervals(BlockRange::new(start, meta.max_time), interval_ms).closed()
         };
-        (slot_ms, blocks.map(whole).collect::<TimeRanges>())
+        (interval_ms, blocks.map(whole).collect::<TimeRanges>())
     });
     let ranges = times.iter().flat_map(|(_, times)| times.as_slice());
     let borders: BTreeSet<TimestampMs> =
         ranges.flat_map(|range| [range.start, range.end.saturating_add(1)]).collect();
-    let at =
-        |time_ms| times.iter().find(|(_, times)| times.contains(time_ms)).map_or(0, |(slot_ms, _)| *slot_ms);
+    let at = |time_ms| {
+        times.iter().find(|(_, times)| times.contains(time_ms)).map_or(0, |(interval_ms, _)| *interval_ms)
+    };
     let mut changes: Vec<(TimestampMs, i64)> =
         borders.into_iter().map(|time_ms| (time_ms, at(time_ms))).collect();
-    changes.dedup_by_key(|(_, slot_ms)| *slot_ms);
+    changes.dedup_by_key(|(_, interval_ms)| *interval_ms);
     changes.into_iter().collect()
 }
 

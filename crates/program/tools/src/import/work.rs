@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::{Catalogue, ClusterLevel, ControlState, ImportState, ImportUnit};
 use model::{BlockRange, TimestampMs};
-use server::fault::FatalError;
+use server::fatal::FatalError;
 use tsdb::TsdbMeta;
 
 use super::plan;
@@ -21,7 +21,7 @@ const USUAL_REPLICA_LABELS: [&str; 5] =
 
 /// What becomes of a unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum UnitFate {
+enum UnitOutcome {
     Done,
     Open(RetentionVerdict),
 }
@@ -30,7 +30,7 @@ enum UnitFate {
 pub(super) struct ImportWork {
     /// The blocks that units read.
     pub(super) blocks: Vec<ForeignBlock>,
-    units: Vec<(PlannedUnit, UnitFate)>,
+    units: Vec<(PlannedUnit, UnitOutcome)>,
     /// One line for each block that is not needed.
     left_out: Vec<String>,
     /// One line for each block that cannot be read.
@@ -73,25 +73,26 @@ impl ImportWork {
         };
         let metas: Vec<&TsdbMeta> = blocks.iter().map(|block| &block.meta).collect();
         let now_ms = TimestampMs::now();
-        let with_fate = |planned: PlannedUnit| {
+        let with_outcome = |planned: PlannedUnit| {
             let verdict = retention::judge(kept_for, planned.unit.range, planned.resolution_ms, now_ms);
-            let fate = if is_done(&planned.unit) { UnitFate::Done } else { UnitFate::Open(verdict) };
-            (planned, fate)
+            let outcome = if is_done(&planned.unit) { UnitOutcome::Done } else { UnitOutcome::Open(verdict) };
+            (planned, outcome)
         };
-        let units = units::cut(&metas, &rules).into_iter().map(with_fate).collect();
+        let units = units::cut(&metas, &rules).into_iter().map(with_outcome).collect();
         Ok(Self { blocks, units, left_out, refused })
     }
 
     /// Returns the units to import, oldest first.
     pub(super) fn open_units(&self) -> impl Iterator<Item = &PlannedUnit> {
-        let is_open =
-            |fate: UnitFate| !matches!(fate, UnitFate::Done | UnitFate::Open(RetentionVerdict::Expired));
-        self.units.iter().filter(move |(_, fate)| is_open(*fate)).map(|(planned, _)| planned)
+        let is_open = |outcome: UnitOutcome| {
+            !matches!(outcome, UnitOutcome::Done | UnitOutcome::Open(RetentionVerdict::Expired))
+        };
+        self.units.iter().filter(move |(_, outcome)| is_open(*outcome)).map(|(planned, _)| planned)
     }
 
     /// Returns whether all that was asked for is in the cluster.
     pub(super) fn is_done(&self) -> bool {
-        let is_done = |(_, fate): &(PlannedUnit, UnitFate)| *fate == UnitFate::Done;
+        let is_done = |(_, outcome): &(PlannedUnit, UnitOutcome)| *outcome == UnitOutcome::Done;
         let has_work = !self.units.is_empty() || self.blocks.is_empty();
         self.refused.is_empty() && has_work && self.units.iter().all(is_done)
     }
@@ -99,20 +100,24 @@ impl ImportWork {
     fn with_verdict(&self, verdict: RetentionVerdict) -> impl Iterator<Item = &PlannedUnit> {
         self.units
             .iter()
-            .filter(move |(_, fate)| *fate == UnitFate::Open(verdict))
+            .filter(move |(_, outcome)| *outcome == UnitOutcome::Open(verdict))
             .map(|(planned, _)| planned)
     }
 
     /// Prints each unit, what is left out, and the warnings.
     pub(super) fn print(&self, catalogue: &Catalogue) {
         self.left_out.iter().for_each(|line| println!("{line}"));
-        for (planned, fate) in &self.units {
-            let fate = match fate {
-                UnitFate::Done => "imported already",
-                UnitFate::Open(RetentionVerdict::Expired) => "older than the retention",
-                UnitFate::Open(_) => "to import",
+        for (planned, outcome) in &self.units {
+            let outcome = match outcome {
+                UnitOutcome::Done => "imported already",
+                UnitOutcome::Open(RetentionVerdict::Expired) => "older than the retention",
+                UnitOutcome::Open(_) => "to import",
             };
-            println!("{}, about {} samples: {fate}", self.describe(planned), short(planned.samples as f64));
+            println!(
+                "{}, about {} samples: {outcome}",
+                self.describe(planned),
+                short(planned.samples as f64)
+            );
         }
         println!("{} of {} parts to import", self.open_units().count(), self.units.len());
         self.refused.iter().for_each(|reason| eprintln!("unreadable block: {reason}"));

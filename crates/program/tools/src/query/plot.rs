@@ -39,7 +39,7 @@ pub(super) struct PlotFrame {
 
 impl PlotFrame {
     /// Fits a frame into the terminal, with its axes and names.
-    pub(super) fn of_terminal(
+    pub(super) fn for_terminal(
         start_ms: TimestampMs,
         end_ms: TimestampMs,
         step_ms: i64,

@@ -13,7 +13,7 @@ pub(super) struct ResultSeries {
 
 /// Result of a query with its warnings.
 #[derive(Debug)]
-pub(super) struct QueryAnswer {
+pub(super) struct QueryResponse {
     /// The data as it was received.
     pub(super) data: Value,
     pub(super) series: Vec<ResultSeries>,
@@ -21,8 +21,8 @@ pub(super) struct QueryAnswer {
     pub(super) notices: Vec<String>,
 }
 
-impl QueryAnswer {
-    /// Reads an answer; scalars and texts are series without labels.
+impl QueryResponse {
+    /// Reads a response; scalars and texts are series without labels.
     pub(super) fn read(body: &[u8]) -> Result<Self, String> {
         let mut envelope: Value =
             serde_json::from_slice(body).map_err(|_| "the response is not JSON".to_owned())?;
@@ -70,8 +70,8 @@ mod tests {
     use super::*;
 
     fn read(data: &str) -> Result<Vec<ResultSeries>, String> {
-        QueryAnswer::read(format!(r#"{{"status":"success","data":{data}}}"#).as_bytes())
-            .map(|answer| answer.series)
+        QueryResponse::read(format!(r#"{{"status":"success","data":{data}}}"#).as_bytes())
+            .map(|response| response.series)
     }
 
     #[test]

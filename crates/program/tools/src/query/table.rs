@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use sample_table::{ArrowStream, TableError, TableFormat};
-use server::fault::FatalError;
+use server::fatal::FatalError;
 
 use crate::tools::EarlyStop;
 
@@ -14,7 +14,7 @@ pub(super) fn write(
     url: &str,
     out: &mut dyn Write,
 ) -> Result<bool, EarlyStop> {
-    let failed = |error: TableError| FatalError::of(url, &error);
+    let failed = |error: TableError| FatalError::from_error(url, &error);
     let Some(stream) = ArrowStream::open(body).map_err(failed)? else {
         let reason = "the server does not answer in Arrow, as Norn does from 0.4.0 on; use --output=csv";
         return Err(FatalError::failed(format!("{url}: {reason}")).into());

@@ -8,20 +8,20 @@ use ingester::bucket::owner::BucketOwner;
 use ingester::shipping::{self, ShippedLogs};
 use model::{ShardId, TimestampMs};
 use object_store::ObjectStore;
-use server::fault::FatalError;
+use server::fatal::FatalError;
 
 use super::{from_blocks, missing};
-use crate::cli::{PlaceFlags, RecoverBucketFlags};
+use crate::cli::{BlockSourceFlags, RecoverBucketFlags};
 use crate::tools::table::{TextTable, time};
 use crate::tools::{EarlyStop, open_objects};
 
 pub(super) async fn run(flags: &RecoverBucketFlags, out: &mut dyn Write) -> Result<(), EarlyStop> {
-    let place = PlaceFlags {
+    let source = BlockSourceFlags {
         objstore_dir: flags.objstore_dir.clone(),
         objstore_file: flags.objstore_file.clone(),
-        ..PlaceFlags::default()
+        ..BlockSourceFlags::default()
     };
-    let objects = open_objects(&place)?
+    let objects = open_objects(&source)?
         .ok_or_else(|| FatalError::usage("missing object store: give --objstore.dir"))?;
     if flags.keep_disks {
         return keep_disks(flags, &*objects, out).await;
@@ -30,7 +30,7 @@ pub(super) async fn run(flags: &RecoverBucketFlags, out: &mut dyn Write) -> Resu
         true => from_blocks::rebuild(&objects, out).await?,
         false => manifest(&*objects).await?,
     };
-    let shipped = shipping::survey(&*objects, &state).await.map_err(store_fault)?;
+    let shipped = shipping::survey(&*objects, &state).await.map_err(store_error)?;
     if let Some(shard) = shipped.ahead.first() {
         let text = format!(
             "manifest {} is older than the shipped log of shard {shard}, and lacks its last blocks: restore the later manifests, \
@@ -61,7 +61,7 @@ pub(super) async fn run(flags: &RecoverBucketFlags, out: &mut dyn Write) -> Resu
 
 async fn manifest(objects: &dyn ObjectStore) -> Result<ControlState, FatalError> {
     let looked = bootstrap::look(objects).await;
-    match looked.map_err(store_fault)? {
+    match looked.map_err(store_error)? {
         BucketState::Lost { state, .. } => Ok(*state),
         BucketState::Nothing => Err(FatalError::failed(
             "the object store holds no manifest of a cluster: if it has blocks, add --from-blocks",
@@ -92,7 +92,7 @@ async fn keep_disks(
 }
 
 async fn announce_wait(objects: &dyn ObjectStore, out: &mut dyn Write) -> Result<(), EarlyStop> {
-    let owner = BucketOwner::read_with_heartbeat(objects).await.map_err(store_fault)?;
+    let owner = BucketOwner::read_with_heartbeat(objects).await.map_err(store_error)?;
     let seconds = owner.map_or(0, |owner| owner.heartbeat_timeout(TimestampMs::now()).as_secs());
     if seconds > 0 {
         writeln!(out, "Waiting for {seconds} s without a heartbeat of the cluster that owns the bucket.")?;
@@ -101,7 +101,7 @@ async fn announce_wait(objects: &dyn ObjectStore, out: &mut dyn Write) -> Result
     Ok(())
 }
 
-fn store_fault(error: object_store::Error) -> FatalError {
+fn store_error(error: object_store::Error) -> FatalError {
     FatalError::failed(format!("object store: {error}"))
 }
 

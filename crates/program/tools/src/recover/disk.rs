@@ -4,7 +4,7 @@ use std::io::Write;
 
 use ingester::DataDir;
 use ingester::survivor::{self, SurvivingGroup};
-use server::fault::FatalError;
+use server::fatal::FatalError;
 
 use crate::cli::RecoverDiskFlags;
 use crate::tools::EarlyStop;
@@ -17,7 +17,8 @@ pub(super) async fn run(flags: &RecoverDiskFlags, out: &mut dyn Write) -> Result
         );
     }
     let data = DataDir::open(&flags.data_dir).map_err(FatalError::usage)?;
-    let groups = survivor::describe(&data).await.map_err(|error| FatalError::of("this disk", &error))?;
+    let groups =
+        survivor::describe(&data).await.map_err(|error| FatalError::from_error("this disk", &error))?;
     describe(&groups, out)?;
     let is_here = |group: &&u32| groups.iter().any(|known| known.group == **group);
     if let Some(missing) = flags.groups.iter().find(|group| !is_here(group)) {
@@ -33,7 +34,7 @@ pub(super) async fn run(flags: &RecoverDiskFlags, out: &mut dyn Write) -> Result
     }
     for group in &flags.groups {
         let rebuilt = survivor::rebuild(&data, *group).await;
-        rebuilt.map_err(|error| FatalError::of(&name(*group), &error))?;
+        rebuilt.map_err(|error| FatalError::from_error(&name(*group), &error))?;
         writeln!(out, "{} continues from this disk", name(*group))?;
     }
     writeln!(

@@ -11,7 +11,7 @@ use ingester::bucket_content;
 use model::{BlockId, HashSlot, TimeRange, TimestampMs};
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
-use server::fault::FatalError;
+use server::fatal::FatalError;
 
 use crate::tools::EarlyStop;
 use crate::tools::inventory::BucketInventory;
@@ -25,8 +25,8 @@ pub(super) async fn rebuild(
     out: &mut dyn Write,
 ) -> Result<ControlState, EarlyStop> {
     let manifests = bucket_content::manifests(&**objects).await;
-    let manifests = manifests.map_err(|error| FatalError::of("listing manifests", &error))?;
-    let inventory = BucketInventory::of(&**objects).await?;
+    let manifests = manifests.map_err(|error| FatalError::from_error("listing manifests", &error))?;
+    let inventory = BucketInventory::from_store(&**objects).await?;
     let ids: BTreeSet<BlockId> =
         inventory.keys().filter_map(|key| key.rsplit('/').nth(1)?.parse().ok()).collect();
     let surveys = stream::iter(ids).map(|id| async move { (id, survey(objects, id).await) });
@@ -53,7 +53,7 @@ pub(super) async fn rebuild(
 pub(super) async fn store(objects: &dyn ObjectStore, state: &ControlState) -> Result<(), FatalError> {
     bucket_content::write_manifest(objects, state)
         .await
-        .map_err(|error| FatalError::of("writing the manifest", &error))
+        .map_err(|error| FatalError::from_error("writing the manifest", &error))
 }
 
 async fn survey(objects: &Arc<dyn ObjectStore>, id: BlockId) -> Result<SurveyedBlock, BlockError> {

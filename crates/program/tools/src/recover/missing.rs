@@ -4,7 +4,7 @@ use std::io::Write;
 
 use cluster::ControlState;
 use object_store::ObjectStore;
-use server::fault::FatalError;
+use server::fatal::FatalError;
 
 use crate::cli::RecoverBucketFlags;
 use crate::tools::EarlyStop;
@@ -17,25 +17,25 @@ pub(super) async fn check(
     flags: &RecoverBucketFlags,
     out: &mut dyn Write,
 ) -> Result<(), EarlyStop> {
-    let inventory = BucketInventory::of(objects).await?;
+    let inventory = BucketInventory::from_store(objects).await?;
     let mut missing = 0;
     for meta in state.catalogue.active() {
         let found = objects_of(meta).into_iter().find_map(|object| Some((object, inventory.error(object)?)));
-        if let Some((object, fault)) = found {
-            writeln!(out, "{}  LOST: {}: {fault}", meta.id, object.key)?;
+        if let Some((object, error)) = found {
+            writeln!(out, "{}  LOST: {}: {error}", meta.id, object.key)?;
             missing += 1;
         }
     }
     if missing == 0 {
         return Ok(());
     }
-    let fault = format!(
+    let error = format!(
         "{missing} blocks of the manifest are incomplete in the bucket, and queries over their time would fail"
     );
     if flags.accept_missing {
-        return Ok(writeln!(out, "{fault}: exclude them with norn bucket forget once the cluster runs.")?);
+        return Ok(writeln!(out, "{error}: exclude them with norn bucket forget once the cluster runs.")?);
     }
     let remedy =
         "restore their objects, or use --from-blocks if the manifest is outdated, or --accept-missing";
-    Err(FatalError::failed(format!("{fault}: {remedy}")).into())
+    Err(FatalError::failed(format!("{error}: {remedy}")).into())
 }

@@ -12,14 +12,14 @@ use promql::notation::{
 use promql::{Engine, EngineConfig, QueryOptions, QueryValue};
 use ruler::{RuleTestOptions, RuleTester};
 
-use super::displayed::{ShownAlert, ShownSample, alert_failure, dump, samples_text};
+use super::displayed::{DisplayedAlert, DisplayedSample, alert_failure, dump, samples_text};
 use super::{TestOptions, diff};
 
 /// A test whose rules have been evaluated up to the time of its last case.
 struct EvaluatedTest<'a> {
     test: &'a RuleTest,
     engine: Engine,
-    rehearsal: RuleTester,
+    tester: RuleTester,
     is_fuzzy: bool,
 }
 
@@ -37,7 +37,7 @@ pub(super) async fn run(
     }
     let memory = match load(test) {
         Ok(memory) => memory,
-        Err(fault) => return vec![fault],
+        Err(error) => return vec![error],
     };
     if let Some(case) = test.alert_cases.iter().find(|case| case.alertname.is_empty()) {
         let of_test =
@@ -54,13 +54,13 @@ pub(super) async fn run(
         parser: options.features.parser(),
         ..EngineConfig::default()
     });
-    let terms = RuleTestOptions {
+    let settings = RuleTestOptions {
         interval_ms,
         external_labels: test.external_labels.clone(),
         external_url: test.external_url.clone(),
     };
-    let rehearsal = RuleTester::new(engine.clone(), memory, rules, &file.group_eval_order, terms);
-    let mut running = EvaluatedTest { test, engine, rehearsal, is_fuzzy: file.fuzzy_compare };
+    let tester = RuleTester::new(engine.clone(), memory, rules, &file.group_eval_order, settings);
+    let mut running = EvaluatedTest { test, engine, tester, is_fuzzy: file.fuzzy_compare };
     let (mut failures, is_whole) = running.alerts(interval_ms, options.flags.diff).await;
     if is_whole {
         for case in &test.query_cases {
@@ -80,10 +80,10 @@ pub(super) async fn run(
 fn load(test: &RuleTest) -> Result<MemoryStorage, String> {
     let mut loaded = Vec::new();
     for (series, values) in &test.input_series {
-        let fault = |reason: String| format!("input series {series:?}: {reason}");
-        let line =
-            parse_series(&format!("{} {values}", series.trim())).map_err(|error| fault(error.to_string()))?;
-        let line = line.ok_or_else(|| fault("start timestamps are not supported here".to_owned()))?;
+        let to_error = |reason: String| format!("input series {series:?}: {reason}");
+        let line = parse_series(&format!("{} {values}", series.trim()))
+            .map_err(|error| to_error(error.to_string()))?;
+        let line = line.ok_or_else(|| to_error("start timestamps are not supported here".to_owned()))?;
         let interval_ms = i64::try_from(test.interval_ms).unwrap_or(i64::MAX);
         loaded.push(LoadedSeries { line, interval_ms, starts: Vec::new() });
     }
@@ -104,7 +104,7 @@ impl EvaluatedTest<'_> {
         let last_ms = last_case_ms(test);
         let mut since_start_ms = 0;
         while since_start_ms <= last_ms {
-            let failed = self.rehearsal.evaluate(test.start_ms + since_start_ms).await;
+            let failed = self.tester.evaluate(test.start_ms + since_start_ms).await;
             if !failed.is_empty() {
                 failures.extend(failed.iter().map(|failure| format!("    {failure}")));
                 return (failures, false);
@@ -124,17 +124,17 @@ impl EvaluatedTest<'_> {
             labels.clone().into_iter().chain([name]).collect()
         };
         let expected = case.expected.iter();
-        let mut expected: Vec<ShownAlert> = expected
-            .map(|(labels, annotations)| ShownAlert {
+        let mut expected: Vec<DisplayedAlert> = expected
+            .map(|(labels, annotations)| DisplayedAlert {
                 labels: named(labels),
                 annotations: annotations.clone(),
             })
             .collect();
-        let mut got: Vec<ShownAlert> = self
-            .rehearsal
+        let mut got: Vec<DisplayedAlert> = self
+            .tester
             .firing(&case.alertname)
             .into_iter()
-            .map(|(labels, annotations)| ShownAlert {
+            .map(|(labels, annotations)| DisplayedAlert {
                 labels: labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
                 annotations: (*annotations).clone(),
             })
@@ -165,7 +165,7 @@ impl EvaluatedTest<'_> {
         };
         expected.sort_by(|a, b| a.labels.cmp(&b.labels));
         got.sort_by(|a, b| a.labels.cmp(&b.labels));
-        let is_same = |(a, b): (&ShownSample, &ShownSample)| a.equals(b, self.is_fuzzy);
+        let is_same = |(a, b): (&DisplayedSample, &DisplayedSample)| a.equals(b, self.is_fuzzy);
         if expected.len() == got.len() && expected.iter().zip(&got).all(is_same) {
             return None;
         }
@@ -173,21 +173,23 @@ impl EvaluatedTest<'_> {
         Some(format!("{head}\n        exp: {expected}\n        got: {got}"))
     }
 
-    async fn samples(&self, case: &QueryCase) -> Result<Vec<ShownSample>, String> {
+    async fn samples(&self, case: &QueryCase) -> Result<Vec<DisplayedSample>, String> {
         let time_ms = self.test.start_ms + case.eval_time_ms as i64;
         let options = QueryOptions::default();
-        let result = self.engine.instant(self.rehearsal.data(), &case.expr, time_ms, &options).await;
+        let result = self.engine.instant(self.tester.data(), &case.expr, time_ms, &options).await;
         match result.map_err(|error| error.to_string())?.value {
-            QueryValue::Scalar { value, .. } => {
-                Ok(vec![ShownSample { labels: model::LabelSet::empty(), value, histogram: String::new() }])
-            }
+            QueryValue::Scalar { value, .. } => Ok(vec![DisplayedSample {
+                labels: model::LabelSet::empty(),
+                value,
+                histogram: String::new(),
+            }]),
             QueryValue::Vector(samples) => {
-                let shown = |sample: promql::VectorSample| {
+                let display = |sample: promql::VectorSample| {
                     let histogram = sample.histogram.as_deref().map(histogram_text);
                     let value = if histogram.is_some() { 0.0 } else { sample.value };
-                    ShownSample { labels: sample.labels, value, histogram: histogram.unwrap_or_default() }
+                    DisplayedSample { labels: sample.labels, value, histogram: histogram.unwrap_or_default() }
                 };
-                Ok(samples.into_iter().map(shown).collect())
+                Ok(samples.into_iter().map(display).collect())
             }
             QueryValue::String { .. } | QueryValue::Matrix(_) => {
                 Err("rule result is not a vector or scalar".to_owned())
@@ -203,7 +205,7 @@ impl EvaluatedTest<'_> {
         let query = format!("{{__name__=~\".+\"}}[{range}]");
         let options = QueryOptions::default();
         let time_ms = self.test.start_ms + range_ms;
-        match self.engine.instant(self.rehearsal.data(), &query, time_ms, &options).await {
+        match self.engine.instant(self.tester.data(), &query, time_ms, &options).await {
             Ok(result) => {
                 eprintln!("DEBUG: Dump of all data (input_series and rules) at {range}:");
                 eprintln!("{}", dump(&result.value));
@@ -220,14 +222,14 @@ fn last_case_ms(test: &RuleTest) -> i64 {
     alerts.chain(queries).max().unwrap_or(0) as i64
 }
 
-fn expected_sample(labels: &str, value: f64, histogram: &str) -> Result<ShownSample, String> {
+fn expected_sample(labels: &str, value: f64, histogram: &str) -> Result<DisplayedSample, String> {
     let labels = parse_metric(labels.trim()).map_err(|error| error.to_string())?;
     if histogram.is_empty() {
-        return Ok(ShownSample { labels, value, histogram: String::new() });
+        return Ok(DisplayedSample { labels, value, histogram: String::new() });
     }
     match parse_values(histogram).map_err(|error| error.to_string())?.as_slice() {
         [SequenceValue::Histogram(literal)] => {
-            Ok(ShownSample { labels, value, histogram: histogram_text(&literal.histogram) })
+            Ok(DisplayedSample { labels, value, histogram: histogram_text(&literal.histogram) })
         }
         [_] => Err(format!("expected histogram, got {histogram}")),
         points => Err(format!("expected 1 value, got {}", points.len())),

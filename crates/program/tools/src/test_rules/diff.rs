@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::labels::quote;
 
-use super::displayed::ShownAlert;
+use super::displayed::DisplayedAlert;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum DiffColour {
@@ -32,11 +32,12 @@ impl DiffColour {
 }
 
 /// Returns how alerts differ from those expected; `None` when they do not.
-pub(super) fn alerts(expected: &[ShownAlert], got: &[ShownAlert]) -> Option<String> {
+pub(super) fn alerts(expected: &[DisplayedAlert], got: &[DisplayedAlert]) -> Option<String> {
     let mut page = DiffPage::default();
     // An empty list is shown as one empty alert.
-    let or_empty =
-        |alerts: &[ShownAlert]| if alerts.is_empty() { vec![ShownAlert::default()] } else { alerts.to_vec() };
+    let or_empty = |alerts: &[DisplayedAlert]| {
+        if alerts.is_empty() { vec![DisplayedAlert::default()] } else { alerts.to_vec() }
+    };
     let expected = or_empty(expected);
     let got = or_empty(got);
     let count = expected.len().max(got.len());
@@ -95,7 +96,7 @@ impl DiffPage {
         self.colour = None;
     }
 
-    fn alert(&mut self, expected: &ShownAlert, got: &ShownAlert) {
+    fn alert(&mut self, expected: &DisplayedAlert, got: &DisplayedAlert) {
         self.open("{");
         self.text.push_str("\"Annotations\": ");
         self.texts(&expected.annotations, &got.annotations);
@@ -133,7 +134,7 @@ impl DiffPage {
         self.text.push('}');
     }
 
-    fn whole(&mut self, alert: &ShownAlert) {
+    fn whole(&mut self, alert: &DisplayedAlert) {
         self.open("{");
         for (index, (name, texts)) in
             [("Annotations", &alert.annotations), ("Labels", &alert.labels)].iter().enumerate()
@@ -142,9 +143,9 @@ impl DiffPage {
             if !texts.is_empty() {
                 self.open("");
             }
-            for (place, (name, text)) in texts.iter().enumerate() {
+            for (position, (name, text)) in texts.iter().enumerate() {
                 self.text.push_str(&format!("{}: {}", quote(name), quote(text)));
-                self.next(place + 1 == texts.len());
+                self.next(position + 1 == texts.len());
             }
             self.text.push('}');
             self.next(index == 1);

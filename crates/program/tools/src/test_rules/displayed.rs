@@ -11,21 +11,21 @@ use promql::{MatrixSeries, QueryValue};
 
 /// An alert that was expected or fires.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct ShownAlert {
+pub(super) struct DisplayedAlert {
     pub(super) labels: BTreeMap<String, String>,
     pub(super) annotations: BTreeMap<String, String>,
 }
 
 /// A sample that was expected or returned.
 #[derive(Clone, Debug)]
-pub(super) struct ShownSample {
+pub(super) struct DisplayedSample {
     pub(super) labels: LabelSet,
     pub(super) value: f64,
     /// In the notation of tests; empty for a float.
     pub(super) histogram: String,
 }
 
-impl ShownSample {
+impl DisplayedSample {
     /// Returns whether two samples are equal; numbers of a fuzzy comparison may differ in their last bit.
     pub(super) fn equals(&self, other: &Self, is_fuzzy: bool) -> bool {
         let a = self.value;
@@ -39,8 +39,8 @@ impl ShownSample {
 pub(super) fn alert_failure(
     test: &str,
     case: &AlertCase,
-    expected: &[ShownAlert],
-    got: &[ShownAlert],
+    expected: &[DisplayedAlert],
+    got: &[DisplayedAlert],
     difference: Option<String>,
 ) -> String {
     let name = if test.is_empty() { String::new() } else { format!("    name: {test},\n") };
@@ -56,11 +56,11 @@ pub(super) fn alert_failure(
     }
 }
 
-fn alerts_text(alerts: &[ShownAlert]) -> String {
+fn alerts_text(alerts: &[DisplayedAlert]) -> String {
     if alerts.is_empty() {
         return "[]".to_owned();
     }
-    let alert = |(index, alert): (usize, &ShownAlert)| {
+    let alert = |(index, alert): (usize, &DisplayedAlert)| {
         let labels = labels_text(&alert.labels);
         let annotations = labels_text(&alert.annotations);
         format!("\n{index}:\n  Labels:{labels}\n  Annotations:{annotations}")
@@ -82,11 +82,11 @@ fn pairs_text<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> String {
     format!("{{{}}}", labels.map(pair).collect::<Vec<_>>().join(", "))
 }
 
-pub(super) fn samples_text(samples: &[ShownSample]) -> String {
+pub(super) fn samples_text(samples: &[DisplayedSample]) -> String {
     if samples.is_empty() {
         return "nil".to_owned();
     }
-    let sample = |sample: &ShownSample| {
+    let sample = |sample: &DisplayedSample| {
         let value =
             if sample.histogram.is_empty() { scientific(sample.value) } else { sample.histogram.clone() };
         format!("{} {value}", pairs_text(sample.labels.iter()))
@@ -140,7 +140,7 @@ mod tests {
 
     #[test]
     fn fuzzy_numbers_may_differ_in_the_last_bit() {
-        let sample = |value| ShownSample { labels: LabelSet::empty(), value, histogram: String::new() };
+        let sample = |value| DisplayedSample { labels: LabelSet::empty(), value, histogram: String::new() };
         for (a, b, exact, fuzzy) in [
             (3.0, 3.0, true, true),
             (3.0, 3.0000000000000004, false, true),

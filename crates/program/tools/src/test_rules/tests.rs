@@ -146,20 +146,20 @@ async fn failures_read_as_promtool_writes_them() {
 }
 
 #[tokio::test]
-async fn faults_of_rule_files_fail_each_test() {
-    let fault = "group name repeated in evaluation order: a";
-    check("group_eval_order: [a, a]\ntests: [{}]\n", &[], &[fault]).await;
+async fn errors_of_rule_files_fail_each_test() {
+    let error = "group name repeated in evaluation order: a";
+    check("group_eval_order: [a, a]\ntests: [{}]\n", &[], &[error]).await;
     check("rule_files: [none.yml]\ntests: [{}]\n", &[], &[]).await;
     let dir = tempfile::tempdir().expect("a directory");
     let rules = dir.path().join("odd.yml");
     fs::write(&rules, "groups: [{name: g, team: x, rules: []}]\n").expect("a file");
     let tests = format!("rule_files: [{}]\ntests: [{{}}, {{}}]\n", rules.display());
     check(&tests, &["--ignore-unknown-fields"], &[]).await;
-    let fault = format!(
+    let error = format!(
         "{}: groups[0].team: unknown key, expected one of name, interval, query_offset, limit, labels, rules, scope, \
          partial_response_strategy, evaluation_delay, eval_delay, type, params, align_evaluation_time_on_interval, concurrency, \
          eval_alignment, eval_offset, headers, notifier_headers, source_tenants, tenant (line 1, column 20)",
         rules.display()
     );
-    check(&tests, &[], &[&fault, &fault]).await;
+    check(&tests, &[], &[&error, &error]).await;
 }

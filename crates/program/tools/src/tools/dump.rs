@@ -1,6 +1,6 @@
 //! `norn block dump`: prints the samples of one block.
 //!
-//! Only one metric at a time is in memory, however large the block is. For a downsampled block, the last sample of each slot is
+//! Only one metric at a time is in memory, however large the block is. For a downsampled block, the last sample of each interval is
 //! printed.
 
 use std::io::Write;
@@ -13,10 +13,10 @@ use model::labels::METRIC_NAME;
 use model::{BlockId, BlockMeta, Matcher, Samples, TimeRange, TimestampMs};
 use sample_table::histogram_value;
 use serde_json::{Value, json};
-use server::fault::FatalError;
+use server::fatal::FatalError;
 
 use super::EarlyStop;
-use super::place::BlockStore;
+use super::source::BlockStore;
 use crate::cli::{DumpFlags, OutputFormat};
 
 const SERIES_FILE: &str = "series.parquet";
@@ -49,8 +49,8 @@ pub(super) async fn run(flags: &DumpFlags, out: &mut dyn Write) -> Result<(), Ea
 /// Opens a block by its name or by its files.
 async fn open(flags: &DumpFlags) -> Result<BlockReader, EarlyStop> {
     if let Ok(id) = flags.block.parse::<BlockId>() {
-        let place = BlockStore::open(&flags.place).await?;
-        return Ok(read(place.reader()?, place.block(id).await?).await?);
+        let source = BlockStore::open(&flags.source).await?;
+        return Ok(read(source.reader()?, source.block(id).await?).await?);
     }
     let given = Path::new(&flags.block);
     let dir = if given.is_dir() { given } else { given.parent().unwrap_or(given) };

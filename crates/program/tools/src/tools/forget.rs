@@ -4,7 +4,7 @@ use std::io::Write;
 
 use cluster::{ClusterLevel, ControlCommand, HistoryChange};
 use model::{BlockId, TimestampMs};
-use server::fault::FatalError;
+use server::fatal::FatalError;
 
 use super::EarlyStop;
 use super::table::{resolution, time};
@@ -14,7 +14,7 @@ use crate::contact::ClusterContact;
 pub(super) async fn run(flags: &ForgetFlags, out: &mut dyn Write) -> Result<(), EarlyStop> {
     let ids = flags.blocks.iter().map(|id| id.parse::<BlockId>().map_err(FatalError::usage));
     let ids: Vec<BlockId> = ids.collect::<Result<_, _>>()?;
-    let contact = ClusterContact::of(&flags.place)?;
+    let contact = ClusterContact::from_flags(&flags.cluster)?;
     let state = contact.state().await?;
     if state.level < ClusterLevel::UNDO {
         let text = format!(

@@ -5,9 +5,9 @@ use std::io::Write;
 use block::{BlockInspection, FileLayout};
 use model::{BlockId, BlockMeta};
 use serde::Serialize;
-use server::fault::FatalError;
+use server::fatal::FatalError;
 
-use super::place::BlockStore;
+use super::source::BlockStore;
 use super::table::{TextTable, bytes_per_sample, resolution, time};
 use super::{EarlyStop, print_json};
 use crate::cli::{InspectFlags, OutputFormat};
@@ -21,9 +21,9 @@ struct InspectedBlock<'a> {
 
 pub(super) async fn run(flags: &InspectFlags, out: &mut dyn Write) -> Result<(), EarlyStop> {
     let id: BlockId = flags.block.parse().map_err(FatalError::usage)?;
-    let place = BlockStore::open(&flags.place).await?;
-    let meta = place.block(id).await?;
-    let layout = block::inspect(&*place.reader()?, &meta).await?;
+    let source = BlockStore::open(&flags.source).await?;
+    let meta = source.block(id).await?;
+    let layout = block::inspect(&*source.reader()?, &meta).await?;
     if flags.output == OutputFormat::Json {
         return print_json(out, &InspectedBlock { meta: &meta, layout: &layout });
     }

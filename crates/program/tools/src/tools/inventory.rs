@@ -8,7 +8,7 @@ use ingester::bucket_content::BLOCKS;
 use model::{BlockMeta, ObjectMeta};
 use object_store::ObjectStore;
 use object_store::path::Path;
-use server::fault::FatalError;
+use server::fatal::FatalError;
 
 /// The sizes of the blocks' objects in a bucket, by key.
 pub(crate) struct BucketInventory(HashMap<String, u64>);
@@ -18,11 +18,11 @@ impl BucketInventory {
     ///
     /// # Errors
     /// One line when it cannot be listed.
-    pub(crate) async fn of(objects: &dyn ObjectStore) -> Result<Self, FatalError> {
+    pub(crate) async fn from_store(objects: &dyn ObjectStore) -> Result<Self, FatalError> {
         let listed = objects
             .list(Some(&Path::from(BLOCKS)))
             .map_ok(|object| (object.location.to_string(), object.size));
-        listed.try_collect().await.map(Self).map_err(|error| FatalError::of("listing blocks", &error))
+        listed.try_collect().await.map(Self).map_err(|error| FatalError::from_error("listing blocks", &error))
     }
 
     pub(crate) fn keys(&self) -> impl Iterator<Item = &str> {

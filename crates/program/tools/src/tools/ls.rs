@@ -5,7 +5,7 @@ use std::io::Write;
 use model::{BlockMeta, TimestampMs};
 use serde::Serialize;
 
-use super::place::{BlockStore, FoundBlock};
+use super::source::{BlockStore, FoundBlock};
 use super::table::{TextTable, bytes_per_sample, resolution, time};
 use super::{EarlyStop, print_json};
 use crate::cli::{LsFlags, OutputFormat};
@@ -16,11 +16,11 @@ struct ListedBlock {
     block: String,
     state: String,
     #[serde(flatten)]
-    metadata: Option<BlockFacts>,
+    metadata: Option<BlockMetadata>,
 }
 
 #[derive(Serialize)]
-struct BlockFacts {
+struct BlockMetadata {
     shard: u32,
     level: u8,
     resolution_ms: i64,
@@ -34,7 +34,7 @@ struct BlockFacts {
 
 impl ListedBlock {
     fn new(found: &FoundBlock) -> Self {
-        let facts = found.meta.as_ref().map(|meta| BlockFacts {
+        let metadata = found.meta.as_ref().map(|meta| BlockMetadata {
             shard: meta.shard.0,
             level: meta.level,
             resolution_ms: meta.resolution_ms,
@@ -45,7 +45,7 @@ impl ListedBlock {
             bytes: bytes(meta),
             bytes_per_sample: (meta.samples > 0).then(|| bytes(meta) as f64 / meta.samples as f64),
         });
-        Self { block: found.id.to_string(), state: found.state.clone(), metadata: facts }
+        Self { block: found.id.to_string(), state: found.state.clone(), metadata }
     }
 }
 
@@ -54,7 +54,7 @@ fn bytes(meta: &BlockMeta) -> u64 {
 }
 
 pub(super) async fn run(flags: &LsFlags, out: &mut dyn Write) -> Result<(), EarlyStop> {
-    let mut blocks = BlockStore::open(&flags.place).await?.blocks().await?;
+    let mut blocks = BlockStore::open(&flags.source).await?.blocks().await?;
     let order = |found: &FoundBlock| found.meta.as_ref().map(|meta| (meta.range, meta.shard, meta.level));
     blocks.sort_by_key(|found| (order(found), found.id));
     if flags.output == OutputFormat::Json {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use cluster::ControlState;
 use ingester::bucket::{FenceError, check_owner};
 use object_store::ObjectStore;
-use server::fault::FatalError;
+use server::fatal::FatalError;
 
 /// Refuses a cluster that is read-only or fenced, and the bucket of another cluster.
 ///
@@ -17,6 +17,6 @@ pub(crate) async fn check(objects: &Arc<dyn ObjectStore>, state: &ControlState) 
             "the object store belongs to cluster {name:?} ({uuid}), not to the one at --cluster.address: \
              give the address of its owner, or this cluster's own bucket"
         )),
-        error => FatalError::of("the object store", &error),
+        error => FatalError::from_error("the object store", &error),
     })
 }

@@ -64,11 +64,11 @@ pub(crate) fn size() -> (usize, usize) {
 fn frame(text: &str, (columns, rows): (usize, usize)) -> String {
     let lines: Vec<&str> = text.trim_end().lines().collect();
     // The last row stays free for the cursor.
-    let shown = lines.len().min(rows.saturating_sub(1));
+    let displayed = lines.len().min(rows.saturating_sub(1));
     let mut frame = HOME.to_owned();
-    for (at, line) in lines.iter().take(shown).enumerate() {
-        if at + 1 == shown && lines.len() > shown {
-            let hidden = lines.len() - shown + 1;
+    for (at, line) in lines.iter().take(displayed).enumerate() {
+        if at + 1 == displayed && lines.len() > displayed {
+            let hidden = lines.len() - displayed + 1;
             frame.push_str(&cut(&format!("{hidden} more lines: the window is too small"), columns));
         } else {
             frame.push_str(&coloured(&cut(line, columns)));
@@ -82,7 +82,7 @@ fn frame(text: &str, (columns, rows): (usize, usize)) -> String {
 
 /// Returns as much of a line as fits; colours take no room.
 fn cut(line: &str, columns: usize) -> String {
-    let mut shown = String::new();
+    let mut displayed = String::new();
     let mut width = 0;
     let mut in_colour = false;
     for c in line.chars() {
@@ -90,14 +90,14 @@ fn cut(line: &str, columns: usize) -> String {
         if !in_colour {
             width += 1;
             if width > columns {
-                shown.push_str(PLAIN);
+                displayed.push_str(PLAIN);
                 break;
             }
         }
-        shown.push(c);
+        displayed.push(c);
         in_colour &= c != 'm';
     }
-    shown
+    displayed
 }
 
 fn coloured(line: &str) -> String {

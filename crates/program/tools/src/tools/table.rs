@@ -50,7 +50,7 @@ pub(crate) fn time(time_ms: TimestampMs) -> String {
     Timestamp::from_millisecond(time_ms.0).map_or_else(|_| format!("{time_ms} ms"), |time| time.to_string())
 }
 
-/// Writes a resolution: `raw`, or the length of a slot.
+/// Writes a resolution: `raw`, or the length of an interval.
 pub(crate) fn resolution(resolution_ms: i64) -> String {
     match u64::try_from(resolution_ms) {
         Ok(ms @ 1..) => model::time::format_duration_ms(ms),

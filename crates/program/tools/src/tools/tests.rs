@@ -7,7 +7,7 @@ use model::{BlockId, BlockRange, FloatHistogram, LabelSet, Samples, ShardId, Sor
 use serde_json::Value;
 
 use super::{EarlyStop, dump, inspect, ls, verify};
-use crate::cli::{DumpFlags, InspectFlags, LsFlags, OutputFormat, PlaceFlags, VerifyFlags};
+use crate::cli::{BlockSourceFlags, DumpFlags, InspectFlags, LsFlags, OutputFormat, VerifyFlags};
 
 fn samples(values: &[(i64, f64)]) -> Samples {
     let mut samples = Samples::default();
@@ -50,30 +50,30 @@ async fn bucket(dir: &Path) -> [BuiltBlock; 2] {
     blocks
 }
 
-fn place(dir: &Path) -> PlaceFlags {
-    PlaceFlags { objstore_dir: Some(dir.to_owned()), ..Default::default() }
+fn source(dir: &Path) -> BlockSourceFlags {
+    BlockSourceFlags { objstore_dir: Some(dir.to_owned()), ..Default::default() }
 }
 
-/// Returns what was printed, and the fault, if there was one.
+/// Returns what was printed, and the error, if there was one.
 fn text(out: Vec<u8>, done: Result<(), EarlyStop>) -> (String, Option<String>) {
-    let fault = done.err().map(|stop| match stop {
-        EarlyStop::Fault(fault) => fault.to_string(),
+    let failure = done.err().map(|stop| match stop {
+        EarlyStop::Fatal(failure) => failure.to_string(),
         EarlyStop::Output(error) => panic!("memory takes all bytes: {error}"),
     });
-    (String::from_utf8(out).expect("text"), fault)
+    (String::from_utf8(out).expect("text"), failure)
 }
 
 async fn list(dir: &Path, output: OutputFormat) -> String {
     let mut out = Vec::new();
-    let done = ls::run(&LsFlags { place: place(dir), output }, &mut out).await;
-    let (text, fault) = text(out, done);
-    assert_eq!(fault, None);
+    let done = ls::run(&LsFlags { source: source(dir), output }, &mut out).await;
+    let (text, error) = text(out, done);
+    assert_eq!(error, None);
     text
 }
 
 async fn verified(dir: &Path, blocks: &[&str], output: OutputFormat) -> (String, Option<String>) {
     let blocks: Vec<String> = blocks.iter().map(|id| (*id).to_owned()).collect();
-    let flags = VerifyFlags { all: blocks.is_empty(), quick: false, blocks, place: place(dir), output };
+    let flags = VerifyFlags { all: blocks.is_empty(), quick: false, blocks, source: source(dir), output };
     let mut out = Vec::new();
     let done = verify::run(&flags, &mut out).await;
     text(out, done)
@@ -107,12 +107,12 @@ async fn a_bucket_is_listed_with_what_is_wrong() {
     assert_eq!(states[0], "incomplete: chunks.parquet is missing");
     assert!(states[1].starts_with("damaged: ") && states[1].contains("footer"), "{states:?}");
     assert_eq!(states.len(), 2);
-    let (text, fault) = verified(dir.path(), &[], OutputFormat::Table).await;
-    assert_eq!((text.lines().count(), fault.as_deref()), (2, Some("2 of 2 blocks are damaged")));
+    let (text, error) = verified(dir.path(), &[], OutputFormat::Table).await;
+    assert_eq!((text.lines().count(), error.as_deref()), (2, Some("2 of 2 blocks are damaged")));
 }
 
 #[tokio::test]
-async fn a_verification_has_a_line_for_each_fault_and_fails() {
+async fn a_verification_has_a_line_for_each_error_and_fails() {
     let dir = tempfile::tempdir().expect("a directory");
     let [first, second] = bucket(dir.path()).await;
     let good = first.meta.id.to_string();
@@ -121,36 +121,37 @@ async fn a_verification_has_a_line_for_each_fault_and_fails() {
         let bytes = built.series_bytes.len() + built.chunks_bytes.len();
         format!("{}  whole: 3 series, 4 samples, {bytes} bytes", built.meta.id)
     };
-    let (text, fault) = verified(dir.path(), &[], OutputFormat::Table).await;
-    assert_eq!((text, fault), (format!("{}\n{}\n", whole(&first), whole(&second)), None));
+    let (text, error) = verified(dir.path(), &[], OutputFormat::Table).await;
+    assert_eq!((text, error), (format!("{}\n{}\n", whole(&first), whole(&second)), None));
 
     let mut damaged = second.chunks_bytes.to_vec();
     damaged[40] ^= 1;
     let key = &second.meta.chunks_object.key;
     std::fs::write(dir.path().join(key), damaged).expect("writable");
-    let (text, fault) = verified(dir.path(), &[], OutputFormat::Table).await;
+    let (text, error) = verified(dir.path(), &[], OutputFormat::Table).await;
     let lines: Vec<&str> = text.lines().collect();
     assert_eq!(lines[0], whole(&first));
     let page = format!("{bad}  DAMAGED: {key}: column c0, rows 0 to 2: page checksum ");
     assert!(lines[1].starts_with(&page), "{text}");
     assert!(lines[2].starts_with(&format!("{bad}  DAMAGED: {key}: object: checksum ")), "{text}");
-    assert_eq!(fault.as_deref(), Some("1 of 2 blocks are damaged"));
-    let (text, fault) = verified(dir.path(), &[&good], OutputFormat::Json).await;
+    assert_eq!(error.as_deref(), Some("1 of 2 blocks are damaged"));
+    let (text, error) = verified(dir.path(), &[&good], OutputFormat::Json).await;
     let found: Value = serde_json::from_str(&text).expect("JSON");
-    assert_eq!((found[0]["faults"].as_array().map(Vec::len), fault), (Some(0), None));
-    let (_, fault) = verified(dir.path(), &["0000000000000000000000001A"], OutputFormat::Table).await;
-    assert_eq!(fault.as_deref(), Some("block 0000000000000000000000001A is not in the bucket"));
+    assert_eq!((found[0]["faults"].as_array().map(Vec::len), error), (Some(0), None));
+    let (_, error) = verified(dir.path(), &["0000000000000000000000001A"], OutputFormat::Table).await;
+    assert_eq!(error.as_deref(), Some("block 0000000000000000000000001A is not in the bucket"));
 }
 
 #[tokio::test]
 async fn an_inspection_shows_files_sections_and_labels() {
     let dir = tempfile::tempdir().expect("a directory");
     let [built, _] = bucket(dir.path()).await;
-    let flags = |output| InspectFlags { block: built.meta.id.to_string(), place: place(dir.path()), output };
+    let flags =
+        |output| InspectFlags { block: built.meta.id.to_string(), source: source(dir.path()), output };
     let mut out = Vec::new();
     let done = inspect::run(&flags(OutputFormat::Table), &mut out).await;
-    let (table, fault) = text(out, done);
-    assert_eq!(fault, None);
+    let (table, error) = text(out, done);
+    assert_eq!(error, None);
     for part in
         ["content  3 series, 4 samples", "norn.windows = [0,7200000]", "l_job", "c0 ", "index ", "__name__ "]
     {
@@ -170,7 +171,7 @@ async fn a_dump_prints_series_and_samples() {
         block: block.to_owned(),
         selector: selector.map(str::to_owned),
         limit,
-        place: place(dir.path()),
+        source: source(dir.path()),
         output,
     };
     let id = built.meta.id.to_string();
@@ -179,8 +180,8 @@ async fn a_dump_prints_series_and_samples() {
     assert_eq!(text, up);
     let file = dir.path().join(&built.meta.series_object.key);
     for path in [file.parent().expect("a folder"), &file, &file.with_file_name("chunks.parquet")] {
-        let (text, fault) = dumped(flags(&path.display().to_string(), None, 0, OutputFormat::Table)).await;
-        assert!(text.starts_with("{job=\"nameless\"}\n  5 {") && text.ends_with(up), "{text} {fault:?}");
+        let (text, error) = dumped(flags(&path.display().to_string(), None, 0, OutputFormat::Table)).await;
+        assert!(text.starts_with("{job=\"nameless\"}\n  5 {") && text.ends_with(up), "{text} {error:?}");
     }
     let (text, _) = dumped(flags(&id, None, 2, OutputFormat::Json)).await;
     let lines: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
@@ -193,16 +194,16 @@ async fn a_dump_prints_series_and_samples() {
             "samples": [[1000, "1"], [2000, "NaN"]],
         })
     );
-    let (_, fault) = dumped(flags(&id, Some("up{"), 0, OutputFormat::Table)).await;
-    assert!(fault.is_some_and(|fault| fault.starts_with("--match \"up{\": ")));
-    let (_, fault) = dumped(flags("nowhere", None, 0, OutputFormat::Table)).await;
-    assert!(fault.is_some_and(|fault| fault.contains("give a block's id, one of its files")));
+    let (_, error) = dumped(flags(&id, Some("up{"), 0, OutputFormat::Table)).await;
+    assert!(error.is_some_and(|error| error.starts_with("--match \"up{\": ")));
+    let (_, error) = dumped(flags("nowhere", None, 0, OutputFormat::Table)).await;
+    assert!(error.is_some_and(|error| error.contains("give a block's id, one of its files")));
 }
 
 #[tokio::test]
 async fn a_place_must_be_given() {
     let mut out = Vec::new();
-    let flags = LsFlags { place: PlaceFlags::default(), output: OutputFormat::Table };
+    let flags = LsFlags { source: BlockSourceFlags::default(), output: OutputFormat::Table };
     let done = ls::run(&flags, &mut out).await;
     let advice = "missing block source: give --objstore.dir, --objstore.config-file or --cluster.address";
     assert_eq!(text(out, done).1.as_deref(), Some(advice));

@@ -5,10 +5,10 @@ use std::io::Write;
 use block::BlockVerification;
 use model::{BlockId, BlockMeta};
 use serde::Serialize;
-use server::fault::FatalError;
+use server::fatal::FatalError;
 
 use super::inventory::{BucketInventory, objects_of};
-use super::place::{BlockStore, FoundBlock};
+use super::source::{BlockStore, FoundBlock};
 use super::{EarlyStop, print_json};
 use crate::cli::{OutputFormat, VerifyFlags};
 use crate::progress::Progress;
@@ -20,12 +20,13 @@ struct VerifiedBlock {
     series: u64,
     samples: u64,
     bytes: u64,
-    errors: Vec<FaultLine>,
+    #[serde(rename = "faults")]
+    errors: Vec<ErrorLine>,
 }
 
-/// Fault of a block, as it is printed.
+/// An error of a block, as it is printed.
 #[derive(Serialize)]
-struct FaultLine {
+struct ErrorLine {
     object: String,
     #[serde(rename = "place")]
     location: String,
@@ -34,15 +35,16 @@ struct FaultLine {
 }
 
 pub(super) async fn run(flags: &VerifyFlags, out: &mut dyn Write) -> Result<(), EarlyStop> {
-    let place = BlockStore::open(&flags.place).await?;
-    let reader = place.reader()?;
+    let source = BlockStore::open(&flags.source).await?;
+    let reader = source.reader()?;
     let found = match flags.all {
-        true => place.expected_blocks().await?,
-        false => named(&place, &flags.blocks).await?,
+        true => source.expected_blocks().await?,
+        false => named(&source, &flags.blocks).await?,
     };
     let size = |meta: &BlockMeta| meta.series_object.size_bytes + meta.chunks_object.size_bytes;
-    let progress = Progress::of_bytes(found.iter().filter_map(|found| found.meta.as_ref()).map(size).sum());
-    let inventory = if flags.quick { Some(BucketInventory::of(&**place.objects()?).await?) } else { None };
+    let progress = Progress::for_bytes(found.iter().filter_map(|found| found.meta.as_ref()).map(size).sum());
+    let inventory =
+        if flags.quick { Some(BucketInventory::from_store(&**source.objects()?).await?) } else { None };
     let mut damaged = 0;
     let mut all = Vec::new();
     for FoundBlock { id, meta, state } in &found {
@@ -70,22 +72,22 @@ pub(super) async fn run(flags: &VerifyFlags, out: &mut dyn Write) -> Result<(), 
     }
 }
 
-async fn named(place: &BlockStore, ids: &[String]) -> Result<Vec<FoundBlock>, EarlyStop> {
+async fn named(source: &BlockStore, ids: &[String]) -> Result<Vec<FoundBlock>, EarlyStop> {
     let mut found = Vec::new();
     for id in ids {
         let id: BlockId = id.parse().map_err(FatalError::usage)?;
-        found.push(FoundBlock { id, meta: Some(place.block(id).await?), state: String::new() });
+        found.push(FoundBlock { id, meta: Some(source.block(id).await?), state: String::new() });
     }
     Ok(found)
 }
 
 fn print_lines(verified: &VerifiedBlock, out: &mut dyn Write) -> Result<(), EarlyStop> {
-    let VerifiedBlock { block, series, samples, bytes, errors: faults } = verified;
-    if faults.is_empty() {
+    let VerifiedBlock { block, series, samples, bytes, errors } = verified;
+    if errors.is_empty() {
         writeln!(out, "{block}  whole: {series} series, {samples} samples, {bytes} bytes")?;
     }
-    for FaultLine { object, location: place, error: fault } in faults {
-        writeln!(out, "{block}  DAMAGED: {object}: {place}: {fault}")?;
+    for ErrorLine { object, location, error } in errors {
+        writeln!(out, "{block}  DAMAGED: {object}: {location}: {error}")?;
     }
     // Each block takes a while, and its lines are worth seeing before the next.
     Ok(out.flush()?)
@@ -95,11 +97,11 @@ impl VerifiedBlock {
     fn new(id: BlockId, found: &BlockVerification) -> Self {
         let line = |error: &block::BlockError| {
             let text = service::chain(error);
-            let (object, place) = error
-                .damage()
-                .map_or_else(Default::default, |(object, place)| (object.to_owned(), place.to_string()));
-            let reason = text.split_once(&format!("{place}: ")).map(|(_, reason)| reason.to_owned());
-            FaultLine { object, location: place, error: reason.unwrap_or(text) }
+            let (object, location) = error.damage().map_or_else(Default::default, |(object, location)| {
+                (object.to_owned(), location.to_string())
+            });
+            let reason = text.split_once(&format!("{location}: ")).map(|(_, reason)| reason.to_owned());
+            ErrorLine { object, location, error: reason.unwrap_or(text) }
         };
         Self {
             block: id.to_string(),
@@ -114,7 +116,7 @@ impl VerifiedBlock {
     fn listed(meta: &BlockMeta, inventory: &BucketInventory) -> Self {
         let objects = objects_of(meta);
         let line = |object: &model::ObjectMeta| {
-            Some(FaultLine {
+            Some(ErrorLine {
                 object: object.key.clone(),
                 location: "object".to_owned(),
                 error: inventory.error(object)?,
@@ -131,11 +133,11 @@ impl VerifiedBlock {
 
     /// Returns the result for a block whose metadata cannot be read.
     fn unreadable(id: BlockId, state: &str) -> Self {
-        let fault = FaultLine {
+        let error = ErrorLine {
             object: block::object_keys(id).0,
             location: "object".to_owned(),
             error: state.to_owned(),
         };
-        Self { block: id.to_string(), series: 0, samples: 0, bytes: 0, errors: vec![fault] }
+        Self { block: id.to_string(), series: 0, samples: 0, bytes: 0, errors: vec![error] }
     }
 }

@@ -8,7 +8,7 @@ use cluster::MemberRole;
 
 use super::{ClusterPlan, DIRECTORY, PlannedProcess, quoted};
 use crate::cli::ClusterFlags;
-use crate::fault::FatalError;
+use crate::fatal::FatalError;
 use crate::features::FeatureFlags;
 
 /// The names of the first clusters; further ones have numbers.
@@ -19,7 +19,11 @@ impl ClusterPlan {
     ///
     /// # Errors
     /// When flags are given that are for one cluster.
-    pub(crate) fn of_clusters(flags: &ClusterFlags, count: u16, data_dir: &Path) -> Result<Self, FatalError> {
+    pub(crate) fn for_clusters(
+        flags: &ClusterFlags,
+        count: u16,
+        data_dir: &Path,
+    ) -> Result<Self, FatalError> {
         let given = [
             flags.config_file.as_deref(),
             flags.storage.objstore_file.as_deref(),

@@ -8,14 +8,14 @@ use model::time::format_duration_ms;
 
 use super::{KEY, PlannedProcess, absolute, scheme};
 use crate::cli::ClusterFlags;
-use crate::fault::FatalError;
-use crate::launcher::doors::WebAccess;
+use crate::fatal::FatalError;
+use crate::launcher::auth::WebAccess;
 use crate::memory;
 use crate::settings::launcher_jobs::JOB;
 
 /// The directory under [`super::DIRECTORY`] that is the object store: not the one of `norn standalone`, which is another cluster.
 const OBJECTS: &str = "objects";
-/// The name under which the local cluster is founded.
+/// The name under which the local cluster is bootstrapped.
 const CLUSTER_NAME: &str = "local";
 /// One shard per ingester: fewer, larger groups are cheaper than many small ones.
 const SHARDS: u32 = 3;
@@ -89,13 +89,13 @@ pub(super) fn objstore(flags: &ClusterFlags, directory: &Path) -> Result<String,
 }
 
 /// Writes a configuration that scrapes every process of the cluster, whatever other jobs there are.
-pub(super) fn scrape_itself(nodes: &[PlannedProcess], doors: Option<&WebAccess>) -> String {
+pub(super) fn scrape_itself(nodes: &[PlannedProcess], auth: Option<&WebAccess>) -> String {
     let mut text = format!(
         "# Written by norn cluster at every start.\nscrape_configs:\n  - job_name: {JOB}\n    scrape_interval: 15s\n    \
          scrape_timeout: 10s\n"
     );
-    let _ = writeln!(text, "    scheme: {}", scheme(doors));
-    for line in doors.map(WebAccess::client_config).unwrap_or_default().lines() {
+    let _ = writeln!(text, "    scheme: {}", scheme(auth));
+    for line in auth.map(WebAccess::client_config).unwrap_or_default().lines() {
         let _ = writeln!(text, "    {line}");
     }
     text.push_str("    static_configs:\n");

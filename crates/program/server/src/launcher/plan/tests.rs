@@ -10,16 +10,16 @@ use crate::settings::launcher_jobs::JOB;
 fn plan(arguments: &str) -> Result<ClusterPlan, FatalError> {
     let flags: ClusterFlags = cli::parse(arguments);
     let directory = Path::new("/x/my data");
-    let doors = flags.process.web.access.web_config_file().map(|file| WebAccess {
+    let auth = flags.process.web.access.web_config_file().map(|file| WebAccess {
         web_config: Some(file.to_owned()),
         directory: directory.join(DIRECTORY),
         has_tls: true,
     });
-    ClusterPlan::new(&flags, directory, doors.as_ref())
+    ClusterPlan::new(&flags, directory, auth.as_ref())
 }
 
 #[test]
-fn processes_reach_one_another_behind_closed_doors() {
+fn processes_reach_one_another_with_authentication() {
     let plan = plan("norn cluster --web.config.file=/web.yml").expect("a plan");
     assert!(plan.url.starts_with("https://"), "{}", plan.url);
     for node in &plan.nodes {
@@ -67,7 +67,7 @@ fn every_file_is_a_valid_configuration() {
 #[test]
 fn several_clusters_are_read_by_one_querier() {
     let flags = cli::parse("norn cluster --clusters=4");
-    let plan = ClusterPlan::of_clusters(&flags, 4, Path::new("/x")).expect("a plan");
+    let plan = ClusterPlan::for_clusters(&flags, 4, Path::new("/x")).expect("a plan");
     assert_eq!(plan.names(), ["eu", "us", "asia", "c4", "global"]);
     let sources = ValueSources { base_dir: Path::new("/"), variable: &|_| None };
     let read = |name: &str| {
@@ -135,14 +135,14 @@ fn the_querier_alone_lies_below_the_path() {
     let plan = plan("norn cluster --web.external-url=https://host/a").expect("a plan");
     assert!(plan.url.ends_with("/a"), "{}", plan.url);
     for node in &plan.nodes {
-        let (prefix, is_told) = match node.role {
+        let (prefix, is_reported) = match node.role {
             Some(MemberRole::Querier) => ("/a", true),
             Some(MemberRole::Ruler) => ("", true),
             _ => ("", false),
         };
         assert_eq!(node.route_prefix, prefix, "{}", node.name);
         let flag = "--web.external-url=https://host/a".to_owned();
-        assert_eq!(node.arguments.contains(&flag), is_told, "{}", node.name);
+        assert_eq!(node.arguments.contains(&flag), is_reported, "{}", node.name);
     }
 }
 
@@ -168,6 +168,6 @@ fn no_address_is_given_twice() {
 
 #[test]
 fn ports_stay_below_the_end() {
-    let fault = plan("norn cluster --cluster.base-port=65530").expect_err("too high").to_string();
-    assert_eq!(fault, "--cluster.base-port 65530 is too high: at most 65514");
+    let error = plan("norn cluster --cluster.base-port=65530").expect_err("too high").to_string();
+    assert_eq!(error, "--cluster.base-port 65530 is too high: at most 65514");
 }

@@ -28,7 +28,7 @@ impl FatalError {
     }
 
     /// Creates a one-line message from an error and all its causes.
-    pub fn of(what: &str, error: &dyn Error) -> Self {
+    pub fn from_error(what: &str, error: &dyn Error) -> Self {
         Self::failed(format!("{what}: {}", service::chain(error)))
     }
 

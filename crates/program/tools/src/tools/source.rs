@@ -10,11 +10,11 @@ use futures::TryStreamExt;
 use ingester::bucket_content::{self, BLOCKS};
 use model::{BlockId, BlockMeta};
 use object_store::{ObjectMeta, ObjectStore};
-use server::fault::FatalError;
+use server::fatal::FatalError;
 
 use super::EarlyStop;
 use super::inventory::needed;
-use crate::cli::{ClusterPlace, PlaceFlags};
+use crate::cli::{BlockSourceFlags, ClusterAddressFlags};
 use crate::contact::ClusterContact;
 
 /// The opened object store and catalogue.
@@ -41,7 +41,7 @@ type Sizes = [Option<u64>; 2];
 ///
 /// # Errors
 /// One line that says which flag to correct.
-pub(crate) fn open_objects(flags: &PlaceFlags) -> Result<Option<Arc<dyn ObjectStore>>, EarlyStop> {
+pub(crate) fn open_objects(flags: &BlockSourceFlags) -> Result<Option<Arc<dyn ObjectStore>>, EarlyStop> {
     let config = match (&flags.objstore_dir, &flags.objstore_file) {
         (Some(dir), _) if dir.is_dir() => Some(ObjectStoreConfig::Local { dir: dir.clone() }),
         (Some(dir), _) => {
@@ -61,17 +61,17 @@ impl BlockStore {
     ///
     /// # Errors
     /// One line that says which flag to give or correct.
-    pub(super) async fn open(flags: &PlaceFlags) -> Result<Self, EarlyStop> {
+    pub(super) async fn open(flags: &BlockSourceFlags) -> Result<Self, EarlyStop> {
         let objects = open_objects(flags)?;
         let catalogue = match &flags.addresses[..] {
             [] => None,
             addresses => {
-                let place = ClusterPlace {
+                let cluster = ClusterAddressFlags {
                     addresses: addresses.to_vec(),
                     key_file: flags.key_file.clone(),
-                    ..ClusterPlace::default()
+                    ..ClusterAddressFlags::default()
                 };
-                Some(ClusterContact::of(&place)?.state().await?)
+                Some(ClusterContact::from_flags(&cluster)?.state().await?)
             }
         };
         if objects.is_none() && catalogue.is_none() {
@@ -168,7 +168,7 @@ impl BlockStore {
             return Ok(of_state(state));
         }
         let manifest = bucket_content::newest_manifest(&**self.objects()?).await;
-        match manifest.map_err(|error| FatalError::of("reading the manifest", &error))? {
+        match manifest.map_err(|error| FatalError::from_error("reading the manifest", &error))? {
             Some(state) => Ok(of_state(&state)),
             None => {
                 eprintln!("the bucket has no manifest, so missing blocks cannot be noticed");

@@ -15,7 +15,7 @@ use service::files::FollowedFiles;
 use super::plan::{DIRECTORY, absolute, quoted};
 use crate::cli::ClusterFlags;
 use crate::client::read_http_config;
-use crate::fault::FatalError;
+use crate::fatal::FatalError;
 use crate::web_access;
 
 /// The file of `--web.config.file`, and where the token is.
