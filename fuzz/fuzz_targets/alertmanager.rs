@@ -10,7 +10,7 @@ fuzz_target!(|bytes: &[u8]| {
     let mut state = AlertmanagerState::default();
     for command in fuzz::records(bytes).flat_map(AlertmanagerCommand::decode) {
         assert_eq!(AlertmanagerCommand::decode(&command.encode()).as_ref(), Ok(&command));
-        // A refusal is an answer as well.
+        // A refusal is a response as well.
         let _ = state.apply(command);
     }
     let mut copy = AlertmanagerState::default();

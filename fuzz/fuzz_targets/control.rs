@@ -13,7 +13,7 @@ fuzz_target!(|text: &str| {
         if let Ok(command) = ControlCommand::decode_at(line.as_bytes(), ClusterLevel::NEWEST) {
             let encoded = command.encode();
             assert_eq!(ControlCommand::decode(&encoded).map(|again| again.encode()), Ok(encoded));
-            // A refusal is an answer as well.
+            // A refusal is a response as well.
             let _ = state.apply(command);
         }
     }

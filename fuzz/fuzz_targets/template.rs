@@ -14,13 +14,13 @@ fuzz_target!(|input: (f64, &str)| {
     let [text, name, label] = ["", "a", "1"].map(|usual| parts.next().unwrap_or(usual));
     let labels = [(name.to_owned(), label.to_owned())];
     let data = AlertData { labels: &labels, external_labels: &labels, external_url: label, value, now_ms: 0 };
-    let mut answers = QueryResults::new();
+    let mut results = QueryResults::new();
     let template = AlertTemplate::parse("fuzz", text);
     while let Ok(template) = &template {
-        match template.expand(&data, &answers) {
+        match template.expand(&data, &results) {
             Ok(ExpandOutcome::Asks(query)) => {
-                let answer = Ok(vec![QuerySample { labels: labels.to_vec(), value }]);
-                assert!(answers.insert(query, answer).is_none(), "{text:?} asks twice");
+                let result = Ok(vec![QuerySample { labels: labels.to_vec(), value }]);
+                assert!(results.insert(query, result).is_none(), "{text:?} asks twice");
             }
             Ok(ExpandOutcome::Text(_)) | Err(_) => break,
         }

@@ -1,6 +1,6 @@
 //! Evaluates any query at any times over a few series, with the help of a peer, and damages what passes between the two.
 //!
-//! Random bytes would never match the hash in a fragment, nor the query of an answer. So both are real, and an input only
+//! Random bytes would never match the hash in a fragment, nor the query of a response. So both are real, and an input only
 //! says what to replace in them. An input is the query, a zero byte, and the fields of `QueryChoices` in their order.
 //! Missing bytes count as zeros, which make an ordinary query without damage.
 
@@ -34,7 +34,7 @@ static SERIES: LazyLock<Arc<dyn Queryable>> = LazyLock::new(|| {
 pub enum DamagedMessage {
     /// The part of the query that the peer receives.
     Fragment,
-    /// A frame of the peer's answer.
+    /// A frame of the peer's response.
     Response,
 }
 
@@ -124,9 +124,9 @@ impl FragmentEvaluator for DamagingPeer {
         if self.message == DamagedMessage::Fragment {
             fragment = self.damage.applied_to(&fragment);
         }
-        let answer = self.engine.evaluate_fragment(Arc::clone(&self.data), &fragment).await;
-        let answer = answer.map_err(|error| StorageError::new(error.kind(), error.to_string()))?;
-        let Some(mut frames) = answer else { return Ok(None) };
+        let response = self.engine.evaluate_fragment(Arc::clone(&self.data), &fragment).await;
+        let response = response.map_err(|error| StorageError::new(error.kind(), error.to_string()))?;
+        let Some(mut frames) = response else { return Ok(None) };
         if self.message == DamagedMessage::Response
             && let Some(frame) = frames.get_mut(usize::from(self.damage.frame))
         {
@@ -140,7 +140,7 @@ impl FragmentEvaluator for DamagingPeer {
 struct PeerView {
     peer: Arc<dyn FragmentEvaluator>,
     is_cluster: bool,
-    seam: Option<Boundary>,
+    boundary: Option<Boundary>,
     /// With more than one, the same series come twice, so that answers are merged.
     partitions: usize,
 }
@@ -148,13 +148,13 @@ struct PeerView {
 #[async_trait]
 impl Queryable for PeerView {
     fn partitions(&self) -> Vec<SeriesPartition> {
-        let division = |index: usize| SeriesPartition {
-            boundaries: self.seam.into_iter().collect(),
-            spans: vec![Arc::clone(&self.peer); 1 + usize::from(self.seam.is_some())],
+        let partition = |index: usize| SeriesPartition {
+            boundaries: self.boundary.into_iter().collect(),
+            spans: vec![Arc::clone(&self.peer); 1 + usize::from(self.boundary.is_some())],
             raw: Arc::clone(&SERIES),
             cluster: self.is_cluster.then(|| [("x".to_owned(), [(index + 1).to_string()].into())].into()),
         };
-        (0..self.partitions).map(division).collect()
+        (0..self.partitions).map(partition).collect()
     }
 
     async fn select(&self, request: &SelectRequest, memory: &QueryMemory) -> Result<SeriesSet, StorageError> {
@@ -188,18 +188,18 @@ impl Queryable for PeerView {
 
 /// Returns a view of shards, or of clusters that pass their work on to shards.
 fn view(engine: &Engine, choices: QueryChoices, message: DamagedMessage) -> Arc<dyn Queryable> {
-    let divisions = 1 + usize::from(choices.has(6));
-    let seam = choices.has(7).then(|| Boundary::at(TimestampMs(140_000)));
+    let partitions = 1 + usize::from(choices.has(6));
+    let boundary = choices.has(7).then(|| Boundary::at(TimestampMs(140_000)));
     let peer = |data, damage| Arc::new(DamagingPeer { engine: engine.clone(), data, message, damage });
     let shards = |damage| {
         let peer = peer(Arc::clone(&SERIES), damage);
-        Arc::new(PeerView { peer, is_cluster: false, seam, partitions: divisions })
+        Arc::new(PeerView { peer, is_cluster: false, boundary, partitions })
     };
     if !choices.has(5) {
         return shards(choices.damage);
     }
     let peer = peer(shards(ByteSplice::default()), choices.damage);
-    Arc::new(PeerView { peer, is_cluster: true, seam: None, partitions: divisions })
+    Arc::new(PeerView { peer, is_cluster: true, boundary: None, partitions })
 }
 
 /// Runs the query of an input, and returns once all of its work has ended.

@@ -1,6 +1,6 @@
 //! Records what rulers committed, stored and sent, and checks that alerts survive every change of rulers.
 //!
-//! The alert book is followed on each ingester, through the service that notifiers use. An ingester confirms a command at the
+//! The alert state is followed on each ingester, through the service that notifiers use. An ingester confirms a command at the
 //! moment it has applied it, so whatever a ruler may know to be committed is recorded before the ruler hears of it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,8 +33,8 @@ type AlertNews = (LabelSet, i64, i64);
 /// Everything that was observed of alerts.
 #[derive(Default)]
 pub(crate) struct AlertHistory {
-    /// Hash of the alert book and the notifiers' state after an entry of the control group's log.
-    books: BTreeMap<u64, u64>,
+    /// Hash of the alert state and the notifiers' state after an entry of the control group's log.
+    state_hashes: BTreeMap<u64, u64>,
     committed: BTreeSet<AlertNews>,
     /// Holders of rule groups.
     holders: BTreeSet<(String, Epoch)>,
@@ -99,7 +99,7 @@ impl AlertHistory {
         let mut hash = Xxh3::new();
         copy.clone().commands().for_each(|command| hash.update(&command));
         let hash = hash.digest();
-        let first = *self.books.entry(index).or_insert(hash);
+        let first = *self.state_hashes.entry(index).or_insert(hash);
         if first == hash { Ok(()) } else { Err(format!("two copies differ at entry {index}")) }
     }
 
@@ -147,8 +147,8 @@ fn active(group: &GroupAlertState) -> BTreeMap<(RuleId, LabelSet), AlertStage> {
     group.rules().iter().flat_map(of_rule).collect()
 }
 
-/// Follows the alert book on an ingester, from within its process, as long as that runs.
-pub(crate) async fn follow_book(
+/// Follows the alert state on an ingester, from within its process, as long as that runs.
+pub(crate) async fn follow_alert_state(
     environment: SimulationEnvironment,
     machine: MachineNumber,
     itself: Connector,

@@ -13,7 +13,7 @@ use crate::environment::SimulationEnvironment;
 /// Bytes that may wait in each direction of a connection.
 const STREAM_BYTES: usize = 64 << 10;
 const LENGTH_HEADER: &str = "content-length:";
-const ANSWER: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
+const RESPONSE: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
 
 /// An alert as it is posted to Alertmanagers.
 #[derive(Deserialize)]
@@ -42,7 +42,7 @@ async fn serve(environment: &SimulationEnvironment, mut stream: BufReader<Duplex
         for alert in alerts {
             check(environment, alert)?;
         }
-        stream.write_all(ANSWER).await?;
+        stream.write_all(RESPONSE).await?;
     }
 }
 

@@ -103,8 +103,8 @@ pub(crate) fn real_time() -> Duration {
 unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, out: *mut libc::timespec) -> c_int {
     if !SIMULATES.try_with(Cell::get).unwrap_or(false) {
         // SAFETY: the arguments are passed on unchanged.
-        let answer = unsafe { libc::syscall(libc::SYS_clock_gettime, clock, out) };
-        return c_int::try_from(answer).unwrap_or(-1);
+        let response = unsafe { libc::syscall(libc::SYS_clock_gettime, clock, out) };
+        return c_int::try_from(response).unwrap_or(-1);
     }
     let (start_ns, elapsed) = match clock {
         libc::CLOCK_REALTIME => ((WALL_START_MS + CLOCKS.get().wall_error_ms) * 1_000_000, true_elapsed()),
@@ -125,8 +125,8 @@ unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, out: *mut libc::times
 unsafe extern "C" fn getrandom(buffer: *mut c_void, length: usize, flags: c_uint) -> libc::ssize_t {
     if !SIMULATES.try_with(Cell::get).unwrap_or(false) {
         // SAFETY: the arguments are passed on unchanged.
-        let answer = unsafe { libc::syscall(libc::SYS_getrandom, buffer, length, flags) };
-        return libc::ssize_t::try_from(answer).unwrap_or(-1);
+        let response = unsafe { libc::syscall(libc::SYS_getrandom, buffer, length, flags) };
+        return libc::ssize_t::try_from(response).unwrap_or(-1);
     }
     if length > 0 {
         let mut random = SplitMix::new(RANDOM.get(), "bytes");

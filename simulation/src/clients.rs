@@ -161,13 +161,13 @@ async fn write_sample(
             ..SeriesWrite::new(labels_of(series))
         };
         let request = WriteRequest { series: vec![write], metadata: Vec::new() };
-        let answer = writer.append(request).await;
+        let response = writer.append(request).await;
         environment.trace.note(
             "answer to a writer",
             &[series.into()],
-            format!("{sample:?} {answer:?}").as_bytes(),
+            format!("{sample:?} {response:?}").as_bytes(),
         );
-        match answer {
+        match response {
             Ok(outcome) if outcome.accepted + outcome.duplicate == 1 => {
                 environment.progress.note(format!("write of series {series}"));
                 let mut history = environment.history.lock();
@@ -258,9 +258,9 @@ async fn read_shard(
         consistency: consistency.into(),
         ..ShardScope::default()
     };
-    let answer = timeout(READ_TIMEOUT, select(session, &address, scope, state.version)).await;
-    let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("the reader gave up")));
-    match answer {
+    let response = timeout(READ_TIMEOUT, select(session, &address, scope, state.version)).await;
+    let response = response.unwrap_or_else(|_| Err(Status::deadline_exceeded("the reader gave up")));
+    match response {
         Ok(found) => {
             if consistency == Consistency::Leader {
                 leaders.insert(shard, address);
@@ -366,8 +366,8 @@ async fn digests(
     }
     let index = taken?.into_inner().index;
     let get = async |node| {
-        let answer = client(node)?.get(GetDigestRequest { shard: shard.0, index }).await;
-        answer.map(tonic::Response::into_inner)
+        let response = client(node)?.get(GetDigestRequest { shard: shard.0, index }).await;
+        response.map(tonic::Response::into_inner)
     };
     futures::future::try_join_all(replicas.iter().map(get)).await
 }

@@ -1,4 +1,4 @@
-//! Runs a simulated cluster: machines take turns, faults come and go, and all guarantees are checked after each turn.
+//! Runs a simulated cluster: machines take turns, faults come and go, and all guarantees are checked after each tick.
 //!
 //! 1. Ingesters, writers and readers start.
 //! 2. Faults start and end according to the schedule.
@@ -34,13 +34,13 @@ use crate::rulers::{self, RULE_COUNT};
 use crate::schedule::{InjectedFault, ScheduledFault};
 use crate::{ambient, queriers, schedule};
 
-/// Duration of a turn: shorter than any message, so no machine can notice another's actions within it.
-const TURN: Duration = DELAY_MIN;
-/// Number of turns between queries of the nodes' status.
-const LOOK_TURNS: u64 = 10;
-/// The most ingesters that are checked in one turn.
+/// Duration of a tick: shorter than any message, so no machine can notice another's actions within it.
+const TICK: Duration = DELAY_MIN;
+/// Number of ticks between queries of the nodes' status.
+const STATUS_TICKS: u64 = 10;
+/// The most ingesters that are checked in one tick.
 const WATCHED_MAX: usize = 4;
-/// Start of the faults: the cluster is founded by then.
+/// Start of the faults: the cluster is bootstrapped by then.
 const FAULTS_FROM: Duration = Duration::from_secs(2);
 /// Total duration of the faults, ms: minimum and maximum.
 const FAULTS_LAST_MS: (u64, u64) = (3_000, 18_000);
@@ -128,13 +128,13 @@ struct ClusterMachine {
 pub(crate) struct ClusterSimulation {
     size: SimulationSize,
     environment: SimulationEnvironment,
-    places: Vec<ClusterMachine>,
+    machines: Vec<ClusterMachine>,
     events: Vec<ScheduledFault>,
     ends: Vec<(Duration, FaultEnd)>,
     random: SplitMix,
     invariants: InvariantChecker,
     now: Duration,
-    turns: u64,
+    ticks: u64,
 }
 
 impl ClusterSimulation {
@@ -146,42 +146,47 @@ impl ClusterSimulation {
         let purposes = purposes.chain(std::iter::repeat_n(MachinePurpose::Gateway, size.gateways));
         let purposes = purposes.chain(std::iter::repeat_n(MachinePurpose::Reader, size.readers));
         let purposes = purposes.chain(std::iter::repeat_n(MachinePurpose::Ruler, size.rulers));
-        let mut places: Vec<ClusterMachine> =
+        let mut machines: Vec<ClusterMachine> =
             purposes.enumerate().map(|(number, purpose)| ClusterMachine::new(number, purpose)).collect();
         let until = FAULTS_FROM + size.fault;
         // Rulers have faults of their own, and their clocks are right: slots follow from them.
-        let first_ruler = places.len() - size.rulers;
+        let first_ruler = machines.len() - size.rulers;
         let mut events = schedule::draw(environment.seed, FAULTS_FROM, until, size.ingesters, first_ruler);
-        events.extend(schedule::of_rulers(environment.seed, FAULTS_FROM, until, first_ruler..places.len()));
+        events.extend(schedule::ruler_faults(
+            environment.seed,
+            FAULTS_FROM,
+            until,
+            first_ruler..machines.len(),
+        ));
         let upgrades = schedule::upgrades(environment.seed, FAULTS_FROM, until, first_ruler);
         for event in &upgrades {
             if let InjectedFault::Upgrade(number) = event.fault {
-                places[number].level = ClusterLevel::FIRST;
+                machines[number].level = ClusterLevel::FIRST;
             }
         }
         events.extend(upgrades);
         events.sort_by_key(|event| std::cmp::Reverse(event.at));
         Self {
             size,
-            places,
+            machines,
             events,
             ends: Vec::new(),
             random: SplitMix::new(environment.seed, "world"),
             invariants: InvariantChecker::default(),
             now: Duration::ZERO,
-            turns: 0,
+            ticks: 0,
             environment,
         }
     }
 
     /// Runs the whole simulation, or up to the first violation.
     pub(crate) fn run(&mut self) {
-        for number in 0..self.places.len() {
+        for number in 0..self.machines.len() {
             self.start(number);
         }
         let until = FAULTS_FROM + self.size.fault;
         while self.now < until && self.holds() {
-            self.turn();
+            self.tick();
         }
         self.heal();
         self.wait_for_writes("writes succeed again once all is healed", RECOVERY_MAX);
@@ -201,13 +206,13 @@ impl ClusterSimulation {
 
     /// Stops the writers, and checks what must hold in the end.
     fn finish(&mut self) {
-        for place in self
-            .places
+        for machine in self
+            .machines
             .iter_mut()
-            .filter(|place| matches!(place.purpose, MachinePurpose::Writer(_) | MachinePurpose::Querier))
+            .filter(|machine| matches!(machine.purpose, MachinePurpose::Writer(_) | MachinePurpose::Querier))
         {
-            place.claim.forget();
-            place.machine.crash(CrashKind::Kill, &self.environment.network, &mut self.random);
+            machine.claim.forget();
+            machine.machine.crash(CrashKind::Kill, &self.environment.network, &mut self.random);
         }
         let unpublished = |simulation: &Self| {
             let missing = simulation.environment.history.lock().not_in_blocks();
@@ -230,12 +235,14 @@ impl ClusterSimulation {
     }
 
     fn compare_replicas(&mut self) {
-        let asks =
-            self.places.iter().find_map(|place| place.slot.lock().clone().map(|running| (place, running)));
-        let Some((place, running)) = asks.filter(|_| self.holds()) else { return };
+        let asks = self
+            .machines
+            .iter()
+            .find_map(|machine| machine.slot.lock().clone().map(|running| (machine, running)));
+        let Some((machine, running)) = asks.filter(|_| self.holds()) else { return };
         let is_done = Arc::new(AtomicBool::new(false));
         let newest = self.invariants.newest().version;
-        place.machine.spawn(clients::compare(
+        machine.machine.spawn(clients::compare(
             self.environment.clone(),
             running.session,
             newest,
@@ -253,14 +260,14 @@ impl ClusterSimulation {
         let Some((group, placement)) = group else {
             return state.shard_map.unfinished().map(|(shard, _)| format!("shard {shard} got no slots yet"));
         };
-        let of = |place: &ClusterMachine| {
-            Some((place.machine.number, place.groups.iter().find(|one| one.group == group)?.clone()))
+        let of = |machine: &ClusterMachine| {
+            Some((machine.machine.number, machine.groups.iter().find(|one| one.group == group)?.clone()))
         };
-        let replicas: Vec<(MachineNumber, GroupStatus)> = self.places.iter().filter_map(of).collect();
+        let replicas: Vec<(MachineNumber, GroupStatus)> = self.machines.iter().filter_map(of).collect();
         Some(format!("group {group}: planned {placement:?}, replicas {replicas:?}"))
     }
 
-    /// Runs turns until `lacking` returns `None`.
+    /// Runs ticks until `lacking` returns `None`.
     fn wait(&mut self, promise: &str, at_most: Duration, lacking: impl Fn(&Self) -> Option<String>) {
         let until = self.now + at_most;
         while self.holds() {
@@ -269,7 +276,7 @@ impl ClusterSimulation {
                 let how = format!("not within {} s: {lacking}", at_most.as_secs());
                 return self.environment.violations.record(promise, &how);
             }
-            self.turn();
+            self.tick();
         }
     }
 
@@ -292,9 +299,9 @@ impl ClusterSimulation {
         format!("{} {}", self.invariants.reached(), self.environment.alerts.lock().reached())
     }
 
-    fn turn(&mut self) {
-        self.now += TURN;
-        self.turns += 1;
+    fn tick(&mut self) {
+        self.now += TICK;
+        self.ticks += 1;
         while let Some(event) = self.events.pop_if(|event| event.at <= self.now) {
             self.begin(event);
         }
@@ -304,102 +311,105 @@ impl ClusterSimulation {
                 FaultEnd::Heal(fault) => self.end(&fault),
             }
         }
-        for place in &mut self.places {
-            place.machine.run_until(self.now);
+        for machine in &mut self.machines {
+            machine.machine.run_until(self.now);
         }
         ambient::set_elapsed(self.now);
         self.look();
     }
 
     fn look(&mut self) {
-        let holders = self.places.iter().filter(|place| place.claim.stands());
+        let holders = self.machines.iter().filter(|machine| machine.claim.stands());
         self.invariants.a_right_has_one_holder_at_a_time(holders.count(), &self.environment);
         // Each look costs by the size of the cluster, so the ingesters of a large one take turns.
         let shifts = self.size.ingesters.div_ceil(WATCHED_MAX) as u64;
-        let asks = self.turns.is_multiple_of(LOOK_TURNS);
-        let shift = self.turns / LOOK_TURNS % shifts;
+        let asks = self.ticks.is_multiple_of(STATUS_TICKS);
+        let shift = self.ticks / STATUS_TICKS % shifts;
         let mut ended = Vec::new();
-        for place in self.places.iter_mut().filter(|place| place.purpose == MachinePurpose::Ingester) {
-            if let Some(exit) = place.machine.exit() {
-                ended.push((place.machine.number, exit));
+        for machine in self.machines.iter_mut().filter(|machine| machine.purpose == MachinePurpose::Ingester)
+        {
+            if let Some(exit) = machine.machine.exit() {
+                ended.push((machine.machine.number, exit));
                 continue;
             }
-            let Some(running) = place.slot.lock().clone() else { continue };
-            if place.machine.number as u64 % shifts != shift || (shifts > 1 && !asks) {
+            let Some(running) = machine.slot.lock().clone() else { continue };
+            if machine.machine.number as u64 % shifts != shift || (shifts > 1 && !asks) {
                 continue;
             }
             let state = running.session.state();
-            if state.version != place.seen_version {
-                place.seen_version = state.version;
+            if state.version != machine.seen_version {
+                machine.seen_version = state.version;
                 self.invariants.see_state(&state, &self.environment);
             }
             if !asks {
                 continue;
             }
-            let address = address_of(place.machine.number);
+            let address = address_of(machine.machine.number);
             let channel = running.itself.channel(&address).expect("it serves itself under this address");
             let status = async move { ControlClient::new(channel).status(StatusRequest {}).await };
-            if let Some(Ok(status)) = place.machine.look(status) {
+            if let Some(Ok(status)) = machine.machine.look(status) {
                 let status = status.into_inner();
                 self.invariants.note_leaders(status.node, &status.groups);
                 self.invariants.members_read_what_is_written(status.node, &status.groups, &self.environment);
-                place.groups = status.groups;
+                machine.groups = status.groups;
             }
         }
         for (number, exit) in ended {
             self.crash(number, CrashKind::Power, RESTART_PAUSE);
             if exit == ProcessExit::Dismissed {
-                self.places[number].machine.disk = MemoryDisk::default();
+                self.machines[number].machine.disk = MemoryDisk::default();
             }
         }
     }
 
     fn start(&mut self, number: MachineNumber) {
         let environment = self.environment.clone();
-        let place = &mut self.places[number];
-        if place.machine.is_up() {
+        let machine = &mut self.machines[number];
+        if machine.machine.is_up() {
             return;
         }
-        place.lives += 1;
-        environment.trace.note("start", &[number as u64, place.lives], &[]);
-        match place.purpose {
+        machine.lives += 1;
+        environment.trace.note("start", &[number as u64, machine.lives], &[]);
+        match machine.purpose {
             MachinePurpose::Ingester => {
                 let start = IngesterStart {
                     environment,
                     machine: number,
-                    level: place.level,
-                    life: place.lives,
-                    disk: place.machine.disk.clone(),
-                    disk_is_bad: place.machine.disk_is_bad.clone(),
-                    directory: place.directory.path().to_owned(),
-                    slot: place.slot.clone(),
+                    level: machine.level,
+                    life: machine.lives,
+                    disk: machine.machine.disk.clone(),
+                    disk_is_bad: machine.machine.disk_is_bad.clone(),
+                    directory: machine.directory.path().to_owned(),
+                    slot: machine.slot.clone(),
                 };
-                place.machine.start(ingester::run(start));
+                machine.machine.start(ingester::run(start));
             }
             MachinePurpose::Writer(writer) => {
                 let first_series = writer * environment.layout.series_a_writer;
-                place.machine.start(clients::write(
+                machine.machine.start(clients::write(
                     environment,
                     number,
-                    place.level,
+                    machine.level,
                     first_series,
-                    place.claim.clone(),
+                    machine.claim.clone(),
                 ));
             }
-            MachinePurpose::Querier => place.machine.start(queriers::run_querier(environment, number)),
-            MachinePurpose::Gateway => place.machine.start(queriers::run_gateway(environment, number)),
-            MachinePurpose::Reader => place.machine.start(clients::read(environment, number, place.level)),
-            MachinePurpose::Ruler => place.machine.start(rulers::run(environment, (number, place.lives))),
+            MachinePurpose::Querier => machine.machine.start(queriers::run_querier(environment, number)),
+            MachinePurpose::Gateway => machine.machine.start(queriers::run_gateway(environment, number)),
+            MachinePurpose::Reader => {
+                machine.machine.start(clients::read(environment, number, machine.level))
+            }
+            MachinePurpose::Ruler => machine.machine.start(rulers::run(environment, (number, machine.lives))),
         }
     }
 
     fn crash(&mut self, number: MachineNumber, how: CrashKind, lasts: Duration) {
-        let place = &mut self.places[number];
-        if place.machine.is_up() {
-            place.slot.lock().take();
-            place.groups.clear();
-            place.claim.forget();
-            place.machine.crash(how, &self.environment.network, &mut self.random);
+        let machine = &mut self.machines[number];
+        if machine.machine.is_up() {
+            machine.slot.lock().take();
+            machine.groups.clear();
+            machine.claim.forget();
+            machine.machine.crash(how, &self.environment.network, &mut self.random);
             self.ends.push((self.now + lasts, FaultEnd::Start(number)));
         }
     }

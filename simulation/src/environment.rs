@@ -33,7 +33,7 @@ pub(crate) const LEASE: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClusterLayout {
     /// Number of ingesters that found the cluster.
-    pub(crate) founders: usize,
+    pub(crate) first_ingester_count: usize,
     /// Machines take turns among this many zones.
     pub(crate) zones: usize,
     pub(crate) series_a_writer: u32,
@@ -47,7 +47,7 @@ pub(crate) struct ClusterLayout {
 
 impl ClusterLayout {
     pub(crate) const SMALL: Self = Self {
-        founders: REPLICAS,
+        first_ingester_count: REPLICAS,
         zones: usize::MAX,
         series_a_writer: 4,
         write_pause_ms: (20, 250),
@@ -118,14 +118,14 @@ impl SimulationEnvironment {
             alerts: Arc::default(),
             violations: ViolationLog::default(),
             progress: ProgressLog::default(),
-            first_ingesters: Arc::new((0..layout.founders).map(first).collect()),
+            first_ingesters: Arc::new((0..layout.first_ingester_count).map(first).collect()),
             layout,
             shards,
             split_series,
         }
     }
 
-    /// Returns the settings with which the cluster is founded.
+    /// Returns the settings with which the cluster is bootstrapped.
     pub(crate) fn settings(&self) -> ClusterSettings {
         ClusterSettings {
             name: CLUSTER.to_owned(),

@@ -188,7 +188,7 @@ impl SampleHistory {
         })
     }
 
-    /// Compares the answer to a query of all series with the samples of that time that must be present since before `began`.
+    /// Compares the response to a query of all series with the samples of that time that must be present since before `began`.
     pub(crate) fn query(
         &self,
         times_ms: RangeInclusive<i64>,

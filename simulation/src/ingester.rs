@@ -18,7 +18,7 @@ use tonic::service::Routes;
 use wal::memory::MemoryDisk;
 use writer::{ShardWriter, WriterConfig, WriterMetrics};
 
-use crate::alert_history::follow_book;
+use crate::alert_history::follow_alert_state;
 use crate::environment::{CLUSTER, LEASE, SimulationEnvironment, address_of, http_address_of};
 use crate::network::MachineNumber;
 
@@ -131,7 +131,7 @@ async fn process(start: IngesterStart) -> Result<ProcessExit, ::ingester::Ingest
     environment.network.listen(machine, &address_of(machine), ingester.grpc_routes());
     let http = ingester.http_routes().merge(service::http::base_routes(&context)).into_router();
     environment.network.listen(machine, &http_address_of(machine), Routes::from(http));
-    tokio::spawn(follow_book(environment.clone(), machine, itself.clone()));
+    tokio::spawn(follow_alert_state(environment.clone(), machine, itself.clone()));
     ingester.start();
     *slot.lock() = Some(RunningProcess { session, itself });
     tokio::select! {

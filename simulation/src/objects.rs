@@ -36,7 +36,7 @@ struct StoreFaults {
     per_mille: u64,
 }
 
-enum RequestFate {
+enum RequestOutcome {
     Good,
     FailsBefore,
     FailsAfter,
@@ -58,25 +58,25 @@ impl SimulatedStore {
         self.inside.clone()
     }
 
-    async fn begin(&self, what: &str, location: &Path) -> Result<RequestFate> {
-        let (latency, fate) = {
+    async fn begin(&self, what: &str, location: &Path) -> Result<RequestOutcome> {
+        let (latency, outcome) = {
             let mut faults = self.faults.lock();
             let latency = faults.random.millis(LATENCY_MS.0, LATENCY_MS.1);
             let per_mille = faults.per_mille;
-            let fate = match faults.random.chance(per_mille) {
-                false => RequestFate::Good,
-                true if faults.random.chance(500) => RequestFate::FailsBefore,
-                true => RequestFate::FailsAfter,
+            let outcome = match faults.random.chance(per_mille) {
+                false => RequestOutcome::Good,
+                true if faults.random.chance(500) => RequestOutcome::FailsBefore,
+                true => RequestOutcome::FailsAfter,
             };
-            (latency, fate)
+            (latency, outcome)
         };
         sleep(latency).await;
         self.trace.note(what, &[], location.as_ref().as_bytes());
-        if matches!(fate, RequestFate::FailsBefore) { Err(unavailable()) } else { Ok(fate) }
+        if matches!(outcome, RequestOutcome::FailsBefore) { Err(unavailable()) } else { Ok(outcome) }
     }
 }
 
-impl RequestFate {
+impl RequestOutcome {
     fn end<T>(self, done: Result<T>) -> Result<T> {
         if matches!(self, Self::FailsAfter) { Err(unavailable()) } else { done }
     }
@@ -101,8 +101,8 @@ impl fmt::Display for SimulatedStore {
 #[async_trait]
 impl ObjectStore for SimulatedStore {
     async fn put_opts(&self, location: &Path, payload: PutPayload, opts: PutOptions) -> Result<PutResult> {
-        let fate = self.begin("put", location).await?;
-        fate.end(self.inside.put_opts(location, payload, opts).await)
+        let outcome = self.begin("put", location).await?;
+        outcome.end(self.inside.put_opts(location, payload, opts).await)
     }
 
     async fn put_multipart_opts(
@@ -110,18 +110,18 @@ impl ObjectStore for SimulatedStore {
         location: &Path,
         opts: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
-        let fate = self.begin("put in parts", location).await?;
-        fate.end(self.inside.put_multipart_opts(location, opts).await)
+        let outcome = self.begin("put in parts", location).await?;
+        outcome.end(self.inside.put_multipart_opts(location, opts).await)
     }
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
-        let fate = self.begin("get", location).await?;
-        fate.end(self.inside.get_opts(location, options).await)
+        let outcome = self.begin("get", location).await?;
+        outcome.end(self.inside.get_opts(location, options).await)
     }
 
     async fn get_ranges(&self, location: &Path, ranges: &[Range<u64>]) -> Result<Vec<Bytes>> {
-        let fate = self.begin("get ranges", location).await?;
-        fate.end(self.inside.get_ranges(location, ranges).await)
+        let outcome = self.begin("get ranges", location).await?;
+        outcome.end(self.inside.get_ranges(location, ranges).await)
     }
 
     fn delete_stream(&self, locations: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {

@@ -1,5 +1,5 @@
 //! Queriers and gateways as the binary runs them, and the users of each querier: they push samples through it by remote write,
-//! and compare its answers with the history.
+//! and compare its responses with the history.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,10 +35,10 @@ const MORE_SERIES_FROM: Duration = Duration::from_secs(12);
 const SERIES_MAX: SeriesNumber = 8;
 /// Pause between two requests of a user, ms: minimum and maximum.
 const PAUSE_MS: (u64, u64) = (200, 600);
-/// How far back a query reads: through the heads and into the blocks. Its answer must stay so small that it needs no thread.
+/// How far back a query reads: through the heads and into the blocks. Its response must stay so small that it needs no thread.
 const RANGE_MS: i64 = 15_000;
 
-/// The answer to a query of a range vector.
+/// The response to a query of a range vector.
 #[derive(Deserialize)]
 struct QueryResponse {
     data: QueryData,
@@ -149,16 +149,16 @@ impl QuerierUsers {
             let uri = format!("/api/v1/query?query={METRIC}%5B{RANGE_MS}ms%5D&time={time}");
             let request = Request::get(uri).body(Body::empty()).expect("a valid request");
             let Some(body) = self.call(request).await else { continue };
-            let answer: QueryResponse =
+            let response: QueryResponse =
                 serde_json::from_slice(&body).expect("a successful answer is a matrix");
-            // An answer with a warning has said that it may lack something.
-            if !answer.warnings.is_empty() {
-                tracing::debug!(machine, warnings = ?answer.warnings, "a user's answer has warnings");
-                environment.trace.note("warning", &[*machine as u64], answer.warnings.concat().as_bytes());
+            // A response with a warning has said that it may lack something.
+            if !response.warnings.is_empty() {
+                tracing::debug!(machine, warnings = ?response.warnings, "a user's answer has warnings");
+                environment.trace.note("warning", &[*machine as u64], response.warnings.concat().as_bytes());
                 continue;
             }
             environment.progress.note(format!("complete answer at machine {machine}"));
-            let found = answer.data.result.into_iter().map(to_samples).collect();
+            let found = response.data.result.into_iter().map(to_samples).collect();
             let checked = environment.history.lock().query(end_ms - RANGE_MS + 1..=end_ms, began, &found);
             if let Err(violation) = checked {
                 environment.violations.record("an answer is complete or says what is missing", &violation);

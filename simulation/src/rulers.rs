@@ -46,11 +46,12 @@ pub(crate) async fn run(environment: SimulationEnvironment, process: RulerProces
     session.wait_joined().await;
     // Below that level alerts live in rulers alone, and do not survive them.
     let mut states = session.watch();
-    let has_book = states.wait_for(|state| state.level >= ClusterLevel::ALERT_STATE).await.is_ok();
-    assert!(has_book, "a session keeps its state");
+    let has_alert_state = states.wait_for(|state| state.level >= ClusterLevel::ALERT_STATE).await.is_ok();
+    assert!(has_alert_state, "a session keeps its state");
     let results = Arc::new(ResultStore { environment: environment.clone(), process });
-    let told = environment.clone();
-    let dialer = StreamDialer::dialing(move |_| Ok(Box::new(alertmanager::connect(told.clone()))));
+    let ruler_environment = environment.clone();
+    let dialer =
+        StreamDialer::dialing(move |_| Ok(Box::new(alertmanager::connect(ruler_environment.clone()))));
     let alertmanagers = AlertmanagerAccess { dialer, ..AlertmanagerAccess::default() };
     let ruler = RulerRole::build(config(), &context, session.clone(), results, alertmanagers, None).await;
     let ruler = ruler.expect("the rules are valid");
@@ -75,7 +76,7 @@ fn alerting() -> AlertingConfig {
     discovery::Config::parse(ALERTING, sources).expect("a valid section").alerting
 }
 
-/// Writes to the alert book whenever a lease is lost, like a ruler that has not noticed it.
+/// Writes to the alert state whenever a lease is lost, like a ruler that has not noticed it.
 async fn use_lost_leases(environment: &SimulationEnvironment, session: &ClusterSession) {
     let mut states = session.watch();
     let mut node = None;

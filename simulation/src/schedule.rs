@@ -104,7 +104,7 @@ pub(crate) fn draw(
 }
 
 /// Draws the faults of rulers. Some last longer than a lease, so that others take their rule groups over.
-pub(crate) fn of_rulers(
+pub(crate) fn ruler_faults(
     seed: u64,
     from: Duration,
     until: Duration,

@@ -19,8 +19,8 @@ const DAY_MS: i64 = 24 * HOUR_MS;
 const WINDOW_MS: i64 = 2 * HOUR_MS;
 const SERIES: u64 = 3;
 /// Three weeks.
-const TURNS: i64 = 252;
-/// Retentions of raw samples and of the two kinds of slots, ms; 0 for ever. The first is a typo.
+const ROUNDS: i64 = 252;
+/// Retentions of raw samples and of the two kinds of intervals, ms; 0 for ever. The first is a typo.
 const RETENTIONS: [[i64; 3]; 5] =
     [[360_000; 3], [0; 3], [12 * DAY_MS; 3], [3 * DAY_MS, 0, 0], [2 * DAY_MS, 5 * DAY_MS, 0]];
 
@@ -52,8 +52,8 @@ pub(crate) fn run(seed: u64) -> Result<String, BrokenPromise> {
         cancels: 0,
         typos: 0,
     };
-    for turn in 0..TURNS {
-        simulation.turn(turn * WINDOW_MS)?;
+    for round in 0..ROUNDS {
+        simulation.run_round(round * WINDOW_MS)?;
     }
     Ok(format!(
         "typos {} deletes {} cancels {}",
@@ -64,7 +64,7 @@ pub(crate) fn run(seed: u64) -> Result<String, BrokenPromise> {
 }
 
 impl WeeksSimulation {
-    fn turn(&mut self, start_ms: i64) -> Result<(), BrokenPromise> {
+    fn run_round(&mut self, start_ms: i64) -> Result<(), BrokenPromise> {
         for half_ms in [start_ms, start_ms + HOUR_MS] {
             let sample = (self.random.below(SERIES), half_ms + self.random.below(HOUR_MS as u64) as i64);
             self.store.write(sample, half_ms + HOUR_MS);
@@ -127,7 +127,7 @@ impl WeeksSimulation {
             ConfiguredRetention { raw_ms, five_minutes_ms, hour_ms, ..ConfiguredRetention::default() };
     }
 
-    /// Deletes whole hours, since a slot that is deleted in part may stay.
+    /// Deletes whole hours, since an interval that is deleted in part may stay.
     fn delete(&mut self) {
         let id = DeleteId(self.deletes.len() as u128);
         let series = self.random.chance(700).then(|| self.random.below(SERIES));

@@ -8,7 +8,7 @@ use serde_json::Value;
 use tests::s3::MemS3;
 
 use crate::harness::{
-    ApiClient, BinaryRelease, InboxAnswers, LocalCluster, NornProcess, RemoteWriter, ScrapeTarget,
+    ApiClient, BinaryRelease, InboxBehaviour, LocalCluster, NornProcess, RemoteWriter, ScrapeTarget,
     WebhookInbox, free_ports, now_ms, series, time_ms, until,
 };
 
@@ -71,7 +71,7 @@ impl Receivers {
     }
 
     /// Waits until an alert has come by both ways, and returns it as each has it.
-    async fn until_told(&self, name: &str) -> [Value; 2] {
+    async fn until_received(&self, name: &str) -> [Value; 2] {
         let notified = self.until_notified(name, "firing").await;
         let (_, sent) =
             until(&format!("{name} to be sent"), async || self.sent(name).pop().ok_or("not yet".to_owned()))
@@ -114,8 +114,8 @@ async fn start(dir: &Path, receivers: &Receivers) -> (LocalCluster, ScrapeTarget
     );
     let flags = receivers.configure(dir, RULES, &jobs, "");
     let cluster = LocalCluster::start(dir, &flags).await;
-    receivers.until_told("Errors").await;
-    receivers.until_told("Watchdog").await;
+    receivers.until_received("Errors").await;
+    receivers.until_received("Watchdog").await;
     (cluster, target, flags)
 }
 
@@ -154,7 +154,7 @@ async fn survivors_tell_of_a_lost_majority_and_resolve_nothing() {
         cluster.kill(name).await;
     }
 
-    for alarm in receivers.until_told("NornControlGroupUnavailable").await {
+    for alarm in receivers.until_received("NornControlGroupUnavailable").await {
         let runbook = alarm["annotations"]["runbook_url"].as_str().expect("a link");
         let page = reqwest::get(runbook).await.expect("a survivor serves it").text().await.expect("text");
         assert!(page.starts_with("# NornControlGroupUnavailable\n"), "{runbook}: {page}");
@@ -187,7 +187,7 @@ async fn without_a_querier_watchdog_stops_and_other_alerts_stay() {
     let receivers = Receivers::start().await;
     let (mut cluster, _target, _) = start(dir.path(), &receivers).await;
     cluster.kill("querier").await;
-    for alarm in receivers.until_told("NornRulesNotEvaluated").await {
+    for alarm in receivers.until_received("NornRulesNotEvaluated").await {
         assert!(alarm["annotations"]["description"].to_string().contains("no querier is live"), "{alarm}");
     }
     receivers.until_notified("Watchdog", "resolved").await;
@@ -215,7 +215,7 @@ async fn without_scrapers_a_person_is_told_and_an_empty_rate_resolves_nothing() 
     for name in ["scraper-0", "scraper-1"] {
         cluster.kill(name).await;
     }
-    receivers.until_told("NornTargetsNotScraped").await;
+    receivers.until_received("NornTargetsNotScraped").await;
     receivers.assert_errors_fire();
 }
 
@@ -224,7 +224,7 @@ async fn norn_watches_itself_without_rules_for_that_and_without_its_bucket() {
     let dir = tempfile::tempdir().expect("a directory");
     let receivers = Receivers::start().await;
     let broken = WebhookInbox::start().await;
-    broken.answer(InboxAnswers::Fails);
+    broken.set_behaviour(InboxBehaviour::Fails);
     let s3 = MemS3::start().expect("a free port");
     fs::write(dir.path().join("s3.yml"), s3.thanos_yaml("norn")).expect("a file");
     let rules = "groups: [{name: g, rules: [{alert: Watchdog, expr: vector(1)}, {alert: Wrong, expr: 'label_replace(vector(1), \"a\", \"\", \"\", \"(\")'}]}]";
@@ -251,7 +251,7 @@ async fn norn_watches_itself_without_rules_for_that_and_without_its_bucket() {
         ("NornClusterUnreachable", "us"),
         ("NornNoBlockPublished", "SlowDown"),
     ] {
-        for alarm in receivers.until_told(name).await {
+        for alarm in receivers.until_received(name).await {
             assert!(alarm["annotations"]["description"].to_string().contains(cause), "{alarm}");
         }
     }

@@ -98,7 +98,7 @@ fn configure(dir: &Path, ruled: &str, hook: &str) -> [String; 3] {
     ]
 }
 
-/// Asks for a lease again and again until told to stop, and returns how long the answers took, the longest last.
+/// Asks for a lease again and again until told to stop, and returns how long the responses took, the longest last.
 async fn ask_for_leases(client: ControlClient, over: &AtomicBool) -> Vec<Duration> {
     // Nobody is called so: the command goes through the log, and is refused there.
     let command = ControlCommand::AcquireLease {
@@ -109,8 +109,8 @@ async fn ask_for_leases(client: ControlClient, over: &AtomicBool) -> Vec<Duratio
     let mut took = Vec::new();
     while !over.load(Ordering::Relaxed) {
         let began = Instant::now();
-        let answer = client.propose(&ControlState::default(), &command).await;
-        assert!(matches!(answer, Err(SessionError::Refused(_))), "there is no such member: {answer:?}");
+        let response = client.propose(&ControlState::default(), &command).await;
+        assert!(matches!(response, Err(SessionError::Refused(_))), "there is no such member: {response:?}");
         took.push(began.elapsed());
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -118,7 +118,7 @@ async fn ask_for_leases(client: ControlClient, over: &AtomicBool) -> Vec<Duratio
     took
 }
 
-/// Prints how long answers took, the longest last.
+/// Prints how long responses took, the longest last.
 fn print_waits(when: &str, took: &[Duration]) {
     let at = |part: usize| took[(took.len() - 1) * part / 100].as_millis();
     let count = took.len();

@@ -156,44 +156,45 @@ fn samples(step: i64, at_ms: i64) -> Vec<WrittenSeries> {
 
 /// Holds what the API and the series `ALERTS` say now against the timelines.
 async fn look(api: &ApiClient, zero_ms: i64) -> Vec<String> {
-    let mut shown: [BTreeMap<(String, String), String>; 2] = Default::default();
+    let mut displayed: [BTreeMap<(String, String), String>; 2] = Default::default();
     let text = |labels: &Value, name: &str| labels[name].as_str().unwrap_or_default().to_owned();
     match api.data("/api/v1/alerts", &[]).await {
         Ok(data) => {
             for alert in data["alerts"].as_array().expect("a list") {
                 let labels = &alert["labels"];
-                shown[0].insert((text(labels, "alertname"), text(labels, "variant")), text(alert, "state"));
+                displayed[0]
+                    .insert((text(labels, "alertname"), text(labels, "variant")), text(alert, "state"));
             }
         }
-        Err(fault) => return vec![fault],
+        Err(error) => return vec![error],
     }
     match api.instant("ALERTS", None).await {
         Ok(found) => {
             for (labels, _) in found {
                 let label = |name| labels.get(name).cloned().unwrap_or_default();
-                shown[1].insert((label("alertname"), label("variant")), label("alertstate"));
+                displayed[1].insert((label("alertname"), label("variant")), label("alertstate"));
             }
         }
-        Err(fault) => return vec![fault],
+        Err(error) => return vec![error],
     }
     let at_s = (now_ms() - zero_ms) / 1000;
-    let mut faults = Vec::new();
-    for (shown, whose) in shown.iter().zip(["the API", "ALERTS"]) {
+    let mut errors = Vec::new();
+    for (displayed, whose) in displayed.iter().zip(["the API", "ALERTS"]) {
         for line in &TIMELINES {
-            let state = shown.get(&(line.rule.to_owned(), line.variant.to_owned()));
+            let state = displayed.get(&(line.rule.to_owned(), line.variant.to_owned()));
             let state = state.map_or("inactive", String::as_str);
             if !line.displayed(at_s).contains(&state) {
-                faults.push(format!("{whose} at {at_s}: {} {} is {state}", line.rule, line.variant));
+                errors.push(format!("{whose} at {at_s}: {} {} is {state}", line.rule, line.variant));
             }
         }
     }
-    faults
+    errors
 }
 
 /// Holds what was told of one alert against its timeline.
-fn judge(line: &AlertTimeline, told: &[(i64, &Value)], zero_ms: i64) -> Vec<String> {
-    let mut faults = Vec::new();
-    let mut rest = told.iter().copied().peekable();
+fn judge(line: &AlertTimeline, notified: &[(i64, &Value)], zero_ms: i64) -> Vec<String> {
+    let mut errors = Vec::new();
+    let mut rest = notified.iter().copied().peekable();
     let s = |value: &Value| (time_ms(value) - zero_ms) / 1000;
     let mut expected = Vec::new();
     for (index, (_, fires, ends)) in
@@ -209,36 +210,36 @@ fn judge(line: &AlertTimeline, told: &[(i64, &Value)], zero_ms: i64) -> Vec<Stri
             let late = last.map_or(at - from, |last: i64| at - last - RESEND_S);
             let most = if last.is_none() { INTERVAL_S + SLACK_S } else { SLACK_S };
             if late > most || late < if last.is_none() { 0 } else { -SLACK_S } {
-                faults.push(format!("at {at}: {late} s late"));
+                errors.push(format!("at {at}: {late} s late"));
             }
             let starts = s(&alert["startsAt"]);
             let ends = s(&alert["endsAt"]);
             if !(fires..=fires + 2 * INTERVAL_S).contains(&starts) {
-                faults.push(format!("at {at}: began at {starts}"));
+                errors.push(format!("at {at}: began at {starts}"));
             }
             let ends_in_time = match is_over {
                 true => (from..=from + INTERVAL_S + 1).contains(&ends),
                 false => (at + 4 * RESEND_S - SLACK_S..=at + 4 * RESEND_S).contains(&ends),
             };
             if !ends_in_time {
-                faults.push(format!("at {at}: ends at {ends}"));
+                errors.push(format!("at {at}: ends at {ends}"));
             }
             let text = alert["annotations"].to_string();
             let said = at.min(if is_over { from } else { at });
             if !text.contains(line.text(said)) && !text.contains(line.text(said - INTERVAL_S - SLACK_S)) {
-                faults.push(format!("at {at}: {text}"));
+                errors.push(format!("at {at}: {text}"));
             }
             last = Some(at);
         }
         let last = last.unwrap_or(i64::MIN / 2);
         if !(until - RESEND_S - SLACK_S..=until + INTERVAL_S + SLACK_S).contains(&last) {
-            faults.push(format!(
+            errors.push(format!(
                 "from {from} to {until}, is over: {is_over}: told for the last time at {last}"
             ));
         }
     }
-    faults.extend(rest.map(|(at, alert)| format!("at {at}: {alert}")));
-    faults.into_iter().map(|fault| format!("{} {}: {fault}", line.rule, line.variant)).collect()
+    errors.extend(rest.map(|(at, alert)| format!("at {at}: {alert}")));
+    errors.into_iter().map(|error| format!("{} {}: {error}", line.rule, line.variant)).collect()
 }
 
 #[tokio::test]
@@ -257,26 +258,26 @@ async fn alerts_are_told_when_the_compliance_tests_want_them() {
     let api = norn.api();
     let remote = RemoteWriter::new(&norn.address);
     let zero_ms = now_ms();
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     let mut ticks = tokio::time::interval(Duration::from_millis(STEP_S as u64 * 500));
     for step in 0..STEPS {
         ticks.tick().await;
         remote.write(&samples(step, zero_ms + step * STEP_S * 1000)).await.expect("samples are taken");
         ticks.tick().await;
         let found = look(&api, zero_ms).await;
-        found.iter().for_each(|fault| eprintln!("{fault}"));
-        faults.extend(found);
+        found.iter().for_each(|error| eprintln!("{error}"));
+        errors.extend(found);
     }
-    let told = inbox.alerts();
+    let notified = inbox.alerts();
     for line in &TIMELINES {
         let is_meant = |alert: &Value| {
             let labels = &alert["labels"];
             labels["alertname"] == line.rule && labels["variant"].as_str().unwrap_or_default() == line.variant
         };
-        let told = told.iter().filter(|(_, alert)| is_meant(alert));
-        let told: Vec<_> = told.map(|(at_ms, alert)| ((at_ms - zero_ms) / 1000, alert)).collect();
-        eprintln!("{} {}: told {} times", line.rule, line.variant, told.len());
-        faults.extend(judge(line, &told, zero_ms));
+        let notified = notified.iter().filter(|(_, alert)| is_meant(alert));
+        let notified: Vec<_> = notified.map(|(at_ms, alert)| ((at_ms - zero_ms) / 1000, alert)).collect();
+        eprintln!("{} {}: told {} times", line.rule, line.variant, notified.len());
+        errors.extend(judge(line, &notified, zero_ms));
     }
-    assert!(faults.is_empty(), "{}", faults.join("\n"));
+    assert!(errors.is_empty(), "{}", errors.join("\n"));
 }

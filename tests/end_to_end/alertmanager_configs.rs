@@ -33,11 +33,11 @@ async fn until_notified(inbox: &WebhookInbox, alert: &str, expected: &[&str]) {
     .await;
 }
 
-async fn until_shown(api: &ApiClient, is_so: impl Fn(&str) -> bool) {
+async fn until_displayed(api: &ApiClient, is_so: impl Fn(&str) -> bool) {
     until("the configuration", async || {
         let status = api.json("/api/v2/status").await?;
-        let shown = status["config"]["original"].as_str().unwrap_or_default();
-        if is_so(shown) { Ok(()) } else { Err(shown.to_owned()) }
+        let displayed = status["config"]["original"].as_str().unwrap_or_default();
+        if is_so(displayed) { Ok(()) } else { Err(displayed.to_owned()) }
     })
     .await;
 }
@@ -75,7 +75,10 @@ async fn teams_get_their_alerts_while_resources_and_the_file_change() {
     post_alert(&api, "Other", "bank").await;
     until_notified(&inbox, "First", &["shop/a/r"]).await;
     until_notified(&inbox, "Other", &["rest"]).await;
-    until_shown(&api, |shown| shown.starts_with("# Warning: AlertmanagerConfig shop/b is left out: ")).await;
+    until_displayed(&api, |displayed| {
+        displayed.starts_with("# Warning: AlertmanagerConfig shop/b is left out: ")
+    })
+    .await;
     let metrics = api.get("/metrics").await.expect("an answer").1;
     assert!(metrics.contains("norn_discovery_rejected_resources{resource=\"AlertmanagerConfig\"} 1"));
     assert!(norn.log_text().contains("ignoring an invalid resource"));
@@ -84,13 +87,16 @@ async fn teams_get_their_alerts_while_resources_and_the_file_change() {
     put(&cluster, "b", &json!({"url": url}));
     until_notified(&inbox, "First", &["shop/a/r", "shop/b/r"]).await;
     cluster.delete("alertmanagerconfigs", "shop", "b");
-    until_shown(&api, |shown| !shown.contains("shop/b")).await;
+    until_displayed(&api, |displayed| !displayed.contains("shop/b")).await;
 
     cluster.set_failing(true);
     cluster.break_watches();
     write("others");
     norn.signal("HUP");
-    until_shown(&api, |shown| shown.contains("others") && shown.contains("# Warning: cannot watch")).await;
+    until_displayed(&api, |displayed| {
+        displayed.contains("others") && displayed.contains("# Warning: cannot watch")
+    })
+    .await;
     post_alert(&api, "Second", "shop").await;
     until_notified(&inbox, "Second", &["shop/a/r"]).await;
 }

@@ -9,17 +9,17 @@ use std::time::Duration;
 use serde_json::json;
 
 use crate::harness::{
-    ApiClient, BinaryRelease, InboxAnswers, LocalCluster, ReceivedRequest, WebhookInbox, now_ms, until,
+    ApiClient, BinaryRelease, InboxBehaviour, LocalCluster, ReceivedRequest, WebhookInbox, now_ms, until,
 };
 
 /// What the receiver does, one after another.
-const ANSWERS: [InboxAnswers; 4] = [
-    InboxAnswers::Takes,
-    InboxAnswers::Fails,
-    InboxAnswers::Late(Duration::from_secs(1)),
-    InboxAnswers::Never,
+const BEHAVIOURS: [InboxBehaviour; 4] = [
+    InboxBehaviour::Takes,
+    InboxBehaviour::Fails,
+    InboxBehaviour::Late(Duration::from_secs(1)),
+    InboxBehaviour::Never,
 ];
-/// How long a message may be on its way when its sender is killed: an answer that came just before is lost as well.
+/// How long a message may be on its way when its sender is killed: a response that came just before is lost as well.
 const LOST_WITHIN_MS: i64 = 3_000;
 
 /// Returns the name of the process that notifies.
@@ -57,8 +57,9 @@ fn about(inbox: &WebhookInbox, number: usize, status: &str) -> Vec<ReceivedReque
 async fn taken(inbox: &WebhookInbox, number: usize, status: &str) {
     until("a message to be taken", async || {
         let messages = about(inbox, number, status);
-        let is_taken =
-            messages.iter().any(|got| matches!(got.answer, InboxAnswers::Takes | InboxAnswers::Late(_)));
+        let is_taken = messages
+            .iter()
+            .any(|got| matches!(got.behaviour, InboxBehaviour::Takes | InboxBehaviour::Late(_)));
         if is_taken { Ok(()) } else { Err(format!("A{number} {status}: {messages:?}")) }
     })
     .await;
@@ -88,7 +89,7 @@ async fn nothing_is_lost_when_those_who_notify_are_killed() {
     let mut chance = 1u64;
     for number in 0..kills {
         let holder = notifying(&processes).await;
-        inbox.answer(ANSWERS[number % ANSWERS.len()]);
+        inbox.set_behaviour(BEHAVIOURS[number % BEHAVIOURS.len()]);
         post(&api, number, "2100-01-01T00:00:00Z").await;
         if number > 0 {
             post(&api, number - 1, "2026-01-02T00:00:00Z").await;
@@ -98,7 +99,7 @@ async fn nothing_is_lost_when_those_who_notify_are_killed() {
         tokio::time::sleep(Duration::from_millis((chance >> 33) % 2500)).await;
         cluster.kill(&holder).await;
         killed.push(now_ms() + 1000);
-        inbox.answer(InboxAnswers::Takes);
+        inbox.set_behaviour(InboxBehaviour::Takes);
         cluster.start_again(&holder).await;
         taken(&inbox, number, "firing").await;
     }
@@ -110,12 +111,12 @@ async fn nothing_is_lost_when_those_who_notify_are_killed() {
             let messages = about(&inbox, number, status);
             assert!(messages.iter().all(|got| got.key == messages[0].key), "other keys: {messages:?}");
             let heard: Vec<&ReceivedRequest> =
-                messages.iter().filter(|got| got.answer != InboxAnswers::Fails).collect();
+                messages.iter().filter(|got| got.behaviour != InboxBehaviour::Fails).collect();
             twice += usize::from(heard.len() > 1);
             for got in &heard[..heard.len() - 1] {
                 let lost = |killed: &i64| (got.at_ms..=got.at_ms + 1000 + LOST_WITHIN_MS).contains(killed);
                 assert!(
-                    got.answer == InboxAnswers::Never || killed.iter().any(lost),
+                    got.behaviour == InboxBehaviour::Never || killed.iter().any(lost),
                     "told twice: {messages:?}"
                 );
             }

@@ -81,8 +81,8 @@ async fn whoever_notifies_next_goes_on() {
         let plan = api.json("/api/v2/alerts/plan").await?;
         let groups = plan["groups"].as_array().ok_or_else(|| plan.to_string())?;
         let group = groups.iter().find(|group| group["key"].to_string().contains("Leaves"));
-        let is_told = group.is_some_and(|group| group["alerts"][0]["state"] == "told");
-        if is_told { Ok(()) } else { Err(plan.to_string()) }
+        let is_notified = group.is_some_and(|group| group["alerts"][0]["state"] == "told");
+        if is_notified { Ok(()) } else { Err(plan.to_string()) }
     })
     .await;
 
@@ -103,11 +103,12 @@ async fn whoever_notifies_next_goes_on() {
     .await;
     cluster.start_again(&next).await;
     until("the end of its alert", async || {
-        let told = about(&inbox, "Leaves");
-        if told.len() < 2 { Err(format!("{told:?}")) } else { Ok(()) }
+        let notified = about(&inbox, "Leaves");
+        if notified.len() < 2 { Err(format!("{notified:?}")) } else { Ok(()) }
     })
     .await;
     counts_on(&inbox).await;
-    let told: Vec<Value> = about(&inbox, "Leaves").iter().map(|message| message["status"].clone()).collect();
-    assert_eq!(told, ["firing", "resolved"], "each is told once");
+    let notified: Vec<Value> =
+        about(&inbox, "Leaves").iter().map(|message| message["status"].clone()).collect();
+    assert_eq!(notified, ["firing", "resolved"], "each is told once");
 }

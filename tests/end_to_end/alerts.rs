@@ -53,8 +53,8 @@ fn seen_by_amtool(address: &str) -> Result<Value, String> {
 
 async fn told_that_it_is_over(address: &str) {
     until("the resolution", async || {
-        let told = seen_by_amtool(address)?;
-        if told.as_array().is_some_and(Vec::is_empty) { Ok(()) } else { Err(told.to_string()) }
+        let notified = seen_by_amtool(address)?;
+        if notified.as_array().is_some_and(Vec::is_empty) { Ok(()) } else { Err(notified.to_string()) }
     })
     .await;
 }
@@ -110,14 +110,14 @@ async fn an_alert_fires_survives_its_ruler_and_resolves() {
     let fired = until("the alert", async || one_alert(&api).await).await;
     assert_eq!((&fired["state"], &fired["value"]), (&"firing".into(), &"7e+00".into()), "{fired}");
     assert_eq!(fired["annotations"]["summary"], "too many wait: 7", "{fired}");
-    let told = async |what: &str| {
+    let notified = async |what: &str| {
         until(what, async || {
-            let told = seen_by_amtool(&address)?;
-            told.as_array().and_then(|alerts| alerts.first().cloned()).ok_or_else(|| told.to_string())
+            let notified = seen_by_amtool(&address)?;
+            notified.as_array().and_then(|alerts| alerts.first().cloned()).ok_or_else(|| notified.to_string())
         })
         .await
     };
-    let first = told("the Alertmanager's alert").await;
+    let first = notified("the Alertmanager's alert").await;
     assert_eq!(
         (&first["labels"]["alertname"], &first["labels"]["cluster"]),
         (&"QueueFull".into(), &"eu".into())
@@ -131,7 +131,7 @@ async fn an_alert_fires_survives_its_ruler_and_resolves() {
     cluster.start_again("ruler").await;
     let after = until("the alert after a kill", async || one_alert(&api).await).await;
     assert_eq!(after["activeAt"], fired["activeAt"], "the next ruler goes on with it");
-    assert_eq!(told("the same alert").await["startsAt"], first["startsAt"]);
+    assert_eq!(notified("the same alert").await["startsAt"], first["startsAt"]);
     write(0.0).await;
     until("the end of the alert", async || match one_alert(&api).await {
         Ok(alert) => Err(alert.to_string()),

@@ -157,20 +157,20 @@ fn request(name: &str, points: &[SamplePoint], time_ms: i64) -> WriteRequest {
 async fn run(address: &str, case: &AppendCase, time_ms: i64) -> (Vec<(u16, String)>, Value) {
     let remote = RemoteWriter::new(address);
     let name = format!("case_{}", case.name);
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for points in case.requests {
-        let answer = match remote.write_request(&request(&name, points, time_ms)).await {
+        let response = match remote.write_request(&request(&name, points, time_ms)).await {
             Ok(()) => (204, String::new()),
             Err(text) => {
                 let (status, text) = text.split_once(' ').expect("a status and a text");
                 (status.parse().expect("a status"), text.trim().to_owned())
             }
         };
-        answers.push(answer);
+        responses.push(response);
     }
     let parameters = [("query", &*format!("{name}[1d]")), ("time", &*(time_ms / 1000 + 3600).to_string())];
     let data = ApiClient::new(address).data("/api/v1/query", &parameters).await.expect("it answers");
-    (answers, data["result"].clone())
+    (responses, data["result"].clone())
 }
 
 /// Writes the newest sample of all, which bounds how old others may be.
@@ -191,23 +191,24 @@ async fn check_all(window: &str, cases: &[AppendCase]) {
     let (_guard, address) = prometheus_with(&config, ",native-histograms", dir.path()).await;
     anchor(&address, time_ms).await;
     for case in ALWAYS.iter().chain(cases) {
-        let (answers, held) = run(&norn.address, case, time_ms).await;
-        let statuses: Vec<u16> = answers.iter().map(|(status, _)| *status).collect();
+        let (responses, held) = run(&norn.address, case, time_ms).await;
+        let statuses: Vec<u16> = responses.iter().map(|(status, _)| *status).collect();
         if let Some((expected, floats)) = case.differs {
-            assert_eq!(statuses, expected, "{window} {}: {answers:?}", case.name);
+            assert_eq!(statuses, expected, "{window} {}: {responses:?}", case.name);
             let seconds = |minutes: i64| time_ms / 1000 + minutes * 60;
             let floats: Vec<Value> = floats.iter().map(|(m, v)| json!([seconds(*m), v])).collect();
             assert_eq!(held[0]["values"], json!(floats), "{window} {}", case.name);
         }
-        let (their_answers, their_held) = run(&address, case, time_ms).await;
+        let (their_responses, their_held) = run(&address, case, time_ms).await;
         if case.differs.is_some() {
-            let is_other = their_answers.iter().map(|(status, _)| *status).ne(statuses) || their_held != held;
+            let is_other =
+                their_responses.iter().map(|(status, _)| *status).ne(statuses) || their_held != held;
             assert!(is_other, "{window} {} is a difference no more", case.name);
             continue;
         }
-        for (ours, theirs) in answers.iter().zip(&their_answers) {
+        for (ours, theirs) in responses.iter().zip(&their_responses) {
             let is_same = ours.0 == theirs.0 && ours.1.starts_with(&theirs.1);
-            assert!(is_same, "{window} {}: {answers:?} instead of {their_answers:?}", case.name);
+            assert!(is_same, "{window} {}: {responses:?} instead of {their_responses:?}", case.name);
         }
         assert_eq!(held, their_held, "{window} {}", case.name);
     }

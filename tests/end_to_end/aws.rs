@@ -123,8 +123,8 @@ async fn samples_and_alerts_are_signed_and_a_wrong_key_shows() {
     until_counted(&api, "prometheus_notifications_errors_total", "wrong").await;
     assert!(aws.verified("/wrong/write").is_empty() && aws.verified("/wrong/api/v2/alerts").is_empty());
     assert!(norn.log_text().contains("403 Forbidden"), "the log says why");
-    let shown = api.get("/api/v1/status/config").await.expect("an answer").1;
-    assert!(shown.contains("sigv4") && !shown.contains(SECRET_KEY), "{shown}");
+    let displayed = api.get("/api/v1/status/config").await.expect("an answer").1;
+    assert!(displayed.contains("sigv4") && !displayed.contains(SECRET_KEY), "{displayed}");
 }
 
 #[tokio::test]

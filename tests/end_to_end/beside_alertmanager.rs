@@ -186,9 +186,9 @@ async fn same_messages(sides: &[ComparedSide; 2]) {
     });
     let mut silences = Vec::new();
     for side in sides {
-        let answer: Value =
+        let response: Value =
             serde_json::from_str(&side.post("/api/v2/silences", &silence).await).expect("JSON");
-        silences.push(answer["silenceID"].as_str().expect("an id").to_owned());
+        silences.push(response["silenceID"].as_str().expect("an id").to_owned());
     }
     let starts_at = now();
     let all = posted(|_, _| true, &starts_at, false);
@@ -254,7 +254,7 @@ fn same_for_amtool(amtool: &AmtoolClient, sides: &[ComparedSide; 2], dir: &Path)
     let file = dir.join("silences.json");
     fs::write(&file, silences.to_string()).expect("a file");
     let mut ids = [String::new(), String::new()];
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     for command in COMMANDS {
         let run = |(side, id): (&ComparedSide, &mut String)| {
             let words = command.split(' ').map(|word| match word {
@@ -275,10 +275,10 @@ fn same_for_amtool(amtool: &AmtoolClient, sides: &[ComparedSide; 2], dir: &Path)
         };
         let [ours, theirs] = [0, 1].map(|index| run((&sides[index], &mut ids[index])));
         if (ours.0, &ours.1) != (theirs.0, &theirs.1) {
-            faults.push(format!("amtool {command}\n  ours   {ours:?}\n  theirs {theirs:?}"));
+            errors.push(format!("amtool {command}\n  ours   {ours:?}\n  theirs {theirs:?}"));
         }
     }
-    assert!(faults.is_empty(), "{} of {}:\n{}", faults.len(), COMMANDS.len(), faults.join("\n"));
+    assert!(errors.is_empty(), "{} of {}:\n{}", errors.len(), COMMANDS.len(), errors.join("\n"));
 }
 
 /// Returns a configuration without its YAML style, empty values, and the defaults of receivers that Norn lacks.

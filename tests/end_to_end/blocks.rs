@@ -21,7 +21,7 @@ pub(crate) fn blocks_below(dir: &Path) -> usize {
 }
 
 #[tokio::test]
-async fn the_seam_between_head_and_blocks_never_shows() {
+async fn the_boundary_between_head_and_blocks_never_shows() {
     let dir = tempfile::tempdir().expect("a directory");
     let port = free_ports(1);
     let flags = ["--storage.block-duration=20s"];
@@ -48,7 +48,7 @@ async fn the_seam_between_head_and_blocks_never_shows() {
             found.iter().map(|(labels, samples)| (labels["name"].as_str(), samples)).collect();
         let expected: Vec<(&str, &Vec<ResultSample>)> =
             sent.iter().map(|(name, samples)| (*name, samples)).collect();
-        // An answer that is not complete is a fault at any moment, so this fails at once and does not look again.
+        // A response that is not complete is a fault at any moment, so this fails at once and does not look again.
         assert_eq!(found, expected, "with {} blocks", blocks_below(&dir.path().join("data/objects")));
         Ok::<(), String>(())
     };

@@ -98,8 +98,8 @@ async fn disks_without_shipped_entries_do_not_serve_until_an_operator_keeps_them
 
     let mut old = begin(dir, "data", &[SHIP_EACH_SECOND]);
     not_ready(&old, "the disks are older than the bucket").await;
-    let answer = old.api().ask("/api/v1/query", &[("query", "late")]).await.expect("it lives on");
-    assert!(answer.0 == 503 && answer.1.contains("older than the bucket"), "{answer:?}");
+    let response = old.api().ask("/api/v1/query", &[("query", "late")]).await.expect("it lives on");
+    assert!(response.0 == 503 && response.1.contains("older than the bucket"), "{response:?}");
     old.kill();
     recover_bucket(dir, &[BUCKET, "--keep-disks", "--yes"]).await.expect("the cluster is stopped");
     assert_eq!(files(&dir.join("data/objects/abandoned"), "").len(), 1);

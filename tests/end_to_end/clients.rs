@@ -5,13 +5,13 @@ use tokio::net::TcpStream;
 
 use crate::harness::{NornProcess, free_ports, until};
 
-/// Sends a request as it is written here, and returns the answer.
+/// Sends a request as it is written here, and returns the response.
 async fn send(address: &str, request: &str) -> String {
     let mut stream = TcpStream::connect(address).await.expect("it listens");
     stream.write_all(request.as_bytes()).await.expect("it reads");
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).await.expect("it answers and closes");
-    String::from_utf8(answer).expect("answers are text")
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).await.expect("it answers and closes");
+    String::from_utf8(response).expect("answers are text")
 }
 
 #[tokio::test]
@@ -40,17 +40,17 @@ async fn requests_come_as_people_write_them() {
     ] {
         let (headers, body) = more.split_once("\r\n\r\n").unwrap_or((&more, ""));
         let headers = if body.is_empty() { headers.to_owned() } else { format!("{headers}\r\n") };
-        let answer = send(&norn.address, &format!("{line} HTTP/1.1\r\n{end}{headers}\r\n{body}")).await;
-        assert!(answer.contains("\"7\""), "{}: {answer}", &line[..line.len().min(80)]);
+        let response = send(&norn.address, &format!("{line} HTTP/1.1\r\n{end}{headers}\r\n{body}")).await;
+        assert!(response.contains("\"7\""), "{}: {response}", &line[..line.len().min(80)]);
     }
     for (line, status, body) in [
         ("GET /nowhere", "404 Not Found", "404 page not found\n"),
         ("DELETE /api/v1/query", "405 Method Not Allowed", "Method Not Allowed\n"),
     ] {
-        let answer = send(&norn.address, &format!("{line} HTTP/1.1\r\n{end}\r\n")).await;
+        let response = send(&norn.address, &format!("{line} HTTP/1.1\r\n{end}\r\n")).await;
         assert!(
-            answer.starts_with(&format!("HTTP/1.1 {status}")) && answer.ends_with(body),
-            "{line}: {answer}"
+            response.starts_with(&format!("HTTP/1.1 {status}")) && response.ends_with(body),
+            "{line}: {response}"
         );
     }
 }
@@ -86,9 +86,9 @@ async fn norn_lies_below_a_path() {
         ("/api/v1/query?query=1", "404 page not found"),
         ("/metrics", "404 page not found"),
     ] {
-        let answer =
+        let response =
             send(&address, &format!("GET {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")).await;
-        assert!(answer.contains(expected), "{path}: {answer}");
+        assert!(response.contains(expected), "{path}: {response}");
     }
     let log = norn.log_text();
     assert_eq!(log.matches("have no effect").count(), 1, "{log}");

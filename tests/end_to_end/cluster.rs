@@ -119,9 +119,9 @@ async fn a_batch_job_does_not_notice_that_the_control_leader_died() {
     let api = cluster.api();
     let url = format!("http://{}/metrics/job/backup", api.address());
     let push = reqwest::Client::new().put(url).body("backup_bytes 5\n").send();
-    let (answer, listed) = tokio::join!(push, api.data("/api/v1/metrics", &[]));
-    let answer = answer.expect("an answer");
-    assert_eq!(answer.status().as_u16(), 200, "{:?}", answer.text().await);
+    let (response, listed) = tokio::join!(push, api.data("/api/v1/metrics", &[]));
+    let response = response.expect("an answer");
+    assert_eq!(response.status().as_u16(), 200, "{:?}", response.text().await);
     listed.expect("a listing waits for the election too");
 }
 
@@ -148,8 +148,8 @@ async fn the_querier_takes_what_is_pushed_and_goes_around_a_dead_ingester() {
     let client = reqwest::Client::new();
     for job in 1..=10 {
         let url = format!("http://{}/metrics/job/{job}", api.address());
-        let answer = client.put(url).body("backup_bytes 5\n").send().await.expect("an answer");
-        assert_eq!(answer.status().as_u16(), 200, "{:?}", answer.text().await);
+        let response = client.put(url).body("backup_bytes 5\n").send().await.expect("an answer");
+        assert_eq!(response.status().as_u16(), 200, "{:?}", response.text().await);
         let groups = api.data("/api/v1/metrics", &[]).await.expect("the groups");
         assert_eq!(groups.as_array().map(Vec::len), Some(job), "{groups}");
     }

@@ -151,8 +151,8 @@ impl ThreeClusters {
 pub(crate) async fn error_of(api: &ApiClient, query: &str, more: &[(&str, &str)]) -> (u16, String) {
     let parameters = [&[("query", query)], more].concat();
     let (status, text) = api.ask("/api/v1/query", &parameters).await.expect("it answers");
-    let answer: Value = serde_json::from_str(&text).expect("JSON");
-    (status, answer["error"].as_str().unwrap_or_default().to_owned())
+    let response: Value = serde_json::from_str(&text).expect("JSON");
+    (status, response["error"].as_str().unwrap_or_default().to_owned())
 }
 
 #[tokio::test]
@@ -186,17 +186,17 @@ async fn clusters_are_one_and_a_missing_one_is_named() {
     assert_eq!(eu[0].1, 5.0);
     let parameters = [("query", "count(served_total)"), ("partial_response", "true")];
     let (status, text) = api.ask("/api/v1/query", &parameters).await.expect("it answers");
-    let answer: Value = serde_json::from_str(&text).expect("JSON");
-    assert_eq!((status, &answer["data"]["result"][0]["value"][1]), (200, &"10".into()), "{text}");
-    let warning = answer["warnings"][0].as_str().expect("a warning");
+    let response: Value = serde_json::from_str(&text).expect("JSON");
+    assert_eq!((status, &response["data"]["result"][0]["value"][1]), (200, &"10".into()), "{text}");
+    let warning = response["warnings"][0].as_str().expect("a warning");
     assert!(warning.starts_with(&format!("partial result: {named}")), "{warning}");
 
-    let answer = reqwest::get(format!("{}/api/v1/query?query=up&partial_response=true", api.url())).await;
-    assert_eq!(answer.expect("it answers").headers()["cache-control"], "no-store");
+    let response = reqwest::get(format!("{}/api/v1/query?query=up&partial_response=true", api.url())).await;
+    assert_eq!(response.expect("it answers").headers()["cache-control"], "no-store");
     let url = format!("{}/api/v1/query?query=count(served_total)&partial_response=true", api.url());
-    let answer =
+    let response =
         reqwest::Client::new().get(url).header("FromAlert", "true").send().await.expect("it answers");
-    assert_eq!(answer.status(), 503, "an alert rule of Grafana gets no partial answer");
+    assert_eq!(response.status(), 503, "an alert rule of Grafana gets no partial answer");
 
     world.relays[1].set(LinkQuality::Open(Duration::from_millis(30)));
     until("the cluster again", async || {
@@ -213,8 +213,8 @@ async fn clusters_are_one_and_a_missing_one_is_named() {
     // A cluster that takes connections and says nothing is given up where it may be missing.
     world.relays[2].set(LinkQuality::Stalled);
     let (status, text) = api.ask("/api/v1/query", &parameters).await.expect("it answers");
-    let answer: Value = serde_json::from_str(&text).expect("JSON");
-    assert_eq!((status, &answer["data"]["result"][0]["value"][1]), (200, &"10".into()), "{text}");
+    let response: Value = serde_json::from_str(&text).expect("JSON");
+    assert_eq!((status, &response["data"]["result"][0]["value"][1]), (200, &"10".into()), "{text}");
     until("a cluster that counts as away", async || {
         let (status, error) = error_of(&api, "sum(served_total)", &[]).await;
         let is_named = error.starts_with("cluster \"asia\": it cannot be reached: ");
@@ -265,10 +265,13 @@ async fn a_release_that_cannot_evaluate_a_query_sends_samples_and_is_named() {
     let global = start_global(dir.path(), "global", &[("eu", &relay.address)], "").await;
     let known = global.api().json("/api/v1/query?query=abs(served_total)").await.expect("it answers");
     assert_eq!((&known["data"]["result"][0]["value"][1], &known["warnings"]), (&"9".into(), &Value::Null));
-    let answer = global.api().json("/api/v1/query?query=sqrt(served_total)").await.expect("it answers");
-    assert_eq!(answer["data"]["result"][0]["value"][1], "3");
+    let response = global.api().json("/api/v1/query?query=sqrt(served_total)").await.expect("it answers");
+    assert_eq!(response["data"]["result"][0]["value"][1], "3");
     let expected = format!("cluster \"eu\": its norn 9.9.9 cannot evaluate this query for norn {RELEASE}");
-    assert!(answer["warnings"][0].as_str().is_some_and(|warning| warning.starts_with(&expected)), "{answer}");
+    assert!(
+        response["warnings"][0].as_str().is_some_and(|warning| warning.starts_with(&expected)),
+        "{response}"
+    );
 }
 
 #[tokio::test]
@@ -387,36 +390,41 @@ async fn every_answer_is_complete_or_says_what_is_missing() {
     };
     let mut complete = Vec::new();
     for query in QUERIES {
-        let (status, answer) = ask(query, &[]).await;
-        assert_eq!((status, answer["warnings"].as_array()), (200, None), "{query}: {answer}");
-        complete.push(answer["data"]["result"].clone());
+        let (status, response) = ask(query, &[]).await;
+        assert_eq!((status, response["warnings"].as_array()), (200, None), "{query}: {response}");
+        complete.push(response["data"]["result"].clone());
     }
     // One is far away, and one is gone.
     world.relays[2].set(LinkQuality::Open(Duration::from_millis(100)));
     world.relays[0].set(LinkQuality::Cut);
     let mut named = 0;
     for (query, complete) in QUERIES.iter().zip(&complete) {
-        let (status, answer) = ask(query, &[]).await;
-        let error = answer["error"].as_str().unwrap_or_default();
+        let (status, response) = ask(query, &[]).await;
+        let error = response["error"].as_str().unwrap_or_default();
         match status {
-            200 => assert!(alike(&answer["data"]["result"], complete), "{query}: {answer} is not {complete}"),
+            200 => {
+                assert!(alike(&response["data"]["result"], complete), "{query}: {response} is not {complete}")
+            }
             _ => {
-                assert!(status == 503 && error.starts_with("cluster \"eu\": "), "{query}: {status} {answer}")
+                assert!(
+                    status == 503 && error.starts_with("cluster \"eu\": "),
+                    "{query}: {status} {response}"
+                )
             }
         }
-        let (partial, answer) = ask(query, &[("partial_response", "true")]).await;
-        let warnings = answer["warnings"].to_string();
-        assert_eq!(partial, 200, "{query}: {answer}");
+        let (partial, response) = ask(query, &[("partial_response", "true")]).await;
+        let warnings = response["warnings"].to_string();
+        assert_eq!(partial, 200, "{query}: {response}");
         assert_eq!(
             warnings.contains("partial result: cluster \\\"eu\\\": "),
             status != 200,
-            "{query}: {answer}"
+            "{query}: {response}"
         );
         // No cluster has this value, so the one that is gone might have it by now.
         assert_eq!(
             warnings.contains("was left out"),
             query.contains("cluster=\"none\""),
-            "{query}: {answer}"
+            "{query}: {response}"
         );
         named += usize::from(status != 200);
     }
@@ -431,9 +439,9 @@ async fn every_answer_is_complete_or_says_what_is_missing() {
         "alerts",
         "targets",
     ] {
-        let answer = api.json(&format!("/api/v1/{list}")).await.expect(list);
-        let warning = answer["warnings"][0].as_str().unwrap_or_default();
-        assert!(warning.starts_with("partial result: cluster \"eu\": "), "{list}: {answer}");
+        let response = api.json(&format!("/api/v1/{list}")).await.expect(list);
+        let warning = response["warnings"][0].as_str().unwrap_or_default();
+        assert!(warning.starts_with("partial result: cluster \"eu\": "), "{list}: {response}");
     }
 }
 

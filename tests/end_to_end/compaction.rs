@@ -1,4 +1,4 @@
-//! From small blocks to large ones: the same query gives the same answer, to the last bit.
+//! From small blocks to large ones: the same query gives the same response, to the last bit.
 
 use serde_json::Value;
 
@@ -17,12 +17,12 @@ async fn merges(api: &ApiClient) -> Result<u64, String> {
     line.and_then(|count| count.parse().ok()).ok_or_else(|| "no such metric".to_owned())
 }
 
-/// Asks everything, and returns the answers as they were sent.
+/// Asks everything, and returns the responses as they were sent.
 async fn responses(api: &ApiClient, start_ms: i64, end_ms: i64) -> Result<Vec<Value>, String> {
     let seconds = |ms: i64| format!("{}.{:03}", ms / 1000, ms % 1000);
     let start = seconds(start_ms);
     let end = seconds(end_ms);
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for query in [
         "small",
         "small{pod=\"2\"} * 3",
@@ -33,15 +33,15 @@ async fn responses(api: &ApiClient, start_ms: i64, end_ms: i64) -> Result<Vec<Va
         "resets(small[1m])",
     ] {
         let parameters = [("query", query), ("start", &start), ("end", &end), ("step", "3")];
-        answers.push(api.data("/api/v1/query_range", &parameters).await?);
+        responses.push(api.data("/api/v1/query_range", &parameters).await?);
     }
     for query in ["small[10m]", "last_over_time(small[10m])"] {
-        answers.push(api.data("/api/v1/query", &[("query", query), ("time", &end)]).await?);
+        responses.push(api.data("/api/v1/query", &[("query", query), ("time", &end)]).await?);
     }
     let range = [("match[]", "small"), ("start", start.as_str()), ("end", end.as_str())];
-    answers.push(api.data("/api/v1/series", &range).await?);
-    answers.push(api.data("/api/v1/label/pod/values", &range[1..]).await?);
-    Ok(answers)
+    responses.push(api.data("/api/v1/series", &range).await?);
+    responses.push(api.data("/api/v1/label/pod/values", &range[1..]).await?);
+    Ok(responses)
 }
 
 /// Values of all sorts: decimals, counters with resets, signed zeros, infinities, a NaN with a payload.

@@ -88,10 +88,10 @@ fn rules_are_checked_with_the_configuration_and_alone() {
     write("stranger.yml", "{route: {receiver: b}, receivers: [{name: a}]}\n");
     let slack = "slack_configs: [{api_url: 'http://127.0.0.1', text: '{{ .Labels.job }}'}]";
     write("field.yml", &format!("{{route: {{receiver: a}}, receivers: [{{name: a, {slack}}}]}}\n"));
-    let (code, told, _) = norn(dir.path(), &["check", "config", "prometheus.yml"]);
-    assert_eq!(code, Some(0), "{told}");
+    let (code, output, _) = norn(dir.path(), &["check", "config", "prometheus.yml"]);
+    assert_eq!(code, Some(0), "{output}");
     for line in ["  SUCCESS: 1 rule files found", "Checking good.yml", "  SUCCESS: 1 rules found"] {
-        assert!(told.lines().any(|one| one == line), "{line:?} is missing in {told}");
+        assert!(output.lines().any(|one| one == line), "{line:?} is missing in {output}");
     }
     for (arguments, code, reason) in [
         (&["check", "rules", "good.yml"][..], 0, ""),
@@ -110,8 +110,8 @@ fn rules_are_checked_with_the_configuration_and_alone() {
         (&["check", "alertmanager-config", "stranger.yml"], 1, "stranger.yml: "),
         (&["check", "alertmanager-config", "field.yml"], 1, "can't evaluate field Labels"),
     ] {
-        let (found, _, told) = norn(dir.path(), arguments);
-        assert_eq!(found, Some(code), "{arguments:?}: {told}");
-        assert!(told.contains(reason) && told.is_empty() == reason.is_empty(), "{arguments:?}: {told}");
+        let (found, _, output) = norn(dir.path(), arguments);
+        assert_eq!(found, Some(code), "{arguments:?}: {output}");
+        assert!(output.contains(reason) && output.is_empty() == reason.is_empty(), "{arguments:?}: {output}");
     }
 }

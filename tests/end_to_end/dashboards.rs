@@ -32,7 +32,7 @@ enum PanelStyle {
     /// The newest value as a number.
     Number,
     /// One number that is bad when it is not 0.
-    Fault,
+    ErrorCount,
     /// Lines over time.
     Lines,
 }
@@ -78,14 +78,14 @@ const ROWS: [(&str, &[DashboardPanel]); 7] = [
                 &[("count(up{} == 1)", "")],
             ),
             number(
-                PanelStyle::Fault,
+                PanelStyle::ErrorCount,
                 "Processes that do not",
                 "short",
                 "Their last scrape failed.",
                 &[("sum(up{} == bool 0)", "")],
             ),
             number(
-                PanelStyle::Fault,
+                PanelStyle::ErrorCount,
                 "Shards without a leader",
                 "short",
                 "They take no writes. A new leader is found within two seconds while a majority of the replicas lives.",
@@ -106,7 +106,7 @@ const ROWS: [(&str, &[DashboardPanel]); 7] = [
                 &[("sum(rate(prometheus_tsdb_head_samples_appended_total{}[$__rate_interval]))", "")],
             ),
             number(
-                PanelStyle::Fault,
+                PanelStyle::ErrorCount,
                 "Queries without a result",
                 "reqps",
                 "Also those whose caller went away.",
@@ -288,7 +288,7 @@ fn dashboard() -> Value {
         panels.push(json!({"type": "row", "title": title, "gridPos": {"x": 0, "y": top, "w": COLUMNS, "h": 1}, "panels": []}));
         let (width, height) = match of_row[0].look {
             PanelStyle::Lines => (COLUMNS / of_row.len() as u64, 8),
-            PanelStyle::Number | PanelStyle::Fault => (COLUMNS / of_row.len() as u64, 4),
+            PanelStyle::Number | PanelStyle::ErrorCount => (COLUMNS / of_row.len() as u64, 4),
         };
         for (left, panel) in (0..).step_by(width as usize).zip(of_row) {
             panels.push(panel.json(json!({"x": left, "y": top + 1, "w": width, "h": height})));
@@ -315,7 +315,7 @@ fn dashboard() -> Value {
 }
 
 impl DashboardPanel {
-    fn json(&self, place: Value) -> Value {
+    fn json(&self, position: Value) -> Value {
         let source = json!({"type": "prometheus", "uid": "${datasource}"});
         let targets: Vec<Value> = ('A'..)
             .zip(self.queries)
@@ -326,13 +326,13 @@ impl DashboardPanel {
             })
             .collect();
         let mut defaults = json!({"unit": self.unit, "min": 0});
-        if self.look == PanelStyle::Fault {
+        if self.look == PanelStyle::ErrorCount {
             let steps = json!([{"color": "green", "value": null}, {"color": "red", "value": 0.001}]);
             defaults["thresholds"] = json!({"mode": "absolute", "steps": steps});
         }
         let kind = if self.look == PanelStyle::Lines { "timeseries" } else { "stat" };
         json!({
-            "type": kind, "title": self.title, "description": self.about, "gridPos": place, "datasource": source,
+            "type": kind, "title": self.title, "description": self.about, "gridPos": position, "datasource": source,
             "fieldConfig": {"defaults": defaults, "overrides": []}, "targets": targets,
         })
     }
@@ -425,13 +425,13 @@ async fn the_dashboard_asks_for_what_is_there() {
     .await;
     for (expr, legend) in queries() {
         let expr = expr.replace("{}", "{job=~\".+\"}").replace("$__rate_interval", "1m");
-        let found = api.instant(&expr, None).await.unwrap_or_else(|fault| panic!("{expr}: {fault}"));
+        let found = api.instant(&expr, None).await.unwrap_or_else(|error| panic!("{expr}: {error}"));
         let label = legend.strip_prefix("{{").and_then(|label| label.strip_suffix("}}"));
         let named = |labels: &BTreeMap<String, String>| label.is_none_or(|label| labels.contains_key(label));
         assert!(found.iter().all(|(labels, _)| named(labels)), "{expr} has no label for {legend}");
     }
     for AlertingRule { expr, .. } in &alerts {
-        api.instant(expr, None).await.unwrap_or_else(|fault| panic!("{expr}: {fault}"));
+        api.instant(expr, None).await.unwrap_or_else(|error| panic!("{expr}: {error}"));
     }
 }
 

@@ -13,7 +13,7 @@ const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
 const DAY_MS: i64 = 24 * HOUR_MS;
 
-/// Writes samples that are left only as slots, raw ones in a block, and later ones that end its window in all shards.
+/// Writes samples that are left only as intervals, raw ones in a block, and later ones that end its window in all shards.
 async fn write(remote: &RemoteWriter, old_ms: i64, raw_ms: i64) {
     let minutes = |first_ms: i64, values: &[f64]| -> Vec<(i64, f64)> {
         values.iter().zip(0..).map(|(value, minute)| (first_ms + minute * MINUTE_MS, *value)).collect()
@@ -31,7 +31,7 @@ async fn write(remote: &RemoteWriter, old_ms: i64, raw_ms: i64) {
     for number in 0..9 {
         raw.push(series("many", &[("number", &number.to_string())], minutes(raw_ms, &[f64::from(number)])));
     }
-    // This label has no value in the first batch of an answer.
+    // This label has no value in the first batch of a response.
     raw.push(series("many", &[("number", "9"), ("zone", "z")], minutes(raw_ms, &[9.0])));
     let mut raw = request(&raw);
     raw.timeseries[0].histograms = vec![integer(raw_ms + MINUTE_MS, 2, true)];
@@ -75,8 +75,8 @@ async fn data_frame_libraries_read_answers_and_exports() {
     .await;
     let export = ["export", "parquet", "--objstore.dir=data/objects", "--output=json.parquet"];
     until("slots and raw samples in the bucket", async || match norn(&export, dir.path()) {
-        (true, told) if told.starts_with("16 samples and 2 rows") => Ok(()),
-        (_, told) => Err(told),
+        (true, printed) if printed.starts_with("16 samples and 2 rows") => Ok(()),
+        (_, printed) => Err(printed),
     })
     .await;
 

@@ -1,7 +1,7 @@
 //! Deletes of series: what is deleted is gone at once, from heads and blocks, and never comes back: not by `kill -9`, not with a
 //! block of a window of before, and not by a merge. What is written later is kept.
 //!
-//! Every answer is held against the samples that should be there, and against Prometheus's answers after the same writes and deletes.
+//! Every response is held against the samples that should be there, and against Prometheus's responses after the same writes and deletes.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -39,8 +39,8 @@ impl ComparedServer {
         let start = seconds(start_ms);
         let end = seconds(end_ms);
         let parameters = [("match[]", selector), ("start", &start), ("end", &end)];
-        let answer = self.api.post("/api/v1/admin/tsdb/delete_series", &parameters).await;
-        assert_eq!(answer.expect("it answers"), (204, String::new()));
+        let response = self.api.post("/api/v1/admin/tsdb/delete_series", &parameters).await;
+        assert_eq!(response.expect("it answers"), (204, String::new()));
     }
 }
 
@@ -117,7 +117,7 @@ impl ExpectedSamples {
     async fn responses(&self, api: &ApiClient) -> Vec<Value> {
         let start = seconds(self.start);
         let end = seconds(self.start + 9 * WINDOW_MS);
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for query in [
             "gone",
             "sum by (pod) (rate(gone[7s]))",
@@ -127,16 +127,16 @@ impl ExpectedSamples {
             "absent_over_time(gone{pod=\"1\"}[5s])",
         ] {
             let parameters = [("query", query), ("start", &start), ("end", &end), ("step", "1.3")];
-            answers.push(api.data("/api/v1/query_range", &parameters).await.expect("it answers"));
+            responses.push(api.data("/api/v1/query_range", &parameters).await.expect("it answers"));
         }
         let parameters = [("query", "gone[10m]"), ("time", &end)];
-        answers.push(api.data("/api/v1/query", &parameters).await.expect("it answers"));
-        for answer in &mut answers {
-            sort(&mut answer["result"]);
+        responses.push(api.data("/api/v1/query", &parameters).await.expect("it answers"));
+        for response in &mut responses {
+            sort(&mut response["result"]);
         }
         let range = [("match[]", "gone"), ("start", start.as_str()), ("end", end.as_str())];
-        answers.push(api.data("/api/v1/series", &range).await.expect("it answers"));
-        answers
+        responses.push(api.data("/api/v1/series", &range).await.expect("it answers"));
+        responses
     }
 }
 

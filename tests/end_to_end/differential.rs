@@ -1,8 +1,8 @@
-//! Norn against a live Prometheus 3 that holds the same samples: thousands of generated queries, each with one answer.
+//! Norn against a live Prometheus 3 that holds the same samples: thousands of generated queries, each with one response.
 //!
 //! 1. Both get the samples of [`data`] by remote write.
 //! 2. [`grammar`] makes queries from a seed: instant and over a range, on and off the grid of the samples.
-//! 3. Both are asked over HTTP. What is compared ([`answer`]): status, error texts, the type of the result, labels, times,
+//! 3. Both are asked over HTTP. What is compared ([`response`]): status, error texts, the type of the result, labels, times,
 //!    values (to the last digit, or within 1e-9 of the larger one or 1e-12, which is counted apart), warnings, infos, and the
 //!    order where it means something.
 //! 4. A difference must be on the list of [`allowed`] ones; a single other one fails the test.
@@ -27,12 +27,12 @@ use std::sync::Arc;
 
 use self::allowed::AllowedDifference;
 use self::grammar::{QueryGrammar, QueryLanguage};
-use self::response::{AnswerVerdict, EvaluationTimes, QueryCase, QueryResponse};
+use self::response::{EvaluationTimes, QueryCase, QueryResponse, ResponseVerdict};
 use crate::harness::{ApiClient, NornProcess, free_ports, until};
 use crate::real_programs::{PROMETHEUS, RunningProgram, required_path};
 
 const SEED: u64 = 3;
-/// Of 100 queries, this many at least must yield something: errors and empty answers show little.
+/// Of 100 queries, this many at least must yield something: errors and empty responses show little.
 const TELLING_PERCENT_MIN: usize = 50;
 /// How many queries are under way at a time: fewer than either server takes.
 const TOGETHER: usize = 8;
@@ -154,9 +154,9 @@ impl QueryTally {
         self.telling += usize::from(!theirs.series.is_empty());
         self.errors += usize::from(theirs.status != 200);
         match ours.compare(theirs, case) {
-            AnswerVerdict::Equal => self.equal += 1,
-            AnswerVerdict::Close => self.close += 1,
-            AnswerVerdict::Different(what) => {
+            ResponseVerdict::Equal => self.equal += 1,
+            ResponseVerdict::Close => self.close += 1,
+            ResponseVerdict::Different(what) => {
                 match allowed.iter().find(|allowed| (allowed.covers)(case, ours, theirs)) {
                     Some(allowed) => *self.allowed.entry(allowed.reason).or_default() += 1,
                     None => self.unexplained.push(format!("{what:?} {}", show(case, ours, theirs))),
@@ -166,25 +166,25 @@ impl QueryTally {
     }
 }
 
-/// Shows a case and what differs in its answers.
+/// Shows a case and what differs in its responses.
 fn show(case: &QueryCase, ours: &QueryResponse, theirs: &QueryResponse) -> String {
-    let head = |answer: &QueryResponse, other: &QueryResponse| {
-        let status = format!("{} {} {}", answer.status, answer.error_type, answer.error);
-        let notes: Vec<&String> = answer.warnings.difference(&other.warnings).collect();
-        let infos: Vec<&String> = answer.infos.difference(&other.infos).collect();
-        let series = answer.by_labels();
+    let head = |response: &QueryResponse, other: &QueryResponse| {
+        let status = format!("{} {} {}", response.status, response.error_type, response.error);
+        let notes: Vec<&String> = response.warnings.difference(&other.warnings).collect();
+        let infos: Vec<&String> = response.infos.difference(&other.infos).collect();
+        let series = response.by_labels();
         let others = other.by_labels();
         let only: Vec<_> = series
             .into_iter()
             .filter(|(labels, points)| others.get(labels) != Some(points))
             .take(2)
             .collect();
-        format!("{status} {} {notes:?} {infos:?} {only:?}", answer.result_type)
+        format!("{status} {} {notes:?} {infos:?} {only:?}", response.result_type)
     };
-    let order = |answer: &QueryResponse| {
-        answer.series.iter().take(4).map(|(labels, _)| format!("{labels:?}")).collect::<Vec<_>>().join(" ")
+    let order = |response: &QueryResponse| {
+        response.series.iter().take(4).map(|(labels, _)| format!("{labels:?}")).collect::<Vec<_>>().join(" ")
     };
-    let notes = |answer: &QueryResponse| (answer.warnings.clone(), answer.infos.clone());
+    let notes = |response: &QueryResponse| (response.warnings.clone(), response.infos.clone());
     if ours.by_labels() == theirs.by_labels() && notes(ours) == notes(theirs) && !ours.series.is_empty() {
         return format!("{case:?}\n    norn:       {}\n    prometheus: {}", order(ours), order(theirs));
     }
@@ -231,8 +231,8 @@ async fn compare_with(peer: &ComparedRelease) {
         tally.allowed,
         tally.unexplained.len()
     );
-    let shown: Vec<_> = tally.unexplained.iter().take(PRINTED_MAX).cloned().collect();
-    assert!(shown.is_empty(), "{} differences:\n{}", tally.unexplained.len(), shown.join("\n"));
+    let displayed: Vec<_> = tally.unexplained.iter().take(PRINTED_MAX).cloned().collect();
+    assert!(displayed.is_empty(), "{} differences:\n{}", tally.unexplained.len(), displayed.join("\n"));
     assert!(
         telling * 100 >= queries * TELLING_PERCENT_MIN,
         "only {telling} of {queries} answers hold anything"

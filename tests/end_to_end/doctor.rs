@@ -33,7 +33,7 @@ fn check(dir: &Path, arguments: &str, code: i32, lines: &[(&str, &str)]) {
 }
 
 #[test]
-fn one_run_shows_the_faults_of_all_files() {
+fn one_run_shows_the_errors_of_all_files() {
     let dir = tempfile::tempdir().expect("a directory");
     let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).expect("a file");
     write("rules.yml", "groups: [{name: g, rules: [{alert: A, expr: 'up =='}]}]");
@@ -64,7 +64,7 @@ fn a_bucket_is_tried_with_the_headers_that_its_policy_demands() {
     let dir = tempfile::tempdir().expect("a directory");
     let s3 = MemS3::start().expect("a free port");
     let doctor = |keys: &str, code, line| {
-        let place = format!(
+        let location = format!(
             "bucket: {}, region: {}, endpoint: '{}'",
             tests::s3::BUCKET,
             tests::s3::REGION,
@@ -72,7 +72,7 @@ fn a_bucket_is_tried_with_the_headers_that_its_policy_demands() {
         );
         fs::write(
             dir.path().join("s3.yml"),
-            format!("type: S3\nconfig: {{{place}, insecure: true, {keys}}}"),
+            format!("type: S3\nconfig: {{{location}, insecure: true, {keys}}}"),
         )
         .expect("a file");
         check(dir.path(), "doctor --objstore.config-file=s3.yml", code, &[line]);

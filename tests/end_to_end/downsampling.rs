@@ -1,4 +1,4 @@
-//! Samples of hours, reduced to slots: the same question at raw resolution, at five minutes and at an hour.
+//! Samples of hours, reduced to intervals: the same question at raw resolution, at five minutes and at an hour.
 
 use std::collections::BTreeMap;
 
@@ -13,9 +13,9 @@ const WINDOW_MS: i64 = 12 * HOUR_MS;
 const STEP_MS: i64 = 30_000;
 /// Hours that are written: two windows, and what must come for the second one to be cut.
 const HOURS: i64 = 24 + 4;
-/// Raw samples are extrapolated over one interval of a window, and slots are not.
+/// Raw samples are extrapolated over one interval of a window, and intervals are not.
 const NEAR: f64 = 0.005;
-/// Series whose samples are all on borders of slots, or some of them, with their intervals.
+/// Series whose samples are all on borders of intervals, or some of them, with their intervals.
 const ON_BORDERS: [(&str, i64); 3] = [("hourly", HOUR_MS), ("every_5m", 300_000), ("every_minute", 60_000)];
 const RESOLUTIONS: [&str; 3] = ["0s", "5m", "1h"];
 
@@ -29,7 +29,7 @@ fn value(name: &str, at: i64) -> f64 {
     }
 }
 
-/// What is asked at the end of each hour, and whether slots answer to the last bit.
+/// What is asked at the end of each hour, and whether intervals answer to the last bit.
 const QUESTIONS: [(&str, bool); 13] = [
     ("temperature", true),
     ("steps", true),
@@ -84,12 +84,12 @@ impl DownsampledCluster {
         Ok(data["result"][0]["values"].as_array().map_or(0, Vec::len))
     }
 
-    async fn raw_answers(&self) -> Result<BTreeMap<&'static str, Vec<f64>>, String> {
-        let mut answers = BTreeMap::new();
+    async fn raw_responses(&self) -> Result<BTreeMap<&'static str, Vec<f64>>, String> {
+        let mut responses = BTreeMap::new();
         for (query, _) in QUESTIONS {
-            answers.insert(query, self.ask(query, &[("max_source_resolution", "0s")]).await?);
+            responses.insert(query, self.ask(query, &[("max_source_resolution", "0s")]).await?);
         }
-        Ok(answers)
+        Ok(responses)
     }
 }
 
@@ -102,7 +102,7 @@ fn bits(values: &[f64]) -> Vec<u64> {
 }
 
 #[tokio::test]
-async fn slots_answer_as_their_samples_do() {
+async fn intervals_answer_as_their_samples_do() {
     let dir = tempfile::tempdir().expect("a directory");
     let port = free_ports(1);
     let flags = ["--storage.block-duration=12h", "--downsampling.5m-after=1h", "--downsampling.1h-after=12h"];
@@ -127,7 +127,7 @@ async fn slots_answer_as_their_samples_do() {
         remote.write(&request).await.expect("acknowledged");
     }
     let bench = DownsampledCluster { api: server.api(), first_ms };
-    let expected = bench.raw_answers().await.expect("it answers");
+    let expected = bench.raw_responses().await.expect("it answers");
     assert!(expected.values().all(|values| values.len() == 7), "{expected:?}");
     until("a window in slots of an hour", async || {
         let counts = [bench.points("0s").await?, bench.points("5m").await?, bench.points("1h").await?];
@@ -137,7 +137,7 @@ async fn slots_answer_as_their_samples_do() {
         }
     })
     .await;
-    let after = bench.raw_answers().await.expect("it answers");
+    let after = bench.raw_responses().await.expect("it answers");
     for (query, is_exact) in QUESTIONS {
         assert_eq!(bits(&after[query]), bits(&expected[query]), "raw samples of {query}");
         for resolution in RESOLUTIONS {
@@ -193,9 +193,9 @@ async fn expect_value(api: &ApiClient, query: &str, resolution: &str, expected: 
         let parameters = [("query", query), ("max_source_resolution", resolution), ("pushdown", pushdown)];
         until(&format!("{expected:?} for {parameters:?}"), async || {
             let (_, text) = api.ask("/api/v1/query", &parameters).await?;
-            let answer: Value = serde_json::from_str(&text).map_err(|error| error.to_string())?;
-            let value = answer["data"]["result"][0]["value"][1].as_str().unwrap_or_default();
-            let is_approximate = answer["infos"].to_string().contains("approximate");
+            let response: Value = serde_json::from_str(&text).map_err(|error| error.to_string())?;
+            let value = response["data"]["result"][0]["value"][1].as_str().unwrap_or_default();
+            let is_approximate = response["infos"].to_string().contains("approximate");
             ((value, is_approximate) == expected).then_some(()).ok_or(text.clone())
         })
         .await;
@@ -221,7 +221,7 @@ async fn delete_at(api: &ApiClient, time_ms: i64) {
 }
 
 #[tokio::test]
-async fn slots_follow_their_raw_samples_and_answer_only_for_what_is_gone() {
+async fn intervals_follow_their_raw_samples_and_answer_only_for_what_is_gone() {
     let dir = tempfile::tempdir().expect("a directory");
     let port = free_ports(2);
     let grpc = format!("127.0.0.1:{}", port + 1);
@@ -237,7 +237,7 @@ async fn slots_follow_their_raw_samples_and_answer_only_for_what_is_gone() {
         .await
         .expect("acknowledged");
     until("a block", async || raw_blocks(&api, now_ms).await?.pop().ok_or_else(String::new)).await;
-    // The samples are on the border of a slot, and their block ends within it.
+    // The samples are on the border of an interval, and their block ends within it.
     let first_ms = now_ms / HOUR_MS * HOUR_MS - HOUR_MS;
     let samples = vec![(first_ms, 1.0), (first_ms + 1000, 999.0), (first_ms + 2000, 2.0)];
     remote.write(&[series("old", &[], samples)]).await.expect("acknowledged");

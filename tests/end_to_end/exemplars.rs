@@ -76,8 +76,8 @@ async fn exemplars_are_kept_and_found() {
         let expected = json!([{"target": of_target, "type": "histogram", "help": "", "unit": ""}]);
         // Exemplars are there from the log on; this is there from the first scrape on.
         until("metadata of the target", async || {
-            let told = norn.api().data("/api/v1/targets/metadata", &[("metric", "shop_seconds")]).await?;
-            if told == expected { Ok(()) } else { Err(format!("round {round}: {told}")) }
+            let reported = norn.api().data("/api/v1/targets/metadata", &[("metric", "shop_seconds")]).await?;
+            if reported == expected { Ok(()) } else { Err(format!("round {round}: {reported}")) }
         })
         .await;
         norn.kill();

@@ -16,7 +16,7 @@ const SERIES: i64 = 30;
 /// Queries that run at the same time.
 const CLIENTS: usize = 4;
 /// Queries that must be answered between two events.
-const ANSWERS_BETWEEN: u64 = 40;
+const RESPONSES_BETWEEN: u64 = 40;
 
 fn samples(start: i64, number: i64) -> Vec<ResultSample> {
     (0..WINDOWS * WINDOW_MS / 500).map(|i| (start + i * 500, number as f64 + i as f64 * 0.1)).collect()
@@ -50,7 +50,7 @@ async fn requests(gateway: &ApiClient) -> Result<f64, String> {
     Ok(lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum())
 }
 
-/// Asks for everything that was written, from samples and as a part that gateways evaluate, and checks the answers.
+/// Asks for everything that was written, from samples and as a part that gateways evaluate, and checks the responses.
 async fn check(api: &ApiClient, start: i64) {
     let end = start + WINDOWS * WINDOW_MS;
     let found = api.raw("replicated[10m]", end).await.expect("no query fails");
@@ -90,25 +90,25 @@ async fn kill_9_of_a_gateway_fails_no_query() {
     })
     .await;
 
-    let answers = Arc::new(AtomicU64::new(0));
+    let responses = Arc::new(AtomicU64::new(0));
     let mut clients = JoinSet::new();
     for _ in 0..CLIENTS {
         let api = api.clone();
-        let answers = answers.clone();
+        let responses = responses.clone();
         clients.spawn(async move {
             loop {
                 check(&api, start).await;
-                answers.fetch_add(1, Ordering::Relaxed);
+                responses.fetch_add(1, Ordering::Relaxed);
             }
         });
     }
     let more = async |clients: &mut JoinSet<()>| {
-        let goal = answers.load(Ordering::Relaxed) + ANSWERS_BETWEEN;
+        let goal = responses.load(Ordering::Relaxed) + RESPONSES_BETWEEN;
         until("answers", async || {
             if let Some(ended) = clients.try_join_next() {
                 ended.expect("no query fails");
             }
-            let now = answers.load(Ordering::Relaxed);
+            let now = responses.load(Ordering::Relaxed);
             if now >= goal { Ok(()) } else { Err(format!("{now} of {goal}")) }
         })
         .await;

@@ -18,11 +18,11 @@ async fn a_series_is_found_before_its_cluster_announces_its_labels() {
     eu.write(&[series("load", &[], vec![(now_ms(), 1.0)])]).await;
     let global = start_global(dir, "global", &[("eu", &eu.address), ("us", &us.address)], "").await;
     until("a cluster that is left out", async || {
-        let answer = ask(&global, "load{cluster='eu'}", &[("explain", "true")]).await;
-        if answer["data"]["explain"]["clusters"][1]["leftOut"].is_string() {
+        let response = ask(&global, "load{cluster='eu'}", &[("explain", "true")]).await;
+        if response["data"]["explain"]["clusters"][1]["leftOut"].is_string() {
             Ok(())
         } else {
-            Err(answer.to_string())
+            Err(response.to_string())
         }
     })
     .await;
@@ -34,8 +34,12 @@ async fn a_series_is_found_before_its_cluster_announces_its_labels() {
         ("sum(load{cluster='eu'})", Some("11")),
         ("sum(load{cluster=~'eu|edge'})", Some("21")),
     ] {
-        let answer = ask(&global, query, &[]).await;
-        assert_eq!((&answer["status"], value(&answer)), (&"success".into(), expected), "{query}: {answer}");
+        let response = ask(&global, query, &[]).await;
+        assert_eq!(
+            (&response["status"], value(&response)),
+            (&"success".into(), expected),
+            "{query}: {response}"
+        );
     }
     let pods = global.api().data("/api/v1/label/pod/values", &[("match[]", "{cluster='edge'}")]).await;
     assert_eq!(pods.expect("it answers"), serde_json::json!(["new"]));
@@ -56,15 +60,15 @@ async fn a_restart_during_an_outage_harms_no_query_about_other_clusters() {
     becomes(&configured, "load{cluster='eu'}", "1").await;
     let guessed = ask(&configured, "load{cluster='edge'}", &[]).await;
     assert!(guessed["warnings"].to_string().contains("left out by its last known labels"), "{guessed}");
-    let answer = ask(&unknown, "load{cluster='eu'}", &[]).await;
-    assert_eq!(value(&answer), Some("1"), "{answer}");
-    assert!(answer["warnings"].to_string().contains("set external_labels in its entry"), "{answer}");
+    let response = ask(&unknown, "load{cluster='eu'}", &[]).await;
+    assert_eq!(value(&response), Some("1"), "{response}");
+    assert!(response["warnings"].to_string().contains("set external_labels in its entry"), "{response}");
     for norn in [&configured, &unknown] {
         for query in ["load", "load{cluster='us'}", "load{cluster=~'.+'}"] {
-            let answer = ask(norn, query, &[]).await;
+            let response = ask(norn, query, &[]).await;
             assert!(
-                answer["error"].as_str().is_some_and(|error| error.starts_with("cluster \"us\"")),
-                "{answer}"
+                response["error"].as_str().is_some_and(|error| error.starts_with("cluster \"us\"")),
+                "{response}"
             );
         }
     }
@@ -80,8 +84,8 @@ async fn a_flag_sets_the_default_of_partial_responses() {
     let entries = [("eu", eu.address.as_str()), ("us", &nobody)];
     let strict = start_global(dir, "strict", &entries, "").await;
     let lenient = start_global_with(dir, "lenient", &entries, "", &["--query.partial-response"]).await;
-    let answer = ask(&lenient, "load", &[]).await;
-    assert_eq!((value(&answer), answer["warnings"].is_array()), (Some("1"), true), "{answer}");
+    let response = ask(&lenient, "load", &[]).await;
+    assert_eq!((value(&response), response["warnings"].is_array()), (Some("1"), true), "{response}");
     for (norn, option, succeeds) in [
         (&strict, None, false),
         (&strict, Some("--partial-response"), true),
@@ -124,9 +128,9 @@ async fn one_server_of_a_pair_in_thanos_is_enough() {
     .await;
     becomes(&reader, "sum(load)", "1").await;
     pair[0].norn.kill();
-    let answer = ask(&reader, "sum(load)", &[]).await;
-    assert_eq!(value(&answer), Some("1"), "{answer}");
-    assert!(answer["warnings"].to_string().contains("another one answered"), "{answer}");
+    let response = ask(&reader, "sum(load)", &[]).await;
+    assert_eq!(value(&response), Some("1"), "{response}");
+    assert!(response["warnings"].to_string().contains("another one answered"), "{response}");
     pair[1].norn.kill();
     assert_eq!(ask(&reader, "sum(load)", &[]).await["status"], Value::from("error"));
 }

@@ -18,7 +18,7 @@ const END: i64 = START + data::LENGTH_MS / 1000;
 /// What is compared.
 #[derive(Clone, Copy, Debug)]
 enum ComparedPart {
-    /// Status and whole answer.
+    /// Status and whole response.
     All,
     /// Status, and the names of the members of `data`: the values tell of the process.
     Members,
@@ -57,7 +57,7 @@ fn post(who: &'static str, path: &str, form: impl Into<String>) -> GrafanaCall {
 }
 
 /// What it asks to know the server, and to help with writing a query.
-fn of_the_editor() -> Vec<GrafanaCall> {
+fn editor_calls() -> Vec<GrafanaCall> {
     let time = format!("start={START}&end={END}");
     let everything = "match%5B%5D=%7B__name__%21%3D%22%22%7D";
     vec![
@@ -105,7 +105,7 @@ fn of_the_editor() -> Vec<GrafanaCall> {
 }
 
 /// What dashboards and the list of alerts ask.
-fn of_dashboards() -> Vec<GrafanaCall> {
+fn dashboard_calls() -> Vec<GrafanaCall> {
     let time = format!("start={START}&end={END}");
     let now = format!("time={END}");
     vec![
@@ -157,7 +157,7 @@ fn of_dashboards() -> Vec<GrafanaCall> {
 
 /// Returns all calls.
 pub(crate) fn calls() -> Vec<GrafanaCall> {
-    [of_the_editor(), of_dashboards()].concat()
+    [editor_calls(), dashboard_calls()].concat()
 }
 
 /// Returns status and JSON; text that is none is a JSON text. The address may be a URL.
@@ -168,32 +168,32 @@ pub(crate) async fn ask(client: &reqwest::Client, address: &str, call: &GrafanaC
         "GET" => client.get(url),
         _ => client.post(url).header("Content-Type", FORM).body(call.form.clone()),
     };
-    let answer = request.send().await.unwrap_or_else(|error| panic!("{}: {error:?}", call.who));
-    let status = answer.status().as_u16();
-    let text = answer.text().await.expect("a whole answer");
+    let response = request.send().await.unwrap_or_else(|error| panic!("{}: {error:?}", call.who));
+    let status = response.status().as_u16();
+    let text = response.text().await.expect("a whole answer");
     (status, serde_json::from_str(&text).unwrap_or(Value::from(text)))
 }
 
 /// Series come in any order, and members of a result that are equal in all else must not differ by it.
-pub(crate) fn sorted(mut answer: Value) -> Value {
-    let result = match &answer["data"] {
-        Value::Array(_) => answer.get_mut("data"),
-        _ => answer.get_mut("data").and_then(|data| data.get_mut("result")),
+pub(crate) fn sorted(mut response: Value) -> Value {
+    let result = match &response["data"] {
+        Value::Array(_) => response.get_mut("data"),
+        _ => response.get_mut("data").and_then(|data| data.get_mut("result")),
     };
     if let Some(Value::Array(entries)) = result
         && entries.iter().all(Value::is_object)
     {
         entries.sort_by_key(Value::to_string);
     }
-    answer
+    response
 }
 
-/// Returns what is wrong with Norn's answer.
+/// Returns what is wrong with Norn's response.
 async fn compare(client: &reqwest::Client, ours: &str, theirs: &str, call: &GrafanaCall) -> Option<String> {
     let our = ask(client, ours, call).await;
     let their = ask(client, theirs, call).await;
-    let names = |answer: &Value| -> Vec<String> {
-        answer["data"].as_object().into_iter().flatten().map(|(name, _)| name.clone()).collect()
+    let names = |response: &Value| -> Vec<String> {
+        response["data"].as_object().into_iter().flatten().map(|(name, _)| name.clone()).collect()
     };
     let is_same = match call.same {
         ComparedPart::All => our.0 == their.0 && sorted(our.1.clone()) == sorted(their.1.clone()),

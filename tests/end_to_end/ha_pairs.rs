@@ -69,13 +69,13 @@ async fn labels_of_a_reload_tell_apart_senders_whose_exporters_name_one_cluster(
         found.iter().map(|(labels, value)| format!("{} {} {value}", labels.len(), labels["site"])).collect()
     };
     assert_eq!(stored("before", "__replica__").await, ["3 eu 1"]);
-    for (section, fault) in [
+    for (section, error) in [
         ("{pair_labels: []}", "pair_labels: 0 labels, expected 1 to 4"),
         ("{pair_labels: [site], replica_label: site}", "is given twice"),
     ] {
         fs::write(&file, format!("norn: {{ha_pairs: {section}}}\n")).expect("a file");
         let (status, text) = api.post("/-/reload", &[]).await.expect("an answer");
-        assert!(status == 500 && text.contains(fault), "{status} {text}");
+        assert!(status == 500 && text.contains(error), "{status} {text}");
     }
     fs::write(&file, "norn: {ha_pairs: {pair_labels: [site], replica_label: pod}}\n").expect("a file");
     assert_eq!(api.post("/-/reload", &[]).await.expect("an answer").0, 200);

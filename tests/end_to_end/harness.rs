@@ -14,7 +14,7 @@ mod target;
 mod wait;
 
 pub(crate) use api::{ApiClient, ResultLabels, ResultSample};
-pub(crate) use inbox::{InboxAnswers, ReceivedRequest, WebhookInbox, time_ms};
+pub(crate) use inbox::{InboxBehaviour, ReceivedRequest, WebhookInbox, time_ms};
 pub(crate) use load::SteadyLoad;
 pub(crate) use local_cluster::{ListedProcess, LocalCluster, NO_SCRAPES};
 pub(crate) use ports::free_ports;

@@ -1,7 +1,7 @@
-//! Native histograms from remote write to an answer: from the head, after `kill -9`, and from published blocks.
+//! Native histograms from remote write to a response: from the head, after `kill -9`, and from published blocks.
 //!
-//! Every answer is held against the one from the head, which a few sums worked out by hand hold up,
-//! and against Prometheus's answers about the same samples.
+//! Every response is held against the one from the head, which a few sums worked out by hand hold up,
+//! and against Prometheus's responses about the same samples.
 
 use std::path::Path;
 
@@ -124,34 +124,34 @@ pub(crate) fn window(start: i64, window: i64) -> WriteRequest {
     WriteRequest { timeseries, ..WriteRequest::default() }
 }
 
-/// Asks everything, at two instants and over a range; returns the answers, each with its question.
+/// Asks everything, at two instants and over a range; returns the responses, each with its question.
 pub(crate) async fn responses(api: &ApiClient, start: i64) -> Vec<(String, Value)> {
     let text = |ms: i64| format!("{}.{:03}", ms / 1000, ms % 1000);
     let end = start + WINDOWS * WINDOW_MS - STEP_MS;
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for query in QUERIES {
         for time in [start + 70_300, end] {
             let time = text(time);
             let parameters = [("query", query)];
-            let asked = api.ask("/api/v1/query", &[parameters[0], ("time", &time)]).await;
-            answers.push((format!("{query} at {time}"), parse(asked)));
+            let requested = api.ask("/api/v1/query", &[parameters[0], ("time", &time)]).await;
+            responses.push((format!("{query} at {time}"), parse(requested)));
         }
         if !query.ends_with(']') {
             let from = text(start + 5_000);
             let to = text(end + 10_000);
             let parameters = [("query", query), ("start", &*from), ("end", &*to), ("step", "7.3")];
-            answers.push((
+            responses.push((
                 format!("{query} over a range"),
                 parse(api.ask("/api/v1/query_range", &parameters).await),
             ));
         }
     }
-    answers
+    responses
 }
 
-/// Reads an answer; series come in the order of their labels.
-fn parse(answer: Result<(u16, String), String>) -> Value {
-    let (status, text) = answer.expect("it answers");
+/// Reads a response; series come in the order of their labels.
+fn parse(response: Result<(u16, String), String>) -> Value {
+    let (status, text) = response.expect("it answers");
     let mut json: Value = serde_json::from_str(&text).expect("an answer is JSON");
     assert_eq!(status, 200, "{text}");
     if let Some(result) = json["data"]["result"].as_array_mut() {
@@ -160,7 +160,7 @@ fn parse(answer: Result<(u16, String), String>) -> Value {
     json
 }
 
-/// Returns whether two answers are the same but for the last digits of numbers.
+/// Returns whether two responses are the same but for the last digits of numbers.
 fn same(a: &Value, b: &Value) -> bool {
     match (a, b) {
         (Value::Array(a), Value::Array(b)) => a.len() == b.len() && a.iter().zip(b).all(|(a, b)| same(a, b)),

@@ -1,4 +1,4 @@
-//! Queries that nobody should send: each gets an answer of the right kind, and the server lives on.
+//! Queries that nobody should send: each gets a response of the right kind, and the server lives on.
 
 use std::fs;
 
@@ -73,10 +73,10 @@ async fn long_deep_and_wide_queries() {
         ("load @ 9223372036854775807".to_owned(), 400, "bad_data"),
         ("load @ NaN".to_owned(), 400, "bad_data"),
     ] {
-        let shown: String = query.chars().take(60).collect();
+        let displayed: String = query.chars().take(60).collect();
         let found = ask(&api, "/api/v1/query", &[("query", &query), ("time", &now)]).await;
         let head: String = found.2.chars().take(300).collect();
-        assert_eq!((found.0, &*found.1), (status, error_type), "{shown}: {head}");
+        assert_eq!((found.0, &*found.1), (status, error_type), "{displayed}: {head}");
     }
     let peak = peak_kb(&norn);
     assert!(peak < PEAK_KB_MAX, "{peak} kB");
@@ -149,15 +149,15 @@ async fn fifty_at_once_and_clients_that_leave() {
     let (norn, now) = server(dir.path()).await;
     let api = norn.api();
     let heavy = "sum(max_over_time(rate(load[5m])[1h:1s]))";
-    let mut asked = tokio::task::JoinSet::new();
+    let mut calls = tokio::task::JoinSet::new();
     for _ in 0..50 {
         let api = api.clone();
         let now = now.clone();
         let query = "sum by (id) (max_over_time(load[5m:10s]))";
-        asked.spawn(async move { api.post("/api/v1/query", &[("query", query), ("time", &now)]).await });
+        calls.spawn(async move { api.post("/api/v1/query", &[("query", query), ("time", &now)]).await });
     }
-    while let Some(answer) = asked.join_next().await {
-        let (status, text) = answer.expect("no panic").expect("an answer");
+    while let Some(response) = calls.join_next().await {
+        let (status, text) = response.expect("no panic").expect("an answer");
         assert_eq!(status, 200, "{text}");
     }
     // A thousand steps of an hour each, asked for and not waited for.
@@ -169,7 +169,7 @@ async fn fifty_at_once_and_clients_that_leave() {
         stream.write_all(request.as_bytes()).await.expect("it is sent");
         drop(stream);
     }
-    // They hold no place that others would wait for.
+    // They hold no permit that others would wait for.
     until("the queries of those who left to end", async || {
         api.ready().await?;
         api.instant("count(load)", Some(now.parse::<i64>().expect("a number") * 1000)).await.map(drop)

@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 
 use crate::harness::{NornProcess, RemoteWriter, free_ports, now_ms, series, until};
 
-/// Far more than there are places.
+/// Far more than there are permits.
 const PANELS: usize = 40;
 const FLAGS: [&str; 4] = [
     "--config.file=norn.yml",
@@ -65,6 +65,6 @@ async fn rules_and_recent_samples_do_not_wait_for_it() {
     assert!(metrics.contains("\nnorn_gateway_store_up 0\n"), "{metrics}");
 
     s3.faults().clear();
-    let answer = until("the bucket to be read again", async || api.instant(history, None).await).await;
-    assert_eq!(answer[0].1, 1.0);
+    let response = until("the bucket to be read again", async || api.instant(history, None).await).await;
+    assert_eq!(response[0].1, 1.0);
 }

@@ -29,11 +29,11 @@ const WINDOW_MS: i64 = 7_200_000;
 const CUT_AFTER_MS: i64 = 45 * 60_000;
 const STEP_MS: i64 = 300_000;
 const STEPS: i64 = 60;
-/// After this many steps the answers are checked, and the labels change.
+/// After this many steps the responses are checked, and the labels change.
 const ROUND_STEPS: i64 = 10;
 const PODS: usize = 24;
 const INGESTERS: [&str; 3] = ["ingester-0", "ingester-1", "ingester-2"];
-/// The values of `cluster` and `site` that the cluster may have; it is founded with the first. The label `us` is new, so its border
+/// The values of `cluster` and `site` that the cluster may have; it is bootstrapped with the first. The label `us` is new, so its border
 /// comes after all samples of the history.
 const EXTERNAL: [(&str, &str); 6] = [("eu", "a"), ("", ""), ("eu", ""), ("", "a"), ("us", ""), ("us", "a")];
 const WITHOUT_NEW_LABEL: usize = 4;

@@ -50,9 +50,9 @@ fn seconds(ms: i64) -> String {
     format!("{}.{:03}", ms / 1000, ms % 1000)
 }
 
-/// Returns everything that is stored, sample by sample, and the answers to some queries.
+/// Returns everything that is stored, sample by sample, and the responses to some queries.
 async fn responses(api: &ApiClient) -> Vec<(String, Value)> {
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     let raw = format!("{{__name__=~\".+\"}}[{}s]", (END_MS - START_MS) / 1000 + 10);
     let end = seconds(END_MS);
     let from = seconds(START_MS);
@@ -63,7 +63,7 @@ async fn responses(api: &ApiClient) -> Vec<(String, Value)> {
         if let Some(result) = data.get_mut("result").and_then(Value::as_array_mut) {
             result.sort_by_key(|series| series["metric"].to_string());
         }
-        answers.push((format!("{path} {parameters:?}"), data));
+        responses.push((format!("{path} {parameters:?}"), data));
     };
     ask("/api/v1/query", &[("query", &raw), ("time", &end)]).await;
     for query in QUERIES {
@@ -71,7 +71,7 @@ async fn responses(api: &ApiClient) -> Vec<(String, Value)> {
         ask("/api/v1/query_range", &range).await;
     }
     ask("/api/v1/label/__name__/values", &[("start", &from), ("end", &to)]).await;
-    answers
+    responses
 }
 
 async fn check(api: &ApiClient, theirs: &[(String, Value)], histograms: &[(String, Value)], state: &str) {
@@ -91,9 +91,9 @@ async fn check(api: &ApiClient, theirs: &[(String, Value)], histograms: &[(Strin
 /// Has a Prometheus write its head as blocks; returns the directory of them.
 pub(crate) async fn snapshot(address: &str, dir: &Path) -> PathBuf {
     let url = format!("http://{address}/api/v1/admin/tsdb/snapshot");
-    let answer = reqwest::Client::new().post(url).send().await.expect("it answers");
-    let answer: Value = serde_json::from_str(&answer.text().await.expect("text")).expect("JSON");
-    let name = answer["data"]["name"].as_str().unwrap_or_else(|| panic!("{answer}"));
+    let response = reqwest::Client::new().post(url).send().await.expect("it answers");
+    let response: Value = serde_json::from_str(&response.text().await.expect("text")).expect("JSON");
+    let name = response["data"]["name"].as_str().unwrap_or_else(|| panic!("{response}"));
     dir.join("prometheus-data/snapshots").join(name)
 }
 
@@ -126,7 +126,7 @@ async fn blocks_of_prometheus_come_in_and_go_out() {
     assert!(again.contains("everything is imported already"), "{again}");
     check(&server.api(), &theirs, &histograms, "imported").await;
 
-    // What comes in now lies in the head, beyond the seam, as does the imported block.
+    // What comes in now lies in the head, beyond the boundary, as does the imported block.
     send(&server.address).await;
     check(&server.api(), &theirs, &histograms, "imported, and in the head too").await;
     until("the head's own block to be merged with the imported one", async || match server.log_text() {
@@ -148,10 +148,10 @@ async fn blocks_of_prometheus_come_in_and_go_out() {
     let (_guard, exported) = prometheus(",native-histograms", out_dir.path()).await;
     check(&ApiClient::new(&exported), &theirs, &histograms, "exported").await;
 
-    let told = export(&["openmetrics", "--match={__name__=~\".+\",__name__!~\"h_.*\"}", "--output=text"]);
+    let output = export(&["openmetrics", "--match={__name__=~\".+\",__name__!~\"h_.*\"}", "--output=text"]);
     let text = fs::read_to_string(out_dir.path().join("text")).expect("written");
     assert!(text.ends_with("\n# EOF\n"));
-    assert_eq!(text.lines().count() - 1, floats(&theirs[0].1), "{told}");
+    assert_eq!(text.lines().count() - 1, floats(&theirs[0].1), "{output}");
 }
 
 /// Sends the floats of `differential` and the histograms of `histograms`.

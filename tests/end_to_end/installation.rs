@@ -59,7 +59,7 @@ async fn a_bad_scrape_job_stops_only_scrapers() {
 }
 
 #[tokio::test]
-async fn no_cluster_is_founded_on_a_bucket_that_refuses_writes() {
+async fn no_cluster_is_bootstrapped_on_a_bucket_that_refuses_writes() {
     let s3 = MemS3::start().expect("a free port");
     let dir = configured("norn: {objstore_file: s3.yml}");
     fs::write(dir.path().join("s3.yml"), s3.thanos_yaml("norn")).expect("a file");

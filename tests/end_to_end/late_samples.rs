@@ -43,7 +43,7 @@ impl ExpectedSamples {
         let written: Vec<WrittenSeries> = numbers.clone().map(of).collect();
         let retried = async || match remote.write(&written).await {
             Err(refusal) if refusal.starts_with("400") => panic!("{refusal}"),
-            answer => answer,
+            response => response,
         };
         until("an acknowledgement", retried).await;
         self.samples.extend(numbers.flat_map(|number| seconds.iter().map(move |second| (number, *second))));
@@ -188,7 +188,7 @@ async fn they_become_blocks_while_leaders_die_and_series_are_deleted() {
 }
 
 #[tokio::test]
-async fn queries_that_prefer_slots_count_them_once() {
+async fn queries_that_prefer_intervals_count_them_once() {
     let dir = tempfile::tempdir().expect("a directory");
     let flags = ["--storage.block-duration=1h", "--downsampling.5m-after=1h"];
     let norn = NornProcess::standalone(dir.path(), free_ports(1), &flags).await;

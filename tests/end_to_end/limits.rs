@@ -30,7 +30,7 @@ async fn refusal(api: &ApiClient, path: &str, parameters: &[(&str, &str)]) -> (u
 /// Asks for [`ENDLESS`] until the future is dropped.
 async fn ask_endless(api: ApiClient) {
     let parameters = [("query", ENDLESS), ("start", "0"), ("end", "11000"), ("step", "1")];
-    // Whether it was stopped or not, the answer does not matter.
+    // Whether it was stopped or not, the response does not matter.
     drop(api.ask("/api/v1/query_range", &parameters).await);
 }
 
@@ -102,8 +102,8 @@ async fn queries_wait_are_refused_and_are_cancelled() {
     second.abort();
     let left = active(&api, 1).await;
     let path = format!("http://{}/api/v1/status/active_queries/{}/cancel", norn.address, left[0]["id"]);
-    let answer = reqwest::Client::new().post(path).send().await.expect("it answers");
-    assert_eq!(answer.status().as_u16(), 200);
+    let response = reqwest::Client::new().post(path).send().await.expect("it answers");
+    assert_eq!(response.status().as_u16(), 200);
     first.await.expect("it got an answer");
     active(&api, 0).await;
     at_rest(&api).await;

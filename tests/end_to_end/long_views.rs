@@ -17,7 +17,7 @@ const HOUR_MS: i64 = 60 * MINUTE_MS;
 const WINDOW_MINUTES: i64 = 12 * 60;
 /// Two windows, and what must come for the second one to be cut.
 const HOURS: i64 = 28;
-/// The minutes of 100 errors each: in the first slot of a bar, in a later one, and right after an outage.
+/// The minutes of 100 errors each: in the first interval of a bar, in a later one, and right after an outage.
 const BURSTS: [i64; 3] = [62, 135, 483];
 const OUTAGE: std::ops::Range<i64> = 340..481;
 /// Each pod lives this many minutes, and leaves no staleness marker.
@@ -122,7 +122,7 @@ async fn long_views_show_what_raw_samples_show() {
     let api = server.api();
     let steps = |minutes: i64| [first_ms + HOUR_MS, first_ms + 26 * HOUR_MS, minutes * MINUTE_MS];
     for pushdown in [("pushdown", "true"), ("pushdown", "false")] {
-        // Over raw samples, a window is extrapolated by an interval or two; slots have the true increase.
+        // Over raw samples, a window is extrapolated by an interval or two; intervals have the true increase.
         for (query, minutes, resolution, share) in [
             ("sum(increase(errors_total[30m]))", 30, "auto", 0.03),
             ("sum(rate(requests_total[30m30s]))", 30, "auto", 0.03),
@@ -140,15 +140,15 @@ async fn long_views_show_what_raw_samples_show() {
             assert_near(&found, &raw, share, &format!("{query} at {resolution}, {pushdown:?}"));
         }
         for resolution in ["5m", "1h"] {
-            let only_slots = [("max_source_resolution", resolution), pushdown];
+            let only_intervals = [("max_source_resolution", resolution), pushdown];
             let zoomed = [first_ms + 2 * HOUR_MS + 7 * MINUTE_MS, first_ms + 11 * HOUR_MS, MINUTE_MS];
             let ones: Graph =
                 (zoomed[0]..=zoomed[1]).step_by(MINUTE_MS as usize).map(|time_ms| (time_ms, 1.0)).collect();
-            let found = graph(&api, "sum(rate(requests_total[2m]))", zoomed, &only_slots).await;
+            let found = graph(&api, "sum(rate(requests_total[2m]))", zoomed, &only_intervals).await;
             assert_near(&found, &ones, 0.11, &format!("a short window at {resolution}, {pushdown:?}"));
             let bars = [first_ms, first_ms + 12 * HOUR_MS, MINUTE_MS];
             let errors: f64 =
-                graph(&api, "sum(increase(errors_total[1m]))", bars, &only_slots).await.values().sum();
+                graph(&api, "sum(increase(errors_total[1m]))", bars, &only_intervals).await.values().sum();
             assert!((errors - 300.0).abs() < 1e-6, "{errors} errors at {resolution}, {pushdown:?}");
         }
     }
@@ -164,8 +164,8 @@ async fn long_views_show_what_raw_samples_show() {
         "--output=out.parquet",
     ];
     let exports = |samples: i64| match norn(&export, dir.path()) {
-        (true, told) if told.starts_with(&format!("{samples} samples and 0 rows")) => Ok(()),
-        (_, told) => Err(told),
+        (true, output) if output.starts_with(&format!("{samples} samples and 0 rows")) => Ok(()),
+        (_, output) => Err(output),
     };
     until("all samples in the table", async || exports(2 * WINDOW_MINUTES)).await;
     let deleted =

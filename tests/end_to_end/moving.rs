@@ -1,5 +1,5 @@
 //! Clusters that move from Thanos to Norn one at a time, step by step as `docs/operations/from-thanos.md` says: what Grafana asks has the
-//! same answers after each step.
+//! same responses after each step.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -111,14 +111,14 @@ async fn new_querier(dir: &Path, clusters: &[String], stores: &[&str]) -> NornPr
 /// Returns what Grafana's calls about samples get.
 async fn responses(address: &str) -> Vec<(GrafanaCall, u16, Value)> {
     let client = reqwest::Client::new();
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for call in grafana::calls() {
         let is_known = call.is_known_to_prometheus();
         if !is_known || !ABOUT_SAMPLES.iter().any(|path| call.url().starts_with(path)) {
             continue;
         }
-        let (status, answer) = grafana::ask(&client, address, &call).await;
-        let mut data = grafana::sorted(answer).get("data").cloned().unwrap_or_default();
+        let (status, response) = grafana::ask(&client, address, &call).await;
+        let mut data = grafana::sorted(response).get("data").cloned().unwrap_or_default();
         match &mut data {
             // Queriers of Thanos say there how a query was run.
             Value::Object(members) => drop(members.remove("analysis")),
@@ -126,10 +126,10 @@ async fn responses(address: &str) -> Vec<(GrafanaCall, u16, Value)> {
             Value::Array(names) => names.retain(|name| name != REPLICA),
             _ => {}
         }
-        answers.push((call, status, data));
+        responses.push((call, status, data));
     }
-    assert!(answers.iter().any(|(_, status, data)| *status == 200 && data.to_string().len() > 1000));
-    answers
+    assert!(responses.iter().any(|(_, status, data)| *status == 200 && data.to_string().len() > 1000));
+    responses
 }
 
 /// Returns whether two results are the same but for a hundredth of each number.
@@ -162,11 +162,11 @@ async fn check(address: &str, before: &[(GrafanaCall, u16, Value)], step: &str) 
     for ((call, status, expected), (_, found_status, found)) in before.iter().zip(responses(address).await) {
         let is_same = if call.url().contains("rate%28") { is_near } else { alike };
         if *status != found_status || !is_same(&found, expected) {
-            let shown = |value: &Value| value.to_string().chars().take(600).collect::<String>();
+            let display = |value: &Value| value.to_string().chars().take(600).collect::<String>();
             wrong.push(format!(
                 "{call:?}\n  before {status} {}\n  now    {found_status} {}",
-                shown(expected),
-                shown(&found)
+                display(expected),
+                display(&found)
             ));
         }
     }

@@ -48,18 +48,18 @@ impl AmtoolClient {
 }
 
 /// Waits until the process has looked at the one group of alerts after a time, and found that its receiver knows.
-async fn found_told_after(api: &ApiClient, time: &str) {
+async fn found_notified_after(api: &ApiClient, time: &str) {
     until("a look at what was told", async || {
         let (_, text) = api.get("/api/v2/alerts/plan").await?;
         let plan: Value = serde_json::from_str(&text).map_err(|error| format!("{error}: {text}"))?;
         let group = &plan["groups"][0];
-        let is_told = group["alerts"][0]["state"] == "told";
+        let is_reported = group["alerts"][0]["state"] == "told";
         let is_later = group["lastLookAt"].as_str().is_some_and(|at| at > time);
         let metrics = api.get("/metrics").await?.1;
         let notifies = metrics
             .lines()
             .any(|line| line.starts_with("norn_alertmanager_notifies") && line.ends_with(" 1"));
-        if is_told && is_later && notifies { Ok(()) } else { Err(text) }
+        if is_reported && is_later && notifies { Ok(()) } else { Err(text) }
     })
     .await;
 }
@@ -114,12 +114,12 @@ async fn a_webhook_hears_once_that_a_target_is_gone_and_once_that_it_is_back() {
     let alerts = amtool.json(&api, &["alert", "query"]);
     assert_eq!(alerts[0]["labels"]["alertname"], "AppDown", "{alerts}");
     let id = amtool.run(&api, &["silence", "add", "alertname=Other", "--comment=why", "--author=me"]);
-    // Had it died before it noted the answer, telling again would be right.
-    found_told_after(&api, "").await;
+    // Had it died before it noted the response, telling again would be right.
+    found_notified_after(&api, "").await;
     norn.kill();
     let killed_at = format!("{:.3}", jiff::Timestamp::from(model::TimestampMs::now()));
     let _norn = NornProcess::standalone(dir.path(), port, &more).await;
-    found_told_after(&api, &killed_at).await;
+    found_notified_after(&api, &killed_at).await;
     assert_eq!(webhook.got().len(), 1, "nobody is told twice: {:?}", webhook.got());
     let silences = amtool.json(&api, &["silence", "query"]);
     assert_eq!(silences[0]["id"], id.trim(), "it outlives the process: {silences}");

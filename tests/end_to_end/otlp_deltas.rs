@@ -38,12 +38,12 @@ fn orders(pods: usize, (start_ms, end_ms): (i64, i64), count: u64) -> Value {
 
 /// Sends a request until it is answered, as an exporter does.
 async fn export(api: &ApiClient, request: &Value) {
-    let answer =
+    let response =
         until("an answer that is final", async || match api.post_json("/v1/metrics", request).await? {
             (503, text) => Err(text),
-            answer => Ok(answer),
+            response => Ok(response),
         });
-    assert_eq!(answer.await, (200, "{}".to_owned()));
+    assert_eq!(response.await, (200, "{}".to_owned()));
 }
 
 /// Checks the increase of every series from the start of the first delta to the end of the last.
@@ -81,16 +81,16 @@ async fn deltas_count_once_at_any_ingester_and_through_a_leaders_death() {
     // One is overtaken, and the sender is idle twice.
     let before = [0, 1, 3, 2, 4, 20];
     let after = [21, 40, 41];
-    for (turn, number) in before.into_iter().enumerate() {
-        for name in [names[turn % 4], names[(turn + 1) % 4]] {
+    for (round, number) in before.into_iter().enumerate() {
+        for name in [names[round % 4], names[(round + 1) % 4]] {
             export(&ApiClient::new(&cluster.node(name).http), &request(number)).await;
         }
     }
     let leader = cluster.leader("ingester-0").await;
     cluster.kill(&leader).await;
     names.retain(|name| *name != leader);
-    for (turn, number) in before.into_iter().chain(after).enumerate() {
-        export(&ApiClient::new(&cluster.node(names[turn % 3]).http), &request(number)).await;
+    for (round, number) in before.into_iter().chain(after).enumerate() {
+        export(&ApiClient::new(&cluster.node(names[round % 3]).http), &request(number)).await;
     }
     let count = before.iter().chain(&after).map(|number| *number as u64 + 1).sum();
     check(&cluster.api(), PODS, (first_ms, first_ms + 420_000), count).await;

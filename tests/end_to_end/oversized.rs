@@ -128,13 +128,13 @@ async fn what_is_too_much_is_refused_within_little_memory() {
                 request = request.header(name, value);
             }
         }
-        // Who sends on although the answer is there may see the connection end first.
-        if let Ok(answer) = request.send().await {
-            let found = answer.status().as_u16();
-            let text = answer.text().await.unwrap_or_default();
-            let shown: String = text.chars().take(300).collect();
+        // Who sends on although the response is there may see the connection end first.
+        if let Ok(response) = request.send().await {
+            let found = response.status().as_u16();
+            let text = response.text().await.unwrap_or_default();
+            let displayed: String = text.chars().take(300).collect();
             let is_refused = found == status || (reason.is_empty() && found == 413);
-            assert!(is_refused && text.contains(reason), "{path} with {length} bytes: {found} {shown}");
+            assert!(is_refused && text.contains(reason), "{path} with {length} bytes: {found} {displayed}");
         }
         assert!(norn.runs(), "it lives on after {length} bytes to {path}");
         norn.api().ready().await.expect("it answers others");

@@ -17,11 +17,11 @@ const SCRAPES: u64 = 3;
 const MISSING_MAX: u64 = 8;
 
 /// Waits until every target was asked some more times.
-async fn all_asked(targets: &[ScrapeTarget], what: &str) {
-    let before: Vec<u64> = targets.iter().map(ScrapeTarget::asked).collect();
+async fn all_requested(targets: &[ScrapeTarget], what: &str) {
+    let before: Vec<u64> = targets.iter().map(ScrapeTarget::requests).collect();
     until(what, async || {
         let pairs = targets.iter().zip(&before);
-        let behind = pairs.filter(|(target, before)| target.asked() < **before + SCRAPES).count();
+        let behind = pairs.filter(|(target, before)| target.requests() < **before + SCRAPES).count();
         if behind == 0 { Ok(()) } else { Err(format!("{behind} targets are not scraped")) }
     })
     .await;
@@ -45,13 +45,16 @@ fn planned_ms(samples: &[ResultSample]) -> i64 {
 /// Returns how many scrapes of a target are not stored; each that is must have been made alone, and in its order.
 fn missing(instance: &str, samples: &[ResultSample]) -> u64 {
     let planned_ms = planned_ms(samples);
-    let turn = |sample: &ResultSample| (sample.0 - planned_ms).div_euclid(INTERVAL_MS);
+    let round = |sample: &ResultSample| (sample.0 - planned_ms).div_euclid(INTERVAL_MS);
     for pair in samples.windows(2) {
         assert!(
             pair[1].1 > pair[0].1,
             "{instance}: a scraper wrote what it had asked before another: {pair:?}"
         );
-        assert!(turn(&pair[1]) > turn(&pair[0]), "{instance} was scraped twice in one interval: {samples:?}");
+        assert!(
+            round(&pair[1]) > round(&pair[0]),
+            "{instance} was scraped twice in one interval: {samples:?}"
+        );
     }
     // The target counts: a value that nobody stored was asked for in vain, or by somebody else.
     let first = samples[0].1;
@@ -82,33 +85,33 @@ async fn each_target_is_scraped_by_exactly_one_scraper() {
     // Each scrape goes to several shards, one after the other.
     let began_ms = now_ms() + INTERVAL_MS;
     cluster.add_scraper("scraper-2", "scraper-1").await;
-    all_asked(&targets, "scrapes by three").await;
+    all_requested(&targets, "scrapes by three").await;
     cluster.kill("scraper-0").await;
-    all_asked(&targets, "two that take over from one that died").await;
+    all_requested(&targets, "two that take over from one that died").await;
     cluster.signal("scraper-1", "STOP");
-    all_asked(&targets, "one that takes over from one that stands still").await;
+    all_requested(&targets, "one that takes over from one that stands still").await;
     cluster.signal("scraper-1", "CONT");
     cluster.start_again("scraper-0").await;
-    all_asked(&targets, "three again").await;
+    all_requested(&targets, "three again").await;
     cluster.signal("scraper-2", "TERM");
-    all_asked(&targets, "two that take over from one that left").await;
-    let asked_ms = now_ms();
-    let asked: Vec<u64> = targets.iter().map(ScrapeTarget::asked).collect();
+    all_requested(&targets, "two that take over from one that left").await;
+    let requested_ms = now_ms();
+    let requests: Vec<u64> = targets.iter().map(ScrapeTarget::requests).collect();
     let found = until("the last scrapes in the store", async || {
         let found = stored(&api).await?;
-        let is_there = |(target, asked): (&ScrapeTarget, &u64)| {
+        let is_there = |(target, requests): (&ScrapeTarget, &u64)| {
             found
                 .get(&target.address)
                 .and_then(|samples| samples.last())
-                .is_some_and(|last| last.1 >= *asked as f64)
+                .is_some_and(|last| last.1 >= *requests as f64)
         };
-        if targets.iter().zip(&asked).all(is_there) { Ok(found) } else { Err("not yet".to_owned()) }
+        if targets.iter().zip(&requests).all(is_there) { Ok(found) } else { Err("not yet".to_owned()) }
     })
     .await;
     let missing_most = found.iter().map(|(instance, samples)| missing(instance, samples)).max();
     // A scrape that fails, as on a machine with too much to do, ends the series of its target until the next one. The last scrapes may be
     // stored in part.
-    let end_ms = asked_ms - INTERVAL_MS;
+    let end_ms = requested_ms - INTERVAL_MS;
     let query = "up{job=\"app\"} == 1 unless on (instance) asked_total";
     let gaps = api.range(query, began_ms, end_ms, 1000).await.expect("it answers");
     if let Some((labels, times)) = gaps.first() {

@@ -14,7 +14,7 @@ use proto::tls::{Dialer, ServerFiles};
 use tests::pki::TestAuthority;
 use tonic::Code;
 
-use crate::closed_doors::call;
+use crate::grpc_auth::call;
 use crate::harness::{NornProcess, free_ports, until};
 use crate::pushes::exported;
 
@@ -46,8 +46,8 @@ fn configure(dir: &Path, web: &str, global: &str) -> (u16, String) {
 async fn read(address: &str, tls: Option<ServerFiles>) -> Result<(), String> {
     let tls = tls.map(|files| Arc::new(Dialer::open(files).expect("valid files")));
     let channel = foreign::channel(address, tls, Pings::Left).expect("an address");
-    let answer = StoreClient::new(channel).label_names(LabelNamesRequest::default()).await;
-    answer.map(drop).map_err(|status| format!("{status:?}"))
+    let response = StoreClient::new(channel).label_names(LabelNamesRequest::default()).await;
+    response.map(drop).map_err(|status| format!("{status:?}"))
 }
 
 #[test]

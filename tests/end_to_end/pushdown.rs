@@ -1,5 +1,5 @@
 //! Queries whose parts ingesters and gateways evaluate, against the same queries evaluated from samples alone: equal, on both
-//! sides of the seam between blocks and heads and across it.
+//! sides of the boundary between blocks and heads and across it.
 
 use serde_json::Value;
 

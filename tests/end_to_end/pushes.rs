@@ -58,12 +58,12 @@ async fn a_real_prometheus_3_writes_by_remote_write_2_0() {
     .await;
     let metadata = until("metadata", async || {
         let family = [("metric", "prometheus_http_requests_total")];
-        let told = api.data("/api/v1/metadata", &family).await?;
-        told["prometheus_http_requests_total"].get(0).cloned().ok_or_else(|| "none yet".to_owned())
+        let reported = api.data("/api/v1/metadata", &family).await?;
+        reported["prometheus_http_requests_total"].get(0).cloned().ok_or_else(|| "none yet".to_owned())
     })
     .await;
     assert_eq!(metadata["type"], "counter", "{metadata}");
-    // A sender counts what the answers' headers do not confirm as failed.
+    // A sender counts what the responses' headers do not confirm as failed.
     for kind in ["samples", "histograms"] {
         none_counted(&theirs, &format!("prometheus_remote_storage_{kind}_failed_total")).await;
         none_counted(&theirs, &format!("prometheus_remote_storage_{kind}_retried_total")).await;
@@ -108,9 +108,9 @@ async fn the_opentelemetry_sdk_makes_the_series_that_it_makes_at_prometheus() {
     let norn = NornProcess::standalone(dir.path(), free_ports(1), &["--config.file=norn.yml"]).await;
     let request = Client::new().post(format!("http://{}/api/v1/otlp/v1/metrics", norn.address));
     let request = request.header("Content-Type", "application/x-protobuf").body(exported().encode_to_vec());
-    let answer = request.send().await.expect("it answers");
-    let status = answer.status().as_u16();
-    assert_eq!((status, answer.text().await.expect("a body")), (200, String::new()));
+    let response = request.send().await.expect("it answers");
+    let status = response.status().as_u16();
+    assert_eq!((status, response.text().await.expect("a body")), (200, String::new()));
     let api = norn.api();
     // Worked out from the source of Prometheus 3.
     let expected: [Expected; 10] = [
@@ -143,9 +143,9 @@ async fn the_opentelemetry_sdk_makes_the_series_that_it_makes_at_prometheus() {
 
 /// Sends a batch job's metrics, or deletes them, and returns status and text.
 async fn job(address: &str, method: Method, path: &str, body: &'static str) -> Result<(u16, String), String> {
-    let answer = Client::new().request(method, format!("http://{address}{path}")).body(body).send().await;
-    let answer = answer.map_err(|error| format!("{error:?}"))?;
-    Ok((answer.status().as_u16(), answer.text().await.map_err(|error| format!("{error:?}"))?))
+    let response = Client::new().request(method, format!("http://{address}{path}")).body(body).send().await;
+    let response = response.map_err(|error| format!("{error:?}"))?;
+    Ok((response.status().as_u16(), response.text().await.map_err(|error| format!("{error:?}"))?))
 }
 
 #[tokio::test]
@@ -184,8 +184,8 @@ async fn what_jobs_push_survives_the_node_and_ends_when_deleted() {
     .await;
     // The exporters of OpenTelemetry by gRPC are taken by any ingester as well.
     let channel = Connector::default().channel(&cluster.node(other).grpc).expect("an address");
-    let answer = MetricsServiceClient::new(channel).export(exported()).await.expect("it answers");
-    assert_eq!(answer.into_inner().partial_success, None);
+    let response = MetricsServiceClient::new(channel).export(exported()).await.expect("it answers");
+    assert_eq!(response.into_inner().partial_success, None);
     let found = api.instant("http_requests_total{job=\"demo/shop\"}", None).await.expect("an answer");
     assert_eq!(found.len(), 2, "{found:?}");
 }

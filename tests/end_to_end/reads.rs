@@ -42,28 +42,28 @@ async fn the_last_replica_answers_with_a_warning() {
     tokio::spawn(axum::serve(until("a free address", bind).await, stranger).into_future());
 
     let api = cluster.api();
-    let answer = async |path: &str, query: &str| {
+    let respond = async |path: &str, query: &str| {
         let (status, text) = api.ask(path, &[("query", query), ("stats", "true")]).await?;
         let body: Value = serde_json::from_str(&text).map_err(|error| error.to_string())?;
         Ok::<_, String>((status, body))
     };
     // Where it led itself, it answers as a leader until its lease ends.
     until("a lease to end", async || {
-        let (_, body) = answer("/api/v1/query", "count(left)").await?;
+        let (_, body) = respond("/api/v1/query", "count(left)").await?;
         if body["warnings"].is_array() { Ok(()) } else { Err(body.to_string()) }
     })
     .await;
     for query in ["count(left)", "count(left) + 0 * scalar(max(left))"] {
-        let (status, body) = answer("/api/v1/query", query).await.expect("the querier lives");
+        let (status, body) = respond("/api/v1/query", query).await.expect("the querier lives");
         assert_eq!((status, &body["data"]["result"][0]["value"][1]), (200, &Value::from("40")), "{body}");
         let warning = body["warnings"][0].as_str().expect("a warning");
         assert!(warning.contains("has no leader at the moment: ingester-0 answered"), "{warning}");
         let shards = body["data"]["stats"]["shards"].as_array().expect("statistics");
         assert!(!shards.is_empty() && shards.iter().all(|shard| shard["readBy"] == "stale"), "{shards:?}");
     }
-    let (status, body) = answer("/api/v1/metadata", "").await.expect("the querier lives");
+    let (status, body) = respond("/api/v1/metadata", "").await.expect("the querier lives");
     assert!(status == 200 && body["warnings"].is_array(), "{body}");
-    let (status, body) = answer("/api/v1/status/tsdb", "").await.expect("the querier lives");
+    let (status, body) = respond("/api/v1/status/tsdb", "").await.expect("the querier lives");
     assert_eq!(status, 503, "this cannot carry a warning: {body}");
 
     cluster.start_again(INGESTERS[1]).await;

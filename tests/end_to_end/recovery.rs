@@ -75,8 +75,8 @@ pub(crate) async fn lose_disk(dir: &Path, mut norn: NornProcess) {
 
 pub(crate) async fn delete(api: &ApiClient, selector: &str) {
     until("a delete", async || {
-        let answer = api.post("/api/v1/admin/tsdb/delete_series", &[("match[]", selector)]).await?;
-        if answer.0 == 204 { Ok(()) } else { Err(format!("{answer:?}")) }
+        let response = api.post("/api/v1/admin/tsdb/delete_series", &[("match[]", selector)]).await?;
+        if response.0 == 204 { Ok(()) } else { Err(format!("{response:?}")) }
     })
     .await;
 }
@@ -267,7 +267,7 @@ async fn a_recovery_that_fails_midway_can_be_repeated() {
     let intact = fs::read(&damaged).expect("a file");
     fs::write(&damaged, &intact[..intact.len() - 1]).expect("a file");
 
-    // The cluster is founded and has a manifest of its own, but no shard. Then it is lost too.
+    // The cluster is bootstrapped and has a manifest of its own, but no shard. Then it is lost too.
     let stuck = begin(dir.path(), "data", &[SHIP_EACH_SECOND]);
     not_ready(&stuck, ".entries cannot be replayed").await;
     until("a manifest of the new cluster", async || {

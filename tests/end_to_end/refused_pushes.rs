@@ -45,7 +45,7 @@ async fn refused_samples_are_counted_by_reason_and_logged_once() {
         series("level", &[], vec![(at_ms, 2.0), (at_ms + 86_400_000, 3.0)]),
         series("", &[("job", "nameless")], vec![(at_ms, 1.0), (at_ms + 1, 1.0), (at_ms + 2, 1.0)]),
     ];
-    assert!(writer.write(&refused).await.is_err_and(|answer| answer.starts_with("400 ")));
+    assert!(writer.write(&refused).await.is_err_and(|response| response.starts_with("400 ")));
     assert_eq!(writer.post(b"no snappy".to_vec()).await.expect("an answer").0, 400);
     assert_eq!(norn.api().post_json("/api/v1/push", &json!({})).await.expect("an answer").0, 415);
     assert_eq!(norn.api().post("/metrics/job/a", &[("no", "metric")]).await.expect("an answer").0, 400);
@@ -101,8 +101,8 @@ async fn scraped_samples_that_are_not_stored_are_logged_once_with_an_example() {
 async fn a_querier_counts_and_logs_a_push_that_it_does_not_forward() {
     let dir = tempfile::tempdir().expect("a directory");
     let cluster = LocalCluster::start(dir.path(), &[]).await;
-    let answer = cluster.remote("querier").post(vec![0; (32 << 20) + 1]).await;
-    assert_eq!(answer.expect("an answer").0, 400);
+    let response = cluster.remote("querier").post(vec![0; (32 << 20) + 1]).await;
+    assert_eq!(response.expect("an answer").0, 400);
     let (_, metrics) = cluster.api().get("/metrics").await.expect("an answer");
     assert!(metrics.contains("\nnorn_querier_pushes_refused_total 1\n"), "{metrics}");
     until("the warning", async || {

@@ -36,8 +36,8 @@ async fn cached_results_of_global_queriers_follow_a_rename() {
             refresh(norn, query, end_ms, &[]).await;
         }
         for (query, expected) in [("sum(load{cluster='west'})", Some("2")), ("load{cluster='eu'}", None)] {
-            let answer = ask(norn, query, &[]).await;
-            assert_eq!((&answer["status"], value(&answer)), (&"success".into(), expected), "{answer}");
+            let response = ask(norn, query, &[]).await;
+            assert_eq!((&response["status"], value(&response)), (&"success".into(), expected), "{response}");
         }
     }
 }
@@ -83,13 +83,13 @@ async fn deltas_add_up_when_their_label_becomes_the_clusters() {
         let sum = json!({"aggregationTemporality": 1, "isMonotonic": true, "dataPoints": [point]});
         let export =
             json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": [{"name": "jobs", "sum": sum}]}]}]});
-        let answer = site.norn.api().post_json("/api/v1/otlp/v1/metrics", &export).await;
-        assert_eq!(answer.expect("it answers").0, 200);
+        let response = site.norn.api().post_json("/api/v1/otlp/v1/metrics", &export).await;
+        assert_eq!(response.expect("it answers").0, 200);
     }
     let time = (start_ms / 1000 + 60).to_string();
     for pushdown in ["true", "false"] {
         let more = [("time", &*time), ("pushdown", pushdown)];
-        let answer = ask(&site.norn, "round(sum(increase(jobs_total[1m])))", &more).await;
-        assert_eq!(value(&answer), Some("30"), "{answer}");
+        let response = ask(&site.norn, "round(sum(increase(jobs_total[1m])))", &more).await;
+        assert_eq!(value(&response), Some("30"), "{response}");
     }
 }

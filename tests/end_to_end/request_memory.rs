@@ -82,7 +82,7 @@ async fn export(address: &str) -> [Code; 3] {
     let long =
         ExportMetricsServiceRequest { resource_metrics: vec![ResourceMetrics::default(); POOL_BYTES / 2] };
     [plain.export(many_resources()).await, plain.export(long.clone()).await, gzip.export(long).await]
-        .map(|answer| answer.map_or_else(|status| status.code(), |_| Code::Ok))
+        .map(|response| response.map_or_else(|status| status.code(), |_| Code::Ok))
 }
 
 async fn write_and_read(api: &ApiClient) {
@@ -115,9 +115,9 @@ async fn large_requests_of_each_protocol_are_refused_until_there_is_memory() {
     let outside = stalled_push(&norn.address, POOL_BYTES).await;
     until_held(&api, |bytes| bytes >= POOL_BYTES).await;
     for (case, request) in growing_requests(&norn.address).into_iter().enumerate() {
-        let answer = request.send().await.expect("an answer");
-        assert_eq!(answer.status(), 503, "case {case}");
-        assert!(answer.text().await.expect("a text").contains(FLAG), "case {case}");
+        let response = request.send().await.expect("an answer");
+        assert_eq!(response.status(), 503, "case {case}");
+        assert!(response.text().await.expect("a text").contains(FLAG), "case {case}");
         assert_eq!(metric(&api, "norn_request_memory_refusals_total").await, Ok(case + 1));
     }
     let postponed = r#"norn_push_requests_total{protocol="otlp",result="later"}"#;
@@ -129,8 +129,8 @@ async fn large_requests_of_each_protocol_are_refused_until_there_is_memory() {
     drop(outside);
     until_held(&api, |bytes| bytes == 0).await;
     for (case, request) in growing_requests(&norn.address).into_iter().enumerate() {
-        let answer = request.send().await.expect("an answer");
-        assert!(answer.status().is_success(), "case {case}: {:?}", answer.text().await);
+        let response = request.send().await.expect("an answer");
+        assert!(response.status().is_success(), "case {case}: {:?}", response.text().await);
     }
     assert_eq!(export(&grpc).await, [Code::Ok; 3]);
     until_held(&api, |bytes| bytes == 0).await;

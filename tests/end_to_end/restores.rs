@@ -28,10 +28,10 @@ async fn write(norn: &NornProcess, name: &str, time_ms: i64) {
 }
 
 async fn check_pushes_are_refused(drill: &NornProcess, otlp_address: &str) {
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for labels in [&[][..], &[("cluster", "eu"), ("__replica__", "a")]] {
         let written = [series("kept", labels, vec![(now_ms() + 1000, 1.0)])];
-        answers.push(RemoteWriter::new(&drill.address).write(&written).await.expect_err("it is refused"));
+        responses.push(RemoteWriter::new(&drill.address).write(&written).await.expect_err("it is refused"));
     }
     let client = reqwest::Client::new();
     let url = |path: &str| format!("http://{}{path}", drill.address);
@@ -42,10 +42,10 @@ async fn check_pushes_are_refused(drill: &NornProcess, otlp_address: &str) {
         client.delete(url("/metrics/job/batch")),
     ] {
         let response = request.send().await.expect("an answer");
-        answers.push(format!("{} {}", response.status().as_u16(), response.text().await.expect("a body")));
+        responses.push(format!("{} {}", response.status().as_u16(), response.text().await.expect("a body")));
     }
-    for answer in answers {
-        assert!(answer.starts_with("503 ") && answer.contains("read-only bucket"), "{answer}");
+    for reply in responses {
+        assert!(reply.starts_with("503 ") && reply.contains("read-only bucket"), "{reply}");
     }
     assert_eq!(crate::public_ports::export(otlp_address).await, Err(tonic::Code::Unavailable));
     drill.api().data("/api/v1/metrics", &[]).await.expect("groups are still listed");

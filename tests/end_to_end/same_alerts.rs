@@ -55,7 +55,7 @@ fn comparable(value: &mut Value) {
     }
 }
 
-async fn answer(api: &ApiClient, path: &str) -> Value {
+async fn fetch(api: &ApiClient, path: &str) -> Value {
     until("all rules to be evaluated", async || {
         let groups = api.data("/api/v1/rules", &[]).await?;
         if groups.to_string().contains("\"unknown\"") { Err(groups.to_string()) } else { Ok(()) }
@@ -80,8 +80,8 @@ async fn rules_raise_the_alerts_that_prometheus_raises() {
     for path in ["/api/v1/alerts", "/api/v1/rules"] {
         // Queries of the first templates may come before the cluster can answer them; the next evaluation asks again.
         until("the same answers", async || {
-            let ours = answer(&norn.api(), path).await;
-            let theirs = answer(&ApiClient::new(&theirs), path).await;
+            let ours = fetch(&norn.api(), path).await;
+            let theirs = fetch(&ApiClient::new(&theirs), path).await;
             if !theirs.to_string().contains("db1 is 93.46% full") {
                 return Err(theirs.to_string());
             }

@@ -229,8 +229,8 @@ impl Twins {
             for (labels, samples) in raw {
                 for pair in samples.windows(2).filter(|pair| pair[1].0 - pair[0].0 < INTERVAL_MS * 3 / 2) {
                     let last_step_ms = (pair[1].0 - 1) / 100 * 100;
-                    let is_shown = steps[&labels].iter().any(|(time_ms, _)| *time_ms == last_step_ms);
-                    if !is_shown && last_step_ms >= pair[0].0 {
+                    let is_displayed = steps[&labels].iter().any(|(time_ms, _)| *time_ms == last_step_ms);
+                    if !is_displayed && last_step_ms >= pair[0].0 {
                         return Err(format!("{labels:?} has a gap within {pair:?}"));
                     }
                 }

@@ -67,10 +67,10 @@ async fn check_other_protocols(norn: &NornProcess) {
         .post(format!("http://{}/api/v1/write", norn.address))
         .header("Content-Encoding", "snappy")
         .header("Content-Type", "application/x-protobuf;proto=io.prometheus.write.v2.Request");
-    let answer = request.body(second_message()).send().await.expect("it answers");
-    assert_eq!(answer.status().as_u16(), 400);
-    assert_eq!(answer.headers()["x-prometheus-remote-write-samples-written"], "1");
-    let text = answer.text().await.expect("a body");
+    let response = request.body(second_message()).send().await.expect("it answers");
+    assert_eq!(response.status().as_u16(), 400);
+    assert_eq!(response.headers()["x-prometheus-remote-write-samples-written"], "1");
+    let text = response.text().await.expect("a body");
     assert!(text.contains(SHOP_IS_FULL), "{text}");
 
     let time_ns = (now_ms() * 1_000_000).to_string();
@@ -83,9 +83,9 @@ async fn check_other_protocols(norn: &NornProcess) {
     let api = norn.api();
     let (status, text) = api.post_json("/api/v1/otlp/v1/metrics", &export).await.expect("it answers");
     assert_eq!(status, 200, "{text}");
-    let answer: Value = serde_json::from_str(&text).expect("JSON");
-    assert_eq!(answer["partialSuccess"]["rejectedDataPoints"], "1", "{text}");
-    let reason = answer["partialSuccess"]["errorMessage"].as_str().unwrap_or_default();
+    let response: Value = serde_json::from_str(&text).expect("JSON");
+    assert_eq!(response["partialSuccess"]["rejectedDataPoints"], "1", "{text}");
+    let reason = response["partialSuccess"]["errorMessage"].as_str().unwrap_or_default();
     assert!(reason.contains(SHOP_IS_FULL), "{text}");
 
     for metric in ["second", "exported"] {
@@ -110,12 +110,12 @@ async fn check_rules(norn: &NornProcess, dir: &Path) {
     norn.signal("HUP");
     until("the reason at both rules", async || {
         let groups = norn.api().data("/api/v1/rules", &[]).await?;
-        let is_told = |index: usize| {
+        let is_reported = |index: usize| {
             let rule = &groups["groups"][0]["rules"][index];
             let reason = rule["lastError"].as_str().unwrap_or_default();
             rule["health"] == "err" && reason.contains(&format!("series were not stored: {SHOP_IS_FULL}"))
         };
-        if is_told(0) && is_told(1) { Ok(()) } else { Err(groups.to_string()) }
+        if is_reported(0) && is_reported(1) { Ok(()) } else { Err(groups.to_string()) }
     })
     .await;
     assert_eq!(inbox.nth(1).await.body[0]["labels"]["alertname"], "Sent");
@@ -125,8 +125,8 @@ async fn check_rules(norn: &NornProcess, dir: &Path) {
 async fn check_batch_jobs(norn: &NornProcess) {
     let push = async |team: &str| {
         let url = format!("http://{}/metrics/job/backup/team/{team}", norn.address);
-        let answer = reqwest::Client::new().put(url).body("batch 1\n").send().await.expect("it answers");
-        (answer.status().as_u16(), answer.text().await.expect("a body"))
+        let response = reqwest::Client::new().put(url).body("batch 1\n").send().await.expect("it answers");
+        (response.status().as_u16(), response.text().await.expect("a body"))
     };
     // A push is accepted unchecked if the shard is slow; the deletion makes its series new again.
     let api = norn.api();
@@ -195,12 +195,12 @@ async fn a_team_at_its_limit_is_told_and_others_go_on() {
     })
     .await;
     assert!(refusal.contains("samples refused: 1 over the limit of series"), "{refusal}");
-    let told = limit_of(&norn, "shop").await.expect("it is told");
+    let reported = limit_of(&norn, "shop").await.expect("it is told");
     assert_eq!(
-        (&told["limit"], &told["refuses"], &told["labels"][0]),
+        (&reported["limit"], &reported["refuses"], &reported["labels"][0]),
         (&40.into(), &true.into(), &"path".into())
     );
-    assert_eq!(told["metrics"][0]["name"], "requests", "{told}");
+    assert_eq!(reported["metrics"][0]["name"], "requests", "{reported}");
     until("metrics of who is above half of the limit", async || {
         let text = metrics(&norn).await;
         let is_there = |name: &&str| text.contains(&format!("{name}{{label=\"team\",value=\"shop\"}}"));
@@ -219,8 +219,9 @@ async fn a_team_at_its_limit_is_told_and_others_go_on() {
         let targets = api.data("/api/v1/targets", &[]).await?;
         let target = targets["activeTargets"].get(0).ok_or("no target")?;
         let reason = target["lastError"].as_str().unwrap_or_default();
-        let is_told = target["health"] == "up" && reason.contains("team=\"pay\" has 40 series, its limit");
-        if is_told { Ok(()) } else { Err(target.to_string()) }
+        let is_reported =
+            target["health"] == "up" && reason.contains("team=\"pay\" has 40 series, its limit");
+        if is_reported { Ok(()) } else { Err(target.to_string()) }
     })
     .await;
     assert_eq!(api.instant("up", None).await.expect("it answers")[0].1, 1.0);
@@ -240,8 +241,8 @@ async fn a_team_at_its_limit_is_told_and_others_go_on() {
 async fn check_tenant_headers(norn: &NornProcess) {
     let url = format!("http://{}/api/v1/query?query=1", norn.address);
     for header in ["thanos-tenant", "X-Scope-OrgID", "thanos-tenant"] {
-        let answer = reqwest::Client::new().get(&url).header(header, "a").send().await.expect("it answers");
-        assert_eq!(answer.status().as_u16(), 200);
+        let response = reqwest::Client::new().get(&url).header(header, "a").send().await.expect("it answers");
+        assert_eq!(response.status().as_u16(), 200);
     }
     let log = until("the warning", async || {
         let log = norn.log_text();

@@ -18,11 +18,11 @@ async fn displayed(api: &ApiClient) -> Value {
 /// Waits until exactly these settings are not in force, each for its reason; returns the configuration that is shown.
 async fn until_not_applied(api: &ApiClient, expected: &[(&str, &str)]) -> String {
     until("the settings that are not in force", async || {
-        let shown = displayed(api).await;
-        let listed = shown["notApplied"].as_array().into_iter().flatten();
+        let printed = displayed(api).await;
+        let listed = printed["notApplied"].as_array().into_iter().flatten();
         let listed: Vec<Value> = listed.map(|setting| json!([setting["key"], setting["reason"]])).collect();
-        let yaml = shown["yaml"].as_str().expect("text").to_owned();
-        if json!(listed) == json!(expected) { Ok(yaml) } else { Err(shown.to_string()) }
+        let yaml = printed["yaml"].as_str().expect("text").to_owned();
+        if json!(listed) == json!(expected) { Ok(yaml) } else { Err(printed.to_string()) }
     })
     .await
 }
@@ -137,12 +137,12 @@ async fn settings_change_only_when_the_ingesters_agree() {
         cluster.signal(name, "HUP");
     }
     until("two ingesters that ask for the change", async || {
-        let shown = displayed(&api).await;
-        let message = shown["notApplied"][0]["message"].as_str().unwrap_or_default();
+        let printed = displayed(&api).await;
+        let message = printed["notApplied"][0]["message"].as_str().unwrap_or_default();
         if message.contains(&leader) && message.contains(&others[0]) {
             Ok(())
         } else {
-            Err(shown.to_string())
+            Err(printed.to_string())
         }
     })
     .await;

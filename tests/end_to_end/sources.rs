@@ -43,10 +43,10 @@ impl Site {
         fs::write(&self.config, text.replace(old, new)).expect("a file");
         self.norn.signal("HUP");
         until(new, async || {
-            let shown = self.norn.api().data("/api/v1/status/config", &[]).await?;
-            let is_applied = shown["notApplied"].as_array().is_none_or(Vec::is_empty);
-            let is_read = shown["yaml"].as_str().is_some_and(|yaml| yaml.replace('"', "").contains(new));
-            (is_applied && is_read).then_some(()).ok_or(shown.to_string())
+            let displayed = self.norn.api().data("/api/v1/status/config", &[]).await?;
+            let is_applied = displayed["notApplied"].as_array().is_none_or(Vec::is_empty);
+            let is_read = displayed["yaml"].as_str().is_some_and(|yaml| yaml.replace('"', "").contains(new));
+            (is_applied && is_read).then_some(()).ok_or(displayed.to_string())
         })
         .await;
     }
@@ -56,30 +56,30 @@ impl Site {
     }
 }
 
-/// Returns the whole answer of an API path.
+/// Returns the whole response of an API path.
 async fn get(norn: &NornProcess, path: &str, parameters: &[(&str, &str)]) -> Value {
     let (_, text) = norn.api().ask(path, parameters).await.expect("it answers");
     serde_json::from_str(&text).expect("JSON")
 }
 
-/// Returns the whole answer of an instant query.
+/// Returns the whole response of an instant query.
 pub(crate) async fn ask(norn: &NornProcess, query: &str, more: &[(&str, &str)]) -> Value {
     get(norn, "/api/v1/query", &[&[("query", query)], more].concat()).await
 }
 
-/// Returns the only value of an answer, if it has one.
-pub(crate) fn value(answer: &Value) -> Option<&str> {
-    answer["data"]["result"].as_array().filter(|result| result.len() == 1)?[0]["value"][1].as_str()
+/// Returns the only value of a response, if it has one.
+pub(crate) fn value(response: &Value) -> Option<&str> {
+    response["data"]["result"].as_array().filter(|result| result.len() == 1)?[0]["value"][1].as_str()
 }
 
 /// Waits until a query has a value, and no warning.
 pub(crate) async fn becomes(norn: &NornProcess, query: &str, expected: &str) {
     until(&format!("{query} to be {expected}"), async || {
-        let answer = ask(norn, query, &[]).await;
-        if value(&answer) == Some(expected) && answer["warnings"].is_null() {
+        let response = ask(norn, query, &[]).await;
+        if value(&response) == Some(expected) && response["warnings"].is_null() {
             Ok(())
         } else {
-            Err(answer.to_string())
+            Err(response.to_string())
         }
     })
     .await;
@@ -117,7 +117,7 @@ struct Reader {
 }
 
 impl Reader {
-    async fn check_answers(&self) {
+    async fn check_responses(&self) {
         let Self { kind, site: Site { norn, .. }, .. } = self;
         becomes(norn, "sum(load)", "22").await;
         for pushdown in ["true", "false"] {
@@ -125,9 +125,9 @@ impl Reader {
             for (query, expected) in
                 [("sum(load)", "22"), ("sum(load{cluster='us'})", "20"), ("sum(load{cluster='eu'})", "2")]
             {
-                let answer = ask(norn, query, &more).await;
+                let response = ask(norn, query, &more).await;
                 assert_eq!(
-                    (value(&answer), &answer["warnings"]),
+                    (value(&response), &response["warnings"]),
                     (Some(expected), &Value::Null),
                     "{kind}: {query}"
                 );
@@ -136,16 +136,19 @@ impl Reader {
             for query in
                 ["wide", "sum(wide)", "sum by (cluster) (rate(wide[2m]))", "count(wider{cluster='us'})"]
             {
-                let answer = ask(norn, query, &more).await;
-                let error = answer["error"].as_str().unwrap_or_default();
-                assert!(error.contains("the 5 that --query.max-series allows"), "{kind}: {query}: {answer}");
+                let response = ask(norn, query, &more).await;
+                let error = response["error"].as_str().unwrap_or_default();
+                assert!(
+                    error.contains("the 5 that --query.max-series allows"),
+                    "{kind}: {query}: {response}"
+                );
             }
         }
         let all = if self.lists { json!(["eu", "us"]) } else { json!(["eu"]) };
         for (limit, expected, is_cut) in [("2", all, false), ("1", json!(["eu"]), self.lists)] {
-            let answer = get(norn, "/api/v1/label/cluster/values", &[("limit", limit)]).await;
+            let response = get(norn, "/api/v1/label/cluster/values", &[("limit", limit)]).await;
             let warnings = if is_cut { json!(["results truncated due to limit"]) } else { Value::Null };
-            assert_eq!((&answer["data"], &answer["warnings"]), (&expected, &warnings), "{kind}");
+            assert_eq!((&response["data"], &response["warnings"]), (&expected, &warnings), "{kind}");
         }
         let listed = get(norn, "/api/v1/series", &[("match[]", "load")]).await;
         assert_eq!(listed["data"].as_array().map(Vec::len), Some(if self.lists { 4 } else { 2 }), "{kind}");
@@ -201,7 +204,7 @@ async fn every_kind_of_source_keeps_the_contract() {
         readers.push(Reader { kind, site, lists, is_cached, is_required });
     }
     for reader in &readers {
-        reader.check_answers().await;
+        reader.check_responses().await;
         assert_eq!(refresh(&reader.site.norn, "sum(load)", end_ms, &[]).await, 0, "{}", reader.kind);
     }
     us.write(&[series("load", &[("pod", "late")], vec![(end_ms - 40_000, 5.0)])]).await;
@@ -323,7 +326,7 @@ async fn since_and_replicas_hold_for_series_with_their_own_cluster_label() {
         start_global(dir, "seamed", &[("old", &old.address)], "    cluster_files: [new.yml]\n").await;
     let replicas = start_global(dir, "replicas", &[("old", &old.address), ("new", &new.address)], "").await;
     for (norn, warns) in [(&seamed, false), (&replicas, true)] {
-        let answer = ask(norn, "count_over_time(pg_up[1h])", &[]).await;
-        assert_eq!((value(&answer), answer["warnings"].is_array()), (Some("20"), warns), "{answer}");
+        let response = ask(norn, "count_over_time(pg_up[1h])", &[]).await;
+        assert_eq!((value(&response), response["warnings"].is_array()), (Some("20"), warns), "{response}");
     }
 }

@@ -8,7 +8,7 @@
 //! It has blocks, one of them merged, a head and its log, a delete, native histograms and a pushed group. From release 0.2.0 on the cluster level
 //! is raised first, and series are limited, so that everything new is in it. From level 4 on it also has an HA pair, a delta, a late
 //! sample, a delete that can be undone, retention rules and usage. From level 5 on it has the strict rules, a second worker's delta, a skipped marker,
-//! a blocked query, a reservation, a tenant's metadata and exemplar, the border of an external label, and a downsampled sample on a slot's border.
+//! a blocked query, a reservation, a tenant's metadata and exemplar, the border of an external label, and a downsampled sample on an interval's border.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -40,11 +40,11 @@ const QUERIES: [&str; 5] = [
     "histogram_quantile(0.9, histogram)",
 ];
 const LEVEL_4_QUERIES: [&str; 3] = ["paired", "delta_total", "late"];
-/// Asked of downsampled data. Its sample is on the border of a slot, [`BORDER_MS`].
+/// Asked of downsampled data. Its sample is on the border of an interval, [`BORDER_MS`].
 const ON_BORDER_QUERY: &str = "sum_over_time(on_border[5m] @ 1749999600)";
 const BORDER_MS: i64 = 1_749_999_600_000;
 const DATA: &str = "data.tar.zst";
-const ANSWERS: &str = "answers.json";
+const RESPONSES: &str = "answers.json";
 
 pub(crate) fn stored() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/stored")
@@ -69,7 +69,7 @@ pub(crate) async fn start(release: BinaryRelease<'_>, dir: &Path, more: &str) ->
     norn
 }
 
-/// Returns the answer to a query over all that is stored, series in a fixed order.
+/// Returns the response to a query over all that is stored, series in a fixed order.
 async fn ask(api: &ApiClient, query: &str) -> Result<Value, String> {
     let start = START_MS / 1000;
     let end = (START_MS + STEPS * STEP_MS) / 1000;
@@ -92,10 +92,10 @@ async fn what_every_release_stored_opens_whole() {
     for release in releases {
         let dir = tempfile::tempdir().expect("a directory");
         unpack(&release, dir.path());
-        let answers = fs::read(release.join(ANSWERS)).expect("each release has answers");
-        let answers: Value = serde_json::from_slice(&answers).expect("JSON");
+        let responses = fs::read(release.join(RESPONSES)).expect("each release has answers");
+        let responses: Value = serde_json::from_slice(&responses).expect("JSON");
         let norn = start(BinaryRelease::Today, dir.path(), "").await;
-        for (query, expected) in answers.as_object().expect("answers by query") {
+        for (query, expected) in responses.as_object().expect("answers by query") {
             let found = ask(&norn.api(), query).await;
             assert_eq!(found.as_ref(), Ok(expected), "{query} from {}", release.display());
         }
@@ -147,8 +147,8 @@ async fn write_pair_and_delta(norn: &NornProcess, workers: i64) {
     let sum = json!({"aggregationTemporality": 1, "isMonotonic": true, "dataPoints": points});
     let request =
         json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": [{"name": "delta", "sum": sum}]}]}]});
-    let answer = norn.api().post_json("/api/v1/otlp/v1/metrics", &request).await;
-    assert_eq!(answer.map(|(status, _)| status), Ok(200));
+    let response = norn.api().post_json("/api/v1/otlp/v1/metrics", &request).await;
+    assert_eq!(response.map(|(status, _)| status), Ok(200));
 }
 
 async fn push_group(norn: &NornProcess, job: &str) {
@@ -172,7 +172,7 @@ async fn write_as_tenant_and_block(norn: &NornProcess) {
     assert_eq!(blocked.expect("an answer").0, 200);
 }
 
-/// Writes a sample on a border and one after it, and returns the answer once it comes from their slot.
+/// Writes a sample on a border and one after it, and returns the response once it comes from their interval.
 async fn downsample_a_border(norn: &NornProcess) -> Value {
     let on_border = series("on_border", &[], vec![(BORDER_MS, 1.0), (BORDER_MS + 1000, 10.0)]);
     RemoteWriter::new(&norn.address).write(&[on_border]).await.expect("acknowledged");
@@ -194,8 +194,12 @@ async fn leave_a_former_label(norn: &NornProcess, dir: &Path) {
         fs::write(&path, config).expect("a file");
         norn.signal("HUP");
         until("the labels of the file", async || {
-            let shown = norn.api().data("/api/v1/status/config", &[]).await?;
-            if shown["yaml"].to_string().contains("site") == site { Ok(()) } else { Err(shown.to_string()) }
+            let displayed = norn.api().data("/api/v1/status/config", &[]).await?;
+            if displayed["yaml"].to_string().contains("site") == site {
+                Ok(())
+            } else {
+                Err(displayed.to_string())
+            }
         })
         .await;
     };
@@ -262,9 +266,9 @@ async fn stores_a_directory() {
         if merged { Ok(()) } else { Err(blocks.to_string()) }
     })
     .await;
-    let mut answers = json!({});
+    let mut responses = json!({});
     if level >= 5 {
-        answers[ON_BORDER_QUERY] = downsample_a_border(&norn).await;
+        responses[ON_BORDER_QUERY] = downsample_a_border(&norn).await;
         leave_a_former_label(&norn, dir.path()).await;
     }
     if level >= 4 {
@@ -285,20 +289,20 @@ async fn stores_a_directory() {
         }
     }
     for query in QUERIES.into_iter().chain(LEVEL_4_QUERIES.into_iter().filter(|_| level >= 4)) {
-        answers[query] = ask(&api, query).await.expect("an answer");
+        responses[query] = ask(&api, query).await.expect("an answer");
     }
     if level >= 4 {
         api.data("/api/v1/status/usage", &[]).await.expect("the reads are in the log");
     }
     drop(norn);
-    pack(dir.path(), &answers, &stored().join(format!("{release}-level-{level}")));
+    pack(dir.path(), &responses, &stored().join(format!("{release}-level-{level}")));
 }
 
-fn pack(dir: &Path, answers: &Value, target: &Path) {
+fn pack(dir: &Path, responses: &Value, target: &Path) {
     fs::create_dir_all(target).expect("a directory");
     let packed = File::create(target.join(DATA)).expect("a file");
     let mut archive = tar::Builder::new(zstd::Encoder::new(packed, 3).expect("a writer"));
     archive.append_dir_all("data", dir.join("data")).expect("the directory is readable");
     archive.into_inner().and_then(zstd::Encoder::finish).expect("it is written");
-    fs::write(target.join(ANSWERS), format!("{answers:#}\n")).expect("a file");
+    fs::write(target.join(RESPONSES), format!("{responses:#}\n")).expect("a file");
 }

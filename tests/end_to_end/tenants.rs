@@ -1,4 +1,4 @@
-//! Teams that share one Norn by `norn.access_file`. That their answers are right is shown by `differential::tenants`.
+//! Teams that share one Norn by `norn.access_file`. That their responses are right is shown by `differential::tenants`.
 
 mod alerts;
 mod brake;

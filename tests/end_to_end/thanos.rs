@@ -53,8 +53,8 @@ async fn write(norn: &NornProcess, end_ms: i64, factor: i64) {
     RemoteWriter::new(&norn.address).write(&sent).await.expect("acknowledged");
 }
 
-/// Asks both for the same, and compares what is in the answers.
-async fn same_answers(ours: &ApiClient, theirs: &ApiClient, end_ms: i64) {
+/// Asks both for the same, and compares what is in the responses.
+async fn same_responses(ours: &ApiClient, theirs: &ApiClient, end_ms: i64) {
     let end = (end_ms / 1000).to_string();
     let start = (end_ms / 1000 - 300).to_string();
     for query in [
@@ -65,13 +65,13 @@ async fn same_answers(ours: &ApiClient, theirs: &ApiClient, end_ms: i64) {
         "count by (pod) (served_total{cluster!='eu'})",
     ] {
         let parameters = [("query", query), ("start", &start), ("end", &end), ("step", "30")];
-        let answer = async |api: &ApiClient| {
+        let respond = async |api: &ApiClient| {
             let data = api.data("/api/v1/query_range", &parameters).await.expect(query);
             let mut series = data["result"].as_array().expect("a matrix").clone();
             series.sort_by_key(|series: &Value| series["metric"].to_string());
             series
         };
-        assert_eq!(answer(ours).await, answer(theirs).await, "{query}");
+        assert_eq!(respond(ours).await, respond(theirs).await, "{query}");
     }
     for path in ["/api/v1/labels", "/api/v1/label/pod/values", "/api/v1/label/cluster/values"] {
         let parameters = [("match[]", "served_total")];
@@ -88,7 +88,7 @@ async fn a_store_is_read_by_the_store_api() {
     write(&eu, end_ms, 1).await;
     let ours =
         start_querier(dir.path(), &format!("{{thanos: [{{name: old, addresses: ['{address}']}}]}}")).await;
-    same_answers(&ours.api(), &eu.api(), end_ms).await;
+    same_responses(&ours.api(), &eu.api(), end_ms).await;
 }
 
 #[tokio::test]
@@ -117,7 +117,7 @@ async fn a_real_querier_reads_norn() {
             if found.is_empty() { Err("no series".to_owned()) } else { Ok(()) }
         })
         .await;
-        same_answers(&theirs, &eu.api(), end_ms).await;
+        same_responses(&theirs, &eu.api(), end_ms).await;
     }
 }
 
@@ -141,9 +141,9 @@ async fn whole_queries_are_about_the_own_cluster() {
     let mut client = QueryClient::new(endpoint.connect().await.expect("it is reached"));
     let request =
         QueryRequest { query: query.to_owned(), time_seconds: end_ms / 1000, ..QueryRequest::default() };
-    let mut answer = client.query(request).await.expect("it answers").into_inner();
+    let mut response = client.query(request).await.expect("it answers").into_inner();
     let mut counts = Vec::new();
-    while let Some(message) = answer.message().await.expect("a whole answer") {
+    while let Some(message) = response.message().await.expect("a whole answer") {
         if let Some(query_response::Result::Timeseries(series)) = message.result {
             counts.extend(series.samples.iter().map(|sample| sample.value));
         }
@@ -169,8 +169,8 @@ async fn a_querier_that_aborts_gets_no_list_without_a_cluster() {
     let refusal =
         client.label_names(request(PartialResponseStrategy::Abort)).await.expect_err("eu is missing");
     assert!(refusal.message().starts_with("cluster \"eu\": it cannot be reached"), "{refusal}");
-    let answer = client.label_names(request(PartialResponseStrategy::Warn)).await.expect("it answers");
-    assert!(answer.get_ref().warnings[0].starts_with("partial result: cluster \"eu\""), "{answer:?}");
+    let response = client.label_names(request(PartialResponseStrategy::Warn)).await.expect("it answers");
+    assert!(response.get_ref().warnings[0].starts_with("partial result: cluster \"eu\""), "{response:?}");
 }
 
 #[tokio::test]
@@ -195,9 +195,9 @@ async fn a_source_is_one_more_cluster_and_a_silent_store_is_named() {
     };
     let sum = "sum(served_total{pod='0'})";
     let explained = until("a store that has announced its labels", async || {
-        let answer = ask(sum, &[("explain", "true")]).await;
-        let is_pushed = answer["data"]["explain"]["pushed"].to_string().contains("cluster \\\"eu\\\"");
-        if is_pushed { Ok(answer) } else { Err(answer.to_string()) }
+        let response = ask(sum, &[("explain", "true")]).await;
+        let is_pushed = response["data"]["explain"]["pushed"].to_string().contains("cluster \\\"eu\\\"");
+        if is_pushed { Ok(response) } else { Err(response.to_string()) }
     })
     .await;
     assert_eq!(explained["data"]["result"][0]["value"][1], "59059");
@@ -234,7 +234,7 @@ async fn a_source_is_one_more_cluster_and_a_silent_store_is_named() {
 }
 
 #[tokio::test]
-async fn a_cluster_that_moved_is_one_line_over_the_seam() {
+async fn a_cluster_that_moved_is_one_line_over_the_boundary() {
     let dir = tempfile::tempdir().expect("a directory");
     let (old, old_address) = start_cluster(dir.path(), "old").await;
     let (new, new_address) = start_cluster(dir.path(), "new").await;
@@ -269,17 +269,17 @@ async fn a_cluster_that_moved_is_one_line_over_the_seam() {
         assert_eq!(values.expect("it answers"), serde_json::json!(expected));
     }
     drop(seamed);
-    // Without a time, the cluster is Norn's alone, and the answer says so.
+    // Without a time, the cluster is Norn's alone, and the response says so.
     let unseamed = querier("").await;
     for query in ["served_total{pod='0'}", "sum(served_total{pod='0',cluster='eu'})"] {
-        let answer = crate::sources::ask(&unseamed, query, &[]).await;
-        assert_eq!(answer["data"]["result"][0]["value"][1], "59000");
-        assert!(answer["warnings"].to_string().contains("set since for that cluster"), "{answer}");
+        let response = crate::sources::ask(&unseamed, query, &[]).await;
+        assert_eq!(response["data"]["result"][0]["value"][1], "59000");
+        assert!(response["warnings"].to_string().contains("set since for that cluster"), "{response}");
     }
 }
 
 #[tokio::test]
-async fn a_counter_that_began_anew_rises_evenly_over_the_seam() {
+async fn a_counter_that_began_anew_rises_evenly_over_the_boundary() {
     let dir = tempfile::tempdir().expect("a directory");
     let end_ms = now_ms() / 10_000 * 10_000;
     let mut addresses = Vec::new();

@@ -27,7 +27,7 @@ type Server = (&'static str, &'static str, Option<i64>);
 fn samples_of(metric: &str, first_ms: i64, times: impl Iterator<Item = i64>) -> Samples {
     let mut samples = Samples::default();
     for time_ms in times {
-        // A restart every 100 hours, and not at the border of a slot.
+        // A restart every 100 hours, and not at the border of an interval.
         let seconds = ((time_ms - first_ms + 317_800_000) % (100 * HOUR_MS) / 1000) as f64;
         let positive_spans = vec![HistogramSpan { offset: 1, length: 1 }];
         let histogram = FloatHistogram {
@@ -133,9 +133,9 @@ async fn a_downsampled_bucket_answers_like_its_raw_samples() {
     let bucket = downsample(dir, end_ms);
     let run = |home: &str, import: &[String], more: &[&str]| {
         let arguments: Vec<&str> = import.iter().map(String::as_str).chain(more.iter().copied()).collect();
-        let (succeeded, told) = norn(&arguments, &dir.join(home));
-        assert!(succeeded, "{told}");
-        told
+        let (succeeded, output) = norn(&arguments, &dir.join(home));
+        assert!(succeeded, "{output}");
+        output
     };
     let (reference, import) = cluster(&dir.join("reference")).await;
     run("reference", &import, &["../whole"]);
@@ -149,8 +149,8 @@ async fn a_downsampled_bucket_answers_like_its_raw_samples() {
     for (more, expected) in
         [(None, "imported 9 blocks"), (None, "imported already"), (Some("--again"), "imported 9 blocks")]
     {
-        let told = run("moved", &import, &[&*bucket].into_iter().chain(more).collect::<Vec<_>>());
-        assert!(told.contains(expected), "{told}");
+        let output = run("moved", &import, &[&*bucket].into_iter().chain(more).collect::<Vec<_>>());
+        assert!(output.contains(expected), "{output}");
     }
     for process in [&reference, &server] {
         let newest = async || process.api().instant("temperature", Some(end_ms - 1)).await;
@@ -180,20 +180,20 @@ async fn a_downsampled_bucket_answers_like_its_raw_samples() {
     check_exports(&server, &dir.join("moved"), first_ms).await;
 }
 
-/// Verifies the imported blocks, and exports four hours of which only slots are left.
+/// Verifies the imported blocks, and exports four hours of which only intervals are left.
 async fn check_exports(server: &NornProcess, home: &Path, first_ms: i64) {
-    let (is_intact, told) = norn(&["bucket", "verify", "--all", "--objstore.dir=data/objects"], home);
-    assert!(is_intact, "{told}");
+    let (is_intact, output) = norn(&["bucket", "verify", "--all", "--objstore.dir=data/objects"], home);
+    assert!(is_intact, "{output}");
     let times =
         [format!("--start={}", first_ms / 1000), format!("--end={}", (first_ms + 4 * HOUR_MS) / 1000)];
     let url = format!("--url=http://{}", server.address);
-    let (_, told) = norn(&["export", "tsdb", &url, &times[0], &times[1], "--output=blocks"], home);
-    assert!(told.contains("only downsampled data is left"), "{told}");
+    let (_, output) = norn(&["export", "tsdb", &url, &times[0], &times[1], "--output=blocks"], home);
+    assert!(output.contains("only downsampled data is left"), "{output}");
     let export =
         ["export", "parquet", "--objstore.dir=data/objects", &times[0], &times[1], "--output=out.parquet"];
     until("four hours of six series", async || match norn(&export, home) {
-        (true, told) if told.starts_with("0 samples and 24 rows") => Ok(()),
-        (_, told) => Err(told),
+        (true, output) if output.starts_with("0 samples and 24 rows") => Ok(()),
+        (_, output) => Err(output),
     })
     .await;
 }

@@ -155,8 +155,8 @@ impl HistoryBench {
     /// Deletes, and returns the id.
     async fn delete(&self, selector: &str) -> String {
         let api = self.norn.api();
-        let answer = api.post("/api/v1/admin/tsdb/delete_series", &[("match[]", selector)]).await;
-        assert_eq!(answer, Ok((204, String::new())));
+        let response = api.post("/api/v1/admin/tsdb/delete_series", &[("match[]", selector)]).await;
+        assert_eq!(response, Ok((204, String::new())));
         let listed = api.data(DELETES, &[]).await.expect("it answers");
         let newest = listed.as_array().and_then(|deletes| deletes.last()).expect("it is listed");
         assert_eq!(newest["state"], "undoable");
@@ -223,8 +223,8 @@ async fn in_force(api: &ApiClient, expected: &str) {
     until("the retention in force", async || {
         let summary = api.data("/api/v1/status/runtimeinfo", &[]).await?["storageRetention"].take();
         let flag = api.data("/api/v1/status/flags", &[]).await?["storage.tsdb.retention.time"].take();
-        let is_shown = summary == expected && flag == expected;
-        is_shown.then_some(()).ok_or_else(|| format!("{summary}, {flag}"))
+        let is_displayed = summary == expected && flag == expected;
+        is_displayed.then_some(()).ok_or_else(|| format!("{summary}, {flag}"))
     })
     .await;
     metric(api, "norn_compactor_last_success_timestamp_seconds", |seconds| seconds > 0.0).await;

@@ -71,11 +71,11 @@ impl SteadyQueries {
         Self { asking: tokio::spawn(ask(queriers.clone(), Arc::clone(&stop))), stop }
     }
 
-    /// Stops, and makes sure that every answer was complete or is excused.
+    /// Stops, and makes sure that every response was complete or is excused.
     async fn check(self, is_excused: impl Fn(&str) -> bool) {
         self.stop.store(true, Ordering::Relaxed);
         let mut failures = self.asking.await.expect("it does not panic");
-        failures.retain(|answer| !is_excused(answer));
+        failures.retain(|response| !is_excused(response));
         assert!(failures.is_empty(), "{} queries failed, first {}", failures.len(), failures[0]);
     }
 }
@@ -90,19 +90,19 @@ async fn ask(queriers: [String; 2], stop: Arc<AtomicBool>) -> Vec<String> {
     let mut first = 0;
     while !stop.load(Ordering::Relaxed) {
         let url = |querier: usize| format!("http://{}/api/v1/query?query={ALL_SERIES}", queriers[querier]);
-        let mut answer = client.get(url(first)).send().await;
-        if answer.as_ref().is_err_and(reqwest::Error::is_request) {
+        let mut response = client.get(url(first)).send().await;
+        if response.as_ref().is_err_and(reqwest::Error::is_request) {
             first = 1 - first;
-            answer = client.get(url(first)).send().await;
+            response = client.get(url(first)).send().await;
         }
-        match answer {
-            Ok(answer) if answer.status() == 200 => {
-                let text = answer.text().await.unwrap_or_default();
+        match response {
+            Ok(response) if response.status() == 200 => {
+                let text = response.text().await.unwrap_or_default();
                 let body: Value = serde_json::from_str(&text).unwrap_or_default();
                 let is_whole = body["warnings"].is_null() && body["data"]["result"][0]["value"][1] == "100";
                 failures.extend((!is_whole).then_some(text));
             }
-            Ok(answer) => failures.push(format!("{}: {:?}", answer.status(), answer.text().await)),
+            Ok(response) => failures.push(format!("{}: {:?}", response.status(), response.text().await)),
             Err(error) => failures.push(format!("{error:?}")),
         }
         tokio::time::sleep(QUERY_PAUSE).await;
@@ -124,7 +124,7 @@ async fn change_first_ingester(cluster: &mut LocalCluster, load: &SteadyLoad, qu
     upgrade(cluster, load, NODES[0]).await;
     preferred_leaders(cluster).await;
     queries
-        .check(|answer| answer.contains(r#""100"]"#) && answer.contains("has no leader at the moment"))
+        .check(|response| response.contains(r#""100"]"#) && response.contains("has no leader at the moment"))
         .await;
 }
 

@@ -81,12 +81,12 @@ async fn an_alertmanager_that_outlives_all_disks_notifies_again() {
     let inbox = WebhookInbox::start().await;
     configure(dir.path(), &inbox);
     let mut hosts = ProcessHost::local(PROCESSES + 1);
-    let place = hosts.pop().expect("one more than the cluster needs");
+    let host = hosts.pop().expect("one more than the cluster needs");
     let mut cluster = FaultsCluster::start(dir.path(), hosts).await;
-    cluster.add_alertmanager("am-0", place.clone()).await;
+    cluster.add_alertmanager("am-0", host.clone()).await;
     // Makes the lost log longer than the new one gets in this test.
     for _ in 0..200 {
-        post(&place.http, "Before").await;
+        post(&host.http, "Before").await;
     }
     notified(&inbox, "Before", "firing").await;
     (0..INGESTERS).for_each(|index| cluster.kill(index));
@@ -94,7 +94,7 @@ async fn an_alertmanager_that_outlives_all_disks_notifies_again() {
     let bucket = format!("--objstore.dir={}", dir.path().join("objects").display());
     cluster.command(&["recover", "bucket", &bucket, "--yes"]).await.expect("it reads the bucket");
     (0..INGESTERS).for_each(|index| cluster.begin(index));
-    post(&place.http, "After").await;
+    post(&host.http, "After").await;
     notified(&inbox, "After", "firing").await;
 }
 
@@ -106,12 +106,12 @@ fn a_parted_network_is_told_once_and_a_lost_majority_soon() {
         let inbox = WebhookInbox::start_at(&NetworkLab::client_ip()).await;
         configure(dir.path(), &inbox);
         let hosts = lab.hosts();
-        let places = [beside(&hosts[0]), beside(&hosts[1])];
+        let locations = [beside(&hosts[0]), beside(&hosts[1])];
         let mut cluster = FaultsCluster::start(dir.path(), hosts).await;
-        for (name, place) in ["am-0", "am-1"].into_iter().zip(&places) {
-            cluster.add_alertmanager(name, place.clone()).await;
+        for (name, location) in ["am-0", "am-1"].into_iter().zip(&locations) {
+            cluster.add_alertmanager(name, location.clone()).await;
         }
-        let addresses = places.map(|place| place.http);
+        let addresses = locations.map(|location| location.http);
         let holder = the_one(&addresses).await;
         post(&addresses[holder], "Before").await;
         notified(&inbox, "Before", "firing").await;

@@ -94,8 +94,8 @@ async fn the_bucket_alone_is_enough_to_go_on() {
     }
     // A writer that has not heard of the recovery would send references of the lost heads.
     let stale = AppendRequest { shard: 1, recoveries: Some(0), ..AppendRequest::default() };
-    let answer = format!("{:?}", cluster.append(0, stale).await);
-    assert!(answer.contains("before the cluster was restored"), "{answer}");
+    let response = format!("{:?}", cluster.append(0, stale).await);
+    assert!(response.contains("before the cluster was restored"), "{response}");
     // Querier and gateway were not restarted, and still know the lost cluster.
     find(&cluster, &times_ms).await;
     times_ms.push(now_ms());

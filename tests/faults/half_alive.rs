@@ -24,7 +24,7 @@ async fn write(address: &str, metric: &str, time_ms: i64) {
     until("an acknowledged write", async || writer.write(&all).await).await;
 }
 
-/// Checks that the first answer without a warning has all series of a metric.
+/// Checks that the first response without a warning has all series of a metric.
 async fn check_count(api: &ApiClient, metric: &str, time_ms: i64) {
     let query = format!("count({metric})");
     let count = until("an exact answer", async || api.instant(&query, Some(time_ms)).await).await;
@@ -79,9 +79,9 @@ async fn a_querier_leaves_a_replica_whose_disk_hangs_and_warns_without_a_majorit
 
     cluster.kill(other);
     until("a warning", async || {
-        let answer = api.json("/api/v1/query?query=count(after)&partial_response=true").await?;
-        let warns = answer["warnings"].to_string().contains("this querier's catalogue is");
-        if warns { Ok(()) } else { Err(answer.to_string()) }
+        let response = api.json("/api/v1/query?query=count(after)&partial_response=true").await?;
+        let warns = response["warnings"].to_string().contains("this querier's catalogue is");
+        if warns { Ok(()) } else { Err(response.to_string()) }
     })
     .await;
     assert_eq!(api.get("/-/ready").await.expect("it runs").0, 200);

@@ -14,7 +14,7 @@ use crate::harness::free_ports;
 /// The Prometheus that gives the reference answers at the end.
 pub(crate) const REFERENCE: &str = "reference";
 /// Queries that a querier runs at once. Fewer than by default, so that few panels fill them.
-pub(crate) const QUERY_PLACES: usize = 4;
+pub(crate) const QUERY_PERMITS: usize = 4;
 /// How often leaders ship their logs.
 pub(crate) const SHIPPING_INTERVAL_MS: i64 = 10_000;
 /// So short that no windows are merged. Else at some times of day all history is in the newest block, which any retention keeps.
@@ -161,7 +161,7 @@ impl Configuration<'_> {
         self.write(&format!("{name}.yml"), &file);
         let mut command = Command::new(&self.programs.norn);
         command.arg(role).arg(format!("--config.file={}/{name}.yml", self.dir.display()));
-        command.arg(format!("--query.max-concurrency={QUERY_PLACES}"));
+        command.arg(format!("--query.max-concurrency={QUERY_PERMITS}"));
         command.args(["--web.enable-lifecycle", "--web.enable-admin-api"]);
         command
     }

@@ -6,13 +6,13 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::configuration::QUERY_PLACES;
+use crate::configuration::QUERY_PERMITS;
 use crate::fault::Site;
 use crate::harness::{ApiClient, ResultSample, clock, now_ms};
 use crate::history::History;
 
 /// Panels of each kind over history, for each querier. Either kind alone is more than it runs at once.
-const HISTORY_PANELS: usize = QUERY_PLACES + 2;
+const HISTORY_PANELS: usize = QUERY_PERMITS + 2;
 const HISTORY_REFRESH: Duration = Duration::from_secs(60);
 /// Also the pause after an error.
 const RECENT_REFRESH: Duration = Duration::from_secs(10);
@@ -43,7 +43,7 @@ struct PanelResults {
 
 struct PanelState {
     kind: PanelKind,
-    /// When the latest query that got an answer was sent.
+    /// When the latest query that got a response was sent.
     answered_ms: i64,
     /// Why the latest query failed, if it did.
     error: Option<String>,
@@ -81,12 +81,12 @@ impl Dashboards {
         self.reload.send_replace(());
     }
 
-    /// Lets the history of a cluster be missing from the answers to queries that are sent until then.
+    /// Lets the history of a cluster be missing from the responses to queries that are sent until then.
     pub(crate) fn allow_missing(&self, site: Site, until_ms: i64) {
         self.results.lock().removed = Some((site, until_ms));
     }
 
-    /// Returns an error unless every panel of a kind got an answer to a query that it sent since then.
+    /// Returns an error unless every panel of a kind got a response to a query that it sent since then.
     pub(crate) fn all_answered(&self, kind: PanelKind, since_ms: i64) -> Result<(), String> {
         let results = self.results.lock();
         match results.panels.iter().find(|panel| panel.kind == kind && panel.answered_ms < since_ms) {
@@ -113,11 +113,11 @@ impl Dashboards {
 }
 
 impl PanelState {
-    fn finish(&mut self, asked_ms: i64, answer: Result<(), String>) {
-        if answer.is_ok() {
-            self.answered_ms = asked_ms;
+    fn finish(&mut self, requested_ms: i64, response: Result<(), String>) {
+        if response.is_ok() {
+            self.answered_ms = requested_ms;
         }
-        self.error = answer.err();
+        self.error = response.err();
         self.is_waiting = false;
     }
 }
@@ -125,26 +125,26 @@ impl PanelState {
 impl Panel {
     async fn run(self, mut reload: watch::Receiver<()>) {
         loop {
-            let asked_ms = now_ms();
+            let requested_ms = now_ms();
             self.results.lock().panels[self.index].is_waiting = true;
-            let answer = self.ask(asked_ms).await;
-            let is_slow = answer.is_ok() && self.kind != PanelKind::Recent;
+            let response = self.ask(requested_ms).await;
+            let is_slow = response.is_ok() && self.kind != PanelKind::Recent;
             let pause = if is_slow { HISTORY_REFRESH } else { RECENT_REFRESH };
-            self.results.lock().panels[self.index].finish(asked_ms, answer);
+            self.results.lock().panels[self.index].finish(requested_ms, response);
             if let Ok(Err(_dropped)) = tokio::time::timeout(pause, reload.changed()).await {
                 return;
             }
         }
     }
 
-    /// Sends the panel's query. An answer with a warning counts as an error.
-    async fn ask(&self, asked_ms: i64) -> Result<(), String> {
+    /// Sends the panel's query. A response with a warning counts as an error.
+    async fn ask(&self, requested_ms: i64) -> Result<(), String> {
         let site = self.site;
         let (selector, sums) = match self.kind {
             PanelKind::Recent => {
                 // The range outlasts the longest fault, and stays within the hour that heads keep.
                 let selector = format!("last_over_time(fleet_weight{{cluster=\"{site}\"}}[30m])");
-                (selector, vec![(asked_ms, site.weight())])
+                (selector, vec![(requested_ms, site.weight())])
             }
             PanelKind::OwnHistory => {
                 (format!("fleet_history{{cluster=\"{site}\"}}"), self.history.sums(&[site]))
@@ -152,27 +152,27 @@ impl Panel {
             PanelKind::GlobalHistory => ("fleet_history".to_owned(), self.history.sums(&Site::BOTH)),
         };
         // No two queries are the same, so that the result cache cannot answer.
-        let offset = asked_ms * 100 + self.index as i64;
+        let offset = requested_ms * 100 + self.index as i64;
         let query = format!("sum({selector}) + {offset} - {offset}");
         let start_ms = sums[0].0;
         let end_ms = sums[sums.len() - 1].0;
         let step_ms = sums.get(1).map_or(1000, |(time_ms, _)| time_ms - start_ms);
-        let answer = self.querier.range(&query, start_ms, end_ms, step_ms).await?;
-        let is_right = match answer.as_slice() {
-            [(_, samples)] => *samples == sums || self.lacks_only_removed(asked_ms, samples),
-            [] => self.lacks_only_removed(asked_ms, &[]),
+        let response = self.querier.range(&query, start_ms, end_ms, step_ms).await?;
+        let is_right = match response.as_slice() {
+            [(_, samples)] => *samples == sums || self.lacks_only_removed(requested_ms, samples),
+            [] => self.lacks_only_removed(requested_ms, &[]),
             _ => false,
         };
         if !is_right {
-            let wrong = format!("at {} {query} gave {answer:?}, not {sums:?}", clock(asked_ms));
+            let wrong = format!("at {} {query} gave {response:?}, not {sums:?}", clock(requested_ms));
             self.results.lock().wrong_answers.push(wrong);
         }
         Ok(())
     }
 
-    /// Returns whether an answer is right but for history that was removed when it was asked. Shards delete one by one.
-    fn lacks_only_removed(&self, asked_ms: i64, samples: &[ResultSample]) -> bool {
-        let removed = self.results.lock().removed.filter(|(_, until_ms)| asked_ms <= *until_ms);
+    /// Returns whether a response is right but for history that was removed when it was asked. Shards delete one by one.
+    fn lacks_only_removed(&self, requested_ms: i64, samples: &[ResultSample]) -> bool {
+        let removed = self.results.lock().removed.filter(|(_, until_ms)| requested_ms <= *until_ms);
         let Some((removed, _)) = removed else { return false };
         let (least, most) = match self.kind {
             PanelKind::OwnHistory if removed == self.site => {

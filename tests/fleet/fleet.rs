@@ -135,7 +135,7 @@ impl Fleet {
             let path = if name == BUCKET { "/minio/health/cluster" } else { "/-/ready" };
             match self.api(&name).get(path).await {
                 Ok((200, _)) => {}
-                answer => return Err(format!("{name} is not ready: {answer:?}")),
+                response => return Err(format!("{name} is not ready: {response:?}")),
             }
         }
         Ok(())

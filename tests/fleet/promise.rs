@@ -126,8 +126,8 @@ fn late_probe(step: &Step, record: &StepRecord, at: &SiteRecord) -> Option<Strin
 
 fn missing_alarm(step: &Step, record: &StepRecord, at: &SiteRecord) -> Option<String> {
     let is_due = step.is_long && step.impact(at.site) == Impact::Outage && step.can_raise_alarm(at.site);
-    let is_told = outage_alarms(at).any(|page| page.at_ms <= record.began_ms + PROMISE_MS);
-    (is_due && !is_told)
+    let is_reported = outage_alarms(at).any(|page| page.at_ms <= record.began_ms + PROMISE_MS);
+    (is_due && !is_reported)
         .then(|| "nobody was told within three minutes that rules are not evaluated".to_owned())
 }
 

@@ -76,7 +76,7 @@ pub(crate) async fn check_resets(fleet: &Fleet, site: Site) -> Result<(), String
     let querier = &fleet.site(site).queriers[0];
     match until(&query, async || querier.instant(&query, None).await).await.as_slice() {
         [(_, 0.0)] => Ok(()),
-        answer => Err(format!("false counter resets: {query} gave {answer:?}")),
+        response => Err(format!("false counter resets: {query} gave {response:?}")),
     }
 }
 

@@ -21,7 +21,7 @@ use crate::schedule::{Impact, Step};
 const SHORT_FAULT_MS: i64 = 20_000;
 /// Leaves time for several heartbeats of a Watchdog that should have stopped.
 const LONG_FAULT_MS: i64 = WATCHDOG_MS + 25_000;
-/// By then the reloaded panels have taken their places.
+/// By then the reloaded panels have taken their permits.
 const FIRST_PROBE_MS: i64 = 3_000;
 const PROBE_INTERVAL_MS: i64 = 10_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -42,8 +42,8 @@ struct Switches {
 impl Target {
     pub(crate) async fn start(site: Site) -> Self {
         let switches = Arc::<Mutex<Switches>>::default();
-        let shown = Arc::clone(&switches);
-        let metrics = move |uri: Uri| std::future::ready(exposition(site, uri.path(), &shown.lock()));
+        let displayed = Arc::clone(&switches);
+        let metrics = move |uri: Uri| std::future::ready(exposition(site, uri.path(), &displayed.lock()));
         Self { address: serve(Router::new().fallback(metrics)).await, switches }
     }
 

@@ -65,12 +65,12 @@ impl MemControl {
         control
     }
 
-    /// Starts a founded group with [`SHORT_LEASE`].
+    /// Starts a bootstrapped group with [`SHORT_LEASE`].
     pub fn start(connector: &Connector) -> Self {
         Self::new(connector, SHORT_LEASE).bootstrapped()
     }
 
-    /// Founds a cluster without members.
+    /// Bootstraps a cluster without members.
     pub fn bootstrapped(self) -> Self {
         let settings = ClusterSettings {
             name: CLUSTER.to_owned(),
@@ -96,9 +96,9 @@ impl MemControl {
     /// Commits a command that must not be refused.
     pub fn apply(&self, command: ControlCommand) -> ControlResponse {
         let plane = self.plane.clone();
-        let (sender, answer) = mpsc::channel();
+        let (sender, response) = mpsc::channel();
         self.replica.runtime.spawn(async move { drop(sender.send(plane.propose(&command).await)) });
-        answer.recv().expect("the replica runs").expect("the command is accepted")
+        response.recv().expect("the replica runs").expect("the command is accepted")
     }
 
     /// Returns the session of a new member that runs no role.
@@ -131,7 +131,7 @@ impl MemControl {
         });
     }
 
-    /// Returns how many alerts the book has.
+    /// Returns how many alerts the state has.
     pub fn alerts(&self) -> usize {
         self.plane.alerts.known().states.rules.alerts()
     }

@@ -5,9 +5,9 @@
 //! to who sent it. The history does not know how samples travel, nor what a clock is: moments come from the caller, all from
 //! one clock, real or simulated.
 //!
-//! 1. [`WriteHistory::send`] before a sample leaves the writer, [`WriteHistory::acknowledge`] or [`WriteHistory::refuse`] after its answer;
+//! 1. [`WriteHistory::send`] before a sample leaves the writer, [`WriteHistory::acknowledge`] or [`WriteHistory::refuse`] after its response;
 //!    without either nobody knows what became of it, and it may be found or not.
-//! 2. [`WriteHistory::judge`] once an answer to a query is there: what it says of all streams, against all that was noted until
+//! 2. [`WriteHistory::judge`] once a response to a query is there: what it says of all streams, against all that was noted until
 //!    then. The rules are the variants of [`BrokenPromise`].
 
 mod judge;
@@ -33,7 +33,7 @@ pub struct ReaderSession(pub u32);
 /// What became of a sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SampleOutcome {
-    /// No answer, or one that says nothing.
+    /// No response, or one that says nothing.
     Unknown,
     Acknowledged(HistoryMoment),
     Refused,
@@ -46,17 +46,17 @@ struct SentSample {
     outcome: SampleOutcome,
 }
 
-/// The answer to one query.
+/// The response to one query.
 #[derive(Clone, Debug)]
 pub struct QueryRead {
     /// Session that sent the query.
     pub session: ReaderSession,
-    /// What was acknowledged before this moment must be in the answer: when the query began, or earlier by as much as it may
+    /// What was acknowledged before this moment must be in the response: when the query began, or earlier by as much as it may
     /// be stale.
     pub fresh_to: HistoryMoment,
     /// The numbers whose times the query covers.
     pub numbers: Range<u64>,
-    /// All series of the answer with their samples, times in milliseconds, in the order of the answer.
+    /// All series of the response with their samples, times in milliseconds, in the order of the response.
     pub found: BTreeMap<SampleStream, Vec<(i64, f64)>>,
 }
 

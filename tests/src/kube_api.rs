@@ -115,7 +115,7 @@ impl KubeApi {
         state.watches.iter().for_each(|watch| send(watch, "BOOKMARK", &object));
     }
 
-    /// Breaks all watches in the middle of an answer.
+    /// Breaks all watches in the middle of a response.
     pub fn break_watches(&self) {
         for watch in self.state.lock().watches.drain(..) {
             // A watch that ended by itself is broken already.

@@ -94,7 +94,7 @@ async fn serve(listener: TcpListener, service: S3Service) {
     let mut connections = tokio::task::JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
         let service = service.clone();
-        let answer = service_fn(move |mut request: Request<Incoming>| {
+        let response = service_fn(move |mut request: Request<Incoming>| {
             // A pod sends its token there, which `s3s` would take for a broken signature.
             if request.uri().path() == POD_IDENTITY_PATH {
                 request.headers_mut().remove(http::header::AUTHORIZATION);
@@ -104,7 +104,7 @@ async fn serve(listener: TcpListener, service: S3Service) {
         });
         connections.spawn(async move {
             // Clients are killed at the end of a test.
-            let _ = http1::Builder::new().serve_connection(TokioIo::new(stream), answer).await;
+            let _ = http1::Builder::new().serve_connection(TokioIo::new(stream), response).await;
         });
     }
 }
@@ -128,22 +128,22 @@ impl S3Route for VerifiedRoute {
         let body = request.input.collect().await.map_err(|error| s3_error!(BadDigest, "{error}"))?.to_bytes();
         let path = request.uri.path().to_owned();
         let Some(credentials) = request.credentials else {
-            return Ok(S3Response::new(Body::from(unsigned_answer(&path, &body)?)));
+            return Ok(S3Response::new(Body::from(unsigned_response(&path, &body)?)));
         };
-        let answer = if body.starts_with(b"Action=AssumeRole&") {
-            sts_answer("AssumeRole")
+        let response = if body.starts_with(b"Action=AssumeRole&") {
+            sts_response("AssumeRole")
         } else if request.uri.query().is_some_and(|query| query.contains("list-type=")) {
             "<ListBucketResult/>".to_owned()
         } else {
             String::new()
         };
         self.0.lock().push(VerifiedRequest { path, access_key: credentials.access_key, body });
-        Ok(S3Response::new(Body::from(answer)))
+        Ok(S3Response::new(Body::from(response)))
     }
 }
 
 /// Issues the role's key to a client that has only a token.
-fn unsigned_answer(path: &str, body: &[u8]) -> S3Result<String> {
+fn unsigned_response(path: &str, body: &[u8]) -> S3Result<String> {
     let issued = match path {
         POD_IDENTITY_PATH => serde_json::json!({
             "AccessKeyId": ROLE_KEY,
@@ -158,14 +158,14 @@ fn unsigned_answer(path: &str, body: &[u8]) -> S3Result<String> {
             "expiration": 4_102_444_800_000_u64,
         }}),
         _ if body.starts_with(b"Action=AssumeRoleWithWebIdentity&") => {
-            return Ok(sts_answer("AssumeRoleWithWebIdentity"));
+            return Ok(sts_response("AssumeRoleWithWebIdentity"));
         }
         _ => return Err(s3_error!(AccessDenied, "no signature")),
     };
     Ok(issued.to_string())
 }
 
-fn sts_answer(action: &str) -> String {
+fn sts_response(action: &str) -> String {
     format!(
         "<{action}Response><{action}Result><Credentials><AccessKeyId>{ROLE_KEY}</AccessKeyId>\
          <SecretAccessKey>{ROLE_SECRET}</SecretAccessKey><SessionToken>{ROLE_TOKEN}</SessionToken>\

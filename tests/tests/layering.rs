@@ -283,8 +283,8 @@ fn package_dirs(metadata: &serde_json::Value) -> Vec<PathBuf> {
     manifests.map(|path| Path::new(path).parent().expect("a manifest lies in a folder").to_owned()).collect()
 }
 
-fn assert_none(faults: &[String]) {
-    assert!(faults.is_empty(), "{} faults:\n{}", faults.len(), faults.join("\n"));
+fn assert_none(errors: &[String]) {
+    assert!(errors.is_empty(), "{} faults:\n{}", errors.len(), errors.join("\n"));
 }
 
 #[test]
@@ -314,14 +314,14 @@ fn roles_that_know_no_receivers_link_no_mail_library() {
 #[test]
 fn manifests_take_versions_features_and_lints_from_the_workspace() {
     let metadata = metadata();
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     for dir in package_dirs(&metadata) {
         let path = dir.join("Cargo.toml");
         let text = fs::read_to_string(&path).expect("cargo read it just before");
-        faults.extend(manifest::check(&path.display().to_string(), &text));
-        faults.extend(manifest::check_disabled_tests(&dir, &text));
+        errors.extend(manifest::check(&path.display().to_string(), &text));
+        errors.extend(manifest::check_disabled_tests(&dir, &text));
     }
-    assert_none(&faults);
+    assert_none(&errors);
 }
 
 #[test]
@@ -330,27 +330,27 @@ fn files_and_functions_keep_their_limits() {
     let root = PathBuf::from(metadata["workspace_root"].as_str().expect("cargo metadata names the root"));
     let files: Vec<_> = package_dirs(&metadata).iter().flat_map(|dir| sizes::source_files(dir)).collect();
     assert!(files.len() > 50, "all source files are found, got {}", files.len());
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     let mut noted = Vec::new();
     let mut long = Vec::new();
     for path in files {
         let name = path.strip_prefix(&root).unwrap_or(&path).display().to_string();
         let text = fs::read_to_string(&path).expect("a source file is readable text");
         let report = sizes::check(&name, &text, &LIMITS);
-        faults.extend(report.errors);
+        errors.extend(report.errors);
         noted.extend(report.noted);
         long.extend(report.long_functions);
     }
     println!("files of more than {} lines:\n{}", LIMITS.file_lines_noted, noted.join("\n"));
-    faults.extend(sizes::check_long_functions(&long, &LONG_FUNCTIONS));
-    assert_none(&faults);
+    errors.extend(sizes::check_long_functions(&long, &LONG_FUNCTIONS));
+    assert_none(&errors);
 }
 
 #[test]
 fn errors_that_cross_a_crate_are_typed() {
     let metadata = metadata();
     let root = PathBuf::from(metadata["workspace_root"].as_str().expect("cargo metadata names the root"));
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     for path in package_dirs(&metadata).iter().flat_map(|dir| sizes::source_files(dir)) {
         let name = path.strip_prefix(&root).unwrap_or(&path).display().to_string();
         let is_test_package =
@@ -358,12 +358,12 @@ fn errors_that_cross_a_crate_are_typed() {
         if !is_test_package && !sizes::is_test_file(&name) {
             let lines =
                 errors::string_errors(&fs::read_to_string(&path).expect("a source file is readable text"));
-            faults.extend(
+            errors.extend(
                 lines.iter().map(|line| format!("{name}:{line}: the error is a String: give it a type")),
             );
         }
     }
-    assert_none(&faults);
+    assert_none(&errors);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! What the commands measure and compare: clocks, quantiles, and label sets and points of answers.
+//! What the commands measure and compare: clocks, quantiles, and label sets and points of responses.
 use serde_json::Value;
 
 /// Quantile of sorted microseconds, in milliseconds.

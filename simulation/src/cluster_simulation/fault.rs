@@ -21,40 +21,40 @@ impl ClusterSimulation {
                 numbers.iter().for_each(|number| self.crash(*number, *how, lasts));
                 return;
             }
-            InjectedFault::Leader(place, how) => {
-                let led = |place: &ClusterMachine| std::iter::repeat_n(place.machine.number, place.leads());
-                let leaders: Vec<MachineNumber> = self.places.iter().flat_map(led).collect();
+            InjectedFault::Leader(host, how) => {
+                let led = |host: &ClusterMachine| std::iter::repeat_n(host.machine.number, host.leads());
+                let leaders: Vec<MachineNumber> = self.machines.iter().flat_map(led).collect();
                 if !leaders.is_empty() {
-                    self.crash(leaders[place % leaders.len()], *how, lasts);
+                    self.crash(leaders[host % leaders.len()], *how, lasts);
                 }
                 return;
             }
             InjectedFault::Upgrade(number) => return self.upgrade(*number, lasts),
             InjectedFault::LoseDisk(number) => {
                 self.crash(*number, CrashKind::Power, lasts);
-                let place = &mut self.places[*number];
-                place.machine.disk = MemoryDisk::default();
-                place.directory = temporary_directory();
+                let host = &mut self.machines[*number];
+                host.machine.disk = MemoryDisk::default();
+                host.directory = temporary_directory();
                 return;
             }
             InjectedFault::Links(number, direction, faults) => {
-                self.set_faults(*number, self.places.len(), *direction, *faults)
+                self.set_faults(*number, self.machines.len(), *direction, *faults)
             }
             InjectedFault::Peers(number, direction, faults) => {
                 self.set_faults(*number, self.size.ingesters, *direction, *faults)
             }
             InjectedFault::Between(one, other, faults) => self.set_link(*one, *other, *faults),
             InjectedFault::SlowDisk(number, delay) => {
-                self.places[*number].machine.disk.set_sync_delay(*delay)
+                self.machines[*number].machine.disk.set_sync_delay(*delay)
             }
-            InjectedFault::SyncFails(number) => self.places[*number].machine.fail_syncs(),
-            InjectedFault::FullDisk(number) => self.places[*number].machine.set_disk_full(true),
+            InjectedFault::SyncFails(number) => self.machines[*number].machine.fail_syncs(),
+            InjectedFault::FullDisk(number) => self.machines[*number].machine.set_disk_full(true),
             InjectedFault::Clock(number, error_ms) => {
-                self.places[*number].machine.clocks.wall_error_ms = *error_ms
+                self.machines[*number].machine.clocks.wall_error_ms = *error_ms
             }
-            InjectedFault::Pause(number) => self.places[*number].machine.paused_until = self.now + lasts,
+            InjectedFault::Pause(number) => self.machines[*number].machine.paused_until = self.now + lasts,
             InjectedFault::Suspend(number) => {
-                let machine = &mut self.places[*number].machine;
+                let machine = &mut self.machines[*number].machine;
                 machine.paused_until = self.now + lasts;
                 machine.is_suspended = true;
             }
@@ -67,17 +67,17 @@ impl ClusterSimulation {
     pub(super) fn end(&mut self, fault: &InjectedFault) {
         match fault {
             InjectedFault::Links(number, direction, _) => {
-                self.set_faults(*number, self.places.len(), *direction, LinkFaults::default());
+                self.set_faults(*number, self.machines.len(), *direction, LinkFaults::default());
             }
             InjectedFault::Peers(number, direction, _) => {
                 self.set_faults(*number, self.size.ingesters, *direction, LinkFaults::default());
             }
             InjectedFault::Between(one, other, _) => self.set_link(*one, *other, LinkFaults::default()),
             InjectedFault::SlowDisk(number, _) => {
-                self.places[*number].machine.disk.set_sync_delay(Duration::ZERO)
+                self.machines[*number].machine.disk.set_sync_delay(Duration::ZERO)
             }
-            InjectedFault::FullDisk(number) => self.places[*number].machine.set_disk_full(false),
-            InjectedFault::Clock(number, _) => self.places[*number].machine.clocks.wall_error_ms = 0,
+            InjectedFault::FullDisk(number) => self.machines[*number].machine.set_disk_full(false),
+            InjectedFault::Clock(number, _) => self.machines[*number].machine.clocks.wall_error_ms = 0,
             InjectedFault::Objects(_) => self.environment.objects.set_failing(0),
             InjectedFault::Drain(number) => self.drain(*number, false),
             // A restarted machine has a working disk.
@@ -92,15 +92,15 @@ impl ClusterSimulation {
     }
 
     pub(super) fn upgrade(&mut self, number: MachineNumber, lasts: Duration) {
-        self.places[number].level = ClusterLevel::NEWEST;
+        self.machines[number].level = ClusterLevel::NEWEST;
         self.crash(number, CrashKind::Kill, lasts);
     }
 
     /// Asks the cluster to drain an ingester, or to stop draining it.
     fn drain(&self, number: MachineNumber, draining: bool) {
-        let place = &self.places[number];
-        let Some(running) = place.slot.lock().clone() else { return };
-        place.machine.spawn(async move {
+        let machine = &self.machines[number];
+        let Some(running) = machine.slot.lock().clone() else { return };
+        machine.machine.spawn(async move {
             while let Some(LiveMembership { node, .. }) = running.session.membership() {
                 if running.session.propose(&ControlCommand::Drain { node, draining }).await.is_ok() {
                     break;
@@ -118,13 +118,13 @@ impl ClusterSimulation {
                 FaultEnd::Heal(fault) => self.end(&fault),
             }
         }
-        for number in 0..self.places.len() {
-            if self.places[number].level < ClusterLevel::NEWEST {
+        for number in 0..self.machines.len() {
+            if self.machines[number].level < ClusterLevel::NEWEST {
                 self.upgrade(number, RESTART_PAUSE);
             }
         }
-        for place in &mut self.places {
-            place.machine.paused_until = place.machine.paused_until.min(self.now);
+        for machine in &mut self.machines {
+            machine.machine.paused_until = machine.machine.paused_until.min(self.now);
         }
         self.environment.network.heal();
         self.environment.trace.note("healed", &[], &[]);

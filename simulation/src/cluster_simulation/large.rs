@@ -24,7 +24,7 @@ impl SimulationSize {
     /// Returns the size of a large cluster.
     pub(crate) fn large(ingesters: usize) -> Self {
         let layout = ClusterLayout {
-            founders: ingesters / 2,
+            first_ingester_count: ingesters / 2,
             zones: ZONES,
             series_a_writer: (ingesters * SERIES_EACH / ZONES) as u32,
             write_pause_ms: (400, 1000),
@@ -53,12 +53,12 @@ impl ClusterSimulation {
     pub(crate) fn run_large(&mut self) {
         let SimulationSize { ingesters, writers, shards, layout, .. } = self.size;
         self.events.clear();
-        self.places.iter_mut().for_each(|place| place.level = ClusterLevel::NEWEST);
+        self.machines.iter_mut().for_each(|machine| machine.level = ClusterLevel::NEWEST);
         // The first ingester and the reader keep the level down.
         let old = [0, ingesters + writers];
-        old.iter().for_each(|number| self.places[*number].level = ClusterLevel::FIRST);
-        let joiners = layout.founders..ingesters;
-        for number in (0..self.places.len()).filter(|number| !joiners.contains(number)) {
+        old.iter().for_each(|number| self.machines[*number].level = ClusterLevel::FIRST);
+        let joiners = layout.first_ingester_count..ingesters;
+        for number in (0..self.machines.len()).filter(|number| !joiners.contains(number)) {
             self.start(number);
         }
         self.wait_for_writes("a new cluster takes writes", RECOVERY_MAX);
@@ -69,7 +69,7 @@ impl ClusterSimulation {
         self.wait("the level is raised under load", SETTLED_MAX, unraised);
         println!(
             "{} ingesters with {shards} shards have level {} after {:.1?}",
-            layout.founders,
+            layout.first_ingester_count,
             ClusterLevel::NEWEST,
             self.now
         );
@@ -127,7 +127,8 @@ impl ClusterSimulation {
         let nodes = state.members.values().filter(|member| member.role == cluster::MemberRole::Ingester);
         let counts: Vec<usize> =
             nodes.map(|member| state.shard_map.replicas_on(member.node).count()).collect();
-        let ingesters = self.places.iter().filter(|place| place.purpose == MachinePurpose::Ingester).count();
+        let ingesters =
+            self.machines.iter().filter(|machine| machine.purpose == MachinePurpose::Ingester).count();
         let is_even =
             counts.iter().max().zip(counts.iter().min()).is_some_and(|(most, least)| most - least < 2);
         let is_settled = state.shard_map.shards.values().all(|shard| shard.settled);

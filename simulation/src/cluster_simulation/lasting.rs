@@ -1,6 +1,6 @@
 //! A cluster with queriers and gateways in which one node, disk or link fails, for longer than several windows and a split.
 //! In some seeds a node is down while another is slow.
-//! While the fault lasts, no answer may be wrong, and writes, queries and rules must go on.
+//! While the fault lasts, no response may be wrong, and writes, queries and rules must go on.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ impl SimulationSize {
         let layout = ClusterLayout {
             series_a_writer: 2,
             write_pause_ms: (200, 600),
-            // A leader that wakes from a suspend could give a stale answer only for a moment, and some read must meet it.
+            // A leader that wakes from a suspend could give a stale response only for a moment, and some read must meet it.
             reads_at_once: 8,
             replace_after,
             ..ClusterLayout::SMALL
@@ -71,13 +71,13 @@ impl ClusterSimulation {
         let gap_max = gap_max(&faults);
         let ends = self.events.iter().map(|event| event.at + event.lasts);
         let end = ends.fold(FAULT_FROM + FAULT_LASTS, Duration::max);
-        for number in 0..self.places.len() {
-            self.places[number].level = ClusterLevel::NEWEST;
+        for number in 0..self.machines.len() {
+            self.machines[number].level = ClusterLevel::NEWEST;
             self.start(number);
         }
         self.wait("a new cluster does all its work", FAULT_FROM, Self::work_not_begun);
         while self.now < end && self.holds() {
-            self.turn();
+            self.tick();
             if let Some((work, at)) =
                 self.environment.progress.oldest().filter(|(_, at)| *at + gap_max < self.now)
             {

@@ -68,7 +68,7 @@ async fn call(
 ) -> Result<Response<Body>, ChannelError> {
     let listener = connect(&network, client, &address).await.map_err(ChannelError::new)?;
     let server = listener.machine;
-    let answer = if request.uri().path() == RAFT_PATH {
+    let response = if request.uri().path() == RAFT_PATH {
         call_raft(&network, client, &listener, request).await
     } else {
         let (parts, body) = request.into_parts();
@@ -76,10 +76,10 @@ async fn call(
         tokio::spawn(sender.send_all(body));
         dispatch(&network, client, &listener, Request::from_parts(parts, receiver.into_body())).await
     };
-    if answer.is_err() {
+    if response.is_err() {
         network.set_connected(client, server, false);
     }
-    answer.map_err(ChannelError::new)
+    response.map_err(ChannelError::new)
 }
 
 /// Finds the listener and ensures a connection.
@@ -138,12 +138,12 @@ async fn call_raft(
         // The response to the duplicate is ignored.
         tokio::spawn(async move { drop(dispatch(&network, client, &listener, copy).await) });
     }
-    let answer = dispatch(network, client, listener, copy()).await;
+    let response = dispatch(network, client, listener, copy()).await;
     if network.is_affected(server, client) {
         network.note("answer lost", server, client, &[]);
         return std::future::pending().await;
     }
-    answer
+    response
 }
 
 /// Passes a request to the services of the called machine, and waits for the head of the response.
@@ -153,7 +153,7 @@ async fn dispatch(
     listener: &ServiceListener,
     request: Request<Body>,
 ) -> Result<Response<Body>, Status> {
-    let (sender, mut answer) = flow(network, listener.machine, client);
+    let (sender, mut response) = flow(network, listener.machine, client);
     network.note(request.uri().path(), client, listener.machine, &[]);
     let routes = listener.routes.clone();
     let arrives = network.arrival(client, listener.machine);
@@ -168,8 +168,8 @@ async fn dispatch(
         }
         serve(routes, request, sender).await;
     });
-    match answer.next().await? {
-        FlowItem::Head(head) => Ok(Response::from_parts(*head, answer.into_body())),
+    match response.next().await? {
+        FlowItem::Head(head) => Ok(Response::from_parts(*head, response.into_body())),
         _ => Err(broken("the answer has no head")),
     }
 }
@@ -178,9 +178,9 @@ async fn dispatch(
 async fn serve(routes: tonic::service::Routes, request: Request<Body>, mut sender: FlowSender) {
     let cargo = sender.cargo.clone();
     let handle = async {
-        let answer: Result<_, Infallible> = routes.oneshot(request).await;
-        let Ok(answer) = answer;
-        let (head, body) = answer.into_parts();
+        let response: Result<_, Infallible> = routes.oneshot(request).await;
+        let Ok(response) = response;
+        let (head, body) = response.into_parts();
         if sender.send(FlowItem::Head(Box::new(head))).await {
             sender.send_all(body).await;
         }

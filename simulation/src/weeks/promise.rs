@@ -23,7 +23,7 @@ struct SampleExpiry {
 }
 
 #[derive(Default)]
-struct SampleFate {
+struct ExpectedSample {
     /// The deletes that removed it and were not cancelled.
     deletes: BTreeSet<DeleteId>,
     /// By the raw retention, and by the longest one.
@@ -34,7 +34,7 @@ struct SampleFate {
 /// Everything that was written, and what was done to it.
 #[derive(Default)]
 pub(super) struct HistoryPromise {
-    samples: BTreeMap<Sample, SampleFate>,
+    samples: BTreeMap<Sample, ExpectedSample>,
     /// The deletes that no command has cancelled or made final, with their times.
     undoable: BTreeMap<DeleteId, TimestampMs>,
     forgotten_ms: TimestampMs,
@@ -53,9 +53,9 @@ impl HistoryPromise {
         now_ms: TimestampMs,
     ) {
         self.undoable.insert(id, now_ms);
-        for ((of, time_ms), fate) in &mut self.samples {
+        for ((of, time_ms), outcome) in &mut self.samples {
             if series.is_none_or(|series| series == *of) && range.contains(TimestampMs(*time_ms)) {
-                fate.deletes.insert(id);
+                outcome.deletes.insert(id);
             }
         }
     }
@@ -71,8 +71,8 @@ impl HistoryPromise {
         }
         if is_done {
             self.undoable.remove(&id);
-            for fate in self.samples.values_mut() {
-                fate.deletes.remove(&id);
+            for outcome in self.samples.values_mut() {
+                outcome.deletes.remove(&id);
             }
         }
         Ok(())
@@ -84,8 +84,8 @@ impl HistoryPromise {
 
     pub(super) fn forgotten(&mut self, content: &BTreeSet<Sample>, now_ms: TimestampMs) {
         self.forgotten_ms = now_ms;
-        for (_, fate) in self.samples.iter_mut().filter(|(sample, _)| content.contains(sample)) {
-            fate.forgotten_ms.get_or_insert(now_ms);
+        for (_, outcome) in self.samples.iter_mut().filter(|(sample, _)| content.contains(sample)) {
+            outcome.forgotten_ms.get_or_insert(now_ms);
         }
     }
 
@@ -93,10 +93,12 @@ impl HistoryPromise {
         if !is_done && now_ms < self.forgotten_ms + DAY_MS {
             return Err((UNDO, format!("a forgotten block cannot be taken back at {now_ms}")));
         }
-        for fate in
-            self.samples.values_mut().filter(|fate| is_done && fate.forgotten_ms == Some(self.forgotten_ms))
+        for outcome in self
+            .samples
+            .values_mut()
+            .filter(|outcome| is_done && outcome.forgotten_ms == Some(self.forgotten_ms))
         {
-            fate.forgotten_ms = None;
+            outcome.forgotten_ms = None;
         }
         Ok(())
     }
@@ -106,14 +108,14 @@ impl HistoryPromise {
         let now_ms = store.now_ms;
         let RetentionRules { raw_ms, hour_ms, .. } = store.state.retention.expect("a round sets it").rules;
         let contents = [store.contents(0), store.contents(i64::MAX)];
-        for (sample, fate) in &mut self.samples {
+        for (sample, outcome) in &mut self.samples {
             let broken = |promise, what: &str| Err((promise, format!("{sample:?} is {what} at {now_ms}")));
-            let is_deleted = !fate.deletes.is_empty();
+            let is_deleted = !outcome.deletes.is_empty();
             let is_recent = |id| self.undoable.get(id).is_some_and(|at_ms| now_ms < *at_ms + DAY_MS);
-            let is_given_up = !fate.deletes.iter().all(is_recent)
-                || fate.forgotten_ms.is_some_and(|ms| ms + DAY_MS <= now_ms);
+            let is_given_up = !outcome.deletes.iter().all(is_recent)
+                || outcome.forgotten_ms.is_some_and(|ms| ms + DAY_MS <= now_ms);
             for ((expiry, retention_ms), held) in
-                fate.expiries.iter_mut().zip([raw_ms, hour_ms]).zip(&contents)
+                outcome.expiries.iter_mut().zip([raw_ms, hour_ms]).zip(&contents)
             {
                 let is_expired = retention_ms.is_some_and(|ms| TimestampMs(sample.1) + ms <= now_ms);
                 expiry.since_ms = is_expired.then(|| expiry.since_ms.unwrap_or(now_ms));
@@ -129,7 +131,7 @@ impl HistoryPromise {
                 }
                 if !is_deleted
                     && !is_expired
-                    && fate.forgotten_ms.is_none()
+                    && outcome.forgotten_ms.is_none()
                     && !held.read_by_default.contains(sample)
                 {
                     return broken(STAYS, "not readable");

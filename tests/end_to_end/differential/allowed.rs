@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::response::{AnswerVerdict, QueryCase, QueryResponse};
+use super::response::{QueryCase, QueryResponse, ResponseVerdict};
 
-/// A reason why two answers may differ.
+/// A reason why two responses may differ.
 pub(super) struct AllowedDifference {
     /// What is different, and why that is no fault.
     pub(super) reason: &'static str,
-    /// Returns whether it explains all that is different: our answer first.
+    /// Returns whether it explains all that is different: our response first.
     pub(super) covers: fn(&QueryCase, &QueryResponse, &QueryResponse) -> bool,
 }
 
@@ -20,7 +20,7 @@ const DUPLICATES: AllowedDifference = AllowedDifference {
     },
 };
 
-const TWO_FAULTS: AllowedDifference = AllowedDifference {
+const TWO_ERRORS: AllowedDifference = AllowedDifference {
     reason: "of two faults in one query, that of label_replace() or label_join() is told before its operand's",
     covers: |_, ours, theirs| ours.status == 422 && theirs.error.contains(" in label_"),
 };
@@ -71,7 +71,7 @@ pub(super) const TENANTS: &[AllowedDifference] = &[AllowedDifference {
 /// Reasons beside a Prometheus 3.16.
 pub(super) const NEWEST: &[AllowedDifference] = &[
     DUPLICATES,
-    TWO_FAULTS,
+    TWO_ERRORS,
     AllowedDifference {
         reason: "of samples whose types do not fit an operator, Prometheus tells the last ones of a step alone",
         covers: |case, ours, theirs| {
@@ -90,7 +90,7 @@ pub(super) const NEWEST: &[AllowedDifference] = &[
             };
             case.query.starts_with("sort_by_label")
                 && ["kind", "job", "instance", "le"].iter().any(is_lacking)
-                && ours.compare(theirs, case) == AnswerVerdict::Different(vec!["order"])
+                && ours.compare(theirs, case) == ResponseVerdict::Different(vec!["order"])
         },
     },
     AllowedDifference {
@@ -181,7 +181,7 @@ pub(super) const OLDER: &[AllowedDifference] = &[
             same(&ours, &theirs, case)
         },
     },
-    TWO_FAULTS,
+    TWO_ERRORS,
     AllowedDifference {
         reason: "after 3.5, one NaN makes the median absolute deviation NaN",
         covers: |case, ours, theirs| {
@@ -216,11 +216,12 @@ pub(super) const OLDER: &[AllowedDifference] = &[
     AllowedDifference {
         reason: "after 3.5, durations are read differently, so what is wrong with them is said differently",
         covers: |case, ours, theirs| {
-            let told =
-                |answer: &QueryResponse| answer.error.contains("duration") || answer.error.contains("colon");
+            let report = |response: &QueryResponse| {
+                response.error.contains("duration") || response.error.contains("colon")
+            };
             let has_durations = case.query.contains(['[', '@']) || case.query.contains("offset");
             let refused = theirs.status == 200 || is_parse_error(theirs);
-            has_durations && is_parse_error(ours) && refused && (told(ours) || told(theirs))
+            has_durations && is_parse_error(ours) && refused && (report(ours) || report(theirs))
         },
     },
     AllowedDifference {
@@ -281,8 +282,8 @@ fn forget_many(ours: &mut BTreeSet<String>, theirs: &mut BTreeSet<String>) {
 }
 
 /// Removes the buckets of histograms that count NaN. Each has four numbers, after count and sum.
-fn remove_nan_buckets(answer: &mut QueryResponse) {
-    for (_, value) in answer.series.iter_mut().flat_map(|(_, points)| points) {
+fn remove_nan_buckets(response: &mut QueryResponse) {
+    for (_, value) in response.series.iter_mut().flat_map(|(_, points)| points) {
         if value.len() > 2 {
             let buckets = value.split_off(2);
             value.extend(buckets.chunks(4).filter(|bucket| bucket[3] != "NaN").flatten().cloned());
@@ -290,20 +291,20 @@ fn remove_nan_buckets(answer: &mut QueryResponse) {
     }
 }
 
-fn has_nan(answer: &QueryResponse) -> bool {
-    answer.series.iter().any(|(_, points)| points.iter().any(|(_, value)| value == &["NaN"]))
+fn has_nan(response: &QueryResponse) -> bool {
+    response.series.iter().any(|(_, points)| points.iter().any(|(_, value)| value == &["NaN"]))
 }
 
 fn has_errors(ours: &QueryResponse, theirs: &QueryResponse) -> bool {
     ours.status != 200 || theirs.status != 200
 }
 
-fn is_parse_error(answer: &QueryResponse) -> bool {
-    answer.error.contains(": parse error: ")
+fn is_parse_error(response: &QueryResponse) -> bool {
+    response.error.contains(": parse error: ")
 }
 
 fn same(ours: &QueryResponse, theirs: &QueryResponse, case: &QueryCase) -> bool {
-    !matches!(ours.compare(theirs, case), AnswerVerdict::Different(_))
+    !matches!(ours.compare(theirs, case), ResponseVerdict::Different(_))
 }
 
 /// Puts the two label sets of an error into order.
@@ -317,9 +318,9 @@ fn in_order(error: &str) -> Option<String> {
 
 /// Removes from a note that counts were raised: of which metric, in which buckets, by how much and when.
 fn monotonicity(text: &str) -> String {
-    let place = text.rsplit_once(" (").map_or("", |(_, place)| place);
+    let location = text.rsplit_once(" (").map_or("", |(_, location)| location);
     match text.split_once("for monotonicity (see ") {
-        Some((head, _)) => format!("{head}for monotonicity ({place}"),
+        Some((head, _)) => format!("{head}for monotonicity ({location}"),
         None => text.to_owned(),
     }
 }

@@ -136,12 +136,12 @@ async fn compare(seed: u64, global: &NornProcess, one: &NornProcess) {
         cases.push(QueryCase { query: grammar.query(), when: when(&mut grammar) });
     }
     let tally = run(cases, allowed::CLUSTERS, global.api(), one.api()).await;
-    let shown: Vec<_> = tally.unexplained.iter().take(super::PRINTED_MAX).cloned().collect();
+    let displayed: Vec<_> = tally.unexplained.iter().take(super::PRINTED_MAX).cloned().collect();
     assert!(
-        shown.is_empty(),
+        displayed.is_empty(),
         "{} differences of seed {seed}:\n{}",
         tally.unexplained.len(),
-        shown.join("\n")
+        displayed.join("\n")
     );
     assert!(tally.telling * 100 >= QUERIES * super::TELLING_PERCENT_MIN, "only {} answers", tally.telling);
 }

@@ -39,15 +39,15 @@ pub(super) struct QueryResponse {
     pub(super) error_type: String,
     pub(super) error: String,
     pub(super) result_type: String,
-    /// Series in the order of the answer.
+    /// Series in the order of the response.
     pub(super) series: Vec<(Labels, Points)>,
     pub(super) warnings: BTreeSet<String>,
     pub(super) infos: BTreeSet<String>,
 }
 
-/// How much two answers agree.
+/// How much two responses agree.
 #[derive(Debug, PartialEq)]
-pub(super) enum AnswerVerdict {
+pub(super) enum ResponseVerdict {
     /// To the last digit.
     Equal,
     /// Within the tolerance.
@@ -82,7 +82,7 @@ impl QueryResponse {
     fn read(status: u16, json: &Value) -> Option<Self> {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let texts = |value: &Value| value.as_array().into_iter().flatten().map(text).collect();
-        let mut answer = Self {
+        let mut response = Self {
             status,
             error_type: text(&json["errorType"]),
             error: text(&json["error"]),
@@ -93,9 +93,9 @@ impl QueryResponse {
         };
         let result = &json["data"]["result"];
         let point = |pair: &Value| Some((pair[0].as_f64()?, numbers(&pair[1])));
-        match answer.result_type.as_str() {
-            "" => return (json["status"] == "error").then_some(answer),
-            "scalar" | "string" => answer.series.push((Labels::new(), vec![point(result)?])),
+        match response.result_type.as_str() {
+            "" => return (json["status"] == "error").then_some(response),
+            "scalar" | "string" => response.series.push((Labels::new(), vec![point(result)?])),
             _ => {
                 for one in result.as_array()? {
                     let labels = one["metric"].as_object()?;
@@ -104,11 +104,11 @@ impl QueryResponse {
                     let many =
                         ["values", "histograms"].iter().filter_map(|key| one[key].as_array()).flatten();
                     let all = single.filter(|value| !value.is_null()).chain(many);
-                    answer.series.push((labels, all.map(point).collect::<Option<_>>()?));
+                    response.series.push((labels, all.map(point).collect::<Option<_>>()?));
                 }
             }
         }
-        Some(answer)
+        Some(response)
     }
 
     /// Returns the series by labels.
@@ -126,8 +126,8 @@ impl QueryResponse {
         }
     }
 
-    /// Holds an answer against another one to the same query.
-    pub(super) fn compare(&self, other: &Self, case: &QueryCase) -> AnswerVerdict {
+    /// Holds a response against another one to the same query.
+    pub(super) fn compare(&self, other: &Self, case: &QueryCase) -> ResponseVerdict {
         let mut different = Vec::new();
         let mut differ = |what, yes| {
             if yes {
@@ -145,9 +145,9 @@ impl QueryResponse {
         let repeated = ours.len() != self.series.len() || theirs.len() != other.series.len();
         let values = if repeated || !ours.keys().eq(theirs.keys()) {
             differ("labels", true);
-            AnswerVerdict::Equal
+            ResponseVerdict::Equal
         } else {
-            ours.values().zip(theirs.values()).map(|(a, b)| points(a, b)).fold(AnswerVerdict::Equal, worse)
+            ours.values().zip(theirs.values()).map(|(a, b)| points(a, b)).fold(ResponseVerdict::Equal, worse)
         };
         differ("order", self.order(case) != other.order(case));
         let is_sorted = case.query.starts_with("sort(") || case.query.starts_with("sort_desc(");
@@ -157,33 +157,33 @@ impl QueryResponse {
             let pairs = self.series.iter().zip(&other.series);
             differ(
                 "order",
-                pairs.map(|(a, b)| points(&a.1, &b.1)).any(|v| matches!(v, AnswerVerdict::Different(_))),
+                pairs.map(|(a, b)| points(&a.1, &b.1)).any(|v| matches!(v, ResponseVerdict::Different(_))),
             );
         }
-        if let AnswerVerdict::Different(values) = &values {
+        if let ResponseVerdict::Different(values) = &values {
             different.extend(values);
         }
-        if different.is_empty() { values } else { AnswerVerdict::Different(different) }
+        if different.is_empty() { values } else { ResponseVerdict::Different(different) }
     }
 }
 
-fn worse(a: AnswerVerdict, b: AnswerVerdict) -> AnswerVerdict {
+fn worse(a: ResponseVerdict, b: ResponseVerdict) -> ResponseVerdict {
     match (&a, &b) {
-        (AnswerVerdict::Different(_), _) | (AnswerVerdict::Close, AnswerVerdict::Equal) => a,
-        (_, AnswerVerdict::Equal) => a,
+        (ResponseVerdict::Different(_), _) | (ResponseVerdict::Close, ResponseVerdict::Equal) => a,
+        (_, ResponseVerdict::Equal) => a,
         _ => b,
     }
 }
 
-fn points(ours: &Points, theirs: &Points) -> AnswerVerdict {
+fn points(ours: &Points, theirs: &Points) -> ResponseVerdict {
     if !ours.iter().map(|(time, _)| time).eq(theirs.iter().map(|(time, _)| time)) {
-        return AnswerVerdict::Different(vec!["times"]);
+        return ResponseVerdict::Different(vec!["times"]);
     }
     if !ours.iter().zip(theirs).all(|(a, b)| a.1.len() == b.1.len()) {
-        return AnswerVerdict::Different(vec!["buckets"]);
+        return ResponseVerdict::Different(vec!["buckets"]);
     }
     let pairs = ours.iter().zip(theirs).flat_map(|(a, b)| a.1.iter().zip(&b.1));
-    pairs.map(|(a, b)| value(a, b)).fold(AnswerVerdict::Equal, worse)
+    pairs.map(|(a, b)| value(a, b)).fold(ResponseVerdict::Equal, worse)
 }
 
 /// Returns all numbers of a value, in their order.
@@ -200,19 +200,19 @@ fn numbers(value: &Value) -> Numbers {
     }
 }
 
-fn value(ours: &str, theirs: &str) -> AnswerVerdict {
+fn value(ours: &str, theirs: &str) -> ResponseVerdict {
     if ours == theirs {
-        return AnswerVerdict::Equal;
+        return ResponseVerdict::Equal;
     }
     let Ok(a) = ours.parse::<f64>() else {
-        return AnswerVerdict::Different(vec!["values"]);
+        return ResponseVerdict::Different(vec!["values"]);
     };
     let Ok(b) = theirs.parse::<f64>() else {
-        return AnswerVerdict::Different(vec!["values"]);
+        return ResponseVerdict::Different(vec!["values"]);
     };
     if a.to_bits() == b.to_bits() {
-        return AnswerVerdict::Different(vec!["how a number is written"]);
+        return ResponseVerdict::Different(vec!["how a number is written"]);
     }
     let close = (a - b).abs() <= (TOLERANCE * a.abs().max(b.abs())).max(TOLERANCE_ABSOLUTE);
-    if close { AnswerVerdict::Close } else { AnswerVerdict::Different(vec!["values"]) }
+    if close { ResponseVerdict::Close } else { ResponseVerdict::Different(vec!["values"]) }
 }

@@ -78,12 +78,12 @@ async fn compare(seed: u64, shared: &NornProcess, twin: &NornProcess) {
     let warming = run(cases(), &[], other.api, root.api).await;
     assert!(warming.unexplained.len() > QUERIES / 4, "the tenants' data must show in the answers");
     let tally = run(cases(), allowed::TENANTS, own.api, twin.api()).await;
-    let shown: Vec<_> = tally.unexplained.iter().take(PRINTED_MAX).cloned().collect();
+    let displayed: Vec<_> = tally.unexplained.iter().take(PRINTED_MAX).cloned().collect();
     assert!(
-        shown.is_empty(),
+        displayed.is_empty(),
         "{} differences of seed {seed}:\n{}",
         tally.unexplained.len(),
-        shown.join("\n")
+        displayed.join("\n")
     );
     assert!(tally.telling * 100 >= QUERIES * TELLING_PERCENT_MIN, "only {} answers", tally.telling);
 }

@@ -54,10 +54,10 @@ impl ApiClient {
 
     /// Returns status and body of a path with its query.
     pub(crate) async fn get(&self, path: &str) -> Result<(u16, String), String> {
-        let answer = self.client.get(format!("{}{path}", self.base)).send().await;
-        let answer = answer.map_err(|error| format!("{path}: {error:?}"))?;
-        let status = answer.status().as_u16();
-        let text = answer.text().await.map_err(|error| format!("{path}: {error:?}"))?;
+        let response = self.client.get(format!("{}{path}", self.base)).send().await;
+        let response = response.map_err(|error| format!("{path}: {error:?}"))?;
+        let status = response.status().as_u16();
+        let text = response.text().await.map_err(|error| format!("{path}: {error:?}"))?;
         Ok((status, text))
     }
 
@@ -78,24 +78,24 @@ impl ApiClient {
             parameters.iter().map(|(name, value)| format!("{name}={}", escape_query(value))).collect();
         let request = self.client.post(format!("{}{path}", self.base)).body(pairs.join("&"));
         let request = request.header("Content-Type", "application/x-www-form-urlencoded");
-        let answer = request.send().await.map_err(|error| format!("{path}: {error:?}"))?;
-        let status = answer.status().as_u16();
-        Ok((status, answer.text().await.map_err(|error| format!("{path}: {error:?}"))?))
+        let response = request.send().await.map_err(|error| format!("{path}: {error:?}"))?;
+        let status = response.status().as_u16();
+        Ok((status, response.text().await.map_err(|error| format!("{path}: {error:?}"))?))
     }
 
     /// Returns status and body of a path to which JSON is posted.
     pub(crate) async fn post_json(&self, path: &str, body: &Value) -> Result<(u16, String), String> {
         let request = self.client.post(format!("{}{path}", self.base)).body(body.to_string());
-        let answer = request.header("Content-Type", "application/json").send().await;
-        let answer = answer.map_err(|error| format!("{path}: {error:?}"))?;
-        let status = answer.status().as_u16();
-        Ok((status, answer.text().await.map_err(|error| format!("{path}: {error:?}"))?))
+        let response = request.header("Content-Type", "application/json").send().await;
+        let response = response.map_err(|error| format!("{path}: {error:?}"))?;
+        let status = response.status().as_u16();
+        Ok((status, response.text().await.map_err(|error| format!("{path}: {error:?}"))?))
     }
 
     /// Deletes what a path names, and returns the status.
     pub(crate) async fn delete(&self, path: &str) -> Result<u16, String> {
-        let answer = self.client.delete(format!("{}{path}", self.base)).send().await;
-        Ok(answer.map_err(|error| format!("{path}: {error:?}"))?.status().as_u16())
+        let response = self.client.delete(format!("{}{path}", self.base)).send().await;
+        Ok(response.map_err(|error| format!("{path}: {error:?}"))?.status().as_u16())
     }
 
     /// Returns the JSON of a path whatever its status is.
@@ -104,7 +104,7 @@ impl ApiClient {
         serde_json::from_str(&text).map_err(|error| format!("{path}: {status} {error}: {text}"))
     }
 
-    /// Returns the `data` of an API path. An answer that failed or has a warning is the error.
+    /// Returns the `data` of an API path. A response that failed or has a warning is the error.
     pub(crate) async fn data(&self, path: &str, parameters: &[(&str, &str)]) -> Result<Value, String> {
         let began = Instant::now();
         loop {
@@ -114,7 +114,7 @@ impl ApiClient {
                 {
                     tokio::time::sleep(PAUSE).await;
                 }
-                answer => return answer,
+                response => return response,
             }
         }
     }

@@ -13,7 +13,7 @@ use crate::harness::until;
 
 /// How the server answers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum InboxAnswers {
+pub(crate) enum InboxBehaviour {
     /// It takes what comes.
     #[default]
     Takes,
@@ -34,7 +34,7 @@ pub(crate) struct ReceivedRequest {
     pub(crate) key: String,
     pub(crate) body: Value,
     /// How it was answered.
-    pub(crate) answer: InboxAnswers,
+    pub(crate) behaviour: InboxBehaviour,
 }
 
 /// The server with what it got; it ends with the test's runtime.
@@ -42,7 +42,7 @@ pub(crate) struct ReceivedRequest {
 pub(crate) struct WebhookInbox {
     pub(crate) address: String,
     got: Arc<Mutex<Vec<ReceivedRequest>>>,
-    answers: Arc<Mutex<InboxAnswers>>,
+    behaviour: Arc<Mutex<InboxBehaviour>>,
 }
 
 impl WebhookInbox {
@@ -55,7 +55,7 @@ impl WebhookInbox {
     pub(crate) async fn start_at(ip: &str) -> Self {
         let listener = TcpListener::bind((ip, 0)).await.expect("a free port");
         let address = listener.local_addr().expect("it is bound").to_string();
-        let inbox = Self { address, got: Arc::default(), answers: Arc::default() };
+        let inbox = Self { address, got: Arc::default(), behaviour: Arc::default() };
         let taking = inbox.clone();
         let take = move |headers: HeaderMap, body: Bytes| async move { taking.take(&headers, &body).await };
         tokio::spawn(async move { axum::serve(listener, Router::new().fallback(take)).await });
@@ -64,28 +64,28 @@ impl WebhookInbox {
 
     async fn take(&self, headers: &HeaderMap, body: &Bytes) -> StatusCode {
         let key = headers.get("idempotency-key").map(|key| key.to_str().expect("a text").to_owned());
-        let answer = *self.answers.lock().expect("nobody panics with it");
+        let behaviour = *self.behaviour.lock().expect("nobody panics with it");
         let got = ReceivedRequest {
             at_ms: model::TimestampMs::now().0,
             key: key.unwrap_or_default(),
             body: serde_json::from_slice(body).expect("JSON"),
-            answer,
+            behaviour,
         };
         self.got.lock().expect("nobody panics with it").push(got);
-        match answer {
-            InboxAnswers::Takes => StatusCode::OK,
-            InboxAnswers::Fails => StatusCode::INTERNAL_SERVER_ERROR,
-            InboxAnswers::Late(after) => {
+        match behaviour {
+            InboxBehaviour::Takes => StatusCode::OK,
+            InboxBehaviour::Fails => StatusCode::INTERNAL_SERVER_ERROR,
+            InboxBehaviour::Late(after) => {
                 tokio::time::sleep(after).await;
                 StatusCode::OK
             }
-            InboxAnswers::Never => std::future::pending().await,
+            InboxBehaviour::Never => std::future::pending().await,
         }
     }
 
     /// Changes how it answers from now on.
-    pub(crate) fn answer(&self, answers: InboxAnswers) {
-        *self.answers.lock().expect("nobody panics with it") = answers;
+    pub(crate) fn set_behaviour(&self, behaviour: InboxBehaviour) {
+        *self.behaviour.lock().expect("nobody panics with it") = behaviour;
     }
 
     /// Returns everything that came.

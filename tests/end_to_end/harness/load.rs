@@ -83,11 +83,11 @@ impl SteadyLoad {
     /// Sends one writer's part of a step until it is acknowledged, each time to another ingester.
     async fn send(&self, writer: usize, step: i64) {
         let request = self.request(writer, step);
-        let mut turn = writer;
+        let mut round = writer;
         // How long this takes is bounded by whoever waits for steps.
-        while let Err(refusal) = self.remotes[turn % self.remotes.len()].write(&request).await {
+        while let Err(refusal) = self.remotes[round % self.remotes.len()].write(&request).await {
             assert!(!refusal.starts_with("400"), "nothing is wrong with this request: {refusal}");
-            turn += 1;
+            round += 1;
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     }

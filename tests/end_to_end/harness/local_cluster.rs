@@ -259,8 +259,8 @@ impl LocalCluster {
     /// Asks an ingester what it knows of its groups.
     pub(crate) async fn status(&self, name: &str) -> Result<StatusResponse, String> {
         let channel = self.connector.channel(&self.node(name).grpc)?;
-        let answer = ControlClient::new(channel).status(StatusRequest {}).await;
-        answer.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
+        let response = ControlClient::new(channel).status(StatusRequest {}).await;
+        response.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
     }
 
     /// Returns the name of the ingester that leads the most shards of those that `asked` knows.

@@ -36,7 +36,7 @@ impl RemoteWriter {
         Self { url: format!("{url}/api/v1/write"), client }
     }
 
-    /// Sends series; `Err` holds status and body, or why there was no answer.
+    /// Sends series; `Err` holds status and body, or why there was no response.
     pub(crate) async fn write(&self, series: &[WrittenSeries]) -> Result<(), String> {
         self.write_request(&request(series)).await
     }
@@ -55,9 +55,9 @@ impl RemoteWriter {
             .header("Content-Encoding", "snappy")
             .header("Content-Type", "application/x-protobuf")
             .header("X-Prometheus-Remote-Write-Version", "0.1.0");
-        let answer = request.send().await.map_err(|error| format!("{error:?}"))?;
-        let status = answer.status().as_u16();
-        Ok((status, answer.text().await.map_err(|error| format!("{error:?}"))?))
+        let response = request.send().await.map_err(|error| format!("{error:?}"))?;
+        let status = response.status().as_u16();
+        Ok((status, response.text().await.map_err(|error| format!("{error:?}"))?))
     }
 }
 

@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 /// A target; gone when dropped.
 pub(crate) struct ScrapeTarget {
     pub(crate) address: String,
-    asked: Arc<AtomicU64>,
+    requests: Arc<AtomicU64>,
     server: JoinHandle<()>,
 }
 
@@ -20,7 +20,7 @@ impl ScrapeTarget {
     /// Serves `/metrics`: `text` and the counter `asked_total`, which says how often it was asked.
     pub(crate) async fn start(text: &str) -> Self {
         let text = text.to_owned();
-        let body = move |asked: u64| format!("{text}# TYPE asked_total counter\nasked_total {asked}\n");
+        let body = move |requests: u64| format!("{text}# TYPE asked_total counter\nasked_total {requests}\n");
         Self::serve("text/plain; version=0.0.4; charset=utf-8", body).await
     }
 
@@ -39,22 +39,22 @@ impl ScrapeTarget {
         content_type: &'static str,
         body: impl Fn(u64) -> String + Clone + Send + Sync + 'static,
     ) -> Self {
-        let asked = Arc::new(AtomicU64::new(0));
-        let count = asked.clone();
-        let answer = move || {
+        let requests = Arc::new(AtomicU64::new(0));
+        let count = requests.clone();
+        let respond = move || {
             let text = body(count.fetch_add(1, Ordering::Relaxed) + 1);
             async move { ([(header::CONTENT_TYPE, content_type)], text) }
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("bound").to_string();
-        let router = Router::new().route("/metrics", get(answer));
+        let router = Router::new().route("/metrics", get(respond));
         let server = tokio::spawn(async move { axum::serve(listener, router).await.expect("it serves") });
-        Self { address, asked, server }
+        Self { address, requests, server }
     }
 
     /// Returns how often it was asked.
-    pub(crate) fn asked(&self) -> u64 {
-        self.asked.load(Ordering::Relaxed)
+    pub(crate) fn requests(&self) -> u64 {
+        self.requests.load(Ordering::Relaxed)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Compares the answers of a cluster with those of the model.
+//! Compares the responses of a cluster with those of the model.
 
 use std::collections::BTreeSet;
 

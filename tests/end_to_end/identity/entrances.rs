@@ -75,8 +75,8 @@ async fn write_2(address: &str, samples: &[SentSample]) {
         .header("Content-Encoding", "snappy")
         .header("Content-Type", "application/x-protobuf;proto=io.prometheus.write.v2.Request")
         .body(snap::raw::Encoder::new().compress_vec(&message).expect("the message is small"));
-    let answer = request.send().await.expect("it answers");
-    assert!(answer.status().is_success(), "{:?}", answer.text().await);
+    let response = request.send().await.expect("it answers");
+    assert!(response.status().is_success(), "{:?}", response.text().await);
 }
 
 async fn export(address: &str, samples: &[SentSample]) {
@@ -88,8 +88,8 @@ async fn export(address: &str, samples: &[SentSample]) {
     };
     let metric = json!({"name": "m", "gauge": {"dataPoints": samples.iter().map(point).collect::<Vec<_>>()}});
     let export = json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": [metric]}]}]});
-    let answer = ApiClient::new(address).post_json("/api/v1/otlp/v1/metrics", &export).await;
-    let (status, text) = answer.expect("it answers");
+    let response = ApiClient::new(address).post_json("/api/v1/otlp/v1/metrics", &export).await;
+    let (status, text) = response.expect("it answers");
     assert!(status == 200 && !text.contains("rejectedDataPoints"), "{status} {text}");
 }
 

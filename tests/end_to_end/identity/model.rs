@@ -46,10 +46,10 @@ impl NaiveModel {
 
     /// Returns the labels under which queries show a series.
     pub(super) fn displayed(&self, sent: &ResultLabels) -> ResultLabels {
-        let mut shown = self.external.clone();
-        shown.extend(sent.clone().into_iter().filter(|pair| !self.own.contains(pair)));
-        shown.insert("__name__".to_owned(), "m".to_owned());
-        shown
+        let mut displayed = self.external.clone();
+        displayed.extend(sent.clone().into_iter().filter(|pair| !self.own.contains(pair)));
+        displayed.insert("__name__".to_owned(), "m".to_owned());
+        displayed
     }
 
     /// Returns all samples of a selector.

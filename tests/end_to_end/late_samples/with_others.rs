@@ -24,9 +24,9 @@ async fn a_reloaded_window_reaches_all_shards() {
     let time_ms = expected.start_ms;
     let all_are_refused = async || {
         for number in 0..SERIES {
-            let answer =
+            let response =
                 remote.write(&[series("m", &[("i", &number.to_string())], vec![(time_ms, 1.0)])]).await;
-            assert!(answer.as_ref().is_err_and(|text| text.starts_with("400 too old")), "{answer:?}");
+            assert!(response.as_ref().is_err_and(|text| text.starts_with("400 too old")), "{response:?}");
         }
     };
     let probe = [series("probe", &[], vec![(time_ms, 1.0)])];
@@ -92,8 +92,8 @@ async fn thanos_learns_of_a_late_series_with_its_own_cluster_label() {
     site.write(&[series("m", &[("cluster", "edge")], vec![(time_ms, 4.0)])]).await;
     let time = (time_ms / 1000).to_string();
     until("the late series", async || {
-        let answer = ask(&reader, "m{cluster='edge'}", &[("time", &time)]).await;
-        (value(&answer) == Some("4")).then_some(()).ok_or(answer.to_string())
+        let response = ask(&reader, "m{cluster='edge'}", &[("time", &time)]).await;
+        (value(&response) == Some("4")).then_some(()).ok_or(response.to_string())
     })
     .await;
 }
@@ -105,8 +105,8 @@ async fn hidden_history_warns_also_within_the_late_window() {
     let stores = format!("thanos: [{{name: old, addresses: ['{}']}}]", old.address);
     let (site, _, expected) = published_site(dir.path(), (&stores, "")).await;
     let warns = async |time_ms: i64| {
-        let answer = ask(&site.norn, "m", &[("time", &(time_ms / 1000).to_string())]).await;
-        answer["warnings"].to_string().contains("set since")
+        let response = ask(&site.norn, "m", &[("time", &(time_ms / 1000).to_string())]).await;
+        response["warnings"].to_string().contains("set since")
     };
     let long_ago_ms = expected.start_ms - 48 * super::HOUR_MS;
     until("the labels of the store", async || warns(long_ago_ms).await.then_some(()).ok_or(String::new()))
@@ -116,7 +116,7 @@ async fn hidden_history_warns_also_within_the_late_window() {
 }
 
 #[tokio::test]
-async fn an_increase_over_slots_begins_at_a_late_sample_before_its_window() {
+async fn an_increase_over_intervals_begins_at_a_late_sample_before_its_window() {
     let dir = tempfile::tempdir().expect("a directory");
     let flags = ["--storage.block-duration=1h", "--downsampling.5m-after=1h"];
     let norn = NornProcess::standalone(dir.path(), free_ports(1), &flags).await;
@@ -139,7 +139,7 @@ async fn an_increase_over_slots_begins_at_a_late_sample_before_its_window() {
     until("slots in place of samples", async || {
         let data = ask("minutes_total[25m]", "false").await?;
         let points = data["result"][0]["values"].as_array().map_or(0, Vec::len);
-        // Each slot gives its last sample, and the one on its border.
+        // Each interval gives its last sample, and the one on its border.
         (1..=10).contains(&points).then_some(()).ok_or(data.to_string())
     })
     .await;

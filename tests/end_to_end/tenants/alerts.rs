@@ -7,7 +7,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use super::{TenantClient, configure, start_standalone};
-use crate::harness::{InboxAnswers, WebhookInbox, until};
+use crate::harness::{InboxBehaviour, WebhookInbox, until};
 use crate::real_programs::{ALERTMANAGER, required_path};
 
 /// Silences an alert until the year 2100, and returns the id.
@@ -17,8 +17,8 @@ pub(super) async fn silence(client: &TenantClient, name: &str) -> String {
         "startsAt": "2020-01-01T00:00:00Z", "endsAt": "2100-01-01T00:00:00Z", "createdBy": name, "comment": name,
     });
     let (_, text) = client.api.post_json("/api/v2/silences", &silence).await.expect("an answer");
-    let answer: Value = serde_json::from_str(&text).expect(&text);
-    answer["silenceID"].as_str().expect(&text).to_owned()
+    let response: Value = serde_json::from_str(&text).expect(&text);
+    response["silenceID"].as_str().expect(&text).to_owned()
 }
 
 /// Runs amtool with a token, and returns what it prints.
@@ -92,7 +92,7 @@ async fn a_tenant_sees_its_failed_notification_and_only_the_platform_inhibits_ot
     let dir = tempfile::tempdir().expect("a directory");
     configure(dir.path(), "", "", "");
     let pager = WebhookInbox::start().await;
-    pager.answer(InboxAnswers::Fails);
+    pager.set_behaviour(InboxBehaviour::Fails);
     let routes = json!({
         "route": {"receiver": "pager", "group_by": ["alertname"], "group_wait": "0s", "group_interval": "1s"},
         "receivers": [{"name": "pager", "webhook_configs": [{"url": format!("http://{}/", pager.address)}]}],

@@ -119,13 +119,13 @@ async fn call(client: &TenantClient, method: &Method, path: &str, silence: &str)
         let body = ReadRequest { queries, ..ReadRequest::default() }.encode_to_vec();
         request = request.body(snap::raw::Encoder::new().compress_vec(&body).expect("small enough"));
     }
-    let answer = request.send().await.expect(path);
-    let status = answer.status().as_u16();
+    let response = request.send().await.expect(path);
+    let status = response.status().as_u16();
     if path.ends_with("/live") {
         // It never ends, and sends what `/api/v1/notifications` lists.
         return (status, String::new());
     }
-    let body = answer.bytes().await.expect(path).to_vec();
+    let body = response.bytes().await.expect(path).to_vec();
     let body = snap::raw::Decoder::new().decompress_vec(&body).unwrap_or(body);
     (status, String::from_utf8_lossy(&body).into_owned())
 }
@@ -150,21 +150,21 @@ async fn no_route_of_any_role_shows_another_tenant() {
     let [_, other, _] = TenantClient::all(cluster.api().address());
     let silence = leave_marker(&other).await;
     let mut showing = BTreeSet::new();
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     for node in &cluster.nodes {
         let [own, _, root] = TenantClient::all(&node.http);
         let nobody = TenantClient::new(&node.http, &[]);
         for (method, path) in routes(&root).await {
-            let place = format!("{} {method} {path}", node.name);
+            let location = format!("{} {method} {path}", node.name);
             let (status, text) = call(&own, &method, &path, &silence).await;
             // A new route that refuses these parameters would pass without having been tried.
             let is_tried = method != Method::GET || path.contains('{') || [200, 403].contains(&status);
             if text.contains(MARKER) || !is_tried {
-                faults.push(format!("{place}: {status} {text}"));
+                errors.push(format!("{location}: {status} {text}"));
             }
             let (status, text) = call(&nobody, &method, &path, &silence).await;
             if status != 401 && !path.starts_with("/-/") || text.contains(MARKER) {
-                faults.push(format!("{place} without credentials: {status} {text}"));
+                errors.push(format!("{location} without credentials: {status} {text}"));
             }
             let is_read = method == Method::GET || path == "/api/v1/read";
             if is_read && call(&root, &method, &path, &silence).await.1.contains(MARKER) {
@@ -172,16 +172,16 @@ async fn no_route_of_any_role_shows_another_tenant() {
             }
         }
     }
-    assert!(faults.is_empty(), "{}", faults.join("\n"));
+    assert!(errors.is_empty(), "{}", errors.join("\n"));
     let silent: Vec<_> = SHOWING.iter().filter(|path| !showing.contains(**path)).collect();
     assert!(silent.is_empty(), "the marker was not there to be leaked: {silent:?}");
     let kept = other.api.json(&format!("/api/v2/silence/{silence}")).await.expect("its silence");
     assert_eq!(kept["status"]["state"], "active");
 }
 
-async fn streamed<T: Debug>(answer: Result<Response<Streaming<T>>, Status>) -> String {
-    let mut messages = match answer {
-        Ok(answer) => answer.into_inner(),
+async fn streamed<T: Debug>(response: Result<Response<Streaming<T>>, Status>) -> String {
+    let mut messages = match response {
+        Ok(response) => response.into_inner(),
         Err(refusal) => return format!("{refusal:?}"),
     };
     let mut text = String::new();
@@ -193,8 +193,8 @@ async fn streamed<T: Debug>(answer: Result<Response<Streaming<T>>, Status>) -> S
     text
 }
 
-/// Returns the answers to all of Thanos's calls; the first eight have something to show.
-async fn thanos_answers(channel: &Channel) -> Vec<String> {
+/// Returns the responses to all of Thanos's calls; the first eight have something to show.
+async fn thanos_responses(channel: &Channel) -> Vec<String> {
     let mut store = thanos::store_client::StoreClient::new(channel.clone());
     let mut query = thanos::query_client::QueryClient::new(channel.clone());
     let matchers =
@@ -277,14 +277,14 @@ async fn no_call_with_a_tenants_certificate_shows_another_tenant() {
         let tls = Arc::new(Dialer::open(files).expect("valid files"));
         foreign::channel(&address, Some(tls), Pings::Left).expect("an address")
     });
-    for answer in &thanos_answers(&hub).await[..8] {
-        assert!(answer.contains(MARKER), "{answer}");
+    for response in &thanos_responses(&hub).await[..8] {
+        assert!(response.contains(MARKER), "{response}");
     }
-    for (index, answer) in thanos_answers(&own).await.iter().enumerate() {
-        assert!(!answer.contains(MARKER) && (index >= 8 || answer.starts_with("Ok(")), "{answer}");
+    for (index, response) in thanos_responses(&own).await.iter().enumerate() {
+        assert!(!response.contains(MARKER) && (index >= 8 || response.starts_with("Ok(")), "{response}");
     }
-    for answer in thanos_answers(&stranger).await {
-        assert!(answer.contains("PermissionDenied"), "{answer}");
+    for response in thanos_responses(&stranger).await {
+        assert!(response.contains("PermissionDenied"), "{response}");
     }
     let refusal =
         ClustersClient::new(own).watch(WatchRequest::default()).await.expect_err("it needs all tenants");

@@ -31,14 +31,17 @@ async fn data_sources_are_answered_and_uploads_are_refused() {
         (Method::DELETE, "/api/v1/rules/team/group", "", 400, "PrometheusRule"),
     ] {
         let request = root.http.request(method, format!("{}{path}", root.api.url())).body(body);
-        let answer = request.send().await.expect("an answer");
-        let found = (answer.status().as_u16(), answer.text().await.expect("a body"));
+        let response = request.send().await.expect("an answer");
+        let found = (response.status().as_u16(), response.text().await.expect("a body"));
         assert!(found.0 == status && found.1.contains(words), "{path}: {found:?}");
     }
 
     // Grafana follows the route of this configuration without checking that there is one.
     let status = until("the Alertmanager", async || own.api.json("/api/v2/status").await).await;
-    let shown = status["config"]["original"].as_str().expect("a text");
-    let receiver = shown.lines().find_map(|line| line.strip_prefix("  receiver: ")).expect(shown);
-    assert!(shown.contains(&format!("receivers:\n- name: {receiver}\n")) && receiver != "nobody", "{shown}");
+    let displayed = status["config"]["original"].as_str().expect("a text");
+    let receiver = displayed.lines().find_map(|line| line.strip_prefix("  receiver: ")).expect(displayed);
+    assert!(
+        displayed.contains(&format!("receivers:\n- name: {receiver}\n")) && receiver != "nobody",
+        "{displayed}"
+    );
 }

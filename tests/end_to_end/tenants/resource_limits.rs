@@ -60,13 +60,13 @@ async fn start(dir: &Path, kubernetes: &KubeApi) -> (LocalCluster, String) {
     (cluster, second)
 }
 
-/// Waits until a field of an answer has a text.
-async fn until_shown(client: &TenantClient, path: &str, pointer: &str, text: &str) -> Value {
+/// Waits until a field of a response has a text.
+async fn until_displayed(client: &TenantClient, path: &str, pointer: &str, text: &str) -> Value {
     until(&format!("{text} in {pointer}"), async || {
         let data = client.api.data(path, &[]).await?;
-        let is_shown =
+        let is_displayed =
             data.pointer(pointer).and_then(Value::as_str).is_some_and(|found| found.contains(text));
-        if is_shown { Ok(data) } else { Err(data.to_string()) }
+        if is_displayed { Ok(data) } else { Err(data.to_string()) }
     })
     .await
 }
@@ -74,21 +74,22 @@ async fn until_shown(client: &TenantClient, path: &str, pointer: &str, text: &st
 async fn check_rules_and_monitors(own: &TenantClient, kubernetes: &KubeApi) {
     own.until_values("short", &[MANY as f64]).await;
     let rules =
-        until_shown(own, "/api/v1/rules", "/groups/0/rules/0/lastError", "limit rule_range of tenant").await;
+        until_displayed(own, "/api/v1/rules", "/groups/0/rules/0/lastError", "limit rule_range of tenant")
+            .await;
     let groups = rules["groups"].as_array().into_iter().flatten();
     let groups: Vec<_> = groups.map(|group| (group["name"].as_str(), group["interval"].as_f64())).collect();
     assert_eq!(groups, [(Some("older"), Some(2.0))]);
-    until_shown(own, "/api/v1/targets", "/activeTargets/0/scrapeInterval", "2s").await;
+    until_displayed(own, "/api/v1/targets", "/activeTargets/0/scrapeInterval", "2s").await;
     own.api.instant("sum(sum_over_time(load[365d]))", None).await.expect("its queries have another limit");
     for (name, limit) in
         [("fast", "min_scrape_interval"), ("older", "min_rule_interval"), ("newer", "limit rules")]
     {
         until(&format!("an event about {limit}"), async || {
             let events = kubernetes.created();
-            let is_told = |event: &Value| {
+            let is_reported = |event: &Value| {
                 event["involvedObject"]["name"] == name && event["message"].to_string().contains(limit)
             };
-            if events.iter().any(is_told) { Ok(()) } else { Err(format!("{events:?}")) }
+            if events.iter().any(is_reported) { Ok(()) } else { Err(format!("{events:?}")) }
         })
         .await;
     }
@@ -104,9 +105,9 @@ async fn check_rate(cluster: &LocalCluster, other: &TenantClient) {
         outcome => Err(format!("{outcome:?}")),
     })
     .await;
-    until_shown(other, "/api/v1/targets", "/activeTargets/0/lastError", LIMIT).await;
-    until_shown(other, "/api/v1/rules", "/groups/0/rules/0/lastError", LIMIT).await;
-    until_shown(other, "/api/v1/alerts", "/alerts/0/state", "firing").await;
+    until_displayed(other, "/api/v1/targets", "/activeTargets/0/lastError", LIMIT).await;
+    until_displayed(other, "/api/v1/rules", "/groups/0/rules/0/lastError", LIMIT).await;
+    until_displayed(other, "/api/v1/alerts", "/alerts/0/state", "firing").await;
     until("an ingester, a scraper and the ruler to share the rate", async || {
         other.writer.write(&many).await.ok();
         let state = cluster.control_state().await?;
@@ -143,7 +144,7 @@ async fn limits_and_blocks_hold_at_every_entrance_of_a_cluster() {
     for client in [&own, &own_at_second] {
         super::brake::until_blocked(&client.api, "count( load )", "ask Ann").await;
     }
-    until_shown(&own, "/api/v1/rules", "/groups/0/rules/1/lastError", "ask Ann").await;
+    until_displayed(&own, "/api/v1/rules", "/groups/0/rules/1/lastError", "ask Ann").await;
     assert_eq!(
         root.api.post("/api/v1/admin/blocked_queries/remove", &block).await.expect("an answer").0,
         200

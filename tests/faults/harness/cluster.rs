@@ -73,7 +73,7 @@ pub(crate) struct FaultsCluster {
 }
 
 /// Allows one cluster at a time: with too little processor time for heartbeats, leaders change without any fault.
-static TURN: Mutex<()> = Mutex::const_new(());
+static ONE_CLUSTER: Mutex<()> = Mutex::const_new(());
 
 impl FaultsCluster {
     /// Starts a cluster of [`PROCESSES`] on as many hosts, with its files and objects in `dir`, and waits until it is ready.
@@ -89,10 +89,10 @@ impl FaultsCluster {
         let nodes: Vec<ClusterProcess> = names.chain(others).zip(hosts).map(node).collect();
         assert_eq!(nodes.len(), usize::from(PROCESSES), "a host for each process");
         let connector = Connector::default();
-        let turn = TURN.lock().await;
+        let guard = ONE_CLUSTER.lock().await;
         let dir = dir.to_owned();
         let operator = nodes[INGESTERS].host.clone();
-        let mut cluster = Self { dir, nodes, shape, operator, connector, _guard: turn };
+        let mut cluster = Self { dir, nodes, shape, operator, connector, _guard: guard };
         cluster.nodes.iter().for_each(|node| cluster.configure(node));
         for index in 0..cluster.nodes.len() {
             cluster.begin(index);
@@ -232,9 +232,9 @@ impl FaultsCluster {
     pub(crate) async fn status(&self, index: usize) -> Result<StatusResponse, String> {
         let channel = self.connector.channel(&self.nodes[index].host.grpc)?;
         let mut client = ControlClient::new(channel);
-        let answer = tokio::time::timeout(STATUS_TIMEOUT, client.status(StatusRequest {})).await;
-        let answer = answer.map_err(|_| "no answer in time".to_owned())?;
-        answer.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
+        let response = tokio::time::timeout(STATUS_TIMEOUT, client.status(StatusRequest {})).await;
+        let response = response.map_err(|_| "no answer in time".to_owned())?;
+        response.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
     }
 
     /// Waits until an ingester has applied everything that the leaders have now.
@@ -283,8 +283,8 @@ impl FaultsCluster {
     pub(crate) async fn append(&self, index: usize, request: AppendRequest) -> AppendResponse {
         let channel = self.connector.channel(&self.nodes[index].host.grpc).expect("a valid address");
         let requests = futures::stream::iter([request]).chain(futures::stream::pending());
-        let mut answers = IngestClient::new(channel).append(requests).await.expect("it runs").into_inner();
-        answers.message().await.expect("it runs").expect("each request is answered")
+        let mut responses = IngestClient::new(channel).append(requests).await.expect("it runs").into_inner();
+        responses.message().await.expect("it runs").expect("each request is answered")
     }
 
     /// Asks an ingester for the series of a shard up to a time, as a querier does.

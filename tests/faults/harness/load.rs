@@ -155,8 +155,13 @@ impl ClusterLoad {
             panic!("the load ended by itself: {ended:?}");
         }
         let violations = self.shared.violations.lock();
-        let shown: Vec<String> = violations.iter().take(DISPLAYED_MAX).map(ToString::to_string).collect();
-        assert!(violations.is_empty(), "{} wrong answers, such as:\n{}", violations.len(), shown.join("\n"));
+        let displayed: Vec<String> = violations.iter().take(DISPLAYED_MAX).map(ToString::to_string).collect();
+        assert!(
+            violations.is_empty(),
+            "{} wrong answers, such as:\n{}",
+            violations.len(),
+            displayed.join("\n")
+        );
     }
 }
 
@@ -210,7 +215,7 @@ impl LoadShared {
     }
 
     async fn write(self: Arc<Self>, writer: u32) {
-        let mut turn = writer as usize;
+        let mut round = writer as usize;
         for number in 0u64.. {
             tokio::time::sleep_until((self.began + STEP * number as u32).into()).await;
             if self.stop.load(Ordering::Relaxed) {
@@ -220,10 +225,10 @@ impl LoadShared {
             let streams = (writer * STREAMS..(writer + 1) * STREAMS).map(SampleStream);
             let request = self.request(streams.clone(), number, sent);
             // The caller that waits for the writers limits the duration.
-            while let Err(refusal) = self.attempt(turn, &request).await {
+            while let Err(refusal) = self.attempt(round, &request).await {
                 assert!(!refusal.starts_with("400"), "nothing is wrong with this request: {refusal}");
                 self.refusals.lock().push(refusal);
-                turn += 1;
+                round += 1;
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
             let acknowledged = self.now();
@@ -251,17 +256,17 @@ impl LoadShared {
         streams.map(one).collect()
     }
 
-    async fn attempt(&self, turn: usize, request: &[WrittenSeries]) -> Result<(), String> {
-        let answer = self.remotes[turn % self.remotes.len()].write(request);
-        tokio::time::timeout(ATTEMPT_TIMEOUT, answer).await.map_err(|_| "no answer in time".to_owned())?
+    async fn attempt(&self, round: usize, request: &[WrittenSeries]) -> Result<(), String> {
+        let response = self.remotes[round % self.remotes.len()].write(request);
+        tokio::time::timeout(ATTEMPT_TIMEOUT, response).await.map_err(|_| "no answer in time".to_owned())?
     }
 
     async fn read(self: Arc<Self>, session: ReaderSession) {
         while !self.stop.load(Ordering::Relaxed) {
             let began = self.now();
             let newest = self.number_now();
-            let answer = self.ask(session, newest.saturating_sub(NUMBERS_READ)..newest + 1).await;
-            self.reads.lock().note(began, self.now(), answer);
+            let response = self.ask(session, newest.saturating_sub(NUMBERS_READ)..newest + 1).await;
+            self.reads.lock().note(began, self.now(), response);
             tokio::time::sleep(READ_PAUSE).await;
         }
     }
@@ -273,10 +278,10 @@ impl LoadShared {
         // A range selector excludes its start.
         let range_ms = (numbers.end - numbers.start) as i64 * scheme.step_ms;
         let query = format!("load[{range_ms}ms]");
-        let answer = self.api.raw(&query, scheme.time_ms(numbers.end - 1));
-        let answer = tokio::time::timeout(ATTEMPT_TIMEOUT * 10, answer).await;
-        let answer = answer.map_err(|_| "no answer in time".to_owned())??;
-        let found: BTreeMap<SampleStream, Vec<ResultSample>> = answer.into_iter().map(stream_of).collect();
+        let response = self.api.raw(&query, scheme.time_ms(numbers.end - 1));
+        let response = tokio::time::timeout(ATTEMPT_TIMEOUT * 10, response).await;
+        let response = response.map_err(|_| "no answer in time".to_owned())??;
+        let found: BTreeMap<SampleStream, Vec<ResultSample>> = response.into_iter().map(stream_of).collect();
         let read = QueryRead { session, fresh_to, numbers, found };
         let violations = self.history.lock().judge(&read);
         self.violations.lock().extend(violations);
@@ -289,9 +294,9 @@ fn stream_of((labels, samples): (ResultLabels, Vec<ResultSample>)) -> (SampleStr
 }
 
 impl ReadStatistics {
-    fn note(&mut self, began: HistoryMoment, ended: HistoryMoment, answer: Result<(), String>) {
-        let is_old = answer.as_ref().is_err_and(|why| why.starts_with(WARNED));
-        match answer {
+    fn note(&mut self, began: HistoryMoment, ended: HistoryMoment, response: Result<(), String>) {
+        let is_old = response.as_ref().is_err_and(|why| why.starts_with(WARNED));
+        match response {
             Err(why) if !is_old => {
                 assert!(!why.starts_with("400"), "an outage looks like the client's mistake: {why}");
                 self.failed += 1;

@@ -37,8 +37,8 @@ impl FaultSwitches {
         let path = dir.join(format!("{name}.switches"));
         fs::write(&path, [0; 8 * SWITCHES]).expect("a file");
         let file = File::options().write(true).open(&path).expect("it was written just now");
-        let shown = |path: &Path| path.display().to_string();
-        let environment = [("LD_PRELOAD", library(dir)), ("NORN_TEST_SWITCHES", shown(&path))];
+        let display = |path: &Path| path.display().to_string();
+        let environment = [("LD_PRELOAD", library(dir)), ("NORN_TEST_SWITCHES", display(&path))];
         Self { file, environment: environment.map(|(name, value)| (name.to_owned(), value)) }
     }
 

@@ -7,14 +7,14 @@ use serde_json::json;
 
 use super::Life;
 use super::cluster::{INGESTERS, LATE_AFTER_MS, PROCESSES, seconds, until};
-use super::model::{ModelSeries, SLOT_MS, labels};
+use super::model::{ModelSeries, RESOLUTION_MS, labels};
 use crate::harness::{ResultLabels, now_ms};
 
 /// How long the retention rule keeps group 2.
 pub(super) const RULE_KEEPS_MS: i64 = 30_000;
 
 impl Life {
-    /// Deletes some series of these metrics: wholly, their newest samples, a recent part, a slot, or from the history on.
+    /// Deletes some series of these metrics: wholly, their newest samples, a recent part, an interval, or from the history on.
     pub(super) async fn delete(&mut self, metrics: &str) {
         let cluster = self.cluster.labels["cluster"].clone();
         let choices = [("g", "0"), ("g", "1"), ("g", "2"), ("i", "4"), ("team", "a"), ("cluster", &cluster)];
@@ -26,7 +26,7 @@ impl Life {
             (0, now_ms + 10_000_000),
             (recent_ms, now_ms),
             (recent_ms - 20_000, recent_ms),
-            (old_ms, old_ms + SLOT_MS - 1),
+            (old_ms, old_ms + RESOLUTION_MS - 1),
             (old_ms, recent_ms),
         ];
         let (start_ms, end_ms) = ranges[self.random.below(ranges.len())];
@@ -43,7 +43,7 @@ impl Life {
         model.undoable.push((model.deletes, ids));
         let is_matched = |series: &ModelSeries| {
             metrics.split('|').any(|metric| metric == series.name())
-                && model.shown_labels(*series, &self.cluster.labels)[name] == value
+                && model.displayed_labels(*series, &self.cluster.labels)[name] == value
         };
         let matched: BTreeSet<ModelSeries> = ModelSeries::all().filter(is_matched).collect();
         for ((series, time_ms), writes) in &mut model.writes {

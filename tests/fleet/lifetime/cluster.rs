@@ -175,7 +175,7 @@ impl LifetimeCluster {
         (output.status.success(), text)
     }
 
-    /// Sends a write as senders do: to one process after the other, from the `first` on, until the answer is final.
+    /// Sends a write as senders do: to one process after the other, from the `first` on, until the response is final.
     pub(super) async fn send(
         &self,
         first: usize,

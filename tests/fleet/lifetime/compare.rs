@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::Life;
 use super::changes::RULE_KEEPS_MS;
 use super::cluster::{seconds, until};
-use super::model::{ModelSeries, SLOT_MS, SampleKey, SampleWrite};
+use super::model::{ModelSeries, RESOLUTION_MS, SampleKey, SampleWrite};
 use super::steps::LifeStep;
 use crate::harness::{ResultSample, now_ms};
 
@@ -41,10 +41,10 @@ const QUERIES: [CheckedQuery; 5] = [
         Some(samples.len() as f64)
     }),
 ];
-const OVER_SLOTS: CheckedQuery = query("sum by (g) (sum_over_time(m[5m]))", "m", SLOT_MS, sum);
-/// Without the series whose senders name the cluster: a slot of two stored forms is only approximate.
-const OVER_EXACT_SLOTS: CheckedQuery =
-    query("sum by (g) (sum_over_time(m{i!~'0|4|8'}[5m]))", "m", SLOT_MS, sum);
+const OVER_INTERVALS: CheckedQuery = query("sum by (g) (sum_over_time(m[5m]))", "m", RESOLUTION_MS, sum);
+/// Without the series whose senders name the cluster: an interval of two stored forms is only approximate.
+const OVER_EXACT_INTERVALS: CheckedQuery =
+    query("sum by (g) (sum_over_time(m{i!~'0|4|8'}[5m]))", "m", RESOLUTION_MS, sum);
 
 /// The raw samples of one comparison, and the tenant that asks.
 struct Reference<'a> {
@@ -70,7 +70,7 @@ impl Life {
         }
         // Earlier releases have known faults there.
         if self.cluster.is_upgraded() {
-            self.compare_slots(&reference, pushdown).await;
+            self.compare_intervals(&reference, pushdown).await;
         }
         let ends_ms = [end_ms, end_ms - self.random.between(0, 100_000), self.model.history_border_ms(2)];
         let stop_ms = ends_ms[self.random.below(3)];
@@ -78,20 +78,23 @@ impl Life {
         self.compare_part(&reference, start_ms, stop_ms).await;
     }
 
-    /// Compares a query over the time that is downsampled, by default and from slots.
-    async fn compare_slots(&mut self, reference: &Reference<'_>, pushdown: (&str, &str)) {
-        let steps = [self.model.history_border_ms(1), self.model.history_border_ms(4), SLOT_MS];
-        self.compare_query(reference, &OVER_SLOTS, steps, &[pushdown]).await;
-        if self.model.slots_may_have_deleted {
+    /// Compares a query over the time that is downsampled, by default and from intervals.
+    async fn compare_intervals(&mut self, reference: &Reference<'_>, pushdown: (&str, &str)) {
+        let steps = [self.model.history_border_ms(1), self.model.history_border_ms(4), RESOLUTION_MS];
+        self.compare_query(reference, &OVER_INTERVALS, steps, &[pushdown]).await;
+        if self.model.intervals_may_have_deleted {
             return;
         }
         let mut in_one_form = reference.samples.clone();
         in_one_form.retain(|series, _| !series.names_cluster());
         let reference = Reference { samples: &in_one_form, team: reference.team };
-        let of_slots = [pushdown, ("max_source_resolution", "5m")];
-        // Slots may come back from a retention later than raw samples.
+        let from_intervals = [pushdown, ("max_source_resolution", "5m")];
+        // Intervals may come back from a retention later than raw samples.
         let what = format!("slots with all samples after {}", self.step);
-        until(&what, async || self.check_query(&reference, &OVER_EXACT_SLOTS, steps, &of_slots).await).await;
+        until(&what, async || {
+            self.check_query(&reference, &OVER_EXACT_INTERVALS, steps, &from_intervals).await
+        })
+        .await;
     }
 
     /// Reads everything. What a retention had removed comes back some time after that was corrected, so that is waited for.
@@ -123,7 +126,9 @@ impl Life {
             let floats = items(&one["values"]).map(|point| (time_ms(point), number(&point[1])));
             let counts = items(&one["histograms"]).map(|point| (time_ms(point), number(&point[1]["count"])));
             let is_repeated = found.insert(series, floats.chain(counts).collect()).is_some();
-            if is_repeated || one["metric"] != json!(self.model.shown_labels(series, &self.cluster.labels)) {
+            if is_repeated
+                || one["metric"] != json!(self.model.displayed_labels(series, &self.cluster.labels))
+            {
                 self.differ(&format!("wrong labels: {}", one["metric"]));
             }
         }
@@ -138,7 +143,7 @@ impl Life {
         }
         let model = &mut self.model;
         let keys: BTreeSet<SampleKey> = seen.keys().chain(model.writes.keys()).copied().collect();
-        let mut faults: BTreeMap<&str, Vec<(usize, i64)>> = BTreeMap::new();
+        let mut errors: BTreeMap<&str, Vec<(usize, i64)>> = BTreeMap::new();
         for key in keys {
             let is_sure = model.is_sure(key);
             let fault = match seen.get(&key) {
@@ -148,7 +153,7 @@ impl Life {
                 Some(value) => (*value != model.value(key) as f64).then_some("with another value"),
             };
             if let Some(fault) = fault {
-                faults.entry(fault).or_default().push((key.0.0, key.1));
+                errors.entry(fault).or_default().push((key.0.0, key.1));
             }
             if !is_sure {
                 let writes = model.writes.entry(key).or_default();
@@ -158,7 +163,7 @@ impl Life {
                 writes.extend(seen.contains_key(&key).then_some(found));
             }
         }
-        for (fault, keys) in faults {
+        for (fault, keys) in errors {
             self.differ(&format!("{} samples are {fault}: {keys:?}", keys.len()));
         }
     }
@@ -269,7 +274,7 @@ impl Life {
     /// Returns the items, as JSON, that a path lists for these series.
     fn list(&self, path: &str, all: impl Iterator<Item = ModelSeries>) -> BTreeSet<String> {
         let mut listed = Vec::new();
-        for labels in all.map(|series| self.model.shown_labels(series, &self.cluster.labels)) {
+        for labels in all.map(|series| self.model.displayed_labels(series, &self.cluster.labels)) {
             match (path, path.split('/').nth(1)) {
                 (_, Some(name)) => listed.extend(labels.get(name).map(|value| json!(value))),
                 ("labels", None) => listed.extend(labels.keys().map(|name| json!(name))),

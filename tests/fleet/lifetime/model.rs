@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::harness::ResultLabels;
 
-pub(super) const SLOT_MS: i64 = 300_000;
+pub(super) const RESOLUTION_MS: i64 = 300_000;
 
 /// A series by its number: floats, then native histograms, one of an HA pair, and totals of deltas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -101,8 +101,8 @@ pub(super) struct SampleModel {
     pub(super) is_expiring: bool,
     /// Late samples that were written before this time are in blocks.
     pub(super) late_published_ms: i64,
-    /// Whether a rebuild from blocks may have brought deleted or expired samples back in slots alone.
-    pub(super) slots_may_have_deleted: bool,
+    /// Whether a rebuild from blocks may have brought deleted or expired samples back in intervals alone.
+    pub(super) intervals_may_have_deleted: bool,
 }
 
 impl SampleModel {
@@ -117,13 +117,13 @@ impl SampleModel {
             totals: ModelSeries::deltas().map(|series| (series, 0.0)).collect(),
             is_expiring: false,
             late_published_ms: 0,
-            slots_may_have_deleted: false,
+            intervals_may_have_deleted: false,
         }
     }
 
     /// Returns one of the five borders of the history, which is old enough to be downsampled.
     pub(super) fn history_border_ms(&self, number: i64) -> i64 {
-        (self.begin_ms / SLOT_MS - 7 + number) * SLOT_MS
+        (self.begin_ms / RESOLUTION_MS - 7 + number) * RESOLUTION_MS
     }
 
     /// Returns the only value that a sample may have. Each series rises steadily.
@@ -164,9 +164,9 @@ impl SampleModel {
     }
 
     /// Returns the labels that queries show for a series under these external labels.
-    pub(super) fn shown_labels(&self, series: ModelSeries, external: &ResultLabels) -> ResultLabels {
-        let mut shown = external.clone();
-        shown.extend(series.labels().into_iter().filter(|pair| !self.cluster_names.contains(pair)));
-        shown
+    pub(super) fn displayed_labels(&self, series: ModelSeries, external: &ResultLabels) -> ResultLabels {
+        let mut visible = external.clone();
+        visible.extend(series.labels().into_iter().filter(|pair| !self.cluster_names.contains(pair)));
+        visible
     }
 }

@@ -73,7 +73,7 @@ impl Life {
             write.sent_as = None;
         }
         model.undoable.clear();
-        model.slots_may_have_deleted |= !model.deleted.is_empty() || model.is_expiring;
+        model.intervals_may_have_deleted |= !model.deleted.is_empty() || model.is_expiring;
         self.recover(&PROCESSES, &["--from-blocks"]).await;
 
         let present = self.cluster.labels.clone();

@@ -8,11 +8,11 @@ use proto::prometheus::{BucketSpan, Histogram, Label, Sample, TimeSeries, WriteR
 use serde_json::{Value, json};
 
 use super::Life;
-use super::model::{ModelSeries, SLOT_MS, SampleKey, SampleWrite, labels};
+use super::model::{ModelSeries, RESOLUTION_MS, SampleKey, SampleWrite, labels};
 use crate::harness::{ResultLabels, now_ms};
 
 const INTERVAL_MS: i64 = 2000;
-/// Current samples are this long after a whole second. Late ones are on it, and so some are on borders of windows and slots.
+/// Current samples are this long after a whole second. Late ones are on it, and so some are on borders of windows and intervals.
 const PHASE_MS: i64 = 500;
 /// The longest interval of deltas; the sender skips what is older, which would be refused.
 const DELTA_MS_MAX: i64 = 4000;
@@ -86,13 +86,13 @@ impl Life {
         self.write_to_some(4, &times_ms).await;
     }
 
-    /// Writes samples into the history, some of them on borders of slots.
+    /// Writes samples into the history, some of them on borders of intervals.
     pub(super) async fn write_backlog(&mut self) {
         let first_ms = self.model.history_border_ms(0);
         let mut times_ms: BTreeSet<i64> =
             (0..12).map(|_| first_ms + 1000 * self.random.between(0, 1200)).collect();
-        // Earlier releases count those in another slot.
-        times_ms.retain(|time_ms| time_ms % SLOT_MS != 0);
+        // Earlier releases count those in another interval.
+        times_ms.retain(|time_ms| time_ms % RESOLUTION_MS != 0);
         if self.cluster.is_upgraded() {
             times_ms.insert(self.model.history_border_ms(self.random.between(1, 4)));
         }
@@ -127,7 +127,7 @@ impl Life {
         }
     }
 
-    /// Sends other values for stored samples. Whatever the answer is, the first value must stay.
+    /// Sends other values for stored samples. Whatever the response is, the first value must stay.
     pub(super) async fn write_second_values(&mut self) {
         // The retention rule may remove the first value of group 2.
         let keys =

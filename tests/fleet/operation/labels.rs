@@ -28,9 +28,9 @@ async fn set_label(fleet: &Fleet, site: Site, value: Option<&str>) -> Result<(),
     let queriers = fleet.queriers();
     for (name, (reader, querier)) in names.zip(queriers.iter().rev().cycle()) {
         fleet.edit_file(&name, |file| file["global"]["external_labels"] = json!(labels));
-        let answer = fleet.api(&name).post("/-/reload", &[]).await?;
-        if answer.0 != 200 {
-            return Err(format!("the reload of {name} gave {answer:?}"));
+        let response = fleet.api(&name).post("/-/reload", &[]).await?;
+        if response.0 != 200 {
+            return Err(format!("the reload of {name} gave {response:?}"));
         }
         let counted = check_counted_once(fleet, querier).await;
         counted.map_err(|reason| format!("{reader}, after the reload of {name}: {reason}"))?;
@@ -51,7 +51,7 @@ async fn set_label(fleet: &Fleet, site: Site, value: Option<&str>) -> Result<(),
     wait_until_paged(fleet, site, value.unwrap_or_default()).await
 }
 
-/// Checks the first answers about history and about live series. The queries are always the same, so the result cache has its say.
+/// Checks the first responses about history and about live series. The queries are always the same, so the result cache has its say.
 async fn check_counted_once(fleet: &Fleet, querier: &ApiClient) -> Result<(), String> {
     let query = "sum(fleet_history)";
     let found = wait_for(query, async || fleet.history.ask(querier, query).await).await?;

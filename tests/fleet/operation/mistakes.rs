@@ -34,9 +34,9 @@ async fn set_retention(fleet: &Fleet, site: Site, retention: &str) {
 pub(super) async fn delete_and_cancel(fleet: &Fleet, site: Site) -> Result<(), String> {
     let queriers = &fleet.site(site).queriers;
     allow_missing(fleet, site, i64::MAX);
-    let answer =
+    let response =
         queriers[0].post("/api/v1/admin/tsdb/delete_series", &[("match[]", "fleet_history")]).await?;
-    expect_equal("the delete", &answer, &(204, String::new()))?;
+    expect_equal("the delete", &response, &(204, String::new()))?;
     let removed = wait_for_history(fleet, &[site.other()]).await;
     let listed = queriers[1].data("/api/v1/admin/tsdb/deletes", &[]).await?;
     let undoable = listed.as_array().into_iter().flatten().find(|delete| delete["state"] == "undoable");

@@ -35,7 +35,7 @@ async fn elected(fleet: &Fleet, site: Site) -> Result<String, String> {
     pair.and_then(|pair| pair["elected"].as_str()).map(str::to_owned).ok_or_else(|| status.to_string())
 }
 
-/// Sends one more sample for each minute of the published history. The first answer of every querier must have them all.
+/// Sends one more sample for each minute of the published history. The first response of every querier must have them all.
 ///
 /// It leaves the open window alone, where an earlier delete hides late samples even if it was cancelled (`docs/not-supported.md`).
 pub(super) async fn catch_up(fleet: &Fleet, site: Site) -> Result<(), String> {

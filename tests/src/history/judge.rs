@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use super::{BrokenPromise, QueryRead, SampleOutcome, SampleStream, SentSample, WriteHistory};
 
 impl WriteHistory {
-    /// Returns what is wrong with an answer, nothing when it is right, and notes what its session saw.
+    /// Returns what is wrong with a response, nothing when it is right, and notes what its session saw.
     ///
-    /// All that was sent before the answer came must have been noted. Takes time in proportion to the samples of the range.
+    /// All that was sent before the response came must have been noted. Takes time in proportion to the samples of the range.
     pub fn judge(&mut self, read: &QueryRead) -> Vec<BrokenPromise> {
         let mut violations = Vec::new();
         let streams: BTreeSet<SampleStream> = self.sent.keys().chain(read.found.keys()).copied().collect();
@@ -66,7 +66,7 @@ impl WriteHistory {
         read: &QueryRead,
     ) -> Option<BrokenPromise> {
         let there = self.requested(stream, read).filter(|(number, _)| found.contains(number));
-        // What was sent last shows how new the answer is at its newest.
+        // What was sent last shows how new the response is at its newest.
         let (newest, at) =
             there.map(|(number, sent)| (number, sent.first)).max_by_key(|(_, first)| *first)?;
         let older = |sent: &SentSample| matches!(sent.outcome, SampleOutcome::Acknowledged(acknowledged) if acknowledged < at);

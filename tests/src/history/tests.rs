@@ -39,7 +39,7 @@ fn read(fresh_to: u64, a: Vec<(i64, f64)>, b: Vec<(i64, f64)>) -> QueryRead {
     QueryRead { session: READER, fresh_to: HistoryMoment(fresh_to), numbers: 0..10, found }
 }
 
-/// Judges an answer at the end that has everything of B, and of A what `change` makes of everything.
+/// Judges a response at the end that has everything of B, and of A what `change` makes of everything.
 fn judge(change: impl FnOnce(&mut Vec<(i64, f64)>)) -> Vec<BrokenPromise> {
     let mut a = all(A);
     change(&mut a);

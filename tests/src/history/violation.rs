@@ -1,4 +1,4 @@
-//! What an answer can be wrong about.
+//! What a response can be wrong about.
 
 use std::fmt::{self, Display};
 
@@ -7,7 +7,7 @@ use super::{ReaderSession, SampleStream};
 /// A broken promise. Each names the first sample of a stream that shows it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum BrokenPromise {
-    /// Acknowledged before the query began, or before as much as it may be stale, and not in the answer.
+    /// Acknowledged before the query began, or before as much as it may be stale, and not in the response.
     Lost {
         /// Stream of the sample.
         stream: SampleStream,
@@ -16,30 +16,30 @@ pub enum BrokenPromise {
         /// How many samples of the stream are missing so.
         count: usize,
     },
-    /// In the answer, and nobody sent it, or it was refused for good.
+    /// In the response, and nobody sent it, or it was refused for good.
     Phantom {
         /// Whose sample it would be.
         stream: SampleStream,
         /// Number of the sample in its stream.
         number: u64,
     },
-    /// In the answer with a time or value that the stream's writer never gives.
+    /// In the response with a time or value that the stream's writer never gives.
     Altered {
         /// Stream of the sample.
         stream: SampleStream,
         /// The sample's time.
         time_ms: i64,
-        /// Value in the answer.
+        /// Value in the response.
         value: f64,
     },
-    /// Twice in one answer, or after a later one.
+    /// Twice in one response, or after a later one.
     Disordered {
         /// Stream of the sample.
         stream: SampleStream,
         /// The time that is not later than the one before it.
         time_ms: i64,
     },
-    /// The answer has a sample that was first sent after this one had been acknowledged: parts of it are older than others.
+    /// The response has a sample that was first sent after this one had been acknowledged: parts of it are older than others.
     BackInTime {
         /// Stream of the sample.
         stream: SampleStream,
@@ -48,7 +48,7 @@ pub enum BrokenPromise {
         /// The later number that is there.
         found: u64,
     },
-    /// An earlier answer to the same session had it.
+    /// An earlier response to the same session had it.
     Forgotten {
         /// Who saw it.
         session: ReaderSession,

@@ -26,7 +26,7 @@ pub struct RequestCounters {
     pub complete: u64,
     /// Requests turned away with 503.
     pub slowed: u64,
-    /// Writes that were done and whose connection was dropped instead of an answer.
+    /// Writes that were done and whose connection was dropped instead of a response.
     pub dropped: u64,
     /// Bytes of objects and parts that came in.
     pub bytes_in: u64,

@@ -190,12 +190,12 @@ impl S3 for BucketOperations {
     ) -> S3Result<S3Response<ListObjectsV2Output>> {
         let input = request.input;
         let bucket = self.bucket(&input.bucket, CountedRequest::List)?;
-        let asked = input.max_keys.and_then(|keys| usize::try_from(keys).ok());
+        let requested = input.max_keys.and_then(|keys| usize::try_from(keys).ok());
         let page = bucket.list(&ListRequest {
             prefix: input.prefix.clone().unwrap_or_default(),
             delimiter: input.delimiter.clone().unwrap_or_default(),
             after: input.continuation_token.clone().or(input.start_after).unwrap_or_default(),
-            entries_max: asked.unwrap_or(PAGE_ENTRIES_MAX).min(PAGE_ENTRIES_MAX),
+            entries_max: requested.unwrap_or(PAGE_ENTRIES_MAX).min(PAGE_ENTRIES_MAX),
         });
         let listed = |(key, object): (String, StoredObject)| ListedObject {
             key: Some(key),

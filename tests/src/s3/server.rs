@@ -57,9 +57,9 @@ async fn accept(
         let service = service.clone();
         let shared = Arc::clone(&shared);
         connections.spawn(async move {
-            let answer = service_fn(|request| respond(request, &service, &shared));
+            let response = service_fn(|request| respond(request, &service, &shared));
             // A broken connection is the client's business, and sometimes the fault that a test asked for.
-            drop(http1::Builder::new().serve_connection(TokioIo::new(stream), answer).await);
+            drop(http1::Builder::new().serve_connection(TokioIo::new(stream), response).await);
         });
     }
 }

@@ -9,9 +9,9 @@ use crate::sizes::is_test;
 
 /// Returns the lines of a source file where such an error is declared.
 pub(crate) fn string_errors(text: &str) -> Vec<usize> {
-    let mut finder = PublicItems::default();
-    finder.visit_file(&syn::parse_file(text).expect("a source file is Rust"));
-    finder.results.lines
+    let mut visitor = PublicItems::default();
+    visitor.visit_file(&syn::parse_file(text).expect("a source file is Rust"));
+    visitor.results.lines
 }
 
 #[derive(Default)]

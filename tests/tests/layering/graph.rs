@@ -102,46 +102,46 @@ pub(crate) fn linked<'a>(packages: &'a [WorkspaceCrate], name: &'a str) -> BTree
 
 /// Returns every breach of the rules, one sentence each.
 pub(crate) fn check(packages: &[WorkspaceCrate], rules: &LayerRules<'_>) -> Vec<String> {
-    let mut faults = check_table(packages, rules);
+    let mut errors = check_table(packages, rules);
     for package in packages {
         for dependency in &package.dependencies {
-            let fault = match packages.iter().find(|other| other.name == dependency.name) {
+            let error = match packages.iter().find(|other| other.name == dependency.name) {
                 Some(imported) => check_edge(package, imported, dependency.kind, rules),
                 None => check_owner(&package.name, dependency, rules),
             };
-            faults.extend(fault);
+            errors.extend(error);
         }
     }
-    faults
+    errors
 }
 
 /// Holds the table against the crates: each crate has one layer and a known group, and each name of the table is a crate.
 fn check_table(packages: &[WorkspaceCrate], rules: &LayerRules<'_>) -> Vec<String> {
     let listed: Vec<_> = rules.layers.iter().flat_map(|layer| layer.iter().copied()).collect();
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     for package in packages {
         match listed.iter().filter(|name| **name == package.name).count() {
-            0 => faults.push(format!("crate {} stands in no layer", package.name)),
+            0 => errors.push(format!("crate {} stands in no layer", package.name)),
             1 => {}
-            _ => faults.push(format!("crate {} stands in several layers", package.name)),
+            _ => errors.push(format!("crate {} stands in several layers", package.name)),
         }
         if package.group.is_some() && group_rank(package, rules).is_none() {
-            faults.push(format!("crate {} lies in an unknown group", package.name));
+            errors.push(format!("crate {} lies in an unknown group", package.name));
         }
     }
     for name in listed {
         if !packages.iter().any(|package| package.name == name) {
-            faults.push(format!("the layers name {name}, which is no crate"));
+            errors.push(format!("the layers name {name}, which is no crate"));
         }
     }
-    faults.extend(
+    errors.extend(
         rules
             .exceptions
             .iter()
             .filter(|exception| exception.reason.is_empty())
             .map(|exception| format!("the exception {} -> {} has no reason", exception.from, exception.to)),
     );
-    faults
+    errors
 }
 
 fn layer_of(name: &str, rules: &LayerRules<'_>) -> Option<usize> {
@@ -234,10 +234,10 @@ mod tests {
         let edges_of = |name: &str| if name == from { edges } else { &[] };
         let packages: Vec<_> =
             ["low", "mid", "peer", "top"].iter().map(|name| package(name, edges_of(name))).collect();
-        let faults = check(&packages, &rules);
-        assert_eq!(faults.len(), expected.len(), "{faults:?}");
-        for (fault, part) in faults.iter().zip(expected) {
-            assert!(fault.contains(part), "{part:?} in {fault:?}");
+        let errors = check(&packages, &rules);
+        assert_eq!(errors.len(), expected.len(), "{errors:?}");
+        for (error, part) in errors.iter().zip(expected) {
+            assert!(error.contains(part), "{part:?} in {error:?}");
         }
     }
 
@@ -331,9 +331,9 @@ mod tests {
             owners: &[],
             roles: &[],
         };
-        let faults = check(&[package("a", &[]), package("b", &[]), package("new", &[])], &rules);
+        let errors = check(&[package("a", &[]), package("b", &[]), package("new", &[])], &rules);
         assert_eq!(
-            faults,
+            errors,
             [
                 "crate b stands in several layers",
                 "crate new stands in no layer",

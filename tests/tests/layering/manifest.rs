@@ -7,7 +7,7 @@ use std::path::Path;
 
 /// Returns every breach, one sentence each.
 pub(crate) fn check(name: &str, text: &str) -> Vec<String> {
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     let mut section = "";
     let mut lints = false;
     for (index, line) in text.lines().enumerate() {
@@ -25,34 +25,34 @@ pub(crate) fn check(name: &str, text: &str) -> Vec<String> {
         }
         // The package of tests is nobody's library, so it stands in no workspace table.
         if section.ends_with("dependencies") && !inherited && !line.contains(r#"../tests""#) {
-            faults.push(format!("{name}:{}: not taken from the workspace: {line}", index + 1));
+            errors.push(format!("{name}:{}: not taken from the workspace: {line}", index + 1));
         }
     }
     if !lints {
-        faults.push(format!("{name}: lints are not taken from the workspace"));
+        errors.push(format!("{name}: lints are not taken from the workspace"));
     }
-    faults
+    errors
 }
 
 /// Returns the files with tests that would never run, because the manifest says that the library has none.
 pub(crate) fn check_disabled_tests(dir: &Path, manifest: &str) -> Vec<String> {
     let Some((_, rest)) = manifest.split_once("\n[lib]\n") else { return Vec::new() };
     let settings: Vec<&str> = rest.lines().take_while(|line| !line.starts_with('[')).collect();
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     for path in crate::sizes::source_files(&dir.join("src")) {
         let source = fs::read_to_string(&path).expect("a source file is readable text");
         let found =
             [("test = false", source.contains("#[cfg(test)]")), ("doctest = false", has_doctest(&source))];
         for (setting, has_tests) in found {
             if has_tests && settings.contains(&setting) {
-                faults.push(format!(
+                errors.push(format!(
                     "{}: its tests never run: remove `{setting}` from Cargo.toml",
                     path.display()
                 ));
             }
         }
     }
-    faults
+    errors
 }
 
 /// Returns whether a doc comment has a fenced block of Rust.
@@ -85,8 +85,8 @@ mod tests {
             ("test = false", "#[cfg(test)]\n", 1),
         ] {
             fs::write(dir.path().join("src/lib.rs"), source).expect("a new file");
-            let faults = check_disabled_tests(dir.path(), &format!("[package]\n[lib]\n{setting}\n"));
-            assert_eq!(faults.len(), expected, "{setting}: {source}");
+            let errors = check_disabled_tests(dir.path(), &format!("[package]\n[lib]\n{setting}\n"));
+            assert_eq!(errors.len(), expected, "{setting}: {source}");
         }
     }
 

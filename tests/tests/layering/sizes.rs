@@ -79,9 +79,9 @@ pub(crate) fn check(name: &str, text: &str, limits: &SizeLimits) -> FileReport {
     }
     match syn::parse_file(text) {
         Ok(file) => {
-            let mut finder = FunctionFinder { text: text.lines().collect(), functions: Vec::new() };
-            finder.visit_file(&file);
-            let long = finder.functions.into_iter().filter(|(_, lines)| *lines > limits.function_lines_max);
+            let mut visitor = FunctionVisitor { text: text.lines().collect(), functions: Vec::new() };
+            visitor.visit_file(&file);
+            let long = visitor.functions.into_iter().filter(|(_, lines)| *lines > limits.function_lines_max);
             let found = |(function, lines)| FoundFunction { file: name.to_owned(), function, lines };
             report.long_functions.extend(long.map(found));
         }
@@ -118,12 +118,12 @@ fn production_lines(text: &str) -> usize {
 }
 
 /// Collects the production functions of a file with the lengths of their bodies.
-struct FunctionFinder<'a> {
+struct FunctionVisitor<'a> {
     text: Vec<&'a str>,
     functions: Vec<(String, usize)>,
 }
 
-impl FunctionFinder<'_> {
+impl FunctionVisitor<'_> {
     fn note(&mut self, name: &syn::Ident, body: &syn::Block) {
         let span = body.span();
         let lines = &self.text[span.start().line - 1..span.end().line];
@@ -141,7 +141,7 @@ pub(crate) fn is_test(attributes: &[syn::Attribute]) -> bool {
     })
 }
 
-impl<'ast> Visit<'ast> for FunctionFinder<'_> {
+impl<'ast> Visit<'ast> for FunctionVisitor<'_> {
     fn visit_item_mod(&mut self, item: &'ast syn::ItemMod) {
         if !is_test(&item.attrs) {
             visit::visit_item_mod(self, item);
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_rust_is_a_fault() {
+    fn what_is_not_rust_is_an_error() {
         assert_eq!(errors("a.rs", "//! A.\nfn").len(), 1);
     }
 

@@ -59,8 +59,8 @@ async fn send(credentials: CallCredentials, address: &str, request: http::reques
     let mut channel = Connector::new(credentials).channel(address).expect("an address");
     let request = request.header("content-type", "application/grpc").body(Body::empty());
     poll_fn(|context| GrpcService::<Body>::poll_ready(&mut channel, context)).await.ok()?;
-    let answer = GrpcService::call(&mut channel, request.expect("a request")).await.ok()?;
-    answer.headers().get("grpc-status").map(|code| Code::from_bytes(code.as_bytes()))
+    let response = GrpcService::call(&mut channel, request.expect("a request")).await.ok()?;
+    response.headers().get("grpc-status").map(|code| Code::from_bytes(code.as_bytes()))
 }
 
 #[tokio::test]
@@ -102,8 +102,8 @@ async fn members_are_answered_by_their_roles() {
         let request = Request::post(path).header("norn-relayed-role", named);
         assert_eq!(send(member(&ours, who, "a"), &address, request).await, Some(expected), "{why}");
     }
-    let fault = ClusterTls::open(files(&ours, "other", "a")).err().expect("it is of another cluster");
-    assert!(fault.to_string().ends_with("other.pem: it does not have the name a.norn"), "{fault}");
+    let error = ClusterTls::open(files(&ours, "other", "a")).err().expect("it is of another cluster");
+    assert!(error.to_string().ends_with("other.pem: it does not have the name a.norn"), "{error}");
 }
 
 #[tokio::test]

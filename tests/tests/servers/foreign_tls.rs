@@ -30,8 +30,8 @@ async fn call(address: &str, files: Option<ServerFiles>) -> Result<(), String> {
     let request = Request::post("/a/b").header("content-type", "application/grpc").body(Body::empty());
     let ready = poll_fn(|context| GrpcService::<Body>::poll_ready(&mut channel, context)).await;
     ready.map_err(|error| error.to_string())?;
-    let answer = GrpcService::call(&mut channel, request.expect("a request")).await;
-    answer.map(drop).map_err(|error| error.to_string())
+    let response = GrpcService::call(&mut channel, request.expect("a request")).await;
+    response.map(drop).map_err(|error| error.to_string())
 }
 
 fn listener(dir: &Path, name: &str, client_authorities: Option<&str>) -> Option<ListenerFiles> {
@@ -43,7 +43,7 @@ fn listener(dir: &Path, name: &str, client_authorities: Option<&str>) -> Option<
 }
 
 #[tokio::test]
-async fn each_fault_says_what_helps() {
+async fn each_error_says_what_helps() {
     let dir = tempfile::tempdir().expect("a directory");
     let dir = dir.path();
     let authority = TestAuthority::default();
@@ -101,9 +101,9 @@ async fn each_fault_says_what_helps() {
         ),
         (&open, None, "it speaks TLS: set tls"),
     ] {
-        let told = call(address, files.clone()).await.err().unwrap_or_default();
-        assert_eq!(told, expected, "{files:?}");
+        let reported = call(address, files.clone()).await.err().unwrap_or_default();
+        assert_eq!(reported, expected, "{files:?}");
     }
     let missing = Dialer::open(files("none.pem", None, "querier.eu").expect("some")).err();
-    assert!(missing.is_some_and(|fault| fault.to_string().contains("none.pem: No such file")));
+    assert!(missing.is_some_and(|error| error.to_string().contains("none.pem: No such file")));
 }

@@ -1,4 +1,4 @@
-//! Closed doors: `--web.config.file` with TLS and users, and everybody who must still come in.
+//! Authentication: `--web.config.file` with TLS and users, and everybody who must still come in.
 
 use std::fs;
 use std::path::Path;
@@ -60,7 +60,7 @@ fn client(trusted: &[&TestAuthority], credentials: Option<&'static str>) -> Clie
     client.pool_max_idle_per_host(0).build().expect("a client")
 }
 
-/// Starts a server with open doors, closes them, and returns its URL.
+/// Starts a server without authentication, turns it on, and returns its URL.
 async fn start_and_close(dir: &Path) -> (NornProcess, String) {
     fs::write(dir.join(FILE), "").expect("a file");
     let norn = NornProcess::standalone(dir, free_ports(1), &["--web.config.file=web.yml"]).await;
@@ -122,10 +122,10 @@ async fn every_route_of_every_role_asks_who_calls() {
             let is_probe = listed["access"] == "probe";
             let url = format!("https://{}{}", node.http, path_of(route));
             for method in [Method::GET, Method::POST] {
-                let answer = stranger.request(method.clone(), &url).send().await.expect("an answer");
-                let status = answer.status().as_u16();
+                let response = stranger.request(method.clone(), &url).send().await.expect("an answer");
+                let status = response.status().as_u16();
                 if is_probe && method == Method::GET {
-                    let text = answer.text().await.expect("a body");
+                    let text = response.text().await.expect("a body");
                     assert_eq!((status, text.as_str()), (200, "OK\n"), "{} {route}", node.name);
                 } else if !is_probe {
                     assert_eq!(status, 401, "{} {method} {route}", node.name);
@@ -298,7 +298,7 @@ async fn certificates_and_users_change_without_a_failed_request() {
 
 #[tokio::test]
 #[ignore = "needs Prometheus 3"]
-async fn a_real_prometheus_scrapes_writes_and_reads_through_closed_doors() {
+async fn a_real_prometheus_scrapes_writes_and_reads_with_authentication() {
     let dir = tempfile::tempdir().expect("a directory");
     let authority = issue(dir.path());
     let (norn, url) = start_and_close(dir.path()).await;
@@ -339,7 +339,7 @@ async fn a_real_prometheus_scrapes_writes_and_reads_through_closed_doors() {
 }
 
 #[tokio::test]
-async fn grafana_gets_the_same_answers_through_closed_doors() {
+async fn grafana_gets_the_same_responses_with_authentication() {
     let dir = tempfile::tempdir().expect("a directory");
     let authority = issue(dir.path());
     fs::write(dir.path().join("norn.yml"), "global: {}\n").expect("a file");
@@ -351,15 +351,15 @@ async fn grafana_gets_the_same_answers_through_closed_doors() {
     let open = Client::new();
     let mut expected: Vec<(u16, Value)> = Vec::new();
     for call in &calls {
-        let (status, answer) = grafana::ask(&open, &norn.address, call).await;
-        expected.push((status, grafana::sorted(answer)));
+        let (status, response) = grafana::ask(&open, &norn.address, call).await;
+        expected.push((status, grafana::sorted(response)));
     }
     let url = format!("https://{}", norn.address);
     close(dir.path(), &norn).await;
     let known = client(&[&authority], Some(CREDENTIALS));
     for (call, expected) in calls.iter().zip(expected) {
-        let (status, answer) = grafana::ask(&known, &url, call).await;
-        assert_eq!((status, grafana::sorted(answer)), expected, "{call:?}");
+        let (status, response) = grafana::ask(&known, &url, call).await;
+        assert_eq!((status, grafana::sorted(response)), expected, "{call:?}");
     }
 }
 

@@ -34,7 +34,7 @@ fn with_keys(file: &Path) -> Connector {
     Connector::new(CallCredentials { keys: Some(Arc::new(keys)), tls: None })
 }
 
-/// Calls a method without a message, and returns the code of a refusal; `Ok` when there is an answer.
+/// Calls a method without a message, and returns the code of a refusal; `Ok` when there is a response.
 pub(crate) async fn call(mut channel: Channel, path: &str) -> Code {
     let request = Request::post(path).header("content-type", "application/grpc").header("te", "trailers");
     let request = request.body(Body::empty()).expect("a request");
@@ -89,13 +89,13 @@ struct RepeatedWork {
 impl RepeatedWork {
     /// Does something again and again until it is told to stop, and returns what went wrong.
     async fn repeat(self: Arc<Self>, act: impl AsyncFn(i64) -> Result<(), String>) -> Vec<String> {
-        let mut faults = Vec::new();
+        let mut errors = Vec::new();
         while !self.are_over.load(Ordering::Relaxed) {
-            let turn = self.done.fetch_add(1, Ordering::Relaxed) + 1;
-            faults.extend(act(turn).await.err());
+            let round = self.done.fetch_add(1, Ordering::Relaxed) + 1;
+            errors.extend(act(round).await.err());
             tokio::time::sleep(PAUSE).await;
         }
-        faults
+        errors
     }
 
     /// Waits until some more turns are done.
@@ -111,7 +111,7 @@ impl RepeatedWork {
 
 /// Writes and queries that go on, none of which may fail.
 struct SteadyLoad {
-    turns: [Arc<RepeatedWork>; 2],
+    loops: [Arc<RepeatedWork>; 2],
     running: [JoinHandle<Vec<String>>; 2],
 }
 
@@ -121,30 +121,30 @@ impl SteadyLoad {
         let api = cluster.api();
         let start_ms = now_ms() - 600_000;
         let write =
-            async move |turn: i64| remote.write(&[series("load", &[], vec![(start_ms + turn, 1.0)])]).await;
+            async move |round: i64| remote.write(&[series("load", &[], vec![(start_ms + round, 1.0)])]).await;
         until("the first write", async || write(0).await).await;
         let ask = async move |_: i64| match api.instant("count(load)", Some(start_ms + 1)).await?.len() {
             1 => Ok(()),
             count => Err(format!("{count} series")),
         };
         until("the first answer", async || ask(0).await).await;
-        let turns = [Arc::<RepeatedWork>::default(), Arc::<RepeatedWork>::default()];
-        let [writes, queries] = turns.clone();
-        Self { turns, running: [tokio::spawn(writes.repeat(write)), tokio::spawn(queries.repeat(ask))] }
+        let loops = [Arc::<RepeatedWork>::default(), Arc::<RepeatedWork>::default()];
+        let [writes, queries] = loops.clone();
+        Self { loops, running: [tokio::spawn(writes.repeat(write)), tokio::spawn(queries.repeat(ask))] }
     }
 
     async fn more(&self) {
-        for turns in &self.turns {
-            turns.more().await;
+        for loops in &self.loops {
+            loops.more().await;
         }
     }
 
     /// Ends it, and makes sure that nothing failed.
     async fn finish(self) {
-        self.turns.iter().for_each(|turns| turns.are_over.store(true, Ordering::Relaxed));
-        for faults in self.running {
-            let faults = faults.await.expect("it does not panic");
-            assert!(faults.is_empty(), "{} requests failed, first {}", faults.len(), faults[0]);
+        self.loops.iter().for_each(|loops| loops.are_over.store(true, Ordering::Relaxed));
+        for errors in self.running {
+            let errors = errors.await.expect("it does not panic");
+            assert!(errors.is_empty(), "{} requests failed, first {}", errors.len(), errors[0]);
         }
     }
 }
