@@ -5,12 +5,12 @@ mod downsample;
 mod expiry;
 #[cfg(test)]
 mod history_tests;
+#[cfg(test)]
+mod interval_tests;
 mod merge;
 mod retention;
 mod rewrite;
 mod round;
-#[cfg(test)]
-mod slot_tests;
 
 pub use cluster::RetentionRules;
 pub use configured::ConfiguredRetention;
@@ -91,7 +91,7 @@ mod tests {
         }
     }
 
-    /// Creates the state of a founded cluster.
+    /// Creates the state of a bootstrapped cluster.
     pub(super) fn empty_state() -> ControlState {
         let mut state = ControlState::default();
         let settings = cluster::ClusterSettings {
@@ -103,7 +103,7 @@ mod tests {
             shards: 1,
             replicas: 1,
             exemplars_max: 0,
-            founder_level: cluster::ClusterLevel::NEWEST,
+            bootstrap_level: cluster::ClusterLevel::NEWEST,
             out_of_order_is_set: false,
             earlier_labels: None,
         };
@@ -160,7 +160,7 @@ mod tests {
 
     fn by_time(state: &ControlState, now_ms: i64, retention_ms: i64) -> Vec<BlockId> {
         let expired =
-            expired(&state.catalogue, TimestampMs(now_ms), RetentionRules::of_time(Some(retention_ms)));
+            expired(&state.catalogue, TimestampMs(now_ms), RetentionRules::from_time(Some(retention_ms)));
         assert_eq!((expired.by_size, expired.awaited), (Vec::new(), Vec::new()));
         expired.by_time.into_iter().map(|(id, _)| id).collect()
     }
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_waits_for_slots_of_all_its_series_whatever_its_borders() {
+    fn a_block_waits_for_intervals_of_all_its_series_whatever_its_borders() {
         let rules = RetentionRules { raw_ms: Some(DAY_MS), ..RetentionRules::default() };
         let low =
             model::SortRange { start: None, end: Some(model::SortKey { metric: "m".to_owned(), hash: 0 }) };
@@ -380,7 +380,7 @@ mod tests {
     fn the_oldest_blocks_go_when_all_take_too_much_room() {
         // Each block has two objects of one byte.
         let check = |size_bytes, retention_ms, by_time: usize, by_size: &[u128]| {
-            let rules = RetentionRules { size_bytes, ..RetentionRules::of_time(retention_ms) };
+            let rules = RetentionRules { size_bytes, ..RetentionRules::from_time(retention_ms) };
             let expired = expired(&days(&[]).0.catalogue, TimestampMs::MAX, rules);
             assert_eq!((expired.by_time.len(), expired.by_size), (by_time, ids(by_size)));
         };
@@ -389,7 +389,7 @@ mod tests {
         check(Some(19), None, 0, &[0]);
         check(Some(5), Some(5 * DAY_MS), 5, &[5, 6, 7]);
         check(Some(0), None, 0, &[0, 1, 2, 3, 4, 5, 6, 7, 8, 9]);
-        // Blocks that wait for slots also count.
+        // Blocks that wait for intervals also count.
         let rules =
             RetentionRules { raw_ms: Some(5 * DAY_MS), size_bytes: Some(16), ..RetentionRules::default() };
         let expired = expired(&days(&[]).0.catalogue, TimestampMs::MAX, rules);

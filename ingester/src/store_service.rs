@@ -46,7 +46,7 @@ pub(crate) const SELECTION_CACHE_BYTES_MAX: u64 = 64 << 20;
 /// The maximum length of each list in a head's cardinality statistics.
 const CARDINALITY_ENTRIES_MAX: usize = 10_000;
 
-/// The maximum bytes of exemplars per answer.
+/// The maximum bytes of exemplars per response.
 const EXEMPLARS_BYTES_MAX: usize = 32 << 20;
 /// The maximum size of an exemplar on the wire, without its labels.
 const EXEMPLAR_OVERHEAD_BYTES: usize = 32;
@@ -332,7 +332,7 @@ impl Store for StoreService {
             let series_use = Arc::clone(&self.series_use);
             let shard = read.shard();
             let part =
-                on(&read.head, WorkSize::Large, move |head| Ok(series_use.answer(shard, head, values_max)))
+                on(&read.head, WorkSize::Large, move |head| Ok(series_use.respond(shard, head, values_max)))
                     .await?;
             all.label = part.label;
             all.series += part.series;

@@ -3,14 +3,14 @@
 //! 1. `pruning` decides for each source whether it is asked. An announcement is only a guess, which the source confirms.
 //! 2. The sources are asked at the same time. One that does not answer is an error, or a warning where that is allowed.
 //! 3. `merge` makes one set of their series, by where each came from, and `lists` one list. Limits apply to the total.
-//! 4. `divisions` lets clusters evaluate their parts, and `changes` joins their marks for the result cache.
+//! 4. `partitions` lets clusters evaluate their parts, and `changes` joins their marks for the result cache.
 //!
 //! Not here: how a source is reached (`sources`), and which sources a query has (`clusters`).
 
 mod changes;
-mod divisions;
 mod lists;
 mod merge;
+mod partitions;
 mod pruning;
 
 use std::sync::Arc;
@@ -36,11 +36,11 @@ use crate::sources::{
 #[derive(Clone)]
 pub(crate) struct FanOut {
     members: Vec<Arc<FanOutMember>>,
-    terms: Arc<FanOutTerms>,
+    options: Arc<FanOutOptions>,
 }
 
 /// What a fan-out knows besides its sources.
-pub(crate) struct FanOutTerms {
+pub(crate) struct FanOutOptions {
     /// All clusters of Norn that the querier knows, whether the query reads them or not.
     pub(crate) clusters: Arc<[HeldCluster]>,
     /// The maximum number of series of a selector.
@@ -81,18 +81,18 @@ pub(crate) fn check_names(unknown: Option<&str>) -> Result<(), StorageError> {
 
 impl FanOut {
     /// Where sources of one origin have samples with equal timestamps, the earlier source wins.
-    pub(crate) fn new(sources: Vec<Arc<dyn Source>>, terms: FanOutTerms) -> Self {
+    pub(crate) fn new(sources: Vec<Arc<dyn Source>>, options: FanOutOptions) -> Self {
         let is_alone = sources.len() == 1;
         let members = sources.into_iter().map(|source| Arc::new(FanOutMember::new(source, is_alone)));
-        Self { members: members.collect(), terms: Arc::new(terms) }
+        Self { members: members.collect(), options: Arc::new(options) }
     }
 
     /// Returns the members that are expected to have series.
     fn needed(&self, wanted: &[Selection]) -> Vec<&Arc<FanOutMember>> {
-        self.members.iter().filter(|member| member.need(wanted, &self.terms) == Need::Ask).collect()
+        self.members.iter().filter(|member| member.need(wanted, &self.options) == Need::Ask).collect()
     }
 
-    /// Asks all sources that may have series; returns their answers in order, and warnings for those that are missing.
+    /// Asks all sources that may have series; returns their responses in order, and warnings for those that are missing.
     /// Without selections, all are asked.
     async fn ask<'a, T: Send>(
         &'a self,
@@ -100,15 +100,15 @@ impl FanOut {
         kind: ReadKind,
         call: &SourceCall<'a, T>,
     ) -> Result<(Vec<T>, Vec<String>), StorageError> {
-        check_names(self.terms.unknown.as_deref())?;
-        let mut asked = Vec::with_capacity(self.members.len());
+        check_names(self.options.unknown.as_deref())?;
+        let mut calls = Vec::with_capacity(self.members.len());
         for member in &self.members {
-            asked.push(async move {
-                if let Verdict::Skip { warnings } = member.verdict(wanted, &self.terms).await? {
+            calls.push(async move {
+                if let Verdict::Skip { warnings } = member.verdict(wanted, &self.options).await? {
                     return Ok((None, warnings));
                 }
                 match call(member.source.as_ref()).await {
-                    Ok(answer) => Ok((Some(answer), Vec::new())),
+                    Ok(response) => Ok((Some(response), Vec::new())),
                     Err(error) if kind.excuses(member.source.completeness(), &error) => {
                         member.note_missing(&error);
                         Ok((None, vec![partial_warning(&error)]))
@@ -117,8 +117,8 @@ impl FanOut {
                 }
             });
         }
-        let (answers, warnings): (Vec<_>, Vec<_>) = try_join_all(asked).await?.into_iter().unzip();
-        Ok((answers.into_iter().flatten().collect(), warnings.concat()))
+        let (responses, warnings): (Vec<_>, Vec<_>) = try_join_all(calls).await?.into_iter().unzip();
+        Ok((responses.into_iter().flatten().collect(), warnings.concat()))
     }
 
     /// Selects from all sources, without merging.
@@ -132,24 +132,24 @@ impl FanOut {
             alike_warnings(self.needed(&wanted).into_iter().flat_map(|member| member.clusters()));
         let mut request = request.clone();
         if !warnings.is_empty() {
-            // Slots of two clusters cannot be merged as replicas.
+            // Intervals of two clusters cannot be merged as replicas.
             request.resolution.preferred_ms = 0;
         }
-        let (answers, missing) =
+        let (responses, missing) =
             self.ask(&wanted, ReadKind::Samples, &|source| source.select(&request, memory)).await?;
         warnings.extend(missing);
         let mut all = SourceSeries { lists: Vec::new(), warnings, memory: memory.empty(), coarse: None };
-        for answer in answers {
-            all.lists.extend(answer.lists);
-            all.warnings.extend(answer.warnings);
-            all.memory.absorb(answer.memory);
-            all.coarse = coarsest(all.coarse, answer.coarse);
+        for response in responses {
+            all.lists.extend(response.lists);
+            all.warnings.extend(response.warnings);
+            all.memory.absorb(response.memory);
+            all.coarse = coarsest(all.coarse, response.coarse);
         }
         Ok(all)
     }
 
     fn check_total(&self, request: &SelectRequest, series: usize) -> Result<(), StorageError> {
-        let series_max = request.series_limit.unwrap_or(usize::MAX).min(self.terms.series_max);
+        let series_max = request.series_limit.unwrap_or(usize::MAX).min(self.options.series_max);
         if series > series_max { Err(StorageError::too_many_series(series_max)) } else { Ok(()) }
     }
 
@@ -184,7 +184,7 @@ impl FanOut {
 impl Queryable for FanOut {
     async fn select(&self, request: &SelectRequest, memory: &QueryMemory) -> Result<SeriesSet, StorageError> {
         let found = self.find(request, memory).await?;
-        let set = merge::by_origin(found, request, Arc::clone(&self.terms.clusters)).await?;
+        let set = merge::by_origin(found, request, Arc::clone(&self.options.clusters)).await?;
         self.check_total(request, set.series.len())?;
         Ok(set)
     }
@@ -192,8 +192,8 @@ impl Queryable for FanOut {
     async fn label_names(&self, request: &LabelRequest) -> Result<LabelResponse<String>, StorageError> {
         let longer = lists::one_more(request);
         let wanted = Selection::from_list(request);
-        let answers = self.ask(&wanted, ReadKind::List, &|source| source.label_names(&longer)).await?;
-        Ok(lists::merged(answers, request.limit))
+        let responses = self.ask(&wanted, ReadKind::List, &|source| source.label_names(&longer)).await?;
+        Ok(lists::merged(responses, request.limit))
     }
 
     async fn label_values(
@@ -203,15 +203,16 @@ impl Queryable for FanOut {
     ) -> Result<LabelResponse<String>, StorageError> {
         let longer = lists::one_more(request);
         let wanted = Selection::from_list(request);
-        let answers = self.ask(&wanted, ReadKind::List, &|source| source.label_values(name, &longer)).await?;
-        Ok(lists::merged(answers, request.limit))
+        let responses =
+            self.ask(&wanted, ReadKind::List, &|source| source.label_values(name, &longer)).await?;
+        Ok(lists::merged(responses, request.limit))
     }
 
     async fn series(&self, request: &LabelRequest) -> Result<LabelResponse<LabelSet>, StorageError> {
         let longer = lists::one_more(request);
         let wanted = Selection::from_list(request);
-        let answers = self.ask(&wanted, ReadKind::List, &|source| source.series(&longer)).await?;
-        Ok(lists::merged(answers, request.limit))
+        let responses = self.ask(&wanted, ReadKind::List, &|source| source.series(&longer)).await?;
+        Ok(lists::merged(responses, request.limit))
     }
 
     async fn metadata(&self, family: Option<&str>) -> Result<LabelResponse<MetricMetadata>, StorageError> {
@@ -230,7 +231,7 @@ impl Queryable for FanOut {
     }
 
     async fn cardinality(&self, entries_max: usize) -> Result<SeriesCardinality, StorageError> {
-        check_names(self.terms.unknown.as_deref())?;
+        check_names(self.options.unknown.as_deref())?;
         let sources = || self.members.iter().map(|member| &member.source);
         let is_one = sources().map(|source| source.clusters().len()).sum::<usize>() == 1;
         let only = sources().find(|source| is_one && !source.clusters().is_empty());
@@ -247,11 +248,11 @@ impl Queryable for FanOut {
     }
 
     fn series_max(&self) -> usize {
-        self.terms.series_max
+        self.options.series_max
     }
 
-    fn divisions_of(&self, selects: &[SelectRequest]) -> Vec<SeriesPartition> {
-        divisions::of(self, selects).unwrap_or_default()
+    fn partitions_of(&self, selects: &[SelectRequest]) -> Vec<SeriesPartition> {
+        partitions::partitions(self, selects).unwrap_or_default()
     }
 
     fn reads(&self) -> Vec<ShardRead> {

@@ -1,14 +1,14 @@
 //! What every ruler sends to Alertmanagers besides the alerts of its groups: Norn's alarms, and during an outage of the control
 //! group the alerts of all groups.
 //!
-//! The ruler that held a group may have died in the outage, so each ruler follows the alert book. Alertmanagers merge what
+//! The ruler that held a group may have died in the outage, so each ruler follows the alert state. Alertmanagers merge what
 //! several rulers send.
 
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use alerts::{Alarm, AlertBookState};
+use alerts::{Alarm, AlertingState};
 use model::TimestampMs;
 use proto::control::AlarmCause;
 use session::{ClusterAlarms, ClusterSession, KnownAlerts};
@@ -20,7 +20,7 @@ use crate::peers::ask_others;
 use crate::senders::SendRight;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the control group must be away before alerts are sent from the book: a ruler that was only paused is back by then.
+/// How long the control group must be away before alerts are sent from the alert state: a ruler that was only paused is back by then.
 const RESEND_AFTER: Duration = Duration::from_secs(5);
 /// How often they are sent again, and for how long they are valid.
 const RESEND_INTERVAL: Duration = Duration::from_secs(30);
@@ -69,14 +69,14 @@ async fn send(groups: &GroupWorkers, known: &watch::Sender<KnownAlerts>) -> Infa
                 outage.is_only_here = another_evaluates(session).await;
                 if !outage.is_only_here {
                     let states = known.borrow().states.clone();
-                    resend(groups, &states.book).await;
+                    resend(groups, &states.rules).await;
                 }
             }
             if outage.is_only_here {
                 // The others send the alarms, and know when they end.
                 causes.clear();
                 alarms = ClusterAlarms::default();
-            } else if outage.since.elapsed().as_millis() as i64 >= Alarm::OUTAGE_PATIENCE_MS {
+            } else if outage.since.elapsed().as_millis() as i64 >= Alarm::OUTAGE_ALARM_DELAY_MS {
                 let text =
                     format!("ruler {} cannot reach a majority of the ingesters", session.config().name);
                 causes.push(AlarmCause { alarm: Alarm::ControlGroupUnavailable.name().to_owned(), text });
@@ -95,12 +95,12 @@ async fn send(groups: &GroupWorkers, known: &watch::Sender<KnownAlerts>) -> Infa
     }
 }
 
-/// Sends the firing alerts of the configured rules as the book last had them, except heartbeats.
-async fn resend(groups: &GroupWorkers, book: &AlertBookState) {
+/// Sends the firing alerts of the configured rules as the alert state last had them, except heartbeats.
+async fn resend(groups: &GroupWorkers, state: &AlertingState) {
     let labels = groups.alert_settings().labels_in(&groups.ports.session.state());
     let ends_at_ms = TimestampMs::now() + VALID_MS;
     for (group, _) in groups.with_rules() {
-        let Some(booked) = book.group(&group.lease()) else { continue };
+        let Some(booked) = state.group(&group.lease()) else { continue };
         for (index, id) in rule_ids(&group.rules) {
             let Some(rule) = booked.rules().get(&id).filter(|_| !group.inputs.rules[index].is_heartbeat)
             else {
@@ -120,5 +120,5 @@ async fn resend(groups: &GroupWorkers, book: &AlertBookState) {
 
 /// Returns whether another ruler holds a group, which it can only while it reaches the control group.
 async fn another_evaluates(session: &ClusterSession) -> bool {
-    ask_others(session).await.iter().flat_map(|answer| &answer.groups).any(|group| group.held)
+    ask_others(session).await.iter().flat_map(|response| &response.groups).any(|group| group.held)
 }

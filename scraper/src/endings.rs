@@ -114,7 +114,7 @@ async fn find_left_open(
     excepted: &[SeriesHandle],
     marker_ms: TimestampMs,
 ) -> Result<Vec<SeriesHandle>, SampleTimesError> {
-    let _turn = shared.lookups.acquire().await.expect("the semaphore is never closed");
+    let _guard = shared.lookups.acquire().await.expect("the semaphore is never closed");
     let external = session::omitted_labels(&shared.session.state(), marker_ms);
     let labels = external.canonical(&target.labels);
     let range = TimeRange::new(marker_ms.saturating_sub(LOOKUP_RANGE_MS), marker_ms.saturating_sub(1));
@@ -208,7 +208,7 @@ fn store(shared: &ScraperShared, target: &Arc<ScrapeTarget>, markers: AppendData
 
 fn note_failure(shared: &ScraperShared, target: &ScrapeTarget, reason: &str) {
     shared.metrics.failed_endings.inc();
-    if shared.endings_log.take_turn("scrape", "ending", LOG_INTERVAL) {
+    if shared.endings_log.try_log("scrape", "ending", LOG_INTERVAL) {
         warn!(url = %target.url, reason, "cannot end the series of a target on time; this is logged once a minute");
     }
 }

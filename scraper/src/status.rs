@@ -156,11 +156,11 @@ pub(crate) struct ReportedTargets {
 }
 
 impl StatusBoard {
-    pub(crate) fn shown(&self) -> ReportedTargets {
+    pub(crate) fn displayed(&self) -> ReportedTargets {
         self.targets.lock().clone()
     }
 
-    pub(crate) fn show(&self, shown: ReportedTargets) {
-        *self.targets.lock() = shown;
+    pub(crate) fn show(&self, displayed: ReportedTargets) {
+        *self.targets.lock() = displayed;
     }
 }

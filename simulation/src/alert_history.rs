@@ -1,12 +1,12 @@
 //! Records what rulers committed, stored and sent, and checks that alerts survive every change of rulers.
 //!
-//! The alert book is followed on each ingester, through the service that notifiers use. An ingester confirms a command at the
+//! The alert state is followed on each ingester, through the service that notifiers use. An ingester confirms a command at the
 //! moment it has applied it, so whatever a ruler may know to be committed is recorded before the ruler hears of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use alerts::{AlertStage, BookCommand, GroupBook, RuleBook, RuleId, RuleMemory};
+use alerts::{AlertCommand, AlertStage, GroupAlertState, RuleAlertState, RuleId, RuleMemory};
 use model::{Epoch, LabelSet, TimestampMs};
 use proto::connect::{Connector, MESSAGE_BYTES_MAX};
 use proto::notifications::FollowRequest;
@@ -33,8 +33,8 @@ type AlertNews = (LabelSet, i64, i64);
 /// Everything that was observed of alerts.
 #[derive(Default)]
 pub(crate) struct AlertHistory {
-    /// Hash of the alert book and the notifiers' state after an entry of the control group's log.
-    books: BTreeMap<u64, u64>,
+    /// Hash of the alert state and the notifiers' state after an entry of the control group's log.
+    state_hashes: BTreeMap<u64, u64>,
     committed: BTreeSet<AlertNews>,
     /// Holders of rule groups.
     holders: BTreeSet<(String, Epoch)>,
@@ -46,12 +46,12 @@ pub(crate) struct AlertHistory {
 impl AlertHistory {
     /// Applies a command to a replica's copy; returns how the command breaks a promise.
     fn apply(&mut self, seed: u64, copy: &mut AlertStates, command: &[u8]) -> Result<(), String> {
-        let Ok(BookCommand::Change { right, rules }) = BookCommand::decode(command) else {
+        let Ok(AlertCommand::Change { right, rules }) = AlertCommand::decode(command) else {
             return copy.apply(command).map_err(|error| error.to_string());
         };
-        let before = copy.book.group(&right.group);
+        let before = copy.rules.group(&right.group);
         copy.apply(command).map_err(|error| error.to_string())?;
-        let after = copy.book.group(&right.group);
+        let after = copy.rules.group(&right.group);
         let before = before.as_deref().map(active).unwrap_or_default();
         let after = after.as_deref().inspect(|group| self.commit(group)).map(active).unwrap_or_default();
         self.holders.insert((right.group, right.epoch));
@@ -86,7 +86,7 @@ impl AlertHistory {
     }
 
     /// Records which notices may be sent from now on.
-    fn commit(&mut self, group: &GroupBook) {
+    fn commit(&mut self, group: &GroupAlertState) {
         let notices = group.rules().values().flat_map(|rule| {
             rule.alerts.iter().filter_map(|(labels, alert)| rule.notice(labels, alert, TimestampMs(NO_END)))
         });
@@ -99,7 +99,7 @@ impl AlertHistory {
         let mut hash = Xxh3::new();
         copy.clone().commands().for_each(|command| hash.update(&command));
         let hash = hash.digest();
-        let first = *self.books.entry(index).or_insert(hash);
+        let first = *self.state_hashes.entry(index).or_insert(hash);
         if first == hash { Ok(()) } else { Err(format!("two copies differ at entry {index}")) }
     }
 
@@ -138,17 +138,17 @@ impl AlertHistory {
 }
 
 /// Returns the pending and firing alerts of a group.
-fn active(group: &GroupBook) -> BTreeMap<(RuleId, LabelSet), AlertStage> {
-    let of_rule = |(id, rule): (&RuleId, &RuleBook)| {
-        let memory = RuleMemory::from_book(rule);
+fn active(group: &GroupAlertState) -> BTreeMap<(RuleId, LabelSet), AlertStage> {
+    let of_rule = |(id, rule): (&RuleId, &RuleAlertState)| {
+        let memory = RuleMemory::from_state(rule);
         let alerts = memory.active().map(|(labels, alert)| ((*id, labels.clone()), alert.stage));
         alerts.collect::<Vec<_>>()
     };
     group.rules().iter().flat_map(of_rule).collect()
 }
 
-/// Follows the alert book on an ingester, from within its process, as long as that runs.
-pub(crate) async fn follow_book(
+/// Follows the alert state on an ingester, from within its process, as long as that runs.
+pub(crate) async fn follow_alert_state(
     environment: SimulationEnvironment,
     machine: MachineNumber,
     itself: Connector,

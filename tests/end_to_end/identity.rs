@@ -29,11 +29,11 @@ const WINDOW_MS: i64 = 7_200_000;
 const CUT_AFTER_MS: i64 = 45 * 60_000;
 const STEP_MS: i64 = 300_000;
 const STEPS: i64 = 60;
-/// After this many steps the answers are checked, and the labels change.
+/// After this many steps the responses are checked, and the labels change.
 const ROUND_STEPS: i64 = 10;
 const PODS: usize = 24;
 const INGESTERS: [&str; 3] = ["ingester-0", "ingester-1", "ingester-2"];
-/// The values of `cluster` and `site` that the cluster may have; it is founded with the first. The label `us` is new, so its border
+/// The values of `cluster` and `site` that the cluster may have; it is bootstrapped with the first. The label `us` is new, so its border
 /// comes after all samples of the history.
 const EXTERNAL: [(&str, &str); 6] = [("eu", "a"), ("", ""), ("eu", ""), ("", "a"), ("us", ""), ("us", "a")];
 const WITHOUT_NEW_LABEL: usize = 4;
@@ -143,7 +143,7 @@ impl IdentityRun {
         let deleted = self.queriers.pushing.post("/api/v1/admin/tsdb/delete_series", &parameters).await;
         assert_eq!(deleted.expect("it answers").0, 204);
         let mut samples = std::mem::take(&mut self.model.samples);
-        samples.retain(|one| !(times.contains(&one.time_ms) && matches(&self.model.shown(&one.labels))));
+        samples.retain(|one| !(times.contains(&one.time_ms) && matches(&self.model.displayed(&one.labels))));
         self.model.samples = samples;
         // Whether a delete hides what is later written into its time is not the subject here.
         self.delayed.retain(|one| !times.contains(&one.sample.time_ms));

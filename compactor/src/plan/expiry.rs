@@ -42,7 +42,7 @@ pub fn expiries(catalogue: &Catalogue, now_ms: TimestampMs, planned: &[JobOrder]
     let until_ms = catalogue.age_reference_ms(now_ms);
     let mut shards: BTreeMap<ShardId, Vec<&BlockEntry>> = BTreeMap::new();
     for entry in
-        catalogue.iter().filter(|entry| entry.state == BlockState::Active && entry.set_aside.is_none())
+        catalogue.iter().filter(|entry| entry.state == BlockState::Active && entry.quarantined.is_none())
     {
         shards.entry(entry.meta.shard).or_default().push(entry);
     }
@@ -62,7 +62,7 @@ pub fn expiries(catalogue: &Catalogue, now_ms: TimestampMs, planned: &[JobOrder]
 
 /// Returns the longest `keep` among the rules whose series can leave a block now. `shard` has the blocks of its shard.
 ///
-/// Slots wait until the finer blocks of their time have lost those series. Otherwise slots of which nothing remains would be
+/// Intervals wait until the finer blocks of their time have lost those series. Otherwise intervals of which nothing remains would be
 /// made again and again.
 fn due_keep_ms(
     retention: &SelectorRetention,

@@ -17,7 +17,7 @@ use tracing::{info, warn};
 
 use super::owner::BucketOwner;
 use super::pages::{self, ManifestError, StoredManifest};
-use crate::bucket::founding;
+use crate::bucket::bootstrap;
 
 /// Why the bucket must not be changed now.
 #[derive(Debug, thiserror::Error)]
@@ -45,7 +45,7 @@ pub enum FenceError {
     ReadOnly,
     /// There is no control state yet.
     #[error("the cluster is not bootstrapped yet")]
-    NotFounded,
+    NotBootstrapped,
     /// The control state may be stale.
     #[error("the control state is not up to date")]
     Control(#[from] ConsensusError),
@@ -56,18 +56,18 @@ pub enum FenceError {
 
 /// What the checks have found so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct BucketStanding {
+pub(crate) struct BucketStatus {
     /// Whether a check has passed since the process started.
     pub(crate) has_passed: bool,
     /// This cluster's record at the last check that passed; `None` before level 4.
     pub(crate) owner: Option<BucketOwner>,
-    /// Why the last check that got an answer did not pass.
+    /// Why the last check that got a response did not pass.
     pub(crate) refusal: Option<String>,
     /// Set for good if the process started on disks that are older than the bucket.
     pub(crate) old_disks: Option<String>,
 }
 
-impl BucketStanding {
+impl BucketStatus {
     pub(crate) fn problem(&self) -> Option<&String> {
         self.old_disks.as_ref().or(self.refusal.as_ref())
     }
@@ -96,19 +96,19 @@ pub(crate) struct BucketFence {
     replica: Option<ControlReplica>,
     /// The manifest that was read last: it may have megabytes.
     cached: Mutex<Option<(ObjectMeta, StoredManifest)>>,
-    standing: watch::Sender<BucketStanding>,
+    status: watch::Sender<BucketStatus>,
 }
 
 impl BucketFence {
     /// Returns the fence of a member whose state may lag. It neither claims the bucket nor detects old disks.
-    pub(crate) fn of_member(
+    pub(crate) fn for_member(
         objects: Arc<dyn ObjectStore>,
         states: watch::Receiver<Arc<ControlState>>,
     ) -> Self {
-        Self { objects, states, replica: None, cached: Mutex::default(), standing: watch::Sender::default() }
+        Self { objects, states, replica: None, cached: Mutex::default(), status: watch::Sender::default() }
     }
 
-    pub(crate) fn of_ingester(
+    pub(crate) fn for_ingester(
         objects: Arc<dyn ObjectStore>,
         states: watch::Receiver<Arc<ControlState>>,
         group: RaftGroup,
@@ -116,12 +116,12 @@ impl BucketFence {
     ) -> Self {
         Self {
             replica: Some(ControlReplica { group, heartbeat_interval }),
-            ..Self::of_member(objects, states)
+            ..Self::for_member(objects, states)
         }
     }
 
-    pub(crate) fn standing(&self) -> watch::Receiver<BucketStanding> {
-        self.standing.subscribe()
+    pub(crate) fn status(&self) -> watch::Receiver<BucketStatus> {
+        self.status.subscribe()
     }
 
     /// Returns the control state; at an ingester, with all that was committed before the call.
@@ -135,21 +135,21 @@ impl BucketFence {
     /// Asks the bucket, with three requests or more.
     pub(crate) async fn check(&self) -> Result<BucketView, FenceError> {
         let checked = Box::pin(self.judge()).await;
-        self.standing.send_modify(|standing| match &checked {
+        self.status.send_modify(|status| match &checked {
             Ok(view) => {
-                standing.has_passed = true;
-                standing.owner.clone_from(&view.owner);
-                standing.refusal = None;
+                status.has_passed = true;
+                status.owner.clone_from(&view.owner);
+                status.refusal = None;
             }
-            Err(error @ FenceError::OldDisks(_)) if !standing.has_passed => {
-                standing.old_disks = Some(error.to_string());
+            Err(error @ FenceError::OldDisks(_)) if !status.has_passed => {
+                status.old_disks = Some(error.to_string());
             }
             Err(error @ (FenceError::OldDisks(_) | FenceError::Foreign { .. })) => {
-                standing.refusal = Some(error.to_string());
+                status.refusal = Some(error.to_string());
             }
             Err(_) => {}
         });
-        if checked.is_ok() && self.standing.borrow().old_disks.is_some() {
+        if checked.is_ok() && self.status.borrow().old_disks.is_some() {
             return Err(FenceError::OldDisks("a later state of this cluster".to_owned()));
         }
         checked
@@ -163,8 +163,8 @@ impl BucketFence {
     /// Relies on the last check if that passed. Enough for objects that have this cluster's uuid in their names.
     pub(crate) async fn check_unless_passed(&self) -> Result<(), FenceError> {
         let has_passed = {
-            let standing = self.standing.borrow();
-            standing.has_passed && standing.problem().is_none()
+            let status = self.status.borrow();
+            status.has_passed && status.problem().is_none()
         };
         if has_passed { Ok(()) } else { self.check().await.map(drop) }
     }
@@ -182,19 +182,18 @@ impl BucketFence {
 
     /// Records that the bucket has a part of this cluster's history that the disks lacked when the process started.
     pub(crate) fn note_old_disks(&self, what: String) {
-        self.standing
-            .send_modify(|standing| standing.old_disks = Some(FenceError::OldDisks(what).to_string()));
+        self.status.send_modify(|status| status.old_disks = Some(FenceError::OldDisks(what).to_string()));
     }
 
     async fn judge(&self) -> Result<BucketView, FenceError> {
-        let manifests = founding::list_manifests(&*self.objects).await?;
+        let manifests = bootstrap::list_manifests(&*self.objects).await?;
         let newest = match manifests.last() {
             Some(object) => self.read_manifest(object).await?,
             None => None,
         };
         let owner = BucketOwner::read(&*self.objects).await?;
         let state = self.current_state().await?;
-        let own = state.settings.clone().ok_or(FenceError::NotFounded)?;
+        let own = state.settings.clone().ok_or(FenceError::NotBootstrapped)?;
         let is_owner = owner.as_ref().is_some_and(|owner| owner.uuid.as_ref() == Some(&own.uuid));
         let manifest = newest.as_ref().map(|newest| &*newest.state);
         if !is_owner {
@@ -244,7 +243,7 @@ impl BucketFence {
         let Some(refusal) = holder else { return Ok(()) };
         let restored = state.recovery.as_ref().map(|origin| origin.version);
         match newest.map(|manifest| manifest.version).filter(|version| Some(*version) == restored) {
-            Some(version) if founding::is_approved(&*self.objects, version, owner).await? => Ok(()),
+            Some(version) if bootstrap::is_approved(&*self.objects, version, owner).await? => Ok(()),
             _ => Err(refusal),
         }
     }
@@ -283,7 +282,7 @@ impl BucketFence {
     ) -> Result<Option<BucketOwner>, FenceError> {
         let is_due = state.level >= ClusterLevel::OWNED_BUCKET || before.is_some();
         let Some(replica) = self.replica.as_ref().filter(|_| is_due) else { return Ok(None) };
-        let settings = state.settings.as_ref().ok_or(FenceError::NotFounded)?;
+        let settings = state.settings.as_ref().ok_or(FenceError::NotBootstrapped)?;
         let own = BucketOwner {
             generation: before.map_or(1, |before| before.generation + 1),
             uuid: Some(settings.uuid.clone()),

@@ -18,8 +18,8 @@ use super::owner::HEARTBEATS_MISSED;
 use super::{ClusterBucket, FenceError};
 use crate::shard::HostedShards;
 
-/// How long readiness waits for the first answer of the bucket.
-const FIRST_CHECK_PATIENCE: Duration = Duration::from_secs(2);
+/// How long readiness waits for the first response of the bucket.
+const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause while the control group has no leader.
 const ELECTION_PAUSE: Duration = Duration::from_millis(100);
 /// Followers check once in this many heartbeats: they only report.
@@ -32,7 +32,7 @@ struct HeartbeatStatus {
     /// When the last one arrived, or when this node did not have to send any.
     silent_since: Instant,
     /// Why the last one failed; `None` if it arrived.
-    fault: Option<String>,
+    error: Option<String>,
 }
 
 /// Runs on every ingester; the control group's leader sends the heartbeat.
@@ -48,7 +48,7 @@ impl BucketKeeper {
     pub(crate) async fn run(self, shutdown: CancellationToken) -> Result<(), crate::IngesterError> {
         let keep = async {
             self.wait_for_state().await;
-            let status = Mutex::new(HeartbeatStatus { silent_since: Instant::now(), fault: None });
+            let status = Mutex::new(HeartbeatStatus { silent_since: Instant::now(), error: None });
             tokio::join!(self.check_rounds(&status), self.report(), self.watch_heartbeats(&status));
         };
         shutdown.run_until_cancelled(Box::pin(keep)).await;
@@ -70,7 +70,7 @@ impl BucketKeeper {
             let pause = match self.round(&mut writer, interval).await {
                 Ok(()) if !self.bucket.control.is_leader() => interval * HEARTBEATS_PER_FOLLOWER_CHECK,
                 Ok(()) => {
-                    *status.lock() = HeartbeatStatus { silent_since: Instant::now(), fault: None };
+                    *status.lock() = HeartbeatStatus { silent_since: Instant::now(), error: None };
                     interval
                 }
                 Err(error) => {
@@ -87,16 +87,16 @@ impl BucketKeeper {
 
     async fn round(&self, writer: &mut HeartbeatWriter, interval: Duration) -> Result<(), FenceError> {
         let ClusterBucket { objects, fence, control, feed, metrics, .. } = &self.bucket;
-        let standings = fence.standing();
-        let standing = standings.borrow().clone();
-        let is_still_owner = match standing.owner.as_ref().filter(|_| standing.problem().is_none()) {
+        let statuses = fence.status();
+        let status = statuses.borrow().clone();
+        let is_still_owner = match status.owner.as_ref().filter(|_| status.problem().is_none()) {
             Some(owner) => !owner.is_replaced(&**objects).await?,
             None => false,
         };
         if !is_still_owner {
             fence.check().await?;
         }
-        let owner = standings.borrow().owner.clone();
+        let owner = statuses.borrow().owner.clone();
         let Some(owner) = owner.filter(|_| control.is_leader()) else { return Ok(()) };
         if !owner.is_intact(&**objects).await? {
             metrics.report_damage(&owner.path(), "it is missing or unreadable");
@@ -108,7 +108,7 @@ impl BucketKeeper {
     fn must_send_heartbeats(&self) -> bool {
         self.bucket.control.is_leader()
             && self.bucket.feed.state().level >= ClusterLevel::OWNED_BUCKET
-            && self.bucket.fence.standing().borrow().problem().is_none()
+            && self.bucket.fence.status().borrow().problem().is_none()
     }
 
     fn report_failure(&self, error: String, status: &Mutex<HeartbeatStatus>) {
@@ -117,7 +117,7 @@ impl BucketKeeper {
             return;
         }
         self.bucket.metrics.heartbeat_failures.inc();
-        if status.lock().fault.replace(error.clone()).is_none() {
+        if status.lock().error.replace(error.clone()).is_none() {
             warn!(error, "cannot send the heartbeat to the bucket; retrying");
         }
     }
@@ -135,24 +135,24 @@ impl BucketKeeper {
                 status.silent_since = Instant::now();
             }
             let is_overdue = status.silent_since.elapsed() >= interval * HEARTBEATS_MISSED;
-            let cause = status.fault.as_deref().unwrap_or("the bucket does not answer");
+            let cause = status.error.as_deref().unwrap_or("the bucket does not answer");
             alarm.report(is_overdue.then(|| cause.to_owned()));
         }
     }
 
     async fn report(&self) {
-        let mut standings = self.bucket.fence.standing();
-        let answered = standings.wait_for(|standing| standing.has_passed || standing.problem().is_some());
-        drop(tokio::time::timeout(FIRST_CHECK_PATIENCE, answered).await);
+        let mut statuses = self.bucket.fence.status();
+        let answered = statuses.wait_for(|status| status.has_passed || status.problem().is_some());
+        drop(tokio::time::timeout(FIRST_CHECK_TIMEOUT, answered).await);
         let mut alarm = self.session.alarm_check(Alarm::NoBlockPublished, Duration::ZERO);
         let mut reported = None;
         loop {
-            let standing = standings.borrow_and_update().clone();
-            if let Some(reason) = &standing.old_disks {
+            let status = statuses.borrow_and_update().clone();
+            if let Some(reason) = &status.old_disks {
                 // Answers would lack samples, and the remedy would discard what is written now.
                 self.shards.refuse(reason);
             }
-            let problem = standing.problem().cloned();
+            let problem = status.problem().cloned();
             match &problem {
                 Some(reason) => self.gate.close(reason.clone()),
                 None => self.gate.open(),
@@ -163,7 +163,7 @@ impl BucketKeeper {
             self.bucket.metrics.bucket_fenced.set(i64::from(problem.is_some()));
             alarm.report(problem.clone());
             reported = problem;
-            standings.changed().await.expect("the fence holds the sender");
+            statuses.changed().await.expect("the fence holds the sender");
         }
     }
 }

@@ -75,11 +75,12 @@ impl SeriesUse {
         loop {
             let replicas = self.shards.list();
             self.known.lock().retain(|shard, _| replicas.iter().any(|replica| replica.shard == *shard));
-            let mut shown = BTreeMap::new();
+            let mut exported = BTreeMap::new();
             for replica in replicas {
-                self.look(&replica, &mut shown).await;
+                self.look(&replica, &mut exported).await;
             }
-            self.metrics.show(shown.into_iter().map(|(value, (series, max))| (value, series, max)).collect());
+            self.metrics
+                .show(exported.into_iter().map(|(value, (series, max))| (value, series, max)).collect());
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
                 () = tokio::time::sleep(ROUND) => {}
@@ -89,7 +90,7 @@ impl SeriesUse {
     }
 
     /// Counts the series of one head, and adds what a leader shows.
-    async fn look(&self, replica: &ShardReplica, shown: &mut BTreeMap<LimitedValue, (u64, u64)>) {
+    async fn look(&self, replica: &ShardReplica, exported: &mut BTreeMap<LimitedValue, (u64, u64)>) {
         let limits = replica.limits();
         let head = replica.head();
         let of_shard = Arc::clone(&limits);
@@ -100,13 +101,13 @@ impl SeriesUse {
             let label = &limits.limits.label;
             let of_value = |count: &NameCount| {
                 let value = LimitedValue { label: label.clone(), value: count.name.clone() };
-                (value, count.series, limits.limits.of(&count.name))
+                (value, count.series, limits.limits.for_value(&count.name))
             };
             let all =
                 (LimitedValue { label: String::new(), value: String::new() }, total, limits.limits.total);
             for (value, series, max) in counts.iter().map(of_value).chain([all]) {
                 if is_above_half(series, max, &limits) {
-                    let entry = shown.entry(value).or_insert((0, max));
+                    let entry = exported.entry(value).or_insert((0, max));
                     entry.0 += series;
                 }
             }
@@ -163,7 +164,7 @@ impl SeriesUse {
     /// Says that a value is at its limit, and what most of its series are.
     fn reason(&self, shard: ShardId, limits: &ShardLimits, value: &str) -> String {
         let label = &limits.limits.label;
-        let max = limits.limits.of(value);
+        let max = limits.limits.for_value(value);
         let mut text = format!("{label}={} has {max} series, its limit", quote(value));
         let known = self.known.lock();
         match known.get(&shard).and_then(|known| known.makeups.get(value)) {
@@ -174,20 +175,20 @@ impl SeriesUse {
     }
 
     /// Reports the series in one head. CPU-bound.
-    pub(crate) fn answer(&self, shard: ShardId, head: &Head, values_max: usize) -> LimitUseResponse {
+    pub(crate) fn respond(&self, shard: ShardId, head: &Head, values_max: usize) -> LimitUseResponse {
         let limits = self.shards.get(shard).map(|replica| replica.limits()).unwrap_or_default();
         let label = limits.limits.label.clone();
         let counts = if label.is_empty() { Vec::new() } else { head.value_counts(&label, values_max) };
         let series = head.stats().series;
         let is_total_reached = is_at_total(&limits, series);
         let now = Instant::now();
-        let value = |(place, count): (usize, NameCount)| {
-            let makeup = if place < MAKEUPS_MAX {
+        let value = |(index, count): (usize, NameCount)| {
+            let makeup = if index < MAKEUPS_MAX {
                 head.makeup(&label, &count.name)
             } else {
                 SeriesBreakdown::default()
             };
-            let part = limits.part(limits.limits.of(&count.name));
+            let part = limits.part(limits.limits.for_value(&count.name));
             let (before, since) = self
                 .known
                 .lock()
@@ -207,7 +208,7 @@ impl SeriesUse {
         LimitUseResponse {
             series,
             is_total_reached,
-            values: counts.into_iter().enumerate().map(|(place, count)| value((place, count))).collect(),
+            values: counts.into_iter().enumerate().map(|(index, count)| value((index, count))).collect(),
             label: label.clone(),
             served: Vec::new(),
         }
@@ -238,8 +239,9 @@ impl ShardUse {
 fn look_at(head: &Head, limits: &ShardLimits) -> (u64, Vec<NameCount>, HashMap<String, SeriesBreakdown>) {
     let label = &limits.limits.label;
     let counts = if label.is_empty() { Vec::new() } else { head.value_counts(label, VALUES_MAX) };
-    let near =
-        counts.iter().filter(|count| is_above_half(count.series, limits.limits.of(&count.name), limits));
+    let near = counts
+        .iter()
+        .filter(|count| is_above_half(count.series, limits.limits.for_value(&count.name), limits));
     let makeups =
         near.take(MAKEUPS_MAX).map(|count| (count.name.clone(), head.makeup(label, &count.name))).collect();
     (head.stats().series, counts, makeups)

@@ -29,7 +29,7 @@ pub(crate) struct DeleteCopier {
     objects: Arc<dyn ObjectStore>,
     spool_dir: PathBuf,
     /// One delete at a time: the catalogue must have the copies of one before the next is noted at the blocks.
-    turn: Mutex<()>,
+    lock: Mutex<()>,
 }
 
 /// The copying for one delete in one shard.
@@ -39,7 +39,7 @@ pub(crate) struct DeleteCopy<'a> {
     order: DeleteOrder,
     /// The main head and the late ones, each with what was copied from it.
     sources: Vec<(Arc<CopySource>, SampleCounts)>,
-    _turn: MutexGuard<'a, ()>,
+    _guard: MutexGuard<'a, ()>,
 }
 
 struct CopySource {
@@ -71,13 +71,13 @@ impl DeleteCopier {
         objects: Arc<dyn ObjectStore>,
         spool_dir: PathBuf,
     ) -> Self {
-        Self { session, objects, spool_dir, turn: Mutex::new(()) }
+        Self { session, objects, spool_dir, lock: Mutex::new(()) }
     }
 
     /// Waits until earlier deletes are done; later ones wait until the result is dropped.
     pub(crate) async fn begin<'a>(&'a self, replica: &'a ShardReplica, order: DeleteOrder) -> DeleteCopy<'a> {
-        let turn = self.turn.lock().await;
-        let mut copy = DeleteCopy { copier: self, replica, order, sources: Vec::new(), _turn: turn };
+        let lock = self.lock.lock().await;
+        let mut copy = DeleteCopy { copier: self, replica, order, sources: Vec::new(), _guard: lock };
         copy.add_heads(Head::deleted_ranges);
         copy
     }
@@ -161,7 +161,7 @@ impl DeleteCopy<'_> {
             parents: Vec::new(),
             resolution_ms: 0,
             sort_range: model::SortRange::ALL,
-            external_labels: settings.founding_labels().clone(),
+            external_labels: settings.bootstrap_labels().clone(),
             metadata: Vec::new(),
         }))
     }

@@ -32,7 +32,7 @@ pub(crate) struct BatchSubmission {
     pub(crate) declaring: Option<AppendBatch>,
     /// The newest shard that its writer knew.
     pub(crate) newest: ShardId,
-    pub(crate) answer: oneshot::Sender<Result<Bytes, AppendError>>,
+    pub(crate) response: oneshot::Sender<Result<Bytes, AppendError>>,
     /// The append's span; disabled outside a trace.
     pub(crate) span: Span,
     /// Releases the batch's bytes from the queue limit when it is answered.
@@ -134,7 +134,7 @@ impl ShardReplica {
         span: Span,
     ) -> Result<oneshot::Receiver<Result<Bytes, AppendError>>, AppendError> {
         let decoded = AppendBatch::decode(&batch);
-        let decoded = decoded.map_err(|fault| AppendError::failed(ErrorKind::Invalid, fault.to_string()))?;
+        let decoded = decoded.map_err(|error| AppendError::failed(ErrorKind::Invalid, error.to_string()))?;
         if let Some(budget) = late_budget {
             budget.admit(self, &decoded)?;
         }
@@ -148,8 +148,8 @@ impl ShardReplica {
         };
         let size = batch.len().clamp(1, QUEUE_BYTES_MAX) as u32;
         let room = self.room.clone().try_acquire_many_owned(size).map_err(|_| full())?;
-        let (answer, outcome) = oneshot::channel();
-        let submission = BatchSubmission { batch, declaring, newest, answer, span, _room: room };
+        let (response, outcome) = oneshot::channel();
+        let submission = BatchSubmission { batch, declaring, newest, response, span, _room: room };
         self.queue
             .send(submission)
             .await

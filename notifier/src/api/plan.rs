@@ -14,9 +14,9 @@ use axum::extract::State;
 use axum::response::Response;
 use serde_json::{Value, json};
 
-use super::fault::ApiFault;
+use super::error::ApiError;
 use super::ownership::{ApiCaller, owns_alert};
-use super::{AlertmanagerApi, answer, time};
+use super::{AlertmanagerApi, respond_with, time};
 use crate::attempts::DeliveryFailure;
 use crate::queues::{DeliveryReport, IntegrationKey};
 
@@ -29,16 +29,18 @@ const HIDDEN: &str = "the reason is hidden, since it may quote another tenant's 
 pub(super) async fn show(
     State(api): State<Arc<AlertmanagerApi>>,
     ApiCaller(caller): ApiCaller,
-) -> Result<Response, ApiFault> {
+) -> Result<Response, ApiError> {
     let failures = Arc::clone(&api.failures.borrow());
     api.list(move |api| {
         let (snapshot, silences) = api.snapshot();
-        Ok(answer(&snapshot.look(&silences, &LastSteps::default(), |look| shown(look, &failures, &caller))))
+        Ok(respond_with(
+            &snapshot.look(&silences, &LastSteps::default(), |look| displayed(look, &failures, &caller)),
+        ))
     })
     .await
 }
 
-fn shown(look: &PlannerInput<'_>, report: &DeliveryReport, caller: &Caller) -> Value {
+fn displayed(look: &PlannerInput<'_>, report: &DeliveryReport, caller: &Caller) -> Value {
     let plan = plan(look);
     let is_own = |grouped: &GroupedAlert| owns_alert(caller, look.alerts[grouped.alert]);
     let receiver_of =
@@ -59,10 +61,10 @@ fn shown(look: &PlannerInput<'_>, report: &DeliveryReport, caller: &Caller) -> V
                     .filter(|grouped| is_own(grouped) && !look.alerts[grouped.alert].is_resolved(look.now));
                 let key = (group.key.as_str(), receiver);
                 let alerts = alerts.map(|grouped| {
-                    let mut shown = fate(&grouped.fate);
-                    shown["fingerprint"] =
-                        json!(AlertFingerprint::of(&look.alerts[grouped.alert].labels).to_string());
-                    shown
+                    let mut displayed = status(&grouped.status);
+                    displayed["fingerprint"] =
+                        json!(AlertFingerprint::from_labels(&look.alerts[grouped.alert].labels).to_string());
+                    displayed
                 });
                 json!({
                     "key": group.key,
@@ -90,8 +92,8 @@ fn failures<'a>(
     let mut by_group: HashMap<GroupName<'a>, Vec<Value>> = HashMap::new();
     let mut add = |key, reason: &str, failure: &DeliveryFailure| {
         let again_at = failure.again_at.map(time);
-        let shown = json!({ "integration": name(key), "reason": reason, "nextAttemptAt": again_at });
-        by_group.entry(group_of(key)).or_default().push(shown);
+        let displayed = json!({ "integration": name(key), "reason": reason, "nextAttemptAt": again_at });
+        by_group.entry(group_of(key)).or_default().push(displayed);
     };
     for (key, failure) in &report.failures {
         add(key, if shared.contains(&group_of(key)) { HIDDEN } else { &failure.reason }, failure);
@@ -139,8 +141,8 @@ fn name(key: &LogKey) -> String {
     format!("{}[{}]", key.integration, key.index)
 }
 
-fn fate(fate: &AlertStatus) -> Value {
-    match fate {
+fn status(status: &AlertStatus) -> Value {
+    match status {
         AlertStatus::Notified => json!({ "state": "told" }),
         AlertStatus::Silenced(silences) => {
             let ids: Vec<String> = silences.iter().map(ToString::to_string).collect();

@@ -6,10 +6,10 @@ use axum::extract::{Query, State};
 use axum::response::Response;
 use serde_json::{Value, json};
 
-use super::fault::ApiFault;
+use super::error::ApiError;
 use super::ownership::ApiCaller;
 use super::query::{QueryParameters, ReceiverFilter};
-use super::{AlertmanagerApi, answer, time};
+use super::{AlertmanagerApi, respond_with, time};
 
 /// The release whose API this is; `amtool` warns when it is not its own.
 const ALERTMANAGER_VERSION: &str = "0.34.0";
@@ -23,9 +23,9 @@ pub(super) async fn status(
 ) -> Response {
     // Clients ask for the version, so everybody gets the rest.
     let original =
-        if caller.is_admin() { api.setup.borrow().config.shown.clone() } else { HIDDEN_CONFIG.to_owned() };
-    answer(&json!({
-        // There is no gossip: replicas agree by the book.
+        if caller.is_admin() { api.setup.borrow().config.redacted.clone() } else { HIDDEN_CONFIG.to_owned() };
+    respond_with(&json!({
+        // There is no gossip: replicas agree by the store.
         "cluster": { "peers": [], "status": "disabled" },
         "config": { "original": original },
         "uptime": time(api.started_at),
@@ -43,15 +43,15 @@ pub(super) async fn status(
 pub(super) async fn receivers(
     State(api): State<Arc<AlertmanagerApi>>,
     Query(parameters): Query<QueryParameters>,
-) -> Result<Response, ApiFault> {
+) -> Result<Response, ApiError> {
     // Even a short pattern may take long to compile.
     api.list(move |api| listed_receivers(api, &parameters)).await
 }
 
-fn listed_receivers(api: &AlertmanagerApi, parameters: &QueryParameters) -> Result<Response, ApiFault> {
+fn listed_receivers(api: &AlertmanagerApi, parameters: &QueryParameters) -> Result<Response, ApiError> {
     let filter = ReceiverFilter::read(parameters)?;
     let setup = Arc::clone(&api.setup.borrow());
     let receivers = setup.config.receivers.iter().filter(|receiver| filter.takes_labels(receiver));
-    let shown = receivers.map(|receiver| json!({ "labels": receiver.labels, "name": receiver.name }));
-    Ok(answer(&shown.collect::<Vec<Value>>()))
+    let displayed = receivers.map(|receiver| json!({ "labels": receiver.labels, "name": receiver.name }));
+    Ok(respond_with(&displayed.collect::<Vec<Value>>()))
 }

@@ -8,7 +8,7 @@ use axum::Router;
 use axum::body::{Body, Bytes};
 use axum::http::{Request, StatusCode, Uri};
 use axum::response::IntoResponse;
-use notifier::{MemoryBook, NotifierConfig, NotifierRole, NotifierSetup};
+use notifier::{MemoryStore, NotifierConfig, NotifierRole, NotifierSetup};
 use serde_json::{Value, json};
 use service::ServiceContext;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use tower::ServiceExt;
 
 /// Far above what a notification takes here, for busy machines.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A notifier, and the server that `URL` stands for in its receivers. `/hang` never answers, `/limit` answers 429, and
 /// `/gone` 404.
@@ -60,7 +60,7 @@ impl TestedNotifier {
         let context = ServiceContext::new("test");
         let setup = setup(&integrations.replace("URL", &url), templates);
         let role =
-            NotifierRole::new(NotifierConfig::default(), &context, Arc::new(MemoryBook::default()), setup);
+            NotifierRole::new(NotifierConfig::default(), &context, Arc::new(MemoryStore::default()), setup);
         role.start();
         Self { context, api: role.http_routes().into_router(), got, _role: role }
     }
@@ -72,14 +72,14 @@ impl TestedNotifier {
     }
 
     async fn next(&mut self) -> (String, String) {
-        let next = tokio::time::timeout(PATIENCE, self.got.recv()).await.expect("a notification in time");
+        let next = tokio::time::timeout(TIMEOUT, self.got.recv()).await.expect("a notification in time");
         let (path, body) = next.expect("the server lives");
         (path, String::from_utf8(body.into()).expect("UTF-8"))
     }
 
     /// Waits until the plan shows something under a key of a group, and returns that.
     async fn planned(&self, group: usize, key: &str) -> Value {
-        let shown = async {
+        let displayed = async {
             loop {
                 let request = Request::get("/api/v2/alerts/plan").body(Body::empty()).expect("a request");
                 let body = self.api.clone().oneshot(request).await.expect("an answer").into_body();
@@ -91,7 +91,7 @@ impl TestedNotifier {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };
-        tokio::time::timeout(PATIENCE, shown).await.expect("the plan shows it in time")
+        tokio::time::timeout(TIMEOUT, displayed).await.expect("the plan shows it in time")
     }
 
     fn metric(&self, series: &str) -> f64 {
@@ -110,7 +110,7 @@ impl TestedNotifier {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };
-        tokio::time::timeout(PATIENCE, reached)
+        tokio::time::timeout(TIMEOUT, reached)
             .await
             .unwrap_or_else(|_| panic!("{series} stays below {value}"));
     }
@@ -270,11 +270,11 @@ async fn relay(listener: TcpListener, greeting: &str) -> Vec<String> {
     let (reader, mut writer) = stream.into_split();
     let mut lines = BufReader::new(reader).lines();
     let mut commands = Vec::new();
-    let mut answer = "220 relay";
+    let mut response = "220 relay";
     loop {
-        writer.write_all(format!("{answer}\r\n").as_bytes()).await.expect("the client listens");
+        writer.write_all(format!("{response}\r\n").as_bytes()).await.expect("the client listens");
         let Some(line) = lines.next_line().await.expect("a line") else { return commands };
-        answer = match &line[..4] {
+        response = match &line[..4] {
             "EHLO" => greeting,
             "AUTH" => "235 welcome",
             "DATA" => {
@@ -303,7 +303,7 @@ async fn mail_authenticates_only_where_the_relay_offers_it() {
         let tested = TestedNotifier::start(&integrations, "").await;
         tested.post([alert("Down")]).await;
         let commands =
-            tokio::time::timeout(PATIENCE, relay(listener, greeting)).await.expect("a mail in time");
+            tokio::time::timeout(TIMEOUT, relay(listener, greeting)).await.expect("a mail in time");
         let envelope = ["MAIL FROM:<n@x>", "RCPT TO:<a@x>", "RCPT TO:<b@x>", "DATA"];
         assert_eq!(commands[1..], login.into_iter().chain(envelope).collect::<Vec<_>>());
     }
@@ -319,7 +319,7 @@ async fn a_relay_without_tls_gets_neither_password_nor_mail() {
     let tested = TestedNotifier::start(&integrations, "").await;
     tested.post([alert("Down")]).await;
     let talk = relay(listener, "250-relay\r\n250 AUTH PLAIN");
-    assert_eq!(tokio::time::timeout(PATIENCE, talk).await.expect("an attempt in time"), ["EHLO localhost"]);
+    assert_eq!(tokio::time::timeout(TIMEOUT, talk).await.expect("an attempt in time"), ["EHLO localhost"]);
 }
 
 #[test]

@@ -2,11 +2,11 @@
 //!
 //! A rule reads its own cluster, so that another cluster's outage stops no alert here and its series fire none. Without a
 //! setting there are two exceptions: a rule also reads the clusters that its matchers name, and the rules of a cluster that was
-//! founded when all rules were global stay so.
+//! bootstrapped when all rules were global stay so.
 
 use std::sync::Arc;
 
-use api::{Completeness, QueryContext, Reach, ViewSource};
+use api::{Completeness, QueryContext, ReadScope, ViewSource};
 use cluster::ClusterLevel;
 use model::{LabelSet, MatchOp, Matcher};
 use proto::query::RuleScope;
@@ -29,12 +29,13 @@ impl ViewSource for RuleViews<'_> {
         let all = self.clusters;
         let Some(own) = all.own.as_ref().filter(|_| all.reads_others()) else { return all.view(context) };
         let completeness = if self.is_partial { Completeness::Partial } else { Completeness::Exact };
-        let reach = Reach { completeness, clusters: all.clusters_of(self), ..context.reach().clone() };
-        let mut chosen = all.named(all.terms(completeness, context.admission()), &reach.clusters);
+        let scope =
+            ReadScope { completeness, clusters: all.clusters_of(self), ..context.read_scope().clone() };
+        let mut chosen = all.named(all.options(completeness, context.admission()), &scope.clusters);
         if let Some(source) = &mut chosen.own {
             source.view = own.views.pinned(Completeness::Exact, context.admission());
         }
-        all.with_other_systems(chosen, &reach, context.admission())
+        all.with_other_systems(chosen, &scope, context.admission())
     }
 
     /// Returns the external labels if the rule reads only the own cluster, else none. Such a rule was written for Prometheus, where
@@ -59,7 +60,10 @@ impl ClusterSet {
     pub(crate) fn inherits_global_rules(&self) -> bool {
         let Some(own) = self.own.as_ref().filter(|_| self.reads_others()) else { return false };
         let state = own.views.fleet.session.state();
-        state.settings.as_ref().is_some_and(|settings| settings.founder_level < ClusterLevel::OWN_RULE_SCOPE)
+        state
+            .settings
+            .as_ref()
+            .is_some_and(|settings| settings.bootstrap_level < ClusterLevel::OWN_RULE_SCOPE)
     }
 
     /// Returns the names of the clusters that a rule reads; none for all.

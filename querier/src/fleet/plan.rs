@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::ControlState;
 use model::{BlockId, BlockMeta, ErrorKind, NodeId, ShardId, TimeRange, TimestampMs};
-use selection::reach;
+use selection::search_range;
 use storage::StorageError;
 
 /// One shard's head, from where the shard's blocks end.
@@ -16,7 +16,7 @@ pub(crate) struct HeadScope {
     pub(crate) shard: ShardId,
     /// First ms that the head answers for.
     pub(crate) from_ms: TimestampMs,
-    /// The minimum log index that every answer must reflect, so that no sample shows whose delete was acknowledged.
+    /// The minimum log index that every response must reflect, so that no sample shows whose delete was acknowledged.
     pub(crate) index_min: u64,
 }
 
@@ -38,19 +38,19 @@ pub(crate) struct ReadPlan {
 
 /// Returns the blocks that a read of a range may need, and some just before them. It is what [`selection::choose`] must be given.
 pub(crate) fn blocks_near(state: &ControlState, range: TimeRange) -> impl Iterator<Item = &BlockMeta> {
-    state.catalogue.active_in(widest_reach(state, range))
+    state.catalogue.active_in(widest_search_range(state, range))
 }
 
 /// Returns the range that a read searches in the coarsest blocks.
-pub(crate) fn widest_reach(state: &ControlState, range: TimeRange) -> TimeRange {
+pub(crate) fn widest_search_range(state: &ControlState, range: TimeRange) -> TimeRange {
     let resolution_ms = state.catalogue.extent().map_or(0, |extent| extent.resolution_ms);
-    reach(&BlockMeta { resolution_ms, ..BlockMeta::default() }, range)
+    search_range(&BlockMeta { resolution_ms, ..BlockMeta::default() }, range)
 }
 
-/// Returns a range with the time before it that the slots which it reads depend on.
-pub(crate) fn with_slots(state: &ControlState, range: TimeRange) -> TimeRange {
-    let read = blocks_near(state, range).filter(|meta| meta.range.overlaps(&reach(meta, range)));
-    read.max_by_key(|meta| meta.resolution_ms).map_or(range, |meta| reach(meta, range))
+/// Returns a range with the time before it that the intervals which it reads depend on.
+pub(crate) fn with_intervals(state: &ControlState, range: TimeRange) -> TimeRange {
+    let read = blocks_near(state, range).filter(|meta| meta.range.overlaps(&search_range(meta, range)));
+    read.max_by_key(|meta| meta.resolution_ms).map_or(range, |meta| search_range(meta, range))
 }
 
 /// Returns the part of a shard that its main head answers for.
@@ -64,7 +64,7 @@ pub(crate) fn head_scope(state: &ControlState, shard: ShardId) -> HeadScope {
 /// Makes the plan for a closed range, of some shards or of all.
 ///
 /// # Errors
-/// Kind `Unavailable` before the cluster was founded and its shards were placed.
+/// Kind `Unavailable` before the cluster was bootstrapped and its shards were placed.
 pub(crate) fn plan(
     state: &ControlState,
     range: TimeRange,
@@ -81,7 +81,7 @@ pub(crate) fn plan(
     let heads = shards.into_iter().map(head).filter(|head| head.from_ms <= range.end && !range.is_empty());
     let block = |meta: &BlockMeta| ShardBlock { shard: meta.shard, id: meta.id };
     let is_within = |meta: &&BlockMeta| {
-        only.is_none_or(|only| only.contains(&meta.shard)) && meta.range.overlaps(&reach(meta, range))
+        only.is_none_or(|only| only.contains(&meta.shard)) && meta.range.overlaps(&search_range(meta, range))
     };
     let blocks = blocks_near(state, range).filter(is_within).map(block);
     Ok(ReadPlan { heads: heads.collect(), blocks: blocks.collect() })
@@ -157,7 +157,7 @@ mod tests {
         let blocks: Vec<_> = (0..100).map(block).collect();
         let assign = |blocks: &[ShardBlock], gateways: &[u64]| {
             let gateways = || gateways.iter().copied().map(NodeId);
-            assign(blocks, |shard| rendezvous::of_shard(shard, gateways()).first().copied())
+            assign(blocks, |shard| rendezvous::for_shard(shard, gateways()).first().copied())
         };
         let before = assign(&blocks, &[1, 2, 3]);
         let after = assign(&blocks, &[1, 3]);

@@ -25,7 +25,7 @@ pub(crate) struct KnownCluster {
     pub(crate) own_values: BTreeMap<String, Option<BTreeSet<String>>>,
     /// Where its oldest block begins, ms; only late samples may be older. `None` while a shard has no block.
     pub(crate) start_ms: Option<TimestampMs>,
-    /// The queriers that forward its answers, the nearest first.
+    /// The queriers that forward its responses, the nearest first.
     pub(crate) path: Vec<String>,
     /// The time from which its samples are used, ms, if another cluster with the same external labels has older ones.
     pub(crate) since_ms: Option<TimestampMs>,
@@ -202,7 +202,7 @@ impl HeldCluster {
 mod tests {
     use std::sync::Arc;
 
-    use model::{MatchOp, SlotAggregate};
+    use model::{IntervalAggregate, MatchOp};
     use storage::{ResolutionRange, WantedSamples};
 
     use super::*;
@@ -265,7 +265,7 @@ mod tests {
                 matchers,
                 range: TimeRange::from_ms(0, end_ms),
                 wanted: WantedSamples::All,
-                aggregate: SlotAggregate::Last,
+                aggregate: IntervalAggregate::Last,
                 resolution: ResolutionRange::default(),
                 series_limit: None,
             }

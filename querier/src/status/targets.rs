@@ -24,7 +24,7 @@ use tokio::time::error::Elapsed;
 use tonic::{Code, Response, Status};
 
 /// How long a scraper or ruler may take to report its targets or rules.
-pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Asks the scrapers.
 pub(crate) struct ScrapersPort {
@@ -34,7 +34,7 @@ pub(crate) struct ScrapersPort {
 impl ScrapersPort {
     async fn ask(&self, scraper: &ClusterMember) -> Result<TargetsResponse, String> {
         let mut client = self.client(scraper)?;
-        reported(tokio::time::timeout(ANSWER_TIMEOUT, client.targets(TargetsRequest {})).await)
+        reported(tokio::time::timeout(RESPONSE_TIMEOUT, client.targets(TargetsRequest {})).await)
     }
 
     fn client(&self, scraper: &ClusterMember) -> Result<ScrapeClient<Channel>, String> {
@@ -43,16 +43,17 @@ impl ScrapersPort {
     }
 }
 
-/// Returns the answer of a scraper or ruler, or why there is none.
-pub(crate) fn reported<T>(answer: Result<Result<Response<T>, Status>, Elapsed>) -> Result<T, String> {
-    let answer = answer.map_err(|_| format!("no answer within {} seconds", ANSWER_TIMEOUT.as_secs()))?;
-    answer.map(Response::into_inner).map_err(|status| status.message().to_owned())
+/// Returns the response of a scraper or ruler, or why there is none.
+pub(crate) fn reported<T>(response: Result<Result<Response<T>, Status>, Elapsed>) -> Result<T, String> {
+    let response =
+        response.map_err(|_| format!("no answer within {} seconds", RESPONSE_TIMEOUT.as_secs()))?;
+    response.map(Response::into_inner).map_err(|status| status.message().to_owned())
 }
 
-/// Returns the warning that a member's part of an answer is missing.
+/// Returns the warning that a member's part of a response is missing.
 pub(crate) fn missing(member: &ClusterMember, reason: &str) -> String {
-    let place = format!("{} {} at {}", member.role, member.name, member.grpc_address);
-    format!("partial result: {place} does not answer: {reason}")
+    let location = format!("{} {} at {}", member.role, member.name, member.grpc_address);
+    format!("partial result: {location} does not answer: {reason}")
 }
 
 impl ScrapersPort {
@@ -60,14 +61,14 @@ impl ScrapersPort {
     pub(crate) async fn reported(&self) -> (TargetsResponse, Vec<String>) {
         let state = self.session.state();
         let scrapers: Vec<&ClusterMember> = state.live(MemberRole::Scraper).collect();
-        let answers = join_all(scrapers.iter().map(|scraper| self.ask(scraper))).await;
+        let responses = join_all(scrapers.iter().map(|scraper| self.ask(scraper))).await;
         let mut targets = TargetsResponse::default();
         let mut warnings = Vec::new();
-        for (scraper, answer) in scrapers.into_iter().zip(answers) {
-            match answer {
-                Ok(answer) => {
-                    targets.active.extend(answer.active);
-                    targets.dropped.extend(answer.dropped);
+        for (scraper, response) in scrapers.into_iter().zip(responses) {
+            match response {
+                Ok(response) => {
+                    targets.active.extend(response.active);
+                    targets.dropped.extend(response.dropped);
                 }
                 Err(reason) => warnings.push(missing(scraper, &reason)),
             }
@@ -119,14 +120,14 @@ impl TargetsSource for ScrapersPort {
         let scrapers: Vec<&ClusterMember> = state.live(MemberRole::Scraper).collect();
         let ask = async |scraper: &ClusterMember| {
             let mut client = self.client(scraper)?;
-            let answer = tokio::time::timeout(ANSWER_TIMEOUT, client.metadata(request.clone())).await;
-            reported(answer)
+            let response = tokio::time::timeout(RESPONSE_TIMEOUT, client.metadata(request.clone())).await;
+            reported(response)
         };
-        let answers = join_all(scrapers.iter().map(|scraper| ask(scraper))).await;
+        let responses = join_all(scrapers.iter().map(|scraper| ask(scraper))).await;
         let mut found = TargetsMetadata::default();
-        for (scraper, answer) in scrapers.into_iter().zip(answers) {
-            match answer {
-                Ok(answer) => found.entries.extend(answer.entries.into_iter().map(target_metadata)),
+        for (scraper, response) in scrapers.into_iter().zip(responses) {
+            match response {
+                Ok(response) => found.entries.extend(response.entries.into_iter().map(target_metadata)),
                 Err(reason) => found.warnings.push(missing(scraper, &reason)),
             }
         }
@@ -152,13 +153,13 @@ impl TargetsSource for ScrapersPort {
                     continue;
                 }
             };
-            match tokio::time::timeout(ANSWER_TIMEOUT, client.relabel_steps(request.clone())).await {
-                Ok(Ok(answer)) => return Ok(answer.into_inner().steps.into_iter().map(step).collect()),
+            match tokio::time::timeout(RESPONSE_TIMEOUT, client.relabel_steps(request.clone())).await {
+                Ok(Ok(response)) => return Ok(response.into_inner().steps.into_iter().map(step).collect()),
                 Ok(Err(status)) if status.code() == Code::NotFound => {
                     return Err(StorageError::new(ErrorKind::NotFound, status.message()));
                 }
-                answer => {
-                    let reason = reported(answer).err().unwrap_or_default();
+                response => {
+                    let reason = reported(response).err().unwrap_or_default();
                     last = StorageError::new(ErrorKind::Unavailable, missing(scraper, &reason));
                 }
             }

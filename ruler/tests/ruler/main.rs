@@ -30,13 +30,13 @@ use tonic::{Request, Response, Status};
 #[derive(Clone, Debug, PartialEq)]
 enum RulerEvent {
     /// `(querier, query, time)`.
-    Asked(&'static str, String, i64),
+    QueryRequest(&'static str, String, i64),
     /// `(ruler, series as text, time, value)`; the value of a staleness marker is `None`.
     Wrote(&'static str, String, i64, Option<f64>),
 }
 
-type Answer = Result<Vec<(LabelSet, f64)>, Status>;
-type Script = Arc<dyn Fn(&str, i64) -> Answer + Send + Sync>;
+type QueryResult = Result<Vec<(LabelSet, f64)>, Status>;
+type Script = Arc<dyn Fn(&str, i64) -> QueryResult + Send + Sync>;
 
 struct TestQuerier {
     name: &'static str,
@@ -48,7 +48,7 @@ struct TestQuerier {
 impl Query for TestQuerier {
     async fn instant(&self, request: Request<InstantRequest>) -> Result<Response<InstantResponse>, Status> {
         let InstantRequest { query, time_ms, .. } = request.into_inner();
-        drop(self.events.send(RulerEvent::Asked(self.name, query.clone(), time_ms)));
+        drop(self.events.send(RulerEvent::QueryRequest(self.name, query.clone(), time_ms)));
         let sample = |(labels, value): (LabelSet, f64)| Sample {
             labels: labels.as_bytes().to_vec().into(),
             time_ms,
@@ -104,7 +104,11 @@ impl RulerBench {
         Self { dir, alerting: AlertingConfig::default(), connector, control, sender, events }
     }
 
-    fn add_querier(&self, name: &'static str, script: impl Fn(&str, i64) -> Answer + Send + Sync + 'static) {
+    fn add_querier(
+        &self,
+        name: &'static str,
+        script: impl Fn(&str, i64) -> QueryResult + Send + Sync + 'static,
+    ) {
         let address = format!("{name}.test:1");
         let querier = TestQuerier { name, script: Arc::new(script), events: self.sender.clone() };
         self.connector.serve_in_process(&address, Routes::new(QueryServer::new(querier)));
@@ -113,7 +117,7 @@ impl RulerBench {
 
     /// Has rulers send to an Alertmanager, and returns what it receives: the alerts of each request.
     async fn add_alertmanager(&mut self) -> mpsc::UnboundedReceiver<Vec<serde_json::Value>> {
-        let (sender, told) = mpsc::unbounded_channel();
+        let (sender, notified) = mpsc::unbounded_channel();
         let take = async move |Json(alerts): Json<Vec<serde_json::Value>>| drop(sender.send(alerts));
         let routes = axum::Router::new().route("/api/v2/alerts", post(take));
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
@@ -123,7 +127,7 @@ impl RulerBench {
         let text = format!("alerting: {{alertmanagers: [{{static_configs: [{{targets: ['{address}']}}]}}]}}");
         let sources = config::ValueSources { base_dir: std::path::Path::new(""), variable: &|_| None };
         self.alerting = discovery::Config::parse(&text, sources).expect("a valid section").alerting;
-        told
+        notified
     }
 
     fn config(&self) -> RulerConfig {
@@ -175,7 +179,7 @@ impl RulerBench {
     async fn wrote(&mut self, series: &str, is_end: bool) {
         let is_meant = |event: &RulerEvent| match event {
             RulerEvent::Wrote(_, written, _, value) => written == series && value.is_none() == is_end,
-            RulerEvent::Asked(..) => false,
+            RulerEvent::QueryRequest(..) => false,
         };
         self.find(|event| is_meant(event).then_some(())).await;
     }
@@ -218,10 +222,12 @@ async fn rules_of_a_group_run_one_after_another_on_aligned_times() {
     let (context, ruler) = bench.start("r").await;
     let mut times = Vec::new();
     for _ in 0..3 {
-        let RulerEvent::Asked("q", query, time) = bench.next().await else { panic!("a query comes first") };
+        let RulerEvent::QueryRequest("q", query, time) = bench.next().await else {
+            panic!("a query comes first")
+        };
         assert_eq!(query, "sum(up)");
         assert_eq!(bench.next().await, RulerEvent::Wrote("r", "one{team=\"a\"}".into(), time, Some(3.0)));
-        assert_eq!(bench.next().await, RulerEvent::Asked("q", "one * 2".into(), time));
+        assert_eq!(bench.next().await, RulerEvent::QueryRequest("q", "one * 2".into(), time));
         assert_eq!(bench.next().await, RulerEvent::Wrote("r", "two{team=\"b\"}".into(), time, Some(6.0)));
         times.push(time);
     }
@@ -271,7 +277,7 @@ async fn a_series_that_vanishes_gets_one_staleness_marker() {
             bench
                 .find(|event| match event {
                     RulerEvent::Wrote(_, series, _, value) => Some((series.clone(), *value)),
-                    RulerEvent::Asked(..) => None,
+                    RulerEvent::QueryRequest(..) => None,
                 })
                 .await,
         );
@@ -331,16 +337,16 @@ async fn another_querier_is_asked_when_one_does_not_answer() {
     }
     let before = now_ms();
     let (context, _ruler) = bench.start("r").await;
-    let mut asked = Vec::new();
+    let mut requested = Vec::new();
     let time = loop {
         match bench.next().await {
-            RulerEvent::Asked(name, _, time) => asked.push((name, time)),
+            RulerEvent::QueryRequest(name, _, time) => requested.push((name, time)),
             RulerEvent::Wrote("r", series, time, Some(_)) if series == "r" => break time,
             other => panic!("{other:?}"),
         }
     };
-    assert_eq!(asked.last(), Some(&("q1", time)));
-    assert!(asked.iter().all(|(_, asked)| *asked == time), "{asked:?}");
+    assert_eq!(requested.last(), Some(&("q1", time)));
+    assert!(requested.iter().all(|(_, requested)| *requested == time), "{requested:?}");
     assert!((before - 7000..=now_ms() - 7000).contains(&time), "the offset lies in the past");
     stop(context).await;
 }

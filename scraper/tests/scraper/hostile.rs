@@ -16,7 +16,7 @@ const PEAK_KB_MAX: u64 = 2_000_000;
 const HUNG: Duration = Duration::from_secs(120);
 
 /// What a target sends after the usual headers.
-struct Answer {
+struct Response {
     headers: &'static str,
     /// Body that is sent once.
     body: Vec<u8>,
@@ -24,7 +24,7 @@ struct Answer {
     endless: Option<(Vec<u8>, Duration)>,
 }
 
-impl Answer {
+impl Response {
     fn whole(headers: &'static str, body: impl Into<Vec<u8>>) -> Self {
         Self { headers, body: body.into(), endless: None }
     }
@@ -53,13 +53,13 @@ impl Answer {
     }
 }
 
-async fn serve(answer: Answer) -> (String, AbortOnDropHandle<()>) {
+async fn serve(response: Response) -> (String, AbortOnDropHandle<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();
     let server = tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             // A scraper that has seen enough ends the connection.
-            drop(answer.send(stream).await);
+            drop(response.send(stream).await);
         }
     });
     (address, AbortOnDropHandle::new(server))
@@ -82,24 +82,28 @@ async fn each_gets_a_reason_within_little_memory() {
     let cases = [
         (
             "body_size_limit: 40MB",
-            Answer::endless(b"m 1\n".repeat(20_000), nothing),
+            Response::endless(b"m 1\n".repeat(20_000), nothing),
             "body size limit exceeded",
         ),
-        ("scrape_timeout: 1s", Answer::endless("m", Duration::from_millis(20)), "context deadline exceeded"),
-        ("scrape_timeout: 1s", Answer::whole("Content-Length: 9\r\nX: ", ""), "Get \"http"),
+        (
+            "scrape_timeout: 1s",
+            Response::endless("m", Duration::from_millis(20)),
+            "context deadline exceeded",
+        ),
+        ("scrape_timeout: 1s", Response::whole("Content-Length: 9\r\nX: ", ""), "Get \"http"),
         (
             "body_size_limit: 40MB",
-            Answer::whole("Content-Encoding: zstd\r\n", zeros(200 << 20)),
+            Response::whole("Content-Encoding: zstd\r\n", zeros(200 << 20)),
             "body size limit exceeded",
         ),
-        ("", Answer::whole("", format!("m{{{labels}}} 1\n")), "more than the 1024 labels allowed"),
+        ("", Response::whole("", format!("m{{{labels}}} 1\n")), "more than the 1024 labels allowed"),
         (
             "",
-            Answer::whole("", format!("m{{a=\"{}\"}} 1\n", "x".repeat(50 << 20))),
+            Response::whole("", format!("m{{a=\"{}\"}} 1\n", "x".repeat(50 << 20))),
             "a metric of more than the 4194304 bytes allowed",
         ),
-        ("", Answer::whole("", vec![b'x'; 50 << 20]), "a metric of more than the 4194304 bytes allowed"),
-        ("", Answer::whole("", vec![b'\"'; 50 << 20]), "expected a valid start token"),
+        ("", Response::whole("", vec![b'x'; 50 << 20]), "a metric of more than the 4194304 bytes allowed"),
+        ("", Response::whole("", vec![b'\"'; 50 << 20]), "expected a valid start token"),
     ];
     let cluster = ScraperCluster::start();
     let good = HttpTarget::start(TargetPage::text("good 1\n")).await;
@@ -110,8 +114,8 @@ async fn each_gets_a_reason_within_little_memory() {
     );
     let mut servers = Vec::new();
     let mut expected = Vec::new();
-    for (at, (more, answer, reason)) in cases.into_iter().enumerate() {
-        let (address, server) = serve(answer).await;
+    for (at, (more, response, reason)) in cases.into_iter().enumerate() {
+        let (address, server) = serve(response).await;
         let timeout = if more.contains("timeout") { "" } else { ", scrape_timeout: 10s" };
         let more = if more.is_empty() { String::new() } else { format!(", {more}") };
         config += &format!(
@@ -123,7 +127,7 @@ async fn each_gets_a_reason_within_little_memory() {
     let running = cluster.scraper("scraper-0", &config).await;
     for (job, reason) in expected {
         let mut last = String::new();
-        let told = async {
+        let reported = async {
             while !last.contains(reason) {
                 // The others are scraped meanwhile.
                 cluster.find(|record| record.series.starts_with("good{")).await;
@@ -132,8 +136,8 @@ async fn each_gets_a_reason_within_little_memory() {
                 last = target.map(|target| target.last_error.clone()).unwrap_or_default();
             }
         };
-        let is_told = tokio::time::timeout(HUNG, told).await.is_ok();
-        assert!(is_told && last.len() < 2000, "{job}: {last}, expected {reason}");
+        let is_reported = tokio::time::timeout(HUNG, reported).await.is_ok();
+        assert!(is_reported && last.len() < 2000, "{job}: {last}, expected {reason}");
     }
     let peak = peak_kb();
     assert!(peak < PEAK_KB_MAX, "{peak} kB");
@@ -158,7 +162,7 @@ async fn new_series_are_left_out_when_memory_is_full() {
         record.series.starts_with("up{") && record.time_ms > known.time_ms
     });
     assert_eq!(added.await.value, 1.0);
-    let told = &cluster.targets(&running).await.active[0];
-    assert_eq!(told.health, "up");
-    assert!(told.last_error.contains("1 samples of new series were left out"), "{}", told.last_error);
+    let reported = &cluster.targets(&running).await.active[0];
+    assert_eq!(reported.health, "up");
+    assert!(reported.last_error.contains("1 samples of new series were left out"), "{}", reported.last_error);
 }

@@ -45,18 +45,18 @@ impl NaiveModel {
     }
 
     /// Returns the labels under which queries show a series.
-    pub(super) fn shown(&self, sent: &ResultLabels) -> ResultLabels {
-        let mut shown = self.external.clone();
-        shown.extend(sent.clone().into_iter().filter(|pair| !self.own.contains(pair)));
-        shown.insert("__name__".to_owned(), "m".to_owned());
-        shown
+    pub(super) fn displayed(&self, sent: &ResultLabels) -> ResultLabels {
+        let mut displayed = self.external.clone();
+        displayed.extend(sent.clone().into_iter().filter(|pair| !self.own.contains(pair)));
+        displayed.insert("__name__".to_owned(), "m".to_owned());
+        displayed
     }
 
     /// Returns all samples of a selector.
     pub(super) fn select(&self, (_, matches): Selector) -> Matrix {
         let mut found = Matrix::new();
         for sample in &self.samples {
-            let labels = self.shown(&sample.labels);
+            let labels = self.displayed(&sample.labels);
             if matches(&labels) {
                 found.entry(labels).or_default().push((sample.time_ms, sample.value));
             }

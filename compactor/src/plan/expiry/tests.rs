@@ -9,7 +9,7 @@ use super::*;
 use crate::plan::history_tests::{DAY_MS, HistoryBench, NOW_MS, RAW_FOR_A_WEEK};
 use crate::plan::{FIVE_MINUTES_MS, HOUR_MS, discarded};
 
-const FOR_EVER: RetentionRules = RetentionRules::of_time(None);
+const FOR_EVER: RetentionRules = RetentionRules::from_time(None);
 const RESOLUTIONS_MS: [i64; 3] = [0, FIVE_MINUTES_MS, HOUR_MS];
 
 /// Returns rules from sources and days; an empty source means all series, and zero days no limit.
@@ -106,7 +106,7 @@ fn a_block_is_rewritten_once_and_only_if_it_has_series_to_remove() {
 }
 
 #[test]
-fn slots_that_are_due_before_their_raw_block_are_not_made_again_and_again() {
+fn intervals_that_are_due_before_their_raw_block_are_not_made_again_and_again() {
     let mut bench = HistoryBench::new();
     bench.import("debug", 10 * DAY_MS, 11 * DAY_MS);
     bench.settle(FOR_EVER);
@@ -232,7 +232,7 @@ fn rules_are_set_at_their_level_and_again_for_new_external_labels() {
     let settings = std::sync::Arc::make_mut(bench.state.settings.as_mut().expect("it is founded"));
     settings.external_labels.insert("site".into(), "b".into());
     settings.earlier_labels =
-        Some(EarlierLabels { founding: BTreeMap::new(), former: Vec::new(), borders: Vec::new() });
+        Some(EarlierLabels { original: BTreeMap::new(), former: Vec::new(), borders: Vec::new() });
     let command = change(&bench, &configured).expect("selectors may match other series now");
     bench.apply(command);
     let set = bench.state.catalogue.selector_retention().expect("they are set");

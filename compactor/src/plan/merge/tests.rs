@@ -8,7 +8,7 @@ use crate::plan::tests::{block, empty_state, join};
 
 const RULES: MergeRules = MergeRules {
     block_duration_ms: 10,
-    retention: RetentionRules::of_time(None),
+    retention: RetentionRules::from_time(None),
     split: SplitLimits::DEFAULT,
 };
 
@@ -109,7 +109,8 @@ fn shards_are_never_mixed() {
 
 #[test]
 fn windows_longer_than_a_tenth_of_the_retention_stay_as_they_are() {
-    let rules = |retention_ms| MergeRules { retention: RetentionRules::of_time(Some(retention_ms)), ..RULES };
+    let rules =
+        |retention_ms| MergeRules { retention: RetentionRules::from_time(Some(retention_ms)), ..RULES };
     let state = shard_1(0..12);
     check(&state, rules(399), &[]);
     check(
@@ -139,7 +140,7 @@ fn a_window_with_a_block_in_a_job_waits() {
 }
 
 #[test]
-fn a_block_set_aside_hinders_no_other() {
+fn a_quarantined_block_hinders_no_other() {
     let mut state = shard_1(0..4);
     let (node, member_epoch) = join(&mut state, "worker");
     let order = merges(&state.catalogue, RULES).remove(0);

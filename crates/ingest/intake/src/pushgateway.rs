@@ -26,7 +26,7 @@ use storage::{RequestMemory, StorageError};
 use tokio::task::{JoinError, spawn_blocking};
 
 use crate::body_error;
-use crate::intake::{Intake, Protocol, answer, with_pause};
+use crate::intake::{Intake, Protocol, respond_with, with_pause};
 
 /// Maximum body size; the stored part is smaller still.
 const BODY_BYTES_MAX: usize = 4 << 20;
@@ -113,7 +113,7 @@ impl From<JoinError> for Refusal {
 impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
         let Self(status, reason) = self;
-        with_pause(answer(status, &reason))
+        with_pause(respond_with(status, &reason))
     }
 }
 
@@ -140,7 +140,7 @@ fn check_share(
 }
 
 async fn show(State(groups): State<Groups>, request: Request) -> Response {
-    let caller = Caller::of_request(request.extensions());
+    let caller = Caller::from_request(request.extensions());
     match own_groups(&groups, &caller).await {
         Ok(groups) => json::respond(&groups),
         Err(error) => Refusal::from(error).into_response(),
@@ -166,7 +166,7 @@ async fn try_change(groups: &Groups, request: Request) -> Result<StatusCode, Ref
     let Some(mut labels) = read::group_labels(parts.uri.path())? else {
         return Err(Refusal(StatusCode::NOT_FOUND, "404 page not found".to_owned()));
     };
-    let caller = Caller::of_request(&parts.extensions);
+    let caller = Caller::from_request(&parts.extensions);
     // All series of the group get the label from its key.
     caller.label(&mut labels).map_err(|error| error.to_string())?;
     if parts.method == Method::DELETE {

@@ -91,7 +91,7 @@ pub(crate) struct SeriesCollector<'a> {
     /// That of the current metric.
     pub(crate) temporality: PointTemporality,
     /// By labels, and whether the series has deltas.
-    places: HashMap<(LabelSet, bool), usize>,
+    indexes: HashMap<(LabelSet, bool), usize>,
     label_bytes: usize,
     built_bytes: u64,
     /// This request's limit, which grows with its size by [`BUILT_BYTES_PER_BYTE`].
@@ -113,7 +113,7 @@ impl<'a> SeriesCollector<'a> {
         Self {
             rules,
             temporality: PointTemporality::Cumulative,
-            places: HashMap::new(),
+            indexes: HashMap::new(),
             label_bytes: 0,
             built_bytes: 0,
             built_bytes_max: in_proportion.min(BUILT_BYTES_MAX),
@@ -149,13 +149,13 @@ impl<'a> SeriesCollector<'a> {
     /// Reserves the memory of what was collected so far.
     fn reserve(&mut self) -> Result<(), RequestMemoryError> {
         let points = self.points + self.target_info_samples;
-        let bytes = self.label_bytes + self.places.len() * SERIES_BYTES + points * POINT_BYTES;
+        let bytes = self.label_bytes + self.indexes.len() * SERIES_BYTES + points * POINT_BYTES;
         let grown = self.reserved.as_mut().map_err(|error| *error)?.grow_to(bytes);
         grown.inspect_err(|error| self.reserved = Err(*error))
     }
 
     /// Returns the index of the series with the labels that [`PointLabels::label_set`] builds; adds the series if it is new.
-    pub(crate) fn place(
+    pub(crate) fn index_of(
         &mut self,
         labels: &PointLabels<'_>,
         name: &str,
@@ -166,7 +166,7 @@ impl<'a> SeriesCollector<'a> {
         let series = &mut self.translation.request.series;
         let label_bytes = &mut self.label_bytes;
         let is_delta = self.temporality != PointTemporality::Cumulative;
-        *self.places.entry((labels.label_set(name, more), is_delta)).or_insert_with_key(|(labels, _)| {
+        *self.indexes.entry((labels.label_set(name, more), is_delta)).or_insert_with_key(|(labels, _)| {
             *label_bytes += labels.as_bytes().len();
             series.push(SeriesWrite { is_delta, ..SeriesWrite::new(labels.clone()) });
             series.len() - 1
@@ -174,8 +174,8 @@ impl<'a> SeriesCollector<'a> {
     }
 
     /// Returns the series at an index from [`Self::place`].
-    pub(crate) fn series_at(&mut self, place: usize) -> &mut SeriesWrite {
-        &mut self.translation.request.series[place]
+    pub(crate) fn series_at(&mut self, index: usize) -> &mut SeriesWrite {
+        &mut self.translation.request.series[index]
     }
 
     /// Returns the series that [`Self::place`] finds or adds.
@@ -185,8 +185,8 @@ impl<'a> SeriesCollector<'a> {
         name: &str,
         more: Option<(&str, &str)>,
     ) -> &mut SeriesWrite {
-        let place = self.place(labels, name, more);
-        self.series_at(place)
+        let index = self.index_of(labels, name, more);
+        self.series_at(index)
     }
 
     /// Adds a histogram, and returns its series.
@@ -214,7 +214,7 @@ impl<'a> SeriesCollector<'a> {
     fn resource(&mut self, metrics: &ResourceMetrics) {
         let attributes = metrics.resource.as_ref().map_or(&[][..], |resource| &resource.attributes);
         let all = || metrics.scope_metrics.iter().flat_map(|scope| &scope.metrics);
-        let mut origin = match ScopeLabels::of_resource(attributes, self.rules) {
+        let mut origin = match ScopeLabels::from_resource(attributes, self.rules) {
             Ok(origin) => origin,
             Err(reason) => return self.reject(all().map(points).sum(), reason),
         };
@@ -300,9 +300,9 @@ impl<'a> SeriesCollector<'a> {
         }
         let first = first.max(last - TARGET_INFO_STEP_MS * TARGET_INFO_MAX);
         let times = (first.0..last.0).step_by(TARGET_INFO_STEP_MS as usize).map(TimestampMs).chain([last]);
-        let place = self.place(&labels, "target_info", None);
-        let samples = &mut self.translation.request.series[place].samples;
-        let known = self.target_info_times.entry(place).or_default();
+        let index = self.index_of(&labels, "target_info", None);
+        let samples = &mut self.translation.request.series[index].samples;
+        let known = self.target_info_times.entry(index).or_default();
         known.times.extend(samples[known.samples_read..].iter().map(|(time_ms, _)| *time_ms));
         known.samples_read = samples.len();
         samples.extend(times.filter(|time_ms| !known.times.contains(time_ms)).map(|time_ms| (time_ms, 1.0)));

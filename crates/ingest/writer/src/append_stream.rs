@@ -27,7 +27,7 @@ pub(crate) const BUNDLED_BYTES_MAX: usize = 4 << 10;
 struct PendingAppend {
     request: AppendRequest,
     may_bundle: bool,
-    answer: oneshot::Sender<AppendResponse>,
+    response: oneshot::Sender<AppendResponse>,
 }
 
 /// Requests that were sent and wait for their responses, by sequence number; `None` once the stream broke.
@@ -77,8 +77,8 @@ impl AppendStream {
 
     /// Sends a request and waits for its response; `None` if the stream broke and the outcome is unknown.
     pub(crate) async fn call(&self, request: AppendRequest, may_bundle: bool) -> Option<AppendResponse> {
-        let (answer, answered) = oneshot::channel();
-        self.queue.send(PendingAppend { request, may_bundle, answer }).await.ok()?;
+        let (response, answered) = oneshot::channel();
+        self.queue.send(PendingAppend { request, may_bundle, response }).await.ok()?;
         answered.await.ok()
     }
 }
@@ -88,28 +88,29 @@ impl StreamDrive {
         let Self { channel, requests, broken } = self;
         let waiting = broken.0.clone();
         let mut sequence = 0;
-        let numbered =
-            ReceiverStream::new(requests).map(move |PendingAppend { mut request, may_bundle, answer }| {
+        let numbered = ReceiverStream::new(requests).map(
+            move |PendingAppend { mut request, may_bundle, response: reply }| {
                 sequence += 1;
                 request.sequence = sequence;
                 // Without the table the stream has ended, and dropping the sender notifies the caller.
                 if let Some(waiting) = &mut *waiting.lock() {
-                    waiting.insert(sequence, answer);
+                    waiting.insert(sequence, reply);
                 }
                 (request, may_bundle)
-            });
+            },
+        );
         let outgoing =
             numbered.ready_chunks(BUNDLE_REQUESTS_MAX).flat_map(|ready| stream::iter(bundled(ready)));
         let mut client = IngestClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        let answers = client.append(outgoing).await;
-        let mut answers = answers.map_err(|status| status.message().to_owned())?.into_inner();
-        while let Some(response) = answers.message().await.map_err(|status| status.message().to_owned())? {
-            let answer = broken.0.lock().as_mut().and_then(|waiting| waiting.remove(&response.sequence));
-            if let Some(answer) = answer {
+        let responses = client.append(outgoing).await;
+        let mut responses = responses.map_err(|status| status.message().to_owned())?.into_inner();
+        while let Some(response) = responses.message().await.map_err(|status| status.message().to_owned())? {
+            let reply = broken.0.lock().as_mut().and_then(|waiting| waiting.remove(&response.sequence));
+            if let Some(reply) = reply {
                 // The caller may have stopped waiting; then the response is dropped.
-                drop(answer.send(response));
+                drop(reply.send(response));
             }
         }
         Ok(())

@@ -13,7 +13,7 @@ use model::{LabelSet, Matcher};
 
 use crate::ast::{Expr, MatchCardinality, NodeId, NodeKind, ValueType};
 use crate::function::FunctionKind;
-use crate::push::is_per_series;
+use crate::pushdown::is_per_series;
 
 /// At most this many selectors of a part are narrowed; each copies the query.
 const NARROWED_SELECTORS_MAX: usize = 8;
@@ -109,7 +109,7 @@ impl Expr {
         parts
     }
 
-    /// Returns whether a node maps the series of a selector one by one. `below` has the answers for earlier nodes.
+    /// Returns whether a node maps the series of a selector one by one. `below` has the responses for earlier nodes.
     fn keeps_series(&self, kind: &NodeKind, below: &[bool]) -> bool {
         let keeps = |id: NodeId| below[id.index()];
         match kind {

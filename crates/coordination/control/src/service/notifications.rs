@@ -40,7 +40,7 @@ pub(crate) struct NotificationsService {
 #[tonic::async_trait]
 impl Notifications for NotificationsService {
     async fn change(&self, request: Request<ChangeRequest>) -> Result<Response<ChangeResponse>, Status> {
-        let caller = GrpcCaller::of(&request);
+        let caller = GrpcCaller::from_request(&request);
         let command = request.into_inner().command;
         if command.len() > COMMAND_BYTES_MAX {
             let message =
@@ -81,8 +81,8 @@ async fn follow(alerts: &AlertFeed, events: &mpsc::Sender<FollowEvent>) -> Optio
             Err(_) => {
                 let index = alerts.known().index;
                 // Commands applied up to that index may still be queued.
-                let is_told = news.is_empty();
-                FollowEvent { index: if is_told { index } else { 0 }, commands: Vec::new() }
+                let is_reported = news.is_empty();
+                FollowEvent { index: if is_reported { index } else { 0 }, commands: Vec::new() }
             }
         };
         events.send(event).await.ok()?;

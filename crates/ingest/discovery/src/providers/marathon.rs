@@ -40,13 +40,13 @@ impl ListProvider for Marathon {
             keys.auth_token,
             keys.auth_token_file,
             names,
-            check.place,
+            check.path,
             check.sources.base_dir,
-            check.faults,
+            check.errors,
         );
         if token.is_some() && http.authentication.is_some() {
-            check.faults.add(
-                check.place,
+            check.errors.add(
+                check.path,
                 "at most one of auth_token, auth_token_file, basic_auth & authorization must be configured",
             );
         }
@@ -58,7 +58,7 @@ impl ListProvider for Marathon {
             servers.extend(check.server("servers", &text));
         }
         if servers.is_empty() {
-            check.faults.add(&check.place.key("servers"), "must contain at least one Marathon server");
+            check.errors.add(&check.path.key("servers"), "must contain at least one Marathon server");
             return None;
         }
         Some(ListDiscovery {
@@ -71,17 +71,17 @@ impl ListProvider for Marathon {
 
     async fn look(&mut self, asker: &mut ListClient) -> Result<Groups, String> {
         const PATH: &str = "/v2/apps/?embed=apps.tasks";
-        let mut answer = asker.get::<Value>(PATH).await;
+        let mut response = asker.get::<Value>(PATH).await;
         for other in &self.others {
-            if answer.is_ok() {
+            if response.is_ok() {
                 break;
             }
             let path_and_query = format!("{}{PATH}", other.path_and_query);
-            answer = asker.get_url(&HttpUrl { path_and_query, ..other.clone() }).await;
+            response = asker.get_url(&HttpUrl { path_and_query, ..other.clone() }).await;
         }
-        let answer = answer?;
+        let response = response?;
         let mut totals = TargetTotals::default();
-        items(&answer["apps"]).map(|app| group(app, &mut totals).map(Arc::new)).collect()
+        items(&response["apps"]).map(|app| group(app, &mut totals).map(Arc::new)).collect()
     }
 }
 

@@ -58,7 +58,7 @@ fn exemplars_by_bucket(bounds: &[f64], exemplars: &[f64]) -> Vec<Vec<f64>> {
     buckets.map(|series| series.exemplars.iter().map(|exemplar| exemplar.value).collect()).collect()
 }
 
-fn shown(translation: &TranslatedRequest) -> Vec<String> {
+fn displayed(translation: &TranslatedRequest) -> Vec<String> {
     let series = translation.request.series.iter();
     series.map(|series| format!("{} {:?}", series.labels.decode().unwrap(), series.samples)).collect()
 }
@@ -87,12 +87,12 @@ fn a_resource_tells_what_else_is_known_of_it() {
         "level{job=\"shop\", state=\"b\"} [(9, 1.5)]",
         "target_info{host_name=\"h\", job=\"shop\"} [(7, 1.0), (150007, 1.0), (300007, 1.0), (400000, 1.0)]",
     ];
-    assert_eq!(shown(&translation), expected);
+    assert_eq!(displayed(&translation), expected);
     assert_eq!((translation.rejected, translation.reason), (0, None));
     // The service's name alone is in `job` already.
     let translation =
         translate(&request(attributes[..1].to_vec(), vec![gauge("x", &[(7, "")])]), &OtlpConfig::default());
-    assert_eq!(shown(&translation), ["x{job=\"shop\"} [(7, 1.5)]"]);
+    assert_eq!(displayed(&translation), ["x{job=\"shop\"} [(7, 1.5)]"]);
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn target_info_counts_towards_the_limits() {
 }
 
 /// Translates the JSON of a metric `m`; returns its series, and why points were left out.
-fn of_json(data: &str) -> (Vec<SeriesWrite>, u64, String) {
+fn from_json(data: &str) -> (Vec<SeriesWrite>, u64, String) {
     let json =
         format!(r#"{{"resourceMetrics":[{{"scopeMetrics":[{{"metrics":[{{"name":"m",{data}}}]}}]}}]}}"#);
     let request = crate::from_json(json.as_bytes(), &RequestMemory::default()).unwrap();
@@ -214,7 +214,7 @@ fn what_is_no_number_is_never_stored_as_zero() {
         r#""summary":{"dataPoints":[{"sum":null}]}"#,
         r#""histogram":{"aggregationTemporality":2,"dataPoints":[{"sum":null}]}"#,
     ] {
-        assert!(of_json(data).0[0].samples[0].1.is_nan(), "{data}");
+        assert!(from_json(data).0[0].samples[0].1.is_nan(), "{data}");
     }
     let delta =
         |point| format!(r#""sum":{{"aggregationTemporality":1,"isMonotonic":true,"dataPoints":[{point}]}}"#);
@@ -225,7 +225,7 @@ fn what_is_no_number_is_never_stored_as_zero() {
         (delta(r#"{"asDouble":null}"#), "the delta NaN"),
         (delta(r#"{"asInt":-1}"#), "the delta -1"),
     ] {
-        let (series, rejected, reason) = of_json(&data);
+        let (series, rejected, reason) = from_json(&data);
         assert!(series.is_empty() && rejected == 1 && reason.contains(expected), "{data}: {reason}");
     }
 }
@@ -235,7 +235,7 @@ fn deltas_are_marked_and_always_have_a_start() {
     let point = r#"{"timeUnixNano":"100000000000","count":"1","zeroCount":"1","sum":0,"asInt":"1"}"#;
     for (kind, count) in [("sum", 1), ("histogram", 3), ("exponentialHistogram", 1)] {
         let (series, ..) =
-            of_json(&format!(r#""{kind}":{{"aggregationTemporality":1,"dataPoints":[{point}]}}"#));
+            from_json(&format!(r#""{kind}":{{"aggregationTemporality":1,"dataPoints":[{point}]}}"#));
         assert_eq!(series.len(), count, "{kind}");
         for one in series {
             assert!(one.is_delta && one.starts == [(TimestampMs(100_000), TimestampMs(40_000))], "{one:?}");

@@ -12,8 +12,8 @@ use super::ReloadResult;
 pub(super) struct AlertmanagerFile {
     pub(super) file: PathBuf,
     pub(super) notifier: Arc<NotifierRole>,
-    /// The last fault, which is logged once unless a reload is requested.
-    pub(super) fault: Option<String>,
+    /// The last error, which is logged once unless a reload is requested.
+    pub(super) error: Option<String>,
 }
 
 impl AlertmanagerFile {
@@ -21,20 +21,20 @@ impl AlertmanagerFile {
     pub(super) fn reload(&mut self, is_asked: bool) -> ReloadResult {
         match NotifierSetup::read(&self.file, &|name| std::env::var(name).ok()) {
             Ok(setup) => {
-                if self.fault.take().is_some() || is_asked || !self.notifier.has(&setup) {
+                if self.error.take().is_some() || is_asked || !self.notifier.has(&setup) {
                     self.notifier.replace(setup);
                     info!(file = %self.file.display(), "Completed loading of configuration file");
                 }
                 Ok(())
             }
-            Err(fault) => {
-                let fault = fault.to_string();
+            Err(error) => {
+                let error = error.to_string();
                 self.notifier.reload_failed();
-                if is_asked || self.fault.as_ref() != Some(&fault) {
-                    error!(fault, "invalid Alertmanager configuration; keeping the previous one");
+                if is_asked || self.error.as_ref() != Some(&error) {
+                    error!(fault = error, "invalid Alertmanager configuration; keeping the previous one");
                 }
-                self.fault = Some(fault.clone());
-                Err(fault)
+                self.error = Some(error.clone());
+                Err(error)
             }
         }
     }

@@ -13,7 +13,7 @@ use crate::settings::{GivenSettings, ProcessMode};
 
 /// The process must restart.
 const RESTART: &str = "restart";
-/// It is fixed when the cluster is founded.
+/// It is fixed when the cluster is bootstrapped.
 const BOOTSTRAP: &str = "bootstrap";
 /// The ingesters do not all have this value.
 pub(super) const AGREEMENT: &str = "agreement";
@@ -81,7 +81,7 @@ impl LoadedSettings {
         for ClusterValue { key, own, in_force } in self.differing(state) {
             let has = format!("the cluster has {}", in_force.as_deref().unwrap_or("the default"));
             match SETTING_EFFECTS.iter().find(|(known, _)| *known == key) {
-                Some((_, SettingEffect::Founding(why))) if own.is_some() => {
+                Some((_, SettingEffect::Bootstrap(why))) if own.is_some() => {
                     add(key, BOOTSTRAP, format!("{has}, which was fixed at bootstrap: {why}"));
                 }
                 Some((_, SettingEffect::Restart)) if own.is_some() => {
@@ -99,14 +99,14 @@ impl LoadedSettings {
 
     /// Returns the configuration with the values in force.
     pub(super) fn in_force(&self, state: &ControlState) -> RedactedConfig {
-        let is_shown = |value: &ClusterValue| {
+        let is_displayed = |value: &ClusterValue| {
             // The defaults of what is fixed, and the file of `norn`, are not shown.
             let is_changeable = SETTING_EFFECTS.contains(&(value.key, SettingEffect::Cluster));
-            let is_in_file = self.current.shown_node.is_none() || !value.key.starts_with("norn.");
+            let is_in_file = self.current.redacted_node.is_none() || !value.key.starts_with("norn.");
             is_in_file && (is_changeable || value.own.is_some())
         };
         let values: Vec<_> =
-            self.differing(state).filter(is_shown).map(|value| (value.key, value.in_force)).collect();
+            self.differing(state).filter(is_displayed).map(|value| (value.key, value.in_force)).collect();
         self.current.in_force_since(&self.started, &values)
     }
 
@@ -147,7 +147,7 @@ impl LoadedSettings {
             out_of_order_is_set: _,
             uuid: _,
             replicas: _,
-            founder_level: _,
+            bootstrap_level: _,
         } = settings;
         let config = &self.current;
         let norn = &config.norn;
@@ -230,7 +230,7 @@ mod tests {
             external_labels: [("cluster".to_owned(), "eu".to_owned())].into(),
             earlier_labels: Some(cluster::EarlierLabels {
                 borders: Vec::new(),
-                founding: BTreeMap::new(),
+                original: BTreeMap::new(),
                 former: vec![("cluster".to_owned(), "old".to_owned())],
             }),
             block_duration_ms: 7_200_000,
@@ -239,7 +239,7 @@ mod tests {
             shards: 4,
             replicas: 3,
             exemplars_max: 100,
-            founder_level: ClusterLevel::FIRST,
+            bootstrap_level: ClusterLevel::FIRST,
         };
         let mut state = ControlState::default();
         state.level = ClusterLevel(level);
@@ -270,7 +270,7 @@ mod tests {
         for (key, effect) in SETTING_EFFECTS {
             let reason = match effect {
                 SettingEffect::Cluster => AGREEMENT,
-                SettingEffect::Founding(_) => BOOTSTRAP,
+                SettingEffect::Bootstrap(_) => BOOTSTRAP,
                 _ => continue,
             };
             let texts = ["7", "7s", "true", "{a: b}"].map(|value| {
@@ -280,9 +280,9 @@ mod tests {
             let text = texts.iter().find(|text| Config::parse(text, sources).is_ok()).expect(key);
             let settings = reloaded(text, MemberRole::Ruler);
             assert_eq!(reasons(&settings, 4), [(*key, reason)]);
-            let shown = reloaded(&settings.in_force(&cluster(4)).yaml, MemberRole::Ingester);
+            let redacted = reloaded(&settings.in_force(&cluster(4)).yaml, MemberRole::Ingester);
             assert_eq!(
-                reasons(&shown, 4).iter().find(|(_, reason)| *reason != RESTART),
+                reasons(&redacted, 4).iter().find(|(_, reason)| *reason != RESTART),
                 None,
                 "{key} is shown as in force"
             );

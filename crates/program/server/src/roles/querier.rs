@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ::querier::{AdminApi, ClusterStanding, GlobalQueries, QuerierConfig, QuerierRole, WriteCredentials};
+use ::querier::{AdminApi, GlobalQueries, QuerierConfig, QuerierMode, QuerierRole, WriteCredentials};
 use api::{External, ProcessStatus, QueryLimits};
 use cluster::MemberRole;
 use model::TimestampMs;
@@ -11,17 +11,17 @@ use remote_read::RemoteReads;
 use session::ClusterSession;
 
 use super::{BuiltRole, RoleBuilder};
-use crate::fault::FatalError;
+use crate::fatal::FatalError;
 use crate::memory;
 use crate::settings::{ProcessMode, ProcessSettings};
 
 pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalError> {
     let settings = builder.settings;
     let config = builder.session_config(MemberRole::Querier);
-    let session = match settings.standing {
-        ClusterStanding::Member => builder.session(config),
+    let session = match settings.querier_mode {
+        QuerierMode::Member => builder.session(config),
         // A querier without a cluster does not join one.
-        ClusterStanding::Tier => ClusterSession::new(config, builder.connector.clone()),
+        QuerierMode::Tier => ClusterSession::new(config, builder.connector.clone()),
     };
     let query = &settings.query;
     let remote_reads = Arc::<RemoteReads>::default();
@@ -39,10 +39,10 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         staleness_max: query.staleness_max,
         admin_api: if settings.admin_api { AdminApi::On } else { AdminApi::Off },
         norn: Arc::new(settings.config.norn.clone()),
-        tenants: builder.place.admission.tenants(),
+        tenants: builder.process.admission.tenants(),
         status: status(builder),
         remote_reads,
-        global: GlobalQueries { standing: settings.standing, patience: query.cluster_timeout },
+        global: GlobalQueries { querier_mode: settings.querier_mode, timeout: query.cluster_timeout },
         push_client: settings.http_client.clone(),
         write_credentials: write_credentials(settings),
         ..QuerierConfig::default()
@@ -57,7 +57,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     builder.reloaded().engine = Some(builder.engine.clone());
     let http = match settings.mode {
         ProcessMode::Standalone => querier.http_routes(),
-        ProcessMode::Role(_) if settings.standing == ClusterStanding::Tier => querier.http_routes(),
+        ProcessMode::Role(_) if settings.querier_mode == QuerierMode::Tier => querier.http_routes(),
         ProcessMode::Role(_) => {
             querier.http_routes().merge(querier.push_routes()).merge(querier.alertmanager_routes())
         }
@@ -99,14 +99,14 @@ fn status(builder: &RoleBuilder<'_>) -> ProcessStatus {
     let settings = builder.settings;
     // Scraper and querier mean the same `localhost` only if they run in one process.
     let scrapes = settings.mode == ProcessMode::Standalone;
-    let port = builder.place.http_address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+    let port = builder.process.http_address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
     let directory = std::env::current_dir().unwrap_or_default();
     ProcessStatus {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         started_ms: TimestampMs::now(),
         working_directory: directory.display().to_string(),
         flags: settings.flags_in_force(),
-        config: Arc::clone(&settings.shown),
+        config: Arc::clone(&settings.redacted),
         external: External {
             url: settings.external_url.clone(),
             port: port.filter(|_| scrapes),

@@ -3,25 +3,25 @@
 use std::io::Write;
 
 use cluster::ControlState;
+use ingester::bootstrap::{self, BucketState};
 use ingester::bucket::owner::BucketOwner;
-use ingester::founding::{self, BucketState};
 use ingester::shipping::{self, ShippedLogs};
 use model::{ShardId, TimestampMs};
 use object_store::ObjectStore;
-use server::fault::FatalError;
+use server::fatal::FatalError;
 
 use super::{from_blocks, missing};
-use crate::cli::{PlaceFlags, RecoverBucketFlags};
+use crate::cli::{BlockSourceFlags, RecoverBucketFlags};
 use crate::tools::table::{TextTable, time};
 use crate::tools::{EarlyStop, open_objects};
 
 pub(super) async fn run(flags: &RecoverBucketFlags, out: &mut dyn Write) -> Result<(), EarlyStop> {
-    let place = PlaceFlags {
+    let source = BlockSourceFlags {
         objstore_dir: flags.objstore_dir.clone(),
         objstore_file: flags.objstore_file.clone(),
-        ..PlaceFlags::default()
+        ..BlockSourceFlags::default()
     };
-    let objects = open_objects(&place)?
+    let objects = open_objects(&source)?
         .ok_or_else(|| FatalError::usage("missing object store: give --objstore.dir"))?;
     if flags.keep_disks {
         return keep_disks(flags, &*objects, out).await;
@@ -30,7 +30,7 @@ pub(super) async fn run(flags: &RecoverBucketFlags, out: &mut dyn Write) -> Resu
         true => from_blocks::rebuild(&objects, out).await?,
         false => manifest(&*objects).await?,
     };
-    let shipped = shipping::survey(&*objects, &state).await.map_err(store_fault)?;
+    let shipped = shipping::survey(&*objects, &state).await.map_err(store_error)?;
     if let Some(shard) = shipped.ahead.first() {
         let text = format!(
             "manifest {} is older than the shipped log of shard {shard}, and lacks its last blocks: restore the later manifests, \
@@ -46,7 +46,7 @@ pub(super) async fn run(flags: &RecoverBucketFlags, out: &mut dyn Write) -> Resu
         return Ok(());
     }
     announce_wait(&*objects, out).await?;
-    let approved = founding::approve(&*objects, state.version).await;
+    let approved = bootstrap::approve(&*objects, state.version).await;
     approved.map_err(|error| FatalError::failed(error.to_string()))?;
     // Only now is the owner known to be dead.
     if flags.from_blocks {
@@ -60,8 +60,8 @@ pub(super) async fn run(flags: &RecoverBucketFlags, out: &mut dyn Write) -> Resu
 }
 
 async fn manifest(objects: &dyn ObjectStore) -> Result<ControlState, FatalError> {
-    let looked = founding::look(objects).await;
-    match looked.map_err(store_fault)? {
+    let looked = bootstrap::look(objects).await;
+    match looked.map_err(store_error)? {
         BucketState::Lost { state, .. } => Ok(*state),
         BucketState::Nothing => Err(FatalError::failed(
             "the object store holds no manifest of a cluster: if it has blocks, add --from-blocks",
@@ -83,7 +83,7 @@ async fn keep_disks(
         return Ok(());
     }
     announce_wait(objects, out).await?;
-    let prefix = founding::release(objects).await.map_err(|error| FatalError::failed(error.to_string()))?;
+    let prefix = bootstrap::release(objects).await.map_err(|error| FatalError::failed(error.to_string()))?;
     writeln!(
         out,
         "Manifests and shipped logs were moved to {prefix}/. Start the ingesters: they take ownership of the bucket."
@@ -92,8 +92,8 @@ async fn keep_disks(
 }
 
 async fn announce_wait(objects: &dyn ObjectStore, out: &mut dyn Write) -> Result<(), EarlyStop> {
-    let owner = BucketOwner::read_with_heartbeat(objects).await.map_err(store_fault)?;
-    let seconds = owner.map_or(0, |owner| owner.patience(TimestampMs::now()).as_secs());
+    let owner = BucketOwner::read_with_heartbeat(objects).await.map_err(store_error)?;
+    let seconds = owner.map_or(0, |owner| owner.heartbeat_timeout(TimestampMs::now()).as_secs());
     if seconds > 0 {
         writeln!(out, "Waiting for {seconds} s without a heartbeat of the cluster that owns the bucket.")?;
         out.flush()?;
@@ -101,7 +101,7 @@ async fn announce_wait(objects: &dyn ObjectStore, out: &mut dyn Write) -> Result
     Ok(())
 }
 
-fn store_fault(error: object_store::Error) -> FatalError {
+fn store_error(error: object_store::Error) -> FatalError {
     FatalError::failed(format!("object store: {error}"))
 }
 

@@ -11,7 +11,7 @@ use ingester::bucket_content;
 use model::{BlockId, HashSlot, TimeRange, TimestampMs};
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
-use server::fault::FatalError;
+use server::fatal::FatalError;
 
 use crate::tools::EarlyStop;
 use crate::tools::inventory::BucketInventory;
@@ -25,8 +25,8 @@ pub(super) async fn rebuild(
     out: &mut dyn Write,
 ) -> Result<ControlState, EarlyStop> {
     let manifests = bucket_content::manifests(&**objects).await;
-    let manifests = manifests.map_err(|error| FatalError::of("listing manifests", &error))?;
-    let inventory = BucketInventory::of(&**objects).await?;
+    let manifests = manifests.map_err(|error| FatalError::from_error("listing manifests", &error))?;
+    let inventory = BucketInventory::from_store(&**objects).await?;
     let ids: BTreeSet<BlockId> =
         inventory.keys().filter_map(|key| key.rsplit('/').nth(1)?.parse().ok()).collect();
     let surveys = stream::iter(ids).map(|id| async move { (id, survey(objects, id).await) });
@@ -42,7 +42,7 @@ pub(super) async fn rebuild(
         }
     }
     let version = manifests.last().map_or(0, |(version, _)| *version) + 1;
-    let state = ControlState::of_blocks(&blocks, version, TimestampMs::now());
+    let state = ControlState::from_blocks(&blocks, version, TimestampMs::now());
     let state =
         state.map_err(|reason| FatalError::failed(format!("cannot rebuild from this bucket: {reason}")))?;
     writeln!(out, "Rebuilt from {} blocks. Deleted samples that are still in them come back.", blocks.len())?;
@@ -53,7 +53,7 @@ pub(super) async fn rebuild(
 pub(super) async fn store(objects: &dyn ObjectStore, state: &ControlState) -> Result<(), FatalError> {
     bucket_content::write_manifest(objects, state)
         .await
-        .map_err(|error| FatalError::of("writing the manifest", &error))
+        .map_err(|error| FatalError::from_error("writing the manifest", &error))
 }
 
 async fn survey(objects: &Arc<dyn ObjectStore>, id: BlockId) -> Result<SurveyedBlock, BlockError> {
@@ -69,6 +69,6 @@ async fn survey(objects: &Arc<dyn ObjectStore>, id: BlockId) -> Result<SurveyedB
     let labels =
         BlockReader::open(reader, meta.clone()).await?.series(&[], &TimeRange::ALL, None, &NoDeletions)?;
     let slots: BTreeSet<HashSlot> =
-        labels.iter().map(|labels| HashSlot::of_hash(labels.stable_hash())).collect();
+        labels.iter().map(|labels| HashSlot::from_hash(labels.stable_hash())).collect();
     Ok(SurveyedBlock { meta, slots: slots.first().zip(slots.last()).map(|(first, last)| *first..=*last) })
 }

@@ -5,10 +5,10 @@ use std::io::Write;
 use block::BlockVerification;
 use model::{BlockId, BlockMeta};
 use serde::Serialize;
-use server::fault::FatalError;
+use server::fatal::FatalError;
 
 use super::inventory::{BucketInventory, objects_of};
-use super::place::{BlockStore, FoundBlock};
+use super::source::{BlockStore, FoundBlock};
 use super::{EarlyStop, print_json};
 use crate::cli::{OutputFormat, VerifyFlags};
 use crate::progress::Progress;
@@ -20,27 +20,31 @@ struct VerifiedBlock {
     series: u64,
     samples: u64,
     bytes: u64,
-    faults: Vec<FaultLine>,
+    #[serde(rename = "faults")]
+    errors: Vec<ErrorLine>,
 }
 
-/// Fault of a block, as it is printed.
+/// An error of a block, as it is printed.
 #[derive(Serialize)]
-struct FaultLine {
+struct ErrorLine {
     object: String,
-    place: String,
-    fault: String,
+    #[serde(rename = "place")]
+    location: String,
+    #[serde(rename = "fault")]
+    error: String,
 }
 
 pub(super) async fn run(flags: &VerifyFlags, out: &mut dyn Write) -> Result<(), EarlyStop> {
-    let place = BlockStore::open(&flags.place).await?;
-    let reader = place.reader()?;
+    let source = BlockStore::open(&flags.source).await?;
+    let reader = source.reader()?;
     let found = match flags.all {
-        true => place.expected_blocks().await?,
-        false => named(&place, &flags.blocks).await?,
+        true => source.expected_blocks().await?,
+        false => named(&source, &flags.blocks).await?,
     };
     let size = |meta: &BlockMeta| meta.series_object.size_bytes + meta.chunks_object.size_bytes;
-    let progress = Progress::of_bytes(found.iter().filter_map(|found| found.meta.as_ref()).map(size).sum());
-    let inventory = if flags.quick { Some(BucketInventory::of(&**place.objects()?).await?) } else { None };
+    let progress = Progress::for_bytes(found.iter().filter_map(|found| found.meta.as_ref()).map(size).sum());
+    let inventory =
+        if flags.quick { Some(BucketInventory::from_store(&**source.objects()?).await?) } else { None };
     let mut damaged = 0;
     let mut all = Vec::new();
     for FoundBlock { id, meta, state } in &found {
@@ -52,7 +56,7 @@ pub(super) async fn run(flags: &VerifyFlags, out: &mut dyn Write) -> Result<(), 
             }
             (None, _) => VerifiedBlock::unreadable(*id, state),
         };
-        damaged += usize::from(!verified.faults.is_empty());
+        damaged += usize::from(!verified.errors.is_empty());
         if flags.output == OutputFormat::Table {
             progress.suspend(|| print_lines(&verified, out))?;
         }
@@ -68,22 +72,22 @@ pub(super) async fn run(flags: &VerifyFlags, out: &mut dyn Write) -> Result<(), 
     }
 }
 
-async fn named(place: &BlockStore, ids: &[String]) -> Result<Vec<FoundBlock>, EarlyStop> {
+async fn named(source: &BlockStore, ids: &[String]) -> Result<Vec<FoundBlock>, EarlyStop> {
     let mut found = Vec::new();
     for id in ids {
         let id: BlockId = id.parse().map_err(FatalError::usage)?;
-        found.push(FoundBlock { id, meta: Some(place.block(id).await?), state: String::new() });
+        found.push(FoundBlock { id, meta: Some(source.block(id).await?), state: String::new() });
     }
     Ok(found)
 }
 
 fn print_lines(verified: &VerifiedBlock, out: &mut dyn Write) -> Result<(), EarlyStop> {
-    let VerifiedBlock { block, series, samples, bytes, faults } = verified;
-    if faults.is_empty() {
+    let VerifiedBlock { block, series, samples, bytes, errors } = verified;
+    if errors.is_empty() {
         writeln!(out, "{block}  whole: {series} series, {samples} samples, {bytes} bytes")?;
     }
-    for FaultLine { object, place, fault } in faults {
-        writeln!(out, "{block}  DAMAGED: {object}: {place}: {fault}")?;
+    for ErrorLine { object, location, error } in errors {
+        writeln!(out, "{block}  DAMAGED: {object}: {location}: {error}")?;
     }
     // Each block takes a while, and its lines are worth seeing before the next.
     Ok(out.flush()?)
@@ -93,18 +97,18 @@ impl VerifiedBlock {
     fn new(id: BlockId, found: &BlockVerification) -> Self {
         let line = |error: &block::BlockError| {
             let text = service::chain(error);
-            let (object, place) = error
-                .damage()
-                .map_or_else(Default::default, |(object, place)| (object.to_owned(), place.to_string()));
-            let reason = text.split_once(&format!("{place}: ")).map(|(_, reason)| reason.to_owned());
-            FaultLine { object, place, fault: reason.unwrap_or(text) }
+            let (object, location) = error.damage().map_or_else(Default::default, |(object, location)| {
+                (object.to_owned(), location.to_string())
+            });
+            let reason = text.split_once(&format!("{location}: ")).map(|(_, reason)| reason.to_owned());
+            ErrorLine { object, location, error: reason.unwrap_or(text) }
         };
         Self {
             block: id.to_string(),
             series: found.series,
             samples: found.samples,
             bytes: found.bytes,
-            faults: found.faults.iter().map(line).collect(),
+            errors: found.errors.iter().map(line).collect(),
         }
     }
 
@@ -112,10 +116,10 @@ impl VerifiedBlock {
     fn listed(meta: &BlockMeta, inventory: &BucketInventory) -> Self {
         let objects = objects_of(meta);
         let line = |object: &model::ObjectMeta| {
-            Some(FaultLine {
+            Some(ErrorLine {
                 object: object.key.clone(),
-                place: "object".to_owned(),
-                fault: inventory.fault(object)?,
+                location: "object".to_owned(),
+                error: inventory.error(object)?,
             })
         };
         Self {
@@ -123,17 +127,17 @@ impl VerifiedBlock {
             series: meta.series,
             samples: meta.samples,
             bytes: objects.iter().map(|object| object.size_bytes).sum(),
-            faults: objects.into_iter().filter_map(line).collect(),
+            errors: objects.into_iter().filter_map(line).collect(),
         }
     }
 
     /// Returns the result for a block whose metadata cannot be read.
     fn unreadable(id: BlockId, state: &str) -> Self {
-        let fault = FaultLine {
+        let error = ErrorLine {
             object: block::object_keys(id).0,
-            place: "object".to_owned(),
-            fault: state.to_owned(),
+            location: "object".to_owned(),
+            error: state.to_owned(),
         };
-        Self { block: id.to_string(), series: 0, samples: 0, bytes: 0, faults: vec![fault] }
+        Self { block: id.to_string(), series: 0, samples: 0, bytes: 0, errors: vec![error] }
     }
 }

@@ -119,7 +119,7 @@ pub struct OtherCluster {
     /// Its name in the configuration.
     pub name: String,
     /// Why it does not answer; empty while it does.
-    pub fault: String,
+    pub error: String,
     /// The clusters that are read through this one.
     pub clusters: Vec<ReadCluster>,
     /// The release of the querier that answers; empty when none ever did.
@@ -144,7 +144,7 @@ pub struct ReadCluster {
 /// The cluster as of now.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClusterStatus {
-    /// Its name; empty before it was founded.
+    /// Its name; empty before it was bootstrapped.
     pub name: String,
     /// The labels that distinguish its series from those of other clusters.
     pub external_labels: BTreeMap<String, String>,
@@ -174,7 +174,7 @@ pub struct BlockStatus {
     /// Why no new query reads it, when none does.
     pub tombstoned: Option<String>,
     /// Why no job merges it, when it turned out to be damaged.
-    pub set_aside: Option<String>,
+    pub quarantined: Option<String>,
     /// Number of deletes that readers apply to it.
     pub deletes: usize,
 }

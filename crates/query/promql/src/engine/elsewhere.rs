@@ -9,7 +9,7 @@ use super::run::{PlannedQuery, QueryRun};
 use crate::error::QueryError;
 use crate::exec::RemoteResult;
 use crate::explain::QueryExplanation;
-use crate::push::{PushReport, PushedRun, QueryPushdown};
+use crate::pushdown::{PushReport, PushedRun, QueryPushdown};
 use crate::value::{QueryResult, QueryStats};
 
 impl QueryRun<'_> {
@@ -17,7 +17,7 @@ impl QueryRun<'_> {
     pub(super) fn explained(&self) -> QueryExplanation {
         let PlannedQuery { data, expr, plan, .. } = &self.query;
         let clusters = data.cluster_reads(&plan.selects);
-        QueryExplanation { clusters, ..QueryExplanation::of(expr, plan) }
+        QueryExplanation { clusters, ..QueryExplanation::from_plan(expr, plan) }
     }
 
     /// Sends the whole query to an evaluator that has all of its data. `None` when that evaluator cannot evaluate it.

@@ -1,0 +1,320 @@
+//! Pushdown: parts of a query are evaluated by the processes that hold the data, and only their results travel.
+//!
+//! 1. [`mark`] chooses the nodes: those whose result can be put together from results over partitions of the series.
+//! 2. [`runs`] cuts the steps of each node, partition by partition, at its boundaries: an evaluator evaluates the steps whose
+//!    samples it holds alone; steps that cross a boundary are evaluated here, from raw samples, by the same operators.
+//! 3. A [`fragment`] goes to each evaluator, with all of its nodes; the responses are tables (`exec::partial`).
+//! 4. The engine merges the tables and evaluates the rest.
+//!
+//! Where one cluster has everything that a query selects, it evaluates all of the query ([`QueryPushdown::whole`]).
+//!
+//! Invariants: for each node, every series is evaluated at every step exactly once; an evaluator that does not answer,
+//! or has another version, is replaced by evaluation from raw samples; an error reaches the user only where central
+//! evaluation would have one too.
+
+mod cluster_local;
+pub(crate) mod fragment;
+mod mark;
+mod matched;
+mod report;
+mod runs;
+mod serve;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures::future::try_join_all;
+use model::{ErrorKind, TimeRange};
+use storage::{
+    Boundary, ClusterLabels, FragmentEvaluator, FragmentResult, MemoryError, SeriesPartition, StorageError,
+};
+
+pub(crate) use self::cluster_local::ClusterKeys;
+use self::fragment::PushdownFragment;
+pub use self::fragment::prefers_intervals;
+pub(crate) use self::mark::{NodeToPush, is_per_series, pushable};
+use self::matched::{SeriesBounds, least_matched, matched};
+pub use self::report::{PushReport, PushedRun};
+use self::runs::{Cuts, SpanPlan};
+use crate::ast::Expr;
+use crate::engine::{Engine, on_pool, on_workers};
+use crate::error::QueryError;
+use crate::exec::{
+    EvalWorkers, FrameError, PartialResult, PushedNode, QueryBudget, RemoteResult, TablePiece, decode,
+    decode_whole, is_order_sensitive,
+};
+use crate::plan::{NodePlan, NodeTask, QueryPlan};
+
+/// Maximum cutting work on the caller's thread, as pushed nodes times nodes of the query times boundaries; more
+/// would block an async thread.
+const INLINE_CUT_WORK_MAX: usize = 300;
+
+/// The pushdown of one query to its evaluators.
+pub(crate) struct QueryPushdown<'a> {
+    pub(crate) engine: &'a Engine,
+    pub(crate) expr: &'a Arc<Expr>,
+    pub(crate) plan: &'a Arc<QueryPlan>,
+    /// The plan of the whole query, where `plan` is of a part of it.
+    pub(crate) whole: &'a QueryPlan,
+    pub(crate) budget: &'a Arc<QueryBudget>,
+    /// How many series a selector may match, all parts together.
+    pub(crate) series_max: usize,
+    /// The fields that all fragments share.
+    pub(crate) fragment: PushdownFragment,
+}
+
+/// The results of all evaluators.
+#[derive(Default)]
+pub(crate) struct PushdownResults {
+    pub(crate) nodes: Vec<PushedNode>,
+    /// Everything but the tables, one per evaluation.
+    pub(crate) parts: Vec<PartialResult>,
+    pub(crate) report: PushReport,
+    /// By node: how many series a selector matched at least, in all partitions together.
+    pub(crate) selected: Vec<u64>,
+}
+
+/// The tasks of one evaluator, and its response.
+struct FragmentResponse {
+    tasks: Vec<NodeTask>,
+    parts: Vec<PartialResult>,
+    /// By node: how many series a selector matched.
+    selected: Vec<u64>,
+    run: PushedRun,
+}
+
+impl QueryPushdown<'_> {
+    /// Sends the nodes to the evaluators of all partitions. `None` when the parts' results are not enough: the
+    /// query must then be evaluated centrally.
+    ///
+    /// # Errors
+    /// Only errors that central evaluation would also return.
+    pub(crate) async fn run(
+        &self,
+        partitions: Vec<SeriesPartition>,
+        nodes: &[NodeToPush],
+    ) -> Result<Option<PushdownResults>, QueryError> {
+        let boundaries = partitions.iter().map(|partition| partition.boundaries.clone()).collect();
+        let cuts = self.cuts(boundaries, nodes).await?;
+        let mut requested = Vec::new();
+        for partition in &partitions {
+            for (at, run) in cuts[&partition.boundaries].iter().enumerate() {
+                // Spans alternate with the steps that cross the boundaries between them.
+                let evaluator = (at % 2 == 0).then(|| &partition.spans[at / 2]);
+                requested.extend(run.as_ref().map(|run| self.ask(evaluator, partition, run)));
+            }
+        }
+        let responses: Vec<FragmentResponse> = try_join_all(requested).await?;
+        if responses.iter().flat_map(|response| &response.parts).any(|part| part.unmergeable) {
+            return Ok(None);
+        }
+        let series_max = self.series_max as u64;
+        let mut parts = responses.iter().map(|response| &*response.selected);
+        let requested = |of: &SeriesPartition| cuts[&of.boundaries].iter().flatten().count();
+        let partitions: Vec<Vec<&[u64]>> =
+            partitions.iter().map(|of| parts.by_ref().take(requested(of)).collect()).collect();
+        match matched(&partitions) {
+            SeriesBounds { least, .. } if least > series_max => {
+                return Err(StorageError::too_many_series(self.series_max).into());
+            }
+            // Only the sum over all parts shows whether there are too many series.
+            SeriesBounds { most, .. } if most > series_max => return Ok(None),
+            _ => {}
+        }
+        let selected = (0..self.plan.nodes.len()).map(|node| least_matched(&partitions, node)).collect();
+        let responses = PushdownResults { selected, ..gather(nodes, responses) };
+        // Only all parts together know the order that such sums depend on.
+        let is_lost = responses.nodes.iter().any(|pushed| is_order_sensitive(&pushed.pieces));
+        Ok((!is_lost).then_some(responses))
+    }
+
+    /// Cuts the nodes' steps at all boundaries, on the CPU pool when that may take a while.
+    async fn cuts(
+        &self,
+        boundaries: BTreeSet<Vec<Boundary>>,
+        nodes: &[NodeToPush],
+    ) -> Result<Cuts, QueryError> {
+        let count = boundaries.iter().map(Vec::len).sum();
+        let work = nodes.len().saturating_mul(self.expr.nodes.len()).saturating_mul(count);
+        let expr = Arc::clone(self.expr);
+        let plan = Arc::clone(self.plan);
+        let config = Arc::clone(&self.engine.config);
+        let nodes = nodes.to_vec();
+        let cut = move || runs::cut(&expr, &plan, &config, boundaries, &nodes);
+        if work <= INLINE_CUT_WORK_MAX { cut() } else { on_pool(cut).await }
+    }
+
+    /// Sends a section to an evaluator, or evaluates it here when no evaluator can.
+    async fn ask(
+        &self,
+        evaluator: Option<&Arc<dyn FragmentEvaluator>>,
+        partition: &SeriesPartition,
+        SpanPlan { tasks, plan }: &SpanPlan,
+    ) -> Result<FragmentResponse, QueryError> {
+        let start = Instant::now();
+        let mut run = PushedRun::default();
+        let cluster = partition.cluster.as_ref().unwrap_or(&self.fragment.cluster);
+        let mut read = None;
+        if let Some(evaluator) = evaluator {
+            let of_whole = tasks.iter().map(|task| self.for_whole(*task, plan)).collect();
+            let fragment =
+                PushdownFragment { tasks: of_whole, cluster: cluster.clone(), ..self.fragment.clone() };
+            if let Some(frames) = self.frames(evaluator.as_ref(), plan, &fragment).await? {
+                read = self.read(frames, tasks, plan, &mut run).await?.map(|parts| (evaluator.name(), parts));
+            }
+        }
+        let parts;
+        (run.owner, parts) = match read {
+            Some(read) => read,
+            None => (
+                PushedRun::HERE.to_owned(),
+                vec![Box::pin(self.here(partition, cluster, plan, tasks)).await?],
+            ),
+        };
+        let selected = plan.nodes.iter().map(|node| series_of(&parts, node)).collect();
+        run.seconds = start.elapsed().as_secs_f64();
+        run.take(tasks, &parts);
+        Ok(FragmentResponse { tasks: tasks.clone(), parts, selected, run })
+    }
+
+    /// Returns a task with its steps counted in the whole query.
+    fn for_whole(&self, task: NodeTask, plan: &QueryPlan) -> NodeTask {
+        let whole = self.whole[task.node].grid;
+        let grid = plan[task.node].grid;
+        if whole.steps <= 1 || whole.step_ms == 0 {
+            return NodeTask { first: 0, ..task };
+        }
+        NodeTask { first: ((grid.start_ms - whole.start_ms) / whole.step_ms) as usize, ..task }
+    }
+
+    /// Sends the whole query to an evaluator that has everything it selects. `None` when that evaluator cannot do it.
+    ///
+    /// # Errors
+    /// Only errors that central evaluation would also return.
+    pub(crate) async fn whole(
+        &self,
+        evaluator: &dyn FragmentEvaluator,
+    ) -> Result<Option<(RemoteResult, u64)>, QueryError> {
+        let Some(response) = self.frames(evaluator, self.plan, &self.fragment).await? else {
+            return Ok(None);
+        };
+        match decode_whole(&response.frames, &self.budget.memory) {
+            Ok(mut whole) => {
+                name_warnings(&response.origin, &mut whole.warnings[0]);
+                Ok(Some((whole, response.frames.iter().map(|frame| frame.len() as u64).sum())))
+            }
+            Err(FrameError::Memory(error)) => Err(error.into()),
+            Err(_) => Ok(None),
+        }
+    }
+
+    /// Sends a fragment to an evaluator. `None` when it cannot evaluate the fragment.
+    async fn frames(
+        &self,
+        evaluator: &dyn FragmentEvaluator,
+        plan: &QueryPlan,
+        fragment: &PushdownFragment,
+    ) -> Result<Option<FragmentResult>, QueryError> {
+        match evaluator.evaluate(fragment.encode(), needed(plan), &self.budget.memory).await {
+            Ok(response) => Ok(response),
+            Err(error) if is_final(&error) => Err(error.into()),
+            Err(_) => Ok(None),
+        }
+    }
+
+    /// Decodes a response. `None` when it cannot be used.
+    async fn read(
+        &self,
+        response: FragmentResult,
+        tasks: &[NodeTask],
+        plan: &QueryPlan,
+        run: &mut PushedRun,
+    ) -> Result<Option<Vec<PartialResult>>, QueryError> {
+        run.bytes = response.frames.iter().map(|frame| frame.len() as u64).sum();
+        let expr = Arc::clone(self.expr);
+        let budget = Arc::clone(self.budget);
+        let tasks = tasks.to_vec();
+        let selects = plan.selects.len();
+        let read = move || match decode(&response.frames, &expr, &tasks, &budget.memory) {
+            Ok(mut parts) => {
+                parts.iter_mut().for_each(|part| name_warnings(&response.origin, &mut part.warnings));
+                Ok(parts.iter().all(|part| part.selected.len() == selects).then_some(parts))
+            }
+            Err(FrameError::Memory(error)) => Err(error.into()),
+            Err(_) => Ok(None),
+        };
+        on_workers(EvalWorkers::for_bytes(run.bytes), read).await
+    }
+
+    /// Evaluates tasks from raw samples.
+    async fn here(
+        &self,
+        partition: &SeriesPartition,
+        cluster: &ClusterLabels,
+        plan: &Arc<QueryPlan>,
+        tasks: &[NodeTask],
+    ) -> Result<PartialResult, QueryError> {
+        let expr = Arc::clone(self.expr);
+        let plan = Arc::clone(plan);
+        let budget = Arc::clone(self.budget);
+        let raw = Arc::clone(&partition.raw);
+        self.engine.evaluate_part(raw, expr, plan, tasks.to_vec(), cluster, budget).await
+    }
+}
+
+/// Prefixes warnings with the name of their cluster.
+fn name_warnings(origin: &str, warnings: &mut [String]) {
+    if !origin.is_empty() {
+        warnings.iter_mut().for_each(|warning| *warning = format!("{origin}: {warning}"));
+    }
+}
+
+/// Returns the times of all samples that a plan reads.
+pub(crate) fn needed(plan: &QueryPlan) -> TimeRange {
+    let ranges = plan.selects.iter().map(|select| select.range);
+    let union = |a: TimeRange, b: TimeRange| TimeRange { start: a.start.min(b.start), end: a.end.max(b.end) };
+    ranges.reduce(union).unwrap_or(TimeRange::from_ms(0, -1))
+}
+
+/// Returns whether evaluation here would fail in the same way, or must not be tried.
+fn is_final(error: &StorageError) -> bool {
+    MemoryError::caused(error)
+        || matches!(
+            error.kind,
+            ErrorKind::LimitExceeded
+                | ErrorKind::TooManySeries
+                | ErrorKind::Evaluation
+                | ErrorKind::Conflict
+                | ErrorKind::Cancelled
+                | ErrorKind::Corrupt
+        )
+}
+
+/// Returns how many series the parts selected for a node of their plan; 0 when it is not a selector.
+fn series_of(parts: &[PartialResult], node: &NodePlan) -> u64 {
+    parts
+        .iter()
+        .filter_map(|part| part.selected.get(node.select?))
+        .fold(0, |sum, series| sum.saturating_add(*series))
+}
+
+/// Sorts the tables of all answers by node.
+fn gather(nodes: &[NodeToPush], responses: Vec<FragmentResponse>) -> PushdownResults {
+    let pushed =
+        |NodeToPush { node, form }: &NodeToPush| PushedNode { node: *node, form: *form, pieces: Vec::new() };
+    let mut gathered =
+        PushdownResults { nodes: nodes.iter().map(pushed).collect(), ..PushdownResults::default() };
+    for FragmentResponse { tasks, parts, run, .. } in responses {
+        gathered.report.runs.push(run);
+        for mut part in parts {
+            for (task, table) in tasks.iter().zip(std::mem::take(&mut part.tables)) {
+                let node = gathered.nodes.iter_mut().find(|pushed| pushed.node == task.node);
+                let node = node.expect("tasks are of the nodes that were asked for");
+                node.pieces.push(TablePiece { first: task.first, table });
+            }
+            gathered.parts.push(part);
+        }
+    }
+    gathered
+}

@@ -1,0 +1,477 @@
+//! A fragment: which nodes of which query to evaluate, at which of their steps, and the bytes that say so.
+//!
+//! The whole query travels, not a piece of it: the receiver parses the same text with the same options and gets the
+//! same tree, so a node is named by its position, annotations keep their positions, and there is no second language to
+//! keep in step. A hash over the tree shows when the two parsers disagree after all; such a fragment is not evaluated.
+//!
+//! Bytes: version, then base-128 numbers and texts in the order of [`PushdownFragment::encode`]. Fragments that
+//! only clusters receive have their own version, so that shards of the previous release still answer the others.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use model::varint::{ByteCursor, ReadError, push_bytes, push_signed, push_unsigned};
+use model::{TenantScope, TimestampMs};
+use storage::ClusterLabels;
+use xxhash_rust::xxh3::Xxh3Default;
+
+use crate::ast::{Expr, NodeId};
+use crate::engine::{EngineConfig, STEPS_MAX, SourceResolution};
+use crate::exec::RowForms;
+use crate::parser::{FeatureGate, ParserOptions};
+use crate::plan::{AUTO_STEP_MS_MIN, NodeTask, ResultForm, StepGrid};
+
+/// Changes whenever the meaning of a fragment, of its states or of any function changes: two processes of different
+/// versions do not share the work on one query.
+const VERSION: u64 = 4;
+/// The version of fragments with whole queries, or with tasks whose rows are kept apart.
+const CLUSTERS_VERSION: u64 = 5;
+/// The version of fragments with a tenant's scope: that of clusters, and then the scope. It is no flag, since earlier releases
+/// ignore unknown flags and would answer with all series.
+const SCOPED_VERSION: u64 = 6;
+/// The version of fragments with long steps that want the finest data: that of clusters, and then whether a scope follows. Earlier
+/// releases decline it, where they would choose downsampled data by themselves.
+const FINEST_VERSION: u64 = 7;
+/// The flag of [`RowForms::All`], after those of the settings. Earlier releases ignore it, and answer with raw floats.
+const ALL_ROW_FORMS: u64 = 1 << 5;
+/// More nodes than any query has that a person or a program writes; bounds what a peer can ask for.
+const TASKS_MAX: usize = 10_000;
+
+/// Returns whether an encoded fragment may read downsampled data where finer data exists.
+pub fn prefers_intervals(fragment: &[u8]) -> bool {
+    let Ok(fragment) = PushdownFragment::decode(fragment) else { return false };
+    match fragment.settings.resolution {
+        SourceResolution::Finest => false,
+        SourceResolution::Auto => true,
+        SourceResolution::AtMost(resolution_ms) => resolution_ms > 0,
+    }
+}
+
+/// A request to evaluate parts of a query, or all of it.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct PushdownFragment {
+    pub(crate) query: String,
+    pub(crate) settings: FragmentSettings,
+    /// The whole query's grid.
+    pub(crate) grid: StepGrid,
+    pub(crate) end_ms: TimestampMs,
+    /// None for the whole query.
+    pub(crate) tasks: Vec<NodeTask>,
+    /// The values of external labels that the caller relies on to keep rows apart.
+    pub(crate) cluster: ClusterLabels,
+    pub(crate) scope: TenantScope,
+    /// The hash of the syntax tree, made by [`hash_of`].
+    pub(crate) tree_hash: u64,
+    /// How many samples may be held at a time.
+    pub(crate) samples_max: u64,
+    /// How many bytes may be held at a time.
+    pub(crate) memory_bytes_max: u64,
+    /// How long the caller waits.
+    pub(crate) timeout_ms: u64,
+    /// What the caller can read in the response.
+    pub(crate) row_forms: RowForms,
+}
+
+/// The engine settings that a result depends on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct FragmentSettings {
+    pub(crate) lookback_ms: i64,
+    pub(crate) subquery_step_ms: i64,
+    pub(crate) delayed_name_removal: bool,
+    pub(crate) use_start_timestamps: bool,
+    pub(crate) parser: ParserOptions,
+    pub(crate) resolution: SourceResolution,
+}
+
+impl FragmentSettings {
+    /// Copies the settings from a configuration and a query's own lookback and resolution. All fields are named
+    /// here, so that a new one cannot be forgotten.
+    pub(crate) fn from_config(config: &EngineConfig, lookback_ms: i64, resolution: SourceResolution) -> Self {
+        let EngineConfig {
+            lookback_ms: _,
+            samples_max: _,
+            memory_bytes_max: _,
+            memory_bytes_total_max: _,
+            timeout: _,
+            subquery_step_ms,
+            delayed_name_removal,
+            use_start_timestamps,
+            parser,
+            annotations_max: _,
+            pushdown: _,
+            auto_downsampling: _,
+            per_step_stats: _,
+            scrape_interval_ms: _,
+            result_cache_bytes_max: _,
+            // With these, no operator between vectors is pushed down.
+            implied_labels: _,
+            // A field of the fragment itself.
+            scope: _,
+        } = *config;
+        Self { lookback_ms, subquery_step_ms, delayed_name_removal, use_start_timestamps, parser, resolution }
+    }
+
+    /// Returns a configuration with these settings.
+    pub(crate) fn applied_to(&self, config: &EngineConfig) -> EngineConfig {
+        let Self {
+            lookback_ms,
+            subquery_step_ms,
+            delayed_name_removal,
+            use_start_timestamps,
+            parser,
+            resolution: _,
+        } = *self;
+        EngineConfig {
+            lookback_ms,
+            subquery_step_ms,
+            delayed_name_removal,
+            use_start_timestamps,
+            parser,
+            ..config.clone()
+        }
+    }
+
+    fn flags(&self) -> u64 {
+        let ParserOptions { experimental_functions, fill_modifiers, unquoted_utf8_names } = self.parser;
+        let open = |gate: FeatureGate| gate == FeatureGate::Open;
+        let flags = [
+            self.delayed_name_removal,
+            open(experimental_functions),
+            open(fill_modifiers),
+            open(unquoted_utf8_names),
+            self.use_start_timestamps,
+        ];
+        flags.iter().rev().fold(0, |bits, flag| bits << 1 | u64::from(*flag))
+    }
+
+    fn from_flags(lookback_ms: i64, subquery_step_ms: i64, flags: u64, resolution: SourceResolution) -> Self {
+        let is_set = |bit: u32| flags >> bit & 1 == 1;
+        let gate = |bit| if is_set(bit) { FeatureGate::Open } else { FeatureGate::Closed };
+        let parser = ParserOptions {
+            experimental_functions: gate(1),
+            fill_modifiers: gate(2),
+            unquoted_utf8_names: gate(3),
+        };
+        let delayed_name_removal = is_set(0);
+        let use_start_timestamps = is_set(4);
+        Self { lookback_ms, subquery_step_ms, delayed_name_removal, use_start_timestamps, parser, resolution }
+    }
+}
+
+/// Why bytes are not a fragment that can be evaluated here.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FragmentError {
+    #[error("the fragment has version {found}, this process evaluates {VERSION} to {FINEST_VERSION}")]
+    Version { found: u64 },
+    #[error("the fragment is damaged: {0}")]
+    Read(#[from] ReadError),
+}
+
+/// Returns whether an instant or a range query can have these steps. Evaluation relies on at least one, and on distinct
+/// times.
+fn is_query_grid(StepGrid { start_ms, step_ms, steps }: StepGrid) -> bool {
+    let Some(later) = steps.checked_sub(1).filter(|later| *later <= STEPS_MAX as usize) else { return false };
+    let end_ms = step_ms.checked_mul(later as i64).and_then(|span_ms| start_ms.0.checked_add(span_ms));
+    end_ms.is_some() && (step_ms > 0 || (step_ms == 0 && later == 0))
+}
+
+impl PushdownFragment {
+    pub(crate) fn encode(&self) -> Bytes {
+        let is_for_clusters = self.tasks.is_empty()
+            || !self.cluster.is_empty()
+            || self.tasks.iter().any(|task| task.form != ResultForm::Merged);
+        let mut out = Vec::with_capacity(self.query.len() + 64);
+        let needs_finest =
+            self.settings.resolution == SourceResolution::Finest && self.grid.step_ms >= AUTO_STEP_MS_MIN;
+        let version = match self.scope {
+            _ if needs_finest => FINEST_VERSION,
+            TenantScope::Values(_) => SCOPED_VERSION,
+            TenantScope::All if is_for_clusters => CLUSTERS_VERSION,
+            TenantScope::All => VERSION,
+        };
+        push_unsigned(&mut out, version);
+        push_bytes(&mut out, self.query.as_bytes());
+        push_unsigned(&mut out, self.tree_hash);
+        push_signed(&mut out, self.settings.lookback_ms);
+        push_signed(&mut out, self.settings.subquery_step_ms);
+        let row_forms = if self.row_forms == RowForms::All { ALL_ROW_FORMS } else { 0 };
+        push_unsigned(&mut out, self.settings.flags() | row_forms);
+        let resolution_ms = match self.settings.resolution {
+            SourceResolution::AtMost(resolution_ms) => resolution_ms,
+            SourceResolution::Auto => -1,
+            // Earlier releases read any negative number as `Auto`.
+            SourceResolution::Finest => -2,
+        };
+        push_signed(&mut out, resolution_ms);
+        push_signed(&mut out, self.grid.start_ms.0);
+        push_signed(&mut out, self.grid.step_ms);
+        push_unsigned(&mut out, self.grid.steps as u64);
+        push_signed(&mut out, self.end_ms.0);
+        push_unsigned(&mut out, self.samples_max);
+        push_unsigned(&mut out, self.memory_bytes_max);
+        push_unsigned(&mut out, self.timeout_ms);
+        push_unsigned(&mut out, self.tasks.len() as u64);
+        for task in &self.tasks {
+            push_unsigned(&mut out, task.node.index() as u64);
+            push_unsigned(&mut out, task.first as u64);
+            push_unsigned(&mut out, task.steps as u64);
+        }
+        if version >= CLUSTERS_VERSION {
+            self.push_cluster(&mut out);
+        }
+        if version == FINEST_VERSION {
+            out.push(u8::from(self.scope.limited().is_some()));
+        }
+        if let Some(scope) = self.scope.limited() {
+            push_values(&mut out, scope.label(), scope.values());
+        }
+        out.into()
+    }
+
+    fn push_cluster(&self, out: &mut Vec<u8>) {
+        out.extend(self.tasks.iter().map(|task| task.form as u8));
+        push_unsigned(out, self.cluster.len() as u64);
+        self.cluster.iter().for_each(|(name, values)| push_values(out, name, values));
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, FragmentError> {
+        let mut cursor = ByteCursor::new(bytes);
+        let version = cursor.unsigned()?;
+        if !(VERSION..=FINEST_VERSION).contains(&version) {
+            return Err(FragmentError::Version { found: version });
+        }
+        let query = cursor.text()?.to_owned();
+        let tree_hash = cursor.unsigned()?;
+        let lookback_ms = cursor.signed()?;
+        let subquery_step_ms = cursor.signed()?;
+        let flags = cursor.unsigned()?;
+        let resolution = match cursor.signed()? {
+            ..=-2 => SourceResolution::Finest,
+            -1 => SourceResolution::Auto,
+            resolution_ms => SourceResolution::AtMost(resolution_ms),
+        };
+        let settings = FragmentSettings::from_flags(lookback_ms, subquery_step_ms, flags, resolution);
+        let start_ms = TimestampMs(cursor.signed()?);
+        let step_ms = cursor.signed()?;
+        let steps = cursor.unsigned()? as usize;
+        let end_ms = TimestampMs(cursor.signed()?);
+        let samples_max = cursor.unsigned()?;
+        let memory_bytes_max = cursor.unsigned()?;
+        let timeout_ms = cursor.unsigned()?;
+        let count = cursor.count(3)?;
+        if count > TASKS_MAX || subquery_step_ms <= 0 || lookback_ms < 0 {
+            return Err(cursor.malformed("more tasks than a query has nodes, or steps backwards").into());
+        }
+        let grid = StepGrid { start_ms, step_ms, steps };
+        if !is_query_grid(grid) {
+            return Err(cursor.malformed("steps that no query has").into());
+        }
+        let mut tasks = Vec::with_capacity(count);
+        for _ in 0..count {
+            let node = NodeId(cursor.u32()?);
+            let first = cursor.unsigned()? as usize;
+            let steps = cursor.unsigned()? as usize;
+            tasks.push(NodeTask { node, first, steps, form: ResultForm::Merged });
+        }
+        let is_for_clusters = version >= CLUSTERS_VERSION;
+        let cluster =
+            if is_for_clusters { read_cluster(&mut cursor, &mut tasks)? } else { ClusterLabels::new() };
+        let has_scope = version == SCOPED_VERSION || version == FINEST_VERSION && cursor.byte()? != 0;
+        let scope = if has_scope { read_scope(&mut cursor)? } else { TenantScope::All };
+        Ok(Self {
+            query,
+            settings,
+            grid,
+            end_ms,
+            tasks,
+            cluster,
+            scope,
+            tree_hash,
+            samples_max,
+            memory_bytes_max,
+            timeout_ms,
+            row_forms: if flags & ALL_ROW_FORMS == 0 { RowForms::Raw } else { RowForms::All },
+        })
+    }
+}
+
+/// Reads the forms of tasks, and the labels of a cluster.
+fn read_cluster(cursor: &mut ByteCursor<'_>, tasks: &mut [NodeTask]) -> Result<ClusterLabels, ReadError> {
+    for task in tasks {
+        let form = cursor.byte()?;
+        let known = [ResultForm::Merged, ResultForm::MergedClusterLocal, ResultForm::ClusterLocal]
+            .into_iter()
+            .find(|known| *known as u8 == form);
+        task.form = known.ok_or_else(|| cursor.malformed("an unknown form of task"))?;
+    }
+    (0..cursor.count(2)?).map(|_| read_values(cursor)).collect()
+}
+
+fn read_scope(cursor: &mut ByteCursor<'_>) -> Result<TenantScope, ReadError> {
+    let (label, values) = read_values(cursor)?;
+    TenantScope::from_values(&label, values)
+        .ok_or_else(|| cursor.malformed("a scope without values, or with too many"))
+}
+
+fn push_values(out: &mut Vec<u8>, label: &str, values: &BTreeSet<String>) {
+    push_bytes(out, label.as_bytes());
+    push_unsigned(out, values.len() as u64);
+    values.iter().for_each(|value| push_bytes(out, value.as_bytes()));
+}
+
+fn read_values(cursor: &mut ByteCursor<'_>) -> Result<(String, BTreeSet<String>), ReadError> {
+    let label = cursor.text()?.to_owned();
+    let values = (0..cursor.count(1)?).map(|_| cursor.text().map(str::to_owned));
+    Ok((label, values.collect::<Result<_, _>>()?))
+}
+
+/// Returns a hash of a tree that is the same in all processes: over its printed form and the position of each node.
+pub(crate) fn hash_of(expr: &Expr) -> u64 {
+    let mut hash = Xxh3Default::new();
+    hash.update(expr.text_of(expr.root()).as_bytes());
+    for (_, node) in expr.nodes() {
+        hash.update(&node.span.start.to_le_bytes());
+        hash.update(&node.span.end.to_le_bytes());
+    }
+    hash.digest()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::parser::parse;
+
+    fn fragment() -> PushdownFragment {
+        let parser = ParserOptions { fill_modifiers: FeatureGate::Open, ..ParserOptions::default() };
+        PushdownFragment {
+            query: "sum(rate(a[5m])) / sum(b)".to_owned(),
+            settings: FragmentSettings {
+                lookback_ms: 300_000,
+                subquery_step_ms: 60_000,
+                delayed_name_removal: true,
+                use_start_timestamps: false,
+                parser,
+                resolution: SourceResolution::AtMost(300_000),
+            },
+            grid: StepGrid { start_ms: TimestampMs(-7), step_ms: 15_000, steps: 241 },
+            end_ms: TimestampMs(1 << 41),
+            tasks: vec![
+                NodeTask { node: NodeId(3), first: 0, steps: 200, form: ResultForm::Merged },
+                NodeTask { node: NodeId(5), first: 7, steps: 1, form: ResultForm::Merged },
+            ],
+            cluster: ClusterLabels::new(),
+            scope: TenantScope::All,
+            tree_hash: u64::MAX,
+            samples_max: 50_000_000,
+            memory_bytes_max: 1 << 30,
+            timeout_ms: 120_000,
+            row_forms: RowForms::Raw,
+        }
+    }
+
+    #[test]
+    fn steps_that_no_query_has_are_refused() {
+        let cases = [
+            (0, 0, 1, true),
+            (0, 1, 11_001, true),
+            (i64::MAX - 2, 1, 3, true),
+            (0, 0, 0, false),
+            (0, 1, 0, false),
+            (0, 0, 2, false),
+            (0, -1, 1, false),
+            (0, 1, 11_002, false),
+            (i64::MAX - 2, 1, 4, false),
+            (0, i64::MAX, 3, false),
+        ];
+        for (start_ms, step_ms, steps, is_read) in cases {
+            let grid = StepGrid { start_ms: TimestampMs(start_ms), step_ms, steps };
+            let bytes = PushdownFragment { grid, ..fragment() }.encode();
+            assert_eq!(PushdownFragment::decode(&bytes).is_ok(), is_read, "{grid:?}");
+        }
+    }
+
+    #[test]
+    fn reads_what_it_writes_and_nothing_damaged() {
+        let mut for_clusters = fragment();
+        for_clusters.tasks[1].form = ResultForm::ClusterLocal;
+        for_clusters.cluster = [("cluster".to_owned(), ["eu", ""].map(str::to_owned).into())].into();
+        let whole = PushdownFragment { tasks: Vec::new(), row_forms: RowForms::All, ..fragment() };
+        let scope = TenantScope::from_values("team", ["", "a"].map(str::to_owned).into()).expect("values");
+        let scoped = PushdownFragment { scope, ..fragment() };
+        assert_eq!(scoped.encode()[0], 6, "release 0.2.0 declines this version");
+        let reading = |resolution, step_ms, mut sent: PushdownFragment| {
+            sent.settings.resolution = resolution;
+            sent.grid.step_ms = step_ms;
+            sent
+        };
+        let resolutions = [
+            reading(SourceResolution::Auto, AUTO_STEP_MS_MIN, fragment()),
+            reading(SourceResolution::Finest, AUTO_STEP_MS_MIN - 1, fragment()),
+            reading(SourceResolution::Finest, AUTO_STEP_MS_MIN, fragment()),
+            reading(SourceResolution::Finest, AUTO_STEP_MS_MIN, scoped.clone()),
+        ];
+        assert_eq!(
+            resolutions.each_ref().map(|sent| sent.encode()[0]),
+            [4, 4, 7, 7],
+            "release 0.3.0 declines 7"
+        );
+        for sent in [fragment(), for_clusters, whole, scoped].into_iter().chain(resolutions) {
+            let bytes = sent.encode();
+            assert_eq!(PushdownFragment::decode(&bytes).expect("reads"), sent);
+            for end in 0..bytes.len() {
+                assert!(PushdownFragment::decode(&bytes[..end]).is_err(), "cut at {end}");
+            }
+        }
+        let bytes = fragment().encode();
+        let mut hostile = fragment();
+        hostile.settings.subquery_step_ms = 0;
+        assert!(matches!(PushdownFragment::decode(&hostile.encode()), Err(FragmentError::Read(_))));
+        let mut later = bytes.to_vec();
+        later[0] = FINEST_VERSION as u8 + 1;
+        let refused = PushdownFragment::decode(&later);
+        assert!(matches!(refused, Err(FragmentError::Version { found }) if found == FINEST_VERSION + 1));
+    }
+
+    /// Clusters of two releases read one another's fragments: add cases, but never change these bytes.
+    #[test]
+    fn bytes_are_those_of_earlier_releases() {
+        let small = |tasks: Vec<NodeTask>, cluster: ClusterLabels| {
+            let grid = StepGrid { start_ms: TimestampMs(1), step_ms: 2, steps: 3 };
+            let fragment = PushdownFragment {
+                query: "a".to_owned(),
+                grid,
+                end_ms: TimestampMs(4),
+                tasks,
+                cluster,
+                ..fragment()
+            };
+            let bytes = PushdownFragment {
+                tree_hash: 5,
+                samples_max: 6,
+                memory_bytes_max: 7,
+                timeout_ms: 8,
+                ..fragment
+            };
+            bytes.encode().iter().map(|byte| format!("{byte:02x}")).collect::<String>()
+        };
+        let task = |form| NodeTask { node: NodeId(0), first: 0, steps: 3, form };
+        let middle = "016105c0cf24c0a90705c0cf2402040308060708";
+        assert_eq!(
+            small(vec![task(ResultForm::Merged)], ClusterLabels::new()),
+            format!("04{middle}01000003")
+        );
+        let eu = [("c".to_owned(), ["eu".to_owned()].into())].into();
+        assert_eq!(
+            small(vec![task(ResultForm::ClusterLocal)], eu),
+            format!("05{middle}010000030201016301026575")
+        );
+    }
+
+    #[test]
+    fn trees_are_told_apart_by_meaning_and_by_place() {
+        let hash = |query: &str| hash_of(&parse(query).expect("parses"));
+        assert_eq!(hash("sum(a)"), hash("sum(a)"));
+        assert_ne!(hash("sum(a)"), hash("sum(b)"));
+        assert_ne!(hash("sum(a)"), hash("sum( a)"));
+    }
+}

@@ -1,0 +1,217 @@
+//! Converts the contents of the alert state into alerts for notifiers. Pure.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use alertmanager_state::PostedAlert;
+use alerts::{AlertingState, GroupAlertState};
+use model::TimestampMs;
+
+/// How long an alert keeps firing when no ruler holds its group. Heartbeats end sooner: the alert state has their lifetime.
+const FIRING_MS: i64 = 3_600_000;
+
+/// The alerts of the cluster's own rules.
+pub(super) struct RuledAlerts {
+    /// When this process began to follow, or last was cut off: what happened to the rules before that is not known.
+    since: TimestampMs,
+    /// Labels that all alerts of the cluster have, unless they say otherwise.
+    external_labels: BTreeMap<String, String>,
+    groups: BTreeMap<String, RuledGroup>,
+    alarms: Vec<Arc<PostedAlert>>,
+    /// The alerts of all groups and the alarms; `None` when that is outdated.
+    all: Option<Arc<[Arc<PostedAlert>]>>,
+}
+
+/// A rule group from the alert state, and the alerts derived from it.
+struct RuledGroup {
+    state: Arc<GroupAlertState>,
+    /// With the address of its stored form in the alert state; `None` for a pending alert.
+    alerts: Vec<(usize, Option<Arc<PostedAlert>>)>,
+}
+
+impl RuledAlerts {
+    pub(super) fn new(since: TimestampMs) -> Self {
+        Self {
+            since,
+            external_labels: BTreeMap::new(),
+            groups: BTreeMap::new(),
+            alarms: Vec::new(),
+            all: None,
+        }
+    }
+
+    /// Returns whether the alerts were made with these external labels.
+    pub(super) fn has_labels(&self, external_labels: &BTreeMap<String, String>) -> bool {
+        self.external_labels == *external_labels
+    }
+
+    /// Counts the time for which alerts keep firing from `now` on.
+    pub(super) fn prolong(&mut self, now: TimestampMs) {
+        self.since = now;
+        self.groups.clear();
+        self.all = None;
+    }
+
+    /// Replaces the alarms that are returned with the alerts of rules.
+    pub(super) fn set_alarms(&mut self, alarms: Vec<Arc<PostedAlert>>) {
+        self.alarms = alarms;
+        self.all = None;
+    }
+
+    /// Returns all alerts that are firing or resolved: the same allocation as before when nothing has changed. Costs little
+    /// when few groups have changed.
+    pub(super) fn take_up(
+        &mut self,
+        state: &AlertingState,
+        external_labels: BTreeMap<String, String>,
+    ) -> Arc<[Arc<PostedAlert>]> {
+        let mut known = std::mem::take(&mut self.groups);
+        if self.external_labels != external_labels {
+            self.external_labels = external_labels;
+            known.clear();
+        }
+        let mut is_same = true;
+        for (name, state) in state.groups() {
+            let group = match known.remove(name) {
+                Some(group) if Arc::ptr_eq(&group.state, state) => group,
+                before => {
+                    is_same = false;
+                    self.group(state, before)
+                }
+            };
+            self.groups.insert(name.to_owned(), group);
+        }
+        if !is_same || !known.is_empty() {
+            self.all = None;
+        }
+        let of_rules =
+            self.groups.values().flat_map(|group| &group.alerts).filter_map(|(_, alert)| alert.as_ref());
+        Arc::clone(self.all.get_or_insert_with(|| of_rules.chain(&self.alarms).cloned().collect()))
+    }
+
+    /// Makes the alerts of a group. One evaluation may take many commands: then only the alerts of the last one are made.
+    fn group(&self, state: &Arc<GroupAlertState>, before: Option<RuledGroup>) -> RuledGroup {
+        let before = before.filter(|before| before.state.touched_ms() == state.touched_ms());
+        let known = before.iter().flat_map(|before| &before.alerts).map(|(address, alert)| (*address, alert));
+        // The former state is still allocated, so an equal address means an equal alert.
+        let known: HashMap<usize, &Option<Arc<PostedAlert>>> = known.collect();
+        let touched_at = state.touched_ms();
+        let ends_at_ms = touched_at.max(self.since).saturating_add(FIRING_MS);
+        let mut alerts = Vec::new();
+        for (id, rule) in state.rules() {
+            // The end of a heartbeat follows from its rule's last evaluation.
+            let former = before.as_ref().and_then(|before| before.state.rules().get(id));
+            let is_same_interval = former.is_some_and(|former| former.evaluated_ms == rule.evaluated_ms);
+            for (labels, stored) in &rule.alerts {
+                let address = stored.as_ptr().addr();
+                let make = || {
+                    let notice = rule.notice(labels, stored, ends_at_ms)?;
+                    Some(Arc::new(PostedAlert::from_rule(
+                        notice,
+                        &rule.source,
+                        &self.external_labels,
+                        touched_at,
+                    )))
+                };
+                let alert = known
+                    .get(&address)
+                    .filter(|_| is_same_interval)
+                    .map_or_else(make, |alert| (*alert).clone());
+                alerts.push((address, alert));
+            }
+        }
+        RuledGroup { state: Arc::clone(state), alerts }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alerts::{
+        AlertAnnotations, AlertCommand, AlertTimes, FoundAlert, GroupRight, RuleChange, RuleId, RuleMemory,
+        RuleOptions,
+    };
+    use model::{Epoch, LabelSet};
+
+    use super::*;
+
+    const OPTIONS: RuleOptions = RuleOptions {
+        for_ms: 0,
+        keep_firing_for_ms: 0,
+        limit: 0,
+        interval_ms: 1000,
+        ranges_ms: Vec::new(),
+        lifetime_ms: None,
+    };
+    const TIMES: AlertTimes =
+        AlertTimes { lookback_ms: 300_000, outage_tolerance_ms: 0, grace_ms: 0, resend_delay_ms: 1000 };
+
+    /// Evaluates a rule that finds these jobs, and records the result in the alert state.
+    fn evaluate(state: &mut AlertingState, memory: &mut RuleMemory, jobs: &[&str], slot_ms: i64) {
+        evaluate_by(&OPTIONS, state, memory, jobs, slot_ms);
+    }
+
+    fn evaluate_by(
+        options: &RuleOptions,
+        state: &mut AlertingState,
+        memory: &mut RuleMemory,
+        jobs: &[&str],
+        slot_ms: i64,
+    ) {
+        let found = jobs.iter().map(|job| FoundAlert {
+            labels: LabelSet::from_pairs([("alertname", "Down"), ("job", job)]),
+            annotations: AlertAnnotations::default(),
+            value: 0.0,
+        });
+        memory.evaluate(found.collect(), TimestampMs(slot_ms), options, &TIMES).expect("they differ");
+        let id = RuleId::new("Down", [], 0);
+        let change = memory.changes(id).expect("something changed");
+        memory.note_committed(&change);
+        let rules = vec![RuleChange { source: "http://norn/graph".into(), ..change }];
+        let right = GroupRight { group: "g".to_owned(), epoch: Epoch(1) };
+        state
+            .apply(AlertCommand::Take { right: right.clone(), at_ms: TimestampMs(slot_ms) })
+            .expect("there is room");
+        state.apply(AlertCommand::Change { right, rules }).expect("there is room");
+    }
+
+    #[test]
+    fn an_outage_of_any_length_prolongs_alerts_but_no_heartbeat() {
+        let day = TimestampMs(86_400_000);
+        for (lifetime_ms, ends_at) in [(None, day + FIRING_MS), (Some(4000), TimestampMs(5000))] {
+            let mut state = AlertingState::default();
+            evaluate_by(
+                &RuleOptions { lifetime_ms, ..OPTIONS },
+                &mut state,
+                &mut RuleMemory::default(),
+                &["a"],
+                1000,
+            );
+            let mut ruled = RuledAlerts::new(TimestampMs(500));
+            assert!(ruled.take_up(&state, BTreeMap::new())[0].is_resolved(day));
+            ruled.prolong(day);
+            assert_eq!(ruled.take_up(&state, BTreeMap::new())[0].ends_at, ends_at);
+        }
+    }
+
+    #[test]
+    fn alerts_have_the_labels_of_the_cluster_and_last_while_somebody_evaluates_them() {
+        let mut state = AlertingState::default();
+        let mut memory = RuleMemory::default();
+        let mut ruled = RuledAlerts::new(TimestampMs(500));
+        let external =
+            BTreeMap::from([("job", "none"), ("zone", "z")].map(|(n, v)| (n.to_owned(), v.to_owned())));
+        evaluate(&mut state, &mut memory, &["a", "b"], 1000);
+        let first = ruled.take_up(&state, external.clone());
+        let seen: Vec<_> = first.iter().map(|alert| (alert.labels.to_string(), alert.ends_at.0)).collect();
+        let labels = |job| format!("{{alertname=\"Down\", job=\"{job}\", zone=\"z\"}}");
+        assert_eq!(seen, [(labels("a"), 1000 + FIRING_MS), (labels("b"), 1000 + FIRING_MS)]);
+        assert_eq!((first[0].starts_at.0, first[0].generator_url.as_str()), (1000, "http://norn/graph"));
+        assert!(Arc::ptr_eq(&first, &ruled.take_up(&state, external.clone())), "nothing is made twice");
+        evaluate(&mut state, &mut memory, &["a"], 2000);
+        let second = ruled.take_up(&state, external.clone());
+        assert_eq!([second[0].ends_at.0, second[1].ends_at.0], [2000 + FIRING_MS, 2000]);
+        let mut late = RuledAlerts::new(TimestampMs(i64::from(u32::MAX)));
+        let after_outage = late.take_up(&state, external);
+        assert!(!after_outage[0].is_resolved(late.since), "whoever has just begun ends nothing");
+    }
+}
