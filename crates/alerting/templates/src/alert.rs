@@ -67,7 +67,7 @@ pub fn check_alert_template(name: &str, text: &str) -> Result<(), TemplateError>
 /// A template of a rule file, parsed once for all alerts of its rule.
 ///
 /// ```
-/// use templates::{AlertData, AlertTemplate, QueryAnswers, ExpandOutcome, QuerySample};
+/// use templates::{AlertData, AlertTemplate, ExpandOutcome, QueryResults, QuerySample};
 ///
 /// let labels = [("instance".to_owned(), "db1:9100".to_owned())];
 /// let url = "https://norn.example.org";
@@ -75,13 +75,13 @@ pub fn check_alert_template(name: &str, text: &str) -> Result<(), TemplateError>
 /// let text = r#"{{ $labels.instance }} is {{ $value | humanizePercentage }} full, of {{ query "disks" | first | value }}"#;
 /// let template = AlertTemplate::parse("summary", text)?;
 ///
-/// let mut answers = QueryAnswers::new();
+/// let mut results = QueryResults::new();
 /// let expanded = loop {
-///     match template.expand(&data, &answers)? {
+///     match template.expand(&data, &results)? {
 ///         ExpandOutcome::Text(text) => break text,
 ///         ExpandOutcome::Asks(query) => {
 ///             assert_eq!(query, "disks");
-///             answers.insert(query, Ok(vec![QuerySample { labels: Vec::new(), value: 4.0 }]));
+///             results.insert(query, Ok(vec![QuerySample { labels: Vec::new(), value: 4.0 }]));
 ///         }
 ///     }
 /// };
