@@ -28,7 +28,7 @@ use problems::{HealthProblem, LastingProblems};
 pub(crate) use records::Fitness;
 use records::FitnessRecords;
 
-/// The pause between two rounds of probes.
+/// The time from one round of probes to the next. It includes the round, or a far node would be noticed that much later.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// A sync or a round trip is slow from this time on. Cloud disks and links between zones take a few milliseconds.
 const SLOW: Duration = Duration::from_millis(150);
@@ -101,6 +101,7 @@ impl HealthWatch {
             self.metrics.unhealthy.get_or_create(&PartLabels { part, peer: String::new() }).set(0);
         }
         loop {
+            let began = Instant::now();
             let peers = self.host.probe_peers().await;
             let own = self.host.own_latency();
             self.health.records.lock().update(self.node, own, &peers, Instant::now());
@@ -111,7 +112,7 @@ impl HealthWatch {
             displayed_peers = self.show_round_trips(&displayed_peers, &peers, &state);
             self.show_changes(&displayed_problems, &problems);
             displayed_problems = problems;
-            consensus::sleep_to_tick(PROBE_INTERVAL).await;
+            consensus::sleep_to_tick(PROBE_INTERVAL.saturating_sub(began.elapsed())).await;
         }
     }
 
