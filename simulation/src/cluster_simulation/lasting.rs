@@ -69,6 +69,8 @@ impl ClusterSimulation {
             self.events.iter().rev().take(2).map(|event| &event.fault).collect();
         println!("seed {}: {faults:?}", self.environment.seed);
         let gap_max = gap_max(&faults);
+        // A second fault may come before the cluster has got over the first, and then has a gap of its own.
+        let counted_from = if let [second, _first] = &self.events[..] { second.at } else { Duration::ZERO };
         let ends = self.events.iter().map(|event| event.at + event.lasts);
         let end = ends.fold(FAULT_FROM + FAULT_LASTS, Duration::max);
         for number in 0..self.machines.len() {
@@ -78,8 +80,8 @@ impl ClusterSimulation {
         self.wait("a new cluster does all its work", FAULT_FROM, Self::work_not_begun);
         while self.now < end && self.holds() {
             self.tick();
-            if let Some((work, at)) =
-                self.environment.progress.oldest().filter(|(_, at)| *at + gap_max < self.now)
+            if let Some((work, at)) = self.environment.progress.oldest()
+                && counted_from.max(at) + gap_max < self.now
             {
                 let how = format!("no {work} since {at:.1?}");
                 self.environment.violations.record("work goes on while one part fails", &how);
