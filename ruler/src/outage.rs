@@ -52,9 +52,12 @@ pub(crate) async fn run(groups: &GroupWorkers) -> Infallible {
 async fn send(groups: &GroupWorkers, known: &watch::Sender<KnownAlerts>) -> Infallible {
     let session = &groups.ports.session;
     let mut alarms = ClusterAlarms::default();
+    // Kept apart, because no other ruler may know of this one, and so none would end it.
+    let mut outage_alarm = ClusterAlarms::default();
     let mut outage: Option<ControlOutage> = None;
     loop {
         let mut causes = session.alarm_causes();
+        let mut outage_cause = None;
         if session.membership().is_some() {
             outage = None;
         } else {
@@ -79,19 +82,23 @@ async fn send(groups: &GroupWorkers, known: &watch::Sender<KnownAlerts>) -> Infa
             } else if outage.since.elapsed().as_millis() as i64 >= Alarm::OUTAGE_ALARM_DELAY_MS {
                 let text =
                     format!("ruler {} cannot reach a majority of the ingesters", session.config().name);
-                causes.push(AlarmCause { alarm: Alarm::ControlGroupUnavailable.name().to_owned(), text });
+                outage_cause =
+                    Some(AlarmCause { alarm: Alarm::ControlGroupUnavailable.name().to_owned(), text });
             }
         }
-        let (settings, state) = (groups.alert_settings(), session.state());
-        let url = settings.url_in(&state);
-        if let Some(notices) = alarms.update(&causes, &url, TimestampMs::now()) {
-            groups
-                .ports
-                .senders
-                .send(notices, settings.labels_in(&state), url.into(), SendRight::Anyone)
-                .await;
-        }
+        send_alarms(groups, &mut alarms, &causes).await;
+        send_alarms(groups, &mut outage_alarm, outage_cause.as_slice()).await;
         tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Takes in the present causes, and sends the alarms if they are due.
+async fn send_alarms(groups: &GroupWorkers, alarms: &mut ClusterAlarms, causes: &[AlarmCause]) {
+    let settings = groups.alert_settings();
+    let state = groups.ports.session.state();
+    let url = settings.url_in(&state);
+    if let Some(notices) = alarms.update(causes, &url, TimestampMs::now()) {
+        groups.ports.senders.send(notices, settings.labels_in(&state), url.into(), SendRight::Anyone).await;
     }
 }
 
