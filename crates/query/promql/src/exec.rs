@@ -29,6 +29,7 @@ mod range;
 mod result;
 mod rows;
 mod selector;
+mod step_values;
 mod vector;
 mod workers;
 

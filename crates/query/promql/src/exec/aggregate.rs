@@ -10,12 +10,11 @@ mod rank;
 mod ratio;
 pub(super) mod state;
 mod stream;
-mod wave;
 
 use model::LabelSet;
 use model::labels::NameFilter;
 
-use self::state::AggregateState;
+use self::state::{AggregateState, GroupStates};
 pub(super) use self::stream::SeriesOperand;
 use super::label_ids::LabelIds;
 use super::meter::Meter;
@@ -23,7 +22,8 @@ use super::note::EvalNote;
 use super::operands::NodeResult;
 use super::partial::PartialTable;
 use super::quantile;
-use super::vector::{NAME_LABELS, SeriesMeta, VectorRows};
+use super::step_values::StepValues;
+use super::vector::{NAME_LABELS, SeriesMeta, VectorRow, VectorRows};
 use crate::ast::{AggregateExpr, AggregateOp, PositionRange};
 use crate::error::QueryError;
 
@@ -41,15 +41,19 @@ impl AggregateOutput {
         if self == Self::States { S::CELLS } else { 1 }
     }
 
-    /// Puts states into cells; those of groups that have seen nothing stay as they are.
-    pub(super) fn put<S: AggregateState>(self, states: Vec<Option<S>>, out: &mut [f64]) {
-        for (state, cells) in states.into_iter().zip(out.chunks_exact_mut(self.cells::<S>())) {
+    /// Returns the row of a group's states, which has [`Self::cells`] for each step.
+    pub(super) fn row<S: AggregateState>(self, states: &GroupStates<S>) -> VectorRow {
+        let cells = self.cells::<S>();
+        let steps = states.steps();
+        let mut floats = StepValues::new(steps.start * cells..steps.end * cells);
+        for (state, cells) in states.as_slice().iter().zip(floats.as_mut_slice().chunks_exact_mut(cells)) {
             match state {
                 Some(state) if self == Self::States => state.ship(cells),
                 Some(state) => cells[0] = state.finish(),
                 None => {}
             }
         }
+        VectorRow::from_floats(floats)
     }
 }
 
@@ -96,8 +100,7 @@ fn group_labels(aggregate: &AggregateExpr) -> NameFilter<'_> {
 
 /// Returns whether there is a histogram at a step at which samples are ranked at all.
 fn ranks_histograms(counts: &[f64], input: &VectorRows) -> bool {
-    let has_any = |step| (0..input.series.len()).any(|row| input.histogram(row, step).is_some());
-    counts.iter().enumerate().any(|(step, count)| *count >= 1.0 && has_any(step))
+    input.rows.iter().flat_map(VectorRow::histograms).any(|(step, _)| counts[step] >= 1.0)
 }
 
 /// An aggregation, and what it depends on besides its input.
@@ -142,7 +145,7 @@ impl Aggregation<'_> {
             if is_noted {
                 meter.note(span, EvalNote::IgnoredInAggregation(aggregate.op.as_str()), "");
             }
-            input.histograms.clear();
+            input.rows.iter_mut().for_each(|row| row.cells = None);
         }
         let rows = match (aggregate.op, param) {
             (AggregateOp::Quantile, Some(NodeResult::Scalar(q))) => {

@@ -140,12 +140,13 @@ impl QueryBudget {
         self.held_peak.load(Ordering::Relaxed)
     }
 
-    /// Fails when a dense table of this many cells is too large for the query's sample limit.
-    pub(crate) fn cells(&self, series: usize, steps: usize) -> Result<(), QueryError> {
-        /// Rows are kept when one step has a sample, so a table may be this much larger than its samples.
+    /// Fails when rows that store this many steps in all are too large for the query's sample limit.
+    pub(crate) fn cells(&self, cells: usize) -> Result<(), QueryError> {
+        /// A row stores the gaps between its samples too, so a table may be this much larger than its samples.
         const CELLS_PER_SAMPLE_MAX: u64 = 8;
-        let cells = (series as u64).saturating_mul(steps as u64);
-        let max = self.samples_max.saturating_mul(CELLS_PER_SAMPLE_MAX);
-        if cells > max { Err(QueryError::TooManySamples { samples_max: self.samples_max }) } else { Ok(()) }
+        if cells as u64 > self.samples_max.saturating_mul(CELLS_PER_SAMPLE_MAX) {
+            return Err(QueryError::TooManySamples { samples_max: self.samples_max });
+        }
+        Ok(())
     }
 }

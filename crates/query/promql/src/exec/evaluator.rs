@@ -283,11 +283,11 @@ impl<'a> Evaluator<'a> {
             }
             NodeResult::Stored(series) => QueryValue::Matrix(series),
             NodeResult::Vector(mut vector) => {
-                vector.remove_names(|series| series.drop_name)?;
+                vector.remove_names(|series| series.drop_name, &meter)?;
                 if is_instant { result::vector(vector, grid.start_ms) } else { result::matrix(vector, grid) }
             }
             NodeResult::Subquery(mut vector, grid) => {
-                vector.remove_names(|series| series.drop_name)?;
+                vector.remove_names(|series| series.drop_name, &meter)?;
                 result::matrix(vector, grid)
             }
         };

@@ -12,7 +12,7 @@ pub(super) use self::sort::nan_last;
 
 use model::{LabelSet, MatchOp, Matcher};
 
-use super::vector::{ABSENT, NAME_LABELS, SeriesMeta, VectorRows, is_absent};
+use super::vector::{ABSENT, NAME_LABELS, SeriesMeta, VectorRows};
 use crate::ast::{Expr, NodeId, NodeKind};
 use crate::error::QueryError;
 use crate::function::FunctionKind as K;
@@ -54,7 +54,7 @@ pub(super) fn map_samples(kind: K, vector: &mut VectorRows, scalars: &[Vec<f64>]
 pub(super) fn absent(labels: LabelSet, is_present: &[bool]) -> VectorRows {
     let row: Vec<f64> = is_present.iter().map(|present| if *present { ABSENT } else { 1.0 }).collect();
     let mut vector = VectorRows::new(row.len());
-    vector.push(SeriesMeta::new(labels), &row);
+    vector.push_floats(SeriesMeta::new(labels), &row);
     vector
 }
 
@@ -88,7 +88,7 @@ pub(super) fn absent_labels(expr: &Expr, id: NodeId) -> LabelSet {
 /// Returns a vector of one series without labels.
 pub(super) fn single(values: &[f64]) -> VectorRows {
     let mut vector = VectorRows::new(values.len());
-    vector.push(SeriesMeta::new(LabelSet::empty()), values);
+    vector.push_floats(SeriesMeta::new(LabelSet::empty()), values);
     vector
 }
 
@@ -96,13 +96,9 @@ pub(super) fn single(values: &[f64]) -> VectorRows {
 pub(super) fn only_samples(vector: &VectorRows) -> Vec<f64> {
     let mut values = vec![f64::NAN; vector.steps];
     let mut counts = vec![0u32; vector.steps];
-    for index in 0..vector.series.len() {
-        for (step, value) in vector.row(index).iter().enumerate() {
-            if !is_absent(*value) {
-                counts[step] += 1;
-                values[step] = if counts[step] == 1 { *value } else { f64::NAN };
-            }
-        }
+    for (step, value) in vector.rows.iter().flat_map(|row| row.floats.iter()) {
+        counts[step] += 1;
+        values[step] = if counts[step] == 1 { *value } else { f64::NAN };
     }
     values
 }

@@ -18,7 +18,8 @@ use self::notes::SampleNote;
 use super::label_ids::LabelIds;
 use super::meter::Meter;
 use super::note::EvalNote;
-use super::vector::{ABSENT, SeriesMeta, VectorRows, is_absent};
+use super::step_values::{StepValues, hull};
+use super::vector::{SeriesMeta, VectorRow, VectorRows};
 use crate::ast::PositionRange;
 use crate::error::QueryError;
 use crate::plan::StepGrid;
@@ -97,7 +98,7 @@ impl HistogramInput<'_> {
             self.push_labelled(&mut vector, &part, label, quantiles, &mut kept)?;
         }
         self.meter.keep_block(kept);
-        vector.join_equal()?;
+        vector.join_equal(self.meter)?;
         Ok(vector)
     }
 
@@ -119,14 +120,17 @@ impl HistogramInput<'_> {
         let mut known = HashSet::new();
         for q in quantiles.iter().filter(|q| known.insert(q.to_bits())) {
             let text = model::float::format_open_metrics(*q);
-            for (row, series) in part.series.iter().enumerate() {
+            for (series, row) in part.series.iter().zip(&part.rows) {
                 self.meter.check()?;
-                kept.make_room(&mut vector.values, vector.steps)?;
                 kept.grow((series.labels.as_bytes().len() + label.len() + text.len()) as u64)?;
                 let mut labels = series.labels.to_builder();
                 labels.set(label, &text);
                 let series = SeriesMeta { labels: labels.build(), drop_name: series.drop_name };
-                vector.push_cells(series, part, row, |step| quantiles[step].to_bits() == q.to_bits());
+                vector.push_reserved(
+                    series,
+                    row.only(|step| quantiles[step].to_bits() == q.to_bits()),
+                    kept,
+                )?;
             }
         }
         Ok(())
@@ -139,19 +143,18 @@ impl HistogramInput<'_> {
     ) -> Result<VectorRows, QueryError> {
         let mut vector = VectorRows::new(self.vector.steps);
         let mut notes = notes::HistogramNotes::default();
-        let mut row = vec![ABSENT; self.vector.steps];
         for histogram in self.histograms() {
             self.meter.check()?;
             let name = self.metric_name(&histogram.series);
             let mut is_mixed = false;
-            row.fill(ABSENT);
+            let mut floats = StepValues::new(histogram.steps(self.vector));
             histogram.each_step(self.vector, |step, sample| {
                 let Some(sample) = sample else {
                     is_mixed = true;
                     return;
                 };
                 let (value, said) = compute(step, sample);
-                row[step] = value;
+                *floats.entry(step) = value;
                 if let Some(said) = said {
                     notes.add(name, said, self.grid.time(step));
                 }
@@ -159,7 +162,7 @@ impl HistogramInput<'_> {
             if is_mixed {
                 self.meter.note(self.span, EvalNote::ClassicAndNative, name);
             }
-            vector.push(histogram.series, &row);
+            vector.push(histogram.series, VectorRow::from_floats(floats));
         }
         notes.texts().into_iter().for_each(|text| self.meter.info(self.span, text));
         Ok(vector)
@@ -176,7 +179,7 @@ impl HistogramInput<'_> {
         let without_bound = NameFilter::without([BOUND_LABEL]);
         let mut found: Vec<HistogramRows> = Vec::new();
         for (row, series) in self.vector.series.iter().enumerate() {
-            if self.vector.row(row).iter().any(|value| !is_absent(*value)) {
+            if !self.vector.rows[row].floats.is_empty() {
                 let bound = series.labels.get(BOUND_LABEL);
                 match model::float::parse(bound).filter(|value| !value.is_nan()) {
                     Some(value) => {
@@ -186,7 +189,7 @@ impl HistogramInput<'_> {
                     None => self.meter.warn(self.span, notes::bad_bound(bound, self.metric_name(series))),
                 }
             }
-            if self.vector.cells(row).is_some() {
+            if self.vector.rows[row].cells.is_some() {
                 let id = ids.id(&series.labels);
                 entry(&mut found, id, series).native = Some(row as u32);
             }
@@ -211,23 +214,26 @@ fn entry<'a>(found: &'a mut Vec<HistogramRows>, id: u32, series: &SeriesMeta) ->
 }
 
 impl HistogramRows {
+    /// Returns the steps outside of which the histogram has no sample.
+    fn steps(&self, input: &VectorRows) -> std::ops::Range<usize> {
+        let rows = self.classic.iter().map(|(_, row)| *row).chain(self.native);
+        rows.map(|row| input.rows[row as usize].steps()).fold(0..0, hull)
+    }
+
     /// Calls `visit` for each step that has a sample; `None` where it has both a classic and a native one.
     fn each_step(&self, input: &VectorRows, mut visit: impl FnMut(usize, Option<HistogramSample<'_>>)) {
-        let native = self.native.and_then(|row| input.cells(row as usize));
+        let native = self.native.map(|row| &input.rows[row as usize]);
         let mut buckets: Vec<ClassicBucket> = Vec::with_capacity(self.classic.len());
-        for step in 0..input.steps {
+        for step in self.steps(input) {
             buckets.clear();
             for (upper_bound, row) in &self.classic {
-                let count = input.values[*row as usize * input.steps + step];
-                if is_absent(count) {
-                    continue;
-                }
+                let Some(&count) = input.rows[*row as usize].floats.get(step) else { continue };
                 match buckets.last_mut() {
                     Some(last) if last.upper_bound == *upper_bound => last.count += count,
                     _ => buckets.push(ClassicBucket { upper_bound: *upper_bound, count }),
                 }
             }
-            match (native.and_then(|cells| cells[step].as_deref()), buckets.is_empty()) {
+            match (native.and_then(|row| row.histogram(step)), buckets.is_empty()) {
                 (Some(_), false) => visit(step, None),
                 (Some(histogram), true) => visit(step, Some(HistogramSample::Native(histogram))),
                 (None, false) => visit(step, Some(HistogramSample::Classic(&mut buckets))),

@@ -90,9 +90,9 @@ impl<'a> Meter<'a> {
         self.memory.lock().absorb(block);
     }
 
-    /// Fails when a dense table of this many cells is too large for the query's sample limit.
-    pub(super) fn check_cells(&self, series: usize, steps: usize) -> Result<(), QueryError> {
-        self.budget.cells(series, steps)
+    /// Fails when rows that store this many steps in all are too large for the query's sample limit.
+    pub(super) fn check_cells(&self, cells: usize) -> Result<(), QueryError> {
+        self.budget.cells(cells)
     }
 
     /// Counts samples that are held from now on, and fails when the query holds too many.

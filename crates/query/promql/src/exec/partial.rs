@@ -28,6 +28,7 @@ use super::evaluator::Evaluator;
 use super::kahan::{KahanSum, RunningMean};
 use super::meter::Meter;
 use super::operands::{NodeResult, Operands};
+use super::step_values::StepValues;
 use super::vector::{ABSENT, SeriesMeta, VectorRows, is_absent};
 use super::{EvalWorkers, QueryBudget};
 use crate::annotation::QueryAnnotations;
@@ -90,16 +91,21 @@ impl PartialTable {
 
     /// Returns the table repeated over this many steps, when it has one; a step has this many cells.
     fn spread(mut self, cells: usize, steps: usize, meter: &Meter<'_>) -> Result<Self, QueryError> {
-        for row in self.sums.iter_mut().filter(|row| row.sums.len() != steps) {
+        if self.rows.steps != cells || steps == 1 {
+            return Ok(self);
+        }
+        if steps == 0 {
+            return Ok(Self::from_rows(VectorRows::new(0)));
+        }
+        for row in &mut self.sums {
             meter.charge((row.size_bytes() as usize).saturating_mul(steps))?;
-            row.sums = vec![row.sums[0].clone(); steps];
+            row.sums = StepValues::filled(0..steps, row.sums.get(0).cloned().flatten());
         }
-        if self.rows.steps == cells && steps != 1 {
-            meter.charge(self.rows.values.len().saturating_mul(steps).saturating_mul(size_of::<f64>()))?;
-            let values = self.rows.values.chunks_exact(cells).flat_map(|row| row.repeat(steps)).collect();
-            let series = if steps == 0 { Vec::new() } else { self.rows.series };
-            self.rows = VectorRows { series, steps: steps * cells, values, histograms: Vec::new() };
+        meter.charge(self.rows.rows.len().saturating_mul(steps).saturating_mul(cells * size_of::<f64>()))?;
+        for row in &mut self.rows.rows {
+            row.floats = StepValues::from_values(0, row.floats.as_slice().repeat(steps));
         }
+        self.rows.steps = steps * cells;
         Ok(self)
     }
 
@@ -267,15 +273,12 @@ pub(super) fn rows_of(data: Option<NodeResult>, meter: &Meter<'_>) -> Result<Par
 /// Returns for each step some sample, and how many there are; one row without labels, or none.
 fn seen(vector: &VectorRows) -> VectorRows {
     let mut row = vec![ABSENT; vector.steps * SCALAR_CELLS];
-    for index in 0..vector.series.len() {
-        for (value, cells) in vector.row(index).iter().zip(row.chunks_exact_mut(SCALAR_CELLS)) {
-            if !is_absent(*value) {
-                let count = if is_absent(cells[0]) { 0.0 } else { cells[1] };
-                cells.copy_from_slice(&[*value, count + 1.0]);
-            }
-        }
+    for (step, value) in vector.rows.iter().flat_map(|row| row.floats.iter()) {
+        let cells = &mut row[step * SCALAR_CELLS..][..SCALAR_CELLS];
+        let count = if is_absent(cells[0]) { 0.0 } else { cells[1] };
+        cells.copy_from_slice(&[*value, count + 1.0]);
     }
     let mut table = VectorRows::new(row.len());
-    table.push(SeriesMeta::new(model::LabelSet::empty()), &row);
+    table.push_floats(SeriesMeta::new(model::LabelSet::empty()), &row);
     table
 }

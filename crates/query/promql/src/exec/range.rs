@@ -26,13 +26,14 @@ use self::cursor::WindowCursor;
 use self::intervals::IntervalWindows;
 use self::pace::BudgetCheck;
 pub(super) use self::samples::split;
-use self::samples::{HistogramSeries, HistogramsSeen, cells_to_histograms};
+use self::samples::{HistogramSeries, HistogramsSeen, row_histograms};
 use super::blocks::{SERIES_BLOCK, in_blocks};
 use super::meter::Meter;
 use super::quantile;
 use super::rows::vector_of_rows;
 use super::selector::SeriesScan;
-use super::vector::{SeriesMeta, VectorRow, VectorRows, is_absent};
+use super::step_values::{StepValues, hull};
+use super::vector::{SeriesMeta, VectorRow, VectorRows};
 use crate::ast::PositionRange;
 use crate::error::QueryError;
 use crate::function::FunctionKind;
@@ -131,43 +132,34 @@ impl<'a> RangeCall<'a> {
             self.grid.steps,
             self.meter,
             |index| samples.meta(index),
-            |index, buffer, row| self.fill(index, buffer, row),
+            |index, buffer| self.row(index, buffer),
         )?;
-        let floats = (0..vector.series.len()).filter(|row| vector.has_floats(*row));
-        self.annotate(floats.map(|row| vector.series[row].labels.metric_name()));
+        let floats = vector.series.iter().zip(&vector.rows).filter(|(_, row)| !row.floats.is_empty());
+        self.annotate(floats.map(|(series, _)| series.labels.metric_name()));
         Ok(vector)
     }
 
-    /// Fills the row of a series.
-    pub(super) fn fill(
-        &self,
-        index: usize,
-        buffer: &mut Samples,
-        row: &mut VectorRow,
-    ) -> Result<(), QueryError> {
+    /// Returns the row of a series.
+    pub(super) fn row(&self, index: usize, buffer: &mut Samples) -> Result<VectorRow, QueryError> {
         let (histograms, intervals) = self.read(index, buffer)?;
         self.check_factors(buffer, &histograms)?;
         if !histograms.is_empty() {
-            return self.fill_mixed(
-                self.range.samples.metric_name(index),
-                buffer,
-                histograms,
-                intervals,
-                row,
-            );
+            let mut row = VectorRow::default();
+            self.fill_mixed(self.range.samples.metric_name(index), buffer, histograms, intervals, &mut row)?;
+            return Ok(row);
         }
         // Most queries ask for a rate: it gets a loop of its own, into which it is inlined.
-        if self.kind == FunctionKind::Rate && self.range.reference.mode.is_none() {
-            self.fill_floats(buffer, intervals, counter::rate, row)?;
+        let floats = if self.kind == FunctionKind::Rate && self.range.reference.mode.is_none() {
+            self.floats(buffer, intervals, counter::rate)?
         } else {
-            self.fill_floats(buffer, intervals, self.compute, row)?;
-        }
+            self.floats(buffer, intervals, self.compute)?
+        };
         if matches!(self.kind, FunctionKind::Rate | FunctionKind::Increase)
             && self.has_overlap(&buffer.timestamps, &buffer.start_timestamps)
         {
             self.warn_of_overlap(self.range.samples.metric_name(index));
         }
-        Ok(())
+        Ok(VectorRow::from_floats(floats))
     }
 
     /// Reads all samples of a series, without staleness markers. Puts the floats into `out`; returns the histograms, and
@@ -186,32 +178,33 @@ impl<'a> RangeCall<'a> {
             }
             RangeSamples::Computed(vector, grid) => {
                 out.clear();
-                for (step, value) in vector.row(index).iter().enumerate() {
-                    if !is_absent(*value) {
-                        out.push(grid.time(step), *value);
-                    }
-                }
-                let histograms = vector.cells(index).map(|cells| cells_to_histograms(cells, grid));
-                Ok((histograms.unwrap_or_default(), None))
+                let row = &vector.rows[index];
+                row.floats.iter().for_each(|(step, value)| out.push(grid.time(step), *value));
+                Ok((row_histograms(row, grid), None))
             }
         }
     }
 
-    /// Fills the row of a series without histograms.
-    fn fill_floats(
+    /// Returns the steps whose windows may hold one of a series' floats or histograms, given their times.
+    fn steps_near(&self, floats: &[TimestampMs], histograms: &[TimestampMs]) -> std::ops::Range<usize> {
+        let reference = self.scan().map_or(&self.range.reference, |scan| &scan.reference);
+        hull(reference.steps_near(floats, &self.grid), reference.steps_near(histograms, &self.grid))
+    }
+
+    /// Returns the results for a series without histograms.
+    fn floats(
         &self,
         samples: &Samples,
         intervals: Option<IntervalWindows>,
         compute: impl Fn(&RangeWindow<'_>) -> Option<f64>,
-        row: &mut VectorRow,
-    ) -> Result<(), QueryError> {
+    ) -> Result<StepValues<f64>, QueryError> {
         let reference = &self.range.reference;
         let mut pace = BudgetCheck::new(self.meter);
         let mut cursor = WindowCursor::new(&samples.timestamps, reference);
         let falls = falls(&samples.floats);
-        let near =
-            self.scan().map_or(reference, |scan| &scan.reference).steps_near(&samples.timestamps, &self.grid);
-        for step in near {
+        let near = self.steps_near(&samples.timestamps, &[]);
+        let mut floats = StepValues::new(near.clone());
+        for (step, result) in near.zip(floats.as_mut_slice()) {
             let step_time = self.grid.time(step);
             let found = cursor.advance_over(intervals.as_ref(), reference.window_end(step_time));
             let Some((seen, intervals_ms)) = found else { continue };
@@ -222,10 +215,10 @@ impl<'a> RangeCall<'a> {
             if let Some(value) =
                 compute(&RangeWindow { falls, intervals_ms, params: self.params(step), ..window })
             {
-                row.values[step] = value;
+                *result = value;
             }
         }
-        pace.end()
+        pace.end().map(|()| floats)
     }
 
     /// Returns the scalar arguments at a step.
@@ -319,7 +312,7 @@ impl<'a> RangeCall<'a> {
         let mut cursor = WindowCursor::new(&samples.timestamps, reference);
         let mut histogram_cursor = WindowCursor::new(&histograms.times, reference);
         let falls = falls(&samples.floats);
-        for step in 0..self.grid.steps {
+        for step in self.steps_near(&samples.timestamps, &histograms.times) {
             let step_time = self.grid.time(step);
             let end_ms = reference.window_end(step_time);
             let (seen, floats_ms) = cursor.advance_over(intervals.as_ref(), end_ms).unzip();

@@ -2,7 +2,7 @@
 
 use model::{LabelSet, TimestampMs};
 
-use super::vector::{VectorRows, is_absent};
+use super::vector::VectorRows;
 use crate::plan::StepGrid;
 use crate::value::{MatrixSeries, QueryValue, VectorSample};
 
@@ -14,33 +14,29 @@ pub(super) fn size_bytes(vector: &VectorRows) -> usize {
 
 /// Returns the result of an instant query, in the table's order.
 pub(super) fn vector(vector: VectorRows, time_ms: TimestampMs) -> QueryValue {
-    let present = (0..vector.series.len()).filter(|row| vector.has(*row, 0));
-    QueryValue::Vector(
-        present
-            .map(|row| {
-                let histogram = vector.histogram(row, 0).cloned();
-                let value = if histogram.is_some() { 0.0 } else { vector.values[row] };
-                VectorSample { labels: vector.series[row].labels.clone(), time_ms, value, histogram }
-            })
-            .collect(),
-    )
+    let mut samples = Vec::with_capacity(vector.rows.len());
+    for (series, row) in vector.series.into_iter().zip(vector.rows).filter(|(_, row)| row.has(0)) {
+        let value = row.floats.get(0).copied().unwrap_or(0.0);
+        samples.push(VectorSample {
+            labels: series.labels,
+            time_ms,
+            value,
+            histogram: row.histogram(0).cloned(),
+        });
+    }
+    QueryValue::Vector(samples)
 }
 
 /// Returns the result of a range query, sorted by labels.
-pub(super) fn matrix(mut vector: VectorRows, grid: StepGrid) -> QueryValue {
-    let metas = std::mem::take(&mut vector.series);
-    let mut series: Vec<MatrixSeries> = metas
-        .into_iter()
-        .enumerate()
-        .map(|(index, meta)| {
-            let row = vector.row(index).iter().enumerate().filter(|(_, value)| !is_absent(**value));
-            let points = row.map(|(step, value)| (grid.time(step), *value)).collect();
-            let cells = vector.cells(index).unwrap_or_default().iter().enumerate();
-            let histograms =
-                cells.filter_map(|(step, cell)| Some((grid.time(step), cell.clone()?))).collect();
-            MatrixSeries { labels: meta.labels, points, histograms }
-        })
-        .collect();
+pub(super) fn matrix(vector: VectorRows, grid: StepGrid) -> QueryValue {
+    let mut series = Vec::with_capacity(vector.rows.len());
+    for (meta, row) in vector.series.into_iter().zip(vector.rows) {
+        let mut points = Vec::with_capacity(row.floats.iter().count());
+        points.extend(row.floats.iter().map(|(step, value)| (grid.time(step), *value)));
+        let histograms =
+            row.histograms().map(|(step, histogram)| (grid.time(step), histogram.clone())).collect();
+        series.push(MatrixSeries { labels: meta.labels, points, histograms });
+    }
     series.sort_by(|a, b| a.labels.cmp(&b.labels));
     QueryValue::Matrix(series)
 }

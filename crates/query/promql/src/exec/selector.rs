@@ -3,6 +3,7 @@
 mod counts;
 mod smoothed;
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use model::{TimeRange, TimestampMs, is_stale};
@@ -13,6 +14,7 @@ use super::measure::StepSamples;
 use super::meter::Meter;
 use super::range::{extended, split};
 use super::rows::vector_of_rows;
+use super::step_values::StepValues;
 use super::vector::{SeriesMeta, VectorRow, VectorRows, histogram_samples};
 use crate::ast::{PositionRange, RangeMode};
 use crate::error::QueryError;
@@ -57,48 +59,42 @@ impl SeriesScan<'_> {
             self.plan.grid.steps,
             self.meter,
             |index| SeriesMeta::new(self.series[index].labels.clone()),
-            |index, buffer, row| self.fill(&self.series[index], output, buffer, row),
+            |index, buffer| self.row(&self.series[index], output, buffer),
         )
     }
 
-    /// Fills the row of a series with the selector's output.
-    pub(super) fn fill(
+    /// Returns the selector's output for a series.
+    pub(super) fn row(
         &self,
         series: &QuerySeries,
         output: SelectorOutput,
         buffer: &mut Samples,
-        row: &mut VectorRow,
-    ) -> Result<(), QueryError> {
+    ) -> Result<VectorRow, QueryError> {
         self.read(series, buffer)?;
         let grid = &self.plan.grid;
-        if self.reference.mode == Some(RangeMode::Smoothed) && output == SelectorOutput::Value {
-            let notes = smoothed::fill(buffer, &self.reference, grid, row);
-            self.meter.notes(self.span, notes, series.labels.metric_name());
-        } else {
-            fill_instant(buffer, &self.reference, grid, output, row);
+        if self.reference.mode != Some(RangeMode::Smoothed) || output != SelectorOutput::Value {
+            return Ok(instant_row(buffer, &self.reference, grid, output));
         }
-        Ok(())
+        let mut row = VectorRow::default();
+        let notes = smoothed::fill(buffer, &self.reference, grid, &mut row);
+        self.meter.notes(self.span, notes, series.labels.metric_name());
+        Ok(row)
     }
 
-    /// Fills the row of an info series with the times, in seconds, of its samples, which must be floats.
-    pub(super) fn fill_info(
+    /// Returns the times, in seconds, of the samples of an info series, which must be floats.
+    pub(super) fn info_row(
         &self,
         series: &QuerySeries,
         buffer: &mut Samples,
-        row: &mut VectorRow,
-    ) -> Result<(), QueryError> {
+    ) -> Result<VectorRow, QueryError> {
         self.read(series, buffer)?;
-        let grid = &self.plan.grid;
-        if !buffer.histograms.is_empty() {
-            fill_mixed(buffer, &self.reference, grid, SelectorOutput::Value, row);
-            if row.cells.is_some() {
-                let labels = &series.labels;
-                let message = format!("this should be an info metric, with float samples: {labels}");
-                return Err(QueryError::Execution(message));
-            }
+        let row = |output| instant_row(buffer, &self.reference, &self.plan.grid, output);
+        if !buffer.histograms.is_empty() && row(SelectorOutput::Value).cells.is_some() {
+            let labels = &series.labels;
+            let message = format!("this should be an info metric, with float samples: {labels}");
+            return Err(QueryError::Execution(message));
         }
-        fill_instant(buffer, &self.reference, grid, SelectorOutput::Timestamp, row);
-        Ok(())
+        Ok(row(SelectorOutput::Timestamp))
     }
 
     /// Reads the samples of a series that the steps look at.
@@ -177,34 +173,37 @@ fn range_points(samples: &Samples, reference: &TimeReference, grid: &StepGrid) -
 }
 
 /// Puts the newest sample of each step's window on the step, unless it is a staleness marker.
-fn fill_instant(
+fn instant_row(
     samples: &Samples,
     reference: &TimeReference,
     grid: &StepGrid,
     what: SelectorOutput,
-    row: &mut VectorRow,
-) {
+) -> VectorRow {
     if !samples.histograms.is_empty() {
-        return fill_mixed(samples, reference, grid, what, row);
+        return mixed_row(samples, reference, grid, what);
     }
-    let values = &mut row.values;
-    each_newest(samples, reference, grid, |step, newest| {
+    let near = reference.steps_near(&samples.timestamps, grid);
+    let mut floats = StepValues::new(near.clone());
+    let values = floats.as_mut_slice();
+    each_newest(samples, reference, grid, near.clone(), |step, newest| {
         let value = samples.floats[newest];
         if !is_stale(value) {
-            values[step] = time_of(samples, newest, what).unwrap_or(value);
+            values[step - near.start] = time_of(samples, newest, what).unwrap_or(value);
         }
     });
+    VectorRow::from_floats(floats)
 }
 
 /// Puts the newest sample on each step, for a series that has histograms.
-fn fill_mixed(
+fn mixed_row(
     samples: &Samples,
     reference: &TimeReference,
     grid: &StepGrid,
     what: SelectorOutput,
-    row: &mut VectorRow,
-) {
-    each_newest(samples, reference, grid, |step, newest| {
+) -> VectorRow {
+    let mut row = VectorRow::default();
+    let near = reference.steps_near(&samples.timestamps, grid);
+    each_newest(samples, reference, grid, near, |step, newest| {
         let found = samples.histograms.binary_search_by_key(&(newest as u32), |(position, _)| *position);
         let histogram = found.ok().map(|index| &samples.histograms[index].1);
         let value = samples.floats[newest];
@@ -212,11 +211,12 @@ fn fill_mixed(
             return;
         }
         match (time_of(samples, newest, what), histogram) {
-            (Some(time), _) => row.values[step] = time,
+            (Some(time), _) => row.set(step, time),
             (None, Some(histogram)) => row.put(step, Arc::clone(histogram)),
-            (None, None) => row.values[step] = value,
+            (None, None) => row.set(step, value),
         }
     });
+    row
 }
 
 /// Returns a sample's timestamp or start timestamp, if the selector yields one of those.
@@ -231,16 +231,17 @@ fn time_of(samples: &Samples, index: usize, what: SelectorOutput) -> Option<f64>
     Some(time_ms.seconds())
 }
 
-/// Calls `visit` with each step whose window has a sample, and the index of the newest one.
+/// Calls `visit` with each of some steps whose window has a sample, and the index of the newest one.
 fn each_newest(
     samples: &Samples,
     reference: &TimeReference,
     grid: &StepGrid,
+    steps: Range<usize>,
     mut visit: impl FnMut(usize, usize),
 ) {
     let borders = IntervalBorders::from_times(reference.coarse, &samples.timestamps);
     let mut next = 0;
-    for step in reference.steps_near(&samples.timestamps, grid) {
+    for step in steps {
         let end = reference.window_end(grid.time(step));
         while next < samples.timestamps.len() && samples.timestamps[next] <= end {
             next += 1;

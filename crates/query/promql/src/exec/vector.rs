@@ -1,33 +1,29 @@
-//! Vectors: a table of floats, one row per series, one column per step, and native histograms next to it.
+//! Vectors: one row of samples for each series.
 //!
-//! A cell without a float holds the staleness marker's bits: no other result has them, since selectors turn markers
-//! into absence and arithmetic only yields NaNs of its own. Histograms are stored in cells of their own, next to
-//! rows that have any; where there is one, there is no float, so code that handles only floats skips histograms. A
-//! vector without histograms has no such cells at all. Rows without any sample are left out.
+//! A row stores only the steps from its first sample to its last ([`super::step_values`]). In between, a step without a float holds
+//! the staleness marker's bits: no other result has them, since selectors turn markers into absence and arithmetic only
+//! yields NaNs of its own. Histograms are stored next to the floats; where there is one, there is no float, so code that handles
+//! only floats skips histograms. Between operators, all rows are trimmed, and rows without any sample are left out.
 
 mod names;
 mod row;
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use model::{FloatHistogram, LabelSet};
+use storage::MemoryReservation;
 
 use super::meter::Meter;
+use super::step_values::{StepValues, hull, overlap};
 use crate::error::QueryError;
 
 pub(super) use self::names::{NAME_LABELS, labels_text, share_one_name};
-pub(super) use self::row::{
-    Cell, Cells, VectorRow, cells_bytes, changed, histogram_samples, is_present, no_cells, normalized,
-    unshared_bytes,
-};
+pub(super) use self::row::{Cell, VectorRow, changed, histogram_samples};
+pub(super) use super::step_values::{ABSENT, is_absent};
 
-/// The value of a cell without a float.
-pub(super) const ABSENT: f64 = f64::from_bits(model::STALE_NAN_BITS);
-
-/// Returns whether a cell holds no float.
-pub(super) fn is_absent(value: f64) -> bool {
-    value.to_bits() == model::STALE_NAN_BITS
-}
+/// How many steps are gone through with one list of the rows that reach into them.
+const STRETCH_STEPS: usize = 64;
 
 /// The identity of a row.
 #[derive(Clone, Debug)]
@@ -48,130 +44,102 @@ impl SeriesMeta {
 pub(crate) struct VectorRows {
     pub(super) series: Vec<SeriesMeta>,
     pub(super) steps: usize,
-    pub(super) values: Vec<f64>,
-    /// One per row, or empty when no row has a histogram.
-    pub(super) histograms: Vec<Cells>,
+    /// One for each series.
+    pub(super) rows: Vec<VectorRow>,
 }
 
 impl VectorRows {
     pub(super) fn new(steps: usize) -> Self {
-        Self { series: Vec::new(), steps, values: Vec::new(), histograms: Vec::new() }
+        Self { series: Vec::new(), steps, rows: Vec::new() }
     }
 
-    pub(super) fn row(&self, index: usize) -> &[f64] {
-        &self.values[index * self.steps..(index + 1) * self.steps]
-    }
-
-    pub(super) fn row_mut(&mut self, index: usize) -> &mut [f64] {
-        &mut self.values[index * self.steps..(index + 1) * self.steps]
-    }
-
-    /// Returns the histograms of a row that has any.
-    pub(super) fn cells(&self, index: usize) -> Option<&[Cell]> {
-        self.histograms.get(index).and_then(Option::as_deref)
-    }
-
-    /// Returns the histogram of a row at a step.
-    pub(super) fn histogram(&self, index: usize, step: usize) -> Option<&Arc<FloatHistogram>> {
-        self.cells(index).and_then(|cells| cells[step].as_ref())
-    }
-
-    /// Returns whether a row, which is not empty, has a float.
-    pub(super) fn has_floats(&self, index: usize) -> bool {
-        self.cells(index).is_none() || self.row(index).iter().any(|value| !is_absent(*value))
-    }
-
+    /// Returns whether any row has a histogram. Looks at all rows.
     pub(super) fn has_histograms(&self) -> bool {
-        !self.histograms.is_empty()
+        self.rows.iter().any(|row| row.cells.is_some())
     }
 
-    /// Appends a row of floats, unless it is empty.
-    pub(super) fn push(&mut self, series: SeriesMeta, row: &[f64]) {
-        self.push_with(series, row, None);
-    }
-
-    /// Appends a row of floats and histograms, unless it is empty.
-    pub(super) fn push_with(&mut self, series: SeriesMeta, row: &[f64], cells: Cells) {
-        let cells = normalized(cells);
-        if cells.is_none() && row.iter().all(|value| is_absent(*value)) {
-            return;
-        }
-        self.append_cells(cells);
-        self.series.push(series);
-        self.values.extend_from_slice(row);
-    }
-
-    /// Appends the cells of a row whose meta is yet to be appended.
-    fn append_cells(&mut self, cells: Cells) {
-        if cells.is_some() || self.has_histograms() {
-            self.histograms.resize(self.series.len(), None);
-            self.histograms.push(cells);
+    /// Appends a row, unless it is empty.
+    pub(super) fn push(&mut self, series: SeriesMeta, mut row: VectorRow) {
+        row.trim();
+        if !row.is_empty() {
+            self.series.push(series);
+            self.rows.push(row);
         }
     }
 
-    /// Returns whether there is a sample.
-    pub(super) fn has(&self, row: usize, step: usize) -> bool {
-        is_present(self.values[row * self.steps + step], self.cells(row), step)
-    }
-
-    /// Appends a row of another vector under other labels, with the cells of the chosen steps; nothing if none is left.
-    pub(super) fn push_cells(
+    /// Like [`Self::push`], and reserves the bytes of the row.
+    pub(super) fn push_reserved(
         &mut self,
         series: SeriesMeta,
-        from: &Self,
-        row: usize,
-        choose: impl Fn(usize) -> bool,
-    ) {
-        let values = from.row(row).iter().enumerate();
-        let values: Vec<f64> =
-            values.map(|(step, value)| if choose(step) { *value } else { ABSENT }).collect();
-        let cells = from.cells(row).map(|cells| {
-            cells.iter().enumerate().map(|(step, cell)| cell.clone().filter(|_| choose(step))).collect()
-        });
-        self.push_with(series, &values, cells);
+        mut row: VectorRow,
+        memory: &mut MemoryReservation,
+    ) -> Result<(), QueryError> {
+        row.trim();
+        if !row.is_empty() {
+            memory.grow(row.size_bytes() as u64)?;
+            self.series.push(series);
+            self.rows.push(row);
+        }
+        Ok(())
+    }
+
+    /// Appends a row with a value for every step, unless all are absent.
+    pub(super) fn push_floats(&mut self, series: SeriesMeta, values: &[f64]) {
+        self.push(series, VectorRow::from_floats(StepValues::from_values(0, values.iter().copied())));
     }
 
     /// Appends the rows of a vector with as many steps.
     pub(super) fn extend(&mut self, part: Self) {
-        if self.has_histograms() || part.has_histograms() {
-            self.histograms.resize(self.series.len(), None);
-            self.histograms.extend(part.histograms);
-            self.histograms.resize(self.series.len() + part.series.len(), None);
-        }
         self.series.extend(part.series);
-        self.values.extend(part.values);
+        self.rows.extend(part.rows);
+    }
+
+    /// Returns the steps outside of which some rows have no sample.
+    pub(super) fn steps_of(&self, rows: &[u32]) -> Range<usize> {
+        rows.iter().map(|row| self.rows[*row as usize].steps()).fold(0..0, hull)
+    }
+
+    /// Cuts the steps of some rows into stretches, and yields each with the rows that reach into it, in their order. Whoever goes
+    /// from step to step then looks at few rows that have ended or not begun.
+    pub(super) fn stretches(&self, rows: &[u32]) -> impl Iterator<Item = (Range<usize>, Vec<u32>)> {
+        let all = self.steps_of(rows);
+        all.clone().step_by(STRETCH_STEPS).map(move |first| {
+            let steps = first..all.end.min(first + STRETCH_STEPS);
+            let reaches = |row: &u32| !overlap(self.rows[*row as usize].steps(), steps.clone()).is_empty();
+            let reaching = rows.iter().copied().filter(reaches).collect();
+            (steps, reaching)
+        })
     }
 
     /// Marks the steps at which any of some rows has a sample.
-    pub(super) fn presence(&self, rows: impl IntoIterator<Item = u32>) -> Vec<bool> {
-        let mut present = vec![false; self.steps];
+    pub(super) fn presence(&self, rows: &[u32]) -> StepValues<bool> {
+        let mut present = StepValues::new(self.steps_of(rows));
         for row in rows {
-            for (present, value) in present.iter_mut().zip(self.row(row as usize)) {
-                *present |= !is_absent(*value);
-            }
-            for (present, cell) in present.iter_mut().zip(self.cells(row as usize).unwrap_or_default()) {
-                *present |= cell.is_some();
-            }
+            self.rows[*row as usize].sampled_steps().for_each(|step| *present.entry(step) = true);
         }
         present
     }
 
-    /// Marks the steps that have any sample.
+    /// Says for every step whether it has any sample.
     pub(super) fn presence_of_all(&self) -> Vec<bool> {
-        self.presence(0..self.series.len() as u32)
+        let mut present = vec![false; self.steps];
+        for row in &self.rows {
+            row.sampled_steps().for_each(|step| present[step] = true);
+        }
+        present
     }
 
     /// Returns how many samples there are; a histogram counts as several.
     pub(super) fn samples(&self) -> usize {
-        let floats = self.values.iter().filter(|value| !is_absent(**value)).count();
-        let cells = self.histograms.iter().flatten().flat_map(|cells| cells.iter().flatten());
-        floats + cells.map(|histogram| histogram_samples(histogram)).sum::<usize>()
+        let floats =
+            |row: &VectorRow| row.floats.as_slice().iter().filter(|value| !is_absent(**value)).count();
+        self.rows.iter().map(|row| floats(row) + row.histogram_samples()).sum()
     }
 
     /// Removes the histograms, and rows that have nothing else.
     pub(super) fn remove_histograms(&mut self) {
         if self.has_histograms() {
-            self.histograms.clear();
+            self.rows.iter_mut().for_each(|row| row.cells = None);
             self.remove_empty_rows();
         }
     }
@@ -179,36 +147,28 @@ impl VectorRows {
     /// Returns the size of the table in bytes, without shared labels and histograms.
     pub(super) fn size_bytes(&self) -> u64 {
         let labels: usize = self.series.iter().map(|series| series.labels.unshared_bytes()).sum();
-        let rows =
-            self.values.capacity() * size_of::<f64>() + self.histograms.capacity() * size_of::<Cells>();
-        let histograms: usize = self.histograms.iter().map(unshared_bytes).sum();
-        (labels + rows + histograms + self.series.capacity() * size_of::<SeriesMeta>()) as u64
+        let rows: usize = self.rows.iter().map(VectorRow::unshared_bytes).sum();
+        (labels + rows + self.series.capacity() * size_of::<SeriesMeta>()) as u64
     }
 
     /// Changes every float.
     pub(super) fn map(&mut self, change: impl Fn(f64) -> f64) {
-        for value in &mut self.values {
-            *value = if is_absent(*value) { ABSENT } else { change(*value) };
-        }
+        self.map_steps(|_, value| change(value));
     }
 
     /// Replaces every sample with a float, given its step.
     pub(super) fn replace_by(&mut self, value: impl Fn(usize) -> f64) {
         self.map_steps(|step, _| value(step));
-        for (index, cells) in std::mem::take(&mut self.histograms).into_iter().enumerate() {
-            for (step, _) in cells.iter().flatten().enumerate().filter(|(_, cell)| cell.is_some()) {
-                self.row_mut(index)[step] = value(step);
-            }
+        for row in &mut self.rows {
+            let Some(cells) = row.cells.take() else { continue };
+            cells.iter().for_each(|(step, _)| row.set(step, value(step)));
         }
     }
 
     /// Changes or removes every float, given its step.
     pub(super) fn map_steps(&mut self, change: impl Fn(usize, f64) -> f64) {
-        if self.steps == 0 {
-            return;
-        }
-        for row in self.values.chunks_exact_mut(self.steps) {
-            for (step, value) in row.iter_mut().enumerate() {
+        for row in &mut self.rows {
+            for (step, value) in row.floats.steps().zip(row.floats.as_mut_slice()) {
                 *value = if is_absent(*value) { ABSENT } else { change(step, *value) };
             }
         }
@@ -216,73 +176,35 @@ impl VectorRows {
 
     /// Changes or removes every histogram, given its step.
     pub(super) fn map_histograms(&mut self, mut change: impl FnMut(usize, &Arc<FloatHistogram>) -> Cell) {
-        for cells in self.histograms.iter_mut().flatten() {
-            for (step, cell) in cells.iter_mut().enumerate() {
+        for cells in self.rows.iter_mut().filter_map(|row| row.cells.as_mut()) {
+            for (step, cell) in cells.iter_mut() {
                 *cell = cell.as_ref().and_then(|histogram| change(step, histogram));
             }
         }
     }
 
-    /// Keeps only the samples of a row at steps whose mark is `keep`.
-    pub(super) fn mask(&mut self, index: usize, marks: &[bool], keep: bool) {
-        for (value, mark) in self.row_mut(index).iter_mut().zip(marks) {
-            if *mark != keep {
-                *value = ABSENT;
-            }
-        }
-        let cells = self.histograms.get_mut(index).and_then(Option::as_deref_mut).unwrap_or_default();
-        for (cell, mark) in cells.iter_mut().zip(marks) {
-            if *mark != keep {
-                *cell = None;
-            }
-        }
-    }
-
-    /// Keeps the cells that a predicate of row and step chooses, and the rows that then have any.
-    pub(super) fn retain_cells(&mut self, keep: impl Fn(usize, usize) -> bool) {
-        for row in 0..self.series.len() {
-            for (step, value) in self.row_mut(row).iter_mut().enumerate() {
-                if !keep(row, step) {
-                    *value = ABSENT;
-                }
-            }
-            let cells = self.histograms.get_mut(row).and_then(Option::as_deref_mut).unwrap_or_default();
-            for (step, cell) in cells.iter_mut().enumerate() {
-                if !keep(row, step) {
-                    *cell = None;
-                }
-            }
+    /// Keeps the samples that a predicate of row and step chooses, and the rows that then have any.
+    pub(super) fn retain_samples(&mut self, keep: impl Fn(usize, usize) -> bool) {
+        for (index, row) in self.rows.iter_mut().enumerate() {
+            row.retain(|step| keep(index, step));
         }
         self.remove_empty_rows();
     }
 
-    /// Leaves out rows that became empty.
+    /// Trims the rows, and leaves out those that became empty.
     pub(super) fn remove_empty_rows(&mut self) {
-        self.histograms.iter_mut().for_each(|cells| *cells = normalized(cells.take()));
-        let empty = |index: usize| {
-            self.cells(index).is_none() && self.row(index).iter().all(|value| is_absent(*value))
-        };
-        if (0..self.series.len()).any(empty) {
-            let kept: Vec<usize> = (0..self.series.len()).filter(|index| !empty(*index)).collect();
+        self.rows.iter_mut().for_each(VectorRow::trim);
+        if self.rows.iter().any(VectorRow::is_empty) {
+            let kept: Vec<usize> =
+                (0..self.rows.len()).filter(|index| !self.rows[*index].is_empty()).collect();
             self.choose(&kept);
-        }
-        if self.histograms.iter().all(Option::is_none) {
-            self.histograms.clear();
         }
     }
 
     /// Leaves only some rows, in a new order; no row twice.
     pub(super) fn choose(&mut self, order: &[usize]) {
-        let mut chosen = Self::new(self.steps);
-        chosen.values.reserve(order.len() * self.steps);
-        for index in order {
-            chosen.values.extend_from_slice(self.row(*index));
-        }
-        chosen.series = order.iter().map(|index| self.series[*index].clone()).collect();
-        if self.has_histograms() {
-            chosen.histograms = order.iter().map(|index| self.histograms[*index].take()).collect();
-        }
-        *self = chosen;
+        self.series = order.iter().map(|index| self.series[*index].clone()).collect();
+        self.rows = order.iter().map(|index| std::mem::take(&mut self.rows[*index])).collect();
     }
 
     /// Returns the vector with its rows sorted by labels.
@@ -294,7 +216,7 @@ impl VectorRows {
     }
 
     /// Returns the vector repeated over this many steps, when it has one.
-    pub(super) fn spread(self, steps: usize, meter: &Meter<'_>) -> Result<Self, QueryError> {
+    pub(super) fn spread(mut self, steps: usize, meter: &Meter<'_>) -> Result<Self, QueryError> {
         if self.steps != 1 || steps == 1 {
             return Ok(self);
         }
@@ -302,9 +224,14 @@ impl VectorRows {
             return Ok(Self::new(0));
         }
         meter.charge(self.series.len().saturating_mul(steps).saturating_mul(size_of::<f64>()))?;
-        let values = self.values.iter().flat_map(|value| std::iter::repeat_n(*value, steps)).collect();
-        let repeat = |cells: Cells| cells.map(|cells| vec![cells[0].clone(); steps].into_boxed_slice());
-        let histograms = self.histograms.into_iter().map(repeat).collect();
-        Ok(Self { series: self.series, steps, values, histograms })
+        for row in &mut self.rows {
+            if let Some(value) = row.floats.get(0) {
+                row.floats = StepValues::filled(0..steps, *value);
+            }
+            if let Some(histogram) = row.histogram(0) {
+                row.cells = Some(Box::new(StepValues::filled(0..steps, Some(Arc::clone(histogram)))));
+            }
+        }
+        Ok(Self { steps, ..self })
     }
 }

@@ -32,8 +32,9 @@ const SCOPED_VERSION: u64 = 6;
 /// The version of fragments with long steps that want the finest data: that of clusters, and then whether a scope follows. Earlier
 /// releases decline it, where they would choose downsampled data by themselves.
 const FINEST_VERSION: u64 = 7;
-/// The flag of [`RowForms::All`], after those of the settings. Earlier releases ignore it, and answer with raw floats.
-const ALL_ROW_FORMS: u64 = 1 << 5;
+/// The flags of [`RowForms`], after those of the settings. A release that does not know one ignores it, and does not use that form.
+const DIFFERENCE_ROWS: u64 = 1 << 5;
+const RANGED_ROWS: u64 = 1 << 6;
 /// More nodes than any query has that a person or a program writes; bounds what a peer can ask for.
 const TASKS_MAX: usize = 10_000;
 
@@ -194,7 +195,11 @@ impl PushdownFragment {
         push_unsigned(&mut out, self.tree_hash);
         push_signed(&mut out, self.settings.lookback_ms);
         push_signed(&mut out, self.settings.subquery_step_ms);
-        let row_forms = if self.row_forms == RowForms::All { ALL_ROW_FORMS } else { 0 };
+        let row_forms = match self.row_forms {
+            RowForms::Raw => 0,
+            RowForms::Differences => DIFFERENCE_ROWS,
+            RowForms::All => DIFFERENCE_ROWS | RANGED_ROWS,
+        };
         push_unsigned(&mut out, self.settings.flags() | row_forms);
         let resolution_ms = match self.settings.resolution {
             SourceResolution::AtMost(resolution_ms) => resolution_ms,
@@ -290,7 +295,11 @@ impl PushdownFragment {
             samples_max,
             memory_bytes_max,
             timeout_ms,
-            row_forms: if flags & ALL_ROW_FORMS == 0 { RowForms::Raw } else { RowForms::All },
+            row_forms: match (flags & DIFFERENCE_ROWS, flags & RANGED_ROWS) {
+                (0, _) => RowForms::Raw,
+                (_, 0) => RowForms::Differences,
+                _ => RowForms::All,
+            },
         })
     }
 }

@@ -10,7 +10,7 @@ use super::{RowGroups, group_labels};
 use crate::ast::AggregateExpr;
 use crate::error::QueryError;
 use crate::exec::meter::Meter;
-use crate::exec::vector::{ABSENT, SeriesMeta, VectorRows, is_absent};
+use crate::exec::vector::{SeriesMeta, VectorRow, VectorRows, is_absent};
 use crate::parser::text::quote_bytes;
 
 /// Counts the samples of each value in each group; `label` is the one that gets the value.
@@ -30,16 +30,15 @@ pub(super) fn evaluate(
     let mut vector = VectorRows::new(input.steps);
     let mut known: HashMap<LabelSet, usize> = HashMap::new();
     let mut kept = meter.block_memory();
+    let mut cells = 0;
     for (rows, series) in groups.rows.iter().zip(groups.series) {
         meter.check()?;
         // All NaNs print alike, zero and minus zero do not.
         let mut row_of: HashMap<u64, usize> = HashMap::new();
         let mut row_of_text: HashMap<String, usize> = HashMap::new();
         for row in rows {
-            for (step, value) in input.row(*row as usize).iter().enumerate() {
-                if is_absent(*value) {
-                    continue;
-                }
+            let row = &input.rows[*row as usize];
+            for (step, value) in row.floats.iter() {
                 let key = if value.is_nan() { f64::NAN.to_bits() } else { value.to_bits() };
                 let index = match row_of.entry(key) {
                     Entry::Occupied(entry) => *entry.get(),
@@ -48,10 +47,9 @@ pub(super) fn evaluate(
                         *entry.insert(row_for(&mut vector, &mut known, &series, label, text, &mut kept)?)
                     }
                 };
-                count(&mut vector, index, step);
+                cells += count(&mut vector.rows[index], step, &mut kept)?;
             }
-            for (step, cell) in input.cells(*row as usize).unwrap_or_default().iter().enumerate() {
-                let Some(cell) = cell else { continue };
+            for (step, cell) in row.histograms() {
                 let text = if is_kept { cell.to_string() } else { String::new() };
                 let index = match row_of_text.entry(text) {
                     Entry::Occupied(entry) => *entry.get(),
@@ -62,13 +60,12 @@ pub(super) fn evaluate(
                         *entry.insert(row_for(&mut vector, &mut known, &series, label, text, &mut kept)?)
                     }
                 };
-                count(&mut vector, index, step);
+                cells += count(&mut vector.rows[index], step, &mut kept)?;
             }
         }
-        meter.check_cells(vector.series.len(), vector.steps)?;
+        meter.check_cells(cells)?;
     }
     meter.keep_block(kept);
-    meter.charge(vector.values.len() * size_of::<f64>())?;
     Ok(vector.sorted())
 }
 
@@ -86,16 +83,21 @@ fn row_for(
     match known.entry(labels.build()) {
         Entry::Occupied(entry) => Ok(*entry.get()),
         Entry::Vacant(entry) => {
-            kept.grow(entry.key().as_bytes().len() as u64)?;
-            kept.make_room(&mut vector.values, vector.steps)?;
+            kept.grow((entry.key().as_bytes().len() + size_of::<VectorRow>()) as u64)?;
             vector.series.push(SeriesMeta { labels: entry.key().clone(), drop_name: group.drop_name });
-            vector.values.resize(vector.values.len() + vector.steps, ABSENT);
+            vector.rows.push(VectorRow::default());
             Ok(*entry.insert(vector.series.len() - 1))
         }
     }
 }
 
-fn count(vector: &mut VectorRows, row: usize, step: usize) {
-    let cell = &mut vector.row_mut(row)[step];
+/// Counts one more sample at a step, and returns how many steps the row stores in addition.
+fn count(row: &mut VectorRow, step: usize, kept: &mut MemoryReservation) -> Result<usize, QueryError> {
+    let bytes = row.floats.widening_bytes(step..step + 1);
+    if bytes > 0 {
+        kept.grow(bytes as u64)?;
+    }
+    let cell = row.floats.entry(step);
     *cell = if is_absent(*cell) { 1.0 } else { *cell + 1.0 };
+    Ok(bytes / size_of::<f64>())
 }

@@ -4,9 +4,9 @@ use std::ops::Range;
 
 use super::histograms::HistogramFold;
 use super::state::{
-    AggregateState, CountState, DeviationState, GroupState, MaxState, MinState, VarianceState,
+    AggregateState, CountState, DeviationState, GroupState, GroupStates, MaxState, MinState, VarianceState,
+    add_row,
 };
-use super::stream::add_row;
 use super::{AggregateOutput, RowGroups};
 use crate::ast::{AggregateOp, PositionRange};
 use crate::error::QueryError;
@@ -16,17 +16,21 @@ use crate::exec::meter::Meter;
 use crate::exec::note::EvalNote;
 use crate::exec::partial::PartialTable;
 use crate::exec::quantile;
-use crate::exec::vector::{ABSENT, VectorRows, is_absent};
+use crate::exec::step_values::{StepValues, overlap};
+use crate::exec::vector::{VectorRow, VectorRows, is_absent};
 
 /// How many cells of input a worker takes at a time, at least.
 const CELLS_PER_TASK: usize = 1 << 14;
 
+/// Into how many stretches a group's steps are cut at most: each stretch looks at all rows of the group.
+const STRETCHES_MAX: usize = 64;
+
 /// How many steps of a quantile are gathered in one pass over the rows: one cache line of each.
 const COLUMNS_AT_ONCE: usize = 8;
 
-/// A stretch of steps of a few groups.
-struct FoldTask {
-    groups: Range<usize>,
+/// Some steps of one group.
+struct GroupStretch {
+    group: usize,
     steps: Range<usize>,
 }
 
@@ -39,8 +43,8 @@ pub(super) fn evaluate(
     output: AggregateOutput,
     meter: &Meter<'_>,
 ) -> Result<PartialTable, QueryError> {
-    let mut histograms = HistogramFold::new(op, input.steps);
-    histograms.add(&groups.rows, &input.histograms, meter, |row| {
+    let mut histograms = HistogramFold::new(op);
+    histograms.add(&groups.rows, &input.rows, meter, |row| {
         meter.note(span, EvalNote::MixedBuckets, input.series[row].labels.metric_name());
     })?;
     let mut rows = match op {
@@ -65,12 +69,12 @@ fn fold<S: AggregateState>(
     output: AggregateOutput,
     meter: &Meter<'_>,
 ) -> Result<VectorRows, QueryError> {
-    per_group(input, groups, output.cells::<S>(), meter, |rows, steps, out| {
-        let mut states: Vec<Option<S>> = vec![None; steps.len()];
+    per_group(input, groups, output.cells::<S>(), meter, |rows, steps| {
+        let mut states = GroupStates::<S>::new(steps.clone());
         for row in rows {
-            add_row(&mut states, &input.row(*row as usize)[steps.clone()]);
+            add_row(states.as_mut_slice(), steps.start, &input.rows[*row as usize].floats);
         }
-        output.put(states, out);
+        output.row(&states)
     })
 }
 
@@ -81,16 +85,19 @@ pub(super) fn quantiles(
     groups: RowGroups,
     meter: &Meter<'_>,
 ) -> Result<VectorRows, QueryError> {
-    let mut vector = per_group(input, groups, 1, meter, |rows, steps, out| {
+    let mut vector = per_group(input, groups, 1, meter, |rows, steps| {
+        let mut quantiles = StepValues::new(steps.clone());
         let mut columns = vec![0.0; rows.len() * steps.len().min(COLUMNS_AT_ONCE)];
-        for (first, out) in steps.step_by(COLUMNS_AT_ONCE).zip(out.chunks_mut(COLUMNS_AT_ONCE)) {
+        let outs = quantiles.as_mut_slice().chunks_mut(COLUMNS_AT_ONCE);
+        for (first, out) in steps.step_by(COLUMNS_AT_ONCE).zip(outs) {
             let mut lengths = [0; COLUMNS_AT_ONCE];
             for row in rows {
-                let values = &input.row(*row as usize)[first..first + out.len()];
-                for (column, (value, length)) in values.iter().zip(&mut lengths).enumerate() {
+                let floats = &input.rows[*row as usize].floats;
+                let steps = overlap(floats.steps(), first..first + out.len());
+                for (column, value) in (steps.start - first..).zip(floats.slice(steps)) {
                     // An absent value is overwritten by the next one.
-                    columns[column * rows.len() + *length] = *value;
-                    *length += usize::from(!is_absent(*value));
+                    columns[column * rows.len() + lengths[column]] = *value;
+                    lengths[column] += usize::from(!is_absent(*value));
                 }
             }
             for (column, cell) in out.iter_mut().enumerate().filter(|(column, _)| lengths[*column] > 0) {
@@ -98,61 +105,62 @@ pub(super) fn quantiles(
                 *cell = quantile::quantile(q[first + column], values);
             }
         }
+        VectorRow::from_floats(quantiles)
     })?;
     vector.remove_empty_rows();
     Ok(vector)
 }
 
 /// Computes one row for each group, empty ones too, of this many cells per step; `compute` gets the group's
-/// rows, a stretch of steps and where the results go.
+/// rows and a stretch of steps.
 fn per_group(
     input: &VectorRows,
     groups: RowGroups,
     cells: usize,
     meter: &Meter<'_>,
-    compute: impl Fn(&[u32], Range<usize>, &mut [f64]) + Sync,
+    compute: impl Fn(&[u32], Range<usize>) -> VectorRow + Sync,
 ) -> Result<VectorRows, QueryError> {
-    let tasks = tasks(&groups, input.steps);
+    let tasks = tasks(input, &groups);
+    let steps: usize = tasks.iter().flatten().map(|stretch| stretch.steps.len()).sum();
+    meter.charge(steps.saturating_mul(cells * size_of::<f64>()))?;
     let parts = in_blocks(tasks.len(), 1, meter, |index| {
-        let task = &tasks[index.start];
-        let width = task.steps.len() * cells;
-        let mut out = vec![ABSENT; task.groups.len() * width];
-        for (rows, out) in groups.rows[task.groups.clone()].iter().zip(out.chunks_exact_mut(width)) {
-            compute(rows, task.steps.clone(), out);
-        }
-        Ok(out)
+        let part = |stretch: &GroupStretch| compute(&groups.rows[stretch.group], stretch.steps.clone());
+        Ok(tasks[index.start].iter().map(part).collect::<Vec<_>>())
     })?;
-    let mut vector = VectorRows::new(input.steps * cells);
-    vector.values = vec![ABSENT; groups.series.len() * vector.steps];
-    for (task, part) in tasks.iter().zip(parts) {
-        for (group, values) in task.groups.clone().zip(part.chunks_exact(task.steps.len() * cells)) {
-            let start = group * vector.steps + task.steps.start * cells;
-            vector.values[start..start + values.len()].copy_from_slice(values);
+    let mut rows = vec![VectorRow::default(); groups.series.len()];
+    for (stretch, part) in tasks.iter().flatten().zip(parts.into_iter().flatten()) {
+        let row = &mut rows[stretch.group];
+        if row.is_empty() {
+            *row = part;
+        } else {
+            row.absorb(part)?;
         }
     }
-    vector.series = groups.series;
-    Ok(vector)
+    Ok(VectorRows { series: groups.series, steps: input.steps * cells, rows })
 }
 
 /// Cuts the work: several small groups to a task, several tasks to a large group.
-fn tasks(groups: &RowGroups, steps: usize) -> Vec<FoldTask> {
-    let mut tasks: Vec<FoldTask> = Vec::new();
-    if steps == 0 {
-        return tasks;
-    }
-    let mut start = 0;
-    let mut cells = 0;
+fn tasks(input: &VectorRows, groups: &RowGroups) -> Vec<Vec<GroupStretch>> {
+    let mut tasks = Vec::new();
+    let mut task = Vec::new();
+    let mut task_cells = 0;
     for (group, rows) in groups.rows.iter().enumerate() {
-        cells += rows.len() * steps;
-        if cells < CELLS_PER_TASK && group + 1 < groups.rows.len() {
+        let steps = input.steps_of(rows);
+        let cells: usize = rows.iter().map(|row| input.rows[*row as usize].floats.steps().len()).sum();
+        if cells == 0 {
             continue;
         }
-        let parts = if group == start { cells.div_ceil(CELLS_PER_TASK).min(steps) } else { 1 };
-        let width = steps.div_ceil(parts.max(1));
-        for from in (0..steps).step_by(width) {
-            tasks.push(FoldTask { groups: start..group + 1, steps: from..(from + width).min(steps) });
+        let parts = cells.div_ceil(CELLS_PER_TASK).min(STRETCHES_MAX);
+        let width = steps.len().div_ceil(parts);
+        for first in steps.clone().step_by(width) {
+            task.push(GroupStretch { group, steps: first..steps.end.min(first + width) });
+            task_cells += cells / parts;
+            if parts > 1 || task_cells >= CELLS_PER_TASK {
+                tasks.push(std::mem::take(&mut task));
+                task_cells = 0;
+            }
         }
-        (start, cells) = (group + 1, 0);
     }
+    tasks.push(task);
     tasks
 }

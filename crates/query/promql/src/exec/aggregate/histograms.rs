@@ -12,7 +12,8 @@ use crate::exec::accumulate::HistogramTotal;
 use crate::exec::meter::Meter;
 use crate::exec::note::{EvalNote, EvalNotes};
 use crate::exec::partial::SumRow;
-use crate::exec::vector::{ABSENT, Cell, Cells, VectorRows, is_absent, no_cells};
+use crate::exec::step_values::{StepValues, hull, overlap};
+use crate::exec::vector::{ABSENT, Cell, VectorRow, VectorRows};
 
 /// How many steps of a group a worker adds at a time.
 const STEPS_TILE: usize = 16;
@@ -20,40 +21,44 @@ const STEPS_TILE: usize = 16;
 const GROUPS_MIN: usize = 16;
 
 /// The sum of a group's histograms at each step.
-pub(in super::super) type Sums = Vec<Option<Box<HistogramTotal>>>;
+pub(in super::super) type Sums = StepValues<Option<Box<HistogramTotal>>>;
 
 /// The histogram state of a group, by step.
 enum GroupHistograms {
     /// The state of `sum` and `avg`.
     Accumulated(Sums),
     /// The state of `count` and `group`.
-    Counted(Vec<u32>),
+    Counted(StepValues<Option<u32>>),
     /// The other operators: they ignore histograms.
     Ignored,
 }
 
 impl GroupHistograms {
-    fn new(op: AggregateOp, steps: usize) -> Self {
+    fn new(op: AggregateOp) -> Self {
         match op {
-            AggregateOp::Sum | AggregateOp::Avg => Self::Accumulated(vec![None; steps]),
-            AggregateOp::Count | AggregateOp::Group => Self::Counted(vec![0; steps]),
+            AggregateOp::Sum | AggregateOp::Avg => Self::Accumulated(Sums::default()),
+            AggregateOp::Count | AggregateOp::Group => Self::Counted(StepValues::default()),
             _ => Self::Ignored,
         }
     }
 
     /// Adds the rows of a group in order. `mixed` is called for rows whose kind of buckets differs from those before.
     fn add(&mut self, op: AggregateOp, rows: &GroupRows<'_>, mixed: &(impl Fn(usize) + Sync)) {
+        let steps = rows.with_cells().map(|(_, cells)| cells.steps()).fold(0..0, hull);
         match self {
-            Self::Accumulated(states) => {
+            Self::Accumulated(sums) => {
+                rows.new_bytes.fetch_add(sums.widening_bytes(steps.clone()), Ordering::Relaxed);
+                sums.widen(steps.clone());
                 let items_min = rows.meter.workers.items_min(1);
-                let tiles = states.par_chunks_mut(STEPS_TILE).with_min_len(items_min).enumerate();
-                tiles.for_each(|(tile, states)| rows.accumulate(op, tile * STEPS_TILE, states, mixed));
+                let tiles = sums.slice_mut(steps.clone()).par_chunks_mut(STEPS_TILE).with_min_len(items_min);
+                tiles.enumerate().for_each(|(tile, sums)| {
+                    rows.accumulate(op, steps.start + tile * STEPS_TILE, sums, mixed);
+                });
             }
             Self::Counted(counts) => {
-                for (_, cells) in rows.with_cells() {
-                    for (count, cell) in counts.iter_mut().zip(cells) {
-                        *count += u32::from(cell.is_some());
-                    }
+                counts.widen(steps);
+                for (step, _) in rows.with_cells().flat_map(|(_, cells)| cells.iter()) {
+                    *counts.entry(step).get_or_insert(0) += 1;
                 }
             }
             Self::Ignored => {}
@@ -61,64 +66,52 @@ impl GroupHistograms {
     }
 
     /// Writes the histogram results of a group next to, or instead of, its float results.
-    fn finish(self, op: AggregateOp, values: &mut [f64], notes: &mut EvalNotes) -> Cells {
+    fn finish(self, op: AggregateOp, row: &mut VectorRow, notes: &mut EvalNotes) {
         match self {
-            Self::Accumulated(sums) => Some(finish_sums(op, sums, values, notes)),
+            Self::Accumulated(sums) => finish_sums(op, sums, row, notes),
             Self::Counted(counts) => {
-                for (count, value) in counts.into_iter().zip(values).filter(|(count, _)| *count > 0) {
-                    let floats = if is_absent(*value) { 0.0 } else { *value };
-                    *value = if op == AggregateOp::Group { 1.0 } else { floats + f64::from(count) };
+                for (step, count) in counts.into_steps() {
+                    let all = row.floats.get(step).unwrap_or(&0.0) + f64::from(count.unwrap_or(0));
+                    row.set(step, if op == AggregateOp::Group { 1.0 } else { all });
                 }
-                None
             }
-            Self::Ignored => {
-                notes.add(EvalNote::IgnoredInAggregation(op.as_str()));
-                None
-            }
+            Self::Ignored => notes.add(EvalNote::IgnoredInAggregation(op.as_str())),
         }
     }
 }
 
 /// Replaces a group's float results with the sums or means of its histograms; a step that has both kinds gets
 /// no result.
-pub(in super::super) fn finish_sums(
-    op: AggregateOp,
-    sums: Sums,
-    values: &mut [f64],
-    notes: &mut EvalNotes,
-) -> Box<[Cell]> {
-    let mut cells = no_cells(values.len());
-    for ((sum, value), cell) in sums.into_iter().zip(values).zip(&mut cells) {
+pub(in super::super) fn finish_sums(op: AggregateOp, sums: Sums, row: &mut VectorRow, notes: &mut EvalNotes) {
+    for (step, sum) in sums.into_steps() {
         let Some(sum) = sum else { continue };
-        if !is_absent(*value) {
+        if row.floats.has(step) {
             notes.add(EvalNote::MixedGroup);
-            *value = ABSENT;
+            row.set(step, ABSENT);
             continue;
         }
         sum.note(notes);
-        let result = if op == AggregateOp::Avg { sum.mean() } else { sum.sum() };
-        *cell = result.map(|mut histogram| {
+        if let Some(mut histogram) = if op == AggregateOp::Avg { sum.mean() } else { sum.sum() } {
             histogram.compact();
-            histogram.into()
-        });
+            row.put(step, histogram.into());
+        }
     }
-    cells
 }
 
 /// The rows of one group.
 struct GroupRows<'a> {
+    /// Indexes into `all`.
     rows: &'a [u32],
-    /// The histograms of all rows.
-    histograms: &'a [Cells],
+    all: &'a [VectorRow],
     meter: &'a Meter<'a>,
     /// The size of newly created states.
     new_bytes: &'a AtomicUsize,
 }
 
 impl GroupRows<'_> {
-    fn with_cells(&self) -> impl Iterator<Item = (usize, &[Cell])> {
+    fn with_cells(&self) -> impl Iterator<Item = (usize, &StepValues<Cell>)> {
         let rows = self.rows.iter().map(|row| *row as usize);
-        rows.filter_map(|row| Some((row, self.histograms[row].as_deref()?)))
+        rows.filter_map(|row| Some((row, self.all[row].cells.as_deref()?)))
     }
 
     /// Adds a stretch of steps; stops soon when the query is stopped.
@@ -133,7 +126,8 @@ impl GroupRows<'_> {
             if self.meter.check().is_err() {
                 return;
             }
-            for (state, cell) in states.iter_mut().zip(&cells[first..]) {
+            let steps = overlap(first..first + states.len(), cells.steps());
+            for (state, cell) in states.iter_mut().skip(steps.start - first).zip(cells.slice(steps)) {
                 let Some(histogram) = cell else { continue };
                 let is_mixed = match state {
                     None => {
@@ -156,13 +150,12 @@ impl GroupRows<'_> {
 /// The histogram states of all groups; most operators have none.
 pub(super) struct HistogramFold {
     op: AggregateOp,
-    steps: usize,
     groups: Vec<Option<GroupHistograms>>,
 }
 
 impl HistogramFold {
-    pub(super) fn new(op: AggregateOp, steps: usize) -> Self {
-        Self { op, steps, groups: Vec::new() }
+    pub(super) fn new(op: AggregateOp) -> Self {
+        Self { op, groups: Vec::new() }
     }
 
     /// Adds rows, given those of each group; `mixed` is called for rows whose kind of buckets differs from those
@@ -170,22 +163,21 @@ impl HistogramFold {
     pub(super) fn add(
         &mut self,
         rows_of: &[Vec<u32>],
-        histograms: &[Cells],
+        all: &[VectorRow],
         meter: &Meter<'_>,
         mixed: impl Fn(usize) + Sync,
     ) -> Result<(), QueryError> {
-        if histograms.is_empty() {
+        if all.iter().all(|row| row.cells.is_none()) {
             return Ok(());
         }
         let op = self.op;
-        let steps = self.steps;
         self.groups.resize_with(rows_of.len(), || None);
         let new_bytes = AtomicUsize::new(0);
         let groups_min = meter.workers.items_min(GROUPS_MIN);
         self.groups.par_iter_mut().zip(rows_of).with_min_len(groups_min).for_each(|(seen, rows)| {
-            let rows = GroupRows { rows, histograms, meter, new_bytes: &new_bytes };
+            let rows = GroupRows { rows, all, meter, new_bytes: &new_bytes };
             if rows.with_cells().next().is_some() {
-                seen.get_or_insert_with(|| GroupHistograms::new(op, steps)).add(op, &rows, &mixed);
+                seen.get_or_insert_with(|| GroupHistograms::new(op)).add(op, &rows, &mixed);
             }
         });
         meter.check()?;
@@ -211,11 +203,7 @@ impl HistogramFold {
                 }
                 seen => seen,
             };
-            let cells = seen.finish(self.op, vector.row_mut(group), &mut notes);
-            if cells.is_some() {
-                vector.histograms.resize(vector.series.len(), None);
-                vector.histograms[group] = cells;
-            }
+            seen.finish(self.op, &mut vector.rows[group], &mut notes);
         }
         meter.notes(span, notes, "");
         states

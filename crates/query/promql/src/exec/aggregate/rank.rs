@@ -8,7 +8,8 @@ use crate::error::QueryError;
 use crate::exec::blocks::in_blocks;
 use crate::exec::function::nan_last;
 use crate::exec::meter::Meter;
-use crate::exec::vector::{VectorRows, is_absent};
+use crate::exec::step_values::StepValues;
+use crate::exec::vector::VectorRows;
 
 /// Keeps the `count` best samples of one step, best first; ties keep the order that they have.
 fn rank(op: AggregateOp, count: usize, candidates: &mut Vec<(f64, u32)>) {
@@ -59,31 +60,31 @@ pub(super) fn evaluate(
         rows.sort_by(|a, b| labels(*a).cmp(labels(*b)));
         let mut kept: Vec<(u32, u32)> = Vec::new();
         let mut candidates = Vec::with_capacity(rows.len());
-        for (step, count) in counts.iter().enumerate() {
-            meter.check()?;
-            let count = if *count < 1.0 { 0 } else { (*count as usize).min(rows.len()) };
-            candidates.clear();
-            let column = rows.iter().map(|row| (input.values[*row as usize * input.steps + step], *row));
-            let limit = op == AggregateOp::LimitK && input.has_histograms();
-            candidates.extend(column.filter(|(value, row)| {
-                !is_absent(*value) || limit && input.histogram(*row as usize, step).is_some()
-            }));
-            rank(op, count, &mut candidates);
-            kept.extend(candidates.iter().map(|(_, row)| (step as u32, *row)));
+        for (steps, rows) in input.stretches(&rows) {
+            for step in steps {
+                meter.check()?;
+                candidates.clear();
+                for index in &rows {
+                    let row = &input.rows[*index as usize];
+                    // Only `limitk` still has histograms, and it does not look at values.
+                    let value = row.floats.get(step).copied().or_else(|| row.histogram(step).map(|_| 0.0));
+                    candidates.extend(value.map(|value| (value, *index)));
+                }
+                rank(op, if counts[step] < 1.0 { 0 } else { counts[step] as usize }, &mut candidates);
+                kept.extend(candidates.iter().map(|(_, row)| (step as u32, *row)));
+            }
         }
         Ok(kept)
     })?;
     if orders_result {
         let mut vector = VectorRows::new(1);
         for (_, row) in kept.into_iter().flatten() {
-            let cells = input.cells(row as usize).map(Box::from);
-            vector.push_with(input.series[row as usize].clone(), input.row(row as usize), cells);
+            vector.push(input.series[row as usize].clone(), std::mem::take(&mut input.rows[row as usize]));
         }
         return Ok(vector);
     }
-    let mut marks = vec![false; input.values.len()];
-    let steps = input.steps;
-    kept.into_iter().flatten().for_each(|(step, row)| marks[row as usize * steps + step as usize] = true);
-    input.retain_cells(|row, step| marks[row * steps + step]);
+    let mut marks = vec![StepValues::default(); input.rows.len()];
+    kept.into_iter().flatten().for_each(|(step, row)| *marks[row as usize].entry(step as usize) = true);
+    input.retain_samples(|row, step| marks[row].has(step));
     Ok(input)
 }

@@ -41,7 +41,7 @@ pub(super) fn evaluate(
     }
     let positions: Vec<f64> =
         input.series.iter().map(|series| position(series.labels.sampling_hash())).collect();
-    input.retain_cells(|row, step| keeps(ratios[step].clamp(-1.0, 1.0), positions[row]));
+    input.retain_samples(|row, step| keeps(ratios[step].clamp(-1.0, 1.0), positions[row]));
     Ok(input)
 }
 

@@ -1,6 +1,24 @@
 //! The states of aggregations that keep one state per group and step.
 
 use crate::exec::kahan::{KahanSum, RunningMean};
+use crate::exec::step_values::{StepValues, is_absent, overlap};
+
+/// The states of one group, by step.
+pub(in super::super) type GroupStates<S> = StepValues<Option<S>>;
+
+/// Adds the floats of a row to the states of the steps from `first` on; other steps are left out.
+pub(super) fn add_row<S: AggregateState>(states: &mut [Option<S>], first: usize, floats: &StepValues<f64>) {
+    let steps = overlap(first..first + states.len(), floats.steps());
+    let states = states.get_mut(steps.start - first..).unwrap_or_default();
+    for (state, value) in states.iter_mut().zip(floats.slice(steps)) {
+        if !is_absent(*value) {
+            match state {
+                Some(state) => state.add(*value),
+                None => *state = Some(S::first(*value)),
+            }
+        }
+    }
+}
 
 /// The state of one group at one step.
 pub(in super::super) trait AggregateState: Copy + Send {
@@ -11,7 +29,7 @@ pub(in super::super) trait AggregateState: Copy + Send {
     fn add(&mut self, value: f64);
     fn finish(self) -> f64;
 
-    /// Fills [`AggregateState::CELLS`] floats, the first of which is never [`super::super::vector::ABSENT`].
+    /// Fills [`AggregateState::CELLS`] floats, the first of which is never [`super::super::step_values::ABSENT`].
     fn ship(self, cells: &mut [f64]) {
         cells[0] = self.finish();
     }

@@ -10,23 +10,23 @@ use storage::{QuerySeries, Samples};
 
 use super::histograms::HistogramFold;
 use super::state::{
-    AggregateState, CountState, DeviationState, GroupState, MaxState, MinState, VarianceState,
+    AggregateState, CountState, DeviationState, GroupState, GroupStates, MaxState, MinState, VarianceState,
+    add_row,
 };
-use super::wave::{WaveRow, WaveRows};
 use super::{Aggregation, group_labels};
 use crate::ast::{AggregateExpr, AggregateOp};
 use crate::error::QueryError;
-use crate::exec::EvalWorkers;
 use crate::exec::function::drops_name;
 use crate::exec::kahan::{KahanSum, RunningMean};
 use crate::exec::label_ids::LabelIds;
+use crate::exec::meter::Meter;
 use crate::exec::note::EvalNote;
 use crate::exec::partial::PartialTable;
 use crate::exec::range::RangeCall;
+use crate::exec::rows::FilledRows;
 use crate::exec::selector::{SelectorOutput, SeriesScan};
-use crate::exec::vector::{
-    ABSENT, NAME_LABELS, SeriesMeta, VectorRow, VectorRows, is_absent, share_one_name,
-};
+use crate::exec::step_values::hull;
+use crate::exec::vector::{NAME_LABELS, SeriesMeta, VectorRow, VectorRows, share_one_name};
 
 /// About how many cells one wave has.
 const WAVE_CELLS: usize = 1 << 20;
@@ -70,11 +70,10 @@ impl SeriesOperand<'_> {
         matches!(self, Self::Call(call) if drops_name(call.kind))
     }
 
-    /// Fills the row of a series.
-    fn fill(&self, index: usize, buffer: &mut Samples, row: &mut VectorRow) -> Result<(), QueryError> {
+    fn row(&self, index: usize, buffer: &mut Samples) -> Result<VectorRow, QueryError> {
         match self {
-            Self::Selector(scan) => scan.fill(&scan.series[index], SelectorOutput::Value, buffer, row),
-            Self::Call(call) => call.fill(index, buffer, row),
+            Self::Selector(scan) => scan.row(&scan.series[index], SelectorOutput::Value, buffer),
+            Self::Call(call) => call.row(index, buffer),
         }
     }
 
@@ -126,48 +125,43 @@ impl Aggregation<'_> {
         let Self { expr: aggregate, operand_span, output, meter, .. } = *self;
         let series = operand.scan().series;
         let steps = operand.steps();
-        meter.check_cells(groups.metas.len(), steps)?;
-        meter.charge(groups.metas.len().saturating_mul(steps).saturating_mul(size_of::<Option<S>>()))?;
-        let mut states: Vec<Option<S>> = vec![None; groups.metas.len() * steps];
-        let mut histograms = HistogramFold::new(aggregate.op, steps);
+        let mut states = vec![GroupStates::<S>::default(); groups.metas.len()];
+        let mut histograms = HistogramFold::new(aggregate.op);
         let mut rows_of: Vec<Vec<u32>> = vec![Vec::new(); groups.metas.len()];
-        let mut present: Vec<u32> = Vec::new();
+        let mut present: Vec<usize> = Vec::new();
         let wave = (WAVE_CELLS / steps).clamp(*WAVE_SERIES.start(), *WAVE_SERIES.end());
         for start in (0..series.len()).step_by(wave) {
             let end = series.len().min(start + wave);
-            let filled = WaveRows::fill(start..end, steps, meter, |index, buffer, row| {
-                operand.fill(index, buffer, row)
-            })?;
-            let samples = filled.samples(steps);
+            let FilledRows { indexes, rows } =
+                FilledRows::fill(start..end, meter, |index, buffer| operand.row(index, buffer))?;
+            let samples = rows.iter().map(|row| row.floats.steps().len() + row.histogram_samples()).sum();
             meter.hold(samples)?;
-            let rows = filled.rows();
-            present.extend(rows.iter().filter(|row| !row.values.is_empty()).map(|row| row.series as u32));
             rows_of.iter_mut().for_each(Vec::clear);
-            for (at, row) in rows.iter().enumerate() {
-                rows_of[groups.of_series[row.series] as usize].push(at as u32);
+            for (at, (index, row)) in indexes.iter().zip(&rows).enumerate() {
+                rows_of[groups.of_series[*index] as usize].push(at as u32);
+                present.extend((!row.floats.is_empty()).then_some(index));
             }
-            add_wave(&mut states, &rows_of, &rows, steps, meter.workers);
-            histograms.add(&rows_of, &filled.histograms, meter, |row| {
-                let labels = &series[rows[row].series].labels;
+            add_wave(&mut states, &rows_of, &rows, meter)?;
+            histograms.add(&rows_of, &rows, meter, |row| {
+                let labels = &series[indexes[row]].labels;
                 let name = if groups.names_removed { "" } else { labels.metric_name() };
                 meter.note(operand_span, EvalNote::MixedBuckets, name);
             })?;
             meter.release(samples);
-            meter.give_back(filled.charged_bytes());
+            meter.give_back(rows.iter().map(VectorRow::size_bytes).sum());
         }
         if let SeriesOperand::Call(call) = operand {
             if groups.names_removed {
                 // They all have one name.
                 present.truncate(1);
             }
-            call.annotate(present.iter().map(|index| series[*index as usize].labels.metric_name()));
+            call.annotate(present.iter().map(|index| series[*index].labels.metric_name()));
         }
         let cells = output.cells::<S>();
-        meter.charge(states.len().saturating_mul(cells).saturating_mul(size_of::<f64>()))?;
-        let values = vec![ABSENT; states.len() * cells];
-        let mut rows =
-            VectorRows { series: groups.metas, steps: steps * cells, values, histograms: Vec::new() };
-        output.put(states, &mut rows.values);
+        let stored: usize = states.iter().map(|states| states.steps().len()).sum();
+        meter.charge(stored.saturating_mul(cells * size_of::<f64>()))?;
+        let rows = states.into_iter().map(|states| output.row(&states)).collect();
+        let mut rows = VectorRows { series: groups.metas, steps: steps * cells, rows };
         let sums = histograms.finish(operand_span, output, &mut rows, meter);
         rows.remove_empty_rows();
         Ok(PartialTable::new(rows, sums))
@@ -176,39 +170,38 @@ impl Aggregation<'_> {
 
 /// Adds rows to the states of their groups: groups side by side, or the stretches of a single one.
 fn add_wave<S: AggregateState>(
-    states: &mut [Option<S>],
+    states: &mut [GroupStates<S>],
     rows_of: &[Vec<u32>],
-    rows: &[WaveRow<'_>],
-    steps: usize,
-    workers: EvalWorkers,
-) {
-    let items_min = workers.items_min(1);
-    let add = |states: &mut [Option<S>], first_step: usize, of_group: &[u32]| {
-        for row in of_group.iter().map(|row| &rows[*row as usize]) {
-            let from = first_step.max(row.first_step);
-            let states = states.get_mut(from - first_step..).unwrap_or_default();
-            add_row(states, row.values.get(from - row.first_step..).unwrap_or_default());
+    rows: &[VectorRow],
+    meter: &Meter<'_>,
+) -> Result<(), QueryError> {
+    let floats = |row: &u32| &rows[*row as usize].floats;
+    let mut cells = 0;
+    for (states, members) in states.iter_mut().zip(rows_of) {
+        let steps = members.iter().map(|row| floats(row).steps()).fold(0..0, hull);
+        let bytes = states.widening_bytes(steps.clone());
+        if bytes > 0 {
+            meter.charge(bytes)?;
+            states.widen(steps);
         }
+        cells += states.steps().len();
+    }
+    meter.check_cells(cells)?;
+    let items_min = meter.workers.items_min(1);
+    let add = |states: &mut [Option<S>], first: usize, members: &[u32]| {
+        members.iter().for_each(|row| add_row(states, first, floats(row)));
     };
-    if let [of_group] = rows_of {
-        let tiles = states.par_chunks_mut(STEPS_TILE).with_min_len(items_min).enumerate();
-        tiles.for_each(|(tile, states)| add(states, tile * STEPS_TILE, of_group));
+    if let ([states], [members]) = (&mut *states, rows_of) {
+        let first = states.steps().start;
+        let tiles = states.as_mut_slice().par_chunks_mut(STEPS_TILE).with_min_len(items_min).enumerate();
+        tiles.for_each(|(tile, states)| add(states, first + tile * STEPS_TILE, members));
     } else {
-        let groups = states.par_chunks_mut(steps).zip(rows_of).with_min_len(items_min);
-        groups.for_each(|(states, of_group)| add(states, 0, of_group));
+        states.par_iter_mut().zip(rows_of).with_min_len(items_min).for_each(|(states, members)| {
+            let first = states.steps().start;
+            add(states.as_mut_slice(), first, members);
+        });
     }
-}
-
-/// Adds a row of samples to states, step by step.
-pub(super) fn add_row<S: AggregateState>(states: &mut [Option<S>], row: &[f64]) {
-    for (state, value) in states.iter_mut().zip(row) {
-        if !is_absent(*value) {
-            match state {
-                Some(state) => state.add(*value),
-                None => *state = Some(S::first(*value)),
-            }
-        }
-    }
+    Ok(())
 }
 
 fn series_groups(aggregate: &AggregateExpr, series: &[QuerySeries], names_removed: bool) -> SeriesGroups {

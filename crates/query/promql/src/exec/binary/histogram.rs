@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use super::element;
 use crate::ast::{BinaryExpr, BinaryOp};
 use crate::exec::note::{EvalNote, EvalNotes, HistogramOperation};
-use crate::exec::vector::{ABSENT, Cell, VectorRow, VectorRows, changed, is_absent};
+use crate::exec::vector::{ABSENT, Cell, VectorRow, VectorRows, changed};
 
 /// One side of an operator at a step.
 #[derive(Clone, Copy)]
@@ -20,11 +20,8 @@ pub(super) enum BinaryOperand<'a> {
 
 impl<'a> BinaryOperand<'a> {
     /// Returns a row's sample at a step.
-    pub(super) fn at_step(value: f64, cells: Option<&'a [Cell]>, step: usize) -> Option<Self> {
-        match cells.and_then(|cells| cells[step].as_ref()) {
-            Some(histogram) => Some(Self::Histogram(histogram)),
-            None => (!is_absent(value)).then_some(Self::Float(value)),
-        }
+    pub(super) fn at_step(row: &'a VectorRow, step: usize) -> Option<Self> {
+        row.floats.get(step).copied().map(Self::Float).or_else(|| row.histogram(step).map(Self::Histogram))
     }
 
     fn kind(self) -> &'static str {
@@ -32,14 +29,6 @@ impl<'a> BinaryOperand<'a> {
             Self::Float(_) => "float",
             Self::Histogram(_) => "histogram",
         }
-    }
-}
-
-impl VectorRows {
-    /// Returns a row's sample at a step.
-    pub(super) fn operand(&self, row: u32, step: usize) -> Option<BinaryOperand<'_>> {
-        let row = row as usize;
-        BinaryOperand::at_step(self.row(row)[step], self.cells(row), step)
     }
 }
 
@@ -89,14 +78,14 @@ impl<'a> OperatorEval<'a> {
         let op = self.binary.op;
         match (left, right) {
             (BinaryOperand::Float(left), BinaryOperand::Float(right)) if !op.is_trim() => {
-                row.values[step] = element(self.binary, left, right, left);
+                row.set(step, element(self.binary, left, right, left));
             }
             (BinaryOperand::Histogram(left), BinaryOperand::Histogram(right))
                 if matches!(op, BinaryOp::Equal | BinaryOp::NotEqual) =>
             {
                 let holds = left.equals(right) == (op == BinaryOp::Equal);
                 if self.binary.return_bool {
-                    row.values[step] = f64::from(u8::from(holds));
+                    row.set(step, f64::from(u8::from(holds)));
                 } else if holds {
                     row.put(step, Arc::clone(left));
                 }
@@ -177,7 +166,7 @@ impl<'a> OperatorEval<'a> {
 
     /// Removes floats, which an operator for histograms ignores.
     pub(super) fn without_floats(&self, vector: &mut VectorRows) {
-        if (0..vector.series.len()).any(|row| vector.has_floats(row)) {
+        if vector.rows.iter().any(|row| !row.floats.is_empty()) {
             self.note(EvalNote::IncompatibleTypes("float", self.binary.op.as_str(), "float"));
         }
         vector.map(|_| ABSENT);

@@ -3,11 +3,10 @@
 //! Both sides' match groups become dense ids once, from labels. A group is then computed row against row; the checks
 //! that only one series of a side is there at a time look at steps, but only where a group has several series.
 
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::sync::OnceLock;
 
 use hashbrown::HashMap;
-use hashbrown::hash_map::Entry;
 use model::LabelSet;
 use model::labels::NameFilter;
 use smallvec::SmallVec;
@@ -21,9 +20,8 @@ use crate::error::QueryError;
 use crate::exec::blocks::in_blocks;
 use crate::exec::label_ids::LabelIds;
 use crate::exec::meter::Meter;
-use crate::exec::vector::{
-    ABSENT, Cell, NAME_LABELS, SeriesMeta, VectorRow, VectorRows, cells_bytes, is_absent, labels_text,
-};
+use crate::exec::step_values::{StepValues, overlap};
+use crate::exec::vector::{ABSENT, NAME_LABELS, SeriesMeta, VectorRow, VectorRows, is_absent, labels_text};
 
 /// The number of match groups that a worker takes at a time: more when they have few steps, up to about [`BLOCK_CELLS`].
 const BLOCK_GROUPS: RangeInclusive<usize> = 64..=256;
@@ -89,27 +87,28 @@ struct GroupMatcher<'a> {
     included_labels: NameFilter<'a>,
     /// At which steps the many side has anything at all; computed when it matters.
     many_present: OnceLock<Vec<bool>>,
+    /// Whether either side has a histogram; computed when it matters.
+    has_histograms: OnceLock<bool>,
     meter: &'a Meter<'a>,
 }
 
 /// The fill values for missing samples of either side.
 struct StandIns {
-    many: Option<Vec<f64>>,
-    one: Option<Vec<f64>>,
+    many: Option<VectorRow>,
+    one: Option<VectorRow>,
 }
 
 /// A row of one side of a match group; a row that `fill` adds is not real.
 struct SideRow<'a> {
     labels: &'a LabelSet,
-    values: &'a [f64],
-    cells: Option<&'a [Cell]>,
+    samples: &'a VectorRow,
     drop_name: bool,
     is_real: bool,
 }
 
 impl<'a> SideRow<'a> {
     fn operand(&self, step: usize) -> Option<BinaryOperand<'a>> {
-        BinaryOperand::at_step(self.values[step], self.cells, step)
+        BinaryOperand::at_step(self.samples, step)
     }
 }
 
@@ -117,17 +116,15 @@ fn rows_of<'a>(
     side: &'a VectorRows,
     rows: &[u32],
     group: &'a MatchGroup,
-    stand_in: Option<&'a [f64]>,
+    stand_in: Option<&'a VectorRow>,
 ) -> PerRow<SideRow<'a>> {
     let real = rows.iter().map(|row| {
         let meta = &side.series[*row as usize];
-        let values = side.row(*row as usize);
-        let cells = side.cells(*row as usize);
-        SideRow { labels: &meta.labels, values, cells, drop_name: meta.drop_name, is_real: true }
+        let samples = &side.rows[*row as usize];
+        SideRow { labels: &meta.labels, samples, drop_name: meta.drop_name, is_real: true }
     });
     let labels = &group.labels;
-    let stand_in =
-        stand_in.map(|values| SideRow { labels, values, cells: None, drop_name: false, is_real: false });
+    let stand_in = stand_in.map(|samples| SideRow { labels, samples, drop_name: false, is_real: false });
     real.chain(stand_in).collect()
 }
 
@@ -161,6 +158,7 @@ pub(super) fn evaluate(
         swapped,
         delays_names,
         many_present: OnceLock::new(),
+        has_histograms: OnceLock::new(),
         meter,
     };
     // Check before computing, even without a partner: the "one" side must always be unique.
@@ -176,38 +174,35 @@ pub(super) fn evaluate(
     let parts = in_blocks(groups.len(), block_groups, meter, |block| {
         let mut part = VectorRows::new(left.steps);
         let mut kept = meter.block_memory();
-        let mut row = VectorRow::new(left.steps);
         let mut may_repeat = false;
         for group in &groups[block] {
-            may_repeat |= matcher.group(group, &mut row, &mut part, &mut kept)?;
+            may_repeat |= matcher.group(group, &mut part, &mut kept)?;
         }
         if groups_stay_apart && may_repeat {
-            part.join_equal()?;
+            part.join_equal(meter)?;
         }
         meter.keep_block(kept);
         Ok(part)
     })?;
-    meter.charge(parts.iter().map(|part| part.values.len()).sum::<usize>() * size_of::<f64>())?;
     let mut vector = VectorRows::new(left.steps);
     vector.series.reserve_exact(parts.iter().map(|part| part.series.len()).sum());
-    vector.values.reserve_exact(vector.series.capacity() * left.steps);
+    vector.rows.reserve_exact(vector.series.capacity());
     for part in parts {
         vector.extend(part);
     }
     meter.notes(span, operator.into_notes(), "");
     if !groups_stay_apart {
-        vector.join_equal()?;
+        vector.join_equal(meter)?;
     }
     Ok(vector)
 }
 
-impl GroupMatcher<'_> {
+impl<'a> GroupMatcher<'a> {
     /// Appends the rows of a match group, after their bytes are reserved in `kept`: a row that meets several rows of the one
     /// side, each at other steps, becomes as many rows. Returns whether two of the rows may have equal labels.
     fn group(
         &self,
         group: &MatchGroup,
-        row: &mut VectorRow,
         out: &mut VectorRows,
         kept: &mut MemoryReservation,
     ) -> Result<bool, QueryError> {
@@ -217,10 +212,9 @@ impl GroupMatcher<'_> {
         if many.is_empty() && stand_ins.many.is_none() || one.is_empty() && stand_ins.one.is_none() {
             return Ok(false);
         }
-        let many_rows = rows_of(self.many, many, group, stand_ins.many.as_deref());
-        let one_rows = rows_of(self.one, one, group, stand_ins.one.as_deref());
-        let steps = self.many.steps;
-        let mut taken_by_labels: Option<HashMap<LabelSet, Vec<bool>>> = None;
+        let many_rows = rows_of(self.many, many, group, stand_ins.many.as_ref());
+        let one_rows = rows_of(self.one, one, group, stand_ins.one.as_ref());
+        let mut taken_by_labels: Option<HashMap<LabelSet, StepValues<bool>>> = None;
         let own_labels: PerRow<LabelSet> =
             many_rows.iter().map(|row| self.own_labels.apply(row.labels)).collect();
         // Real rows that lose no label still differ from one another, and so do their results.
@@ -230,9 +224,13 @@ impl GroupMatcher<'_> {
         let may_collide = many.len() > 1
             && (self.binary.matching.cardinality == MatchCardinality::OneToOne
                 || !many_rows.iter().zip(&own_labels).all(keeps_all));
-        let mut taken = vec![false; if may_collide { steps } else { 0 }];
+        let mut taken = StepValues::default();
         for (many_row, own_labels) in many_rows.iter().zip(&own_labels) {
             for one_row in one_rows.iter().filter(|one_row| many_row.is_real || one_row.is_real) {
+                let steps = overlap(many_row.samples.steps(), one_row.samples.steps());
+                if steps.is_empty() {
+                    continue;
+                }
                 self.meter.check()?;
                 let labels = self.with_included(own_labels, one_row.labels);
                 // A long label of the one side is copied into every row of the many side.
@@ -240,53 +238,43 @@ impl GroupMatcher<'_> {
                 if may_collide {
                     let taken = match self.binary.matching.cardinality {
                         MatchCardinality::OneToOne => &mut taken,
-                        _ => match taken_by_labels.get_or_insert_default().entry(labels.clone()) {
-                            Entry::Occupied(known) => known.into_mut(),
-                            Entry::Vacant(new) => {
-                                kept.grow(steps as u64)?;
-                                new.insert(vec![false; steps])
-                            }
-                        },
+                        _ => taken_by_labels.get_or_insert_default().entry(labels.clone()).or_default(),
                     };
-                    self.take_steps(many_row, one_row, taken)?;
+                    kept.grow(taken.widening_bytes(steps.clone()) as u64)?;
+                    self.take_steps(many_row, one_row, steps.clone(), taken)?;
                 }
-                self.compute(many_row, one_row, row);
-                if row.is_empty() {
-                    continue;
-                }
-                kept.make_room(&mut out.values, steps)?;
-                kept.grow(cells_bytes(&row.cells))?;
                 let drops = self.delays_names && (self.binary.op.drops_name() || self.binary.return_bool);
                 let meta = SeriesMeta { labels, drop_name: drops || many_row.drop_name };
-                out.push_with(meta, &row.values, row.cells.take());
+                out.push_reserved(meta, self.compute(many_row, one_row, steps), kept)?;
             }
         }
         Ok(may_collide || one_rows.len() > 1 || stand_ins.many.is_some())
     }
 
-    fn compute(&self, many: &SideRow<'_>, one: &SideRow<'_>, row: &mut VectorRow) {
-        if many.cells.is_some() || one.cells.is_some() || self.binary.op.is_trim() {
-            return self.compute_mixed(many, one, row);
+    /// Computes a row for the steps that two rows have in common.
+    fn compute(&self, many: &SideRow<'_>, one: &SideRow<'_>, steps: Range<usize>) -> VectorRow {
+        let (left, right) = if self.swapped { (one, many) } else { (many, one) };
+        if left.samples.cells.is_some() || right.samples.cells.is_some() || self.binary.op.is_trim() {
+            return self.compute_mixed(left, right, steps);
         }
-        for ((cell, many), one) in row.values.iter_mut().zip(many.values).zip(one.values) {
-            *cell = if is_absent(*many) || is_absent(*one) {
-                ABSENT
-            } else {
-                let (left, right) = if self.swapped { (*one, *many) } else { (*many, *one) };
-                element(self.binary, left, right, left)
-            };
+        let mut floats = StepValues::new(steps.clone());
+        let pairs = left.samples.floats.slice(steps.clone()).iter().zip(right.samples.floats.slice(steps));
+        for (result, (left, right)) in floats.as_mut_slice().iter_mut().zip(pairs) {
+            let is_missing = is_absent(*left) || is_absent(*right);
+            *result = if is_missing { ABSENT } else { element(self.binary, *left, *right, *left) };
         }
+        VectorRow::from_floats(floats)
     }
 
     /// Computes a row where either side has histograms.
-    fn compute_mixed(&self, many: &SideRow<'_>, one: &SideRow<'_>, row: &mut VectorRow) {
-        row.clear();
-        let (left, right) = if self.swapped { (one, many) } else { (many, one) };
-        for step in 0..row.values.len() {
+    fn compute_mixed(&self, left: &SideRow<'_>, right: &SideRow<'_>, steps: Range<usize>) -> VectorRow {
+        let mut row = VectorRow::default();
+        for step in steps {
             if let (Some(left), Some(right)) = (left.operand(step), right.operand(step)) {
-                self.operator.compute(left, right, step, row);
+                self.operator.compute(left, right, step, &mut row);
             }
         }
+        row
     }
 
     /// Returns the `fill` values for steps where only one side is missing.
@@ -297,25 +285,29 @@ impl GroupMatcher<'_> {
         } else {
             (matching.fill_left, matching.fill_right)
         };
-        let fill = |value: f64, taken: Vec<bool>| {
-            taken.into_iter().map(|taken| if taken { ABSENT } else { value }).collect()
+        let fill = |value: f64, steps: Range<usize>, taken: StepValues<bool>| {
+            let mut floats = StepValues::filled(steps, value);
+            floats.retain(|step| !taken.has(step));
+            VectorRow::from_floats(floats)
         };
         StandIns {
-            many: many_fill.map(|value| fill(value, self.met(many, one))),
-            one: one_fill.map(|value| fill(value, self.one.presence(one.iter().copied()))),
+            many: many_fill.map(|value| fill(value, self.one.steps_of(one), self.met(many, one))),
+            one: one_fill.map(|value| fill(value, self.many.steps_of(many), self.one.presence(one))),
         }
     }
 
     /// Returns the steps at which the many side of a match group has samples that need no stand-in. Where the other
     /// side's sample has a result with none of them, since their types do not fit, it counts as unmatched.
-    fn met(&self, many: &[u32], one: &[u32]) -> Vec<bool> {
-        let mut met = self.many.presence(many.iter().copied());
-        if !self.many.has_histograms() && !self.one.has_histograms() {
+    fn met(&self, many: &[u32], one: &[u32]) -> StepValues<bool> {
+        let mut met = self.many.presence(many);
+        if !*self.has_histograms.get_or_init(|| self.many.has_histograms() || self.one.has_histograms()) {
             return met;
         }
-        for (step, met) in met.iter_mut().enumerate().filter(|(_, met)| **met) {
-            if let Some(one) = one.iter().find_map(|row| self.one.operand(*row, step)) {
-                let mut many = many.iter().filter_map(|row| self.many.operand(*row, step));
+        for (step, met) in met.iter_mut() {
+            let operand =
+                |side: &'a VectorRows, row: &u32| BinaryOperand::at_step(&side.rows[*row as usize], step);
+            if let Some(one) = one.iter().find_map(|row| operand(self.one, row)) {
+                let mut many = many.iter().filter_map(|row| operand(self.many, row));
                 *met = many.any(|many| self.is_defined(many, one));
             }
         }
@@ -338,11 +330,15 @@ impl GroupMatcher<'_> {
     /// Fails when two series of the side that must be unique are there at one step.
     fn check_one_side(&self, group: &MatchGroup) -> Result<(), QueryError> {
         let one = if self.swapped { &group.left } else { &group.right };
-        if one.len() < 2 {
-            return Ok(());
+        for (steps, rows) in self.one.stretches(one).filter(|(_, rows)| rows.len() > 1) {
+            self.check_unique(group, steps, &rows)?;
         }
-        for step in 0..self.one.steps {
-            let mut present = one.iter().filter(|row| self.one.has(**row as usize, step));
+        Ok(())
+    }
+
+    fn check_unique(&self, group: &MatchGroup, steps: Range<usize>, one: &[u32]) -> Result<(), QueryError> {
+        for step in steps {
+            let mut present = one.iter().filter(|row| self.one.rows[**row as usize].has(step));
             let pair = (present.next(), present.next());
             if let (Some(first), Some(second)) = pair {
                 if !self.takes_place(step) {
@@ -375,9 +371,11 @@ impl GroupMatcher<'_> {
         &self,
         many: &SideRow<'_>,
         one: &SideRow<'_>,
-        taken: &mut [bool],
+        steps: Range<usize>,
+        taken: &mut StepValues<bool>,
     ) -> Result<(), QueryError> {
-        for (step, taken) in taken.iter_mut().enumerate() {
+        taken.widen(steps.clone());
+        for (step, taken) in steps.clone().zip(taken.slice_mut(steps)) {
             if !self.meet(many, one, step) {
                 continue;
             }

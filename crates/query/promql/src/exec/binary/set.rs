@@ -6,11 +6,12 @@ use super::matching::match_groups;
 use crate::ast::{BinaryExpr, BinaryOp};
 use crate::error::QueryError;
 use crate::exec::meter::Meter;
+use crate::exec::step_values::StepValues;
 use crate::exec::vector::VectorRows;
 
 /// Removes the samples at steps that are (or are not) marked.
-fn mask(vector: &mut VectorRows, rows: &[u32], marks: &[bool], keep: bool) {
-    rows.iter().for_each(|row| vector.mask(*row as usize, marks, keep));
+fn mask(vector: &mut VectorRows, rows: &[u32], marks: &StepValues<bool>, keep: bool) {
+    rows.iter().for_each(|row| vector.rows[*row as usize].retain(|step| marks.has(step) == keep));
 }
 
 /// Evaluates a set operator.
@@ -25,15 +26,15 @@ pub(super) fn evaluate(
         meter.check()?;
         match binary.op {
             BinaryOp::And => {
-                let marks = right.presence(group.right);
+                let marks = right.presence(&group.right);
                 mask(&mut left, &group.left, &marks, true);
             }
             BinaryOp::Unless => {
-                let marks = right.presence(group.right);
+                let marks = right.presence(&group.right);
                 mask(&mut left, &group.left, &marks, false);
             }
             _ => {
-                let marks = left.presence(group.left);
+                let marks = left.presence(&group.left);
                 mask(&mut right, &group.right, &marks, false);
             }
         }
@@ -48,7 +49,7 @@ pub(super) fn evaluate(
                 series.labels = series.labels.with_defaults(implied);
             }
         }
-        left.join_equal()?;
+        left.join_equal(meter)?;
     }
     Ok(left)
 }

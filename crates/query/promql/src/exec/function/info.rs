@@ -16,19 +16,19 @@ use crate::error::QueryError;
 use crate::exec::blocks::{SERIES_BLOCK, in_blocks};
 use crate::exec::rows::vector_of_rows;
 use crate::exec::selector::SeriesScan;
-use crate::exec::vector::{NAME_LABELS, SeriesMeta, VectorRows, is_absent};
+use crate::exec::step_values::StepValues;
+use crate::exec::vector::{NAME_LABELS, SeriesMeta, VectorRows};
 use crate::plan::info::IDENTIFYING;
 
-/// At a step, the row of the info series that won.
-type Winner = Option<u32>;
+/// By step, the row of the info series that won.
+type Winners = StepValues<Option<u32>>;
 
 /// The info series that base series are joined with.
 struct InfoJoin<'a> {
     infos: &'a VectorRows,
     /// By identifying labels: for each metric, in order of names, the winner at each step.
-    winners: HashMap<LabelSet, Vec<Vec<Winner>>>,
+    winners: HashMap<LabelSet, Vec<Winners>>,
     data: Vec<&'a Matcher>,
-    steps: usize,
 }
 
 /// Joins base series with info series, which `scan` reads. `names` are conditions on the names of info metrics, `requested` those
@@ -47,7 +47,6 @@ pub(in super::super) fn evaluate(
         infos: &infos,
         winners: winners(&infos, base)?,
         data: requested.iter().filter(|matcher| *matcher.name != *METRIC_NAME).collect(),
-        steps: base.steps,
     };
     let parts = in_blocks(base.series.len(), SERIES_BLOCK, meter, |block| {
         let mut part = VectorRows::new(base.steps);
@@ -57,17 +56,15 @@ pub(in super::super) fn evaluate(
             if enriched[row] {
                 join.row(base, row, &mut part, &mut kept)?;
             } else {
-                kept.make_room(&mut part.values, base.steps)?;
-                part.push_cells(base.series[row].clone(), base, row, |_| true);
+                part.push_reserved(base.series[row].clone(), base.rows[row].clone(), &mut kept)?;
             }
         }
         meter.keep_block(kept);
         Ok(part)
     })?;
-    meter.charge(parts.iter().map(|part| part.values.len()).sum::<usize>() * size_of::<f64>())?;
     let mut vector = VectorRows::new(base.steps);
     parts.into_iter().for_each(|part| vector.extend(part));
-    vector.join_equal()?;
+    vector.join_equal(meter)?;
     Ok(vector)
 }
 
@@ -97,26 +94,27 @@ fn info_times(scan: &SeriesScan<'_>, base: &VectorRows, enriched: &[bool]) -> Re
         base.steps,
         scan.meter,
         |index| SeriesMeta::new(series[index].labels.clone()),
-        |index, buffer, row| scan.fill_info(series[index], buffer, row),
+        |index, buffer| scan.info_row(series[index], buffer),
     )
 }
 
 /// Decides, where there is a base series at all, which info series counts.
-fn winners(infos: &VectorRows, base: &VectorRows) -> Result<HashMap<LabelSet, Vec<Vec<Winner>>>, QueryError> {
+fn winners(infos: &VectorRows, base: &VectorRows) -> Result<HashMap<LabelSet, Vec<Winners>>, QueryError> {
     let matters = base.presence_of_all();
-    let mut by_metric: HashMap<LabelSet, BTreeMap<&str, Vec<Winner>>> = HashMap::new();
+    let mut by_metric: HashMap<LabelSet, BTreeMap<&str, Winners>> = HashMap::new();
     for (row, series) in infos.series.iter().enumerate() {
         let metrics = by_metric.entry(series.labels.only(&IDENTIFYING)).or_default();
-        let winners = metrics.entry(series.labels.metric_name()).or_insert_with(|| vec![None; infos.steps]);
-        let times = infos.row(row);
-        for step in (0..infos.steps).filter(|step| matters[*step] && !is_absent(times[*step])) {
-            let time = times[step];
-            match winners[step].map(|winner| (winner, infos.row(winner as usize)[step])) {
+        let winners = metrics.entry(series.labels.metric_name()).or_default();
+        let times = &infos.rows[row].floats;
+        winners.widen(times.steps());
+        for (step, &time) in times.iter().filter(|(step, _)| matters[*step]) {
+            let best = winners.entry(step);
+            match best.and_then(|winner| Some((winner, *infos.rows[winner as usize].floats.get(step)?))) {
                 Some((_, known)) if known > time => {}
                 Some((winner, known)) if known == time => {
                     return Err(duplicate(&infos.series[winner as usize].labels, &series.labels, time));
                 }
-                _ => winners[step] = Some(row as u32),
+                _ => *best = Some(row as u32),
             }
         }
     }
@@ -143,11 +141,12 @@ impl InfoJoin<'_> {
         let series = &base.series[row];
         let metrics = self.winners.get(&series.labels.only(&IDENTIFYING)).map_or(&[][..], Vec::as_slice);
         let mut met: HashMap<Vec<u32>, usize> = HashMap::new();
-        let mut of_step: Vec<Option<usize>> = vec![None; self.steps];
-        for step in (0..self.steps).filter(|step| base.has(row, *step)) {
-            let key: Vec<u32> = metrics.iter().filter_map(|winners| winners[step]).collect();
+        let samples = &base.rows[row];
+        let mut by_step = StepValues::new(samples.steps());
+        for step in samples.steps().filter(|step| samples.has(*step)) {
+            let key: Vec<u32> = metrics.iter().filter_map(|winners| *winners.get(step)?).collect();
             let next = met.len();
-            of_step[step] = Some(*met.entry(key).or_insert(next));
+            *by_step.entry(step) = Some(*met.entry(key).or_insert(next));
         }
         let mut met: Vec<(Vec<u32>, usize)> = met.into_iter().collect();
         met.sort_unstable_by_key(|(_, index)| *index);
@@ -158,8 +157,7 @@ impl InfoJoin<'_> {
             let labels = self.labels(&series.labels, &winners)?;
             kept.grow(labels.as_bytes().len() as u64)?;
             let meta = SeriesMeta { labels, ..series.clone() };
-            kept.make_room(&mut out.values, self.steps)?;
-            out.push_cells(meta, base, row, |step| of_step[step] == Some(index));
+            out.push_reserved(meta, samples.only(|step| by_step.get(step) == Some(&Some(index))), kept)?;
         }
         Ok(())
     }

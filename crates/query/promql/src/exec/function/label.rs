@@ -61,7 +61,7 @@ pub(in super::super) fn replace(
             series.drop_name &= target != METRIC_NAME;
         }
     }
-    vector.join_equal()?;
+    vector.join_equal(meter)?;
     Ok(vector)
 }
 
@@ -87,7 +87,7 @@ pub(in super::super) fn join(
         series.labels = with_label(&series.labels, target, values.join(separator));
         series.drop_name &= target != METRIC_NAME;
     }
-    vector.join_equal()?;
+    vector.join_equal(meter)?;
     Ok(vector)
 }
 

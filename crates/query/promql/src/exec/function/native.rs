@@ -3,7 +3,8 @@
 use model::FloatHistogram;
 
 use crate::exec::histogram::native;
-use crate::exec::vector::{ABSENT, VectorRows};
+use crate::exec::step_values::StepValues;
+use crate::exec::vector::{ABSENT, VectorRow, VectorRows};
 use crate::function::FunctionKind as K;
 
 /// Evaluates such a function; floats are ignored.
@@ -16,10 +17,13 @@ pub(in super::super) fn evaluate(kind: K, input: &VectorRows) -> VectorRows {
         _ => |histogram| histogram.sum / histogram.count,
     };
     let mut vector = VectorRows::new(input.steps);
-    for (index, series) in input.series.iter().enumerate() {
-        let Some(cells) = input.cells(index) else { continue };
-        let values = cells.iter().map(|cell| cell.as_deref().map_or(ABSENT, read));
-        vector.push(series.clone(), &values.collect::<Vec<f64>>());
+    for (series, row) in input.series.iter().zip(&input.rows) {
+        let Some(cells) = &row.cells else { continue };
+        let values = cells.as_slice().iter().map(|cell| cell.as_deref().map_or(ABSENT, read));
+        vector.push(
+            series.clone(),
+            VectorRow::from_floats(StepValues::from_values(cells.steps().start, values)),
+        );
     }
     vector
 }

@@ -18,11 +18,12 @@ pub(in super::super) fn evaluate(kind: K, vector: &mut VectorRows, labels: &[Box
         let mut by_chosen = labels.iter().map(|name| natural(a.get(name), b.get(name)));
         by_chosen.find(|order| order.is_ne()).unwrap_or_else(|| a.cmp(b))
     };
+    let value = |row: &usize| vector.rows[*row].floats.get(0).copied().unwrap_or(f64::NAN);
     match kind {
-        K::Sort => order.sort_by(|a, b| nan_last(vector.values[*a], vector.values[*b])),
+        K::Sort => order.sort_by(|a, b| nan_last(value(a), value(b))),
         K::SortDesc => order.sort_by(|a, b| {
-            let a = vector.values[*a];
-            let b = vector.values[*b];
+            let a = value(a);
+            let b = value(b);
             if a.is_nan() || b.is_nan() { nan_last(a, b) } else { nan_last(b, a) }
         }),
         K::SortByLabel => order.sort_by(by_label),

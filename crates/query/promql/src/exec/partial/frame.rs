@@ -1,7 +1,7 @@
 //! Tables as frames: bytes of bounded size, column by column.
 //!
 //! A frame is a kind and a body. `ROWS`: the task, the number of cells and of rows; then the rows' labels, each with a
-//! flag for a name that is to be dropped; then, row by row, which cells are there, these cells ([`super::floats`]), and
+//! flag for a name that is to be dropped; then, row by row, the range of cells that it stores, which of them are there, these cells ([`super::floats`]), and
 //! the native histograms with their cells. `SUMS`: see [`super::sums`]. `END`, the last: statistics, warnings,
 //! annotations. Several evaluations may follow one another.
 //!
@@ -18,7 +18,8 @@ use super::floats::FloatForm;
 use super::{PartialResult, PartialTable, cells_of_task, histogram, sums};
 use crate::annotation::{AnnotationLevel, AnnotationLocation, QueryAnnotations};
 use crate::ast::{AggregateExpr, AggregateOp, Expr, NodeId, NodeKind, PositionRange};
-use crate::exec::vector::{ABSENT, Cell, Cells, SeriesMeta, VectorRows, is_absent, no_cells};
+use crate::exec::step_values::StepValues;
+use crate::exec::vector::{ABSENT, Cell, SeriesMeta, VectorRow, VectorRows, is_absent};
 use crate::plan::{NodeTask, ResultForm};
 use crate::value::QueryStats;
 
@@ -34,15 +35,19 @@ const SPARSE: u8 = 1;
 const HISTOGRAMS: u8 = 2;
 /// The two bits above these name the [`FloatForm`].
 const FLOATS_SHIFT: u32 = 2;
+/// A flag of a row: its first cell and its number of cells follow, and all other cells are absent.
+const RANGED: u8 = 1 << 4;
 /// The flag of a row whose name is to be dropped.
 pub(super) const DROP_NAME: u8 = 1;
 
 /// The forms of rows that a caller reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RowForms {
-    /// Only floats of eight bytes, as in earlier releases.
+    /// Only floats of eight bytes.
     Raw,
     /// Also whole numbers as differences.
+    Differences,
+    /// Also rows that leave out the cells before their first float and after their last.
     All,
 }
 
@@ -66,7 +71,7 @@ pub(crate) fn encode(part: &PartialResult, forms: RowForms) -> Vec<Bytes> {
     for (task, PartialTable { rows: table, sums, .. }) in part.tables.iter().enumerate() {
         let mut first = 0;
         while first < table.series.len() {
-            let rows = rows_of_frame(table, first);
+            let rows = rows_of_frame(table, first, forms);
             frames.push(rows_frame(task, table, first..first + rows, forms));
             first += rows;
         }
@@ -76,13 +81,12 @@ pub(crate) fn encode(part: &PartialResult, forms: RowForms) -> Vec<Bytes> {
     frames
 }
 
-fn rows_of_frame(table: &VectorRows, first: usize) -> usize {
+fn rows_of_frame(table: &VectorRows, first: usize, forms: RowForms) -> usize {
     let mut bytes = 0;
     let left = &table.series[first..];
     let full = left.iter().enumerate().position(|(index, series)| {
-        let histograms = table.cells(first + index).unwrap_or_default().iter().flatten();
-        bytes += histograms.map(|histogram| histogram.size_bytes()).sum::<usize>();
-        bytes += series.labels.as_bytes().len() + table.steps * 8;
+        let bitmap_bytes = if forms == RowForms::All { 0 } else { table.steps / 8 };
+        bytes += series.labels.as_bytes().len() + table.rows[first + index].size_bytes() + bitmap_bytes;
         bytes >= FRAME_BYTES
     });
     full.map_or(left.len(), |last| last + 1)
@@ -99,36 +103,46 @@ fn rows_frame(task: usize, table: &VectorRows, rows: std::ops::Range<usize>, for
         out.push(if series.drop_name { DROP_NAME } else { 0 });
         push_bytes(&mut out, series.labels.as_bytes());
     }
-    for index in rows {
-        let row = table.row(index);
-        let cells = table.cells(index);
-        let histograms = if cells.is_some() { HISTOGRAMS } else { 0 };
-        let is_sparse = row.iter().any(|value| is_absent(*value));
-        if is_sparse {
-            sparse.clear();
-            sparse.extend(row.iter().filter(|value| !is_absent(**value)));
-        }
-        let present = if is_sparse { &sparse } else { row };
-        let floats = if forms == RowForms::All { FloatForm::smallest(present) } else { FloatForm::Raw };
-        out.push((floats as u8) << FLOATS_SHIFT | histograms | if is_sparse { SPARSE } else { 0 });
-        if is_sparse {
-            let bits = |eight: &[f64]| {
-                let bit = |(at, value): (usize, &f64)| u8::from(!is_absent(*value)) << at;
-                eight.iter().enumerate().map(bit).fold(0, |a, b| a | b)
-            };
-            out.extend(row.chunks(8).map(bits));
-        }
-        floats.write(present, &mut out);
-        if let Some(cells) = cells {
-            let held = cells.iter().enumerate().filter_map(|(cell, held)| Some((cell, held.as_ref()?)));
-            push_unsigned(&mut out, held.clone().count() as u64);
-            for (cell, held) in held {
-                push_unsigned(&mut out, cell as u64);
-                histogram::push(&mut out, held);
-            }
-        }
+    for row in &table.rows[rows] {
+        push_row(&mut out, row, table.steps, forms, &mut sparse);
     }
     out.into()
+}
+
+/// Appends a row of a table with this many cells. `sparse` is a buffer.
+fn push_row(out: &mut Vec<u8>, row: &VectorRow, cells: usize, forms: RowForms, sparse: &mut Vec<f64>) {
+    let stored = row.floats.as_slice();
+    let is_ranged = forms == RowForms::All && stored.len() < cells;
+    let sent = if is_ranged { row.floats.steps() } else { 0..cells };
+    let is_sparse = stored.len() < sent.len() || stored.iter().any(|value| is_absent(*value));
+    if is_sparse {
+        sparse.clear();
+        sparse.extend(stored.iter().filter(|value| !is_absent(**value)));
+    }
+    let present = if is_sparse { sparse } else { stored };
+    let floats = if forms == RowForms::Raw { FloatForm::Raw } else { FloatForm::smallest(present) };
+    let flag = |flag: u8, is_set: bool| if is_set { flag } else { 0 };
+    let flags = flag(SPARSE, is_sparse) | flag(HISTOGRAMS, row.cells.is_some()) | flag(RANGED, is_ranged);
+    out.push((floats as u8) << FLOATS_SHIFT | flags);
+    if is_ranged {
+        push_unsigned(out, sent.start as u64);
+        push_unsigned(out, sent.len() as u64);
+    }
+    if is_sparse {
+        let start = out.len();
+        out.resize(start + sent.len().div_ceil(8), 0);
+        for cell in row.floats.iter().map(|(cell, _)| cell - sent.start) {
+            out[start + cell / 8] |= 1 << (cell % 8);
+        }
+    }
+    floats.write(present, out);
+    if row.cells.is_some() {
+        push_unsigned(out, row.histograms().count() as u64);
+        for (cell, held) in row.histograms() {
+            push_unsigned(out, cell as u64);
+            histogram::push(out, held);
+        }
+    }
 }
 
 fn end_frame(part: &PartialResult) -> Bytes {
@@ -219,8 +233,7 @@ fn read_rows(
         return Err(cursor.malformed("another number of cells than the task has").into());
     }
     let rows = cursor.count(3)?;
-    let cells = rows.saturating_mul(table.steps).saturating_mul(size_of::<f64>());
-    held.grow(cells.saturating_add(cursor.remaining()) as u64)?;
+    held.grow((rows * size_of::<VectorRow>() + cursor.remaining()) as u64)?;
     table.series.reserve(rows);
     for _ in 0..rows {
         let drop_name = cursor.byte()? & DROP_NAME != 0;
@@ -230,54 +243,58 @@ fn read_rows(
         *is_ascending &= table.series.last().is_none_or(|last| last.labels < labels);
         table.series.push(SeriesMeta { labels, drop_name });
     }
-    table.values.reserve(rows * table.steps);
-    let mut sparse = Vec::new();
+    table.rows.reserve(rows);
+    let mut present = Vec::new();
     for _ in 0..rows {
-        let form = cursor.byte()?;
-        let floats = FloatForm::from_code(form >> FLOATS_SHIFT);
-        if form >> FLOATS_SHIFT != floats as u8 {
-            return Err(cursor.malformed("an unknown form of row").into());
-        }
-        if form & SPARSE == 0 {
-            floats.read(cursor, table.steps, &mut table.values)?;
-        } else {
-            let bitmap = cursor.take(table.steps.div_ceil(8))?;
-            let are_there = (0..table.steps).map(|cell| bitmap[cell / 8] >> (cell % 8) & 1 == 1);
-            floats.read(cursor, are_there.clone().filter(|is_there| *is_there).count(), &mut sparse)?;
-            let mut present = sparse.drain(..);
-            let value = |is_there| if is_there { present.next().unwrap_or(ABSENT) } else { ABSENT };
-            table.values.extend(are_there.map(value));
-        }
-        if form & HISTOGRAMS != 0 {
-            read_histograms(cursor, table, held)?;
-        }
-    }
-    if table.has_histograms() {
-        table.histograms.resize(table.series.len(), None);
+        table.rows.push(read_row(cursor, table.steps, &mut present, held)?);
     }
     Ok(())
 }
 
-/// Reads the histograms of the row whose floats were read last.
-fn read_histograms(
+/// Reads a row of a table with this many cells. `present` is a buffer.
+fn read_row(
     cursor: &mut ByteCursor<'_>,
-    table: &mut VectorRows,
+    cells: usize,
+    present: &mut Vec<f64>,
     held: &mut MemoryReservation,
-) -> Result<(), FrameError> {
-    // The task has steps, and the row has been read.
-    let row = table.values.len() / table.steps - 1;
-    held.grow((table.steps * size_of::<Cell>() + size_of::<Cells>()) as u64)?;
-    let mut cells = no_cells(table.steps);
-    for _ in 0..cursor.count(2)? {
-        let cell = cursor.unsigned()? as usize;
-        if cell >= table.steps || !is_absent(table.row(row)[cell]) {
-            return Err(cursor.malformed("a histogram where none can be").into());
-        }
-        cells[cell] = Some(Arc::new(histogram::read(cursor)?));
+) -> Result<VectorRow, FrameError> {
+    let form = cursor.byte()?;
+    let floats = FloatForm::from_code(form >> FLOATS_SHIFT);
+    if (form & !RANGED) >> FLOATS_SHIFT != floats as u8 {
+        return Err(cursor.malformed("an unknown form of row").into());
     }
-    table.histograms.resize(row, None);
-    table.histograms.push(Some(cells));
-    Ok(())
+    let (first, len) =
+        if form & RANGED == 0 { (0, cells) } else { (cursor.u32()? as usize, cursor.u32()? as usize) };
+    if first + len > cells {
+        return Err(cursor.malformed("a row reaches beyond the cells of its task").into());
+    }
+    present.clear();
+    let floats = if form & SPARSE == 0 {
+        floats.read(cursor, len, present)?;
+        StepValues::from_values(first, present.iter().copied())
+    } else {
+        let bitmap = cursor.take(len.div_ceil(8))?;
+        let are_there = (0..len).map(|cell| bitmap[cell / 8] >> (cell % 8) & 1 == 1);
+        floats.read(cursor, are_there.clone().filter(|is_there| *is_there).count(), present)?;
+        let mut present = present.iter().copied();
+        let value = |is_there| if is_there { present.next().unwrap_or(ABSENT) } else { ABSENT };
+        StepValues::from_values(first, are_there.map(value))
+    };
+    let mut row = VectorRow::from_floats(floats);
+    if form & HISTOGRAMS != 0 {
+        for _ in 0..cursor.count(2)? {
+            let cell = cursor.unsigned()? as usize;
+            if cell >= cells || row.floats.has(cell) {
+                return Err(cursor.malformed("a histogram where none can be").into());
+            }
+            row.put(cell, Arc::new(histogram::read(cursor)?));
+        }
+    }
+    let bytes = row.floats.heap_bytes() + row.histogram_steps().len() * size_of::<Cell>();
+    if bytes > 0 {
+        held.grow(bytes as u64)?;
+    }
+    Ok(row)
 }
 
 fn read_end(cursor: &mut ByteCursor<'_>, tables: Vec<PartialTable>) -> Result<PartialResult, ReadError> {
@@ -313,7 +330,6 @@ mod tests {
     fn part(expr: &Expr) -> PartialResult {
         let meta =
             |name: &str| SeriesMeta { labels: LabelSet::from_pairs([("pod", name)]), drop_name: name == "b" };
-        let mut cells = no_cells(10);
         let held = FloatHistogram {
             reset_hint: CounterResetHint::Gauge,
             schema: -2,
@@ -326,15 +342,12 @@ mod tests {
             positive_buckets: vec![1.5, 2.0],
             ..FloatHistogram::default()
         };
-        cells[4] = Some(Arc::new(held));
-        let rows = VectorRows {
-            series: vec![meta("a"), meta("b")],
-            steps: 10,
-            values: (0..20).map(|i| if i % 7 == 3 || i < 10 { f64::from(i) } else { ABSENT }).collect(),
-            histograms: vec![None, Some(cells)],
-        };
+        let mut rows = VectorRows::new(10);
+        rows.push_floats(meta("a"), &[0.0, 1.0, 2.0, 3.0, 4.0, 5.0, 6.0, 7.0, 8.0, 9.0]);
+        rows.push_floats(meta("b"), &[ABSENT, 11.0, ABSENT, 13.0]);
+        rows.rows[1].put(4, Arc::new(held));
         let sum = HistogramTotal::new(&FloatHistogram { sum: 7.0, ..FloatHistogram::default() });
-        let sums = SumRow { series: meta("b"), sums: vec![None, Some(Box::new(sum)), None, None, None] };
+        let sums = SumRow { series: meta("b"), sums: StepValues::filled(1..2, Some(Box::new(sum))) };
         let mut annotations = QueryAnnotations::default();
         let location = AnnotationLocation { node: expr.root(), span: expr.node(expr.root()).span };
         annotations.add(AnnotationLevel::Info, "mind".to_owned(), location);
@@ -360,22 +373,25 @@ mod tests {
         let frames = encode(&sent, RowForms::All);
         let raw = encode(&sent, RowForms::Raw);
         assert!(frames[0].len() < raw[0].len());
-        let parts = decode(&[frames.clone(), raw].concat(), &expr, &tasks, &memory).expect("reads");
-        assert_eq!(parts.len(), 2);
+        let parts = decode(
+            &[frames.clone(), raw, encode(&sent, RowForms::Differences)].concat(),
+            &expr,
+            &tasks,
+            &memory,
+        )
+        .expect("reads");
+        assert_eq!(parts.len(), 3);
         for got in parts {
-            let bits = |part: &PartialResult| {
-                part.tables[0].rows.values.iter().map(|v| v.to_bits()).collect::<Vec<_>>()
-            };
-            assert_eq!(bits(&got), bits(&sent));
-            assert_eq!(got.tables[0].rows.histograms, sent.tables[0].rows.histograms);
+            for (got, sent) in got.tables[0].rows.rows.iter().zip(&sent.tables[0].rows.rows) {
+                assert!(got.floats.iter().eq(sent.floats.iter()) && got.histograms().eq(sent.histograms()));
+            }
             let metas = |part: &PartialResult| -> Vec<_> {
                 part.tables[0].rows.series.iter().map(|s| (s.labels.clone(), s.drop_name)).collect()
             };
             assert_eq!(metas(&got), metas(&sent));
             let [sums] = got.tables[0].sums.as_slice() else { panic!("one row of sums") };
             assert_eq!((sums.series.labels.get("pod"), sums.series.drop_name), ("b", true));
-            let at: Vec<bool> = sums.sums.iter().map(Option::is_some).collect();
-            assert_eq!(at, [false, true, false, false, false]);
+            assert_eq!(sums.sums.steps(), 1..2);
             let notes = |part: &PartialResult| -> Vec<_> {
                 part.annotations
                     .iter()

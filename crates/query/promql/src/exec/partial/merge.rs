@@ -3,24 +3,26 @@
 //! Pieces are merged in the order they come in, groups and rows end up in the order of their labels: so the result does
 //! not depend on which evaluator answered first.
 
+use std::ops::Range;
+use std::slice::ChunksExact;
+
 use hashbrown::HashMap;
 use model::LabelSet;
 
 use super::{PartialTable, PushedNode, SCALAR_CELLS, SumRow, TablePiece, rows_of};
 use crate::ast::{AggregateOp, NodeKind, PositionRange};
 use crate::error::QueryError;
-use crate::exec::accumulate::HistogramTotal;
 use crate::exec::aggregate::AggregateOutput;
 use crate::exec::aggregate::histograms::{Sums, finish_sums};
 use crate::exec::aggregate::state::{
-    AggregateState, CountState, DeviationState, GroupState, MaxState, MinState, VarianceState,
+    AggregateState, CountState, DeviationState, GroupState, GroupStates, MaxState, MinState, VarianceState,
 };
 use crate::exec::evaluator::Evaluator;
 use crate::exec::kahan::{KahanSum, RunningMean};
 use crate::exec::meter::Meter;
 use crate::exec::note::EvalNotes;
 use crate::exec::operands::{NodeResult, Operands};
-use crate::exec::vector::{ABSENT, Cell, SeriesMeta, VectorRows, is_absent};
+use crate::exec::vector::{ABSENT, Cell, SeriesMeta, VectorRow, VectorRows, is_absent};
 use crate::function::FunctionKind;
 use crate::plan::ResultForm;
 
@@ -114,9 +116,9 @@ pub(super) struct PieceMerger<'a> {
 struct MergedGroups<S> {
     series: Vec<SeriesMeta>,
     /// The float states, by group and step.
-    states: Vec<Option<S>>,
+    states: Vec<GroupStates<S>>,
     /// The histogram sums, by group; the last groups may have none.
-    sums: Vec<Option<Sums>>,
+    sums: Vec<Sums>,
 }
 
 impl PieceMerger<'_> {
@@ -149,18 +151,11 @@ impl PieceMerger<'_> {
         pieces: Vec<TablePiece>,
     ) -> Result<VectorRows, QueryError> {
         let MergedGroups { series, states, sums } = self.merged_groups::<S>(op, pieces)?;
-        // Charge twice: for the values, and for their sorted copy.
-        self.meter.charge(2 * states.len() * size_of::<f64>())?;
-        let values = vec![ABSENT; states.len()];
-        let mut vector = VectorRows { series, steps: self.steps, values, histograms: Vec::new() };
-        AggregateOutput::Values.put(states, &mut vector.values);
+        let mut vector = self.table(series, states, AggregateOutput::Values)?;
         let mut notes = EvalNotes::default();
-        for (row, sums) in sums.into_iter().enumerate() {
-            let Some(sums) = sums else { continue };
-            self.meter.charge(self.steps * size_of::<Cell>())?;
-            let cells = finish_sums(op, sums, vector.row_mut(row), &mut notes);
-            vector.histograms.resize(vector.series.len(), None);
-            vector.histograms[row] = Some(cells);
+        for (row, sums) in vector.rows.iter_mut().zip(sums).filter(|(_, sums)| !sums.is_empty()) {
+            self.meter.charge(sums.steps().len() * size_of::<Cell>())?;
+            finish_sums(op, sums, row, &mut notes);
         }
         self.meter.notes(span, notes, "");
         vector.remove_empty_rows();
@@ -174,15 +169,23 @@ impl PieceMerger<'_> {
         pieces: Vec<TablePiece>,
     ) -> Result<PartialTable, QueryError> {
         let MergedGroups { series, states, sums } = self.merged_groups::<S>(op, pieces)?;
-        let row =
-            |(sums, series): (Option<_>, &SeriesMeta)| Some(SumRow { series: series.clone(), sums: sums? });
-        let sums = sums.into_iter().zip(&series).filter_map(row).collect();
-        let cells = states.len() * S::CELLS;
-        self.meter.charge(cells * size_of::<f64>())?;
-        let steps = self.steps * S::CELLS;
-        let mut rows = VectorRows { series, steps, values: vec![ABSENT; cells], histograms: Vec::new() };
-        AggregateOutput::States.put(states, &mut rows.values);
-        Ok(PartialTable::new(rows, sums))
+        let sums = sums.into_iter().zip(&series).filter(|(sums, _)| !sums.is_empty());
+        let sums = sums.map(|(sums, series)| SumRow { series: series.clone(), sums }).collect();
+        Ok(PartialTable::new(self.table(series, states, AggregateOutput::States)?, sums))
+    }
+
+    /// Returns a row for each group, empty ones too.
+    fn table<S: AggregateState>(
+        &self,
+        series: Vec<SeriesMeta>,
+        states: Vec<GroupStates<S>>,
+        output: AggregateOutput,
+    ) -> Result<VectorRows, QueryError> {
+        let cells = output.cells::<S>();
+        let stored: usize = states.iter().map(|states| states.steps().len()).sum();
+        self.meter.charge(stored * cells * size_of::<f64>() + states.len() * size_of::<VectorRow>())?;
+        let rows = states.into_iter().map(|states| output.row(&states)).collect();
+        Ok(VectorRows { series, steps: self.steps * cells, rows })
     }
 
     fn merged_groups<S: AggregateState>(
@@ -194,7 +197,7 @@ impl PieceMerger<'_> {
         let mut states = self.merged_states::<S>(&mut pieces, &mut index)?;
         let sums = self.merged_sums(op, pieces, &mut index)?;
         // Groups of histograms only have no states yet.
-        states.resize(index.series.len() * self.steps, None);
+        states.resize_with(index.series.len(), GroupStates::default);
         Ok(MergedGroups { series: index.series, states, sums })
     }
 
@@ -203,24 +206,27 @@ impl PieceMerger<'_> {
         &self,
         pieces: &mut [TablePiece],
         index: &mut RowIndex,
-    ) -> Result<Vec<Option<S>>, QueryError> {
-        let steps = self.steps;
-        let mut states: Vec<Option<S>> = Vec::new();
+    ) -> Result<Vec<GroupStates<S>>, QueryError> {
+        let mut states: Vec<GroupStates<S>> = Vec::new();
+        let mut stored = 0;
         for TablePiece { first, table } in pieces {
-            let mut table = std::mem::take(&mut table.rows);
-            for (from, series) in std::mem::take(&mut table.series).into_iter().enumerate() {
-                let row = index.row(series);
-                if states.len() < index.series.len() * steps {
-                    self.meter.check_cells(index.series.len(), steps)?;
-                    self.meter.charge(steps * size_of::<Option<S>>())?;
-                    states.resize(index.series.len() * steps, None);
+            let VectorRows { series, rows, .. } = std::mem::take(&mut table.rows);
+            for (series, row) in series.into_iter().zip(rows) {
+                let group = index.row(series);
+                states.resize_with(index.series.len(), GroupStates::default);
+                let (steps, cells) = whole_steps(&row, S::CELLS);
+                let steps = *first + steps.start..*first + steps.end;
+                let known = &mut states[group];
+                let bytes = known.widening_bytes(steps.clone());
+                if bytes > 0 {
+                    stored += bytes / size_of::<Option<S>>();
+                    self.meter.check_cells(stored)?;
+                    self.meter.charge(bytes)?;
+                    known.widen(steps.clone());
                 }
-                let cells = table.row(from).chunks_exact(S::CELLS);
-                for (state, cells) in states[row * steps + *first..].iter_mut().zip(cells) {
-                    if is_absent(cells[0]) {
-                        continue;
-                    }
+                for (state, cells) in known.slice_mut(steps).iter_mut().zip(cells) {
                     match state {
+                        _ if is_absent(cells[0]) => {}
                         Some(state) => state.merge(S::unship(cells)),
                         None => *state = Some(S::unship(cells)),
                     }
@@ -236,21 +242,19 @@ impl PieceMerger<'_> {
         op: AggregateOp,
         pieces: Vec<TablePiece>,
         index: &mut RowIndex,
-    ) -> Result<Vec<Option<Sums>>, QueryError> {
-        let steps = self.steps;
-        let mut merged: Vec<Option<Sums>> = Vec::new();
+    ) -> Result<Vec<Sums>, QueryError> {
+        let mut merged: Vec<Sums> = Vec::new();
         for TablePiece { first, table } in pieces {
-            for SumRow { series, sums } in table.sums {
+            for SumRow { series, mut sums } in table.sums {
                 self.meter.check()?;
-                let row = index.row(series);
-                if merged.len() <= row {
-                    self.meter.check_cells(index.series.len(), steps)?;
-                    self.meter.charge(steps * size_of::<Option<Box<HistogramTotal>>>())?;
-                    merged.resize(row + 1, None);
-                }
-                let known = merged[row].get_or_insert_with(|| vec![None; steps]);
-                for (known, sum) in known[first..].iter_mut().zip(sums) {
-                    match (known, sum) {
+                let group = index.row(series);
+                merged.resize_with(index.series.len(), Sums::default);
+                sums.shift(first);
+                let known = &mut merged[group];
+                self.meter.charge(known.widening_bytes(sums.steps()))?;
+                known.widen(sums.steps());
+                for (step, sum) in sums.into_steps() {
+                    match (known.entry(step), sum) {
                         (_, None) => {}
                         (Some(known), Some(sum)) if op == AggregateOp::Avg => known.merge_mean(*sum),
                         (Some(known), Some(sum)) => known.merge(*sum),
@@ -263,23 +267,34 @@ impl PieceMerger<'_> {
     }
 }
 
+/// Returns the steps for which a row of states has all of their cells, and those cells, step by step.
+fn whole_steps(row: &VectorRow, cells: usize) -> (Range<usize>, ChunksExact<'_, f64>) {
+    let stored = row.floats.steps();
+    let first = stored.start.div_ceil(cells);
+    let steps = first..first.max(stored.end / cells);
+    let values = row.floats.slice(steps.start * cells..steps.end * cells);
+    (steps, values.chunks_exact(cells))
+}
+
+/// Iterates over the states of `scalar` in all pieces: a step, some sample, and how many samples there are.
+fn scalar_states(pieces: &[TablePiece]) -> impl Iterator<Item = (usize, f64, f64)> {
+    pieces.iter().flat_map(|TablePiece { first, table }| {
+        // The row without labels.
+        let rows = table.rows.rows.first().map(|row| whole_steps(row, SCALAR_CELLS));
+        let states = rows.into_iter().flat_map(|(steps, cells)| steps.zip(cells));
+        states
+            .filter(|(_, cells)| !is_absent(cells[0]))
+            .map(move |(step, cells)| (first + step, cells[0], cells[1]))
+    })
+}
+
 /// Returns the sample of each step that has exactly one, else NaN.
 fn only_samples(pieces: &[TablePiece], steps: usize) -> Vec<f64> {
     let mut values = vec![f64::NAN; steps];
     let mut counts = vec![0.0; steps];
-    for TablePiece { first, table } in pieces {
-        let table = &table.rows;
-        if table.series.is_empty() {
-            continue;
-        }
-        // The row without labels.
-        for (step, cells) in table.row(0).chunks_exact(SCALAR_CELLS).enumerate() {
-            if !is_absent(cells[0]) {
-                let step = first + step;
-                counts[step] += cells[1];
-                values[step] = if counts[step] == 1.0 { cells[0] } else { f64::NAN };
-            }
-        }
+    for (step, value, count) in scalar_states(pieces) {
+        counts[step] += count;
+        values[step] = if counts[step] == 1.0 { value } else { f64::NAN };
     }
     values
 }
@@ -287,17 +302,13 @@ fn only_samples(pieces: &[TablePiece], steps: usize) -> Vec<f64> {
 /// Returns the merged state of `scalar` over all pieces: a value and the number of samples at each step.
 fn seen_together(pieces: &[TablePiece], steps: usize) -> VectorRows {
     let mut row = vec![ABSENT; steps * SCALAR_CELLS];
-    for TablePiece { first, table } in pieces.iter().filter(|piece| !piece.table.rows.series.is_empty()) {
-        let all = row[first * SCALAR_CELLS..].chunks_exact_mut(SCALAR_CELLS);
-        for (all, cells) in all.zip(table.rows.row(0).chunks_exact(SCALAR_CELLS)) {
-            if !is_absent(cells[0]) {
-                let count = if is_absent(all[0]) { 0.0 } else { all[1] };
-                all.copy_from_slice(&[cells[0], count + cells[1]]);
-            }
-        }
+    for (step, value, count) in scalar_states(pieces) {
+        let all = &mut row[step * SCALAR_CELLS..][..SCALAR_CELLS];
+        let before = if is_absent(all[0]) { 0.0 } else { all[1] };
+        all.copy_from_slice(&[value, before + count]);
     }
     let mut table = VectorRows::new(steps * SCALAR_CELLS);
-    table.push(SeriesMeta::new(LabelSet::empty()), &row);
+    table.push_floats(SeriesMeta::new(LabelSet::empty()), &row);
     table
 }
 
@@ -307,21 +318,16 @@ fn absent_everywhere(pieces: Vec<TablePiece>, steps: usize) -> VectorRows {
     let mut meta = None;
     for TablePiece { first, table } in pieces {
         let mut table = table.rows;
-        let covered = &mut row[first..first + table.steps];
-        if table.series.is_empty() {
-            covered.fill(ABSENT);
-            continue;
-        }
-        for (cell, value) in covered.iter_mut().zip(table.row(0)) {
-            if is_absent(*value) {
+        for (step, cell) in row[first..first + table.steps].iter_mut().enumerate() {
+            if !table.rows.first().is_some_and(|absent| absent.has(step)) {
                 *cell = ABSENT;
             }
         }
-        meta = table.series.pop();
+        meta = table.series.pop().or(meta);
     }
     let mut vector = VectorRows::new(steps);
     if let Some(meta) = meta {
-        vector.push(meta, &row);
+        vector.push_floats(meta, &row);
     }
     vector
 }

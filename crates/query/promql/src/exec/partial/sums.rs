@@ -26,8 +26,8 @@ pub(in super::super) struct SumRow {
 
 impl SumRow {
     pub(super) fn size_bytes(&self) -> u64 {
-        let states: usize = self.sums.iter().flatten().map(|sum| sum.size_bytes()).sum();
-        (states + self.sums.capacity() * size_of::<Option<Box<HistogramTotal>>>()) as u64
+        let states = self.sums.as_slice().iter().flatten().map(|sum| sum.size_bytes());
+        (states.sum::<usize>() + self.sums.heap_bytes()) as u64
     }
 }
 
@@ -37,7 +37,7 @@ pub(super) fn encode(task: usize, rows: &[SumRow], frames: &mut Vec<Bytes>) {
     for row in rows {
         let mut run = Vec::new();
         let mut states = 0;
-        for (step, sum) in row.sums.iter().enumerate() {
+        for (step, sum) in row.sums.iter() {
             let Some(sum) = sum else { continue };
             push_unsigned(&mut run, step as u64);
             sum.push(&mut run);
@@ -104,17 +104,16 @@ pub(super) fn read(
         let labels = LabelSet::from_bytes(cursor.bytes()?);
         let labels = labels.map_err(|_| cursor.malformed("invalid label set"))?;
         if table.sums.last().is_none_or(|last| last.series.labels != labels) {
-            held.grow((steps * size_of::<Option<Box<HistogramTotal>>>()) as u64)?;
-            table.sums.push(SumRow { series: SeriesMeta { labels, drop_name }, sums: vec![None; *steps] });
+            table.sums.push(SumRow { series: SeriesMeta { labels, drop_name }, sums: Sums::default() });
         }
         let row = &mut table.sums.last_mut().expect("a row was pushed or was there").sums;
         for _ in 0..cursor.count(2)? {
             let step = cursor.unsigned()? as usize;
-            if row.get(step).is_none_or(Option::is_some) {
+            if step >= *steps || row.has(step) {
                 return Err(cursor.malformed("a sum where none can be").into());
             }
-            held.grow(size_of::<HistogramTotal>() as u64)?;
-            row[step] = Some(Box::new(HistogramTotal::read(cursor)?));
+            held.grow((size_of::<HistogramTotal>() + row.widening_bytes(step..step + 1)) as u64)?;
+            *row.entry(step) = Some(Box::new(HistogramTotal::read(cursor)?));
         }
     }
     Ok(())
@@ -125,7 +124,7 @@ pub(crate) fn is_order_sensitive(pieces: &[TablePiece]) -> bool {
     let mut known: HashMap<(&LabelSet, usize), BucketLayout> = HashMap::new();
     for TablePiece { first, table } in pieces {
         for row in &table.sums {
-            for (step, sum) in row.sums.iter().enumerate() {
+            for (step, sum) in row.sums.iter() {
                 let Some(sum) = sum else { continue };
                 let mut layout = sum.layout();
                 if let Some(before) = known.get(&(&row.series.labels, first + step)) {

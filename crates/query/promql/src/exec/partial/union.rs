@@ -1,14 +1,11 @@
 //! Puts the rows of all parts side by side, in the order of their labels.
 
 use std::cmp::Ordering;
-use std::sync::Arc;
-
-use model::FloatHistogram;
 
 use super::TablePiece;
 use super::merge::PieceMerger;
 use crate::error::QueryError;
-use crate::exec::vector::{ABSENT, Cell, SeriesMeta, VectorRows, is_absent, no_cells};
+use crate::exec::vector::{SeriesMeta, VectorRow, VectorRows};
 
 /// A row, and where its samples are.
 struct PieceRow {
@@ -64,81 +61,26 @@ impl PieceMerger<'_> {
             && table.is_ascending
             && table.rows.steps == steps
         {
-            self.meter.check_cells(table.rows.series.len(), steps)?;
             return Ok(std::mem::take(&mut table.rows));
         }
         let (rows, may_repeat) = sorted_rows(&mut pieces);
-        let is_same = |a: &PieceRow, b: &PieceRow| may_repeat && a.series.labels == b.series.labels;
-        let counts: Vec<usize> = rows.chunk_by(is_same).map(<[_]>::len).collect();
-        self.meter.check_cells(counts.len(), steps)?;
-        self.meter.charge(counts.len() * steps * size_of::<f64>())?;
         let mut vector = VectorRows::new(steps);
-        vector.values.reserve_exact(counts.len() * steps);
-        vector.series.reserve_exact(counts.len());
-        let mut rows = rows
-            .into_iter()
-            .map(|PieceRow { series, piece, row }| (series, &pieces[piece as usize], row as usize));
-        for (row, count) in counts.into_iter().enumerate() {
-            let (series, piece, from) = rows.next().expect("the rows were counted");
-            vector.series.push(series);
-            if piece.table.rows.cells(from).is_none() {
-                vector.values.resize(row * steps + piece.first, ABSENT);
-                vector.values.extend_from_slice(piece.table.rows.row(from));
-                vector.values.resize((row + 1) * steps, ABSENT);
-            } else {
-                vector.values.resize((row + 1) * steps, ABSENT);
-                self.put_row(&mut vector, row, piece, from)?;
+        self.meter.charge(rows.len() * size_of::<VectorRow>())?;
+        vector.series.reserve_exact(rows.len());
+        vector.rows.reserve_exact(rows.len());
+        for PieceRow { series, piece, row } in rows {
+            let TablePiece { first, table } = &mut pieces[piece as usize];
+            let mut row = std::mem::take(&mut table.rows.rows[row as usize]);
+            row.shift(*first);
+            match vector.series.last_mut().zip(vector.rows.last_mut()) {
+                Some((last, known)) if may_repeat && last.labels == series.labels => {
+                    last.drop_name |= series.drop_name;
+                    self.meter.charge(known.absorbing_bytes(&row))?;
+                    known.absorb(row)?;
+                }
+                _ => vector.push(series, row),
             }
-            for (series, piece, from) in rows.by_ref().take(count - 1) {
-                vector.series[row].drop_name |= series.drop_name;
-                self.put_row(&mut vector, row, piece, from)?;
-            }
-        }
-        if vector.has_histograms() {
-            vector.histograms.resize(vector.series.len(), None);
         }
         Ok(vector)
-    }
-
-    /// Copies the samples of a piece's row into a row that may have samples of other pieces.
-    fn put_row(
-        &self,
-        vector: &mut VectorRows,
-        row: usize,
-        TablePiece { first, table }: &TablePiece,
-        from: usize,
-    ) -> Result<(), QueryError> {
-        for (step, value) in table.rows.row(from).iter().enumerate() {
-            let histogram = table.rows.histogram(from, step);
-            if is_absent(*value) && histogram.is_none() {
-                continue;
-            }
-            if vector.has(row, first + step) {
-                return Err(QueryError::same_labelset());
-            }
-            vector.row_mut(row)[first + step] = *value;
-            if let Some(histogram) = histogram {
-                self.put_histogram(vector, row, first + step, Arc::clone(histogram))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Puts a histogram into a table that is being built.
-    fn put_histogram(
-        &self,
-        vector: &mut VectorRows,
-        row: usize,
-        step: usize,
-        histogram: Arc<FloatHistogram>,
-    ) -> Result<(), QueryError> {
-        if vector.histograms.len() <= row {
-            vector.histograms.resize(row + 1, None);
-        }
-        if vector.histograms[row].is_none() {
-            self.meter.charge(vector.steps * size_of::<Cell>())?;
-        }
-        vector.histograms[row].get_or_insert_with(|| no_cells(vector.steps))[step] = Some(histogram);
-        Ok(())
     }
 }

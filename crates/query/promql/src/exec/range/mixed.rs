@@ -106,7 +106,7 @@ impl RangeCall<'_> {
                 self.sample(window, &mut notes)
             };
             match sample {
-                Some(WindowResult::Float(value)) => row.values[step] = value,
+                Some(WindowResult::Float(value)) => row.set(step, value),
                 Some(WindowResult::Histogram(histogram)) => row.put(step, histogram),
                 None => {}
             }

@@ -8,7 +8,7 @@ use model::{FloatHistogram, TimestampMs, is_stale};
 use storage::Samples;
 
 use super::start_time;
-use crate::exec::vector::Cell;
+use crate::exec::vector::VectorRow;
 use crate::plan::StepGrid;
 
 /// The native histograms of a series, in time order.
@@ -104,11 +104,10 @@ pub(in super::super) fn split(samples: &mut Samples) -> HistogramSeries {
 
 /// Returns the histograms of a subquery's row. Steps may skip samples, so the reset hints between neighbours no
 /// longer hold.
-pub(super) fn cells_to_histograms(cells: &[Cell], grid: &StepGrid) -> HistogramSeries {
-    let present = || cells.iter().enumerate().filter_map(|(step, cell)| Some((step, cell.as_ref()?)));
+pub(super) fn row_histograms(row: &VectorRow, grid: &StepGrid) -> HistogramSeries {
     HistogramSeries {
-        times: present().map(|(step, _)| grid.time(step)).collect(),
-        values: present().map(|(_, histogram)| without_hint(histogram)).collect(),
+        times: row.histograms().map(|(step, _)| grid.time(step)).collect(),
+        values: row.histograms().map(|(_, histogram)| without_hint(histogram)).collect(),
         ..HistogramSeries::default()
     }
 }
@@ -152,10 +151,11 @@ mod tests {
 
     #[test]
     fn a_subquery_forgets_resets_but_not_gauges() {
-        let hinted = |reset_hint| Some(Arc::new(FloatHistogram { reset_hint, ..FloatHistogram::default() }));
-        let cells = [hinted(CounterResetHint::Reset), None, hinted(CounterResetHint::Gauge)];
-        let histograms =
-            cells_to_histograms(&cells, &StepGrid { start_ms: TimestampMs(10), step_ms: 5, steps: 3 });
+        let mut row = VectorRow::default();
+        for (step, reset_hint) in [(0, CounterResetHint::Reset), (2, CounterResetHint::Gauge)] {
+            row.put(step, Arc::new(FloatHistogram { reset_hint, ..FloatHistogram::default() }));
+        }
+        let histograms = row_histograms(&row, &StepGrid { start_ms: TimestampMs(10), step_ms: 5, steps: 3 });
         let hints: Vec<_> = histograms.values.iter().map(|histogram| histogram.reset_hint).collect();
         assert_eq!(histograms.times, [10, 20].map(TimestampMs));
         assert_eq!(hints, [CounterResetHint::Unknown, CounterResetHint::Gauge]);

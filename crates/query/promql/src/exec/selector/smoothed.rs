@@ -26,9 +26,10 @@ pub(super) fn fill(
     grid: &StepGrid,
     row: &mut VectorRow,
 ) -> EvalNotes {
+    let near = reference.steps_near(&samples.timestamps, grid);
     let histograms = split(samples);
     let mut notes = EvalNotes::default();
-    for step in 0..grid.steps {
+    for step in near {
         let time_ms = reference.window_end(grid.time(step));
         let floats_near = neighbours(&samples.timestamps, reference, time_ms);
         let histograms_near = neighbours(&histograms.times, reference, time_ms);
@@ -51,10 +52,11 @@ pub(super) fn fill(
             (near, SampleNeighbours { before: None, after: None }) => {
                 let point = |index: usize| (samples.timestamps[index], samples.floats[index]);
                 let Some(before) = near.before.map(point) else { continue };
-                row.values[step] = match near.after.map(point) {
+                let value = match near.after.map(point) {
                     Some(after) if before.0 < time_ms => extended::interpolate(before, after, time_ms, false),
                     _ => before.1,
                 };
+                row.set(step, value);
             }
             _ => notes.add(EvalNote::MixedWindow),
         }

@@ -3,8 +3,7 @@
 use model::LabelSet;
 use model::labels::{METRIC_NAME, NameFilter};
 
-use super::row::no_cells;
-use super::{ABSENT, SeriesMeta, VectorRows};
+use super::{SeriesMeta, VectorRows};
 use crate::error::QueryError;
 use crate::exec::label_ids::LabelIds;
 use crate::exec::meter::Meter;
@@ -26,13 +25,14 @@ impl VectorRows {
         if self.series.iter().any(|series| has_type_or_unit(&series.labels)) {
             meter.note_unmergeable();
         }
-        self.remove_names(|_| true)
+        self.remove_names(|_| true, meter)
     }
 
     /// Removes the names of chosen rows.
     pub(in super::super) fn remove_names(
         &mut self,
         choose: impl Fn(&SeriesMeta) -> bool,
+        meter: &Meter<'_>,
     ) -> Result<(), QueryError> {
         // Rows that differ in more than their names cannot collide; those are all of one name, as a rule.
         let mut names_differ = false;
@@ -55,11 +55,11 @@ impl VectorRows {
             }
             series.drop_name = false;
         }
-        if names_differ && first.is_some() { self.join_equal() } else { Ok(()) }
+        if names_differ && first.is_some() { self.join_equal(meter) } else { Ok(()) }
     }
 
     /// Makes labels unique: rows with equal labels become one, unless both have a sample at one step.
-    pub(in super::super) fn join_equal(&mut self) -> Result<(), QueryError> {
+    pub(in super::super) fn join_equal(&mut self, meter: &Meter<'_>) -> Result<(), QueryError> {
         let mut ids = LabelIds::default();
         let mut firsts: Vec<usize> = Vec::with_capacity(self.series.len());
         let mut joins: Vec<(usize, usize)> = Vec::new();
@@ -73,32 +73,13 @@ impl VectorRows {
             return Ok(());
         }
         for (into, from) in joins {
-            for step in 0..self.steps {
-                if !self.has(from, step) {
-                    continue;
-                }
-                if self.has(into, step) {
-                    return Err(QueryError::same_labelset());
-                }
-                let value = std::mem::replace(&mut self.values[from * self.steps + step], ABSENT);
-                self.values[into * self.steps + step] = value;
-            }
-            self.join_cells(into, from);
+            let row = std::mem::take(&mut self.rows[from]);
+            meter.charge(self.rows[into].absorbing_bytes(&row))?;
+            self.rows[into].absorb(row)?;
             self.series[into].drop_name |= self.series[from].drop_name;
         }
         self.remove_empty_rows();
         Ok(())
-    }
-
-    /// Moves the histograms of one row to another, which has nothing at their steps.
-    fn join_cells(&mut self, into: usize, from: usize) {
-        let Some(cells) = self.histograms.get_mut(from).and_then(Option::take) else { return };
-        let target = self.histograms[into].get_or_insert_with(|| no_cells(self.steps));
-        for (slot, cell) in target.iter_mut().zip(cells) {
-            if cell.is_some() {
-                *slot = cell;
-            }
-        }
     }
 }
 

@@ -39,7 +39,7 @@ impl RangeCall<'_> {
         let reference = &self.range.reference;
         let mut of_floats = WindowCursor::new(&floats.timestamps, reference);
         let mut of_histograms = WindowCursor::new(&histograms.times, reference);
-        for step in 0..self.grid.steps {
+        for step in self.steps_near(&floats.timestamps, &histograms.times) {
             // A window may hold all of them.
             if !pace.goes_on(floats.floats.len(), histograms.values.len()) {
                 return;
@@ -50,7 +50,7 @@ impl RangeCall<'_> {
             if matches!(self.kind, K::Resets | K::Changes) {
                 let points = points(floats, histograms, reference, &ends);
                 if !points.is_empty() {
-                    row.values[step] = transitions::count(self.kind, &points);
+                    row.set(step, transitions::count(self.kind, &points));
                 }
                 continue;
             }
@@ -61,7 +61,7 @@ impl RangeCall<'_> {
                     let seen = of_floats.advance(end_ms);
                     let window = seen.map(|seen| window_of(floats, seen, reference, step_ms));
                     if let Some(value) = window.and_then(|window| (self.compute)(&window)) {
-                        row.values[step] = value;
+                        row.set(step, value);
                     }
                 }
                 _ => {
