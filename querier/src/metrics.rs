@@ -6,7 +6,7 @@ use std::sync::Arc;
 use api::{QueryObserver, QueryReport};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
-use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::histogram::Histogram;
@@ -91,12 +91,28 @@ impl QuerierMetrics {
     }
 }
 
-/// Reads the memory of queries at each scrape.
+/// Reads the memory of queries and of their caches at each scrape.
 #[derive(Debug)]
 struct MemoryMetrics(Arc<Engine>);
 
 impl Collector for MemoryMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder) -> Result<(), fmt::Error> {
+        let summaries = self.0.summary_stats();
+        for (name, help, count) in [
+            (
+                "norn_query_summary_cache_hits",
+                "Selectors of long windows that reused a summary",
+                summaries.hits,
+            ),
+            (
+                "norn_query_summaries_too_large",
+                "Summaries of long windows that were too large to keep",
+                summaries.too_large,
+            ),
+        ] {
+            let counter = ConstCounter::new(count);
+            counter.encode(encoder.encode_descriptor(name, help, None, counter.metric_type())?)?;
+        }
         for (name, help, bytes) in [
             ("norn_query_memory_bytes", "Memory used by all queries in bytes", self.0.memory().used()),
             (
@@ -109,6 +125,7 @@ impl Collector for MemoryMetrics {
                 "Size of the result cache in bytes",
                 self.0.result_cache_bytes(),
             ),
+            ("norn_query_summary_cache_bytes", "Size of the summary cache in bytes", summaries.bytes),
         ] {
             let gauge = ConstGauge::new(i64::try_from(bytes).unwrap_or(i64::MAX));
             gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;

@@ -16,6 +16,7 @@ mod allowed;
 mod clusters;
 pub(crate) mod data;
 mod grammar;
+mod long_windows;
 pub(crate) mod random;
 mod response;
 mod tenants;

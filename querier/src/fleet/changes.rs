@@ -18,6 +18,7 @@ use super::select::in_time;
 use super::{DataFleet, ViewOptions};
 
 /// The times of late samples that the blocks of a view lack, for each shard that has answered.
+#[derive(Clone, PartialEq)]
 pub(crate) struct LateRanges(BTreeMap<ShardId, Vec<TimeRange>>);
 
 impl LateRanges {

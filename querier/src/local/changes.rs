@@ -1,4 +1,4 @@
-//! Tracks what has changed since an earlier query, so that its finished steps can be reused.
+//! Tracks what has changed since an earlier query, so that its finished steps and its summaries can be reused.
 //!
 //! Samples change in two ways:
 //! 1. by entries of the shards' logs: a shard's leader knows the oldest time that entries since a mark have touched;
@@ -36,8 +36,11 @@ pub(crate) async fn since(
     let shards = heads.len();
     let responses = view.fleet.ask_changes(view.options(), mark, &heads, TIMEOUT).await;
     if view.shards.is_none() && responses.len() == shards {
-        // An earlier response of the same view would miss late samples that this mark counts.
-        view.late.set(LateRanges::from_responses(&responses)).ok()?;
+        let late = LateRanges::from_responses(&responses);
+        // With another, earlier response the view would miss late samples that this mark counts.
+        if *view.late.get_or_init(|| std::future::ready(late.clone())).await != late {
+            return None;
+        }
     }
     let era = era(&view.state);
     let mut now = DataMark { era, ..DataMark::default() };

@@ -1,4 +1,4 @@
-//! Range queries answer the same with and without earlier results, whatever happens to the samples in between.
+//! Queries answer the same with and without earlier results and summaries, whatever happens to the samples in between.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,8 +15,9 @@ use promql::{Engine, EngineConfig};
 use querier::QuerierConfig;
 
 const SERIES: u64 = 7;
-const WINDOW_MS: i64 = 50_000;
-const INTERVAL_MS: i64 = 10_000;
+/// These two are in the world's unit of time.
+const WINDOW: i64 = 50;
+const INTERVAL: i64 = 10;
 const SHARDS_MAX: usize = 5;
 /// Changes, each followed by queries.
 const ROUNDS: usize = 120;
@@ -55,14 +56,20 @@ struct World {
     blocks: BTreeMap<BlockId, (BlockMeta, Held)>,
     /// Shards with imported blocks: their blocks stay as they are.
     imported: Vec<u32>,
+    /// All distances in time are multiples of it.
+    unit_ms: i64,
     now_ms: i64,
     random: u64,
     changes: u128,
 }
 
 impl World {
-    async fn new(seed: u64) -> Self {
-        let engine = EngineConfig { result_cache_bytes_max: 1 << 20, ..EngineConfig::default() };
+    async fn new(seed: u64, unit_ms: i64) -> Self {
+        let engine = EngineConfig {
+            result_cache_bytes_max: 1 << 20,
+            summary_cache_bytes_max: 1 << 20,
+            ..EngineConfig::default()
+        };
         let config = QuerierConfig { engine: Engine::new(engine), ..QuerierConfig::default() };
         let cluster = TestCluster::found(config, &[]).await;
         let ingester = Arc::new(TestPeer::default());
@@ -81,6 +88,7 @@ impl World {
             heads: [(1, Held::new()), (2, Held::new())].into(),
             blocks: BTreeMap::new(),
             imported: Vec::new(),
+            unit_ms,
             now_ms: 0,
             random: seed,
             changes: 1,
@@ -92,6 +100,11 @@ impl World {
         self.random ^= self.random >> 7;
         self.random ^= self.random << 17;
         (self.random >> 11) % end
+    }
+
+    /// Returns a time span that is shorter than this many units.
+    fn span_ms(&mut self, units: u64) -> i64 {
+        self.below(units * self.unit_ms as u64) as i64
     }
 
     fn any_series(&mut self) -> LabelSet {
@@ -145,13 +158,13 @@ impl World {
         match self.below(64) {
             0..=4 => {
                 let series = self.any_series();
-                let time_ms = self.now_ms - self.below(200_000) as i64;
+                let time_ms = self.now_ms - self.span_ms(200);
                 self.append(series, time_ms);
             }
             5 => self.delete(),
             6 | 7 => self.publish(shard),
             8 => self.merge(shard, None),
-            9 => self.merge(shard, Some(INTERVAL_MS)),
+            9 => self.merge(shard, Some(INTERVAL * self.unit_ms)),
             10 => self.import(),
             11 => self.retire(shard),
             12 => {
@@ -160,7 +173,7 @@ impl World {
             }
             13..=17 => self.split(),
             _ => {
-                self.now_ms += 5000;
+                self.now_ms += 5 * self.unit_ms;
                 // Some targets do not answer.
                 let silent = self.below(3 * SERIES);
                 (0..SERIES)
@@ -177,8 +190,8 @@ impl World {
 
     fn delete(&mut self) {
         let labels = self.any_series();
-        let start_ms = (self.now_ms - self.below(250_000) as i64).max(0);
-        let end_ms = start_ms + 30_000;
+        let start_ms = (self.now_ms - self.span_ms(250)).max(0);
+        let end_ms = start_ms + 30 * self.unit_ms;
         for held in self.heads.values_mut().chain(self.blocks.values_mut().map(|(_, held)| held)) {
             if let Some(samples) = held.get_mut(&labels) {
                 samples.retain(|time_ms, _| !(start_ms..=end_ms).contains(time_ms));
@@ -208,8 +221,8 @@ impl World {
 
     fn publish(&mut self, shard: u32) {
         let start_ms = self.head_from_ms(shard);
-        let end_ms = start_ms + WINDOW_MS;
-        if self.now_ms < end_ms + WINDOW_MS / 2 {
+        let end_ms = start_ms + WINDOW * self.unit_ms;
+        if self.now_ms < end_ms + WINDOW * self.unit_ms / 2 {
             return;
         }
         let ControlCommand::PublishBlock { meta } = block(self.changes, shard, start_ms, end_ms) else {
@@ -228,7 +241,8 @@ impl World {
     /// Begins the shard of an unfinished split with the next window, or else splits a shard that has series.
     fn split(&mut self) {
         if let Some((shard, _)) = self.cluster.session.state().shard_map.unfinished() {
-            let from_ms = TimestampMs((self.now_ms / WINDOW_MS + 1) * WINDOW_MS);
+            let window_ms = WINDOW * self.unit_ms;
+            let from_ms = TimestampMs((self.now_ms / window_ms + 1) * window_ms);
             self.heads.insert(shard.0, Held::new());
             self.cluster.control.apply(ControlCommand::BeginShard { shard, from_ms });
         } else if self.heads.len() < SHARDS_MAX {
@@ -289,7 +303,7 @@ impl World {
     /// Adds a block with a sample of long ago.
     fn import(&mut self) {
         let labels = self.any_series();
-        let start_ms = (self.now_ms - self.below(250_000) as i64).max(0);
+        let start_ms = (self.now_ms - self.span_ms(250)).max(0);
         let shard = self.shard_of(&labels, start_ms);
         let range = BlockRange::from_ms(start_ms, start_ms + 1);
         let unit = ImportUnit { source: self.changes.to_string(), range };
@@ -347,23 +361,50 @@ impl World {
         let (_, found) = self.cluster.fetch(&path).await;
         assert_eq!(found, expected, "seed {seed}: {query} from {start} to {end} by {step}");
     }
+
+    /// Asks long windows with and without summaries.
+    async fn check_windows(&self, seed: u64) {
+        for query in ["increase(m[5h])", "count_over_time(m[4h])", "max(max_over_time(m[8h]))/sum(m)"] {
+            let path = format!("query?query={query}&time={}", self.now_ms / 1000);
+            let (_, expected) = self.cluster.fetch(&format!("{path}&nocache=1")).await;
+            assert_eq!(self.cluster.fetch(&path).await.1, expected, "seed {seed}: {path}");
+        }
+    }
+
+    fn counter(&self, name: &str) -> usize {
+        let metrics = self.cluster.context.metrics().encode();
+        let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        value.expect("it is counted").parse().expect("a number")
+    }
 }
 
 #[tokio::test]
 async fn earlier_results_do_not_show() {
     // Each seed asks three of the queries.
     for seed in 1..=QUERIES.len() as u64 / 3 {
-        let mut world = World::new(seed).await;
+        let mut world = World::new(seed, 1000).await;
         for _ in 0..ROUNDS {
             world.change().await;
             world.check(seed).await;
             world.check(seed).await;
         }
-        let metrics = world.cluster.context.metrics().encode();
-        let hits = metrics.lines().find_map(|line| line.strip_prefix("norn_query_result_cache_hits_total "));
-        let hits: usize = hits.expect("it is counted").parse().expect("a number");
+        let hits = world.counter("norn_query_result_cache_hits_total");
         assert!(hits > ROUNDS / 2, "seed {seed}: earlier results were used {hits} times only");
         let has_moved = |labels| world.shard_of(&labels, 0) != world.shard_of(&labels, world.now_ms);
         assert!((0..SERIES).map(World::series).any(has_moved), "seed {seed}: no split moved a series");
+    }
+}
+
+#[tokio::test]
+async fn summaries_do_not_show() {
+    for seed in 1..=3 {
+        // A sample comes every seven and a half minutes.
+        let mut world = World::new(seed, 90_000).await;
+        for _ in 0..ROUNDS {
+            world.change().await;
+            world.check_windows(seed).await;
+        }
+        let hits = world.counter("norn_query_summary_cache_hits_total");
+        assert!(hits > ROUNDS, "seed {seed}: summaries were used {hits} times only");
     }
 }

@@ -11,15 +11,34 @@ pub(crate) struct ChunkSource {
     pub(crate) chunks: Vec<EncodedChunk>,
 }
 
-impl SampleSource for ChunkSource {
-    fn read(&self, range: TimeRange, out: &mut Samples) -> Result<(), StorageError> {
-        let start_ms = range.start;
-        let end_ms = range.end;
-        let read = chunk::read_merged(&self.chunks, start_ms, end_ms, out);
-        read.map_err(|error| {
+impl ChunkSource {
+    fn decode(
+        &self,
+        chunks: &[EncodedChunk],
+        range: TimeRange,
+        out: &mut Samples,
+    ) -> Result<(), StorageError> {
+        chunk::read_merged(chunks, range.start, range.end, out).map_err(|error| {
             let text = format!("a chunk of series {} is damaged: {error}", self.labels);
             StorageError::with_source(ErrorKind::Corrupt, text, error)
         })
+    }
+}
+
+impl SampleSource for ChunkSource {
+    fn read(&self, range: TimeRange, out: &mut Samples) -> Result<(), StorageError> {
+        self.decode(&self.chunks, range, out)
+    }
+
+    fn read_needed(
+        &self,
+        range: TimeRange,
+        is_needed: &dyn Fn(TimeRange) -> bool,
+        out: &mut Samples,
+    ) -> Result<(), StorageError> {
+        let needed =
+            self.chunks.iter().filter(|chunk| is_needed(TimeRange::new(chunk.start_ms, chunk.end_ms)));
+        self.decode(&needed.cloned().collect::<Vec<_>>(), range, out)
     }
 
     fn sample_count_max(&self) -> usize {
@@ -48,6 +67,9 @@ mod tests {
             ([20, 30].map(TimestampMs).to_vec(), vec![2.0, 3.0])
         );
         source.chunks[0].data = source.chunks[0].data.slice(..3);
+        let mut needed = Samples::default();
+        source.read_needed(TimeRange::ALL, &|times| times.start < TimestampMs(25), &mut needed).unwrap();
+        assert_eq!(needed.floats, [1.0, 2.0], "a chunk that is not needed is not decoded");
         let error = source.read(TimeRange::ALL, &mut Samples::default()).unwrap_err();
         assert_eq!(error.kind, ErrorKind::Corrupt);
         assert!(error.message.starts_with("a chunk of series up is damaged: "), "{}", error.message);

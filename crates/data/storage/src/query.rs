@@ -23,6 +23,19 @@ pub trait SampleSource: Send + Sync {
     /// Kind `Corrupt` with the location when bytes are damaged.
     fn read(&self, range: TimeRange, out: &mut Samples) -> Result<(), StorageError>;
 
+    /// Like [`SampleSource::read`], but may leave out the samples of any time range (closed) that is not needed.
+    ///
+    /// # Errors
+    /// Fails like [`SampleSource::read`].
+    fn read_needed(
+        &self,
+        range: TimeRange,
+        _is_needed: &dyn Fn(TimeRange) -> bool,
+        out: &mut Samples,
+    ) -> Result<(), StorageError> {
+        self.read(range, out)
+    }
+
     /// Returns an upper bound of how many samples [`SampleSource::read`] can yield, for limits checked before decoding.
     fn sample_count_max(&self) -> usize;
 }

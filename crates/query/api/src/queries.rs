@@ -228,7 +228,7 @@ impl Queries {
         views: &dyn ViewSource,
     ) -> Result<QueryResult, ApiError> {
         let observer = self.usage_observer(&scope.caller, "rule");
-        let options = QueryOptions { observer, ..QueryOptions::default() };
+        let options = QueryOptions { observer, use_cache: true, ..QueryOptions::default() };
         let (result, _) = self
             .run_tracked(&self.rule_gate, views, request, scope, options)
             .instrument(query_span(request))

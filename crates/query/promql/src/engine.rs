@@ -1,6 +1,6 @@
 //! The engine's entry points: construction, and the life cycle of one query.
 //!
-//! A query is planned first ([`planning`]), then run ([`run`]), with the help of earlier results where it may ([`reuse`]).
+//! A query is planned first ([`planning`]), then run ([`run`]), with the help of earlier results where it may ([`reuse`], [`summaries`]).
 //! Its deadline covers all of that.
 
 mod elsewhere;
@@ -10,6 +10,7 @@ mod options;
 mod planning;
 mod reuse;
 mod run;
+mod summaries;
 mod workers;
 
 use std::sync::Arc;
@@ -30,6 +31,9 @@ pub use options::{CostLimits, EngineConfig, QueryOptions, SourceResolution};
 pub(crate) use planning::STEPS_MAX;
 use reuse::ResultCache;
 pub(crate) use run::{PlannedQuery, SelectedSets, StopOnDrop, select};
+pub(crate) use summaries::SummarizedSets;
+use summaries::SummaryCache;
+pub use summaries::SummaryStats;
 pub(crate) use workers::{on_pool, on_workers};
 
 /// Evaluates queries. Cheap to clone; all clones are the same.
@@ -40,6 +44,7 @@ pub struct Engine {
     /// The cost limits of each query; may change while the engine runs.
     pub(crate) cost: Arc<RwLock<CostLimits>>,
     pub(crate) results: Arc<ResultCache>,
+    pub(crate) summaries: Arc<SummaryCache>,
     /// Whether queries may use the memory that is reserved for rules.
     pub(crate) is_for_rules: bool,
     pub(crate) tenant_memory: Option<TenantMemory>,
@@ -51,11 +56,13 @@ impl Engine {
     pub fn new(config: EngineConfig) -> Self {
         let memory = MemoryPool::new(config.memory_bytes_total_max);
         let results = Arc::new(ResultCache::new(config.result_cache_bytes_max));
+        let summaries = Arc::new(SummaryCache::new(config.summary_cache_bytes_max));
         Self {
             memory,
             config: Arc::new(config),
             cost: Arc::default(),
             results,
+            summaries,
             is_for_rules: false,
             tenant_memory: None,
             observer: None,
@@ -75,6 +82,11 @@ impl Engine {
     /// Returns the size of the result cache in bytes.
     pub fn result_cache_bytes(&self) -> u64 {
         self.results.bytes()
+    }
+
+    /// Returns what the summaries of long windows take, and how often they helped.
+    pub fn summary_stats(&self) -> SummaryStats {
+        self.summaries.stats()
     }
 
     /// Sets the cost limits of queries that begin from now on.

@@ -44,6 +44,9 @@ pub(crate) use self::partial::{
     FrameError, PartialResult, PushedNode, RemoteResult, RowForms, TablePiece, decode, decode_whole, encode,
     encode_whole, execute_part, is_order_sensitive,
 };
+pub(crate) use self::range::summary::{
+    NoSummary, SummaryBuilder, SummaryKind, SummaryLayout, SummaryPoint, SummaryPoints, SummarySources,
+};
 pub(crate) use self::workers::EvalWorkers;
 use crate::annotation::QueryAnnotations;
 use crate::ast::Expr;

@@ -42,6 +42,7 @@ pub use ast::Expr;
 pub use control::QueryControl;
 pub use engine::{
     CostEstimate, CostLimits, Engine, EngineConfig, QueryOptions, SelectObserver, SourceResolution,
+    SummaryStats,
 };
 pub use error::{ParseError, QueryError};
 pub use exec::NodeStats;

@@ -156,6 +156,9 @@ pub(crate) struct QueryFlags {
     /// Size of the result cache for range queries; 0 disables it
     #[arg(long = "query.result-cache-size", value_name = "SIZE", value_parser = size_bytes, default_value = "64MB")]
     pub(crate) result_cache_bytes_max: u64,
+    /// Size of the cache that spares repeated queries most samples of windows of four hours or more; 0 disables it
+    #[arg(long = "query.summary-cache-size", value_name = "SIZE", value_parser = size_bytes, default_value = "64MB")]
+    pub(crate) summary_cache_bytes_max: u64,
     /// Maximum number of concurrent queries; rules, and queries that read blocks or remote clusters, are counted separately
     #[arg(long = "query.max-concurrency", value_name = "COUNT", default_value_t = 20)]
     pub(crate) concurrency_max: usize,
@@ -207,6 +210,7 @@ impl QueryFlags {
             format!("--query.max-samples={}", self.samples_max),
             format!("--query.max-series={}", self.series_max),
             format!("--query.result-cache-size={}", self.result_cache_bytes_max),
+            format!("--query.summary-cache-size={}", self.summary_cache_bytes_max),
             format!("--query.max-concurrency={}", self.concurrency_max),
             format!("--query.max-queued={}", self.queued_max),
             format!("--query.lookback-delta={}", ms(self.lookback)),

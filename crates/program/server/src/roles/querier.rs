@@ -91,6 +91,7 @@ pub(super) fn engine(settings: &ProcessSettings) -> EngineConfig {
         pushdown: query.pushdown,
         auto_downsampling: query.auto_downsampling,
         result_cache_bytes_max: query.result_cache_bytes_max,
+        summary_cache_bytes_max: query.summary_cache_bytes_max,
         ..EngineConfig::default()
     }
 }

@@ -104,8 +104,8 @@ fn resolution(params: &Params, engine: &Engine) -> Result<SourceResolution, ApiE
     }
 }
 
-/// Reads `nocache`, as in VictoriaMetrics, and the header that Thanos's frontend honours: whether all steps are
-/// evaluated.
+/// Reads `nocache`, as in VictoriaMetrics, and the header that Thanos's frontend honours: whether what earlier
+/// queries have left may be used.
 fn uses_cache(params: &Params) -> bool {
     let mut directives = params.header("Cache-Control").split(',');
     let is_stored = !directives.any(|directive| directive.trim().eq_ignore_ascii_case("no-store"));

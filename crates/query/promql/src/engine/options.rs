@@ -41,6 +41,8 @@ pub struct EngineConfig {
     pub auto_downsampling: bool,
     /// Size of the cache of range query results, in bytes; 0 disables it.
     pub result_cache_bytes_max: u64,
+    /// Size of the cache of the summaries of long windows, in bytes; 0 disables it.
+    pub summary_cache_bytes_max: u64,
     /// See [`QueryOptions::implied_labels`].
     pub implied_labels: LabelSet,
     /// What every select is restricted to. A query takes it from its view, and a fragment carries it.
@@ -66,6 +68,7 @@ impl Default for EngineConfig {
             pushdown: true,
             auto_downsampling: false,
             result_cache_bytes_max: 0,
+            summary_cache_bytes_max: 0,
             implied_labels: LabelSet::default(),
             scope: TenantScope::All,
         }
@@ -125,7 +128,7 @@ pub struct QueryOptions {
     pub implied_labels: LabelSet,
     /// Further cost limits of this query, besides the engine's; `timeout` limits its duration.
     pub cost: CostLimits,
-    /// Whether a range query may take steps from an earlier result, where no sample behind them has changed since.
+    /// Whether the query may use the steps and summaries of earlier ones, where no sample behind them has changed since.
     pub use_cache: bool,
     /// Whether the result says how it was evaluated.
     pub explain: bool,

@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use storage::{ClusterLabels, Queryable, SeriesPartition, SeriesSet};
 
 use super::workers::on_workers;
-use super::{Engine, QueryOptions};
+use super::{Engine, QueryOptions, SummarizedSets};
 use crate::ast::Expr;
 use crate::error::QueryError;
 use crate::exec::{self, EvalResult, EvalWorkers, QueryBudget, RowForms, StopReason};
@@ -105,18 +105,24 @@ pub(crate) struct SelectedSets {
 
 impl QueryRun<'_> {
     async fn result(&self) -> Result<QueryResult, QueryError> {
-        let PlannedQuery { engine, data, plan, options, .. } = &self.query;
+        let PlannedQuery { engine, data, expr, plan, options, .. } = &self.query;
+        // A caller that sets the pushdown option, or counts the samples of steps, wants a real evaluation.
+        let summarized = &if options.use_cache && options.pushdown.is_none() && !options.count_steps {
+            SummarizedSets::select(engine, data.as_ref(), expr, plan, &self.budget).await?
+        } else {
+            SummarizedSets::default()
+        };
         if options.pushdown.unwrap_or(engine.config.pushdown)
-            && let Some(result) = self.pushed().await?
+            && let Some(result) = self.pushed(summarized).await?
         {
             return Ok(result);
         }
-        let selected = select(data.as_ref(), plan, &self.budget).await?;
+        let selected = select(data.as_ref(), plan, summarized, &self.budget).await?;
         self.execute(Arc::clone(plan), selected, pushdown::PushdownResults::default()).await
     }
 
     /// Evaluates the query with the help of the evaluators that hold the data. `None` when they cannot help.
-    async fn pushed(&self) -> Result<Option<QueryResult>, QueryError> {
+    async fn pushed(&self, summarized: &SummarizedSets) -> Result<Option<QueryResult>, QueryError> {
         let PlannedQuery { engine, data, expr, plan, .. } = &self.query;
         let partitions = if plan.selects.is_empty() { Vec::new() } else { data.partitions_of(&plan.selects) };
         // Fragments do not carry implied labels, so such a query matches its vectors here.
@@ -136,17 +142,18 @@ impl QueryRun<'_> {
         {
             return self.elsewhere(&push, evaluator.as_ref()).await;
         }
-        let nodes = if partitions.is_empty() {
+        let mut nodes = if partitions.is_empty() {
             Vec::new()
         } else {
             pushdown::pushable(expr, plan, &engine.config, keys.as_ref())
         };
+        summarized.keep_here(expr, &mut nodes);
         if nodes.is_empty() {
             return Ok(None);
         }
         let mut rest = QueryPlan::clone(plan);
         rest.leave_out(expr, &nodes.iter().map(|chosen| chosen.node).collect::<Vec<_>>());
-        let selected = select(data.as_ref(), &rest, &self.budget);
+        let selected = select(data.as_ref(), &rest, summarized, &self.budget);
         let (responses, selected) = futures::future::try_join(push.run(partitions, &nodes), selected).await?;
         match responses {
             Some(responses) => self.execute(Arc::new(rest), selected, responses).await.map(Some),
@@ -244,13 +251,17 @@ impl QueryRun<'_> {
     }
 }
 
-/// Runs all selects of a plan concurrently.
+/// Runs all selects of a plan concurrently, but for those that summaries have answered.
 pub(crate) async fn select(
     data: &dyn Queryable,
     plan: &QueryPlan,
+    summarized: &SummarizedSets,
     budget: &QueryBudget,
 ) -> Result<SelectedSets, QueryError> {
-    let selects = plan.selects.iter().map(|request| data.select(request, &budget.memory));
+    let selects = plan.selects.iter().enumerate().map(|(index, request)| match summarized.get(plan, index) {
+        Some(set) => Box::pin(std::future::ready(Ok(set.clone()))),
+        None => data.select(request, &budget.memory),
+    });
     let sets: Vec<SeriesSet> = futures::future::try_join_all(selects).await?;
     let series = sets.iter().map(|set| set.series.len() as u64).sum();
     budget.within_cost(series, 0)?;

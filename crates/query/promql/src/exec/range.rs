@@ -16,6 +16,7 @@ mod pace;
 mod regression;
 mod samples;
 mod start_time;
+pub(super) mod summary;
 mod transitions;
 
 use model::TimestampMs;
@@ -172,6 +173,10 @@ impl<'a> RangeCall<'a> {
         match &self.range.samples {
             RangeSamples::Stored(scan) => {
                 scan.read(&scan.series[index], out)?;
+                if scan.reference.coarse.is_some() && counts_gaps(self.kind) {
+                    // Intervals hide resets, which are not samples.
+                    out.hidden.clear();
+                }
                 let intervals =
                     IntervalWindows::for_series(self.kind, &scan.reference, &self.grid, &out.timestamps);
                 Ok((split(out), intervals))
@@ -379,6 +384,11 @@ fn window_of<'a>(
         step_time,
         params: [0.0; 2],
     }
+}
+
+/// Returns whether a function extrapolates by the mean time between samples.
+fn counts_gaps(kind: FunctionKind) -> bool {
+    matches!(kind, FunctionKind::Rate | FunctionKind::Increase | FunctionKind::Delta)
 }
 
 /// Returns whether any value is below the one before it; counters seldom are, and one pass says so for all windows.

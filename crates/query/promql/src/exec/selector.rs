@@ -23,6 +23,8 @@ use crate::value::MatrixSeries;
 
 /// The size of a decoded float: its time and its value.
 const SAMPLE_BYTES: u64 = 16;
+/// Hardly any chunk fits into a shorter gap between two windows.
+const GAP_MS_MIN: i64 = 30 * 60_000;
 
 /// The part of a sample that a selector yields.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -108,6 +110,16 @@ impl SeriesScan<'_> {
         )
     }
 
+    /// Returns whether the steps are so far apart that whole chunks may lie between their windows.
+    fn skips_samples(&self) -> bool {
+        let TimeReference { range_ms, mode, coarse, .. } = self.reference;
+        // These look at the neighbours of a window's samples too.
+        let needs_neighbours = mode.is_some() || coarse.is_some() || self.plan.counts_only;
+        !needs_neighbours
+            && self.plan.grid.steps > 1
+            && self.plan.grid.step_ms.saturating_sub(range_ms) > GAP_MS_MIN
+    }
+
     fn read_within(
         &self,
         series: &QuerySeries,
@@ -120,7 +132,14 @@ impl SeriesScan<'_> {
             // There must be room for the decoded samples; the worker holds the buffer's bytes.
             self.meter.block_memory().grow(more as u64 * SAMPLE_BYTES)?;
         }
-        series.samples.read(range, out)?;
+        if self.skips_samples() {
+            let grid = &self.plan.grid;
+            let is_needed =
+                |times: TimeRange| !self.reference.steps_near(&[times.start, times.end], grid).is_empty();
+            series.samples.read_needed(range, &is_needed, out)?;
+        } else {
+            series.samples.read(range, out)?;
+        }
         if !self.use_start_timestamps {
             out.start_timestamps.clear();
         }

@@ -16,7 +16,9 @@ use super::fragment::{FragmentError, PushdownFragment, hash_of};
 use super::mark::is_whole;
 use super::{ClusterKeys, NodeToPush, PushdownResults, QueryPushdown, pushable};
 use crate::ast::{Expr, NodeKind, ValueType};
-use crate::engine::{Engine, PlannedQuery, QueryOptions, SelectedSets, StopOnDrop, on_workers, select};
+use crate::engine::{
+    Engine, PlannedQuery, QueryOptions, SelectedSets, StopOnDrop, SummarizedSets, on_workers, select,
+};
 use crate::error::QueryError;
 use crate::exec::{EvalWorkers, PartialResult, QueryBudget, StopReason, encode, encode_whole, execute_part};
 use crate::parser::parse_with;
@@ -116,10 +118,11 @@ impl Engine {
         cluster: &ClusterLabels,
         budget: Arc<QueryBudget>,
     ) -> Result<PartialResult, QueryError> {
-        let SelectedSets { sets, warnings, series } = match select(data.as_ref(), &plan, &budget).await {
-            Err(QueryError::Storage(error)) if error.is_indivisible() => return Ok(unmergeable(&plan)),
-            selected => selected?,
-        };
+        let SelectedSets { sets, warnings, series } =
+            match select(data.as_ref(), &plan, &SummarizedSets::default(), &budget).await {
+                Err(QueryError::Storage(error)) if error.is_indivisible() => return Ok(unmergeable(&plan)),
+                selected => selected?,
+            };
         if !has_labels(&sets, cluster) {
             return Ok(unmergeable(&plan));
         }
@@ -156,7 +159,7 @@ impl PlannedFragment {
             text: &self.fragment.query,
             expr: self.expr,
             plan: Arc::new(self.whole),
-            options: &QueryOptions { timeout: Some(timeout), ..QueryOptions::default() },
+            options: &QueryOptions { timeout: Some(timeout), use_cache: true, ..QueryOptions::default() },
         };
         let mut result = query.run().await?;
         // The warnings of the storage come first.
@@ -194,7 +197,9 @@ impl PlannedFragment {
         }
         let keys = ClusterKeys::from_partitions(&partitions);
         let mut chosen = pushable(&self.expr, &self.plan, self.engine.config(), keys.as_ref());
-        if chosen.is_empty() {
+        let summarized = SummarizedSets::select(&self.engine, data, &self.expr, &self.plan, budget).await?;
+        summarized.keep_here(&self.expr, &mut chosen);
+        if chosen.is_empty() && summarized.is_empty() {
             return Ok(None);
         }
         chosen.iter_mut().for_each(|chosen| self.leave_states(chosen));
@@ -209,7 +214,7 @@ impl PlannedFragment {
             series_max: data.series_max(),
             fragment: PushdownFragment { tasks: Vec::new(), ..self.fragment.clone() },
         };
-        let selected = select(data, &rest, budget);
+        let selected = select(data, &rest, &summarized, budget);
         let (responses, selected) = try_join(push.run(partitions, &chosen), selected).await?;
         let Some(PushdownResults { nodes, parts, selected: pushed, .. }) = responses else { return Ok(None) };
         let SelectedSets { sets, warnings, series } = selected;

@@ -5,8 +5,10 @@
 //! whatever the grammar allows, [`pushed`] the same of data in several places ([`divided`]), and [`clusters`]
 //! of clusters; [`difference`] compares the results. [`isolation`] keeps queries apart, and [`wanted`] is what
 //! they ask of the data. [`promqltest`] is the scripts' runner, [`data`] what all of them read from.
+//! [`churn`] bounds the memory of long ranges, and [`summaries`] the samples of long windows.
 //! [`formatting`], [`mutations`], [`parser_corpus`] and [`properties`] test the language without evaluating it.
 
+mod churn;
 mod clusters;
 mod coverage;
 mod data;
@@ -23,4 +25,5 @@ mod properties;
 mod pushed;
 mod random;
 mod scripts;
+mod summaries;
 mod wanted;

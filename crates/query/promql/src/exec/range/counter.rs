@@ -57,7 +57,8 @@ fn extrapolated_factor(window: &RangeWindow<'_>, counter: bool) -> Option<(f64, 
     }
     let falls_short = counter && counts_from_ms.is_none() && change > 0.0 && first >= 0.0;
     let to_zero = falls_short.then(|| first / change);
-    let sampled = WindowCoverage { first_ms: times[0], last_ms: times[last], gaps: last, counts_from_ms };
+    let gaps = last + window.hidden.iter().map(|hidden| *hidden as usize).sum::<usize>();
+    let sampled = WindowCoverage { first_ms: times[0], last_ms: times[last], gaps, counts_from_ms };
     Some((change, growth(window, &sampled, to_zero)))
 }
 

@@ -12,8 +12,12 @@ pub(super) fn sum(window: &RangeWindow<'_>) -> Option<f64> {
 
 pub(super) fn avg(window: &RangeWindow<'_>) -> Option<f64> {
     if !window.hidden.is_empty() {
-        // Sums of intervals, and how many samples they are of.
-        return Some(sum(window)? / count(window)?);
+        // Sums of intervals or of summaries, and how many samples they are of.
+        let count = count(window)?;
+        let sum = sum(window).filter(|sum| sum.is_finite());
+        // A sum may overflow where the mean does not.
+        let shares = || window.values.iter().map(|value| value / count).sum();
+        return Some(sum.map_or_else(shares, |sum| sum / count));
     }
     let mut mean = RunningMean::default();
     window.values.iter().for_each(|value| mean.add(*value));
