@@ -79,7 +79,7 @@ def help_text(words: tuple[str, ...]) -> str:
 def unknown_commands() -> Iterator[str]:
     """Finds commands in code blocks whose subcommand or flags the program does not have."""
     for page in PAGES:
-        for command in re.findall(r"(?m)^(?: {4,}(?:\$ )?|\$ )(?:kubectl exec .* -- /)?norn ([^#\n]*)", page.read_text()):
+        for command in re.findall(r"(?m)^(?: {4,}(?:\$ )?|\$ )(?:kubectl .* -- /)?norn ([^#\n]*)", page.read_text()):
             words: tuple[str, ...] = ()
             for word in command.split():
                 if re.search(rf"(?m)^  {re.escape(word)} ", help_text(words).partition("Commands:")[2].partition("\n\n")[0]):

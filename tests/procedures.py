@@ -107,7 +107,7 @@ def join_clusters() -> None:
 def run_runbooks() -> None:
     """Runs what the runbooks ask of a cluster. Commands about one block are in `restore_backup`."""
     for runbook in sorted((DOCS / "runbooks").glob("*.md")):
-        for command in re.findall(r"(?m)^ {4,}(?:kubectl exec .* -- /)?((?:norn|curl) .*)", runbook.read_text()):
+        for command in re.findall(r"(?m)^ {4,}(?:kubectl .* -- /)?((?:norn|curl) .*)", runbook.read_text()):
             if " BLOCK " not in command:
                 run(command.replace("norn.monitoring", "127.0.0.1"))
 
