@@ -107,9 +107,9 @@ async fn resend(groups: &GroupWorkers, state: &AlertingState) {
     let labels = groups.alert_settings().labels_in(&groups.ports.session.state());
     let ends_at_ms = TimestampMs::now() + VALID_MS;
     for (group, _) in groups.with_rules() {
-        let Some(booked) = state.group(&group.lease()) else { continue };
+        let Some(group_state) = state.group(&group.lease()) else { continue };
         for (index, id) in rule_ids(&group.rules) {
-            let Some(rule) = booked.rules().get(&id).filter(|_| !group.inputs.rules[index].is_heartbeat)
+            let Some(rule) = group_state.rules().get(&id).filter(|_| !group.inputs.rules[index].is_heartbeat)
             else {
                 continue;
             };

@@ -112,12 +112,12 @@ pub(crate) enum ColumnContent {
 
 impl ColumnContent {
     /// The contents of a downsampled block, in column order.
-    const OF_INTERVALS: [Self; 7] =
+    const INTERVAL_COLUMNS: [Self; 7] =
         [Self::Last, Self::Counter, Self::Resets, Self::Count, Self::Sum, Self::Min, Self::Max];
 
     /// Returns the contents of a block of this resolution, in column order.
     pub(crate) fn for_resolution(resolution_ms: i64) -> &'static [Self] {
-        if resolution_ms == 0 { &[Self::Samples] } else { &Self::OF_INTERVALS }
+        if resolution_ms == 0 { &[Self::Samples] } else { &Self::INTERVAL_COLUMNS }
     }
 
     /// Returns the name of a column.

@@ -5,22 +5,22 @@ use model::{IntervalAggregate, Samples, TimeRange, TimestampMs};
 use sample_table::{IntervalTotals, TableRow};
 
 /// What a row needs of an interval. The thinned counter has the last sample also where a staleness marker ends the interval.
-const OF_INTERVALS: [IntervalAggregate; 4] =
+const INTERVAL_AGGREGATES: [IntervalAggregate; 4] =
     [IntervalAggregate::Counter, IntervalAggregate::Average, IntervalAggregate::Min, IntervalAggregate::Max];
 
 /// Returns the aggregates to read of a block; a raw one has its samples for any.
 pub(super) fn aggregates_of(resolution_ms: i64) -> &'static [IntervalAggregate] {
-    if resolution_ms == 0 { &OF_INTERVALS[..1] } else { &OF_INTERVALS }
+    if resolution_ms == 0 { &INTERVAL_AGGREGATES[..1] } else { &INTERVAL_AGGREGATES }
 }
 
-/// The chunks of a series in blocks of one resolution, in the order of [`OF_INTERVALS`].
+/// The chunks of a series in blocks of one resolution, in the order of [`INTERVAL_AGGREGATES`].
 #[derive(Default)]
 pub(super) struct SeriesChunks([Vec<EncodedChunk>; 4]);
 
 impl SeriesChunks {
     /// Adds the chunks of a block; at equal timestamps those that came first count.
     pub(super) fn add(&mut self, aggregate: IntervalAggregate, chunks: Vec<EncodedChunk>) {
-        let at = OF_INTERVALS.iter().position(|known| *known == aggregate).expect("no other is read");
+        let at = INTERVAL_AGGREGATES.iter().position(|known| *known == aggregate).expect("no other is read");
         self.0[at].extend(chunks);
     }
 

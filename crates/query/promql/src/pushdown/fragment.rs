@@ -34,7 +34,7 @@ const SCOPED_VERSION: u64 = 6;
 const FINEST_VERSION: u64 = 7;
 /// The flags of [`RowForms`], after those of the settings. A release that does not know one ignores it, and does not use that form.
 const DIFFERENCE_ROWS: u64 = 1 << 5;
-const RANGED_ROWS: u64 = 1 << 6;
+const RANGED_ROWS: u64 = 1 << 7;
 /// More nodes than any query has that a person or a program writes; bounds what a peer can ask for.
 const TASKS_MAX: usize = 10_000;
 
