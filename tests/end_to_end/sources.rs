@@ -117,6 +117,15 @@ struct Reader {
 }
 
 impl Reader {
+    /// Only clusters of Norn are known to do no more with a further matcher than leave out the series that fail it.
+    async fn check_joins(&self) {
+        let Self { kind, site: Site { norn, .. }, .. } = self;
+        let response = ask(norn, "sum(load{pod='0'} * load)", &[("explain", "true")]).await;
+        let selects = response["data"]["explain"]["selects"].as_array().map(Vec::len);
+        let expected = if ["cluster", "tier"].contains(kind) { 1 } else { 2 };
+        assert_eq!((value(&response), selects), (Some("101"), Some(expected)), "{kind}: {response}");
+    }
+
     async fn check_responses(&self) {
         let Self { kind, site: Site { norn, .. }, .. } = self;
         becomes(norn, "sum(load)", "22").await;
@@ -205,6 +214,7 @@ async fn every_kind_of_source_keeps_the_contract() {
     }
     for reader in &readers {
         reader.check_responses().await;
+        reader.check_joins().await;
         assert_eq!(refresh(&reader.site.norn, "sum(load)", end_ms, &[]).await, 0, "{}", reader.kind);
     }
     us.write(&[series("load", &[("pod", "late")], vec![(end_ms - 40_000, 5.0)])]).await;

@@ -206,4 +206,8 @@ impl ViewSource for ClusterSet {
         }
         self.with_other_systems(chosen, scope, context.admission())
     }
+
+    fn reads_other_systems(&self) -> bool {
+        !self.thanos.is_empty() || !self.remote_reads.is_empty()
+    }
 }

@@ -49,6 +49,10 @@ impl ViewSource for RuleViews<'_> {
             _ => LabelSet::default(),
         }
     }
+
+    fn reads_other_systems(&self) -> bool {
+        self.clusters.reads_other_systems()
+    }
 }
 
 impl ClusterSet {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use model::labels::quote;
 use model::{ErrorKind, LabelSet, Samples, TimeRange, TimestampMs};
+use promql::ORIGIN_LABEL;
 use selection::{
     ExternalLabels, PartSeries, ReplicaDedup, SeriesKind, ending_at, merge_replicas, merge_series, seamed,
 };
@@ -19,9 +20,6 @@ use storage::{MemoryReservation, QuerySeries, SampleSource, SelectRequest, Serie
 
 use crate::sources::decoded::{DecodedSamples, SAMPLE_BYTES};
 use crate::sources::{HeldCluster, OriginRole, SeriesList, SeriesOrigin, SourceSeries};
-
-/// The label that tells apart series of several clusters whose other labels are equal.
-const ORIGIN_LABEL: &str = "norn_cluster";
 
 fn not_merged(error: impl std::fmt::Display) -> StorageError {
     StorageError::new(ErrorKind::Internal, format!("series of clusters were not merged: {error}"))

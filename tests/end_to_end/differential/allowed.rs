@@ -2,6 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures::executor::block_on;
+use model::TimestampMs;
+use promql::{Engine, EngineConfig, ParserOptions, QueryOptions};
+
 use super::response::{QueryCase, QueryResponse, ResponseVerdict};
 
 /// A reason why two responses may differ.
@@ -33,6 +37,30 @@ const MANY_NOTES: AllowedDifference = AllowedDifference {
         forget_many(&mut ours.warnings, &mut theirs.warnings);
         forget_many(&mut ours.infos, &mut theirs.infos);
         same(&ours, &theirs, case)
+    },
+};
+
+const UNREAD_DUPLICATES: AllowedDifference = AllowedDifference {
+    reason: "a narrowed join does not read duplicates that have no partner",
+    covers: |case, ours, theirs| {
+        let texts =
+            ["found duplicate series for the match group", "multiple matches for labels", "same labelset"];
+        texts.iter().any(|text| theirs.error.contains(text))
+            && [200, 422].contains(&ours.status)
+            && is_narrowed(case)
+    },
+};
+
+const UNREAD_NOTES: AllowedDifference = AllowedDifference {
+    reason: "a narrowed join has no notes about series that it does not read",
+    covers: |case, ours, theirs| {
+        let subjects = |response: &QueryResponse| -> BTreeSet<String> {
+            let notes = response.warnings.iter().chain(&response.infos);
+            notes.filter_map(|note| without_metric(note).split(" (").next().map(str::to_owned)).collect()
+        };
+        let with_our_notes =
+            QueryResponse { warnings: ours.warnings.clone(), infos: ours.infos.clone(), ..theirs.clone() };
+        subjects(ours).is_subset(&subjects(theirs)) && same(ours, &with_our_notes, case) && is_narrowed(case)
     },
 };
 
@@ -70,6 +98,8 @@ pub(super) const TENANTS: &[AllowedDifference] = &[AllowedDifference {
 
 /// Reasons beside a Prometheus 3.16.
 pub(super) const NEWEST: &[AllowedDifference] = &[
+    UNREAD_DUPLICATES,
+    UNREAD_NOTES,
     DUPLICATES,
     TWO_ERRORS,
     AllowedDifference {
@@ -144,6 +174,8 @@ pub(super) const NEWEST: &[AllowedDifference] = &[
 
 /// Reasons beside a Prometheus 3.5.
 pub(super) const OLDER: &[AllowedDifference] = &[
+    UNREAD_DUPLICATES,
+    UNREAD_NOTES,
     AllowedDifference {
         reason: "after 3.5, sorting in a range query is warned of",
         covers: |case, ours, theirs| {
@@ -242,6 +274,17 @@ pub(super) const OLDER: &[AllowedDifference] = &[
         },
     },
 ];
+
+/// Returns whether Norn selects fewer series than a query names.
+fn is_narrowed(case: &QueryCase) -> bool {
+    let engine = Engine::new(EngineConfig { parser: ParserOptions::everything(), ..EngineConfig::default() });
+    let selects = |selects_as_written| {
+        let options = QueryOptions { selects_as_written, ..QueryOptions::default() };
+        let explained = block_on(engine.explain_instant(&case.query, TimestampMs::ZERO, &options));
+        explained.ok().map(|explained| explained.selects)
+    };
+    selects(true) != selects(false)
+}
 
 /// Returns a note without the metric that it names.
 fn without_metric(text: &str) -> String {

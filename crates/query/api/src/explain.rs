@@ -30,6 +30,7 @@ pub(crate) async fn explain(api: Arc<QueryApi>, params: Params) -> Result<ApiRes
     let time_ms = params.time_or("time", api.queries.now_ms())?;
     let requested = QueryRequest { text: &query, steps: range.unwrap_or(Steps::instant(time_ms)) };
     let (explanation, pushed) = if params.get("analyze") == "false" {
+        let options = api.queries.planning_options(options);
         (explain_only(api.queries.engine(), requested, &options).await?, Vec::new())
     } else {
         let (result, _) = api.queries.run(requested, read_scope(&params), options).await?;
@@ -97,6 +98,9 @@ fn write_node(json: &mut Members<'_>, query: &str, id: usize, node: &ExplainedNo
     json.text("evaluatedBy", evaluated_by(node.by));
     if let Some(select) = node.select {
         json.count("select", select);
+    }
+    if let Some(first) = node.same_as {
+        json.count("sameAs", first);
     }
     if let Some(stats) = &node.stats {
         json.member("stats").object(|json| write_stats(json, stats));

@@ -200,6 +200,11 @@ impl Queries {
         &self.ports.limits
     }
 
+    /// Returns the options with which [`Queries::run`] would plan a query.
+    pub(crate) fn planning_options(&self, options: QueryOptions) -> QueryOptions {
+        QueryOptions { selects_as_written: self.ports.views.reads_other_systems(), ..options }
+    }
+
     /// Evaluates a query in its turn. Cancel-safe: dropping the future stops the query wherever it is.
     ///
     /// # Errors
@@ -288,6 +293,7 @@ impl Queries {
             }
             let view = self.scoped_view(views, &context);
             options.implied_labels = views.implied_labels();
+            options.selects_as_written = views.reads_other_systems();
             options.timeout = Some(context.time_left());
             let span = info_span!(target: "spans", "promqlEval");
             let outcome = self.evaluate(request, Arc::clone(&view), &options).instrument(span).await;

@@ -58,6 +58,8 @@ pub struct ExplainedNode {
     pub by: EvaluatedBy,
     /// For selectors and calls of `info`: the index of the select that it reads.
     pub select: Option<usize>,
+    /// The index of an earlier node with the same result. As a rule, only one of them is evaluated.
+    pub same_as: Option<usize>,
     /// The cost of its evaluation, when it was a step of its own in a query that was run.
     pub stats: Option<NodeStats>,
 }
@@ -148,7 +150,7 @@ fn explained(expr: &Expr, plan: &QueryPlan, id: NodeId) -> ExplainedNode {
     };
     let mut children = Vec::new();
     node.for_each_child(|child| children.push(child.index()));
-    let NodePlan { grid, is_step_invariant, is_inlined, select, .. } = plan[id];
+    let NodePlan { grid, is_step_invariant, is_inlined, select, first_equal, .. } = plan[id];
     ExplainedNode {
         kind,
         name,
@@ -160,6 +162,7 @@ fn explained(expr: &Expr, plan: &QueryPlan, id: NodeId) -> ExplainedNode {
         is_step_invariant,
         by: if is_inlined { EvaluatedBy::Parent } else { EvaluatedBy::Engine },
         select,
+        same_as: first_equal.map(NodeId::index),
         stats: None,
     }
 }

@@ -4,7 +4,8 @@
 //!
 //! 1. `parser`: text into an [`ast::Expr`], an arena of nodes with children before parents and a span on each, types
 //!    checked; [`function`] is the table of functions, `print` the way back to text.
-//! 2. `plan`: which samples each selector needs, and on which grid of steps each node is evaluated. No data yet.
+//! 2. `plan`: which samples each selector needs, and on which grid of steps each node is evaluated. It narrows joins
+//!    and marks repeated subexpressions. No data yet.
 //! 3. `pushdown`: which nodes are evaluated by the processes that hold the data, over which steps; the rest of the plan
 //!    stays here.
 //! 4. `engine`: asks the [`storage::Queryable`] for the series of all selectors at once, within limits and a deadline.
@@ -50,6 +51,7 @@ pub use parser::{
     FeatureGate, NESTING_MAX, PATTERN_BYTES_MAX, ParserOptions, QUERY_BYTES_MAX, parse, parse_matchers,
     parse_selector, parse_selector_with, parse_with,
 };
+pub use plan::ORIGIN_LABEL;
 pub use pushdown::{PushReport, PushedRun, prefers_intervals};
 pub use series_parts::SeriesPart;
 pub use value::{MatrixSeries, QueryResult, QueryStats, QueryValue, VectorSample};

@@ -9,7 +9,9 @@ pub(crate) mod info;
 mod interval_borders;
 mod intervals;
 mod modifier;
+mod narrowing;
 mod node;
+mod repeats;
 mod selects;
 
 use std::ops::{Index, IndexMut};
@@ -18,6 +20,8 @@ use model::{TenantScope, TimeRange, TimestampMs};
 use storage::{DownsampledSpan, SelectRequest};
 
 pub(crate) use self::interval_borders::{IntervalBorders, without_overhang};
+pub(crate) use self::narrowing::JoinFilters;
+pub use self::narrowing::ORIGIN_LABEL;
 pub(crate) use self::node::NodePlan;
 use crate::ast::{AtModifier, DurationSpec, Expr, ExprNode, NodeId, NodeKind, RangeMode, SubqueryExpr};
 use crate::engine::{EngineConfig, SourceResolution};
@@ -67,7 +71,7 @@ pub(crate) struct NodeTask {
 }
 
 /// The form of a node's partial result, which says how results of several parts are combined.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) enum ResultForm {
     /// Rows, or the states of an aggregation over rows. Rows of other parts may have got the same labels.
     #[default]
@@ -136,6 +140,8 @@ pub(crate) struct QueryPlan {
     /// Added to each select. The text stays as it is: `info` selects series that it does not name, and `absent` takes its labels
     /// from it.
     pub(crate) scope: TenantScope,
+    /// The matchers that nodes get from the other side of a join.
+    pub(crate) filters: JoinFilters,
 }
 
 impl Index<NodeId> for QueryPlan {
@@ -162,8 +168,9 @@ impl QueryPlan {
     ) -> Result<Self, QueryError> {
         let nodes = node::plans(expr, query, query_end_ms);
         let scope = config.scope.clone();
+        let filters = JoinFilters::default();
         let mut plan =
-            Self { nodes, selects: Vec::new(), query, query_end_ms, lookback_ms, resolution, scope };
+            Self { nodes, selects: Vec::new(), query, query_end_ms, lookback_ms, resolution, scope, filters };
         for (id, node) in expr.nodes().rev() {
             modifier::check(expr, node)?;
             plan.reference(expr, id, node)?;
@@ -175,6 +182,7 @@ impl QueryPlan {
             plan[*id].reference = infos.reference(expr, args[0], &plan);
         }
         plan.select_wanted(expr);
+        plan.mark_repeats(expr);
         Ok(plan)
     }
 
@@ -188,8 +196,13 @@ impl QueryPlan {
         tasks: &[NodeTask],
         config: &EngineConfig,
     ) -> Result<Self, QueryError> {
-        let mut part =
-            Self { nodes: self.nodes.clone(), selects: Vec::new(), scope: self.scope.clone(), ..*self };
+        let mut part = Self {
+            nodes: self.nodes.clone(),
+            selects: Vec::new(),
+            scope: self.scope.clone(),
+            filters: self.filters.clone(),
+            ..*self
+        };
         part.nodes.iter_mut().for_each(|node| node.is_wanted = false);
         for task in tasks {
             let NodePlan { grid, is_wanted, .. } = &mut part[task.node];

@@ -1,6 +1,7 @@
 //! Pushdown: parts of a query are evaluated by the processes that hold the data, and only their results travel.
 //!
 //! 1. [`mark`] chooses the nodes: those whose result can be put together from results over partitions of the series.
+//!    Of equal ones, only one is asked for ([`repeats`]).
 //! 2. [`runs`] cuts the steps of each node, partition by partition, at its boundaries: an evaluator evaluates the steps whose
 //!    samples it holds alone; steps that cross a boundary are evaluated here, from raw samples, by the same operators.
 //! 3. A [`fragment`] goes to each evaluator, with all of its nodes; the responses are tables (`exec::partial`).
@@ -16,6 +17,7 @@ mod cluster_local;
 pub(crate) mod fragment;
 mod mark;
 mod matched;
+mod repeats;
 mod report;
 mod runs;
 mod serve;
@@ -35,6 +37,7 @@ use self::fragment::PushdownFragment;
 pub use self::fragment::prefers_intervals;
 pub(crate) use self::mark::{NodeToPush, is_per_series, pushable};
 use self::matched::{SeriesBounds, least_matched, matched};
+use self::repeats::DistinctNodes;
 pub use self::report::{PushReport, PushedRun};
 use self::runs::{Cuts, SpanPlan};
 use crate::ast::Expr;
@@ -96,7 +99,8 @@ impl QueryPushdown<'_> {
         nodes: &[NodeToPush],
     ) -> Result<Option<PushdownResults>, QueryError> {
         let boundaries = partitions.iter().map(|partition| partition.boundaries.clone()).collect();
-        let cuts = self.cuts(boundaries, nodes).await?;
+        let distinct = DistinctNodes::new(self.plan, nodes);
+        let cuts = self.cuts(boundaries, &distinct.asked).await?;
         let mut requested = Vec::new();
         for partition in &partitions {
             for (at, run) in cuts[&partition.boundaries].iter().enumerate() {
@@ -126,7 +130,10 @@ impl QueryPushdown<'_> {
         let responses = PushdownResults { selected, ..gather(nodes, responses) };
         // Only all parts together know the order that such sums depend on.
         let is_lost = responses.nodes.iter().any(|pushed| is_order_sensitive(&pushed.pieces));
-        Ok((!is_lost).then_some(responses))
+        if is_lost {
+            return Ok(None);
+        }
+        distinct.copy_tables(responses, self.budget).await.map(Some)
     }
 
     /// Cuts the nodes' steps at all boundaries, on the CPU pool when that may take a while.

@@ -67,6 +67,12 @@ pub trait ViewSource: Send + Sync {
     fn implied_labels(&self) -> LabelSet {
         LabelSet::default()
     }
+
+    /// Returns whether a view that is taken now may read Thanos or the servers of `remote_read`. Joins are not narrowed then: a
+    /// further matcher could choose a replica of Thanos, or change which servers are asked and for what.
+    fn reads_other_systems(&self) -> bool {
+        false
+    }
 }
 
 /// Limits on the queries of one process.

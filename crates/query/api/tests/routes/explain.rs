@@ -54,6 +54,7 @@ async fn a_plan_names_nodes_grids_and_selects() {
         (&rate["steps"], &rate["step"], &rate["stepInvariant"]),
         (&json!(11), &json!(10), &json!(false))
     );
+    assert_eq!((pinned.get("sameAs"), &plan["nodes"][8]["sameAs"]), (None, &json!(5)));
     assert_eq!((&pinned["steps"], &pinned["stepInvariant"]), (&json!(1), &json!(true)));
     assert_eq!(
         plan["selects"],

@@ -123,6 +123,9 @@ pub struct QueryOptions {
     /// Labels that binary operators take a series to have where it lacks their names. For a query over one cluster these are its
     /// external labels: a recorded sum has them, and must still match a sum that is computed now.
     pub implied_labels: LabelSet,
+    /// Keeps joins from being narrowed by the matchers of their other side. For data where a further matcher may do more than leave
+    /// out the series that fail it.
+    pub selects_as_written: bool,
     /// Further cost limits of this query, besides the engine's; `timeout` limits its duration.
     pub cost: CostLimits,
     /// Whether a range query may take steps from an earlier result, where no sample behind them has changed since.

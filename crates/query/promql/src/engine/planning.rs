@@ -84,6 +84,10 @@ impl Engine {
         options: &QueryOptions,
     ) -> Result<QueryPlan, QueryError> {
         let lookback_ms = options.lookback_ms.unwrap_or(self.config.lookback_ms);
-        QueryPlan::new(expr, grid, end_ms, (lookback_ms, options.resolution), &self.config)
+        let mut plan = QueryPlan::new(expr, grid, end_ms, (lookback_ms, options.resolution), &self.config)?;
+        if !options.selects_as_written {
+            plan.narrow_joins(expr, &self.config.implied_labels);
+        }
+        Ok(plan)
     }
 }

@@ -168,6 +168,7 @@ impl QueryRun<'_> {
             tasks: Vec::new(),
             cluster: ClusterLabels::new(),
             scope: plan.scope.clone(),
+            filters: plan.filters.clone(),
             tree_hash: hash_of(expr),
             samples_max: config.samples_max,
             memory_bytes_max: config.memory_bytes_max,

@@ -5,10 +5,12 @@
 use storage::{MemoryReservation, SeriesSet};
 
 use super::aggregate::{AggregateOutput, Aggregation, SeriesOperand};
+use super::filter::filtered;
 use super::measure::{NodeClock, NodeStats, StepSamples};
 use super::meter::{Meter, MeterReading};
 use super::operands::{HeldResult, NodeResult, Operands};
 use super::partial::{PartialTable, PushedNode};
+use super::repeats::RepeatedResults;
 use super::selector::{SelectorOutput, SeriesScan};
 use super::vector::{VectorRows, changed};
 use super::{EvalWorkers, QueryBudget, binary, result};
@@ -31,6 +33,7 @@ pub(super) struct Evaluator<'a> {
     step_samples: Option<&'a StepSamples>,
     /// By node: the results that their parents have not used yet.
     results: Vec<Option<HeldResult>>,
+    repeats: RepeatedResults<'a>,
     annotations: QueryAnnotations,
     /// The results hold for this part of the series only: see [`super::PartialResult::unmergeable`].
     pub(super) is_unmergeable: bool,
@@ -55,6 +58,7 @@ impl<'a> Evaluator<'a> {
             workers,
             step_samples,
             results: (0..expr.nodes.len()).map(|_| None).collect(),
+            repeats: RepeatedResults::new(expr, plan, config),
             annotations: QueryAnnotations::default(),
             is_unmergeable: false,
         }
@@ -67,20 +71,28 @@ impl<'a> Evaluator<'a> {
         id: NodeId,
         pushed: Option<PushedNode>,
     ) -> Result<Option<NodeStats>, QueryError> {
-        if pushed.is_none() && (!self.plan[id].is_wanted || self.plan[id].is_inlined) {
+        let is_elsewhere = pushed.is_none() && (!self.plan[id].is_wanted || self.plan[id].is_inlined);
+        if is_elsewhere || self.repeats.is_skipped(id) {
             return Ok(None);
         }
         let clock = NodeClock::start(self.budget);
         let (meter, mut operands) = self.begin(id)?;
         let data = match pushed {
-            Some(pushed) => Some(self.merged(pushed, &mut operands, &meter)?),
-            None => self.node(id, &mut operands, &meter)?,
+            Some(pushed) => {
+                let merged = self.merged(pushed, &mut operands, &meter)?;
+                Some(filtered(merged, &self.plan.filters.matchers_of(self.expr, id)))
+            }
+            None => match self.repeats.take(id, &mut self.annotations, &meter)? {
+                Some(kept) => Some(kept),
+                None => self.node(id, &mut operands, &meter)?,
+            },
         };
         let Some(data) = data else { return Ok(None) };
         let samples = data.samples();
         self.budget.hold(samples)?;
         let memory = self.end(meter, operands, data.size_bytes())?;
         let held = HeldResult { data, samples, memory };
+        self.repeats.keep(id, &held, &self.annotations, self.budget);
         let stats = clock.stop(&held);
         self.results[id.index()] = Some(held);
         Ok(Some(stats))

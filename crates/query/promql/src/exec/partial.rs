@@ -69,7 +69,7 @@ impl PartialResult {
 }
 
 /// A node's partial result over some of its steps and some of its series.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct PartialTable {
     /// Rows, or the states of aggregations of floats.
     pub(super) rows: VectorRows,
@@ -113,10 +113,16 @@ impl PartialTable {
 }
 
 /// A table, and at which of the node's steps it begins.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct TablePiece {
     pub(crate) first: usize,
     pub(crate) table: PartialTable,
+}
+
+impl TablePiece {
+    pub(crate) fn size_bytes(&self) -> u64 {
+        self.table.size_bytes()
+    }
 }
 
 /// A node that other processes have evaluated, piece by piece. Every step is covered for every series exactly once.

@@ -31,6 +31,9 @@ pub(crate) struct NodePlan {
     pub(crate) counts_only: bool,
     /// Which of the plan's `selects` has its series.
     pub(crate) select: Option<usize>,
+    /// The first node with the same result, if that is an earlier one. Only for scalars and vectors that are made from series, and
+    /// that their parent does not evaluate.
+    pub(crate) first_equal: Option<NodeId>,
     pub(super) intervals: IntervalRequest,
 }
 
@@ -48,6 +51,7 @@ pub(super) fn plans(expr: &Expr, query: StepGrid, query_end_ms: TimestampMs) -> 
         is_ranged: false,
         counts_only,
         select: None,
+        first_equal: None,
         intervals: IntervalRequest::LAST,
     };
     let mut nodes: Vec<NodePlan> = invariant(expr).into_iter().zip(counts::mark(expr)).map(node).collect();

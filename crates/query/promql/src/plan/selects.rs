@@ -77,6 +77,7 @@ impl QueryPlan {
         wanted: WantedSamples,
     ) -> SelectRequest {
         let NodePlan { reference, grid, intervals, .. } = &self[id];
+        matchers.extend(self.filters.matchers_of(expr, id).into_iter().cloned());
         self.scope.restrict(&mut matchers);
         SelectRequest {
             matchers,

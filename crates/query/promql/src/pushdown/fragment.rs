@@ -19,7 +19,7 @@ use crate::ast::{Expr, NodeId};
 use crate::engine::{EngineConfig, STEPS_MAX, SourceResolution};
 use crate::exec::RowForms;
 use crate::parser::{FeatureGate, ParserOptions};
-use crate::plan::{AUTO_STEP_MS_MIN, NodeTask, ResultForm, StepGrid};
+use crate::plan::{AUTO_STEP_MS_MIN, JoinFilters, NodeTask, ResultForm, StepGrid};
 
 /// Changes whenever the meaning of a fragment, of its states or of any function changes: two processes of different
 /// versions do not share the work on one query.
@@ -34,6 +34,8 @@ const SCOPED_VERSION: u64 = 6;
 const FINEST_VERSION: u64 = 7;
 /// The flag of [`RowForms::All`], after those of the settings. Earlier releases ignore it, and answer with raw floats.
 const ALL_ROW_FORMS: u64 = 1 << 5;
+/// The flag that says that [`JoinFilters`] end the fragment. Earlier releases ignore both, and answer with more rows.
+const HAS_FILTERS: u64 = 1 << 6;
 /// More nodes than any query has that a person or a program writes; bounds what a peer can ask for.
 const TASKS_MAX: usize = 10_000;
 
@@ -60,6 +62,7 @@ pub(crate) struct PushdownFragment {
     /// The values of external labels that the caller relies on to keep rows apart.
     pub(crate) cluster: ClusterLabels,
     pub(crate) scope: TenantScope,
+    pub(crate) filters: JoinFilters,
     /// The hash of the syntax tree, made by [`hash_of`].
     pub(crate) tree_hash: u64,
     /// How many samples may be held at a time.
@@ -195,7 +198,8 @@ impl PushdownFragment {
         push_signed(&mut out, self.settings.lookback_ms);
         push_signed(&mut out, self.settings.subquery_step_ms);
         let row_forms = if self.row_forms == RowForms::All { ALL_ROW_FORMS } else { 0 };
-        push_unsigned(&mut out, self.settings.flags() | row_forms);
+        let has_filters = if self.filters.is_empty() { 0 } else { HAS_FILTERS };
+        push_unsigned(&mut out, self.settings.flags() | row_forms | has_filters);
         let resolution_ms = match self.settings.resolution {
             SourceResolution::AtMost(resolution_ms) => resolution_ms,
             SourceResolution::Auto => -1,
@@ -224,6 +228,9 @@ impl PushdownFragment {
         }
         if let Some(scope) = self.scope.limited() {
             push_values(&mut out, scope.label(), scope.values());
+        }
+        if !self.filters.is_empty() {
+            self.filters.encode(&mut out);
         }
         out.into()
     }
@@ -278,6 +285,8 @@ impl PushdownFragment {
             if is_for_clusters { read_cluster(&mut cursor, &mut tasks)? } else { ClusterLabels::new() };
         let has_scope = version == SCOPED_VERSION || version == FINEST_VERSION && cursor.byte()? != 0;
         let scope = if has_scope { read_scope(&mut cursor)? } else { TenantScope::All };
+        let filters =
+            if flags & HAS_FILTERS == 0 { JoinFilters::default() } else { JoinFilters::decode(&mut cursor)? };
         Ok(Self {
             query,
             settings,
@@ -286,6 +295,7 @@ impl PushdownFragment {
             tasks,
             cluster,
             scope,
+            filters,
             tree_hash,
             samples_max,
             memory_bytes_max,
@@ -361,6 +371,7 @@ mod tests {
             ],
             cluster: ClusterLabels::new(),
             scope: TenantScope::All,
+            filters: JoinFilters::default(),
             tree_hash: u64::MAX,
             samples_max: 50_000_000,
             memory_bytes_max: 1 << 30,
@@ -399,6 +410,9 @@ mod tests {
         let scope = TenantScope::from_values("team", ["", "a"].map(str::to_owned).into()).expect("values");
         let scoped = PushdownFragment { scope, ..fragment() };
         assert_eq!(scoped.encode()[0], 6, "release 0.2.0 declines this version");
+        let filters = JoinFilters::decode(&mut ByteCursor::new(&[1, 0, 1, 1, 4, 1])).expect("filters");
+        let narrowed = PushdownFragment { filters, ..fragment() };
+        assert_eq!(narrowed.encode()[0], 4, "earlier releases still evaluate it");
         let reading = |resolution, step_ms, mut sent: PushdownFragment| {
             sent.settings.resolution = resolution;
             sent.grid.step_ms = step_ms;
@@ -415,7 +429,7 @@ mod tests {
             [4, 4, 7, 7],
             "release 0.3.0 declines 7"
         );
-        for sent in [fragment(), for_clusters, whole, scoped].into_iter().chain(resolutions) {
+        for sent in [fragment(), for_clusters, whole, scoped, narrowed].into_iter().chain(resolutions) {
             let bytes = sent.encode();
             assert_eq!(PushdownFragment::decode(&bytes).expect("reads"), sent);
             for end in 0..bytes.len() {

@@ -91,11 +91,12 @@ impl Engine {
         config.samples_max = config.samples_max.min(fragment.samples_max);
         config.memory_bytes_max = config.memory_bytes_max.min(fragment.memory_bytes_max);
         let Ok(expr) = parse_with(&fragment.query, config.parser) else { return Ok(None) };
-        if hash_of(&expr) != fragment.tree_hash {
+        if hash_of(&expr) != fragment.tree_hash || !fragment.filters.fit(&expr) {
             return Ok(None);
         }
         let own = (config.lookback_ms, fragment.settings.resolution);
-        let whole = QueryPlan::new(&expr, fragment.grid, fragment.end_ms, own, &config)?;
+        let mut whole = QueryPlan::new(&expr, fragment.grid, fragment.end_ms, own, &config)?;
+        whole.set_filters(&expr, fragment.filters.clone());
         let engine = Self { config: Arc::new(config), ..self.clone() };
         if !fits(&expr, &whole, &fragment.tasks, &engine) {
             return Ok(None);

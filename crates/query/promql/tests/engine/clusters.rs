@@ -23,18 +23,18 @@ use crate::random;
 
 /// How the clusters of a test are made.
 #[derive(Clone, Debug)]
-struct ClusterShape {
-    manners: [PeerBehaviour; 2],
+pub(crate) struct ClusterShape {
+    pub(crate) manners: [PeerBehaviour; 2],
     /// Whether a cluster holds its series in shards.
-    has_shards: bool,
+    pub(crate) has_shards: bool,
     /// Whether each series is stored in the cluster that its label names.
-    is_labelled: bool,
+    pub(crate) is_labelled: bool,
 }
 
-struct TestClusters {
-    all: Arc<dyn Queryable>,
-    engine: Engine,
-    shape: ClusterShape,
+pub(crate) struct TestClusters {
+    pub(crate) all: Arc<dyn Queryable>,
+    pub(crate) engine: Engine,
+    pub(crate) shape: ClusterShape,
 }
 
 /// The querier of a cluster.
@@ -57,7 +57,8 @@ impl FragmentEvaluator for TestQuerier {
         _: &QueryMemory,
     ) -> Result<Option<FragmentResult>, StorageError> {
         let frames = match self.manner {
-            PeerBehaviour::Responds => {
+            PeerBehaviour::Responds | PeerBehaviour::IgnoresFilters => {
+                let fragment = self.manner.understood(fragment);
                 let frames = self.engine.evaluate_fragment(Arc::clone(&self.data), &fragment).await;
                 frames.map_err(|error| StorageError::new(error.kind(), error.to_string()))?
             }
@@ -143,7 +144,7 @@ impl Queryable for TestClusters {
     }
 }
 
-fn shape() -> impl Strategy<Value = ClusterShape> {
+pub(crate) fn shape() -> impl Strategy<Value = ClusterShape> {
     let is_labelled = prop::sample::select(vec![true, true, true, false]);
     ([manner(), manner()], any::<bool>(), is_labelled)
         .prop_map(|(manners, has_shards, is_labelled)| ClusterShape { manners, has_shards, is_labelled })

@@ -84,26 +84,31 @@ pub(crate) fn difference(
     central: &Result<QueryResult, QueryError>,
     pushed: &Result<QueryResult, QueryError>,
 ) -> Option<String> {
-    let precision = FloatPrecision::for_query(query);
     let (central, pushed) = match (central, pushed) {
         (Ok(central), Ok(pushed)) => (central, pushed),
         (Err(central), Err(pushed)) if central.kind() == pushed.kind() => return None,
         _ => return Some(format!("{central:?}\nis pushed {pushed:?}")),
     };
-    let expected = samples(&central.value);
-    let got = samples(&pushed.value);
+    if let Some(difference) = value_difference(query, &central.value, &pushed.value) {
+        return Some(difference);
+    }
+    let notes = |result: &QueryResult| (result.warnings.clone(), result.infos.clone());
+    (notes(central) != notes(pushed)).then(|| format!("{:?}\nis pushed {:?}", notes(central), notes(pushed)))
+}
+
+/// Describes the difference of two values, if there is one.
+pub(crate) fn value_difference(query: &str, central: &QueryValue, pushed: &QueryValue) -> Option<String> {
+    let precision = FloatPrecision::for_query(query);
+    let expected = samples(central);
+    let got = samples(pushed);
     let same = expected.len() == got.len()
         && expected.iter().zip(&got).all(|((ka, a), (kb, b))| ka == kb && precision.holds(*a, *b));
     if !same {
         return Some(format!("{expected:?}\nis pushed {got:?}"));
     }
-    let expected = histograms(&central.value);
-    let got = histograms(&pushed.value);
+    let expected = histograms(central);
+    let got = histograms(pushed);
     let same = expected.len() == got.len()
         && expected.iter().zip(&got).all(|((ka, a), (kb, b))| ka == kb && precision.holds_for(a, b));
-    if !same {
-        return Some(format!("{expected:?}\nis pushed {got:?}"));
-    }
-    let notes = |result: &QueryResult| (result.warnings.clone(), result.infos.clone());
-    (notes(central) != notes(pushed)).then(|| format!("{:?}\nis pushed {:?}", notes(central), notes(pushed)))
+    (!same).then(|| format!("{expected:?}\nis pushed {got:?}"))
 }

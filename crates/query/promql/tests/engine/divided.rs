@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use model::varint::ByteCursor;
 use model::{ErrorKind, LabelSet, TenantScope, TimeRange, TimestampMs};
 use promql::Engine;
 use storage::{
-    Boundary, FragmentEvaluator, FragmentResult, LabelRequest, LabelResponse, QueryMemory, QuerySeries,
-    Queryable, SampleSource, Samples, SelectRequest, SeriesPartition, SeriesSet, StorageError,
+    Boundary, DataChanges, DataMark, FragmentEvaluator, FragmentResult, LabelRequest, LabelResponse,
+    QueryMemory, QuerySeries, Queryable, SampleSource, Samples, SelectRequest, SeriesPartition, SeriesSet,
+    StorageError,
 };
 
 /// A slice of the data: some series over some time.
@@ -76,6 +78,27 @@ pub(crate) enum PeerBehaviour {
     IsAway,
     /// Sends something else.
     Babbles,
+    /// Responds as releases before 0.4.0 do, which do not narrow joins.
+    IgnoresFilters,
+}
+
+impl PeerBehaviour {
+    /// Returns a fragment as the evaluator reads it.
+    pub(crate) fn understood(self, fragment: Bytes) -> Bytes {
+        const HAS_FILTERS: u8 = 1 << 6;
+        if self != Self::IgnoresFilters {
+            return fragment;
+        }
+        let mut cursor = ByteCursor::new(&fragment);
+        cursor.unsigned().expect("the version");
+        cursor.text().expect("the query");
+        for field in ["the hash", "the lookback", "the step of subqueries"] {
+            cursor.unsigned().expect(field);
+        }
+        let mut bytes = fragment.to_vec();
+        bytes[cursor.offset()] &= !HAS_FILTERS;
+        bytes.into()
+    }
 }
 
 struct TestPeer {
@@ -99,7 +122,8 @@ impl FragmentEvaluator for TestPeer {
         let held = self.data.held;
         assert!(held.start <= needed.start && needed.end <= held.end, "{needed:?} is not all in {held:?}");
         let frames = match self.manner {
-            PeerBehaviour::Responds => {
+            PeerBehaviour::Responds | PeerBehaviour::IgnoresFilters => {
+                let fragment = self.manner.understood(fragment);
                 let data = Arc::clone(&self.data) as Arc<dyn Queryable>;
                 let frames = self.engine.evaluate_fragment(data, &fragment).await;
                 frames.map_err(|error| StorageError::new(error.kind(), error.to_string()))?
@@ -151,6 +175,10 @@ impl Queryable for DividedData {
 
     async fn series(&self, request: &LabelRequest) -> Result<LabelResponse<LabelSet>, StorageError> {
         self.data.series(request).await
+    }
+
+    async fn changes(&self, since: &DataMark, _: &[SelectRequest]) -> Option<DataChanges> {
+        Some(DataChanges { now: since.clone(), unchanged_until_ms: TimestampMs::MAX })
     }
 
     fn partitions(&self) -> Vec<SeriesPartition> {

@@ -5,6 +5,7 @@
 //! whatever the grammar allows, [`pushed`] the same of data in several places ([`divided`]), and [`clusters`]
 //! of clusters; [`difference`] compares the results. [`isolation`] keeps queries apart, and [`wanted`] is what
 //! they ask of the data. [`promqltest`] is the scripts' runner, [`data`] what all of them read from.
+//! [`joins`] and [`repeats`] check the work that the planner saves.
 //! [`formatting`], [`mutations`], [`parser_corpus`] and [`properties`] test the language without evaluating it.
 
 mod clusters;
@@ -14,6 +15,7 @@ mod difference;
 mod divided;
 mod formatting;
 mod isolation;
+mod joins;
 mod limits;
 mod mutations;
 mod native;
@@ -22,5 +24,6 @@ mod promqltest;
 mod properties;
 mod pushed;
 mod random;
+mod repeats;
 mod scripts;
 mod wanted;

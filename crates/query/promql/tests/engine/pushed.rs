@@ -33,9 +33,19 @@ pub(crate) async fn evaluate(
     pushdown: bool,
 ) -> Result<QueryResult, QueryError> {
     let options = QueryOptions { pushdown: Some(pushdown), ..QueryOptions::default() };
+    evaluate_with(engine, data, query, times, &options).await
+}
+
+pub(crate) async fn evaluate_with(
+    engine: &Engine,
+    data: Arc<dyn Queryable>,
+    query: &str,
+    times: QueryTimes,
+    options: &QueryOptions,
+) -> Result<QueryResult, QueryError> {
     let QueryTimes { start_ms, step_ms, steps } = times;
     if steps == 1 {
-        return engine.instant(data, query, TimestampMs(start_ms), &options).await;
+        return engine.instant(data, query, TimestampMs(start_ms), options).await;
     }
     engine
         .range(
@@ -44,7 +54,7 @@ pub(crate) async fn evaluate(
             TimestampMs(start_ms),
             TimestampMs(start_ms + (steps - 1) * step_ms),
             step_ms,
-            &options,
+            options,
         )
         .await
 }
@@ -91,7 +101,7 @@ pub(crate) fn manner() -> impl Strategy<Value = PeerBehaviour> {
     ]
 }
 
-fn partitions() -> impl Strategy<Value = Vec<Manners>> {
+pub(crate) fn partitions() -> impl Strategy<Value = Vec<Manners>> {
     let boundary = prop_oneof![
         Just(i64::MIN),
         Just(i64::MAX),
@@ -142,7 +152,7 @@ proptest! {
     }
 }
 
-fn memory(lines: &[&str]) -> Arc<dyn Queryable> {
+pub(crate) fn memory(lines: &[&str]) -> Arc<dyn Queryable> {
     let mut memory = MemoryStorage::default();
     let load = |line: &&str| {
         let line = parse_series(line).expect("a series line").expect("values");

@@ -17,7 +17,7 @@ use crate::exec::aggregate::histograms::Sums;
 use crate::exec::vector::SeriesMeta;
 
 /// The sums of a group's histograms.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(in super::super) struct SumRow {
     pub(in super::super) series: SeriesMeta,
     /// One sum per step.
