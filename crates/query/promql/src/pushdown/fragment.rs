@@ -19,7 +19,7 @@ use crate::ast::{Expr, NodeId};
 use crate::engine::{EngineConfig, STEPS_MAX, SourceResolution};
 use crate::exec::RowForms;
 use crate::parser::{FeatureGate, ParserOptions};
-use crate::plan::{AUTO_STEP_MS_MIN, NodeTask, ResultForm, StepGrid};
+use crate::plan::{AUTO_STEP_MS_MIN, JoinFilters, NodeTask, ResultForm, StepGrid};
 
 /// Changes whenever the meaning of a fragment, of its states or of any function changes: two processes of different
 /// versions do not share the work on one query.
@@ -35,6 +35,8 @@ const FINEST_VERSION: u64 = 7;
 /// The flags of [`RowForms`], after those of the settings. A release that does not know one ignores it, and does not use that form.
 const DIFFERENCE_ROWS: u64 = 1 << 5;
 const RANGED_ROWS: u64 = 1 << 7;
+/// The flag that says that [`JoinFilters`] end the fragment. Earlier releases ignore both, and answer with more rows.
+const HAS_FILTERS: u64 = 1 << 6;
 /// More nodes than any query has that a person or a program writes; bounds what a peer can ask for.
 const TASKS_MAX: usize = 10_000;
 
@@ -61,6 +63,7 @@ pub(crate) struct PushdownFragment {
     /// The values of external labels that the caller relies on to keep rows apart.
     pub(crate) cluster: ClusterLabels,
     pub(crate) scope: TenantScope,
+    pub(crate) filters: JoinFilters,
     /// The hash of the syntax tree, made by [`hash_of`].
     pub(crate) tree_hash: u64,
     /// How many samples may be held at a time.
@@ -201,7 +204,8 @@ impl PushdownFragment {
             RowForms::Differences => DIFFERENCE_ROWS,
             RowForms::All => DIFFERENCE_ROWS | RANGED_ROWS,
         };
-        push_unsigned(&mut out, self.settings.flags() | row_forms);
+        let has_filters = if self.filters.is_empty() { 0 } else { HAS_FILTERS };
+        push_unsigned(&mut out, self.settings.flags() | row_forms | has_filters);
         let resolution_ms = match self.settings.resolution {
             SourceResolution::AtMost(resolution_ms) => resolution_ms,
             SourceResolution::Auto => -1,
@@ -230,6 +234,9 @@ impl PushdownFragment {
         }
         if let Some(scope) = self.scope.limited() {
             push_values(&mut out, scope.label(), scope.values());
+        }
+        if !self.filters.is_empty() {
+            self.filters.encode(&mut out);
         }
         out.into()
     }
@@ -284,6 +291,8 @@ impl PushdownFragment {
             if is_for_clusters { read_cluster(&mut cursor, &mut tasks)? } else { ClusterLabels::new() };
         let has_scope = version == SCOPED_VERSION || version == FINEST_VERSION && cursor.byte()? != 0;
         let scope = if has_scope { read_scope(&mut cursor)? } else { TenantScope::All };
+        let filters =
+            if flags & HAS_FILTERS == 0 { JoinFilters::default() } else { JoinFilters::decode(&mut cursor)? };
         Ok(Self {
             query,
             settings,
@@ -292,6 +301,7 @@ impl PushdownFragment {
             tasks,
             cluster,
             scope,
+            filters,
             tree_hash,
             samples_max,
             memory_bytes_max,
@@ -371,6 +381,7 @@ mod tests {
             ],
             cluster: ClusterLabels::new(),
             scope: TenantScope::All,
+            filters: JoinFilters::default(),
             tree_hash: u64::MAX,
             samples_max: 50_000_000,
             memory_bytes_max: 1 << 30,
@@ -409,6 +420,9 @@ mod tests {
         let scope = TenantScope::from_values("team", ["", "a"].map(str::to_owned).into()).expect("values");
         let scoped = PushdownFragment { scope, ..fragment() };
         assert_eq!(scoped.encode()[0], 6, "release 0.2.0 declines this version");
+        let filters = JoinFilters::decode(&mut ByteCursor::new(&[1, 0, 1, 1, 4, 1])).expect("filters");
+        let narrowed = PushdownFragment { filters, ..fragment() };
+        assert_eq!(narrowed.encode()[0], 4, "earlier releases still evaluate it");
         let reading = |resolution, step_ms, mut sent: PushdownFragment| {
             sent.settings.resolution = resolution;
             sent.grid.step_ms = step_ms;
@@ -425,7 +439,7 @@ mod tests {
             [4, 4, 7, 7],
             "release 0.3.0 declines 7"
         );
-        for sent in [fragment(), for_clusters, whole, scoped].into_iter().chain(resolutions) {
+        for sent in [fragment(), for_clusters, whole, scoped, narrowed].into_iter().chain(resolutions) {
             let bytes = sent.encode();
             assert_eq!(PushdownFragment::decode(&bytes).expect("reads"), sent);
             for end in 0..bytes.len() {

@@ -6,6 +6,7 @@
 //! of clusters; [`difference`] compares the results. [`isolation`] keeps queries apart, and [`wanted`] is what
 //! they ask of the data. [`promqltest`] is the scripts' runner, [`data`] what all of them read from.
 //! [`churn`] bounds the memory of long ranges, and [`summaries`] the samples of long windows.
+//! [`joins`] and [`repeats`] check the work that the planner saves.
 //! [`formatting`], [`mutations`], [`parser_corpus`] and [`properties`] test the language without evaluating it.
 
 mod churn;
@@ -16,6 +17,7 @@ mod difference;
 mod divided;
 mod formatting;
 mod isolation;
+mod joins;
 mod limits;
 mod mutations;
 mod native;
@@ -24,6 +26,7 @@ mod promqltest;
 mod properties;
 mod pushed;
 mod random;
+mod repeats;
 mod scripts;
 mod summaries;
 mod wanted;
