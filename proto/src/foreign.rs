@@ -10,7 +10,8 @@ use tower::ServiceExt as _;
 use tower::util::BoxCloneSyncService;
 
 use crate::connect::{
-    AddressError, Channel, ChannelError, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, endpoint, only_grpc,
+    AddressError, CONNECT_TIMEOUT, Channel, ChannelError, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, endpoint,
+    only_grpc,
 };
 use crate::link::PeerConnection;
 use crate::tls::{Dialer, dial, explain};
@@ -55,7 +56,7 @@ pub fn channel(
     tls: Option<Arc<FollowedValue<Dialer>>>,
     pings: Pings,
 ) -> Result<Channel, AddressError> {
-    let mut endpoint = endpoint(address)?;
+    let mut endpoint = endpoint(address)?.connect_timeout(CONNECT_TIMEOUT);
     if pings == Pings::Sent {
         endpoint =
             endpoint.http2_keep_alive_interval(KEEPALIVE_INTERVAL).keep_alive_timeout(KEEPALIVE_TIMEOUT);
