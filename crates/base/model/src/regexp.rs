@@ -3,12 +3,13 @@
 //! 1. `parse` reads the pattern, refuses what Go refuses, with Go's messages, and gives the syntax that Rust's engine
 //!    compiles.
 //! 2. `shape` recognises patterns that need no engine: a few literals, and literals with anything between.
-//! 3. `regex-automata` compiles the rest. Matching is linear in the text; the compiled form has a limit.
+//! 3. `regex-automata` compiles the rest. Matching is linear in the text; the compiled form has a limit, and `cache` keeps it.
 //!
 //! Differences from Go: large character classes count with their size in this engine, so a pattern of thousands
 //! of `\pL` is too large; so is one with very many groups, when they may be asked for;
 //! and the tables are those of a newer Unicode.
 
+mod cache;
 mod class;
 mod error;
 mod escape;
@@ -112,7 +113,8 @@ impl Regexp {
         let program =
             if with_groups || !shape.is_complete() {
                 let anchored = Hir::concat(vec![Hir::look(Look::Start), parsed.hir, Hir::look(Look::End)]);
-                Some(compile(&anchored, names.len()).ok_or_else(|| RegexpError {
+                let program = cache::get_or_compile(pattern, names.len(), || compile(&anchored, names.len()));
+                Some(program.ok_or_else(|| RegexpError {
                     kind: PatternErrorKind::TooLarge,
                     part: pattern.to_owned(),
                 })?)
