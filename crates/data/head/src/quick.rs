@@ -7,7 +7,7 @@ use model::{MatchOp, Matcher};
 use crate::Head;
 
 /// Maximum number of series that a quick read looks at.
-const SERIES_MAX: u64 = 256;
+const SERIES_MAX: u64 = 1024;
 /// Maximum number of label names or values that a quick read lists.
 const TEXTS_MAX: usize = 2048;
 

@@ -44,7 +44,7 @@ fn for_each_block(
         meter.worked(began.elapsed());
         result
     };
-    if count <= 1 || meter.workers == EvalWorkers::Caller {
+    if count <= 1 || meter.workers != EvalWorkers::Pool {
         return (0..count).try_for_each(run);
     }
     let round = rayon::current_num_threads() * BLOCKS_PER_ROUND;

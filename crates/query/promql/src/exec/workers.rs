@@ -8,7 +8,9 @@ use crate::function::FunctionKind;
 use crate::plan::QueryPlan;
 
 /// The longest work that an async thread evaluates itself, as estimated with the costs below.
-const INLINE_NANOS_MAX: usize = 300_000;
+const INLINE_NANOS_MAX: usize = 1_000_000;
+/// The longest work that one thread evaluates alone. Sharing it would take more processor time than it saves in waiting.
+const THREAD_NANOS_MAX: usize = 5_000_000;
 /// Cost of a row in one node: its labels, above all.
 const ROW_NANOS: usize = 200;
 /// Cost of one step of a row in one node.
@@ -25,6 +27,8 @@ const BYTE_NANOS: usize = 1;
 pub(crate) enum EvalWorkers {
     /// The async thread that has the work. It must not wait for the CPU pool.
     Caller,
+    /// A thread of its own.
+    Thread,
     /// A thread of its own, and the CPU pool.
     Pool,
 }
@@ -41,12 +45,18 @@ impl EvalWorkers {
     }
 
     fn for_nanos(nanos: usize) -> Self {
-        if nanos <= INLINE_NANOS_MAX { Self::Caller } else { Self::Pool }
+        if nanos <= INLINE_NANOS_MAX {
+            Self::Caller
+        } else if nanos <= THREAD_NANOS_MAX {
+            Self::Thread
+        } else {
+            Self::Pool
+        }
     }
 
-    /// Returns the fewest items that a parallel iterator may give to one worker; for the caller, all of them.
+    /// Returns the fewest items that a parallel iterator may give to one worker; without the pool, all of them.
     pub(super) fn items_min(self, of_pool: usize) -> usize {
-        if self == Self::Caller { usize::MAX } else { of_pool }
+        if self == Self::Pool { of_pool } else { usize::MAX }
     }
 }
 
@@ -55,7 +65,7 @@ fn estimate_nanos(expr: &Expr, plan: &QueryPlan, sets: &[SeriesSet], pushed: &[P
     let tables = || pushed.iter().flat_map(|node| &node.pieces).map(|piece| &piece.table);
     let selected: usize = sets.iter().map(|set| set.series.len()).sum();
     let rows = 1 + selected + tables().map(|table| table.row_count()).sum::<usize>();
-    if rows > INLINE_NANOS_MAX / ROW_NANOS {
+    if rows > THREAD_NANOS_MAX / ROW_NANOS {
         return None;
     }
     let series = sets.iter().flat_map(|set| &set.series);
