@@ -18,6 +18,7 @@ use config::rules::{AlertingRule, RuleConfig};
 use futures::{StreamExt, TryStreamExt};
 use model::{Epoch, LabelSet, TimestampMs};
 use parking_lot::Mutex;
+use service::WorkSize;
 use session::{ClusterSession, LiveMembership, NOTIFIER_LEASE, SessionError};
 use tracing::warn;
 
@@ -37,6 +38,8 @@ const SOURCE_BYTES_MAX: usize = 8 << 10;
 const COMMANDS_AT_ONCE: usize = 4;
 /// How many rules' last slots one command carries: far below the command size limit.
 const RULES_A_COMMAND_MAX: usize = 4_096;
+/// The most alerts of a rule that are evaluated on an async thread.
+const INLINE_ALERTS_MAX: usize = 64;
 
 /// Alert state of one rule group.
 pub(crate) struct GroupAlerts {
@@ -188,7 +191,8 @@ impl GroupAlerts {
         let options = self.notices.options((index, rule));
         let times = self.settings.times;
         let shared = Arc::clone(&memory);
-        let work = service::blocking(move || {
+        let size = WorkSize::small_if(found.len() + memory.lock().alert_count() <= INLINE_ALERTS_MAX);
+        let work = size.run(move || {
             let mut memory = shared.lock();
             let outcome = memory.evaluate(found, slot_ms, &options, &times);
             memory.withhold_news();

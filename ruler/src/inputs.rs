@@ -1,5 +1,6 @@
 //! What the rules of a group read, and so which of them may be evaluated at the same time. Pure.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use config::rules::RuleConfig;
@@ -67,7 +68,22 @@ impl ParsedRule<'_> {
 
     /// Returns whether the order of the two rules can change a result.
     fn conflicts_with(&self, other: &Self) -> bool {
-        self.rule.name() == other.rule.name() || self.reads_output_of(other) || other.reads_output_of(self)
+        self.may_write_series_of(other) || self.reads_output_of(other) || other.reads_output_of(self)
+    }
+
+    /// Rules of one name write different series if they give a label different values, as alerts with two severities do.
+    fn may_write_series_of(&self, other: &Self) -> bool {
+        let differs = |(name, value): (&String, &String)| {
+            other.labels().get(name).is_some_and(|other| other != value && is_fixed(value) && is_fixed(other))
+        };
+        self.rule.name() == other.rule.name() && !self.labels().iter().any(differs)
+    }
+
+    fn labels(&self) -> &BTreeMap<String, String> {
+        match self.rule {
+            RuleConfig::Recording(rule) => &rule.labels,
+            RuleConfig::Alerting(rule) => &rule.labels,
+        }
     }
 
     fn reads_output_of(&self, other: &Self) -> bool {
@@ -96,6 +112,11 @@ impl ParsedRule<'_> {
     }
 }
 
+/// Returns whether all series of a rule have this value of a label: it is no template, and leaves no room for an external label.
+fn is_fixed(value: &str) -> bool {
+    !value.is_empty() && !value.contains("{{")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -117,6 +138,14 @@ mod tests {
         );
         assert_eq!(runs("{record: a, expr: b}, {record: b, expr: up}"), [1, 1], "a must see the former b");
         assert_eq!(runs("{record: a, expr: x}, {record: a, expr: y}"), [1, 1]);
+        for (labels, expected) in
+            [("s: low", &[2][..]), ("s: high", &[1, 1]), ("t: low", &[1, 1]), ("s: '{{ $value }}'", &[1, 1])]
+        {
+            let rules = format!(
+                "{{alert: A, expr: x, labels: {{s: high}}}}, {{alert: A, expr: y, labels: {{{labels}}}}}"
+            );
+            assert_eq!(runs(&rules), expected, "{labels}");
+        }
         assert_eq!(runs("{record: a, expr: up}, {record: b, expr: 'count({job=\"x\"})'}"), [1, 1]);
         assert_eq!(runs("{alert: A, expr: up}, {alert: B, expr: ALERTS}"), [1, 1]);
         assert_eq!(

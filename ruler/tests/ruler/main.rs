@@ -1,6 +1,7 @@
 //! The ruler against a real control state, scripted queriers and a recording appender.
 
 mod alerts;
+mod runs;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -88,6 +89,8 @@ impl Appender for EventRecorder {
 struct RulerBench {
     dir: tempfile::TempDir,
     alerting: AlertingConfig,
+    /// Takes the place of the one that records events.
+    appender: Option<Arc<dyn Appender>>,
     connector: Connector,
     control: MemControl,
     sender: mpsc::UnboundedSender<RulerEvent>,
@@ -101,7 +104,7 @@ impl RulerBench {
         let connector = Connector::default();
         let control = MemControl::start(&connector);
         let (sender, events) = mpsc::unbounded_channel();
-        Self { dir, alerting: AlertingConfig::default(), connector, control, sender, events }
+        Self { dir, alerting: AlertingConfig::default(), appender: None, connector, control, sender, events }
     }
 
     fn add_querier(
@@ -156,9 +159,10 @@ impl RulerBench {
         let session = ClusterSession::new(config, self.connector.clone());
         context.spawn("session", Arc::clone(&session).run(context.shutdown()));
         let recorder = Arc::new(EventRecorder { ruler: name, events: self.sender.clone() });
+        let appender = self.appender.clone().unwrap_or(recorder);
         let clusters = context.metrics().register(KubernetesClusters::register);
         let alertmanagers = AlertmanagerAccess { clusters, ..AlertmanagerAccess::default() };
-        RulerRole::build(self.config(), context, session, recorder, alertmanagers, None).await
+        RulerRole::build(self.config(), context, session, appender, alertmanagers, None).await
     }
 
     /// Starts a ruler; the context stops it.

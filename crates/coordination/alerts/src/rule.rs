@@ -351,6 +351,11 @@ impl RuleMemory {
         &self.source
     }
 
+    /// Returns how many alerts there are, resolved ones included.
+    pub fn alert_count(&self) -> usize {
+        self.alerts.len()
+    }
+
     /// Forgets all alerts: their rule is gone. The alert state still has to be updated.
     pub fn clear(&mut self) {
         self.alerts.clear();

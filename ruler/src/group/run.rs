@@ -1,0 +1,289 @@
+//! Evaluates a run of rules of which none depends on another.
+//!
+//! 1. Their queries run concurrently.
+//! 2. Each result is turned into series as soon as it arrives, and its alerts are sent.
+//! 3. The series of several rules are appended at the same time, so that they share log entries and disk syncs. Each rule still has an
+//!    append of its own, and so its own errors.
+
+use std::collections::HashSet;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use config::rules::{AlertingRule, RecordingRule, RuleConfig};
+use futures::StreamExt as _;
+use futures::future::join_all;
+use model::{LabelSet, SampleValue, TimestampMs, stale_nan};
+use service::{WorkSize, chain};
+use session::LiveMembership;
+use storage::{AppendOutcome, SeriesWrite, StorageError, WriteRequest};
+use tokio::time::{Instant, timeout_at};
+use tracing::warn;
+
+use super::GroupEvaluator;
+use crate::RulerError;
+use crate::load::LoadedGroup;
+use crate::query::{LiveQueriers, QuerySample};
+use crate::record::name_results;
+
+/// How many queries of one group run at once.
+const QUERIES_AT_ONCE_MAX: usize = 4;
+/// How long a rule's series wait for the results of other rules.
+const WRITE_DELAY_MAX: Duration = Duration::from_millis(250);
+/// With this many series, those that wait are appended at once.
+const WAITING_SERIES_MAX: usize = 10_000;
+/// The most series of a result that are named on an async thread.
+const INLINE_SERIES_MAX: usize = 256;
+
+type RuleSeries = Vec<(LabelSet, SampleValue)>;
+
+/// The group is no longer held here.
+pub(super) struct GroupLost;
+
+/// The outcome of the rules of one slot.
+#[derive(Default)]
+pub(super) struct SlotTotals {
+    pub(super) samples: usize,
+    /// The rules that did not run to their end, by index.
+    pub(super) failed: Vec<usize>,
+}
+
+/// The evaluation of one rule so far.
+struct RuleProgress {
+    index: usize,
+    began_ms: TimestampMs,
+    /// Without the time that it waited for other rules.
+    took: Duration,
+}
+
+/// The series of one rule that are still to be stored.
+struct RuleWrite {
+    series: RuleSeries,
+    /// The staleness markers of the series that the rule no longer produces.
+    markers: RuleSeries,
+    /// The labels of `series`.
+    returned: HashSet<LabelSet>,
+}
+
+impl GroupEvaluator {
+    /// Evaluates the rules of a run, and returns once all their results are stored.
+    pub(super) async fn evaluate_run(
+        &mut self,
+        run: Range<usize>,
+        slot_ms: TimestampMs,
+        membership: LiveMembership,
+        totals: &mut SlotTotals,
+    ) -> Result<(), GroupLost> {
+        self.check_membership(membership)?;
+        let group = Arc::clone(&self.group);
+        let queriers = self.queriers.clone();
+        let queries = futures::stream::iter(run).map(|index| ask(&queriers, &group, index, slot_ms));
+        let mut results = queries.buffer_unordered(QUERIES_AT_ONCE_MAX).fuse();
+        while let Some(first) = results.next().await {
+            let due = Instant::now() + WRITE_DELAY_MAX;
+            let mut writes = Vec::new();
+            let mut waiting_series = 0;
+            let mut next = Some(first);
+            while let Some((mut progress, result)) = next.take() {
+                self.check_membership(membership)?;
+                let began = Instant::now();
+                let write = self.apply(progress.index, result, slot_ms, membership).await;
+                progress.took += began.elapsed();
+                match write {
+                    Ok(write) => {
+                        waiting_series += write.series.len() + write.markers.len();
+                        writes.push((progress, write));
+                    }
+                    Err(RulerError::Deposed) => return Err(GroupLost),
+                    Err(error) => self.finish(&progress, Err(error), slot_ms, totals),
+                }
+                if waiting_series < WAITING_SERIES_MAX && Instant::now() < due {
+                    next = timeout_at(due, results.next()).await.unwrap_or_default();
+                }
+            }
+            self.check_membership(membership)?;
+            self.store_together(writes, slot_ms, totals).await;
+        }
+        Ok(())
+    }
+
+    fn check_membership(&self, membership: LiveMembership) -> Result<(), GroupLost> {
+        if self.session.membership() == Some(membership) { Ok(()) } else { Err(GroupLost) }
+    }
+
+    /// Sends the alerts of one rule's result, and returns what it has to store.
+    async fn apply(
+        &mut self,
+        index: usize,
+        result: Result<Vec<QuerySample>, RulerError>,
+        slot_ms: TimestampMs,
+        membership: LiveMembership,
+    ) -> Result<RuleWrite, RulerError> {
+        let group = Arc::clone(&self.group);
+        let series = match &group.rules[index] {
+            RuleConfig::Recording(rule) => self.record(rule, result?).await?,
+            RuleConfig::Alerting(rule) => self.alert((index, rule), result, slot_ms, membership).await?,
+        };
+        let returned: HashSet<LabelSet> = series.iter().map(|(labels, _)| labels.clone()).collect();
+        // A series goes on under its canonical labels when one of its labels has become the cluster's.
+        let external = session::external_labels(&self.session.state());
+        let goes_on =
+            |labels: &LabelSet| returned.contains(labels) || returned.contains(&external.canonical(labels));
+        let vanished = self.previous[index].iter().filter(|labels| !goes_on(labels));
+        let markers = vanished.map(|labels| (labels.clone(), SampleValue::Float(stale_nan()))).collect();
+        // Series are remembered from before they are stored until their markers are, so they are ended even after an
+        // interruption.
+        self.previous[index].extend(returned.iter().cloned());
+        Ok(RuleWrite { series, markers, returned })
+    }
+
+    async fn record(&self, rule: &RecordingRule, result: Vec<QuerySample>) -> Result<RuleSeries, RulerError> {
+        let size = WorkSize::small_if(result.len() <= INLINE_SERIES_MAX);
+        let rule = rule.clone();
+        let limit = self.group.limit;
+        let state = self.session.state();
+        let named = size.run(move || name_results(result, &rule, &session::external_labels(&state), limit));
+        let named = named.await.map_err(|_| RulerError::Worker("naming a rule's result"))??;
+        if let (Some(tenants), Some(owner)) = (&self.tenants, &self.group.owner)
+            && !named.is_empty()
+            && let Some(message) = tenants.borrow().exceeds_cluster_rate(&owner.tenant, named.len() as u64)
+        {
+            return Err(RulerError::TenantRate(message));
+        }
+        Ok(named)
+    }
+
+    /// Evaluates an alerting rule, and sends its alerts. They do not wait for their series, which may take long to store, or fail.
+    async fn alert(
+        &mut self,
+        (index, rule): (usize, &AlertingRule),
+        result: Result<Vec<QuerySample>, RulerError>,
+        slot_ms: TimestampMs,
+        membership: LiveMembership,
+    ) -> Result<RuleSeries, RulerError> {
+        let evaluation = self.alerts.evaluate((index, rule), slot_ms, result, &self.queriers).await;
+        if matches!(evaluation, Err(RulerError::Alerts(alerts::RuleError::Limit { .. }))) {
+            self.status.note_alerts(index, Vec::new());
+        }
+        let evaluation = evaluation?;
+        self.status.note_alerts(index, evaluation.active);
+        self.alerts.send_alerts((index, rule), slot_ms, membership).await;
+        Ok(evaluation.series.into_iter().map(|(labels, value)| (labels, SampleValue::Float(value))).collect())
+    }
+
+    /// Stores the series of some rules at the same time, and finishes those rules.
+    async fn store_together(
+        &mut self,
+        writes: Vec<(RuleProgress, RuleWrite)>,
+        slot_ms: TimestampMs,
+        totals: &mut SlotTotals,
+    ) {
+        let time_ms = slot_ms - self.group.query_offset_ms;
+        let stores = writes.into_iter().map(|(progress, write)| self.store(progress, write, time_ms));
+        for (progress, stored) in join_all(stores).await {
+            let result = stored.and_then(|(returned, outcome)| {
+                let series = returned.len();
+                self.previous[progress.index] = returned;
+                within_limits(series, &outcome)
+            });
+            self.finish(&progress, result, slot_ms, totals);
+        }
+    }
+
+    /// Stores a rule's series and then its markers; returns the labels of the series, and what became of them.
+    async fn store(
+        &self,
+        mut progress: RuleProgress,
+        RuleWrite { series, markers, returned }: RuleWrite,
+        time_ms: TimestampMs,
+    ) -> (RuleProgress, Result<(HashSet<LabelSet>, AppendOutcome), RulerError>) {
+        let began = Instant::now();
+        let stored = async {
+            let outcome = self.append(series, time_ms).await.map_err(RulerError::Append)?;
+            self.warn_refused(progress.index, &outcome);
+            // Refused markers are not an error: another rule may write the same series by now.
+            self.append(markers, time_ms).await.map_err(RulerError::AppendStale)?;
+            Ok((returned, outcome))
+        };
+        let stored = stored.await;
+        progress.took += began.elapsed();
+        (progress, stored)
+    }
+
+    async fn append(&self, series: RuleSeries, time_ms: TimestampMs) -> Result<AppendOutcome, StorageError> {
+        if series.is_empty() {
+            return Ok(AppendOutcome::default());
+        }
+        let write = |(labels, value)| match value {
+            SampleValue::Float(value) => {
+                SeriesWrite { samples: vec![(time_ms, value)], ..SeriesWrite::new(labels) }
+            }
+            SampleValue::Histogram(value) => {
+                SeriesWrite { histograms: vec![(time_ms, value)], ..SeriesWrite::new(labels) }
+            }
+        };
+        let request = WriteRequest { series: series.into_iter().map(write).collect(), metadata: Vec::new() };
+        self.appender.append(request).await
+    }
+
+    fn warn_refused(&self, index: usize, outcome: &AppendOutcome) {
+        // Refusals by a limit are logged as the rule's error.
+        for (reason, samples) in outcome.refusals().filter(|_| outcome.refused() > outcome.over_limit) {
+            self.log.warn("rule", reason, samples, || {
+                let rule = self.group.rules[index].name();
+                let first = outcome.first_refusal.as_deref().unwrap_or_default();
+                format!("rule {rule} of group {} in {}: {first}", self.group.name, self.group.file)
+            });
+        }
+    }
+
+    /// Updates the metrics and the status of a rule; `result` has the number of its series.
+    fn finish(
+        &self,
+        &RuleProgress { index, began_ms, took }: &RuleProgress,
+        result: Result<usize, RulerError>,
+        slot_ms: TimestampMs,
+        totals: &mut SlotTotals,
+    ) {
+        match &result {
+            // A rule at a limit has run to its end, so `previous` has all its series.
+            Ok(series) | Err(RulerError::SeriesRefused { series, .. }) => totals.samples += series,
+            Err(_) => totals.failed.push(index),
+        }
+        self.metrics.evaluations.inc();
+        self.metrics.rule_durations.observe(took.as_secs_f64());
+        let error = result.as_ref().err().map(|error| chain(error));
+        if let Some(error) = &error {
+            self.metrics.failures.inc();
+            let file = &self.group.file;
+            let group = &self.group.name;
+            let rule = self.group.rules[index].name();
+            warn!(file, group, rule, slot_ms = slot_ms.0, error, "evaluating a rule failed");
+        }
+        self.status.note_rule(
+            index,
+            began_ms,
+            took,
+            error,
+            result.as_ref().is_err_and(RulerError::is_unanswered),
+        );
+    }
+}
+
+/// Returns the number of a rule's series, unless a limit has refused some.
+fn within_limits(series: usize, outcome: &AppendOutcome) -> Result<usize, RulerError> {
+    let Some(reason) = outcome.limit_reason() else { return Ok(series) };
+    Err(RulerError::SeriesRefused { refused: outcome.over_limit, series, reason: reason.to_owned() })
+}
+
+async fn ask(
+    queriers: &LiveQueriers,
+    group: &LoadedGroup,
+    index: usize,
+    slot_ms: TimestampMs,
+) -> (RuleProgress, Result<Vec<QuerySample>, RulerError>) {
+    let began = Instant::now();
+    let began_ms = TimestampMs::now();
+    let result = queriers.instant(group.rules[index].expr(), slot_ms - group.query_offset_ms).await;
+    (RuleProgress { index, began_ms, took: began.elapsed() }, result)
+}

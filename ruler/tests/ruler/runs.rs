@@ -1,0 +1,90 @@
+//! Independent rules append their results together, and fail alone.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use cluster::MemberRole;
+use model::ErrorKind;
+use proto::query::query_server::{Query, QueryServer};
+use proto::query::{InstantRequest, InstantResponse, ReachRequest, ReachResponse, Sample};
+use ruler::RuleHealth;
+use storage::{AppendOutcome, Appender, StorageError, WriteRequest};
+use tokio::sync::watch;
+use tonic::service::Routes;
+use tonic::{Request, Response, Status};
+
+use super::{RulerBench, set, stop};
+
+/// Notes which appends were in flight together, and refuses the metric `bad`.
+#[derive(Default)]
+struct OverlapRecorder {
+    in_flight: watch::Sender<Vec<String>>,
+    together: watch::Sender<Vec<Vec<String>>>,
+}
+
+#[async_trait]
+impl Appender for OverlapRecorder {
+    async fn append(&self, request: WriteRequest) -> Result<AppendOutcome, StorageError> {
+        let name = request.series[0].labels.decode().expect("a set").metric_name().to_owned();
+        self.in_flight.send_modify(|names| names.push(name.clone()));
+        tokio::task::yield_now().await;
+        let mut names = self.in_flight.send_replace(Vec::new());
+        names.sort();
+        self.together.send_modify(|together| together.push(names));
+        if name == "bad" {
+            return Err(StorageError::new(ErrorKind::Unavailable, "no leader"));
+        }
+        Ok(AppendOutcome { accepted: 1, ..AppendOutcome::default() })
+    }
+}
+
+#[tokio::test]
+async fn independent_rules_append_together_and_fail_alone() {
+    let mut bench = RulerBench::new(
+        "groups: [{name: g, rules: [{record: a, expr: up}, {record: bad, expr: up}, {record: c, expr: up}, {record: d, expr: a}]}]",
+    );
+    let recorder = Arc::new(OverlapRecorder::default());
+    bench.appender = Some(recorder.clone());
+    bench.add_querier("q", |_, _| Ok(vec![(set(&[]), 1.0)]));
+    let (context, ruler) = bench.start("r").await;
+    let count =
+        |together: &[Vec<String>], names: &[&str]| together.iter().filter(|one| *one == names).count();
+    let mut together = recorder.together.subscribe();
+    let has_repeated =
+        |together: &Vec<_>| count(together, &["a", "bad", "c"]) > 1 && count(together, &["d"]) > 1;
+    together.wait_for(has_repeated).await.expect("the recorder lives");
+    assert!(together.borrow().iter().all(|names| names.len() == 1 || !names.contains(&"d".to_owned())));
+    let health: Vec<_> = ruler.groups()[0].rules.iter().map(|rule| rule.health.as_str()).collect();
+    assert_eq!(health, ["ok", "err", "ok", "ok"]);
+    stop(context).await;
+}
+
+/// Never answers the query `endless`.
+struct HangingQuerier;
+
+#[tonic::async_trait]
+impl Query for HangingQuerier {
+    async fn instant(&self, request: Request<InstantRequest>) -> Result<Response<InstantResponse>, Status> {
+        if request.get_ref().query == "endless" {
+            std::future::pending::<()>().await;
+        }
+        Ok(Response::new(InstantResponse { samples: vec![Sample::default()], warnings: Vec::new() }))
+    }
+
+    async fn reach(&self, _: Request<ReachRequest>) -> Result<Response<ReachResponse>, Status> {
+        Ok(Response::new(ReachResponse {}))
+    }
+}
+
+#[tokio::test]
+async fn a_result_is_stored_while_the_query_of_another_rule_hangs() {
+    let mut bench = RulerBench::new(
+        "groups: [{name: g, rules: [{record: slow, expr: endless}, {record: quick, expr: up}]}]",
+    );
+    bench.connector.serve_in_process("q.test:1", Routes::new(QueryServer::new(HangingQuerier)));
+    bench.control.add_member(MemberRole::Querier, "q", "q.test:1");
+    let (context, ruler) = bench.start("r").await;
+    bench.wrote("quick", false).await;
+    assert_eq!(ruler.groups()[0].rules[0].health, RuleHealth::Unknown);
+    stop(context).await;
+}
