@@ -7,7 +7,9 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use block::{BlockSeries, SelectedSeries};
 use model::BlockId;
-use selection::{ExternalLabels, PartSeries, SeriesSelector, choose, coarse_of, is_needed, merge_series};
+use selection::{
+    ExternalLabels, FormReport, PartSeries, SeriesSelector, choose, coarse_of, is_needed, merge_series,
+};
 use storage::{QueryMemory, SelectRequest, SeriesSet, StorageError};
 
 use crate::block_errors::BlockErrorMapper;
@@ -21,6 +23,7 @@ pub(crate) struct BlocksOfRequest {
     pub(crate) error_mapper: BlockErrorMapper,
     pub(crate) requested: Vec<RequestedBlock>,
     pub(crate) external: Arc<ExternalLabels>,
+    pub(crate) forms: Arc<FormReport>,
     pub(crate) series_max: usize,
     pub(crate) bytes_max: u64,
 }
@@ -47,7 +50,9 @@ impl SeriesSelector for BlocksOfRequest {
             self.requested.iter().filter(|requested| ids.contains(&requested.meta.id)).cloned().collect();
         let SelectedSeries { series, memory: mut held } =
             selection.run(&self.blocks, &self.error_mapper, requested, memory).await?;
-        self.external.check_divisible(series.iter().map(|series| &series.labels))?;
+        if let Some(form) = self.external.form_of(series.iter().map(|series| &series.labels))? {
+            self.forms.add(request, form)?;
+        }
         let part = |BlockSeries { labels, chunks }| PartSeries { labels, chunks };
         let parts: Vec<PartSeries> = series.into_iter().map(part).collect();
         held.resize(parts.iter().map(PartSeries::size_bytes).sum())?;

@@ -12,6 +12,7 @@ use model::{BlockId, ErrorKind, IntervalAggregate, LabelSet, Matcher, SortRange,
 use parking_lot::Mutex;
 use promql::Engine;
 use proto::connect::MESSAGE_BYTES_MAX;
+use proto::convert::forms_to_wire;
 use proto::error::status;
 use proto::selectors::{matchers_from_wire, selectors_from_wire};
 use proto::store::scope::Of;
@@ -21,7 +22,7 @@ use proto::store::{
     ExemplarsRequest, ExemplarsResponse, LabelsRequest, LimitUseRequest, LimitUseResponse, MetadataRequest,
     MetadataResponse, Scope, SelectFrame, SelectRequest, SeriesResponse, StringsResponse,
 };
-use selection::{ExternalLabels, SelectOnlyStorage};
+use selection::{ExternalLabels, FormReport, SelectOnlyStorage};
 use service::WorkSize;
 use storage::ResolutionRange;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -187,9 +188,11 @@ impl StoreService {
     }
 
     async fn evaluate_frames(&self, request: EvaluateRequest) -> Result<EvaluateStream, Status> {
-        let EvaluateRequest { scope, fragment, external_labels, series_limit, former_labels } = request;
+        let EvaluateRequest { scope, fragment, external_labels, series_limit, former_labels, compares_forms } =
+            request;
         let former = former_labels.into_iter().map(|label| (label.name, label.value));
         let for_rule = scope.as_ref().is_some_and(|scope| scope.for_rule);
+        let forms = Arc::new(FormReport::new(compares_forms));
         let data = BlocksOfRequest {
             requested: self.requested(scope).await?,
             blocks: Arc::clone(&self.blocks),
@@ -197,6 +200,7 @@ impl StoreService {
             external: Arc::new(
                 ExternalLabels::new(&external_labels.into_iter().collect()).with_former(former),
             ),
+            forms: Arc::clone(&forms),
             series_max: if series_limit == 0 { self.select_series_max } else { series_limit as usize },
             bytes_max: self.select_bytes_max,
         };
@@ -204,9 +208,15 @@ impl StoreService {
         let engine = self.engine.for_rules(for_rule);
         let frames = engine.evaluate_fragment(Arc::new(SelectOnlyStorage(data)), &fragment).await;
         let frames = frames.map_err(|error| status(error.kind(), error.to_string()))?;
-        let frames = frames.into_iter().flatten().map(move |frame| {
+        let frames =
+            frames.into_iter().flatten().map(|frame| EvaluateFrame { frame, ..EvaluateFrame::default() });
+        let mut frames: Vec<EvaluateFrame> = frames.collect();
+        if let Some(last) = frames.last_mut() {
+            last.forms = Some(forms_to_wire(forms.take()));
+        }
+        let frames = frames.into_iter().map(move |frame| {
             let _held_until_the_last_frame = &in_flight;
-            Ok(EvaluateFrame { frame, ..EvaluateFrame::default() })
+            Ok(frame)
         });
         Ok(Box::pin(stream::iter(frames)))
     }

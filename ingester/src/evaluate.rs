@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use head::{Head, HeadError, HeadSeries, SelectionCache};
-use model::{Matcher, TimeRange, TimestampMs};
+use head::{Head, HeadSeries, SelectionCache};
+use model::{MatchOp, Matcher, SeriesForm, TimeRange, TimestampMs};
 use proto::error::kind_of_status;
-use selection::{ExternalLabels, PartSeries, SeriesSelector, merge_attached};
+use selection::{ExternalLabels, FormReport, PartSeries, SeriesSelector, merge_attached, merge_series};
 use service::WorkSize;
 use storage::{MemoryReservation, QueryMemory, SelectRequest, SeriesSet, StorageError, WantedSamples};
 use tonic::Status;
@@ -21,20 +21,29 @@ pub(crate) struct HeadsOfRequest {
     pub(crate) heads: Arc<Vec<HeadRead>>,
     pub(crate) selections: Arc<SelectionCache>,
     pub(crate) external: Arc<ExternalLabels>,
+    pub(crate) forms: Arc<FormReport>,
     pub(crate) series_max: usize,
 }
 
+/// The series that a select has found in one head, with external labels.
+struct HeadPart {
+    series: Vec<PartSeries>,
+    /// `None` if there is no series.
+    form: Option<SeriesForm>,
+    memory: MemoryReservation,
+}
+
 impl HeadsOfRequest {
-    /// Selects from one head; returns the series, with external labels, and the memory reserved for them.
+    /// Selects from one head. `matchers` are those of the request, for the stored labels.
     async fn select_from(
         &self,
-        head: &Arc<Head>,
-        from_ms: TimestampMs,
+        (head, from_ms): &(Arc<Head>, TimestampMs),
+        matchers: Arc<[Matcher]>,
         request: &SelectRequest,
         memory: &QueryMemory,
-    ) -> Result<(Vec<PartSeries>, MemoryReservation), StorageError> {
-        let matchers = self.external.localize(&request.matchers);
+    ) -> Result<HeadPart, StorageError> {
         let SelectRequest { range, wanted, .. } = *request;
+        let from_ms = *from_ms;
         let series_max = self.series_max;
         let selections = Arc::clone(&self.selections);
         let external = Arc::clone(&self.external);
@@ -48,13 +57,11 @@ impl HeadsOfRequest {
             let part = |HeadSeries { labels, chunks }| PartSeries { labels, chunks };
             let series: Vec<PartSeries> = series.into_iter().map(part).collect();
             let bytes: u64 = series.iter().map(PartSeries::size_bytes).sum();
-            Ok((series, bytes, is_canonical(head, &matchers, &external, range)?))
+            let form = (!series.is_empty()).then(|| stored_form(head, &matchers, &external, range));
+            Ok((series, bytes, form))
         });
-        let (series, bytes, is_divisible) = selected.await.map_err(storage_error)?;
-        if !is_divisible {
-            return Err(StorageError::indivisible());
-        }
-        Ok((series, memory.reserve(bytes)?))
+        let (series, bytes, form) = selected.await.map_err(storage_error)?;
+        Ok(HeadPart { series, form: form.transpose()?, memory: memory.reserve(bytes)? })
     }
 }
 
@@ -65,31 +72,63 @@ impl SeriesSelector for HeadsOfRequest {
         for read in self.heads.iter() {
             heads.extend(read.heads(request.range).map_err(storage_error)?);
         }
+        let matchers: Arc<[Matcher]> = self.external.localize(&request.matchers).into();
         let selects: Vec<_> =
-            heads.iter().map(|(head, from_ms)| self.select_from(head, *from_ms, request, memory)).collect();
+            heads.iter().map(|head| self.select_from(head, Arc::clone(&matchers), request, memory)).collect();
         let mut selects = stream::iter(selects).buffered(HEADS_IN_FLIGHT_MAX);
         let mut parts = Vec::with_capacity(self.heads.len());
+        let mut forms = Vec::new();
         let mut held = memory.empty();
-        while let Some((part, reserved)) = selects.try_next().await? {
-            held.absorb(reserved);
-            parts.push(part);
+        while let Some(part) = selects.try_next().await? {
+            held.absorb(part.memory);
+            forms.extend(part.form);
+            parts.push(part.series);
         }
-        let series = merge_attached(parts, &self.external, &request.matchers).await?;
+        forms.dedup();
+        let form = forms.pop();
+        if !forms.is_empty() {
+            return Err(StorageError::indivisible());
+        }
+        // A selection adds the external labels, but it removes no former one.
+        let may_have_former =
+            !self.external.former().is_empty() && form.as_ref().is_some_and(|form| !form.is_canonical());
+        if let Some(form) = form {
+            self.forms.add(request, form)?;
+        }
+        let series = if may_have_former {
+            merge_series(parts, &self.external, &request.matchers).await?
+        } else {
+            merge_attached(parts, &self.external, &request.matchers).await?
+        };
         Ok(SeriesSet { series, warnings: Vec::new(), memory: Some(Arc::new(held)), coarse: None })
     }
 }
 
-/// Returns whether all series of a selector are stored in their canonical form. A selection does not show that, since it has the
-/// external labels attached; the index does, by one lookup for each label.
-fn is_canonical(
+/// Returns the form in which the series of a selector are stored. A selection does not show that, since it has the external labels
+/// attached; the index does, usually by one lookup for each label.
+///
+/// # Errors
+/// [`StorageError::indivisible`] if they differ in their form.
+fn stored_form(
     head: &Head,
     matchers: &[Matcher],
     external: &ExternalLabels,
     range: TimeRange,
-) -> Result<bool, HeadError> {
-    let with_own = |(name, value)| [matchers, &[Matcher::equal(name, value)]].concat();
-    let selectors: Vec<Vec<Matcher>> = external.own_pairs().map(with_own).collect();
-    Ok(selectors.is_empty() || head.series(&selectors, range, Some(1))?.is_empty())
+) -> Result<SeriesForm, StorageError> {
+    let mut positions = Vec::new();
+    for (position, (name, value)) in (0..).zip(external.own_pairs()) {
+        let has_series = |op| {
+            let own = Matcher::new(op, name, value).expect("it has no pattern");
+            head.has_match(&[matchers, &[own]].concat(), range)
+        };
+        if head.has_label(name, value) && has_series(MatchOp::Equal) {
+            if has_series(MatchOp::NotEqual) {
+                return Err(StorageError::indivisible());
+            }
+            positions.push(position);
+        }
+    }
+    Ok(SeriesForm(positions))
 }
 
 fn storage_error(status: Status) -> StorageError {

@@ -10,7 +10,7 @@ use futures::{Stream, StreamExt, TryStreamExt};
 use head::{Head, HeadError, SelectionCache};
 use model::{ErrorKind, Exemplar, SeriesCardinality, SeriesExemplars, TimeRange, TimestampMs};
 use promql::Engine;
-use proto::convert::{cardinality_to_wire, exemplars_to_wire, metadata_to_wire};
+use proto::convert::{cardinality_to_wire, exemplars_to_wire, forms_to_wire, metadata_to_wire};
 use proto::error::status;
 use proto::selectors::{matchers_from_wire, selectors_from_wire};
 use proto::store::scope::Of;
@@ -20,7 +20,7 @@ use proto::store::{
     ExemplarsRequest, ExemplarsResponse, LabelsRequest, LimitUseRequest, LimitUseResponse, MetadataRequest,
     MetadataResponse, Scope, SelectFrame, SelectRequest, SeriesResponse, Served, StringsResponse,
 };
-use selection::{ExternalLabels, SelectOnlyStorage};
+use selection::{ExternalLabels, FormReport, SelectOnlyStorage};
 use service::WorkSize;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -200,20 +200,23 @@ impl Store for StoreService {
             limit: limit_of(request.series_limit).unwrap_or(SERIES_MAX),
             frames,
         };
-        tokio::spawn(select.send(reads, heads));
-        Ok(Response::new(Box::pin(ReceiverStream::new(stream))))
+        // The response itself drives the work, since a task of its own would wake another thread.
+        let work = futures::stream::once(select.send(reads, heads)).filter_map(|()| std::future::ready(None));
+        Ok(Response::new(Box::pin(futures::stream::select(work, ReceiverStream::new(stream)))))
     }
 
     async fn evaluate(
         &self,
         request: Request<EvaluateRequest>,
     ) -> Result<Response<Self::EvaluateStream>, Status> {
-        let EvaluateRequest { scope, fragment, external_labels, series_limit, former_labels } =
+        let EvaluateRequest { scope, fragment, external_labels, series_limit, former_labels, compares_forms } =
             request.into_inner();
         let former = former_labels.into_iter().map(|label| (label.name, label.value));
         let engine = self.engine.for_rules(scope.as_ref().is_some_and(|scope| scope.for_rule));
         let heads = Arc::new(self.heads(scope).await?);
+        let forms = Arc::new(FormReport::new(compares_forms));
         let data = HeadsOfRequest {
+            forms: Arc::clone(&forms),
             heads: Arc::clone(&heads),
             selections: Arc::clone(&self.selections),
             external: Arc::new(
@@ -226,8 +229,12 @@ impl Store for StoreService {
             let evaluated = engine.evaluate_fragment(Arc::new(SelectOnlyStorage(data)), &fragment).await;
             let frames = evaluated.map_err(|error| status(error.kind(), error.to_string()))?;
             let mut frames = frames.unwrap_or_default();
-            let last = EvaluateFrame { frame: frames.pop().unwrap_or_default(), served: served(&heads) };
-            let frames = frames.into_iter().map(|frame| EvaluateFrame { frame, served: Vec::new() });
+            let last = EvaluateFrame {
+                frame: frames.pop().unwrap_or_default(),
+                served: served(&heads),
+                forms: Some(forms_to_wire(forms.take())),
+            };
+            let frames = frames.into_iter().map(|frame| EvaluateFrame { frame, ..EvaluateFrame::default() });
             Ok(frames.chain([last]).map(Ok).collect::<Vec<_>>())
         };
         let frames = futures::stream::once(frames);

@@ -5,8 +5,8 @@ use model::cardinality::{DistinctValues, LabelCount, NameCount};
 use model::histogram::{CounterResetHint, HistogramSpan};
 use model::labels::LabelError;
 use model::{
-    Exemplar, FloatHistogram, LabelSet, MatchOp, Matcher, MetricMetadata, MetricType, SeriesCardinality,
-    SeriesExemplars, TimeRange, TimestampMs,
+    Exemplar, FloatHistogram, LabelSet, MatchOp, Matcher, MetricMetadata, MetricType, SelectedForm,
+    SeriesCardinality, SeriesExemplars, SeriesForm, TimeRange, TimestampMs,
 };
 
 use crate::prometheus::{BucketSpan, Histogram, histogram};
@@ -16,6 +16,27 @@ use crate::{scrape, store};
 pub fn label_sets_to_wire(sets: &[LabelSet]) -> Vec<Bytes> {
     let mut all = Bytes::from(sets.iter().map(LabelSet::as_bytes).collect::<Vec<_>>().concat());
     sets.iter().map(|labels| all.split_to(labels.as_bytes().len())).collect()
+}
+
+/// Converts the forms that an evaluation has selected.
+pub fn forms_to_wire(forms: Vec<SelectedForm>) -> store::SelectedForms {
+    let to_wire = |SelectedForm { metric, range, form }| store::SelectedForm {
+        metric,
+        start_ms: range.start.0,
+        end_ms: range.end.0,
+        labels: form.0,
+    };
+    store::SelectedForms { selects: forms.into_iter().map(to_wire).collect() }
+}
+
+/// Reads the forms that an evaluation has selected.
+pub fn forms_from_wire(forms: store::SelectedForms) -> Vec<SelectedForm> {
+    let from_wire = |store::SelectedForm { metric, start_ms, end_ms, labels }| SelectedForm {
+        metric,
+        range: TimeRange::from_ms(start_ms, end_ms),
+        form: SeriesForm(labels),
+    };
+    forms.selects.into_iter().map(from_wire).collect()
 }
 
 /// Returns a matcher's wire form.

@@ -11,6 +11,7 @@
 mod changes;
 mod families;
 mod fetch;
+mod forms;
 mod heads;
 mod intervals;
 mod kept;

@@ -1,6 +1,8 @@
 //! Queries whose parts ingesters and gateways evaluate, against the same queries evaluated from samples alone: equal, on both
 //! sides of the boundary between blocks and heads and across it.
 
+use std::ops::Range;
+
 use serde_json::Value;
 
 use crate::harness::{ApiClient, LocalCluster, NO_SCRAPES, ResultSample, now_ms, series, until};
@@ -74,6 +76,25 @@ async fn check(api: &ApiClient, query: &str, start_ms: i64, end_ms: i64) {
     }
 }
 
+/// Writes some windows, counted from `start_ms`. The series have a label `cluster` unless its value is empty.
+async fn write(cluster: &LocalCluster, start_ms: i64, windows: Range<i64>, own_cluster: &str) {
+    for window in windows {
+        let samples = |pod: i64| -> Vec<ResultSample> {
+            let steps = window * WINDOW_MS / 500..(window + 1) * WINDOW_MS / 500;
+            steps.map(|i| (start_ms + i * 500, ((i % 97) * (pod + 1)) as f64 + 0.1 * i as f64)).collect()
+        };
+        let one = |pod: i64| {
+            let name = pod.to_string();
+            let zone = ["a", "b", "c"][pod as usize % 3];
+            let mut labels = vec![("cluster", own_cluster), ("pod", &name), ("zone", zone)];
+            labels.retain(|(_, value)| !value.is_empty());
+            series("pushed_total", &labels, samples(pod))
+        };
+        let request: Vec<_> = (0..24).map(one).collect();
+        cluster.remote("ingester-0").write(&request).await.expect("acknowledged");
+    }
+}
+
 #[tokio::test]
 async fn pushed_queries_say_what_samples_say() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -86,19 +107,7 @@ async fn pushed_queries_say_what_samples_say() {
     let cluster = LocalCluster::start(dir.path(), &flags).await;
     let start = (now_ms() - WINDOWS * WINDOW_MS) / WINDOW_MS * WINDOW_MS;
     let end = start + WINDOWS * WINDOW_MS;
-    for window in 0..WINDOWS {
-        let samples = |pod: i64| -> Vec<ResultSample> {
-            let steps = window * WINDOW_MS / 500..(window + 1) * WINDOW_MS / 500;
-            steps.map(|i| (start + i * 500, ((i % 97) * (pod + 1)) as f64 + 0.1 * i as f64)).collect()
-        };
-        let one = |pod: i64| {
-            let name = pod.to_string();
-            let zone = ["a", "b", "c"][pod as usize % 3];
-            series("pushed_total", &[("pod", &name), ("zone", zone)], samples(pod))
-        };
-        let request: Vec<_> = (0..24).map(one).collect();
-        cluster.remote("ingester-0").write(&request).await.expect("acknowledged");
-    }
+    write(&cluster, start, 0..WINDOWS, "").await;
     let api = cluster.api();
     let gateway = ApiClient::new(&cluster.node("gateway").http);
     let query = "sum(rate(pushed_total[5s]))";
@@ -113,5 +122,43 @@ async fn pushed_queries_say_what_samples_say() {
         check(&api, query, start + 10_000, end - 1000).await;
         let after = evaluations(&gateway).await.expect("metrics");
         assert!(after > before, "{query} is not pushed");
+    }
+}
+
+#[tokio::test]
+async fn series_keep_pushdown_when_their_label_becomes_the_clusters() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let config = dir.path().join("prometheus.yml");
+    std::fs::write(&config, NO_SCRAPES).expect("a file");
+    let flags = ["--config.file=prometheus.yml", "--storage.block-duration=20s"].map(str::to_owned);
+    let mut cluster = LocalCluster::start(dir.path(), &flags).await;
+    let start = (now_ms() - WINDOWS * WINDOW_MS) / WINDOW_MS * WINDOW_MS;
+    write(&cluster, start, 0..WINDOWS, "eu").await;
+    std::fs::write(&config, format!("global: {{external_labels: {{cluster: eu}}}}\n{NO_SCRAPES}"))
+        .expect("a file");
+    cluster.launcher().signal("HUP");
+    for name in ["ingester-0", "querier"] {
+        until(&format!("the new label at {name}"), async || {
+            let log = cluster.log_text(name);
+            if log.contains("the cluster's settings changed") { Ok(()) } else { Err(log) }
+        })
+        .await;
+    }
+    // The series lose the label within a quarter of a window from now, and most of them move to another shard.
+    let windows = (now_ms() - start) / WINDOW_MS + 3;
+    write(&cluster, start, WINDOWS..windows, "eu").await;
+    let end = start + windows * WINDOW_MS;
+    let api = cluster.api();
+    let [from, to] = [start + 10_000, end - 1000].map(|ms| (ms / 1000).to_string());
+    let parameters =
+        [("query", QUERIES[1]), ("start", &from), ("end", &to), ("step", "1"), ("explain", "true")];
+    until("gateways and ingesters whose results are used", async || {
+        check(&api, QUERIES[1], start + 10_000, end - 1000).await;
+        let pushed = api.data("/api/v1/query_range", &parameters).await?["explain"]["pushed"].to_string();
+        if pushed.contains("gateway") && pushed.contains("ingester at") { Ok(()) } else { Err(pushed) }
+    })
+    .await;
+    for query in QUERIES {
+        check(&api, query, start + 10_000, end - 1000).await;
     }
 }

@@ -45,6 +45,21 @@ pub(crate) fn families(state: &ControlState, range: TimeRange) -> Vec<ShardFamil
     families.into_values().collect()
 }
 
+/// Returns the families of a query. A series that loses a label at a [`cluster::LabelBorder`] may move to any shard, so across such a
+/// border all shards are one family.
+pub(crate) fn families_of_query(state: &ControlState, range: TimeRange) -> Vec<ShardFamily> {
+    let families = families(state, range);
+    let label_borders = state.settings.iter().flat_map(|settings| settings.label_borders());
+    let is_crossed = |border_ms: &TimestampMs| range.start < *border_ms && *border_ms <= range.end;
+    let mut borders_ms: BTreeSet<TimestampMs> =
+        label_borders.map(|border| border.from_ms).filter(is_crossed).collect();
+    if borders_ms.is_empty() {
+        return families;
+    }
+    borders_ms.extend(families.into_iter().flat_map(|family| family.borders_ms));
+    vec![ShardFamily { shards: state.shard_ids().collect(), borders_ms }]
+}
+
 /// Returns whether a shard, or one whose slots it has, may have samples before a time.
 fn holds_before(state: &ControlState, shard: ShardId, time_ms: TimestampMs) -> bool {
     let before = TimeRange::new(TimestampMs::MIN, time_ms.saturating_sub(1));

@@ -10,9 +10,11 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
-use model::{ErrorKind, NodeId, ShardId, TimeRange, TimestampMs};
+use model::{ErrorKind, NodeId, SelectedForm, SeriesForm, ShardId, TimeRange, TimestampMs};
 use proto::connect::Channel;
+use proto::convert::forms_from_wire;
 use proto::error::kind_of_status;
+use proto::store::scope::Of;
 use proto::store::store_client::StoreClient;
 use proto::store::{EvaluateRequest, FormerLabel, Scope};
 use storage::{
@@ -21,7 +23,7 @@ use storage::{
 };
 use tonic::Status;
 
-use super::families::{ShardFamily, families};
+use super::families::{ShardFamily, families_of_query};
 use super::kept::KeptSamples;
 use super::view::ClusterView;
 use super::{intervals, late};
@@ -37,7 +39,7 @@ const GATEWAYS_ASKED_MAX: usize = 2;
 pub(crate) fn partitions(view: &ClusterView, range: TimeRange) -> Vec<SeriesPartition> {
     let Ok(ReadPlan { mut heads, .. }) = view.all_heads() else { return Vec::new() };
     let mut partitions = Vec::new();
-    for ShardFamily { shards, borders_ms } in families(&view.state, range) {
+    for ShardFamily { shards, borders_ms } in families_of_query(&view.state, range) {
         let members: Vec<_> = heads.extract_if(.., |head| shards.contains(&head.shard)).collect();
         partitions.push(family_partition(view, borders_ms, &members));
     }
@@ -127,6 +129,7 @@ fn request(view: &ClusterView, fragment: Bytes, scope: Scope) -> EvaluateRequest
         external_labels: view.external.labels().clone().into_iter().collect(),
         former_labels: former.map(|(name, value)| FormerLabel { name, value }).collect(),
         series_limit: view.series_max as u64,
+        compares_forms: true,
     }
 }
 
@@ -251,7 +254,7 @@ async fn from_heads(
         return Ok(None);
     }
     let call = |client: StoreClient<Channel>, scope| {
-        evaluate(client, request(view, fragment.clone(), scope), memory.clone())
+        evaluate(view, client, request(view, fragment.clone(), scope), needed, memory)
     };
     let responses =
         Box::pin(view.fleet.ask_heads(ViewOptions { partial: false, ..view.options() }, node, &call)).await;
@@ -298,7 +301,7 @@ async fn from_gateway(
     // The gateway chooses among these. Finer blocks right before the range tell it that no intervals are needed there.
     let blocks = view.plan(widest_search_range(&view.state, needed))?.blocks;
     let call = |client: StoreClient<Channel>, scope| {
-        evaluate(client, request(view, fragment.clone(), scope), memory.clone())
+        evaluate(view, client, request(view, fragment.clone(), scope), needed, memory)
     };
     let mut last = StorageError::new(ErrorKind::Unavailable, "no gateway is live");
     for node in gateways.iter().take(GATEWAYS_ASKED_MAX) {
@@ -330,13 +333,17 @@ fn joined(responses: impl IntoIterator<Item = PeerFrames>) -> PeerFrames {
 
 /// Evaluates a fragment on one peer. The engine's deadline bounds the total time; the silence timeout applies between frames.
 async fn evaluate(
+    view: &ClusterView,
     mut client: StoreClient<Channel>,
     request: EvaluateRequest,
-    memory: QueryMemory,
+    needed: TimeRange,
+    memory: &QueryMemory,
 ) -> Result<ServedResponse<PeerFrames>, CallError> {
+    let shards = shards_of(view, &request);
     let mut stream = client.evaluate(request).await.map_err(own_error)?.into_inner();
     let mut frames = Vec::new();
     let mut served = Vec::new();
+    let mut forms = None;
     let mut held = memory.empty();
     // The first frame arrives only after the whole evaluation has finished.
     let mut next = stream.try_next().await.map_err(own_error)?;
@@ -344,10 +351,26 @@ async fn evaluate(
         let refused = |error: MemoryError| CallError::Local(error.into());
         held.grow(message.frame.len() as u64).map_err(refused)?;
         served.append(&mut message.served);
+        forms = message.forms.or(forms);
         frames.extend(Some(message.frame).filter(|frame| !frame.is_empty()));
         next = in_time(stream.try_next()).await?;
     }
-    Ok(((!frames.is_empty()).then_some((frames, held)), served))
+    if frames.is_empty() {
+        return Ok((None, served));
+    }
+    // A peer of an earlier release reports no forms, and evaluates only canonical series.
+    let all_canonical = || vec![SelectedForm::new(&[], needed, SeriesForm::default())];
+    view.forms.add(&shards, forms.map_or_else(all_canonical, forms_from_wire)).map_err(CallError::Local)?;
+    Ok((Some((frames, held)), served))
+}
+
+/// Returns the shards that a request reads. Heads are asked one by one when they cannot be asked together.
+fn shards_of(view: &ClusterView, request: &EvaluateRequest) -> Arc<BTreeSet<ShardId>> {
+    match request.scope.as_ref().and_then(|scope| scope.of.as_ref()) {
+        Some(Of::Shard(head)) => Arc::new([ShardId(head.shard)].into()),
+        Some(Of::Shards(heads)) => Arc::new(heads.shards.iter().map(|head| ShardId(head.shard)).collect()),
+        Some(Of::Blocks(_)) | None => view.shards.clone().unwrap_or_default(),
+    }
 }
 
 /// Passes on the peer's own message for an invalid query or an exceeded limit.

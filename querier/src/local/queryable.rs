@@ -1,9 +1,13 @@
 //! A view of the local cluster as the [`Queryable`] that the engine reads from.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use model::{LabelSet, MetricMetadata, SeriesCardinality, SeriesExemplars, TenantScope, TimeRange};
+use model::{
+    LabelSet, MetricMetadata, SelectedForm, SeriesCardinality, SeriesExemplars, ShardId, TenantScope,
+    TimeRange,
+};
 use selection::{PartSeries, merge_parts, merge_series};
 use storage::{
     DataChanges, DataMark, DownsampledSpan, LabelRequest, LabelResponse, MemoryReservation, QueryMemory,
@@ -36,6 +40,15 @@ impl ClusterView {
         if series > series_max { Err(StorageError::too_many_series(series_max)) } else { Ok(()) }
     }
 
+    /// Fails with [`StorageError::indivisible`] if shards outside this view may have another form of the selected series.
+    fn check_forms(&self, request: &SelectRequest, lists: &[Vec<PartSeries>]) -> Result<(), StorageError> {
+        let lacks_some =
+            |shards: &&Arc<BTreeSet<ShardId>>| self.state.shard_ids().any(|shard| !shards.contains(&shard));
+        let Some(shards) = self.shards.as_ref().filter(lacks_some) else { return Ok(()) };
+        let form = self.external.form_of(lists.iter().flatten().map(|series| &series.labels))?;
+        self.forms.add(shards, form.map(|form| SelectedForm::new(&request.matchers, request.range, form)))
+    }
+
     /// Selects series without decoding them, for a caller that forwards them.
     pub(crate) async fn select_parts(
         &self,
@@ -53,9 +66,7 @@ impl ClusterView {
 impl Queryable for ClusterView {
     async fn select(&self, request: &SelectRequest, memory: &QueryMemory) -> Result<SeriesSet, StorageError> {
         let FoundParts { lists, warnings, memory, coarse } = intervals::find(self, request, memory).await?;
-        if self.shards.is_some() {
-            self.external.check_divisible(lists.iter().flatten().map(|series| &series.labels))?;
-        }
+        self.check_forms(request, &lists)?;
         let series = merge_series(lists, &self.external, &request.matchers).await?;
         self.count(request, series.len(), &memory)?;
         Ok(SeriesSet { series, warnings, memory: Some(Arc::new(memory)), coarse })

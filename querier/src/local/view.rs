@@ -11,6 +11,7 @@ use selection::ExternalLabels;
 use storage::{ShardRead, StorageError};
 use tokio::sync::OnceCell;
 
+use super::forms::SeenForms;
 use crate::fleet::changes::LateRanges;
 use crate::fleet::owners::RoundRobin;
 use crate::fleet::plan::{ReadPlan, plan};
@@ -43,6 +44,7 @@ impl ClusterViews {
                 Completeness::Strict | Completeness::Partial => self.staleness_max,
             })),
             late: Arc::default(),
+            forms: Arc::default(),
             shards: None,
             round_robin: self.fleet.owners.next_round_robin(),
             admission,
@@ -65,6 +67,7 @@ pub(crate) struct ClusterView {
     pub(crate) reads: Arc<HeadReads>,
     /// Where the shards have late samples, once that was asked.
     pub(crate) late: Arc<OnceCell<LateRanges>>,
+    pub(crate) forms: Arc<SeenForms>,
     /// Restricts the view to these shards; `None` for all.
     pub(crate) shards: Option<Arc<BTreeSet<ShardId>>>,
     pub(crate) round_robin: RoundRobin,

@@ -1,6 +1,7 @@
 //! The querier against a cluster in this process: which peers are asked for what, how the responses are merged, and what is
 //! reported when a peer does not answer.
 
+mod forms;
 mod overview;
 mod pushdown;
 use std::sync::Arc;

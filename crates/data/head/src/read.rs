@@ -122,6 +122,27 @@ impl Head {
         Ok(table.order().into_iter().take(count).map(|index| table.label_set(index as usize)).collect())
     }
 
+    /// Returns whether any series has this value of a label. Constant time.
+    pub fn has_label(&self, name: &str, value: &str) -> bool {
+        self.state.read().index.series_of(name, value) > 0
+    }
+
+    /// Returns whether a series satisfies all matchers and may have a sample in `range`.
+    pub fn has_match(&self, matchers: &[Matcher], range: TimeRange) -> bool {
+        self.look(|look| {
+            for (position, slot) in matching::select(look, matchers)?.iter().enumerate() {
+                let state = look.state();
+                if state.slots.series_ref(slot).is_some_and(|series| is_listed(state, series, range)) {
+                    return Ok(true);
+                }
+                if position % STEP_ITEMS == STEP_ITEMS - 1 {
+                    look.pause()?;
+                }
+            }
+            Ok(false)
+        })
+    }
+
     /// Returns the exemplars within a range of series that satisfy all matchers of one of the selectors, sorted by
     /// labels. Works in small steps: exemplars that are added or removed at the same time may be missing.
     pub fn exemplars(&self, selectors: &[Vec<Matcher>], range: TimeRange) -> Vec<SeriesExemplars> {

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 
 use model::regexp::escape;
-use model::{LabelSet, MatchOp, Matcher};
+use model::{LabelSet, MatchOp, Matcher, SeriesForm};
 use storage::StorageError;
 
 /// The external labels of this cluster, without empty values.
@@ -73,16 +73,25 @@ impl ExternalLabels {
         labels.filtered(|name| !self.own_pairs().any(|pair| pair == (name, labels.get(name))))
     }
 
-    /// Checks series that were selected from some shards only, as they are stored.
+    /// Returns the form of series as they are stored; `None` if there is no series.
     ///
     /// # Errors
-    /// [`StorageError::indivisible`] if one is not canonical: its canonical form has another hash, and may be in another shard.
-    pub fn check_divisible<'a>(
+    /// [`StorageError::indivisible`] if they differ in their form.
+    pub fn form_of<'a>(
         &self,
         stored: impl IntoIterator<Item = &'a LabelSet>,
-    ) -> Result<(), StorageError> {
-        let is_divisible = self.is_empty() || stored.into_iter().all(|labels| self.is_canonical(labels));
-        if is_divisible { Ok(()) } else { Err(StorageError::indivisible()) }
+    ) -> Result<Option<SeriesForm>, StorageError> {
+        let mut stored = stored.into_iter();
+        let Some(first) = stored.next() else { return Ok(None) };
+        let has_pairs: Vec<bool> = self.own_pairs().map(|(name, value)| first.get(name) == value).collect();
+        let is_alike = |labels: &LabelSet| {
+            self.own_pairs().zip(&has_pairs).all(|((name, value), has)| (labels.get(name) == value) == *has)
+        };
+        if !self.is_empty() && !stored.all(is_alike) {
+            return Err(StorageError::indivisible());
+        }
+        let positions = (0..).zip(has_pairs).filter_map(|(position, has)| has.then_some(position));
+        Ok(Some(SeriesForm(positions.collect())))
     }
 
     /// Returns the value that queries show for a stored value of a label; empty for none.
@@ -202,14 +211,19 @@ mod tests {
         let external = external().with_former(former(&["old"]));
         let up =
             |cluster: &str| LabelSet::from_pairs([("__name__", "up"), ("cluster", cluster), ("z", "old")]);
-        for (sent, stored, displayed) in
-            [("", "", "a.b"), ("a.b", "", "a.b"), ("old", "", "a.b"), ("own", "own", "own")]
-        {
+        for (sent, stored, displayed, form) in [
+            ("", "", "a.b", None),
+            ("a.b", "", "a.b", Some(0)),
+            ("old", "", "a.b", Some(1)),
+            ("own", "own", "own", None),
+        ] {
             assert_eq!(external.canonical(&up(sent)), up(stored));
             assert_eq!(external.attach(&up(sent)), up(displayed));
             assert_eq!(external.displayed_value("cluster", sent), displayed);
+            let form = SeriesForm(form.into_iter().collect());
+            assert_eq!(external.form_of([&up(sent), &up(sent)]).unwrap(), Some(form));
             assert_eq!(
-                external.check_divisible([&up(sent)]).is_err_and(|e| e.is_indivisible()),
+                external.form_of([&up(sent), &up("")]).is_err_and(|e| e.is_indivisible()),
                 sent != stored
             );
         }

@@ -9,6 +9,7 @@
 mod boundaries;
 mod deletes;
 mod external;
+mod forms;
 mod merge;
 mod port;
 mod replicas;
@@ -18,6 +19,7 @@ mod source;
 pub use boundaries::{SamplePart, seamed};
 pub use deletes::{DeleteSet, SeriesDelete};
 pub use external::ExternalLabels;
+pub use forms::FormReport;
 pub use merge::{PartSeries, merge_attached, merge_parts, merge_series};
 pub use port::{SelectOnlyStorage, SeriesSelector};
 pub use replicas::{ReplicaDedup, SeriesKind, chain, ending_at, merge_replicas};

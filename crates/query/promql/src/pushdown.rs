@@ -105,7 +105,10 @@ impl QueryPushdown<'_> {
                 requested.extend(run.as_ref().map(|run| self.ask(evaluator, partition, run)));
             }
         }
-        let responses: Vec<FragmentResponse> = try_join_all(requested).await?;
+        let responses: Vec<FragmentResponse> = match try_join_all(requested).await {
+            Err(QueryError::Storage(error)) if error.is_indivisible() => return Ok(None),
+            responses => responses?,
+        };
         if responses.iter().flat_map(|response| &response.parts).any(|part| part.unmergeable) {
             return Ok(None);
         }
@@ -280,6 +283,7 @@ pub(crate) fn needed(plan: &QueryPlan) -> TimeRange {
 /// Returns whether evaluation here would fail in the same way, or must not be tried.
 fn is_final(error: &StorageError) -> bool {
     MemoryError::caused(error)
+        || error.is_indivisible()
         || matches!(
             error.kind,
             ErrorKind::LimitExceeded

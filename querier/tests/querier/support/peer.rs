@@ -13,7 +13,7 @@ use futures::Stream;
 use model::{ErrorKind, LabelSet, Matcher, MetricMetadata, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use promql::{Engine, EngineConfig};
-use proto::convert::metadata_to_wire;
+use proto::convert::{forms_to_wire, metadata_to_wire};
 use proto::frame::FrameBuilder;
 use proto::selectors::{matchers_from_wire, selectors_from_wire};
 use proto::store::scope::Of;
@@ -25,7 +25,7 @@ use proto::store::{
     LimitUseResponse, ListForm, MetadataRequest, MetadataResponse, Scope, SelectFrame, SelectRequest,
     SeriesResponse, Served, ShardChanges, ShardScope, StringsResponse,
 };
-use selection::{ExternalLabels, PartSeries, SelectOnlyStorage, SeriesSelector, merge_series};
+use selection::{ExternalLabels, FormReport, PartSeries, SelectOnlyStorage, SeriesSelector, merge_series};
 use storage::{QueryMemory, SeriesSet, StorageError};
 use tokio::sync::mpsc::UnboundedSender;
 use tonic::{Request, Response, Status};
@@ -87,6 +87,8 @@ pub(crate) struct TestPeer {
     pub(crate) changes: Mutex<BTreeMap<u32, Vec<i64>>>,
     /// How many times it was restarted, which resets its count of changes.
     pub(crate) restarts: AtomicUsize,
+    /// Whether it evaluates only canonical series and reports no forms, as release 0.3.0 does.
+    pub(crate) ignores_forms: AtomicBool,
     /// How many fragments were evaluated.
     pub(crate) evaluations: AtomicUsize,
 }
@@ -260,6 +262,7 @@ impl<T> Drop for EndlessStream<T> {
 struct PartsOfRequest {
     parts: Vec<(PeerPart, i64)>,
     external: Arc<ExternalLabels>,
+    forms: Arc<FormReport>,
     series_max: u64,
     endless: Option<UnboundedSender<&'static str>>,
 }
@@ -285,7 +288,10 @@ impl SeriesSelector for PartsOfRequest {
             });
             encoded.filter(|series| !series.chunks.is_empty()).collect()
         };
-        let parts = self.parts.iter().map(part).collect();
+        let parts: Vec<Vec<PartSeries>> = self.parts.iter().map(part).collect();
+        if let Some(form) = self.external.form_of(parts.iter().flatten().map(|series| &series.labels))? {
+            self.forms.add(request, form)?;
+        }
         let series = merge_series(parts, &self.external, &request.matchers).await?;
         if series.len() as u64 > self.series_max {
             let text =
@@ -313,12 +319,16 @@ impl Store for TestPeer {
         self.evaluations.fetch_add(1, Ordering::Relaxed);
         let external = Arc::new(ExternalLabels::new(&request.external_labels.into_iter().collect()));
         let series_max = request.series_limit;
-        let data = Arc::new(SelectOnlyStorage(PartsOfRequest { parts, external, series_max, endless }));
+        let reports_forms = !self.ignores_forms.load(Ordering::Relaxed);
+        let forms = Arc::new(FormReport::new(request.compares_forms && reports_forms));
+        let data = PartsOfRequest { parts, external, forms: Arc::clone(&forms), series_max, endless };
+        let data = Arc::new(SelectOnlyStorage(data));
         let engine = Engine::new(EngineConfig::default());
         let frames = engine.evaluate_fragment(data, &request.fragment).await;
         let frames = frames.map_err(|error| proto::error::status(error.kind(), error.to_string()))?;
-        let frames = frames.into_iter().flatten().map(|frame| EvaluateFrame { frame, served: Vec::new() });
-        let last = EvaluateFrame { served, ..EvaluateFrame::default() };
+        let frames = frames.into_iter().flatten().map(|frame| EvaluateFrame { frame, ..Default::default() });
+        let forms = reports_forms.then(|| forms_to_wire(forms.take()));
+        let last = EvaluateFrame { served, forms, ..EvaluateFrame::default() };
         let frames: Vec<_> = frames.chain([last]).map(Ok).collect();
         Ok(Response::new(Box::pin(futures::stream::iter(frames))))
     }
