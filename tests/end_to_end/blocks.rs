@@ -69,3 +69,36 @@ async fn the_boundary_between_head_and_blocks_never_shows() {
     norn = NornProcess::standalone(dir.path(), port, &flags).await;
     check(&norn.api()).await.expect("it answers");
 }
+
+#[tokio::test]
+async fn a_backfill_is_published_without_a_grace_period_between_its_windows() {
+    const HOUR_MS: i64 = 3_600_000;
+    /// Four days in windows of two hours.
+    const BACKFILL_WINDOWS: i64 = 48;
+    let dir = tempfile::tempdir().expect("a directory");
+    let norn = NornProcess::standalone(dir.path(), free_ports(1), &["--storage.block-duration=2h"]).await;
+    let start = (now_ms() / (2 * HOUR_MS) - BACKFILL_WINDOWS - 1) * 2 * HOUR_MS;
+    // The second day is empty. The last sample ends the last window.
+    let hours = (0..24).chain(48..=2 * BACKFILL_WINDOWS + 1);
+    let sent: Vec<ResultSample> = hours.map(|hour| (start + hour * HOUR_MS, hour as f64)).collect();
+    let end = sent.last().expect("there are samples").0;
+    RemoteWriter::new(&norn.address).write(&[series("old", &[], sent.clone())]).await.expect("acknowledged");
+    let api = norn.api();
+    let check = async || {
+        let found = api.raw("old[5d]", end).await?;
+        let found: Vec<&Vec<ResultSample>> = found.iter().map(|(_, samples)| samples).collect();
+        assert_eq!(found, [&sent], "{}", norn.log_text());
+        Ok::<(), String>(())
+    };
+    // The head takes a snapshot after each drop.
+    let drops = || norn.log_text().matches("snapshot taken").count() as i64;
+    until("all windows in blocks", async || {
+        check().await?;
+        let published = norn.log_text().matches("block published").count() as i64;
+        assert!(drops() < 5 || drops() < published / 2, "each of {published} windows waited for its drop");
+        if published >= BACKFILL_WINDOWS { Ok(()) } else { Err(format!("{published} blocks")) }
+    })
+    .await;
+    until("a drop", async || if drops() > 0 { Ok(()) } else { Err(norn.log_text()) }).await;
+    until("an answer", check).await;
+}

@@ -6,13 +6,16 @@
 //! 3. in the catalogue: wait for the grace period, propose `Drop`. The end of the window stays in the head, where queries find
 //!    all samples that they need for their first steps after it.
 //!
+//! If the next window is over too, as in a backfill, it does not wait for that grace period. A `Drop` that keeps every sample
+//! unfreezes the published window, and a later one drops all windows whose grace period has passed.
+//!
 //! A leader that dies between two steps leaves nothing to clean: the next one finds the same frozen window, builds the same
 //! bytes under the same name, and continues. A step that fails is logged and tried again after a pause.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use alerts::Alarm;
 use block::{BlockSeries, BlockSpec, MergedBlock};
@@ -23,6 +26,7 @@ use object_store::ObjectStore;
 use service::Backoff;
 use session::ClusterSession;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -88,22 +92,51 @@ struct QuietPeriod {
     since: Instant,
 }
 
+/// What a cutter remembers between its steps.
+struct CutterProgress {
+    quiet: QuietPeriod,
+    /// The end of the last window that this replica published; its copy of the catalogue may not have that yet.
+    published_until_ms: TimestampMs,
+    pending_drop: Option<PendingDrop>,
+}
+
+/// Published samples that stay in the head for queries with an older catalogue.
+#[derive(Clone, Copy)]
+struct PendingDrop {
+    end_ms: TimestampMs,
+    due: Instant,
+}
+
+impl CutterProgress {
+    /// Begins the grace period of everything before `end_ms`, unless an earlier one is still running.
+    fn schedule_drop(&mut self, end_ms: TimestampMs, grace: Duration) {
+        self.pending_drop.get_or_insert(PendingDrop { end_ms, due: Instant::now() + grace });
+    }
+}
+
 impl WindowCutter {
     /// Runs until shutdown.
     pub(crate) async fn run(self, shutdown: CancellationToken) -> Result<(), crate::IngesterError> {
         let round =
             Duration::from_millis(self.settings.block_duration_ms as u64 / 100).clamp(ROUND_MIN, ROUND_MAX);
         let mut sealed = self.replica.sealed();
-        let mut quiet = QuietPeriod { samples: 0, since: Instant::now() };
+        let mut progress = CutterProgress {
+            quiet: QuietPeriod { samples: 0, since: Instant::now() },
+            published_until_ms: TimestampMs::MIN,
+            pending_drop: None,
+        };
         let mut backoff = RETRY_BACKOFF;
         let mut check = self.session.alarm_check(Alarm::NoBlockPublished, self.alarm_delay());
         loop {
-            let wait = tokio::select! {
+            let next_round = Instant::now() + round;
+            let wake = progress.pending_drop.map_or(next_round, |pending| pending.due.min(next_round));
+            tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
-                () = tokio::time::sleep(round) => round,
-                changed = sealed.changed() => if changed.is_err() { return Ok(()) } else { Duration::ZERO },
-            };
+                () = tokio::time::sleep_until(wake) => {}
+                changed = sealed.changed() => if changed.is_err() { return Ok(()) },
+            }
             if !self.replica.group.is_leader() {
+                progress.pending_drop = None;
                 check.report(None);
                 continue;
             }
@@ -112,10 +145,7 @@ impl WindowCutter {
                 // An upload that hangs fails only after minutes, and those count.
                 check.report(Some(format!("shard {}: a block is being published", self.replica.shard)));
             }
-            let step = match frozen {
-                Some(window) => self.finish(window, &shutdown).await,
-                None => self.maybe_cut(&mut quiet).await,
-            };
+            let step = self.step(frozen, &mut progress).await;
             let step = step.map_err(|error| service::chain(&error));
             // Without a frozen window no block is due: the shard has no majority, which has other alarms.
             check.report(
@@ -129,7 +159,7 @@ impl WindowCutter {
                 Err(error) => {
                     self.metrics.failures.inc();
                     let pause = backoff.next_pause();
-                    warn!(shard = %self.replica.shard, %error, retry_in = ?pause, waited = ?wait, "block cut failed; the head keeps the data");
+                    warn!(shard = %self.replica.shard, %error, retry_in = ?pause, "block cut failed; the head keeps the data");
                     tokio::select! {
                         () = shutdown.cancelled() => return Ok(()),
                         () = tokio::time::sleep(pause) => {}
@@ -153,6 +183,32 @@ impl WindowCutter {
         }
     }
 
+    /// Does the next thing that is due.
+    async fn step(
+        &self,
+        frozen: Option<SealedWindow>,
+        progress: &mut CutterProgress,
+    ) -> Result<(), StepError> {
+        if let Some(PendingDrop { end_ms, .. }) =
+            progress.pending_drop.filter(|pending| pending.due <= Instant::now())
+        {
+            let keep_from_ms = self.keep_from_ms(end_ms);
+            self.replica.group.propose(ShardCommand::Drop { end_ms, keep_from_ms }.encode()).await?;
+            progress.pending_drop = None;
+            return Ok(());
+        }
+        if let Some(window) = frozen {
+            return self.finish(window, progress).await;
+        }
+        // Windows that were unfrozen early, perhaps by another leader, are still here.
+        let head = self.replica.head();
+        let end_ms = head.published_until_ms();
+        if head.dropped_until_ms() < end_ms.saturating_sub(self.settings.kept_after_publishing_ms()) {
+            progress.schedule_drop(end_ms, self.publish_grace);
+        }
+        self.maybe_cut(&mut progress.quiet).await
+    }
+
     /// Proposes the cut of the oldest window when it is over.
     async fn maybe_cut(&self, quiet: &mut QuietPeriod) -> Result<(), StepError> {
         let stats = self.replica.head().stats();
@@ -173,22 +229,33 @@ impl WindowCutter {
         Ok(())
     }
 
-    /// Brings a frozen window into the catalogue and out of the head.
-    async fn finish(&self, window: SealedWindow, shutdown: &CancellationToken) -> Result<(), StepError> {
+    /// Brings a frozen window into the catalogue, and unfreezes it if the next one is waiting.
+    async fn finish(&self, window: SealedWindow, progress: &mut CutterProgress) -> Result<(), StepError> {
         let shard = self.replica.shard;
         let end_ms = window.range.end;
-        if self.session.state().catalogue.published_until_ms(shard) < end_ms {
+        let listed_until_ms = self.session.state().catalogue.published_until_ms(shard);
+        if listed_until_ms.max(progress.published_until_ms) < end_ms {
             let id = block_id(&self.settings.uuid, shard, window, end_ms);
             self.publish(self.replica.head(), id, window, |meta| ControlCommand::PublishBlock { meta })
                 .await?;
+            progress.published_until_ms = end_ms;
         }
-        tokio::select! {
-            () = shutdown.cancelled() => return Ok(()),
-            () = tokio::time::sleep(self.publish_grace) => {}
+        progress.schedule_drop(end_ms, self.publish_grace);
+        // Not for every window, since apply goes through all series for each drop.
+        if self.session.state().level >= ClusterLevel::KEPT_SAMPLES && self.is_next_over(end_ms).await? {
+            let unfreeze = ShardCommand::Drop { end_ms, keep_from_ms: TimestampMs::MIN };
+            self.replica.group.propose(unfreeze.encode()).await?;
         }
-        let keep_from_ms = self.keep_from_ms(end_ms);
-        self.replica.group.propose(ShardCommand::Drop { end_ms, keep_from_ms }.encode()).await?;
         Ok(())
+    }
+
+    /// Returns whether later samples have ended the window that begins at `start_ms`.
+    async fn is_next_over(&self, start_ms: TimestampMs) -> Result<bool, StepError> {
+        let Some(last_ms) = self.replica.head().stats().max_ms else { return Ok(false) };
+        let now_ms = self.replica.group.now_ms().await?;
+        let duration_ms = self.settings.block_duration_ms;
+        let quiet_ms = 0;
+        Ok(window_over(duration_ms, self.allowance_ms(), start_ms, last_ms, now_ms, quiet_ms).is_some())
     }
 
     /// Returns the time from which a published window stays in the head.

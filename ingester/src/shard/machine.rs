@@ -194,10 +194,15 @@ impl ShardMachine {
     }
 
     fn forget(&mut self, end_ms: TimestampMs, keep_from_ms: TimestampMs) {
-        self.shared.head.load().drop_published(end_ms, keep_from_ms);
+        let head = self.shared.head.load();
+        let dropped_before_ms = head.dropped_until_ms();
+        head.drop_published(end_ms, keep_from_ms);
         self.sealed = self.sealed.filter(|sealed| sealed.range.end > end_ms);
         self.shared.sealed.send_replace(self.sealed);
-        self.shared.drops.send_modify(|drops| *drops += 1);
+        // A backfill unfreezes many windows a second, and a snapshot would free nothing.
+        if head.dropped_until_ms() > dropped_before_ms {
+            self.shared.drops.send_modify(|drops| *drops += 1);
+        }
     }
 }
 

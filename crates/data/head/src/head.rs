@@ -207,6 +207,11 @@ impl Head {
         self.state.read().dropped_until_ms
     }
 
+    /// Returns the time before which blocks hold all samples, `TimestampMs::MIN` at first.
+    pub fn published_until_ms(&self) -> TimestampMs {
+        self.state.read().published_until_ms
+    }
+
     /// Returns its memory use. Constant time.
     pub fn memory(&self) -> HeadMemory {
         let state = self.state.read();

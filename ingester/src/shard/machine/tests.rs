@@ -60,6 +60,40 @@ fn a_window_that_was_abandoned_goes_on_where_it_was_cut() {
     assert_eq!(log.cut(2000), Some(BlockRange::from_ms(1000, 2000)));
 }
 
+#[test]
+fn windows_that_are_unfrozen_early_stay_until_they_are_dropped_also_after_a_restart() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let config =
+        HeadConfig { out_of_order_window_ms: 300, future_ms_max: 0, series_max: 9, exemplars_max: 0 };
+    // The first release that reads such a drop.
+    let level = ClusterLevel::KEPT_SAMPLES;
+    let machine =
+        || ShardMachine::new(config, level, 1000, dir.path().to_owned(), ExternalLabels::default()).0;
+    let mut log = TestLog(machine(), 0);
+    assert!([100, 1100, 2100, 3500].into_iter().all(|time_ms| log.append(time_ms)));
+    for end_ms in [1000, 2000] {
+        assert_eq!(log.cut(end_ms), Some(BlockRange::from_ms(end_ms - 1000, end_ms)));
+        log.apply(&ShardCommand::Drop { end_ms: TimestampMs(end_ms), keep_from_ms: TimestampMs::MIN });
+    }
+    assert_eq!(*log.0.shared.drops.borrow(), 0, "no snapshot is due");
+    let written = snapshot(&mut log.0);
+    let mut restored = TestLog(machine(), log.1);
+    restored.0.restore(&mut written.as_slice(), &NoFiles).expect("as written");
+    for log in [&mut log, &mut restored] {
+        let head = log.0.shared.head.load_full();
+        assert_eq!((head.dropped_until_ms(), head.stats().samples), (TimestampMs::MIN, 4));
+        let third = log.cut(3000);
+        assert_eq!(third, Some(BlockRange::from_ms(2000, 3000)));
+        log.apply(&ShardCommand::Drop { end_ms: TimestampMs(1000), keep_from_ms: TimestampMs(500) });
+        assert_eq!(log.0.sealed.map(|sealed| sealed.range), third, "a later window stays frozen");
+        assert_eq!(
+            (head.dropped_until_ms(), head.published_until_ms()),
+            (TimestampMs(500), TimestampMs(2000))
+        );
+        assert_eq!(*log.0.shared.drops.borrow(), 1);
+    }
+}
+
 pub(crate) struct NoFiles;
 
 impl SnapshotFiles for NoFiles {
