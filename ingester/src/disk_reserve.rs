@@ -79,7 +79,7 @@ impl DiskReserve {
         let mut compacted: Option<Instant> = None;
         loop {
             self.metrics.report(&self.dir, self.measure().await);
-            tokio::time::sleep(ROUND).await;
+            self.host.ticks().next(ROUND).await;
             let is_full = self.host.health() == WalHealth::DiskFull;
             self.metrics.full.set(i64::from(is_full));
             if is_full && compacted.is_none_or(|at| at.elapsed() >= COMPACTION_INTERVAL) {

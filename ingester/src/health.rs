@@ -101,7 +101,7 @@ impl HealthWatch {
             self.metrics.unhealthy.get_or_create(&PartLabels { part, peer: String::new() }).set(0);
         }
         loop {
-            let began = Instant::now();
+            let next_round = self.host.ticks().next(PROBE_INTERVAL);
             let peers = self.host.probe_peers().await;
             let own = self.host.own_latency();
             self.health.records.lock().update(self.node, own, &peers, Instant::now());
@@ -112,7 +112,7 @@ impl HealthWatch {
             displayed_peers = self.show_round_trips(&displayed_peers, &peers, &state);
             self.show_changes(&displayed_problems, &problems);
             displayed_problems = problems;
-            consensus::sleep_to_tick(PROBE_INTERVAL.saturating_sub(began.elapsed())).await;
+            next_round.await;
         }
     }
 

@@ -79,7 +79,7 @@ impl GroupMembership {
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
-                () = consensus::sleep_to_tick(round) => {}
+                () = self.group.ticks().next(round) => {}
                 changed = states.changed() => if changed.is_err() { return Ok(()) },
             }
             if !self.group.is_leader() {

@@ -334,6 +334,7 @@ impl IngesterRole {
         self.context.spawn("health", health.run(shutdown()));
         let heads_memory = HeadsMemory {
             bytes_max: self.config.heads_bytes_max,
+            ticks: self.host.ticks(),
             shards: self.shards.clone(),
             feed: self.control.feed.clone(),
             session: self.session.clone(),
@@ -389,7 +390,7 @@ impl IngesterRole {
                     }
                 }
             }
-            tokio::time::sleep(HEALTH_ROUND).await;
+            self.host.ticks().next(HEALTH_ROUND).await;
         }
     }
 

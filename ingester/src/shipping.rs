@@ -119,7 +119,7 @@ impl ShippingLoop<'_> {
         loop {
             self.bucket.metrics.shipping_delay.get_or_create(&label).set(0);
             while !self.group.is_leader() || self.bucket.feed.state().level < ClusterLevel::OWNED_BUCKET {
-                tokio::time::sleep(WATCH_ROUND).await;
+                self.group.ticks().next(WATCH_ROUND).await;
             }
             let progress = Mutex::new(ShippingProgress {
                 next_round: Instant::now() + self.first_pause,
@@ -150,7 +150,7 @@ impl ShippingLoop<'_> {
                 let published_ms = self.shard.map(|shard| feed.state().catalogue.published_until_ms(shard));
                 recoverable.set(shipped_ms.or(published_ms));
             }
-            tokio::time::sleep(WATCH_ROUND).await;
+            self.group.ticks().next(WATCH_ROUND).await;
         }
     }
 

@@ -100,8 +100,11 @@ impl ManifestWriter {
             }
             if has_failed {
                 tokio::time::sleep(RETRY_PAUSE).await;
-            } else if matches!(tokio::time::timeout(LEADER_ROUND, states.changed()).await, Ok(Err(_))) {
-                return;
+                continue;
+            }
+            tokio::select! {
+                () = self.bucket.control.ticks().next(LEADER_ROUND) => {}
+                changed = states.changed() => if changed.is_err() { return },
             }
         }
     }
@@ -111,7 +114,7 @@ impl ManifestWriter {
         let mut is_failing = false;
         loop {
             while !self.is_in_charge() {
-                tokio::time::sleep(LEADER_ROUND).await;
+                self.bucket.control.ticks().next(LEADER_ROUND).await;
             }
             let outcome = self.bucket.manifests.verify(&mut verified).await;
             if let Some(error) = outcome.as_ref().err().filter(|_| !is_failing) {

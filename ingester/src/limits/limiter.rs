@@ -24,7 +24,7 @@ pub(crate) async fn run(
     loop {
         tokio::select! {
             () = shutdown.cancelled() => return Ok(()),
-            () = consensus::sleep_to_tick(ROUND) => {}
+            () = replica.group.ticks().next(ROUND) => {}
         }
         if replica.group.is_leader()
             && let Err(error) = follow(&replica, &feed).await

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{ClusterLevel, ControlCommand};
+use consensus::NodeTicks;
 use control::ControlFeed;
 use session::ClusterSession;
 use tokio_util::sync::CancellationToken;
@@ -26,6 +27,7 @@ const ROOM_PERCENT: u64 = 95;
 pub(crate) struct HeadsMemory {
     /// The memory limit of the heads.
     pub(crate) bytes_max: u64,
+    pub(crate) ticks: NodeTicks,
     pub(crate) shards: Arc<HostedShards>,
     pub(crate) feed: Arc<ControlFeed>,
     pub(crate) session: Arc<ClusterSession>,
@@ -39,7 +41,7 @@ impl HeadsMemory {
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
-                () = tokio::time::sleep(ROUND) => {}
+                () = self.ticks.next(ROUND) => {}
             }
             let bytes = self.shards.list().iter().map(|replica| replica.head().held_bytes()).sum();
             self.metrics.set_heads(bytes);

@@ -60,7 +60,7 @@ impl LateCutter {
         let mut progress = None;
         let mut backoff = RETRY_BACKOFF;
         loop {
-            consensus::sleep_to_tick(ROUND).await;
+            replica.group.ticks().next(ROUND).await;
             let late = replica.late();
             let samples = late.filling.as_ref().map(|head| head.stats().samples);
             progress = samples.map(|samples| FillingProgress::after(progress, samples));

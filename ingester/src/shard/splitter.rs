@@ -56,7 +56,7 @@ impl ShardSplitter {
             // Each step follows the last at once, so that many splits are done before one border.
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
-                () = consensus::sleep_to_tick(ROUND) => {}
+                () = self.replica.group.ticks().next(ROUND) => {}
                 Ok(()) = states.changed() => {}
             }
             if !self.replica.group.is_leader() {

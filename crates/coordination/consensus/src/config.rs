@@ -92,6 +92,8 @@ impl HostConfig {
         let config = Config {
             cluster_name: "norn".to_owned(),
             heartbeat_interval: heartbeat,
+            // `watch` sends them, for all groups of a node at once.
+            enable_heartbeat: false,
             // Replication proves the same as a heartbeat, so under load most are left out.
             heartbeat_min_interval: Some(heartbeat / 6),
             // The maximum is the lease. The minimum only limits how long a successor waits for its log.

@@ -14,7 +14,7 @@ use std::time::Duration;
 use model::NodeId;
 use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::group::RunningGroup;
 use crate::types::RaftVote;
@@ -129,8 +129,9 @@ pub(crate) async fn run(running: &RunningGroup) {
             if remaining.is_zero() {
                 break;
             }
-            // The wait shrinks when a leader begins to work.
-            crate::sleep_to_tick(remaining.min(timer.timeout)).await;
+            // The wait shrinks when a leader begins to work. While heartbeats come, a tick is always first.
+            let now = Instant::now();
+            sleep_until(running.ticks.after(now, timer.timeout / 2).min(now + remaining)).await;
         }
         // A recreated or copied replica stands only once it holds everything that it had before.
         let may_stand = running.promises.are_kept_by(&running.log) && running.vote_guard.is_trusted();
@@ -138,7 +139,7 @@ pub(crate) async fn run(running: &RunningGroup) {
         if may_stand && running.raft.trigger().elect(pre_vote).await.is_err() {
             return;
         }
-        crate::sleep_to_tick(timer.timeout / ATTEMPTS_PER_TIMEOUT + jitter).await;
+        sleep(timer.timeout / ATTEMPTS_PER_TIMEOUT + jitter).await;
     }
 }
 
@@ -154,7 +155,7 @@ mod tests {
         for (term, save_ms, expected_ms) in
             [(1, 0, 1000), (1, 800, 2600), (2, 0, 2000), (3, 0, 4000), (4, 0, 4000), (4, 60_000, 14_000)]
         {
-            let saving = tokio::time::sleep(Duration::from_millis(save_ms));
+            let saving = sleep(Duration::from_millis(save_ms));
             timer.while_saving(&RaftVote::new(term, 1), saving).await;
             assert_eq!(remaining_ms(), expected_ms, "term {term}, saved in {save_ms} ms");
         }

@@ -34,6 +34,7 @@ use crate::promises::VotePromises;
 use crate::quorum_guard::QuorumGuard;
 use crate::rollback::VoteGuard;
 use crate::send::SnapshotReceivers;
+use crate::ticks::NodeTicks;
 use crate::types::{TaggedCommand, TypeConfig};
 
 /// Counted for each proposal in addition to its bytes, so that empty ones are limited too.
@@ -52,6 +53,7 @@ pub(crate) struct RunningGroup {
     pub(crate) quorum_guard: Arc<QuorumGuard>,
     pub(crate) election_timer: Arc<ElectionTimer>,
     pub(crate) probes: Arc<PeerProbes>,
+    pub(crate) ticks: NodeTicks,
     pub(crate) wal: Arc<Wal>,
     pub(crate) log: GroupLog,
     pub(crate) taken_while_full: Arc<TakenWhileFull>,
@@ -190,6 +192,11 @@ impl RaftGroup {
     /// Returns the id of the group.
     pub fn id(&self) -> GroupId {
         self.inner.running.id
+    }
+
+    /// Returns the clock of this node's periodic work.
+    pub fn ticks(&self) -> NodeTicks {
+        self.inner.running.ticks
     }
 
     /// Replicates a command; returns the response of the state machine once the command is committed and applied here.

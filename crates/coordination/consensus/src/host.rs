@@ -38,6 +38,7 @@ use crate::runtime::RaftRuntime;
 use crate::send::{SnapshotRateLimit, SnapshotReceivers};
 use crate::snapshot;
 use crate::store::LogStore;
+use crate::ticks::NodeTicks;
 use crate::types::{from_wal_id, from_wal_vote};
 
 /// Directory of the log on the host's disk.
@@ -55,6 +56,7 @@ pub struct RaftHost {
     groups: Mutex<BTreeMap<GroupId, HostedGroup>>,
     snapshot_rate: Arc<SnapshotRateLimit>,
     probes: Arc<PeerProbes>,
+    ticks: NodeTicks,
     /// See [`NodeLatency::start`].
     start: u64,
 }
@@ -102,6 +104,7 @@ impl RaftHost {
             groups,
             snapshot_rate,
             probes: Arc::default(),
+            ticks: NodeTicks::new(tokio::time::Instant::now()),
             start,
         })
     }
@@ -135,7 +138,8 @@ impl RaftHost {
                 running.raft.trigger().elect(pre_vote).await.map_err(|fatal| running.stopped(fatal))?;
             }
             let (sender, leadership) = watch::channel(GroupLeader::default());
-            let task = tokio::spawn(crate::watch::run(running.clone(), sender, self.config.election_timeout));
+            let HostConfig { heartbeat, election_timeout, .. } = self.config;
+            let task = tokio::spawn(crate::watch::run(running.clone(), sender, heartbeat, election_timeout));
             let inner = GroupInner {
                 running,
                 leadership,
@@ -206,6 +210,7 @@ impl RaftHost {
             quorum_guard,
             election_timer,
             probes: Arc::clone(&self.probes),
+            ticks: self.ticks,
             wal: Arc::clone(&self.wal),
             log,
             taken_while_full: Arc::default(),
@@ -273,6 +278,11 @@ impl RaftHost {
             sync: self.wal.sync_time(),
             round_trip: self.probes.own_round_trip(),
         }
+    }
+
+    /// Returns the clock of this node's periodic work.
+    pub fn ticks(&self) -> NodeTicks {
+        self.ticks
     }
 
     /// Returns the health of the log; after a failure the process should exit.

@@ -11,7 +11,7 @@
 //!
 //! Read in this order: [`api`], [`config`], [`group`], `members`, `reads`, `elections`, `clocks`, [`host`]; then `store` (the log),
 //! `machine` (apply and snapshots), `snapshot` and `files` (on disk), `wire`, `layout`, `network`, `pipeline` and `commits` (messages),
-//! `send` and `receive` (snapshot transfer), `probes` (latency of peers), `runtime` (openraft's timers). [`offline`] repairs groups after the
+//! `send` and `receive` (snapshot transfer), `probes` (latency of peers), `ticks` (periodic work). [`offline`] repairs groups after the
 //! permanent loss of a quorum, `export` copies them elsewhere, and `rollback` detects disks that went back in time.
 
 pub mod api;
@@ -44,6 +44,7 @@ mod runtime;
 mod send;
 mod snapshot;
 mod store;
+mod ticks;
 mod types;
 mod uptime;
 mod watch;
@@ -61,6 +62,6 @@ pub use group::RaftGroup;
 pub use host::RaftHost;
 pub use model::NodeId;
 pub use probes::{NodeLatency, PeerLatency};
-pub use runtime::sleep_to_tick;
+pub use ticks::NodeTicks;
 pub use wal::disk::Disk;
 pub use wal::{ExecutionMode, GroupId, WalConfig, WalHealth, WalStats};

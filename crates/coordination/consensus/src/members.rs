@@ -157,7 +157,7 @@ impl RunningGroup {
 pub(crate) async fn finish_changes(running: &RunningGroup, lease: Duration) {
     let mut seen = None;
     loop {
-        crate::sleep_to_tick(lease).await;
+        running.ticks.next(lease).await;
         let found = running.unfinished_change();
         // A caller that is changing the voters takes the second step at once, so a joint membership that lasts was
         // abandoned.

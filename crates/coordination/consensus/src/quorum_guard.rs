@@ -50,7 +50,7 @@ impl QuorumGuard {
 pub(crate) async fn watch(running: &RunningGroup, lease: Duration) {
     let mut leading_since: Option<(u64, Instant)> = None;
     loop {
-        crate::sleep_to_tick(lease / 2).await;
+        running.ticks.next(lease / 2).await;
         let metrics = running.raft.metrics().borrow_watched().clone();
         let has_others = metrics.membership_config.membership().voter_ids().nth(1).is_some();
         if !metrics.state.is_leader() || !has_others {

@@ -1,11 +1,6 @@
-//! openraft's runtime: tokio with seeded random numbers and aligned timers.
-//!
-//! Each group has timers for its heartbeats and elections. Without alignment those of a node's groups would end one
-//! after the other, and each time wake a thread, a connection and another node for one small message. Here they all
-//! wait for the next common tick, so that their messages are sent together.
+//! openraft's runtime: tokio with seeded random numbers.
 
 use std::future::Future;
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -13,30 +8,14 @@ use openraft::rt::deterministic_rng::DeterministicRng;
 use openraft::{AsyncRuntime, OptionalSend};
 use openraft_rt_tokio::{TokioInstant, TokioRuntime};
 
-/// Interval between common ticks: a fifth of a heartbeat, so that each delays a timer little and serves many groups.
-const GRID: Duration = Duration::from_millis(75);
-
 /// The runtime of all groups. Code that starts openraft tasks must run within [`RaftRuntime::scope`].
-pub(crate) type RaftRuntime = DeterministicRng<AlignedTimers>;
+pub(crate) type RaftRuntime = DeterministicRng<BoxedTasks>;
 
-/// tokio, except that sleeps until a given time end at a common tick.
+/// tokio, except that tasks are boxed, so that its code for a task is compiled once for each type of output.
 #[derive(Debug)]
-pub(crate) struct AlignedTimers(TokioRuntime);
+pub(crate) struct BoxedTasks(TokioRuntime);
 
-/// Returns the first common tick at or after this time.
-fn next_tick(time: TokioInstant) -> TokioInstant {
-    static FIRST: OnceLock<TokioInstant> = OnceLock::new();
-    let nanos = (time - *FIRST.get_or_init(|| time)).as_nanos();
-    let late = nanos.next_multiple_of(GRID.as_nanos()) - nanos;
-    time + Duration::from_nanos(u64::try_from(late).expect("it is less than the grid"))
-}
-
-/// Sleeps for this long, and then until the next common tick. For the periodic work of each group, which then wakes no thread of its own.
-pub async fn sleep_to_tick(duration: Duration) {
-    AlignedTimers::sleep_until(<TokioInstant as openraft::Instant>::now() + duration).await;
-}
-
-impl AsyncRuntime for AlignedTimers {
+impl AsyncRuntime for BoxedTasks {
     type JoinError = <TokioRuntime as AsyncRuntime>::JoinError;
     type JoinHandle<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::JoinHandle<T>;
     type Sleep = <TokioRuntime as AsyncRuntime>::Sleep;
@@ -54,7 +33,6 @@ impl AsyncRuntime for AlignedTimers {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        // Boxed, so that tokio's code for a task is compiled once for each type of output.
         TokioRuntime::spawn(future.boxed())
     }
 
@@ -63,7 +41,7 @@ impl AsyncRuntime for AlignedTimers {
     }
 
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        TokioRuntime::sleep_until(next_tick(deadline))
+        TokioRuntime::sleep_until(deadline)
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(
@@ -94,21 +72,5 @@ impl AsyncRuntime for AlignedTimers {
 
     fn block_on<F: Future<Output = T>, T>(&mut self, future: F) -> T {
         self.0.block_on(future)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use openraft::Instant as _;
-
-    use super::*;
-
-    #[test]
-    fn times_within_one_step_end_together() {
-        let first = next_tick(TokioInstant::now());
-        assert_eq!(next_tick(first), first);
-        let next = next_tick(first + Duration::from_nanos(1));
-        assert_eq!(next - first, GRID);
-        assert_eq!(next_tick(first + GRID), next);
     }
 }

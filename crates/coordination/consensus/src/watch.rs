@@ -1,10 +1,12 @@
-//! Background tasks of a running group: publish leader changes, start elections, take due snapshots, pause a leader without a
-//! quorum, depose a leader whose successor does not take over, and finish interrupted membership changes.
+//! Background tasks of a running group: publish leader changes, send heartbeats, start elections, take due snapshots, pause a
+//! leader without a quorum, depose a leader whose successor does not take over, and finish interrupted membership changes.
 //!
 //! The tasks end when the group stops; [`crate::RaftGroup::stop`] waits for that.
 
 use std::time::Duration;
 
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use model::NodeId;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::VoteRequest;
@@ -19,26 +21,41 @@ use crate::{elections, members, quorum_guard, rollback};
 const SLOW_TRANSFER_LEASES_MAX: u32 = 5;
 
 /// Runs all tasks until the group stops.
-pub(crate) async fn run(running: RunningGroup, leadership: watch::Sender<GroupLeader>, lease: Duration) {
-    let snapshots = take_due_snapshots(&running);
-    let publishing = publish_leader_changes(&running, &leadership);
-    tokio::select! {
-        biased;
-        () = publishing => {}
-        () = snapshots => {}
-        () = quorum_guard::watch(&running, lease) => {}
-        () = depose_if_transfer_failed(&running, lease) => {}
-        () = members::finish_changes(&running, lease) => {}
-        () = rollback::watch(&running, lease) => {}
-        () = elections::run(&running) => {}
-        () = resume_returned_followers(&running) => {}
-    }
+pub(crate) async fn run(
+    running: RunningGroup,
+    leadership: watch::Sender<GroupLeader>,
+    heartbeat: Duration,
+    lease: Duration,
+) {
+    // Unlike `select!`, this polls only the one that was woken.
+    let mut tasks = FuturesUnordered::from_iter([
+        publish_leader_changes(&running, &leadership).boxed(),
+        send_heartbeats(&running, heartbeat).boxed(),
+        take_due_snapshots(&running).boxed(),
+        quorum_guard::watch(&running, lease).boxed(),
+        depose_if_transfer_failed(&running, lease).boxed(),
+        members::finish_changes(&running, lease).boxed(),
+        rollback::watch(&running, lease).boxed(),
+        elections::run(&running).boxed(),
+        resume_returned_followers(&running).boxed(),
+    ]);
+    tasks.next().await;
     leadership.send_modify(|now| now.leader = None);
+}
+
+/// Sends heartbeats while this replica leads, at the same moments as the node's other groups, so that they share a message.
+async fn send_heartbeats(running: &RunningGroup, interval: Duration) {
+    loop {
+        running.ticks.next(interval).await;
+        if running.raft.is_leader() && running.raft.trigger().heartbeat().await.is_err() {
+            return;
+        }
+    }
 }
 
 /// Publishes each change of leader or term; returns when the group has stopped.
 async fn publish_leader_changes(running: &RunningGroup, leadership: &watch::Sender<GroupLeader>) {
-    // Unlike the full metrics, these change only with the leader, vote or state.
+    // These change less often than the full metrics.
     let mut metrics = running.raft.server_metrics();
     loop {
         let now = {

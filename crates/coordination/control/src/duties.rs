@@ -63,7 +63,7 @@ impl ControlLeader {
             let round = if has_shards { ROUND } else { BOOTSTRAP_ROUND };
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
-                () = tokio::time::sleep(round) => {}
+                () = self.plane.group.ticks().next(round) => {}
                 // Each step of bootstrapping a cluster follows from the one before.
                 Ok(()) = states.changed(), if !has_shards => {}
                 changed = leadership.changed() => if changed.is_err() { return Ok(()) },

@@ -1,13 +1,14 @@
 //! Slow disks and links make a group slow, not unavailable. With the default timings, in virtual time.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus::{ConsensusError, HostConfig, NodeId};
+use consensus::{ConsensusError, GroupId, HostConfig, NodeId};
 use tokio::time::{Instant, sleep};
 
 use crate::simulation::in_virtual_time;
-use crate::support::TestCluster;
+use crate::support::{LedgerMachine, TestCluster};
 
 async fn start(seed: u64) -> TestCluster {
     let usual_timings = |config: &mut HostConfig| {
@@ -69,6 +70,49 @@ fn slow_disks_keep_their_leader_and_elect_another() {
             keeps_its_leader(&cluster, seed).await;
         });
     }
+}
+
+#[test]
+fn entries_are_not_sent_again_once_probes_have_found_all_disks_slow() {
+    in_virtual_time(async {
+        let cluster = start(1).await;
+        let sync = HostConfig::ELECTION_TIMEOUT * 4;
+        cluster.disks.values().for_each(|disk| disk.set_sync_delay(sync));
+        let streams_of_five_entries = async || {
+            let before = cluster.net.entry_streams.load(Ordering::Relaxed);
+            for _ in 0..5 {
+                cluster.propose("slow").await;
+                sleep(sync * 2).await;
+            }
+            cluster.net.entry_streams.load(Ordering::Relaxed) - before
+        };
+        assert!(streams_of_five_entries().await >= 5, "a sync takes longer than the usual timeout");
+        cluster.nodes[&cluster.leader().await].host.probe_peers().await;
+        assert_eq!(streams_of_five_entries().await, 0);
+    });
+}
+
+#[test]
+fn the_groups_of_a_leader_send_their_heartbeats_together() {
+    in_virtual_time(async {
+        let cluster = start(1).await;
+        assert_eq!(cluster.leader().await, 1);
+        let interval = cluster.config(1).heartbeat;
+        sleep(interval / 3).await;
+        // The node with the lowest id leads a new group, and needs the others' votes.
+        for node in cluster.nodes.values().rev() {
+            node.host
+                .start_group(GroupId(77), Box::<LedgerMachine>::default(), &cluster.voters)
+                .await
+                .unwrap();
+        }
+        sleep(interval * 3).await;
+        cluster.net.heartbeats.lock().clear();
+        sleep(interval * 10).await;
+        let heartbeats = cluster.net.heartbeats.lock();
+        let rounds: Vec<usize> = heartbeats.chunk_by(|one, next| one.0 == next.0).map(<[_]>::len).collect();
+        assert_eq!(rounds, [4; 10], "two groups with two followers each: {heartbeats:?}");
+    });
 }
 
 #[test]

@@ -32,6 +32,7 @@ const SNAPSHOT: u32 = 4;
 pub(crate) const NEW_COMMAND: &str = "a command of a new release";
 
 /// State machine that records every command in order; tests see a copy after each change.
+#[derive(Default)]
 pub(crate) struct LedgerMachine {
     is_old: bool,
     entries: Vec<(u64, Bytes)>,
@@ -153,6 +154,10 @@ pub(crate) struct TestNetwork {
     delays: Mutex<Option<SeededRandom>>,
     /// Added to the delay of each message.
     pub(crate) latency: Mutex<Duration>,
+    /// How many streams were opened for entries.
+    pub(crate) entry_streams: AtomicU64,
+    /// When heartbeats were sent, and of which group.
+    pub(crate) heartbeats: Mutex<Vec<(tokio::time::Instant, GroupId)>>,
 }
 
 impl TestNetwork {
@@ -210,6 +215,29 @@ impl RaftTransport for TestTransport {
         group: GroupId,
         messages: MessageStream,
         _: Duration,
+    ) -> Result<ResponseStream, TransportError> {
+        self.net.entry_streams.fetch_add(1, Ordering::Relaxed);
+        self.open_stream(to, group, messages).await
+    }
+
+    async fn heartbeat(
+        &self,
+        to: NodeId,
+        group: GroupId,
+        message: MessageStream,
+        _: Duration,
+    ) -> Result<ResponseStream, TransportError> {
+        self.net.heartbeats.lock().push((tokio::time::Instant::now(), group));
+        self.open_stream(to, group, message).await
+    }
+}
+
+impl TestTransport {
+    async fn open_stream(
+        &self,
+        to: NodeId,
+        group: GroupId,
+        messages: MessageStream,
     ) -> Result<ResponseStream, TransportError> {
         let host = self.net.hosts.lock().get(&to.0).cloned();
         let unreachable = || TransportError::Unreachable { node: to, reason: "it is cut off".to_owned() };

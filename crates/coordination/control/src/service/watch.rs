@@ -125,7 +125,7 @@ impl Watcher {
         loop {
             tokio::select! {
                 changed = states.changed() => return changed.ok(),
-                () = sleep(CHECK_INTERVAL) => {}
+                () = self.shared.group.ticks().next(CHECK_INTERVAL) => {}
                 () = self.events.closed() => return None,
             }
             let is_stale = self.shared.group.staleness().is_none_or(|age| age > STALENESS_MAX);
