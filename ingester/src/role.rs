@@ -253,7 +253,6 @@ impl IngesterRole {
             future_ms_max: self.config.future_ms_max,
             publish_grace: self.config.publish_grace,
             late_budget: self.late_budget(),
-            pace: crate::shard::pace::EntryPace::new(tokio::time::Instant::now()),
             builds: Default::default(),
             unreadable,
             unreadable_shards: BTreeMap::new(),

@@ -24,7 +24,6 @@ use super::cutter::{BlockBuilds, WindowCutter};
 use super::late_budget::LateBudget;
 use super::late_cutter::LateCutter;
 use super::machine::ShardMachine;
-use super::pace::EntryPace;
 use super::replica::ShardReplica;
 use super::splitter::ShardSplitter;
 use super::{proposer, snapshotter};
@@ -100,7 +99,6 @@ pub(crate) struct ShardHost {
     pub(crate) future_ms_max: i64,
     pub(crate) publish_grace: Duration,
     pub(crate) late_budget: LateBudget,
-    pub(crate) pace: EntryPace,
     pub(crate) builds: BlockBuilds,
     pub(crate) unreadable: UnreadableReplicas,
     /// Shards whose replica here did not start, since a newer release wrote it. Dropping a guard stops the reports about its
@@ -251,7 +249,6 @@ impl ShardHost {
             self.addresses.clone(),
             self.feed.clone(),
             submissions,
-            self.pace,
             shutdown(),
         );
         self.context.spawn(format!("proposer of shard {shard}"), propose);

@@ -1,6 +1,6 @@
 //! Gathers waiting batches into log entries and proposes them.
 //!
-//! Small batches gather while an entry is in flight, and at a busy shard until the next tick (`pace`).
+//! Small batches gather while an entry is in flight, and for as long as `pace` expects more.
 //! Entries are proposed in the order in which batches were received.
 
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{Span, info_span};
 
 use super::command::{BATCHES_MAX, ShardCommand};
-use super::pace::{ENOUGH_BYTES, EntryPace};
+use super::pace::{AnsweredEntry, ENOUGH_BYTES, EntryPace};
 use super::replica::{BatchSubmission, ShardReplica};
 use peers::PeerAddresses;
 
@@ -31,7 +31,7 @@ const ENTRY_BYTES_MAX: usize = 1 << 20;
 /// The maximum number of entries in flight per shard.
 const ENTRIES_IN_FLIGHT_MAX: usize = 4;
 
-type EntriesInFlight = FuturesUnordered<BoxFuture<'static, ()>>;
+type EntriesInFlight = FuturesUnordered<BoxFuture<'static, AnsweredEntry>>;
 
 /// Runs until shutdown; batches still queued are then dropped, which fails them.
 pub(crate) async fn run(
@@ -39,14 +39,14 @@ pub(crate) async fn run(
     addresses: Arc<PeerAddresses>,
     feed: Arc<ControlFeed>,
     mut submissions: mpsc::Receiver<BatchSubmission>,
-    mut pace: EntryPace,
     shutdown: CancellationToken,
 ) -> Result<(), crate::IngesterError> {
+    let mut pace = EntryPace::new(replica.group.ticks(), Instant::now());
     let mut in_progress = EntriesInFlight::new();
     loop {
         tokio::select! {
             () = shutdown.cancelled() => return Ok(()),
-            Some(()) = in_progress.next() => {}
+            Some(entry) = in_progress.next() => pace.note_answer(entry, submissions.len()),
             first = submissions.recv(), if in_progress.len() < ENTRIES_IN_FLIGHT_MAX => {
                 let Some(first) = first else { return Ok(()) };
                 let gathered = gather(first, &mut submissions, &mut in_progress, &mut pace).await;
@@ -79,7 +79,7 @@ async fn prepare(replica: &ShardReplica, feed: &ControlFeed) -> Result<Timestamp
     replica.group.now_ms().await
 }
 
-/// Returns the batches of the next entry, after at most one tick.
+/// Returns the batches of the next entry, by the deadline of its pace.
 async fn gather(
     first: BatchSubmission,
     submissions: &mut mpsc::Receiver<BatchSubmission>,
@@ -87,26 +87,34 @@ async fn gather(
     pace: &mut EntryPace,
 ) -> Vec<BatchSubmission> {
     let waits = pace.waits(Instant::now());
-    let mut tick = std::pin::pin!(sleep_until(pace.next_tick(Instant::now())));
+    let deadline = pace.deadline(Instant::now());
     let mut has_waited = false;
     let mut bytes = first.batch.len();
     let mut gathered = vec![first];
     while bytes < ENTRY_BYTES_MAX && gathered.len() < BATCHES_MAX {
-        let next = match submissions.try_recv() {
-            Ok(next) => next,
-            Err(_) if bytes >= ENOUGH_BYTES || (!waits && in_flight.is_empty()) => break,
-            Err(_) => tokio::select! {
-                biased;
-                Some(()) = in_flight.next() => continue,
-                Some(next) = submissions.recv() => next,
-                () = &mut tick => {
-                    has_waited = waits;
-                    break;
-                }
-            },
+        if let Ok(next) = submissions.try_recv() {
+            bytes += next.batch.len();
+            gathered.push(next);
+            continue;
+        }
+        let until = match pace.wait_for_sender(gathered.len()) {
+            _ if bytes >= ENOUGH_BYTES => break,
+            _ if waits || !in_flight.is_empty() => deadline,
+            Some(wait) => deadline.min(Instant::now() + wait),
+            None => break,
         };
-        bytes += next.batch.len();
-        gathered.push(next);
+        tokio::select! {
+            biased;
+            Some(entry) = in_flight.next() => pace.note_answer(entry, gathered.len() + submissions.len()),
+            Some(next) = submissions.recv() => {
+                bytes += next.batch.len();
+                gathered.push(next);
+            }
+            () = sleep_until(until) => {
+                has_waited = waits;
+                break;
+            }
+        }
     }
     pace.note_entry(gathered.len(), has_waited, Instant::now());
     gathered
@@ -121,7 +129,13 @@ struct PendingProposal {
 
 impl PendingProposal {
     /// Proposes it at this time, ms, and answers its writers.
-    async fn run(mut self, now_ms: Result<TimestampMs, ConsensusError>, addresses: Arc<PeerAddresses>) {
+    async fn run(
+        mut self,
+        now_ms: Result<TimestampMs, ConsensusError>,
+        addresses: Arc<PeerAddresses>,
+    ) -> AnsweredEntry {
+        let began = Instant::now();
+        let batches = self.gathered.len();
         let spans = self.commit_spans();
         let known = self.replace_known_labels();
         let proposed = async { self.propose(now_ms?).await }.await;
@@ -136,6 +150,7 @@ impl PendingProposal {
                 }
             }
         }
+        AnsweredEntry { batches, commit_time: began.elapsed() }
     }
 
     /// Names the series that the head has by their refs: a writer that has restarted, or has too many series to remember, sends their
@@ -211,3 +226,6 @@ fn append_error(error: &ConsensusError, addresses: &PeerAddresses) -> AppendErro
         _ => AppendError::Failed { kind: error.kind(), message },
     }
 }
+
+#[cfg(test)]
+mod tests;
