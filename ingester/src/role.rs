@@ -253,7 +253,6 @@ impl IngesterRole {
             future_ms_max: self.config.future_ms_max,
             publish_grace: self.config.publish_grace,
             late_budget: self.late_budget(),
-            pace: crate::shard::pace::EntryPace::new(tokio::time::Instant::now()),
             builds: Default::default(),
             unreadable,
             unreadable_shards: BTreeMap::new(),
@@ -334,6 +333,7 @@ impl IngesterRole {
         self.context.spawn("health", health.run(shutdown()));
         let heads_memory = HeadsMemory {
             bytes_max: self.config.heads_bytes_max,
+            ticks: self.host.ticks(),
             shards: self.shards.clone(),
             feed: self.control.feed.clone(),
             session: self.session.clone(),
@@ -389,7 +389,7 @@ impl IngesterRole {
                     }
                 }
             }
-            tokio::time::sleep(HEALTH_ROUND).await;
+            self.host.ticks().next(HEALTH_ROUND).await;
         }
     }
 
