@@ -1,0 +1,132 @@
+"""Norn clusters on 127.0.0.1, with a directory as their bucket."""
+
+import json
+import os
+import re
+import signal
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from . import client
+from .processes import Lab
+from .systems import System
+
+LISTENERS = ("grpc", "http", "otlp")
+ZONES = 3
+# Two for each process of `norn cluster`, and three for an ingester.
+LAUNCHED_PORTS = 24
+
+
+class LocalCluster(System):
+    """A cluster of any size. Its processes are named by their role and number, such as ingester-0."""
+
+    def __init__(self, lab: Lab, norn: str, *flags: str, name: str = "cluster", ingesters: int = 3, **sections: Any) -> None:
+        """Starts nothing yet. All processes get the flags, and `sections` adds to the sections under `norn:`."""
+        super().__init__(lab, name)
+        self.norn = norn
+        self.flags = flags
+        self.sections = sections
+        self.scheme = "http"
+        self.first_ingesters = [f"ingester-{number}" for number in range(ingesters)]
+        self.first_ports: dict[str, int] = {}
+
+    def address(self, name: str, listener: str) -> str:
+        if name not in self.first_ports:
+            self.first_ports[name] = self.lab.ports(len(LISTENERS))
+        return f"127.0.0.1:{self.first_ports[name] + LISTENERS.index(listener)}"
+
+    def config(self, name: str) -> Path:
+        listen = {f"{listener}_listen_address": self.address(name, listener) for listener in LISTENERS}
+        sections: dict[str, Any] = {
+            "cluster": {"ingesters": [{"name": first, "address": self.address(first, "grpc")} for first in self.first_ingesters]},
+            "node": {"name": name, "zone": f"zone-{int(name.split('-')[1]) % ZONES}", **listen},
+            "storage": {"path": str(self.home / name)},
+            "objstore": {"type": "FILESYSTEM", "config": {"directory": str(self.home / "objects")}},
+        }
+        for section, keys in self.sections.items():
+            sections[section] = sections.get(section, {}) | keys
+        return self.file(f"{name}.yml", {"norn": sections})
+
+    def environment(self, name: str) -> Mapping[str, str]:
+        """Returns further environment variables of a process."""
+        return {}
+
+    def start(self, name: str, *flags: str) -> None:
+        command = [self.norn, name.split("-")[0], f"--config.file={self.config(name)}", *self.flags, *flags]
+        self.spawn(name, command, self.environment(name))
+        self.urls[name] = f"{self.scheme}://{self.address(name, 'http')}"
+
+    def boot(self, *others: str) -> None:
+        """Starts the first ingesters, a querier and other processes, and waits until the shards are settled."""
+        for name in [*self.first_ingesters, "querier-0", *others]:
+            self.start(name)
+        self.url = self.urls["querier-0"]
+        self.write_urls = [f"{self.url}/api/v1/write"]
+        self.wait_ready()
+        self.wait("settled shards", self.is_settled)
+
+    def ingesters(self) -> list[str]:
+        return [name for name in self.running if name.startswith("ingester")]
+
+    def ingester_write_urls(self) -> list[str]:
+        return [f"{self.urls[name]}/api/v1/write" for name in self.ingesters()]
+
+    def shards(self) -> Any:
+        return json.loads(client.get(f"{self.url}/api/v1/status/cluster", headers=self.headers))["data"]["shards"]
+
+    def is_settled(self) -> bool:
+        shards = self.shards()
+        return bool(shards) and all(shard["settled"] for shard in shards)
+
+
+class LaunchedCluster(System):
+    """The processes of `norn cluster`, under the names in its table. Each can be stopped, and started with another binary."""
+
+    def __init__(self, lab: Lab, norn: str, name: str = "launched", config: object = None) -> None:
+        super().__init__(lab, name)
+        address = lab.address()
+        flags = [
+            f"--data.dir={self.home}/data",
+            f"--web.listen-address={address}",
+            f"--cluster.base-port={lab.ports(LAUNCHED_PORTS)}",
+        ]
+        if config:
+            flags.append(f"--config.file={self.file('prometheus.yml', config)}")
+        # Those that are still the launcher's children.
+        self.launched: dict[str, int] = {}
+        self.grpc: dict[str, str] = {}
+        self.spawn("launcher", [norn, "cluster", *flags])
+        lab.callback(self.stop_launcher)
+        self.wait("the launcher's table", lambda: "ready in" in self.log("launcher"))
+        for member, pid, grpc, http in re.findall(
+            r"^\w+ +(\S+) +(\d+) +(\S+) +\S*?(127[\d.:]+)", self.log("launcher"), re.MULTILINE
+        ):
+            self.launched[member] = int(pid)
+            self.grpc[member] = grpc
+            self.urls[member] = f"http://{http}"
+            words = Path(f"/proc/{pid}/cmdline").read_text().split("\0")[:-1]
+            # With that flag a process exits unless the launcher is its parent.
+            self.commands[member] = [word for word in words if not word.startswith("--launcher.pid")]
+        self.url = f"http://{address}"
+        self.write_urls = [f"{self.urls[f'ingester-{number}']}/api/v1/write" for number in range(3)]
+
+    def stop_launcher(self) -> None:
+        """Stops everything with SIGTERM, so that the launcher waits for its children."""
+        self.stop(how=signal.SIGTERM)
+
+    def pids(self, *names: str) -> list[int]:
+        known = self.launched | {name: process.pid for name, process in self.running.items()}
+        return [known[name] for name in names or known]
+
+    def stop_member(self, name: str, how: signal.Signals) -> None:
+        if name in self.running:
+            self.stop(name, how=how)
+            return
+        pid = self.launched.pop(name)
+        os.kill(pid, how)
+        self.wait(f"the end of {name}", lambda: f"{name} (pid {pid})" in self.log("launcher"), poll_seconds=0.05)
+
+    def start_member(self, name: str, norn: str) -> None:
+        self.spawn(name, [norn, *self.commands[name][1:]])
+        self.wait_ready(name)

@@ -1,0 +1,143 @@
+"""The directory, the ports and the processes of a measurement. Only processes that were started here are ever stopped."""
+
+import json
+import os
+import re
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
+from pathlib import Path
+
+PORTS_MAX = 1000
+WAIT_SECONDS_MAX = 900
+STOP_SECONDS_MAX = 120
+POLL_SECONDS = 0.2
+SETTLED_CORES_PER_PROCESS = 0.03
+
+
+class Lab(ExitStack):
+    """When its `with` ends, all processes are killed, and the directory is removed unless it was given."""
+
+    def __init__(self, port: int, home: Path | None = None) -> None:
+        super().__init__()
+        self.home = home.resolve() if home else Path(self.enter_context(tempfile.TemporaryDirectory(prefix="norn-bench-")))
+        self.candidates = range(port, port + PORTS_MAX)
+        # By default, SIGTERM would end Python without stopping the servers.
+        signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
+
+    def ports(self, count: int) -> int:
+        """Returns the first of several consecutive free ports."""
+        for first in self.candidates:
+            if all(map(is_free, range(first, first + count))):
+                self.candidates = range(first + count, self.candidates.stop)
+                return first
+        sys.exit("no free ports: choose another --port")
+
+    def address(self) -> str:
+        return f"127.0.0.1:{self.ports(1)}"
+
+
+def is_free(port: int) -> bool:
+    try:
+        socket.create_server(("127.0.0.1", port)).close()
+    except OSError:
+        return False
+    return True
+
+
+class Processes:
+    """Named processes with a directory for their files and logs. A method that takes names means all if it gets none."""
+
+    def __init__(self, lab: Lab, name: str) -> None:
+        self.lab = lab
+        self.name = name
+        self.home = lab.home / name
+        self.home.mkdir(parents=True, exist_ok=True)
+        self.commands: dict[str, list[str]] = {}
+        self.running: dict[str, subprocess.Popen[bytes]] = {}
+        lab.callback(self.stop)
+
+    def file(self, name: str, content: object) -> Path:
+        """Writes text, or anything else as JSON, which is YAML too."""
+        (self.home / name).write_text(content if isinstance(content, str) else json.dumps(content))
+        return self.home / name
+
+    def log(self, name: str) -> str:
+        return (self.home / f"{name}.log").read_text(errors="replace")
+
+    def spawn(self, name: str, command: Sequence[object], environment: Mapping[str, str] | None = None) -> None:
+        self.commands[name] = list(map(str, command))
+        variables = {**os.environ, **(environment or {})}
+        with (self.home / f"{name}.log").open("a") as log:
+            self.running[name] = subprocess.Popen(self.commands[name], env=variables, stdout=log, stderr=log)
+
+    def stop(self, *names: str, how: signal.Signals = signal.SIGKILL) -> None:
+        processes = [self.running.pop(name) for name in names or list(self.running)]
+        for process in processes:
+            process.send_signal(how)
+        try:
+            for process in processes:
+                process.wait(STOP_SECONDS_MAX)
+        finally:
+            for process in processes:
+                process.kill()
+
+    def wait(self, what: str, is_done: Callable[[], object], poll_seconds: float = POLL_SECONDS) -> None:
+        """Waits for a condition, which does not hold while it raises an OSError. Fails as soon as a process exits."""
+        deadline = time.monotonic() + WAIT_SECONDS_MAX
+        last_error = ""
+        while time.monotonic() < deadline:
+            for name, process in self.running.items():
+                if process.poll() is not None:
+                    sys.exit(f"{self.name}: {name} exited with {process.returncode}:\n{self.log(name)[-2000:]}")
+            try:
+                if is_done():
+                    return
+            except OSError as error:
+                last_error = str(error)
+            time.sleep(poll_seconds)
+        sys.exit(f"{self.name}: waited {WAIT_SECONDS_MAX} s for {what}. {last_error}")
+
+    def pids(self, *names: str) -> list[int]:
+        return [self.running[name].pid for name in names or self.running]
+
+    def cpu(self, *names: str) -> float:
+        """Returns processor seconds, by the clock of clock_getcpuclockid(3). The ticks of /proc are too coarse for a query."""
+        return sum(time.clock_gettime(~pid << 3 | 2) for pid in self.pids(*names))
+
+    def status(self, field: str, *names: str) -> int:
+        """Returns the sum of a field of /proc/PID/status."""
+        texts = "".join(Path(f"/proc/{pid}/status").read_text() for pid in self.pids(*names))
+        return sum(map(int, re.findall(rf"^{field}:\s+(\d+)", texts, re.MULTILINE)))
+
+    def megabytes(self, field: str, *names: str) -> float:
+        return self.status(field, *names) / 1024
+
+    def forget_peak(self) -> None:
+        """Resets VmHWM to the present resident memory."""
+        for pid in self.pids():
+            Path(f"/proc/{pid}/clear_refs").write_text("5")
+
+    def disk_bytes(self, *names: str) -> int:
+        # Files come and go meanwhile, which du reports and survives.
+        sizes = subprocess.run(["du", "-sk", *(names or ["."])], cwd=self.home, capture_output=True, text=True, check=False)
+        return 1024 * sum(int(line.split()[0]) for line in sizes.stdout.splitlines())
+
+    def cost(self, work: Callable[[], object], idle_cores: float = 0) -> float:
+        """Returns the processor seconds of some work, less what the processes would have used without it."""
+        began = time.monotonic()
+        before = self.cpu()
+        work()
+        return self.cpu() - before - idle_cores * (time.monotonic() - began)
+
+    def idle_cores(self, seconds: float = 3) -> float:
+        return self.cost(lambda: time.sleep(seconds)) / seconds
+
+    def settle(self) -> None:
+        """Waits until the processes are nearly idle, as after blocks were written and merged."""
+        self.wait("idle processes", lambda: self.idle_cores() < SETTLED_CORES_PER_PROCESS * len(self.pids()))
