@@ -4,7 +4,6 @@
 The blocks exist only in the manifest, and no query reaches their time. Windows are 20 seconds, so that new blocks are published.
 """
 
-import argparse
 import json
 import random
 import shutil
@@ -12,7 +11,10 @@ import subprocess
 import time
 from typing import Any
 
-from local_cluster import LocalCluster, local_cluster, report_of
+from harness.cluster import LocalCluster
+from harness.command import parser_of, print_columns
+from harness.processes import Lab
+from harness.promload import Promload
 
 SHARDS = 3
 SERIES = 3_000
@@ -48,22 +50,22 @@ def generated(template: dict[str, Any], count: int) -> dict[str, Any]:
 
 
 def published_until_ms(cluster: LocalCluster) -> int:
-    return min(int(shard.get("publishedUntil") or 0) for shard in cluster.ask("status/cluster")["shards"])
+    return min(int(shard.get("publishedUntil") or 0) for shard in cluster.shards())
 
 
-def publish(cluster: LocalCluster, promload: str) -> None:
+def publish(cluster: LocalCluster, promload: Promload) -> None:
     """Writes in real time until each shard has published a window."""
     # After the samples of an earlier call.
     began = int(time.time()) + 3
-    load = cluster.load(promload, "querier-0", series=SERIES, start=began, interval="1s", duration="120s", rate=SERIES)
-    try:
-        cluster.wait("new blocks", lambda: published_until_ms(cluster) > began * 1000)
-    finally:
-        load.kill()
-        load.wait()
+    load = promload.start(
+        "ingest", url=cluster.write_urls, series=SERIES, start=began, interval="1s", duration="120s", rate=SERIES
+    )
+    cluster.wait("new blocks", lambda: published_until_ms(cluster) > began * 1000)
+    load.kill()
+    load.wait()
 
 
-def measure(cluster: LocalCluster, promload: str, blocks: int) -> dict[str, float]:
+def measure(cluster: LocalCluster, promload: Promload, blocks: int) -> dict[str, float]:
     objects = cluster.home / "objects"
     cluster.boot()
     publish(cluster, promload)
@@ -86,7 +88,7 @@ def measure(cluster: LocalCluster, promload: str, blocks: int) -> dict[str, floa
     found["seconds from the start until shards are settled"] = time.monotonic() - began
     found["processor seconds of a new querier"] = cluster.cpu("querier-0")
     cluster.start("scraper-0")
-    cluster.wait("scraper", lambda: cluster.get("scraper-0", "/-/ready"))
+    cluster.wait_ready("scraper-0")
     publish(cluster, promload)
     before = set(objects.glob("manifest/*")) | set(objects.glob("pages/*"))
     publish(cluster, promload)
@@ -94,9 +96,9 @@ def measure(cluster: LocalCluster, promload: str, blocks: int) -> dict[str, floa
     manifests = sum(path.parent.name == "manifest" for path in new)
     found["upload for a manifest, kB"] = sum(path.stat().st_size for path in new) / max(manifests, 1) / 1e3
     for name in ("ingester-0", "querier-0", "scraper-0"):
-        found[f"memory of {name}, MB"] = cluster.status(name, "RssAnon") / 1024
+        found[f"memory of {name}, MB"] = cluster.megabytes("RssAnon", name)
     now = int(time.time()) + 6
-    report_of(cluster.load(promload, "querier-0", series=SERIES, start=now, interval="1s", duration="1s"))
+    promload.run("ingest", url=cluster.write_urls, series=SERIES, start=now, interval="1s", duration="1s")
     spent = cluster.cpu("querier-0")
     for _ in range(QUERIES):
         cluster.ask("query", query="sum(count_over_time(up[2s]))", time=now + 1)
@@ -105,19 +107,15 @@ def measure(cluster: LocalCluster, promload: str, blocks: int) -> dict[str, floa
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--norn", default="target/dist/norn")
-    parser.add_argument("--promload", default="target/dist/promload")
-    parser.add_argument("--port", type=int, default=27100)
+    parser = parser_of(__doc__, "norn", "promload")
     parser.add_argument("--blocks", type=int, default=200_000)
     args = parser.parse_args()
     columns = []
     for blocks in (0, args.blocks):
-        with local_cluster(args.norn, args.port, 3, cluster={"shards": SHARDS}, storage={"block_duration": "20s"}) as cluster:
-            columns.append(measure(cluster, args.promload, blocks))
-    print(f"| generated blocks | 0 | {args.blocks:,} |")
-    for name in columns[0]:
-        print(f"| {name} |", " | ".join(f"{column[name]:.2f}" for column in columns), "|")
+        with Lab(args.port) as lab:
+            cluster = LocalCluster(lab, args.norn, cluster={"shards": SHARDS}, storage={"block_duration": "20s"})
+            columns.append(measure(cluster, Promload(lab, args.promload), blocks))
+    print_columns("generated blocks", ["0", f"{args.blocks:,}"], columns)
 
 
 if __name__ == "__main__":

@@ -1,12 +1,9 @@
 #!/usr/bin/env python3
 """Measures queries over three clusters that are a long way off, and what happens when one of them is dead or silent.
 
-    bench/clusters.py --promload PATH --data DIR [--norn PATH] [--thanos PATH] [--series 100000] [--minutes 120]
-                      [--round-trip-ms 80] [--megabits 1000] [--repeat 5] [--peer PATH]
-
 Each cluster is a `norn standalone` with its own samples; between them and the querier over them a relay delays, throttles, counts, stalls
 and cuts. With --thanos, a Thanos Querier in distributed mode asks the same clusters by the same way; with --peer, one cluster runs that
-release. What was ingested into DIR stays there and is used again by the next run. Only processes started here are stopped.
+release. What was ingested into --data stays there and is used again by the next run.
 
 All clusters share this machine, so queries over all of them are also timed with relays that let one cluster work at a time. The time
 that each waited for its turn is subtracted: that is what a machine for each would give.
@@ -23,18 +20,20 @@ import statistics
 import subprocess
 import sys
 import time
-import urllib.error
 import urllib.parse
-import urllib.request
+from pathlib import Path
 
-from beside import STOP_SECONDS_MAX, free_port, promload, wait_ready
+from harness import client, systems
+from harness.command import parser_of, print_head, print_row
+from harness.processes import Lab
+from harness.promload import Promload, replay_start
 
 NAMES = ["eu", "us", "asia"]
 PEER_NAME = "us"
 QUERIES = ["sum_rate_by_job_instant", "sum_rate_by_job_1h", "histogram_quantile_instant", "histogram_quantile_1h", "topk_rate",
            "topk_gauge", "error_ratio_1h", "join_group_left", "quantile_by_job_1h", "avg_over_time_1h", "long_range_rate_2h",
            "api_label_values_pod"]
-PATIENCE_SECONDS = 2
+TIMEOUT_SECONDS = 2
 # The differences are smaller than the noise of one query.
 ONE_MORE_ROUNDS_PER_REPEAT = 8
 # How HTTP/2 begins, and what a frame of it is.
@@ -49,10 +48,11 @@ EMPTY_BYTES = 5
 class Relay:
     """A process of its own that passes connections of HTTP/2 on; commands are lines on its standard input."""
 
-    def __init__(self, args, target):
-        self.port = free_port()
+    def __init__(self, lab, args, target):
+        self.port = lab.ports(1)
         arguments = [sys.executable, __file__, "--relay", str(self.port), target, os.path.join(args.data, "turn"), str(args.megabits)]
-        self.process = subprocess.Popen(arguments, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        self.process = lab.enter_context(subprocess.Popen(arguments, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
+        lab.callback(self.process.kill)
         self.say(f"open {args.round_trip_ms}")
 
     def say(self, command):
@@ -157,85 +157,29 @@ async def relay(port, target, turn_file, megabits):
     server.close()
 
 
-class Program:
-    """A program that runs until the end of the measurement."""
-
-    def __init__(self, args, name, command, port, ready="/-/ready"):
-        self.url = f"http://127.0.0.1:{port}"
-        with open(os.path.join(args.data, f"{name}.log"), "w") as log:
-            self.process = subprocess.Popen(command, stdout=log, stderr=log)
-        try:
-            wait_ready(self.process, self.url + ready)
-        except SystemExit:
-            self.process.kill()
-            raise
-
-    def stop(self):
-        self.process.terminate()
-        self.process.wait(timeout=STOP_SECONDS_MAX)
+def start_cluster(lab, args, number):
+    """Starts a cluster, and gives it its samples unless it has them; returns it, their end, and the address for other queriers."""
+    name, address = NAMES[number], lab.address()
+    config = {"global": {"external_labels": {"region": name}}, "norn": {"cluster": {"name": name}, "global": {"listen_address": address}}}
+    cluster = systems.standalone(lab, args.peer if args.peer and name == PEER_NAME else args.norn, name=name, config=config)
+    if not (cluster.home / "end").exists():
+        start = replay_start(args.minutes * 60)
+        flags = {"series": args.series, "duration": f"{args.minutes}m", "start": start, "seed": 42 + number}
+        Promload(lab, args.promload).run("ingest", url=cluster.write_urls, **flags)
+        cluster.file("end", start + args.minutes * 60)
+    return cluster, int((cluster.home / "end").read_text()), address
 
 
-def start_cluster(args, name):
-    """Starts a cluster; returns it and the address for the queriers of others."""
-    port, far_port = free_port(), free_port()
-    config = os.path.join(args.data, f"{name}.yml")
-    with open(config, "w") as out:
-        out.write(f"global: {{scrape_interval: 1h, external_labels: {{region: {name}}}}}\n"
-                  f"norn: {{cluster: {{name: {name}}}, global: {{listen_address: '127.0.0.1:{far_port}'}}}}\n")
-    norn = args.peer if args.peer and name == PEER_NAME else args.norn
-    command = [norn, "standalone", f"--config.file={config}", f"--data.dir={os.path.join(args.data, name)}",
-               f"--web.listen-address=127.0.0.1:{port}"]
-    return Program(args, name, command, port), f"127.0.0.1:{far_port}"
+def start_over(lab, args, name, relays):
+    """Starts a querier over clusters; one with several relays has several queriers."""
+    clusters = {cluster: [f"127.0.0.1:{relay.port}" for relay in those] for cluster, those in relays}
+    return systems.global_querier(lab, args.norn, clusters, f"--query.cluster-timeout={TIMEOUT_SECONDS}s", name=name)
 
 
-def load(args, number, cluster):
-    """Gives a cluster its samples, unless it has them; returns their end."""
-    meta = os.path.join(args.data, f"{NAMES[number]}.json")
-    if not os.path.exists(meta):
-        start = (int(time.time()) - args.minutes * 60) // 60 * 60
-        code, result = promload(args, "ingest", "--url", cluster.url + "/api/v1/write", "--series", args.series, "--duration",
-                                f"{args.minutes}m", "--start", start, "--seed", 42 + number)
-        if code != 0:
-            sys.exit(f"{NAMES[number]} did not take all samples: {result}")
-        with open(meta, "w") as out:
-            json.dump({"end": start + args.minutes * 60}, out)
-    return json.load(open(meta))["end"]
-
-
-def start_over(args, name, relays):
-    """Starts a querier over clusters; an entry with several relays has several queriers."""
-    port = free_port()
-    config = os.path.join(args.data, f"{name}.yml")
-    entries = [{"name": cluster, "addresses": [f"127.0.0.1:{relay.port}" for relay in those]} for cluster, those in relays]
-    with open(config, "w") as out:
-        json.dump({"norn": {"global": {"clusters": entries}}}, out)
-    command = [args.norn, "querier", f"--config.file={config}", f"--web.listen-address=127.0.0.1:{port}",
-               f"--query.cluster-patience={PATIENCE_SECONDS}s"]
-    return Program(args, name, command, port)
-
-
-def start_thanos(args, relays):
-    port = free_port()
-    command = [args.thanos, "query", f"--http-address=127.0.0.1:{port}", f"--grpc-address=127.0.0.1:{free_port()}",
-               "--query.mode=distributed", "--query.promql-engine=thanos",
-               *(f"--endpoint=127.0.0.1:{relay.port}" for relay in relays)]
-    return Program(args, "thanos", command, port)
-
-
-def queries(args):
-    listed = subprocess.run([args.promload, "query", "--url", "x", "--list"], stdout=subprocess.PIPE, text=True, check=True)
-    rows = [line.split("\t") for line in listed.stdout.splitlines() if line and not line.startswith("#")]
-    return {row[0]: row for row in rows if row[0] in QUERIES}
-
-
-def ask(args, url, row, at):
+def ask(args, system, row, at):
     """Returns the median of a query's time, ms, or why it failed."""
-    path = os.path.join(args.data, "one.tsv")
-    with open(path, "w") as out:
-        out.write("\t".join(row) + "\n")
-    _, result = promload(args, "query", "--url", url, "--file", path, "--at", at, "--repeat", args.repeat,
-                         "--param", "nocache=1")
-    return result["queries"][0].get("p50_ms", result["queries"][0].get("error"))
+    report = Promload(system.lab, args.promload).query(system.url, row, at, args.repeat)
+    return report.get("p50_ms", report.get("error"))
 
 
 def path_of(row, at):
@@ -251,8 +195,7 @@ def path_of(row, at):
 def fetch(url, row, at):
     """Asks once; returns how long that took, ms."""
     began = time.monotonic()
-    with urllib.request.urlopen(f"{url}/api/v1/{path_of(row, at)}", timeout=60) as answer:
-        answer.read()
+    client.get(f"{url}/api/v1/{path_of(row, at)}")
     return (time.monotonic() - began) * 1000
 
 
@@ -297,13 +240,8 @@ def round_trip_ms(args, relay):
 
 def time_one(url, query, **more):
     """Asks once; returns milliseconds, status, and the error or the warnings."""
-    parameters = urllib.parse.urlencode({"query": query, **more})
     began = time.monotonic()
-    try:
-        with urllib.request.urlopen(f"{url}/api/v1/query?{parameters}", timeout=60) as answer:
-            status, text = answer.status, answer.read()
-    except urllib.error.HTTPError as error:
-        status, text = error.code, error.read()
+    status, text = client.send(client.api_url(url, "query", query=query, **more))
     took = (time.monotonic() - began) * 1000
     answer = json.loads(text)
     return took, status, answer.get("error") or " ".join(answer.get("warnings", []))
@@ -313,10 +251,6 @@ def median_of(args, url, query, **more):
     return statistics.median(time_one(url, query, **more)[0] for _ in range(args.repeat))
 
 
-def cell(value):
-    return f"{value:.1f}" if isinstance(value, float) else str(value)
-
-
 def measure_queries(args, clusters, relays, over, thanos, at):
     """Prints a row a query: alone and over all, with the bytes that the last cluster sent for one execution."""
     round_trip = round_trip_ms(args, relays[0])
@@ -324,21 +258,23 @@ def measure_queries(args, clusters, relays, over, thanos, at):
     titles = ["slowest cluster alone, ms", "all three, ms", "with a machine for each, ms",
               "the latter less alone and a round trip, ms", "kB from one cluster"]
     titles += ["Thanos, ms", "kB from one cluster to Thanos"] if thanos else []
-    print(f"\n| query | {' | '.join(titles)} |\n|{'---|' * (len(titles) + 1)}")
+    print_head("query", *titles)
     sums = [0, 0]
-    for name, row in queries(args).items():
+    rows = Promload(over.lab, args.promload).standard_queries()
+    for name in QUERIES:
+        row = rows[name]
         relays[-1].say("count")
-        far = ask(args, over.url, row, at)
+        far = ask(args, over, row, at)
         sent = [relays[-1].say("count")[0] / (args.repeat + 1)]
         alone, apart, more = ask_by_turns(args, clusters, relays, over.url, row, at)
         cells = [alone, far, apart, more - round_trip, sent[0] / 1000]
         relays[-1].say("count")
         if thanos:
-            theirs = ask(args, thanos.url, row, at)
+            theirs = ask(args, thanos, row, at)
             sent.append(relays[-1].say("count")[0] / (args.repeat + 1))
             cells += [theirs, sent[1] / 1000]
         sums = [total + more for total, more in zip(sums, sent + [0])]
-        print(f"| {name} | {' | '.join(map(cell, cells))} |", flush=True)
+        print_row(name, *cells)
     print(f"\nFrom one cluster for all of them: {sums[0] / 1000:.0f} kB; to Thanos {sums[1] / 1000:.0f} kB")
 
 
@@ -373,7 +309,7 @@ def measure_losses(args, relays, over, doubled, at):
         time.sleep(0.1)
     relays[-1].say("stall")
     took, status, warning = time_one(over.url, query, **part)
-    print(f"| silent, partial, patience {PATIENCE_SECONDS} s: {status} {warning} | {took:.1f} |", flush=True)
+    print(f"| silent, partial, timeout {TIMEOUT_SECONDS} s: {status} {warning} | {took:.1f} |", flush=True)
     # Of a cluster with two queriers, one is silent.
     times = [time_one(doubled.url, query, time=at) for _ in range(args.repeat)]
     worst = max(times)
@@ -382,11 +318,9 @@ def measure_losses(args, relays, over, doubled, at):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--promload", required=True)
-    parser.add_argument("--data", required=True, help="where the clusters' data are kept between runs")
-    parser.add_argument("--norn", default="target/dist/norn")
-    parser.add_argument("--thanos")
+    parser = parser_of(__doc__, "norn", "promload")
+    parser.add_argument("--data", type=Path, required=True, help="where the clusters' data are kept between runs")
+    parser.add_argument("--thanos", metavar="DIR", help="the directory of that program")
     parser.add_argument("--peer", help="an earlier release, for one of the clusters")
     parser.add_argument("--series", type=int, default=100_000, help="of each cluster")
     parser.add_argument("--minutes", type=int, default=120)
@@ -394,34 +328,20 @@ def main():
     parser.add_argument("--megabits", type=int, default=1000, help="per second, of each relay in each direction")
     parser.add_argument("--repeat", type=int, default=5)
     args = parser.parse_args()
-    os.makedirs(args.data, exist_ok=True)
-    programs, relays = [], []
-    try:
-        addresses = []
-        for name in NAMES:
-            cluster, address = start_cluster(args, name)
-            programs.append(cluster)
-            addresses.append(address)
-        at = min(load(args, number, cluster) for number, cluster in enumerate(programs[:3]))
-        relays = [Relay(args, address) for address in addresses]
-        second = Relay(args, addresses[-1])
-        over = start_over(args, "over", [(name, [relay]) for name, relay in zip(NAMES, relays)])
-        programs.append(over)
-        over_two = start_over(args, "over-two", [(name, [relay]) for name, relay in zip(NAMES[:2], relays)])
-        programs.append(over_two)
-        doubled = start_over(args, "doubled", [(NAMES[-1], [relays[-1], second])])
-        programs.append(doubled)
-        thanos = start_thanos(args, relays) if args.thanos else None
-        programs += [thanos] if thanos else []
-        measure_queries(args, programs[:3], relays, over, thanos, at)
-        measure_one_more(args, over, over_two, at)
-        measure_losses(args, relays, over, doubled, at)
-    finally:
-        for program in reversed(programs):
-            program.stop()
-        for one in relays + ([second] if relays else []):
-            one.process.stdin.close()
-            one.process.wait(timeout=STOP_SECONDS_MAX)
+    with Lab(args.port, args.data) as lab:
+        clusters, ends, addresses = zip(*(start_cluster(lab, args, number) for number in range(len(NAMES))))
+        relays = [Relay(lab, args, address) for address in addresses]
+        over = start_over(lab, args, "over", [(name, [relay]) for name, relay in zip(NAMES, relays)])
+        over_two = start_over(lab, args, "over-two", [(name, [relay]) for name, relay in zip(NAMES[:2], relays)])
+        doubled = start_over(lab, args, "doubled", [(NAMES[-1], [relays[-1], Relay(lab, args, addresses[-1])])])
+        thanos = None
+        if args.thanos:
+            endpoints = [f"127.0.0.1:{relay.port}" for relay in relays]
+            flags = ["--query.mode=distributed", "--query.promql-engine=thanos"]
+            thanos = systems.thanos_querier(systems.System(lab, "thanos"), args.thanos, endpoints, *flags)
+        measure_queries(args, clusters, relays, over, thanos, min(ends))
+        measure_one_more(args, over, over_two, min(ends))
+        measure_losses(args, relays, over, doubled, min(ends))
 
 
 if __name__ == "__main__":

@@ -11,8 +11,10 @@ import time
 from collections.abc import Iterable
 from pathlib import Path
 
-from local_cluster import PORTS_EACH, ZONES, LocalCluster
+from harness.cluster import LISTENERS, ZONES, LocalCluster
+from harness.processes import Lab
 
+PORTS_EACH = len(LISTENERS)
 QUERIERS = ["querier-0", "querier-1", "querier-2"]
 # How many pieces of data may be on their way in each direction of a connection.
 PIECES_MAX = 64
@@ -27,15 +29,18 @@ class Switch(enum.IntEnum):
     BUCKET_MS = 3
 
 
-class FaultLab(LocalCluster):
+class FaultyCluster(LocalCluster):
     """Ingesters, three queriers and a gateway. Their connections to one another pass a relay; those of clients do not."""
 
-    def __init__(self, norn: str, home: Path, port: int, ingesters: int, split_series: int) -> None:
-        super().__init__(norn, home, port, ingesters, {"cluster": {"split_series": split_series}})
-        self.settings["storage"] = {"block_duration": "20s"}
-        self.names = [*self.numbers, *QUERIERS, "gateway-0"]
-        self.numbers = {name: number for number, name in enumerate(self.names)}
-        self.relay_port = port + PORTS_EACH * len(self.names)
+    def __init__(self, lab: Lab, norn: str, ingesters: int, split_series: int) -> None:
+        super().__init__(
+            lab, norn, ingesters=ingesters, cluster={"split_series": split_series}, storage={"block_duration": "20s"}
+        )
+        self.names = [*self.first_ingesters, *QUERIERS, "gateway-0"]
+        # The shim tells the cluster's ports from others by their range.
+        self.port = lab.ports(PORTS_EACH * len(self.names) + 1)
+        self.first_ports = {name: self.port + PORTS_EACH * number for number, name in enumerate(self.names)}
+        self.relay_port = self.port + PORTS_EACH * len(self.names)
         self.switches: dict[str, mmap.mmap] = {}
         # Both by the process that opens a connection and the one that accepts it.
         self.cuts: set[tuple[str, str]] = set()
@@ -44,56 +49,47 @@ class FaultLab(LocalCluster):
         self.is_over = threading.Event()
         self.relay = threading.Thread(target=lambda: asyncio.run(self.run_relay()))
 
-    def boot(self, *querier_flags: str) -> None:
+    def boot(self, *others: str) -> None:
         source = Path(__file__).with_name("fault_shim.c")
         subprocess.run(["cc", "-O1", "-shared", "-fPIC", "-o", self.home / "shim.so", source, "-ldl"], check=True)
         self.relay.start()
-        super().boot(*querier_flags)
-        for name in self.names:
-            if name not in self.processes:
-                self.start(name)
-        self.wait("ready processes", lambda: all(self.get(name, "/-/ready") for name in self.names))
+        self.lab.callback(self.close)
+        super().boot(*QUERIERS[1:], "gateway-0", *others)
         self.wait("spread leaders", lambda: len(leaders := self.shard_leaders()) >= ZONES and "ingester-0" in leaders)
 
-    def stop(self) -> None:
-        super().stop()
+    def close(self) -> None:
+        self.stop()
         self.is_over.set()
-        if self.relay.is_alive():
-            self.relay.join()
+        self.relay.join()
 
     def environment(self, name: str) -> dict[str, str]:
         switches = self.home / f"{name}.switches"
         switches.write_bytes(bytes(8 * len(Switch)))
         with switches.open("r+b") as file:
             self.switches[name] = mmap.mmap(file.fileno(), 0)
-        return super().environment(name) | {
+        return {
             "LD_PRELOAD": str(self.home / "shim.so"),
             "LAB_SWITCHES": str(switches),
-            "LAB_NUMBER": str(self.numbers[name]),
+            "LAB_NUMBER": str(self.names.index(name)),
             "LAB_FIRST_PORT": str(self.port),
             "LAB_RELAY_PORT": str(self.relay_port),
         }
 
     def shard_leaders(self) -> set[str]:
-        replicas = [replica for shard in self.ask("status/cluster")["shards"] for replica in shard["replicas"]]
+        replicas = [replica for shard in self.shards() for replica in shard["replicas"]]
         return {replica["name"] for replica in replicas if replica.get("state") == "leader"}
 
     def control_leader(self) -> str:
         replicas = self.ask("status/cluster")["control"]
         return str(next(replica["name"] for replica in replicas if replica.get("state") == "leader"))
 
-    def kill(self, name: str) -> None:
-        process = self.processes.pop(name)
-        process.kill()
-        process.wait()
-
     def freeze(self, name: str, seconds: float, is_suspend: bool = False) -> None:
         """Stops a process for a while. In a suspend its monotonic clock stands still."""
-        self.processes[name].send_signal(signal.SIGSTOP)
+        self.running[name].send_signal(signal.SIGSTOP)
         time.sleep(seconds)
         if is_suspend:
             self.switch(name, Switch.MONOTONIC_BEHIND_MS, int(seconds * 1000) - 20)
-        self.processes[name].send_signal(signal.SIGCONT)
+        self.running[name].send_signal(signal.SIGCONT)
 
     def switch(self, name: str, switch: Switch, value: int) -> None:
         struct.pack_into("<q", self.switches[name], 8 * switch, value)
@@ -110,19 +106,19 @@ class FaultLab(LocalCluster):
     def repair(self) -> None:
         self.cuts = set()
         self.delays = {}
-        for name in self.processes:
+        for name in self.running:
             self.switch(name, Switch.SYNC_MS, 0)
             self.switch(name, Switch.WALL_AHEAD_MS, 0)
             self.switch(name, Switch.BUCKET_MS, 0)
 
     async def run_relay(self) -> None:
-        server = await asyncio.start_server(self.serve, "127.0.0.1", self.relay_port, backlog=1024)
+        server = await asyncio.start_server(self.relay_connection, "127.0.0.1", self.relay_port, backlog=1024)
         await asyncio.to_thread(self.is_over.wait)
         server.close()
         self.repair()
         await asyncio.gather(*filter(None, self.relayed), return_exceptions=True)
 
-    async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def relay_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = asyncio.current_task()
         self.relayed.add(task)
         caller, offset = (int(part) - 1 for part in writer.get_extra_info("peername")[0].split(".")[2:])

@@ -1,27 +1,22 @@
 #!/usr/bin/env python3
 """Sends many large or stalled requests at once to `norn standalone`; ordinary writes and queries go on beside them.
 
-    bench/floods.py --norn PATH [--senders 32] [--flood NAME] [-- FLAG OF NORN ...]
-
-Each flood gets a new process. Printed: its peak of memory, the answers to the flood, and failures and the longest latency of the
-ordinary requests. Everything runs on 127.0.0.1 and stops by itself. Needs nothing but Python 3.
+Each flood gets a new process. Flags after `--` are given to it.
 """
 
 import argparse
 import gzip
-import http.client
 import json
-import re
-import subprocess
-import tempfile
 import time
 from collections import Counter
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
-from pathlib import Path
 
-from beside import free_port, wait_ready
-from explosion import field, snappy, write_request
+from harness import client
+from harness.command import parser_of, print_head, print_row
+from harness.processes import Lab
+from harness.systems import System, standalone
+from harness.wire import field, one_sample_each
 
 PROTOBUF = {"Content-Type": "application/x-protobuf"}
 FORM = {"Content-Type": "application/x-www-form-urlencoded"}
@@ -29,23 +24,25 @@ STALLED_SENDERS = 200
 STALL_SECONDS = 10
 ANSWER_SECONDS_MAX = 120
 
-
-def write(name, count):
-    series = [[("__name__", name), ("id", str(at))] for at in range(count)]
-    return "/api/v1/write", PROTOBUF, snappy(write_request(series, int(time.time() * 1000)))
+# A path, headers and a body.
+Request = tuple[str, dict[str, str], bytes]
 
 
-def otlp():
+def write(name: str, count: int) -> Request:
+    return "/api/v1/write", PROTOBUF, one_sample_each(({"__name__": name, "id": str(at)} for at in range(count)), time.time())
+
+
+def otlp() -> Request:
     metrics = field(1, field(2, field(2, b"") * 1_000_000))
     return "/api/v1/otlp/v1/metrics", PROTOBUF | {"Content-Encoding": "gzip"}, gzip.compress(metrics)
 
 
-def alerts():
+def alerts() -> Request:
     posted = [{"labels": {"id": str(at)}, "annotations": {"a": "b"}} for at in range(50_000)]
     return "/api/v2/alerts", {"Content-Type": "application/json"}, json.dumps(posted).encode()
 
 
-FLOODS = {
+FLOODS: dict[str, Callable[[], Request]] = {
     "write": lambda: write("flood", 500_000),
     "otlp": otlp,
     "alerts": alerts,
@@ -54,59 +51,46 @@ FLOODS = {
 }
 
 
-def send(port, request, seconds=ANSWER_SECONDS_MAX):
+def send(norn: System, request: Request, seconds: int = ANSWER_SECONDS_MAX) -> int | str:
     """Returns the status, or the name of the error."""
     path, headers, body = request
-    with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=seconds)) as connection:
-        try:
-            connection.request("POST", path, body, headers)
-            return connection.getresponse().status
-        except OSError as error:
-            return type(error).__name__
+    try:
+        return client.send(norn.url + path, body, headers | client.NO_KEEP_ALIVE, seconds)[0]
+    except OSError as error:
+        return type(error).__name__
 
 
-def flood(args, name, port):
+def flood(lab: Lab, args: argparse.Namespace, name: str) -> None:
+    config = lab.home / "alertmanager.yml"
+    config.write_text("route: {receiver: nobody}\nreceivers: [{name: nobody}]\n")
+    norn = standalone(lab, args.norn, f"--alertmanager.config-file={config}", *args.flags)
     request = FLOODS[name]()
     senders, seconds = (STALLED_SENDERS, STALL_SECONDS) if name == "stalled" else (args.senders, ANSWER_SECONDS_MAX)
-    latencies = []
+    latencies: list[float] = []
     failed = 0
     with ThreadPoolExecutor(senders) as pool:
-        sent = [pool.submit(send, port, request, seconds) for _ in range(senders)]
+        sent = [pool.submit(send, norn, request, seconds) for _ in range(senders)]
         while not latencies or not all(one.done() for one in sent):
             for ordinary in write("steady", 2000), ("/api/v1/query", FORM, b"query=count(steady)"):
                 began = time.monotonic()
-                failed += send(port, ordinary) not in (200, 204)
+                failed += send(norn, ordinary) not in (200, 204)
                 latencies.append(time.monotonic() - began)
             time.sleep(0.1)
     answers = dict(Counter(one.result() for one in sent))
-    return f"{len(request[2])} bytes each, answers {answers}; {failed} of {len(latencies)} others failed, longest {max(latencies):.2f} s"
+    peak = norn.megabytes("VmHWM") or "the process died"
+    print_row(name, len(request[2]), answers, peak, f"{failed} of {len(latencies)}", max(latencies))
 
 
-def measure(args, name, work):
-    (work / "alertmanager.yml").write_text("route: {receiver: nobody}\nreceivers: [{name: nobody}]\n")
-    port = free_port()
-    flags = [f"--web.listen-address=127.0.0.1:{port}", "--alertmanager.config-file=alertmanager.yml", *args.flags]
-    with subprocess.Popen([args.norn.resolve(), "standalone", *flags], cwd=work, stdout=subprocess.DEVNULL, stderr=subprocess.STDOUT) as process:
-        try:
-            wait_ready(process, f"http://127.0.0.1:{port}/-/ready")
-            report = flood(args, name, port)
-            peak = re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{process.pid}/status").read_text())
-            memory = f"peak {int(peak[1]) // 1024} MiB" if peak else "the process died"
-            print(f"{name}: {memory}; {report}", flush=True)
-        finally:
-            process.kill()
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--norn", type=Path, required=True)
+def main() -> None:
+    parser = parser_of(__doc__, "norn")
     parser.add_argument("--senders", type=int, default=32)
     parser.add_argument("--flood", choices=FLOODS, action="append")
     parser.add_argument("flags", nargs="*")
     args = parser.parse_args()
+    print_head("flood", "bytes of a request", "answers", "peak memory, MB", "other requests that failed", "their slowest, s")
     for name in args.flood or FLOODS:
-        with tempfile.TemporaryDirectory() as work:
-            measure(args, name, Path(work))
+        with Lab(args.port) as lab:
+            flood(lab, args, name)
 
 
 if __name__ == "__main__":

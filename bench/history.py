@@ -1,39 +1,37 @@
 #!/usr/bin/env python3
 """Moves a year of Thanos's history into Norn, and compares Grafana's queries with Prometheus and with Thanos's store gateway.
 
-    bench/history.py prepare --data DIR --minio PATH --thanos PATH [--days 396] [--series 1000] [--interval 120]
-    bench/history.py measure --data DIR --minio PATH --thanos PATH --prometheus PATH --norn PATH [--duckdb-python PATH]
+    bench/history.py prepare --data DIR --peers DIR [--days 396] [--series 1000] [--interval 120]
+    bench/history.py measure --data DIR --peers DIR --norn PATH [--duckdb-python PATH]
 
+The peers are `minio`, `thanos` and `prometheus`.
 `prepare` writes raw blocks, and has Thanos compact and downsample them in MinIO. It leaves two buckets in DIR: `whole`, and `aged`, in which
 Thanos's retention has ended the older raw and five-minute blocks. `measure` leaves them as they are. It exits with 1 if an answer is wrong.
-Only processes started here are stopped.
 """
 
 import argparse
 import contextlib
 import itertools
 import json
-import os
 import resource
 import shutil
+import signal
 import statistics
-import struct
 import subprocess
 import sys
 import time
-import urllib.parse
-import urllib.request
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from harness import client, processes, systems
+from harness.command import parser_of
+from harness.systems import System
+from harness.wire import one_sample_each
 from history_blocks import BLOCK_MS, CHUNK_SAMPLES, SERIES_PER_POD, write_blocks
-from processes import cpu_seconds
-from wire import field, varint
 
 HOUR = 3600
 DAY = 24 * HOUR
-WAIT_SECONDS_MAX = 1800
 TOLERANCE = 0.01
 KEY = "history-bench"
 PANELS = [
@@ -75,18 +73,17 @@ class View:
     step: int
 
 
-class Lab:
-    """Starts programs on loopback ports, with their logs in the data directory."""
+class Lab(processes.Lab):
+    """Servers keep their files in DIR/run, which each step begins anew."""
 
     def __init__(self, args: argparse.Namespace) -> None:
+        self.data = args.data.resolve()
+        shutil.rmtree(self.data / "run", ignore_errors=True)
+        (self.data / "run").mkdir(parents=True)
+        super().__init__(args.port, self.data / "run")
         self.args = args
-        self.data = Path(args.data).resolve()
-        self.ports = itertools.count(args.port)
+        self.thanos = f"{args.peers}/thanos"
         self.minio = self.address()
-        (self.data / "logs").mkdir(parents=True, exist_ok=True)
-
-    def address(self) -> str:
-        return f"127.0.0.1:{next(self.ports)}"
 
     def bucket(self, name: str) -> str:
         config = {
@@ -103,75 +100,61 @@ class Lab:
     def run(self, name: str, *command: str) -> float:
         """Runs a command to its end; returns its processor seconds."""
         before = resource.getrusage(resource.RUSAGE_CHILDREN)
-        with open(self.data / f"logs/{name}.log", "w") as log:
+        with open(self.home / f"{name}.log", "w") as log:
             if subprocess.run(command, stdout=log, stderr=log, check=False).returncode != 0:
                 sys.exit(f"{name} failed: see {log.name}")
         after = resource.getrusage(resource.RUSAGE_CHILDREN)
         return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
 
     @contextlib.contextmanager
-    def server(self, name: str, ready: str, *command: str) -> Iterator[int]:
-        """Runs a server until the `with` ends; yields its process id."""
-        minio = {
-            "MINIO_ROOT_USER": KEY,
-            "MINIO_ROOT_PASSWORD": KEY,
-            "MINIO_PROMETHEUS_AUTH_TYPE": "public",
-            "MINIO_UPDATE": "off",
-        }
-        with open(self.data / f"logs/{name}.log", "w") as log:
-            process = subprocess.Popen(command, stdout=log, stderr=log, env=os.environ | minio | {"MINIO_BROWSER": "off"})
-        try:
-            deadline = time.monotonic() + WAIT_SECONDS_MAX
-            while not answers(ready):
-                if process.poll() is not None or time.monotonic() > deadline:
-                    sys.exit(f"{name} did not become ready: see {log.name}")
-                time.sleep(0.1)
-            yield process.pid
-        finally:
-            process.terminate()
-            process.wait()
-
-    def store(self) -> contextlib.AbstractContextManager[int]:
-        command = [self.args.minio, "server", str(self.data / "minio"), f"--address={self.minio}", "--quiet"]
-        return self.server("minio", f"http://{self.minio}/minio/health/cluster", *command)
+    def store(self) -> Iterator[None]:
+        settings = {"ROOT_USER": KEY, "ROOT_PASSWORD": KEY, "PROMETHEUS_AUTH_TYPE": "public", "UPDATE": "off", "BROWSER": "off"}
+        minio = System(self, "minio")
+        command = [f"{self.args.peers}/minio", "server", self.data / "minio", f"--address={self.minio}", "--quiet"]
+        minio.spawn("server", command, {f"MINIO_{name}": value for name, value in settings.items()})
+        minio.wait("readiness", lambda: client.send(f"http://{self.minio}/minio/health/cluster")[0] == 200)
+        with stopping(minio):
+            yield
 
     def bucket_reads(self) -> int:
-        lines = get(f"http://{self.minio}/minio/metrics/v3/api/requests").splitlines()
+        lines = client.get(f"http://{self.minio}/minio/metrics/v3/api/requests").decode().splitlines()
         reads = (line for line in lines if line.startswith("minio_api_requests_total") and "Object" in line and "Put" not in line)
         return sum(int(float(line.split()[-1])) for line in reads)
+
+
+@contextlib.contextmanager
+def stopping(system: System) -> Iterator[System]:
+    yield system
+    system.stop(how=signal.SIGTERM)
 
 
 class Norn:
     """`norn standalone` with a bucket of its own, which keeps everything for ever."""
 
     def __init__(self, lab: Lab, name: str) -> None:
-        self.lab, self.name, self.home = lab, name, lab.data / "run" / name
-        self.http, self.grpc, self.otlp = lab.address(), lab.address(), lab.address()
+        self.lab, self.name = lab, name
+        self.grpc = lab.address()
         self.bucket = f"--objstore.config-file={lab.bucket(name)}"
-        self.home.mkdir(parents=True)
-        (self.home / "norn.yml").write_text(json.dumps({"norn": {"cluster": {"shards": lab.args.shards}}}))
 
-    def running(self) -> contextlib.AbstractContextManager[int]:
-        shutil.rmtree(self.home / "data/cache", ignore_errors=True)
-        flags = [
-            f"--config.file={self.home}/norn.yml",
-            f"--data.dir={self.home}/data",
-            self.bucket,
-            "--storage.tsdb.retention.time=0d",
-        ]
-        flags += [f"--web.listen-address={self.http}", f"--grpc.listen-address={self.grpc}", f"--otlp.listen-address={self.otlp}"]
+    def running(self) -> contextlib.AbstractContextManager[System]:
+        shutil.rmtree(self.lab.home / self.name / "data/cache", ignore_errors=True)
+        flags = [self.bucket, "--storage.tsdb.retention.time=0d", f"--grpc.listen-address={self.grpc}"]
         # Thanos's Querier keeps no results either.
         flags += ["--query.result-cache-size=0B"]
         # As Thanos is set up here, it builds downsampled data early and prefers it.
         flags += ["--query.auto-downsampling", "--downsampling.5m-after=40h", "--downsampling.1h-after=10d"]
-        return self.lab.server(self.name, f"http://{self.http}/-/ready", self.lab.args.norn, "standalone", *flags)
+        config = {"norn": {"cluster": {"shards": self.lab.args.shards}}}
+        return stopping(systems.standalone(self.lab, self.lab.args.norn, *flags, name=self.name, config=config))
 
     def take(self, bucket: str, start: int) -> tuple[float, float, float]:
         """Imports a bucket; returns the seconds on the clock, and the processor seconds of the import and of all that follows it."""
-        with self.running() as pid:
-            self.publish_a_block()
-            settle(pid)
-            began, before = time.monotonic(), cpu_seconds(pid)
+        with self.running() as server:
+            # A shard's compaction begins with its first block, which these samples cause.
+            for hours in (4, 0):
+                series = ({"__name__": f"live_{number}"} for number in range(20 * self.lab.args.shards))
+                server.write(one_sample_each(series, time.time() - hours * HOUR))
+            server.settle()
+            began, before = time.monotonic(), server.cpu()
             command = [
                 "import",
                 "tsdb",
@@ -182,42 +165,8 @@ class Norn:
             ]
             importing = self.lab.run(f"import-{self.name}", self.lab.args.norn, *command)
             seconds = time.monotonic() - began
-            settle(pid)
-            return seconds, importing, cpu_seconds(pid) - before
-
-    def publish_a_block(self) -> None:
-        """Writes samples that are hours apart: a shard's compaction begins with its first block."""
-        times_ms = [(int(time.time()) - hours * HOUR) * 1000 for hours in (4, 0)]
-        for time_ms in times_ms:
-            sample = field(2, b"\x09" + struct.pack("<d", 1) + b"\x10" + varint(time_ms))
-            names = (f"live_{number}".encode() for number in range(20 * self.lab.args.shards))
-            request = b"".join(field(1, field(1, field(1, b"__name__") + field(2, name)) + sample) for name in names)
-            snappy = varint(len(request)) + b"\xfc" + struct.pack("<I", len(request) - 1) + request
-            headers = {"Content-Encoding": "snappy", "Content-Type": "application/x-protobuf"}
-            urllib.request.urlopen(urllib.request.Request(f"http://{self.http}/api/v1/write", snappy, headers)).close()
-
-
-def get(url: str) -> str:
-    with urllib.request.urlopen(url, timeout=WAIT_SECONDS_MAX) as answer:
-        return str(answer.read().decode())
-
-
-def answers(url: str) -> bool:
-    try:
-        get(url)
-    except OSError:
-        return False
-    return True
-
-
-def settle(pid: int) -> None:
-    """Waits until a process has used less than a twentieth of a core for three seconds."""
-    for _ in range(WAIT_SECONDS_MAX // 3):
-        before = cpu_seconds(pid)
-        time.sleep(3)
-        if cpu_seconds(pid) - before < 0.15:
-            return
-    sys.exit(f"process {pid} did not settle")
+            server.settle()
+            return seconds, importing, server.cpu() - before
 
 
 def prepare(lab: Lab) -> None:
@@ -236,21 +185,19 @@ def prepare(lab: Lab) -> None:
     (lab.data / "minio/whole").mkdir(parents=True)
     whole = f"--objstore.config-file={lab.bucket('whole')}"
     with lab.store():
-        lab.run(
-            "upload", args.thanos, "tools", "bucket", "upload-blocks", whole, f"--path={lab.data}/raw", '--label=cluster="eu"'
-        )
+        lab.run("upload", lab.thanos, "tools", "bucket", "upload-blocks", whole, f"--path={lab.data}/raw", '--label=cluster="eu"')
         flags = [
             f"--data-dir={lab.data}/compact",
             f"--http-address={lab.address()}",
             "--consistency-delay=0s",
             "--delete-delay=0s",
         ]
-        print(f"thanos compact: {lab.run('compact', args.thanos, 'compact', whole, *flags):.0f} processor s", flush=True)
+        print(f"thanos compact: {lab.run('compact', lab.thanos, 'compact', whole, *flags):.0f} processor s", flush=True)
     shutil.copytree(lab.data / "minio/whole", lab.data / "minio/aged")
     with lab.store():
         flags = [f"--retention.resolution-raw={now - history.raw_from + HOUR}s", "--consistency-delay=0s"]
         flags += [f"--retention.resolution-5m={now - history.five_minutes_from + HOUR}s"]
-        lab.run("retention", args.thanos, "tools", "bucket", "retention", f"--objstore.config-file={lab.bucket('aged')}", *flags)
+        lab.run("retention", lab.thanos, "tools", "bucket", "retention", f"--objstore.config-file={lab.bucket('aged')}", *flags)
     (lab.data / "history.json").write_text(json.dumps(vars(history)))
 
 
@@ -270,13 +217,13 @@ def views_of(history: History) -> list[View]:
     return views
 
 
-def ask(address: str, panel: str, view: View, history: History) -> tuple[Graph, float]:
+def ask(server: System, panel: str, view: View, history: History) -> tuple[Graph, float]:
     """Returns a panel's graph and the seconds that it took."""
     rate_interval = max(view.step + history.interval, 4 * history.interval)
     query = panel.replace("$__rate_interval", f"{rate_interval}s").replace("$__interval", f"{view.step}s")
     parameters = {"query": query, "start": view.start, "end": view.end, "step": view.step}
     began = time.monotonic()
-    text = get(f"http://{address}/api/v1/query_range?{urllib.parse.urlencode(parameters)}")
+    text = client.get(client.api_url(server.url, "query_range", **parameters))
     seconds = time.monotonic() - began
     result = json.loads(text)["data"]["result"]
     return {one["metric"].get("job", ""): {int(at): float(value) for at, value in one["values"]} for one in result}, seconds
@@ -300,16 +247,15 @@ def compare(found: Graph, expected: Graph, panel: str, view: View, history: Hist
 
 
 def check_answers(lab: Lab, norn: Norn, history: History) -> bool:
-    address, config = lab.address(), lab.data / "run/prometheus.yml"
-    config.write_text("{}")
-    flags = [f"--config.file={config}", f"--storage.tsdb.path={lab.data}/raw", f"--web.listen-address={address}"]
-    flags += ["--storage.tsdb.retention.time=100y", "--storage.tsdb.max-block-duration=2h", "--query.timeout=30m"]
+    (lab.home / "prometheus").mkdir()
+    (lab.home / "prometheus/data").symlink_to(lab.data / "raw")
+    flags = ["--storage.tsdb.retention.time=100y", "--storage.tsdb.max-block-duration=2h", "--query.timeout=30m"]
     print("\n| against Prometheus | query | greatest error, % | missing points | missing bursts |\n|---|---|---|---|---|")
     is_right = True
-    with lab.server("prometheus", f"http://{address}/-/ready", lab.args.prometheus, *flags), norn.running():
+    with stopping(systems.prometheus(lab, lab.args.peers, *flags)) as prometheus, norn.running() as server:
         for view, panel in itertools.product(views_of(history), [*PANELS, BURSTS]):
-            expected = ask(address, panel, view, history)[0]
-            worst, points, bursts = compare(ask(norn.http, panel, view, history)[0], expected, panel, view, history)
+            expected = ask(prometheus, panel, view, history)[0]
+            worst, points, bursts = compare(ask(server, panel, view, history)[0], expected, panel, view, history)
             is_right &= (
                 (worst <= TOLERANCE or "errors" in panel) and points == bursts == 0 and (bool(expected) or panel == BURSTS)
             )
@@ -317,29 +263,26 @@ def check_answers(lab: Lab, norn: Norn, history: History) -> bool:
     return is_right
 
 
-@contextlib.contextmanager
-def thanos(lab: Lab) -> Iterator[str]:
-    """Runs a store gateway without anything cached, and a Querier; yields the Querier's address."""
-    store_http, store_grpc, http, grpc = (lab.address() for _ in range(4))
-    store = [f"--http-address={store_http}", f"--grpc-address={store_grpc}", f"--objstore.config-file={lab.bucket('aged')}"]
-    store += [f"--data-dir={lab.data}/run/store", "--ignore-deletion-marks-delay=0s"]
-    query = [f"--http-address={http}", f"--grpc-address={grpc}", f"--endpoint={store_grpc}", "--query.auto-downsampling"]
-    with (
-        lab.server("thanos-store", f"http://{store_http}/-/ready", lab.args.thanos, "store", *store),
-        lab.server("thanos-query", f"http://{http}/-/ready", lab.args.thanos, "query", *query, "--query.timeout=30m") as pid,
-    ):
-        settle(pid)
-        while store_grpc not in get(f"http://{http}/api/v1/stores"):
-            settle(pid)
-        yield http
+def thanos(lab: Lab) -> System:
+    """Starts a store gateway without anything cached, and a Querier."""
+    system = System(lab, "thanos")
+    http, grpc = lab.address(), lab.address()
+    flags = [f"--http-address={http}", f"--grpc-address={grpc}", f"--objstore.config-file={lab.bucket('aged')}"]
+    system.serve(
+        "store", http, [lab.thanos, "store", *flags, f"--data-dir={system.home}/store", "--ignore-deletion-marks-delay=0s"]
+    )
+    systems.thanos_querier(system, lab.args.peers, [grpc], "--query.auto-downsampling", "--query.timeout=30m")
+    system.wait("the store gateway", lambda: grpc in json.dumps(system.ask("stores")))
+    system.settle()
+    return system
 
 
-def time_view(lab: Lab, address: str, view: View, history: History) -> list[tuple[float, float]]:
+def time_view(lab: Lab, server: System, view: View, history: History) -> list[tuple[float, float]]:
     """Asks all panels in turn; returns their milliseconds and bucket requests: cold, and the median of the warm rounds."""
     rounds = []
     for _ in range(1 + lab.args.repeat):
         before = lab.bucket_reads()
-        seconds = sum(ask(address, panel, view, history)[1] for panel in PANELS)
+        seconds = sum(ask(server, panel, view, history)[1] for panel in PANELS)
         rounds.append((1000 * seconds, float(lab.bucket_reads() - before)))
     return [rounds[0], (statistics.median(ms for ms, _ in rounds[1:]), statistics.median(reads for _, reads in rounds[1:]))]
 
@@ -348,11 +291,11 @@ def compare_speed(lab: Lab, norn: Norn, history: History) -> None:
     print(f"\n| {len(PANELS)} panels | Norn, ms | Thanos, ms | ratio | Norn, requests | Thanos, requests | ratio |")
     print("|---|---|---|---|---|---|---|")
     for view in views_of(history)[:3]:
-        with norn.running() as pid:
-            settle(pid)
-            ours = time_view(lab, norn.http, view, history)
-        with thanos(lab) as address:
-            theirs = time_view(lab, address, view, history)
+        with norn.running() as server:
+            server.settle()
+            ours = time_view(lab, server, view, history)
+        with stopping(thanos(lab)) as server:
+            theirs = time_view(lab, server, view, history)
         for cache, own, other in zip(["cold", "warm"], ours, theirs):
             cells = (f"{a:.0f} | {b:.0f} | {a / max(b, 1):.2f}" for a, b in zip(own, other))
             print(f"| {view.name}, {cache} | {' | '.join(cells)} |", flush=True)
@@ -375,7 +318,6 @@ def measure(lab: Lab) -> bool:
     history = History(**json.loads((lab.data / "history.json").read_text()))
     days = (history.end - history.start) // DAY
     imports = [("norn-tenth", "whole", max(1, days // 10)), ("norn-whole", "whole", days), ("norn-aged", "aged", days)]
-    shutil.rmtree(lab.data / "run", ignore_errors=True)
     for name, _, _ in imports:
         shutil.rmtree(lab.data / "minio" / name, ignore_errors=True)
         (lab.data / "minio" / name).mkdir()
@@ -394,26 +336,22 @@ def measure(lab: Lab) -> bool:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    steps = parser.add_subparsers(dest="step", required=True)
-    preparing, measuring = steps.add_parser("prepare"), steps.add_parser("measure")
-    for step in preparing, measuring:
-        for flag in "--data", "--minio", "--thanos":
-            step.add_argument(flag, required=True)
-        step.add_argument("--port", type=int, default=27500, help="the first of 30 ports on 127.0.0.1")
+    parser = parser_of(__doc__, "norn", "peers")
+    parser.add_argument("step", choices=["prepare", "measure"])
+    parser.add_argument("--data", type=Path, required=True)
+    preparing, measuring = parser.add_argument_group("prepare"), parser.add_argument_group("measure")
     preparing.add_argument("--days", type=int, default=396)
     preparing.add_argument("--series", type=int, default=1000, help="at each time")
     preparing.add_argument("--interval", type=int, default=120, help="seconds between samples")
-    measuring.add_argument("--prometheus", required=True)
-    measuring.add_argument("--norn", required=True)
     measuring.add_argument("--duckdb-python", help="a Python that has the package duckdb; without it the export is not checked")
     measuring.add_argument("--shards", type=int, default=1)
     measuring.add_argument("--repeat", type=int, default=3, help="warm rounds")
     args = parser.parse_args()
-    if args.step == "prepare":
-        prepare(Lab(args))
-    elif not measure(Lab(args)):
-        sys.exit("some answers are wrong, see above")
+    with Lab(args) as lab:
+        if args.step == "prepare":
+            prepare(lab)
+        elif not measure(lab):
+            sys.exit("some answers are wrong, see above")
 
 
 if __name__ == "__main__":

@@ -14,7 +14,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from wire import varint
+from harness.wire import varint
 
 BLOCK_MS = 2 * 86_400_000
 CHUNK_SAMPLES = 120

@@ -10,22 +10,20 @@ With --one-down, the last ingester is killed before the fault. The exit status i
 """
 
 import argparse
-import http.client
 import json
-import struct
 import sys
-import tempfile
 import threading
 import time
-import urllib.parse
 from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import pairwise
-from pathlib import Path
 from typing import Any
 
-from fault_lab import QUERIERS, FaultLab, Switch
-from wire import field, snappy, varint
+from fault_lab import QUERIERS, FaultyCluster, Switch
+from harness import client
+from harness.command import parser_of, print_head, print_row
+from harness.processes import Lab
+from harness.wire import one_sample_each
 
 SERIES = 24
 REQUEST_INTERVAL = 0.25
@@ -46,8 +44,8 @@ class Request:
 class Users:
     """One writer and one reader for each querier."""
 
-    def __init__(self, lab: FaultLab) -> None:
-        self.lab = lab
+    def __init__(self, cluster: FaultyCluster) -> None:
+        self.cluster = cluster
         self.series = SERIES
         self.requests: list[Request] = []
         # The time in ms, which is the value too, and the number of series of each acknowledged write.
@@ -58,28 +56,22 @@ class Users:
     def start(self) -> None:
         for thread in self.threads:
             thread.start()
-        self.lab.wait("write through each querier", lambda: all(self.acknowledged.values()))
+        self.cluster.wait("write through each querier", lambda: all(self.acknowledged.values()))
 
     def stop(self) -> None:
         self.is_over.set()
         for thread in filter(threading.Thread.is_alive, self.threads):
             thread.join()
 
-    def call(self, querier: str, path: str, body: bytes | None = None) -> bytes | None:
+    def call(self, url: str, body: bytes | None = None) -> bytes | None:
         """Returns the body of a successful response."""
-        headers = {"Content-Encoding": "snappy", "Content-Type": "application/x-protobuf"} if body else {}
-        connection = http.client.HTTPConnection(self.lab.address(querier), timeout=REQUEST_TIMEOUT)
         try:
-            connection.request("POST" if body else "GET", path, body, headers)
-            response = connection.getresponse()
-            return response.read() if response.status in (200, 204) else None
-        except (OSError, http.client.HTTPException):
+            return client.get(url, body, client.NO_KEEP_ALIVE | (client.REMOTE_WRITE if body else {}), REQUEST_TIMEOUT)
+        except OSError:
             return None
-        finally:
-            connection.close()
 
     def query(self, querier: str, query: str, time_ms: int) -> Any:
-        body = self.call(querier, "/api/v1/query?" + urllib.parse.urlencode({"query": query, "time": time_ms / 1000}))
+        body = self.call(client.api_url(self.cluster.urls[querier], "query", query=query, time=time_ms / 1000))
         return body and json.loads(body)
 
     def note(self, kind: str, querier: str, began: float, outcome: str) -> None:
@@ -91,7 +83,7 @@ class Users:
         while not self.is_over.is_set():
             pending = pending or (time.time_ns() // 1_000_000, self.series)
             began = time.monotonic()
-            is_stored = self.call(querier, "/api/v1/write", write_request(querier, *pending)) is not None
+            is_stored = self.call(f"{self.cluster.urls[querier]}/api/v1/write", write_request(querier, *pending)) is not None
             if is_stored:
                 self.acknowledged[querier].append(pending)
                 pending = None
@@ -142,131 +134,119 @@ class Users:
 
 
 def write_request(writer: str, time_ms: int, series: int) -> bytes:
-    sample = field(2, b"\x09" + struct.pack("<d", time_ms) + b"\x10" + varint(time_ms))
-    body = b""
-    for number in range(series):
-        labels = {"__name__": "m", "s": str(number), "writer": writer}
-        encoded = b"".join(field(1, field(1, name.encode()) + field(2, value.encode())) for name, value in labels.items())
-        body += field(1, encoded + sample)
-    return snappy(body)
+    labels = ({"__name__": "m", "s": str(number), "writer": writer} for number in range(series))
+    return one_sample_each(labels, time_ms / 1000, time_ms)
 
 
-def freeze_repeatedly(lab: FaultLab, _: Users) -> None:
+def freeze_repeatedly(cluster: FaultyCluster, _: Users) -> None:
     for _round in range(2):
-        lab.freeze(VICTIM, 3)
+        cluster.freeze(VICTIM, 3)
         time.sleep(12)
-    lab.freeze(VICTIM, 3)
+    cluster.freeze(VICTIM, 3)
 
 
-def slow_disks(lab: FaultLab, sync_ms: int) -> None:
-    for name in lab.ingesters():
-        lab.switch(name, Switch.SYNC_MS, sync_ms)
+def slow_disks(cluster: FaultyCluster, sync_ms: int) -> None:
+    for name in cluster.ingesters():
+        cluster.switch(name, Switch.SYNC_MS, sync_ms)
 
 
-def slow_bucket(lab: FaultLab, _: Users) -> None:
-    for name in lab.names:
-        lab.switch(name, Switch.BUCKET_MS, 2000)
+def slow_bucket(cluster: FaultyCluster, _: Users) -> None:
+    for name in cluster.names:
+        cluster.switch(name, Switch.BUCKET_MS, 2000)
 
 
-def lose_majority(lab: FaultLab, _: Users) -> None:
-    victims = lab.ingesters()[: lab.founders // 2 + 1]
-    for name in victims:
-        lab.kill(name)
+def lose_majority(cluster: FaultyCluster, _: Users) -> None:
+    victims = cluster.ingesters()[: len(cluster.first_ingesters) // 2 + 1]
+    cluster.stop(*victims)
     time.sleep(15)
     for name in victims:
-        lab.start(name)
+        cluster.start(name)
 
 
-def cut_link(lab: FaultLab, is_one_way: bool) -> None:
-    one, other, *_ = sorted(lab.ingesters(), key=lab.control_leader().__eq__)
-    lab.cut(one, [other], is_one_way)
+def cut_link(cluster: FaultyCluster, is_one_way: bool) -> None:
+    one, other, *_ = sorted(cluster.ingesters(), key=cluster.control_leader().__eq__)
+    cluster.cut(one, [other], is_one_way)
 
 
-def cut_during_split(lab: FaultLab, users: Users) -> None:
-    lab.cut(VICTIM, lab.ingesters())
+def cut_during_split(cluster: FaultyCluster, users: Users) -> None:
+    cluster.cut(VICTIM, cluster.ingesters())
     users.series = 8 * SERIES
 
 
-def hang_disk(lab: FaultLab, _: Users) -> None:
-    leader = lab.control_leader()
-    lab.switch(VICTIM, Switch.SYNC_MS, -1)
-    lab.freeze(leader, 3)
+def hang_disk(cluster: FaultyCluster, _: Users) -> None:
+    leader = cluster.control_leader()
+    cluster.switch(VICTIM, Switch.SYNC_MS, -1)
+    cluster.freeze(leader, 3)
 
 
-def suspend(lab: FaultLab, _: Users) -> None:
-    lab.cut(VICTIM, lab.ingesters())
-    lab.freeze(VICTIM, 3, is_suspend=True)
+def suspend(cluster: FaultyCluster, _: Users) -> None:
+    cluster.cut(VICTIM, cluster.ingesters())
+    cluster.freeze(VICTIM, 3, is_suspend=True)
     time.sleep(1)
-    lab.repair()
+    cluster.repair()
 
 
-FAULTS: dict[str, Callable[[FaultLab, Users], object]] = {
+FAULTS: dict[str, Callable[[FaultyCluster, Users], object]] = {
     "none": lambda *_: None,
-    "frozen-10s": lambda lab, _: lab.freeze(VICTIM, 10),
+    "frozen-10s": lambda cluster, _: cluster.freeze(VICTIM, 10),
     "frozen-3s-in-15": freeze_repeatedly,
-    "isolated": lambda lab, _: lab.cut(VICTIM, lab.names),
-    "wall-clock-1h": lambda lab, _: lab.switch(VICTIM, Switch.WALL_AHEAD_MS, 3_600_000),
-    "one-disk-1s": lambda lab, _: lab.switch(VICTIM, Switch.SYNC_MS, 1000),
+    "isolated": lambda cluster, _: cluster.cut(VICTIM, cluster.names),
+    "wall-clock-1h": lambda cluster, _: cluster.switch(VICTIM, Switch.WALL_AHEAD_MS, 3_600_000),
+    "one-disk-1s": lambda cluster, _: cluster.switch(VICTIM, Switch.SYNC_MS, 1000),
     "bucket-2s": slow_bucket,
     "majority-down-15s": lose_majority,
-    "one-node-200ms": lambda lab, _: lab.delay(VICTIM, 200),
-    "one-node-400ms": lambda lab, _: lab.delay(VICTIM, 400),
-    "all-disks-400ms": lambda lab, _: slow_disks(lab, 400),
-    "all-disks-800ms": lambda lab, _: slow_disks(lab, 800),
-    "all-disks-3s": lambda lab, _: slow_disks(lab, 3000),
-    "one-link": lambda lab, _: cut_link(lab, is_one_way=False),
-    "one-link-one-way": lambda lab, _: cut_link(lab, is_one_way=True),
-    "cut-from-peers": lambda lab, _: lab.cut(VICTIM, lab.ingesters()),
+    "one-node-200ms": lambda cluster, _: cluster.delay(VICTIM, 200),
+    "one-node-400ms": lambda cluster, _: cluster.delay(VICTIM, 400),
+    "all-disks-400ms": lambda cluster, _: slow_disks(cluster, 400),
+    "all-disks-800ms": lambda cluster, _: slow_disks(cluster, 800),
+    "all-disks-3s": lambda cluster, _: slow_disks(cluster, 3000),
+    "one-link": lambda cluster, _: cut_link(cluster, is_one_way=False),
+    "one-link-one-way": lambda cluster, _: cut_link(cluster, is_one_way=True),
+    "cut-from-peers": lambda cluster, _: cluster.cut(VICTIM, cluster.ingesters()),
     "cut-during-split": cut_during_split,
     "hung-disk-and-election": hang_disk,
     "suspended": suspend,
 }
 
 
-def measure(fault: str, args: argparse.Namespace, home: Path) -> bool:
+def measure(fault: str, args: argparse.Namespace) -> bool:
     """Prints the row of one fault; returns whether no answer was wrong and no sample lost."""
-    lab = FaultLab(args.norn, home, args.port, args.ingesters, split_series=4 * SERIES)
-    users = Users(lab)
-    try:
-        lab.boot()
+    with Lab(args.port) as lab:
+        cluster = FaultyCluster(lab, args.norn, args.ingesters, split_series=4 * SERIES)
+        users = Users(cluster)
+        cluster.boot()
+        lab.callback(users.stop)
         users.start()
         if args.one_down:
-            lab.kill(lab.ingesters()[-1])
+            cluster.stop(cluster.ingesters()[-1])
             time.sleep(5)
         began = time.monotonic()
-        FAULTS[fault](lab, users)
+        FAULTS[fault](cluster, users)
         time.sleep(max(5, began + args.seconds - time.monotonic()))
         ended = time.monotonic()
-        lab.repair()
+        cluster.repair()
         users.stop()
         lost = users.lost()
-    finally:
-        users.stop()
-        lab.stop()
     write_gap, write_p99 = users.figures("write", began, ended)
     query_gap, query_p99 = users.figures("query", began, ended)
     wrong = sum(request.outcome == "wrong" for request in users.requests)
-    print(f"| {fault} | {write_gap:.1f} | {query_gap:.1f} | {write_p99:.2f} | {query_p99:.2f} | {wrong} | {lost} |", flush=True)
+    print_row(fault, write_gap, query_gap, write_p99, query_p99, wrong, lost)
     return wrong == 0 and lost == 0
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = parser_of(__doc__, "norn")
     parser.add_argument("faults", nargs="*", metavar="FAULT", help=f"of {', '.join(FAULTS)}; all by default")
-    parser.add_argument("--norn", default="target/dist/norn")
-    parser.add_argument("--port", type=int, default=19700, help="the first of 30 ports")
     parser.add_argument("--ingesters", type=int, choices=(3, 5), default=3)
     parser.add_argument("--one-down", action="store_true")
     parser.add_argument("--seconds", type=int, default=45, help="how long each fault is measured")
     args = parser.parse_args()
     if unknown := set(args.faults) - set(FAULTS):
         parser.error(f"no such fault: {', '.join(sorted(unknown))}")
-    print("| fault | write gap, s | query gap, s | write p99, s | query p99, s | wrong answers | lost samples |")
-    print("|---|---|---|---|---|---|---|")
+    print_head("fault", "write gap, s", "query gap, s", "write p99, s", "query p99, s", "wrong answers", "lost samples")
     is_right = True
     for fault in args.faults or FAULTS:
-        with tempfile.TemporaryDirectory() as home:
-            is_right &= measure(fault, args, Path(home))
+        is_right &= measure(fault, args)
     sys.exit(0 if is_right else 1)
 
 

@@ -1,192 +1,166 @@
 #!/usr/bin/env python3
 """Runs `norn standalone` at a usual size and at ten times that, and prints how time and memory grow.
 
-    bench/scale.py --promload PATH [--norn PATH] [--promtool PATH] [--rounds 3] [--only series|listings|blocks|rules|queries]...
-
 series:  500,000 and 5,000,000 series get 12 samples each, and are counted by a query.
 listings: 100,000 and 1,000,000 series; the slowest of some listings whose selectors have a regular expression.
-blocks:  200 and 2,000 imported blocks; a restart, and a query that reads them all.
+blocks:  200 and 2,000 blocks, made by the peer `promtool` and imported; a restart, and a query that reads them all.
 rules:   1,000 and 10,000 recording rules over 10,000 series, each evaluated once in 30 seconds.
 queries: 10 and 100 range queries at once over 100,000 series.
 
 The two sizes take turns, and each figure is the median of the rounds: a shared machine changes its speed within minutes.
-Memory is the peak of the whole process during the measured part. The largest run takes about 6 GB. Only processes started here are stopped.
+Memory is the peak of the whole process during the measured part. The largest run takes about 6 GB.
 """
 
 import argparse
 import concurrent.futures
-import contextlib
 import json
-import shutil
+import signal
 import statistics
 import subprocess
 import sys
-import tempfile
 import time
-import urllib.parse
-import urllib.request
+from collections.abc import Callable
 
-from beside import STOP_SECONDS_MAX, cpu_seconds, free_port, memory_mb, promload, settle, wait_ready
-from explosion import wait_until
+from harness.command import parser_of, print_head, print_row
+from harness.processes import Lab
+from harness.promload import Promload
+from harness.systems import System, standalone
 
 SHARDS = 10
 RULE_INTERVAL_SECONDS = 30
 RULES_OF_GROUP = 10
 # Further apart than the longest block, so that the compactor leaves them as they are.
 BLOCK_DISTANCE_SECONDS = 15 * 86400
-LISTINGS = [("labels", '{pod=~".*a.*"}'), ("label/__name__/values", '{__name__=~".*a.*"}'), ("label/pod/values", '{job=~".*a.*"}'),
-            ("series", '{__name__=~"u.", pod=~".*auth.*"}')]
+LISTINGS = [
+    ("labels", '{pod=~".*a.*"}'),
+    ("label/__name__/values", '{__name__=~".*a.*"}'),
+    ("label/pod/values", '{job=~".*a.*"}'),
+    ("series", '{__name__=~"u.", pod=~".*auth.*"}'),
+]
 LISTING_REPEATS = 10
 
-
-class Standalone:
-    """A process over a directory, until the `with` ends."""
-
-    def __init__(self, args, directory, config=""):
-        storage = "{retention_time: 20y, downsample_5m_after: 0d, downsample_1h_after: 0d}"
-        with open(f"{directory}/norn.yml", "w") as out:
-            out.write(f"{config}norn: {{cluster: {{shards: {SHARDS}}}, storage: {storage}}}\n")
-        self.grpc = f"127.0.0.1:{free_port()}"
-        flags = [f"--config.file={directory}/norn.yml", f"--data.dir={directory}/data", f"--grpc.listen-address={self.grpc}"]
-        address = f"127.0.0.1:{free_port()}"
-        self.args, self.url = args, f"http://{address}"
-        with open(f"{directory}/log", "a") as log:
-            self.process = subprocess.Popen([args.norn, "standalone", *flags, f"--web.listen-address={address}"], stdout=log, stderr=log)
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        self.process.terminate()
-        self.process.wait(STOP_SECONDS_MAX)
-
-    def ready(self):
-        wait_ready(self.process, self.url + "/-/ready")
-
-    def get(self, path, **parameters):
-        with urllib.request.urlopen(f"{self.url}/api/v1/{path}?{urllib.parse.urlencode(parameters)}", timeout=300) as answer:
-            return json.load(answer)["data"]
-
-    def number(self, query):
-        result = self.get("query", query=query)["result"]
-        return float(result[0]["value"][1]) if result else 0
-
-    def expect(self, query, expected):
-        if (found := self.number(query)) != expected:
-            sys.exit(f"{query} is {found}, not {expected}")
-
-    def ingest(self, series, minutes):
-        self.ready()
-        code, result = promload(self.args, "ingest", "--url", self.url + "/api/v1/write", "--series", series, "--duration", f"{minutes}m")
-        if code != 0:
-            sys.exit(f"not all samples were taken: {result}")
-
-    @contextlib.contextmanager
-    def measured(self):
-        """Sets `figures` to the seconds, processor seconds and peak memory of a `with`."""
-        pid = self.process.pid
-        with open(f"/proc/{pid}/clear_refs", "w") as out:
-            out.write("5")
-        began, cpu = time.time(), cpu_seconds(pid)
-        yield
-        self.figures = time.time() - began, cpu_seconds(pid) - cpu, memory_mb(pid)[0]
+# Seconds, processor seconds and peak memory in MB.
+Figures = tuple[float, float, float]
 
 
-def series(args, directory, count):
-    with Standalone(args, directory) as norn, norn.measured():
-        norn.ingest(count, 3)
-        norn.expect("sum(count_over_time(up[1h]))", count / 100 * 12)
-    return norn.figures
+def start(lab: Lab, args: argparse.Namespace, *flags: str, config: dict[str, object] | None = None) -> System:
+    storage = {"retention_time": "20y", "downsample_5m_after": "0d", "downsample_1h_after": "0d"}
+    return standalone(
+        lab, args.norn, *flags, config={"norn": {"cluster": {"shards": SHARDS}, "storage": storage}, **(config or {})}
+    )
 
 
-def listings(args, directory, count):
-    with Standalone(args, directory) as norn:
-        norn.ingest(count, 1)
-        settle(norn.process.pid)
-        figures = []
-        for path, selector in LISTINGS:
-            with norn.measured():
-                for _ in range(LISTING_REPEATS):
-                    if not norn.get(path, **{"match[]": selector}):
-                        sys.exit(f"{path} of {selector} is empty")
-            seconds, cpu, memory = norn.figures
-            figures.append((seconds / LISTING_REPEATS, cpu / LISTING_REPEATS, memory))
-    return max(figures)
+def ingest(norn: System, args: argparse.Namespace, series: int, minutes: int) -> None:
+    Promload(norn.lab, args.promload).run("ingest", url=norn.write_urls, series=series, duration=f"{minutes}m")
 
 
-def blocks(args, directory, count):
+def expect(norn: System, query: str, expected: float) -> None:
+    if (found := norn.number(query)) != expected:
+        sys.exit(f"{query} is {found}, not {expected}")
+
+
+def stopwatch(norn: System) -> Callable[[], Figures]:
+    """Returns a function that returns the figures since now."""
+    norn.forget_peak()
+    began, before = time.monotonic(), norn.cpu()
+    return lambda: (time.monotonic() - began, norn.cpu() - before, norn.megabytes("VmHWM"))
+
+
+def series(lab: Lab, args: argparse.Namespace, count: int) -> Figures:
+    norn = start(lab, args)
+    figures = stopwatch(norn)
+    ingest(norn, args, count, 3)
+    expect(norn, "sum(count_over_time(up[1h]))", count / 100 * 12)
+    return figures()
+
+
+def listings(lab: Lab, args: argparse.Namespace, count: int) -> Figures:
+    norn = start(lab, args)
+    ingest(norn, args, count, 1)
+    norn.settle()
+    found = []
+    for path, selector in LISTINGS:
+        figures = stopwatch(norn)
+        for _ in range(LISTING_REPEATS):
+            if not norn.ask(path, **{"match[]": selector}):
+                sys.exit(f"{path} of {selector} is empty")
+        seconds, cpu, memory = figures()
+        found.append((seconds / LISTING_REPEATS, cpu / LISTING_REPEATS, memory))
+    return max(found)
+
+
+def blocks(lab: Lab, args: argparse.Namespace, count: int) -> Figures:
     pods, times = 200, count // SHARDS
     first = int(time.time()) - (times + 1) * BLOCK_DISTANCE_SECONDS
-    with open(f"{directory}/samples", "w") as out:
-        out.writelines(f'old{{pod="{pod}"}} 1 {first + at * BLOCK_DISTANCE_SECONDS}\n' for at in range(times) for pod in range(pods))
-        out.write("# EOF\n")
-    subprocess.run([args.promtool, "tsdb", "create-blocks-from", "openmetrics", f"{directory}/samples", f"{directory}/tsdb"], check=True, capture_output=True)
-    with Standalone(args, directory) as norn:
-        norn.ready()
-        flags = [f"--cluster.address={norn.grpc}", f"--data.dir={directory}/data"]
-        subprocess.run([args.norn, "import", "tsdb", f"{directory}/tsdb", *flags], check=True, capture_output=True)
-    with Standalone(args, directory) as norn:
-        with norn.measured():
-            norn.ready()
-            norn.expect("sum(count_over_time(old[10y]))", pods * times)
-        if (found := len(norn.get("status/tsdb/blocks")["blocks"])) != count:
-            sys.exit(f"there are {found} blocks, not {count}")
-    return norn.figures
+    grpc = lab.address()
+    norn = start(lab, args, f"--grpc.listen-address={grpc}")
+    lines = [f'old{{pod="{pod}"}} 1 {first + at * BLOCK_DISTANCE_SECONDS}\n' for at in range(times) for pod in range(pods)]
+    samples = norn.file("samples", "".join(lines) + "# EOF\n")
+    subprocess.check_output([f"{args.peers}/promtool", "tsdb", "create-blocks-from", "openmetrics", samples, lab.home / "tsdb"])
+    flags = [f"--cluster.address={grpc}", f"--data.dir={norn.home}/data"]
+    subprocess.check_output([args.norn, "import", "tsdb", lab.home / "tsdb", *flags])
+    norn.stop(how=signal.SIGTERM)
+    began = time.monotonic()
+    norn = start(lab, args)
+    expect(norn, "sum(count_over_time(old[10y]))", pods * times)
+    figures = time.monotonic() - began, norn.cpu(), norn.megabytes("VmHWM")
+    if (found := len(norn.ask("status/tsdb/blocks")["blocks"])) != count:
+        sys.exit(f"there are {found} blocks, not {count}")
+    return figures
 
 
-def rules(args, directory, count):
-    def rule(at):
-        return {"record": "scale:rate", "labels": {"rule": str(at)}, "expr": "sum(rate(process_cpu_seconds_total[10m]))"}
+def rules(lab: Lab, args: argparse.Namespace, count: int) -> Figures:
+    rule = {"record": "scale:rate", "expr": "sum(rate(process_cpu_seconds_total[10m]))"}
+    all_rules = [{**rule, "labels": {"rule": str(number)}} for number in range(count)]
+    groups = [{"name": str(at), "rules": all_rules[at : at + RULES_OF_GROUP]} for at in range(0, count, RULES_OF_GROUP)]
+    (lab.home / "rules.yml").write_text(json.dumps({"groups": groups}))
+    interval = {"evaluation_interval": f"{RULE_INTERVAL_SECONDS}s"}
+    norn = start(lab, args, config={"global": interval, "rule_files": [f"{lab.home}/rules.yml"]})
+    ingest(norn, args, 10_000, 5)
+    norn.wait("a result of each rule", lambda: norn.number("count(scale:rate)") == count)
+    figures = stopwatch(norn)
+    time.sleep(RULE_INTERVAL_SECONDS)
+    found = figures()
+    expect(norn, f"sum(count_over_time(scale:rate[{RULE_INTERVAL_SECONDS}s] offset 5s))", count)
+    return found
 
-    groups = [{"name": str(at), "rules": [rule(at + one) for one in range(RULES_OF_GROUP)]} for at in range(0, count, RULES_OF_GROUP)]
-    with open(f"{directory}/rules.yml", "w") as out:
-        json.dump({"groups": groups}, out)
-    with Standalone(args, directory, f"global: {{evaluation_interval: {RULE_INTERVAL_SECONDS}s}}\nrule_files: [rules.yml]\n") as norn:
-        norn.ingest(10_000, 5)
-        wait_until("a result of each rule", 120, lambda: norn.number("count(scale:rate)") == count)
-        with norn.measured():
-            time.sleep(RULE_INTERVAL_SECONDS)
-        norn.expect(f"sum(count_over_time(scale:rate[{RULE_INTERVAL_SECONDS}s] offset 5s))", count)
-    return norn.figures
 
-
-def queries(args, directory, count):
-    with Standalone(args, directory) as norn:
-        norn.ingest(100_000, 20)
-        end = int(time.time())
-        query = {"query": "sum by (job) (rate(http_requests_total[5m]))", "start": end - 1200, "end": end, "step": 15, "nocache": 1}
-        expected = norn.get("query_range", **query)
-        with norn.measured(), concurrent.futures.ThreadPoolExecutor(count) as pool:
-            answers = list(pool.map(lambda _: norn.get("query_range", **query), range(count)))
-        if not expected["result"] or answers != [expected] * count:
-            sys.exit("the answers are empty or differ")
-    return norn.figures
+def queries(lab: Lab, args: argparse.Namespace, count: int) -> Figures:
+    norn = start(lab, args)
+    ingest(norn, args, 100_000 // args.shrink, 20)
+    end = int(time.time())
+    query = {"query": "sum by (job) (rate(http_requests_total[5m]))", "start": end - 1200, "end": end, "step": 15, "nocache": 1}
+    expected = norn.ask("query_range", **query)
+    figures = stopwatch(norn)
+    with concurrent.futures.ThreadPoolExecutor(count) as pool:
+        answers = list(pool.map(lambda _: norn.ask("query_range", **query), range(count)))
+    if not expected["result"] or answers != [expected] * count:
+        sys.exit("the answers are empty or differ")
+    return figures()
 
 
 USUAL = {series: 500_000, listings: 100_000, blocks: 200, rules: 1_000, queries: 10}
 
 
-def measure(args, load, count):
-    with tempfile.TemporaryDirectory(prefix="norn-bench-") as directory:
-        return load(args, directory, count)
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--promload", required=True)
-    parser.add_argument("--norn", default="target/dist/norn")
-    parser.add_argument("--promtool", default=shutil.which("promtool"))
+def main() -> None:
+    parser = parser_of(__doc__, "norn", "promload", "peers")
     parser.add_argument("--only", action="append", choices=[load.__name__ for load in USUAL])
     parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--shrink", type=int, default=1, help="divides the sizes, for a quick run")
     args = parser.parse_args()
-    print("| usual, ten times that (ratio) | seconds | processor seconds | peak memory, MB |\n|---|---|---|---|")
+    print_head("usual, ten times that (ratio)", "seconds", "processor seconds", "peak memory, MB")
     for load, usual in USUAL.items():
         if args.only and load.__name__ not in args.only:
             continue
-        rounds = [[measure(args, load, count) for count in (usual, 10 * usual)] for _ in range(args.rounds)]
-        figures = [map(statistics.median, zip(*size)) for size in zip(*rounds)]
-        cells = [f"{small:.3g}, {large:.4g} ({large / small:.1f})" for small, large in zip(*figures)]
-        print(f"| {usual:,} {load.__name__} | " + " | ".join(cells) + " |", flush=True)
+        usual = max(10, usual // args.shrink)
+        rounds: dict[int, list[Figures]] = {usual: [], 10 * usual: []}
+        for count in list(rounds) * args.rounds:
+            with Lab(args.port) as lab:
+                rounds[count].append(load(lab, args, count))
+        medians = [map(statistics.median, zip(*figures)) for figures in rounds.values()]
+        print_row(
+            f"{usual:,} {load.__name__}", *(f"{small:.3g}, {large:.4g} ({large / small:.1f})" for small, large in zip(*medians))
+        )
 
 
 if __name__ == "__main__":

@@ -9,8 +9,6 @@ The server notes each request. The exit status is 1 if a target was scraped twic
 
 import argparse
 import asyncio
-import json
-import re
 import resource
 import socket
 import sys
@@ -19,7 +17,9 @@ import time
 from collections import defaultdict
 from itertools import pairwise
 
-from local_cluster import ZONES, LocalCluster, local_cluster
+from harness.cluster import ZONES, LocalCluster
+from harness.command import parser_of, print_head, print_row
+from harness.processes import Lab
 
 SCRAPERS = [f"scraper-{number}" for number in range(2 * ZONES)]
 PAGE = b"# TYPE temperature gauge\ntemperature 21\n"
@@ -47,9 +47,9 @@ async def serve(listener: socket.socket) -> None:
 
 def scraped_bytes(cluster: LocalCluster) -> tuple[float, float]:
     """Returns the bytes from other zones, and all bytes."""
-    pages = "".join(cluster.get(name, "/metrics") for name in SCRAPERS)
-    counts = re.findall(r'^norn_scraper_response_bytes_total{target_zone="(\w+)"} (\S+)$', pages, re.MULTILINE)
-    return sum(float(count) for zone, count in counts if zone != "same"), sum(float(count) for _, count in counts)
+    counter = "norn_scraper_response_bytes_total"
+    total, same = (sum(cluster.metric(name, counter, label) for name in SCRAPERS) for label in ("", 'target_zone="same"'))
+    return total - same, total
 
 
 def start_scrapers(cluster: LocalCluster, address: str, args: argparse.Namespace) -> None:
@@ -58,29 +58,27 @@ def start_scrapers(cluster: LocalCluster, address: str, args: argparse.Namespace
         labels = {"__metrics_path__": f"/{number}", "instance": str(number), "__zone__": f"zone-{number % ZONES}"}
         groups.append({"targets": [address], "labels": labels})
     job = {"job_name": "pods", "scrape_interval": f"{args.interval}s", "static_configs": groups}
-    path = cluster.home / "prometheus.yml"
-    path.write_text(json.dumps({"scrape_configs": [job]}))
+    path = cluster.file("prometheus.yml", {"scrape_configs": [job]})
     for name in SCRAPERS:
         cluster.start(name, f"--config.prometheus-file={path}")
-    cluster.wait("ready scrapers", lambda: all(cluster.get(name, "/-/ready") for name in SCRAPERS))
+    cluster.wait_ready()
     owned = "prometheus_target_scrape_pool_targets"
     cluster.wait("shared targets", lambda: sum(cluster.metric(name, owned) for name in SCRAPERS) == args.targets)
     time.sleep(args.interval)
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--norn", default="target/dist/norn")
+    parser = parser_of(__doc__, "norn")
     parser.add_argument("--targets", type=int, default=3000)
     parser.add_argument("--interval", type=int, default=15, help="seconds")
-    parser.add_argument("--port", type=int, default=19700, help="the first of 30 ports")
     args = parser.parse_args()
     # Each target keeps a connection.
     files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     listener = socket.create_server(("127.0.0.1", 0))
     threading.Thread(target=asyncio.run, args=(serve(listener),), daemon=True).start()
-    with local_cluster(args.norn, args.port, ZONES) as cluster:
+    with Lab(args.port) as lab:
+        cluster = LocalCluster(lab, args.norn, ingesters=ZONES)
         cluster.boot()
         start_scrapers(cluster, f"127.0.0.1:{listener.getsockname()[1]}", args)
         requests.clear()
@@ -88,14 +86,13 @@ def main() -> None:
         time.sleep(3 * args.interval)
         crossed, total = (now - earlier for now, earlier in zip(scraped_bytes(cluster), before))
         killed = time.monotonic()
-        for name in SCRAPERS[::ZONES]:
-            cluster.processes[name].kill()
+        cluster.stop(*SCRAPERS[::ZONES])
         time.sleep(LEASE_SECONDS + 3 * args.interval)
     resumed = [next((at - killed for at in times if at > killed + 1), None) for times in requests.values()]
     waits = [wait for wait in resumed if wait is not None]
     twice = sum(later - earlier < args.interval / 2 for times in requests.values() for earlier, later in pairwise(times))
-    print("| bytes that cross zones | targets that resumed | the last after, s | scraped twice |\n|---|---|---|---|")
-    print(f"| {100 * crossed / total:.1f} % | {len(waits)} of {args.targets} | {max(waits):.1f} | {twice} |")
+    print_head("bytes that cross zones, %", "targets that resumed", "the last after, s", "scraped twice")
+    print_row(100 * crossed / total, f"{len(waits)} of {args.targets}", max(waits), twice)
     sys.exit(0 if twice == 0 and len(waits) == args.targets else 1)
 
 

@@ -4,12 +4,13 @@
 24 senders write requests of 2,000 samples through the querier. The last size is compared with the first.
 """
 
-import argparse
 import time
-from collections.abc import Callable
 from functools import partial
 
-from local_cluster import LocalCluster, local_cluster, report_of
+from harness.cluster import LocalCluster
+from harness.command import parser_of, print_columns
+from harness.processes import Lab
+from harness.promload import Promload, replay_start
 
 SERIES = 48_000
 BATCH = 2_000
@@ -21,15 +22,10 @@ IDLE_SECONDS = 6
 GAUGE_SECONDS = 2.5
 
 
-def measure(cluster: LocalCluster, promload: str) -> dict[str, float]:
-    def cost(work: Callable[[], object], idle: float) -> float:
-        before, began = cluster.cpu(), time.monotonic()
-        work()
-        return cluster.cpu() - before - idle * (time.monotonic() - began)
-
+def measure(cluster: LocalCluster, promload: Promload) -> dict[str, float]:
     def write(first: int, steps: int) -> None:
         times = {"start": start + 15 * first, "duration": f"{15 * steps}s"}
-        report_of(cluster.load(promload, "querier-0", series=SERIES, batch=BATCH, concurrency=24, **times))
+        promload.run("ingest", url=cluster.write_urls, series=SERIES, batch=BATCH, concurrency=24, **times)
 
     def entries() -> float:
         time.sleep(GAUGE_SECONDS)
@@ -41,12 +37,12 @@ def measure(cluster: LocalCluster, promload: str) -> dict[str, float]:
 
     cluster.boot()
     time.sleep(SETTLE_SECONDS)
-    idle = cost(lambda: time.sleep(IDLE_SECONDS), 0) / IDLE_SECONDS
+    idle = cluster.idle_cores(IDLE_SECONDS)
     found = {"idle, millicores": idle * 1e3}
-    start = int(time.time()) - 15 * (STEPS + 10)
+    start = replay_start(15 * (STEPS + 6))
     write(0, 6)
     before = entries()
-    found["a written sample, µs"] = cost(lambda: write(6, STEPS), idle) / (SERIES * STEPS) * 1e6
+    found["a written sample, µs"] = cluster.cost(lambda: write(6, STEPS), idle) / (SERIES * STEPS) * 1e6
     found["log entries of a request"] = (entries() - before) / (SERIES * STEPS / BATCH)
     end = start + 15 * (STEPS + 6)
     one = f'up{{pod="{cluster.ask("label/pod/values", start=start, end=end)[0]}"}}'
@@ -57,25 +53,22 @@ def measure(cluster: LocalCluster, promload: str) -> dict[str, float]:
         ("a rule's sum of rates", "query", {"query": "sum by (job) (rate(process_cpu_seconds_total[5m]))", "time": end}),
     ]
     for name, path, parameters in queries:
-        found[f"{name}, ms"] = cost(partial(ask, path, parameters), idle) / REPEATS * 1e3
+        found[f"{name}, ms"] = cluster.cost(partial(ask, path, parameters), idle) / REPEATS * 1e3
     return found
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--norn", default="target/dist/norn")
-    parser.add_argument("--promload", default="target/dist/promload")
-    parser.add_argument("--port", type=int, default=27000)
+    parser = parser_of(__doc__, "norn", "promload")
     parser.add_argument("sizes", nargs="*", default=["3x3", "3x48"], help="INGESTERSxSHARDS")
     args = parser.parse_args()
     columns = []
     for size in args.sizes:
         ingesters, shards = map(int, size.split("x"))
-        with local_cluster(args.norn, args.port, ingesters, cluster={"shards": shards}) as cluster:
-            columns.append(measure(cluster, args.promload))
-    print("| ingesters x shards |", " | ".join(args.sizes), "| ratio |")
-    for name, first in columns[0].items():
-        print(f"| {name} |", " | ".join(f"{column[name]:.2f}" for column in columns), f"| {columns[-1][name] / first:.1f} |")
+        with Lab(args.port) as lab:
+            cluster = LocalCluster(lab, args.norn, ingesters=ingesters, cluster={"shards": shards})
+            columns.append(measure(cluster, Promload(lab, args.promload)))
+    ratios = {name: columns[-1][name] / first for name, first in columns[0].items()}
+    print_columns("ingesters x shards", [*args.sizes, "ratio"], [*columns, ratios])
 
 
 if __name__ == "__main__":

@@ -1,11 +1,9 @@
 #!/usr/bin/env python3
 """Upgrades a local cluster from one release to another and back, process by process, under a steady load.
 
-    bench/upgrades.py --promload PATH --before PATH [--norn PATH] [--series 100000] [--rate 20000]
-
-The cluster and a second querier start with the binary `--before`. Each process is stopped with SIGTERM and started with `--norn`; then
-each goes back, and forward again. Clients ask all the time, and the other querier only when one refuses the connection. At the end the
-level is raised, and `promload verify` must find every acknowledged sample. All traffic stays on 127.0.0.1.
+The cluster and a second querier start with the binary `--before`. Each process is stopped with SIGTERM and started with `--norn`;
+then each goes back, and forward again. A client asks all the time, and the other querier only when one refuses the connection.
+At the end the level is raised, and `promload verify` must find every acknowledged sample.
 """
 
 import argparse
@@ -14,171 +12,110 @@ import os
 import re
 import signal
 import subprocess
-import sys
-import tempfile
 import threading
 import time
-import urllib.error
-import urllib.request
 
-from kills import get, members, start_cluster
+from harness import client
+from harness.cluster import LaunchedCluster
+from harness.command import parser_of, print_columns
+from harness.processes import Lab
+from harness.promload import Promload, report_of
 
-ORDER = ["ingester-0", "ingester-1", "ingester-2", "gateway", "querier", "querier-1", "ruler", "scraper-0", "scraper-1", "compactor"]
-READY_SECONDS_MAX = 120
+ORDER = "ingester-0 ingester-1 ingester-2 gateway querier querier-1 ruler scraper-0 scraper-1 compactor"
+QUERY_TIMEOUT_SECONDS = 30
 
 
 class Asker(threading.Thread):
     """Asks one querier, and the other when the first refuses the connection."""
 
-    def __init__(self, queriers):
+    def __init__(self, queriers: list[str]) -> None:
         super().__init__(daemon=True)
-        self.queriers, self.stopping = queriers, threading.Event()
-        self.count, self.failures, self.warnings, self.slowest = 0, [], [], 0.0
+        self.queriers = queriers
+        self.stopping = threading.Event()
+        self.seconds: list[float] = []
+        self.failures: list[str] = []
+        self.warnings: list[str] = []
 
-    def ask(self, querier):
-        body = json.loads(get(f"http://{querier}/api/v1/query?query=count(up)", timeout=30))
+    def ask(self) -> None:
+        url = client.api_url(self.queriers[0], "query", query="count(up)")
+        body = json.loads(client.get(url, headers=client.NO_KEEP_ALIVE, timeout=QUERY_TIMEOUT_SECONDS))
         if not body["data"]["result"]:
-            raise ValueError(json.dumps(body)[:200])
+            raise ValueError(json.dumps(body))
         self.warnings += body.get("warnings", [])
 
-    def run(self):
-        while not self.stopping.is_set():
-            began = time.time()
+    def run(self) -> None:
+        while not self.stopping.wait(0.01):
+            began = time.monotonic()
             try:
                 try:
-                    self.ask(self.queriers[0])
-                except urllib.error.URLError as error:
-                    if not isinstance(error.reason, ConnectionRefusedError):
-                        raise
+                    self.ask()
+                except ConnectionRefusedError:
                     self.queriers.reverse()
-                    self.ask(self.queriers[0])
+                    self.ask()
             except (OSError, ValueError) as error:
-                self.failures.append(f"{type(error).__name__}: {error}"[:200])
-            self.count += 1
-            self.slowest = max(self.slowest, time.time() - began)
-            time.sleep(0.01)
+                self.failures.append(repr(error)[:200])
+            self.seconds.append(time.monotonic() - began)
 
 
-class Cluster:
-    """The processes of a local cluster, each of which can be started again with another binary."""
-
-    def __init__(self, args, work):
-        args.norn, self.after = args.before, args.norn
-        self.work, self.before = work, args.before
-        self.launcher, table, _ = start_cluster(args, work, args.port)
-        self.nodes = members(table)
-        self.again = {}
-        self.add_querier(args.port + 90)
-
-    def log(self):
-        with open(os.path.join(self.work, "launcher.log")) as log:
-            return log.read()
-
-    def add_querier(self, port):
-        folder = os.path.join(self.work, "data/cluster")
-        with open(f"{folder}/querier/norn.yml") as file:
-            text = file.read()
-        for old, new in zip(self.nodes["querier"][1], (f"127.0.0.1:{port}", f"127.0.0.1:{port + 1}")):
-            text = text.replace(old, new)
-        os.makedirs(f"{folder}/querier-1")
-        with open(f"{folder}/querier-1/norn.yml", "w") as file:
-            file.write(re.sub(r"\bquerier\b", "querier-1", text))
-        jobs = re.search(r"--config\.prometheus-file=\S+", " ".join(self.arguments_of("querier")))
-        self.nodes["querier-1"] = (None, [f"127.0.0.1:{port}", f"127.0.0.1:{port + 1}"])
-        self.start("querier-1", self.before, ["querier", f"--config.file={folder}/querier-1/norn.yml", jobs.group(0)])
-
-    def arguments_of(self, name):
-        with open(f"/proc/{self.nodes[name][0]}/cmdline") as file:
-            line = [word for word in file.read().split("\0") if word]
-        return [word for word in line[1:] if not word.startswith("--launcher.pid")]
-
-    def start(self, name, binary, arguments):
-        log = open(os.path.join(self.work, f"{name}.log"), "a")
-        process = subprocess.Popen([binary, *arguments], stdout=log, stderr=log)
-        self.again[name] = (process, arguments)
-        began = time.time()
-        while time.time() - began < READY_SECONDS_MAX:
-            try:
-                get(f"http://{self.nodes[name][1][-1]}/-/ready")
-                return
-            except (OSError, urllib.error.URLError):
-                time.sleep(0.05)
-            if process.poll() is not None:
-                break
-        sys.exit(f"{name} did not become ready, see {log.name}")
-
-    def change(self, name, binary):
-        if name in self.again:
-            process, arguments = self.again[name]
-            process.send_signal(signal.SIGTERM)
-            process.wait(timeout=60)
-        else:
-            pid, arguments = self.nodes[name][0], self.arguments_of(name)
-            os.kill(pid, signal.SIGTERM)
-            while f"{name} (pid {pid})" not in self.log():
-                time.sleep(0.05)
-        self.start(name, binary, arguments)
-
-    def stop(self):
-        for process, _ in self.again.values():
-            process.send_signal(signal.SIGTERM)
-        for process, _ in self.again.values():
-            process.wait(timeout=60)
-        self.launcher.send_signal(signal.SIGTERM)
-        self.launcher.wait(timeout=60)
+def add_querier(cluster: LaunchedCluster, norn: str) -> None:
+    """Starts a copy of the launcher's querier, with another name and other ports."""
+    grpc, http = cluster.lab.address(), cluster.lab.address()
+    text = (cluster.home / "data/cluster/querier/norn.yml").read_text()
+    text = text.replace(cluster.grpc["querier"], grpc).replace(cluster.url.removeprefix("http://"), http)
+    config = cluster.file("querier-1.yml", re.sub(r"\bquerier\b", "querier-1", text))
+    jobs = [word for word in cluster.commands["querier"] if word.startswith("--config.prometheus-file=")]
+    cluster.serve("querier-1", http, [norn, "querier", f"--config.file={config}", *jobs])
+    cluster.wait_ready("querier-1")
 
 
-def run(args, work):
-    cluster = Cluster(args, work)
-    try:
-        write = f"http://{cluster.nodes['ingester-0'][1][-1]}/api/v1/write"
-        others = [f"http://{cluster.nodes[f'ingester-{n}'][1][-1]}/api/v1/write" for n in (1, 2)]
-        # Shards take no samples that are much older than what is scraped beside them.
-        start = int(time.time()) - args.minutes * 60 - 60
-        loads = []
-        for number, url in enumerate([write, others[0]]):
-            journal = os.path.join(work, f"journal-{number}")
-            command = [args.promload, "ingest", "--url", url, "--series", str(args.series // 2), "--rate", str(args.rate // 2), "--seed", str(number + 1),
-                       "--start", str(start), "--duration", f"{args.minutes}m", "--journal", journal, "--give-up", "120s"]
-            loads.append((journal, subprocess.Popen(command, stdout=subprocess.PIPE, text=True)))
-        asker = Asker([cluster.nodes["querier"][1][-1], cluster.nodes["querier-1"][1][-1]])
-        time.sleep(5)
-        asker.start()
-        passes = {}
-        for name, binary in (("upgrade", cluster.after), ("back", cluster.before), ("upgrade again", cluster.after)):
-            began = time.time()
-            for node in ORDER:
-                cluster.change(node, binary)
-            passes[name] = round(time.time() - began, 1)
-        address = cluster.nodes["ingester-0"][1][0]
-        raised = subprocess.run([cluster.after, "admin", "level", "raise", f"--cluster.address={address}"], stdout=subprocess.PIPE, text=True, check=True)
-        results = [json.loads(load.communicate()[0]) for _, load in loads]
-        asker.stopping.set()
-        asker.join()
-        url = f"http://{cluster.nodes['querier'][1][-1]}"
-        checks = [subprocess.run([args.promload, "verify", "--url", url, "--journal", journal, "--tolerance", "0"], stdout=subprocess.PIPE, text=True)
-                  for journal, _ in loads]
-        return {"seconds of each pass": passes, "queries": asker.count, "failed": len(asker.failures), "first failures": asker.failures[:3],
-                "warnings": len(asker.warnings), "first warnings": asker.warnings[:3],
-                "slowest query s": round(asker.slowest, 2), "level": raised.stdout.split("\n")[1:2], "ingest": results,
-                "verify ok": all(check.returncode == 0 for check in checks), "verify": [json.loads(check.stdout) for check in checks]}
-    finally:
-        cluster.stop()
+def measure(lab: Lab, args: argparse.Namespace) -> dict[str, object]:
+    cluster = LaunchedCluster(lab, args.before)
+    add_querier(cluster, args.before)
+    promload = Promload(lab, args.promload)
+    # The cluster scrapes itself, so much older samples would be late ones.
+    flags = {"start": int(time.time()) - args.minutes * 60 - 60, "duration": f"{args.minutes}m", "give_up": "120s"}
+    flags |= {"series": args.series // 2, "rate": args.rate // 2}
+    journals = {seed: cluster.home / f"journal-{seed}" for seed in (1, 2)}
+    loads = [
+        promload.start("ingest", url=cluster.write_urls[seed - 1], seed=seed, journal=journals[seed], **flags)
+        for seed in journals
+    ]
+    cluster.wait("the first scrape", lambda: cluster.number("count(up)"))
+    asker = Asker([cluster.urls["querier"], cluster.urls["querier-1"]])
+    asker.start()
+    figures: dict[str, object] = {}
+    for name, binary in (("upgrade", args.norn), ("back", args.before), ("upgrade again", args.norn)):
+        began = time.monotonic()
+        for member in ORDER.split():
+            cluster.stop_member(member, signal.SIGTERM)
+            cluster.start_member(member, binary)
+        figures[f"{name}, s"] = time.monotonic() - began
+    raise_level = [args.norn, "admin", "level", "raise", f"--cluster.address={cluster.grpc['ingester-0']}"]
+    figures["level"] = " ".join(subprocess.check_output(raise_level, text=True).split())
+    sent = [report_of(load) for load in loads]
+    asker.stopping.set()
+    asker.join()
+    for journal in journals.values():
+        promload.run("verify", url=cluster.url, journal=journal)
+    return figures | {
+        "queries": len(asker.seconds),
+        "failed": f"{len(asker.failures)} {asker.failures[:3] or ''}",
+        "with a warning": f"{len(asker.warnings)} {asker.warnings[:3] or ''}",
+        "slowest query, s": max(asker.seconds),
+        "writes sent again": sum(report["retries"] for report in sent),
+        "samples, none lost": sum(report["samples_acked"] for report in sent),
+    }
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--promload", required=True)
-    parser.add_argument("--before", required=True, help="the binary of the release before")
-    parser.add_argument("--norn", default="target/dist/norn")
+def main() -> None:
+    parser = parser_of(__doc__, "norn", "promload")
+    parser.add_argument("--before", type=os.path.abspath, required=True, help="the binary of the release before")
     parser.add_argument("--series", type=int, default=100_000)
     parser.add_argument("--rate", type=int, default=20_000, help="samples a second")
     parser.add_argument("--minutes", type=int, default=10, help="virtual minutes of load")
-    parser.add_argument("--port", type=int, default=29091)
     args = parser.parse_args()
-    args.before, args.norn = os.path.abspath(args.before), os.path.abspath(args.norn)
-    with tempfile.TemporaryDirectory(prefix="norn-upgrades-") as work:
-        print(json.dumps(run(args, work), indent=1))
+    with Lab(args.port) as lab:
+        print_columns("", [""], [measure(lab, args)])
 
 
 if __name__ == "__main__":

@@ -96,6 +96,7 @@ class LaunchedCluster(System):
         # Those that are still the launcher's children.
         self.launched: dict[str, int] = {}
         self.grpc: dict[str, str] = {}
+        self.file("launcher.log", "")
         self.spawn("launcher", [norn, "cluster", *flags])
         lab.callback(self.stop_launcher)
         self.wait("the launcher's table", lambda: "ready in" in self.log("launcher"))
@@ -125,7 +126,7 @@ class LaunchedCluster(System):
             return
         pid = self.launched.pop(name)
         os.kill(pid, how)
-        self.wait(f"the end of {name}", lambda: f"{name} (pid {pid})" in self.log("launcher"), poll_seconds=0.05)
+        self.wait_for_exit([pid])
 
     def start_member(self, name: str, norn: str) -> None:
         self.spawn(name, [norn, *self.commands[name][1:]])

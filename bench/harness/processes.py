@@ -16,24 +16,26 @@ from pathlib import Path
 PORTS_MAX = 1000
 WAIT_SECONDS_MAX = 900
 STOP_SECONDS_MAX = 120
-POLL_SECONDS = 0.2
+POLL_SECONDS = 0.1
 SETTLED_CORES_PER_PROCESS = 0.03
 
 
 class Lab(ExitStack):
     """When its `with` ends, all processes are killed, and the directory is removed unless it was given."""
 
-    def __init__(self, port: int, home: Path | None = None) -> None:
+    def __init__(self, port: int, home: Path | None = None, poll_seconds: float = POLL_SECONDS) -> None:
         super().__init__()
+        self.poll_seconds = poll_seconds
         self.home = home.resolve() if home else Path(self.enter_context(tempfile.TemporaryDirectory(prefix="norn-bench-")))
         self.candidates = range(port, port + PORTS_MAX)
+        self.reserved: set[int] = set()
         # By default, SIGTERM would end Python without stopping the servers.
         signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
 
     def ports(self, count: int) -> int:
         """Returns the first of several consecutive free ports."""
         for first in self.candidates:
-            if all(map(is_free, range(first, first + count))):
+            if all(port not in self.reserved and is_free(port) for port in range(first, first + count)):
                 self.candidates = range(first + count, self.candidates.stop)
                 return first
         sys.exit("no free ports: choose another --port")
@@ -48,6 +50,13 @@ def is_free(port: int) -> bool:
     except OSError:
         return False
     return True
+
+
+def is_running(pid: int) -> bool:
+    try:
+        return "State:\tZ" not in Path(f"/proc/{pid}/status").read_text()
+    except OSError:
+        return False
 
 
 class Processes:
@@ -87,7 +96,7 @@ class Processes:
             for process in processes:
                 process.kill()
 
-    def wait(self, what: str, is_done: Callable[[], object], poll_seconds: float = POLL_SECONDS) -> None:
+    def wait(self, what: str, is_done: Callable[[], object]) -> None:
         """Waits for a condition, which does not hold while it raises an OSError. Fails as soon as a process exits."""
         deadline = time.monotonic() + WAIT_SECONDS_MAX
         last_error = ""
@@ -100,8 +109,12 @@ class Processes:
                     return
             except OSError as error:
                 last_error = str(error)
-            time.sleep(poll_seconds)
+            time.sleep(self.lab.poll_seconds)
         sys.exit(f"{self.name}: waited {WAIT_SECONDS_MAX} s for {what}. {last_error}")
+
+    def wait_for_exit(self, pids: Sequence[int]) -> None:
+        """Waits for processes that are the children of another."""
+        self.wait("the exit of processes", lambda: not any(map(is_running, pids)))
 
     def pids(self, *names: str) -> list[int]:
         return [self.running[name].pid for name in names or self.running]
