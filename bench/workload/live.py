@@ -1,6 +1,6 @@
 """What rules cost when Prometheus and Norn evaluate them themselves and write the results, idle time included.
 
-The data set is continued by some minutes, and `rule_query_offset` moves the evaluations back to that time.
+The data set is continued by some minutes, and each group's `query_offset` moves the evaluations back to that time.
 """
 
 import os
@@ -20,21 +20,24 @@ from .store import Store, prometheus_config
 WARM_SECONDS = RULE_INTERVAL_SECONDS + 10
 # The longest interval of kube-prometheus's groups.
 MEASURED_SECONDS = 180
+IDLE_SECONDS = 5
 CONTINUED_MS = 6 * MINUTE
 
 
 def live(store: Store, files: Files, all_systems: Sequence[System]) -> bool:
-    """Prints the cost of a round; returns whether all rules ran without errors. The systems run at the same time."""
+    """Prints the cost of a round; returns whether all rules ran and wrote results. The systems run at the same time."""
     systems = [system for system in all_systems if not system.name.startswith("victoria")]
     data = store.data()
     for _, request in data.hours(data.end, data.end + CONTINUED_MS):
         for system in systems:
             system.write(request)
-    idle = idle_cores(systems)
-    offset = f"{int(time.time()) - store.end}s"
     for system in systems:
-        rule_files = [str(system.file("rules.yml", {"groups": files.groups}))]
-        system.file("prometheus.yml", prometheus_config(system.name, rule_query_offset=offset) | {"rule_files": rule_files})
+        system.settle()
+    idle = idle_cores(systems, IDLE_SECONDS)
+    groups = [group | {"query_offset": f"{int(time.time()) - store.end}s"} for group in files.groups]
+    for system in systems:
+        rule_files = [str(system.file("rules.yml", {"groups": groups}))]
+        system.file("prometheus.yml", prometheus_config(system.name) | {"rule_files": rule_files})
         for pid in system.pids():
             os.kill(pid, signal.SIGHUP)
     time.sleep(WARM_SECONDS)
@@ -53,7 +56,7 @@ def live(store: Store, files: Files, all_systems: Sequence[System]) -> bool:
         written[system.name] = round(sum(system.number(count, time=store.end + 10 + MEASURED_SECONDS) for count in counts))
     table.notes(f"healthy rules, of {len(files.rules())}", healthy)
     table.notes("samples recorded in three minutes", written)
-    return all(count == len(files.rules()) for count in healthy.values())
+    return all(count == len(files.rules()) for count in healthy.values()) and all(written.values())
 
 
 def recorded_names(files: Files) -> set[str]:

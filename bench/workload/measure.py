@@ -67,13 +67,13 @@ def difference(expected_body: bytes, found_body: bytes) -> str:
     return ""
 
 
-def idle_cores(systems: Sequence[System]) -> dict[str, float]:
+def idle_cores(systems: Sequence[System], seconds: float = IDLE_SECONDS) -> dict[str, float]:
     """Returns the least of several looks, so that a background job is not subtracted from the queries."""
     looks = []
     for _ in range(IDLE_LOOKS):
         before = [system.cpu() for system in systems]
-        time.sleep(IDLE_SECONDS)
-        looks.append([(system.cpu() - earlier) / IDLE_SECONDS for system, earlier in zip(systems, before)])
+        time.sleep(seconds)
+        looks.append([(system.cpu() - earlier) / seconds for system, earlier in zip(systems, before)])
     return {system.name: min(cores) for system, cores in zip(systems, zip(*looks))}
 
 

@@ -75,9 +75,9 @@ def is_norn(name: str) -> bool:
     return name not in PEERS
 
 
-def prometheus_config(name: str, **settings: str) -> dict[str, object]:
+def prometheus_config(name: str) -> dict[str, object]:
     labels = {"external_labels": {"cluster": "prod"}} if is_norn(name) else {}
-    return {"global": {"evaluation_interval": "30s", **labels, **settings}, "scrape_configs": []}
+    return {"global": {"evaluation_interval": "30s", **labels}, "scrape_configs": []}
 
 
 def start(lab: Lab, name: str, args: argparse.Namespace) -> System:
