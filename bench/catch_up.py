@@ -163,7 +163,7 @@ def catch_up(args: argparse.Namespace) -> dict[str, Any]:
             agent.scrape(times)
         cluster.start_member(INGESTERS[0], args.norn)
         cut_windows(cluster, target)
-        blocks_before = cluster.total("norn_ingester_blocks_published_total")
+        blocks_before = len(cluster.ask("status/blocks")["blocks"])
         steady = SteadySender(target)
         steady.start()
         began = time.time()
@@ -191,7 +191,7 @@ def catch_up(args: argparse.Namespace) -> dict[str, Any]:
             "requests dropped": dropped,
             "batches deferred": cluster.total("norn_ingester_late_batches_deferred_total"),
             "left in late heads": cluster.total("norn_ingester_shard_late_samples"),
-            "blocks": cluster.total("norn_ingester_blocks_published_total") - blocks_before,
+            "blocks": len(cluster.ask("status/blocks")["blocks"]) - blocks_before,
             "steady errors": steady.errors,
             "steady longest s": round(max(steady.seconds), 2),
             "main heads MiB": round(main_bytes / 2**20),

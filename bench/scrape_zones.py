@@ -9,6 +9,7 @@ The server notes each request. The exit status is 1 if a target was scraped twic
 
 import argparse
 import asyncio
+import re
 import resource
 import socket
 import sys
@@ -17,6 +18,7 @@ import time
 from collections import defaultdict
 from itertools import pairwise
 
+from harness import client
 from harness.cluster import ZONES, LocalCluster
 from harness.command import parser_of, print_head, print_row
 from harness.processes import Lab
@@ -47,9 +49,9 @@ async def serve(listener: socket.socket) -> None:
 
 def scraped_bytes(cluster: LocalCluster) -> tuple[float, float]:
     """Returns the bytes from other zones, and all bytes."""
-    counter = "norn_scraper_response_bytes_total"
-    total, same = (sum(cluster.metric(name, counter, label) for name in SCRAPERS) for label in ("", 'target_zone="same"'))
-    return total - same, total
+    pages = b"".join(client.get(f"{cluster.urls[name]}/metrics") for name in SCRAPERS).decode()
+    counts = re.findall(r'^norn_scraper_response_bytes_total{target_zone="(\w+)"} (\S+)$', pages, re.MULTILINE)
+    return sum(float(count) for zone, count in counts if zone != "same"), sum(float(count) for _, count in counts)
 
 
 def start_scrapers(cluster: LocalCluster, address: str, args: argparse.Namespace) -> None:

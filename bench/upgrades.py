@@ -91,6 +91,7 @@ def measure(lab: Lab, args: argparse.Namespace) -> dict[str, object]:
             cluster.start_member(member, binary)
         figures[f"{name}, s"] = time.monotonic() - began
     raise_level = [args.norn, "admin", "level", "raise", f"--cluster.address={cluster.grpc['ingester-0']}"]
+    raise_level.append(f"--cluster.key-file={cluster.home}/data/cluster/key")
     figures["level"] = " ".join(subprocess.check_output(raise_level, text=True).split())
     sent = [report_of(load) for load in loads]
     asker.stopping.set()

@@ -54,9 +54,11 @@ def is_free(port: int) -> bool:
 
 def is_running(pid: int) -> bool:
     try:
-        return "State:\tZ" not in Path(f"/proc/{pid}/status").read_text()
+        status = Path(f"/proc/{pid}/status").read_text()
     except OSError:
         return False
+    # A process looks like a zombie as soon as its first thread has exited.
+    return "State:\tZ" not in status or "Threads:\t1\n" not in status
 
 
 class Processes:
