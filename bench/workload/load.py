@@ -8,6 +8,7 @@
 # mypy: disable-error-code="import-not-found"
 
 import argparse
+import itertools
 import pickle
 import re
 import shutil
@@ -35,6 +36,7 @@ BLOCKS_END_OF_DAY_MS = 12 * HOUR
 IMPORT_END_OF_DAY_MS = 8 * HOUR
 # The samples of a live run follow the end, and must not lie in the future.
 AGE_MS_MIN = 15 * MINUTE
+PROMETHEUS_HEAD_MS = 4 * HOUR
 RECORDED_SECONDS = 3 * 3600
 RULE_INTERVAL_SECONDS = 30
 # When in each interval the rules are evaluated.
@@ -101,18 +103,26 @@ def import_days(norn: System, store: Store, first_ms: int, until_ms: int) -> Non
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
 
 
+def wait_for_blocks(system: System, head_start_ms: int) -> None:
+    system.wait("blocks", lambda: system.ask("status/tsdb")["headStats"]["minTime"] >= head_start_ms)
+
+
 def fill(system: System, store: Store, writes: Writes) -> None:
     midnight_ms = store.end * 1000 - END_OF_DAY_MS
     written_from_ms = midnight_ms + IMPORT_END_OF_DAY_MS if is_norn(system.name) else 0
     if writes[0][0] < written_from_ms:
         import_days(system, store, writes[0][0], written_from_ms)
-    for hour, request in writes:
-        if hour >= written_from_ms:
+    for hour, requests_of_hour in itertools.groupby(writes, key=lambda write: write[0]):
+        if hour < written_from_ms:
+            continue
+        # Each block costs Prometheus a look at every series in its head, so the writes must not run weeks ahead.
+        if system.name == "prometheus" and hour % DAY == 0 and hour > writes[0][0]:
+            wait_for_blocks(system, hour - PROMETHEUS_HEAD_MS)
+        for _, request in requests_of_hour:
             system.write(request)
     if not system.name.startswith("victoria"):
         # Norn's heads keep the last hour of a block.
-        head_start_ms = midnight_ms + BLOCKS_END_OF_DAY_MS - HOUR
-        system.wait("blocks", lambda: system.ask("status/tsdb")["headStats"]["minTime"] >= head_start_ms)
+        wait_for_blocks(system, midnight_ms + BLOCKS_END_OF_DAY_MS - HOUR)
 
 
 def load(store: Store, args: argparse.Namespace) -> None:
@@ -127,7 +137,7 @@ def load(store: Store, args: argparse.Namespace) -> None:
         if store.is_loaded(name):
             continue
         shutil.rmtree(store.directory / name, ignore_errors=True)
-        with Lab(args.port, store.directory) as lab:
+        with Lab(args.port, store.directory, poll_seconds=0.5) as lab:
             system = start(lab, name, args)
             if isinstance(system, LocalCluster):
                 store.ports += [int(system.address(member, "grpc").split(":")[1]) for member in system.running]
@@ -141,4 +151,7 @@ def load(store: Store, args: argparse.Namespace) -> None:
             print(f"{name} is loaded, with {system.cpu():.0f} processor seconds", flush=True)
             # The peers flush when they stop. Norn has nothing to flush, and a whole cluster has nobody to hand over to.
             system.stop(how=signal.SIGKILL if isinstance(system, LocalCluster) else signal.SIGTERM)
+            # Norn's logs are mostly zeros, which each copy would have to read.
+            for segment in system.home.rglob("*.wal"):
+                subprocess.run(["fallocate", "--dig-holes", segment], check=True)
             system.file("loaded", "")

@@ -62,7 +62,7 @@ class Store:
             source = name if self.is_loaded(name) else name.removesuffix(BEFORE)
             if not self.is_loaded(source):
                 sys.exit(f"{name} is not loaded in {self.directory}: run load, or choose --systems")
-            subprocess.run(["cp", "-a", "--sparse=always", self.directory / source, lab.home / name], check=True)
+            subprocess.run(["cp", "-aH", "--sparse=always", self.directory / source, lab.home / name], check=True)
             started.append(start(lab, name, args))
         time.sleep(LEADERS_SECONDS)
         for system in started:
