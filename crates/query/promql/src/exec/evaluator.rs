@@ -58,7 +58,7 @@ impl<'a> Evaluator<'a> {
             workers,
             step_samples,
             results: (0..expr.nodes.len()).map(|_| None).collect(),
-            repeats: RepeatedResults::new(expr, plan, config),
+            repeats: RepeatedResults::new(expr, plan, config, step_samples.is_some()),
             annotations: QueryAnnotations::default(),
             is_unmergeable: false,
         }

@@ -50,8 +50,10 @@ pub(super) struct RepeatedResults<'a> {
 }
 
 impl<'a> RepeatedResults<'a> {
-    pub(super) fn new(expr: &'a Expr, plan: &QueryPlan, config: &EngineConfig) -> Self {
-        let repeats = if plan.has_repeats() { largest_repeats(expr, plan) } else { Vec::new() };
+    /// `counts_steps` says that the samples of each step are counted as in Prometheus, for which every occurrence is evaluated.
+    pub(super) fn new(expr: &'a Expr, plan: &QueryPlan, config: &EngineConfig, counts_steps: bool) -> Self {
+        let repeats =
+            if plan.has_repeats() && !counts_steps { largest_repeats(expr, plan) } else { Vec::new() };
         let mut uses = HashMap::new();
         for (index, repeat) in repeats.iter().enumerate() {
             if let Some(repeat) = repeat.filter(|repeat| repeat.root.index() == index) {
