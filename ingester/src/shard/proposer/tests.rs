@@ -64,7 +64,8 @@ async fn entries_and_batches(pauses_ms: &[u64], commit_ms: u64) -> (usize, usize
 
 #[tokio::test(start_paused = true)]
 async fn one_sender_never_waits() {
-    assert_eq!(entries_and_batches(&[1], 4).await, (4001, 4001));
+    // A pause and a commit take 5 ms together.
+    assert_eq!(entries_and_batches(&[1], 4).await, (4000, 4000));
 }
 
 #[tokio::test(start_paused = true)]

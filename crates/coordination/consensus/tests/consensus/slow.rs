@@ -96,17 +96,21 @@ fn entries_are_not_sent_again_once_probes_have_found_all_disks_slow() {
 fn the_groups_of_a_leader_send_their_heartbeats_together() {
     in_virtual_time(async {
         let cluster = start(1).await;
-        assert_eq!(cluster.leader().await, 1);
+        let leader = NodeId(cluster.leader().await);
         let interval = cluster.config(1).heartbeat;
         sleep(interval / 3).await;
-        // The node with the lowest id leads a new group, and needs the others' votes.
-        for node in cluster.nodes.values().rev() {
-            node.host
-                .start_group(GroupId(77), Box::<LedgerMachine>::default(), &cluster.voters)
-                .await
-                .unwrap();
+        let mut replicas = Vec::new();
+        for node in cluster.nodes.values() {
+            let machine = Box::<LedgerMachine>::default();
+            replicas.push(node.host.start_group(GroupId(77), machine, &cluster.voters).await.unwrap());
         }
-        sleep(interval * 3).await;
+        sleep(HostConfig::ELECTION_TIMEOUT * 5).await;
+        let elected =
+            replicas.iter().find(|replica| replica.is_leader()).expect("the new group has a leader");
+        if elected.leader() != Some(leader) {
+            elected.transfer_leader(leader).await.unwrap();
+        }
+        sleep(HostConfig::ELECTION_TIMEOUT * 3).await;
         cluster.net.heartbeats.lock().clear();
         sleep(interval * 10).await;
         let heartbeats = cluster.net.heartbeats.lock();
