@@ -121,7 +121,10 @@ async fn disks_without_a_published_block_do_not_serve() {
     }
     until("a block in the manifest", async || {
         let table = recover_bucket(dir, &[BUCKET]).await?;
-        if table.lines().any(|row| row.split_whitespace().take(2).eq(["1", "1"])) {
+        let has_blocks = |row: &str| {
+            matches!(row.split_whitespace().collect::<Vec<_>>()[..], ["1", blocks, ..] if blocks != "0")
+        };
+        if table.lines().any(has_blocks) {
             Ok(())
         } else {
             Err(table)
