@@ -14,8 +14,8 @@ use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
 
 /// How many bytes are gathered at most. Larger writes are not copied.
 const GATHERED_BYTES_MAX: usize = 16 << 10;
-/// How often one flush lets other tasks run, while they keep writing.
-const YIELDS_MAX: u8 = 3;
+/// How often one flush lets other tasks run, while they keep writing. One call takes three turns, and each further one another.
+const YIELDS_MAX: u8 = 8;
 
 /// A stream whose writes reach the peer when they are flushed.
 pub(super) struct GatheredWrites<S> {
