@@ -5,6 +5,7 @@ The data set is continued by some minutes, and each group's `query_offset` moves
 
 import os
 import signal
+import sys
 import time
 from collections.abc import Sequence
 
@@ -51,7 +52,11 @@ def live(store: Store, files: Files, all_systems: Sequence[System]) -> bool:
     table.notes("resident memory, MB", {system.name: system.megabytes("VmRSS") for system in systems})
     healthy, written = {}, {}
     for system in systems:
-        healthy[system.name] = sum(rule["health"] == "ok" for group in system.ask("rules")["groups"] for rule in group["rules"])
+        rules = [rule for group in system.ask("rules")["groups"] for rule in group["rules"]]
+        healthy[system.name] = sum(rule["health"] == "ok" for rule in rules)
+        for rule in rules:
+            if rule["health"] != "ok":
+                print(f"{system.name}: {rule['name']} is {rule['health']}: {rule.get('lastError', '')}", file=sys.stderr)
         counts = (f"sum(count_over_time({name}[{MEASURED_SECONDS}s]))" for name in recorded_names(files))
         written[system.name] = round(sum(system.number(count, time=store.end + 10 + MEASURED_SECONDS) for count in counts))
     table.notes(f"healthy rules, of {len(files.rules())}", healthy)
