@@ -11,6 +11,9 @@ use crate::exec::meter::Meter;
 use crate::exec::step_values::StepValues;
 use crate::exec::vector::VectorRows;
 
+/// About how many cells a worker ranks at a time. Joins often rank thousands of groups of one series.
+const BLOCK_CELLS: usize = 4096;
+
 /// Keeps the `count` best samples of one step, best first; ties keep the order that they have.
 fn rank(op: AggregateOp, count: usize, candidates: &mut Vec<(f64, u32)>) {
     let descending = |a: f64, b: f64| if a.is_nan() || b.is_nan() { nan_last(a, b) } else { nan_last(b, a) };
@@ -43,6 +46,35 @@ fn check_counts(counts: &[f64]) -> Result<(), QueryError> {
     Ok(())
 }
 
+/// Appends the step and the row of each sample that ranks best among some rows.
+fn rank_group(
+    op: AggregateOp,
+    counts: &[f64],
+    input: &VectorRows,
+    mut rows: Vec<u32>,
+    meter: &Meter<'_>,
+    kept: &mut Vec<(u32, u32)>,
+) -> Result<(), QueryError> {
+    let labels = |row: u32| &input.series[row as usize].labels;
+    rows.sort_by(|a, b| labels(*a).cmp(labels(*b)));
+    let mut candidates = Vec::with_capacity(rows.len());
+    for (steps, rows) in input.stretches(&rows) {
+        meter.check()?;
+        for step in steps {
+            candidates.clear();
+            for index in &rows {
+                let row = &input.rows[*index as usize];
+                // Only `limitk` still has histograms, and it does not look at values.
+                let value = row.floats.get(step).copied().or_else(|| row.histogram(step).map(|_| 0.0));
+                candidates.extend(value.map(|value| (value, *index)));
+            }
+            rank(op, if counts[step] < 1.0 { 0 } else { counts[step] as usize }, &mut candidates);
+            kept.extend(candidates.iter().map(|(_, row)| (step as u32, *row)));
+        }
+    }
+    Ok(())
+}
+
 /// Keeps the samples that rank best in each group. `orders_result` says that rows are returned by rank.
 pub(super) fn evaluate(
     op: AggregateOp,
@@ -53,26 +85,12 @@ pub(super) fn evaluate(
     meter: &Meter<'_>,
 ) -> Result<VectorRows, QueryError> {
     check_counts(counts)?;
-    let labels = |row: u32| &input.series[row as usize].labels;
-    // By group: the rows kept at each step, as pairs of step and row.
-    let kept = in_blocks(groups.rows.len(), 1, meter, |group| {
-        let mut rows = groups.rows[group.start].clone();
-        rows.sort_by(|a, b| labels(*a).cmp(labels(*b)));
-        let mut kept: Vec<(u32, u32)> = Vec::new();
-        let mut candidates = Vec::with_capacity(rows.len());
-        for (steps, rows) in input.stretches(&rows) {
-            for step in steps {
-                meter.check()?;
-                candidates.clear();
-                for index in &rows {
-                    let row = &input.rows[*index as usize];
-                    // Only `limitk` still has histograms, and it does not look at values.
-                    let value = row.floats.get(step).copied().or_else(|| row.histogram(step).map(|_| 0.0));
-                    candidates.extend(value.map(|value| (value, *index)));
-                }
-                rank(op, if counts[step] < 1.0 { 0 } else { counts[step] as usize }, &mut candidates);
-                kept.extend(candidates.iter().map(|(_, row)| (step as u32, *row)));
-            }
+    let group_cells = input.rows.len().div_ceil(groups.rows.len().max(1)) * input.steps;
+    // By block of groups: the rows kept at each step, as pairs of step and row.
+    let kept = in_blocks(groups.rows.len(), BLOCK_CELLS.div_ceil(group_cells.max(1)), meter, |block| {
+        let mut kept = Vec::new();
+        for rows in &groups.rows[block] {
+            rank_group(op, counts, &input, rows.clone(), meter, &mut kept)?;
         }
         Ok(kept)
     })?;
