@@ -51,7 +51,13 @@ impl SummarizedSets {
             return Ok(Self::default());
         }
         let mut selects = Vec::new();
-        for window in windows {
+        for mut window in windows {
+            let reads = data.cluster_reads(std::slice::from_ref(&window.request));
+            let mut clusters = reads.into_iter().filter(|read| read.left_out.is_none());
+            window.key.cluster = clusters.next().map(|read| read.name);
+            if clusters.next().is_some() {
+                continue;
+            }
             if let Some((mark, summary)) = cache.note_use(&window) {
                 selects.push((mark, SummarySelect { engine, data, budget, window, summary }));
             }
@@ -108,6 +114,6 @@ async fn changes_since(
     }
     let changes = join_all(calls).await;
     // Over several clusters, a series' labels may depend on the range that is selected.
-    let is_local = |changes: &DataChanges| changes.now.clusters.is_empty();
-    group_of.into_iter().map(|group| changes[group].clone().filter(is_local)).collect()
+    let is_of_one = |changes: &DataChanges| changes.now.clusters.len() <= 1;
+    group_of.into_iter().map(|group| changes[group].clone().filter(is_of_one)).collect()
 }

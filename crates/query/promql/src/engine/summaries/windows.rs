@@ -25,6 +25,8 @@ const PIECES_MIN: i64 = 16;
 pub(super) struct SummaryKey {
     /// The scope of a tenant is among them.
     matchers: Vec<(Arc<str>, MatchOp, Arc<str>)>,
+    /// The cluster that a view of several clusters reads.
+    pub(super) cluster: Option<String>,
     kind: SummaryKind,
     pub(super) range_ms: i64,
     offset_ms: i64,
@@ -109,6 +111,7 @@ fn long_window(
     let texts = |matcher: &Matcher| (Arc::clone(&matcher.name), matcher.op, Arc::clone(&matcher.value));
     let key = SummaryKey {
         matchers: request.matchers.iter().map(texts).collect(),
+        cluster: None,
         kind,
         range_ms: reference.range_ms,
         offset_ms: reference.offset_ms,
