@@ -6,7 +6,6 @@
 //! [`serve`] is the server side. Calls over sockets carry this process's [`CallCredentials`], which a [`CallGuard`] checks.
 
 mod in_flight;
-mod one_task;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -14,7 +13,6 @@ use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use futures::{Stream, StreamExt as _};
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use service::connection_limit::ConnectionLimit;
 use service::files::FollowedValue;
@@ -29,7 +27,6 @@ use tower::layer::layer_fn;
 use tower::util::BoxCloneSyncService;
 
 use self::in_flight::CountedCalls;
-use self::one_task::OneTask;
 use crate::guard::{CallGuard, GuardLayer, KEY};
 use crate::key::ClusterKeys;
 use crate::link::PeerConnection;
@@ -79,7 +76,7 @@ const CANCELLED_STREAMS_MAX: usize = 1024;
 /// Maximum number of concurrent handshakes.
 const HANDSHAKES_MAX: usize = 512;
 /// Timeout of connecting, after which the peer counts as unreachable.
-pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// HTTP/2 keep-alive: a silent peer is found within this time plus its timeout.
 pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -288,23 +285,15 @@ fn tcp(address: &str, credentials: &CallCredentials) -> Result<Channel, AddressE
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT);
     let channel = match credentials.tls.clone() {
-        None => {
-            let mut connector = HttpConnector::new();
-            connector.set_nodelay(true);
-            connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
-            let link = |stream: TokioIo<TcpStream>| TokioIo::new(PeerConnection::plain(stream.into_inner()));
-            endpoint.connect_with_connector_lazy(connector.map_response(link))
-        }
-        Some(tls) => endpoint.connect_timeout(CONNECT_TIMEOUT).connect_with_connector_lazy(
-            tower::service_fn(move |uri: http::Uri| {
-                let tls = tls.get();
-                async move {
-                    let address = uri.authority().map(http::uri::Authority::as_str).unwrap_or_default();
-                    let dialer: &Dialer = (*tls).as_ref();
-                    dialer.connect(address).await.map(TokioIo::new)
-                }
-            }),
-        ),
+        None => endpoint.connect_lazy(),
+        Some(tls) => endpoint.connect_with_connector_lazy(tower::service_fn(move |uri: http::Uri| {
+            let tls = tls.get();
+            async move {
+                let address = uri.authority().map(http::uri::Authority::as_str).unwrap_or_default();
+                let dialer: &Dialer = (*tls).as_ref();
+                dialer.connect(address).await.map(TokioIo::new)
+            }
+        })),
     };
     let channel = channel.map_err(ChannelError::new).map_result(|response| only_grpc(response?));
     let channel = CallEnd::Client.traced(channel);
@@ -331,10 +320,11 @@ pub(crate) fn only_grpc(response: http::Response<Body>) -> Result<http::Response
 pub(crate) fn endpoint(address: &str) -> Result<Endpoint, AddressError> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|source| AddressError { address: address.to_owned(), source })?
-        .executor(OneTask::spawn())
+        .connect_timeout(CONNECT_TIMEOUT)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_frame_size(FRAME_BYTES_MAX);
+        .max_frame_size(FRAME_BYTES_MAX)
+        .tcp_nodelay(true);
     Ok(endpoint)
 }
 

@@ -10,8 +10,7 @@ use tower::ServiceExt as _;
 use tower::util::BoxCloneSyncService;
 
 use crate::connect::{
-    AddressError, CONNECT_TIMEOUT, Channel, ChannelError, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, endpoint,
-    only_grpc,
+    AddressError, Channel, ChannelError, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, endpoint, only_grpc,
 };
 use crate::link::PeerConnection;
 use crate::tls::{Dialer, dial, explain};
@@ -56,7 +55,7 @@ pub fn channel(
     tls: Option<Arc<FollowedValue<Dialer>>>,
     pings: Pings,
 ) -> Result<Channel, AddressError> {
-    let mut endpoint = endpoint(address)?.connect_timeout(CONNECT_TIMEOUT);
+    let mut endpoint = endpoint(address)?;
     if pings == Pings::Sent {
         endpoint =
             endpoint.http2_keep_alive_interval(KEEPALIVE_INTERVAL).keep_alive_timeout(KEEPALIVE_TIMEOUT);

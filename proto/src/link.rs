@@ -1,7 +1,5 @@
 //! A connection between two processes, encrypted or not, and the identity of the peer.
 
-mod gather;
-
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -15,8 +13,6 @@ use tokio_rustls::TlsStream;
 use tokio_util::either::Either;
 use tokio_util::sync::WaitForCancellationFutureOwned;
 use tonic::transport::server::Connected;
-
-use self::gather::GatheredWrites;
 
 /// Identity of the peer of an accepted connection; stored in the extensions of its requests.
 #[derive(Clone, Debug)]
@@ -39,7 +35,7 @@ type FirstRead = Box<dyn FnOnce(Result<&[u8], &io::Error>) + Send>;
 
 /// A connection to a peer, plain or encrypted.
 pub(crate) struct PeerConnection {
-    stream: GatheredWrites<Either<TcpStream, Box<TlsStream<BufReader<TcpStream>>>>>,
+    stream: Either<TcpStream, Box<TlsStream<BufReader<TcpStream>>>>,
     role: Option<&'static str>,
     first_read: Option<FirstRead>,
     /// The slot at the listener, and its eviction; `None` at the calling side.
@@ -48,16 +44,11 @@ pub(crate) struct PeerConnection {
 
 impl PeerConnection {
     pub(crate) fn plain(stream: TcpStream) -> Self {
-        Self { stream: GatheredWrites::new(Either::Left(stream)), role: None, first_read: None, slot: None }
+        Self { stream: Either::Left(stream), role: None, first_read: None, slot: None }
     }
 
     pub(crate) fn encrypted(stream: TlsStream<BufReader<TcpStream>>, role: Option<&'static str>) -> Self {
-        Self {
-            stream: GatheredWrites::new(Either::Right(Box::new(stream))),
-            role,
-            first_read: None,
-            slot: None,
-        }
+        Self { stream: Either::Right(Box::new(stream)), role, first_read: None, slot: None }
     }
 
     /// Holds a slot until the connection ends, and ends when it is evicted.
@@ -86,7 +77,7 @@ impl Connected for PeerConnection {
     type ConnectInfo = PeerIdentity;
 
     fn connect_info(&self) -> PeerIdentity {
-        let (stream, certificates) = match self.stream.get_ref() {
+        let (stream, certificates) = match &self.stream {
             Either::Left(stream) => (stream, None),
             Either::Right(stream) => (stream.get_ref().0.get_ref(), stream.get_ref().1.peer_certificates()),
         };
