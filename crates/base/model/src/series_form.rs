@@ -24,7 +24,7 @@ pub struct SelectedForm {
     pub metric: String,
     /// The times that were selected.
     pub range: TimeRange,
-    /// Their form.
+    /// Which of the cluster's labels all of these series are stored with.
     pub form: SeriesForm,
 }
 

@@ -98,23 +98,23 @@ pub(super) fn filters(expr: &Expr, implied: &LabelSet) -> JoinFilters {
 impl LabelFlow {
     /// Returns the facts of a node, given those of the nodes before it.
     fn facts(self, known: &[RowFacts]) -> RowFacts {
-        let of = |id: NodeId| known[id.index()];
+        let known_for = |id: NodeId| known[id.index()];
         match self {
             Self::Unknown => RowFacts::default(),
             Self::Selector { written, filterable } => RowFacts { satisfied: written, filterable },
             Self::Operand { operand, kept, separate } => RowFacts {
-                satisfied: of(operand).satisfied & kept,
-                filterable: of(operand).filterable & separate,
+                satisfied: known_for(operand).satisfied & kept,
+                filterable: known_for(operand).filterable & separate,
             },
             Self::Join { main, partner, matched, kept } => RowFacts {
-                satisfied: of(main).satisfied & kept | of(partner).satisfied & matched,
-                filterable: of(main).filterable & kept | of(partner).filterable & matched,
+                satisfied: known_for(main).satisfied & kept | known_for(partner).satisfied & matched,
+                filterable: known_for(main).filterable & kept | known_for(partner).filterable & matched,
             },
-            Self::Unless { lhs, .. } => of(lhs),
+            Self::Unless { lhs, .. } => known_for(lhs),
             Self::Or { lhs, rhs, matched } => RowFacts {
-                satisfied: of(lhs).satisfied & of(rhs).satisfied,
+                satisfied: known_for(lhs).satisfied & known_for(rhs).satisfied,
                 // A row of the left side hides rows of the right side that differ from it in other labels.
-                filterable: of(lhs).filterable & of(rhs).filterable & matched,
+                filterable: known_for(lhs).filterable & known_for(rhs).filterable & matched,
             },
         }
     }
