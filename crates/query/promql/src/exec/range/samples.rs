@@ -66,13 +66,12 @@ impl HistogramSeries {
 pub(in super::super) fn split(samples: &mut Samples) -> HistogramSeries {
     let found = std::mem::take(&mut samples.histograms);
     let mut histograms = HistogramSeries::default();
-    // A staleness marker is a NaN. No early exit, so that several are compared at a time.
-    if found.is_empty() && !samples.floats.iter().fold(false, |any, value| any | value.is_nan()) {
-        return histograms;
-    }
+    // Most series have no marker, or one at their end, and the samples before it stay where they are.
+    let first_histogram = found.first().map_or(samples.floats.len(), |(position, _)| *position as usize);
+    let in_place = before_first_nan(&samples.floats[..first_histogram]);
+    let mut kept = in_place;
     let mut found = found.into_iter().peekable();
-    let mut kept = 0;
-    for index in 0..samples.floats.len() {
+    for index in in_place..samples.floats.len() {
         let time_ms = samples.timestamps[index];
         let start_ms = samples.start_timestamps.get(index).copied();
         let hidden = samples.hidden.get(index).copied();
@@ -100,6 +99,14 @@ pub(in super::super) fn split(samples: &mut Samples) -> HistogramSeries {
     samples.start_timestamps.truncate(kept);
     samples.hidden.truncate(kept);
     histograms
+}
+
+/// Returns how many values precede the first NaN, which a staleness marker is.
+fn before_first_nan(values: &[f64]) -> usize {
+    // No early exit within a block, so that several are compared at a time.
+    let has_none = |block: &&[f64; 32]| !block.iter().fold(false, |any, value| any | value.is_nan());
+    let skipped = values.as_chunks().0.iter().take_while(has_none).map(|block| block.len()).sum();
+    skipped + values[skipped..].iter().take_while(|value| !value.is_nan()).count()
 }
 
 /// Returns the histograms of a subquery's row. Steps may skip samples, so the reset hints between neighbours no
@@ -147,6 +154,24 @@ mod tests {
             (histograms.times, sums, histograms.starts),
             ([2, 6].map(TimestampMs).to_vec(), vec![2.0, 6.0], [0, 0].map(TimestampMs).to_vec())
         );
+    }
+
+    #[test]
+    fn a_marker_goes_wherever_it_is_and_another_nan_stays() {
+        for (marker, nan) in (0..70).flat_map(|marker| [0, 31, 32, 69].map(|nan| (marker, nan))) {
+            let mut samples = Samples::default();
+            for index in 0..70 {
+                let value = if index == nan { f64::NAN } else { 1.0 };
+                samples.push(TimestampMs(index), if index == marker { model::stale_nan() } else { value });
+            }
+            assert!(split(&mut samples).is_empty());
+            let expected: Vec<_> = (0..70).filter(|index| *index != marker).map(TimestampMs).collect();
+            assert_eq!(samples.timestamps, expected);
+            assert_eq!(
+                samples.floats.iter().filter(|value| value.is_nan()).count(),
+                usize::from(marker != nan)
+            );
+        }
     }
 
     #[test]
