@@ -6,8 +6,8 @@ use block::BlockSeries;
 use proto::frame::FrameBuilder;
 use proto::store::SelectFrame;
 
-/// A frame is sent once it has this size; a series is never divided.
-const FRAME_BYTES: usize = 1 << 20;
+/// A frame is sent once it has this size; a series is never divided. Both ends hold several copies of the frame that is on its way.
+const FRAME_BYTES: usize = 128 << 10;
 /// Approximate size of a chunk's metadata in a message.
 const CHUNK_OVERHEAD_BYTES: usize = 24;
 

@@ -197,17 +197,18 @@ impl SelectQuery {
 /// On equal timestamps, readers use the same sample as [`block::merge()`].
 fn merge(mut parts: Vec<(BlockId, Vec<BlockSeries>)>) -> Vec<BlockSeries> {
     parts.sort_by_key(|(block, _)| *block);
-    let mut all: Vec<BlockSeries> = parts.into_iter().flat_map(|(_, series)| series).collect();
+    let mut all = Vec::with_capacity(parts.iter().map(|(_, series)| series.len()).sum());
+    parts.into_iter().for_each(|(_, series)| all.extend(series));
     // Stable, and fast for sorted runs.
     all.sort_by(|a, b| a.labels.cmp(&b.labels));
-    let mut merged: Vec<BlockSeries> = Vec::with_capacity(all.len());
-    for series in all {
-        match merged.last_mut() {
-            Some(last) if last.labels == series.labels => last.chunks.extend(series.chunks),
-            _ => merged.push(series),
+    all.dedup_by(|next, last| {
+        let is_same = next.labels == last.labels;
+        if is_same {
+            last.chunks.append(&mut next.chunks);
         }
-    }
-    merged
+        is_same
+    });
+    all
 }
 
 #[cfg(test)]

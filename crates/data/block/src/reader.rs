@@ -317,7 +317,8 @@ pub(crate) type RowColumns = Vec<(ColumnContent, Vec<EncodedChunk>)>;
 
 /// Sorts the chunks read from columns by row, content and time.
 fn by_row(parts: Vec<Vec<RowPart>>) -> Vec<(u32, RowColumns)> {
-    let mut read: Vec<RowPart> = parts.into_iter().flatten().collect();
+    let mut read: Vec<RowPart> = Vec::with_capacity(parts.iter().map(Vec::len).sum());
+    parts.into_iter().for_each(|part| read.extend(part));
     read.sort_by_key(|(row, content, chunks)| (*row, *content, chunks.first().map(|chunk| chunk.start_ms)));
     let mut rows: Vec<(u32, RowColumns)> = Vec::with_capacity(read.len());
     for (row, content, chunks) in read {

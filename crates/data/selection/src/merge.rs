@@ -97,6 +97,7 @@ fn readable(series: Vec<PartSeries>) -> Vec<QuerySeries> {
 fn merged(parts: Vec<Vec<PartSeries>>, attached: &ExternalLabels, unchecked: &[Matcher]) -> Vec<PartSeries> {
     let mut parts = parts.into_iter();
     let mut all = parts.next().unwrap_or_default();
+    all.reserve_exact(parts.as_slice().iter().map(Vec::len).sum());
     parts.for_each(|part| all.extend(part));
     if !attached.is_empty() {
         all.iter_mut().for_each(|series| series.labels = attached.attach(&series.labels));
@@ -109,14 +110,14 @@ fn merged(parts: Vec<Vec<PartSeries>>, attached: &ExternalLabels, unchecked: &[M
     }
     // Each response is a sorted run, which the standard sort exploits.
     all.sort_by(|a, b| a.labels.cmp(&b.labels));
-    let mut merged: Vec<PartSeries> = Vec::with_capacity(all.len());
-    for series in all {
-        match merged.last_mut() {
-            Some(last) if last.labels == series.labels => last.chunks.extend(series.chunks),
-            _ => merged.push(series),
+    all.dedup_by(|next, last| {
+        let is_same = next.labels == last.labels;
+        if is_same {
+            last.chunks.append(&mut next.chunks);
         }
-    }
-    merged
+        is_same
+    });
+    all
 }
 
 #[cfg(test)]

@@ -57,7 +57,7 @@ impl PageReader {
         let parts = self.reader.read_parts(key, &ranges).await?;
         let is_small = parts.iter().map(|part| part.len() as u64).sum::<u64>() <= INLINE_PAGE_BYTES_MAX;
         blocking::run(WorkSize::small_if(is_small), key, move || {
-            let mut rows = Vec::new();
+            let mut rows = Vec::with_capacity(fetch.iter().map(|(_, wanted)| wanted.len()).sum());
             for ((page, wanted), bytes) in fetch.iter().zip(parts) {
                 read_page(&table, page, wanted, bytes, &range, &mut rows)?;
             }
