@@ -109,6 +109,11 @@ impl Collector for MemoryMetrics {
                 "Summaries of long windows that were too large to keep",
                 summaries.too_large,
             ),
+            (
+                "norn_query_summaries_unsupported",
+                "Long windows that have no summary because of native histograms or start timestamps",
+                summaries.unsupported,
+            ),
         ] {
             let counter = ConstCounter::new(count);
             counter.encode(encoder.encode_descriptor(name, help, None, counter.metric_type())?)?;

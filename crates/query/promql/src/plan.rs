@@ -23,6 +23,7 @@ pub(crate) use self::interval_borders::{IntervalBorders, without_overhang};
 pub(crate) use self::narrowing::JoinFilters;
 pub use self::narrowing::ORIGIN_LABEL;
 pub(crate) use self::node::NodePlan;
+pub(crate) use self::selects::{MatcherTexts, matcher_texts};
 use crate::ast::{AtModifier, DurationSpec, Expr, ExprNode, NodeId, NodeKind, RangeMode, SubqueryExpr};
 use crate::engine::{EngineConfig, SourceResolution};
 use crate::error::QueryError;

@@ -9,14 +9,18 @@ use storage::{ResolutionRange, SelectRequest, WantedSamples};
 use super::{NodePlan, QueryPlan, info};
 use crate::ast::{Expr, NodeId, NodeKind};
 
+/// Matchers as they are written, which can be hashed and keep no compiled pattern alive.
+pub(crate) type MatcherTexts = Vec<(Arc<str>, MatchOp, Arc<str>)>;
+
 /// What equal selects have in common.
-type SelectKey =
-    (TimeRange, WantedSamples, IntervalAggregate, ResolutionRange, Vec<(Arc<str>, MatchOp, Arc<str>)>);
+type SelectKey = (TimeRange, WantedSamples, IntervalAggregate, ResolutionRange, MatcherTexts);
+
+pub(crate) fn matcher_texts(matchers: &[Matcher]) -> MatcherTexts {
+    matchers.iter().map(|one| (Arc::clone(&one.name), one.op, Arc::clone(&one.value))).collect()
+}
 
 fn key_of(request: &SelectRequest) -> SelectKey {
-    let texts = |matcher: &Matcher| (Arc::clone(&matcher.name), matcher.op, Arc::clone(&matcher.value));
-    let matchers = request.matchers.iter().map(texts).collect();
-    (request.range, request.wanted, request.aggregate, request.resolution, matchers)
+    (request.range, request.wanted, request.aggregate, request.resolution, matcher_texts(&request.matchers))
 }
 
 /// Selects in the order of their first use, each once.

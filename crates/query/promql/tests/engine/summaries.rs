@@ -168,6 +168,19 @@ async fn a_summary_that_is_too_large_is_counted_and_not_made_again_at_once() {
 }
 
 #[tokio::test]
+async fn a_window_with_a_native_histogram_is_counted_and_read_whole() {
+    let mut data = TrackedData::counters();
+    data.append(10, 90 * HOUR_MS, SampleValue::Histogram(Arc::default()));
+    let engine = engine(1 << 20);
+    for minute in 0..5 {
+        let time_ms = 96 * HOUR_MS + minute * MINUTE_MS;
+        assert!(samples_read(&engine, &data, "rate(m_total[3d])", time_ms).await >= 43_200);
+    }
+    let stats = engine.summary_stats();
+    assert_eq!((stats.hits, stats.too_large, stats.unsupported), (0, 0, 1));
+}
+
+#[tokio::test]
 async fn what_a_partial_response_lacks_is_not_lacking_later() {
     let mut data = TrackedData::counters();
     let engine = engine(1 << 20);

@@ -6,6 +6,7 @@ use model::lru::LruMap;
 use model::{LabelSet, TimestampMs};
 use parking_lot::Mutex;
 use storage::DataMark;
+use tracing::{info, warn};
 
 use super::windows::{LongWindow, SummaryKey};
 use crate::exec::{NoSummary, SummaryLayout, SummaryPoints};
@@ -54,6 +55,8 @@ pub struct SummaryStats {
     pub hits: u64,
     /// How many summaries were not kept for their size.
     pub too_large: u64,
+    /// How many were not made because of native histograms or start timestamps.
+    pub unsupported: u64,
 }
 
 /// Cache of summaries. Shared by all queries of an engine.
@@ -110,7 +113,27 @@ impl SummaryCache {
 
     /// Notes that a window has no summary, so that those that follow it do not try again.
     pub(super) fn refuse(&self, window: &LongWindow, reason: NoSummary) {
-        self.stats.lock().too_large += u64::from(reason == NoSummary::TooLarge);
+        let matchers = &window.request.matchers;
+        let range_ms = window.key.range_ms;
+        match reason {
+            NoSummary::TooLarge => {
+                self.stats.lock().too_large += 1;
+                warn!(
+                    ?matchers,
+                    range_ms,
+                    "a long window is read whole at each evaluation, because its summary is too large; raise \
+                     --query.summary-cache-size, or the memory of queries"
+                );
+            }
+            NoSummary::NotPlainFloats => {
+                self.stats.lock().unsupported += 1;
+                info!(
+                    ?matchers,
+                    range_ms,
+                    "a long window is read whole at each evaluation, because it has native histograms or start timestamps"
+                );
+            }
+        }
         let used_ms = window.request.range.end;
         self.put(window, Entry { used_ms, refused_ms: Some(used_ms), ..Entry::default() });
     }

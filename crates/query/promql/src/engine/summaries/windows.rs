@@ -1,14 +1,12 @@
 //! Finds the windows of a plan that are worth a summary, and says which summary each needs.
 
-use std::sync::Arc;
-
-use model::{MatchOp, Matcher, TimestampMs};
+use model::TimestampMs;
 use storage::SelectRequest;
 
 use crate::ast::{Expr, NodeId, NodeKind};
 use crate::engine::EngineConfig;
 use crate::exec::{SummaryKind, SummaryLayout};
-use crate::plan::QueryPlan;
+use crate::plan::{MatcherTexts, QueryPlan, matcher_texts};
 
 const MINUTE_MS: i64 = 60_000;
 /// Heads mostly have all samples of a shorter window, and evaluate it themselves.
@@ -24,7 +22,7 @@ const PIECES_MIN: i64 = 16;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct SummaryKey {
     /// The scope of a tenant is among them.
-    matchers: Vec<(Arc<str>, MatchOp, Arc<str>)>,
+    matchers: MatcherTexts,
     /// The cluster that a view of several clusters reads.
     pub(super) cluster: Option<String>,
     kind: SummaryKind,
@@ -108,9 +106,8 @@ fn long_window(
         return None;
     }
     let request = plan.selects[select].clone();
-    let texts = |matcher: &Matcher| (Arc::clone(&matcher.name), matcher.op, Arc::clone(&matcher.value));
     let key = SummaryKey {
-        matchers: request.matchers.iter().map(texts).collect(),
+        matchers: matcher_texts(&request.matchers),
         cluster: None,
         kind,
         range_ms: reference.range_ms,
