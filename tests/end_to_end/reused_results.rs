@@ -42,12 +42,6 @@ async fn panel(api: &ApiClient, query: &str, end_ms: i64, more: &[(&str, &str)])
     api.data("/api/v1/query_range", &parameters).await.expect("it answers")
 }
 
-async fn metric(api: &ApiClient, name: &str) -> u64 {
-    let (_, metrics) = api.get("/metrics").await.expect("it answers");
-    let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    value.expect("it is there").parse().expect("a number")
-}
-
 async fn check(api: &ApiClient, end_ms: i64) {
     for query in PANELS {
         let expected = panel(api, query, end_ms, &[("nocache", "1")]).await;
@@ -82,15 +76,15 @@ async fn a_refreshed_dashboard_shows_what_is_stored() {
             check(&api, time_ms).await;
         }
     }
-    until("blocks", async || match metric(&api, "norn_ingester_blocks_published_total").await {
+    until("blocks", async || match api.own_metric("norn_ingester_blocks_published_total").await {
         0..=1 => Err("too few blocks".to_owned()),
         _ => Ok(()),
     })
     .await;
     check(&api, end_ms).await;
-    let hits = metric(&api, "norn_query_result_cache_hits_total").await;
+    let hits = api.own_metric("norn_query_result_cache_hits_total").await;
     assert!(hits > 20, "earlier results were used {hits} times only");
-    assert!(metric(&api, "norn_query_result_cache_bytes").await > 0);
+    assert!(api.own_metric("norn_query_result_cache_bytes").await > 0);
     let explained = panel(&api, PANELS[0], end_ms, &[("explain", "true")]).await;
     assert!(explained["explain"]["cachedSteps"].as_u64() > Some(10), "{}", explained["explain"]);
     // Whoever wants nothing that was kept says so.

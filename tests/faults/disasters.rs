@@ -13,6 +13,8 @@ use crate::harness::{
 const SHAPE: ClusterOptions = ClusterOptions { block_duration: "5s", split_series: 0 };
 /// Enough series to reach every shard.
 const SERIES: usize = 48;
+/// The ingester whose disk is left.
+const SURVIVOR: usize = INGESTERS - 1;
 
 /// Writes a sample of each series, through any ingester.
 async fn write(cluster: &FaultsCluster, time_ms: i64) {
@@ -36,36 +38,72 @@ async fn find(cluster: &FaultsCluster, times_ms: &[i64]) {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn one_disk_of_three_is_enough_to_go_on() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let mut cluster = FaultsCluster::start(dir.path(), ProcessHost::local(PROCESSES)).await;
-    let mut times_ms = vec![now_ms()];
-    write(&cluster, times_ms[0]).await;
-    let survivor = INGESTERS - 1;
-    cluster.caught_up(survivor).await;
+/// Loses all disks but one, and starts the ingesters again from that one. Returns what the command said about the disk.
+async fn recover_from_one_disk(cluster: &mut FaultsCluster) -> String {
     (0..INGESTERS).for_each(|index| cluster.kill(index));
-    (0..survivor).for_each(|index| fs::remove_dir_all(cluster.data(index)).expect("it lies there"));
+    (0..SURVIVOR).for_each(|index| fs::remove_dir_all(cluster.data(index)).expect("it lies there"));
 
-    let disk = format!("--data.dir={}", cluster.data(survivor).display());
+    let disk = format!("--data.dir={}", cluster.data(SURVIVOR).display());
     let said = cluster.command(&["recover", "disk", &disk]).await.expect("it reads the disk");
     assert!(said.contains("LOST AFTER"), "{said}");
     let groups: Vec<String> = (CONTROL + 1..=SHARDS).map(|shard| format!("--group={shard}")).collect();
     let mut words = vec!["recover", "disk", &disk, "--yes", "--group=control"];
     words.extend(groups.iter().map(String::as_str));
     cluster.command(&words).await.expect("it goes on from there");
-    for index in [survivor, 0, 1] {
+    for index in [SURVIVOR, 0, 1] {
         cluster.begin(index);
     }
     for index in 0..INGESTERS {
         cluster.ready(index).await;
     }
+    said
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_disk_of_three_is_enough_to_go_on() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut cluster = FaultsCluster::start(dir.path(), ProcessHost::local(PROCESSES)).await;
+    let mut times_ms = vec![now_ms()];
+    write(&cluster, times_ms[0]).await;
+    cluster.caught_up(SURVIVOR).await;
+    let said = recover_from_one_disk(&mut cluster).await;
     find(&cluster, &times_ms).await;
     times_ms.push(now_ms());
     write(&cluster, times_ms[1]).await;
     find(&cluster, &times_ms).await;
     cluster.agree().await;
     tell(format_args!("faults: two of three disks lost:\n{said}"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_window_forgets_the_samples_that_a_recovery_has_lost() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut cluster = FaultsCluster::start(dir.path(), ProcessHost::local(PROCESSES)).await;
+    let api = cluster.api();
+    let asked_ms = now_ms();
+    // A summary ends five minutes before its window.
+    let minutes_ago = |minutes: i64| asked_ms - minutes * 60_000;
+    // Returns once an answer has come from a summary. Every answer until then must be right too.
+    let assert_summarized = async |scrapes: usize| {
+        let hits = async || api.own_metric("norn_query_summary_cache_hits_total").await;
+        let before = hits().await;
+        until("an answer from a summary", async || {
+            let found = api.instant("sum(count_over_time(kept[6h]))", Some(asked_ms)).await?;
+            assert_eq!(found[0].1, (scrapes * SERIES) as f64);
+            if hits().await > before { Ok(()) } else { Err("the window was read whole".to_owned()) }
+        })
+        .await;
+    };
+    write(&cluster, minutes_ago(9)).await;
+    cluster.caught_up(SURVIVOR).await;
+    cluster.kill(SURVIVOR);
+    write(&cluster, minutes_ago(8)).await;
+    assert_summarized(2).await;
+
+    recover_from_one_disk(&mut cluster).await;
+    assert_summarized(1).await;
+    write(&cluster, minutes_ago(7)).await;
+    assert_summarized(2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

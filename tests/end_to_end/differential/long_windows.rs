@@ -57,12 +57,6 @@ async fn assert_equal(cases: Vec<QueryCase>, ours: ApiClient, theirs: &str) {
     assert_eq!(tally.telling, count, "each query has a result");
 }
 
-async fn metric(api: &ApiClient, name: &str) -> u64 {
-    let (_, metrics) = api.get("/metrics").await.expect("it answers");
-    let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    value.expect("it is there").parse().expect("a number")
-}
-
 #[tokio::test]
 #[ignore = "needs Prometheus 3"]
 async fn repeated_long_windows_have_the_answers_of_prometheus() {
@@ -91,7 +85,7 @@ async fn repeated_long_windows_have_the_answers_of_prometheus() {
     }
     until("a block, and the global querier to know the cluster", async || {
         let found = global.api().data("/api/v1/label/pod/values", &[]).await?;
-        let blocks = metric(&norn.api(), "norn_ingester_blocks_published_total").await;
+        let blocks = norn.api().own_metric("norn_ingester_blocks_published_total").await;
         if blocks > 0 && !found[0].is_null() { Ok(()) } else { Err(format!("{blocks} blocks, {found}")) }
     })
     .await;
@@ -123,7 +117,7 @@ async fn repeated_long_windows_have_the_answers_of_prometheus() {
         }
     }
     // More than the queries that were asked directly can account for.
-    let hits = metric(&norn.api(), "norn_query_summary_cache_hits_total").await;
+    let hits = norn.api().own_metric("norn_query_summary_cache_hits_total").await;
     assert!(hits > 250, "summaries were reused {hits} times only");
 
     let when = EvaluationTimes::Steps { start: first_ms, end: first_ms + HOURS * HOUR_MS, step: 5 * HOUR_MS };

@@ -104,6 +104,13 @@ impl ApiClient {
         serde_json::from_str(&text).map_err(|error| format!("{path}: {status} {error}: {text}"))
     }
 
+    /// Returns a whole number without labels from the process's own metrics.
+    pub(crate) async fn own_metric(&self, name: &str) -> u64 {
+        let (_, metrics) = self.get("/metrics").await.expect("it answers");
+        let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        value.expect("it is there").parse().expect("a number")
+    }
+
     /// Returns the `data` of an API path. A response that failed or has a warning is the error.
     pub(crate) async fn data(&self, path: &str, parameters: &[(&str, &str)]) -> Result<Value, String> {
         let began = Instant::now();
