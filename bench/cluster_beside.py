@@ -35,6 +35,7 @@ IDLE_SECONDS = 5
 # Norn cuts a window half an hour after its end, so a shorter run never meets a cut.
 STEADY_MINUTES_MAX = 25
 VERIFY_EVERY = 10
+READ_BACK_SECONDS = 20
 
 
 def norn(lab: Lab, path: str, nodes: int) -> LocalCluster:
@@ -105,12 +106,23 @@ def measure(system: System, promload: Promload, args: argparse.Namespace) -> dic
         began = time.monotonic()
         system.restart()
         figures["ready after kill -9, s"] = time.monotonic() - began
-        # VictoriaMetrics rounds values.
-        tolerance = 1e-9 if "victoria" in system.name else 0
+        figures["read back"] = read_back(system, promload, journal)
+    return figures
+
+
+def read_back(system: System, promload: Promload, journal: Path) -> str:
+    """Returns the verdict on the first answers, and when they became right. A ready querier may not have found all its peers."""
+    # VictoriaMetrics rounds values.
+    tolerance = 1e-9 if "victoria" in system.name else 0
+    began, failures = time.monotonic(), []
+    while (seconds := time.monotonic() - began) < READ_BACK_SECONDS:
         verify = promload.start("verify", url=system.url, journal=journal, every=VERIFY_EVERY, tolerance=tolerance)
         verify.communicate()
-        figures["read back"] = "right" if verify.returncode == 0 else "wrong"
-    return figures
+        if verify.returncode == 0:
+            return f"{failures[0]}, then right after {seconds:.0f} s" if failures else "right"
+        failures.append("wrong" if verify.returncode == 1 else "refused")
+        time.sleep(1)
+    return failures[-1]
 
 
 def kind_and_path(text: str) -> tuple[str, str]:

@@ -164,4 +164,5 @@ def thanos_receive(lab: Lab, peers: str, nodes: int = COPIES) -> System:
         flags += [f"--receive.hashrings={ring}", f"--receive.replication-factor={COPIES}", f'--label=replica="{number}"']
         system.serve(f"receive-{number}", address, [f"{peers}/thanos", "receive", f"--tsdb.path={system.home}/{number}", *flags])
         system.write_urls.append(f"http://{writes}/api/v1/receive")
-    return thanos_querier(system, peers, endpoints, "--query.replica-label=replica")
+    # Receivers add both labels, and the querier removes those of replicas.
+    return thanos_querier(system, peers, endpoints, "--query.replica-label=replica", "--query.replica-label=tenant_id")
