@@ -38,9 +38,9 @@ async fn find(cluster: &FaultsCluster, times_ms: &[i64]) {
     .await;
 }
 
-/// Loses all disks but one, and starts the ingesters again from that one. Returns what the command said about the disk.
+/// Loses all disks but that of the stopped survivor, and starts the ingesters again from it. Returns what the command said about it.
 async fn recover_from_one_disk(cluster: &mut FaultsCluster) -> String {
-    (0..INGESTERS).for_each(|index| cluster.kill(index));
+    (0..SURVIVOR).for_each(|index| cluster.kill(index));
     (0..SURVIVOR).for_each(|index| fs::remove_dir_all(cluster.data(index)).expect("it lies there"));
 
     let disk = format!("--data.dir={}", cluster.data(SURVIVOR).display());
@@ -66,6 +66,7 @@ async fn one_disk_of_three_is_enough_to_go_on() {
     let mut times_ms = vec![now_ms()];
     write(&cluster, times_ms[0]).await;
     cluster.caught_up(SURVIVOR).await;
+    cluster.kill(SURVIVOR);
     let said = recover_from_one_disk(&mut cluster).await;
     find(&cluster, &times_ms).await;
     times_ms.push(now_ms());
