@@ -122,7 +122,7 @@ fn bytes_are_those_of_earlier_releases() {
 }
 
 #[test]
-fn trees_are_told_apart_by_meaning_and_by_place() {
+fn the_hash_depends_on_the_tree_and_its_positions() {
     let hash = |query: &str| hash_of(&parse(query).expect("parses"));
     assert_eq!(hash("sum(a)"), hash("sum(a)"));
     assert_ne!(hash("sum(a)"), hash("sum(b)"));
