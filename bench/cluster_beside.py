@@ -114,7 +114,8 @@ def read_back(system: System, promload: Promload, journal: Path) -> str:
     """Returns the verdict on the first answers, and when they became right. A ready querier may not have found all its peers."""
     # VictoriaMetrics rounds values.
     tolerance = 1e-9 if "victoria" in system.name else 0
-    began, failures = time.monotonic(), []
+    began = time.monotonic()
+    failures: list[str] = []
     while (seconds := time.monotonic() - began) < READ_BACK_SECONDS:
         verify = promload.start("verify", url=system.url, journal=journal, every=VERIFY_EVERY, tolerance=tolerance)
         verify.communicate()
