@@ -27,8 +27,7 @@ class Upgrade(unittest.TestCase):
         directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
         shutil.unpack_archive(CHART.parent / "released/norn-0.2.0.tgz", directory)
         self.old = directory / "norn"
-        shutil.unpack_archive(CHART.parent / "released/norn-0.3.0.tgz", directory / "0.3.0")
-        self.last = directory / "0.3.0/norn"
+        self.directory = directory
         self.new = directory / "new"
         shutil.copytree(CHART, self.new)
         sets = self.new / "templates/_sets.tpl"
@@ -49,10 +48,18 @@ class Upgrade(unittest.TestCase):
             self.assert_applies(before, self.upgrade(before, BUCKET, *map(preset, names)))
 
     def test_the_values_of_0_3_change_nothing_immutable_and_no_setting(self) -> None:
-        shutil.copy(self.last / "values.yaml", self.new)
+        self.assert_values_change_nothing("0.3.0")
+
+    def test_the_values_of_0_4_change_nothing_immutable_and_no_setting(self) -> None:
+        self.assert_values_change_nothing("0.4.0")
+
+    def assert_values_change_nothing(self, version: str) -> None:
+        shutil.unpack_archive(CHART.parent / f"released/norn-{version}.tgz", self.directory / version)
+        released = self.directory / version / "norn"
+        shutil.copy(released / "values.yaml", self.new)
         for names in ([], ["eks"], ["eks", "large", "minio"]):
-            values = [BUCKET, *(preset(name, self.last) for name in names)]
-            before = Release(*values, chart=self.last)
+            values = [BUCKET, *(preset(name, released) for name in names)]
+            before = Release(*values, chart=released)
             after = self.upgrade(before, *values)
             self.assert_applies(before, after)
             for name in ("norn.yml", "objstore.yml"):

@@ -178,7 +178,7 @@ async fn a_cluster_of_0_1_is_upgraded_process_by_process_and_back() {
 #[ignore = "needs the released binaries"]
 async fn a_cluster_of_0_2_is_upgraded_process_by_process_and_back() {
     let version = "0.2.0";
-    let refusal = "norn 0.4.0 or newer";
+    let refusal = "norn 0.5.0 or newer";
     upgrade_from(&Release { version, binary: Release::binary(version), knows_key: true, refusal }).await;
 }
 
@@ -186,7 +186,15 @@ async fn a_cluster_of_0_2_is_upgraded_process_by_process_and_back() {
 #[ignore = "needs the released binaries"]
 async fn a_cluster_of_0_3_is_upgraded_process_by_process_and_back() {
     let version = "0.3.0";
-    let refusal = "norn 0.4.0 or newer";
+    let refusal = "norn 0.5.0 or newer";
+    upgrade_from(&Release { version, binary: Release::binary(version), knows_key: true, refusal }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the released binaries"]
+async fn a_cluster_of_0_4_is_upgraded_process_by_process_and_back() {
+    let version = "0.4.0";
+    let refusal = "norn 0.5.0 or newer";
     upgrade_from(&Release { version, binary: Release::binary(version), knows_key: true, refusal }).await;
 }
 
@@ -269,9 +277,9 @@ async fn upgrade_from(released: &Release) {
 /// Makes sure that no process of the release before comes back to a cluster with a higher level, and that each says why.
 async fn refuses_earlier_releases(cluster: &mut LocalCluster, released: &Release) {
     let too_new =
-        format!("has level 5, which norn {} does not read: start norn 0.4.0 or newer", released.version);
+        format!("has level 6, which norn {} does not read: start norn 0.5.0 or newer", released.version);
     // A member joins and asks for the state at the same time, and stops at the first refusal.
-    let unreadable = format!("needs cluster level 5, and norn {} reads up to", released.version);
+    let unreadable = format!("needs cluster level 6, and norn {} reads up to", released.version);
     for (name, reasons) in
         [("ingester-1", vec![released.refusal]), ("scraper-0", vec![too_new.as_str(), unreadable.as_str()])]
     {
