@@ -7,8 +7,7 @@ short turns, so whatever else the machine does meets both alike. Two equal clust
 Latencies are the load generator's, and include its own encryption. Processor time is that of all processes of a cluster,
 with one handshake for each turn of a query.
 
-It needs openssl, and a load generator that speaks TLS and reads SSL_CERT_FILE:
-build promload with `--features reqwest/rustls-tls-native-roots`.
+It needs openssl.
 """
 
 import argparse
