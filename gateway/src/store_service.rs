@@ -221,6 +221,18 @@ impl StoreService {
         Ok(Box::pin(stream::iter(frames)))
     }
 
+    /// Returns the label sets of the series in the blocks of a request.
+    async fn gather_series(&self, request: LabelsRequest) -> Result<Vec<LabelSet>, Status> {
+        let bytes_of = |labels: &LabelSet| labels.as_bytes().len() + 4;
+        let is_quick = |block: &BlockReader, query: &LabelQuery| matches!(query.selectors.as_slice(), [one] if block.selects_quickly(one));
+        let sets = self.gather(request, bytes_of, is_quick, |block, query, erase, union| {
+            let sets = block.series(&query.selectors, &query.range, Some(query.limit), erase)?;
+            union.lock().add(sets, LabelSet::cmp, |set| set);
+            Ok(())
+        });
+        sets.await
+    }
+
     /// Queries every block, several at a time, and returns the union of the results, cut to the
     /// limit. Fails as soon as the result exceeds one message.
     async fn gather<T: Send + 'static>(
@@ -297,6 +309,7 @@ type SelectStream = Pin<Box<dyn Stream<Item = Result<SelectFrame, Status>> + Sen
 impl Store for StoreService {
     type EvaluateStream = EvaluateStream;
     type SelectStream = SelectStream;
+    type SeriesFramesStream = Pin<Box<dyn Stream<Item = Result<SeriesResponse, Status>> + Send>>;
 
     async fn select(&self, request: Request<SelectRequest>) -> Result<Response<SelectStream>, Status> {
         let frames = self.select_frames(request.into_inner()).await;
@@ -339,16 +352,20 @@ impl Store for StoreService {
     }
 
     async fn series(&self, request: Request<LabelsRequest>) -> Result<Response<SeriesResponse>, Status> {
-        let bytes_of = |labels: &LabelSet| labels.as_bytes().len() + 4;
-        let is_quick = |block: &BlockReader, query: &LabelQuery| matches!(query.selectors.as_slice(), [one] if block.selects_quickly(one));
         let form = request.get_ref().form();
-        let sets = self.gather(request.into_inner(), bytes_of, is_quick, |block, query, erase, union| {
-            let sets = block.series(&query.selectors, &query.range, Some(query.limit), erase)?;
-            union.lock().add(sets, LabelSet::cmp, |set| set);
-            Ok(())
+        let sets = self.gather_series(request.into_inner()).await;
+        self.count("series", sets.map(|sets| SeriesResponse::new(&sets, form, Vec::new())))
+    }
+
+    async fn series_frames(
+        &self,
+        request: Request<LabelsRequest>,
+    ) -> Result<Response<Self::SeriesFramesStream>, Status> {
+        let frames = self.gather_series(request.into_inner()).await.map(|sets| -> Self::SeriesFramesStream {
+            let mut sets = sets.into_iter();
+            Box::pin(stream::iter(std::iter::from_fn(move || SeriesResponse::next_frame(&mut sets).map(Ok))))
         });
-        let response = sets.await.map(|sets| SeriesResponse::new(&sets, form, Vec::new()));
-        self.count("series", response)
+        self.count("series", frames)
     }
 
     async fn metadata(&self, _: Request<MetadataRequest>) -> Result<Response<MetadataResponse>, Status> {

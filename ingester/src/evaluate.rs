@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use head::{Head, HeadSeries, SelectionCache};
+use head::{Head, HeadError, HeadSelection, HeadSeries, SelectionCache};
 use model::{MatchOp, Matcher, SeriesForm, TimeRange, TimestampMs};
 use proto::error::kind_of_status;
 use selection::{ExternalLabels, FormReport, PartSeries, SeriesSelector, merge_attached, merge_series};
@@ -14,7 +14,7 @@ use storage::{MemoryReservation, QueryMemory, SelectRequest, SeriesSet, StorageE
 use tonic::Status;
 
 use crate::reads::HeadRead;
-use crate::store_service::{HEADS_IN_FLIGHT_MAX, on_head};
+use crate::store_service::work::{HEADS_IN_FLIGHT_MAX, HeadTask};
 
 /// The heads of one request.
 pub(crate) struct HeadsOfRequest {
@@ -48,21 +48,42 @@ impl HeadsOfRequest {
         let selections = Arc::clone(&self.selections);
         let external = Arc::clone(&self.external);
         let size = WorkSize::small_if(head.selects_quickly(&matchers));
-        let selected = on_head(head, from_ms, size, move |head| {
-            let selection = selections.selection(head, &matchers, external.label_set(), range, from_ms)?;
-            let series = match wanted {
-                WantedSamples::All => selection.all(head, series_max)?,
-                WantedSamples::Newest => selection.newest_only().all(head, series_max)?,
+        let memory = memory.clone();
+        let task = HeadTask { head: Arc::clone(head), from_ms, size };
+        let selected = task.run(move |head| {
+            let selection =
+                selections.selection(head, &matchers, external.label_set(), range, from_ms, &memory)?;
+            let selection = match wanted {
+                WantedSamples::All => selection,
+                WantedSamples::Newest => selection.newest_only(),
             };
-            let part = |HeadSeries { labels, chunks }| PartSeries { labels, chunks };
-            let series: Vec<PartSeries> = series.into_iter().map(part).collect();
-            let bytes: u64 = series.iter().map(PartSeries::size_bytes).sum();
+            let (series, reservation) = collect_series(head, selection, series_max, &memory)?;
             let form = (!series.is_empty()).then(|| stored_form(head, &matchers, &external, range));
-            Ok((series, bytes, form))
+            Ok((series, reservation, form))
         });
-        let (series, bytes, form) = selected.await.map_err(storage_error)?;
-        Ok(HeadPart { series, form: form.transpose()?, memory: memory.reserve(bytes)? })
+        let (series, memory, form) = selected.await?;
+        Ok(HeadPart { series, form: form.transpose()?, memory })
     }
+}
+
+/// Takes all series of a selection. Each slice is reserved before the next one is copied, so a refusal comes early.
+fn collect_series(
+    head: &Head,
+    mut selection: HeadSelection,
+    series_max: usize,
+    memory: &QueryMemory,
+) -> Result<(Vec<PartSeries>, MemoryReservation), HeadError> {
+    let mut series = Vec::new();
+    let mut reservation = memory.empty();
+    while let Some(slice) = selection.next_slice(head)? {
+        let count_before = series.len();
+        if count_before + slice.len() > series_max {
+            return Err(HeadError::TooManySeries { limit: series_max });
+        }
+        series.extend(slice.into_iter().map(|HeadSeries { labels, chunks }| PartSeries { labels, chunks }));
+        reservation.grow(series[count_before..].iter().map(PartSeries::size_bytes).sum())?;
+    }
+    Ok((series, reservation))
 }
 
 #[async_trait]

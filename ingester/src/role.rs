@@ -11,7 +11,6 @@ use arc_swap::ArcSwap;
 use cluster::{GroupName, SeriesLimits, planner};
 use consensus::{ConsensusError, GroupId, GroupState, HostConfig, RaftHost, WalHealth};
 use control::{ControlConfig, ControlFeed, ControlPlane, DutyConfig, LocalNode};
-use head::SelectionCache;
 use model::{NodeId, ShardId};
 use parking_lot::Mutex;
 use proto::connect::MESSAGE_BYTES_MAX;
@@ -48,7 +47,7 @@ use crate::shard::delete_copies::DeleteCopier;
 use crate::shard::late_budget::LateBudget;
 use crate::shard::replica::ShardReplica;
 use crate::shard::{HostedShards, ShardHost};
-use crate::store_service::{SELECTION_CACHE_BYTES_MAX, StoreService};
+use crate::store_service::StoreService;
 use crate::unreadable::UnreadableReplicas;
 use crate::{DataDir, IngesterConfig, IngesterError, NodeIdentity, SettingsRequest};
 use peers::{GrpcTransport, PeerAddresses, RaftService};
@@ -118,12 +117,8 @@ impl IngesterRole {
         let shards = Arc::<HostedShards>::default();
         let pushes = PushReceivers::new(&config, context, &control, session.clone(), writer, shards.clone());
         let series_use = SeriesUse::new(shards.clone(), metrics.limits.clone());
-        let store = Arc::new(StoreService {
-            reads: ReadAdmission { node, shards: shards.clone(), addresses: addresses.clone() },
-            engine: config.engine.clone(),
-            selections: Arc::new(SelectionCache::new(SELECTION_CACHE_BYTES_MAX)),
-            series_use: series_use.clone(),
-        });
+        let reads = ReadAdmission { node, shards: shards.clone(), addresses: addresses.clone() };
+        let store = Arc::new(StoreService::new(reads, config.engine.clone(), series_use.clone()));
         Ok(Self {
             bucket: ClusterBucket::new(&config, &control, chunks_dir.clone(), context),
             series_use,

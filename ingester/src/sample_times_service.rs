@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use head::{Head, SampleTimes, TimesFilter};
-use model::{TimeRange, TimestampMs};
+use model::TimeRange;
 use proto::selectors::selectors_from_wire;
 use proto::store::recent_samples_server::RecentSamples;
 use proto::store::{Consistency, SeriesTimes, ShardScope, TimesRequest, TimesResponse};
-use service::WorkSize;
 use tonic::{Request, Response, Status};
 
-use crate::store_service::{StoreService, on_head};
+use crate::store_service::StoreService;
+use crate::store_service::work::{HeadTask, Reader};
 
 /// The most times of one series in a response.
 const TIMES_MAX: u32 = 64;
@@ -37,7 +37,8 @@ impl RecentSamples for SampleTimesService {
             times_max: request.times_max.min(TIMES_MAX) as usize,
         };
         let work = move |head: &Head| head.sample_times(&selectors, filter);
-        let found = on_head(&read.head, TimestampMs::MAX, WorkSize::Large, work).await?;
+        let found = HeadTask::for_all_samples(&read.head).run(work).await;
+        let found = found.map_err(|error| Reader::Other.refuse(&error))?;
         Ok(Response::new(TimesResponse { series: found.into_iter().map(times_to_wire).collect() }))
     }
 }

@@ -84,6 +84,8 @@ fn first_of(code: Code) -> Option<&'static ErrorRow> {
 const KIND_KEY: &str = "norn-error-kind";
 /// Metadata key for the address of the leader.
 const LEADER_KEY: &str = "norn-leader";
+/// Metadata key that marks a read which was refused for lack of memory.
+const MEMORY_KEY: &str = "norn-memory-short";
 
 /// Creates a gRPC status from a kind and a message.
 pub fn status(kind: ErrorKind, message: impl Into<String>) -> Status {
@@ -102,6 +104,19 @@ pub fn not_leader(leader_address: Option<&str>) -> Status {
         status.metadata_mut().insert(LEADER_KEY, value);
     }
     status
+}
+
+/// Creates the response to a read that a replica has no memory for, and that the other replicas should be spared. Releases
+/// before 0.5.0 see only that the replica is unavailable.
+pub fn memory_short(message: impl Into<String>) -> Status {
+    let mut status = status(ErrorKind::Unavailable, message);
+    status.metadata_mut().insert(MEMORY_KEY, MetadataValue::from_static("1"));
+    status
+}
+
+/// Returns whether a status is a [`memory_short`] response.
+pub fn is_memory_short(status: &Status) -> bool {
+    status.metadata().contains_key(MEMORY_KEY)
 }
 
 /// Returns the leader's address from a [`not_leader`] response.

@@ -14,6 +14,9 @@ use crate::weight::{LIST_DECODED_BYTES_MAX, WeightError};
 /// Maximum number of entries: a decoded one takes this much besides its bytes.
 const ENTRIES_MAX: usize = LIST_DECODED_BYTES_MAX / size_of::<String>();
 
+/// A frame of a list ends with the entry that takes it to this many bytes.
+const FRAME_BYTES: usize = 1 << 20;
+
 /// The entries of a list, not yet checked. Equal lists have equal bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JoinedList(Bytes);
@@ -49,6 +52,11 @@ impl JoinedList {
     /// Returns whether there is no entry.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Returns the memory that the entries take once they are read, if each takes `entry_bytes` besides its own.
+    pub fn decoded_bytes(&self, entry_bytes: usize) -> usize {
+        self.0.len() + self.entries().count() * entry_bytes
     }
 
     /// Returns the entries as texts.
@@ -112,6 +120,17 @@ impl StringsResponse {
 }
 
 impl SeriesResponse {
+    /// Takes the label sets of the next frame of a list; `None` when there are no more.
+    pub fn next_frame(sets: &mut impl Iterator<Item = LabelSet>) -> Option<Self> {
+        let mut joined = Vec::new();
+        while joined.len() < FRAME_BYTES
+            && let Some(labels) = sets.next()
+        {
+            push_bytes(&mut joined, labels.as_bytes());
+        }
+        (!joined.is_empty()).then(|| Self { joined: joined.into(), ..Self::default() })
+    }
+
     /// Creates a response in the form that was asked for.
     pub fn new(sets: &[LabelSet], form: ListForm, served: Vec<Served>) -> Self {
         match form {

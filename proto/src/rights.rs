@@ -41,6 +41,7 @@ const RIGHTS: [(&[&str], &[&str]); 7] = [
             "/norn.store.v1.Store/Metadata",
             "/norn.store.v1.Store/Select",
             "/norn.store.v1.Store/Series",
+            "/norn.store.v1.Store/SeriesFrames",
         ],
     ),
     (

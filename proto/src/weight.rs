@@ -1,5 +1,5 @@
-//! Refuses lists that would take too much memory once decoded. Requests for lists have no memory budget, and other clusters
-//! and Thanos stores answer them.
+//! Refuses lists that would take too much memory once decoded. A message is decoded before its memory can be
+//! reserved, and other clusters and Thanos stores send them.
 //!
 //! The shapes follow the .proto files: a new repeated field of a list needs an entry here. Other messages are not weighed.
 

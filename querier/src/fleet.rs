@@ -4,11 +4,12 @@
 //! 2. `nodes` and `replicas` choose the replica of each shard, and `hedge` asks a second one when the first is slow. `reads`
 //!    records which one answered.
 //! 3. `owners` chooses the gateway for each shard's blocks; this module falls back from one gateway to the next.
-//! 4. `select` receives series, and `changes` what has changed since an earlier query.
+//! 4. `select` receives series, `lists` their labels, and `changes` what has changed since an earlier query.
 
 pub(crate) mod changes;
 mod gateway_wait;
 pub(crate) mod hedge;
+pub(crate) mod lists;
 mod liveness;
 pub(crate) mod nodes;
 pub(crate) mod owners;
@@ -27,7 +28,7 @@ use cluster::{ClusterLevel, ControlState};
 use futures::future::{join_all, try_join_all};
 use model::{ErrorKind, NodeId, ShardId};
 use proto::connect::{Channel, MESSAGE_BYTES_MAX, noticing};
-use proto::error::{is_unreachable, kind_of_status};
+use proto::error::{is_memory_short, is_unreachable, kind_of_status};
 use proto::store::scope::Of;
 use proto::store::store_client::StoreClient;
 use proto::store::{BlockScope, Scope, Served};
@@ -61,12 +62,20 @@ const NEWER_STATE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) enum CallError {
     /// The peer returned an error, or did not answer.
     Status(Status),
-    /// This side gave up: trying elsewhere does not help.
+    /// This side gave up, or the peer is short of memory: trying elsewhere does not help.
     Local(StorageError),
 }
 
 impl From<Status> for CallError {
     fn from(status: Status) -> Self {
+        if is_memory_short(&status) {
+            // The other replicas hold the same heads, so the read would only fill their memory too.
+            return Self::Local(StorageError::with_source(
+                ErrorKind::Unavailable,
+                status.message(),
+                MemoryError::Remote,
+            ));
+        }
         Self::Status(status)
     }
 }

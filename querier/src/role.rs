@@ -94,6 +94,7 @@ impl QuerierRole {
         let views = ClusterViews {
             fleet: Arc::clone(&fleet),
             series_max: config.series_max,
+            engine: Arc::clone(&engine),
             staleness_max: config.staleness_max,
         };
         let is_member = config.global.querier_mode == QuerierMode::Member;

@@ -89,3 +89,4 @@ mod traces;
 mod undo;
 mod upgrades;
 mod web_auth;
+mod wide_reads;

@@ -8,10 +8,11 @@ use model::{LabelSet, Matcher, TimeRange, TimestampMs};
 use proto::frame::FrameBuilder;
 use proto::store::SelectFrame;
 use service::WorkSize;
+use storage::{QueryMemory, StorageError};
 use tokio::sync::mpsc;
 use tonic::Status;
 
-use super::{HEADS_IN_FLIGHT_MAX, on};
+use super::work::{HEADS_IN_FLIGHT_MAX, HeadTask, Reader};
 use crate::reads::HeadRead;
 
 /// How many bytes a frame gathers before it is sent.
@@ -25,6 +26,8 @@ pub(super) struct HeadSelect {
     pub(super) newest_only: bool,
     /// The most series of one head.
     pub(super) limit: usize,
+    pub(super) memory: QueryMemory,
+    pub(super) reader: Reader,
     pub(super) frames: mpsc::Sender<Result<SelectFrame, Status>>,
 }
 
@@ -39,41 +42,40 @@ impl HeadSelect {
     }
 
     async fn send_shard(&self, heads: Vec<(Arc<Head>, TimestampMs)>) -> Result<(), Status> {
-        let Self { range, newest_only, .. } = *self;
         for (head, from_ms) in heads {
-            let size = WorkSize::small_if(head.selects_quickly(&self.matchers));
-            let selections = Arc::clone(&self.selections);
-            let matchers = Arc::clone(&self.matchers);
-            let begin = move |head: &Head| {
-                let selection = selections.selection(head, &matchers, &LabelSet::empty(), range, from_ms)?;
-                Ok(if newest_only { selection.newest_only() } else { selection })
-            };
-            send_frames(&head, size, begin, self.limit, &self.frames).await?;
+            self.send_head(head, from_ms).await.map_err(|error| self.reader.refuse(&error))?;
         }
         Ok(())
     }
-}
 
-/// Sends a selection, a frame at a time, until all is sent or the reader is gone.
-async fn send_frames(
-    head: &Arc<Head>,
-    size: WorkSize,
-    begin: impl FnOnce(&Head) -> Result<HeadSelection, HeadError> + Send + 'static,
-    limit: usize,
-    frames: &mpsc::Sender<Result<SelectFrame, Status>>,
-) -> Result<(), Status> {
-    let mut selection = on(head, size, begin).await?;
-    let mut sent = 0;
-    loop {
-        let next = move |head: &Head| {
-            let frame = next_frame(head, &mut selection, &mut sent, limit)?;
-            Ok((frame, selection, sent))
-        };
-        let frame;
-        (frame, selection, sent) = on(head, size, next).await?;
-        let Some(frame) = frame else { return Ok(()) };
-        if frames.send(Ok(frame)).await.is_err() {
-            return Ok(());
+    /// Sends the series of one head, a frame at a time, until all are sent or the reader is gone.
+    async fn send_head(&self, head: Arc<Head>, from_ms: TimestampMs) -> Result<(), StorageError> {
+        let Self { range, newest_only, limit, .. } = *self;
+        let size = WorkSize::small_if(head.selects_quickly(&self.matchers));
+        // A selection checks by itself, with each slice, that the head still has its samples.
+        let task = HeadTask { head, from_ms: TimestampMs::MAX, size };
+        let selections = Arc::clone(&self.selections);
+        let matchers = Arc::clone(&self.matchers);
+        let memory = self.memory.clone();
+        let selection = task.run(move |head| {
+            let selection =
+                selections.selection(head, &matchers, &LabelSet::empty(), range, from_ms, &memory)?;
+            Ok(if newest_only { selection.newest_only() } else { selection })
+        });
+        let mut selection = selection.await?;
+        let mut sent = 0;
+        loop {
+            let step = task.run(move |head| {
+                let frame = next_frame(head, &mut selection, &mut sent, limit)?;
+                Ok((frame, selection, sent))
+            });
+            let frame;
+            (frame, selection, sent) = step.await?;
+            let Some(frame) = frame else { return Ok(()) };
+            if self.frames.send(Ok(frame)).await.is_err() {
+                // The reader is gone, and nobody waits for the rest.
+                return Ok(());
+            }
         }
     }
 }

@@ -3,12 +3,10 @@
 use std::collections::BTreeSet;
 
 use api::TRUNCATED;
+use cluster::ClusterLevel;
 use model::labels::METRIC_NAME;
 use model::{LabelSet, MatchOp, Matcher, TimeRange};
-use proto::connect::Channel;
 use proto::convert::{matcher_to_wire, matchers_to_wire};
-use proto::lists::{JoinedList, ListError};
-use proto::store::store_client::StoreClient;
 use proto::store::{self as wire, LabelsRequest};
 use selection::ExternalLabels;
 use storage::{LabelRequest, LabelResponse, StorageError};
@@ -16,23 +14,15 @@ use storage::{LabelRequest, LabelResponse, StorageError};
 use super::late;
 use super::merge::{merge_values, truncate};
 use super::view::ClusterView;
-use crate::fleet::select::in_time;
-use crate::fleet::{CallError, PartResponses, ServedResponse};
-
-/// Which of the list calls.
-#[derive(Clone, Copy)]
-enum ListKind<'a> {
-    Names,
-    Values(&'a str),
-    Series,
-}
+use crate::fleet::PartResponses;
+use crate::fleet::lists::{self, ListCall, PeerList};
 
 impl ClusterView {
     pub(super) async fn list_names(
         &self,
         request: &LabelRequest,
     ) -> Result<LabelResponse<String>, StorageError> {
-        let PartResponses { parts, warnings } = self.texts(ListKind::Names, request).await?;
+        let PartResponses { parts, warnings } = self.texts(ListCall::Names, request).await?;
         let mut values = merge_values(parts);
         for name in self.external.former().iter().map(|(name, _)| name).collect::<BTreeSet<_>>() {
             // Series may have a label that the cluster no longer has with former values alone.
@@ -58,17 +48,25 @@ impl ClusterView {
         name: &str,
         request: &LabelRequest,
     ) -> Result<LabelResponse<String>, StorageError> {
-        let PartResponses { mut parts, warnings } = self.texts(ListKind::Values(name), request).await?;
+        let PartResponses { mut parts, warnings } = self.texts(ListCall::Values(name), request).await?;
+        let is_stored = parts.iter().any(|part| !part.is_empty());
         if self.external.former().iter().any(|(former, _)| former == name) {
             for part in &mut parts {
                 let displayed = part.iter().map(|stored| self.external.displayed_value(name, stored));
                 *part = displayed.filter(|value| !value.is_empty()).map(str::to_owned).collect();
             }
         }
-        if let Some(value) = self.external.get(name)
-            && self.any_without(name, request).await?
-        {
-            parts.push(vec![value.to_owned()]);
+        if let Some(value) = self.external.get(name) {
+            // The external value belongs to each series that has none of its own. Usually no series has one, and then the index
+            // tells whether there is any series, without a look at them.
+            let is_shown = if request.selectors.is_empty() && !is_stored {
+                self.has_series(request.range).await?
+            } else {
+                self.any_without(name, request).await?
+            };
+            if is_shown {
+                parts.push(vec![value.to_owned()]);
+            }
         }
         Ok(self.labelled(merge_values(parts), request.limit, warnings))
     }
@@ -77,8 +75,18 @@ impl ClusterView {
         &self,
         request: &LabelRequest,
     ) -> Result<LabelResponse<LabelSet>, StorageError> {
-        let lists = self.list(ListKind::Series, self.labels_request(request)).await?;
-        let PartResponses { mut parts, mut warnings } = read_lists(lists, JoinedList::label_sets)?;
+        let wire_request = self.labels_request(request);
+        let peer_limit = Some(wire_request.limit as usize).filter(|limit| *limit > 0);
+        // The lists hold the reservation, so they stay until the response is built.
+        let PartResponses { parts: mut lists, mut warnings } =
+            self.list(self.series_call(), wire_request).await?;
+        let mut parts = Vec::with_capacity(lists.len());
+        for list in &mut lists {
+            // An ingester sends a run for each of its heads.
+            let mut part = merge_values([list.take_label_sets()?]);
+            truncate(&mut part, peer_limit);
+            parts.push(part);
+        }
         let longest = parts.iter().map(Vec::len).max().unwrap_or(0);
         if !self.external.is_empty() {
             for part in &mut parts {
@@ -121,28 +129,46 @@ impl ClusterView {
     /// Returns the lists of heads and blocks.
     async fn list(
         &self,
-        kind: ListKind<'_>,
+        call: ListCall<'_>,
         base: LabelsRequest,
-    ) -> Result<PartResponses<JoinedList>, StorageError> {
-        let call = |client: StoreClient<Channel>, scope| {
-            list_at_peer(client, kind, LabelsRequest { scope: Some(scope), ..base.clone() })
-        };
+    ) -> Result<PartResponses<PeerList>, StorageError> {
+        let memory = self.engine.for_rules(self.admission.is_for_rule()).query_memory();
         let range = TimeRange::from_ms(base.start_ms, base.end_ms);
         let mut plan = self.plan(range)?;
         let missing = late::add_heads(self, &mut plan, range).await?;
-        let mut responses = self.ask(&plan, range, call).await?;
+        let responses = self.ask(&plan, range, |client, scope| {
+            lists::list(client, call, LabelsRequest { scope: Some(scope), ..base.clone() }, memory.clone())
+        });
+        let mut responses = responses.await?;
         responses.warnings.extend(missing);
         // A head and the blocks before it often list the same.
-        responses.parts.dedup();
+        responses.parts.dedup_by(|next, last| next.equals(last));
         Ok(responses)
+    }
+
+    /// Returns the call by which all members of the cluster can list series.
+    fn series_call(&self) -> ListCall<'static> {
+        if self.state.level >= ClusterLevel::SERIES_FRAMES {
+            ListCall::SeriesFrames
+        } else {
+            ListCall::Series
+        }
     }
 
     async fn texts(
         &self,
-        kind: ListKind<'_>,
+        call: ListCall<'_>,
         request: &LabelRequest,
     ) -> Result<PartResponses<Vec<String>>, StorageError> {
-        read_lists(self.list(kind, self.labels_request(request)).await?, JoinedList::texts)
+        let PartResponses { parts: mut lists, warnings } =
+            self.list(call, self.labels_request(request)).await?;
+        let parts = lists.iter_mut().map(PeerList::take_texts).collect::<Result<_, _>>()?;
+        Ok(PartResponses { parts, warnings })
+    }
+
+    /// Returns whether there is any series in a range, as exactly as the values of a stored label tell it.
+    async fn has_series(&self, range: TimeRange) -> Result<bool, StorageError> {
+        Ok(!self.stored_values(METRIC_NAME, range, 1).await?.is_empty())
     }
 
     /// Returns whether any series that a request selects lacks a label of its own by this name.
@@ -171,7 +197,7 @@ impl ClusterView {
         for selector in &mut wire_request.selectors {
             selector.matchers.push(absent.clone());
         }
-        Ok(self.list(ListKind::Series, wire_request).await?.parts.iter().any(|list| !list.is_empty()))
+        Ok(self.list(self.series_call(), wire_request).await?.parts.iter().any(|list| !list.is_empty()))
     }
 
     /// Builds the response to a label request, with its warnings.
@@ -196,36 +222,12 @@ impl ClusterView {
         limit: usize,
     ) -> Result<Vec<String>, StorageError> {
         let request = LabelRequest { selectors: Vec::new(), range, limit: Some(limit) };
-        Ok(merge_values(self.texts(ListKind::Values(name), &request).await?.parts))
+        Ok(merge_values(self.texts(ListCall::Values(name), &request).await?.parts))
     }
 
     fn matches_external(&self, matcher: &Matcher) -> bool {
         matcher.matches(self.external.get(&matcher.name).unwrap_or_default())
     }
-}
-
-async fn list_at_peer(
-    mut client: StoreClient<Channel>,
-    kind: ListKind<'_>,
-    request: LabelsRequest,
-) -> Result<ServedResponse<JoinedList>, CallError> {
-    Ok(match kind {
-        ListKind::Names => in_time(client.label_names(request)).await?.into_inner().into_parts(),
-        ListKind::Values(name) => {
-            let request = LabelsRequest { name: name.to_owned(), ..request };
-            in_time(client.label_values(request)).await?.into_inner().into_parts()
-        }
-        ListKind::Series => in_time(client.series(request)).await?.into_inner().into_parts(),
-    })
-}
-
-fn read_lists<T>(
-    PartResponses { parts, warnings }: PartResponses<JoinedList>,
-    read: fn(&JoinedList) -> Result<Vec<T>, ListError>,
-) -> Result<PartResponses<Vec<T>>, StorageError> {
-    let parts = parts.iter().map(read).collect::<Result<_, _>>();
-    let parts = parts.map_err(|error| StorageError::with_source(error.kind(), error.to_string(), error))?;
-    Ok(PartResponses { parts, warnings })
 }
 
 /// Returns whether a request selects a series that has its external labels.

@@ -379,6 +379,6 @@ fn own_error(status: Status) -> CallError {
         kind @ (ErrorKind::LimitExceeded | ErrorKind::TooManySeries | ErrorKind::Evaluation) => {
             CallError::Local(StorageError::new(kind, status.message()))
         }
-        _ => CallError::Status(status),
+        _ => status.into(),
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use api::{Completeness, QueryAdmission};
 use cluster::ControlState;
 use model::{ErrorKind, ShardId, TimeRange, TimestampMs};
+use promql::Engine;
 use selection::ExternalLabels;
 use storage::{ShardRead, StorageError};
 use tokio::sync::OnceCell;
@@ -23,6 +24,8 @@ use crate::fleet::{DataFleet, ViewOptions};
 pub(crate) struct ClusterViews {
     pub(crate) fleet: Arc<DataFleet>,
     pub(crate) series_max: usize,
+    /// Has the memory of lists.
+    pub(crate) engine: Arc<Engine>,
     /// The maximum age of the state of a replica that cannot reach a leader.
     pub(crate) staleness_max: Duration,
 }
@@ -34,6 +37,7 @@ impl ClusterViews {
         ClusterView {
             fleet: Arc::clone(&self.fleet),
             series_max: self.series_max,
+            engine: Arc::clone(&self.engine),
             state,
             outdated_for: self.fleet.session.outdated_for(),
             _pin: Arc::new(pin),
@@ -57,6 +61,7 @@ impl ClusterViews {
 pub(crate) struct ClusterView {
     pub(crate) fleet: Arc<DataFleet>,
     pub(crate) series_max: usize,
+    pub(crate) engine: Arc<Engine>,
     pub(crate) state: Arc<ControlState>,
     /// The age of `state`, if that is worth a warning.
     pub(crate) outdated_for: Option<Duration>,

@@ -14,6 +14,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use model::ErrorKind;
 
+use crate::account::{MemoryAccount, MemoryPriority, MemoryShortage};
+
 /// Queries that hold less than this may take the last part of the pool.
 const SMALL_QUERY_BYTES: u64 = 16 << 20;
 /// The last part of the pool: one in this many bytes.
@@ -42,6 +44,12 @@ pub enum MemoryError {
         /// The limit of all queries together.
         bytes_max: u64,
     },
+    /// The process as a whole is near its limit.
+    #[error(transparent)]
+    Shortage(#[from] MemoryShortage),
+    /// Another process refused its part of the query, since it is short of memory.
+    #[error("another process is short of memory")]
+    Remote,
     /// The queries of one tenant together need too much.
     #[error(
         "the queries of tenant {tenant:?} together need more than the {bytes_max} bytes that its limit query_memory in \
@@ -60,11 +68,11 @@ impl MemoryError {
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Query { .. } | Self::Tenant { .. } => ErrorKind::LimitExceeded,
-            Self::Process { .. } => ErrorKind::Unavailable,
+            Self::Process { .. } | Self::Shortage(_) | Self::Remote => ErrorKind::Unavailable,
         }
     }
 
-    /// Returns whether an error was caused by a memory limit of this process.
+    /// Returns whether an error was caused by a memory limit.
     pub fn caused(error: &impl std::error::Error) -> bool {
         error.source().is_some_and(|source| source.is::<Self>())
     }
@@ -86,12 +94,18 @@ pub struct TenantMemory {
 pub struct MemoryPool {
     bytes_max: u64,
     used: AtomicU64,
+    account: Option<Arc<MemoryAccount>>,
 }
 
 impl MemoryPool {
-    /// Creates a pool of this many bytes.
+    /// Creates a pool of this many bytes, which knows of no other memory.
     pub fn new(bytes_max: u64) -> Arc<Self> {
-        Arc::new(Self { bytes_max, used: AtomicU64::new(0) })
+        Arc::new(Self { bytes_max, used: AtomicU64::new(0), account: None })
+    }
+
+    /// Creates a pool of up to this many bytes, as far as an account has room for them.
+    pub fn within(bytes_max: u64, account: &Arc<MemoryAccount>) -> Arc<Self> {
+        Arc::new(Self { bytes_max, used: AtomicU64::new(0), account: Some(Arc::clone(account)) })
     }
 
     /// Returns how many bytes are reserved.
@@ -106,22 +120,27 @@ impl MemoryPool {
 
     /// Begins a query whose bytes count for a tenant too.
     pub fn tenant_query(self: &Arc<Self>, bytes_max: u64, tenant: Option<TenantMemory>) -> QueryMemory {
-        self.begin(bytes_max, self.bytes_max, tenant)
+        self.begin(bytes_max, MemoryPriority::Low, tenant)
     }
 
     /// Begins the query of a rule that may hold this many bytes.
     pub fn rule_query(self: &Arc<Self>, bytes_max: u64) -> QueryMemory {
-        self.begin(bytes_max, self.bytes_max.saturating_add(self.bytes_max / RULES_SHARE), None)
+        self.begin(bytes_max, MemoryPriority::High, None)
     }
 
     fn begin(
         self: &Arc<Self>,
         bytes_max: u64,
-        pool_bytes_max: u64,
+        priority: MemoryPriority,
         tenant: Option<TenantMemory>,
     ) -> QueryMemory {
+        let pool_bytes_max = match priority {
+            MemoryPriority::Low => self.bytes_max,
+            MemoryPriority::High => self.bytes_max.saturating_add(self.bytes_max / RULES_SHARE),
+        };
         let counts = QueryCounters {
             bytes_max,
+            priority,
             pool_bytes_max,
             tenant,
             used: AtomicU64::new(0),
@@ -134,6 +153,7 @@ impl MemoryPool {
 #[derive(Debug)]
 struct QueryCounters {
     bytes_max: u64,
+    priority: MemoryPriority,
     /// How far this query may fill the pool.
     pool_bytes_max: u64,
     tenant: Option<TenantMemory>,
@@ -191,11 +211,24 @@ impl QueryMemory {
             pool.used.fetch_sub(bytes, Ordering::Relaxed);
             return Err(MemoryError::Tenant { tenant: Arc::clone(tenant), bytes_max: *bytes_max });
         }
+        if let Some(account) = &pool.account
+            && let Err(shortage) = account.reserve(bytes, used, counts.priority)
+        {
+            self.give_back_to_pool(bytes);
+            return Err(shortage.into());
+        }
         counts.peak.fetch_max(used, Ordering::Relaxed);
         Ok(())
     }
 
     fn give_back(&self, bytes: u64) {
+        self.give_back_to_pool(bytes);
+        if let Some(account) = &self.0.0.account {
+            account.release(bytes);
+        }
+    }
+
+    fn give_back_to_pool(&self, bytes: u64) {
         let (pool, counts) = &*self.0;
         counts.used.fetch_sub(bytes, Ordering::Relaxed);
         pool.used.fetch_sub(bytes, Ordering::Relaxed);
@@ -251,6 +284,16 @@ impl MemoryReservation {
         self.bytes += bytes;
         self.peak = self.peak.max(self.bytes);
         Ok(())
+    }
+
+    /// Holds at least this many bytes, for something that grows in many small steps. It reserves an eighth more than it needs,
+    /// so that most steps touch no shared counter.
+    ///
+    /// # Errors
+    /// Fails like [`QueryMemory::reserve`]; what was held stays held.
+    #[inline]
+    pub fn grow_to(&mut self, bytes: u64) -> Result<(), MemoryError> {
+        if bytes <= self.bytes { Ok(()) } else { self.grow(bytes + bytes / 8 - self.bytes) }
     }
 
     /// Releases this many bytes, or all when fewer are held.

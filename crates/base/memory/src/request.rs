@@ -1,22 +1,31 @@
 //! Memory of incoming requests: their bodies, and what is decoded from them. Queries have [their own](crate::MemoryPool).
 //!
 //! - A request may hold at most as much of the pool as it leaves free. So large requests are refused before small ones.
-//! - One request at a time may go on outside the pool, bounded only by the limits of its protocol. So any valid request
-//!   succeeds on an idle server, however small the pool is, and one of many large ones always finishes.
+//! - One request at a time may go on outside the pool, bounded by the limits of its protocol and by the process's account. So a
+//!   valid request that the process can hold succeeds however small the pool is, and one of many large ones always finishes.
 //! - Nobody waits for memory: requests that hold some and wait for more would wait for one another.
 
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// A request is refused because others hold the memory that it needs.
+use crate::account::{MemoryAccount, MemoryPriority, MemoryShortage};
+
+/// Why a request gets no more memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "concurrent requests leave too little of the {bytes_max} bytes that --web.max-request-memory-bytes allows: \
-     try again, send smaller requests, or raise the limit"
-)]
-pub struct RequestMemoryError {
-    bytes_max: usize,
+pub enum RequestMemoryError {
+    /// Other requests hold the memory that it needs.
+    #[error(
+        "concurrent requests leave too little of the {bytes_max} bytes that --web.max-request-memory-bytes allows: \
+         try again, send smaller requests, or raise the limit"
+    )]
+    Pool {
+        /// The size of the pool.
+        bytes_max: usize,
+    },
+    /// The process as a whole is near its limit.
+    #[error(transparent)]
+    Shortage(#[from] MemoryShortage),
 }
 
 /// The memory of all requests of a process.
@@ -24,6 +33,7 @@ pub struct RequestMemoryError {
 pub struct RequestPool {
     bytes_max: usize,
     usage: Mutex<RequestPoolUsage>,
+    account: Option<Arc<MemoryAccount>>,
 }
 
 /// The state of a [`RequestPool`].
@@ -38,9 +48,14 @@ pub struct RequestPoolUsage {
 }
 
 impl RequestPool {
-    /// Creates a pool of this many bytes.
+    /// Creates a pool of this many bytes, which knows of no other memory.
     pub fn new(bytes_max: usize) -> Arc<Self> {
-        Arc::new(Self { bytes_max, usage: Mutex::default() })
+        Arc::new(Self { bytes_max, usage: Mutex::default(), account: None })
+    }
+
+    /// Creates a pool of up to this many bytes, as far as an account has room for them.
+    pub fn within(bytes_max: usize, account: &Arc<MemoryAccount>) -> Arc<Self> {
+        Arc::new(Self { bytes_max, usage: Mutex::default(), account: Some(Arc::clone(account)) })
     }
 
     /// Returns the size of the pool.
@@ -55,7 +70,35 @@ impl RequestPool {
 
     /// Begins a request that holds nothing yet.
     pub fn request(self: &Arc<Self>) -> RequestMemory {
-        RequestMemory(Arc::new(RequestShare { pool: Arc::clone(self), pooled_bytes: Mutex::new(Some(0)) }))
+        RequestMemory(Arc::new(RequestShare { pool: Arc::clone(self), held: Mutex::default() }))
+    }
+
+    /// Adds bytes to what a request holds, within the pool or outside it.
+    fn take(&self, held: &mut HeldBytes, bytes: usize) -> Result<(), RequestMemoryError> {
+        let mut usage = self.usage.lock();
+        let total_bytes = held.bytes + bytes;
+        let free_after = (self.bytes_max - usage.pooled_bytes).saturating_sub(bytes);
+        if held.is_outside {
+            usage.outside_bytes = Some(total_bytes);
+        } else if total_bytes <= free_after {
+            usage.pooled_bytes += bytes;
+        } else if usage.outside_bytes.is_none() {
+            // The request leaves the pool with all that it holds, which makes room for the others.
+            usage.pooled_bytes -= held.bytes;
+            usage.outside_bytes = Some(total_bytes);
+            held.is_outside = true;
+        } else {
+            usage.refusals += 1;
+            return Err(RequestMemoryError::Pool { bytes_max: self.bytes_max });
+        }
+        held.bytes = total_bytes;
+        Ok(())
+    }
+
+    fn release_from_account(&self, bytes: usize) {
+        if let Some(account) = &self.account {
+            account.release(bytes as u64);
+        }
     }
 }
 
@@ -68,8 +111,15 @@ pub struct RequestMemory(Arc<RequestShare>);
 #[derive(Debug)]
 struct RequestShare {
     pool: Arc<RequestPool>,
-    /// `None` once the request is outside the pool. Locked before the pool's usage.
-    pooled_bytes: Mutex<Option<usize>>,
+    /// Locked before the pool's usage.
+    held: Mutex<HeldBytes>,
+}
+
+/// What one request holds.
+#[derive(Debug, Default)]
+struct HeldBytes {
+    bytes: usize,
+    is_outside: bool,
 }
 
 impl Default for RequestMemory {
@@ -82,32 +132,18 @@ impl RequestMemory {
     /// Reserves more bytes.
     ///
     /// # Errors
-    /// When the pool has no room for them, and another request is outside it. What was held stays held.
+    /// When the pool has no room for them and another request is outside it, or when the process is short of memory. What was
+    /// held stays held.
     pub fn reserve(&self, bytes: usize) -> Result<(), RequestMemoryError> {
         if bytes == 0 {
             return Ok(());
         }
-        let bytes_max = self.0.pool.bytes_max;
-        let mut pooled = self.0.pooled_bytes.lock();
-        let mut usage = self.0.pool.usage.lock();
-        let free_after = (bytes_max - usage.pooled_bytes).saturating_sub(bytes);
-        match *pooled {
-            None => usage.outside_bytes = usage.outside_bytes.map(|held| held + bytes),
-            Some(held) if held + bytes <= free_after => {
-                usage.pooled_bytes += bytes;
-                *pooled = Some(held + bytes);
-            }
-            Some(held) if usage.outside_bytes.is_none() => {
-                usage.pooled_bytes -= held;
-                usage.outside_bytes = Some(held + bytes);
-                *pooled = None;
-            }
-            Some(_) => {
-                usage.refusals += 1;
-                return Err(RequestMemoryError { bytes_max });
-            }
+        let pool = &self.0.pool;
+        let mut held = self.0.held.lock();
+        if let Some(account) = &pool.account {
+            account.reserve(bytes as u64, (held.bytes + bytes) as u64, MemoryPriority::High)?;
         }
-        Ok(())
+        pool.take(&mut held, bytes).inspect_err(|_| pool.release_from_account(bytes))
     }
 
     /// Begins the reservation for something that grows in many small steps.
@@ -118,10 +154,13 @@ impl RequestMemory {
 
 impl Drop for RequestShare {
     fn drop(&mut self) {
+        let held = self.held.get_mut();
+        self.pool.release_from_account(held.bytes);
         let mut usage = self.pool.usage.lock();
-        match *self.pooled_bytes.get_mut() {
-            Some(held) => usage.pooled_bytes -= held,
-            None => usage.outside_bytes = None,
+        if held.is_outside {
+            usage.outside_bytes = None;
+        } else {
+            usage.pooled_bytes -= held.bytes;
         }
     }
 }

@@ -37,6 +37,11 @@ impl Head {
         cardinality
     }
 
+    /// Returns about how much memory [`Head::cardinality`] needs while it counts.
+    pub fn cardinality_bytes(&self) -> u64 {
+        (self.state.read().index.pair_ids_len() * (size_of::<PairCount>() + size_of::<u64>())) as u64
+    }
+
     /// Counts the series of each hash slot. Linear in series; CPU-bound.
     pub fn series_by_slot(&self) -> Vec<u64> {
         let mut counts = vec![0; usize::from(model::ids::SLOT_COUNT)];

@@ -3,6 +3,7 @@
 use std::io;
 
 use chunk::ChunkError;
+use memory::MemoryError;
 use model::{ErrorKind, LabelSet, TimestampMs};
 
 /// Why a head cannot answer, or cannot be read back.
@@ -30,6 +31,9 @@ pub enum HeadError {
         /// Maximum number of series of one selection.
         limit: usize,
     },
+    /// A read needs more memory than its query or the process has.
+    #[error(transparent)]
+    Memory(#[from] MemoryError),
     /// More deleted ranges than allowed.
     #[error("more than {limit} deleted ranges in one head: try again when its window is published")]
     TooManyDeletes {
@@ -86,6 +90,7 @@ impl HeadError {
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Stale { .. } => ErrorKind::Conflict,
+            Self::Memory(error) => error.kind(),
             Self::LimitExceeded { .. } => ErrorKind::LimitExceeded,
             Self::TooManySeries { .. } => ErrorKind::TooManySeries,
             Self::ReadSnapshot { .. } | Self::TooManyDeletes { .. } => ErrorKind::Unavailable,

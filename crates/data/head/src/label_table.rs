@@ -12,6 +12,10 @@ use crate::index::HeadIndex;
 const KEY_BITS: u32 = u128::BITS;
 /// Maximum number of labels of a packed key: more are not worth the packing.
 const PACKED_MAX: usize = 16;
+/// What [`LabelTable::order`] needs for a series: its sort key, and its position in the result.
+const SORT_SERIES_BYTES: usize = size_of::<(u128, u32)>() + size_of::<u32>();
+/// What a symbol takes besides its text: its end, its entry in the map, and its label set and rank while it is sorted.
+const SYMBOL_OVERHEAD_BYTES: usize = 96;
 
 /// The label pairs of the series in a table.
 #[derive(Debug, Default)]
@@ -86,6 +90,14 @@ impl LabelTable {
     /// Returns how many series there are.
     pub(crate) fn len(&self) -> usize {
         self.ends.len()
+    }
+
+    /// Returns the most memory that the table takes, which is while it is sorted: that copies the text of its symbols.
+    pub(crate) fn peak_bytes(&self) -> u64 {
+        let SymbolTable { bytes, ends, .. } = &self.symbols;
+        let symbols = bytes.capacity() + bytes.len() + ends.len() * SYMBOL_OVERHEAD_BYTES;
+        let labels = self.labels.capacity() * size_of::<u32>() + self.ends.capacity() * size_of::<usize>();
+        (symbols + labels + self.len() * SORT_SERIES_BYTES) as u64
     }
 
     /// Returns the label set of a series, by its position.

@@ -15,7 +15,7 @@
 //! Not here: the log, clocks, blocks, and external labels, which belong to the cluster.
 //!
 //! Read in this order: `state`, `state::append` (the rules) with `strict`, `deltas` and `recent_deltas`, `series` with `schedule`, `chunk_log`, `spool` and `late`, `limits`, `exemplars`, `slots`, `index` with `postings` and
-//! `matching`, `look`, `label_table`, `tombstones`, `selection` with `selected_labels` and `selection_cache`, `read`, `sample_times`, `window`, `handoff`, `matched`, `freeze`, `snapshot`.
+//! `matching`, `look`, `label_table`, `tombstones`, `selection` with `selected_labels` and `selection_cache`, `read`, `series_list`, `sample_times`, `window`, `handoff`, `matched`, `freeze`, `snapshot`.
 
 mod bases;
 mod blocks;
@@ -48,6 +48,7 @@ mod selected_labels;
 mod selection;
 mod selection_cache;
 mod series;
+mod series_list;
 mod slots;
 mod snapshot;
 mod spool;
@@ -69,5 +70,6 @@ pub use sample_times::{SampleTimes, TimesFilter};
 pub use schedule::ChunkSchedule;
 pub use selection::{HeadSelection, HeadSeries};
 pub use selection_cache::SelectionCache;
+pub use series_list::{LABEL_SET_OVERHEAD_BYTES, SeriesList};
 pub use snapshot::HeadDigest;
 pub use spool::SealedFile;

@@ -4,10 +4,11 @@
 //! series may be added, which a query may see or not, and may be removed. After a removal, slots and pair ids
 //! may mean other series, so the read starts again: that happens once per window.
 
+use memory::MemoryError;
 use parking_lot::RwLockReadGuard;
 
-use crate::Head;
 use crate::state::HeadState;
+use crate::{Head, HeadError};
 
 /// How many values, postings or series one step goes through.
 pub(crate) const STEP_ITEMS: usize = 256;
@@ -17,6 +18,33 @@ const RESTARTS_MAX: usize = 8;
 /// Series were removed since the read began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ViewInvalidated;
+
+/// Why a read that reserves memory did not reach its end.
+#[derive(Debug)]
+pub(crate) enum ReadStopped {
+    /// It must begin again.
+    Invalidated,
+    /// It has failed.
+    Failed(HeadError),
+}
+
+impl From<ViewInvalidated> for ReadStopped {
+    fn from(_: ViewInvalidated) -> Self {
+        Self::Invalidated
+    }
+}
+
+impl From<HeadError> for ReadStopped {
+    fn from(error: HeadError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+impl From<MemoryError> for ReadStopped {
+    fn from(error: MemoryError) -> Self {
+        Self::Failed(error.into())
+    }
+}
 
 /// A view of the head that is read in steps.
 pub(crate) trait SteppedView {
@@ -74,6 +102,18 @@ impl Head {
             }
             restarts += 1;
         }
+    }
+
+    /// Reads the head as [`Head::look`] does, with a read that can fail.
+    pub(crate) fn try_look<T>(
+        &self,
+        mut read: impl FnMut(&mut HeadView<'_>) -> Result<T, ReadStopped>,
+    ) -> Result<T, HeadError> {
+        self.look(|view| match read(view) {
+            Ok(result) => Ok(Ok(result)),
+            Err(ReadStopped::Failed(error)) => Ok(Err(error)),
+            Err(ReadStopped::Invalidated) => Err(ViewInvalidated),
+        })
     }
 }
 

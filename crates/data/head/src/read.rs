@@ -1,11 +1,12 @@
 //! The head's labels as queries see them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use memory::{MemoryError, MemoryReservation, QueryMemory};
 use model::{LabelSet, Matcher, MetricMetadata, SeriesExemplars, SeriesRef, TimeRange, TimestampMs};
 use roaring::RoaringBitmap;
 
-use crate::label_table::LabelTable;
 use crate::look::{STEP_ITEMS, SteppedView, ViewInvalidated};
 use crate::postings::Postings;
 use crate::state::HeadState;
@@ -13,6 +14,8 @@ use crate::{Head, HeadError, matching};
 
 /// Maximum number of label names, values or label sets that one call returns.
 pub const RESULTS_MAX: usize = 5_000_000;
+/// The size of a label value in a collection, besides its text.
+pub(crate) const VALUE_OVERHEAD_BYTES: usize = size_of::<String>() + 16;
 
 impl Head {
     /// Returns the names of labels, sorted, at most `limit`: of series that satisfy a selector and may have a sample in
@@ -45,7 +48,8 @@ impl Head {
         bounded(names, limit)
     }
 
-    /// Returns the values of one label, sorted, at most `limit`; of which series, see [`Head::label_names`].
+    /// Returns the values of one label, sorted, at most `limit`; of which series, see [`Head::label_names`]. No memory limit
+    /// applies; [`crate::SelectionCache::label_values`] has one.
     ///
     /// # Errors
     /// [`HeadError::LimitExceeded`] for more than [`RESULTS_MAX`].
@@ -56,70 +60,50 @@ impl Head {
         range: TimeRange,
         limit: Option<usize>,
     ) -> Result<Vec<String>, HeadError> {
-        let values = self.look(|look| {
-            let Some(name) = look.state().index.name_id(name) else { return Ok(Vec::new()) };
+        self.list_values(name, selectors, range, limit, &mut QueryMemory::unlimited().empty())
+    }
+
+    /// Returns what [`Head::label_values`] does, and adds the size of the values to `memory`.
+    pub(crate) fn list_values(
+        &self,
+        name: &str,
+        selectors: &[Vec<Matcher>],
+        range: TimeRange,
+        limit: Option<usize>,
+        memory: &mut MemoryReservation,
+    ) -> Result<Vec<String>, HeadError> {
+        let first = self.try_look(|look| {
+            let mut first = FirstValues::new(limit, memory.beside(0)?);
+            let Some(name) = look.state().index.name_id(name) else { return Ok(first) };
             let found = find_labelled(look, selectors, range)?;
-            let pairs = look.state().index.pairs_of_name(name).to_vec();
-            let mut values = Vec::new();
+            let pair_count = look.state().index.pairs_of_name(name).len();
             match found {
-                MatchedSeries::Some(found) if found.len() < pairs.len() as u64 => {
+                MatchedSeries::Some(found) if found.len() < pair_count as u64 => {
                     for slots in found.iter().collect::<Vec<u32>>().chunks(STEP_ITEMS) {
                         let HeadState { index, slots: series, .. } = look.state();
-                        let value_of = |slot: &u32| matching::value_of(index, series, *slot, name);
-                        let held = slots.iter().map(value_of).filter(|value| !value.is_empty());
-                        values.extend(held.map(str::to_owned));
+                        for slot in slots {
+                            first.add(matching::value_of(index, series, *slot, name))?;
+                        }
                         look.pause()?;
                     }
                 }
                 found => {
-                    for pairs in pairs.chunks(STEP_ITEMS) {
+                    for from in (0..pair_count).step_by(STEP_ITEMS) {
                         let index = &look.state().index;
-                        let has_series = |pair: &&u32| found.touches(index.postings(**pair));
-                        values.extend(
-                            pairs.iter().filter(has_series).map(|pair| index.value(*pair).to_owned()),
-                        );
+                        for pair in &index.pairs_of_name(name)[from..pair_count.min(from + STEP_ITEMS)] {
+                            if found.touches(index.postings(*pair)) {
+                                first.add(index.value(*pair))?;
+                            }
+                        }
                         look.pause()?;
                     }
                 }
             }
-            Ok(values)
-        });
-        bounded(values, limit)
-    }
-
-    /// Returns label sets, sorted, at most `limit`, of series that satisfy a selector, or of all without selectors, and
-    /// may have a sample in `range`.
-    ///
-    /// # Errors
-    /// [`HeadError::LimitExceeded`] for more than [`RESULTS_MAX`].
-    pub fn series(
-        &self,
-        selectors: &[Vec<Matcher>],
-        range: TimeRange,
-        limit: Option<usize>,
-    ) -> Result<Vec<LabelSet>, HeadError> {
-        let mut table = self.look(|look| {
-            let found = match find(look, selectors, range)? {
-                MatchedSeries::Some(found) => found,
-                MatchedSeries::All => {
-                    let all = look.state().index.all().clone();
-                    keep_in_range(look, all, range)?
-                }
-            };
-            let mut table = LabelTable::default();
-            for slots in found.iter().collect::<Vec<u32>>().chunks(STEP_ITEMS) {
-                let state = look.state();
-                for slot in slots {
-                    let series = state.slots.get(*slot).expect("postings hold slots of series");
-                    table.push(&state.index, &series.pairs);
-                }
-                look.pause()?;
-            }
-            Ok(table)
-        });
-        let count = table.len().min(limit.unwrap_or(usize::MAX));
-        check_count(count)?;
-        Ok(table.order().into_iter().take(count).map(|index| table.label_set(index as usize)).collect())
+            Ok(first)
+        })?;
+        check_count(first.values.len())?;
+        memory.absorb(first.memory);
+        Ok(first.values.into_iter().collect())
     }
 
     /// Returns whether any series has this value of a label. Constant time.
@@ -170,6 +154,35 @@ impl Head {
 pub(crate) fn check_fresh(state: &HeadState, from_ms: TimestampMs) -> Result<(), HeadError> {
     let dropped_until_ms = state.dropped_until_ms;
     if from_ms < dropped_until_ms { Err(HeadError::Stale { from_ms, dropped_until_ms }) } else { Ok(()) }
+}
+
+/// The first values of a label in their order, collected in any order. Memory follows the limit, not the number of values.
+struct FirstValues {
+    values: BTreeSet<String>,
+    limit: usize,
+    bytes: usize,
+    memory: MemoryReservation,
+}
+
+impl FirstValues {
+    fn new(limit: Option<usize>, memory: MemoryReservation) -> Self {
+        Self { values: BTreeSet::new(), limit: limit.unwrap_or(usize::MAX), bytes: 0, memory }
+    }
+
+    /// Adds a value unless it is empty, or `limit` others come before it.
+    fn add(&mut self, value: &str) -> Result<(), MemoryError> {
+        let is_full = self.values.len() >= self.limit;
+        if value.is_empty() || is_full && self.values.last().is_none_or(|last| value >= last.as_str()) {
+            return Ok(());
+        }
+        let bytes = self.bytes + value.len() + VALUE_OVERHEAD_BYTES;
+        self.memory.grow_to(bytes as u64)?;
+        if self.values.insert(value.to_owned()) {
+            let displaced = if is_full { self.values.pop_last() } else { None };
+            self.bytes = bytes - displaced.map_or(0, |last| last.len() + VALUE_OVERHEAD_BYTES);
+        }
+        Ok(())
+    }
 }
 
 /// The series that a label request is about.
@@ -232,6 +245,21 @@ fn find(
         found |= matching::select(view, matchers)?;
     }
     keep_in_range(view, found, range).map(MatchedSeries::Some)
+}
+
+/// Finds the series that satisfy one of the selectors, or all without selectors, and may have a sample in the range.
+pub(crate) fn find_listed(
+    view: &mut impl SteppedView,
+    selectors: &[Vec<Matcher>],
+    range: TimeRange,
+) -> Result<RoaringBitmap, ViewInvalidated> {
+    match find(view, selectors, range)? {
+        MatchedSeries::Some(found) => Ok(found),
+        MatchedSeries::All => {
+            let all = view.state().index.all().clone();
+            keep_in_range(view, all, range)
+        }
+    }
 }
 
 /// Finds the series whose labels are listed: those of [`find`], less those whose samples in the range are deleted.

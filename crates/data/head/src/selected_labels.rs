@@ -2,16 +2,22 @@
 
 use std::sync::Arc;
 
+use memory::{MemoryReservation, QueryMemory};
 use model::{LabelSet, Matcher, SeriesRef};
 use roaring::RoaringBitmap;
 
 use crate::label_table::LabelTable;
-use crate::look::{STEP_ITEMS, SteppedView, ViewInvalidated};
+use crate::look::{ReadStopped, STEP_ITEMS, SteppedView};
 use crate::selection_cache::SortedSeries;
-use crate::{Head, matching};
+use crate::{Head, HeadError, matching};
 
 /// The labels and refs of series as they were copied under the lock, in no order.
-pub(crate) type UnsortedLabels = (LabelTable, Vec<SeriesRef>);
+pub(crate) struct UnsortedLabels {
+    table: LabelTable,
+    refs: Vec<SeriesRef>,
+    /// Covers sorting them too.
+    memory: MemoryReservation,
+}
 
 /// The labels of the series that one query selected. Label sets are built one by one, when they are needed.
 #[derive(Debug)]
@@ -21,41 +27,53 @@ pub(crate) struct CopiedLabels {
     /// Positions in `refs` and in the table, in the order of the stored labels.
     positions: Vec<u32>,
     defaults: LabelSet,
+    _memory: MemoryReservation,
 }
 
 impl CopiedLabels {
     /// Copies and sorts the labels of the series that satisfy all matchers.
-    pub(crate) fn matching(head: &Head, matchers: &[Matcher], defaults: &LabelSet) -> Self {
-        let copied = head.look(|look| {
+    pub(crate) fn matching(
+        head: &Head,
+        matchers: &[Matcher],
+        defaults: &LabelSet,
+        memory: &QueryMemory,
+    ) -> Result<Self, HeadError> {
+        let copied = head.try_look(|look| {
             let slots = matching::select(look, matchers)?;
-            Self::copy(look, &slots)
-        });
-        Self::sorted(copied, defaults)
+            Self::copy(look, &slots, memory)
+        })?;
+        Ok(Self::sorted(copied, defaults))
     }
 
-    /// Copies the labels of the series in some slots.
+    /// Copies the labels of the series in some slots. Memory is reserved as the copy grows, so a refusal comes early.
     pub(crate) fn copy(
         view: &mut impl SteppedView,
         slots: &RoaringBitmap,
-    ) -> Result<UnsortedLabels, ViewInvalidated> {
-        let slots: Vec<u32> = slots.iter().collect();
+        memory: &QueryMemory,
+    ) -> Result<UnsortedLabels, ReadStopped> {
+        let refs_bytes = slots.len() * size_of::<SeriesRef>() as u64;
+        let mut memory = memory.reserve(refs_bytes)?;
         let mut table = LabelTable::default();
-        let mut refs = Vec::with_capacity(slots.len());
-        for slots in slots.chunks(STEP_ITEMS) {
+        let mut refs = Vec::with_capacity(slots.len() as usize);
+        for slot in slots {
             let state = view.state();
-            for slot in slots {
-                let series = state.slots.get(*slot).expect("postings hold slots of series");
-                table.push(&state.index, &series.pairs);
-                refs.push(state.slots.series_ref(*slot).expect("it has a series"));
+            let series = state.slots.get(slot).expect("postings hold slots of series");
+            table.push(&state.index, &series.pairs);
+            refs.push(state.slots.series_ref(slot).expect("it has a series"));
+            memory.grow_to(refs_bytes + table.peak_bytes())?;
+            if refs.len() % STEP_ITEMS == 0 {
+                view.pause()?;
             }
-            view.pause()?;
         }
-        Ok((table, refs))
+        Ok(UnsortedLabels { table, refs, memory })
     }
 
     /// Sorts copied labels; call it without the lock.
-    pub(crate) fn sorted((table, refs): UnsortedLabels, defaults: &LabelSet) -> Self {
-        Self { positions: table.order(), table, refs, defaults: defaults.clone() }
+    pub(crate) fn sorted(
+        UnsortedLabels { table, refs, memory }: UnsortedLabels,
+        defaults: &LabelSet,
+    ) -> Self {
+        Self { positions: table.order(), table, refs, defaults: defaults.clone(), _memory: memory }
     }
 
     pub(crate) fn len(&self) -> usize {

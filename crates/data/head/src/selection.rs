@@ -3,23 +3,31 @@
 //! 1. [`Head::selection`] copies the labels of all series that match and sorts them: their order is known from here on.
 //! 2. [`HeadSelection::next_slice`] copies the chunks of the next series. A series that has been removed since had no
 //!    sample for this query.
+//!
+//! Both steps reserve from the query's memory as they copy. A slice stays reserved until the next one is taken, so a caller that
+//! keeps series reserves them itself.
 
 use std::ops::Range;
 
 use chunk::EncodedChunk;
+use memory::{MemoryReservation, QueryMemory};
 use model::{LabelSet, Matcher, TimeRange, TimeRanges, TimestampMs};
 use parking_lot::RwLockReadGuard;
 
 use crate::read::check_fresh;
 use crate::selected_labels::{CopiedLabels, SelectedLabels};
 use crate::series::{ChunkCopies, MemSeries};
+use crate::series_list::LABEL_SET_OVERHEAD_BYTES;
 use crate::state::HeadState;
 use crate::{Head, HeadError};
 
 /// How many series are copied at a time.
 pub(crate) const COPY_SLICE_SERIES: usize = 1024;
 
-/// After how many of them a waiting writer is let in.
+/// A slice ends early, after a step, once its copied chunks take this much.
+const SLICE_BYTES: usize = 1 << 20;
+
+/// After how many series a waiting writer is let in.
 pub(crate) const COPY_STEP_SERIES: usize = 64;
 
 /// A selected series.
@@ -60,12 +68,15 @@ pub struct HeadSelection {
     range: TimeRange,
     from_ms: TimestampMs,
     newest_only: bool,
+    /// Covers the largest slice so far.
+    slice_memory: MemoryReservation,
 }
 
 impl Head {
     /// Finds the series that satisfy all matchers and may have a sample in `range` at or after `from_ms`.
     ///
-    /// `from_ms` is where the caller's blocks end: no sample before it is returned. CPU-bound.
+    /// `from_ms` is where the caller's blocks end: no sample before it is returned. CPU-bound. No memory limit applies;
+    /// [`crate::SelectionCache::selection`] has one.
     ///
     /// # Errors
     /// [`HeadError::Stale`] when samples from `from_ms` on have already been dropped.
@@ -75,8 +86,9 @@ impl Head {
         range: TimeRange,
         from_ms: TimestampMs,
     ) -> Result<HeadSelection, HeadError> {
-        let copied = CopiedLabels::matching(self, matchers, &LabelSet::empty());
-        HeadSelection::new(self, SelectedLabels::Copied(Box::new(copied)), range, from_ms)
+        let memory = QueryMemory::unlimited();
+        let copied = CopiedLabels::matching(self, matchers, &LabelSet::empty(), &memory)?;
+        HeadSelection::new(self, SelectedLabels::Copied(Box::new(copied)), range, from_ms, &memory)
     }
 
     /// Returns all of a selection at once, sorted by labels; see [`Head::selection`].
@@ -102,10 +114,11 @@ impl HeadSelection {
         labels: SelectedLabels,
         range: TimeRange,
         from_ms: TimestampMs,
+        memory: &QueryMemory,
     ) -> Result<Self, HeadError> {
         // If nothing has been dropped by now, no series was removed before the matchers ran.
         check_fresh(&head.state.read(), from_ms)?;
-        Ok(Self { labels, next: 0, range, from_ms, newest_only: false })
+        Ok(Self { labels, next: 0, range, from_ms, newest_only: false, slice_memory: memory.empty() })
     }
 
     /// Returns the same selection for a caller that needs only the newest sample of each series in the range.
@@ -135,13 +148,13 @@ impl HeadSelection {
     /// is hidden. CPU-bound.
     ///
     /// # Errors
-    /// [`HeadError::Stale`] when samples from `from_ms` on have been dropped since; [`HeadError::DamagedChunk`].
+    /// [`HeadError::Stale`] when samples from `from_ms` on have been dropped since; [`HeadError::DamagedChunk`];
+    /// [`HeadError::Memory`].
     pub fn next_slice(&mut self, head: &Head) -> Result<Option<Vec<HeadSeries>>, HeadError> {
         let ranks = self.next..self.labels.len().min(self.next + COPY_SLICE_SERIES);
         if ranks.is_empty() {
             return Ok(None);
         }
-        self.next = ranks.end;
         let mut copies =
             if self.newest_only { ChunkCopies::default() } else { ChunkCopies::for_series(ranks.len()) };
         let mut found: Vec<SliceSeries> = Vec::with_capacity(ranks.len());
@@ -149,22 +162,25 @@ impl HeadSelection {
             let mut state = head.state.read();
             for first in ranks.clone().step_by(COPY_STEP_SERIES) {
                 RwLockReadGuard::bump(&mut state);
-                self.copy_step(
-                    &state,
-                    first..ranks.end.min(first + COPY_STEP_SERIES),
-                    &mut copies,
-                    &mut found,
-                );
+                self.next = ranks.end.min(first + COPY_STEP_SERIES);
+                self.copy_step(&state, first..self.next, &mut copies, &mut found);
+                self.slice_memory.grow_to(copies.size_bytes() as u64)?;
+                if copies.size_bytes() >= SLICE_BYTES {
+                    break;
+                }
             }
             // If nothing has been dropped by now, none of the selected series was removed.
             check_fresh(&state, self.from_ms)?;
         }
+        let mut slice_bytes = copies.size_bytes();
         let mut chunks = copies.into_chunks().map(|chunk| chunk.visible_from(self.from_ms));
         let mut series = Vec::with_capacity(found.len());
         let mut before = 0;
         for SliceSeries { rank, end, deleted } in found {
             let chunks = chunks.by_ref().take(end - std::mem::replace(&mut before, end)).collect();
             let labels = self.labels.labels(rank);
+            slice_bytes += labels.as_bytes().len() + LABEL_SET_OVERHEAD_BYTES;
+            self.slice_memory.grow_to(slice_bytes as u64)?;
             series.extend(HeadSeries { labels, chunks }.without(deleted.as_ref())?);
         }
         Ok(Some(series))

@@ -8,6 +8,7 @@ mod lists;
 
 use std::sync::Arc;
 
+use memory::{MemoryError, QueryMemory};
 use model::lru::LruMap;
 use model::varint::{push_bytes, push_unsigned};
 use model::{LabelSet, Matcher, SeriesRef, TimeRange, TimestampMs};
@@ -40,15 +41,34 @@ pub(crate) struct SortedSeries {
 }
 
 impl SortedSeries {
-    /// Returns these series and more. `None` when the default labels make two of them equal.
-    fn with(&self, mut added: CopiedLabels, slots: RoaringBitmap, removals: u64) -> Option<Self> {
-        let mut series = Vec::with_capacity(self.series.len() + added.len());
+    /// Returns these series and more. `None` when the default labels make two of them equal, or the added ones alone exceed
+    /// `bytes_max`.
+    fn with(
+        &self,
+        mut added: CopiedLabels,
+        slots: RoaringBitmap,
+        removals: u64,
+        bytes_max: u64,
+        memory: &QueryMemory,
+    ) -> Result<Option<Self>, MemoryError> {
+        let count = self.series.len() + added.len();
+        let mut bytes = (count * SERIES_OVERHEAD_BYTES) as u64;
+        let mut reservation = memory.reserve(bytes)?;
+        let mut series = Vec::with_capacity(count);
         series.extend_from_slice(&self.series);
-        series.extend((0..added.len()).map(|rank| (added.labels(rank), added.series_ref(rank))));
+        for rank in 0..added.len() {
+            let labels = added.labels(rank);
+            bytes += labels.as_bytes().len() as u64;
+            if bytes > bytes_max {
+                return Ok(None);
+            }
+            reservation.grow_to(bytes)?;
+            series.push((labels, added.series_ref(rank)));
+        }
         // The stable sort merges the two runs.
         series.sort_by(|a, b| a.0.cmp(&b.0));
         let are_distinct = series.windows(2).all(|pair| pair[0].0 != pair[1].0);
-        are_distinct.then(|| Self { series, slots: slots | &self.slots, removals })
+        Ok(are_distinct.then(|| Self { series, slots: slots | &self.slots, removals }))
     }
 
     fn size_bytes(&self) -> u64 {
@@ -119,7 +139,7 @@ impl SelectionCache {
     /// of series and make two equal, so a caller that gives any must sort. The matchers apply to the stored labels.
     ///
     /// # Errors
-    /// Fails like [`Head::selection`].
+    /// Fails like [`Head::selection`]; [`HeadError::Memory`].
     pub fn selection(
         &self,
         head: &Head,
@@ -127,16 +147,25 @@ impl SelectionCache {
         defaults: &LabelSet,
         range: TimeRange,
         from_ms: TimestampMs,
+        memory: &QueryMemory,
     ) -> Result<HeadSelection, HeadError> {
-        let labels = match self.sorted(head, matchers, defaults) {
+        let labels = match self.sorted(head, matchers, defaults, memory) {
             Some(sorted) => SelectedLabels::Cached(sorted),
-            None => SelectedLabels::Copied(Box::new(CopiedLabels::matching(head, matchers, defaults))),
+            None => {
+                SelectedLabels::Copied(Box::new(CopiedLabels::matching(head, matchers, defaults, memory)?))
+            }
         };
-        HeadSelection::new(head, labels, range, from_ms)
+        HeadSelection::new(head, labels, range, from_ms, memory)
     }
 
     /// Returns the series that match now. `None` at a selector's first use, and when they cannot be cached.
-    fn sorted(&self, head: &Head, matchers: &[Matcher], defaults: &LabelSet) -> Option<Arc<SortedSeries>> {
+    fn sorted(
+        &self,
+        head: &Head,
+        matchers: &[Matcher],
+        defaults: &LabelSet,
+        memory: &QueryMemory,
+    ) -> Option<Arc<SortedSeries>> {
         let key = SelectorKey::new(head, matchers, defaults);
         let cached = self.selectors.lock().get(&key).cloned();
         let Some(cached) = cached else {
@@ -147,7 +176,8 @@ impl SelectionCache {
         if matches!(cached, CachedSelector::Unfit { removals: then } if then == removals) {
             return None;
         }
-        let sorted = self.update(head, matchers, defaults, &key, &cached);
+        // Without memory for the entry, the read goes on without the cache, which needs less. The entry stays as it is.
+        let sorted = self.update(head, matchers, defaults, &key, &cached, memory).ok()?;
         if sorted.is_none() {
             self.keep(key, CachedSelector::Unfit { removals }, 0);
         }
@@ -162,8 +192,9 @@ impl SelectionCache {
         defaults: &LabelSet,
         key: &SelectorKey,
         cached: &CachedSelector,
-    ) -> Option<Arc<SortedSeries>> {
-        let (known, slots, added, removals) = head.look(|look| {
+        memory: &QueryMemory,
+    ) -> Result<Option<Arc<SortedSeries>>, HeadError> {
+        let copied = head.try_look(|look| {
             let mut slots = matching::select(look, matchers)?;
             if slots.len() * SERIES_BYTES_USUAL > self.selector_bytes_max {
                 return Ok(None);
@@ -174,16 +205,20 @@ impl SelectionCache {
                 _ => None,
             };
             known.inspect(|known| slots -= &known.slots);
-            let added = CopiedLabels::copy(look, &slots)?;
+            let added = CopiedLabels::copy(look, &slots, memory)?;
             Ok(Some((known, slots, added, removals)))
         })?;
+        let Some((known, slots, added, removals)) = copied else { return Ok(None) };
         if let Some(known) = known.filter(|_| slots.is_empty()) {
-            return Some(Arc::clone(known));
+            return Ok(Some(Arc::clone(known)));
         }
         let added = CopiedLabels::sorted(added, defaults);
-        let sorted = Arc::new(known.cloned().unwrap_or_default().with(added, slots, removals)?);
-        self.keep(key.clone(), CachedSelector::Sorted(Arc::clone(&sorted)), sorted.size_bytes());
-        Some(sorted)
+        let known = known.cloned().unwrap_or_default();
+        let sorted = known.with(added, slots, removals, self.selector_bytes_max, memory)?.map(Arc::new);
+        if let Some(sorted) = &sorted {
+            self.keep(key.clone(), CachedSelector::Sorted(Arc::clone(sorted)), sorted.size_bytes());
+        }
+        Ok(sorted)
     }
 
     /// Replaces the entry of a selector; one that is too large is only removed.

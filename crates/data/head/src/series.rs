@@ -85,6 +85,11 @@ impl ChunkCopies {
         self.chunks.len()
     }
 
+    /// Returns the memory of the copies. Chunks that are shared with the head take none of their own.
+    pub(crate) fn size_bytes(&self) -> usize {
+        self.buffer.len() + self.chunks.len() * (size_of::<ChunkCopy>() + size_of::<EncodedChunk>())
+    }
+
     /// Turns the copies into chunks; those that were copied share one allocation.
     pub(crate) fn into_chunks(mut self) -> impl Iterator<Item = EncodedChunk> {
         // A query's memory counts only the bytes in use.

@@ -25,6 +25,7 @@ mod guard;
 mod launcher;
 mod listen;
 mod memory;
+mod memory_account;
 mod mimir_prefix;
 mod own_metrics;
 mod process;

@@ -1,5 +1,8 @@
 //! How much memory this process may use: what the machine has, or less where a control group sets a limit.
 //!
+//! The shares here limit single users. They add up to more than there is, since few are full at once; the process's
+//! [account](crate::memory_account) limits their sum.
+//!
 //! Source: proc_meminfo(5), cgroups(7), and the kernel's documents of `memory.max` (v2) and `memory.limit_in_bytes` (v1).
 
 use std::fs;
@@ -8,9 +11,9 @@ use crate::settings::ProcessMode;
 
 /// The default memory limit of all queries together, in percent of what the process may use.
 const QUERIES_PERCENT: u64 = 40;
-/// The default memory limit of heads, in percent: together with that of queries it leaves a tenth for everything else.
+/// The default memory limit of heads, in percent.
 const HEADS_PERCENT: u64 = 50;
-/// The default memory limit of incoming requests, in percent: half of that tenth, since storing a push copies its samples.
+/// The default memory limit of incoming requests, in percent. Storing a push copies its samples, which takes as much again.
 const REQUESTS_PERCENT: u64 = 5;
 /// The default memory limit of a scraper's series cache, in percent: if all roles run in one process, caching as many series as
 /// the heads hold takes a quarter.
@@ -70,8 +73,13 @@ pub(crate) fn for_requests_bytes() -> u64 {
     share_bytes(REQUESTS_PERCENT)
 }
 
+/// Returns the memory that this process may use.
+pub(crate) fn limit_bytes() -> u64 {
+    usable_bytes(&|path| fs::read_to_string(path).ok()).unwrap_or(UNKNOWN_BYTES)
+}
+
 fn share_bytes(percent: u64) -> u64 {
-    usable_bytes(&|path| fs::read_to_string(path).ok()).unwrap_or(UNKNOWN_BYTES) / 100 * percent
+    limit_bytes() / 100 * percent
 }
 
 /// Returns the memory that this process may use; `None` if the system does not report it.

@@ -38,7 +38,7 @@ use crate::mimir_prefix::PrefixedPaths;
 use crate::settings::{self, ProcessMode, ProcessSettings};
 use crate::signals::StopSignals;
 use crate::web_access::WebAccess;
-use crate::{listen, reload, request_pool, roles};
+use crate::{listen, memory_account, reload, request_pool, roles};
 
 /// How long the workers have to end after a signal.
 const STOP_DEADLINE: Duration = Duration::from_secs(8);
@@ -92,14 +92,14 @@ async fn serve(mut settings: ProcessSettings) -> Result<(), FatalError> {
         let own = web_access.scrape_itself(&http_address, settings.web.route_prefix());
         settings.config = discovery::Config { norn: settings.config.norn, ..own };
     }
-    let objects = open_objects(&settings, &context)?;
-    let early_grpc = grpc.as_ref().map(second_handle).transpose()?;
-    let request_pool = request_pool::create(settings.request_memory_bytes_max, &context);
+    let memory = memory_account::create(&context)?;
+    let request_pool = request_pool::create(settings.request_memory_bytes_max, &memory, &context);
     let process = roles::ProcessContext {
         http_address: http_address.clone(),
         grpc_address,
-        early_grpc,
-        objects,
+        early_grpc: grpc.as_ref().map(second_handle).transpose()?,
+        objects: open_objects(&settings, &context)?,
+        memory,
         request_pool: request_pool.clone(),
         admission: admission.clone(),
     };

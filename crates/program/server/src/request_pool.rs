@@ -8,11 +8,15 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use service::ServiceContext;
-use storage::RequestPool;
+use storage::{MemoryAccount, RequestPool};
 
 /// Creates the pool, and registers its metrics.
-pub(crate) fn create(bytes_max: u64, context: &ServiceContext) -> Arc<RequestPool> {
-    let pool = RequestPool::new(usize::try_from(bytes_max).unwrap_or(usize::MAX));
+pub(crate) fn create(
+    bytes_max: u64,
+    account: &Arc<MemoryAccount>,
+    context: &ServiceContext,
+) -> Arc<RequestPool> {
+    let pool = RequestPool::within(usize::try_from(bytes_max).unwrap_or(usize::MAX), account);
     let metrics = Box::new(RequestPoolMetrics(Arc::clone(&pool)));
     context.metrics().register(|registry| registry.register_collector(metrics));
     pool

@@ -48,6 +48,7 @@ pub(crate) struct ProcessContext {
     pub(crate) early_grpc: Option<TcpListener>,
     /// `None` for roles that touch no objects.
     pub(crate) objects: Option<Arc<dyn ObjectStore>>,
+    pub(crate) memory: Arc<storage::MemoryAccount>,
     pub(crate) request_pool: Arc<storage::RequestPool>,
     pub(crate) admission: crate::admission::Admission,
 }
@@ -147,7 +148,7 @@ pub(crate) async fn build(
     context: &ServiceContext,
 ) -> Result<BuiltRoles, FatalError> {
     let early_grpc = Mutex::new(process.early_grpc.take());
-    let engine = Engine::new(querier::engine(settings));
+    let engine = Engine::new(querier::engine(settings)).within(&process.memory);
     engine.limit_cost(settings.features.cost_limits(&settings.config.global));
     let credentials = access::open(&settings.config.norn)?;
     access::follow(&credentials, context);

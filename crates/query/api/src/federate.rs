@@ -65,7 +65,7 @@ async fn respond(
     takes_gzip: bool,
 ) -> Result<Vec<u8>, ApiError> {
     let params = Params::read(request).await?;
-    let selectors = api.selectors(&params, ApiError::BadData).await?;
+    let selectors = api.series_selectors(&params, ApiError::BadData).await?;
     api.queries.note_usage(&params.caller, "federation", &selectors);
     let engine = api.queries.engine();
     let now_ms = api.queries.now_ms();

@@ -38,7 +38,7 @@ pub(crate) async fn series(api: Arc<QueryApi>, params: Params) -> Result<ApiResp
     }
     let limit = params.limit()?;
     let range = params.range()?;
-    let selectors = api.selectors(&params, |reason| ApiError::parameter("match[]", reason)).await?;
+    let selectors = api.series_selectors(&params, |reason| ApiError::parameter("match[]", reason)).await?;
     let request = LabelRequest { selectors, range, limit };
     let run = async |data: Arc<dyn storage::Queryable>| Ok(data.series(&request).await?);
     let found = api.queries.read(read_scope(&params), run).await?;
@@ -99,7 +99,7 @@ fn count(params: &Params, name: &'static str) -> Result<Option<usize>, ApiError>
 async fn request(api: &QueryApi, params: &Params) -> Result<LabelRequest, ApiError> {
     let limit = params.limit()?;
     let range = params.range()?;
-    let selectors = api.selectors(params, ApiError::BadData).await?;
+    let selectors = api.series_selectors(params, ApiError::BadData).await?;
     Ok(LabelRequest { selectors, range, limit })
 }
 

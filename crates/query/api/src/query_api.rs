@@ -52,6 +52,18 @@ impl QueryApi {
         Ok(selectors)
     }
 
+    /// Returns the selectors by which a request reads series, as [`QueryApi::selectors`] does. Each can be blocked like a query.
+    pub(crate) async fn series_selectors(
+        &self,
+        params: &Params,
+        invalid: fn(String) -> ApiError,
+    ) -> Result<Vec<Vec<Matcher>>, ApiError> {
+        for text in params.all("match[]") {
+            self.queries.check_not_blocked(text, &params.caller)?;
+        }
+        self.selectors(params, invalid).await
+    }
+
     /// Returns the `query`, parsed with the engine's options. The inner error says why it is invalid.
     pub(crate) async fn parsed_query(&self, params: &Params) -> Result<Result<Expr, ParseError>, ApiError> {
         let options = self.queries.engine().config().parser;

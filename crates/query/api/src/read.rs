@@ -61,6 +61,7 @@ async fn respond(api: &Arc<QueryApi>, request: Request) -> Result<Response, ApiE
     let body = read_body(request.into_body(), BODY_BYTES_MAX, &request_memory).await?;
     let (queries, form) = off_thread(move || decode(&body)).await?.map_err(ApiError::BadData)?;
     reserve_matchers(queries.iter().flat_map(|query| &query.matchers), &request_memory)?;
+    queries.iter().try_for_each(|query| api.queries.check_matchers_not_blocked(&query.matchers, &caller))?;
     api.queries.note_usage(&caller, "remote read", queries.iter().map(|query| &query.matchers));
     let memory = api.queries.memory_of(&caller);
     let requests = &queries;

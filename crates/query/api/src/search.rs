@@ -100,7 +100,7 @@ async fn search(api: &QueryApi, sought: SearchSubject, params: &Params) -> Resul
     if range.end < range.start {
         return Err(ApiError::BadData("end timestamp must not be before start timestamp".to_owned()));
     }
-    let selectors = api.selectors(params, ApiError::BadData).await?;
+    let selectors = api.series_selectors(params, ApiError::BadData).await?;
     let terms = Terms::read(params)?;
     let order = order(params, &terms)?;
     let limit = positive(params, "limit", LIMIT_DEFAULT)?;

@@ -69,6 +69,11 @@ impl Engine {
         }
     }
 
+    /// Returns this engine with queries that reserve from the account of their process.
+    pub fn within(self, account: &Arc<storage::MemoryAccount>) -> Self {
+        Self { memory: MemoryPool::within(self.config.memory_bytes_total_max, account), ..self }
+    }
+
     /// Returns this engine for the queries of rules, or for all others.
     pub fn for_rules(&self, is_for_rules: bool) -> Self {
         Self { is_for_rules, ..self.clone() }

@@ -66,6 +66,8 @@ async fn select(
     if matchers.is_empty() {
         return Err(status(ErrorKind::Invalid, "no matchers specified"));
     }
+    let allowed = store.queries.check_matchers_not_blocked(&matchers, caller);
+    allowed.map_err(|refusal| status(refusal.kind(), refusal.to_string()))?;
     let range = TimeRange::from_ms(request.min_time, request.max_time);
     let (aggregate, resolution) = wanted_intervals(request);
     let wanted = SelectRequest {

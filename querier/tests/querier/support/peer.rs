@@ -306,6 +306,7 @@ impl SeriesSelector for PartsOfRequest {
 impl Store for TestPeer {
     type EvaluateStream = Pin<Box<dyn Stream<Item = Result<EvaluateFrame, Status>> + Send>>;
     type SelectStream = Pin<Box<dyn Stream<Item = Result<SelectFrame, Status>> + Send>>;
+    type SeriesFramesStream = Pin<Box<dyn Stream<Item = Result<SeriesResponse, Status>> + Send>>;
 
     async fn evaluate(
         &self,
@@ -401,6 +402,14 @@ impl Store for TestPeer {
         let served = self.served(request.scope.as_ref());
         let series = first(self.series_of(&request).await?, request.limit);
         Ok(Response::new(SeriesResponse::new(&series, request.form(), served)))
+    }
+
+    async fn series_frames(
+        &self,
+        request: Request<LabelsRequest>,
+    ) -> Result<Response<Self::SeriesFramesStream>, Status> {
+        let frame = self.series(request).await?.into_inner();
+        Ok(Response::new(Box::pin(futures::stream::iter([Ok(frame)]))))
     }
 
     async fn metadata(

@@ -2,16 +2,14 @@
 
 use std::sync::Arc;
 
+use memory::{MemoryReservation, QueryMemory};
 use model::{LabelSet, Matcher, TimeRange};
 
 use super::{CachedSelector, SelectionCache, SelectorKey};
 use crate::look::STEP_ITEMS;
-use crate::read::{has_samples_in, is_listed};
+use crate::read::{VALUE_OVERHEAD_BYTES, has_samples_in, is_listed};
 use crate::state::HeadState;
-use crate::{Head, HeadError};
-
-/// The size of a cached value besides its text.
-const VALUE_OVERHEAD_BYTES: usize = size_of::<String>() + 16;
+use crate::{Head, HeadError, SeriesList};
 
 /// Changes whenever the values of a label do: they are only added, until the index frees a pair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,24 +30,27 @@ impl ValuesVersion {
 }
 
 impl SelectionCache {
-    /// Returns what [`Head::series`] does.
+    /// Lists what [`Head::series`] returns.
     ///
     /// # Errors
-    /// Fails like [`Head::series`].
+    /// Fails like [`Head::series`]; [`HeadError::Memory`].
     pub fn series(
         &self,
         head: &Head,
         selectors: &[Vec<Matcher>],
         range: TimeRange,
         limit: Option<usize>,
-    ) -> Result<Vec<LabelSet>, HeadError> {
+        memory: &QueryMemory,
+    ) -> Result<SeriesList, HeadError> {
         let sorted = match selectors {
-            [matchers] => self.sorted(head, matchers, &LabelSet::empty()),
+            [matchers] => self.sorted(head, matchers, &LabelSet::empty(), memory),
             _ => None,
         };
-        let Some(sorted) = sorted else { return head.series(selectors, range, limit) };
+        let Some(sorted) = sorted else { return head.list_series(selectors, range, limit, memory) };
         let limit = limit.unwrap_or(usize::MAX);
-        let mut found = Vec::with_capacity(sorted.series.len().min(limit));
+        let mut reservation = memory.empty();
+        let mut found = Vec::new();
+        reservation.make_room(&mut found, sorted.series.len().min(limit))?;
         for step in sorted.series.chunks(STEP_ITEMS) {
             let state = head.state.read();
             step.iter().for_each(|(_, series)| state.slots.prefetch(*series));
@@ -59,13 +60,13 @@ impl SelectionCache {
                 break;
             }
         }
-        Ok(found)
+        Ok(SeriesList::from_sorted(found, reservation))
     }
 
-    /// Returns what [`Head::label_values`] does.
+    /// Returns what [`Head::label_values`] does. `memory` grows by the values that are copied.
     ///
     /// # Errors
-    /// Fails like [`Head::label_values`].
+    /// Fails like [`Head::label_values`]; [`HeadError::Memory`].
     pub fn label_values(
         &self,
         head: &Head,
@@ -73,13 +74,14 @@ impl SelectionCache {
         selectors: &[Vec<Matcher>],
         range: TimeRange,
         limit: Option<usize>,
+        memory: &mut MemoryReservation,
     ) -> Result<Arc<[String]>, HeadError> {
         let fits = |version: &ValuesVersion| {
             (version.values * VALUE_OVERHEAD_BYTES) as u64 <= self.selector_bytes_max
         };
         let version = ValuesVersion::for_label(&head.state.read(), name, range);
         let Some(version) = version.filter(|version| selectors.is_empty() && fits(version)) else {
-            return head.label_values(name, selectors, range, limit).map(Arc::from);
+            return head.list_values(name, selectors, range, limit, memory).map(Arc::from);
         };
         let key = SelectorKey::for_values(head, name);
         let cached = self.selectors.lock().get(&key).cloned();
@@ -87,7 +89,13 @@ impl SelectionCache {
             Some(CachedSelector::Values(known, values)) if known == version => values,
             _ => {
                 // Values added since the version was read only make the entry miss.
-                let values: Arc<[String]> = head.label_values(name, &[], TimeRange::ALL, None)?.into();
+                let values: Arc<[String]> = match head.list_values(name, &[], TimeRange::ALL, None, memory) {
+                    // The first values may fit where all do not.
+                    Err(HeadError::Memory(_)) if limit.is_some() => {
+                        return head.list_values(name, selectors, range, limit, memory).map(Arc::from);
+                    }
+                    values => values?.into(),
+                };
                 let bytes: usize = values.iter().map(|value| value.len() + VALUE_OVERHEAD_BYTES).sum();
                 self.keep(key, CachedSelector::Values(version, Arc::clone(&values)), bytes as u64);
                 values

@@ -2,14 +2,22 @@
 
 use crate::support::{KnownRefs, TIME_MAX, config, op, perform};
 use batch::{AppendBatch, BatchBuilder};
-use head::{Head, HeadConfig, HeadSeries, SelectionCache};
+use head::{Head, HeadConfig, HeadError, HeadSeries, SelectionCache};
+use memory::{MemoryError, MemoryPool, QueryMemory};
 use model::{LabelSet, MatchOp, Matcher, TimeRange, TimestampMs};
 use proptest::prelude::*;
 
 const CACHE_BYTES: u64 = 1 << 20;
 
 fn cached(cache: &SelectionCache, head: &Head, matchers: &[Matcher], defaults: &LabelSet) -> Vec<HeadSeries> {
-    let selection = cache.selection(head, matchers, defaults, TimeRange::ALL, head.dropped_until_ms());
+    let selection = cache.selection(
+        head,
+        matchers,
+        defaults,
+        TimeRange::ALL,
+        head.dropped_until_ms(),
+        &QueryMemory::unlimited(),
+    );
     let mut series = selection.expect("it is fresh").all(head, usize::MAX).expect("there is no limit");
     series.sort_by(|a, b| a.labels.cmp(&b.labels));
     series
@@ -77,10 +85,11 @@ proptest! {
             perform(&head, &op, &mut known);
             let range = TimeRange::from_ms(start_ms, start_ms + length_ms);
             for selectors in [vec![], vec![vec![]], vec![vec![Matcher::equal("parity", "even")]]] {
-                let series = cache.series(&head, &selectors, range, limit).expect("few");
+                let memory = QueryMemory::unlimited();
+                let series: Vec<_> = cache.series(&head, &selectors, range, limit, &memory).expect("few").collect();
                 prop_assert_eq!(series, head.series(&selectors, range, limit).expect("few"));
                 for name in ["i", "parity", "other"] {
-                    let values = cache.label_values(&head, name, &selectors, range, limit).expect("few");
+                    let values = cache.label_values(&head, name, &selectors, range, limit, &mut memory.empty()).expect("few");
                     prop_assert_eq!(values.to_vec(), head.label_values(name, &selectors, range, limit).expect("few"));
                 }
             }
@@ -125,4 +134,56 @@ fn the_cache_stays_within_its_bytes() {
     assert!(cache.size_bytes() > bytes_max / 2);
     let [_, second, third] = [select(&[]), select(&[]), select(&[])];
     assert!(second.len() == 5000 && !are_shared(&second, &third), "a selector may not take all of the cache");
+}
+
+/// Returns a head of 5,000 series with a megabyte of label values in all.
+fn head_with_long_labels() -> Head {
+    head_of((0..5000).rev().map(|number| LabelSet::from_pairs([("statement", format!("{number:0200}"))])))
+}
+
+fn is_refused<T>(result: Result<T, HeadError>) -> bool {
+    matches!(result, Err(HeadError::Memory(MemoryError::Query { .. })))
+}
+
+#[test]
+fn reads_that_outgrow_their_memory_are_refused_with_and_without_a_cache_entry() {
+    let head = head_with_long_labels();
+    let cache = SelectionCache::new(64 << 20);
+    let memory = MemoryPool::new(u64::MAX).query(100_000);
+    let all = [Vec::new()];
+    for _ in 0..3 {
+        let none = LabelSet::empty();
+        assert!(is_refused(cache.selection(&head, &[], &none, TimeRange::ALL, TimestampMs::MIN, &memory)));
+        assert!(is_refused(cache.series(&head, &all, TimeRange::ALL, None, &memory)));
+        assert!(is_refused(cache.label_values(
+            &head,
+            "statement",
+            &[],
+            TimeRange::ALL,
+            None,
+            &mut memory.empty()
+        )));
+    }
+    assert_eq!(memory.used(), 0);
+    // The refusals have not kept the selector out of the cache.
+    let first = cached(&cache, &head, &[], &LabelSet::empty());
+    assert!(are_shared(&first, &cached(&cache, &head, &[], &LabelSet::empty())));
+    let mut selection =
+        cache.selection(&head, &[], &LabelSet::empty(), TimeRange::ALL, TimestampMs::MIN, &memory);
+    assert!(is_refused(selection.as_mut().expect("its labels are cached").next_slice(&head)));
+}
+
+#[test]
+fn the_memory_of_a_list_follows_its_limit() {
+    let head = head_with_long_labels();
+    let cache = SelectionCache::new(64 << 20);
+    let memory = MemoryPool::new(u64::MAX).query(10_000);
+    let expected: Vec<String> = (0..10).map(|number| format!("{number:0200}")).collect();
+    for _ in 0..3 {
+        let series = cache.series(&head, &[Vec::new()], TimeRange::ALL, Some(10), &memory).expect("ten fit");
+        assert_eq!(series.map(|labels| labels.get("statement").to_owned()).collect::<Vec<_>>(), expected);
+        let values =
+            cache.label_values(&head, "statement", &[], TimeRange::ALL, Some(10), &mut memory.empty());
+        assert_eq!(values.expect("ten fit").to_vec(), expected);
+    }
 }

@@ -130,7 +130,16 @@ fn deleted_series_leave_the_lists_until_they_are_written_again() {
     let head = strict_head();
     let cache = SelectionCache::new(1 << 20);
     let lists = || {
-        let values = cache.label_values(&head, "__name__", &[], TimeRange::ALL, None).expect("few values");
+        let values = cache
+            .label_values(
+                &head,
+                "__name__",
+                &[],
+                TimeRange::ALL,
+                None,
+                &mut memory::QueryMemory::unlimited().empty(),
+            )
+            .expect("few values");
         (values.join(" "), head.label_names(&[], TimeRange::ALL, None).expect("few names").join(" "))
     };
     head.cut(TimestampMs(10));

@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use access::Caller;
 use config::norn::BlockedQuery;
+use model::Matcher;
 use parking_lot::Mutex;
 
-use crate::ApiError;
+use super::Queries;
+use crate::{ApiError, QueryRequest, Steps};
 
 /// The blocks in force in one process.
 #[derive(Debug, Default)]
@@ -43,6 +45,28 @@ impl BlockList {
             }
         }
         Ok(())
+    }
+}
+
+impl Queries {
+    /// Refuses a read without PromQL, such as a list of series, if the text of its selector is blocked. The refusal is counted,
+    /// logged and listed like that of a query.
+    pub(crate) fn check_not_blocked(&self, selector: &str, caller: &Caller) -> Result<(), ApiError> {
+        self.blocks.check(selector, caller, false).inspect_err(|refusal| {
+            let request = QueryRequest { text: selector, steps: Steps::instant(self.now_ms()) };
+            let mut tracked = self.track(caller, request, self.engine().control(None));
+            tracked.report.is_blocked = true;
+            tracked.report.error = Some(refusal.to_string());
+        })
+    }
+
+    /// Refuses a read whose protocol has matchers and no text, if they are blocked in the form `{a="b",c=~"d"}`.
+    ///
+    /// # Errors
+    /// [`ApiError::Blocked`].
+    pub fn check_matchers_not_blocked(&self, matchers: &[Matcher], caller: &Caller) -> Result<(), ApiError> {
+        let texts: Vec<String> = matchers.iter().map(Matcher::to_string).collect();
+        self.check_not_blocked(&format!("{{{}}}", texts.join(",")), caller)
     }
 }
 

@@ -1,0 +1,94 @@
+//! The memory account of this process: its limit, the allocator that it reads, and its metrics.
+//!
+//! Source: jemalloc(3), on `epoch`, `stats.*` and `arena.<i>.dirty_decay_ms`.
+
+use std::fmt;
+use std::sync::Arc;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+use service::ServiceContext;
+use storage::MemoryAccount;
+use tikv_jemalloc_ctl::{Access as _, AsName as _, arenas, epoch, stats};
+
+use crate::fatal::FatalError;
+
+/// Freed pages go back to the system at once while the process holds more than this of its limit, in percent.
+const PURGE_PERCENT: u64 = 75;
+/// They do so only if they are more than one in this many bytes of the limit, since pages that are needed again must be faulted in.
+const PURGE_SHARE: u64 = 32;
+
+/// Creates the account, and registers its metrics.
+///
+/// # Errors
+/// If the allocator has no statistics.
+pub(crate) fn create(context: &ServiceContext) -> Result<Arc<MemoryAccount>, FatalError> {
+    let bytes_max = crate::memory::limit_bytes();
+    measure(bytes_max)
+        .map_err(|error| FatalError::failed(format!("cannot read the allocator's statistics: {error}")))?;
+    let account =
+        MemoryAccount::new(bytes_max, move || measure(bytes_max).expect("they were read at the start"));
+    let metrics = Box::new(AccountMetrics(Arc::clone(&account)));
+    context.metrics().register(|registry| registry.register_collector(metrics));
+    Ok(account)
+}
+
+/// Returns the bytes of the pages that the allocator has in use. The kernel also counts the freed pages that the allocator keeps for
+/// some seconds, so near the limit those are returned first.
+fn measure(bytes_max: u64) -> tikv_jemalloc_ctl::Result<u64> {
+    epoch::advance()?;
+    let allocated_bytes = (stats::active::read()? + stats::metadata::read()?) as u64;
+    let resident_bytes = stats::resident::read()? as u64;
+    let freed_bytes = resident_bytes.saturating_sub(allocated_bytes);
+    if resident_bytes > bytes_max / 100 * PURGE_PERCENT && freed_bytes > bytes_max / PURGE_SHARE {
+        purge_freed_pages()?;
+    }
+    Ok(allocated_bytes)
+}
+
+/// Returns all freed pages to the system. An arena does that whenever its decay time is set, also to the same value.
+fn purge_freed_pages() -> tikv_jemalloc_ctl::Result<()> {
+    for arena in 0..arenas::narenas::read()? {
+        let key = format!("arena.{arena}.dirty_decay_ms\0");
+        // An arena that no thread has used yet has no settings.
+        let Ok::<isize, _>(decay_ms) = key.name().read() else { continue };
+        key.name().write(decay_ms)?;
+    }
+    Ok(())
+}
+
+#[derive(Debug)]
+struct AccountMetrics(Arc<MemoryAccount>);
+
+impl Collector for AccountMetrics {
+    fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
+        let usage = self.0.usage();
+        for (name, help, bytes) in [
+            ("norn_memory_max_bytes", "Bytes that this process may use", usage.bytes_max),
+            ("norn_memory_allocated_bytes", "Bytes that the allocator has in use", usage.allocated_bytes),
+            (
+                "norn_memory_reserved_bytes",
+                "Bytes that queries and requests have reserved",
+                usage.reserved_bytes,
+            ),
+            (
+                "norn_memory_used_bytes",
+                "Reserved bytes, and all other memory of this process",
+                usage.used_bytes,
+            ),
+        ] {
+            let gauge = ConstGauge::new(i64::try_from(bytes).unwrap_or(i64::MAX));
+            gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;
+        }
+        let refusals = ConstCounter::new(usage.refusals);
+        let help = "Reservations that were refused because this process was near its memory limit";
+        refusals.encode(encoder.encode_descriptor(
+            "norn_memory_refusals",
+            help,
+            None,
+            refusals.metric_type(),
+        )?)
+    }
+}
