@@ -63,29 +63,34 @@ impl CompactorConfig {
     }
 
     pub(crate) fn check(&self) -> Result<(), CompactorError> {
-        if self.retention.undo_ms.is_some_and(|undo_ms| undo_ms < ConfiguredRetention::UNDO_MS_MIN) {
-            return Err(CompactorError::UndoWindow);
-        }
+        check_retention(&self.retention, &self.selector_rules)?;
         if self.interval.is_zero() {
             return Err(CompactorError::Interval);
         }
-        self.check_selector_rules()?;
         std::fs::create_dir_all(&self.spool_dir)
             .map_err(|source| CompactorError::SpoolDir { dir: self.spool_dir.clone(), source })
     }
+}
 
-    /// Refuses a rule that the retention of blocks would cut short.
-    fn check_selector_rules(&self) -> Result<(), CompactorError> {
-        let (rules, _) = self.retention.over(None);
-        let longest_ms =
-            [rules.raw_ms, rules.five_minutes_ms, rules.hour_ms].map(|ms| ms.unwrap_or(i64::MAX));
-        let longest_ms = longest_ms.into_iter().fold(0, i64::max);
-        let keeps =
-            self.selector_rules.iter().enumerate().filter_map(|(index, rule)| Some((rule.keep_ms?, index)));
-        let Some((keep_ms, index)) = keeps.max().filter(|(keep_ms, _)| *keep_ms > longest_ms) else {
-            return Ok(());
-        };
-        let [keep, retention] = [keep_ms, longest_ms].map(|ms| format_duration_ms(ms as u64));
-        Err(CompactorError::RuleTooLong { index, keep, retention })
+/// Checks the settings of retention, without side effects.
+///
+/// # Errors
+/// [`CompactorError::UndoWindow`]; [`CompactorError::RuleTooLong`] for a rule that the retention of blocks would cut short.
+pub fn check_retention(
+    retention: &ConfiguredRetention,
+    rules: &[SelectorRule],
+) -> Result<(), CompactorError> {
+    if retention.undo_ms.is_some_and(|undo_ms| undo_ms < ConfiguredRetention::UNDO_MS_MIN) {
+        return Err(CompactorError::UndoWindow);
     }
+    let (in_force, _) = retention.over(None);
+    let longest_ms =
+        [in_force.raw_ms, in_force.five_minutes_ms, in_force.hour_ms].map(|ms| ms.unwrap_or(i64::MAX));
+    let longest_ms = longest_ms.into_iter().fold(0, i64::max);
+    let keeps = rules.iter().enumerate().filter_map(|(index, rule)| Some((rule.keep_ms?, index)));
+    let Some((keep_ms, index)) = keeps.max().filter(|(keep_ms, _)| *keep_ms > longest_ms) else {
+        return Ok(());
+    };
+    let [keep, retention] = [keep_ms, longest_ms].map(|ms| format_duration_ms(ms as u64));
+    Err(CompactorError::RuleTooLong { index, keep, retention })
 }

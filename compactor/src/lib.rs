@@ -42,6 +42,6 @@ mod retention;
 mod role;
 mod scrub;
 
-pub use config::CompactorConfig;
+pub use config::{CompactorConfig, check_retention};
 pub use error::CompactorError;
 pub use role::Compactor;

@@ -142,3 +142,33 @@ async fn a_round_trip_passes_only_where_its_own_sample_arrives() {
     let elsewhere = format!("{command} --write.url=http://{} --timeout=3s", other.address);
     check(dirs[0].path(), &elsewhere, 1, &[("norn: cannot", "a sample")]);
 }
+
+#[tokio::test]
+async fn the_checks_a_start_and_a_reload_agree_about_a_file() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("norn.yml");
+    let doctor = "doctor --config.file=norn.yml --skip=bucket,zones,storage-class,clusters";
+    let rule = "retention_rules: [{match: slo, keep: 1y}]";
+    fs::write(&file, "norn: {}").expect("a file");
+    let flags = ["--config.file=norn.yml", "--web.enable-lifecycle"];
+    let norn = NornProcess::standalone(dir.path(), free_ports(1), &flags).await;
+    let start = format!("standalone --config.file=norn.yml --web.listen-address=127.0.0.1:{}", free_ports(1));
+    for (storage, cause) in [
+        ("undo_window: 1h".to_owned(), "shorter than 1d"),
+        (format!("retention_time: 30d, {rule}"), "longer than the retention of 30d"),
+    ] {
+        fs::write(&file, format!("norn: {{storage: {{{storage}}}}}")).expect("a file");
+        for command in ["check config norn.yml", doctor, &start] {
+            check(dir.path(), command, 1, &[("", cause)]);
+        }
+        let (status, text) = norn.api().post("/-/reload", &[]).await.expect("an answer");
+        assert!(status == 500 && text.contains(cause), "{text}");
+    }
+    let blocks = "blocked_queries: [{pattern: '.*365d.*'}, {pattern: up, tenant: shop}]";
+    fs::write(&file, format!("norn: {{storage: {{{rule}}}, {blocks}}}")).expect("a file");
+    let warnings =
+        [("", "unless --storage.tsdb.retention.time"), ("", "add regex: true"), ("", "no tenants")];
+    for command in ["check config norn.yml", doctor] {
+        check(dir.path(), command, 0, &warnings);
+    }
+}

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use api::BlockList;
 use cluster::QueryBlock;
 use config::norn::BlockedQuery;
-use model::Regexp;
 use session::ClusterSession;
 use tracing::error;
 
@@ -26,7 +25,7 @@ pub(crate) async fn follow(session: Arc<ClusterSession>, list: Arc<BlockList>) {
 
 fn compile(block: &QueryBlock) -> Option<BlockedQuery> {
     let QueryBlock { pattern, is_regex, reason, tenant, includes_rules } = block.clone();
-    match is_regex.then(|| Regexp::for_matching(&pattern)).transpose() {
+    match is_regex.then(|| BlockedQuery::compile(&pattern)).transpose() {
         Ok(regex) => Some(BlockedQuery { pattern, regex, reason, tenant, includes_rules }),
         Err(error) => {
             error!(pattern, %error, "the pattern of a blocked query is invalid and blocks nothing: remove it");

@@ -50,7 +50,7 @@ const READY_PAUSE: Duration = Duration::from_millis(20);
 /// # Errors
 /// One line, when the process cannot start.
 pub(crate) fn run(
-    settings: ProcessSettings,
+    mut settings: ProcessSettings,
     logs: &LogFlags,
     ignored: &IgnoredFlags,
 ) -> Result<(), FatalError> {
@@ -61,6 +61,8 @@ pub(crate) fn run(
             warn!(flags = format!("--{}", flags.join(" --")), "flags of {owner} have no effect here");
         }
     }
+    let warnings = settings::validate_own(&settings.config, settings.compactor_flags.as_ref())?;
+    settings.config.warnings.extend(warnings);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime =
         runtime.map_err(|error| FatalError::failed(format!("cannot start the runtime: {error}")))?;

@@ -69,6 +69,7 @@ pub(crate) struct ConfigReloader {
     node_file: Option<PathBuf>,
     launcher_jobs: Option<PathBuf>,
     is_agent: bool,
+    compactor_flags: Option<crate::cli::RetentionFlags>,
     access_file: AccessFileInForce,
     alertmanager: Option<AlertmanagerFile>,
     /// Global settings currently in effect.
@@ -121,6 +122,7 @@ pub(crate) fn prepare(
         node_file: settings.node_file.clone(),
         launcher_jobs: settings.launcher_jobs.clone(),
         is_agent: settings.is_agent,
+        compactor_flags: settings.compactor_flags.clone(),
         access_file: AccessFileInForce::from_config(&settings.config),
         alertmanager,
         global: settings.config.global.clone(),
@@ -246,6 +248,8 @@ impl ConfigReloader {
         }
         let added = settings::launcher_jobs::add(&mut config, self.launcher_jobs.as_deref());
         added.map_err(|error| error.to_string())?;
+        let warnings = settings::validate_own(&config, self.compactor_flags.as_ref());
+        config.warnings.extend(warnings.map_err(|error| error.to_string())?);
         self.access_file.check_name(&config)?;
         if self.is_agent {
             crate::agent::check(&config)?;

@@ -8,6 +8,7 @@ pub(crate) mod launcher_jobs;
 mod node;
 mod retention;
 mod unused;
+mod validation;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -29,8 +30,8 @@ use service::http::WebPaths;
 use tracing::warn;
 
 use crate::cli::{
-    AccessFlags, AlertFlags, BucketUseFlags, LogLevel, ProcessFlags, QueryFlags, RoleFlags, StandaloneFlags,
-    StorageFlags,
+    AccessFlags, AlertFlags, BucketUseFlags, LogLevel, ProcessFlags, QueryFlags, RetentionFlags, RoleFlags,
+    StandaloneFlags, StorageFlags,
 };
 use crate::client::read_http_config;
 use crate::fatal::FatalError;
@@ -38,8 +39,10 @@ use crate::features::FeatureFlags;
 pub(crate) use given::GivenSettings;
 pub(crate) use node::NodeSettings;
 pub(crate) use retention::RetentionSettings;
-pub use retention::selector_rules;
+pub(crate) use retention::selector_rules;
 pub use unused::read_for;
+pub use validation::validate_file;
+pub(crate) use validation::validate_own;
 
 /// The length of a window by default.
 const BLOCK_DURATION_MS: u64 = 2 * 3_600_000;
@@ -104,6 +107,8 @@ pub(crate) struct ProcessSettings {
     pub(crate) connections_max: Option<u32>,
     pub(crate) data_dir: PathBuf,
     pub(crate) retention: RetentionSettings,
+    /// The flags that override the retention of the file; `None` if this process runs no compactor.
+    pub(crate) compactor_flags: Option<RetentionFlags>,
     pub(crate) downsampling: compactor::plan::DownsampleRules,
     /// `None` for roles that touch no objects.
     pub(crate) objects: Option<ObjectStoreConfig>,
@@ -247,6 +252,7 @@ pub(crate) fn standalone(
     };
     let mut settings = merge(defaults, config, &flags.storage, &flags.process, flag_values);
     settings.is_agent = flags.is_agent;
+    settings.compactor_flags.take_if(|_| flags.is_agent);
     Ok(settings)
 }
 
@@ -366,6 +372,8 @@ fn merge(
         cache_dir: norn.gateway.cache_path.clone().unwrap_or_else(|| data_dir.join("cache")),
         data_dir,
         retention: RetentionSettings::new(&storage.retention, &config, objects.as_ref()),
+        compactor_flags: matches!(mode, ProcessMode::Standalone | ProcessMode::Role(MemberRole::Compactor))
+            .then(|| storage.retention.clone()),
         downsampling: retention::downsampling(storage.downsampling, &config),
         objects,
         bucket: bucket_use(storage.bucket, norn),

@@ -84,7 +84,7 @@ pub(crate) fn run(flags: &DoctorFlags) -> Result<(), FatalError> {
 /// Runs one check; it finds nothing if its subject is not configured.
 async fn examine(check: DoctorCheck, flags: &DoctorFlags, config: &Config) -> Vec<Finding> {
     match check {
-        DoctorCheck::Config => files::config(flags),
+        DoctorCheck::Config => files::config(flags, config),
         DoctorCheck::Rules => files::rules(flags, config),
         DoctorCheck::Alertmanager => files::alertmanager(flags, config),
         DoctorCheck::Credentials => files::credentials(flags, config),

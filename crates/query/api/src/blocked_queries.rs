@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use config::norn::BlockedQuery;
-use model::Regexp;
 
 use crate::ApiError;
 use crate::admin::admin;
@@ -46,7 +45,7 @@ pub(crate) async fn block(api: Arc<QueryApi>, params: Params) -> Result<ApiRespo
     let mut regex = None;
     if flag(&params, "regex")? {
         let source = pattern.clone();
-        let compiled = tokio::task::spawn_blocking(move || Regexp::for_matching(&source)).await;
+        let compiled = tokio::task::spawn_blocking(move || BlockedQuery::compile(&source)).await;
         let compiled =
             compiled.map_err(|error| ApiError::Internal(format!("the pattern was not compiled: {error}")))?;
         regex = Some(compiled.map_err(|error| ApiError::parameter("pattern", error.to_string()))?);

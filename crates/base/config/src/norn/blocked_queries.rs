@@ -1,6 +1,6 @@
 //! `norn.blocked_queries`: queries that queriers refuse.
 
-use model::Regexp;
+use model::{Regexp, RegexpError};
 
 use super::text;
 use crate::check::{ConfigErrors, KeyPath, SpannedText};
@@ -36,6 +36,17 @@ pub struct BlockedQuery {
     pub includes_rules: bool,
 }
 
+impl BlockedQuery {
+    /// Compiles the pattern of an entry with `regex: true`. White space around it is left out, as it is around a query: a YAML
+    /// block ends with a line break, with which the pattern would match nothing.
+    ///
+    /// # Errors
+    /// If it is no regular expression.
+    pub fn compile(pattern: &str) -> Result<Regexp, RegexpError> {
+        Regexp::for_matching(pattern.trim())
+    }
+}
+
 pub(super) fn build(
     raw: Vec<Option<BlockedQueryKeys>>,
     path: &KeyPath,
@@ -60,8 +71,7 @@ fn entry(raw: BlockedQueryKeys, path: &KeyPath, errors: &mut ConfigErrors) -> Op
     };
     let mut regex = None;
     if raw.regex == Some(true) {
-        let compile = |text: &str| Regexp::for_matching(text).map_err(|error| error.to_string());
-        regex = Some(errors.convert(&path, raw.pattern.as_ref(), compile)?);
+        regex = Some(errors.convert(&path, raw.pattern.as_ref(), BlockedQuery::compile)?);
     }
     Some(BlockedQuery {
         pattern,

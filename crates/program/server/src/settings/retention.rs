@@ -52,7 +52,7 @@ impl RetentionSettings {
 ///
 /// # Errors
 /// One line with the key of the first invalid rule.
-pub fn selector_rules(norn: &NornConfig) -> Result<Vec<SelectorRule>, FatalError> {
+pub(crate) fn selector_rules(norn: &NornConfig) -> Result<Vec<SelectorRule>, FatalError> {
     let configured = &norn.storage.retention_rules;
     let mut rules = Vec::new();
     for (index, rule) in configured.iter().enumerate() {

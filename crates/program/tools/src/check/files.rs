@@ -142,7 +142,8 @@ pub(super) fn alertmanager_config(flags: &CheckAlertmanagerConfigFlags) -> Resul
 
 /// Returns a configuration with the rule files that it names, after checking that all other files that it names exist.
 fn complete(mut config: Config, is_syntax_only: bool) -> Result<(Config, Vec<PathBuf>), String> {
-    settings::selector_rules(&config.norn).map_err(|failure| failure.to_string())?;
+    let warnings = settings::validate_file(&config);
+    config.warnings.extend(warnings.map_err(|failure| failure.to_string())?);
     if is_syntax_only {
         return Ok((config, Vec::new()));
     }

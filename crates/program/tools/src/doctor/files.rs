@@ -29,7 +29,8 @@ pub(super) fn usable_config(flags: &DoctorFlags) -> Config {
     config
 }
 
-pub(super) fn config(flags: &DoctorFlags) -> Vec<Finding> {
+/// Checks each file by itself, and then what they say together.
+pub(super) fn config(flags: &DoctorFlags, merged: &Config) -> Vec<Finding> {
     let mut findings = Vec::new();
     for file in flags.config_file.iter().chain(&flags.prometheus_file) {
         match settings::read(file) {
@@ -43,6 +44,10 @@ pub(super) fn config(flags: &DoctorFlags) -> Vec<Finding> {
             }
             Err(error) => findings.extend(errors_of_file(&error.to_string())),
         }
+    }
+    match settings::validate_file(merged) {
+        Ok(warnings) => findings.extend(warnings.into_iter().map(Finding::Warning)),
+        Err(error) => findings.push(Finding::failure(error.to_string(), CORRECT)),
     }
     findings
 }
