@@ -30,6 +30,7 @@ use crate::merge::MergedBlock;
 use crate::order::{LabelTable, LabelTableBuilder};
 use crate::reader::BlockSeries;
 use crate::series::{self, SeriesRow, WrittenChunks};
+use crate::spool::{BuildSpool, SPOOLED_BYTES_MIN};
 pub use imported::{ImportedSeries, SeriesAggregates, build_imported};
 use values::{SpooledValues, ValueStore};
 
@@ -126,12 +127,13 @@ pub fn build<S: SeriesInput>(
     spec: &BlockSpec,
     series: impl IntoIterator<Item = S>,
 ) -> Result<BuiltBlock, BlockError> {
-    let (meta, series_bytes, chunks_bytes) = build_with(spec, series, Vec::new(), Vec::with_capacity)?;
+    let (meta, series_bytes, chunks_bytes) =
+        build_with(spec, series, BuildSpool::default(), Vec::new(), Vec::with_capacity)?;
     Ok(BuiltBlock { meta, series_bytes, chunks_bytes: chunks_bytes.into() })
 }
 
-/// Builds the block that [`build`] does, in anonymous files of a directory: besides `series.parquet`, memory
-/// holds about 50 bytes per series, 4 per label, and each label string once.
+/// Builds the block that [`build`] does, in anonymous files of a directory. Label values, samples and both files
+/// stay out of the heap; [`build_memory_bytes`] says what remains.
 ///
 /// # Errors
 /// Fails like [`build`].
@@ -143,8 +145,24 @@ pub fn build_in_files<S: SeriesInput>(
     let file = || tempfile::tempfile_in(spool_dir).map_err(not_spooled);
     let values = SpooledValues::new(file()?);
     let chunks = file()?;
-    let (meta, series_bytes, chunks) = build_with(spec, series, values, |_| chunks)?;
+    let (meta, series_bytes, chunks) =
+        build_with(spec, series, BuildSpool::in_directory(spool_dir), values, |_| chunks)?;
     Ok(MergedBlock::new(meta, series_bytes, chunks))
+}
+
+/// Estimates the most heap memory that [`build_in_files`] takes for so many series, with so many different labels of so
+/// many bytes together.
+pub fn build_memory_bytes(series: u64, labels: u64, label_bytes: u64) -> u64 {
+    /// A series with 16 labels.
+    const SERIES_BYTES: u64 = 130;
+    /// A different label: its location, its numbers, and its postings or its entry in a dictionary.
+    const LABEL_BYTES: u64 = 100;
+    /// The Parquet library holds the dictionary of one column encoded, compressed, and as a copy of that.
+    const DICTIONARY_COPIES: u64 = 3;
+    /// The buffers of the spools and of zstd.
+    const FIXED_BYTES: u64 = 5 * SPOOLED_BYTES_MIN as u64;
+    let dictionary_bytes = label_bytes.min(series::DICTIONARY_BYTES_MAX as u64);
+    FIXED_BYTES + series * SERIES_BYTES + labels * LABEL_BYTES + dictionary_bytes * DICTIONARY_COPIES
 }
 
 fn not_spooled(error: io::Error) -> BlockError {
@@ -154,11 +172,12 @@ fn not_spooled(error: io::Error) -> BlockError {
 fn build_with<S: SeriesInput, V: ValueStore, K: FileSink>(
     spec: &BlockSpec,
     series: impl IntoIterator<Item = S>,
+    spool: BuildSpool,
     values: V,
     sink: impl FnOnce(usize) -> K,
 ) -> Result<(BlockMeta, Bytes, K), BlockError> {
     let EncodedSeries { mut table, series_rows, mut values, values_bytes } =
-        EncodedSeries::encode(spec, series, values)?;
+        EncodedSeries::encode(spec, series, spool, values)?;
     let sort_labels = table.sort_labels();
     let (rows, twins) = table.rows(&sort_labels);
     if let Some((twin, _)) = twins {
@@ -265,7 +284,7 @@ pub(crate) fn seal(
             crc32c: written.metadata.crc32c,
         },
     };
-    Ok((meta, series_bytes.into()))
+    Ok((meta, series_bytes))
 }
 
 /// The encoded input, one element per series.
@@ -281,12 +300,13 @@ impl<V: ValueStore> EncodedSeries<V> {
     fn encode<S: SeriesInput>(
         spec: &BlockSpec,
         series: impl IntoIterator<Item = S>,
+        spool: BuildSpool,
         mut values: V,
     ) -> Result<Self, BlockError> {
         let series = series.into_iter();
         // Lists that grow leave their earlier copies resident for some seconds. Unused room is never touched.
         let series_max = series.size_hint().1.unwrap_or(0).min(layout::ROWS_MAX);
-        let mut labels_of = LabelTableBuilder::default();
+        let mut labels_of = LabelTableBuilder::new(spool);
         labels_of.reserve(series_max);
         values.reserve(series_max);
         let mut series_rows = Vec::with_capacity(series_max);
@@ -305,7 +325,7 @@ impl<V: ValueStore> EncodedSeries<V> {
             if labels_of.len() >= layout::ROWS_MAX {
                 return Err(invalid(spec, &labels, format!("one of more than {} series", layout::ROWS_MAX)));
             }
-            labels_of.push(&labels);
+            labels_of.push(&labels)?;
             series_rows.push(series_row_of(&samples));
             let value = encode_value(spec.range.start, &samples);
             values_bytes += value.len();

@@ -110,6 +110,7 @@ mod tests {
 
     use super::*;
     use crate::order::LabelTable;
+    use crate::spool::BuildSpool;
 
     fn good_value() -> Vec<u8> {
         let chunks = [
@@ -127,11 +128,12 @@ mod tests {
             LabelSet::from_pairs([("__name__", "x")]),
         ];
         let table = LabelTable::new(series.iter());
-        index::encode(&table, &[0, 1, 2]).expect("valid")
+        index::encode(&table, &[0, 1, 2]).expect("valid").to_vec()
     }
 
     fn good_frame() -> Vec<u8> {
-        let framed = section::encode(SectionKind::Index, &good_index()).expect("small");
+        let framed =
+            section::encode(SectionKind::Index, &good_index(), &BuildSpool::default()).expect("small");
         framed[..framed.len() - 4].to_vec()
     }
 

@@ -88,7 +88,7 @@ mod tests {
             let (rows, _) = table.rows(&table.sort_labels());
             // Damage below the section's checksum, which a faulty writer could leave behind. The FST is the
             // exception; its own checksum is tested before it is walked.
-            let mut bytes = encode(&table, &rows).expect("valid");
+            let mut bytes = encode(&table, &rows).expect("valid").to_vec();
             let position = position.index(bytes.len());
             bytes[position] ^= bits;
             if let Ok(index) = LabelIndex::decode(&bytes, rows.len() as u32) {

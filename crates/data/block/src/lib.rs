@@ -12,7 +12,7 @@
 //! Life cycle: [`build()`] → [`upload()`] → published in the catalogue → [`BlockReader::open`] → [`merge()`] with others →
 //! [`delete()`].
 //!
-//! Read in this order: `layout`, `order`, `index`, `series`, `chunks`, `build`, `erase`, `intervals`, `reader`,
+//! Read in this order: `layout`, `spool`, `texts`, `order`, `index`, `series`, `chunks`, `build`, `erase`, `intervals`, `reader`,
 //! `merge`, then the object store: `config`, `upload`, `range`; for operators `describe`, `inspect`, `verify`.
 
 mod blocking;
@@ -37,13 +37,15 @@ mod range;
 mod reader;
 mod section;
 mod series;
+mod spool;
+mod texts;
 mod upload;
 mod verify;
 
 pub use bucket::{MissingCapability, ObjectBucket, open_bucket};
 pub use build::{
     BlockInput, BlockSpec, BuiltBlock, ImportedSeries, SeriesAggregates, SeriesInput, build, build_imported,
-    build_in_files,
+    build_in_files, build_memory_bytes,
 };
 pub use config::{ObjectStoreConfig, S3Config, S3Credentials, S3Encryption, S3Options, open_store};
 pub use describe::{describe, sum_up};

@@ -37,6 +37,7 @@ use crate::erase::BlockDeletions;
 use crate::error::BlockError;
 use crate::layout::{self, ColumnContent};
 use crate::reader::RowColumns;
+use crate::spool::BuildSpool;
 use batches::{BATCHES_AHEAD_MAX, BatchReader, InputPages};
 use rows::RowJoiner;
 use write::MergeWork;
@@ -56,7 +57,7 @@ const OPEN_ROWS_MAX: u64 = 256 << 10;
 pub struct MergedBlock {
     /// The block's catalogue entry.
     pub meta: BlockMeta,
-    /// The bytes of `series.parquet`.
+    /// The bytes of `series.parquet`; large ones are a mapped file.
     pub(crate) series_bytes: Bytes,
     /// `chunks.parquet`, in a file that is removed when this is dropped.
     chunks: Arc<File>,
@@ -161,7 +162,7 @@ async fn write_in_batches(
     let spool = tempfile::tempfile_in(spool_dir).map_err(|e| to_error(&e))?;
     let ended = |e: tokio::task::JoinError| to_error(&e);
     let of_ms = inputs[0].meta().resolution_ms;
-    let (joiner, inputs) = join(&mut spec, inputs, &erase).await?;
+    let (joiner, inputs) = join(&mut spec, inputs, &erase, spool_dir).await?;
     let (rows, sources) = tokio::task::spawn_blocking(move || joiner.finish()).await.map_err(ended)?;
     // A merge reads all times: a sample outside of its block's range is damage.
     let time = if spec.resolution_ms == of_ms { TimeRange::ALL } else { spec.range.closed() };
@@ -182,6 +183,7 @@ async fn join(
     spec: &mut BlockSpec,
     inputs: Vec<impl MergeInput>,
     erase: &Arc<dyn BlockDeletions>,
+    spool_dir: &Path,
 ) -> Result<(RowJoiner, Vec<InputPages>), BlockError> {
     let rows: Vec<u64> = inputs.iter().map(|input| input.meta().series).collect();
     let all_rows = rows.iter().copied().fold(0, u64::saturating_add);
@@ -191,7 +193,7 @@ async fn join(
     })?;
     let opens = (OPEN_ROWS_MAX / rows.into_iter().fold(1, u64::max)).clamp(1, OPENS_MAX);
     let to_error = |block| move |source| BlockError::Input { block, source: Box::new(source) };
-    let mut joiner = RowJoiner::new(all_rows);
+    let mut joiner = RowJoiner::new(all_rows, BuildSpool::in_directory(spool_dir));
     let mut pages = Vec::with_capacity(inputs.len());
     let mut inputs = inputs.into_iter().peekable();
     while inputs.peek().is_some() {

@@ -5,10 +5,14 @@
 //! values first. An absent label sorts before every value. With the alphabetical order a query for one namespace of one
 //! metric would touch most of the metric's pages.
 
-use hashbrown::{HashSet, HashTable};
+use hashbrown::HashSet;
 use model::LabelSet;
 use model::labels::METRIC_NAME;
-use xxhash_rust::xxh3::xxh3_64;
+
+use crate::error::BlockError;
+use crate::layout;
+use crate::spool::BuildSpool;
+use crate::texts::{StoredText, TextInterner, TextStore};
 
 /// A label that occurs in this many metrics identifies targets ...
 const TARGET_LABEL_METRICS_MIN: usize = 16;
@@ -25,12 +29,13 @@ pub(crate) struct LabelCell {
     pub(crate) value: u32,
 }
 
-/// The labels of many series with every text numbered: four bytes per label, and each text once.
+/// The labels of many series with every text numbered: four bytes per label, and each value once, in a spool.
 pub(crate) struct LabelTable {
+    pub(crate) texts: TextStore,
     /// Label names, ascending.
     pub(crate) names: Vec<Box<str>>,
     /// Values of each name, ascending.
-    pub(crate) values: Vec<Vec<Box<str>>>,
+    pub(crate) values: Vec<Vec<StoredText>>,
     /// Each different label, ascending.
     pairs: Vec<LabelCell>,
     starts: Vec<usize>,
@@ -38,41 +43,9 @@ pub(crate) struct LabelTable {
     cells: Vec<u32>,
 }
 
-/// Texts in the order of their first appearance.
-#[derive(Default)]
-struct TextInterner {
-    numbers: HashTable<u32>,
-    texts: Vec<Box<str>>,
-}
-
-impl TextInterner {
-    fn number(&mut self, text: &str) -> u32 {
-        let texts = &mut self.texts;
-        let hash_of = |text: &str| xxh3_64(text.as_bytes());
-        let is_same = |number: &u32| *texts[*number as usize] == *text;
-        if let Some(number) = self.numbers.find(hash_of(text), is_same) {
-            return *number;
-        }
-        let number = texts.len() as u32;
-        texts.push(text.into());
-        self.numbers.insert_unique(hash_of(text), number, |number| hash_of(&texts[*number as usize]));
-        number
-    }
-
-    /// Returns the texts ascending, and for each number by appearance the number by order.
-    fn sorted(mut self) -> (Vec<Box<str>>, Vec<u32>) {
-        let mut by_text: Vec<u32> = (0..self.texts.len() as u32).collect();
-        by_text.sort_unstable_by(|a, b| self.texts[*a as usize].cmp(&self.texts[*b as usize]));
-        let mut ranks = vec![0; by_text.len()];
-        for (rank, number) in by_text.iter().enumerate() {
-            ranks[*number as usize] = rank as u32;
-        }
-        (by_text.iter().map(|number| std::mem::take(&mut self.texts[*number as usize])).collect(), ranks)
-    }
-}
-
 /// Gathers the labels of series, one after the other, for a [`LabelTable`].
 pub(crate) struct LabelTableBuilder {
+    texts: TextStore,
     names: TextInterner,
     /// The values of each label name, and the position of each in `pairs`.
     values: Vec<(TextInterner, Vec<u32>)>,
@@ -82,14 +55,19 @@ pub(crate) struct LabelTableBuilder {
     cells: Vec<u32>,
 }
 
-impl Default for LabelTableBuilder {
-    fn default() -> Self {
-        let names = TextInterner::default();
-        Self { names, values: Vec::new(), pairs: Vec::new(), starts: vec![0], cells: Vec::new() }
-    }
-}
-
 impl LabelTableBuilder {
+    /// Returns an empty builder whose label values go to a spool.
+    pub(crate) fn new(spool: BuildSpool) -> Self {
+        Self {
+            texts: TextStore::new(spool),
+            names: TextInterner::default(),
+            values: Vec::new(),
+            pairs: Vec::new(),
+            starts: vec![0],
+            cells: Vec::new(),
+        }
+    }
+
     /// Makes room for this many more series.
     pub(crate) fn reserve(&mut self, series: usize) {
         self.starts.reserve_exact(series);
@@ -97,14 +75,17 @@ impl LabelTableBuilder {
     }
 
     /// Appends the labels of a series.
-    pub(crate) fn push(&mut self, labels: &LabelSet) {
+    ///
+    /// # Errors
+    /// [`BlockError::Encode`] when the spool cannot be written.
+    pub(crate) fn push(&mut self, labels: &LabelSet) -> Result<(), BlockError> {
         for (name, value) in labels {
-            let name = self.names.number(name);
+            let name = self.names.number(&mut self.texts, name).map_err(not_spooled)?;
             if name as usize == self.values.len() {
                 self.values.push(Default::default());
             }
             let (values, pairs) = &mut self.values[name as usize];
-            let value = values.number(value);
+            let value = values.number(&mut self.texts, value).map_err(not_spooled)?;
             if value as usize == pairs.len() {
                 pairs.push(
                     u32::try_from(self.pairs.len()).expect("2^32 different labels do not fit in memory"),
@@ -114,15 +95,17 @@ impl LabelTableBuilder {
             self.cells.push(pairs[value as usize]);
         }
         self.starts.push(self.cells.len());
+        Ok(())
     }
 
     /// Returns whether the labels of a series, by its number, are these.
     pub(crate) fn are_labels_of(&self, series: usize, labels: &LabelSet) -> bool {
         let text = |pair: &u32| {
             let LabelCell { name, value } = self.pairs[*pair as usize];
-            (&*self.names.texts[name as usize], &*self.values[name as usize].0.texts[value as usize])
+            (self.names.get(&self.texts, name), self.values[name as usize].0.get(&self.texts, value))
         };
-        self.cells[self.starts[series]..self.starts[series + 1]].iter().map(text).eq(labels.iter())
+        let expected = labels.iter().map(|(name, value)| (name.as_bytes(), value.as_bytes()));
+        self.cells[self.starts[series]..self.starts[series + 1]].iter().map(text).eq(expected)
     }
 
     /// Returns how many series there are.
@@ -132,28 +115,38 @@ impl LabelTableBuilder {
 
     /// Sorts all strings and returns the table.
     pub(crate) fn finish(self) -> LabelTable {
-        let Self { names, values, mut pairs, starts, cells } = self;
-        let (sorted_names, name_ranks) = names.sorted();
+        let Self { mut texts, names, values, mut pairs, starts, cells } = self;
+        texts.finish();
+        let (sorted_names, name_ranks) = names.sort(&texts);
         let mut sorted_values = vec![Vec::new(); sorted_names.len()];
         for (name, (interner, positions)) in name_ranks.into_iter().zip(values) {
-            let (texts, ranks) = interner.sorted();
-            sorted_values[name as usize] = texts;
+            let (sorted, ranks) = interner.sort(&texts);
+            sorted_values[name as usize] = sorted;
             for (pair, value) in positions.into_iter().zip(ranks) {
                 pairs[pair as usize] = LabelCell { name, value };
             }
         }
-        let mut table = LabelTable { names: sorted_names, values: sorted_values, pairs, starts, cells };
+        let names = sorted_names.into_iter().map(|name| as_text(texts.get(name)).into()).collect();
+        let mut table = LabelTable { texts, names, values: sorted_values, pairs, starts, cells };
         table.renumber(&(0..table.names.len() as u32).collect::<Vec<_>>());
         table
     }
+}
+
+fn not_spooled(error: std::io::Error) -> BlockError {
+    BlockError::Encode { file: layout::SERIES_FILE, reason: error.to_string() }
+}
+
+fn as_text(bytes: &[u8]) -> &str {
+    std::str::from_utf8(bytes).expect("it was stored as a text")
 }
 
 impl LabelTable {
     /// Numbers the labels of series.
     #[cfg(test)]
     pub(crate) fn new<'a>(series: impl Iterator<Item = &'a LabelSet>) -> Self {
-        let mut builder = LabelTableBuilder::default();
-        series.for_each(|labels| builder.push(labels));
+        let mut builder = LabelTableBuilder::new(BuildSpool::default());
+        series.for_each(|labels| builder.push(labels).expect("memory takes everything"));
         builder.finish()
     }
 
@@ -165,7 +158,7 @@ impl LabelTable {
 
     /// Returns the value of a label.
     pub(crate) fn value(&self, cell: LabelCell) -> &str {
-        &self.values[cell.name as usize][cell.value as usize]
+        as_text(self.texts.get(self.values[cell.name as usize][cell.value as usize]))
     }
 
     /// Returns how many series there are.
@@ -392,8 +385,11 @@ mod tests {
             for (position, at) in kept.iter().enumerate() {
                 prop_assert_eq!(table.pairs_of(*at as usize), expected.pairs_of(position));
             }
+            for cell in &expected.pairs {
+                prop_assert_eq!(table.value(*cell), expected.value(*cell));
+            }
+            prop_assert!(table.values.iter().map(Vec::len).eq(expected.values.iter().map(Vec::len)));
             prop_assert_eq!(table.names, expected.names);
-            prop_assert_eq!(table.values, expected.values);
             prop_assert_eq!(table.pairs, expected.pairs);
             prop_assert_eq!(table.cells, expected.cells);
         }

@@ -5,7 +5,10 @@
 //! ```
 //! The file's key-value metadata records the location of each section; see `docs/formats/block.md`.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+
+use crate::spool::BuildSpool;
 
 /// zstd's level for sections; they are small against the samples, and read once.
 const SECTION_ZSTD_LEVEL: i32 = 3;
@@ -72,8 +75,8 @@ impl SectionLocation {
 /// Returns the framed bytes of a section.
 ///
 /// # Errors
-/// A message when it is larger than a reader would unpack, or zstd fails.
-pub(crate) fn encode(kind: SectionKind, raw: &[u8]) -> Result<Vec<u8>, String> {
+/// A message when it is larger than a reader would unpack, or zstd or the spool fails.
+pub(crate) fn encode(kind: SectionKind, raw: &[u8], spool: &BuildSpool) -> Result<Bytes, String> {
     if raw.len() > RAW_BYTES_MAX {
         return Err(format!(
             "the {} takes {} bytes, at most {RAW_BYTES_MAX} can be read",
@@ -81,14 +84,19 @@ pub(crate) fn encode(kind: SectionKind, raw: &[u8]) -> Result<Vec<u8>, String> {
             raw.len()
         ));
     }
-    let packed = zstd::bulk::compress(raw, SECTION_ZSTD_LEVEL).map_err(|e| e.to_string())?;
-    let mut bytes = Vec::with_capacity(HEADER_BYTES + packed.len() + CRC_BYTES);
-    bytes.extend_from_slice(&kind.magic());
-    bytes.push(kind.version());
-    bytes.extend_from_slice(&(raw.len() as u32).to_le_bytes());
-    bytes.extend_from_slice(&packed);
-    bytes.extend_from_slice(&crc32c::crc32c(&bytes).to_le_bytes());
-    Ok(bytes)
+    let bytes_max = HEADER_BYTES + zstd::zstd_safe::compress_bound(raw.len()) + CRC_BYTES;
+    spool.fill(bytes_max, |out| write_frame(kind, raw, out)).map_err(|e| e.to_string())
+}
+
+/// Returns how many bytes it wrote. It compresses in one call, since a stream would give other bytes than earlier releases do.
+fn write_frame(kind: SectionKind, raw: &[u8], out: &mut [u8]) -> std::io::Result<usize> {
+    let header = [&kind.magic()[..], &[kind.version()], &(raw.len() as u32).to_le_bytes()].concat();
+    out[..HEADER_BYTES].copy_from_slice(&header);
+    let end =
+        HEADER_BYTES + zstd::bulk::compress_to_buffer(raw, &mut out[HEADER_BYTES..], SECTION_ZSTD_LEVEL)?;
+    let crc = crc32c::crc32c(&out[..end]);
+    out[end..end + CRC_BYTES].copy_from_slice(&crc.to_le_bytes());
+    Ok(end + CRC_BYTES)
 }
 
 /// Returns the location of a section that was appended at `offset`.
@@ -134,7 +142,7 @@ mod tests {
     #[test]
     fn round_trips_and_refuses_every_flipped_byte() {
         let raw = b"some postings, some postings, some postings".to_vec();
-        let framed = encode(SectionKind::Index, &raw).expect("small");
+        let framed = encode(SectionKind::Index, &raw, &BuildSpool::default()).expect("small").to_vec();
         assert_eq!(decode(SectionKind::Index, &framed), Ok(raw));
         assert!(decode(SectionKind::Pages, &framed).is_err());
         for position in 0..framed.len() {

@@ -10,4 +10,4 @@ mod write;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) use read::decode_page_crcs;
 pub(crate) use read::{SeriesFile, check_identity, key_values, read_column};
-pub(crate) use write::{SeriesRow, WrittenChunks, write};
+pub(crate) use write::{DICTIONARY_BYTES_MAX, SeriesRow, WrittenChunks, write};

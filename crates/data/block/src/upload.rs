@@ -162,10 +162,12 @@ async fn compare(
     if there.size != object.size_bytes {
         return Err(conflict(format!("{} bytes, expected {}", there.size, object.size_bytes)));
     }
-    let there = store.get(path).await.map_err(fail)?.bytes().await.map_err(fail)?;
-    if there != *bytes {
-        let crc = crc32c::crc32c(&there);
-        return Err(conflict(format!("checksum {crc:08x}, expected {:08x}", object.crc32c)));
+    // In parts, since the object may be larger than the memory that is left.
+    for start in (0..bytes.len()).step_by(PART_BYTES) {
+        let end = bytes.len().min(start + PART_BYTES);
+        if store.get_range(path, start as u64..end as u64).await.map_err(fail)? != bytes[start..end] {
+            return Err(conflict(format!("other bytes behind {start}")));
+        }
     }
     Ok(())
 }

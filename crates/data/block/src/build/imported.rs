@@ -16,6 +16,7 @@ use crate::intervals::{self, IntervalColumns};
 use crate::merge::MergedBlock;
 use crate::order::LabelTableBuilder;
 use crate::series::SeriesRow;
+use crate::spool::BuildSpool;
 use crate::{chunks, layout};
 
 /// What is known of a series without its raw samples. Totals are of any stretches that lie within one interval each, and are
@@ -46,7 +47,7 @@ pub enum ImportedSeries {
 
 /// Builds a block from series in any order, in anonymous files of a directory. Series without samples are left out.
 ///
-/// CPU-bound. Memory holds the labels, and one series decoded.
+/// CPU-bound. Memory holds the labels as numbers, and one series decoded.
 ///
 /// # Errors
 /// The first error among the series; otherwise as [`crate::build()`].
@@ -64,13 +65,13 @@ pub fn build_imported<E: From<BlockError>>(
         resolution_ms => layout::interval_windows_of(spec.range, resolution_ms),
     };
     let mut values = SpooledValues::new(file()?);
-    let mut table = LabelTableBuilder::default();
+    let mut table = LabelTableBuilder::new(BuildSpool::in_directory(spool_dir));
     let mut series_rows = Vec::new();
     for one in series {
         let (labels, data) = one?;
         let encoded = encode(spec, &windows, data).map_err(|reason| invalid(spec, &labels, reason))?;
         let Some((row, columns)) = encoded else { continue };
-        table.push(&labels);
+        table.push(&labels)?;
         series_rows.push(row);
         values.push(packed(&columns)).map_err(not_spooled)?;
     }

@@ -1,15 +1,18 @@
 //! Writes the index; the bytes are specified in `docs/formats/block.md`, section "Index".
 
+use std::io::{self, Write};
+
+use bytes::Bytes;
 use model::varint;
 
 use super::postings::PostingsWriter;
 use crate::order::LabelTable;
 
-/// Returns the encoded index; row `i` is the series at position `rows[i]` of the table.
+/// Returns the encoded index, from the table's spool; row `i` is the series at position `rows[i]` of the table.
 ///
 /// # Errors
-/// A message when an FST cannot be built.
-pub(crate) fn encode(table: &LabelTable, rows: &[u32]) -> Result<Vec<u8>, String> {
+/// When an FST cannot be built, or the spool cannot be written.
+pub(crate) fn encode(table: &LabelTable, rows: &[u32]) -> io::Result<Bytes> {
     let mut postings: Vec<Vec<PostingsWriter>> =
         table.values.iter().map(|values| vec![PostingsWriter::default(); values.len()]).collect();
     for (row, series) in rows.iter().enumerate() {
@@ -17,20 +20,32 @@ pub(crate) fn encode(table: &LabelTable, rows: &[u32]) -> Result<Vec<u8>, String
             postings[cell.name as usize][cell.value as usize].push(row as u32);
         }
     }
-    let mut bytes = Vec::new();
-    varint::push_unsigned(&mut bytes, rows.len() as u64);
-    varint::push_unsigned(&mut bytes, table.names.len() as u64);
+    let mut out = table.texts.spool.writer();
+    write_number(&mut out, rows.len())?;
+    write_number(&mut out, table.names.len())?;
     for ((name, values), writers) in table.names.iter().zip(&table.values).zip(postings) {
-        let mut fst = fst::MapBuilder::memory();
+        // Values that share little make an FST larger than their text, and its length comes before it.
+        let mut fst = fst::MapBuilder::new(table.texts.spool.writer()).map_err(io::Error::other)?;
         let mut lists = Vec::new();
         for (value, writer) in values.iter().zip(writers) {
-            fst.insert(&**value, lists.len() as u64).map_err(|e| e.to_string())?;
+            fst.insert(table.texts.get(*value), lists.len() as u64).map_err(io::Error::other)?;
             writer.finish(&mut lists);
         }
-        varint::push_bytes(&mut bytes, name.as_bytes());
-        varint::push_unsigned(&mut bytes, values.len() as u64);
-        varint::push_bytes(&mut bytes, &fst.into_inner().map_err(|e| e.to_string())?);
-        varint::push_bytes(&mut bytes, &lists);
+        write_with_length(&mut out, name.as_bytes())?;
+        write_number(&mut out, values.len())?;
+        write_with_length(&mut out, &fst.into_inner().map_err(io::Error::other)?.finish()?)?;
+        write_with_length(&mut out, &lists)?;
     }
-    Ok(bytes)
+    out.finish()
+}
+
+fn write_number(out: &mut impl Write, number: usize) -> io::Result<()> {
+    let mut bytes = Vec::new();
+    varint::push_unsigned(&mut bytes, number as u64);
+    out.write_all(&bytes)
+}
+
+fn write_with_length(out: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
+    write_number(out, bytes.len())?;
+    out.write_all(bytes)
 }

@@ -10,6 +10,7 @@ use crate::erase::BlockDeletions;
 use crate::error::BlockError;
 use crate::order::{LabelTable, LabelTableBuilder};
 use crate::reader::BlockReader;
+use crate::spool::BuildSpool;
 
 /// Stands for the series of an input's row that the output does not get.
 const LEFT_OUT: u32 = u32::MAX;
@@ -57,10 +58,10 @@ pub(super) struct RowJoiner {
 
 impl RowJoiner {
     /// Creates a joiner for inputs that have this many rows together.
-    pub(super) fn new(rows: u32) -> Self {
+    pub(super) fn new(rows: u32, spool: BuildSpool) -> Self {
         // Lists that grow leave their earlier copies resident for some seconds. Unused room is never touched.
         let series_max = u64::from(rows).min(SplitLimits::DEFAULT.series) as usize;
-        let mut table = LabelTableBuilder::default();
+        let mut table = LabelTableBuilder::new(spool);
         table.reserve(series_max);
         Self {
             numbers: HashTable::new(),
@@ -75,7 +76,7 @@ impl RowJoiner {
     /// erased. CPU-bound, linear in the number of labels of all rows.
     ///
     /// # Errors
-    /// Kind `Corrupt` when the input's index is damaged.
+    /// Kind `Corrupt` when the input's index is damaged; [`BlockError::Encode`] when the spool cannot be written.
     pub(super) fn add(
         &mut self,
         reader: &BlockReader,
@@ -95,7 +96,7 @@ impl RowJoiner {
             if !erase.is_nothing() && erase.erased(reader.meta().id, &labels).covers(&held) {
                 continue;
             }
-            *series = self.number(&labels, hash_within_shard(hash));
+            *series = self.number(&labels, hash_within_shard(hash))?;
             self.kinds[*series as usize] |= file.kinds[row];
         }
         self.series_of_rows.push(series_of_rows);
@@ -103,17 +104,17 @@ impl RowJoiner {
     }
 
     /// Returns the position of a series in the table, to which it is added if it is new.
-    fn number(&mut self, labels: &LabelSet, hash: u64) -> u32 {
+    fn number(&mut self, labels: &LabelSet, hash: u64) -> Result<u32, BlockError> {
         let is_same = |number: &u32| self.table.are_labels_of(*number as usize, labels);
         if let Some(number) = self.numbers.find(hash, is_same) {
-            return *number;
+            return Ok(*number);
         }
         let number = self.kinds.len() as u32;
-        self.table.push(labels);
+        self.table.push(labels)?;
         self.kinds.push(0);
         self.hashes.push(hash);
         self.numbers.insert_unique(hash, number, |number| self.hashes[*number as usize]);
-        number
+        Ok(number)
     }
 
     /// Sorts the series into the order of a block. CPU-bound.

@@ -18,11 +18,12 @@ use crate::index;
 use crate::layout::{self, BlockIdentity, key_value};
 use crate::order::LabelTable;
 use crate::section::{self, SectionKind};
+use crate::texts::TextStore;
 
 /// zstd's level for the columns; they are small, so the best ratio that is still quick.
 const ZSTD_LEVEL: i32 = 3;
 /// Dictionaries never fall back to plain values below this size (the library's default is 1 MiB).
-const DICTIONARY_BYTES_MAX: usize = 64 << 20;
+pub(crate) const DICTIONARY_BYTES_MAX: usize = 64 << 20;
 const PAGE_BYTES: usize = 256 << 10;
 /// How many rows' values are gathered before they are handed to the column writer.
 const BATCH_ROWS: usize = 16 << 10;
@@ -77,10 +78,10 @@ impl LabelColumns {
     }
 }
 
-/// Returns the file's bytes and how many of them at its end are page index and footer. `series_rows` are in the order of the table.
+/// Returns the file's bytes, from the table's spool, and how many of them at its end are page index and footer. `series_rows` are in the order of the table.
 ///
 /// # Errors
-/// A message when the library refuses.
+/// A message when the library or the spool refuses.
 pub(crate) fn write(
     identity: &BlockIdentity<'_>,
     table: &LabelTable,
@@ -88,14 +89,15 @@ pub(crate) fn write(
     series_rows: &[SeriesRow],
     metadata: &[MetricMetadata],
     chunks: &WrittenChunks,
-) -> Result<(Vec<u8>, u64), String> {
+) -> Result<(Bytes, u64), String> {
     let columns = LabelColumns::choose(table);
     let RowOrder { rows, sort_labels } = order;
-    let mut bytes = Vec::new();
+    let spool = &table.texts.spool;
+    let mut file = spool.writer();
     let to_error = |e: parquet::errors::ParquetError| e.to_string();
     let schema = schema(table, &columns).map_err(to_error)?;
     let properties = properties(&columns, sort_labels).map_err(to_error)?;
-    let mut writer = SerializedFileWriter::new(&mut bytes, schema, Arc::new(properties)).map_err(to_error)?;
+    let mut writer = SerializedFileWriter::new(&mut file, schema, Arc::new(properties)).map_err(to_error)?;
     if !rows.is_empty() {
         let mut group = writer.next_row_group().map_err(to_error)?;
         write_columns(&mut group, table, &columns, rows, series_rows).map_err(to_error)?;
@@ -108,18 +110,20 @@ pub(crate) fn write(
     writer.append_key_value_metadata(key_value(layout::KV_SORT_LABELS, layout::json(&sort_names)));
     writer.append_key_value_metadata(key_value(layout::KV_CHUNKS, layout::json(&chunks.metadata)));
     let sections = [
-        (layout::KV_INDEX, SectionKind::Index, index::encode(table, rows)?),
-        (layout::KV_METADATA, SectionKind::Metadata, layout::json(&metadata).into_bytes()),
-        (layout::KV_PAGES, SectionKind::Pages, encode_page_crcs(&chunks.page_crcs)),
+        (layout::KV_INDEX, SectionKind::Index, index::encode(table, rows).map_err(|e| e.to_string())?),
+        (layout::KV_METADATA, SectionKind::Metadata, layout::json(&metadata).into()),
+        (layout::KV_PAGES, SectionKind::Pages, encode_page_crcs(&chunks.page_crcs).into()),
     ];
     for (key, kind, raw) in sections {
-        let framed = section::encode(kind, &raw)?;
+        let framed = section::encode(kind, &raw, spool)?;
+        drop(raw);
         let location = section::location(kind, writer.bytes_written(), &framed);
         writer.write_all(&framed).map_err(|e| e.to_string())?;
         writer.append_key_value_metadata(key_value(key, layout::json(&location)));
     }
     let tail_start = writer.bytes_written() as u64;
     writer.close().map_err(to_error)?;
+    let bytes = file.finish().map_err(|e| e.to_string())?;
     let tail = bytes.len() as u64 - tail_start;
     Ok((bytes, tail))
 }
@@ -197,27 +201,40 @@ fn write_columns<W: std::io::Write + Send>(
     series_rows: &[SeriesRow],
 ) -> parquet::errors::Result<()> {
     for name in &columns.own {
-        // Dictionary entries of one value share its bytes.
-        let values: Vec<ByteArray> = table.values[*name as usize]
-            .iter()
-            .map(|value| ByteArray::from(Bytes::copy_from_slice(value.as_bytes())))
-            .collect();
-        write_optional(group, rows, |series| {
-            Some(values[table.value_of(series as usize, *name)? as usize].clone())
-        })?;
+        write_optional(group, rows, |batch| Ok(label_values(table, *name, batch)))?;
     }
     if columns.has_rest() {
-        write_optional(group, rows, |series| {
-            let rest = table.cells(series as usize).filter(|cell| !columns.has_column[cell.name as usize]);
-            let texts = rest.map(|cell| (&*table.names[cell.name as usize], table.value(cell)));
-            let rest = LabelSet::from_sorted(texts).expect("a subset of a label set");
-            (!rest.is_empty()).then(|| ByteArray::from(Bytes::copy_from_slice(rest.as_bytes())))
-        })?;
+        write_optional(group, rows, |batch| rest_values(table, columns, batch))?;
     }
     write_required::<Int32Type, _>(group, rows, series_rows, |row| row.kinds)?;
     write_required::<Int64Type, _>(group, rows, series_rows, |row| row.first_ms.0)?;
     write_required::<Int64Type, _>(group, rows, series_rows, |row| row.last_ms.0)?;
     write_required::<Int32Type, _>(group, rows, series_rows, |row| row.samples)
+}
+
+/// Returns the values that some series have for a label. They share the bytes of the table.
+fn label_values(table: &LabelTable, name: u32, batch: &[u32]) -> Vec<Option<ByteArray>> {
+    let texts = &table.values[name as usize];
+    let values = batch.iter().map(|series| table.value_of(*series as usize, name));
+    values.map(|value| Some(table.texts.share(texts[value? as usize]).into())).collect()
+}
+
+/// Returns the labels without a column of some series, each as a stored label set.
+fn rest_values(
+    table: &LabelTable,
+    columns: &LabelColumns,
+    batch: &[u32],
+) -> std::io::Result<Vec<Option<ByteArray>>> {
+    let mut store = TextStore::new(table.texts.spool.clone());
+    let mut stored = Vec::with_capacity(batch.len());
+    for series in batch {
+        let rest = table.cells(*series as usize).filter(|cell| !columns.has_column[cell.name as usize]);
+        let texts = rest.map(|cell| (&*table.names[cell.name as usize], table.value(cell)));
+        let rest = LabelSet::from_sorted(texts).expect("a subset of a label set");
+        stored.push(if rest.is_empty() { None } else { Some(store.push(rest.as_bytes())?) });
+    }
+    store.finish();
+    Ok(stored.into_iter().map(|text| Some(store.share(text?).into())).collect())
 }
 
 fn next_column_missing() -> parquet::errors::ParquetError {
@@ -227,11 +244,11 @@ fn next_column_missing() -> parquet::errors::ParquetError {
 fn write_optional<W: std::io::Write + Send>(
     group: &mut SerializedRowGroupWriter<'_, W>,
     rows: &[u32],
-    value_of: impl Fn(u32) -> Option<ByteArray>,
+    values_of: impl Fn(&[u32]) -> std::io::Result<Vec<Option<ByteArray>>>,
 ) -> parquet::errors::Result<()> {
     let mut column = group.next_column()?.ok_or_else(next_column_missing)?;
     for batch in rows.chunks(BATCH_ROWS) {
-        let values: Vec<Option<ByteArray>> = batch.iter().map(|series| value_of(*series)).collect();
+        let values = values_of(batch)?;
         let levels: Vec<i16> = values.iter().map(|value| i16::from(value.is_some())).collect();
         let present: Vec<ByteArray> = values.into_iter().flatten().collect();
         column.typed::<ByteArrayType>().write_batch(&present, Some(&levels), None)?;

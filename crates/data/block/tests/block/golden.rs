@@ -127,3 +127,26 @@ fn labels_without_a_column_are_in_the_overflow_column() {
     assert_eq!(rest.len(), 88);
     assert_eq!(rest.get("label_599"), "v599");
 }
+
+/// A replica of an earlier release may have uploaded the same block, so spooling must not change a byte.
+#[tokio::test]
+async fn labels_that_are_spooled_give_the_bytes_of_a_build_in_memory() {
+    let mut samples = model::Samples::default();
+    samples.push(RANGE.start, 1.0);
+    let statement = |number: u64| -> String {
+        let words = (0..64u64).map(|word| xxhash_rust::xxh3::xxh3_64(&(number << 8 | word).to_le_bytes()));
+        words.map(|word| format!("{word:016x}")).collect()
+    };
+    let series: Vec<LabelSet> = (0..9000)
+        .map(|number| labels(&[("__name__", "queries"), ("statement", &statement(number))]))
+        .collect();
+    let inputs = || series.iter().map(|labels| block::BlockInput { labels, samples: &samples });
+    let in_memory = block::build(&spec(RANGE), inputs()).expect("valid input");
+    assert!(in_memory.series_bytes.len() > 8 << 20, "every part is large enough for a file");
+    let dir = tempfile::tempdir().expect("a directory");
+    let spooled = block::build_in_files(&spec(RANGE), inputs().rev(), dir.path()).expect("valid input");
+    assert_eq!(spooled.meta, in_memory.meta);
+    let store = object_store::memory::InMemory::new();
+    block::upload(&store, &in_memory).await.expect("the store is empty");
+    block::upload_merged(&store, &spooled).await.expect("the same bytes are there");
+}
