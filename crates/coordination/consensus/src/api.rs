@@ -16,7 +16,7 @@ pub trait StateMachine: Send + 'static {
     /// Applies the command at an index of the log and returns the response for the proposer.
     ///
     /// Must be deterministic: no clock, no random numbers, no hash map order. Indices grow but have gaps, because the
-    /// log also holds entries of its own. A panic stops the group on this node.
+    /// log also holds entries of its own. A panic stops the group on this node as an error does.
     ///
     /// # Errors
     /// If this binary cannot read the command. The state must be unchanged; the group stops on this node and resumes

@@ -7,8 +7,12 @@
 //! 1. On start the newest complete snapshot is restored, then openraft applies the log up to the committed index.
 //! 2. [`MachineHandle::write_snapshot`] writes a snapshot; openraft then asks for it, and the group purges the log.
 //! 3. Dropping the adapter closes the channel and ends the thread.
+//!
+//! A panic in the state machine stops this replica as unreadable data does. Ending the process would stop its healthy groups too,
+//! again at each restart, since the entry is committed.
 
 use std::io::{self, Write};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -60,7 +64,7 @@ pub(crate) struct MachineShared {
     newest_bytes: AtomicU64,
     /// Notified when `bytes_since_snapshot` reaches the limit.
     pub(crate) snapshot_is_due: Notify,
-    /// Set when this binary cannot read an entry or snapshot; nothing is applied after that.
+    /// Set when this binary cannot read an entry or snapshot, or panics at one; nothing is applied after that.
     pub(crate) unreadable: watch::Sender<Option<NewerFormat>>,
 }
 
@@ -118,6 +122,7 @@ pub(crate) fn start(
         shared: Arc::clone(&shared),
         applied: None,
         membership: StoredMembership::default(),
+        has_panicked: false,
     };
     execution.spawn(name, worker.run(received))?;
     let handle = MachineHandle { orders: orders.downgrade(), shared: Arc::clone(&shared) };
@@ -130,6 +135,8 @@ struct MachineWorker {
     shared: Arc<MachineShared>,
     applied: Option<LogId>,
     membership: StoredMembership,
+    /// The state may be half changed then.
+    has_panicked: bool,
 }
 
 impl MachineWorker {
@@ -153,7 +160,7 @@ impl MachineWorker {
             EntryPayload::Blank => Bytes::new(),
             EntryPayload::Normal(command) => {
                 let command = command.as_bytes();
-                match self.machine.apply(entry.log_id.index, command) {
+                match self.catch_panic(|machine| machine.apply(entry.log_id.index, command)).flatten() {
                     Ok(response) => {
                         self.shared.count(self.machine.uncompressed_bytes(command) as u64);
                         response
@@ -176,8 +183,23 @@ impl MachineWorker {
         }
     }
 
+    /// Calls the state machine, and turns its panic into a reason to stop.
+    fn catch_panic<T>(&mut self, call: impl FnOnce(&mut dyn StateMachine) -> T) -> Result<T, NewerFormat> {
+        catch_unwind(AssertUnwindSafe(|| call(&mut *self.machine))).map_err(|panic| {
+            self.has_panicked = true;
+            let text = panic.downcast_ref::<&str>().copied();
+            let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
+            let line = text.and_then(|text| text.lines().next()).unwrap_or("no message");
+            NewerFormat(format!("applying it panicked ({line}): report this bug, and keep the disk"))
+        })
+    }
+
     /// Freezes the applied state, unless the newest snapshot already covers it.
     fn freeze(&mut self, out: Box<dyn Write + Send>) -> io::Result<FreezeOutcome> {
+        if self.has_panicked {
+            // The snapshot would hold a part of an entry, which a restart would apply a second time.
+            self.shared.check_readable()?;
+        }
         let newest = self.shared.newest.lock().as_ref().map(|file| file.meta.last_log_id);
         if newest.is_some_and(|newest| newest >= self.applied) {
             return Ok(FreezeOutcome::Unneeded(self.applied));
@@ -189,7 +211,12 @@ impl MachineWorker {
 
     fn restore(&mut self, file: SnapshotFile) -> io::Result<()> {
         let file = self.shared.snapshots.keep(file)?;
-        self.machine.restore(&mut file.stream(), &*file.files).inspect_err(|error| {
+        let restored = self.catch_panic(|machine| machine.restore(&mut file.stream(), &*file.files));
+        let restored = restored.map_err(|NewerFormat(reason)| {
+            let index = file.meta.last_log_id.map_or(0, |id| id.index);
+            io::Error::other(NewerFormat(format!("the snapshot up to entry {index}: {reason}")))
+        });
+        restored.flatten().inspect_err(|error| {
             if let Some(unreadable) = unreadable_of(error) {
                 self.shared.unreadable.send_replace(Some(unreadable.clone()));
             }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::{GROUP, NEW_COMMAND, TestCluster, propose_on};
+use crate::support::{FATAL_COMMAND, GROUP, NEW_COMMAND, TestCluster, propose_on};
 use bytes::Bytes;
 use consensus::{ConsensusError, GroupId, GroupMembers, GroupState, NodeId, offline};
 use futures::FutureExt as _;
@@ -471,18 +471,28 @@ async fn a_failed_disk_stops_its_replica_and_nothing_else() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_stops_at_what_it_cannot_read_and_goes_on_with_a_newer_binary() {
+    check_old_replica_stops(NEW_COMMAND, "start a newer release").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_panic_in_apply_stops_one_replica_and_names_the_entry() {
+    check_old_replica_stops(
+        FATAL_COMMAND,
+        "applying it panicked (a bug): report this bug, and keep the disk",
+    )
+    .await;
+}
+
+async fn check_old_replica_stops(command: &str, cause: &str) {
     let mut cluster = TestCluster::start(3, |_| {}).await;
     cluster.propose("before").await;
     let old = cluster.leader().await;
     cluster.old_nodes.insert(old);
     cluster.kill(old, || false).await;
     cluster.bring_up(old).await;
-    cluster.propose(NEW_COMMAND).await;
+    cluster.propose(command).await;
     let reason = cluster.nodes[&old].group.unreadable().await.to_string();
-    assert!(
-        reason.starts_with("entry ") && reason.ends_with("of the log: start a newer release"),
-        "{reason}"
-    );
+    assert!(reason.starts_with("entry ") && reason.ends_with(&format!("of the log: {cause}")), "{reason}");
     cluster.leader_other_than(&[old]).await;
     cluster.propose("after").await;
     // The others commit without it, so its Raft task may not have stopped yet.
@@ -493,7 +503,7 @@ async fn a_replica_stops_at_what_it_cannot_read_and_goes_on_with_a_newer_binary(
     assert_eq!(cluster.unreadable_reason(old).await, reason);
     cluster.old_nodes.clear();
     cluster.bring_up(old).await;
-    cluster.agree_on(&["before", NEW_COMMAND, "after"].map(str::to_owned)).await;
+    cluster.agree_on(&["before", command, "after"].map(str::to_owned)).await;
 }
 
 #[tokio::test]

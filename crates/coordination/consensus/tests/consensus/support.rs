@@ -31,6 +31,9 @@ const SNAPSHOT: u32 = 4;
 /// A command that nodes of an old release cannot read.
 pub(crate) const NEW_COMMAND: &str = "a command of a new release";
 
+/// A command at which nodes of an old release panic, after they have changed their state.
+pub(crate) const FATAL_COMMAND: &str = "a command that meets a bug";
+
 /// State machine that records every command in order; tests see a copy after each change.
 #[derive(Default)]
 pub(crate) struct LedgerMachine {
@@ -45,6 +48,7 @@ impl StateMachine for LedgerMachine {
             return Err(NewerFormat("start a newer release".to_owned()));
         }
         self.entries.push((index, Bytes::copy_from_slice(command)));
+        assert!(!self.is_old || command != FATAL_COMMAND.as_bytes(), "a bug");
         self.seen.send_replace(self.entries.clone());
         Ok(Bytes::from((self.entries.len() as u64).to_le_bytes().to_vec()))
     }
