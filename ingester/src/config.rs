@@ -39,6 +39,10 @@ pub struct IngesterConfig {
     pub limits: SeriesLimits,
     /// How much memory the heads of this node may use; above it, no series is added to their shards.
     pub heads_bytes_max: u64,
+    /// At this much memory of the heads, the shards that this node leads take no samples.
+    pub heads_ceiling_bytes: u64,
+    /// How large the labels of a new series may be in their stored form, in the shards that this node leads.
+    pub series_labels_bytes_max: usize,
     /// How far a sample's timestamp may be ahead of the leader's clock, ms.
     pub future_ms_max: i64,
     /// How long a published window stays readable in the head, so that queries pinned before the publication can finish.
@@ -61,6 +65,8 @@ pub struct LogConfig {
 }
 
 impl IngesterConfig {
+    /// The default of [`IngesterConfig::series_labels_bytes_max`]: fifty times the labels of a container's series.
+    pub const SERIES_LABELS_BYTES_MAX: usize = 64 << 10;
     /// How long a membership lives by default.
     pub const LEASE: Duration = Duration::from_secs(10);
     /// How long a replica waits for its leader by default.

@@ -22,6 +22,8 @@ use crate::shard::HostedShards;
 const ROUND: Duration = Duration::from_millis(500);
 /// Room for what is written between two rounds.
 const MARGIN_BYTES: u64 = 16 << 20;
+/// A build spools the text of labels as values, as an index and compressed: this many times beyond the rest of its head.
+const SPOOLED_LABEL_COPIES: u64 = 4;
 /// How often logs are replaced by snapshots while the disk is full.
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -121,7 +123,7 @@ impl DiskReserve {
 fn room_to_publish(head: &HeadStats, window_ms: i64) -> u64 {
     let span_ms = head.min_ms.zip(head.max_ms).map_or(0, |(min, max)| max.0.saturating_sub(min.0));
     let windows = (span_ms / window_ms.max(1)).max(1).cast_unsigned();
-    2 * (head.bytes + head.spooled_bytes / windows)
+    2 * (head.bytes + head.spooled_bytes / windows) + SPOOLED_LABEL_COPIES * head.label_bytes
 }
 
 fn free_bytes(dir: &Path) -> io::Result<i64> {

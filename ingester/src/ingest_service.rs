@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use batch::{BatchError, BatchOutcome};
+use batch::{AppendBatch, BatchError, BatchOutcome};
 use bytes::Bytes;
 use cluster::DeleteOrder;
 use control::{ControlFeed, consensus_status};
@@ -15,14 +15,16 @@ use proto::append::AppendError;
 use proto::error::{not_leader, status};
 use proto::ingest::append_response::Result as AppendResult;
 use proto::ingest::ingest_server::Ingest;
-use proto::ingest::{AppendRequest, AppendResponse, DeleteRequest, DeleteResponse};
+use proto::ingest::{AppendRequest, AppendResponse, DeleteRequest, DeleteResponse, LimitRefusal};
 use service::spans;
+use storage::LIMIT_REFUSALS_MAX;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::{Span, field, info_span};
 
+use crate::limits::screen::{BatchScreen, ScreenedOut};
 use crate::limits::series_use::SeriesUse;
 use crate::metrics::IngesterMetrics;
 use crate::shard::HostedShards;
@@ -47,10 +49,17 @@ pub(crate) struct IngestService {
     pub(crate) metrics: IngesterMetrics,
     pub(crate) series_use: Arc<SeriesUse>,
     pub(crate) late_budget: LateBudget,
+    pub(crate) screen: BatchScreen,
     pub(crate) shutdown: CancellationToken,
 }
 
-type BatchResponse = Result<Bytes, AppendError>;
+/// A batch that waits for the log.
+struct QueuedBatch {
+    /// As it was queued, without what was screened out.
+    bytes: Bytes,
+    screened_out: Option<ScreenedOut>,
+    outcome: oneshot::Receiver<Result<Bytes, AppendError>>,
+}
 
 #[tonic::async_trait]
 impl Ingest for IngestService {
@@ -109,6 +118,10 @@ fn unpack(mut message: AppendRequest) -> Vec<(AppendRequest, Result<Bytes, Appen
         Ok(batches) => requests.zip(batches.into_iter().map(Ok)).collect(),
         Err(error) => requests.map(|request| (request, Err(invalid(&error)))).collect(),
     }
+}
+
+fn decode(batch: &[u8]) -> Result<AppendBatch, AppendError> {
+    AppendBatch::decode(batch).map_err(|error| AppendError::failed(ErrorKind::Invalid, error.to_string()))
 }
 
 impl IngestService {
@@ -171,12 +184,11 @@ impl IngestService {
                     let Ok(Some(message)) = message else { return };
                     for (request, batch) in unpack(message) {
                         let span = append_span(&request);
-                        let sent = (ShardId(request.shard), batch.clone().unwrap_or_default());
                         let submitted = match batch {
                             Ok(batch) => self.submit(&request, batch, span.clone()).await,
                             Err(refusal) => Err(refusal),
                         };
-                        in_progress.push(self.respond(request.sequence, sent, submitted, span));
+                        in_progress.push(self.respond(request.sequence, ShardId(request.shard), submitted, span));
                     }
                 }
             }
@@ -189,7 +201,7 @@ impl IngestService {
         request: &AppendRequest,
         batch: Bytes,
         span: Span,
-    ) -> Result<oneshot::Receiver<BatchResponse>, AppendError> {
+    ) -> Result<QueuedBatch, AppendError> {
         // Its series references would name other series here. The writer encodes the batch again once it has caught up.
         if request.recoveries.is_some_and(|known| known < self.feed.state().recoveries()) {
             let text = "the batch was made before the cluster was restored from its bucket".to_owned();
@@ -216,8 +228,18 @@ impl IngestService {
             let message = format!("this node is not the leader of shard {shard}");
             return Err(AppendError::NotLeader { message, leader_address });
         }
-        let late_budget = (!request.is_scraped).then_some(&self.late_budget);
-        replica.submit(batch, ShardId(request.newest_shard), late_budget, span).await
+        let decoded = decode(&batch)?;
+        if !request.is_scraped {
+            self.late_budget.admit(&replica, &decoded)?;
+        }
+        let pressure = self.screen.room.pressure(&replica);
+        self.screen.check_ceiling(&replica, pressure, &decoded, request.is_scraped)?;
+        let (decoded, bytes, screened_out) = match self.screen.screen(&replica, pressure, &decoded) {
+            Some((rest, screened_out)) => (decode(&rest)?, rest, Some(screened_out)),
+            None => (decoded, batch, None),
+        };
+        let outcome = replica.submit(bytes.clone(), decoded, ShardId(request.newest_shard), span).await?;
+        Ok(QueuedBatch { bytes, screened_out, outcome })
     }
 
     /// Returns whether a member's rights have surely ended. A membership that this node has not heard of yet is a newer one.
@@ -230,34 +252,41 @@ impl IngestService {
     async fn respond(
         &self,
         sequence: u64,
-        (shard, batch): (ShardId, Bytes),
-        submitted: Result<oneshot::Receiver<BatchResponse>, AppendError>,
+        shard: ShardId,
+        submitted: Result<QueuedBatch, AppendError>,
         span: Span,
     ) -> AppendResponse {
-        let unknown = || {
-            AppendError::failed(
-                ErrorKind::Unavailable,
-                "this node is stopping; the batch's outcome is unknown",
-            )
-        };
-        let outcome = match submitted {
-            Ok(outcome) => outcome.await.unwrap_or_else(|_| Err(unknown())),
-            Err(refusal) => Err(refusal),
-        };
-        let mut refusals = Vec::new();
-        if let Some(outcome) = outcome.as_ref().ok().and_then(|bytes| BatchOutcome::decode(bytes).ok()) {
-            self.metrics.count(&outcome);
-            if outcome.over_limit > 0 {
-                refusals = self.series_use.refusals(shard, &batch, &outcome);
-            }
-        }
-        let result = match outcome {
-            Ok(bytes) => AppendResult::Outcome(bytes),
+        let (result, refusals) = match async { self.await_outcome(shard, submitted?).await }.await {
+            Ok((bytes, refusals)) => (AppendResult::Outcome(bytes), refusals),
             Err(refusal) => {
                 span.record("otel.status_description", field::display(&refusal));
-                AppendResult::Failure(refusal.into())
+                (AppendResult::Failure(refusal.into()), Vec::new())
             }
         };
         AppendResponse { sequence, result: Some(result), refusals }
+    }
+
+    /// Returns the outcome of a batch as its writer sent it, and why limits refused a part of it.
+    async fn await_outcome(
+        &self,
+        shard: ShardId,
+        queued: QueuedBatch,
+    ) -> Result<(Bytes, Vec<LimitRefusal>), AppendError> {
+        let stopping = "this node is stopping; the batch's outcome is unknown";
+        let mut bytes =
+            queued.outcome.await.map_err(|_| AppendError::failed(ErrorKind::Unavailable, stopping))??;
+        let mut outcome = BatchOutcome::decode(&bytes).expect("apply has just encoded it");
+        let mut refusals = Vec::new();
+        if outcome.over_limit > 0 {
+            refusals = self.series_use.refusals(shard, &queued.bytes, &outcome);
+        }
+        if let Some(ScreenedOut { screened, reasons }) = queued.screened_out {
+            screened.restore(&mut outcome);
+            bytes = outcome.encode();
+            // A writer shows the first reason that concerns a series, and these are the more specific ones.
+            refusals = reasons.into_iter().chain(refusals).take(LIMIT_REFUSALS_MAX).collect();
+        }
+        self.metrics.count(&outcome);
+        Ok((bytes, refusals))
     }
 }

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::limits::metrics::LimitMetrics;
 use crate::shard::HostedShards;
+use crate::unreadable::StoppedReplica;
 
 /// How often the gauges are brought up to date.
 const REFRESH: Duration = Duration::from_secs(2);
@@ -37,6 +38,8 @@ service::metrics! {
         pub(crate) published: Counter = "blocks_published",
         /// Failed steps of cutting a block; each is retried
         pub(crate) failures: Counter = "block_cut_failures",
+        /// Windows that this node cut before their end to free memory
+        pub(crate) early_cuts: Counter = "early_cuts",
     }
 }
 
@@ -69,8 +72,10 @@ service::metrics! {
         applied: Family<ShardLabel, Gauge> = "shard_applied_index",
         /// Raft term
         term: Family<ShardLabel, Gauge> = "shard_term",
-        /// Local replicas stopped by data of a newer release, or by a stale disk in their group
+        /// Local replicas stopped by data of a newer release, by a panic in apply, or by a stale disk in their group
         pub(crate) unreadable_replicas: Gauge = "unreadable_replicas",
+        /// 1 for each of those replicas, with the reason, which names the log entry
+        pub(crate) stopped_replicas: Family<StoppedReplica, Gauge> = "stopped_replica_info",
         heads: HeadMetrics = group,
         exemplars: ExemplarMetrics = group,
         pub(crate) cutter: CutterMetrics = group,

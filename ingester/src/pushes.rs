@@ -115,6 +115,7 @@ impl PushReceivers {
         sampler_intake.set_relabel_rules(ingester.norn.push_relabel.as_deref().unwrap_or_default());
         let mut intake = sampler_intake.clone();
         let mut groups: Arc<dyn PushedGroups> = Arc::new(PushedGroupsPort {
+            labels_bytes_max: ingester.series_labels_bytes_max,
             control: control.clone(),
             feed: feed.clone(),
             session: session.clone(),

@@ -37,6 +37,8 @@ use crate::disk_reserve::{DiskMetrics, DiskReserve};
 use crate::health::{ClusterHealth, HealthMetrics, HealthWatch};
 use crate::ingest_service::IngestService;
 use crate::limits::memory::HeadsMemory;
+use crate::limits::room::HeadsRoom;
+use crate::limits::screen::BatchScreen;
 use crate::limits::series_use::SeriesUse;
 use crate::membership::GroupMembership;
 use crate::metrics::{ClusterMetrics, IngesterMetrics};
@@ -44,6 +46,7 @@ use crate::pod_watch::PodWatch;
 use crate::pushes::PushReceivers;
 use crate::reads::ReadAdmission;
 use crate::sample_times_service::SampleTimesService;
+use crate::shard::builds::BlockBuilds;
 use crate::shard::delete_copies::DeleteCopier;
 use crate::shard::late_budget::LateBudget;
 use crate::shard::replica::ShardReplica;
@@ -74,6 +77,7 @@ pub struct IngesterRole {
     /// The changeable settings from the current configuration.
     wanted: watch::Sender<Option<SettingsRequest>>,
     series_use: Arc<SeriesUse>,
+    room: Arc<HeadsRoom>,
     store: Arc<StoreService>,
     metrics: IngesterMetrics,
     bootstrap_id: u64,
@@ -127,6 +131,7 @@ impl IngesterRole {
         Ok(Self {
             bucket: ClusterBucket::new(&config, &control, chunks_dir.clone(), context),
             series_use,
+            room: HeadsRoom::new(config.heads_bytes_max, config.heads_ceiling_bytes, shards.clone()),
             store,
             limits: Arc::new(ArcSwap::from_pointee(config.limits.clone())),
             wanted: watch::Sender::new(None),
@@ -159,6 +164,11 @@ impl IngesterRole {
             metrics: self.metrics.clone(),
             series_use: self.series_use.clone(),
             late_budget: self.late_budget(),
+            screen: BatchScreen {
+                labels_bytes_max: self.config.series_labels_bytes_max,
+                room: self.room.clone(),
+                metrics: self.metrics.limits.clone(),
+            },
             shutdown: self.context.shutdown(),
         };
         let digests = DigestService { shards: self.shards.clone(), addresses: self.addresses.clone() };
@@ -225,6 +235,7 @@ impl IngesterRole {
         let unreadable = UnreadableReplicas {
             context: self.context.clone(),
             count: self.metrics.unreadable_replicas.clone(),
+            reasons: self.metrics.stopped_replicas.clone(),
         };
         unreadable.watch("the control group".to_owned(), self.control.group.clone(), shutdown());
         self.bucket.start(
@@ -253,7 +264,8 @@ impl IngesterRole {
             future_ms_max: self.config.future_ms_max,
             publish_grace: self.config.publish_grace,
             late_budget: self.late_budget(),
-            builds: Default::default(),
+            builds: BlockBuilds::new(self.config.heads_bytes_max),
+            room: self.room.clone(),
             unreadable,
             unreadable_shards: BTreeMap::new(),
         };
@@ -333,6 +345,7 @@ impl IngesterRole {
         self.context.spawn("health", health.run(shutdown()));
         let heads_memory = HeadsMemory {
             bytes_max: self.config.heads_bytes_max,
+            room: self.room.clone(),
             ticks: self.host.ticks(),
             shards: self.shards.clone(),
             feed: self.control.feed.clone(),

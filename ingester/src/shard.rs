@@ -7,6 +7,7 @@
 //! equal, [`changes`] which results of queries still hold, [`host`] starts what the control state places here, [`catch_up`]
 //! reports when all of it is up to date.
 
+pub(crate) mod builds;
 pub(crate) mod catch_up;
 pub(crate) mod changes;
 pub(crate) mod command;
@@ -14,6 +15,7 @@ pub(crate) mod cutter;
 pub(crate) mod delete_copies;
 pub(crate) mod deletes;
 pub(crate) mod digests;
+pub(crate) mod early_cut;
 pub(crate) mod frozen;
 pub(crate) mod handover;
 pub(crate) mod host;

@@ -1,9 +1,11 @@
-//! Replicas that stopped at data that a newer release wrote, or because some disk of their group went back in time.
+//! Replicas that stopped at data that a newer release wrote, at a panic in apply, or because some disk of their group went back in time.
 //!
 //! The process is not ready while it has one, which halts a rolling update and shows the operator why. It stays healthy: a
 //! restart would stop its other replicas and fix nothing.
 
 use consensus::{NewerFormat, RaftGroup};
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use service::ServiceContext;
 use tokio_util::sync::CancellationToken;
@@ -11,11 +13,22 @@ use tracing::error;
 
 use crate::IngesterError;
 
+/// How much of a reason a metric shows.
+const REASON_CHARS_MAX: usize = 200;
+
+/// The labels of a stopped replica's metric.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub(crate) struct StoppedReplica {
+    replica: String,
+    reason: String,
+}
+
 /// Reports unreadable replicas in the log, the readiness status and a metric.
 #[derive(Clone)]
 pub(crate) struct UnreadableReplicas {
     pub(crate) context: ServiceContext,
     pub(crate) count: Gauge,
+    pub(crate) reasons: Family<StoppedReplica, Gauge>,
 }
 
 impl UnreadableReplicas {
@@ -42,11 +55,17 @@ impl UnreadableReplicas {
 
     async fn report(&self, replica: String, unreadable: &NewerFormat, over: &CancellationToken) {
         error!(replica, reason = %unreadable, "replica stopped; other replicas continue");
+        let labels = StoppedReplica {
+            replica: replica.clone(),
+            reason: unreadable.0.chars().take(REASON_CHARS_MAX).collect(),
+        };
+        self.reasons.get_or_create(&labels).set(1);
         let gate = self.context.gate(replica);
         gate.close(unreadable.to_string());
         self.count.inc();
         over.cancelled().await;
         self.count.dec();
+        self.reasons.remove(&labels);
         gate.open();
     }
 }
@@ -57,7 +76,11 @@ mod tests {
 
     #[tokio::test]
     async fn the_process_is_not_ready_and_lives_on() {
-        let unreadable = UnreadableReplicas { context: ServiceContext::new("test"), count: Gauge::default() };
+        let unreadable = UnreadableReplicas {
+            context: ServiceContext::new("test"),
+            count: Gauge::default(),
+            reasons: Family::default(),
+        };
         let over = CancellationToken::new();
         let reason = NewerFormat("start norn 9.0.0 or newer".to_owned());
         unreadable.note("shard 3".to_owned(), reason, over.clone());
@@ -67,6 +90,9 @@ mod tests {
         let expected = "shard 3: start norn 9.0.0 or newer".to_owned();
         assert_eq!(unreadable.context.ready(), Err(vec![expected]));
         assert_eq!(unreadable.context.healthy(), Ok(()));
+        let labels =
+            StoppedReplica { replica: "shard 3".to_owned(), reason: "start norn 9.0.0 or newer".to_owned() };
+        assert_eq!(unreadable.reasons.get_or_create(&labels).get(), 1);
         over.cancel();
         while !unreadable.context.running().is_empty() {
             tokio::task::yield_now().await;

@@ -11,9 +11,9 @@ pub enum AppendError {
     /// A split has moved some of its samples. The writer divides them again once it knows this shard.
     #[error("samples now belong to shard {0}")]
     Misplaced(ShardId),
-    /// The shard has no room for late samples. Their sender retries, not the writer.
+    /// The shard has no memory for these samples now. Their sender retries, not the writer.
     #[error("{0}")]
-    LateFull(String),
+    NoRoom(String),
     /// The writer must ask another replica.
     #[error("{message}")]
     NotLeader {
@@ -41,7 +41,7 @@ impl AppendError {
     /// Returns the kind, which says what the caller can do.
     pub fn kind(&self) -> ErrorKind {
         match self {
-            Self::Misplaced(_) | Self::LateFull(_) => ErrorKind::Unavailable,
+            Self::Misplaced(_) | Self::NoRoom(_) => ErrorKind::Unavailable,
             Self::NotLeader { .. } => ErrorKind::NotLeader,
             Self::Failed { kind, .. } => *kind,
         }
@@ -57,7 +57,7 @@ impl From<AppendError> for Failure {
         };
         match error {
             AppendError::Misplaced(newest) => Self { newest_shard: newest.0, ..plain },
-            AppendError::LateFull(_) => Self { is_late_full: true, ..plain },
+            AppendError::NoRoom(_) => Self { is_late_full: true, ..plain },
             AppendError::NotLeader { leader_address, .. } => {
                 Self { leader_address: leader_address.unwrap_or_default(), ..plain }
             }
@@ -71,7 +71,7 @@ impl From<Failure> for AppendError {
         let Failure { kind, message, leader_address, newest_shard, is_late_full } = failure;
         match kind_of_name(&kind) {
             _ if newest_shard != 0 => Self::Misplaced(ShardId(newest_shard)),
-            _ if is_late_full => Self::LateFull(message),
+            _ if is_late_full => Self::NoRoom(message),
             ErrorKind::NotLeader => Self::NotLeader {
                 message,
                 leader_address: (!leader_address.is_empty()).then_some(leader_address),
@@ -95,7 +95,7 @@ mod tests {
                 AppendError::Misplaced(ShardId(7)),
                 b"\n\x0bunavailable\x12\x1dsamples now belong to shard 7\x20\x07",
             ),
-            (AppendError::LateFull("x".to_owned()), b"\n\x0bunavailable\x12\x01x\x28\x01"),
+            (AppendError::NoRoom("x".to_owned()), b"\n\x0bunavailable\x12\x01x\x28\x01"),
             (not_leader(None), b"\n\x0anot_leader\x12\x01x"),
             (not_leader(Some("a:1".to_owned())), b"\n\x0anot_leader\x12\x01x\x1a\x03a:1"),
             (AppendError::failed(ErrorKind::Invalid, "x"), b"\n\x07invalid\x12\x01x"),

@@ -22,7 +22,12 @@ const COLUMNS: u64 = 24;
 pub(crate) const DISCOVERY_FAILING: &str = "norn_discovery_failing";
 
 /// Metrics that appear when something happens for the first time, or only with S3. Tests of their own look at them.
-const RARE: [&str; 3] = [DISCOVERY_FAILING, "norn_scraper_samples_dropped_total", "norn_objstore_writable"];
+const RARE: [&str; 4] = [
+    "norn_ingester_stopped_replica_info",
+    DISCOVERY_FAILING,
+    "norn_scraper_samples_dropped_total",
+    "norn_objstore_writable",
+];
 /// What metrics that `docs/metrics.md` and the alerts name begin with.
 const PREFIXES: [&str; 3] = ["norn_", "prometheus_", "alertmanager_"];
 

@@ -37,6 +37,7 @@ mod downsampling;
 mod exemplars;
 mod failover;
 mod first_contact;
+mod full_heads;
 mod gateways;
 mod global_availability;
 mod grafana;

@@ -252,6 +252,13 @@ async fn check_tenant_headers(norn: &NornProcess) {
     assert_eq!(log.matches("tenant header ignored").count(), 1, "{log}");
 }
 
+/// Returns series of so many metrics that none of them is refused first.
+fn many_metrics(numbers: std::ops::Range<u64>) -> Vec<WrittenSeries> {
+    numbers
+        .map(|at| series(&format!("m{}", at % 50), &[("path", &at.to_string())], vec![(now_ms(), 1.0)]))
+        .collect()
+}
+
 #[tokio::test]
 async fn heads_that_are_full_take_no_new_series() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -262,15 +269,11 @@ async fn heads_that_are_full_take_no_new_series() {
     let mut sent = 0;
     let refusal = until("a refusal", async || {
         sent += 1000;
-        remote
-            .write(&team_series("any", sent - 1000..sent))
-            .await
-            .err()
-            .ok_or_else(|| format!("{sent} taken"))
+        remote.write(&many_metrics(sent - 1000..sent)).await.err().ok_or_else(|| format!("{sent} taken"))
     })
     .await;
     assert!(refusal.contains("head memory limit"), "{refusal}");
-    remote.write(&team_series("any", 0..100)).await.expect("series that exist go on");
+    remote.write(&many_metrics(0..100)).await.expect("series that exist go on");
     let limits = until("a querier that has heard of full heads", async || {
         let limits = norn.api().data("/api/v1/status/limits", &[]).await?;
         if limits["fullIngesters"][0].is_string() { Ok(limits) } else { Err(limits.to_string()) }

@@ -3,11 +3,12 @@
 //! The control state says which nodes are full, and each shard with a replica there accepts no new series (see `limiter`), on
 //! all of its replicas. Existing series still accept samples, except histograms that are suddenly much wider.
 //!
-//! It is no hard bound: heads grow until the report reaches their logs, and afterwards by the samples of existing series.
+//! Heads grow until the report reaches their logs, and afterwards by the samples of existing series, up to the ceilings of `room`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use alerts::Alarm;
 use cluster::{ClusterLevel, ControlCommand};
 use consensus::NodeTicks;
 use control::ControlFeed;
@@ -16,17 +17,21 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::metrics::LimitMetrics;
+use super::room::HeadsRoom;
 use crate::shard::HostedShards;
 
 /// How often the heads are measured: at a million new series per second they would grow by a gigabyte meanwhile.
 const ROUND: Duration = Duration::from_millis(500);
 /// The percentage of the memory limit below which new series are accepted again.
 const ROOM_PERCENT: u64 = 95;
+/// A head whose different labels have this size is full too. The index of its block can be twice as large, and at most 1 GiB.
+const HEAD_LABEL_BYTES_MAX: u64 = 384 << 20;
 
 /// Measures the heads of this node.
 pub(crate) struct HeadsMemory {
     /// The memory limit of the heads.
     pub(crate) bytes_max: u64,
+    pub(crate) room: Arc<HeadsRoom>,
     pub(crate) ticks: NodeTicks,
     pub(crate) shards: Arc<HostedShards>,
     pub(crate) feed: Arc<ControlFeed>,
@@ -38,12 +43,14 @@ impl HeadsMemory {
     /// Runs until shutdown.
     pub(crate) async fn run(self, shutdown: CancellationToken) -> Result<(), crate::IngesterError> {
         self.metrics.set_heads_max(self.bytes_max);
+        let mut check = self.session.alarm_check(Alarm::SamplesDropped, Duration::ZERO);
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
                 () = self.ticks.next(ROUND) => {}
             }
-            let bytes = self.shards.list().iter().map(|replica| replica.head().held_bytes()).sum();
+            let bytes = self.shards.heads_bytes();
+            check.report(self.room.recent_refusal());
             self.metrics.set_heads(bytes);
             self.report(bytes).await;
         }
@@ -54,14 +61,22 @@ impl HeadsMemory {
         let state = self.feed.state();
         let Some(membership) = self.session.membership() else { return };
         let Some(member) = state.members.get(&membership.node) else { return };
-        let full = is_full(bytes, self.bytes_max, member.heads_full);
+        let label_bytes =
+            self.shards.list().iter().map(|replica| replica.head().stats().label_bytes).max().unwrap_or(0);
+        let full = is_full(bytes, self.bytes_max, member.heads_full)
+            || is_full(label_bytes, HEAD_LABEL_BYTES_MAX, member.heads_full);
         if full == member.heads_full || state.level < ClusterLevel::SERIES_LIMITS {
             return;
         }
         let report = ControlCommand::ReportHeads { node: membership.node, epoch: membership.epoch, full };
         match self.session.propose(&report).await {
             Ok(_) if full => {
-                warn!(bytes, max = self.bytes_max, "head memory limit reached; refusing new series");
+                warn!(
+                    bytes,
+                    max = self.bytes_max,
+                    label_bytes,
+                    "head memory limit reached; refusing new series"
+                );
             }
             Ok(_) => {
                 info!(bytes, max = self.bytes_max, "head memory below its limit; accepting new series again")

@@ -27,8 +27,10 @@ service::metrics! {
         series: Family<LimitedValue, Gauge> = "series",
         /// Cluster-wide series limit of the label value
         series_max: Family<LimitedValue, Gauge> = "series_max",
-        /// Samples of new series refused by a limit, by the value of the limited label
+        /// Samples of new series refused by a limit, by the value of the limited label, or by metric
         refused: Family<LimitedValue, Counter> = "refused_samples",
+        /// Batches that were not taken because the heads were far above their memory limit; their senders retry
+        pub(crate) deferred: Counter = "deferred_batches",
         /// Memory used by the heads of this node
         heads_bytes: Gauge = "heads_bytes",
         /// Memory limit of the heads of this node; above it, new series are refused

@@ -39,6 +39,9 @@ const HISTORY_STEP: Duration = Duration::from_secs(300);
 const VALUES_MAX: usize = 1000;
 /// How many values get a breakdown of their series, those with the most series.
 const MAKEUPS_MAX: usize = 20;
+/// Why full heads refused new series.
+pub(super) const FULL_HEADS_REASON: &str =
+    "an ingester reached its head memory limit: no series can be added";
 /// Why full heads refused samples of existing series.
 const WIDE_HISTOGRAM_REASON: &str = "an ingester reached its head memory limit: no series can be added, and no histogram can get many more buckets";
 
@@ -261,8 +264,7 @@ fn is_at_total(limits: &ShardLimits, series: u64) -> bool {
 fn general_reason(limits: &ShardLimits, series: u64) -> Option<String> {
     let total = limits.limits.total;
     if limits.is_full {
-        let text = "an ingester reached its head memory limit: no series can be added";
-        return Some(text.to_owned());
+        return Some(FULL_HEADS_REASON.to_owned());
     }
     is_at_total(limits, series).then(|| format!("the cluster has {total} series, its limit"))
 }
@@ -282,7 +284,7 @@ fn to_wire(counts: Vec<NameCount>) -> Vec<store::NameCount> {
 }
 
 /// Returns the indexes of declared series, each as often as an outcome counts its refusal: once for each sample, or once in a reservation.
-fn counted_series(batch: &AppendBatch) -> Vec<usize> {
+pub(super) fn counted_series(batch: &AppendBatch) -> Vec<usize> {
     if batch.is_reservation() {
         return (0..batch.declared().len()).collect();
     }

@@ -30,6 +30,8 @@ pub(super) struct PushedGroupsPort {
     pub(super) feed: Arc<ControlFeed>,
     pub(super) session: Arc<ClusterSession>,
     pub(super) writer: Arc<ShardWriter>,
+    /// How large the labels of a new series may be.
+    pub(super) labels_bytes_max: usize,
 }
 
 impl PushedGroupsPort {
@@ -41,13 +43,11 @@ impl PushedGroupsPort {
     /// Adds the new series of a push to their shards; returns the message for the sender if a limit refuses some.
     async fn reserve(&self, push: &GroupPush) -> Option<String> {
         let state = self.feed.state();
-        if !has_limits(&state) {
-            return None;
-        }
+        let has_limits = has_limits(&state);
         let known: Vec<Arc<PushedGroup>> = state
             .pushed
             .iter()
-            .filter(|known| may_share_series(&known.labels, &push.labels))
+            .filter(|known| has_limits && may_share_series(&known.labels, &push.labels))
             .cloned()
             .collect();
         let group = PushedGroup {
@@ -57,7 +57,9 @@ impl PushedGroupsPort {
         };
         let at_ms = push.at_ms;
         // A panic has been logged.
-        let series = service::blocking(move || new_series(group, &known, at_ms)).await.ok()?;
+        let mut series = service::blocking(move || new_series(group, &known, at_ms)).await.ok()?;
+        // Without limits on the number of series, a push need not wait for a shard unless it is likely to be refused.
+        series.retain(|labels| has_limits || labels.as_bytes().len() > self.labels_bytes_max);
         if series.is_empty() {
             return None;
         }

@@ -1,7 +1,7 @@
 //! Turns windows into blocks. Runs on every replica, but acts only while it is the leader.
 //!
 //! A reconciler over the frozen window that apply reports:
-//! 1. no window frozen: propose `Cut` when the oldest window in the head is over;
+//! 1. no window frozen: propose `Cut` when the oldest window in the head is over, or [earlier](super::early_cut) to free memory;
 //! 2. a window frozen, not in the catalogue: build its block, upload it, publish it;
 //! 3. in the catalogue: wait for the grace period, propose `Drop`. The end of the window stays in the head, where queries find
 //!    all samples that they need for their first steps after it.
@@ -25,14 +25,16 @@ use model::{BlockId, BlockMeta, BlockRange, ShardId, TimestampMs};
 use object_store::ObjectStore;
 use service::Backoff;
 use session::ClusterSession;
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use super::builds::BlockBuilds;
 use super::command::ShardCommand;
+use super::early_cut::{EarlyCut, FREED_PERCENT_MIN};
 use super::machine::SealedWindow;
 use super::replica::ShardReplica;
+use crate::limits::room::{HeadsPressure, HeadsRoom};
 use crate::metrics::CutterMetrics;
 
 /// The longest interval between checks of the head.
@@ -46,18 +48,6 @@ const ALARM_DELAY_MAX: Duration = Duration::from_secs(300);
 const ALARM_DELAY_MIN: Duration = Duration::from_secs(30);
 /// Where late samples are accepted, a cut waits at most one in this many parts of a window.
 const ALLOWANCE_PART: i64 = 4;
-/// How many blocks a node builds at a time. The windows of all shards end together, and writes need cores too.
-const BUILDS_MAX: usize = 2;
-
-/// The permits of a node's cutters to build a block.
-#[derive(Clone)]
-pub(crate) struct BlockBuilds(Arc<Semaphore>);
-
-impl Default for BlockBuilds {
-    fn default() -> Self {
-        Self(Arc::new(Semaphore::new(BUILDS_MAX)))
-    }
-}
 
 /// The cutter of one shard.
 #[derive(Clone)]
@@ -69,6 +59,7 @@ pub(crate) struct WindowCutter {
     /// A directory for the files of a block that is being built.
     pub(crate) spool_dir: PathBuf,
     pub(crate) builds: BlockBuilds,
+    pub(crate) room: Arc<HeadsRoom>,
     pub(crate) publish_grace: Duration,
     pub(crate) metrics: CutterMetrics,
 }
@@ -209,7 +200,7 @@ impl WindowCutter {
         self.maybe_cut(&mut progress.quiet).await
     }
 
-    /// Proposes the cut of the oldest window when it is over.
+    /// Proposes the cut of the oldest window when it is over, or when memory is short.
     async fn maybe_cut(&self, quiet: &mut QuietPeriod) -> Result<(), StepError> {
         let stats = self.replica.head().stats();
         if stats.samples != quiet.samples {
@@ -225,8 +216,39 @@ impl WindowCutter {
         {
             info!(shard = %self.replica.shard, end_ms = end_ms.0, "cutting a window");
             self.replica.group.propose(ShardCommand::Cut { end_ms, stamp_ms: now_ms }.encode()).await?;
+        } else if let Some(end_ms) =
+            self.early_end_ms(first_ms, last_ms, now_ms.min(last_ms.saturating_add(quiet_ms)))
+        {
+            warn!(shard = %self.replica.shard, end_ms = end_ms.0, "heads are short of memory; cutting a window early");
+            self.replica.group.propose(ShardCommand::Cut { end_ms, stamp_ms: now_ms }.encode()).await?;
+            self.metrics.early_cuts.inc();
         }
         Ok(())
+    }
+
+    /// Returns where to cut before the window is over, if that frees enough memory.
+    fn early_end_ms(
+        &self,
+        first_ms: TimestampMs,
+        last_ms: TimestampMs,
+        reached_ms: TimestampMs,
+    ) -> Option<TimestampMs> {
+        let head = self.replica.head();
+        let pressure = self.room.pressure(&self.replica);
+        let has_room = pressure == HeadsPressure::Near && !self.replica.limits().is_full;
+        let duration_ms = self.settings.block_duration_ms;
+        let cut = EarlyCut {
+            pressure,
+            is_contained: has_room && self.room.recent_refusal().is_some(),
+            takes_late_samples: self.replica.late().window_ms >= Some(duration_ms + self.allowance_ms()),
+            duration_ms,
+            sealed_ms: head.sealed_until_ms(),
+            first_ms,
+            last_ms,
+            reached_ms,
+        };
+        let (ended_ms, end_ms) = cut.plan()?;
+        (head.ended_percent(ended_ms) >= FREED_PERCENT_MIN).then_some(end_ms)
     }
 
     /// Brings a frozen window into the catalogue, and unfreezes it if the next one is waiting.
@@ -263,8 +285,10 @@ impl WindowCutter {
         let is_read = self.session.state().level >= ClusterLevel::KEPT_SAMPLES;
         // Nothing stays if there are no later samples, or memory is short.
         let goes_on = self.replica.head().stats().max_ms >= Some(end_ms);
-        let is_full = self.replica.limits().is_full;
-        if is_read && goes_on && !is_full {
+        let is_short = self.room.pressure(&self.replica) >= HeadsPressure::Near;
+        // An early cut must free its series even if another shard has relieved the node meanwhile.
+        let is_early = BlockRange::window_of(end_ms, self.settings.block_duration_ms).start < end_ms;
+        if is_read && goes_on && !is_short && !is_early {
             end_ms.saturating_sub(self.settings.kept_after_publishing_ms())
         } else {
             end_ms
@@ -314,12 +338,14 @@ impl WindowCutter {
             metadata,
         };
         let spool_dir = self.spool_dir.clone();
+        let permit = self.builds.admit(&head.stats()).await;
         let build = move || {
+            // A build goes on when its caller is cancelled.
+            let _permit = permit;
             let series = head.window(window.range);
             let series = series.map(|HeadSeries { labels, chunks }| BlockSeries { labels, chunks });
             block::build_in_files(&spec, series, &spool_dir)
         };
-        let _guard = self.builds.0.acquire().await.expect("the semaphore is never closed");
         service::blocking(build).await.expect("building a block does not panic and is not cancelled")
     }
 }

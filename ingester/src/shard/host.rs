@@ -19,8 +19,9 @@ use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{debug, info};
 
+use super::builds::BlockBuilds;
 use super::catch_up::CatchUp;
-use super::cutter::{BlockBuilds, WindowCutter};
+use super::cutter::WindowCutter;
 use super::late_budget::LateBudget;
 use super::late_cutter::LateCutter;
 use super::machine::ShardMachine;
@@ -30,6 +31,7 @@ use super::{proposer, snapshotter};
 use crate::bucket::ClusterBucket;
 use crate::health::ClusterHealth;
 use crate::limits::limiter;
+use crate::limits::room::HeadsRoom;
 use crate::membership::GroupMembership;
 use crate::metrics::IngesterMetrics;
 use crate::unreadable::UnreadableReplicas;
@@ -54,6 +56,11 @@ impl HostedShards {
 
     pub(crate) fn list(&self) -> Vec<Arc<ShardReplica>> {
         self.replicas.read().values().cloned().collect()
+    }
+
+    /// Returns the memory of all main heads, without waiting for their locks.
+    pub(crate) fn heads_bytes(&self) -> u64 {
+        self.replicas.read().values().map(|replica| replica.head_bytes()).sum()
     }
 
     /// Returns a receiver that wakes after each replica that starts.
@@ -100,8 +107,9 @@ pub(crate) struct ShardHost {
     pub(crate) publish_grace: Duration,
     pub(crate) late_budget: LateBudget,
     pub(crate) builds: BlockBuilds,
+    pub(crate) room: Arc<HeadsRoom>,
     pub(crate) unreadable: UnreadableReplicas,
-    /// Shards whose replica here did not start, since a newer release wrote it. Dropping a guard stops the reports about its
+    /// Shards whose replica here did not start, since a newer release wrote it or apply panicked. Dropping a guard stops the reports about its
     /// shard.
     pub(crate) unreadable_shards: BTreeMap<ShardId, DropGuard>,
 }
@@ -289,6 +297,7 @@ impl ShardHost {
             settings: settings.clone(),
             spool_dir: self.chunks_dir.clone(),
             builds: self.builds.clone(),
+            room: self.room.clone(),
             publish_grace: self
                 .publish_grace
                 .min(Duration::from_millis(settings.block_duration_ms as u64 / 4)),

@@ -55,7 +55,7 @@ impl LateBudget {
             "shard {} has no room for late samples until it has written {bytes} bytes of them to blocks: retry later",
             replica.shard
         );
-        Err(AppendError::LateFull(text))
+        Err(AppendError::NoRoom(text))
     }
 }
 

@@ -42,6 +42,10 @@ pub(crate) struct SharedState {
     pub(crate) head: ArcSwap<Head>,
     /// The last entry whose apply has begun; 0 when that was before a restart.
     pub(crate) begun_index: AtomicU64,
+    /// The memory of the head after the last entry, for readers that must not wait for its lock. Apply does not read it.
+    pub(crate) head_bytes: AtomicU64,
+    /// The least of `head_bytes` since the heads became full; `u64::MAX` while they are not.
+    pub(crate) bytes_when_full: AtomicU64,
     /// The frozen window, if there is one.
     pub(crate) sealed: watch::Sender<Option<SealedWindow>>,
     pub(crate) late: watch::Sender<LateHeads>,
@@ -80,6 +84,8 @@ impl ShardMachine {
         let shared = Arc::new(SharedState {
             head: ArcSwap::from_pointee(Head::in_directory(config, &chunks_dir)),
             begun_index: AtomicU64::new(0),
+            head_bytes: AtomicU64::new(0),
+            bytes_when_full: AtomicU64::new(u64::MAX),
             sealed: watch::Sender::new(None),
             late: watch::Sender::default(),
             drops: watch::Sender::new(0),
@@ -193,6 +199,17 @@ impl ShardMachine {
         self.shared.limits.store(Arc::new(limits));
     }
 
+    fn publish_head_bytes(&self) {
+        let shared = &self.shared;
+        let bytes = shared.head.load().held_bytes();
+        shared.head_bytes.store(bytes, Ordering::Relaxed);
+        if shared.limits.load().is_full {
+            shared.bytes_when_full.fetch_min(bytes, Ordering::Relaxed);
+        } else {
+            shared.bytes_when_full.store(u64::MAX, Ordering::Relaxed);
+        }
+    }
+
     fn forget(&mut self, end_ms: TimestampMs, keep_from_ms: TimestampMs) {
         let head = self.shared.head.load();
         let dropped_before_ms = head.dropped_until_ms();
@@ -223,7 +240,7 @@ impl StateMachine for ShardMachine {
     fn apply(&mut self, index: u64, command: &[u8]) -> Result<Bytes, NewerFormat> {
         let command = ShardCommand::decode(command, self.level).map_err(NewerFormat)?;
         self.shared.begun_index.store(index, Ordering::Release);
-        Ok(match command {
+        let response = match command {
             ShardCommand::Append { stamp_ms, batches, newest } => {
                 let batches = batches.iter().map(|bytes| AppendBatch::decode(bytes)).collect();
                 self.append(stamp_ms, batches, newest, ChunkSchedule::Even)?
@@ -280,7 +297,9 @@ impl StateMachine for ShardMachine {
                 self.shared.digests.take(index, &self.heads());
                 Bytes::new()
             }
-        })
+        };
+        self.publish_head_bytes();
+        Ok(response)
     }
 
     fn uncompressed_bytes(&self, command: &[u8]) -> usize {
@@ -292,7 +311,9 @@ impl StateMachine for ShardMachine {
     }
 
     fn restore(&mut self, input: &mut dyn Read, files: &dyn SnapshotFiles) -> io::Result<()> {
-        self.read_snapshot(input, files)
+        self.read_snapshot(input, files)?;
+        self.publish_head_bytes();
+        Ok(())
     }
 }
 

@@ -17,7 +17,6 @@ use tracing::Span;
 use super::changes::ChangeLog;
 use super::digests::HeadDigests;
 use super::late::LateHeads;
-use super::late_budget::LateBudget;
 use super::machine::{SealedWindow, SharedState};
 
 /// How many bytes of batches may wait for one shard's log; above it, writers must retry later.
@@ -66,6 +65,16 @@ impl ShardReplica {
     /// Returns the head as it is now; a snapshot may replace it later.
     pub(crate) fn head(&self) -> Arc<Head> {
         self.shared.head.load_full()
+    }
+
+    /// Returns the memory of the head, without waiting for its lock.
+    pub(crate) fn head_bytes(&self) -> u64 {
+        self.shared.head_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Returns the least memory that the head has had since a node of this shard became full; `None` if none is full.
+    pub(crate) fn bytes_when_full(&self) -> Option<u64> {
+        Some(self.shared.bytes_when_full.load(Ordering::Relaxed)).filter(|bytes| *bytes < u64::MAX)
     }
 
     /// Returns the late heads as they are now.
@@ -125,19 +134,14 @@ impl ShardReplica {
     /// Queues a batch and returns where its outcome will arrive; waits only for room in the queue.
     ///
     /// # Errors
-    /// An [`AppendError`] when the batch is malformed, its shard's queue is full, or its late samples exceed a given budget.
+    /// An [`AppendError`] when the shard's queue is full.
     pub(crate) async fn submit(
         &self,
         batch: Bytes,
+        decoded: AppendBatch,
         newest: ShardId,
-        late_budget: Option<&LateBudget>,
         span: Span,
     ) -> Result<oneshot::Receiver<Result<Bytes, AppendError>>, AppendError> {
-        let decoded = AppendBatch::decode(&batch);
-        let decoded = decoded.map_err(|error| AppendError::failed(ErrorKind::Invalid, error.to_string()))?;
-        if let Some(budget) = late_budget {
-            budget.admit(self, &decoded)?;
-        }
         let declaring =
             Some(decoded).filter(|batch| !batch.declared().is_empty() && !batch.samples().is_empty());
         let full = || {

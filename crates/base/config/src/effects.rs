@@ -78,6 +78,7 @@ pub const SETTING_EFFECTS: &[(&str, SettingEffect)] = &[
     ("norn.storage.out_of_order_time_window", Cluster),
     ("norn.storage.path", Restart),
     ("norn.storage.heads_memory", Restart),
+    ("norn.storage.series_labels_size", Restart),
     ("norn.storage.retention_time", Restart),
     ("norn.storage.retention_5m", Restart),
     ("norn.storage.retention_1h", Restart),

@@ -93,6 +93,7 @@ section! {
         undo_window: SpannedText,
         scrub_interval: SpannedText,
         heads_memory: SpannedText,
+        series_labels_size: SpannedText,
     }
 }
 
@@ -229,6 +230,8 @@ pub struct StorageConfig {
     pub scrub_interval_ms: Option<u64>,
     /// How much memory the heads of this node may take.
     pub heads_memory_bytes: Option<u64>,
+    /// How large the labels of a new series may be together; 0 for no limit.
+    pub series_labels_bytes: Option<u64>,
 }
 
 /// Gateways: the cache of one, and how many serve the same blocks.
@@ -368,6 +371,8 @@ fn storage(
         undo_window_ms: errors.duration(&key_path.key("undo_window"), raw.undo_window.as_ref()),
         scrub_interval_ms: errors.duration(&key_path.key("scrub_interval"), raw.scrub_interval.as_ref()),
         heads_memory_bytes: errors.size(&key_path.key("heads_memory"), raw.heads_memory.as_ref()),
+        series_labels_bytes: errors
+            .size(&key_path.key("series_labels_size"), raw.series_labels_size.as_ref()),
     }
 }
 

@@ -22,6 +22,7 @@ mod outcome;
 pub mod owners;
 mod packed;
 mod reader;
+mod screened;
 
 pub use builder::BatchBuilder;
 pub use error::BatchError;
@@ -29,3 +30,4 @@ pub use known::KnownRefs;
 pub use outcome::{BatchOutcome, ExistingSample, RefusalKind};
 pub use packed::{BaseSamples, PACKED_BYTES, pack, pack_all, pack_entry, unpack, unpack_all, unpack_entry};
 pub use reader::{AppendBatch, BATCH_BYTES_MAX, BatchExemplar, BatchSample, SeriesSlot, WideSample};
+pub use screened::ScreenedBatch;

@@ -21,7 +21,7 @@ pub enum RefusalKind {
     TooOld,
     /// Further in the future than allowed.
     TooNew,
-    /// The series is new and the shard is at its series limit.
+    /// The series is new and the shard is at its series limit, or its labels are too large.
     OverLimit,
     /// The series is new and the value of its limited label has reached its series limit.
     OverLabelLimit,

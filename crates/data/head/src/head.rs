@@ -43,6 +43,10 @@ pub struct HeadStats {
     pub max_ms: Option<TimestampMs>,
     /// Roughly how much memory it takes, without files.
     pub bytes: u64,
+    /// How many different labels its series have.
+    pub labels: u64,
+    /// The bytes of those labels.
+    pub label_bytes: u64,
     /// How many bytes of sealed chunks are stored in local files.
     pub spooled_bytes: u64,
     /// How many files could not be written, so that their chunks stay in memory.
@@ -246,6 +250,8 @@ impl Head {
             min_ms: (has_samples && state.oldest_ms < TimestampMs::MAX).then_some(state.oldest_ms),
             max_ms: has_samples.then_some(state.newest_ms),
             bytes: bytes as u64,
+            labels: state.index.pairs_len() as u64,
+            label_bytes: state.index.text_bytes() as u64,
             spooled_bytes: spool.mapped_bytes() as u64,
             spool_failures: spool.failures(),
             sealed_until_ms: state.sealed_until_ms,

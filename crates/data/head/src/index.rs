@@ -39,6 +39,8 @@ pub(crate) struct HeadIndex {
     name_ids: HashTable<u32>,
     all: RoaringBitmap,
     size_bytes: usize,
+    /// The bytes of all pairs.
+    text_bytes: usize,
     /// How many pair ids were freed so far.
     frees: u64,
 }
@@ -99,6 +101,7 @@ impl HeadIndex {
         self.pair_ids.insert_unique(xxh3_64(bytes), id, |id| xxh3_64(&pairs[*id as usize].bytes));
         self.names[name_id as usize].pairs.push(id);
         self.size_bytes += bytes.len() + PAIR_BYTES;
+        self.text_bytes += bytes.len();
         id
     }
 
@@ -171,6 +174,7 @@ impl HeadIndex {
         let entry = self.pair_ids.find_entry(xxh3_64(&bytes), |known| *known == id);
         entry.expect("every pair is in the table").remove();
         self.size_bytes -= bytes.len() + PAIR_BYTES + postings.size_bytes();
+        self.text_bytes -= bytes.len();
         self.free_pairs.push(id);
         self.pairs[id as usize].name_id
     }
@@ -255,6 +259,22 @@ impl HeadIndex {
         let rest =
             pairs.iter().try_fold(labels.as_bytes(), |rest, pair| rest.strip_prefix(self.pair_bytes(*pair)));
         rest.is_some_and(<[u8]>::is_empty)
+    }
+
+    /// Returns how many pairs there are.
+    pub(crate) fn pairs_len(&self) -> usize {
+        self.pair_ids.len()
+    }
+
+    /// Returns the bytes of all pairs.
+    pub(crate) fn text_bytes(&self) -> usize {
+        self.text_bytes
+    }
+
+    /// Returns a series' share of the memory that a pair takes.
+    pub(crate) fn share_bytes(&self, pair: u32) -> u64 {
+        let pair_bytes = (self.pair_bytes(pair).len() + PAIR_BYTES) as u64;
+        size_of::<u32>() as u64 + pair_bytes / self.postings(pair).len().max(1)
     }
 
     /// Returns roughly how much memory the index takes.

@@ -14,12 +14,13 @@
 //!
 //! Not here: the log, clocks, blocks, and external labels, which belong to the cluster.
 //!
-//! Read in this order: `state`, `state::append` (the rules) with `strict`, `deltas` and `recent_deltas`, `series` with `schedule`, `chunk_log`, `spool` and `late`, `limits`, `exemplars`, `slots`, `index` with `postings` and
+//! Read in this order: `state`, `state::append` (the rules) with `strict`, `deltas` and `recent_deltas`, `series` with `schedule`, `chunk_log`, `spool` and `late`, `limits`, `census`, `exemplars`, `slots`, `index` with `postings` and
 //! `matching`, `look`, `label_table`, `tombstones`, `selection` with `selected_labels` and `selection_cache`, `read`, `sample_times`, `window`, `handoff`, `matched`, `freeze`, `snapshot`.
 
 mod bases;
 mod blocks;
 mod cardinality;
+mod census;
 mod chunk_log;
 mod chunk_table;
 mod deltas;
@@ -56,6 +57,7 @@ mod strict;
 mod tombstones;
 mod window;
 
+pub use census::MetricGrowth;
 pub use error::HeadError;
 pub use exemplars::ExemplarStats;
 pub use freeze::HeadFreeze;

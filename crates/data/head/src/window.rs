@@ -14,6 +14,8 @@ use crate::{Head, HeadSeries};
 /// Evict the pages of the head's files after this many slices: a window is read once, and should not stay in
 /// memory as a whole.
 const EVICT_AFTER_SLICES: usize = 16;
+/// A slice ends early when its label sets have this size: each has its own copy of a value that many series share.
+const SLICE_LABEL_BYTES_MAX: usize = 2 << 20;
 
 /// Iterates over the series of a window; see [`Head::window`].
 struct WindowSeries<'a> {
@@ -47,12 +49,11 @@ impl Iterator for WindowSeries<'_> {
 
     fn next(&mut self) -> Option<HeadSeries> {
         while self.slice.len() == 0 && self.refs.len() > 0 {
-            let refs: Vec<SeriesRef> = self.refs.by_ref().take(COPY_SLICE_SERIES).collect();
             self.slices += 1;
             if self.slices.is_multiple_of(EVICT_AFTER_SLICES) {
                 self.evict();
             }
-            self.slice = self.copy(&refs).into_iter();
+            self.slice = self.copy_slice().into_iter();
         }
         self.slice.next()
     }
@@ -74,24 +75,30 @@ impl WindowSeries<'_> {
         files.iter().for_each(|(_, file)| file.evict());
     }
 
-    /// Copies the series of a slice that have chunks in the range, without the samples deleted before the cut.
-    fn copy(&self, refs: &[SeriesRef]) -> Vec<HeadSeries> {
+    /// Copies the next series that have chunks in the range, without the samples deleted before the cut.
+    fn copy_slice(&mut self) -> Vec<HeadSeries> {
         let mut table = LabelTable::default();
         let mut copies = ChunkCopies::default();
         let mut ends = Vec::new();
+        let mut label_bytes = 0;
         {
             let mut state = self.head.state.read();
-            for (at, series_ref) in refs.iter().enumerate() {
+            for (at, series_ref) in self.refs.by_ref().take(COPY_SLICE_SERIES).enumerate() {
                 if at.is_multiple_of(COPY_STEP_SERIES) {
                     RwLockReadGuard::bump(&mut state);
                     table.resume(&state.index);
                 }
-                let Some(series) = state.slots.by_ref(*series_ref) else { continue };
+                let Some(series) = state.slots.by_ref(series_ref) else { continue };
                 let before = copies.len();
                 series.copy_chunks(self.range, &state.store.spool, &mut copies);
                 if copies.len() > before {
                     table.push(&state.index, &series.pairs);
-                    ends.push((copies.len(), state.tombstones.at_cut(*series_ref).cloned()));
+                    ends.push((copies.len(), state.tombstones.at_cut(series_ref).cloned()));
+                    label_bytes +=
+                        series.pairs.iter().map(|pair| state.index.pair_bytes(*pair).len()).sum::<usize>();
+                }
+                if label_bytes >= SLICE_LABEL_BYTES_MAX {
+                    break;
                 }
             }
         }

@@ -5,6 +5,9 @@ use storage::{AppendOutcome, LimitRefusal};
 
 use crate::handle::HandleSample;
 
+/// How much of a series' labels a message shows: they may have been refused for their size.
+const SERIES_TEXT_BYTES_MAX: usize = 4096;
+
 /// Returns why a sample was refused, in Prometheus's words if it has some (`storage/interface.go`).
 fn refusal_text(kind: RefusalKind, sample: &HandleSample, existing: Option<ExistingSample>) -> String {
     let text = match kind {
@@ -56,7 +59,10 @@ pub(crate) fn summarize(
             || refusal_text(*kind, sample, outcome.first_existing),
             |reported| reported.reason.clone(),
         );
-        Some(format!("{text}: series {labels}, timestamp {}", sample.time_ms))
+        let series = labels.to_string();
+        let shown = &series[..series.floor_char_boundary(SERIES_TEXT_BYTES_MAX)];
+        let rest = if shown.len() < series.len() { "..." } else { "" };
+        Some(format!("{text}: series {shown}{rest}, timestamp {}", sample.time_ms))
     });
     AppendOutcome {
         accepted: outcome.accepted,

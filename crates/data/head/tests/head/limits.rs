@@ -165,3 +165,31 @@ fn a_full_head_has_bounded_room_for_up() {
     assert_eq!(fill(&head, "a", "up"), (105, RefusalKind::HeadsFull));
     assert_eq!(fill(&full_replica(&head), "b", "up"), (0, RefusalKind::HeadsFull), "a restart gives no room");
 }
+
+#[test]
+fn a_census_finds_what_grew_and_what_has_ended_by_memory() {
+    let head = Head::new(CONFIG);
+    let write = |name: &str, count: usize, value_bytes: usize, time_ms: i64| {
+        let mut builder = BatchBuilder::new();
+        for number in 0..count {
+            let id = format!("{number:0value_bytes$}");
+            let index =
+                builder.declare(&LabelSet::from_pairs([("__name__", name), ("id", &id), ("job", "cart")]));
+            builder.push_declared(index, TimestampMs(time_ms), 1.0);
+        }
+        assert_eq!(apply(&head, builder).accepted, count as u64);
+    };
+    write("steady", 3000, 4, 10);
+    write("exploding", 500, 2000, 100);
+    write("modest", 500, 5, 100);
+    write("steady", 3000, 4, 200);
+    let grown = head.growth_since(TimestampMs(50), 20);
+    let named: Vec<_> = grown.iter().map(|one| (&*one.metric, &*one.job, &*one.label)).collect();
+    assert_eq!(named, [("exploding", "cart", "id")]);
+    assert_eq!(head.ended_percent(TimestampMs(100)), 0);
+    assert!((40..80).contains(&head.ended_percent(TimestampMs(101))));
+    assert!(head.stats().label_bytes > 1_000_000);
+    head.drop_before(TimestampMs(101));
+    assert!(head.stats().label_bytes < 30_000);
+    assert_eq!(head.growth_since(TimestampMs(50), 20), []);
+}

@@ -236,7 +236,7 @@ fn judge(shard: ShardId, error: AppendError) -> SendAttempt {
     match error {
         AppendError::Misplaced(newest) => LeaderAttempt::Done(BatchResponse::Misplaced(newest)),
         // Retrying here would hold the buffers that up-to-date senders need.
-        AppendError::LateFull(message) => LeaderAttempt::Final(StorageError::new(Unavailable, message)),
+        AppendError::NoRoom(message) => LeaderAttempt::Final(StorageError::new(Unavailable, message)),
         AppendError::NotLeader { leader_address: Some(leader), .. } => LeaderAttempt::Redirect(leader),
         AppendError::NotLeader { message, .. }
         | AppendError::Failed { kind: Unavailable | Timeout | LimitExceeded, message } => {

@@ -61,6 +61,8 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
             .storage
             .heads_memory_bytes
             .unwrap_or_else(memory::for_heads_bytes),
+        heads_ceiling_bytes: heads_ceiling_bytes(settings),
+        series_labels_bytes_max: series_labels_bytes_max(settings),
         future_ms_max: IngesterConfig::FUTURE_MS_MAX,
         publish_grace: IngesterConfig::PUBLISH_GRACE,
         pushes: PushConfig {
@@ -84,6 +86,23 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         role: Box::new(ingester.clone()),
         ingester: Some(ingester),
     })
+}
+
+/// Returns at how much memory heads take no samples. A low `heads_memory` does not lower it: existing series go on for as long
+/// as the process has memory.
+fn heads_ceiling_bytes(settings: &ProcessSettings) -> u64 {
+    /// By default four fifths of the process's memory; the rest is for publishing.
+    const CEILING_PERCENT: u64 = 160;
+    let configured = settings.config.norn.storage.heads_memory_bytes.unwrap_or(0);
+    (configured.max(memory::for_heads_bytes()) / 100).saturating_mul(CEILING_PERCENT)
+}
+
+fn series_labels_bytes_max(settings: &ProcessSettings) -> usize {
+    match settings.config.norn.storage.series_labels_bytes {
+        None => IngesterConfig::SERIES_LABELS_BYTES_MAX,
+        Some(0) => usize::MAX,
+        Some(bytes) => usize::try_from(bytes).unwrap_or(usize::MAX),
+    }
 }
 
 /// Returns the limits of a configuration as the cluster keeps them.

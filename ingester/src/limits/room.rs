@@ -1,0 +1,162 @@
+//! Says how short of memory the heads of this node are, and which metrics are the cause.
+//!
+//! Leaders act on it before a batch reaches the log ([`super::screen`]), and cutters cut early. Apply never depends on it, so
+//! replicas need not agree on sizes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use head::{Head, MetricGrowth};
+use model::{ShardId, TimestampMs};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::shard::HostedShards;
+use crate::shard::replica::ShardReplica;
+
+/// From this percentage of the memory limit on, the rest is kept for the metrics that did not grow much.
+const NEAR_PERCENT: u64 = 90;
+/// Histograms may take heads beyond their limit by one in this many bytes,
+const OVERSHOOT_PART: u64 = 5;
+/// and at least by this much: small heads pass their limit by more than that before they are reported as full.
+const OVERSHOOT_BYTES_MIN: u64 = 16 << 20;
+/// A metric of one job is a cause if its new series take this share of a head. Ordinary ones stay below it.
+const GROWTH_PERCENT_MIN: u64 = 20;
+/// How long a series counts as new.
+const GROWTH_SPAN_MS: i64 = 3_600_000;
+/// An old series has its first remaining sample within this time after a drop.
+const SAMPLE_GAP_MS_MAX: i64 = 300_000;
+/// How long the causes of one head are reused.
+const CENSUS_INTERVAL: Duration = Duration::from_secs(1);
+/// For how long after its last refusal a cause counts as going on.
+const REFUSAL_HOLD: Duration = Duration::from_secs(60);
+
+/// How short of memory heads are. Each level includes the measures of those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum HeadsPressure {
+    None,
+    /// Close to the limit or above it: the metrics that grew most get no new series.
+    Near,
+    /// Well above the limit: no histogram is taken.
+    HistogramCeiling,
+    /// The process is about to run out of memory: no sample is taken.
+    SampleCeiling,
+}
+
+/// The memory of this node's heads.
+pub(crate) struct HeadsRoom {
+    bytes_max: u64,
+    ceiling_bytes: u64,
+    shards: Arc<HostedShards>,
+    causes: Mutex<BTreeMap<ShardId, GrowthCauses>>,
+    /// The last refusal for lack of memory, and its reason.
+    refusal: Mutex<Option<(Instant, String)>>,
+}
+
+/// The metrics that grew most in one head.
+struct GrowthCauses {
+    examined: Instant,
+    metrics: Arc<[MetricGrowth]>,
+}
+
+impl HeadsRoom {
+    /// Creates the room of heads that take no new series at `bytes_max`, and no samples at `ceiling_bytes`.
+    pub(crate) fn new(bytes_max: u64, ceiling_bytes: u64, shards: Arc<HostedShards>) -> Arc<Self> {
+        Arc::new(Self {
+            bytes_max,
+            ceiling_bytes,
+            shards,
+            causes: Mutex::default(),
+            refusal: Mutex::default(),
+        })
+    }
+
+    /// Returns the pressure on a shard. Takes no lock of a head.
+    pub(crate) fn pressure(&self, replica: &ShardReplica) -> HeadsPressure {
+        let of_node = node_pressure(self.shards.heads_bytes(), self.bytes_max, self.ceiling_bytes);
+        // The full node may be a follower's. All of its heads have grown as their leaders' have since it became full.
+        let of_followers = match replica.bytes_when_full() {
+            Some(bytes) if replica.head_bytes() >= with_overshoot(bytes) => HeadsPressure::HistogramCeiling,
+            Some(_) => HeadsPressure::Near,
+            None => HeadsPressure::None,
+        };
+        of_node.max(of_followers)
+    }
+
+    /// Returns the metrics that grew most in a shard's head.
+    pub(crate) fn causes(&self, replica: &ShardReplica) -> Arc<[MetricGrowth]> {
+        let mut earlier = None;
+        if let Some(known) = self.causes.lock().get(&replica.shard) {
+            if known.examined.elapsed() < CENSUS_INTERVAL {
+                return known.metrics.clone();
+            }
+            earlier = Some(known.metrics.clone());
+        }
+        let grown = examine(&replica.head());
+        let metrics = match earlier {
+            // An explosion that is refused adds no series, so after an hour it would no longer look like growth.
+            Some(earlier) if grown.is_empty() && self.recent_refusal().is_some() => earlier,
+            _ => grown.into(),
+        };
+        let causes = GrowthCauses { examined: Instant::now(), metrics: metrics.clone() };
+        self.causes.lock().insert(replica.shard, causes);
+        metrics
+    }
+
+    /// Records that something was refused for lack of memory.
+    pub(crate) fn note_refusal(&self, reason: &str) {
+        *self.refusal.lock() = Some((Instant::now(), reason.to_owned()));
+    }
+
+    /// Returns the reason of the last refusal for lack of memory, if that was a short time ago.
+    pub(crate) fn recent_refusal(&self) -> Option<String> {
+        let refusal = self.refusal.lock();
+        refusal.as_ref().filter(|(at, _)| at.elapsed() < REFUSAL_HOLD).map(|(_, reason)| reason.clone())
+    }
+}
+
+fn examine(head: &Head) -> Vec<MetricGrowth> {
+    let stats = head.stats();
+    let recent_ms = stats.max_ms.unwrap_or(TimestampMs::MIN).saturating_sub(GROWTH_SPAN_MS);
+    let since_ms = recent_ms.max(stats.dropped_until_ms.saturating_add(SAMPLE_GAP_MS_MAX));
+    let mut grown = head.growth_since(since_ms, GROWTH_PERCENT_MIN);
+    // Alerts on new targets need it.
+    grown.retain(|growth| growth.metric != "up");
+    grown
+}
+
+fn node_pressure(bytes: u64, bytes_max: u64, ceiling_bytes: u64) -> HeadsPressure {
+    if bytes >= ceiling_bytes {
+        HeadsPressure::SampleCeiling
+    } else if bytes >= with_overshoot(bytes_max) {
+        HeadsPressure::HistogramCeiling
+    } else if bytes >= bytes_max / 100 * NEAR_PERCENT {
+        HeadsPressure::Near
+    } else {
+        HeadsPressure::None
+    }
+}
+
+fn with_overshoot(bytes: u64) -> u64 {
+    bytes.saturating_add((bytes / OVERSHOOT_PART).max(OVERSHOOT_BYTES_MIN))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pressure_rises_with_the_memory_of_the_heads() {
+        for (mebibytes, expected) in [
+            (899, HeadsPressure::None),
+            (900, HeadsPressure::Near),
+            (1199, HeadsPressure::Near),
+            (1200, HeadsPressure::HistogramCeiling),
+            (1600, HeadsPressure::SampleCeiling),
+        ] {
+            assert_eq!(node_pressure(mebibytes << 20, 1000 << 20, 1600 << 20), expected, "{mebibytes}");
+        }
+        assert_eq!(node_pressure(1 << 40, u64::MAX, u64::MAX), HeadsPressure::None);
+    }
+}

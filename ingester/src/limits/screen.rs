@@ -1,0 +1,212 @@
+//! Decides at the leader what of a batch must not reach the log: new series with too large labels, and what heads that are short
+//! of memory cannot take. Every entrance writes through here.
+//!
+//! A batch is deferred as a whole where its sender can wait for room. Otherwise only the refused part is taken out.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use batch::{AppendBatch, RefusalKind, ScreenedBatch, WideSample};
+use bytes::Bytes;
+use head::MetricGrowth;
+use model::LabelSet;
+use model::labels::{METRIC_NAME, quote};
+use proto::append::AppendError;
+use proto::ingest::LimitRefusal;
+use storage::LIMIT_REFUSALS_MAX;
+
+use super::metrics::{LimitMetrics, LimitedValue};
+use super::room::{HeadsPressure, HeadsRoom};
+use super::series_use::{FULL_HEADS_REASON, counted_series};
+use crate::shard::replica::ShardReplica;
+
+/// How much of a name a reason or a metric shows.
+const NAME_BYTES_MAX: usize = 256;
+
+/// Screens the batches of the shards that this node leads.
+#[derive(Clone)]
+pub(crate) struct BatchScreen {
+    /// How large the labels of a new series may be.
+    pub(crate) labels_bytes_max: usize,
+    pub(crate) room: Arc<HeadsRoom>,
+    pub(crate) metrics: LimitMetrics,
+}
+
+/// What was taken out of a batch, and why.
+pub(crate) struct ScreenedOut {
+    pub(crate) screened: ScreenedBatch,
+    pub(crate) reasons: Vec<LimitRefusal>,
+}
+
+/// Why a new series is refused.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum SeriesVerdict<'a> {
+    /// With its metric.
+    LargeLabels(&'a str),
+    /// With the position of its metric among the causes.
+    GrewMost(usize),
+    NoMemory,
+}
+
+impl SeriesVerdict<'_> {
+    fn kind(self) -> RefusalKind {
+        match self {
+            Self::LargeLabels(_) => RefusalKind::OverLimit,
+            Self::GrewMost(_) | Self::NoMemory => RefusalKind::HeadsFull,
+        }
+    }
+}
+
+impl BatchScreen {
+    /// Checks that the heads have room for a batch whose sender can retry. Scraped histograms do not count: they would hold up
+    /// the floats of all targets, so [`BatchScreen::screen`] takes them out.
+    ///
+    /// # Errors
+    /// An [`AppendError`] that asks the sender of the samples to retry.
+    pub(crate) fn check_ceiling(
+        &self,
+        replica: &ShardReplica,
+        pressure: HeadsPressure,
+        batch: &AppendBatch,
+        is_scraped: bool,
+    ) -> Result<(), AppendError> {
+        let refused = match pressure {
+            HeadsPressure::SampleCeiling if !batch.samples().is_empty() => "samples",
+            HeadsPressure::HistogramCeiling if !is_scraped && batch.wide().iter().any(is_histogram) => {
+                "native histograms"
+            }
+            _ => return Ok(()),
+        };
+        self.metrics.deferred.inc();
+        Err(AppendError::NoRoom(format!("{}; retry later", self.ceiling_reason(replica, refused))))
+    }
+
+    /// Returns what remains of a batch, if something has to be taken out.
+    pub(crate) fn screen(
+        &self,
+        replica: &ShardReplica,
+        pressure: HeadsPressure,
+        batch: &AppendBatch,
+    ) -> Option<(Bytes, ScreenedOut)> {
+        // Any other batch without samples declares series that a split has moved here: they are not new.
+        if batch.samples().is_empty() && !batch.is_reservation() {
+            return None;
+        }
+        let is_short = pressure >= HeadsPressure::Near && !batch.declared().is_empty();
+        let causes = if is_short { self.room.causes(replica) } else { Arc::default() };
+        let verdicts = self.judge_series(replica, pressure, &causes, batch);
+        let is_at_ceiling = pressure >= HeadsPressure::HistogramCeiling;
+        let histograms =
+            if is_at_ceiling { batch.wide().iter().filter(|wide| is_histogram(wide)).count() } else { 0 };
+        if histograms == 0 && verdicts.iter().all(Option::is_none) {
+            return None;
+        }
+        let mut counts = BTreeMap::<SeriesVerdict<'_>, u64>::new();
+        for verdict in counted_series(batch).into_iter().filter_map(|index| verdicts[index]) {
+            *counts.entry(verdict).or_default() += 1;
+        }
+        let mut reasons = Vec::new();
+        for (verdict, samples) in counts {
+            reasons.push(self.report(verdict, &causes, samples));
+        }
+        if histograms > 0 {
+            reasons.push(self.count(
+                "",
+                self.ceiling_reason(replica, "native histograms"),
+                histograms as u64,
+            ));
+        }
+        reasons.truncate(LIMIT_REFUSALS_MAX);
+        let kinds: Vec<_> = verdicts.iter().map(|verdict| verdict.map(SeriesVerdict::kind)).collect();
+        let (rest, screened) = ScreenedBatch::new(batch, &kinds, |wide| {
+            (is_at_ceiling && is_histogram(wide)).then_some(RefusalKind::HeadsFull)
+        });
+        Some((rest, ScreenedOut { screened, reasons }))
+    }
+
+    /// Returns for each declared series why it is refused. Series that the head has go on.
+    fn judge_series<'a>(
+        &self,
+        replica: &ShardReplica,
+        pressure: HeadsPressure,
+        causes: &[MetricGrowth],
+        batch: &'a AppendBatch,
+    ) -> Vec<Option<SeriesVerdict<'a>>> {
+        // The report of full heads takes a second to reach the log. From then on apply refuses, and leaves room for `up`.
+        let is_unreported = pressure >= HeadsPressure::HistogramCeiling && !replica.limits().is_full;
+        let mut verdicts = Vec::with_capacity(batch.declared().len());
+        for labels in batch.declared() {
+            let verdict = if labels.as_bytes().len() > self.labels_bytes_max {
+                Some(SeriesVerdict::LargeLabels(labels.get(METRIC_NAME)))
+            } else if let Some(cause) = causes.iter().position(|cause| is_part_of(labels, cause)) {
+                Some(SeriesVerdict::GrewMost(cause))
+            } else {
+                is_unreported.then_some(SeriesVerdict::NoMemory)
+            };
+            verdicts.push(verdict.filter(|_| !replica.head().has_series(labels)));
+        }
+        verdicts
+    }
+
+    /// Counts the samples of a verdict, and returns its reason.
+    fn report(&self, verdict: SeriesVerdict<'_>, causes: &[MetricGrowth], samples: u64) -> LimitRefusal {
+        match verdict {
+            SeriesVerdict::LargeLabels(metric) => {
+                let reason = format!(
+                    "a series of {} has labels of more than the {} bytes that norn.storage.series_labels_size allows",
+                    shorten(metric),
+                    self.labels_bytes_max
+                );
+                self.count(metric, reason, samples)
+            }
+            SeriesVerdict::GrewMost(cause) => {
+                let reason = format!(
+                    "an ingester is close to its head memory limit, so the metric that grew most gets no new series: {}",
+                    describe(&causes[cause])
+                );
+                self.room.note_refusal(&reason);
+                self.count(&causes[cause].metric, reason, samples)
+            }
+            SeriesVerdict::NoMemory => self.count("", FULL_HEADS_REASON.to_owned(), samples),
+        }
+    }
+
+    /// Counts refused samples of a metric, or of any if its name is empty.
+    fn count(&self, metric: &str, reason: String, samples: u64) -> LimitRefusal {
+        let label = if metric.is_empty() { "" } else { METRIC_NAME };
+        let limited = LimitedValue { label: label.to_owned(), value: shorten(metric).to_owned() };
+        self.metrics.refused(limited.clone(), samples);
+        LimitRefusal { label: limited.label, value: limited.value, reason }
+    }
+
+    /// Returns why a shard takes none of a kind of samples, and notes it for the alarm.
+    fn ceiling_reason(&self, replica: &ShardReplica, refused: &str) -> String {
+        let causes = self.room.causes(replica);
+        let cause =
+            causes.first().map(|cause| format!("; grew most: {}", describe(cause))).unwrap_or_default();
+        let reason = format!(
+            "an ingester is far above its head memory limit, so shard {} takes no {refused} until a block has freed memory{cause}",
+            replica.shard
+        );
+        self.room.note_refusal(&reason);
+        reason
+    }
+}
+
+/// Returns whether a sample is a histogram that takes memory. A staleness marker must still end its series.
+fn is_histogram(wide: &WideSample) -> bool {
+    wide.histogram.as_ref().is_some_and(|histogram| !histogram.is_stale())
+}
+
+fn is_part_of(labels: &LabelSet, cause: &MetricGrowth) -> bool {
+    labels.get(METRIC_NAME) == cause.metric && labels.get("job") == cause.job
+}
+
+fn describe(cause: &MetricGrowth) -> String {
+    let job = quote(shorten(&cause.job));
+    format!("{}{{job={job}}} {} %, by {}", shorten(&cause.metric), cause.percent, shorten(&cause.label))
+}
+
+fn shorten(name: &str) -> &str {
+    &name[..name.floor_char_boundary(NAME_BYTES_MAX)]
+}

@@ -1,0 +1,55 @@
+//! Limits how many blocks a node builds at a time, by cores and by memory.
+
+use std::sync::Arc;
+
+use head::HeadStats;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// How many blocks a node builds at a time. The windows of all shards end together, and writes need cores too.
+const BUILDS_MAX: u32 = 2;
+/// All builds together may take this percentage of the heads' memory limit in addition.
+const HEADS_PERCENT: u64 = 40;
+
+/// The permits of a node's cutters to build a block.
+#[derive(Clone)]
+pub(crate) struct BlockBuilds {
+    permits: Arc<Semaphore>,
+    /// The memory that one permit stands for.
+    permit_bytes: u64,
+}
+
+impl BlockBuilds {
+    /// Creates the permits of a node whose heads have this memory limit.
+    pub(crate) fn new(heads_bytes_max: u64) -> Self {
+        let permit_bytes = heads_bytes_max / 100 * HEADS_PERCENT / u64::from(BUILDS_MAX);
+        Self { permits: Arc::new(Semaphore::new(BUILDS_MAX as usize)), permit_bytes }
+    }
+
+    /// Waits until a head's block may be built. A large build runs alone, however large: only publishing frees a head.
+    pub(crate) async fn admit(&self, head: &HeadStats) -> OwnedSemaphorePermit {
+        let bytes = block::build_memory_bytes(head.series, head.labels, head.label_bytes);
+        let permits = if bytes <= self.permit_bytes { 1 } else { BUILDS_MAX };
+        self.permits.clone().acquire_many_owned(permits).await.expect("the semaphore is never closed")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use head::{Head, HeadConfig};
+
+    use super::*;
+
+    #[test]
+    fn a_large_build_runs_alone() {
+        let builds = BlockBuilds::new(256 << 20);
+        let small = Head::new(HeadConfig::LATE).stats();
+        let large = HeadStats { label_bytes: 80 << 20, ..small };
+        let first = builds.admit(&small).now_or_never().expect("nothing is being built");
+        assert!(builds.admit(&small).now_or_never().is_some());
+        assert!(builds.admit(&large).now_or_never().is_none());
+        drop(first);
+        let _alone = builds.admit(&large).now_or_never().expect("nothing is being built");
+        assert!(builds.admit(&small).now_or_never().is_none());
+    }
+}
