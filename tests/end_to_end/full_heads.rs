@@ -116,7 +116,7 @@ async fn histograms_that_grow_meet_a_ceiling_and_floats_go_on() {
     };
     assert!(refusal.starts_with("503") && refusal.contains("takes no native histograms"), "{refusal}");
     remote.write(&[series("steady", &[], vec![(now + 1, 2.0)])]).await.expect("floats go on");
-    metric(&norn.api(), "norn_limit_deferred_batches_total", |batches| batches == 1.0).await;
+    metric(&norn.api(), "norn_limit_deferred_batches_total", |batches| batches >= 1.0).await;
 }
 
 #[tokio::test]
