@@ -2,7 +2,10 @@
 
 #![no_main]
 
+use std::sync::Arc;
+
 use libfuzzer_sys::fuzz_target;
+use model::LabelSet;
 use templates::{
     AlertData, AlertTemplate, EscapeMode, ExpandOutcome, NotificationData, NotifiedAlert, QueryResults,
     QuerySample, TemplateSet, TemplateValue, ZonedTime,
@@ -27,14 +30,14 @@ fuzz_target!(|input: (f64, &str)| {
     }
     let alert = |is_firing| NotifiedAlert {
         is_firing,
-        labels: labels.clone().into(),
-        annotations: labels.clone().into(),
+        labels: LabelSet::from_pairs([(name, label)]),
+        annotations: Arc::new(labels.clone().into()),
         starts_at: ZonedTime::from_unix_ms(value as i64),
         ends_at: ZonedTime::default(),
-        generator_url: label.to_owned(),
+        generator_url: label.into(),
         fingerprint: String::new(),
     };
-    let alerts = vec![alert(true), alert(false)];
+    let alerts = vec![Arc::new(alert(true)), Arc::new(alert(false))];
     let notification =
         NotificationData { alerts, group_labels: labels.into(), ..NotificationData::default() };
     for mode in [EscapeMode::Text, EscapeMode::Html] {

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use alertmanager::MessageError;
 use alertmanager::message::{NotificationMessage, TextMap};
@@ -140,15 +140,15 @@ fn notification(receiver: &str, message: &NotificationMessage) -> NotificationDa
     let alerts = message.alerts.iter().map(|alert| NotifiedAlert {
         is_firing: alert.status == "firing",
         labels: alert.labels.clone(),
-        annotations: alert.annotations.clone(),
+        annotations: Arc::clone(&alert.annotations),
         starts_at: time(alert.starts_at),
         ends_at: time(alert.ends_at),
-        generator_url: alert.generator_url.clone(),
+        generator_url: Arc::clone(&alert.generator_url),
         fingerprint: alert.fingerprint.clone(),
     });
     NotificationData {
         receiver: receiver.to_owned(),
-        alerts: alerts.collect(),
+        alerts: alerts.map(Arc::new).collect(),
         reason: message.notification_reason.to_owned(),
         group_labels: message.group_labels.clone(),
         route_labels: message.route_labels.clone(),

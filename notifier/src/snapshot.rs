@@ -15,7 +15,7 @@ pub(crate) struct NotifierSnapshot {
     pub(crate) view: StateView,
     pub(crate) setup: Arc<NotifierSetup>,
     pub(crate) now: TimestampMs,
-    /// Among alerts with the same labels, a firing one wins, and then one from the cluster's own rules.
+    /// Among alerts with the same labels, the one that ends last wins; among firing ones, one from the cluster's own rules.
     pub(crate) alerts: Vec<Arc<PostedAlert>>,
     /// `None` without an access file.
     owners: Option<TenantOwners>,
@@ -40,8 +40,9 @@ impl NotifierSnapshot {
         let (over, firing): (Vec<_>, Vec<_>) = view.ruled.iter().partition(|alert| alert.is_resolved(now));
         let mut all: Vec<&Arc<PostedAlert>> =
             over.into_iter().chain(view.state.alerts()).chain(firing).collect();
-        // The sort is stable, and fast on mostly sorted input.
-        all.sort_by(|left, right| left.labels.cmp(&right.labels));
+        // The sort is stable, and fast on mostly sorted input. A moved rule leaves an end behind that is older than its alert's own.
+        let end = |alert: &PostedAlert| if alert.is_resolved(now) { alert.ends_at } else { TimestampMs::MAX };
+        all.sort_by(|left, right| left.labels.cmp(&right.labels).then_with(|| end(left).cmp(&end(right))));
         let same = all.chunk_by(|left, right| left.labels == right.labels);
         let alerts = same.filter_map(|same| same.last().copied().cloned()).collect();
         let owners = tenants.as_ref().map(|tenants| TenantOwners(Arc::clone(&tenants.borrow())));

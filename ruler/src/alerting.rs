@@ -4,11 +4,15 @@
 //! 1. [`GroupAlerts::begin`] takes the group over in the alert state, and continues with the alerts that another ruler left there.
 //! 2. [`GroupAlerts::evaluate`] applies a rule's result, and commits the changes. A ruler that cannot commit sends nothing.
 //! 3. [`GroupAlerts::send_alerts`] passes the alerts that are due on (`notices`). Built-in notifiers read them from the alert state instead.
+//! 4. The alerts of a rule that leaves the group expire, unless another group continues them (`moved`).
 //!
 //! Below the cluster level that introduces the alert state, alerts exist only in this process.
 
+mod moved;
+
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::future::ready;
 use std::sync::Arc;
 
 use alertmanager_state::{AlertmanagerCommand, PostedAlert as NotifiedAlert};
@@ -22,6 +26,7 @@ use service::WorkSize;
 use session::{ClusterSession, LiveMembership, NOTIFIER_LEASE, SessionError};
 use tracing::warn;
 
+pub(crate) use self::moved::FormerRules;
 use crate::expand::{TemplateExpander, generator_url};
 use crate::gaps::DataGaps;
 use crate::load::LoadedGroup;
@@ -47,6 +52,7 @@ pub(crate) struct GroupAlerts {
     session: Arc<ClusterSession>,
     notices: GroupNotices,
     gaps: DataGaps,
+    former: Arc<FormerRules>,
     settings: AlertSettings,
     metrics: AlertMetrics,
     /// The group's alerting rules, by their index in the group.
@@ -54,6 +60,8 @@ pub(crate) struct GroupAlerts {
     left: LeftAlerts,
     slots_committed_ms: TimestampMs,
     annotations_committed_ms: TimestampMs,
+    /// When the former holder was last heard of; kept while taking the group over fails, since that overwrites it in the alert state.
+    left_at_ms: Option<TimestampMs>,
 }
 
 /// The alert state that a group's worker passes to its successor in this process.
@@ -72,10 +80,17 @@ pub(crate) struct AlertEvaluation {
     pub(crate) series: Vec<(LabelSet, f64)>,
     /// The alerts that are pending or firing.
     pub(crate) active: Vec<(LabelSet, RuleAlert)>,
+    /// Why some series of the result notify nobody. The others do.
+    pub(crate) overflow: Option<RulerError>,
 }
 
 impl GroupAlerts {
-    pub(crate) fn new(notices: GroupNotices, gaps: DataGaps, metrics: AlertMetrics) -> Self {
+    pub(crate) fn new(
+        notices: GroupNotices,
+        gaps: DataGaps,
+        former: Arc<FormerRules>,
+        metrics: AlertMetrics,
+    ) -> Self {
         let GroupNotices { group, session, settings, .. } = notices.clone();
         let rules = rule_ids(&group.rules);
         let left = LeftAlerts::default();
@@ -86,12 +101,14 @@ impl GroupAlerts {
             session,
             notices,
             gaps,
+            former,
             settings,
             metrics,
             rules,
             left,
             slots_committed_ms,
             annotations_committed_ms,
+            left_at_ms: None,
         }
     }
 
@@ -116,35 +133,43 @@ impl GroupAlerts {
     ) -> Result<Vec<(Option<usize>, Vec<LabelSet>)>, SessionError> {
         if self.left.epoch == Some(epoch) {
             // The former worker's series are inherited with it.
-            self.clear_gone();
+            self.expire_gone();
             return Ok(Vec::new());
         }
         self.gaps.inherit(&self.session).await;
         let mut left = LeftAlerts { epoch: Some(epoch), ..LeftAlerts::default() };
-        if !self.rules.is_empty() && self.has_alert_state() {
-            self.take_state(epoch).await?;
+        // A group without alerting rules may have had some, and has its progress in the alert state.
+        let has_progress = self.session.state().level >= ClusterLevel::RECORDING_PROGRESS;
+        if has_progress || (!self.rules.is_empty() && self.has_alert_state()) {
+            left.memories = self.take_over(epoch).await?;
             left.is_in_state = true;
-            let state = self.session.read_alerts(&self.group.lease()).await?;
-            let memories = state.rules().iter().map(|(id, rule)| {
-                let memory = RuleMemory::from_state(rule);
-                (*id, Arc::new(Mutex::new(memory)))
-            });
-            left.memories = memories.collect();
         }
         self.left = left;
         let index = |id: &RuleId| self.rules.iter().find(|(_, known)| *known == id).map(|(index, _)| *index);
         let series =
             |memory: &SharedMemory| memory.lock().series().into_iter().map(|(labels, _)| labels).collect();
         let found = self.left.memories.iter().map(|(id, memory)| (index(id), series(memory))).collect();
-        self.clear_gone();
+        self.expire_gone();
         Ok(found)
     }
 
-    /// Forgets the alerts of removed rules; the next commit of slots updates the alert state.
-    fn clear_gone(&self) {
-        let is_gone = |id: &RuleId| !self.rules.values().any(|known| known == id);
-        let gone = self.left.memories.iter().filter(|(id, _)| is_gone(id));
-        gone.for_each(|(_, memory)| memory.lock().clear());
+    /// Takes the group over in the alert state, and returns the alerts there.
+    async fn take_over(&mut self, epoch: Epoch) -> Result<BTreeMap<RuleId, SharedMemory>, SessionError> {
+        let lease = self.group.lease();
+        if self.left_at_ms.is_none() {
+            self.left_at_ms = Some(self.session.read_alerts(&lease).await?.touched_ms());
+        }
+        self.take_state(epoch).await?;
+        // Only a read after the take is sure to have all commands of the former holder.
+        let state = self.session.read_alerts(&lease).await?;
+        let gap = self.left_at_ms.take().and_then(|left_at_ms| self.gaps.unwatched_since(left_at_ms));
+        let mut memories = BTreeMap::new();
+        for (id, rule) in state.rules() {
+            let mut memory = RuleMemory::from_state(rule);
+            gap.into_iter().for_each(|gap| memory.note_gap(gap));
+            memories.insert(*id, Arc::new(Mutex::new(memory)));
+        }
+        Ok(memories)
     }
 
     fn has_alert_state(&self) -> bool {
@@ -176,10 +201,11 @@ impl GroupAlerts {
         if rule_result.as_ref().is_err_and(RulerError::is_unavailable) {
             memory.lock().note_unavailable(slot_ms);
         }
-        let result = rule_result?;
-        if let Some(gap) = self.gaps.last() {
-            memory.lock().note_gap(gap);
-        }
+        let mut result = rule_result?;
+        let options = self.notices.options((index, rule));
+        let series = result.len();
+        let left_out = keep_first(&mut result, options.alerts_max());
+        self.metrics.left_out.inc_by(left_out as u64);
         let expander = TemplateExpander {
             rule: rule.clone(),
             external_labels: session::external_labels(&self.session.state()),
@@ -188,35 +214,48 @@ impl GroupAlerts {
             metrics: self.metrics.templates.clone(),
         };
         let found = expander.expand(result, queriers).await?;
-        let options = self.notices.options((index, rule));
+        if memory.lock().evaluated_ms().is_none() {
+            self.adopt_moved(id, &memory, &found).await;
+        }
+        if let Some(gap) = self.gaps.last() {
+            memory.lock().note_gap(gap);
+        }
         let times = self.settings.times;
         let shared = Arc::clone(&memory);
         let size = WorkSize::small_if(found.len() + memory.lock().alert_count() <= INLINE_ALERTS_MAX);
         let work = size.run(move || {
             let mut memory = shared.lock();
-            let outcome = memory.evaluate(found, slot_ms, &options, &times);
+            let outcome = match left_out {
+                0 => memory.evaluate(found, slot_ms, &options, &times),
+                _ => memory.evaluate_part(found, slot_ms, &options, &times),
+            };
             memory.withhold_news();
             let active = memory.active().map(|(labels, alert)| (labels.clone(), alert.clone())).collect();
-            (outcome, AlertEvaluation { series: memory.series(), active })
+            (outcome, AlertEvaluation { series: memory.series(), active, overflow: None })
         });
         let (outcome, evaluation) =
             work.await.map_err(|_| RulerError::Worker("evaluating an alerting rule"))?;
-        self.commit(id, &memory, slot_ms).await?;
+        let refused = self.commit(id, &memory, slot_ms).await?;
         memory.lock().release_news();
         outcome?;
-        Ok(evaluation)
+        let overflow = match (left_out, refused) {
+            (0, 0) => None,
+            (0, alerts) => Some(RulerError::AlertStateFull { alerts }),
+            _ => Some(RulerError::TooManyAlerts { series, limit: series - left_out }),
+        };
+        Ok(AlertEvaluation { overflow, ..evaluation })
     }
 
-    /// Commits the changes to a rule's alerts that the alert state does not have yet.
+    /// Commits the changes to a rule's alerts that the alert state does not have yet. Returns for how many it has no room.
     async fn commit(
         &mut self,
         id: RuleId,
         memory: &SharedMemory,
         slot_ms: TimestampMs,
-    ) -> Result<(), RulerError> {
+    ) -> Result<usize, RulerError> {
         if !self.left.is_in_state {
             if !self.has_alert_state() {
-                return Ok(());
+                return Ok(0);
             }
             self.take_state(self.left.epoch.unwrap_or_default()).await.map_err(commit_error)?;
             self.left.is_in_state = true;
@@ -226,32 +265,28 @@ impl GroupAlerts {
             true => memory.lock().changes_and_annotations(id),
             false => memory.lock().changes(id),
         };
-        let Some(change) = change else { return Ok(()) };
+        let Some(change) = change else { return Ok(0) };
         let change = RuleChange { source: self.source(id), ..change };
         let parts = change.split(&self.group.lease()).into_iter().map(|part| self.commit_part(part, memory));
-        futures::stream::iter(parts).buffer_unordered(COMMANDS_AT_ONCE).try_collect().await
+        let refusals = futures::stream::iter(parts).buffer_unordered(COMMANDS_AT_ONCE);
+        refusals.try_fold(0, |sum, refused| ready(Ok(sum + refused))).await
     }
 
-    /// Commits one part of the changes to a rule's alerts.
-    async fn commit_part(&self, part: RuleChange, memory: &SharedMemory) -> Result<(), RulerError> {
+    /// Commits one part of the changes to a rule's alerts. Returns how many were refused.
+    async fn commit_part(&self, part: RuleChange, memory: &SharedMemory) -> Result<usize, RulerError> {
         let command = AlertCommand::Change { right: self.right(), rules: vec![part.clone()] };
         memory.lock().note_sent(&part);
         match self.session.change_alerts(&command).await {
             Ok(()) => memory.lock().note_committed(&part),
             // It is better to send an alert that the next ruler will not know than not to send it.
-            Err(SessionError::Refused(StateError::Limit(reason))) => {
+            Err(SessionError::Refused(StateError::Limit(_))) => {
                 memory.lock().note_refused(&part);
                 self.metrics.not_remembered.inc_by(part.put.len() as u64);
-                warn!(
-                    file = self.group.file,
-                    group = self.group.name,
-                    reason,
-                    "cannot save alert state; keeping it only in this ruler"
-                );
+                return Ok(part.put.len());
             }
             Err(error) => return Err(commit_error(error)),
         }
-        Ok(())
+        Ok(0)
     }
 
     /// Returns whether annotations are due to be committed: a notifier is running, and the last ones are old enough.
@@ -268,10 +303,13 @@ impl GroupAlerts {
         let ends: Vec<NotifiedAlert> = {
             let memory = memory.lock();
             // A running notifier already knows of an end that has been in the alert state.
-            let left = memory.leaving(at).into_iter().filter(|end| end.ends_at_ms == at || !is_notifying);
-            let source = memory.source();
+            let left = memory
+                .leaving(at)
+                .into_iter()
+                .filter(|end| !is_notifying || !memory.is_committed_as_resolved(&end.labels));
+            let source: Arc<str> = memory.source().into();
             let labels = self.external_labels();
-            left.map(|end| NotifiedAlert::from_rule(end, source, &labels, at)).collect()
+            left.map(|end| NotifiedAlert::from_rule(end, Arc::clone(&source), &labels, at)).collect()
         };
         if ends.is_empty() {
             return Ok(());
@@ -310,20 +348,12 @@ impl GroupAlerts {
             true => SLOTS_COMMITTED_EACH_MS.min(self.settings.times.resend_delay_ms),
             false => SLOTS_COMMITTED_EACH_MS,
         };
-        if !self.left.is_in_state || (slot_ms - self.slots_committed_ms).abs() < each_ms {
+        if !self.left.is_in_state {
             return Ok(());
         }
-        let gone: Vec<RuleId> = self
-            .left
-            .memories
-            .keys()
-            .filter(|id| !self.rules.values().any(|known| known == *id))
-            .copied()
-            .collect();
-        for id in gone {
-            let memory = self.left.memories[&id].clone();
-            self.commit(id, &memory, slot_ms).await?;
-            self.left.memories.remove(&id);
+        self.commit_gone(slot_ms).await?;
+        if (slot_ms - self.slots_committed_ms).abs() < each_ms {
+            return Ok(());
         }
         let slots = self.left.memories.iter().filter_map(|(id, memory)| memory.lock().last_slot(*id));
         let slots: Vec<RuleChange> = slots.collect();
@@ -333,22 +363,6 @@ impl GroupAlerts {
         }
         self.slots_committed_ms = slot_ms;
         Ok(())
-    }
-
-    /// Removes from the alert state a group whose rules are gone.
-    pub(crate) async fn drop_from_state(&self, left: &LeftAlerts) {
-        let Some(epoch) = left.epoch.filter(|_| left.is_in_state) else { return };
-        let drop = async {
-            for memory in left.memories.values() {
-                memory.lock().clear();
-                self.tell_ends(memory).await?;
-            }
-            let right = GroupRight { group: self.group.lease(), epoch };
-            self.session.change_alerts(&AlertCommand::Drop { right }).await
-        };
-        if let Err(error) = drop.await {
-            warn!(group = self.group.name, %error, "cannot delete the alert state of a removed rule group");
-        }
     }
 
     /// Sends a rule's alerts to the Alertmanagers.
@@ -412,6 +426,16 @@ pub(crate) fn rule_ids(rules: &[RuleConfig]) -> BTreeMap<usize, RuleId> {
             (index, id(*equal - 1))
         })
         .collect()
+}
+
+/// Keeps the series with the lowest labels, so that each evaluation of a storm sees the same ones. Returns how many were removed.
+fn keep_first(result: &mut Vec<QuerySample>, count: usize) -> usize {
+    let left_out = result.len().saturating_sub(count);
+    if left_out > 0 {
+        result.select_nth_unstable_by(count, |left, right| left.labels.cmp(&right.labels));
+        result.truncate(count);
+    }
+    left_out
 }
 
 fn commit_error(error: SessionError) -> RulerError {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use model::ErrorKind;
 use service::files::GlobError;
-use session::SessionError;
+use session::{SampleTimesError, SessionError};
 use storage::StorageError;
 
 /// An error of reading or evaluating rules.
@@ -54,6 +54,9 @@ pub enum RulerError {
     /// The results could not be stored.
     #[error("the result could not be stored")]
     Append(#[source] StorageError),
+    /// The shards did not say which results of an earlier slot they have.
+    #[error("the stored results could not be listed")]
+    StoredSeries(#[source] SampleTimesError),
     /// A limit on series refused new series of the result; the others are stored.
     #[error("{refused} of {series} series were not stored: {reason}")]
     SeriesRefused {
@@ -70,6 +73,24 @@ pub enum RulerError {
     /// The result cannot be turned into alerts.
     #[error(transparent)]
     Alerts(#[from] alerts::RuleError),
+    /// The result has more series than a rule has alerts. Some of them are alerts, and are sent.
+    #[error(
+        "{series} series match, but a rule has at most {limit} alerts: the others notify nobody, and none resolves"
+    )]
+    TooManyAlerts {
+        /// How many series the result has.
+        series: usize,
+        /// How many alerts the rule may have.
+        limit: usize,
+    },
+    /// The alert state has no room for some alerts. They are sent to other Alertmanagers.
+    #[error(
+        "the alert state has no room for {alerts} alerts of this rule: the built-in Alertmanager does not get them"
+    )]
+    AlertStateFull {
+        /// How many were refused.
+        alerts: usize,
+    },
     /// The changes to the alerts could not be committed, so they are not sent yet.
     #[error("the alerts could not be committed to the control group")]
     Commit(#[source] SessionError),
@@ -82,6 +103,11 @@ impl RulerError {
     /// Returns whether the query found its data unreachable.
     pub(crate) fn is_unavailable(&self) -> bool {
         matches!(self, Self::Query { kind: ErrorKind::Unavailable | ErrorKind::NotLeader, .. })
+    }
+
+    /// Returns whether the same evaluation may succeed later.
+    pub(crate) fn is_temporary(&self) -> bool {
+        self.is_unanswered() || matches!(self, Self::Append(_) | Self::StoredSeries(_))
     }
 
     /// Returns whether the query got no response, which says nothing about its result.

@@ -1,4 +1,6 @@
 //! Remembers when the cluster last took in no samples. After such a gap an empty result does not mean that an alert is over.
+//!
+//! A ruler sees gaps only while it runs. Between the last command of a group and its own start, it assumes one.
 
 use std::sync::Arc;
 
@@ -24,18 +26,27 @@ pub(crate) struct DataGaps {
 struct LatestGap {
     range: Option<TimeRange>,
     is_open: bool,
+    /// When this ruler first reached the cluster.
+    watched_since_ms: Option<TimestampMs>,
 }
 
 impl DataGaps {
     /// Records whether samples can arrive now.
     pub(crate) fn note(&self, is_gap: bool, now_ms: TimestampMs) {
         let mut latest = self.seen.lock();
+        latest.watched_since_ms.get_or_insert(now_ms);
         if is_gap {
             let open = latest.range.filter(|_| latest.is_open);
             latest.range =
                 Some(TimeRange::new(open.map_or(now_ms - NOTICED_AFTER_MS, |open| open.start), now_ms));
         }
         latest.is_open = is_gap;
+    }
+
+    /// Returns the time from `left_at_ms` until this ruler began to watch, in which everything may have been down.
+    pub(crate) fn unwatched_since(&self, left_at_ms: TimestampMs) -> Option<TimeRange> {
+        let watched_since_ms = *self.seen.lock().watched_since_ms.get_or_insert_with(TimestampMs::now);
+        (left_at_ms < watched_since_ms).then(|| TimeRange::new(left_at_ms, watched_since_ms))
     }
 
     /// Asks the other rulers, once. An outage may have killed this one, which then takes its groups back from those that saw it.

@@ -11,7 +11,6 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Instant;
 
-use access::FollowedTenants;
 use config::rules::RuleConfig;
 use model::{Epoch, LabelSet, TimestampMs};
 use service::chain;
@@ -26,6 +25,7 @@ use crate::endings::{GroupEndings, is_named_by};
 use crate::load::LoadedGroup;
 use crate::metrics::GroupMetrics;
 use crate::query::LiveQueriers;
+use crate::recorder::GroupRecorder;
 use crate::status::SharedStatus;
 
 /// One group with its state between evaluations.
@@ -37,7 +37,7 @@ pub(crate) struct GroupEvaluator {
     pub(crate) metrics: GroupMetrics,
     pub(crate) status: SharedStatus,
     alerts: GroupAlerts,
-    tenants: FollowedTenants,
+    recorder: GroupRecorder,
     previous: Vec<HashSet<LabelSet>>,
     inherited: HashSet<LabelSet>,
     /// The rules, by index, of which another ruler may have left series open.
@@ -58,6 +58,8 @@ pub(crate) struct GroupMemory {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EvaluationEnd {
     Whole,
+    /// A recording rule lacks a result that it may get later.
+    WithHole,
     /// The group is no longer held here.
     Stopped,
 }
@@ -68,7 +70,7 @@ impl GroupEvaluator {
         queriers: LiveQueriers,
         (metrics, status): (GroupMetrics, SharedStatus),
         alerts: GroupAlerts,
-        tenants: FollowedTenants,
+        recorder: GroupRecorder,
     ) -> Self {
         let GroupEndings { group, session, appender, .. } = endings.clone();
         let unlisted = (0..group.rules.len()).collect();
@@ -82,7 +84,7 @@ impl GroupEvaluator {
             metrics,
             status,
             alerts,
-            tenants,
+            recorder,
             previous,
             inherited,
             unlisted,
@@ -131,10 +133,16 @@ impl GroupEvaluator {
         Ok(())
     }
 
-    /// Ends the series and alerts of a group whose rules are gone.
-    pub(crate) async fn end_all(&self, left: GroupMemory) {
+    /// Ends the series of a group whose rules are gone, and lets its alerts expire. Returns whether [`Self::drop_expired`] must follow.
+    pub(crate) async fn end_all(&mut self, left: GroupMemory) -> bool {
         self.endings.end_removed(left.series, self.unlisted.clone());
-        self.alerts.drop_from_state(&left.alerts).await;
+        self.status.forget_alerts();
+        self.alerts.retire(left.alerts).await
+    }
+
+    /// Waits until the alerts of the removed group have expired, and deletes them.
+    pub(crate) async fn drop_expired(&self) {
+        self.alerts.drop_expired().await;
     }
 
     /// Ends the series of earlier workers and rulers that an evaluation did not write. Those of a rule that `failed` stay, as its own do.
@@ -205,6 +213,6 @@ impl GroupEvaluator {
         self.metrics.last_evaluation.set(began_ms.seconds());
         self.metrics.last_duration.set(took.as_secs_f64());
         self.metrics.group_durations.observe(took.as_secs_f64());
-        EvaluationEnd::Whole
+        if totals.has_hole { EvaluationEnd::WithHole } else { EvaluationEnd::Whole }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Groups come from files and from `PrometheusRule`s, and change while the process runs. Unchanged groups keep running. A
 //! changed group gets a new worker, which starts when the old one has ended: it keeps the alerts of the remaining rules, and
-//! ends the series that its rules no longer produce. A removed group ends all its series and releases its lease.
+//! ends the series that its rules no longer produce. A removed group ends all its series, lets its alerts expire and releases its lease.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,14 +15,16 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::alerting::GroupAlerts;
+use crate::alerting::{FormerRules, GroupAlerts};
+use crate::catch_up::{CatchUpPorts, GroupCatchUp};
 use crate::endings::GroupEndings;
 use crate::gaps::DataGaps;
 use crate::group::{GroupEvaluator, GroupMemory};
-use crate::load::{LoadedGroup, NamedFile, resolve};
+use crate::load::{ConfiguredGroups, LoadedGroup, NamedFile, resolve};
 use crate::metrics::RulerMetrics;
 use crate::notices::GroupNotices;
 use crate::query::LiveQueriers;
+use crate::recorder::GroupRecorder;
 use crate::schedule::GroupSchedule;
 use crate::senders::AlertSenders;
 use crate::status::{GroupStatus, SharedStatus};
@@ -38,6 +40,9 @@ pub(crate) struct WorkerPorts {
     pub(crate) senders: Arc<AlertSenders>,
     pub(crate) gaps: DataGaps,
     pub(crate) tenants: access::FollowedTenants,
+    pub(crate) configured: ConfiguredGroups,
+    pub(crate) former_rules: Arc<FormerRules>,
+    pub(crate) catch_up: CatchUpPorts,
 }
 
 /// One worker for each rule group.
@@ -131,9 +136,12 @@ impl GroupWorkers {
         let known = std::mem::take(&mut rules.running).into_iter();
         let mut known: BTreeMap<String, RunningGroup> = known.map(|old| (old.group.lease(), old)).collect();
         let files = rules.files.iter().chain(&*rules.resources);
-        for group in files.flat_map(|file| resolve(file, &rules.config)) {
+        let groups: Arc<[_]> = files.flat_map(|file| resolve(file, &rules.config)).map(Arc::new).collect();
+        // Before any worker starts, since workers look for other groups.
+        self.ports.configured.set(Arc::clone(&groups));
+        for group in groups.iter().cloned() {
             let running = match known.remove(&group.lease()) {
-                Some(old) if *old.group == group => old,
+                Some(old) if old.group == group => RunningGroup { group, ..old },
                 old => self.begin(group, old.and_then(|old| old.worker), &rules.config),
             };
             rules.running.push(running);
@@ -148,16 +156,20 @@ impl GroupWorkers {
     }
 
     /// Starts the worker of a new group, and ends the one of the group that it replaces.
-    fn begin(&self, group: LoadedGroup, former: Option<RetireSignal>, config: &RulerConfig) -> RunningGroup {
+    fn begin(
+        &self,
+        group: Arc<LoadedGroup>,
+        former: Option<RetireSignal>,
+        config: &RulerConfig,
+    ) -> RunningGroup {
         let status = SharedStatus::new(&group);
-        let group = Arc::new(group);
         if group.rules.is_empty() {
             former.into_iter().for_each(RetireSignal::end);
             self.ports.metrics.forget(&group);
             return RunningGroup { group, status, worker: None };
         }
         let former = former.map(RetireSignal::hand_over);
-        let WorkerPorts { context, session, appender, metrics, senders, gaps, tenants } = &self.ports;
+        let WorkerPorts { context, tenants, .. } = &self.ports;
         if group.reads.scope.is_none() && group.reads.partial_response.is_some() {
             warn!(
                 file = group.file,
@@ -170,6 +182,17 @@ impl GroupWorkers {
                 warn!(file = group.file, group = group.name, warning, "a tenant can make a rule fail");
             }
         }
+        let token = CancellationToken::new();
+        let (send_alerts, left) = oneshot::channel();
+        let life = WorkerLife { shutdown: context.shutdown(), retired: token.clone(), former, send_alerts };
+        let worker = self.worker(&group, &status, config);
+        context.spawn(format!("rule group {}", group.key()), worker.run(life));
+        RunningGroup { group, status, worker: Some(RetireSignal { token, left }) }
+    }
+
+    fn worker(&self, group: &Arc<LoadedGroup>, status: &SharedStatus, config: &RulerConfig) -> GroupWorker {
+        let WorkerPorts { context, session, appender, metrics, senders, gaps, tenants, former_rules, .. } =
+            &self.ports;
         let queriers = LiveQueriers {
             session: Arc::clone(session),
             timeout: config.query_timeout,
@@ -178,33 +201,36 @@ impl GroupWorkers {
             owner: group.owner.clone(),
         };
         let notices = GroupNotices {
-            group: Arc::clone(&group),
+            group: Arc::clone(group),
             session: Arc::clone(session),
             senders: Arc::clone(senders),
             settings: config.alerts.clone(),
         };
-        let alerts = GroupAlerts::new(notices, gaps.clone(), metrics.alerts.clone());
+        let alerts =
+            GroupAlerts::new(notices, gaps.clone(), Arc::clone(former_rules), metrics.alerts.clone());
         let schedule = GroupSchedule::new(&group.file, &group.name, group.interval_ms);
         let endings = GroupEndings {
-            group: Arc::clone(&group),
+            group: Arc::clone(group),
             schedule,
             context: context.clone(),
             session: Arc::clone(session),
             appender: Arc::clone(appender),
             failures: metrics.failed_endings.clone(),
         };
-        let evaluator = GroupEvaluator::new(
-            endings,
-            queriers,
-            (metrics.group(&group), status.clone()),
-            alerts,
-            tenants.clone(),
-        );
-        let token = CancellationToken::new();
-        let (send_alerts, left) = oneshot::channel();
-        let life = WorkerLife { shutdown: context.shutdown(), retired: token.clone(), former, send_alerts };
-        let worker = GroupWorker { evaluator, schedule, lease: group.lease() };
-        context.spawn(format!("rule group {}", group.key()), worker.run(life));
-        RunningGroup { group, status, worker: Some(RetireSignal { token, left }) }
+        let recorder = GroupRecorder {
+            group: Arc::clone(group),
+            session: Arc::clone(session),
+            tenants: tenants.clone(),
+        };
+        let catch_up = GroupCatchUp {
+            ports: self.ports.catch_up.clone(),
+            recorder: recorder.clone(),
+            queriers: queriers.clone(),
+            schedule,
+            metrics: metrics.catch_up(group),
+        };
+        let evaluator =
+            GroupEvaluator::new(endings, queriers, (metrics.group(group), status.clone()), alerts, recorder);
+        GroupWorker { evaluator, schedule, lease: group.lease(), catch_up }
     }
 }

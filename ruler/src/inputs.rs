@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use config::rules::RuleConfig;
-use model::Matcher;
 use model::labels::METRIC_NAME;
+use model::{MatchOp, Matcher};
 use promql::ast::NodeKind;
 use promql::{Expr, ParserOptions};
 
@@ -26,6 +26,8 @@ pub(crate) struct RuleInputs {
     pub(crate) is_heartbeat: bool,
     /// The ranges of its selectors and subqueries.
     pub(crate) ranges_ms: Vec<i64>,
+    /// The metrics that its selectors name exactly.
+    pub(crate) metrics: Vec<String>,
 }
 
 /// A rule with its parsed expression; files are checked when they are read, so there is one.
@@ -60,9 +62,12 @@ impl ParsedRule<'_> {
             NodeKind::Subquery(subquery) => Some(&subquery.range),
             _ => None,
         });
+        let matchers = expr.selectors().flatten();
+        let names = matchers.filter(|matcher| &*matcher.name == METRIC_NAME && matcher.op == MatchOp::Equal);
         RuleInputs {
             is_heartbeat: matches!(self.rule, RuleConfig::Alerting(_)) && expr.selectors().next().is_none(),
             ranges_ms: ranges.filter_map(|range| range.resolve(0, 0).ok()).collect(),
+            metrics: names.map(|matcher| matcher.value.to_string()).collect(),
         }
     }
 
@@ -158,10 +163,14 @@ mod tests {
     fn a_heartbeat_selects_no_series() {
         let found =
             inputs("{alert: Watchdog, expr: vector(1)}, {alert: A, expr: 'max_over_time(rate(x[1m])[1h:])'}");
-        let expected = [(true, vec![]), (false, vec![60_000, 3_600_000])];
+        let expected = [(true, vec![], vec![]), (false, vec![60_000, 3_600_000], vec!["x".to_owned()])];
         assert_eq!(
             found.rules,
-            expected.map(|(is_heartbeat, ranges_ms)| RuleInputs { is_heartbeat, ranges_ms })
+            expected.map(|(is_heartbeat, ranges_ms, metrics)| RuleInputs {
+                is_heartbeat,
+                ranges_ms,
+                metrics
+            })
         );
     }
 }

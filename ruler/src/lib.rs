@@ -8,7 +8,7 @@
 //! 1. wait until the group is assigned to this ruler, and take its lease;
 //! 2. at each slot of the group's schedule (`schedule`) evaluate its rules, each only after the results that it may read are
 //!    stored (`group`, `inputs`); alerts are committed to the cluster's alert state before they are sent (`alerting`, `expand`,
-//!    `notices`, `senders`);
+//!    `notices`, `senders`); meanwhile evaluate the recording rules at slots that were missed (`catch_up`);
 //! 3. when the lease or the membership is lost, or another ruler should have it, stop, forget the last results, and start over.
 //!
 //! Beside the groups, `checks` notices rules that stall or fail and gaps in the data (`gaps`), and `outage` sends Norn's alarms.
@@ -20,6 +20,7 @@
 
 mod alerting;
 mod assignment;
+mod catch_up;
 mod checks;
 mod config;
 mod endings;
@@ -38,6 +39,7 @@ mod outage;
 mod peers;
 mod query;
 mod record;
+mod recorder;
 mod role;
 mod rule_test;
 mod rules_service;
@@ -51,7 +53,7 @@ pub use error::RulerError;
 pub use joins::unsafe_joins;
 pub use lints::lints;
 pub use load::{RuleSyntax, parse_rules};
-pub use role::{RuleFiles, RulerRole};
+pub use role::{RuleFiles, RulerAppenders, RulerRole};
 pub use rule_test::{RuleFailure, RuleTestOptions, RuleTester};
 pub use senders::KnownAlertmanagers;
 pub use status::{GroupStatus, RuleHealth, RuleStatus};

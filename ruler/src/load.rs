@@ -2,11 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use access::NamespaceOwner;
 use config::TextPosition;
-use config::rules::{RuleConfig, RuleFile, RuleReads, UnknownKeys};
+use config::rules::{RecordingRule, RuleConfig, RuleFile, RuleReads, UnknownKeys};
+use model::LabelSet;
+use parking_lot::Mutex;
 use promql::ParserOptions;
 use service::chain;
 use service::files::expand;
@@ -52,6 +55,52 @@ impl LoadedGroup {
     /// Returns how metrics name the group (Prometheus `rules/group.go`, `GroupKey`).
     pub(crate) fn key(&self) -> String {
         format!("{};{}", self.file, self.name)
+    }
+
+    pub(crate) fn recording_rules(&self) -> impl Iterator<Item = &RecordingRule> {
+        self.rules.iter().filter_map(|rule| match rule {
+            RuleConfig::Recording(rule) => Some(rule),
+            RuleConfig::Alerting(_) => None,
+        })
+    }
+
+    /// Returns the metrics that the recording rules read by name.
+    pub(crate) fn recording_inputs(&self) -> impl Iterator<Item = &str> {
+        let rules = self.rules.iter().zip(&self.inputs.rules);
+        let recording = rules.filter(|(rule, _)| matches!(rule, RuleConfig::Recording(_)));
+        recording.flat_map(|(_, inputs)| inputs.metrics.iter().map(String::as_str))
+    }
+
+    /// Returns a hash of all that decides the results of the recording rules and their times.
+    pub(crate) fn recording_definition(&self) -> u64 {
+        let tenant = self.owner.as_ref().map(|owner| &owner.tenant);
+        let settings = (
+            self.interval_ms,
+            self.query_offset_ms,
+            self.limit,
+            self.reads.scope,
+            self.reads.partial_response,
+            tenant,
+        );
+        let rules: Vec<_> =
+            self.recording_rules().map(|rule| (&rule.record, &rule.expr, &rule.labels)).collect();
+        // If a release prints these differently, that only counts as an edit.
+        LabelSet::from_pairs([("definition", format!("{settings:?} {rules:?}"))]).stable_hash()
+    }
+}
+
+/// All groups of this ruler, for those that depend on others; clones share them.
+#[derive(Clone, Default)]
+pub(crate) struct ConfiguredGroups(Arc<Mutex<Arc<[Arc<LoadedGroup>]>>>);
+
+impl ConfiguredGroups {
+    /// Returns the groups in the order of their files: the same allocation until they are replaced.
+    pub(crate) fn get(&self) -> Arc<[Arc<LoadedGroup>]> {
+        Arc::clone(&self.0.lock())
+    }
+
+    pub(crate) fn set(&self, groups: Arc<[Arc<LoadedGroup>]>) {
+        *self.0.lock() = groups;
     }
 }
 

@@ -42,6 +42,12 @@ service::metrics! {
         rules: Family<GroupLabel, Gauge> = "prometheus_rule_group_rules",
         /// The number of samples returned during the last rule group evaluation.
         samples: Family<GroupLabel, Gauge> = "prometheus_rule_group_last_evaluation_samples",
+        /// Evaluations of a group's recording rules that were skipped, or failed for lack of an answer
+        recordings_missed: Family<GroupLabel, Counter> = "norn_ruler_recordings_missed",
+        /// Missed evaluations of a group's recording rules that were made up for
+        recordings_filled: Family<GroupLabel, Counter> = "norn_ruler_recordings_filled",
+        /// Missed evaluations of a group's recording rules that were given up
+        recordings_abandoned: Family<GroupLabel, Counter> = "norn_ruler_recordings_abandoned",
         /// The duration for a rule to execute.
         rule_durations: Histogram = "prometheus_rule_evaluation_duration_seconds" => Histogram::new(DURATION_BUCKETS),
         /// The duration of rule group evaluations.
@@ -59,6 +65,8 @@ service::metrics! {
     pub(crate) struct AlertMetrics in "norn_ruler" {
         /// Alerts that did not fit into the cluster's alert state, and are sent anyway
         pub(crate) not_remembered: Counter = "alerts_not_remembered",
+        /// Series of alerting rules' results that became no alerts because their rule has too many, at each evaluation
+        pub(crate) left_out: Counter = "alerts_left_out",
         pub(crate) templates: TemplateMetrics = group,
     }
 }
@@ -88,11 +96,31 @@ pub(crate) struct GroupMetrics {
     pub(crate) group_durations: Histogram,
 }
 
+/// One group's counters of missed evaluations.
+#[derive(Clone, Default)]
+pub(crate) struct CatchUpMetrics {
+    pub(crate) missed: Counter,
+    pub(crate) filled: Counter,
+    pub(crate) abandoned: Counter,
+}
+
 impl RulerMetrics {
+    pub(crate) fn catch_up(&self, group: &LoadedGroup) -> CatchUpMetrics {
+        let label = GroupLabel { rule_group: group.key() };
+        CatchUpMetrics {
+            missed: self.recordings_missed.get_or_create(&label).clone(),
+            filled: self.recordings_filled.get_or_create(&label).clone(),
+            abandoned: self.recordings_abandoned.get_or_create(&label).clone(),
+        }
+    }
+
     /// Removes the metrics of a group that is gone.
     pub(crate) fn forget(&self, group: &LoadedGroup) {
         let label = GroupLabel { rule_group: group.key() };
         for counts in [&self.evaluations, &self.failures, &self.iterations, &self.missed] {
+            counts.remove(&label);
+        }
+        for counts in [&self.recordings_missed, &self.recordings_filled, &self.recordings_abandoned] {
             counts.remove(&label);
         }
         for seconds in [&self.last_evaluation, &self.last_duration, &self.interval] {

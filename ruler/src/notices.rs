@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use alerts::{AlertCommand, AlertNotice, GroupRight, RuleMemory, RuleOptions};
+use alerts::{AlertCommand, AlertNotice, AlertState, GroupRight, RuleMemory, RuleOptions};
 use cluster::{ClusterLevel, LeaseFence};
 use config::rules::{AlertingRule, RuleConfig};
 use model::{Epoch, TimestampMs};
@@ -19,8 +19,9 @@ use crate::senders::{AlertSenders, SendRight};
 
 /// How long alerts keep firing after this process has lost the cluster, unless a successor updates them.
 const LAST_WORD_HOLDS_MS: i64 = 3_600_000;
-/// How often a group with alerts shows in the alert state that it has a ruler. Notifiers end the alerts of a group without one.
-const TOUCH_INTERVAL: Duration = Duration::from_secs(600);
+/// How often a group with firing alerts shows in the alert state that it has a ruler. Notifiers end the alerts of a group without one, and
+/// a ruler that starts later overestimates the gap since then by at most this much.
+const TOUCH_INTERVAL: Duration = Duration::from_secs(10);
 /// The shortest time between two searches for overdue rules.
 const RESEND_CHECK_MS_MIN: i64 = 100;
 
@@ -96,7 +97,9 @@ impl GroupNotices {
     async fn touch_state(&self, memories: &[(usize, SharedMemory)], epoch: Epoch) -> Infallible {
         loop {
             tokio::time::sleep(TOUCH_INTERVAL).await;
-            let has_alerts = memories.iter().any(|(_, memory)| memory.lock().active().next().is_some());
+            let has_alerts = self.prolonged(memories).iter().any(|(_, memory)| {
+                memory.lock().active().any(|(_, alert)| alert.stage.state() == AlertState::Firing)
+            });
             if has_alerts && self.session.state().level >= ClusterLevel::ALERT_STATE {
                 let take = AlertCommand::Take {
                     right: GroupRight { group: self.group.lease(), epoch },

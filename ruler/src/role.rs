@@ -14,9 +14,11 @@ use tokio::sync::watch;
 use tonic::service::Routes;
 use tracing::warn;
 
+use crate::alerting::FormerRules;
+use crate::catch_up::CatchUpPorts;
 use crate::gaps::DataGaps;
 use crate::groups::{GroupWorkers, WorkerPorts};
-use crate::load::{NamedFile, load, parse_rules};
+use crate::load::{ConfiguredGroups, NamedFile, load, parse_rules};
 use crate::metrics::RulerMetrics;
 use crate::rules_service::RulesService;
 use crate::senders::{AlertSenders, SendersMetrics};
@@ -31,6 +33,14 @@ pub struct RulerRole {
     /// The rule files that were read before the start.
     first: Mutex<Option<RuleFiles>>,
     operator: Option<OperatorFollower>,
+}
+
+/// Where the results of rules go.
+pub struct RulerAppenders {
+    /// For the current slots.
+    pub current: Arc<dyn Appender>,
+    /// For slots that are made up for. It should not pass them on by remote write: a Prometheus refuses a whole request for one late sample.
+    pub late: Arc<dyn Appender>,
 }
 
 /// Rule files that were read and are valid, with the configuration that names them.
@@ -61,7 +71,7 @@ impl RulerRole {
         config: RulerConfig,
         context: &ServiceContext,
         session: Arc<ClusterSession>,
-        appender: Arc<dyn Appender>,
+        appenders: RulerAppenders,
         alertmanagers: AlertmanagerAccess,
         operator: Option<OperatorFollower>,
     ) -> Result<Self, RulerError> {
@@ -74,14 +84,18 @@ impl RulerRole {
         let capacity = first.config.alerts.queue_capacity;
         let dialer = alertmanagers.dialer.clone();
         let senders = AlertSenders::new(context.clone(), Arc::clone(&session), counts, capacity, dialer);
+        let configured = ConfiguredGroups::default();
         let ports = WorkerPorts {
             context: context.clone(),
             session,
-            appender,
+            appender: appenders.current,
             metrics,
             senders: Arc::clone(&senders),
             gaps: DataGaps::default(),
             tenants: operator.as_ref().and_then(OperatorFollower::tenants),
+            former_rules: Arc::new(FormerRules::new(configured.clone())),
+            catch_up: CatchUpPorts::new(appenders.late, configured.clone(), first.config.catch_up_max_age),
+            configured,
         };
         let groups = Arc::new(GroupWorkers::new(ports, first.config.clone()));
         let context = context.clone();

@@ -25,10 +25,8 @@ pub(crate) struct RulesService {
 #[tonic::async_trait]
 impl Rules for RulesService {
     async fn groups(&self, request: Request<GroupsRequest>) -> Result<Response<GroupsResponse>, Status> {
-        let mut groups: Vec<WireGroup> = self.groups.status().into_iter().map(group_to_wire).collect();
-        if request.into_inner().without_alerts {
-            groups.iter_mut().flat_map(|group| &mut group.rules).for_each(|rule| rule.alerts.clear());
-        }
+        let request = request.into_inner();
+        let groups = self.groups.status().into_iter().map(|group| group_to_wire(group, &request)).collect();
         let last_gap =
             self.groups.ports.gaps.last().map(|gap| DataGap { start_ms: gap.start.0, end_ms: gap.end.0 });
         Ok(Response::new(GroupsResponse { groups, last_gap }))
@@ -43,7 +41,7 @@ impl Rules for RulesService {
     }
 }
 
-fn group_to_wire(group: GroupStatus) -> WireGroup {
+fn group_to_wire(group: GroupStatus, request: &GroupsRequest) -> WireGroup {
     WireGroup {
         file: group.file,
         name: group.name,
@@ -53,11 +51,11 @@ fn group_to_wire(group: GroupStatus) -> WireGroup {
         held: group.held,
         last_evaluation_ms: group.last_evaluation_ms.unwrap_or_default().0,
         evaluation_seconds: group.evaluation_time.as_secs_f64(),
-        rules: group.rules.into_iter().map(rule_to_wire).collect(),
+        rules: group.rules.into_iter().map(|rule| rule_to_wire(rule, request)).collect(),
     }
 }
 
-fn rule_to_wire(status: RuleStatus) -> WireRule {
+fn rule_to_wire(status: RuleStatus, request: &GroupsRequest) -> WireRule {
     let state = status.state().to_owned();
     let reported = WireRule {
         query: status.query,
@@ -78,7 +76,7 @@ fn rule_to_wire(status: RuleStatus) -> WireRule {
             for_seconds: rule.for_ms as f64 / 1000.0,
             keep_firing_for_seconds: rule.keep_firing_for_ms as f64 / 1000.0,
             annotations: rule.annotations.into_iter().collect(),
-            alerts: status.alerts.iter().map(alert_to_wire).collect(),
+            alerts: status.alerts.iter().filter(|_| !request.without_alerts).map(alert_to_wire).collect(),
             state,
             ..reported
         },

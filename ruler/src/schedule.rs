@@ -4,7 +4,7 @@
 //! The slots depend on nothing but the group, so that two rulers that hand a group over agree on them. Source: Prometheus
 //! `rules/group.go`, `EvalTimestamp` and the counting of missed iterations.
 
-use model::{LabelSet, TimestampMs};
+use model::{LabelSet, TimeRange, TimestampMs};
 
 /// A group's slots, ms since the epoch.
 #[derive(Clone, Copy, Debug)]
@@ -32,6 +32,12 @@ impl GroupSchedule {
 
     pub(crate) fn is_slot(&self, time_ms: TimestampMs) -> bool {
         (time_ms - self.offset_ms).phase_ms(self.interval_ms) == 0
+    }
+
+    /// Returns how many slots a range has.
+    pub(crate) fn count(&self, range: TimeRange) -> u64 {
+        let span_ms = self.next_after(range.end) - self.next_after(range.start - 1);
+        (span_ms / self.interval_ms).max(0) as u64
     }
 
     /// Returns the newest slot that is due, and how many slots before it, from `slot_ms` on, were missed.

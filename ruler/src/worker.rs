@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::assignment::{GroupAssignment, assignment, live_rulers};
+use crate::catch_up::{GroupCatchUp, SharedBacklog};
 use crate::group::{EvaluationEnd, GroupEvaluator, GroupMemory};
 use crate::schedule::GroupSchedule;
 
@@ -29,6 +30,7 @@ pub(crate) struct GroupWorker {
     pub(crate) evaluator: GroupEvaluator,
     pub(crate) schedule: GroupSchedule,
     pub(crate) lease: String,
+    pub(crate) catch_up: GroupCatchUp,
 }
 
 /// The right to evaluate.
@@ -72,8 +74,11 @@ impl GroupWorker {
         }
         if was_retired && let Err(left) = send_alerts.send(self.evaluator.leave()) {
             let end = async {
-                self.evaluator.end_all(left).await;
+                let has_alerts = self.evaluator.end_all(left).await;
                 self.give_up().await;
+                if has_alerts {
+                    self.evaluator.drop_expired().await;
+                }
             };
             shutdown.run_until_cancelled(end).await;
         }
@@ -98,7 +103,7 @@ impl GroupWorker {
             self.evaluator.metrics.held.inc();
             self.evaluator.status.set_held(true);
             info!(lease = self.lease, "evaluating a rule group");
-            self.evaluate_while_held(&held).await;
+            Box::pin(self.evaluate_while_held(&held)).await;
             self.evaluator.status.set_held(false);
             self.evaluator.metrics.held.dec();
             self.evaluator.forget();
@@ -194,14 +199,17 @@ impl GroupWorker {
             return;
         }
         let keep_firing = self.evaluator.keep_firing(held.membership);
+        let backlog = self.catch_up.new_backlog();
+        let catch_up = self.catch_up.clone().run(backlog.clone(), held.epoch);
         tokio::select! {
-            () = self.evaluate_slots(held) => {}
+            () = self.evaluate_slots(held, &backlog) => {}
             never = keep_firing => match never {},
+            never = catch_up => match never {},
         }
     }
 
     /// Evaluates slot after slot.
-    async fn evaluate_slots(&mut self, held: &GroupLease) {
+    async fn evaluate_slots(&mut self, held: &GroupLease, backlog: &SharedBacklog) {
         let mut slot_ms = self.schedule.next_after(TimestampMs::now());
         loop {
             let due = tokio::select! {
@@ -216,9 +224,11 @@ impl GroupWorker {
             let (due_ms, missed) = due;
             self.evaluator.metrics.iterations.inc_by(missed + 1);
             self.evaluator.metrics.missed.inc_by(missed);
-            if self.evaluator.evaluate(due_ms, held.membership).await == EvaluationEnd::Stopped {
+            let end = self.evaluator.evaluate(due_ms, held.membership).await;
+            if end == EvaluationEnd::Stopped {
                 return;
             }
+            self.catch_up.note_slot(backlog, due_ms, end);
             slot_ms = due_ms + self.schedule.interval_ms();
         }
     }

@@ -72,9 +72,12 @@ impl AlertHistory {
             }
         }
         for change in rules.iter().filter(|change| !change.put.is_empty() || !change.removed.is_empty()) {
-            let mut needing_series = after
-                .iter()
-                .filter(|((rule, _), stage)| *rule == change.rule && stage.kept_since_ms.is_none());
+            // Firing alerts are held after a time in which no ruler ran.
+            let is_settling = change.evaluated_ms < change.settled_ms;
+            let mut needing_series = after.iter().filter(|((rule, _), stage)| {
+                let is_held = is_settling && stage.fired_at_ms.is_some();
+                *rule == change.rule && stage.kept_since_ms.is_none() && !is_held
+            });
             let slot_ms = change.evaluated_ms.0;
             if let Some(((_, labels), _)) =
                 needing_series.find(|((_, labels), _)| !burns(seed, labels, slot_ms))

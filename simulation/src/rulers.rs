@@ -13,7 +13,7 @@ use config::ValueSources;
 use discovery::AlertingConfig;
 use http_client::StreamDialer;
 use model::{Epoch, NodeId, is_stale};
-use ruler::{AlertSettings, AlertmanagerAccess, RulerConfig, RulerRole};
+use ruler::{AlertSettings, AlertmanagerAccess, RulerAppenders, RulerConfig, RulerRole};
 use service::ServiceContext;
 use session::ClusterSession;
 use storage::{AppendOutcome, Appender, StorageError, WriteRequest};
@@ -49,6 +49,7 @@ pub(crate) async fn run(environment: SimulationEnvironment, process: RulerProces
     let has_alert_state = states.wait_for(|state| state.level >= ClusterLevel::ALERT_STATE).await.is_ok();
     assert!(has_alert_state, "a session keeps its state");
     let results = Arc::new(ResultStore { environment: environment.clone(), process });
+    let results = RulerAppenders { current: results.clone(), late: results };
     let ruler_environment = environment.clone();
     let dialer =
         StreamDialer::dialing(move |_| Ok(Box::new(alertmanager::connect(ruler_environment.clone()))));

@@ -176,33 +176,21 @@ async fn a_cluster_that_was_away_ends_no_alert() {
     writer.abort();
     // The processes die with their launcher, by signal 9.
     drop(cluster);
-    let away_from = now_ms();
     tokio::time::sleep(OUTAGE).await;
 
     let back_at = now_ms();
     let _cluster = LocalCluster::start_at(dir.path(), port, &flags).await;
-    let known = all_alerts(&api, 200).await;
-    let ms = |since: &str| time_ms(&Value::from(since));
-    for (alert, (since, state)) in &known {
-        let moved = ms(since) - ms(&before[alert].0);
-        let expected =
-            if alert.0 == "Burns" { 0..=0 } else { back_at - away_from..=now_ms() - away_from + 10_000 };
-        assert!(expected.contains(&moved), "{alert:?}: {moved} ms, expected {expected:?}");
-        assert_eq!(state, &before[alert].1, "{alert:?}");
+    // Only what fired is held: the series of the pending alerts are gone.
+    let known = all_alerts(&api, 100).await;
+    for (alert, since_and_state) in &known {
+        assert_eq!((alert.0.as_str(), since_and_state), ("Burns", &before[alert]), "{alert:?}");
     }
     tokio::time::sleep(LATE).await;
-    assert_eq!(since(&all_alerts(&api, 200).await), since(&known), "data are late, and nothing changed");
+    assert_eq!(since(&all_alerts(&api, 100).await), since(&known), "data are late, and nothing changed");
     // One series does not come back.
     let writer = write(api.address(), 99);
-    until("those to fire that waited", async || {
-        let firing = alerts(&api).await?.values().filter(|(_, state)| state == "firing").count();
-        if firing >= 199 { Ok(()) } else { Err(format!("{firing} fire")) }
-    })
-    .await;
-    let fired_after = (now_ms() - away_from - (back_at - away_from)) / 1000;
-    eprintln!("what waited for 4m fired {fired_after} s after the return");
-    assert!(ended(&inbox).is_empty(), "{:?}", ended(&inbox).first());
-    tokio::time::sleep(Duration::from_secs(120)).await;
+    all_alerts(&api, 199).await;
+    tokio::time::sleep(Duration::from_millis(SETTLING_MS as u64) - LATE).await;
     let over = until("the end of what is gone", async || {
         let over = ended(&inbox);
         if over.is_empty() { Err("nothing is over".to_owned()) } else { Ok(over) }

@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::json;
 use tests::kube_api::KubeApi;
 
-use crate::harness::{ApiClient, NornProcess, ScrapeTarget, free_ports, until};
+use crate::harness::{ApiClient, NornProcess, ScrapeTarget, free_ports, now_ms, until};
 
 async fn until_recorded(api: &ApiClient, series: &str) {
     until(series, async || api.instant(series, None).await?.pop().ok_or_else(|| "none".to_owned())).await;
@@ -73,4 +73,40 @@ async fn a_recording_rule_arrives() {
     assert_eq!(value, 7.0);
     assert_eq!(labels.get("origin").map(String::as_str), Some("rule"));
     assert_eq!(labels.get("job").map(String::as_str), Some("app"));
+}
+
+#[tokio::test]
+async fn recording_rules_fill_the_time_of_a_restart() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let config = "global: {evaluation_interval: 500ms}\nrule_files: [rules.yml]\n";
+    // The reader comes first, so it has to wait for the other group.
+    let rules = "groups: [{name: reader, rules: [{record: copy, expr: clock}]}, \
+                 {name: writer, rules: [{record: clock, expr: vector(time())}]}]";
+    fs::write(dir.path().join("prometheus.yml"), config).expect("a file");
+    fs::write(dir.path().join("rules.yml"), rules).expect("a file");
+    let port = free_ports(1);
+    let flags = ["--config.file=prometheus.yml"];
+    let mut norn = NornProcess::standalone(dir.path(), port, &flags).await;
+    until_recorded(&norn.api(), "count_over_time(copy[1h]) > 4").await;
+    norn.kill();
+    let killed_ms = now_ms();
+    until("some slots to pass", async || {
+        (now_ms() > killed_ms + 2_000).then_some(()).ok_or_else(String::new)
+    })
+    .await;
+    let restarted_ms = now_ms();
+    let norn = NornProcess::standalone(dir.path(), port, &flags).await;
+    let api = norn.api();
+    for name in ["clock", "copy"] {
+        until("the hole to be filled", async || {
+            let series = api.raw(&format!("{name}[{}ms]", restarted_ms - killed_ms), restarted_ms).await?;
+            let samples = series.first().map(|(_, samples)| samples.as_slice()).unwrap_or_default();
+            for (time_ms, value) in samples {
+                assert!((*time_ms as f64 / 1000.0 - value).abs() < 0.5, "{name} is {value} at {time_ms}");
+            }
+            let is_whole = samples.len() as i64 >= (restarted_ms - killed_ms) / 500;
+            if is_whole { Ok(()) } else { Err(format!("{name}: {samples:?}")) }
+        })
+        .await;
+    }
 }

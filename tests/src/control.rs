@@ -136,6 +136,11 @@ impl MemControl {
         self.plane.alerts.known().states.rules.alerts()
     }
 
+    /// Returns whether a ruler has committed how far the recording rules of a group have come.
+    pub fn has_recording_progress(&self) -> bool {
+        self.plane.alerts.known().states.rules.groups().any(|(_, group)| group.progress().is_some())
+    }
+
     /// Returns what those who notify remember.
     pub fn notified(&self) -> Arc<AlertmanagerState> {
         self.plane.alerts.known().states.alertmanager

@@ -223,7 +223,7 @@ impl PostedBody {
             starts_at: self.starts_at.or(self.ends_at).unwrap_or(now),
             ends_at,
             has_default_end: self.ends_at.is_none(),
-            generator_url: self.generator_url,
+            generator_url: self.generator_url.into(),
             received_at: now,
             updated_at: now,
             end_known_at: (ends_at <= now).then_some(now),

@@ -89,39 +89,50 @@ impl RuledAlerts {
         Arc::clone(self.all.get_or_insert_with(|| of_rules.chain(&self.alarms).cloned().collect()))
     }
 
-    /// Makes the alerts of a group. One evaluation may take many commands: then only the alerts of the last one are made.
+    /// Makes the alerts of a group. Those whose stored form is unchanged keep their texts, so a storm is in memory once.
     fn group(&self, state: &Arc<GroupAlertState>, before: Option<RuledGroup>) -> RuledGroup {
-        let before = before.filter(|before| before.state.touched_ms() == state.touched_ms());
         let known = before.iter().flat_map(|before| &before.alerts).map(|(address, alert)| (*address, alert));
         // The former state is still allocated, so an equal address means an equal alert.
         let known: HashMap<usize, &Option<Arc<PostedAlert>>> = known.collect();
         let touched_at = state.touched_ms();
         let ends_at_ms = touched_at.max(self.since).saturating_add(FIRING_MS);
         let mut alerts = Vec::new();
-        for (id, rule) in state.rules() {
-            // The end of a heartbeat follows from its rule's last evaluation.
-            let former = before.as_ref().and_then(|before| before.state.rules().get(id));
-            let is_same_interval = former.is_some_and(|former| former.evaluated_ms == rule.evaluated_ms);
+        for rule in state.rules().values() {
             for (labels, stored) in &rule.alerts {
                 let address = stored.as_ptr().addr();
-                let make = || {
-                    let notice = rule.notice(labels, stored, ends_at_ms)?;
-                    Some(Arc::new(PostedAlert::from_rule(
-                        notice,
-                        &rule.source,
-                        &self.external_labels,
-                        touched_at,
-                    )))
+                let alert = match known.get(&address) {
+                    Some(known) => known
+                        .as_ref()
+                        .map(|known| renew(known, rule.end_of(stored, ends_at_ms), &rule.source, touched_at)),
+                    None => rule.notice(labels, stored, ends_at_ms).map(|notice| {
+                        let source = Arc::clone(&rule.source);
+                        Arc::new(PostedAlert::from_rule(notice, source, &self.external_labels, touched_at))
+                    }),
                 };
-                let alert = known
-                    .get(&address)
-                    .filter(|_| is_same_interval)
-                    .map_or_else(make, |alert| (*alert).clone());
                 alerts.push((address, alert));
             }
         }
         RuledGroup { state: Arc::clone(state), alerts }
     }
+}
+
+/// Returns an alert with what follows from its group's last command.
+fn renew(
+    alert: &Arc<PostedAlert>,
+    ends_at: TimestampMs,
+    source: &Arc<str>,
+    updated_at: TimestampMs,
+) -> Arc<PostedAlert> {
+    // One evaluation may take many commands, which all have the same time.
+    if (alert.ends_at, alert.updated_at) == (ends_at, updated_at) && alert.generator_url == *source {
+        return Arc::clone(alert);
+    }
+    Arc::new(PostedAlert {
+        ends_at,
+        updated_at,
+        generator_url: Arc::clone(source),
+        ..PostedAlert::clone(alert)
+    })
 }
 
 #[cfg(test)]
@@ -205,11 +216,12 @@ mod tests {
         let seen: Vec<_> = first.iter().map(|alert| (alert.labels.to_string(), alert.ends_at.0)).collect();
         let labels = |job| format!("{{alertname=\"Down\", job=\"{job}\", zone=\"z\"}}");
         assert_eq!(seen, [(labels("a"), 1000 + FIRING_MS), (labels("b"), 1000 + FIRING_MS)]);
-        assert_eq!((first[0].starts_at.0, first[0].generator_url.as_str()), (1000, "http://norn/graph"));
+        assert_eq!((first[0].starts_at.0, &*first[0].generator_url), (1000, "http://norn/graph"));
         assert!(Arc::ptr_eq(&first, &ruled.take_up(&state, external.clone())), "nothing is made twice");
         evaluate(&mut state, &mut memory, &["a"], 2000);
         let second = ruled.take_up(&state, external.clone());
         assert_eq!([second[0].ends_at.0, second[1].ends_at.0], [2000 + FIRING_MS, 2000]);
+        assert!(Arc::ptr_eq(&first[0].annotations, &second[0].annotations), "a renewal copies no texts");
         let mut late = RuledAlerts::new(TimestampMs(i64::from(u32::MAX)));
         let after_outage = late.take_up(&state, external);
         assert!(!after_outage[0].is_resolved(late.since), "whoever has just begun ends nothing");

@@ -53,8 +53,9 @@ impl ClusterStore {
             let labels = self.external_labels();
             is_changed |= !alerts.has_labels(&labels);
             if let Some(notices) = alarms.update(&self.session.alarm_causes(), &self.external_url, now) {
-                let alert =
-                    |notice| Arc::new(PostedAlert::from_rule(notice, &self.external_url, &labels, now));
+                let alert = |notice| {
+                    Arc::new(PostedAlert::from_rule(notice, self.external_url.as_str(), &labels, now))
+                };
                 alerts.set_alarms(notices.into_iter().map(alert).collect());
                 is_changed = true;
             }

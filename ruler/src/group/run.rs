@@ -10,13 +10,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::rules::{AlertingRule, RecordingRule, RuleConfig};
+use config::rules::{AlertingRule, RuleConfig};
 use futures::StreamExt as _;
 use futures::future::join_all;
 use model::{LabelSet, SampleValue, TimestampMs, stale_nan};
-use service::{WorkSize, chain};
+use service::chain;
 use session::LiveMembership;
-use storage::{AppendOutcome, SeriesWrite, StorageError, WriteRequest};
+use storage::AppendOutcome;
 use tokio::time::{Instant, timeout_at};
 use tracing::warn;
 
@@ -24,7 +24,7 @@ use super::GroupEvaluator;
 use crate::RulerError;
 use crate::load::LoadedGroup;
 use crate::query::{LiveQueriers, QuerySample};
-use crate::record::name_results;
+use crate::recorder::{RuleSeries, append};
 
 /// How many queries of one group run at once.
 const QUERIES_AT_ONCE_MAX: usize = 4;
@@ -32,10 +32,6 @@ const QUERIES_AT_ONCE_MAX: usize = 4;
 const WRITE_DELAY_MAX: Duration = Duration::from_millis(250);
 /// With this many series, those that wait are appended at once.
 const WAITING_SERIES_MAX: usize = 10_000;
-/// The most series of a result that are named on an async thread.
-const INLINE_SERIES_MAX: usize = 256;
-
-type RuleSeries = Vec<(LabelSet, SampleValue)>;
 
 /// The group is no longer held here.
 pub(super) struct GroupLost;
@@ -46,6 +42,8 @@ pub(super) struct SlotTotals {
     pub(super) samples: usize,
     /// The rules that did not run to their end, by index.
     pub(super) failed: Vec<usize>,
+    /// Whether a recording rule lacks a result that it may get later.
+    pub(super) has_hole: bool,
 }
 
 /// The evaluation of one rule so far.
@@ -54,6 +52,8 @@ struct RuleProgress {
     began_ms: TimestampMs,
     /// Without the time that it waited for other rules.
     took: Duration,
+    /// The error of an alerting rule with too many alerts, which runs to its end nevertheless.
+    overflow: Option<RulerError>,
 }
 
 /// The series of one rule that are still to be stored.
@@ -87,7 +87,7 @@ impl GroupEvaluator {
             while let Some((mut progress, result)) = next.take() {
                 self.check_membership(membership)?;
                 let began = Instant::now();
-                let write = self.apply(progress.index, result, slot_ms, membership).await;
+                let write = self.apply(&mut progress, result, slot_ms, membership).await;
                 progress.took += began.elapsed();
                 match write {
                     Ok(write) => {
@@ -95,7 +95,7 @@ impl GroupEvaluator {
                         writes.push((progress, write));
                     }
                     Err(RulerError::Deposed) => return Err(GroupLost),
-                    Err(error) => self.finish(&progress, Err(error), slot_ms, totals),
+                    Err(error) => self.finish(progress, Err(error), slot_ms, totals),
                 }
                 if waiting_series < WAITING_SERIES_MAX && Instant::now() < due {
                     next = timeout_at(due, results.next()).await.unwrap_or_default();
@@ -114,15 +114,20 @@ impl GroupEvaluator {
     /// Sends the alerts of one rule's result, and returns what it has to store.
     async fn apply(
         &mut self,
-        index: usize,
+        progress: &mut RuleProgress,
         result: Result<Vec<QuerySample>, RulerError>,
         slot_ms: TimestampMs,
         membership: LiveMembership,
     ) -> Result<RuleWrite, RulerError> {
+        let index = progress.index;
         let group = Arc::clone(&self.group);
         let series = match &group.rules[index] {
-            RuleConfig::Recording(rule) => self.record(rule, result?).await?,
-            RuleConfig::Alerting(rule) => self.alert((index, rule), result, slot_ms, membership).await?,
+            RuleConfig::Recording(rule) => self.recorder.name_results(rule, result?).await?,
+            RuleConfig::Alerting(rule) => {
+                let (series, overflow) = self.alert((index, rule), result, slot_ms, membership).await?;
+                progress.overflow = overflow;
+                series
+            }
         };
         let returned: HashSet<LabelSet> = series.iter().map(|(labels, _)| labels.clone()).collect();
         // A series goes on under its canonical labels when one of its labels has become the cluster's.
@@ -137,22 +142,6 @@ impl GroupEvaluator {
         Ok(RuleWrite { series, markers, returned })
     }
 
-    async fn record(&self, rule: &RecordingRule, result: Vec<QuerySample>) -> Result<RuleSeries, RulerError> {
-        let size = WorkSize::small_if(result.len() <= INLINE_SERIES_MAX);
-        let rule = rule.clone();
-        let limit = self.group.limit;
-        let state = self.session.state();
-        let named = size.run(move || name_results(result, &rule, &session::external_labels(&state), limit));
-        let named = named.await.map_err(|_| RulerError::Worker("naming a rule's result"))??;
-        if let (Some(tenants), Some(owner)) = (&self.tenants, &self.group.owner)
-            && !named.is_empty()
-            && let Some(message) = tenants.borrow().exceeds_cluster_rate(&owner.tenant, named.len() as u64)
-        {
-            return Err(RulerError::TenantRate(message));
-        }
-        Ok(named)
-    }
-
     /// Evaluates an alerting rule, and sends its alerts. They do not wait for their series, which may take long to store, or fail.
     async fn alert(
         &mut self,
@@ -160,7 +149,7 @@ impl GroupEvaluator {
         result: Result<Vec<QuerySample>, RulerError>,
         slot_ms: TimestampMs,
         membership: LiveMembership,
-    ) -> Result<RuleSeries, RulerError> {
+    ) -> Result<(RuleSeries, Option<RulerError>), RulerError> {
         let evaluation = self.alerts.evaluate((index, rule), slot_ms, result, &self.queriers).await;
         if matches!(evaluation, Err(RulerError::Alerts(alerts::RuleError::Limit { .. }))) {
             self.status.note_alerts(index, Vec::new());
@@ -168,7 +157,8 @@ impl GroupEvaluator {
         let evaluation = evaluation?;
         self.status.note_alerts(index, evaluation.active);
         self.alerts.send_alerts((index, rule), slot_ms, membership).await;
-        Ok(evaluation.series.into_iter().map(|(labels, value)| (labels, SampleValue::Float(value))).collect())
+        let series = evaluation.series.into_iter().map(|(labels, value)| (labels, SampleValue::Float(value)));
+        Ok((series.collect(), evaluation.overflow))
     }
 
     /// Stores the series of some rules at the same time, and finishes those rules.
@@ -186,7 +176,7 @@ impl GroupEvaluator {
                 self.previous[progress.index] = returned;
                 within_limits(series, &outcome)
             });
-            self.finish(&progress, result, slot_ms, totals);
+            self.finish(progress, result, slot_ms, totals);
         }
     }
 
@@ -199,31 +189,15 @@ impl GroupEvaluator {
     ) -> (RuleProgress, Result<(HashSet<LabelSet>, AppendOutcome), RulerError>) {
         let began = Instant::now();
         let stored = async {
-            let outcome = self.append(series, time_ms).await.map_err(RulerError::Append)?;
+            let outcome = append(&*self.appender, series, time_ms).await.map_err(RulerError::Append)?;
             self.warn_refused(progress.index, &outcome);
             // Refused markers are not an error: another rule may write the same series by now.
-            self.append(markers, time_ms).await.map_err(RulerError::AppendStale)?;
+            append(&*self.appender, markers, time_ms).await.map_err(RulerError::AppendStale)?;
             Ok((returned, outcome))
         };
         let stored = stored.await;
         progress.took += began.elapsed();
         (progress, stored)
-    }
-
-    async fn append(&self, series: RuleSeries, time_ms: TimestampMs) -> Result<AppendOutcome, StorageError> {
-        if series.is_empty() {
-            return Ok(AppendOutcome::default());
-        }
-        let write = |(labels, value)| match value {
-            SampleValue::Float(value) => {
-                SeriesWrite { samples: vec![(time_ms, value)], ..SeriesWrite::new(labels) }
-            }
-            SampleValue::Histogram(value) => {
-                SeriesWrite { histograms: vec![(time_ms, value)], ..SeriesWrite::new(labels) }
-            }
-        };
-        let request = WriteRequest { series: series.into_iter().map(write).collect(), metadata: Vec::new() };
-        self.appender.append(request).await
     }
 
     fn warn_refused(&self, index: usize, outcome: &AppendOutcome) {
@@ -240,7 +214,7 @@ impl GroupEvaluator {
     /// Updates the metrics and the status of a rule; `result` has the number of its series.
     fn finish(
         &self,
-        &RuleProgress { index, began_ms, took }: &RuleProgress,
+        RuleProgress { index, began_ms, took, overflow }: RuleProgress,
         result: Result<usize, RulerError>,
         slot_ms: TimestampMs,
         totals: &mut SlotTotals,
@@ -250,6 +224,9 @@ impl GroupEvaluator {
             Ok(series) | Err(RulerError::SeriesRefused { series, .. }) => totals.samples += series,
             Err(_) => totals.failed.push(index),
         }
+        let is_recording = matches!(self.group.rules[index], RuleConfig::Recording(_));
+        totals.has_hole |= is_recording && result.as_ref().is_err_and(RulerError::is_temporary);
+        let result = overflow.map_or(result, Err);
         self.metrics.evaluations.inc();
         self.metrics.rule_durations.observe(took.as_secs_f64());
         let error = result.as_ref().err().map(|error| chain(error));
@@ -285,5 +262,5 @@ async fn ask(
     let began = Instant::now();
     let began_ms = TimestampMs::now();
     let result = queriers.instant(group.rules[index].expr(), slot_ms - group.query_offset_ms).await;
-    (RuleProgress { index, began_ms, took: began.elapsed() }, result)
+    (RuleProgress { index, began_ms, took: began.elapsed(), overflow: None }, result)
 }

@@ -1,10 +1,13 @@
 //! Alerting rules: what is sent, and what outlives rulers, reloads and unanswered queries.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use model::ErrorKind;
 use proto::error::status;
 use ruler::RulerRole;
 
-use super::{RulerBench, RulerEvent, set, stop};
+use super::{RulerBench, RulerEvent, now_ms, set, stop, until};
 
 const ONE_ALERT: &str = "groups:\n- name: g\n  rules:\n  - alert: Down\n    expr: up == 0\n    labels: {severity: page}\n    \
                          annotations: {summary: It is down}\n";
@@ -51,6 +54,7 @@ async fn an_alert_outlives_a_change_of_its_group() {
     for is_in_state in [true, false] {
         let mut bench = RulerBench::new(ONE_ALERT);
         bench.add_querier("q", |_, _| Ok(vec![(set(&[("instance", "a:1")]), 0.0)]));
+        bench.alerts.times.resend_delay_ms = 20;
         if is_in_state {
             bench.control.raise_level();
         }
@@ -64,8 +68,7 @@ async fn an_alert_outlives_a_change_of_its_group() {
         assert_eq!(active_at(&ruler), active_at_ms);
         bench.replace(&ruler, "groups: []\n");
         bench.wrote(series, true).await;
-        bench.control.wait(|state| state.leases.is_empty()).await;
-        assert_eq!(bench.control.alerts(), 0, "the rule is gone, and its alerts with it");
+        until(|| bench.control.alerts() == 0 && bench.control.state().leases.is_empty()).await;
         let ends = bench.control.notified().alerts().count();
         assert_eq!(ends, usize::from(is_in_state), "whoever notifies later can tell the end");
         stop(context).await;
@@ -76,7 +79,7 @@ async fn an_alert_outlives_a_change_of_its_group() {
 async fn a_query_without_an_answer_resolves_nothing() {
     let mut bench = RulerBench::new(ONE_ALERT);
     let requested = std::sync::atomic::AtomicUsize::new(0);
-    bench.add_querier("q", move |_, _| match requested.fetch_add(1, std::sync::atomic::Ordering::Relaxed) {
+    bench.add_querier("q", move |_, _| match requested.fetch_add(1, Ordering::Relaxed) {
         1..=5 => Err(status(ErrorKind::Unavailable, "shard 1 has no leader")),
         _ => Ok(vec![(set(&[("instance", "a:1")]), 0.0)]),
     });
@@ -88,5 +91,67 @@ async fn a_query_without_an_answer_resolves_nothing() {
         bench.find(|event| matches!(event, RulerEvent::QueryRequest(..)).then_some(())).await;
     }
     assert_eq!(active_at(&ruler), active_at_ms);
+    stop(context).await;
+}
+
+#[tokio::test]
+async fn an_alert_follows_its_rule_to_another_group() {
+    let other = "  - {alert: Other, expr: up == 1}\n";
+    let without = format!("groups:\n- name: g\n  rules:\n{other}");
+    let moved = ONE_ALERT.replace("name: g", "name: h");
+    for rules in [moved.clone(), moved.replace("groups:\n", &without)] {
+        let bench = RulerBench::new(&format!("{ONE_ALERT}{other}"));
+        bench.add_querier("q", |query, _| Ok(Vec::from_iter((query == "up == 0").then(|| (set(&[]), 0.0)))));
+        bench.control.raise_level();
+        let (context, ruler) = bench.start("r").await;
+        until(|| active_at(&ruler).is_some()).await;
+        let active_at_ms = active_at(&ruler);
+        bench.replace(&ruler, &rules);
+        until(|| active_at(&ruler).is_some()).await;
+        assert_eq!(active_at(&ruler), active_at_ms);
+        assert_eq!(bench.control.notified().alerts().count(), 0, "no end is reported");
+        stop(context).await;
+    }
+}
+
+#[tokio::test]
+async fn an_alert_is_held_after_a_time_without_any_ruler() {
+    let mut bench = RulerBench::new(ONE_ALERT);
+    // A gap of a second then distorts the lookback, but is no long outage.
+    bench.alerts.times.lookback_ms = 10_000;
+    let is_present = Arc::new(AtomicBool::new(true));
+    let present = Arc::clone(&is_present);
+    bench.add_querier("q", move |_, _| {
+        Ok(Vec::from_iter(present.load(Ordering::Relaxed).then(|| (set(&[]), 0.0))))
+    });
+    bench.control.raise_level();
+    let (first, ruler) = bench.start("r0").await;
+    until(|| active_at(&ruler).is_some()).await;
+    let active_at_ms = active_at(&ruler);
+    stop(first).await;
+    let stopped_ms = now_ms();
+    is_present.store(false, Ordering::Relaxed);
+    until(|| now_ms() > stopped_ms + 1_000).await;
+    let (second, ruler) = bench.start("r1").await;
+    until(|| ruler.groups()[0].last_evaluation_ms.is_some()).await;
+    assert_eq!(active_at(&ruler), active_at_ms);
+    stop(second).await;
+}
+
+#[tokio::test]
+async fn a_rule_with_too_many_alerts_keeps_some_and_fails() {
+    let bench = RulerBench::new("groups: [{name: g, interval: 1s, rules: [{alert: Storm, expr: up}]}]");
+    bench.add_querier("q", |_, _| {
+        Ok((0..50_001).map(|pod| (set(&[("pod", &pod.to_string())]), 1.0)).collect())
+    });
+    let (context, ruler) = bench.start("r").await;
+    until(|| ruler.groups()[0].last_evaluation_ms.is_some()).await;
+    let rule = &ruler.groups()[0].rules[0];
+    assert_eq!(rule.alerts.len(), 50_000);
+    assert!(
+        rule.last_error.starts_with("50001 series match, but a rule has at most 50000"),
+        "{}",
+        rule.last_error
+    );
     stop(context).await;
 }

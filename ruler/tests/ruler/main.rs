@@ -1,6 +1,7 @@
 //! The ruler against a real control state, scripted queriers and a recording appender.
 
 mod alerts;
+mod catch_up;
 mod runs;
 
 use std::sync::{Arc, Mutex};
@@ -18,7 +19,10 @@ use proto::connect::Connector;
 use proto::error::status;
 use proto::query::query_server::{Query, QueryServer};
 use proto::query::{InstantRequest, InstantResponse, ReachRequest, ReachResponse, Sample};
-use ruler::{AlertmanagerAccess, GroupStatus, RuleFiles, RuleHealth, RulerConfig, RulerError, RulerRole};
+use ruler::{
+    AlertSettings, AlertmanagerAccess, GroupStatus, RuleFiles, RuleHealth, RulerAppenders, RulerConfig,
+    RulerError, RulerRole,
+};
 use service::ServiceContext;
 use session::{ClusterSession, SessionConfig};
 use storage::{AppendOutcome, Appender, StorageError, WriteRequest};
@@ -89,6 +93,8 @@ impl Appender for EventRecorder {
 struct RulerBench {
     dir: tempfile::TempDir,
     alerting: AlertingConfig,
+    alerts: AlertSettings,
+    catch_up_max_age: Option<Duration>,
     /// Takes the place of the one that records events.
     appender: Option<Arc<dyn Appender>>,
     connector: Connector,
@@ -104,7 +110,17 @@ impl RulerBench {
         let connector = Connector::default();
         let control = MemControl::start(&connector);
         let (sender, events) = mpsc::unbounded_channel();
-        Self { dir, alerting: AlertingConfig::default(), appender: None, connector, control, sender, events }
+        Self {
+            dir,
+            alerting: AlertingConfig::default(),
+            alerts: AlertSettings::default(),
+            catch_up_max_age: None,
+            appender: None,
+            connector,
+            control,
+            sender,
+            events,
+        }
     }
 
     fn add_querier(
@@ -139,6 +155,8 @@ impl RulerBench {
             evaluation_interval: Duration::from_millis(20),
             query_offset: Duration::ZERO,
             alerting: self.alerting.clone(),
+            alerts: self.alerts.clone(),
+            catch_up_max_age: self.catch_up_max_age,
             ..RulerConfig::default()
         }
     }
@@ -159,10 +177,11 @@ impl RulerBench {
         let session = ClusterSession::new(config, self.connector.clone());
         context.spawn("session", Arc::clone(&session).run(context.shutdown()));
         let recorder = Arc::new(EventRecorder { ruler: name, events: self.sender.clone() });
-        let appender = self.appender.clone().unwrap_or(recorder);
+        let late = Arc::new(EventRecorder { ruler: "late", events: self.sender.clone() });
+        let appenders = RulerAppenders { current: self.appender.clone().unwrap_or(recorder), late };
         let clusters = context.metrics().register(KubernetesClusters::register);
         let alertmanagers = AlertmanagerAccess { clusters, ..AlertmanagerAccess::default() };
-        RulerRole::build(self.config(), context, session, appender, alertmanagers, None).await
+        RulerRole::build(self.config(), context, session, appenders, alertmanagers, None).await
     }
 
     /// Starts a ruler; the context stops it.
@@ -204,6 +223,13 @@ impl RulerBench {
 
 fn set(pairs: &[(&str, &str)]) -> LabelSet {
     LabelSet::from_pairs(pairs.iter().copied())
+}
+
+/// Waits for a condition that no event announces.
+async fn until(holds: impl Fn() -> bool) {
+    while !holds() {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
 }
 
 async fn stop(context: ServiceContext) {

@@ -147,7 +147,7 @@ mod tests {
             starts_at: TimestampMs(received_at),
             ends_at: TimestampMs(ends_at),
             has_default_end: false,
-            generator_url: String::new(),
+            generator_url: "".into(),
             received_at: TimestampMs(received_at),
             updated_at: TimestampMs(received_at),
             end_known_at: None,

@@ -1,10 +1,13 @@
 //! What a notification says: the data that templates see, which is also what webhooks get.
 //!
-//! Names, order and forms are those of Alertmanager's webhook, version 4.
+//! Names, order and forms are those of Alertmanager's webhook, version 4. A message shares the texts of its alerts, since a group may have
+//! 100,000 of them.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
 
-use alertmanager_state::{AlertFingerprint, PostedAlert};
+use alertmanager_state::{AlertAnnotations, AlertFingerprint, PostedAlert};
 use jiff::Timestamp;
 use model::{LabelSet, TimestampMs};
 use serde::Serialize;
@@ -55,9 +58,10 @@ pub struct MessageAlert {
     /// `firing` or `resolved`.
     pub status: &'static str,
     /// Labels of the alert.
-    pub labels: TextMap,
+    #[serde(serialize_with = "serialize_labels")]
+    pub labels: LabelSet,
     /// Annotations of the alert.
-    pub annotations: TextMap,
+    pub annotations: AlertAnnotations,
     /// Since when it fires.
     #[serde(rename = "startsAt", serialize_with = "serialize_time")]
     pub starts_at: Option<TimestampMs>,
@@ -66,7 +70,7 @@ pub struct MessageAlert {
     pub ends_at: Option<TimestampMs>,
     /// Link to the alert's source.
     #[serde(rename = "generatorURL")]
-    pub generator_url: String,
+    pub generator_url: Arc<str>,
     /// Fingerprint of the labels.
     pub fingerprint: String,
 }
@@ -126,19 +130,20 @@ impl NotificationMessage {
 
     /// Returns a made-up notification of one alert, to try templates on. The alert is resolved if it has an end.
     pub fn sample(receiver: &str, starts_at: TimestampMs, ends_at: Option<TimestampMs>) -> Self {
-        let map = |names: &[&str]| {
+        let map = |names: &[&str]| -> TextMap {
             names.iter().map(|name| ((*name).to_owned(), format!("sample-{name}"))).collect()
         };
-        let mut alert = MessageAlert {
+        let mut labels = map(&["alertname", "cluster", "instance", "job", "namespace", "pod"]);
+        labels.insert("severity".to_owned(), "critical".to_owned());
+        let alert = MessageAlert {
             status: if ends_at.is_some() { RESOLVED } else { FIRING },
-            labels: map(&["alertname", "cluster", "instance", "job", "namespace", "pod"]),
-            annotations: map(&["description", "message", "runbook_url", "summary"]),
+            labels: LabelSet::from_pairs(&labels),
+            annotations: map(&["description", "message", "runbook_url", "summary"]).into(),
             starts_at: Some(starts_at),
             ends_at,
-            generator_url: "http://sample.invalid/graph".to_owned(),
+            generator_url: "http://sample.invalid/graph".into(),
             fingerprint: AlertFingerprint::from_labels(&LabelSet::default()).to_string(),
         };
-        alert.labels.insert("severity".to_owned(), "critical".to_owned());
         let reason =
             if ends_at.is_some() { NotificationReason::AllResolved } else { NotificationReason::First };
         Self {
@@ -146,8 +151,8 @@ impl NotificationMessage {
             status: alert.status,
             notification_reason: reason.as_str(),
             group_labels: map(&["alertname"]),
-            common_labels: alert.labels.clone(),
-            common_annotations: alert.annotations.clone(),
+            common_labels: labels,
+            common_annotations: TextMap::clone(&alert.annotations),
             route_labels: TextMap::new(),
             external_url: "http://sample.invalid".to_owned(),
             alerts: vec![alert],
@@ -206,8 +211,11 @@ impl NotificationMessage {
     /// Recomputes the fields that are derived from the alerts.
     fn update(&mut self) {
         self.status = if self.is_firing() { FIRING } else { RESOLVED };
-        self.common_labels = common(self.alerts.iter().map(|alert| &alert.labels));
-        self.common_annotations = common(self.alerts.iter().map(|alert| &alert.annotations));
+        let alerts = &self.alerts;
+        self.common_labels = alerts.first().map(|alert| texts(&alert.labels)).unwrap_or_default();
+        self.common_labels
+            .retain(|name, value| alerts.iter().all(|alert| alert.labels.get(name) == value.as_str()));
+        self.common_annotations = common(alerts.iter().map(|alert| &*alert.annotations));
     }
 }
 
@@ -219,11 +227,11 @@ impl MessageAlert {
         let is_resolved = alert.known_end() <= at;
         Self {
             status: if is_resolved { RESOLVED } else { FIRING },
-            labels: texts(&alert.labels),
-            annotations: TextMap::clone(&alert.annotations),
+            labels: alert.labels.clone(),
+            annotations: Arc::clone(&alert.annotations),
             starts_at: Some(alert.starts_at),
             ends_at: is_resolved.then_some(alert.ends_at),
-            generator_url: alert.generator_url.clone(),
+            generator_url: Arc::clone(&alert.generator_url),
             fingerprint: AlertFingerprint::from_labels(&alert.labels).to_string(),
         }
     }
@@ -237,15 +245,31 @@ pub fn format_time(time: Option<TimestampMs>) -> String {
 
 /// Writes a value as Go writes JSON, which escapes what HTML would understand; with a line feed at the end.
 pub fn to_json(value: &impl Serialize) -> Vec<u8> {
-    let json = serde_json::to_string(value).expect("maps have texts as keys, so all of it is JSON");
-    // These characters occur only inside strings.
-    let escaped = json
-        .replace('<', "\\u003c")
-        .replace('>', "\\u003e")
-        .replace('&', "\\u0026")
-        .replace('\u{2028}', "\\u2028")
-        .replace('\u{2029}', "\\u2029");
-    format!("{escaped}\n").into_bytes()
+    let mut json = Vec::new();
+    let mut serializer = serde_json::Serializer::with_formatter(&mut json, HtmlSafeJson);
+    value.serialize(&mut serializer).expect("maps have texts as keys, so all of it is JSON");
+    json.push(b'\n');
+    json
+}
+
+/// Escapes while it writes, so that a large message is in memory once.
+struct HtmlSafeJson;
+
+impl serde_json::ser::Formatter for HtmlSafeJson {
+    fn write_string_fragment<W: ?Sized + io::Write>(&mut self, out: &mut W, text: &str) -> io::Result<()> {
+        let mut written = 0;
+        for (at, special) in text.char_indices() {
+            if matches!(special, '<' | '>' | '&' | '\u{2028}' | '\u{2029}') {
+                write!(out, "{}\\u{:04x}", &text[written..at], u32::from(special))?;
+                written = at + special.len_utf8();
+            }
+        }
+        out.write_all(&text.as_bytes()[written..])
+    }
+}
+
+fn serialize_labels<S: serde::Serializer>(labels: &LabelSet, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_map(labels.iter())
 }
 
 fn serialize_time<S: serde::Serializer>(

@@ -1,6 +1,11 @@
 //! The data of notification templates: a group of alerts, with the names and methods of Alertmanager.
+//!
+//! A group may have 100,000 alerts, of which a message lists a few. So an alert becomes a value only while a template reads it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use model::LabelSet;
 
 use crate::functions::{ArgumentKind, FunctionArguments, TemplateFunction, notifications};
 use crate::time::ZonedTime;
@@ -15,7 +20,7 @@ pub struct NotificationData {
     /// The receiver's name as configured.
     pub receiver: String,
     /// The alerts, in the order in which they are listed.
-    pub alerts: Vec<NotifiedAlert>,
+    pub alerts: Vec<Arc<NotifiedAlert>>,
     /// Why the notification is sent now.
     pub reason: String,
     /// The labels that the group is made by.
@@ -32,15 +37,15 @@ pub struct NotifiedAlert {
     /// Whether it fires; otherwise it is resolved.
     pub is_firing: bool,
     /// All labels, `alertname` included.
-    pub labels: Labels,
+    pub labels: LabelSet,
     /// Texts for people.
-    pub annotations: Labels,
+    pub annotations: Arc<Labels>,
     /// When the alert began to fire.
     pub starts_at: ZonedTime,
     /// When it was resolved, or will be unless it is sent again.
     pub ends_at: ZonedTime,
     /// Where its expression is shown.
-    pub generator_url: String,
+    pub generator_url: Arc<str>,
     /// A hash of the labels, in hexadecimal.
     pub fingerprint: String,
 }
@@ -81,7 +86,10 @@ static LABELS: ContainerType = ContainerType {
     text: Some(labels_text),
     json: &[],
 };
-static ALERT: ContainerType = ContainerType {
+/// One type for templates. Which of the two a record has tells its status without making its fields.
+static FIRING_ALERT: ContainerType = ALERT;
+static RESOLVED_ALERT: ContainerType = ALERT;
+const ALERT: ContainerType = ContainerType {
     name: "template.Alert",
     holds: ElementKind::Anything,
     methods: &[],
@@ -93,8 +101,8 @@ static ALERTS: ContainerType = ContainerType {
     name: "template.Alerts",
     holds: ElementKind::Anything,
     methods: &[
-        TemplateFunction::pure("Firing", &[], None, |args| Ok(with_status(args.items(0), "firing"))),
-        TemplateFunction::pure("Resolved", &[], None, |args| Ok(with_status(args.items(0), "resolved"))),
+        TemplateFunction::pure("Firing", &[], None, |args| Ok(with_status(args.items(0), &FIRING_ALERT))),
+        TemplateFunction::pure("Resolved", &[], None, |args| Ok(with_status(args.items(0), &RESOLVED_ALERT))),
     ],
     text: None,
     json: &[],
@@ -140,31 +148,44 @@ impl NotificationData {
             // Links filter by receiver with a regular expression.
             ("Receiver", model::regexp::escape(&self.receiver).into()),
             ("Status", status(is_firing).into()),
-            ("Alerts", TemplateValue::list_of(&ALERTS, listed.map(TemplateValue::from).collect())),
+            ("Alerts", TemplateValue::list_of(&ALERTS, listed.map(alert_value).collect())),
             ("NotificationReason", self.reason.as_str().into()),
             ("GroupLabels", labels(&self.group_labels)),
-            ("CommonLabels", labels(&common(alerts.iter().map(|alert| &alert.labels)))),
-            ("CommonAnnotations", labels(&common(alerts.iter().map(|alert| &alert.annotations)))),
+            ("CommonLabels", labels(&self.common_labels())),
+            ("CommonAnnotations", labels(&common(alerts.iter().map(|alert| &*alert.annotations)))),
             ("RouteLabels", labels(&self.route_labels)),
             ("ExternalURL", self.external_url.as_str().into()),
         ];
         TemplateValue::record_of(&DATA, fields)
     }
+
+    fn common_labels(&self) -> Labels {
+        let mut common = self.alerts.first().map(|alert| label_map(&alert.labels)).unwrap_or_default();
+        common.retain(|name, value| self.alerts.iter().all(|alert| alert.labels.get(name) == value.as_str()));
+        common
+    }
 }
 
-impl From<&NotifiedAlert> for TemplateValue {
-    fn from(alert: &NotifiedAlert) -> Self {
-        let fields = vec![
+fn alert_value(alert: &Arc<NotifiedAlert>) -> TemplateValue {
+    let kind = if alert.is_firing { &FIRING_ALERT } else { &RESOLVED_ALERT };
+    let alert = Arc::clone(alert);
+    // Two levels: the record, and its maps.
+    TemplateValue::deferred_record_of(kind, 2, move || {
+        let own_labels = alert.labels.iter().map(|(name, value)| (name.to_owned(), value.into()));
+        vec![
             ("Status", status(alert.is_firing).into()),
-            ("Labels", labels(&alert.labels)),
+            ("Labels", TemplateValue::map_of(&LABELS, own_labels.collect())),
             ("Annotations", labels(&alert.annotations)),
             ("StartsAt", TemplateValue::Time(alert.starts_at.clone())),
             ("EndsAt", TemplateValue::Time(alert.ends_at.clone())),
-            ("GeneratorURL", alert.generator_url.as_str().into()),
+            ("GeneratorURL", TemplateValue::String(Arc::clone(&alert.generator_url))),
             ("Fingerprint", alert.fingerprint.as_str().into()),
-        ];
-        TemplateValue::record_of(&ALERT, fields)
-    }
+        ]
+    })
+}
+
+fn label_map(labels: &LabelSet) -> Labels {
+    labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
 fn status(is_firing: bool) -> &'static str {
@@ -234,10 +255,47 @@ fn remove(args: &FunctionArguments<'_>) -> Result<TemplateValue, crate::function
     Ok(TemplateValue::map_of(&LABELS, kept.map(|(name, value)| (name.clone(), value.clone())).collect()))
 }
 
-fn with_status(alerts: &[TemplateValue], status: &str) -> TemplateValue {
+fn with_status(alerts: &[TemplateValue], kind: &'static ContainerType) -> TemplateValue {
     let has_status = |alert: &&TemplateValue| match alert {
-        TemplateValue::Record(fields) => fields[0].1.as_text() == Some(status),
+        TemplateValue::Record(record) => std::ptr::eq(record.kind(), kind),
         _ => unreachable!("an alert is a record"),
     };
     TemplateValue::list_of(&SOME_ALERTS, alerts.iter().filter(has_status).cloned().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{EscapeMode, TemplateSet};
+
+    #[test]
+    fn walking_through_the_alerts_keeps_no_copy_of_them() {
+        let link: Arc<str> = "http://norn/graph".into();
+        let alert = |pod: usize| {
+            Arc::new(NotifiedAlert {
+                is_firing: pod > 0,
+                labels: LabelSet::from_pairs([("pod", pod.to_string())]),
+                annotations: Arc::default(),
+                starts_at: ZonedTime::default(),
+                ends_at: ZonedTime::default(),
+                generator_url: Arc::clone(&link),
+                fingerprint: String::new(),
+            })
+        };
+        let data = TemplateValue::from(&NotificationData {
+            alerts: (0..3).map(alert).collect(),
+            ..Default::default()
+        });
+        let template = "{{ len .Alerts.Firing }}:{{ range .Alerts }}{{ .Labels.pod }}{{ end }}";
+        let text = TemplateSet::with_defaults().expand(
+            "t",
+            template,
+            EscapeMode::Text,
+            &data,
+            &ZonedTime::default(),
+        );
+        assert_eq!(text.as_deref(), Ok("2:012"));
+        // The value of an alert would have the link too.
+        assert_eq!(Arc::strong_count(&link), 1 + 3);
+    }
 }

@@ -231,7 +231,7 @@ impl<'t> TemplateRunner<'t> {
                 Box::new((0..*count).map(|number| (TemplateValue::Nil, number.into())))
             }
             TemplateValue::List(list) => {
-                Box::new(list.iter().enumerate().map(|(number, item)| ((number as i64).into(), item.clone())))
+                Box::new(list.iter().enumerate().map(|(number, item)| ((number as i64).into(), item.load())))
             }
             TemplateValue::Map(map) => {
                 Box::new(map.iter().map(|(key, item)| (key.as_str().into(), item.clone())))

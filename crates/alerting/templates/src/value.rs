@@ -6,8 +6,9 @@
 mod types;
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use self::types::{ANY_LIST, ANY_MAP, BYTE_LIST, STRING_LIST, STRING_MAP};
 pub(crate) use self::types::{ContainerType, ElementKind};
@@ -57,10 +58,32 @@ pub enum SafeKind {
 /// A list, map or record, with its methods.
 #[derive(Clone, Debug)]
 pub struct TypedContainer<C> {
-    content: Arc<C>,
+    content: ContainerContent<C>,
     kind: &'static ContainerType,
     /// How deeply containers are nested here, this one included.
     nested: u8,
+}
+
+#[derive(Clone)]
+enum ContainerContent<C> {
+    Ready(Arc<C>),
+    /// Made when it is read. Each copy makes its own, so a list that is walked through copies of its items does not grow.
+    Deferred(Arc<dyn Fn() -> C + Send + Sync>, OnceLock<Arc<C>>),
+}
+
+impl<C> ContainerContent<C> {
+    fn get(&self) -> &Arc<C> {
+        match self {
+            Self::Ready(content) => content,
+            Self::Deferred(make, content) => content.get_or_init(|| Arc::new(make())),
+        }
+    }
+}
+
+impl<C: fmt::Debug> fmt::Debug for ContainerContent<C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.get().fmt(f)
+    }
 }
 
 impl<C> TypedContainer<C> {
@@ -71,7 +94,7 @@ impl<C> TypedContainer<C> {
     ) -> Self {
         let nested =
             values(&content).into_iter().map(TemplateValue::nested).max().unwrap_or(0).saturating_add(1);
-        Self { content: Arc::new(content), kind, nested }
+        Self { content: ContainerContent::Ready(Arc::new(content)), kind, nested }
     }
 
     pub(crate) fn kind(&self) -> &'static ContainerType {
@@ -83,7 +106,7 @@ impl<C> Deref for TypedContainer<C> {
     type Target = C;
 
     fn deref(&self) -> &C {
-        &self.content
+        self.content.get()
     }
 }
 
@@ -137,6 +160,25 @@ impl TemplateValue {
         Self::Record(TypedContainer::new(fields, kind, |fields| {
             fields.iter().map(|(_, value)| value).collect()
         }))
+    }
+
+    /// Returns a record whose fields are made when they are read; `nested` is how deep it will be.
+    pub(crate) fn deferred_record_of(
+        kind: &'static ContainerType,
+        nested: u8,
+        make: impl Fn() -> Vec<(&'static str, TemplateValue)> + Send + Sync + 'static,
+    ) -> Self {
+        let content = ContainerContent::Deferred(Arc::new(make), OnceLock::new());
+        Self::Record(TypedContainer { content, kind, nested })
+    }
+
+    /// Returns a copy whose own copies share their content, even if this value is deferred.
+    pub(crate) fn load(&self) -> Self {
+        let mut copy = self.clone();
+        if let Self::Record(record) = &mut copy {
+            record.content = ContainerContent::Ready(Arc::clone(record.content.get()));
+        }
+        copy
     }
 
     /// Returns how deeply containers are nested here.

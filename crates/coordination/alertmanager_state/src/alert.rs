@@ -57,8 +57,8 @@ pub struct PostedAlert {
     pub ends_at: TimestampMs,
     /// Whether the sender named no end, so that `ends_at` follows from `resolve_timeout`.
     pub has_default_end: bool,
-    /// Link to the alert's source; may be empty.
-    pub generator_url: String,
+    /// Link to the alert's source; may be empty. The alerts of a rule share it.
+    pub generator_url: Arc<str>,
     /// Time at which the alert was first received.
     pub received_at: TimestampMs,
     /// When something about it changed last.
@@ -72,7 +72,7 @@ impl PostedAlert {
     /// cluster, which its alerts have unless they override them.
     pub fn from_rule(
         notice: AlertNotice,
-        source: &str,
+        source: impl Into<Arc<str>>,
         external_labels: &BTreeMap<String, String>,
         updated_at: TimestampMs,
     ) -> Self {
@@ -89,7 +89,7 @@ impl PostedAlert {
             starts_at,
             ends_at: notice.ends_at_ms,
             has_default_end: false,
-            generator_url: source.to_owned(),
+            generator_url: source.into(),
             // All notifiers must agree, so this is when the alert started, not when it was received.
             received_at: starts_at,
             updated_at,
@@ -242,7 +242,7 @@ mod tests {
             starts_at: TimestampMs(starts_at),
             ends_at: TimestampMs(ends_at),
             has_default_end: false,
-            generator_url: String::new(),
+            generator_url: "".into(),
             received_at: TimestampMs(now),
             updated_at: TimestampMs(now),
             end_known_at: (ends_at <= now).then_some(TimestampMs(now)),
@@ -285,7 +285,7 @@ mod tests {
             assert_eq!(known.is_changed_by(&alert(0, now + 240, now)), is_changed, "at {now}");
         }
         let mut other = alert(0, 300, 60);
-        other.generator_url = "x".to_owned();
+        other.generator_url = "x".into();
         assert!(known.is_changed_by(&other));
     }
 

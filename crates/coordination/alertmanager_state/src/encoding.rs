@@ -189,7 +189,7 @@ fn alert(cursor: &mut ByteCursor<'_>) -> Result<PostedAlert, ReadError> {
     Ok(PostedAlert {
         labels: labels(cursor)?,
         annotations: Arc::new(texts(cursor)?),
-        generator_url: cursor.text()?.to_owned(),
+        generator_url: cursor.text()?.into(),
         starts_at: time(cursor)?,
         ends_at: time(cursor)?,
         received_at: time(cursor)?,

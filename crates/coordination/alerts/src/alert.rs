@@ -49,7 +49,7 @@ pub struct AlertStage {
     pub kept_since_ms: Option<TimestampMs>,
     /// Time at which the alert resolved.
     pub resolved_at_ms: Option<TimestampMs>,
-    /// For a heartbeat: how long after the last evaluation of its rule it ends.
+    /// For a heartbeat, or an alert whose rule is gone: how long after the last evaluation of its rule it ends.
     pub lifetime_ms: Option<i64>,
 }
 
@@ -63,6 +63,24 @@ impl AlertStage {
             resolved_at_ms: None,
             lifetime_ms: None,
         }
+    }
+
+    /// Reads the start of an alert's stored form.
+    pub(crate) fn read(cursor: &mut ByteCursor<'_>) -> Result<Self, ReadError> {
+        let flags = cursor.byte()?;
+        if flags & !(FIRED | KEPT_FIRING | RESOLVED | LIFETIME) != 0 {
+            return Err(cursor.malformed("an alert has unknown times"));
+        }
+        let active_at_ms = TimestampMs(cursor.signed()?);
+        let mut time =
+            |flag| if flags & flag == 0 { Ok(None) } else { cursor.signed().map(TimestampMs).map(Some) };
+        Ok(Self {
+            active_at_ms,
+            fired_at_ms: time(FIRED)?,
+            kept_since_ms: time(KEPT_FIRING)?,
+            resolved_at_ms: time(RESOLVED)?,
+            lifetime_ms: time(LIFETIME)?.map(|ms| ms.0),
+        })
     }
 
     /// Returns the state.
@@ -123,20 +141,7 @@ impl RuleAlert {
     /// [`ReadError`] when the bytes are malformed.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, ReadError> {
         let mut cursor = ByteCursor::new(bytes);
-        let flags = cursor.byte()?;
-        if flags & !(FIRED | KEPT_FIRING | RESOLVED | LIFETIME) != 0 {
-            return Err(cursor.malformed("an alert has unknown times"));
-        }
-        let active_at_ms = TimestampMs(cursor.signed()?);
-        let mut time =
-            |flag| if flags & flag == 0 { Ok(None) } else { cursor.signed().map(TimestampMs).map(Some) };
-        let stage = AlertStage {
-            active_at_ms,
-            fired_at_ms: time(FIRED)?,
-            kept_since_ms: time(KEPT_FIRING)?,
-            resolved_at_ms: time(RESOLVED)?,
-            lifetime_ms: time(LIFETIME)?.map(|ms| ms.0),
-        };
+        let stage = AlertStage::read(&mut cursor)?;
         let value = f64::from_bits(cursor.word()?);
         let mut annotations = BTreeMap::new();
         for _ in 0..cursor.count(2)? {

@@ -9,6 +9,7 @@ use model::varint::{ByteCursor, ReadError, push_bytes, push_signed, push_unsigne
 use model::{Epoch, LabelSet, TimestampMs};
 
 use crate::alert::{RuleAlert, read_labels};
+use crate::progress::RecordingProgress;
 
 /// The first byte of each command.
 pub const VERSION: u8 = 1;
@@ -22,6 +23,7 @@ const OVERHEAD_BYTES_MAX: usize = 64;
 const TAKE: u8 = 1;
 const CHANGE: u8 = 2;
 const DROP: u8 = 3;
+const PROGRESS: u8 = 4;
 
 /// Names a rule within its group, across reloads: a hash of its name, its labels, and how many equal ones precede it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -183,13 +185,23 @@ pub enum AlertCommand {
         /// The group, and the epoch of its lease.
         right: GroupRight,
     },
+    /// Replaces the progress of the recording rules of a group that was taken. Idempotent.
+    Progress {
+        /// The group, and the epoch of its lease.
+        right: GroupRight,
+        /// How far the rules have come.
+        progress: RecordingProgress,
+    },
 }
 
 impl AlertCommand {
     /// Returns the right under which it is proposed.
     pub fn right(&self) -> &GroupRight {
         match self {
-            Self::Take { right, .. } | Self::Change { right, .. } | Self::Drop { right } => right,
+            Self::Take { right, .. }
+            | Self::Change { right, .. }
+            | Self::Drop { right }
+            | Self::Progress { right, .. } => right,
         }
     }
 
@@ -199,6 +211,7 @@ impl AlertCommand {
             Self::Take { .. } => TAKE,
             Self::Change { .. } => CHANGE,
             Self::Drop { .. } => DROP,
+            Self::Progress { .. } => PROGRESS,
         };
         let mut out = vec![VERSION, kind];
         let GroupRight { group, epoch } = self.right();
@@ -211,6 +224,7 @@ impl AlertCommand {
                 rules.iter().for_each(|rule| rule.write(&mut out));
             }
             Self::Drop { .. } => {}
+            Self::Progress { progress, .. } => progress.write(&mut out),
         }
         out
     }
@@ -242,6 +256,7 @@ impl AlertCommand {
                 Self::Change { right, rules }
             }
             DROP => Self::Drop { right },
+            PROGRESS => Self::Progress { right, progress: RecordingProgress::read(cursor)? },
             _ => return Err(cursor.malformed("an unknown kind of command")),
         };
         cursor.finish()?;
@@ -267,6 +282,10 @@ mod tests {
         let take = AlertCommand::Take { right: right.clone(), at_ms: TimestampMs(1) };
         assert_eq!(take.encode(), b"\x01\x01\x01g\xac\x02\x02");
         assert_eq!(AlertCommand::Drop { right: right.clone() }.encode(), b"\x01\x03\x01g\xac\x02");
+        let progress =
+            RecordingProgress { complete_ms: TimestampMs(2), ..RecordingProgress::begun(7, TimestampMs(1)) };
+        let progress = AlertCommand::Progress { right: right.clone(), progress };
+        assert_eq!(progress.encode(), b"\x01\x04\x01g\xac\x02\x07\0\0\0\0\0\0\0\x02\x04\0\x01\0");
         let removed = vec![LabelSet::from_pairs([("a", "y")])];
         let rule = RuleChange {
             rule: RuleId(7),
@@ -279,7 +298,7 @@ mod tests {
         let change = AlertCommand::Change { right, rules: vec![rule] };
         let expected = b"\x01\x02\x01g\xac\x02\x01\x07\0\0\0\0\0\0\0\x04\0\x01u\x01\x04\x01a\x01y\x01\x04\x01a\x01x\x0b\0\x02\0\0\0\0\0\0\0\0\0";
         assert_eq!(change.encode(), expected);
-        for command in [take, change] {
+        for command in [take, change, progress] {
             let bytes = command.encode();
             assert!((0..bytes.len()).all(|end| AlertCommand::decode(&bytes[..end]).is_err()));
             assert_eq!(AlertCommand::decode(&bytes), Ok(command));

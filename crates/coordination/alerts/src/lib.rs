@@ -14,6 +14,7 @@ mod alarm;
 mod alert;
 mod command;
 mod gap;
+mod progress;
 mod rule;
 mod state;
 
@@ -22,5 +23,6 @@ pub use alert::{AlertAnnotations, AlertStage, AlertState, RuleAlert};
 pub use command::{
     AlertCommand, AlertFormatError, COMMAND_BYTES_MAX, GroupRight, RuleChange, RuleId, VERSION,
 };
+pub use progress::RecordingProgress;
 pub use rule::{AlertNotice, AlertTimes, FoundAlert, RuleError, RuleMemory, RuleOptions};
 pub use state::{AlertStateError, AlertingState, GroupAlertState, RuleAlertState};

@@ -4,23 +4,26 @@
 //! [`RuleMemory::series`] are stored; [`RuleMemory::notices`] are sent to Alertmanagers. Source of the states: Prometheus
 //! `rules/alerting.go`, `Eval`. It differs where a ruler or the whole cluster was down: see `docs/alerts.md`.
 
+mod commits;
+mod moves;
+mod outage;
+
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use model::labels::METRIC_NAME;
-use model::{LabelSet, TimeRange, TimestampMs};
+use model::varint::ByteCursor;
+use model::{LabelSet, TimestampMs};
 
 use crate::alert::{AlertAnnotations, AlertStage, AlertState, RuleAlert};
-use crate::command::{RuleChange, RuleId};
-use crate::gap::settling_ms;
 use crate::state::RuleAlertState;
 
 /// How long a resolved alert keeps being sent, as in Prometheus. It is last sent before that period ends, as the compliance
 /// specification of alert generators requires.
 const RESOLVED_KEPT_MS: i64 = 15 * 60_000;
-/// An alert with longer labels is not put into the alert state.
-const LABELS_BYTES_MAX: usize = 64 << 10;
+/// How many alerts one rule has at most: half of what the alert state holds, and what a ruler evaluates within 512 MiB.
+const RULE_ALERTS_MAX: usize = 50_000;
 /// The label of `ALERTS` that holds the state.
 const STATE_LABEL: &str = "alertstate";
 
@@ -59,6 +62,13 @@ pub struct RuleOptions {
     pub ranges_ms: Vec<i64>,
     /// See [`AlertStage::lifetime_ms`].
     pub lifetime_ms: Option<i64>,
+}
+
+impl RuleOptions {
+    /// Returns how many series of a result become alerts. A group with a higher `limit` gets enough of them to exceed it.
+    pub fn alerts_max(&self) -> usize {
+        RULE_ALERTS_MAX.max(usize::try_from(self.limit).unwrap_or(usize::MAX).saturating_add(1))
+    }
 }
 
 /// One series of a query's result, as an alert.
@@ -107,8 +117,12 @@ pub struct RuleMemory {
     alerts: BTreeMap<LabelSet, RuleAlert>,
     /// The last slot at which the query was answered.
     evaluated_ms: Option<TimestampMs>,
-    /// Until which slot an absent series ends nothing: there was an outage, and data may still be missing.
+    /// Until which slot alerts are held: there was a gap, and data may still be missing.
     settled_ms: TimestampMs,
+    /// `settled_ms` as the alert state has it.
+    committed_settled_ms: TimestampMs,
+    /// The last slot with a result before that gap.
+    before_gap_ms: TimestampMs,
     /// The longest gap in the data since the last result.
     gap_ms: i64,
     /// The first slot since the last result at which the data was unavailable.
@@ -147,8 +161,17 @@ impl RuleMemory {
             alerts.iter().map(|(labels, alert)| (labels.clone(), CommittedAlert::from(alert))).collect();
         let evaluated_ms = Some(state.evaluated_ms);
         let source = Arc::clone(&state.source);
-        let settled_ms = state.settled_ms;
-        Self { alerts, evaluated_ms, settled_ms, committed, source, ..Self::default() }
+        Self {
+            alerts,
+            evaluated_ms,
+            settled_ms: state.settled_ms,
+            committed_settled_ms: state.settled_ms,
+            // The state does not say when the gap began, so all alerts that fire by now are held.
+            before_gap_ms: state.evaluated_ms,
+            committed,
+            source,
+            ..Self::default()
+        }
     }
 
     /// Applies the result of the rule's query at a slot.
@@ -162,17 +185,48 @@ impl RuleMemory {
         options: &RuleOptions,
         times: &AlertTimes,
     ) -> Result<(), RuleError> {
-        let mut present = BTreeMap::new();
-        for alert in found {
-            if present.insert(alert.labels.clone(), alert).is_some() {
-                return Err(RuleError::SameLabelset);
-            }
-        }
+        let present = by_labels(found)?;
         self.mind_outage(slot_ms, options, times);
-        let is_settling = slot_ms < self.settled_ms;
+        let held_if_fired_by = self.held_if_fired_by(slot_ms);
+        // Resolved alerts give way in a storm, or series that come and go would pile up.
+        let keeps_resolved = self.alerts.len() <= options.alerts_max();
         self.alerts.retain(|labels, alert| {
-            present.contains_key(labels) || continues_absent(&mut alert.stage, slot_ms, options, is_settling)
+            present.contains_key(labels)
+                || ((keeps_resolved || alert.stage.state() != AlertState::Resolved)
+                    && continues_absent(&mut alert.stage, slot_ms, options, held_if_fired_by))
         });
+        self.apply_present(present, slot_ms, options)
+    }
+
+    /// Applies a part of a result that has more than [`RuleOptions::alerts_max`] series. No alert ends, since its series may be in the
+    /// rest, and new ones begin only while the rule has room.
+    ///
+    /// # Errors
+    /// As [`RuleMemory::evaluate`].
+    pub fn evaluate_part(
+        &mut self,
+        found: Vec<FoundAlert>,
+        slot_ms: TimestampMs,
+        options: &RuleOptions,
+        times: &AlertTimes,
+    ) -> Result<(), RuleError> {
+        let mut present = by_labels(found)?;
+        self.mind_outage(slot_ms, options, times);
+        self.alerts.retain(|_, alert| alert.stage.state() != AlertState::Resolved);
+        let mut room = options.alerts_max().saturating_sub(self.alerts.len());
+        present.retain(|labels, _| {
+            self.alerts.contains_key(labels) || room.checked_sub(1).map(|left| room = left).is_some()
+        });
+        self.apply_present(present, slot_ms, options)
+    }
+
+    /// Begins or advances the alerts whose series are present, and checks the group's limit.
+    fn apply_present(
+        &mut self,
+        present: BTreeMap<LabelSet, FoundAlert>,
+        slot_ms: TimestampMs,
+        options: &RuleOptions,
+    ) -> Result<(), RuleError> {
         for (labels, found) in present {
             let FoundAlert { annotations, value, .. } = found;
             let new = RuleAlert { stage: AlertStage::begun(slot_ms), value, annotations, sent_at_ms: None };
@@ -193,6 +247,9 @@ impl RuleMemory {
                 Entry::Vacant(entry) => entry.insert(new),
             };
             advance_present(&mut alert.stage, slot_ms, options.for_ms);
+        }
+        // Absent alerts too: they may have been about to expire, while their rule was gone.
+        for alert in self.alerts.values_mut().filter(|alert| alert.stage.state() != AlertState::Resolved) {
             alert.stage.lifetime_ms = options.lifetime_ms;
         }
         self.evaluated_ms = Some(slot_ms);
@@ -202,148 +259,6 @@ impl RuleMemory {
             return Err(RuleError::Limit { limit: options.limit, alerts });
         }
         Ok(())
-    }
-
-    /// Notes a time in which the cluster stored no samples; it counts once, at the first result after it.
-    pub fn note_gap(&mut self, gap: TimeRange) {
-        if self.evaluated_ms.is_some_and(|evaluated_ms| evaluated_ms < gap.end) {
-            self.gap_ms = self.gap_ms.max(gap.end - gap.start);
-        }
-    }
-
-    /// Notes that the data was unavailable at a slot: what cannot be read may not have been written either.
-    pub fn note_unavailable(&mut self, slot_ms: TimestampMs) {
-        self.unavailable_ms.get_or_insert(slot_ms);
-    }
-
-    /// Keeps alerts as they are while an outage distorts the result, and discounts a long one from `for`.
-    fn mind_outage(&mut self, slot_ms: TimestampMs, options: &RuleOptions, times: &AlertTimes) {
-        let unavailable_ms = self.unavailable_ms.take().map_or(0, |since_ms| slot_ms - since_ms);
-        let gap_ms = std::mem::take(&mut self.gap_ms).max(unavailable_ms);
-        let Some(evaluated_ms) = self.evaluated_ms.filter(|_| !self.alerts.is_empty()) else { return };
-        let away_ms = slot_ms - evaluated_ms - options.interval_ms;
-        let is_long = away_ms >= times.lookback_ms;
-        let gap_ms = if is_long { gap_ms.max(away_ms) } else { gap_ms };
-        if gap_ms > 0 {
-            let settled_ms =
-                slot_ms.saturating_add(settling_ms(gap_ms, &options.ranges_ms, times.lookback_ms));
-            self.settled_ms = self.settled_ms.max(settled_ms);
-        }
-        if !is_long {
-            return;
-        }
-        let is_forgotten = away_ms > times.outage_tolerance_ms;
-        self.alerts.retain(|_, alert| alert.stage.state() != AlertState::Pending || !is_forgotten);
-        for alert in self.alerts.values_mut().filter(|alert| alert.stage.state() == AlertState::Pending) {
-            let active_at_ms = &mut alert.stage.active_at_ms;
-            *active_at_ms += away_ms;
-            if options.for_ms >= times.grace_ms {
-                *active_at_ms = (*active_at_ms).max(slot_ms + times.grace_ms - options.for_ms);
-            }
-        }
-    }
-
-    /// Returns what the alert state does not know yet; `None` for nothing.
-    pub fn changes(&self, rule: RuleId) -> Option<RuleChange> {
-        self.changes_if(rule, |known, alert| known.stage != alert.stage)
-    }
-
-    /// As [`RuleMemory::changes`], with the annotations of firing alerts that have changed: notifiers read them from the alert state.
-    pub fn changes_and_annotations(&self, rule: RuleId) -> Option<RuleChange> {
-        self.changes_if(rule, |known, alert| {
-            let is_firing = alert.stage.state() == AlertState::Firing;
-            known.stage != alert.stage || (is_firing && known.annotations != alert.annotations)
-        })
-    }
-
-    fn changes_if(
-        &self,
-        rule: RuleId,
-        differs: impl Fn(&CommittedAlert, &RuleAlert) -> bool,
-    ) -> Option<RuleChange> {
-        let is_new = |labels: &LabelSet, alert: &RuleAlert| {
-            let is_known = self.committed.get(labels).is_some_and(|known| !differs(known, alert));
-            (!is_known || self.in_doubt.contains_key(labels)) && labels.as_bytes().len() <= LABELS_BYTES_MAX
-        };
-        let put = self.alerts.iter().filter(|(labels, alert)| is_new(labels, alert));
-        let put: Vec<_> = put.map(|(labels, alert)| (labels.clone(), alert.encode().into())).collect();
-        let maybe_committed = self.in_doubt.keys().filter(|labels| !self.committed.contains_key(*labels));
-        let removed = self.committed.keys().chain(maybe_committed);
-        let removed = removed.filter(|labels| !self.alerts.contains_key(*labels));
-        let removed: Vec<_> = removed.cloned().collect();
-        let is_some = !put.is_empty() || !removed.is_empty();
-        is_some.then(|| RuleChange { removed, put, ..self.progress(rule) })
-    }
-
-    /// Returns a change that records only the last slot; without it a successor would mistake the time since then for an
-    /// outage. `None` when the alert state has no alerts of the rule.
-    pub fn last_slot(&self, rule: RuleId) -> Option<RuleChange> {
-        (!self.committed.is_empty()).then(|| self.progress(rule))
-    }
-
-    fn progress(&self, rule: RuleId) -> RuleChange {
-        let evaluated_ms = self.evaluated_ms.unwrap_or_default();
-        RuleChange {
-            rule,
-            evaluated_ms,
-            settled_ms: self.settled_ms,
-            source: Arc::default(),
-            removed: Vec::new(),
-            put: Vec::new(),
-        }
-    }
-
-    /// Notes that a change, which [`RuleMemory::changes`] returned, or a part of it, is about to be sent. Until it is answered,
-    /// its alerts are part of every later change.
-    pub fn note_sent(&mut self, change: &RuleChange) {
-        for labels in change.alerts() {
-            *self.in_doubt.entry(labels.clone()).or_default() += 1;
-        }
-    }
-
-    /// Notes that the alert state had no room for a change that was sent. It may still have an earlier one that got no result.
-    pub fn note_refused(&mut self, change: &RuleChange) {
-        for labels in change.alerts() {
-            match self.in_doubt.get_mut(labels) {
-                Some(unanswered @ 2..) => *unanswered -= 1,
-                _ => drop(self.in_doubt.remove(labels)),
-            }
-        }
-    }
-
-    /// Notes that the alert state has a change that was sent.
-    pub fn note_committed(&mut self, change: &RuleChange) {
-        for labels in change.alerts() {
-            self.in_doubt.remove(labels);
-        }
-        if !change.source.is_empty() {
-            self.source = Arc::clone(&change.source);
-        }
-        for labels in &change.removed {
-            self.committed.remove(labels);
-        }
-        for (labels, _) in &change.put {
-            if let Some(alert) = self.alerts.get(labels) {
-                self.committed.insert(labels.clone(), CommittedAlert::from(alert));
-            }
-        }
-    }
-
-    /// Returns the alerts that fired as the alert state has them, and will be gone from it or pending again with the next change. One that
-    /// has no end yet, since its rule is gone or fails, ends at `at_ms`.
-    pub fn leaving(&self, at_ms: TimestampMs) -> Vec<AlertNotice> {
-        let fires_no_more =
-            |labels: &LabelSet| self.alerts.get(labels).is_none_or(|alert| alert.stage.fired_at_ms.is_none());
-        let left = self.committed.iter().filter(|(labels, _)| fires_no_more(labels));
-        let notice = |(labels, known): (&LabelSet, &CommittedAlert)| {
-            Some(AlertNotice {
-                labels: labels.clone(),
-                annotations: Arc::clone(&known.annotations),
-                starts_at_ms: known.stage.fired_at_ms?,
-                ends_at_ms: known.stage.resolved_at_ms.unwrap_or(at_ms),
-            })
-        };
-        left.filter_map(notice).collect()
     }
 
     /// Returns the link to the rule's expression, as the alert state has it; empty if unknown.
@@ -432,8 +347,15 @@ impl RuleAlertState {
     /// `ends_at_ms` unless it is updated before, and a heartbeat when its lifetime is over.
     pub fn notice(&self, labels: &LabelSet, stored: &[u8], ends_at_ms: TimestampMs) -> Option<AlertNotice> {
         let alert = RuleAlert::decode(stored).expect("the book holds only alerts that were decoded once");
-        let expires_at_ms = alert.stage.lifetime_ms.map(|ms| self.evaluated_ms.saturating_add(ms));
-        notice(labels, &alert, expires_at_ms.unwrap_or(ends_at_ms))
+        notice(labels, &alert, self.end_of(stored, ends_at_ms))
+    }
+
+    /// Returns the end that [`RuleAlertState::notice`] gives an alert, without reading its texts.
+    pub fn end_of(&self, stored: &[u8], ends_at_ms: TimestampMs) -> TimestampMs {
+        let stage = AlertStage::read(&mut ByteCursor::new(stored));
+        let stage = stage.expect("the state holds only alerts that were decoded once");
+        let expires_at_ms = stage.lifetime_ms.map(|ms| self.evaluated_ms.saturating_add(ms));
+        stage.resolved_at_ms.or(expires_at_ms).unwrap_or(ends_at_ms)
     }
 }
 
@@ -446,19 +368,30 @@ fn may_tell(
     committed.is_none_or(|state| state.get(labels).is_some_and(|known| known.stage == alert.stage))
 }
 
+/// Returns the alerts of a result by their labels.
+fn by_labels(found: Vec<FoundAlert>) -> Result<BTreeMap<LabelSet, FoundAlert>, RuleError> {
+    let mut present = BTreeMap::new();
+    for alert in found {
+        if present.insert(alert.labels.clone(), alert).is_some() {
+            return Err(RuleError::SameLabelset);
+        }
+    }
+    Ok(present)
+}
+
 /// Returns whether an alert whose series is absent is remembered, and how.
 fn continues_absent(
     stage: &mut AlertStage,
     slot_ms: TimestampMs,
     options: &RuleOptions,
-    is_settling: bool,
+    held_if_fired_by: Option<TimestampMs>,
 ) -> bool {
     match stage.state() {
         AlertState::Resolved => {
             stage.resolved_at_ms.is_some_and(|resolved_ms| slot_ms - resolved_ms < RESOLVED_KEPT_MS)
         }
-        _ if is_settling => true,
         AlertState::Pending => false,
+        AlertState::Firing if held_if_fired_by.is_some_and(|by_ms| stage.fired_at_ms <= Some(by_ms)) => true,
         AlertState::Firing => {
             if options.keep_firing_for_ms > 0 {
                 let since_ms = *stage.kept_since_ms.get_or_insert(slot_ms);

@@ -10,11 +10,14 @@ use std::sync::Arc;
 use model::{Epoch, LabelSet, TimestampMs};
 
 use crate::command::{AlertCommand, GroupRight, PART_BYTES, RuleChange, RuleId, put_bytes};
+use crate::progress::RecordingProgress;
 
 /// The maximum number of alerts in all groups together.
 const ALERTS_MAX: usize = 100_000;
 /// The maximum bytes of all groups and alerts together, including their overhead.
 const BYTES_MAX: usize = 128 << 20;
+/// A rule with more alerts than this cannot use the last tenth of the state, so that the alerts of other rules still notify.
+const SMALL_RULE_ALERTS_MAX: usize = 1_000;
 /// The overhead of an alert beyond its labels and stored form: two shared allocations and its map entry.
 const ALERT_OVERHEAD_BYTES: usize = 96;
 /// The overhead of a group beyond its name and its alerts.
@@ -54,6 +57,7 @@ pub struct GroupAlertState {
     touched_ms: TimestampMs,
     /// The rules that have alerts.
     rules: BTreeMap<RuleId, RuleAlertState>,
+    progress: Option<RecordingProgress>,
 }
 
 /// One rule's alerts.
@@ -84,7 +88,32 @@ impl AlertingState {
                 self.discount(&right.group, gone);
                 Ok(())
             }
+            AlertCommand::Progress { right, progress } => {
+                self.check(&right)?;
+                let group = Arc::make_mut(self.groups.get_mut(&right.group).expect("it was checked"));
+                group.touched_ms = group.touched_ms.max(progress.complete_ms);
+                group.progress = Some(progress);
+                Ok(())
+            }
         }
+    }
+
+    /// Checks that a command gives no large rule a part of the room that is reserved for small ones.
+    ///
+    /// # Errors
+    /// [`AlertStateError::Full`] if it would.
+    pub fn check_reserve(&self, command: &AlertCommand) -> Result<(), AlertStateError> {
+        let AlertCommand::Change { right, rules } = command else { return Ok(()) };
+        let Some(group) = self.groups.get(&right.group) else { return Ok(()) };
+        for change in rules {
+            let Some(rule) = group.rules.get(&change.rule) else { continue };
+            let added = change.put.iter().filter(|(labels, _)| !rule.alerts.contains_key(labels)).count();
+            let is_large = added > 0 && rule.alerts.len() + added > SMALL_RULE_ALERTS_MAX;
+            if is_large && (self.alerts + added > ALERTS_MAX / 10 * 9 || self.bytes > BYTES_MAX / 10 * 9) {
+                return Err(AlertStateError::Full);
+            }
+        }
+        Ok(())
     }
 
     /// Returns a group that was taken and not dropped.
@@ -119,7 +148,7 @@ impl AlertingState {
         }
         let bytes = right.group.len() + GROUP_OVERHEAD_BYTES;
         self.make_room(0, bytes, &right.group, at_ms)?;
-        let group = GroupAlertState { epoch: right.epoch, touched_ms: at_ms, rules: BTreeMap::new() };
+        let group = GroupAlertState { epoch: right.epoch, touched_ms: at_ms, ..GroupAlertState::default() };
         self.groups.insert(right.group, Arc::new(group));
         self.bytes += bytes;
         Ok(())
@@ -217,6 +246,11 @@ impl GroupAlertState {
         &self.rules
     }
 
+    /// Returns how far the group's recording rules have come, if a ruler has said so.
+    pub fn progress(&self) -> Option<RecordingProgress> {
+        self.progress
+    }
+
     /// Returns the newest time in any command of the group. The group's ruler sends one at least every minute while it has
     /// alerts.
     pub fn touched_ms(&self) -> TimestampMs {
@@ -227,6 +261,9 @@ impl GroupAlertState {
     /// `None`. Each is far below the longest command, so a large group can be sent and stored bit by bit.
     pub fn command_after(&self, name: &str, last: Option<&AlertCommand>) -> Option<AlertCommand> {
         let right = GroupRight { group: name.to_owned(), epoch: self.epoch };
+        if let (Some(AlertCommand::Take { .. }), Some(progress)) = (last, self.progress) {
+            return Some(AlertCommand::Progress { right, progress });
+        }
         let from = match last {
             None => return Some(AlertCommand::Take { right, at_ms: self.touched_ms }),
             Some(AlertCommand::Change { rules, .. }) => {
@@ -358,11 +395,29 @@ mod tests {
                 state.apply(AlertCommand::Take { right: right.clone(), at_ms: TimestampMs(7) }),
                 Ok(())
             );
+            let progress = RecordingProgress::begun(1, TimestampMs(8));
+            if group != "b" {
+                assert_eq!(state.apply(AlertCommand::Progress { right: right.clone(), progress }), Ok(()));
+            }
             for rule in ["x", "y", "z"].into_iter().filter(|_| group != "empty") {
                 assert_eq!(put(&mut state, &right, change(rule, 9, 0..3000, &[])), Ok(()));
             }
         }
         assert_eq!(copy(&state), state);
+    }
+
+    #[test]
+    fn a_storm_leaves_room_for_small_rules() {
+        let mut state = AlertingState::default();
+        let right = right("g", 1);
+        assert_eq!(state.apply(AlertCommand::Take { right: right.clone(), at_ms: TimestampMs(0) }), Ok(()));
+        assert_eq!(put(&mut state, &right, change("storm", 0, 0..90_000, &[])), Ok(()));
+        assert_eq!(put(&mut state, &right, change("small", 0, 0..1, &[])), Ok(()));
+        let check =
+            |change| state.check_reserve(&AlertCommand::Change { right: right.clone(), rules: vec![change] });
+        assert_eq!(check(change("storm", 1, 90_000..90_001, &[])), Err(AlertStateError::Full));
+        assert_eq!(check(change("storm", 1, 0..10, &[11])), Ok(()), "what is there may change");
+        assert_eq!(check(change("small", 1, 1..10, &[])), Ok(()));
     }
 
     #[test]

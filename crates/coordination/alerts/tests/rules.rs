@@ -84,7 +84,9 @@ fn alerts_come_and_go() {
         ("a short absence of the ruler is none", (4, 0), "xx??xx", "pp??FF"),
         ("a long one does not count towards for", (3, 0), "xx?????????xxx", "pp?????????pFF"),
         ("after it absence ends nothing until data are back", (0, 0), "x?????????______", "F?????????FFFFFR"),
-        ("nor does it forget who was pending", (3, 0), "x?????????_____xx", "p?????????pppppFF"),
+        ("but an absent series is not pending", (3, 0), "x?????????__xxxx", "p?????????..pppF"),
+        ("spikes after an outage do not add up", (2, 0), "xxx_eex_x_x", "ppFRRRp.p.p"),
+        ("what began to fire after it is not held", (0, 0), "x_eex_", "FRRRFR"),
     ] {
         assert_eq!(states(script, options(for_minutes, keep_minutes)), expected, "{what}");
     }
@@ -128,6 +130,57 @@ fn a_short_gap_between_two_evaluations_counts_once() {
         memory.active().count() == 1
     };
     assert_eq!([fires_at(1), fires_at(2), fires_at(3)], [true, true, false]);
+}
+
+#[test]
+fn a_successor_holds_alerts_through_a_gap_that_changed_none() {
+    let mut state = AlertingState::default();
+    let mut ruler = TestRuler::take(&mut state, 1);
+    ruler.step(&mut state, vec![found("a", 1.0)], 0, &options(0, 0));
+    ruler.memory.note_unavailable(TimestampMs(MINUTE));
+    ruler.step(&mut state, Vec::new(), 2 * MINUTE, &options(0, 0));
+    let mut successor = TestRuler::take(&mut state, 2);
+    let firing = [3, 4, 5, 6, 7]
+        .map(|minute| successor.step(&mut state, Vec::new(), minute * MINUTE, &options(0, 0)).0.len());
+    assert_eq!(firing, [1, 1, 1, 1, 0]);
+}
+
+#[test]
+fn the_alerts_of_a_removed_rule_expire_unless_another_continues_them() {
+    let mut state = AlertingState::default();
+    let mut ruler = TestRuler::take(&mut state, 1);
+    let both = || vec![found("a", 1.0), found("b", 1.0)];
+    let settings = options(1, 0);
+    ruler.step(&mut state, both(), 0, &settings);
+    let before = ruler.step(&mut state, both(), MINUTE, &settings);
+    ruler.memory.expire_at(TimestampMs(5 * MINUTE));
+    let rules = ruler.memory.changes(ruler.rule).into_iter().collect();
+    assert_eq!(state.apply(AlertCommand::Change { right: ruler.right.clone(), rules }), Ok(()));
+    assert_eq!([4, 5].map(|minute| ruler.memory.has_expired(TimestampMs(minute * MINUTE))), [false, true]);
+    let group = state.group("g").expect("it was taken");
+    let former = &group.rules()[&ruler.rule];
+    let notice = former.notice(&labels("a"), &former.alerts[&labels("a")], TimestampMs::MAX);
+    assert_eq!(notice.map(|notice| notice.ends_at_ms), Some(TimestampMs(5 * MINUTE)));
+    let adopted = |minute: i64| {
+        let mut memory = RuleMemory::default();
+        memory.adopt(former, TimestampMs(minute * MINUTE), |alert| *alert == labels("a"));
+        memory.evaluate(both(), TimestampMs(minute * MINUTE), &settings, &TIMES).expect("they differ");
+        memory.active().map(|(_, alert)| alert.stage).collect::<Vec<_>>()
+    };
+    let begun = |minute: i64| alerts::AlertStage::begun(TimestampMs(minute * MINUTE));
+    assert_eq!(adopted(2), [before.0[0].1, begun(2)]);
+    assert_eq!(adopted(5), [begun(5), begun(5)], "it is too late");
+}
+
+#[test]
+fn a_part_of_a_result_ends_no_alert_and_fills_the_rule_at_most() {
+    let settings = options(0, 0);
+    let mut memory = RuleMemory::default();
+    memory.evaluate(vec![found("old", 1.0)], TimestampMs(0), &settings, &TIMES).expect("one series");
+    let storm = (0..settings.alerts_max()).map(|number| found(&number.to_string(), 1.0)).collect();
+    memory.evaluate_part(storm, TimestampMs(MINUTE), &settings, &TIMES).expect("they differ");
+    assert_eq!(memory.alert_count(), settings.alerts_max());
+    assert!(memory.active().any(|(alert, _)| *alert == labels("old")));
 }
 
 #[test]

@@ -109,6 +109,10 @@ impl ClusterLevel {
     pub const TENANT_RATES: Self = Self(5);
     /// Since this level the state has the queries that were blocked through the API.
     pub const BLOCKED_QUERIES: Self = Self(5);
+    /// Since this level the alert state says up to which slot the recording rules of a group are stored.
+    pub const RECORDING_PROGRESS: Self = Self(6);
+    /// Since this level rules with many alerts leave a part of the alert state to the others.
+    pub const ALERT_RESERVE: Self = Self(6);
     /// Since this level calls without the cluster key can be refused.
     pub const CLUSTER_KEY: Self = Self(1);
     /// Highest level that this binary reads.

@@ -96,6 +96,7 @@ impl<'a> ControlEntry<'a> {
                 | AlertmanagerCommand::Restore(..)
                 | AlertmanagerCommand::Prune { .. },
             ) => ClusterLevel::ALERT_STATE,
+            Self::Alerts(AlertCommand::Progress { .. }) => ClusterLevel::RECORDING_PROGRESS,
             Self::RestoredAlerts(_) => ClusterLevel::OWNED_BUCKET,
             Self::RestorePart(_) => ClusterLevel::RESTORE_IN_PARTS,
             Self::Usage(_) => ClusterLevel::USAGE,

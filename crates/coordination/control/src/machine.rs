@@ -67,7 +67,11 @@ impl ControlMachine {
         let GroupRight { group, epoch } = command.right();
         let held = self.state.check(&LeaseFence { lease: group.clone(), epoch: *epoch });
         let done = self.alerts.change(index, bytes, |states| {
-            held.and_then(|()| states.rules.apply(command).map_err(|error| refusal(&error)))
+            held?;
+            if self.state.level >= ClusterLevel::ALERT_RESERVE {
+                states.rules.check_reserve(&command).map_err(|error| refusal(&error))?;
+            }
+            states.rules.apply(command).map_err(|error| refusal(&error))
         });
         done.map_or_else(ControlResponse::Refused, |()| ControlResponse::Done)
     }

@@ -72,7 +72,7 @@ impl PlannerWorld {
             starts_at: TimestampMs(now),
             ends_at: TimestampMs(ends_at),
             has_default_end: false,
-            generator_url: String::new(),
+            generator_url: "".into(),
             received_at: TimestampMs(now),
             updated_at: TimestampMs(now),
             end_known_at: (ends_at <= now).then_some(TimestampMs(now)),

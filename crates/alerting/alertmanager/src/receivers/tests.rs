@@ -59,7 +59,7 @@ fn alerts(ends_at_ms: i64, now_ms: i64) -> Vec<PostedAlert> {
             starts_at: TimestampMs(starts_ms),
             ends_at: TimestampMs(ends_at_ms),
             has_default_end: false,
-            generator_url: url.to_owned(),
+            generator_url: url.into(),
             received_at: TimestampMs(now_ms),
             updated_at: TimestampMs(now_ms),
             end_known_at: (ends_at_ms <= now_ms).then_some(TimestampMs(now_ms)),

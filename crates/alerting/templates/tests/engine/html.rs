@@ -91,7 +91,7 @@ fn the_default_email_names_all_alerts() {
             "{html}"
         );
         for alert in &notification.alerts {
-            assert!(html.contains(&format!("instance = {}<br>", alert.labels["instance"])), "{html}");
+            assert!(html.contains(&format!("instance = {}<br>", alert.labels.get("instance"))), "{html}");
         }
     }
 }

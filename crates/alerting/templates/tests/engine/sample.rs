@@ -62,16 +62,17 @@ pub(crate) fn notification(group: &str) -> NotificationData {
     let started_ms = 1_709_247_907_120;
     let alert = |instance: &str, severity: &str, summary: &str, fingerprint: &str| NotifiedAlert {
         is_firing: true,
-        labels: labels(&[
+        labels: model::LabelSet::from_pairs([
             ("alertname", "Down"),
             ("instance", instance),
             ("severity", severity),
             ("team", "r&d"),
         ]),
-        annotations: labels(&[("summary", summary), ("runbook", "https://wiki.example.org/Down?x=1&y=2")]),
+        annotations: labels(&[("summary", summary), ("runbook", "https://wiki.example.org/Down?x=1&y=2")])
+            .into(),
         starts_at: ZonedTime::from_unix_ms(started_ms),
         ends_at: ZonedTime::default(),
-        generator_url: "https://norn.example.org/graph?g0.expr=up+%3D%3D+0&g0.tab=1".to_owned(),
+        generator_url: "https://norn.example.org/graph?g0.expr=up+%3D%3D+0&g0.tab=1".into(),
         fingerprint: fingerprint.to_owned(),
     };
     let mut alerts = vec![
@@ -90,7 +91,7 @@ pub(crate) fn notification(group: &str) -> NotificationData {
     }
     NotificationData {
         receiver: "team.x".to_owned(),
-        alerts,
+        alerts: alerts.into_iter().map(std::sync::Arc::new).collect(),
         reason: "first notification".to_owned(),
         group_labels: labels(&[("alertname", "Down"), ("team", "r&d")]),
         route_labels: labels(&[("channel", "ops")]),

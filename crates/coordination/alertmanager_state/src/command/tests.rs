@@ -25,7 +25,7 @@ fn alert() -> impl Strategy<Value = PostedAlert> {
         |(name, annotations, url, times, flag)| PostedAlert {
             labels: LabelSet::from_pairs([("a", name)]),
             annotations: Arc::new(annotations),
-            generator_url: url,
+            generator_url: url.into(),
             starts_at: times.0,
             ends_at: times.1,
             received_at: times.2,
@@ -124,7 +124,7 @@ fn bytes_never_change() {
         starts_at: TimestampMs(1),
         ends_at: TimestampMs(2),
         has_default_end: true,
-        generator_url: "u".to_owned(),
+        generator_url: "u".into(),
         received_at: TimestampMs(3),
         updated_at: TimestampMs(4),
         end_known_at: None,

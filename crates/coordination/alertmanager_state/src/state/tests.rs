@@ -15,7 +15,7 @@ fn alert(name: &str, ends_at: i64, now: i64) -> PostedAlert {
         starts_at: TimestampMs(0),
         ends_at: TimestampMs(ends_at),
         has_default_end: false,
-        generator_url: String::new(),
+        generator_url: "".into(),
         received_at: TimestampMs(now),
         updated_at: TimestampMs(now),
         end_known_at: (ends_at <= now).then_some(TimestampMs(now)),

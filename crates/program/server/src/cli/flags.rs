@@ -257,18 +257,23 @@ pub(crate) struct AlertFlags {
         default_value = "10m"
     )]
     pub(crate) grace_period: Duration,
+    /// Maximum age of a missed evaluation that recording rules make up for; 0s disables it [default: the out-of-order time window]
+    #[arg(long = "rules.catch-up-max-age", value_name = "DURATION", value_parser = duration_or_zero)]
+    pub(crate) catch_up_max_age: Option<Duration>,
 }
 
 impl AlertFlags {
     /// Returns the flags that pass these settings to a ruler.
     pub(crate) fn arguments(&self) -> Vec<String> {
         let ms = |duration: Duration| format_duration_ms(duration.as_millis() as u64);
-        vec![
+        let mut arguments = vec![
             format!("--alertmanager.notification-queue-capacity={}", self.queue_capacity),
             format!("--rules.alert.resend-delay={}", ms(self.resend_delay)),
             format!("--rules.alert.for-outage-tolerance={}", ms(self.outage_tolerance)),
             format!("--rules.alert.for-grace-period={}", ms(self.grace_period)),
-        ]
+        ];
+        arguments.extend(self.catch_up_max_age.map(|age| format!("--rules.catch-up-max-age={}", ms(age))));
+        arguments
     }
 }
 

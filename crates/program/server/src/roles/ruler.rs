@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::ruler::{AlertSettings, AlertmanagerAccess, RuleSyntax, RulerConfig, RulerRole};
+use ::ruler::{AlertSettings, AlertmanagerAccess, RuleSyntax, RulerAppenders, RulerConfig, RulerRole};
 use alerts::AlertTimes;
 use cluster::MemberRole;
 use discovery::Config;
@@ -25,9 +25,10 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
             .with_tenants(builder.process.admission.tenants())
     });
     let config = with_file(&by_flags(settings), &settings.config);
-    let appender = Arc::new(ForwardingAppender::new(writer, builder.remotes()?));
+    let current = Arc::new(ForwardingAppender::new(writer.clone(), builder.remotes()?));
+    let appenders = RulerAppenders { current, late: writer };
     let alertmanagers = AlertmanagerAccess { clusters: builder.clusters(), ..AlertmanagerAccess::default() };
-    let ruler = RulerRole::build(config, builder.context, session, appender, alertmanagers, operator).await;
+    let ruler = RulerRole::build(config, builder.context, session, appenders, alertmanagers, operator).await;
     let ruler = Arc::new(ruler.map_err(|error| FatalError::usage(format!("rules: {error}")))?);
     builder.reloaded().ruler = Some(Arc::clone(&ruler));
     Ok(BuiltRole {
@@ -54,6 +55,7 @@ pub(crate) fn by_flags(settings: &ProcessSettings) -> RulerConfig {
     RulerConfig {
         syntax: RuleSyntax { parser: settings.features.parser(), ..RuleSyntax::default() },
         query_timeout: settings.query.timeout,
+        catch_up_max_age: flags.catch_up_max_age,
         alerts: AlertSettings { times, queue_capacity: flags.queue_capacity, external_url, external_labels },
         ..RulerConfig::default()
     }

@@ -1,0 +1,125 @@
+//! What the alert state does not know yet of a rule's alerts, and what became of the changes that were sent to it.
+
+use std::sync::Arc;
+
+use model::{LabelSet, TimestampMs};
+
+use super::{AlertNotice, CommittedAlert, RuleMemory};
+use crate::alert::{AlertState, RuleAlert};
+use crate::command::{RuleChange, RuleId};
+
+/// An alert with longer labels is not put into the alert state.
+const LABELS_BYTES_MAX: usize = 64 << 10;
+
+impl RuleMemory {
+    /// Returns what the alert state does not know yet; `None` for nothing.
+    pub fn changes(&self, rule: RuleId) -> Option<RuleChange> {
+        self.changes_if(rule, |known, alert| known.stage != alert.stage)
+    }
+
+    /// As [`RuleMemory::changes`], with the annotations of firing alerts that have changed: notifiers read them from the alert state.
+    pub fn changes_and_annotations(&self, rule: RuleId) -> Option<RuleChange> {
+        self.changes_if(rule, |known, alert| {
+            let is_firing = alert.stage.state() == AlertState::Firing;
+            known.stage != alert.stage || (is_firing && known.annotations != alert.annotations)
+        })
+    }
+
+    fn changes_if(
+        &self,
+        rule: RuleId,
+        differs: impl Fn(&CommittedAlert, &RuleAlert) -> bool,
+    ) -> Option<RuleChange> {
+        let is_new = |labels: &LabelSet, alert: &RuleAlert| {
+            let is_known = self.committed.get(labels).is_some_and(|known| !differs(known, alert));
+            (!is_known || self.in_doubt.contains_key(labels)) && labels.as_bytes().len() <= LABELS_BYTES_MAX
+        };
+        let put = self.alerts.iter().filter(|(labels, alert)| is_new(labels, alert));
+        let put: Vec<_> = put.map(|(labels, alert)| (labels.clone(), alert.encode().into())).collect();
+        let maybe_committed = self.in_doubt.keys().filter(|labels| !self.committed.contains_key(*labels));
+        let removed = self.committed.keys().chain(maybe_committed);
+        let removed = removed.filter(|labels| !self.alerts.contains_key(*labels));
+        let removed: Vec<_> = removed.cloned().collect();
+        // A successor must know of a gap even if it changed no alert.
+        let has_new_gap = self.settled_ms > self.committed_settled_ms && !self.committed.is_empty();
+        let is_some = !put.is_empty() || !removed.is_empty() || has_new_gap;
+        is_some.then(|| RuleChange { removed, put, ..self.progress(rule) })
+    }
+
+    /// Returns a change that records only the last slot; without it a successor would mistake the time since then for an
+    /// outage. `None` when the alert state has no alerts of the rule.
+    pub fn last_slot(&self, rule: RuleId) -> Option<RuleChange> {
+        (!self.committed.is_empty()).then(|| self.progress(rule))
+    }
+
+    fn progress(&self, rule: RuleId) -> RuleChange {
+        let evaluated_ms = self.evaluated_ms.unwrap_or_default();
+        RuleChange {
+            rule,
+            evaluated_ms,
+            settled_ms: self.settled_ms,
+            source: Arc::default(),
+            removed: Vec::new(),
+            put: Vec::new(),
+        }
+    }
+
+    /// Notes that a change, which [`RuleMemory::changes`] returned, or a part of it, is about to be sent. Until it is answered,
+    /// its alerts are part of every later change.
+    pub fn note_sent(&mut self, change: &RuleChange) {
+        for labels in change.alerts() {
+            *self.in_doubt.entry(labels.clone()).or_default() += 1;
+        }
+    }
+
+    /// Notes that the alert state had no room for a change that was sent. It may still have an earlier one that got no result.
+    pub fn note_refused(&mut self, change: &RuleChange) {
+        for labels in change.alerts() {
+            match self.in_doubt.get_mut(labels) {
+                Some(unanswered @ 2..) => *unanswered -= 1,
+                _ => drop(self.in_doubt.remove(labels)),
+            }
+        }
+    }
+
+    /// Notes that the alert state has a change that was sent.
+    pub fn note_committed(&mut self, change: &RuleChange) {
+        for labels in change.alerts() {
+            self.in_doubt.remove(labels);
+        }
+        self.committed_settled_ms = change.settled_ms;
+        if !change.source.is_empty() {
+            self.source = Arc::clone(&change.source);
+        }
+        for labels in &change.removed {
+            self.committed.remove(labels);
+        }
+        for (labels, _) in &change.put {
+            if let Some(alert) = self.alerts.get(labels) {
+                self.committed.insert(labels.clone(), CommittedAlert::from(alert));
+            }
+        }
+    }
+
+    /// Returns whether the alert state has an alert as resolved.
+    pub fn is_committed_as_resolved(&self, labels: &LabelSet) -> bool {
+        self.committed.get(labels).is_some_and(|known| known.stage.resolved_at_ms.is_some())
+    }
+
+    /// Returns the alerts that fired as the alert state has them, and will be gone from it or pending again with the next change. One that
+    /// has no end yet, since its rule is gone or fails, ends at `at_ms`, unless it has expired before.
+    pub fn leaving(&self, at_ms: TimestampMs) -> Vec<AlertNotice> {
+        let fires_no_more =
+            |labels: &LabelSet| self.alerts.get(labels).is_none_or(|alert| alert.stage.fired_at_ms.is_none());
+        let left = self.committed.iter().filter(|(labels, _)| fires_no_more(labels));
+        let notice = |(labels, known): (&LabelSet, &CommittedAlert)| {
+            Some(AlertNotice {
+                labels: labels.clone(),
+                annotations: Arc::clone(&known.annotations),
+                starts_at_ms: known.stage.fired_at_ms?,
+                ends_at_ms: known.stage.resolved_at_ms.unwrap_or(at_ms.min(self.expiry_ms(&known.stage))),
+            })
+        };
+        left.filter_map(notice).collect()
+    }
+}

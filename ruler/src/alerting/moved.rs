@@ -1,0 +1,253 @@
+//! The alerts of rules that leave their group, which may be for another group or file.
+//!
+//! No ruler knows whether a rule is gone or has moved, since rulers reload at different times. So:
+//! 1. the ruler that had the rule gives its alerts an end in the alert state, as far off as that of a notice;
+//! 2. a rule that has its first result continues the alerts of rules with its name and labels that this ruler does not know;
+//! 3. once the end has passed, the first ruler removes the alerts. If it has stopped by then, notifiers still resolve them in time.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use alerts::{AlertCommand, AlertingState, FoundAlert, GroupRight, RuleAlertState, RuleId, RuleMemory};
+use cluster::ClusterLevel;
+use model::{LabelSet, TimestampMs};
+use parking_lot::Mutex;
+use service::chain;
+use session::{ClusterSession, KnownAlerts, SessionError};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+use tracing::warn;
+
+use super::{GroupAlerts, LeftAlerts, commit_error, rule_ids};
+use crate::RulerError;
+use crate::load::{ConfiguredGroups, LoadedGroup};
+use crate::notices::SharedMemory;
+
+/// How long a rule's first alerts wait for a copy of the alert state.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long one copy serves further rules, unless the rules change: all groups have their first slot within about this time.
+const READ_REUSED_FOR: Duration = Duration::from_secs(60);
+
+/// Finds the alerts that rules had in other groups; shared by all groups of a ruler.
+pub(crate) struct FormerRules {
+    configured: ConfiguredGroups,
+    last_read: tokio::sync::Mutex<Option<FormerRead>>,
+}
+
+/// What one copy of the alert state had of former rules.
+struct FormerRead {
+    groups: Arc<[Arc<LoadedGroup>]>,
+    at: Instant,
+    rules: BTreeMap<RuleId, Vec<Arc<FormerRule>>>,
+}
+
+/// A rule in the alert state that has the id of a configured one, in a group that is not configured to have it.
+struct FormerRule {
+    state: RuleAlertState,
+    /// When its group was last heard of.
+    touched_ms: TimestampMs,
+}
+
+impl FormerRules {
+    pub(crate) fn new(configured: ConfiguredGroups) -> Self {
+        Self { configured, last_read: tokio::sync::Mutex::default() }
+    }
+
+    async fn find(&self, id: RuleId, session: &ClusterSession) -> Vec<Arc<FormerRule>> {
+        // Held during the read, so that a ruler has one copy of the state at a time.
+        let mut last_read = self.last_read.lock().await;
+        let groups = self.configured.get();
+        last_read.take_if(|read| !Arc::ptr_eq(&read.groups, &groups) || read.at.elapsed() > READ_REUSED_FOR);
+        if last_read.is_none() {
+            let rules = former_rules(&read_state(session).await, &groups);
+            *last_read = Some(FormerRead { groups, at: Instant::now(), rules });
+        }
+        last_read.as_ref().and_then(|read| read.rules.get(&id)).cloned().unwrap_or_default()
+    }
+}
+
+/// Returns a copy of the alert state; an empty one if none arrives in time.
+async fn read_state(session: &ClusterSession) -> AlertingState {
+    let known = watch::Sender::<KnownAlerts>::default();
+    let mut copies = known.subscribe();
+    tokio::select! {
+        () = session.follow_alerts(&known) => {}
+        arrived = timeout(READ_TIMEOUT, copies.changed()) => {
+            if arrived.is_err() {
+                warn!("cannot read the alert state; the alerts of moved rules begin again");
+            }
+        }
+    }
+    known.borrow().states.rules.clone()
+}
+
+fn former_rules(
+    state: &AlertingState,
+    groups: &[Arc<LoadedGroup>],
+) -> BTreeMap<RuleId, Vec<Arc<FormerRule>>> {
+    let by_lease: BTreeMap<String, BTreeSet<RuleId>> =
+        groups.iter().map(|group| (group.lease(), rule_ids(&group.rules).into_values().collect())).collect();
+    let configured: BTreeSet<&RuleId> = by_lease.values().flatten().collect();
+    let mut former = BTreeMap::<_, Vec<_>>::new();
+    for (lease, group) in state.groups() {
+        for (id, rule) in group.rules() {
+            if configured.contains(id) && by_lease.get(lease).is_none_or(|ids| !ids.contains(id)) {
+                let rule = FormerRule { state: rule.clone(), touched_ms: group.touched_ms() };
+                former.entry(*id).or_default().push(Arc::new(rule));
+            }
+        }
+    }
+    former
+}
+
+/// Returns the part of a link that has the rule's expression; rulers may differ in the rest.
+fn expression_of(link: &str) -> Option<&str> {
+    link.rsplit_once('?').map(|(_, query)| query)
+}
+
+impl GroupAlerts {
+    /// Continues the alerts that a rule had in another group; `found` is its first result here.
+    pub(super) async fn adopt_moved(&self, id: RuleId, memory: &SharedMemory, found: &[FoundAlert]) {
+        if !self.left.is_in_state {
+            return;
+        }
+        for former in self.former.find(id, &self.session).await {
+            let now_ms = TimestampMs::now();
+            if now_ms.ms_since(former.touched_ms) > self.settings.times.outage_tolerance_ms {
+                continue;
+            }
+            // The other rule may only share the name, or be another tenant's. Then only alerts that this one has found are its own.
+            let source = self.source(id);
+            let is_same_rule = self.group.owner.is_none()
+                && expression_of(&source).is_some_and(|own| expression_of(&former.state.source) == Some(own));
+            let present: HashSet<&LabelSet> = found.iter().map(|alert| &alert.labels).collect();
+            let mut memory = memory.lock();
+            memory.adopt(&former.state, now_ms, |labels| is_same_rule || present.contains(labels));
+            if let Some(gap) = self.gaps.unwatched_since(former.touched_ms) {
+                memory.note_gap(gap);
+            }
+        }
+    }
+
+    /// Gives the alerts of removed rules an end; the next commit of slots updates the alert state.
+    pub(super) fn expire_gone(&self) {
+        let can_expire =
+            self.left.is_in_state && self.session.state().level >= ClusterLevel::HEARTBEAT_LIFETIME;
+        let end_ms = TimestampMs::now() + self.expiry_delay_ms();
+        for (_, memory) in self.gone() {
+            if can_expire { memory.lock().expire_at(end_ms) } else { memory.lock().clear() }
+        }
+    }
+
+    fn expiry_delay_ms(&self) -> i64 {
+        self.settings.times.validity_ms(self.group.interval_ms)
+    }
+
+    fn gone(&self) -> Vec<(RuleId, SharedMemory)> {
+        let gone = self.left.memories.iter().filter(|(id, _)| !self.rules.values().any(|known| known == *id));
+        gone.map(|(id, memory)| (*id, Arc::clone(memory))).collect()
+    }
+
+    /// Commits the ends of removed rules' alerts, and removes those that have passed.
+    pub(super) async fn commit_gone(&mut self, slot_ms: TimestampMs) -> Result<(), RulerError> {
+        for (id, memory) in self.gone() {
+            let has_expired = memory.lock().has_expired(TimestampMs::now());
+            if has_expired {
+                memory.lock().clear();
+            }
+            self.commit(id, &memory, slot_ms).await?;
+            let last_slot = memory.lock().last_slot(id);
+            match last_slot {
+                // The end of a heartbeat follows from this slot, and notifiers must arrive at the same one.
+                Some(change) => {
+                    let command = AlertCommand::Change { right: self.right(), rules: vec![change] };
+                    self.session.change_alerts(&command).await.map_err(commit_error)?;
+                }
+                None => drop(self.left.memories.remove(&id)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets the alerts of a removed group expire. Returns whether the group stays in the alert state, for [`GroupAlerts::drop_expired`].
+    pub(crate) async fn retire(&mut self, left: LeftAlerts) -> bool {
+        if left.epoch.is_none() || !self.has_alert_state() {
+            return false;
+        }
+        self.left = left;
+        self.rules.clear();
+        self.expire_gone();
+        let stays = self.commit_retirement().await.unwrap_or_else(|error| {
+            warn!(
+                group = self.group.name,
+                error = chain(&error),
+                "cannot end the alerts of a removed rule group; retrying later"
+            );
+            true
+        });
+        self.left = LeftAlerts::default();
+        stays
+    }
+
+    async fn commit_retirement(&mut self) -> Result<bool, RulerError> {
+        self.commit_gone(TimestampMs::now()).await?;
+        if !self.left.memories.is_empty() {
+            return Ok(true);
+        }
+        // A group that was begun before the level rose may be in the state only for its progress, or not at all.
+        self.take_state(self.right().epoch).await.map_err(commit_error)?;
+        self.session
+            .change_alerts(&AlertCommand::Drop { right: self.right() })
+            .await
+            .map_err(commit_error)?;
+        Ok(false)
+    }
+
+    /// Waits until the alerts of a retired group have expired, and removes it from the alert state.
+    pub(crate) async fn drop_expired(&self) {
+        let retired_ms = TimestampMs::now();
+        tokio::time::sleep(Duration::from_millis(self.expiry_delay_ms() as u64)).await;
+        let lease = self.group.lease();
+        let is_configured = self
+            .former
+            .configured
+            .get()
+            .iter()
+            .any(|group| group.lease() == lease && !group.rules.is_empty());
+        // The group is back, or a ruler that has not reloaded yet has it. That one will retire it in turn.
+        if is_configured || self.session.state().leases.contains_key(&lease) {
+            return;
+        }
+        if let Err(error) = self.drop_under_lease(lease, retired_ms).await {
+            warn!(group = self.group.name, %error, "cannot delete the alert state of a removed rule group");
+        }
+    }
+
+    async fn drop_under_lease(&self, lease: String, retired_ms: TimestampMs) -> Result<(), SessionError> {
+        let held = self.session.take_lease(&lease).await?;
+        let dropped =
+            self.drop_unless_renewed(GroupRight { group: lease, epoch: held.fence.epoch }, retired_ms).await;
+        dropped.and(self.session.release_lease(&held.fence).await)
+    }
+
+    async fn drop_unless_renewed(
+        &self,
+        right: GroupRight,
+        retired_ms: TimestampMs,
+    ) -> Result<(), SessionError> {
+        self.session.change_alerts(&AlertCommand::Take { right: right.clone(), at_ms: retired_ms }).await?;
+        let state = self.session.read_alerts(&right.group).await?;
+        let mut memories: Vec<RuleMemory> = state.rules().values().map(RuleMemory::from_state).collect();
+        let now_ms = TimestampMs::now();
+        // Another ruler has had the group since, and has given its alerts a later end.
+        if state.touched_ms() > retired_ms && !memories.iter().all(|memory| memory.has_expired(now_ms)) {
+            return Ok(());
+        }
+        while let Some(mut memory) = memories.pop() {
+            memory.clear();
+            self.tell_ends(&Arc::new(Mutex::new(memory))).await?;
+        }
+        self.session.change_alerts(&AlertCommand::Drop { right }).await
+    }
+}

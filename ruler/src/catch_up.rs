@@ -1,0 +1,313 @@
+//! Evaluates a group's recording rules at the slots that were missed, the oldest first. Alerting rules are never evaluated late.
+//!
+//! 1. The worker notes each current slot. Those that it skipped, or at which a rule got no answer, join the `backlog`.
+//! 2. The alert state says up to which slot the former ruler had come, so the slots since then join it too. So do those at which a group
+//!    whose results this one reads has added some (`producers`).
+//! 3. While the current slots succeed, and once the producers have come as far, a slot's missing results are stored (`fill`).
+//! 4. The progress is committed periodically, and as soon as the backlog is empty.
+//!
+//! Invariants: no stored sample changes; no slot is evaluated from before the rules were as they are now; a current evaluation waits for
+//! nothing here. Nothing happens below the cluster level that stores the progress.
+
+mod backlog;
+mod fill;
+mod producers;
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use alerts::{AlertCommand, GroupRight, RecordingProgress};
+use cluster::{ClusterLevel, ClusterSettings};
+use model::{Epoch, TimeRange, TimestampMs};
+use service::chain;
+use session::{ClusterSession, SessionError};
+use storage::Appender;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{Instant, sleep, timeout_at};
+use tracing::{info, warn};
+
+use self::backlog::{SlotBacklog, SlotOutcome};
+use self::fill::SlotFiller;
+use self::producers::GroupProducers;
+use crate::group::EvaluationEnd;
+use crate::load::{ConfiguredGroups, LoadedGroup};
+use crate::metrics::CatchUpMetrics;
+use crate::query::LiveQueriers;
+use crate::recorder::GroupRecorder;
+use crate::schedule::GroupSchedule;
+
+/// How many missed slots a ruler evaluates at once, each with one query at a time: a tenth of the queriers' quota for rules.
+const SLOTS_AT_ONCE_MAX: usize = 2;
+/// How often a missed slot is tried, each time after a current one has succeeded.
+const ATTEMPTS_MAX: usize = 5;
+/// The progress is committed once in this time or in this many slots, whichever is sooner. A successor checks the slots since then again.
+const SYNC_INTERVAL_MS_MAX: i64 = 60_000;
+const SYNC_SLOTS_MAX: i64 = 20;
+/// For how many of those times the progress names filled slots, so that every group that reads them has seen it.
+const FILLED_SHOWN_MS: i64 = 3 * SYNC_INTERVAL_MS_MAX;
+/// The longest pause after a failed read of the progress, and before a producer is asked again.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
+
+/// The missed slots of one group, shared by its worker and its catch-up.
+pub(crate) type SharedBacklog = watch::Sender<SlotBacklog>;
+
+/// What the catch-ups of all groups share.
+#[derive(Clone)]
+pub(crate) struct CatchUpPorts {
+    appender: Arc<dyn Appender>,
+    configured: ConfiguredGroups,
+    max_age_ms: i64,
+    permits: Arc<Semaphore>,
+}
+
+/// Makes up for the missed slots of one group.
+#[derive(Clone)]
+pub(crate) struct GroupCatchUp {
+    pub(crate) ports: CatchUpPorts,
+    pub(crate) recorder: GroupRecorder,
+    pub(crate) queriers: LiveQueriers,
+    pub(crate) schedule: GroupSchedule,
+    pub(crate) metrics: CatchUpMetrics,
+}
+
+/// A catch-up under one lease.
+struct HeldCatchUp {
+    owner: GroupCatchUp,
+    backlog: SharedBacklog,
+    right: GroupRight,
+    progress: RecordingProgress,
+    /// The slots that got results since the last commit.
+    filled: Option<TimeRange>,
+    /// Those of recent commits, each with its time.
+    shown: VecDeque<(TimestampMs, TimeRange)>,
+    filler: SlotFiller,
+    producers: GroupProducers,
+    /// How often the oldest slot has failed.
+    failures: usize,
+}
+
+impl CatchUpPorts {
+    pub(crate) fn new(
+        appender: Arc<dyn Appender>,
+        configured: ConfiguredGroups,
+        max_age: Option<Duration>,
+    ) -> Self {
+        let max_age_ms = max_age.and_then(|age| i64::try_from(age.as_millis()).ok()).unwrap_or(i64::MAX);
+        Self { appender, configured, max_age_ms, permits: Arc::new(Semaphore::new(SLOTS_AT_ONCE_MAX)) }
+    }
+}
+
+impl GroupCatchUp {
+    pub(crate) fn new_backlog(&self) -> SharedBacklog {
+        watch::Sender::new(SlotBacklog::new(self.schedule, self.metrics.clone()))
+    }
+
+    /// Notes a current slot that was evaluated.
+    pub(crate) fn note_slot(&self, backlog: &SharedBacklog, slot_ms: TimestampMs, end: EvaluationEnd) {
+        if self.group().recording_rules().next().is_none() {
+            return;
+        }
+        let mut abandoned = 0;
+        backlog.send_modify(|backlog| {
+            backlog.note_current(slot_ms, end);
+            abandoned = backlog.abandon_before(self.oldest_slot_ms(slot_ms));
+        });
+        if abandoned > 0 && self.ports.max_age_ms > 0 {
+            let LoadedGroup { file, name: group, .. } = self.group();
+            warn!(file, group, abandoned, "missed evaluations are too old to be made up for");
+        }
+    }
+
+    /// Runs beside the group's current evaluations until it is dropped.
+    pub(crate) async fn run(self, backlog: SharedBacklog, epoch: Epoch) -> Infallible {
+        if self.ports.max_age_ms == 0 || self.group().recording_rules().next().is_none() {
+            return std::future::pending().await;
+        }
+        let mut changes = backlog.subscribe();
+        let has_level = || self.session().state().level >= ClusterLevel::RECORDING_PROGRESS;
+        drop(changes.wait_for(|backlog| backlog.first_ms().is_some() && has_level()).await);
+        let right = GroupRight { group: self.group().lease(), epoch };
+        let progress = loop {
+            match self.take_over(&right, &backlog).await {
+                Ok(progress) => break progress,
+                Err(error) => {
+                    warn!(lease = right.group, %error, "cannot read the progress of recording rules; retrying")
+                }
+            }
+            sleep(self.retry_pause()).await;
+        };
+        // The former ruler may not have seen what producers filled after its last look.
+        let followed_ms = progress.complete_ms - self.sync_interval_ms();
+        let filler = SlotFiller::new(&self);
+        let producers =
+            GroupProducers::new(Arc::clone(&self.recorder.group), self.ports.configured.clone(), followed_ms);
+        let shown = [(progress.filled_at_ms, progress.filled)]
+            .into_iter()
+            .filter(|(_, slots)| !slots.is_empty())
+            .collect();
+        let held = HeldCatchUp {
+            owner: self,
+            backlog,
+            right,
+            progress,
+            filled: None,
+            shown,
+            filler,
+            producers,
+            failures: 0,
+        };
+        held.run().await
+    }
+
+    /// Adds the slots that the former ruler left to the backlog, and returns the progress to continue with.
+    async fn take_over(
+        &self,
+        right: &GroupRight,
+        backlog: &SharedBacklog,
+    ) -> Result<RecordingProgress, SessionError> {
+        // The worker has not taken the group in the alert state if the level has only just risen.
+        self.session()
+            .change_alerts(&AlertCommand::Take { right: right.clone(), at_ms: TimestampMs::now() })
+            .await?;
+        let former = self.session().read_alerts(&right.group).await?.progress();
+        let first_ms = backlog.borrow().first_ms().expect("a current slot was awaited");
+        let begun = RecordingProgress::begun(self.group().recording_definition(), first_ms - 1);
+        let Some(former) = former else { return Ok(begun) };
+        let left = TimeRange::new(former.complete_ms.saturating_add(1), first_ms - 1);
+        let is_same = former.definition == begun.definition;
+        let oldest_ms = if is_same { self.oldest_slot_ms(first_ms) } else { first_ms };
+        backlog
+            .send_modify(|backlog| backlog.add_unsure(TimeRange::new(left.start.max(oldest_ms), left.end)));
+        // The former ruler has probably stored the slots that followed its last commit.
+        let lost = TimeRange::new(
+            left.start.saturating_add(self.sync_interval_ms() + self.schedule.interval_ms()),
+            oldest_ms - 1,
+        );
+        let abandoned = self.schedule.count(lost);
+        if abandoned > 0 {
+            self.metrics.missed.inc_by(abandoned);
+            self.metrics.abandoned.inc_by(abandoned);
+            let reason = if is_same { "they are too old" } else { "the rules have changed" };
+            warn!(lease = right.group, abandoned, reason, "missed evaluations are not made up for");
+        }
+        Ok(if is_same { former } else { begun })
+    }
+
+    /// Returns the time from which slots may be evaluated while `slot_ms` is the current one.
+    fn oldest_slot_ms(&self, slot_ms: TimestampMs) -> TimestampMs {
+        let window_ms = self.session().state().settings.as_deref().map_or(0, ClusterSettings::late_window_ms);
+        let age_ms = self.ports.max_age_ms.min(window_ms.saturating_sub(self.group().query_offset_ms));
+        slot_ms.saturating_sub(age_ms.max(0))
+    }
+
+    fn sync_interval_ms(&self) -> i64 {
+        SYNC_INTERVAL_MS_MAX.min(self.schedule.interval_ms().saturating_mul(SYNC_SLOTS_MAX))
+    }
+
+    fn retry_pause(&self) -> Duration {
+        RETRY_PAUSE_MAX.min(Duration::from_millis(self.schedule.interval_ms() as u64))
+    }
+
+    fn group(&self) -> &LoadedGroup {
+        &self.recorder.group
+    }
+
+    fn session(&self) -> &ClusterSession {
+        &self.recorder.session
+    }
+}
+
+impl HeldCatchUp {
+    async fn run(mut self) -> Infallible {
+        let mut changes = self.backlog.subscribe();
+        loop {
+            self.follow_producers().await;
+            self.commit().await;
+            let sync_at = Instant::now() + Duration::from_millis(self.owner.sync_interval_ms() as u64);
+            while Instant::now() < sync_at {
+                let due = timeout_at(sync_at, changes.wait_for(|backlog| backlog.next().is_some())).await;
+                let Some(slot_ms) = due.ok().and_then(|backlog| backlog.ok()?.next()) else { break };
+                if !self.producers.have_reached(slot_ms) {
+                    sleep(self.owner.retry_pause()).await;
+                    self.follow_producers().await;
+                    continue;
+                }
+                self.attempt(slot_ms).await;
+                // Groups that read the results wait for the commit.
+                if self.backlog.borrow().is_empty() {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Reads how far the producers are, and adds the slots that read what they have filled.
+    async fn follow_producers(&mut self) {
+        for slots in self.producers.read(self.owner.session()).await {
+            let slots = TimeRange::new(slots.start.max(self.progress.since_ms), slots.end);
+            self.backlog.send_modify(|backlog| backlog.add_unsure(slots));
+        }
+        if self.backlog.borrow().is_empty() {
+            self.producers.stop_waiting();
+        }
+    }
+
+    /// Evaluates the oldest missed slot once.
+    async fn attempt(&mut self, slot_ms: TimestampMs) {
+        let is_last = !self.backlog.borrow().contains(slot_ms + self.owner.schedule.interval_ms());
+        let permit = self.owner.ports.permits.acquire().await.expect("nothing closes the semaphore");
+        let result = self.filler.fill(slot_ms, is_last).await;
+        drop(permit);
+        let has_added = self.filler.take_has_added();
+        if has_added {
+            self.filled = Some(hull(self.filled.into_iter().chain([TimeRange::new(slot_ms, slot_ms)])));
+        }
+        let outcome = match result {
+            Ok(()) if has_added => SlotOutcome::Filled,
+            Ok(()) => SlotOutcome::Unchanged,
+            Err(error) if error.is_temporary() && self.failures + 1 < ATTEMPTS_MAX => {
+                // The outage may be back, and only the next current slot tells.
+                self.backlog.send_modify(SlotBacklog::pause);
+                self.failures += 1;
+                return;
+            }
+            Err(error) => {
+                let lease = &self.right.group;
+                warn!(lease, slot_ms = slot_ms.0, error = chain(&error), "giving up a missed evaluation");
+                SlotOutcome::Abandoned
+            }
+        };
+        self.failures = 0;
+        self.backlog.send_modify(|backlog| backlog.finish(slot_ms, outcome));
+    }
+
+    async fn commit(&mut self) {
+        let now_ms = TimestampMs::now();
+        if let Some(slots) = self.filled.take() {
+            info!(
+                lease = self.right.group,
+                from_ms = slots.start.0,
+                to_ms = slots.end.0,
+                "made up for missed evaluations"
+            );
+            self.shown.retain(|(at_ms, _)| now_ms.ms_since(*at_ms) < FILLED_SHOWN_MS);
+            self.shown.push_back((now_ms, slots));
+            self.progress.filled = hull(self.shown.iter().map(|(_, slots)| *slots));
+            self.progress.filled_at_ms = now_ms;
+        }
+        self.progress.complete_ms = self.backlog.borrow().complete_ms();
+        let command = AlertCommand::Progress { right: self.right.clone(), progress: self.progress };
+        // The next commit replaces this one; until then a successor checks more slots than it needs to.
+        if let Err(error) = self.owner.session().change_alerts(&command).await {
+            warn!(lease = self.right.group, %error, "cannot save the progress of recording rules");
+        }
+    }
+}
+
+/// Returns the shortest range that contains all of some ranges.
+fn hull(ranges: impl Iterator<Item = TimeRange>) -> TimeRange {
+    let none = TimeRange::new(TimestampMs::MAX, TimestampMs::MIN);
+    ranges.fold(none, |hull, range| TimeRange::new(hull.start.min(range.start), hull.end.max(range.end)))
+}

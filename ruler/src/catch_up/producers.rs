@@ -1,0 +1,166 @@
+//! The *producers* of a group: the other groups whose results its recording rules read. Any ruler may have them, so their progress comes
+//! from the alert state.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::{TimeRange, TimestampMs};
+use session::ClusterSession;
+use tokio::time::Instant;
+use tracing::warn;
+
+use crate::load::{ConfiguredGroups, LoadedGroup};
+
+/// How long a group waits for producers that do not advance. It then goes on without them, and follows when they fill their slots.
+const WAIT_MAX: Duration = Duration::from_secs(600);
+
+/// What one group knows of its producers. Times are the group's own slots.
+pub(super) struct GroupProducers {
+    group: Arc<LoadedGroup>,
+    configured: ConfiguredGroups,
+    /// The groups among which `producers` were found.
+    groups: Arc<[Arc<LoadedGroup>]>,
+    producers: Vec<Producer>,
+    /// By a producer's lease: its clock at the last filling that was followed.
+    followed_ms: BTreeMap<String, TimestampMs>,
+    /// The same for all producers at the start.
+    first_followed_ms: TimestampMs,
+    /// Slots before this time have all their input.
+    reached_ms: TimestampMs,
+    waiting_since: Option<Instant>,
+}
+
+struct Producer {
+    group: Arc<LoadedGroup>,
+    /// Of two groups that read each other, only the later one waits.
+    is_awaited: bool,
+}
+
+impl GroupProducers {
+    pub(super) fn new(
+        group: Arc<LoadedGroup>,
+        configured: ConfiguredGroups,
+        followed_ms: TimestampMs,
+    ) -> Self {
+        Self {
+            group,
+            configured,
+            groups: Arc::from([]),
+            producers: Vec::new(),
+            followed_ms: BTreeMap::new(),
+            first_followed_ms: followed_ms,
+            reached_ms: TimestampMs::MIN,
+            waiting_since: None,
+        }
+    }
+
+    /// Reads the progress of all producers. Returns the slots that read results which were added since the last call.
+    pub(super) async fn read(&mut self, session: &ClusterSession) -> Vec<TimeRange> {
+        let groups = self.configured.get();
+        if !Arc::ptr_eq(&groups, &self.groups) {
+            self.producers = find_producers(&self.group, &groups);
+            self.followed_ms.retain(|lease, _| groups.iter().any(|group| group.lease() == *lease));
+            self.groups = groups;
+        }
+        let mut changed = Vec::new();
+        let mut reached_ms = TimestampMs::MAX;
+        for Producer { group, is_awaited } in &self.producers {
+            let lease = group.lease();
+            let progress = match session.read_alerts(&lease).await {
+                Ok(state) => state.progress(),
+                Err(error) => {
+                    warn!(lease, %error, "cannot read the progress of recording rules; retrying");
+                    return changed;
+                }
+            };
+            // A producer that has never run has no slots to make up for.
+            let Some(progress) = progress else { continue };
+            let shift_ms = self.group.query_offset_ms - group.query_offset_ms;
+            // A result is the newest one until the producer's next slot.
+            let until_next_ms = shift_ms + group.interval_ms;
+            if *is_awaited {
+                reached_ms = reached_ms.min(progress.complete_ms.saturating_add(until_next_ms));
+            }
+            let followed_ms = self.followed_ms.entry(lease).or_insert(self.first_followed_ms);
+            if progress.filled_at_ms > *followed_ms {
+                *followed_ms = progress.filled_at_ms;
+                changed.push(TimeRange::new(
+                    progress.filled.start + shift_ms,
+                    progress.filled.end + until_next_ms,
+                ));
+            }
+        }
+        if reached_ms > self.reached_ms {
+            self.stop_waiting();
+        }
+        self.reached_ms = reached_ms;
+        changed
+    }
+
+    /// Returns whether a slot need not wait for producers any longer.
+    pub(super) fn have_reached(&mut self, slot_ms: TimestampMs) -> bool {
+        slot_ms < self.reached_ms || self.waiting_since.get_or_insert_with(Instant::now).elapsed() >= WAIT_MAX
+    }
+
+    /// Lets the next wait begin anew.
+    pub(super) fn stop_waiting(&mut self) {
+        self.waiting_since = None;
+    }
+}
+
+fn find_producers(group: &LoadedGroup, groups: &[Arc<LoadedGroup>]) -> Vec<Producer> {
+    let is_own = |other: &Arc<LoadedGroup>| other.file == group.file && other.name == group.name;
+    let Some(own) = groups.iter().position(is_own) else { return Vec::new() };
+    let mut writers: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
+    for (index, group) in groups.iter().enumerate() {
+        group.recording_rules().for_each(|rule| writers.entry(&rule.record).or_default().push(index));
+    }
+    let read_by = |index: usize| -> BTreeSet<usize> {
+        groups[index].recording_inputs().filter_map(|metric| writers.get(metric)).flatten().copied().collect()
+    };
+    let producers = read_by(own).into_iter().filter(|index| *index != own);
+    let producer = |index: usize| Producer {
+        group: Arc::clone(&groups[index]),
+        is_awaited: index < own || !depends_on(index, own, &read_by),
+    };
+    producers.map(producer).collect()
+}
+
+/// Returns whether one group reads the results of another, directly or through further groups.
+fn depends_on(reader: usize, writer: usize, read_by: &impl Fn(usize) -> BTreeSet<usize>) -> bool {
+    let mut seen = BTreeSet::new();
+    let mut open = vec![reader];
+    while let Some(index) = open.pop() {
+        open.extend(read_by(index).into_iter().filter(|read| seen.insert(*read)));
+    }
+    seen.contains(&writer)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::RulerConfig;
+    use crate::load::{NamedFile, resolve};
+
+    #[test]
+    fn groups_wait_for_their_producers_but_never_in_a_circle() {
+        let text = "groups: [{name: a, rules: [{record: a, expr: a + c + d}]}, {name: b, rules: [{record: b, expr: a}]}, \
+                    {name: c, rules: [{record: c, expr: b}]}, {name: d, rules: [{record: d, expr: up}, {alert: A, expr: a}]}]";
+        let file = NamedFile {
+            name: "r.yml".to_owned(),
+            file: config::rules::parse(text).expect("valid rules"),
+            owner: None,
+        };
+        let groups: Vec<_> = resolve(&file, &RulerConfig::default()).map(Arc::new).collect();
+        let producers = |index: usize| {
+            let producers = find_producers(&groups[index], &groups);
+            producers
+                .iter()
+                .map(|producer| format!("{} {}", producer.group.name, producer.is_awaited))
+                .collect::<Vec<_>>()
+                .join(", ")
+        };
+        assert_eq!([0, 1, 2, 3].map(producers), ["c false, d true", "a true", "b true", ""]);
+    }
+}

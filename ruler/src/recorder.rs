@@ -1,0 +1,73 @@
+//! Turns results of rules into samples within their limits, for current slots and missed ones alike.
+
+use std::sync::Arc;
+
+use access::FollowedTenants;
+use config::rules::RecordingRule;
+use model::{LabelSet, SampleValue, TimestampMs};
+use service::WorkSize;
+use session::ClusterSession;
+use storage::{AppendOutcome, Appender, SeriesWrite, StorageError, WriteRequest};
+
+use crate::RulerError;
+use crate::load::LoadedGroup;
+use crate::query::QuerySample;
+use crate::record::name_results;
+
+/// The most series of a result that are named on an async thread.
+const INLINE_SERIES_MAX: usize = 256;
+
+/// What a rule writes at one slot.
+pub(crate) type RuleSeries = Vec<(LabelSet, SampleValue)>;
+
+/// Names the results of one group's recording rules.
+#[derive(Clone)]
+pub(crate) struct GroupRecorder {
+    pub(crate) group: Arc<LoadedGroup>,
+    pub(crate) session: Arc<ClusterSession>,
+    pub(crate) tenants: FollowedTenants,
+}
+
+impl GroupRecorder {
+    /// Returns the series of a result, unless they exceed a limit of the group or its tenant.
+    pub(crate) async fn name_results(
+        &self,
+        rule: &RecordingRule,
+        result: Vec<QuerySample>,
+    ) -> Result<RuleSeries, RulerError> {
+        let size = WorkSize::small_if(result.len() <= INLINE_SERIES_MAX);
+        let rule = rule.clone();
+        let limit = self.group.limit;
+        let state = self.session.state();
+        let named = size.run(move || name_results(result, &rule, &session::external_labels(&state), limit));
+        let named = named.await.map_err(|_| RulerError::Worker("naming a rule's result"))??;
+        if let (Some(tenants), Some(owner)) = (&self.tenants, &self.group.owner)
+            && !named.is_empty()
+            && let Some(message) = tenants.borrow().exceeds_cluster_rate(&owner.tenant, named.len() as u64)
+        {
+            return Err(RulerError::TenantRate(message));
+        }
+        Ok(named)
+    }
+}
+
+/// Stores one sample of each series.
+pub(crate) async fn append(
+    appender: &dyn Appender,
+    series: RuleSeries,
+    time_ms: TimestampMs,
+) -> Result<AppendOutcome, StorageError> {
+    if series.is_empty() {
+        return Ok(AppendOutcome::default());
+    }
+    let write = |(labels, value)| match value {
+        SampleValue::Float(value) => {
+            SeriesWrite { samples: vec![(time_ms, value)], ..SeriesWrite::new(labels) }
+        }
+        SampleValue::Histogram(value) => {
+            SeriesWrite { histograms: vec![(time_ms, value)], ..SeriesWrite::new(labels) }
+        }
+    };
+    let request = WriteRequest { series: series.into_iter().map(write).collect(), metadata: Vec::new() };
+    appender.append(request).await
+}

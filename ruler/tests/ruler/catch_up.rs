@@ -1,0 +1,136 @@
+//! Recording rules make up for the slots that they missed.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use model::ErrorKind;
+use proto::error::status;
+use service::ServiceContext;
+
+use super::{RulerBench, RulerEvent, now_ms, set, stop, until};
+
+const INTERVAL_MS: i64 = 100;
+const RULES: &str =
+    "groups:\n- {name: g, interval: 100ms, rules: [{record: r, expr: up}, {alert: A, expr: down}]}\n";
+
+/// Returns the sum of a counter over all groups.
+fn count(context: &ServiceContext, outcome: &str) -> u64 {
+    let metrics = context.metrics().encode();
+    let lines =
+        metrics.lines().filter(|line| line.starts_with(&format!("norn_ruler_recordings_{outcome}_total")));
+    lines.filter_map(|line| line.rsplit_once(' ')?.1.parse::<u64>().ok()).sum()
+}
+
+impl RulerBench {
+    /// Fails the rule `up` at three evaluations after its first; returns the time of the first that failed.
+    fn add_failing_querier(&self) -> Arc<AtomicI64> {
+        let failed_ms = Arc::new(AtomicI64::new(i64::MAX));
+        let failed = Arc::clone(&failed_ms);
+        let calls = AtomicUsize::new(0);
+        self.add_querier("q", move |query, time_ms| {
+            if query == "up" && (1..4).contains(&calls.fetch_add(1, Ordering::Relaxed)) {
+                failed.fetch_min(time_ms, Ordering::Relaxed);
+                return Err(status(ErrorKind::Unavailable, "cluster us cannot be reached"));
+            }
+            Ok(vec![(set(&[]), 1.0)])
+        });
+        failed_ms
+    }
+
+    /// Returns the time of the next value of a series that a ruler, or a catch-up (`late`), writes.
+    async fn next_value(&mut self, writer: &str, name: &str) -> i64 {
+        self.find(|event| match event {
+            RulerEvent::Wrote(by, series, time_ms, Some(_)) if *by == writer && series == name => {
+                Some(*time_ms)
+            }
+            _ => None,
+        })
+        .await
+    }
+}
+
+#[tokio::test]
+async fn failed_slots_are_filled_in_order_and_without_alerts() {
+    let mut bench = RulerBench::new(RULES);
+    let failed_ms = bench.add_failing_querier();
+    bench.control.raise_level();
+    let (context, _ruler) = bench.start("r").await;
+    let mut late = Vec::new();
+    while late.len() < 3 {
+        if let RulerEvent::Wrote("late", series, time_ms, Some(_)) = bench.next().await {
+            assert_eq!(series, "r");
+            late.push(time_ms);
+        }
+    }
+    assert!(late[0] <= failed_ms.load(Ordering::Relaxed), "{late:?}");
+    assert!(late.is_sorted_by(|earlier, later| earlier < later), "{late:?}");
+    until(|| count(&context, "filled") >= 3 && count(&context, "filled") == count(&context, "missed")).await;
+    assert_eq!(count(&context, "abandoned"), 0);
+    stop(context).await;
+}
+
+#[tokio::test]
+async fn nothing_is_filled_when_it_is_switched_off() {
+    let mut bench = RulerBench::new(RULES);
+    bench.catch_up_max_age = Some(Duration::ZERO);
+    bench.add_failing_querier();
+    bench.control.raise_level();
+    let (context, _ruler) = bench.start("r").await;
+    until(|| count(&context, "abandoned") >= 3).await;
+    assert_eq!(count(&context, "filled"), 0);
+    stop(context).await;
+}
+
+#[tokio::test]
+async fn a_group_follows_the_one_whose_results_it_reads() {
+    let mut bench = RulerBench::new(&format!(
+        "{RULES}- {{name: h, interval: 100ms, rules: [{{record: twice, expr: 2 * r}}]}}\n"
+    ));
+    let failed_ms = bench.add_failing_querier();
+    bench.control.raise_level();
+    let (context, _ruler) = bench.start("r").await;
+    while bench.next_value("late", "twice").await < failed_ms.load(Ordering::Relaxed) {}
+    stop(context).await;
+}
+
+#[tokio::test]
+async fn another_ruler_fills_the_time_without_one_unless_the_rules_were_edited() {
+    for is_edited in [false, true] {
+        let mut bench = RulerBench::new(RULES);
+        bench.add_querier("q", |_, _| Ok(vec![(set(&[]), 1.0)]));
+        bench.control.raise_level();
+        let (first, ruler) = bench.start("r0").await;
+        until(|| bench.control.has_recording_progress()).await;
+        stop(first).await;
+        drop(ruler);
+        let stopped_ms = now_ms();
+        if is_edited {
+            std::fs::write(bench.dir.path().join("rules.yml"), RULES.replace("up", "2 * up"))
+                .expect("a file");
+        }
+        until(|| now_ms() > stopped_ms + 3 * INTERVAL_MS).await;
+        let (second, _ruler) = bench.start("r1").await;
+        let resumed_ms = bench.next_value("r1", "r").await;
+        let mut missing: BTreeSet<i64> = (1..=3).map(|slots| resumed_ms - slots * INTERVAL_MS).collect();
+        if is_edited {
+            for _ in 0..5 {
+                if let RulerEvent::Wrote("late", _, time_ms, _) = bench
+                    .find(|event| {
+                        matches!(event, RulerEvent::Wrote(_, series, ..) if series == "r")
+                            .then(|| event.clone())
+                    })
+                    .await
+                {
+                    assert!(time_ms >= resumed_ms, "the edited rule was evaluated at {time_ms}");
+                }
+            }
+            missing.clear();
+        }
+        while !missing.is_empty() {
+            missing.remove(&bench.next_value("late", "r").await);
+        }
+        stop(second).await;
+    }
+}
