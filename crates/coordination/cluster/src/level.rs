@@ -111,6 +111,10 @@ impl ClusterLevel {
     pub const BLOCKED_QUERIES: Self = Self(5);
     /// Since this level ingesters and gateways send lists of series in frames.
     pub const SERIES_FRAMES: Self = Self(6);
+    /// Since this level the alert state says up to which slot the recording rules of a group are stored.
+    pub const RECORDING_PROGRESS: Self = Self(6);
+    /// Since this level rules with many alerts leave a part of the alert state to the others.
+    pub const ALERT_RESERVE: Self = Self(6);
     /// Since this level calls without the cluster key can be refused.
     pub const CLUSTER_KEY: Self = Self(1);
     /// Highest level that this binary reads.
