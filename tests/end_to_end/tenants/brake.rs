@@ -82,4 +82,18 @@ async fn a_reload_blocks_queries_and_drops_pushed_metrics() {
     assert_eq!(own.push("job/batch", "junk 8\nwanted_too 9\n").await, 200);
     own.until_values("wanted_too", &[9.0]).await;
     own.until_values("junk", &[1.0]).await;
+    check_merged_series_are_refused(&own, start_ms).await;
+}
+
+/// Pushes two series in turn that differ only in a label that the rules remove.
+async fn check_merged_series_are_refused(client: &TenantClient, start_ms: i64) {
+    let mut outcomes = Vec::new();
+    for (step, pod) in (0..).zip(["a", "b", "a", "b"]) {
+        let one = series("merged", &[("pod", pod)], vec![(start_ms + step * 1000, step as f64)]);
+        outcomes.push(client.writer.write(&[one]).await);
+    }
+    let refusal = format!("{:?}", outcomes.pop());
+    assert!(refusal.contains("400") && refusal.contains("and another series into merged"), "{refusal}");
+    assert!(outcomes.iter().all(Result::is_ok), "{outcomes:?}");
+    client.until_values("merged", &[2.0]).await;
 }

@@ -4,6 +4,7 @@
 //! result says what a sender must know: stored; refused permanently, with counts and the first reasons; or to be sent
 //! again later.
 
+mod merges;
 mod ownership;
 mod pairs;
 mod refusals;
@@ -16,13 +17,14 @@ use std::sync::Arc;
 
 use access::{Caller, FollowedTenants};
 use axum::response::{IntoResponse, Response};
-use config::RelabelRule;
+use config::{RelabelAction, RelabelRule};
 use http::{HeaderValue, StatusCode, header};
 use model::{ErrorKind, MetricMetadata};
 use parking_lot::Mutex;
 use storage::{AppendOutcome, Appender, SeriesWrite, StorageError, WriteRequest};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
+use self::merges::SeriesSources;
 use self::pairs::{DroppedSeries, keep_elected};
 pub use self::pairs::{HaPairs, HaVerdict};
 pub use self::refusals::{PushRefusal, RefusalReason};
@@ -80,6 +82,7 @@ pub struct Intake {
     slots: Semaphore,
     reported: StoredMetadata,
     relabel_rules: Mutex<Arc<[RelabelRule]>>,
+    sources: Arc<Mutex<SeriesSources>>,
     tenants: FollowedTenants,
     /// Returns whether the cluster's level allows marks of owners.
     marks_owners: Box<dyn Fn() -> bool + Send + Sync>,
@@ -102,6 +105,7 @@ impl Intake {
             slots,
             reported: StoredMetadata::default(),
             relabel_rules: Mutex::default(),
+            sources: Arc::default(),
             tenants,
             marks_owners: Box::new(marks_owners),
         })
@@ -109,7 +113,18 @@ impl Intake {
 
     /// Replaces the rules by which all pushed series are relabeled.
     pub fn set_relabel_rules(&self, rules: &[RelabelRule]) {
-        *self.relabel_rules.lock() = rules.into();
+        let mut current = self.relabel_rules.lock();
+        if **current == *rules {
+            return;
+        }
+        *current = rules.into();
+        *self.sources.lock() = SeriesSources::default();
+        if rules.iter().any(|rule| matches!(rule.action, RelabelAction::LabelDrop | RelabelAction::LabelKeep))
+        {
+            tracing::warn!(
+                "norn.push_relabel_configs removes labels: series that differ only in those are mixed if they reach different ingesters"
+            );
+        }
     }
 
     /// Waits until one more request may be decoded.
@@ -210,9 +225,10 @@ impl Intake {
             return Ok(PointCounts::default());
         }
         let tenants = self.tenants.as_ref().map(|tenants| Arc::clone(&tenants.borrow()));
-        let relabeled = relabeling::apply(rules, tenants, std::mem::take(series)).await?;
+        let relabeled =
+            relabeling::apply(rules, tenants, Arc::clone(&self.sources), std::mem::take(series)).await?;
         *series = relabeled.kept;
-        left_out.extend(relabeled.refusal);
+        left_out.extend(relabeled.refusals);
         Ok(relabeled.dropped)
     }
 

@@ -14,7 +14,7 @@ pub enum RefusalReason {
     TooOld,
     /// Further in the future than allowed.
     TooNew,
-    /// The timestamp has another value.
+    /// The timestamp has another value, or relabeling made the series equal to another.
     Conflicting,
     /// Beyond a limit on series.
     OverLimit,

@@ -7,9 +7,11 @@ use std::sync::Arc;
 use access::Tenants;
 use config::RelabelRule;
 use model::ErrorKind;
+use parking_lot::Mutex;
 use scrape::{RelabelResult, relabel};
 use storage::{SeriesWrite, StorageError};
 
+use super::merges::SeriesSources;
 use super::{PointCounts, PushRefusal, RefusalReason};
 
 /// More series than this are relabeled off the async threads.
@@ -21,26 +23,39 @@ pub(super) struct RelabeledSeries {
     pub(super) kept: Vec<SeriesWrite>,
     /// What the rules dropped, as the operator wants.
     pub(super) dropped: PointCounts,
-    /// The series that lost their names.
-    pub(super) refusal: Option<PushRefusal>,
+    /// The series that lost their names, and those that became equal to others.
+    pub(super) refusals: Vec<PushRefusal>,
+}
+
+impl RelabeledSeries {
+    fn refuse(&mut self, series: &SeriesWrite, reason: RefusalReason, example: impl FnOnce() -> String) {
+        let points = PointCounts::from_series(series);
+        let samples = points.samples + points.histograms;
+        match self.refusals.iter_mut().find(|refusal| refusal.reason == reason) {
+            Some(refusal) => refusal.samples += samples,
+            None => self.refusals.push(PushRefusal { reason, samples, example: example() }),
+        }
+    }
 }
 
 pub(super) async fn apply(
     rules: Arc<[RelabelRule]>,
     tenants: Option<Arc<Tenants>>,
+    sources: Arc<Mutex<SeriesSources>>,
     series: Vec<SeriesWrite>,
 ) -> Result<RelabeledSeries, StorageError> {
     if series.len() <= INLINE_SERIES_MAX {
-        return Ok(relabel_all(&rules, tenants.as_deref(), series));
+        return Ok(relabel_all(&rules, tenants.as_deref(), &sources, series));
     }
     let relabeled =
-        tokio::task::spawn_blocking(move || relabel_all(&rules, tenants.as_deref(), series)).await;
+        tokio::task::spawn_blocking(move || relabel_all(&rules, tenants.as_deref(), &sources, series)).await;
     relabeled.map_err(|error| StorageError::new(ErrorKind::Internal, format!("relabeling failed: {error}")))
 }
 
 fn relabel_all(
     rules: &[RelabelRule],
     tenants: Option<&Tenants>,
+    sources: &Mutex<SeriesSources>,
     series: Vec<SeriesWrite>,
 ) -> RelabeledSeries {
     let mut result = RelabeledSeries::default();
@@ -60,13 +75,14 @@ fn relabel_all(
         }
         let labels = builder.build();
         if labels.metric_name().is_empty() {
-            let points = PointCounts::from_series(&one);
-            let refusal = result.refusal.get_or_insert_with(|| PushRefusal {
-                reason: RefusalReason::Invalid,
-                samples: 0,
-                example: format!("{sent} has no metric name after norn.push_relabel_configs"),
-            });
-            refusal.samples += points.samples + points.histograms;
+            let example = || format!("{sent} has no metric name after norn.push_relabel_configs");
+            result.refuse(&one, RefusalReason::Invalid, example);
+            continue;
+        }
+        if !sources.lock().admit(&sent, &labels, &one) {
+            let example =
+                || format!("norn.push_relabel_configs turns both {sent} and another series into {labels}");
+            result.refuse(&one, RefusalReason::Conflicting, example);
             continue;
         }
         // The writer finds known series faster by the bytes that were sent.
