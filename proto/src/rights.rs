@@ -7,7 +7,7 @@ pub(crate) const ROLES: [&str; 7] =
 pub(crate) const INGESTER: &str = "ingester";
 
 /// Roles, and the methods they may call.
-const RIGHTS: [(&[&str], &[&str]); 7] = [
+const RIGHTS: [(&[&str], &[&str]); 8] = [
     (
         &ROLES,
         &[
@@ -20,6 +20,7 @@ const RIGHTS: [(&[&str], &[&str]); 7] = [
         ],
     ),
     (&["scraper", "ruler"], &["/norn.ingest.v1.Ingest/Append", "/norn.store.v1.RecentSamples/Times"]),
+    (&["scraper"], &["/norn.scrape.v1.Scrape/Placements"]),
     (
         &["querier"],
         &[

@@ -18,6 +18,8 @@ const SERIES_BYTES_MAX: usize = 1 << 30;
 const BODIES_BYTES_MAX: usize = 1 << 30;
 /// How long a scrape's samples wait for an append: an outage of this length loses nothing, memory permitting.
 const RETRY_FOR: Duration = Duration::from_secs(300);
+/// How long a target may be without a scraper before an alarm is raised. Pods reload up to a minute apart.
+const UNSCRAPED_ALARM_DELAY: Duration = Duration::from_secs(90);
 
 /// Configuration of a scraper at its start.
 #[derive(Clone)]
@@ -44,6 +46,8 @@ pub struct ScraperConfig {
     pub stores_samples: bool,
     /// How long samples wait for an append before they are dropped and counted.
     pub retry_for: Duration,
+    /// How long a target may be without a scraper, beyond the refresh interval of its discovery, before an alarm is raised.
+    pub unscraped_alarm_delay: Duration,
     /// Remote write to other systems.
     pub remotes: Arc<RemoteReceivers>,
     /// Whether to accept Zstandard in requests; compressed responses are decoded in any case.
@@ -66,6 +70,7 @@ impl ScraperConfig {
             bodies_bytes_max: BODIES_BYTES_MAX,
             stores_samples: true,
             retry_for: RETRY_FOR,
+            unscraped_alarm_delay: UNSCRAPED_ALARM_DELAY,
             remotes: Arc::default(),
             asks_for_zstd: false,
         }

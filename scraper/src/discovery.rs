@@ -1,11 +1,11 @@
 //! Updates the list of targets when jobs or discovered targets change. Jobs come from the configuration and from the
 //! operator's resources.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use discovery::{DiscoverySet, ScrapeConfig};
+use discovery::{DiscoverySet, FoundTargets, ScrapeConfig};
 use operator::OperatorJobs;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -14,6 +14,17 @@ use crate::target_list::{ListMaker, TargetList};
 
 /// Time during which further changes are collected; Prometheus waits up to five seconds.
 const GATHER_PAUSE: Duration = Duration::from_secs(1);
+
+/// How the discovery of a job goes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct JobHealth {
+    /// How many of its sources have never answered in full.
+    pub(crate) missing_sources: u32,
+    /// Whether the last search of a source failed.
+    pub(crate) is_failing: bool,
+    /// The longest time between two searches of a source.
+    pub(crate) refresh_interval: Duration,
+}
 
 /// Creates a new list after each change of jobs or discovered targets, until shutdown.
 pub(crate) async fn run(
@@ -32,7 +43,10 @@ pub(crate) async fn run(
         let wanted: HashSet<&discovery::DiscoveryConfig> =
             now.iter().flat_map(|job| &job.discoveries).collect();
         discoveries.follow(wanted);
-        targets.send_replace(Arc::new(maker.make(&now, |discovery| discoveries.found(discovery))));
+        // Read before the targets, so that a job never counts as discovered without them.
+        let health = health_of_jobs(&now, &discoveries, &targets.borrow().health);
+        let list = maker.make(&now, |discovery| discoveries.found(discovery));
+        targets.send_replace(Arc::new(TargetList { health, ..list }));
         tokio::select! {
             () = shutdown.cancelled() => return Ok(()),
             () = discoveries.changed() => {}
@@ -45,4 +59,27 @@ pub(crate) async fn run(
             () = tokio::time::sleep(GATHER_PAUSE) => {}
         }
     }
+}
+
+/// A job whose discovery was edited keeps its targets until the new sources have answered, and so it keeps its health from `before`.
+fn health_of_jobs(
+    jobs: &[Arc<ScrapeConfig>],
+    discoveries: &DiscoverySet,
+    before: &BTreeMap<String, JobHealth>,
+) -> BTreeMap<String, JobHealth> {
+    let mut all = BTreeMap::new();
+    for job in jobs {
+        let mut health = JobHealth::default();
+        let mut is_waiting = false;
+        for source in &job.discoveries {
+            let of_source = discoveries.health(source);
+            health.missing_sources += u32::from(!of_source.has_succeeded);
+            health.is_failing |= of_source.is_failing;
+            health.refresh_interval = health.refresh_interval.max(of_source.refresh_interval);
+            is_waiting |= matches!(discoveries.found(source), FoundTargets::Waiting);
+        }
+        let kept = before.get(&job.job_name).filter(|_| is_waiting);
+        all.insert(job.job_name.clone(), kept.copied().unwrap_or(health));
+    }
+    all
 }

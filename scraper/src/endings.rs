@@ -1,13 +1,15 @@
 //! Ends the series that no scrape loop writes any more.
 //!
-//! Each ending is a task that first waits for a successor ([`marker_delay`]). Then it writes staleness markers:
-//! - for the listed series of a removed target. The shards skip those that another target continues;
+//! Each ending is a task that first waits for a successor ([`marker_delay`]). Then it writes the same staleness markers to the shards and to the
+//! receivers of remote write:
+//! - for the listed series of a removed target, unless another target has continued them. As in Prometheus, they have the time of the
+//!   target's next planned scrape;
 //! - for the series that an earlier scraper of a target left open. They have the target's labels, their last samples have the times of its
 //!   `up`, and nobody has continued them.
 //!
 //! A process that stops abandons its endings. The other scrapers remember removed targets for that case (`removed_targets`).
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,44 +30,55 @@ use crate::target::ScrapeTarget;
 pub(crate) const WAITING_SERIES_MAX: usize = 2_000_000;
 /// How many targets are looked up in the shards at a time.
 pub(crate) const LOOKUPS_AT_ONCE_MAX: usize = 4;
+/// How many selectors one request to a shard has.
+const LOOKUP_SELECTORS_MAX: usize = 1_000;
 /// How far back the samples of an earlier scraper are looked for: the default lookback, and two intervals of that length.
 const LOOKUP_RANGE_MS: i64 = 900_000;
 /// How long after its planned time a scrape usually begins at most.
 const PUNCTUAL_MS_MAX: i64 = 100;
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Ends the listed series of a target that was removed just now.
-pub(crate) fn end_listed(shared: &Arc<ScraperShared>, target: &Arc<ScrapeTarget>, series: Vec<SeriesHandle>) {
-    let count = u32::try_from(series.len()).unwrap_or(u32::MAX);
-    let now_ms = TimestampMs::now();
-    let markers = marker_data(series, now_ms);
-    // Other systems cannot wait: a Prometheus refuses a whole request for one marker that a successor has overtaken.
-    shared.remotes.push(|| remote_items(&markers), &[]);
-    if !shared.stores_samples || count == 0 {
-        return;
-    }
-    let Some(delay) = delay_of(shared, target, successor_ms(target, now_ms)) else {
-        return store(shared, target, markers);
-    };
-    let Ok(permit) = shared.waiting_series.clone().try_acquire_many_owned(count) else {
-        note_failure(shared, target, "too many series wait for their markers, so these end at once");
-        return store(shared, target, markers);
-    };
-    let target = target.clone();
-    spawn_after(shared.clone(), delay, move |shared| async move {
-        store(&shared, &target, markers);
-        drop(permit);
-    });
+/// The series of a target that were written and not ended.
+pub(crate) struct OpenSeries {
+    pub(crate) listed: Vec<SeriesHandle>,
+    /// Whether there may be others, which only the shards know.
+    pub(crate) is_incomplete: bool,
 }
 
-/// Ends the series that an earlier scraper of a removed target left open, other than the `listed` ones.
-pub(crate) fn end_unlisted(
-    shared: &Arc<ScraperShared>,
-    target: &Arc<ScrapeTarget>,
-    listed: Vec<SeriesHandle>,
-) {
+impl OpenSeries {
+    pub(crate) fn unknown() -> Self {
+        Self { listed: Vec::new(), is_incomplete: true }
+    }
+}
+
+/// When series end.
+#[derive(Clone, Copy)]
+struct EndingTimes {
+    /// A series with a sample from this time on was continued.
+    since_ms: TimestampMs,
+    /// The timestamp of the markers.
+    marker_ms: TimestampMs,
+    /// How long the markers wait.
+    delay: Duration,
+}
+
+/// Ends the series of a target that was removed just now.
+pub(crate) fn end_removed(shared: &Arc<ScraperShared>, target: &Arc<ScrapeTarget>, open: OpenSeries) {
     let now_ms = TimestampMs::now();
-    end_left_open(shared, target, listed, now_ms, successor_ms(target, now_ms));
+    // A target that replaces this one has its first scrape within an interval.
+    let Some(delay) = delay_of(shared, target, now_ms.saturating_add(interval_ms(target))) else {
+        return write_markers(shared, target, open.listed, now_ms);
+    };
+    let planned_ms = ScrapeSchedule::new(target.interval_ms, target.identity).next_after(now_ms);
+    // The wait has a limit, and a marker from the future would come after a successor's samples.
+    let written_ms = now_ms.saturating_add(i64::try_from(delay.as_millis()).unwrap_or(i64::MAX));
+    let times = EndingTimes { since_ms: now_ms, marker_ms: planned_ms.min(written_ms), delay };
+    if open.is_incomplete {
+        end_left_open(shared, target, open.listed.clone(), times);
+    }
+    if !open.listed.is_empty() {
+        end_listed(shared, target, open.listed, times);
+    }
 }
 
 /// Ends the series that an earlier scraper of a target left open, and that this one's first scrape lacks.
@@ -75,49 +88,116 @@ pub(crate) fn end_vanished(
     scraped: Vec<SeriesHandle>,
     scrape_ms: TimestampMs,
 ) {
-    end_left_open(shared, target, scraped, scrape_ms, scrape_ms);
+    if let Some(delay) = delay_of(shared, target, scrape_ms) {
+        end_left_open(
+            shared,
+            target,
+            scraped,
+            EndingTimes { since_ms: scrape_ms, marker_ms: scrape_ms, delay },
+        );
+    }
 }
 
-/// Looks for series that were left open once a successor has had an interval from `successor_ms` on, and ends all but the `excepted` ones.
+fn end_listed(
+    shared: &Arc<ScraperShared>,
+    target: &Arc<ScrapeTarget>,
+    series: Vec<SeriesHandle>,
+    times: EndingTimes,
+) {
+    let count = u32::try_from(series.len()).unwrap_or(u32::MAX);
+    let Ok(permit) = shared.waiting_room.clone().try_acquire_many_owned(count) else {
+        note_failure(shared, target, "too many series wait for their markers, so these end at once");
+        return write_markers(shared, target, series, times.since_ms);
+    };
+    let removal = shared.waiting_series.add(&series);
+    let target = target.clone();
+    spawn_after(shared.clone(), times.delay, move |shared| async move {
+        let continued =
+            find_continued(&shared, &target, &series, times.marker_ms).await.unwrap_or_else(|error| {
+                note_failure(&shared, &target, &error.to_string());
+                HashSet::new()
+            });
+        let mut series = shared.waiting_series.take(removal, series);
+        series.retain(|series| !continued.contains(&series.hash()));
+        write_markers(&shared, &target, series, times.marker_ms);
+        drop(permit);
+    });
+}
+
+/// Looks for series that were left open, and ends all but the `excepted` ones.
 fn end_left_open(
     shared: &Arc<ScraperShared>,
     target: &Arc<ScrapeTarget>,
     excepted: Vec<SeriesHandle>,
-    marker_ms: TimestampMs,
-    successor_ms: TimestampMs,
+    times: EndingTimes,
 ) {
-    let Some(delay) = delay_of(shared, target, successor_ms).filter(|_| shared.stores_samples) else {
+    if !shared.stores_samples {
         return;
-    };
-    let Ok(permit) = shared.waiting_series.clone().try_acquire_owned() else {
+    }
+    let Ok(permit) = shared.waiting_room.clone().try_acquire_owned() else {
         return note_failure(shared, target, "too many series wait for their markers");
     };
     let target = target.clone();
-    spawn_after(shared.clone(), delay, move |shared| async move {
-        match find_left_open(&shared, &target, &excepted, marker_ms).await {
-            Ok(series) if series.is_empty() => {}
-            Ok(series) => {
-                let data = marker_data(series, marker_ms);
-                shared.remotes.push(|| remote_items(&data), &[]);
-                store(&shared, &target, data);
-            }
+    spawn_after(shared.clone(), times.delay, move |shared| async move {
+        match find_left_open(&shared, &target, &excepted, times.since_ms).await {
+            Ok(series) => write_markers(&shared, &target, series, times.marker_ms),
             Err(error) => note_failure(&shared, &target, &error.to_string()),
         }
         drop(permit);
     });
 }
 
-/// Asks the shards for the series that an earlier scraper wrote last before `marker_ms`.
+/// Asks the shards which series another scraper has continued, and returns their hashes. The shards skip such markers by themselves, so this is
+/// needed only for remote write: a Prometheus refuses a whole request for one marker that a successor has overtaken.
+async fn find_continued(
+    shared: &ScraperShared,
+    target: &ScrapeTarget,
+    series: &[SeriesHandle],
+    marker_ms: TimestampMs,
+) -> Result<HashSet<u64>, SampleTimesError> {
+    if !shared.stores_samples || shared.remotes.is_empty() {
+        return Ok(HashSet::new());
+    }
+    let _guard = shared.lookups.acquire().await.expect("the semaphore is never closed");
+    let external = session::omitted_labels(&shared.session.state(), marker_ms);
+    let target_labels = external.canonical(&target.labels);
+    let mut hashes = HashMap::new();
+    let mut common = HashSet::new();
+    for one in series {
+        let labels = external.canonical(&one.labels());
+        common.insert(common_labels(&target_labels, &labels));
+        hashes.insert(labels, one.hash());
+    }
+    let selectors: Vec<Vec<Matcher>> = common
+        .iter()
+        .map(|labels| labels.iter().map(|(name, value)| Matcher::equal(name, value)).collect())
+        .collect();
+    let mut continued = HashSet::new();
+    for selectors in selectors.chunks(LOOKUP_SELECTORS_MAX) {
+        let written =
+            shared.session.written_series(selectors, TimeRange::new(marker_ms, TimestampMs::MAX)).await?;
+        continued.extend(written.iter().filter_map(|labels| hashes.get(labels).copied()));
+    }
+    Ok(continued)
+}
+
+/// Returns labels of a series that select it, and not much more than its target: those that the target has too, and its name if it lacks any.
+fn common_labels(target: &LabelSet, series: &LabelSet) -> LabelSet {
+    let lacks_any = target.iter().any(|(name, _)| series.get(name).is_empty());
+    series.filtered(|name| !target.get(name).is_empty() || (lacks_any && name == METRIC_NAME))
+}
+
+/// Asks the shards for the series that an earlier scraper wrote last before `since_ms`.
 async fn find_left_open(
     shared: &ScraperShared,
     target: &ScrapeTarget,
     excepted: &[SeriesHandle],
-    marker_ms: TimestampMs,
+    since_ms: TimestampMs,
 ) -> Result<Vec<SeriesHandle>, SampleTimesError> {
     let _guard = shared.lookups.acquire().await.expect("the semaphore is never closed");
-    let external = session::omitted_labels(&shared.session.state(), marker_ms);
+    let external = session::omitted_labels(&shared.session.state(), since_ms);
     let labels = external.canonical(&target.labels);
-    let range = TimeRange::new(marker_ms.saturating_sub(LOOKUP_RANGE_MS), marker_ms.saturating_sub(1));
+    let range = TimeRange::new(since_ms.saturating_sub(LOOKUP_RANGE_MS), since_ms.saturating_sub(1));
     let up = labels.to_builder().set(METRIC_NAME, "up").build();
     let scrapes_ms = shared.session.sample_times(&up, range).await?;
     if scrapes_ms.is_empty() {
@@ -169,14 +249,12 @@ fn was_scraped(times_ms: &[TimestampMs], scrapes_ms: &[TimestampMs], schedule: S
     has_known_scrape || is_punctual
 }
 
-/// Returns by when a target that replaces a removed one should have had its first scrape.
-fn successor_ms(target: &ScrapeTarget, removed_ms: TimestampMs) -> TimestampMs {
-    removed_ms.saturating_add(i64::try_from(target.interval_ms).unwrap_or(i64::MAX))
+fn interval_ms(target: &ScrapeTarget) -> i64 {
+    i64::try_from(target.interval_ms).unwrap_or(i64::MAX)
 }
 
 fn delay_of(shared: &ScraperShared, target: &ScrapeTarget, successor_ms: TimestampMs) -> Option<Duration> {
-    let interval_ms = i64::try_from(target.interval_ms).unwrap_or(i64::MAX);
-    marker_delay(&shared.session.state(), successor_ms, interval_ms, TimestampMs::now())
+    marker_delay(&shared.session.state(), successor_ms, interval_ms(target), TimestampMs::now())
 }
 
 /// Runs an ending after a delay, unless the process stops first.
@@ -197,13 +275,22 @@ fn spawn_after<F: Future<Output = ()> + Send>(
     });
 }
 
-fn marker_data(series: Vec<SeriesHandle>, time_ms: TimestampMs) -> AppendData {
-    AppendData { samples: markers(series, time_ms).collect(), ..AppendData::default() }
-}
-
-/// Queues markers under a status of their own, so that their outcome does not replace that of the target's last scrape.
-fn store(shared: &ScraperShared, target: &Arc<ScrapeTarget>, markers: AppendData) {
-    shared.buffer.push(&Arc::new(TargetStatus::new(target.clone())), markers);
+/// Passes markers on to other systems and to the shards.
+fn write_markers(
+    shared: &ScraperShared,
+    target: &Arc<ScrapeTarget>,
+    series: Vec<SeriesHandle>,
+    time_ms: TimestampMs,
+) {
+    if series.is_empty() {
+        return;
+    }
+    let data = AppendData { samples: markers(series, time_ms).collect(), ..AppendData::default() };
+    shared.remotes.push(|| remote_items(&data), &[]);
+    if shared.stores_samples {
+        // They get a status of their own, so that their outcome does not replace that of the target's last scrape.
+        shared.buffer.push(&Arc::new(TargetStatus::new(target.clone())), data);
+    }
 }
 
 fn note_failure(shared: &ScraperShared, target: &ScrapeTarget, reason: &str) {

@@ -1,19 +1,20 @@
 //! The scraper: discovers targets, scrapes those it owns, and appends their samples.
 //!
-//! Stateless: every live scraper knows all targets, and each target belongs to exactly one of them, by rendezvous hash
-//! within its zone.
+//! Stateless: every scraper discovers all targets. Each target belongs to exactly one of those that have discovered its job (`job_reports`), by
+//! a rendezvous hash of its `placement` within its zone. A target that nobody scrapes all the same raises an alarm (`unscraped`).
 //!
 //! Life cycle of a target:
 //! 1. `discovery` follows the jobs and discovered targets; `target_list` builds the list of targets, relabelled
 //!    (`populate`).
 //! 2. The `reconciler` compares the targets owned by this process (`ownership`) with those being scraped, and starts
-//!    and ends loops. Without a membership it owns nothing.
+//!    and ends loops. Without a membership the loops pause.
 //! 3. A loop (`target_loop`) requests the metrics once per interval (`fetch`), converts them to samples (`collect`,
 //!    `reading`) with the state of earlier scrapes (`series_cache`, `families`), and pushes them to the `write_buffer`,
 //!    which appends them in order, together with those of other targets, and waits during elections within limits.
 //!    Other systems get the same samples (`remote_write_client`).
 //! 4. Series that disappear get a staleness marker; so do all series of a target that fails. Those of a removed target
-//!    wait for a successor, and a scraper that takes a target over ends what vanished meanwhile (`endings`, `removed_targets`).
+//!    wait for a successor, and a scraper that takes a target over ends what vanished meanwhile (`endings`, `waiting_series`,
+//!    `removed_targets`).
 //!
 //! Not here: the formats and relabeling (`scrape`), where samples go (`writer`), how targets are found (the crate
 //! `discovery`) and asked (`http_client`).
@@ -29,9 +30,11 @@ mod error;
 mod failure_log;
 mod families;
 mod fetch;
+mod job_reports;
 mod labelling;
 mod metrics;
 mod ownership;
+mod placement;
 mod populate;
 mod reading;
 mod reconciler;
@@ -48,6 +51,8 @@ mod target;
 mod target_list;
 mod target_loop;
 mod tenants;
+mod unscraped;
+mod waiting_series;
 mod write_buffer;
 mod zone_counts;
 

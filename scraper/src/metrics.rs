@@ -100,6 +100,8 @@ service::metrics! {
         response_bytes: Family<TrafficLabels, Counter> = "norn_scraper_response_bytes",
         /// Whether targets are scraped from their own zones
         pub(crate) zone_aware: Gauge = "norn_scraper_zone_aware",
+        /// Targets that this scraper knows and that no scraper has scraped for a while
+        pub(crate) unscraped: Gauge = "norn_scraper_unscraped_targets",
         /// Samples waiting to be appended
         pub(crate) waiting_samples: Gauge = "norn_scraper_waiting_samples",
         /// Scrapes skipped because the membership may have expired

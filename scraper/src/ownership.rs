@@ -1,6 +1,8 @@
-//! Decides which scraper owns each target: a pure function of the control state and the target's zone.
+//! Decides which scraper owns each target: a pure function of the control state and the target's job, placement and zone.
 //!
-//! A target is hashed among the scrapers of its zone, since traffic between zones costs money. It is hashed among all scrapers if its
+//! Only the scrapers that have discovered the most of a job take part in it; all do while none has reported it.
+//!
+//! Of those, a target is hashed among the scrapers of its zone, since traffic between zones costs money. It is hashed among all scrapers if its
 //! zone is unknown or has none, and so is the excess of a zone whose scrapers would be overloaded. Zones count only while every
 //! scraper has joined with one: a scraper that cannot know the zones of targets, or must not use them, joins without.
 //!
@@ -11,10 +13,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{ClusterLevel, ControlState, MemberRole, TargetCounts, rendezvous};
+use cluster::{
+    ClusterLevel, ControlState, DiscoveredJobs, MemberRole, ScrapeJobKey, TargetCounts, rendezvous,
+};
 use model::NodeId;
 use session::LiveMembership;
 
+use crate::populate::DiscardedTarget;
 use crate::target::ScrapeTarget;
 
 /// Time for running scrapers to hear that a target has moved. If it is due during this time, it misses that scrape.
@@ -29,11 +34,14 @@ const SHARE_STEPS: u64 = 16;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TargetOwnership {
     /// This scraper, while its membership is valid.
-    own: Option<NodeId>,
+    own: Option<LiveMembership>,
     /// All live scrapers, ordered by id.
     live: Vec<NodeId>,
     /// Empty while zones do not count.
     zones: BTreeMap<String, ZoneScrapers>,
+    /// What the scrapers have discovered. `None` below the cluster level of these reports, where targets are hashed by their identity, as
+    /// earlier releases do.
+    jobs: Option<BTreeMap<NodeId, Arc<DiscoveredJobs>>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -46,17 +54,22 @@ struct ZoneScrapers {
 impl TargetOwnership {
     /// Reads the inputs from the control state. A member that is not live there with the same epoch owns nothing.
     pub(crate) fn new(membership: Option<LiveMembership>, state: &ControlState) -> Self {
-        let own = membership.filter(|m| state.is_current(m.node, m.epoch)).map(|m| m.node);
+        let own = membership.filter(|m| state.is_current(m.node, m.epoch));
         let uses_zones = state.level >= ClusterLevel::SCRAPE_ZONES;
         let mut scrapers = Vec::new();
         for member in state.live(MemberRole::Scraper) {
             scrapers.push((member.node, if uses_zones { member.zone.as_str() } else { "" }));
         }
-        Self::from_scrapers(own, &scrapers, &state.target_counts)
+        let jobs = (state.level >= ClusterLevel::DISCOVERED_JOBS).then(|| state.scrape_jobs.clone());
+        Self { jobs, ..Self::from_scrapers(own, &scrapers, &state.target_counts) }
     }
 
     /// `scrapers` are the live ones with their zones, ordered by id.
-    fn from_scrapers(own: Option<NodeId>, scrapers: &[(NodeId, &str)], counts: &TargetCounts) -> Self {
+    fn from_scrapers(
+        own: Option<LiveMembership>,
+        scrapers: &[(NodeId, &str)],
+        counts: &TargetCounts,
+    ) -> Self {
         let live: Vec<NodeId> = scrapers.iter().map(|(node, _)| *node).collect();
         let mut zones: BTreeMap<String, ZoneScrapers> = BTreeMap::new();
         if scrapers.iter().all(|(_, zone)| !zone.is_empty()) {
@@ -70,12 +83,24 @@ impl TargetOwnership {
             let steps = capacity.saturating_mul(SHARE_STEPS) / counts.in_zone(zone).max(1);
             in_zone.kept_steps = steps.min(SHARE_STEPS);
         }
-        Self { own: own.filter(|node| live.contains(node)), live, zones }
+        Self { own: own.filter(|own| live.contains(&own.node)), live, zones, jobs: None }
     }
 
     /// Returns whether this scraper is a member.
     pub(crate) fn is_member(&self) -> bool {
         self.own.is_some()
+    }
+
+    /// Returns the membership once its share is known. A scraper that has joined again owns no job until it has reported them.
+    pub(crate) fn settled_membership(&self) -> Option<LiveMembership> {
+        self.own.filter(|own| self.jobs.as_ref().is_none_or(|jobs| jobs.contains_key(&own.node)))
+    }
+
+    /// Returns whether another scraper has discovered more of a job than this one, which lacks `missing_sources`.
+    pub(crate) fn is_behind(&self, job: &str, missing_sources: u32) -> bool {
+        let job = ScrapeJobKey::from_name(job);
+        let peers = self.live.iter().filter(|node| self.is_live_peer(**node));
+        peers.filter_map(|node| self.missing_sources(*node, job)).any(|of_peer| of_peer < missing_sources)
     }
 
     /// Returns whether targets are scraped from their own zones.
@@ -85,7 +110,7 @@ impl TargetOwnership {
 
     /// Returns whether this is the scraper that reports the numbers of targets: the oldest one, whose discovery is complete.
     pub(crate) fn reports_counts(&self) -> bool {
-        self.uses_zones() && self.own == self.live.first().copied()
+        self.uses_zones() && self.own_node() == self.live.first().copied()
     }
 
     /// Returns how long to wait before the first scrape, when this ownership follows `before`.
@@ -96,24 +121,23 @@ impl TargetOwnership {
 
     /// Returns whether a node is another scraper that still runs.
     pub(crate) fn is_live_peer(&self, node: NodeId) -> bool {
-        self.own != Some(node) && self.live.contains(&node)
+        self.own_node() != Some(node) && self.live.contains(&node)
     }
 
-    /// Returns the owner of the target with this identity and zone.
-    pub(crate) fn owner(&self, identity: u64, zone: &str) -> Option<NodeId> {
-        let in_zone = self.zones.get(zone).filter(|in_zone| identity % SHARE_STEPS < in_zone.kept_steps);
-        let candidates = in_zone.map_or(&self.live, |in_zone| &in_zone.nodes);
-        rendezvous::owner(&identity.to_le_bytes(), candidates.iter().copied())
-    }
-
-    /// Returns whether this scraper owns the target with this identity and zone.
-    pub(crate) fn owns_in(&self, identity: u64, zone: &str) -> bool {
-        self.own.is_some() && self.owner(identity, zone) == self.own
+    /// Returns the owner of a target.
+    pub(crate) fn owner(&self, target: &ScrapeTarget) -> Option<NodeId> {
+        let hash = if self.jobs.is_some() { target.placement } else { target.identity };
+        self.choose(&target.job.job_name, hash, &target.zone)
     }
 
     /// Returns whether this scraper owns a target.
     pub(crate) fn owns(&self, target: &ScrapeTarget) -> bool {
-        self.owns_in(target.identity, &target.zone)
+        self.is_own(self.owner(target))
+    }
+
+    /// Returns whether this is the scraper that lists a dropped target.
+    pub(crate) fn shows(&self, dropped: &DiscardedTarget) -> bool {
+        self.is_own(self.choose(&dropped.job.job_name, dropped.identity, ""))
     }
 
     /// Returns the targets of this scraper.
@@ -123,15 +147,48 @@ impl TargetOwnership {
     ) -> impl Iterator<Item = &'a Arc<ScrapeTarget>> {
         targets.iter().filter(|target| self.owns(target))
     }
+
+    fn choose(&self, job: &str, hash: u64, zone: &str) -> Option<NodeId> {
+        let job = ScrapeJobKey::from_name(job);
+        let fewest = self.live.iter().filter_map(|node| self.missing_sources(*node, job)).min();
+        let in_zone = self.zones.get(zone).filter(|in_zone| hash % SHARE_STEPS < in_zone.kept_steps);
+        let in_zone = in_zone.map_or(&[][..], |in_zone| &in_zone.nodes);
+        [in_zone, &self.live].into_iter().find_map(|nodes| {
+            let candidates = nodes.iter().copied().filter(|node| self.missing_sources(*node, job) == fewest);
+            rendezvous::owner(&hash.to_le_bytes(), candidates)
+        })
+    }
+
+    fn missing_sources(&self, node: NodeId, job: ScrapeJobKey) -> Option<u32> {
+        self.jobs.as_ref()?.get(&node)?.missing_sources(job)
+    }
+
+    fn own_node(&self) -> Option<NodeId> {
+        self.own.map(|own| own.node)
+    }
+
+    fn is_own(&self, owner: Option<NodeId>) -> bool {
+        owner.is_some() && owner == self.own_node()
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
+    use model::Epoch;
+
     use super::*;
+    use crate::target_list::tests::list;
 
     fn ownership(own: u64, live: &[u64]) -> TargetOwnership {
         let scrapers: Vec<(NodeId, &str)> = live.iter().map(|node| (NodeId(*node), "")).collect();
-        TargetOwnership::from_scrapers(Some(NodeId(own)), &scrapers, &TargetCounts::default())
+        let own = LiveMembership { node: NodeId(own), epoch: Epoch(1) };
+        TargetOwnership::from_scrapers(Some(own), &scrapers, &TargetCounts::default())
+    }
+
+    fn owns(ownership: &TargetOwnership, hash: u64) -> bool {
+        ownership.is_own(ownership.choose("job", hash, ""))
     }
 
     /// Returns the percentage of targets that are scraped from another zone, and the most targets of one scraper.
@@ -143,7 +200,7 @@ mod tests {
         let mut loads = vec![0; scrapers.len()];
         let mut crossing = 0;
         for (identity, zone) in (0..).zip(&zones) {
-            let owner = ownership.owner(identity, zone).expect("there are scrapers").0 as usize;
+            let owner = ownership.choose("job", identity, zone).expect("there are scrapers").0 as usize;
             loads[owner] += 1;
             crossing += usize::from(scraper_zones[owner] != *zone);
         }
@@ -193,10 +250,47 @@ mod tests {
     }
 
     #[test]
+    fn a_job_is_shared_among_those_that_have_discovered_the_most_of_it() {
+        let scrapers = [(NodeId(0), "a"), (NodeId(1), "b"), (NodeId(2), "b")];
+        for (missing_sources, zone, expected) in [
+            ([Some(0), Some(0), Some(0)], "", &[0, 1, 2][..]),
+            ([Some(0), Some(1), None], "", &[0]),
+            ([Some(1), Some(2), Some(1)], "", &[0, 2]),
+            ([None, None, None], "", &[0, 1, 2]),
+            ([Some(0), Some(0), Some(1)], "b", &[1]),
+            ([Some(1), Some(0), Some(0)], "a", &[1, 2]),
+        ] {
+            let mut jobs = BTreeMap::new();
+            for ((node, _), missing) in scrapers.iter().zip(missing_sources) {
+                jobs.insert(*node, Arc::new(DiscoveredJobs::new(missing.map(|missing| ("job", missing)))));
+            }
+            let all = TargetOwnership::from_scrapers(None, &scrapers, &TargetCounts::default());
+            let ownership = TargetOwnership { jobs: Some(jobs), ..all };
+            let owners = (0..100).filter_map(|hash| ownership.choose("job", hash, zone));
+            let owners: BTreeSet<u64> = owners.map(|node| node.0).collect();
+            assert_eq!(Vec::from_iter(owners), expected, "{missing_sources:?} in {zone:?}");
+        }
+    }
+
+    #[test]
+    fn before_the_level_of_reports_targets_are_hashed_as_in_earlier_releases() {
+        let mut state = ControlState::default();
+        state.level = ClusterLevel(ClusterLevel::DISCOVERED_JOBS.0 - 1);
+        let live = [3, 5, 9].map(NodeId);
+        let ownership = TargetOwnership { live: live.to_vec(), ..TargetOwnership::new(None, &state) };
+        for port in 1..30 {
+            let text =
+                format!("scrape_configs: [{{job_name: a, static_configs: [{{targets: ['a:{port}']}}]}}]");
+            let target = list(&text).targets.remove(0);
+            assert_eq!(ownership.owner(&target), rendezvous::owner(&target.identity.to_le_bytes(), live));
+        }
+    }
+
+    #[test]
     fn each_target_has_exactly_one_owner() {
         let live = [3, 5, 9];
         for identity in 0..1000 {
-            let owners = live.iter().filter(|own| ownership(**own, &live).owns_in(identity, "")).count();
+            let owners = live.iter().filter(|own| owns(&ownership(**own, &live), identity)).count();
             assert_eq!(owners, 1, "target {identity}");
         }
     }
@@ -204,8 +298,8 @@ mod tests {
     #[test]
     fn a_scraper_that_leaves_moves_only_its_own_targets() {
         for identity in 0..1000 {
-            let before = ownership(3, &[3, 5, 9]).owns_in(identity, "");
-            let after = ownership(3, &[3, 9]).owns_in(identity, "");
+            let before = owns(&ownership(3, &[3, 5, 9]), identity);
+            let after = owns(&ownership(3, &[3, 9]), identity);
             assert!(!before || after, "target {identity} was taken from a scraper that stayed");
         }
     }
@@ -222,7 +316,7 @@ mod tests {
     #[test]
     fn without_membership_nothing_is_owned() {
         let lapsed = TargetOwnership { own: None, ..ownership(1, &[1]) };
-        assert!(!lapsed.is_member() && !(0..100).any(|identity| lapsed.owns_in(identity, "")));
+        assert!(!lapsed.is_member() && !(0..100).any(|identity| owns(&lapsed, identity)));
         assert_eq!(TargetOwnership::new(None, &ControlState::default()), TargetOwnership::default());
     }
 }

@@ -10,6 +10,7 @@ use model::time::{format_duration_ms, parse_duration_ms};
 use model::{LabelSet, LabelSetBuilder};
 use scrape::{RelabelResult, relabel};
 
+use crate::placement;
 use crate::target::{ScrapeJob, ScrapeTarget, TargetOrigin};
 
 /// The maximum number of labels of a target before relabeling, whose cost is quadratic in that number. A pod may have a hundred
@@ -144,6 +145,7 @@ fn populate(job: &ScrapeJob, origin: TargetOrigin) -> Result<PopulatedTarget, St
     let url = HttpUrl { scheme, address, path_and_query, user: None };
     Ok(PopulatedTarget::Target(Arc::new(ScrapeTarget {
         identity: ScrapeTarget::identity_of(&public, &url, socket),
+        placement: placement::by_address(&config.job_name, discovered.get(ADDRESS)),
         job: config.clone(),
         client: if socket.is_empty() { job.client.clone() } else { job.client_through(socket) },
         origin,

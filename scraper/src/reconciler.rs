@@ -3,6 +3,9 @@
 //! Runs after each change of the control state, the membership or the targets, and once per second, since a membership can expire
 //! without a message. The plan is pure ([`TargetOwnership`]); it is carried out by starting missing loops and ending
 //! superfluous ones.
+//!
+//! Without a membership no plan is carried out: the loops pause and keep their series. A scraper whose membership lapsed for lack of processor
+//! time would otherwise have to read and send all labels again, and lapse again.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -11,23 +14,33 @@ use std::time::Duration;
 use futures::FutureExt;
 use model::TimestampMs;
 use service::{ReadyGate, ServiceContext};
+use session::LiveMembership;
 use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 
-use crate::endings;
+use crate::endings::{self, OpenSeries};
 use crate::ownership::{HAND_OVER_WAIT, TargetOwnership};
 use crate::removed_targets::RemovedTargets;
 use crate::role::ScraperShared;
 use crate::status::{ReportedTargets, StatusBoard, TargetStatus};
 use crate::target::ScrapeTarget;
 use crate::target_list::TargetList;
-use crate::target_loop::{self, LoopEnd, OpenSeries};
+use crate::target_loop::{self, LoopEnd};
 
 /// Interval for checking the membership; well below the safety margin of a lease.
 const LEASE_CHECK: Duration = Duration::from_secs(1);
+/// How long after its start a scraper is not ready if others have discovered more. That holds up a rollout, which would replace those too.
+const DISCOVERY_WAIT_MAX: Duration = Duration::from_secs(600);
+
+/// The membership under which loops may scrape, and from when: the previous owners of their targets may still do so until then.
+#[derive(Clone, Copy)]
+pub(crate) struct ScrapeClearance {
+    pub(crate) membership: LiveMembership,
+    pub(crate) from: Instant,
+}
 
 /// Starts and ends the loops of targets.
 pub(crate) struct LoopReconciler {
@@ -38,11 +51,17 @@ pub(crate) struct LoopReconciler {
     loops: JoinSet<()>,
     running: HashMap<u64, RunningLoop>,
     removed: RemovedTargets,
-    /// The plan that was carried out last.
-    carried_out: Option<(TargetOwnership, Arc<TargetList>)>,
+    /// The plan that was seen last.
+    seen: Option<ScrapePlan>,
+    /// The plan that was carried out last, which the loops follow.
+    carried_out: ScrapePlan,
+    /// Until when readiness waits for discovery; `None` once that has caught up.
+    discovery_deadline: Option<Instant>,
     /// No loop scrapes before this time, since the previous owner of its target may still do so.
     scrapes_from: Instant,
 }
+
+type ScrapePlan = (TargetOwnership, Arc<TargetList>);
 
 /// The series of loops that were told to end, by the identity of their targets.
 type ReplacedLoops = HashMap<u64, oneshot::Receiver<OpenSeries>>;
@@ -67,7 +86,9 @@ impl LoopReconciler {
             loops: JoinSet::new(),
             running: HashMap::new(),
             removed: RemovedTargets::default(),
-            carried_out: None,
+            seen: None,
+            carried_out: ScrapePlan::default(),
+            discovery_deadline: Some(Instant::now() + DISCOVERY_WAIT_MAX),
             scrapes_from: Instant::now(),
         }
     }
@@ -108,34 +129,63 @@ impl LoopReconciler {
     fn reconcile(&mut self) {
         let ownership = TargetOwnership::new(self.shared.session.membership(), &self.shared.session.state());
         let targets = self.targets.borrow_and_update().clone();
-        let is_carried_out = |(owned, list): &(TargetOwnership, Arc<TargetList>)| {
-            *owned == ownership && Arc::ptr_eq(list, &targets)
-        };
-        if self.carried_out.as_ref().is_some_and(is_carried_out) {
+        self.update_gate(&ownership, &targets);
+        if self.seen.as_ref().is_some_and(|(owned, list)| *owned == ownership && Arc::ptr_eq(list, &targets))
+        {
             return;
         }
-        let (before, targets_before) = self.carried_out.take().unwrap_or_default();
-        self.scrapes_from = self.scrapes_from.max(Instant::now() + ownership.hand_over_wait(&before));
-        let replaced = self.end_superfluous(&ownership, &targets);
-        let of_peers = owned_by_live_peers(&targets_before, &before, &ownership);
-        self.start_missing(&ownership, &targets, replaced, &of_peers);
-        self.removed.update(&targets_before.targets, &targets.targets, TimestampMs::now());
-        if ownership != before {
-            // Their former owner may have left before it ended their series.
-            for target in self.removed.taken_over(&before, &ownership) {
-                endings::end_unlisted(&self.shared, target, Vec::new());
-            }
+        if let Some(membership) = ownership.settled_membership() {
+            self.carry_out(&ownership, &targets, membership);
+        } else if !self.running.is_empty() {
+            info!(targets = self.running.len(), "scraping paused");
         }
         self.show(&ownership, &targets);
-        let by_zone = ownership.uses_zones();
-        self.shared.metrics.zone_aware.set(by_zone.into());
-        info!(owned = self.running.len(), known = targets.targets.len(), by_zone, "targets assigned");
-        if ownership.is_member() {
-            self.gate.open();
-        } else {
-            self.gate.close("not a cluster member; scraping paused");
+        self.shared.metrics.zone_aware.set(ownership.uses_zones().into());
+        self.seen = Some((ownership, targets));
+    }
+
+    fn carry_out(
+        &mut self,
+        ownership: &TargetOwnership,
+        targets: &Arc<TargetList>,
+        membership: LiveMembership,
+    ) {
+        let (before, targets_before) =
+            std::mem::replace(&mut self.carried_out, (ownership.clone(), targets.clone()));
+        self.scrapes_from = self.scrapes_from.max(Instant::now() + ownership.hand_over_wait(&before));
+        *self.shared.clearance.lock() = Some(ScrapeClearance { membership, from: self.scrapes_from });
+        let replaced = self.end_superfluous(ownership, targets);
+        let of_peers = owned_by_live_peers([&targets_before, targets], &before, ownership);
+        self.start_missing(ownership, targets, replaced, &of_peers);
+        self.removed.update(&targets_before.targets, &targets.targets, TimestampMs::now());
+        if *ownership != before {
+            // Their former owner may have left before it ended their series.
+            for target in self.removed.taken_over(&before, ownership) {
+                endings::end_removed(&self.shared, target, OpenSeries::unknown());
+            }
         }
-        self.carried_out = Some((ownership, targets));
+        let by_zone = ownership.uses_zones();
+        info!(owned = self.running.len(), known = targets.targets.len(), by_zone, "targets assigned");
+    }
+
+    fn update_gate(&mut self, ownership: &TargetOwnership, targets: &TargetList) {
+        if !ownership.is_member() {
+            return self.gate.close("not a cluster member; scraping paused");
+        }
+        if self.discovery_deadline.is_some_and(|deadline| Instant::now() < deadline) {
+            for (job, health) in &targets.health {
+                if ownership.is_behind(job, health.missing_sources) {
+                    return self
+                        .gate
+                        .close(format!("job {job} is not discovered yet; other scrapers have its targets"));
+                }
+            }
+        }
+        // The jobs may not have been read yet.
+        if !targets.health.is_empty() {
+            self.discovery_deadline = None;
+        }
+        self.gate.open();
     }
 
     /// Ends loops; returns where the series of those arrive that a new loop replaces.
@@ -156,7 +206,7 @@ impl LoopReconciler {
         let mut replaced = ReplacedLoops::new();
         for identity in superfluous {
             let Some(running) = self.running.remove(&identity) else { continue };
-            let end = if !known.contains_key(&identity) && ownership.is_member() {
+            let end = if !known.contains_key(&identity) {
                 LoopEnd::Removed
             } else if known.get(&identity).is_some_and(|known| ownership.owns(known)) {
                 let (sender, receiver) = oneshot::channel();
@@ -200,12 +250,14 @@ impl LoopReconciler {
 
     /// Publishes the owned targets, and a share of the dropped ones, so that each is shown by one scraper.
     fn show(&self, ownership: &TargetOwnership, targets: &TargetList) {
-        let dropped = targets.dropped.iter().filter(|dropped| ownership.owns_in(dropped.identity, ""));
-        let active = self.running.iter().map(|(identity, running)| (*identity, running.status.clone()));
+        let dropped = targets.dropped.iter().filter(|dropped| ownership.shows(dropped));
+        let statuses = self.running.values().map(|running| &running.status);
+        let statuses: Vec<_> = statuses.filter(|status| ownership.owns(&status.target)).collect();
+        let active = statuses.iter().map(|status| (status.target.identity, Arc::clone(status)));
         self.board.show(ReportedTargets { active: active.collect(), dropped: dropped.cloned().collect() });
         let mut owned: HashMap<&str, usize> = HashMap::new();
-        for running in self.running.values() {
-            *owned.entry(&running.status.target.job.job_name).or_default() += 1;
+        for status in statuses {
+            *owned.entry(&status.target.job.job_name).or_default() += 1;
         }
         self.shared.metrics.forget_jobs();
         for (job, discovered) in &targets.jobs {
@@ -215,15 +267,16 @@ impl LoopReconciler {
     }
 }
 
-/// Returns the targets of the former plan whose owners still run, and so may still scrape them.
+/// Returns the targets whose former owners still run, and so may still scrape them. A peer may have known a target before this scraper did, so
+/// both the former and the present list count.
 fn owned_by_live_peers(
-    targets: &TargetList,
+    lists: [&TargetList; 2],
     before: &TargetOwnership,
     now: &TargetOwnership,
 ) -> HashSet<u64> {
     let mut identities = HashSet::new();
-    for target in &targets.targets {
-        if before.owner(target.identity, &target.zone).is_some_and(|owner| now.is_live_peer(owner)) {
+    for target in lists.iter().flat_map(|list| &list.targets) {
+        if before.owner(target).is_some_and(|owner| now.is_live_peer(owner)) {
             identities.insert(target.identity);
         }
     }

@@ -2,12 +2,14 @@
 
 use std::num::NonZero;
 use std::sync::Arc;
+use std::time::Duration;
 
 use access::FollowedTenants;
 use config::ScrapeDefaults;
 use discovery::kubernetes::KubernetesClusters;
 use discovery::{DiscoverySet, ScrapeConfig};
 use operator::{OperatorFollower, OperatorJobs};
+use parking_lot::Mutex;
 use proto::scrape::scrape_server::ScrapeServer;
 use remote_write_client::RemoteReceivers;
 use service::ServiceContext;
@@ -21,13 +23,15 @@ use crate::discovery as follow;
 use crate::endings::{LOOKUPS_AT_ONCE_MAX, WAITING_SERIES_MAX};
 use crate::failure_log::FailureLogs;
 use crate::metrics::ScraperMetrics;
-use crate::reconciler::LoopReconciler;
+use crate::reconciler::{LoopReconciler, ScrapeClearance};
 use crate::scrape_service::ScrapeService;
 use crate::series_room::SeriesRoom;
 use crate::status::StatusBoard;
 use crate::target_list::TargetList;
+use crate::unscraped::UnscrapedCheck;
+use crate::waiting_series::WaitingSeries;
 use crate::write_buffer::WriteBuffer;
-use crate::{ScraperConfig, ScraperError, zone_counts};
+use crate::{ScraperConfig, ScraperError, job_reports, zone_counts};
 
 /// Shared by the loops of all targets.
 pub(crate) struct ScraperShared {
@@ -50,7 +54,10 @@ pub(crate) struct ScraperShared {
     /// Memory for cached series.
     pub(crate) series: Arc<SeriesRoom>,
     /// Space for series that wait for their staleness markers.
-    pub(crate) waiting_series: Arc<Semaphore>,
+    pub(crate) waiting_room: Arc<Semaphore>,
+    pub(crate) waiting_series: WaitingSeries,
+    /// Set by the reconciler; no loop scrapes without it.
+    pub(crate) clearance: Mutex<Option<ScrapeClearance>>,
     /// Limits the concurrent lookups of series that other scrapers left open.
     pub(crate) lookups: Semaphore,
     pub(crate) endings_log: LossLog,
@@ -70,6 +77,7 @@ pub struct Scraper {
     operator: Option<OperatorFollower>,
     targets: watch::Sender<Arc<TargetList>>,
     clusters: KubernetesClusters,
+    unscraped_alarm_delay: Duration,
 }
 
 impl Scraper {
@@ -109,7 +117,9 @@ impl Scraper {
             bodies_bytes_max: config.bodies_bytes_max,
             stores_samples: config.stores_samples,
             series: SeriesRoom::new(config.series_bytes_max),
-            waiting_series: Arc::new(Semaphore::new(WAITING_SERIES_MAX)),
+            waiting_room: Arc::new(Semaphore::new(WAITING_SERIES_MAX)),
+            waiting_series: WaitingSeries::default(),
+            clearance: Mutex::default(),
             lookups: Semaphore::new(LOOKUPS_AT_ONCE_MAX),
             endings_log: LossLog::default(),
             failures: FailureLogs::default(),
@@ -127,6 +137,7 @@ impl Scraper {
             }),
             targets: watch::Sender::default(),
             clusters: config.clusters,
+            unscraped_alarm_delay: config.unscraped_alarm_delay,
         })
     }
 
@@ -150,22 +161,18 @@ impl Scraper {
         let jobs = self.jobs.subscribe();
         let others = operator_jobs.subscribe();
         if let Some(operator) = self.operator.clone() {
-            let global = self.global.subscribe();
-            let shutdown = self.context.shutdown();
-            self.context.spawn("operator's resources", async move {
-                shutdown.run_until_cancelled(Box::pin(operator.run(global, operator_jobs))).await;
-                Ok::<(), ScraperError>(())
-            });
+            let following = Box::pin(operator.run(self.global.subscribe(), operator_jobs));
+            self.spawn_until_shutdown("operator's resources", following);
         }
         let discoveries = DiscoverySet::new(self.clusters.clone());
         let list = follow::run(discoveries, jobs, others, self.targets.clone(), self.context.shutdown());
         self.context.spawn("discovery", list);
         let counting = zone_counts::report(self.shared.session.clone(), self.targets.subscribe());
-        let shutdown = self.context.shutdown();
-        self.context.spawn("counts of targets", async move {
-            shutdown.run_until_cancelled(counting).await;
-            Ok::<(), ScraperError>(())
-        });
+        self.spawn_until_shutdown("counts of targets", counting);
+        let reporting = job_reports::report(self.shared.session.clone(), self.targets.subscribe());
+        self.spawn_until_shutdown("reports of jobs", reporting);
+        let check = UnscrapedCheck::new(self.shared.clone(), self.board.clone(), self.unscraped_alarm_delay);
+        self.spawn_until_shutdown("check for unscraped targets", check.run(self.targets.subscribe()));
         let reconciler = LoopReconciler::new(
             self.shared.clone(),
             self.board.clone(),
@@ -178,6 +185,14 @@ impl Scraper {
         self.context.spawn("scraper", async move {
             let _ends = loops_ended.drop_guard();
             loops.await
+        });
+    }
+
+    fn spawn_until_shutdown(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
+        let shutdown = self.context.shutdown();
+        self.context.spawn(name, async move {
+            shutdown.run_until_cancelled(work).await;
+            Ok::<(), ScraperError>(())
         });
     }
 }

@@ -6,8 +6,8 @@ use config::RelabelRule;
 use model::{LabelSet, MetricMetadata};
 use proto::scrape::scrape_server::Scrape;
 use proto::scrape::{
-    DroppedTarget, RelabelRule as WireRule, RelabelStep as WireStep, RelabelStepsRequest,
-    RelabelStepsResponse, Target as WireTarget, TargetMetadata, TargetMetadataRequest,
+    DroppedTarget, PlacementsRequest, PlacementsResponse, RelabelRule as WireRule, RelabelStep as WireStep,
+    RelabelStepsRequest, RelabelStepsResponse, Target as WireTarget, TargetMetadata, TargetMetadataRequest,
     TargetMetadataResponse, TargetsRequest, TargetsResponse,
 };
 use proto::selectors::target_matchers_from_wire;
@@ -41,6 +41,13 @@ impl Scrape for ScrapeService {
         active.sort_by(|a, b| (&a.scrape_pool, &a.scrape_url).cmp(&(&b.scrape_pool, &b.scrape_url)));
         let dropped = displayed.dropped.iter().map(dropped).collect();
         Ok(Response::new(TargetsResponse { active, dropped, ..TargetsResponse::default() }))
+    }
+
+    async fn placements(
+        &self,
+        _request: Request<PlacementsRequest>,
+    ) -> Result<Response<PlacementsResponse>, Status> {
+        Ok(Response::new(PlacementsResponse { placements: self.board.placements() }))
     }
 
     async fn metadata(

@@ -160,6 +160,11 @@ impl StatusBoard {
         self.targets.lock().clone()
     }
 
+    /// Returns the placements of the active targets.
+    pub(crate) fn placements(&self) -> Vec<u64> {
+        self.targets.lock().active.values().map(|status| status.target.placement).collect()
+    }
+
     pub(crate) fn show(&self, displayed: ReportedTargets) {
         *self.targets.lock() = displayed;
     }

@@ -54,6 +54,8 @@ pub(crate) struct ScrapeTarget {
     pub(crate) histograms: HistogramRules,
     /// Hash of labels and URL, equal on all scrapers.
     pub(crate) identity: u64,
+    /// The hash by which scrapers share it; see [`crate::placement`].
+    pub(crate) placement: u64,
     /// Set if the job has too many targets: scrapes fail without a request.
     pub(crate) over_target_limit: Option<usize>,
 }
@@ -71,6 +73,7 @@ impl ScrapeTarget {
         self.job == other.job
             && (self.interval_ms, self.timeout_ms) == (other.interval_ms, other.timeout_ms)
             && self.zone == other.zone
+            && self.placement == other.placement
             && self.histograms == other.histograms
             && self.over_target_limit == other.over_target_limit
     }

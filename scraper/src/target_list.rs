@@ -3,12 +3,14 @@
 //! Relabelling thousands of pods costs as much as scraping many of them, and few of them change at a time: the targets
 //! of a group are kept as long as the group and its job stay the same.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use discovery::{DiscoveryConfig, FoundTargets, ScrapeConfig, TargetGroup};
 use tracing::warn;
 
+use crate::discovery::JobHealth;
+use crate::placement;
 use crate::populate::{DiscardedTarget, PopulatedTarget, populate_group};
 use crate::target::{ScrapeJob, ScrapeTarget};
 
@@ -19,6 +21,8 @@ pub(crate) struct TargetList {
     pub(crate) dropped: Vec<DiscardedTarget>,
     /// The jobs, with the number of their targets before relabeling.
     pub(crate) jobs: Vec<(Arc<ScrapeConfig>, usize)>,
+    /// How the discovery of each job goes, by its name.
+    pub(crate) health: BTreeMap<String, JobHealth>,
 }
 
 /// Creates lists, and keeps the targets of unchanged groups.
@@ -69,15 +73,12 @@ impl JobTargets {
 
     fn add_to(&self, list: &mut TargetList) {
         let config = &self.job.config;
-        let mut identities = HashSet::new();
         let mut targets = Vec::new();
         let mut dropped = Vec::new();
         for one in self.groups.iter().flat_map(|group| group.iter()) {
             match one {
-                PopulatedTarget::Target(target) if identities.insert(target.identity) => {
-                    targets.push(target.clone())
-                }
-                PopulatedTarget::Target(_) | PopulatedTarget::Faulty(_) => {}
+                PopulatedTarget::Target(target) => targets.push(target),
+                PopulatedTarget::Faulty(_) => {}
                 PopulatedTarget::Dropped(one) => dropped.push(one.clone()),
             }
         }
@@ -85,6 +86,7 @@ impl JobTargets {
             dropped.truncate(usize::try_from(kept).unwrap_or(usize::MAX));
         }
         list.dropped.extend(dropped);
+        let mut targets = placement::place(&targets);
         let limit = config.limits.targets;
         if limit > 0 && targets.len() as u64 > limit {
             let over = Some(targets.len());
@@ -128,12 +130,15 @@ impl ListMaker {
             known.add_to(&mut list);
             self.jobs.insert(config.job_name.clone(), known);
         }
+        // Two jobs would give one target to two scrapers, which would write the same series.
+        let mut identities = HashSet::new();
+        list.targets.retain(|target| identities.insert(target.identity));
         list
     }
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use std::path::Path;
 
     use model::LabelSet;
@@ -148,7 +153,7 @@ mod tests {
         config.scrape_configs.into_iter().map(Arc::new).collect()
     }
 
-    fn list(text: &str) -> TargetList {
+    pub(crate) fn list(text: &str) -> TargetList {
         ListMaker::default().make(&jobs(text), |_| FoundTargets::Waiting)
     }
 

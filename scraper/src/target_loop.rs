@@ -1,7 +1,8 @@
 //! Scrapes one target as long as this process owns it.
 //!
 //! Life cycle: 1. wait for the next planned time; 2. send the request, if this process still owns the target; 3. collect
-//! samples on a CPU thread; 4. pass them to the write buffer; repeat until the reconciler ends the loop.
+//! samples on a CPU thread; 4. pass them to the write buffer; repeat until the reconciler ends the loop. While the process has no membership, the loop skips
+//! its scrapes and keeps its series.
 //!
 //! No series stays open when a loop ends. A loop that replaces it gets the list, another scraper finds the series in the shards, and those of a
 //! removed target get staleness markers (`endings`).
@@ -12,13 +13,14 @@ use std::time::Instant;
 
 use cluster::ClusterLevel;
 use model::TimestampMs;
+use session::LiveMembership;
 use tokio::sync::oneshot;
 use tracing::{Instrument as _, Span, debug, field, info_span};
-use writer::{AppendData, SeriesHandle};
+use writer::AppendData;
 
 use crate::ScraperError;
 use crate::collect::{ScrapeCounts, TargetMemory, collect, markers, remote_items};
-use crate::endings;
+use crate::endings::{self, OpenSeries};
 use crate::fetch::{ScrapeResponse, TargetClient};
 use crate::metrics::DropReason;
 use crate::ownership::TargetOwnership;
@@ -31,25 +33,12 @@ use crate::tenants::mark_owner;
 
 /// Why a loop ends.
 pub(crate) enum LoopEnd {
-    /// Another scraper takes over, or this process is no longer a member.
+    /// Another scraper takes over, or this process stops.
     HandedOver,
     /// The target's settings changed, and a new loop in this process gets its series.
     Replaced(oneshot::Sender<OpenSeries>),
     /// The target was removed.
     Removed,
-}
-
-/// The series of a target that earlier loops wrote and did not end.
-pub(crate) struct OpenSeries {
-    listed: Vec<SeriesHandle>,
-    /// Whether there may be others, which only the shards know.
-    is_incomplete: bool,
-}
-
-impl OpenSeries {
-    fn unknown() -> Self {
-        Self { listed: Vec::new(), is_incomplete: true }
-    }
 }
 
 /// State of the loop.
@@ -63,6 +52,8 @@ struct TargetLoop {
     /// The next scrape ends those that it lacks.
     inherited: Option<OpenSeries>,
     last_start: Option<Instant>,
+    /// The membership of the last scrape. Under any other, another scraper may have had the target in between.
+    scraped_under: Option<LiveMembership>,
 }
 
 /// Scrapes from `scrapes_from` on until it is signalled to end. A dropped sender counts as a hand-over. `replaced` brings the series of the
@@ -84,6 +75,7 @@ pub(crate) async fn run(
         known: Some(TargetMemory::new(shared.series.clone())),
         inherited: Some(inherited),
         last_start: None,
+        scraped_under: None,
         shared,
         status,
     };
@@ -96,7 +88,10 @@ pub(crate) async fn run(
         LoopEnd::HandedOver => {}
         // The next loop is gone if the process stops.
         LoopEnd::Replaced(next_loop) => drop(next_loop.send(target_loop.take_open())),
-        LoopEnd::Removed => target_loop.end_all(),
+        LoopEnd::Removed => {
+            let open = target_loop.take_open();
+            endings::end_removed(&target_loop.shared, &target_loop.status.target, open);
+        }
     }
 }
 
@@ -112,10 +107,10 @@ impl TargetLoop {
                 reason = &mut end => break reason,
                 () = tokio::time::sleep(schedule.wait(planned, TimestampMs::now())) => {}
             }
-            if !self.owns(&target) {
+            let Some(membership) = self.right_to_scrape(&target) else {
                 planned = schedule.following(planned, TimestampMs::now());
                 continue;
-            }
+            };
             let time_ms = schedule.timestamp(planned, TimestampMs::now());
             let started = Instant::now();
             self.observe_interval(&target, started);
@@ -125,20 +120,38 @@ impl TargetLoop {
                 reason = &mut end => break reason,
                 response = fetch(&mut self.fetcher, &target).instrument(span.clone()) => response,
             };
-            self.finish(response, &target, time_ms, started).instrument(span).await;
+            // If the process stood still during the request, the next owner may have written later samples by now.
+            if self.shared.session.membership() == Some(membership) {
+                self.note_membership(membership);
+                self.finish(response, &target, time_ms, started).instrument(span).await;
+            } else {
+                self.shared.metrics.fenced.inc();
+            }
             planned = schedule.following(planned, TimestampMs::now());
         };
         reason.ok()
     }
 
-    /// Checks the latest control state; a busy reconciler may not have ended this loop yet.
-    fn owns(&self, target: &ScrapeTarget) -> bool {
+    /// Returns the membership under which the target may be scraped now. It checks the latest control state, since a busy reconciler may not
+    /// have ended this loop yet.
+    fn right_to_scrape(&self, target: &ScrapeTarget) -> Option<LiveMembership> {
         let session = &self.shared.session;
-        let ownership = TargetOwnership::new(session.membership(), &session.state());
+        let membership = session.membership();
+        let ownership = TargetOwnership::new(membership, &session.state());
         if !ownership.is_member() {
             self.shared.metrics.fenced.inc();
         }
-        ownership.owns(target)
+        let clearance = (*self.shared.clearance.lock())?;
+        let is_cleared =
+            membership == Some(clearance.membership) && clearance.from <= tokio::time::Instant::now();
+        membership.filter(|_| is_cleared && ownership.owns(target))
+    }
+
+    /// After a new membership, lets the next scrape end what another scraper may have left open.
+    fn note_membership(&mut self, membership: LiveMembership) {
+        if self.scraped_under.replace(membership).is_some_and(|before| before != membership) {
+            self.inherited = Some(OpenSeries::unknown());
+        }
     }
 
     fn observe_interval(&mut self, target: &ScrapeTarget, started: Instant) {
@@ -247,20 +260,12 @@ impl TargetLoop {
         }
         let mut listed = self.report.all();
         listed.extend(self.known.iter().flat_map(|known| known.series.current()));
-        OpenSeries { listed, is_incomplete: false }
-    }
-
-    /// Ends all series of the target.
-    fn end_all(&mut self) {
-        let OpenSeries { listed, is_incomplete } = self.take_open();
-        if is_incomplete {
-            endings::end_unlisted(&self.shared, &self.status.target, listed.clone());
-        }
-        endings::end_listed(&self.shared, &self.status.target, listed);
+        OpenSeries { listed, is_incomplete: self.scraped_under != self.shared.session.membership() }
     }
 
     /// Passes a scrape on to the shards, and to other systems.
     fn push(&self, mut scraped: AppendData) {
+        self.shared.waiting_series.note_scraped(&scraped.samples);
         self.shared.remotes.push(|| remote_items(&scraped), &scraped.metadata);
         if let Some(tenants) = &self.shared.tenants
             && self.shared.session.state().level >= ClusterLevel::OWNER_MARKS

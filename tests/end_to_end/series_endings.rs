@@ -10,8 +10,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use axum::Router;
+use axum::body::Bytes;
 use axum::extract::Path as UrlPath;
-use axum::routing::get;
+use axum::routing::{get, post};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
@@ -23,6 +24,11 @@ const INTERVAL_MS: i64 = 2000;
 /// How many targets each job has, and how many groups each kind of rule: enough for every scraper and ruler to have some.
 const COPIES: usize = 10;
 const SEED: u64 = 59;
+/// The metrics that go to a receiver of remote write. When pods are replaced, the series of the first end, and those of the second go on.
+const SENT_METRICS: [&str; 2] = ["queue_depth", "volume_full"];
+
+/// How many staleness markers the receiver got for each of [`SENT_METRICS`].
+type SentMarkers = Arc<[AtomicUsize; 2]>;
 
 #[derive(Clone, Copy, Debug)]
 enum Change {
@@ -66,6 +72,10 @@ impl Setup {
         json!({
             "global": {"scrape_interval": interval, "evaluation_interval": interval, "external_labels": {"cluster": "twin"}},
             "rule_files": [rules],
+            "remote_write": SENT_METRICS.map(|name| json!({
+                "url": format!("http://{pages}/write/{name}"), "queue_config": {"batch_send_deadline": "100ms"},
+                "write_relabel_configs": [{"action": "keep", "source_labels": ["__name__"], "regex": name}],
+            })),
             "scrape_configs": [
                 {"job_name": "queues", "static_configs": targets("queues"), "metric_relabel_configs": dropped,
                  "body_size_limit": if self.is_limited { "1B" } else { "1MB" }},
@@ -112,8 +122,8 @@ impl Setup {
     }
 }
 
-/// Serves the pages of all targets until the test ends; returns the address.
-async fn serve_pages(revision: Arc<AtomicUsize>) -> String {
+/// Serves the pages of all targets, and the receiver, until the test ends; returns the address.
+async fn serve_pages(revision: Arc<AtomicUsize>, markers: SentMarkers) -> String {
     let queues = async move || {
         let revision = revision.load(Ordering::SeqCst);
         let text = ["a", "b"].map(|queue| {
@@ -123,6 +133,12 @@ async fn serve_pages(revision: Arc<AtomicUsize>) -> String {
     };
     let volumes = async |UrlPath(copy): UrlPath<String>| format!("volume_full{{volume=\"{copy}\"}} 1\n");
     let routes = Router::new().route("/queues/{copy}", get(queues)).route("/volumes/{copy}", get(volumes));
+    let receive = async move |UrlPath(name): UrlPath<String>, body: Bytes| {
+        let request = snap::raw::Decoder::new().decompress_vec(&body).expect("it is compressed");
+        let count = request.windows(8).filter(|bytes| *bytes == model::stale_nan().to_le_bytes()).count();
+        markers[usize::from(name == SENT_METRICS[1])].fetch_add(count, Ordering::SeqCst);
+    };
+    let routes = routes.route("/write/{name}", post(receive));
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("it is bound").to_string();
     tokio::spawn(async move { axum::serve(listener, routes).await });
@@ -134,6 +150,7 @@ struct Twins {
     dir: PathBuf,
     pages: String,
     revision: Arc<AtomicUsize>,
+    markers: SentMarkers,
     setup: Setup,
     cluster: LocalCluster,
     prometheus: Option<(u32, ApiClient)>,
@@ -146,7 +163,8 @@ struct Twins {
 impl Twins {
     async fn start(dir: &Path) -> Self {
         let revision = Arc::new(AtomicUsize::new(0));
-        let pages = serve_pages(revision.clone()).await;
+        let markers = SentMarkers::default();
+        let pages = serve_pages(revision.clone(), markers.clone()).await;
         let setup = Setup::default();
         write_files(dir, &setup, &pages);
         let file = format!("--config.file={}", dir.join("prometheus.yml").display());
@@ -158,6 +176,7 @@ impl Twins {
             dir: dir.to_owned(),
             pages,
             revision,
+            markers,
             setup,
             cluster,
             prometheus: None,
@@ -213,6 +232,23 @@ impl Twins {
         self.gone.push(name);
     }
 
+    fn sent_markers(&self) -> [usize; 2] {
+        self.markers.each_ref().map(|count| count.load(Ordering::SeqCst))
+    }
+
+    /// Checks that since `before`, the receiver got markers for the series of replaced pods that ended, and none for those that go on.
+    async fn check_sent_markers(&self, before: [usize; 2]) -> Result<(), String> {
+        until("markers at the receiver", async || match self.sent_markers()[0] - before[0] {
+            count if count >= 2 * COPIES => Ok(()),
+            count => Err(format!("{count} markers")),
+        })
+        .await;
+        match self.sent_markers()[1] - before[1] {
+            0 => Ok(()),
+            count => Err(format!("the receiver got {count} markers of series that go on")),
+        }
+    }
+
     /// Checks that no marker interrupts a series whose next sample came in time. One that came late, as on a busy machine, proves nothing.
     async fn check_no_gaps(&self, start_ms: i64) -> Result<(), String> {
         let api = self.cluster.api();
@@ -260,7 +296,9 @@ async fn series_end_when_they_vanish_and_not_before() {
     // If the cluster stalls for two intervals, a marker can overtake the successor's first sample. Markers that do not wait make gaps every time.
     until("a replacement without gaps", async || {
         let start_ms = now_ms() - INTERVAL_MS;
+        let markers = twins.sent_markers();
         twins.step(&[Change::ReplacePods, Change::RenameGroups]).await;
+        twins.check_sent_markers(markers).await?;
         twins.check_no_gaps(start_ms).await
     })
     .await;

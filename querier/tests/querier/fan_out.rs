@@ -410,6 +410,13 @@ struct OneTarget(&'static str);
 
 #[tonic::async_trait]
 impl Scrape for OneTarget {
+    async fn placements(
+        &self,
+        _: Request<proto::scrape::PlacementsRequest>,
+    ) -> Result<Response<proto::scrape::PlacementsResponse>, Status> {
+        Err(Status::unimplemented("only scrapers ask"))
+    }
+
     async fn targets(&self, _: Request<TargetsRequest>) -> Result<Response<TargetsResponse>, Status> {
         if self.0.is_empty() {
             return Err(Status::unavailable("killed"));

@@ -1,13 +1,15 @@
 //! Several scrapers: each target has one owner, and a change of owner leaves no markers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use config::ScrapeDefaults;
 use model::TimestampMs;
 use scraper::ScraperConfig;
 use writer::WriterConfig;
 
 use crate::support::target::{HttpTarget, TargetPage};
-use crate::support::{AppendedSample, RunningScraper, ScraperCluster, jobs};
+use crate::support::{AppendedSample, RunningScraper, ScraperCluster, jobs, until};
 
 /// Ports are random, and so are the owners: with this many, each of two scrapers almost certainly has some.
 const TARGETS: usize = 32;
@@ -102,7 +104,7 @@ async fn without_a_lease_nothing_is_scraped() {
         tokio::task::yield_now().await;
     }
     assert_eq!(urls(&cluster, &running).await, BTreeSet::new());
-    running.context.stop(std::time::Duration::from_secs(60)).await;
+    running.context.stop(Duration::from_secs(60)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -144,4 +146,110 @@ async fn targets_are_scraped_from_their_zone_and_from_others_once_it_has_no_scra
     for (series, node) in owners.iter().filter(|(series, _)| series.contains("zone=\"a\"")) {
         assert_eq!(*node, scrapers[0].node, "{series}");
     }
+}
+
+/// Returns groups of targets that differ only in their label `pod`, as JSON.
+fn pods(target: &HttpTarget, count: usize) -> String {
+    let groups = (0..count)
+        .map(|pod| format!(r#"{{"targets": ["{}"], "labels": {{"pod": "p{pod}"}}}}"#, target.address));
+    format!("[{}]", groups.collect::<Vec<_>>().join(", "))
+}
+
+fn job_with(keys: &str) -> String {
+    format!("scrape_configs: [{{job_name: node, scrape_interval: 1s, {keys}}}]")
+}
+
+async fn owned_pods(cluster: &ScraperCluster, running: &RunningScraper) -> BTreeSet<String> {
+    cluster.targets(running).await.active.into_iter().map(|target| target.labels["pod"].clone()).collect()
+}
+
+/// Waits until both scrapers have some of the pods, and each pod has one of them.
+async fn until_shared(cluster: &ScraperCluster, first: &RunningScraper, second: &RunningScraper) {
+    until("shared targets", async || {
+        let one = owned_pods(cluster, first).await;
+        let two = owned_pods(cluster, second).await;
+        !one.is_empty() && !two.is_empty() && one.is_disjoint(&two) && one.len() + two.len() == TARGETS
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scraper_whose_discovery_fails_takes_no_target_and_is_not_ready() {
+    let cluster = ScraperCluster::start();
+    cluster.raise_level();
+    let target = HttpTarget::start(TargetPage::text("m 1\n")).await;
+    let found = TargetPage::new("application/json", &pods(&target, TARGETS));
+    let working = HttpTarget::start(found.clone()).await;
+    let failing = HttpTarget::start(TargetPage { status: 503, ..TargetPage::text("") }).await;
+    let [knowing, blind] = [&working, &failing].map(|source| {
+        job_with(&format!("http_sd_configs: [{{url: 'http://{}/', refresh_interval: 1s}}]", source.address))
+    });
+    let first = cluster.scraper("scraper-0", &knowing).await;
+    owners_settle(&cluster, &BTreeSet::from([first.node])).await;
+
+    let second = cluster.scraper("scraper-1", &blind).await;
+    let reason =
+        "scraper membership: job node is not discovered yet; other scrapers have its targets".to_owned();
+    until("a reason", async || second.context.ready() == Err(vec![reason.clone()])).await;
+    failing.until_requested(3).await;
+    assert_eq!(owned_pods(&cluster, &first).await.len(), TARGETS);
+
+    failing.say(found);
+    until_shared(&cluster, &first, &second).await;
+    until("readiness", async || second.context.ready().is_ok()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_edit_that_only_one_scraper_has_loaded_moves_no_target() {
+    let cluster = ScraperCluster::start();
+    cluster.raise_level();
+    let target = HttpTarget::start(TargetPage::text("m 1\n")).await;
+    let groups = format!("static_configs: {}", pods(&target, TARGETS));
+    let first = cluster.scraper("scraper-0", &job_with(&groups)).await;
+    let second = cluster.scraper("scraper-1", &job_with(&groups)).await;
+    until_shared(&cluster, &first, &second).await;
+    let before = owned_pods(&cluster, &first).await;
+    let edit = "params: {edit: [b]}, relabel_configs: [{target_label: team, replacement: shop}]";
+    first.scraper.reload(jobs(&job_with(&format!("{groups}, {edit}"))), ScrapeDefaults::default());
+    until("the edit", async || urls(&cluster, &first).await.iter().any(|url| url.ends_with("?edit=b"))).await;
+    assert_eq!(owned_pods(&cluster, &first).await, before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn targets_that_their_owner_does_not_know_are_reported() {
+    let cluster = ScraperCluster::start();
+    cluster.raise_level();
+    let target = HttpTarget::start(TargetPage::text("m 1\n")).await;
+    let all = job_with(&format!("static_configs: {}", pods(&target, TARGETS)));
+    let config =
+        ScraperConfig { unscraped_alarm_delay: Duration::from_millis(600), ..ScraperConfig::new(jobs(&all)) };
+    let first = cluster.scraper_with("scraper-0", config, WriterConfig::default()).await;
+    let second = cluster.scraper("scraper-1", &job_with("static_configs: []")).await;
+    let reports = |count: usize| {
+        first.context.metrics().encode().contains(&format!("\nnorn_scraper_unscraped_targets {count}\n"))
+    };
+    until("unscraped targets", async || {
+        let owned = owned_pods(&cluster, &first).await.len();
+        owned < TARGETS && reports(TARGETS - owned)
+    })
+    .await;
+    second.scraper.reload(jobs(&all), ScrapeDefaults::default());
+    until("the end of the alarm", async || reports(0)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scraper_that_lost_its_membership_goes_on_with_the_series_that_it_knew() {
+    let cluster = ScraperCluster::with_lease(1, Duration::from_secs(5));
+    cluster.raise_level();
+    let target = HttpTarget::start(TargetPage::text("m 1\n")).await;
+    let running =
+        cluster.scraper("scraper-0", &job_with(&format!("static_configs: {}", pods(&target, 1)))).await;
+    let is_added = |record: &AppendedSample| record.series.starts_with("scrape_series_added{");
+    cluster.find(|record| is_added(record) && record.value == 1.0).await;
+    cluster.expire(running.node);
+    cluster.until_live(running.node).await;
+    let joined_ms = TimestampMs::now().0;
+    let next =
+        cluster.find(|record| is_added(record) && (record.value > 0.0 || record.time_ms > joined_ms)).await;
+    assert_eq!(next.value, 0.0, "the series was read anew");
 }

@@ -12,7 +12,7 @@ use tonic::Code;
 use writer::WriterConfig;
 
 use crate::support::target::{HttpTarget, TargetPage};
-use crate::support::{AppendedSample, ScraperCluster, jobs};
+use crate::support::{AppendedSample, ScraperCluster, jobs, until};
 
 /// Returns a job's configuration, scraped each second.
 fn job(name: &str, target: &HttpTarget, more: &str) -> String {
@@ -90,11 +90,7 @@ async fn relabeling_is_shown_step_by_step() {
     let target = HttpTarget::start(TargetPage::text("")).await;
     let more = ", relabel_configs: [{target_label: a, replacement: b}, {source_labels: [a], regex: c, action: keep}]";
     let running = cluster.scraper("scraper-0", &job("node", &target, more)).await;
-    let hung_at = std::time::Instant::now() + Duration::from_secs(180);
-    while cluster.targets(&running).await.dropped.is_empty() {
-        assert!(std::time::Instant::now() < hung_at, "the target was never dropped");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    until("a dropped target", async || !cluster.targets(&running).await.dropped.is_empty()).await;
     let steps = cluster.relabel_steps(&running, "node", [("x", "y")]).await.expect("the job is there");
     let labels = |pairs: &[(&str, &str)]| -> HashMap<String, String> {
         pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
@@ -256,6 +252,25 @@ async fn a_removed_target_ends_all_its_series() {
     ];
     assert_eq!(names, expected);
     assert_eq!(cluster.targets(&running).await.active.len(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_markers_of_a_removed_target_have_the_time_of_its_next_scrape() {
+    let cluster = ScraperCluster::with_shards(1);
+    cluster.raise_level();
+    let target = HttpTarget::start(TargetPage::text("m 1\n")).await;
+    let running = cluster.scraper("scraper-0", "").await;
+    let mut phases_ms = Vec::new();
+    for _ in 0..2 {
+        running.scraper.reload(jobs(&job("node", &target, "")), ScrapeDefaults::default());
+        cluster.find(|record| record.series.starts_with("up{") && !record.is_stale()).await;
+        let removed_ms = model::TimestampMs::now().0;
+        running.scraper.reload(jobs(""), ScrapeDefaults::default());
+        let marker = cluster.find(|record| record.series.starts_with("up{") && record.is_stale()).await;
+        assert!(marker.time_ms > removed_ms, "{marker:?}");
+        phases_ms.push(marker.time_ms % 1000);
+    }
+    assert_eq!(phases_ms[0], phases_ms[1], "both are planned times of the target");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -76,7 +76,7 @@ impl Alarm {
             Self::RulesNotEvaluated => "Rules are not evaluated, so no new alert can fire.",
             Self::RulesFailing => "Rules fail, so their alerts cannot fire or resolve.",
             Self::NotificationsFailing => "Notifications are not delivered.",
-            Self::TargetsNotScraped => "No scraper is running, so rules see no new samples of any target.",
+            Self::TargetsNotScraped => "Targets are not scraped, so rules see no new samples of them.",
             Self::SamplesDropped => "Samples are refused or dropped.",
             Self::ClusterUnreachable => "Another cluster does not answer queries.",
             Self::NoBlockPublished => "Blocks do not reach the bucket, and the disks of the ingesters fill.",

@@ -22,6 +22,7 @@ use crate::member::MemberRole;
 use crate::placement::GroupName;
 use crate::pushed::PushedChange;
 use crate::query_blocks::QueryBlock;
+use crate::scrape_jobs::DiscoveredJobs;
 use crate::scrape_zones::TargetCounts;
 use crate::settings::WantedSettings;
 use crate::shard_map::ShardMap;
@@ -342,6 +343,15 @@ pub enum ControlCommand {
     ReportTargets {
         /// The targets that it has discovered.
         counts: TargetCounts,
+    },
+    /// Reports which jobs a scraper has discovered, in place of its last report. Level 6.
+    ReportJobs {
+        /// Scraper that reports.
+        node: NodeId,
+        /// Refused unless this is the member's current epoch.
+        epoch: Epoch,
+        /// All its jobs.
+        jobs: DiscoveredJobs,
     },
     /// Reports how fast tenants write through a member, in place of its last report. Level 5.
     ReportRates {

@@ -19,6 +19,7 @@ use crate::placement::{GroupName, GroupPlacement};
 use crate::pushed::{PushedChange, PushedGroups};
 use crate::query_blocks::QueryBlock;
 use crate::retention::ClusterRetention;
+use crate::scrape_jobs::DiscoveredJobs;
 use crate::scrape_zones::{TargetCounts, ZONES_MAX};
 use crate::settings::{EarlierLabels, WantedSettings};
 use crate::shard_map::ShardMap;
@@ -151,6 +152,9 @@ pub struct ControlState {
     /// The numbers of scrape targets by zone. Level 5.
     #[serde(default, skip_serializing_if = "TargetCounts::is_empty")]
     pub target_counts: TargetCounts,
+    /// The jobs of each live scraper that has reported under its present membership. Level 6.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub scrape_jobs: BTreeMap<NodeId, Arc<DiscoveredJobs>>,
     /// The samples a second that tenants with a rate for the cluster send to each live member. Level 5.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tenant_rates: BTreeMap<NodeId, Arc<BTreeMap<String, u64>>>,
@@ -289,9 +293,27 @@ impl ControlState {
         Ok(ControlResponse::Done)
     }
 
-    /// Ends the leases and jobs of a membership, its say in the settings, and its share of the tenants' rates.
+    fn report_jobs(
+        &mut self,
+        node: NodeId,
+        epoch: Epoch,
+        jobs: DiscoveredJobs,
+    ) -> Result<ControlResponse, StateError> {
+        self.check_membership(node, epoch)?;
+        if jobs.is_too_large() {
+            return Err(StateError::Limit(format!(
+                "a scraper reports at most {} jobs",
+                DiscoveredJobs::JOBS_MAX
+            )));
+        }
+        self.scrape_jobs.insert(node, Arc::new(jobs));
+        Ok(ControlResponse::Done)
+    }
+
+    /// Ends the leases and jobs of a membership, its say in the settings, its scrape jobs, and its share of the tenants' rates.
     fn take_rights(&mut self, node: NodeId) {
         self.wanted_settings.remove(&node);
+        self.scrape_jobs.remove(&node);
         self.tenant_rates.remove(&node);
         self.leases.retain(|_, lease| lease.holder != node);
         if self.catalogue.jobs().any(|(_, job)| job.lease.holder == node) {

@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -15,7 +14,7 @@ use crate::DiscoveryConfig;
 use crate::kubernetes::KubernetesClusters;
 use crate::metrics::DiscoveryMetrics;
 use crate::sink::DiscovererOutput;
-pub use crate::sink::FoundTargets;
+pub use crate::sink::{DiscoveryHealth, FoundTargets};
 
 /// Pause before a discoverer that panicked is restarted.
 const RESTART_PAUSE: Duration = Duration::from_secs(30);
@@ -31,7 +30,7 @@ pub struct DiscoverySet {
 
 struct RunningDiscoverer {
     found: Arc<Mutex<FoundTargets>>,
-    is_failing: Arc<AtomicBool>,
+    health: Arc<Mutex<DiscoveryHealth>>,
     /// Ends the discoverer with this entry.
     _task: AbortOnDropHandle<()>,
 }
@@ -63,12 +62,12 @@ impl DiscoverySet {
         self.running.get(discovery).map_or_else(FoundTargets::default, |running| running.found.lock().clone())
     }
 
-    /// Returns whether the last search of a followed configuration failed, wholly or in part.
-    pub fn is_failing(&self, discovery: &DiscoveryConfig) -> bool {
-        self.running.get(discovery).is_some_and(|running| running.is_failing.load(Ordering::SeqCst))
+    /// Returns how the searches of a followed configuration go. Targets that are read afterwards are at least as new.
+    pub fn health(&self, discovery: &DiscoveryConfig) -> DiscoveryHealth {
+        self.running.get(discovery).map_or_else(DiscoveryHealth::default, |running| *running.health.lock())
     }
 
-    /// Waits until the found targets have changed since the last call. Cancel-safe.
+    /// Waits until the found targets or the health of a discoverer have changed since the last call. Cancel-safe.
     pub async fn changed(&mut self) {
         self.seen.changed().await.expect("the sender is kept beside the receiver");
     }
@@ -84,7 +83,7 @@ impl DiscoverySet {
             mechanism,
             description,
         );
-        let is_failing = sink.failing_flag();
+        let health = sink.health();
         let discovery = discovery.clone();
         let clusters = self.clusters.clone();
         let task = tokio::spawn(async move {
@@ -94,6 +93,6 @@ impl DiscoverySet {
                 tokio::time::sleep(RESTART_PAUSE).await;
             }
         });
-        RunningDiscoverer { found, is_failing, _task: AbortOnDropHandle::new(task) }
+        RunningDiscoverer { found, health, _task: AbortOnDropHandle::new(task) }
     }
 }

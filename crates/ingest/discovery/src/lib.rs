@@ -20,7 +20,7 @@ mod providers;
 mod refresh;
 mod sink;
 
-pub use discoveries::{DiscoverySet, FoundTargets};
+pub use discoveries::{DiscoveryHealth, DiscoverySet, FoundTargets};
 pub use error::DiscoveryError;
 pub use group::{TargetGroup, ZONE_LABEL, sanitized};
 pub use providers::DiscoveryConfig;

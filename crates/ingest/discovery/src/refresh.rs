@@ -48,6 +48,7 @@ pub(crate) async fn in_time<T>(
 /// Refreshes until it is dropped.
 pub(crate) async fn refresh(mut discoverer: impl PeriodicDiscoverer, sink: &mut DiscovererOutput) {
     let timeout = discoverer.timeout();
+    sink.set_refresh_interval(discoverer.interval());
     let mut ticks = tokio::time::interval(discoverer.interval());
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut known = BTreeMap::new();

@@ -1,7 +1,7 @@
 //! Receives the results and errors of a discoverer.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -20,6 +20,17 @@ pub enum FoundTargets {
     Groups(Arc<[Arc<TargetGroup>]>),
 }
 
+/// How the searches of a discoverer go.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DiscoveryHealth {
+    /// Whether a search has ever succeeded in all its parts.
+    pub has_succeeded: bool,
+    /// Whether the last search failed, wholly or in part.
+    pub is_failing: bool,
+    /// The time between two searches; zero for a discoverer that is told of changes.
+    pub refresh_interval: Duration,
+}
+
 /// Publishes the results of a discoverer. Dropped with it.
 pub(crate) struct DiscovererOutput {
     found: Arc<Mutex<FoundTargets>>,
@@ -28,7 +39,7 @@ pub(crate) struct DiscovererOutput {
     mechanism: &'static str,
     /// The name of the configuration, for messages.
     description: String,
-    is_failing: Arc<AtomicBool>,
+    health: Arc<Mutex<DiscoveryHealth>>,
 }
 
 impl DiscovererOutput {
@@ -41,12 +52,17 @@ impl DiscovererOutput {
     ) -> Self {
         // Shown as zero from the start.
         drop(metrics.failing.get_or_create(&MechanismLabel { mechanism }));
-        Self { found, changes, metrics, mechanism, description, is_failing: Arc::default() }
+        Self { found, changes, metrics, mechanism, description, health: Arc::default() }
     }
 
-    /// Returns a flag that is set while the last search has failed.
-    pub(crate) fn failing_flag(&self) -> Arc<AtomicBool> {
-        Arc::clone(&self.is_failing)
+    /// Returns where the health of the discoverer is kept up to date.
+    pub(crate) fn health(&self) -> Arc<Mutex<DiscoveryHealth>> {
+        Arc::clone(&self.health)
+    }
+
+    /// Notes the time between two searches.
+    pub(crate) fn set_refresh_interval(&mut self, interval: Duration) {
+        self.health.lock().refresh_interval = interval;
     }
 
     /// Replaces everything that was found before. `error` explains why some groups are stale or missing.
@@ -57,10 +73,15 @@ impl DiscovererOutput {
             None => self.recovered(),
         }
         self.replace(groups);
+        // Only now, so that nobody takes the earlier groups for complete.
+        if error.is_none() && !std::mem::replace(&mut self.health.lock().has_succeeded, true) {
+            self.changes.send_replace(());
+        }
     }
 
     fn recovered(&mut self) {
-        if self.is_failing.swap(false, Ordering::SeqCst) {
+        if std::mem::replace(&mut self.health.lock().is_failing, false) {
+            self.changes.send_replace(());
             self.metrics.failing.get_or_create(&MechanismLabel { mechanism: self.mechanism }).dec();
             info!(mechanism = self.mechanism, place = self.description, "service discovery recovered");
         }
@@ -100,7 +121,7 @@ impl DiscovererOutput {
     fn note_failure(&mut self, reason: &str) {
         let mechanism = MechanismLabel { mechanism: self.mechanism };
         self.metrics.failures.get_or_create(&mechanism).inc();
-        if !self.is_failing.swap(true, Ordering::SeqCst) {
+        if !std::mem::replace(&mut self.health.lock().is_failing, true) {
             self.metrics.failing.get_or_create(&mechanism).inc();
             warn!(
                 mechanism = self.mechanism,
@@ -108,13 +129,14 @@ impl DiscovererOutput {
                 reason,
                 "service discovery failed; keeping the previous targets"
             );
+            self.changes.send_replace(());
         }
     }
 }
 
 impl Drop for DiscovererOutput {
     fn drop(&mut self) {
-        if self.is_failing.load(Ordering::SeqCst) {
+        if self.health.lock().is_failing {
             self.metrics.failing.get_or_create(&MechanismLabel { mechanism: self.mechanism }).dec();
         }
     }

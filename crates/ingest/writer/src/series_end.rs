@@ -1,6 +1,6 @@
 //! When a writer that leaves ends its series.
 //!
-//! Its staleness markers are dated when it leaves, and written about two intervals later. By then a successor has
+//! Its staleness markers are dated within an interval of when it leaves, and written about two intervals after it left. By then a successor has
 //! written a later sample of each series that it continues, and the shard skips that series' marker.
 //!
 //! Reasons: `docs/design/ingestion.md#ending-series`.

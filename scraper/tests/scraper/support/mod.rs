@@ -193,6 +193,12 @@ impl ScraperCluster {
         self.control.expire(NodeId(node));
     }
 
+    /// Waits until a node is a member.
+    pub(crate) async fn until_live(&self, node: u64) {
+        let mut states = self.control.watch();
+        states.wait_for(|state| state.members[&NodeId(node)].live).await.expect("the control group runs");
+    }
+
     /// Asks a scraper for its targets.
     pub(crate) async fn targets(&self, running: &RunningScraper) -> TargetsResponse {
         let channel = self.connector.channel(&running.address).expect("served");
@@ -214,6 +220,15 @@ impl ScraperCluster {
         let request = RelabelStepsRequest { scrape_pool: job.to_owned(), labels };
         let response = ScrapeClient::new(channel).relabel_steps(request).await;
         response.map(|response| response.into_inner().steps).map_err(|status| status.code())
+    }
+}
+
+/// Waits until a condition holds.
+pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    let hung_at = std::time::Instant::now() + Duration::from_secs(180);
+    while !holds().await {
+        assert!(std::time::Instant::now() < hung_at, "waited in vain for {what}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 

@@ -23,6 +23,7 @@ impl ControlCommand {
             }
             Self::ClaimJob { order, .. } if order.expiry.is_some() => ClusterLevel::SELECTOR_RETENTION,
             Self::ReportTargets { .. } => ClusterLevel::SCRAPE_ZONES,
+            Self::ReportJobs { .. } => ClusterLevel::DISCOVERED_JOBS,
             Self::ReportRates { .. } => ClusterLevel::TENANT_RATES,
             Self::BlockQuery { .. } | Self::UnblockQuery { .. } => ClusterLevel::BLOCKED_QUERIES,
             Self::RequireKey { .. } => ClusterLevel::CLUSTER_KEY,

@@ -23,6 +23,7 @@ impl ControlState {
             Forget { node, epoch } => self.forget(node, epoch),
             ReportHeads { node, epoch, full } => self.report_heads(node, epoch, full),
             ReportTargets { counts } => self.report_targets(counts),
+            ReportJobs { node, epoch, jobs } => self.report_jobs(node, epoch, jobs),
             ReportRates { node, epoch, rates } => self.report_rates(node, epoch, rates),
             BlockQuery { block } => self.block_query(block),
             UnblockQuery { pattern } => Ok(self.unblock_query(&pattern)),

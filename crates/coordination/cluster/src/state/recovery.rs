@@ -20,6 +20,7 @@ impl ControlState {
         part.members.clear();
         part.leases.clear();
         part.ha_pairs.clear();
+        part.scrape_jobs.clear();
         part.tenant_rates.clear();
         part.pushed = Arc::default();
         part.control = GroupPlacement::default();

@@ -304,3 +304,23 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn the_jobs_of_a_scraper_end_with_its_membership() {
+    let mut state = bootstrapped();
+    let ControlResponse::Joined { node, epoch } = state.apply(join("s", MemberRole::Scraper, "")) else {
+        panic!("it joins");
+    };
+    let report =
+        ControlCommand::ReportJobs { node, epoch, jobs: cluster::DiscoveredJobs::new([("node", 1)]) };
+    assert_eq!(report.needs().0, cluster::ClusterLevel(6));
+    let text = serde_json::to_string(&report).expect("it is JSON");
+    assert_eq!(state.apply(serde_json::from_str(&text).expect("a command")), ControlResponse::Done);
+    let summary = ControlState::decode(&state.summary().encode()).expect("a state");
+    let missing = ["node", "other"]
+        .map(|job| summary.scrape_jobs[&node].missing_sources(cluster::ScrapeJobKey::from_name(job)));
+    assert_eq!(missing, [Some(1), None]);
+    state.apply(join("s", MemberRole::Scraper, ""));
+    assert!(matches!(state.apply(report), ControlResponse::Refused(StateError::Fenced(_))));
+    assert!(state.scrape_jobs.is_empty());
+}

@@ -48,7 +48,9 @@ pub(crate) fn check_command(
         | ControlCommand::CleanDeletes { .. }
         | ControlCommand::BlockQuery { .. }
         | ControlCommand::UnblockQuery { .. } => check_role(caller, MemberRole::Querier),
-        ControlCommand::ReportTargets { .. } => check_role(caller, MemberRole::Scraper),
+        ControlCommand::ReportTargets { .. } | ControlCommand::ReportJobs { .. } => {
+            check_role(caller, MemberRole::Scraper)
+        }
         ControlCommand::ChangeHistory { change } => check_role(caller, role_of_change(change)),
         ControlCommand::ClaimJob { .. }
         | ControlCommand::CommitJob { .. }
