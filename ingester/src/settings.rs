@@ -23,15 +23,18 @@ pub struct SettingsRequest {
     pub forgets_former_labels: bool,
     /// `None` keeps the window in force, and `Some(None)` asks for the default.
     pub out_of_order_window_ms: Option<Option<i64>>,
+    /// Replicas per shard.
+    pub replicas: u32,
 }
 
 impl SettingsRequest {
     /// Completes the request with the settings in force.
-    fn complete(self, in_force: &ClusterSettings) -> WantedSettings {
+    fn complete(self, in_force: &ClusterSettings, level: ClusterLevel) -> WantedSettings {
         WantedSettings {
             external_labels: self.external_labels.unwrap_or_else(|| in_force.external_labels.clone()),
             forgets_former_labels: self.forgets_former_labels,
             out_of_order_window_ms: self.out_of_order_window_ms.unwrap_or(in_force.given_window_ms()),
+            replicas: (level >= ClusterLevel::CHANGEABLE_REPLICAS).then_some(self.replicas),
         }
     }
 }
@@ -48,8 +51,9 @@ pub(crate) async fn report(
         loop {
             let state = states.borrow_and_update().clone();
             let request = wanted.borrow_and_update().clone();
-            let own =
-                request.zip(state.settings.as_deref()).map(|(request, in_force)| request.complete(in_force));
+            let own = request
+                .zip(state.settings.as_deref())
+                .map(|(request, in_force)| request.complete(in_force, state.level));
             let node = session.config().claimed;
             let due = own.filter(|own| node.is_some_and(|node| state.awaits_settings_of(node, own)));
             let Some(own) = due else {

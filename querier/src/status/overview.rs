@@ -39,8 +39,9 @@ pub(crate) struct ClusterOverview {
 
 /// Returns the status of a cluster, from its control state and a fresh report of each ingester.
 pub async fn cluster_status(state: &ControlState, connector: &Connector) -> ClusterStatus {
-    let IngesterReports { mut replicas, mut health, software, next_level, warnings } =
+    let IngesterReports { mut replicas, mut health, software, next_level, mut warnings } =
         ask_all(state, connector).await;
+    warnings.extend(state.missing_redundancy().map(|missing| missing.to_string()));
     let ingesters = state.members.values().filter(|member| member.role == MemberRole::Ingester);
     let control = ingesters.map(|member| replica(state, CONTROL_GROUP, member.node, &mut replicas)).collect();
     let settings = state.settings.as_ref();

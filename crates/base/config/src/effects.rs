@@ -65,6 +65,7 @@ pub const SETTING_EFFECTS: &[(&str, SettingEffect)] = &[
     ("storage.exemplars.max_exemplars", Bootstrap("all replicas of a shard must keep the same exemplars")),
     ("norn.cluster.name", Bootstrap("the bucket and other clusters know the cluster by it")),
     ("norn.cluster.shards", Restart),
+    ("norn.cluster.replicas", Cluster),
     ("norn.cluster.forget_former_labels", Cluster),
     ("norn.cluster.ingesters", Restart),
     ("norn.cluster.election_timeout", Restart),

@@ -109,6 +109,8 @@ impl ClusterLevel {
     pub const TENANT_RATES: Self = Self(5);
     /// Since this level the state has the queries that were blocked through the API.
     pub const BLOCKED_QUERIES: Self = Self(5);
+    /// Since this level the number of replicas can change.
+    pub const CHANGEABLE_REPLICAS: Self = Self(6);
     /// Since this level calls without the cluster key can be refused.
     pub const CLUSTER_KEY: Self = Self(1);
     /// Highest level that this binary reads.

@@ -23,6 +23,8 @@ pub const FORMER_LABELS_MAX: usize = 64;
 pub const OUT_OF_ORDER_PART: i64 = 4;
 /// How late a sample may be unless the user says otherwise: a sender may be away for a day.
 pub const LATE_WINDOW_MS: i64 = 24 * 3_600_000;
+/// How many replicas a shard has unless the user says otherwise: the fewest that keep a majority without one of them.
+pub const REPLICAS: u32 = 3;
 /// How far ahead of a change its [`LabelBorder`] lies, or a quarter of a window if that is less. By then every writer knows it.
 const BORDER_DELAY_MS: i64 = 300_000;
 
@@ -35,6 +37,9 @@ pub struct WantedSettings {
     pub forgets_former_labels: bool,
     /// `None` if the file does not set it.
     pub out_of_order_window_ms: Option<i64>,
+    /// Replicas per shard; `None` before level 6, which keeps the number in force.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replicas: Option<u32>,
 }
 
 /// The external labels that a cluster had before.
@@ -144,6 +149,7 @@ impl ClusterSettings {
             next.out_of_order_window_ms =
                 wanted.out_of_order_window_ms.unwrap_or(self.block_duration_ms / OUT_OF_ORDER_PART);
         }
+        next.replicas = wanted.replicas.unwrap_or(self.replicas);
         next
     }
 }

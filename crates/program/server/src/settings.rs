@@ -47,14 +47,12 @@ const BLOCK_DURATION_MS: u64 = 2 * 3_600_000;
 const EXEMPLARS_MAX: u32 = 100_000;
 /// How many shards a cluster of processes is bootstrapped with by default.
 const SHARDS: u32 = 4;
-/// How many replicas a shard of a cluster has.
-const REPLICAS: u32 = 3;
 /// The name of a cluster by default.
 pub const CLUSTER_NAME: &str = "norn";
 /// Where a standalone process keeps its objects by default, below its data directory.
 pub const OBJECTS_DIR: &str = "objects";
 /// The name of the one process of a standalone cluster, and its address in place of a socket's.
-pub(crate) const STANDALONE: &str = "standalone";
+pub(crate) const STANDALONE: &str = cluster::STANDALONE;
 
 /// Which roles run in this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -386,18 +384,18 @@ fn merge(
 
 fn cluster_settings(mode: ProcessMode, config: &Config, block_duration: Option<Duration>) -> ClusterSettings {
     let norn = &config.norn;
-    let (shards, replicas, first_ingesters, drain_on_stop_ms) = match mode {
+    let (shards, first_ingesters, drain_on_stop_ms) = match mode {
         ProcessMode::Standalone => {
             let name = STANDALONE.to_owned();
-            (1, 1, vec![FirstIngester { node: NodeId(1), grpc_address: name.clone(), name }], None)
+            (1, vec![FirstIngester { node: NodeId(1), grpc_address: name.clone(), name }], None)
         }
-        ProcessMode::Role(_) => (SHARDS, REPLICAS, first_ingesters(norn), norn.node.drain_on_stop_ms),
+        ProcessMode::Role(_) => (SHARDS, first_ingesters(norn), norn.node.drain_on_stop_ms),
     };
     let block_duration_ms = block_duration_ms(block_duration, norn);
     ClusterSettings {
         name: norn.cluster.name.clone().unwrap_or_else(|| CLUSTER_NAME.to_owned()),
         shards: norn.cluster.shards.unwrap_or(shards),
-        replicas,
+        replicas: norn.cluster.replicas.unwrap_or(cluster::settings::REPLICAS),
         block_duration_flag_ms: ms(block_duration),
         block_duration_ms,
         out_of_order_window_ms: out_of_order_window_ms(config, block_duration_ms),

@@ -85,6 +85,11 @@ impl ClusterContact {
         state.await.map_err(FatalError::failed)
     }
 
+    /// Returns the control state if an ingester answers at the first attempt.
+    pub(crate) async fn state_if_running(&self) -> Option<ControlState> {
+        self.ask_all().await.ok()
+    }
+
     async fn ask_all(&self) -> Result<ControlState, ContactError> {
         let mut reasons = Vec::new();
         let mut refusal = None;

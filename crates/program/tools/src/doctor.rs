@@ -4,6 +4,7 @@
 
 mod files;
 mod kubernetes;
+mod replicas;
 mod services;
 
 use std::fmt::Display;
@@ -95,6 +96,7 @@ async fn examine(check: DoctorCheck, flags: &DoctorFlags, config: &Config) -> Ve
             Box::pin(kubernetes::storage_classes(flags)).await.unwrap_or_else(kubernetes::unknown)
         }
         DoctorCheck::Zones => Box::pin(kubernetes::zones(flags)).await.unwrap_or_else(kubernetes::unknown),
+        DoctorCheck::Replicas => Box::pin(replicas::check(&config.norn)).await.into_iter().collect(),
         DoctorCheck::Clusters => services::clusters(config).await,
     }
 }

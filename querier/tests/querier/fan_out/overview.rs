@@ -19,7 +19,10 @@ async fn members_and_shards_are_told_with_what_their_replicas_say() {
     let (status, body) = cluster.fetch("status/cluster").await;
     assert_eq!(status, 200, "{body}");
     let warnings = body["warnings"].as_array().expect("one does not answer");
-    assert!(matches!(&warnings[..], [one] if one.as_str().is_some_and(|text| text.contains("ingester-2"))));
+    assert_eq!(warnings.len(), 2, "{body}");
+    for words in ["ingester-2", "would not survive the loss of an ingester: it has 2 of the 3"] {
+        assert!(warnings.iter().any(|warning| warning.to_string().contains(words)), "{body}");
+    }
     let data = &body["data"];
     let names: Vec<_> = data["members"].as_array().unwrap().iter().map(|member| &member["name"]).collect();
     assert_eq!(names, ["ingester-1", "ingester-2", "querier-0", "gateway-1"]);

@@ -14,12 +14,15 @@ use crate::section;
 /// A shorter election timeout could end before the read lease of a leader with another setting. A longer one would outlast a
 /// membership.
 const ELECTION_TIMEOUT_MS: RangeInclusive<u64> = 1_000..=10_000;
+/// The most replicas of a shard. The control group has no more voters, so more would not survive more losses.
+const REPLICAS_MAX: u32 = 5;
 
 section! {
     /// Keys of `norn.cluster`.
     ClusterKeys {
         name: SpannedText,
         shards: Spanned<Option<u32>>,
+        replicas: Spanned<Option<u32>>,
         ingesters: Vec<Option<IngesterKeys>>,
         election_timeout: SpannedText,
         replace_after: SpannedText,
@@ -48,6 +51,8 @@ pub struct ClusterConfig {
     pub name: Option<String>,
     /// How many shards a new cluster gets, from 1 to [`SHARDS_MAX`].
     pub shards: Option<u32>,
+    /// How many replicas a shard has if there are enough ingesters, from 1 to 5.
+    pub replicas: Option<u32>,
     /// The ingesters that found the cluster, names and addresses unique.
     pub ingesters: Vec<IngesterConfig>,
     /// How long a replica waits for its leader before another is elected.
@@ -121,6 +126,7 @@ pub(super) fn build(
     ClusterConfig {
         name: text(raw.name),
         shards,
+        replicas: count(raw.replicas, REPLICAS_MAX, "replicas", &path.key("replicas"), errors),
         ingesters,
         election_timeout_ms: election_timeout(
             raw.election_timeout.as_ref(),

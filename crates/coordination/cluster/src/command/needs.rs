@@ -26,6 +26,9 @@ impl ControlCommand {
             Self::ReportRates { .. } => ClusterLevel::TENANT_RATES,
             Self::BlockQuery { .. } | Self::UnblockQuery { .. } => ClusterLevel::BLOCKED_QUERIES,
             Self::RequireKey { .. } => ClusterLevel::CLUSTER_KEY,
+            Self::WantSettings { wanted, .. } if wanted.replicas.is_some() => {
+                ClusterLevel::CHANGEABLE_REPLICAS
+            }
             Self::WantSettings { at_ms: Some(_), .. } => ClusterLevel::LABEL_BORDERS,
             Self::WantSettings { .. } => ClusterLevel::CHANGEABLE_SETTINGS,
             Self::SetSeriesLimits { .. } | Self::ReportHeads { .. } => ClusterLevel::SERIES_LIMITS,

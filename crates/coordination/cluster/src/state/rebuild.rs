@@ -67,12 +67,15 @@ impl ControlState {
         })
     }
 
-    /// Completes a state that was rebuilt from blocks with the settings of the ingester that restores it; leaves others alone.
+    /// Gives a lost cluster's state the number of replicas of the ingester that restores it, since the lost one may have been a
+    /// single process. A state that was rebuilt from blocks also gets the settings that blocks do not record.
     pub fn adopt_settings(&mut self, own: &ClusterSettings) {
-        if let Some(rebuilt) = self.settings.as_mut().filter(|settings| settings.uuid.is_empty()) {
-            let external_labels = rebuilt.external_labels.clone();
-            *rebuilt = Arc::new(ClusterSettings { external_labels, shards: rebuilt.shards, ..own.clone() });
+        let Some(lost) = self.settings.as_mut().map(Arc::make_mut) else { return };
+        if lost.uuid.is_empty() {
+            let external_labels = lost.external_labels.clone();
+            *lost = ClusterSettings { external_labels, shards: lost.shards, ..own.clone() };
         }
+        lost.replicas = own.replicas;
     }
 }
 

@@ -445,3 +445,30 @@ fn groups_that_one_zone_can_stop_are_counted() {
         assert_eq!(PlannedCluster::new(&zones, 2).state.groups_sharing_zone(), expected, "{zones:?}");
     }
 }
+
+#[test]
+fn a_cluster_with_one_replica_says_so_and_grows_when_the_ingesters_ask_for_three() {
+    use cluster::MissingRedundancy::*;
+
+    let mut bench = PlannedCluster::new(&["a"], 2);
+    let settings = bench.state.settings.as_mut().expect("it is bootstrapped");
+    std::sync::Arc::make_mut(settings).replicas = 1;
+    assert_eq!(bench.state.missing_redundancy(), Some(FewIngesters(1)));
+    bench.join(1, "b");
+    bench.join(2, "c");
+    bench.run();
+    assert_eq!(bench.state.missing_redundancy(), Some(FixedReplicas(1)));
+    bench.state.level = cluster::ClusterLevel::CHANGEABLE_REPLICAS;
+    assert_eq!(bench.state.missing_redundancy(), Some(FewReplicas(1)));
+    for member in bench.state.members.clone().into_values() {
+        let wanted = cluster::WantedSettings { replicas: Some(3), ..Default::default() };
+        let command =
+            ControlCommand::WantSettings { node: member.node, epoch: member.epoch, wanted, at_ms: None };
+        assert_eq!(command.needs().0, cluster::ClusterLevel::CHANGEABLE_REPLICAS);
+        assert_eq!(bench.state.apply(command), ControlResponse::Done);
+    }
+    assert_eq!(bench.state.missing_redundancy(), Some(Growing(2)));
+    bench.run();
+    assert_eq!(bench.replicas(), [(1, 2), (2, 2), (3, 2)].into());
+    assert_eq!(bench.state.missing_redundancy(), None);
+}

@@ -25,6 +25,7 @@ const OTHER_FILE: &str = "other_file";
 pub(super) const REASONS: [&str; 5] = [RESTART, BOOTSTRAP, AGREEMENT, LEVEL, OTHER_FILE];
 
 const LABELS_KEY: &str = "global.external_labels";
+const REPLICAS_KEY: &str = "norn.cluster.replicas";
 
 /// What the files and flags of a process say.
 pub(super) struct LoadedSettings {
@@ -88,7 +89,7 @@ impl LoadedSettings {
                     add(key, BOOTSTRAP, format!("{has}, which was set at bootstrap and can only be raised"));
                 }
                 Some((_, SettingEffect::Cluster)) if self.asks_cluster(key, own.as_deref()) => {
-                    let (reason, remedy) = obstacle(state);
+                    let (reason, remedy) = obstacle(key, state);
                     add(key, reason, format!("{has}: {remedy}"));
                 }
                 _ => {}
@@ -141,12 +142,12 @@ impl LoadedSettings {
             external_labels,
             block_duration_ms,
             shards,
+            replicas,
             exemplars_max,
             earlier_labels: _,
             out_of_order_window_ms: _,
             out_of_order_is_set: _,
             uuid: _,
-            replicas: _,
             bootstrap_level: _,
         } = settings;
         let config = &self.current;
@@ -169,6 +170,12 @@ impl LoadedSettings {
                 settings.given_window_ms().map(duration),
             ),
             value("norn.cluster.forget_former_labels", forgets, has_forgotten),
+            value(
+                REPLICAS_KEY,
+                norn.cluster.replicas.map(|own| own.to_string()),
+                // Without the key, too few replicas are a warning of the cluster's status.
+                norn.cluster.replicas.map(|_| replicas.to_string()),
+            ),
             value("norn.cluster.name", norn.cluster.name.as_deref().map(quote), Some(quote(name))),
             value(
                 "norn.cluster.shards",
@@ -191,8 +198,11 @@ impl LoadedSettings {
 }
 
 /// Returns why a changeable setting of the cluster has not changed, and the remedy.
-fn obstacle(state: &ControlState) -> (&'static str, String) {
-    let needed = ClusterLevel::CHANGEABLE_SETTINGS;
+fn obstacle(key: &str, state: &ControlState) -> (&'static str, String) {
+    let needed = match key {
+        REPLICAS_KEY => ClusterLevel::CHANGEABLE_REPLICAS,
+        _ => ClusterLevel::CHANGEABLE_SETTINGS,
+    };
     if state.level < needed {
         return (LEVEL, format!("it can change from cluster level {needed} on, see norn admin level"));
     }

@@ -188,6 +188,7 @@ fn documented_defaults_are_in_force() {
     let in_force = BTreeMap::from([
         ("cluster.name", cluster.name),
         ("cluster.shards", cluster.shards.to_string()),
+        ("cluster.replicas", cluster.replicas.to_string()),
         ("cluster.split_series", ::cluster::split::SERIES_MAX.to_string()),
         ("cluster.election_timeout", duration(ingester::IngesterConfig::ELECTION_TIMEOUT.as_millis() as u64)),
         ("cluster.replace_after", duration(ingester::IngesterConfig::REPLACE_AFTER.as_millis() as u64)),

@@ -16,6 +16,7 @@ pub(crate) enum DoctorCheck {
     Bucket,
     StorageClass,
     Zones,
+    Replicas,
     Clusters,
 }
 
