@@ -186,7 +186,35 @@ def restore_backup() -> None:
         run(command.replace("BLOCK", block))
 
 
-PROCEDURES = {procedure.__name__: procedure for procedure in (page_someone, join_clusters, lose_nodes, restore_backup)}
+def grow_from_one_process() -> None:
+    """Follows the page with a directory in the place of S3, and then loses an ingester."""
+    doctor, recover, cluster, shards = commands("operations/from-one-process.md", "Move the data")
+    Path("bucket").mkdir()
+    Path("bucket.yml").write_text("{type: FILESYSTEM, config: {directory: bucket}}")
+    Path("prometheus.yml").write_text(
+        'scrape_configs: [{job_name: kept, scrape_interval: 1s, static_configs: [{targets: ["127.0.0.1:9090"]}]}]'
+    )
+    query = """norn query 'count_over_time(up{job="kept"}[1h])'"""
+    server = start("norn standalone --config.file=prometheus.yml")
+    run(query, r'job="kept"\} +\d')
+    run(doctor)
+    stop(server)
+    assert "logs shipped before the stop" in Path("servers.log").read_text()
+    shutil.copytree("data/objects", "bucket", dirs_exist_ok=True)
+    run(recover)
+    # Without the job, only the moved samples can answer.
+    Path("prometheus.yml").write_text("scrape_configs: []")
+    start(cluster)
+    run(shards, r"\A[^\n]*\n([^\n]*, [^\n]*, [^\n]*settled[^\n]*\n)+\Z")
+    until("the table of processes", lambda: PROCESS_ROW.search(Path("servers.log").read_text()))
+    os.kill(int(dict(PROCESS_ROW.findall(Path("servers.log").read_text()))["ingester-0"]), signal.SIGKILL)
+    run(query, r'job="kept"\} +\d')
+
+
+PROCEDURES = {
+    procedure.__name__: procedure
+    for procedure in (page_someone, join_clusters, lose_nodes, restore_backup, grow_from_one_process)
+}
 
 
 def follow(name: str) -> None:

@@ -31,6 +31,7 @@ use object_store::ObjectStore;
 use service::ServiceContext;
 use session::ClusterSession;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use crate::IngesterConfig;
 use crate::shard::HostedShards;
@@ -97,6 +98,8 @@ pub(crate) struct ClusterBucket {
     pub(crate) feed: Arc<ControlFeed>,
     /// A directory for objects on their way.
     pub(crate) spool_dir: PathBuf,
+    /// Ends the regular rounds of shipping, so that the last one before a stop runs alone.
+    pub(crate) end_of_rounds: CancellationToken,
 }
 
 impl ClusterBucket {
@@ -116,7 +119,8 @@ impl ClusterBucket {
         let fence = BucketFence::for_ingester(objects.clone(), feed.subscribe(), control.clone(), interval);
         let fence = Arc::new(fence);
         let manifests = Arc::new(ManifestStore::new(objects.clone(), fence.clone(), metrics.clone()));
-        Self { objects, config, fence, manifests, metrics, control, feed, spool_dir }
+        let end_of_rounds = CancellationToken::new();
+        Self { objects, config, fence, manifests, metrics, control, feed, spool_dir, end_of_rounds }
     }
 
     /// Returns the store for publishing blocks.

@@ -392,11 +392,6 @@ impl IngesterRole {
             self.host.ticks().next(HEALTH_ROUND).await;
         }
     }
-
-    /// Stops all groups and closes the log. Call it after the workers have stopped.
-    pub async fn stop(&self) {
-        self.host.stop().await;
-    }
 }
 
 async fn open_host(

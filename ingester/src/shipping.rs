@@ -5,12 +5,13 @@
 //! has all that was committed by then, so a shipped head never lacks samples that the manifest has no block for.
 //!
 //! Order: `chain` names the objects, `encoding` has their bytes, `transfer` moves them, `shard` and `alerts` ship, and `verifier` reads
-//! back what they shipped. `survey` finds what a recovery can use, and `replay` builds a shard from it.
+//! back what they shipped. `last_round` ships once more at a stop. `survey` finds what a recovery can use, and `replay` builds a shard from it.
 //! `docs/formats/bucket-state.md` specifies names and bytes.
 
 pub(crate) mod alerts;
 mod chain;
 mod encoding;
+pub(crate) mod last_round;
 pub(crate) mod replay;
 pub(crate) mod shard;
 mod survey;
@@ -115,6 +116,11 @@ struct ShippingLoop<'a> {
 impl ShippingLoop<'_> {
     /// Never returns.
     async fn run(&self, shipper: &mut dyn LogShipper) {
+        self.bucket.end_of_rounds.run_until_cancelled(self.ship_while_leader(shipper)).await;
+        std::future::pending().await
+    }
+
+    async fn ship_while_leader(&self, shipper: &mut dyn LogShipper) {
         let label = LogLabel { log: self.log.clone() };
         loop {
             self.bucket.metrics.shipping_delay.get_or_create(&label).set(0);

@@ -40,6 +40,7 @@ mod first_contact;
 mod gateways;
 mod global_availability;
 mod grafana;
+mod growing;
 mod grpc_auth;
 mod ha_pairs;
 mod histograms;

@@ -160,9 +160,14 @@ pub async fn release(objects: &dyn ObjectStore) -> Result<String, TakeoverError>
     for object in logs.into_iter().chain(list_manifests(objects).await?).chain(pages) {
         objects.rename(&object.location, &Path::from(format!("{prefix}/{}", object.location))).await?;
     }
-    let Some(owner) = owner else { return Ok(prefix) };
-    let nobody =
-        BucketOwner { generation: owner.generation + 1, uuid: None, heartbeat_interval_ms: 0, ..owner };
+    // Also a bucket without an owner gets the record: it lets a cluster claim a bucket that lacks its blocks.
+    let nobody = BucketOwner {
+        generation: owner.as_ref().map_or(1, |owner| owner.generation + 1),
+        uuid: None,
+        heartbeat_ms: owner.as_ref().map_or_else(TimestampMs::now, |owner| owner.heartbeat_ms),
+        heartbeat_interval_ms: 0,
+        name: owner.map(|owner| owner.name).unwrap_or_default(),
+    };
     if nobody.claim(objects).await? { Ok(prefix) } else { Err(TakeoverError::Alive(nobody.name)) }
 }
 

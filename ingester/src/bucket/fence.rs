@@ -2,13 +2,15 @@
 //!
 //! A check reads the bucket first and the control state second, so a manifest can be ahead of the state only if the disks are
 //! older than the bucket. An ingester's check also claims a bucket that is free, or that an operator gave to this cluster.
+//! It refuses one that lacks the cluster's blocks, such as a new bucket or an outdated copy.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{ClusterLevel, ControlState};
 use consensus::{ConsensusError, RaftGroup};
-use model::TimestampMs;
+use model::{BlockMeta, TimestampMs};
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
 use parking_lot::Mutex;
@@ -18,6 +20,9 @@ use tracing::{info, warn};
 use super::owner::BucketOwner;
 use super::pages::{self, ManifestError, StoredManifest};
 use crate::bucket::bootstrap;
+
+/// How many blocks one check looks for. A bucket that was not copied lacks the first, and an outdated copy the newest.
+const BLOCKS_SOUGHT_MAX: usize = 64;
 
 /// Why the bucket must not be changed now.
 #[derive(Debug, thiserror::Error)]
@@ -37,6 +42,11 @@ pub enum FenceError {
         "the disks are older than the bucket, which has {0}: stop the ingesters, empty their disks and run norn recover bucket"
     )]
     OldDisks(String),
+    /// The cluster has published blocks that are not in this bucket.
+    #[error(
+        "the bucket lacks blocks of this cluster, such as {0}: configure the previous bucket again, or copy all its objects to this one"
+    )]
+    BlocksMissing(Path),
     /// A recovery from the newest manifest would need the object.
     #[error("the newest manifest still needs {0}")]
     Needed(Path),
@@ -144,7 +154,9 @@ impl BucketFence {
             Err(error @ FenceError::OldDisks(_)) if !status.has_passed => {
                 status.old_disks = Some(error.to_string());
             }
-            Err(error @ (FenceError::OldDisks(_) | FenceError::Foreign { .. })) => {
+            Err(
+                error @ (FenceError::OldDisks(_) | FenceError::Foreign { .. } | FenceError::BlocksMissing(_)),
+            ) => {
                 status.refusal = Some(error.to_string());
             }
             Err(_) => {}
@@ -201,6 +213,15 @@ impl BucketFence {
         }
         if let Some(manifest) = manifest.filter(|_| self.replica.is_some()) {
             self.check_history(manifest, &state).await?;
+        }
+        let may_be_other_bucket = match owner {
+            None => true,
+            // A copy has the owner's record too, and only a start can change the bucket. An operator who gave the bucket to these
+            // disks has moved the manifests away, and accepted what is missing.
+            Some(_) => manifest.is_some() && !self.status.borrow().has_passed,
+        };
+        if may_be_other_bucket && self.replica.is_some() {
+            self.check_blocks(manifest, &state).await?;
         }
         let owner = if is_owner { owner } else { self.claim(owner, &state).await? };
         let manifests = manifests.into_iter().map(|object| object.location).collect();
@@ -272,6 +293,29 @@ impl BucketFence {
             Err(object_store::Error::NotFound { .. }) => Ok(()),
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// Checks that the bucket has the blocks of the state that its manifest does not vouch for. The loss of any other block is
+    /// damage, which the scrub reports, and no reason to stop publishing.
+    async fn check_blocks(
+        &self,
+        manifest: Option<&ControlState>,
+        state: &ControlState,
+    ) -> Result<(), FenceError> {
+        let mut blocks: Vec<&BlockMeta> = match manifest {
+            Some(manifest) => state.catalogue.active_beyond(&manifest.catalogue).collect(),
+            None => state.catalogue.active().collect(),
+        };
+        blocks.sort_by_key(|meta| Reverse(meta.id));
+        for meta in blocks.into_iter().take(BLOCKS_SOUGHT_MAX) {
+            let path = Path::from(meta.series_object.key.as_str());
+            match self.objects.head(&path).await {
+                Ok(_) => {}
+                Err(object_store::Error::NotFound { .. }) => return Err(FenceError::BlocksMissing(path)),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(())
     }
 
     /// Writes the next generation, from level 4 on.

@@ -5,7 +5,9 @@
 //!    pods do not count on each other, only the holder of a lease may stop.
 //! 2. A pod that goes for good, since the set shrank, first has others take over its replicas; so does any node with
 //!    `drain_on_stop`.
-//! 3. Leadership goes to others: that costs writers a redirect instead of an election.
+//! 3. The logs that it leads are shipped, since the other ingesters may be stopping too.
+//! 4. Leadership goes to others: that costs writers a redirect instead of an election.
+//! 5. A group without other voters takes writes until the workers have stopped, so its log is shipped only then.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,6 +25,7 @@ use tracing::{info, warn};
 use super::IngesterRole;
 use crate::membership::LAG_MAX;
 use crate::peer_status::replicas_at;
+use crate::shipping::last_round;
 
 /// How long the others may take to be ready for the stop. Kubernetes gives a pod of the chart 300 seconds, a few of which pass
 /// before this begins and after it ends.
@@ -65,11 +68,26 @@ impl IngesterRole {
         } else if after_stop == Some(AfterStop::Returns) {
             self.wait_until_spared().await;
         }
+        self.ship_led_logs(has_other_voters).await;
         let led: Vec<RaftGroup> = self.groups().into_iter().filter(RaftGroup::is_leader).collect();
         let gone = led.iter().map(|group| self.hand_over_one(group));
         if tokio::time::timeout(HAND_OVER_TIMEOUT, join_all(gone)).await.is_err() {
             info!("leadership transfer timed out; the other replicas will hold an election");
         }
+    }
+
+    /// Ships the last logs, stops all groups and closes the log. Call it after the workers have stopped.
+    pub async fn stop(&self) {
+        self.ship_led_logs(|group| !has_other_voters(group)).await;
+        self.host.stop().await;
+    }
+
+    async fn ship_led_logs(&self, is_due: fn(&RaftGroup) -> bool) {
+        let mut shards = self.shards.list();
+        shards.retain(|replica| replica.group.is_leader() && is_due(&replica.group));
+        let control = &self.control.group;
+        let alerts = (control.is_leader() && is_due(control)).then(|| self.control.alerts.clone());
+        last_round::ship(&self.bucket, &shards, alerts).await;
     }
 
     /// Returns all groups with a replica here.
@@ -166,6 +184,10 @@ impl IngesterRole {
             drop(leadership.wait_for(|seen| seen.leader.is_some_and(|leader| leader != self.node)).await);
         }
     }
+}
+
+fn has_other_voters(group: &RaftGroup) -> bool {
+    group.members().voters.len() > 1
 }
 
 /// Takes the right to stop, if no group needs this node. A node that has to wait does not keep it from nodes of other groups.

@@ -65,15 +65,14 @@ pub(crate) async fn run(
         shard: None,
         first_pause,
     };
-    let mut shipper = AlertsShipper {
-        bucket: bucket.clone(),
-        alerts,
-        key: RotatingKey::default(),
-        shipped: None,
-        cleaned_for: None,
-    };
+    let mut shipper = AlertsShipper::new(&bucket, alerts);
     shutdown.run_until_cancelled(Box::pin(rounds.run(&mut shipper))).await;
     Ok(())
+}
+
+/// Ships the current states, as a new leader would.
+pub(super) async fn ship_once(bucket: &ClusterBucket, alerts: Arc<AlertFeed>) -> Result<(), ShippingError> {
+    AlertsShipper::new(bucket, alerts).ship().await
 }
 
 #[async_trait]
@@ -114,6 +113,10 @@ impl LogShipper for AlertsShipper {
 }
 
 impl AlertsShipper {
+    fn new(bucket: &ClusterBucket, alerts: Arc<AlertFeed>) -> Self {
+        Self { bucket: bucket.clone(), alerts, key: RotatingKey::default(), shipped: None, cleaned_for: None }
+    }
+
     /// Writes the states, and returns their key.
     async fn upload(&mut self, uuid: &str, states: AlertStates) -> Result<Path, ShippingError> {
         let name = if self.bucket.feed.state().level >= ClusterLevel::ROTATING_KEYS {

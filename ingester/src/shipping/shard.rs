@@ -62,18 +62,23 @@ pub(crate) async fn run(
         first_pause: Duration::ZERO,
     };
     let compared = CancellationToken::new();
-    let mut shipper = ShardShipper {
-        bucket: bucket.clone(),
-        replica: replica.clone(),
-        compared: compared.clone(),
-        end: None,
-        is_clean: false,
-        is_damaged: false,
-    };
+    let mut shipper = ShardShipper::new(&bucket, &replica, compared.clone());
     let work =
         async { tokio::join!(compare_with_bucket(&bucket, &replica, &compared), rounds.run(&mut shipper)) };
     shutdown.run_until_cancelled(Box::pin(work)).await;
     Ok(())
+}
+
+/// Ships all that is applied, as a new leader would.
+pub(super) async fn ship_once(
+    bucket: &ClusterBucket,
+    replica: &Arc<ShardReplica>,
+) -> Result<(), ShippingError> {
+    let compared = CancellationToken::new();
+    compare_with_bucket(bucket, replica, &compared).await;
+    // The fence refuses the round if the comparison found old disks.
+    compared.cancel();
+    ShardShipper::new(bucket, replica, compared).ship().await
 }
 
 /// Tells the fence if the bucket has an entry that the group lacks.
@@ -176,6 +181,17 @@ impl LogShipper for ShardShipper {
 }
 
 impl ShardShipper {
+    fn new(bucket: &ClusterBucket, replica: &Arc<ShardReplica>, compared: CancellationToken) -> Self {
+        Self {
+            bucket: bucket.clone(),
+            replica: replica.clone(),
+            compared,
+            end: None,
+            is_clean: false,
+            is_damaged: false,
+        }
+    }
+
     /// Continues a chain with all that is applied now; returns `None` if the log has lost the next entry.
     async fn ship_entries(&self, mut end: ChainEnd, uuid: &str) -> Result<Option<ChainEnd>, ShippingError> {
         let group = &self.replica.group;
