@@ -7,7 +7,7 @@ pub(crate) const ROLES: [&str; 7] =
 pub(crate) const INGESTER: &str = "ingester";
 
 /// Roles, and the methods they may call.
-const RIGHTS: [(&[&str], &[&str]); 7] = [
+const RIGHTS: [(&[&str], &[&str]); 8] = [
     (
         &ROLES,
         &[
@@ -39,7 +39,6 @@ const RIGHTS: [(&[&str], &[&str]); 7] = [
             "/norn.store.v1.Store/LabelValues",
             "/norn.store.v1.Store/LimitUse",
             "/norn.store.v1.Store/Metadata",
-            "/norn.store.v1.Store/Select",
             "/norn.store.v1.Store/Series",
         ],
     ),
@@ -51,6 +50,8 @@ const RIGHTS: [(&[&str], &[&str]); 7] = [
             "/norn.query.v1.Query/Instant",
         ],
     ),
+    // An import has the role of a compactor, and looks which samples the heads have already.
+    (&["querier", "compactor"], &["/norn.store.v1.Store/Select"]),
     // A ruler that has lost the control group asks the others whether they have too.
     (&["querier", "ruler"], &["/norn.rules.v1.Rules/Groups"]),
     (

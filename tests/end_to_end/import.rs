@@ -6,16 +6,19 @@
 //!    that the head holds what the imported block holds; and when the head's block was merged with the imported one.
 //! 4. `norn export tsdb` makes blocks that another Prometheus opens and answers alike from; `norn export openmetrics` writes a
 //!    line for every float.
+//!
+//! Another test imports the blocks of a server that ran beside Norn.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use model::{BlockId, BlockRange, LabelSet, Samples, TimestampMs};
 use serde_json::Value;
 
 use crate::differential::data::{LENGTH_MS, START_MS};
 use crate::differential::{data, prometheus};
-use crate::harness::{ApiClient, NornProcess, RemoteWriter, free_ports, until};
+use crate::harness::{ApiClient, NornProcess, RemoteWriter, free_ports, now_ms, series, until};
 use crate::histograms;
 
 /// Where the histograms begin: behind the floats, as one clock would have it.
@@ -182,4 +185,79 @@ fn floats(matrix: &Value) -> usize {
         .filter(|series| !series["metric"]["__name__"].as_str().unwrap_or_default().starts_with("h_"))
         .map(|series| series["values"].as_array().map_or(0, Vec::len))
         .sum()
+}
+
+const MINUTE_MS: i64 = 60_000;
+
+/// Writes a block in which the counters `both` and `theirs` have a sample each minute, whose value is its time.
+fn write_minutes(dir: &Path, range: BlockRange) {
+    let id = BlockId((range.end.0 as u128) << 80);
+    let mut writer = tsdb::BlockWriter::create(&dir.join("blocks"), id, range).expect("writable");
+    let mut samples = Samples::default();
+    for time_ms in (range.start.0..range.end.0).step_by(MINUTE_MS as usize) {
+        samples.push(TimestampMs(time_ms), time_ms as f64);
+    }
+    for name in ["both", "theirs"] {
+        writer.add(&LabelSet::from_pairs([("__name__", name)]), &samples).expect("writable");
+    }
+    writer.finish().expect("writable");
+}
+
+#[tokio::test]
+async fn an_import_fills_what_is_missing_and_names_overlaps_and_gaps() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    let config = "global: {external_labels: {site: a}}\nnorn: {cluster: {shards: 2}}\n";
+    fs::write(dir.join("norn.yml"), config).expect("a file");
+    let port = free_ports(2);
+    let grpc = format!("127.0.0.1:{}", port + 1);
+    let flags =
+        ["--config.file=norn.yml", &format!("--grpc.listen-address={grpc}"), "--web.enable-admin-api"];
+    let server = NornProcess::standalone(dir, port, &flags).await;
+    let api = server.api();
+    let window_ms = 120 * MINUTE_MS;
+    let first_ms = now_ms() / window_ms * window_ms - 4 * window_ms;
+    let at = |minute: i64| first_ms + minute * MINUTE_MS;
+    // Norn begins in the second window, is away twice, and lags so far that interleaved samples would look like resets.
+    let own_minutes = (150..200).chain(220..400).chain(420..480);
+    let own = own_minutes.map(|minute| (at(minute) + 7000, (at(minute) - 30_000) as f64)).collect();
+    RemoteWriter::new(&server.address).write(&[series("both", &[], own)]).await.expect("acknowledged");
+    until("a block, so that the import reads a block and a head", async || match server.log_text() {
+        text if text.contains("block published") => Ok(()),
+        text => Err(text),
+    })
+    .await;
+    let import = |more: &[&str]| {
+        let arguments = ["import", "tsdb", "blocks", "--data.dir=data", "--cluster.address", &grpc];
+        succeeds(&[&arguments, more].concat(), dir)
+    };
+    let expect = async |query: &str, expected: f64| {
+        until(query, async || match api.instant(query, Some(at(480))).await?.as_slice() {
+            [(_, value)] if *value == expected => Ok(()),
+            other => Err(format!("{other:?}")),
+        })
+        .await;
+    };
+
+    write_minutes(dir, BlockRange::from_ms(at(0), at(120)));
+    for output in [import(&["--dry-run"]), import(&[]), import(&[])] {
+        assert!(output.contains("a gap of 30m7s remains") && !output.contains("overlap"), "{output}");
+    }
+    write_minutes(dir, BlockRange::from_ms(at(120), at(480)));
+    for output in [import(&["--dry-run"]), import(&[])] {
+        assert!(output.contains("overlap: 292 samples") && !output.contains("gap"), "{output}");
+    }
+    // Each of Norn's two holes keeps one minute as a margin.
+    expect("count_over_time(both[1d])", 478.0).await;
+    expect("count_over_time(theirs[1d])", 480.0).await;
+    expect("resets(both[1d])", 0.0).await;
+    let output = import(&["--again"]);
+    assert!(output.contains(" 0 series, 0 samples"), "{output}");
+
+    crate::recovery::delete(&api, "theirs").await;
+    let output = import(&["--again"]);
+    assert!(output.contains(" 480 samples"), "{output}");
+    expect("count_over_time(theirs[1d])", 480.0).await;
+    import(&["--again", "--interleave"]);
+    expect("count_over_time(both[1d])", 770.0).await;
 }

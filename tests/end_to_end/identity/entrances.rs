@@ -111,7 +111,8 @@ fn import(configuration: &Path, samples: &[SentSample]) {
     }
     writer.finish().expect("writable");
     let mut command = Command::new(env!("CARGO_BIN_EXE_norn"));
-    command.args(["import", "tsdb"]).arg(dir.path()).arg("--config.file").arg(configuration);
+    // The samples belong between those that came by other entrances.
+    command.args(["import", "tsdb", "--interleave"]).arg(dir.path()).arg("--config.file").arg(configuration);
     let output = command.output().expect("the binary starts");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }

@@ -1,10 +1,11 @@
 //! `norn import tsdb`: blocks of Prometheus or Thanos become blocks of a running cluster.
 //!
 //! 1. [`source`] finds blocks, [`plan`] leaves out those that others contain, and [`units`] cuts the rest into units.
-//! 2. [`work`] says what becomes of each unit, and refuses what [`retention`] would delete. A dry run ends here.
-//! 3. [`control`] makes this process the one importer of the cluster.
-//! 4. [`transfer`], for each unit: claim it; [`make`] its blocks, downsampled ones from [`aggregates`]; upload them; commit
-//!    them all in one command.
+//! 2. [`work`] says what becomes of each unit, and refuses what [`retention`] would delete.
+//! 3. [`control`] makes this process the one importer of the cluster, unless it is a dry run.
+//! 4. [`transfer`], for each unit: read what is [`stored`] in its time; claim it; [`make`] its blocks without that [`coverage`],
+//!    downsampled ones from [`aggregates`]; upload them; commit them all in one command.
+//! 5. [`gaps`] reports the times that neither the source nor the cluster has.
 //!
 //! The catalogue records which units are done, so an import may be killed at any point and repeated: finished units
 //! are skipped, and unfinished ones are redone under other names. A block that cannot be read stops no other unit. The reasons
@@ -12,11 +13,14 @@
 
 mod aggregates;
 mod control;
+mod coverage;
+mod gaps;
 mod make;
 mod plan;
 mod retention;
 mod scratch;
 mod source;
+mod stored;
 mod transfer;
 mod units;
 mod work;
@@ -34,7 +38,8 @@ use crate::tools::ownership;
 use control::ImportCluster;
 use retention::KeptFor;
 use source::{BlockSource, SourceListing};
-use transfer::UnitTransfer;
+use stored::StoredSamples;
+use transfer::{Destination, UnitTransfer};
 use work::ImportWork;
 
 /// Imports what the flags name.
@@ -62,25 +67,17 @@ async fn import(flags: &ImportFlags) -> Result<(), FatalError> {
     work.check(state.level, flags)?;
     target.check_bucket(&state).await?;
     ownership::check(&target.objects, &state).await?;
+    let stored = StoredSamples::new(target.cluster.contact(), Arc::clone(&target.objects));
     let mut failed_units = 0;
-    if work.open_units().next().is_none() {
-        if work.is_done() {
-            println!("everything is imported already; --again imports it once more");
-        }
-    } else if !flags.dry_run {
-        let importer = target.cluster.join().await?;
-        let mut transfer = UnitTransfer::new(&importer, target.objects, &source, &work);
-        let done = async {
-            if flags.again {
-                transfer.forget().await?;
-            }
-            transfer.all().await
-        };
-        let done = done.await;
-        let summary = transfer.summary();
-        importer.leave().await;
-        failed_units = done?;
-        println!("{summary}");
+    if work.open_units().next().is_some() {
+        let transfer = UnitTransfer::new(&source, &work, (!flags.interleave).then_some(&stored));
+        failed_units = Box::pin(target.run(transfer, &state, flags)).await?;
+    } else if work.is_done() {
+        println!("everything is imported already; --again imports it once more");
+    }
+    // The import is done whatever this finds, so a failure does not change the exit status.
+    if let Err(error) = Box::pin(gaps::report(&work.times(), &state, &stored)).await {
+        eprintln!("warning: cannot look for gaps: {}", service::chain(&error));
     }
     match (work.refused.len(), failed_units) {
         (0, 0) => Ok(()),
@@ -123,9 +120,7 @@ struct ImportTarget {
 impl ImportTarget {
     fn from_flags(flags: &ImportFlags) -> Result<Self, FatalError> {
         let config = flags.config_file.as_deref().map(settings::read).transpose()?.unwrap_or_default();
-        if !flags.dry_run {
-            scratch::choose(flags.data_dir.as_deref().or(config.norn.storage.path.as_deref()))?;
-        }
+        scratch::choose(flags.data_dir.as_deref().or(config.norn.storage.path.as_deref()))?;
         let mut addresses = flags.cluster_addresses.clone();
         if addresses.is_empty() {
             addresses = config.norn.cluster.ingesters.iter().map(|first| first.address.clone()).collect();
@@ -156,6 +151,29 @@ impl ImportTarget {
             cluster: ImportCluster { name, addresses, credentials },
             objects: objects.map_err(|error| FatalError::usage(format!("object store: {error}")))?,
         })
+    }
+
+    /// Imports the units, or in a dry run only compares them; returns how many failed.
+    async fn run(
+        &self,
+        mut transfer: UnitTransfer<'_>,
+        state: &ControlState,
+        flags: &ImportFlags,
+    ) -> Result<usize, FatalError> {
+        if flags.dry_run {
+            return transfer.all(Destination::DryRun(state)).await;
+        }
+        let importer = self.cluster.join().await?;
+        let outcome = async {
+            if flags.again {
+                transfer.forget(&importer).await?;
+            }
+            transfer.all(Destination::Cluster(&importer, &self.objects)).await
+        };
+        let outcome = outcome.await;
+        let summary = transfer.summary();
+        importer.leave().await;
+        outcome.inspect(|_| println!("{summary}"))
     }
 
     /// Checks that an object of the cluster is in the bucket: the cluster would not find blocks imported into another bucket.

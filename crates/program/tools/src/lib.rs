@@ -8,6 +8,7 @@
 
 mod admin;
 mod backup;
+mod bucket_block;
 mod check;
 mod cli;
 mod contact;

@@ -49,10 +49,13 @@ pub struct ImportFlags {
     /// Re-import data that was imported before, such as after an accidental delete
     #[arg(long = "again")]
     pub(crate) again: bool,
+    /// Also import samples of times at which the cluster has their series; those of another server then distort rates and counts
+    #[arg(long = "interleave")]
+    pub(crate) interleave: bool,
     /// Skip data older than the retention instead of refusing the import
     #[arg(long = "skip-expired")]
     pub(crate) skip_expired: bool,
-    /// Print what would be imported, without importing
+    /// Print what would be imported, with overlaps and gaps, without importing
     #[arg(long = "dry-run")]
     pub(crate) dry_run: bool,
 }

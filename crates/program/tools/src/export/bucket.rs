@@ -9,27 +9,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use block::{BlockError, BlockReader, NoDeletions, ObjectStoreReader, SelectLimits};
+use block::{BlockReader, ObjectStoreReader, SelectLimits};
 use cluster::ControlState;
 use ingester::bootstrap::{self, BucketState};
-use model::labels::METRIC_NAME;
-use model::{LabelSet, MatchOp, Matcher, ShardId, TimeRange, TimestampMs};
+use model::{LabelSet, Matcher, ShardId, TimeRange, TimestampMs};
 use object_store::ObjectStore;
 use sample_table::TableLayout;
-use selection::{ChosenBlock, DeleteSet, ExternalLabels, choose};
+use selection::{ChosenBlock, ExternalLabels, choose};
 use server::fatal::FatalError;
 use storage::{QueryMemory, ResolutionRange};
 
 use super::rows::{SeriesChunks, aggregates_of};
 use super::table_file::TableFile;
+use crate::bucket_block::{BucketBlock, metric_batches};
 use crate::cli::{BlockSourceFlags, ExportTableFlags, LabelsLayout};
 use crate::progress::Progress;
 use crate::tools::table::time;
 use crate::tools::{self, EarlyStop, open_objects};
-
-/// Metrics are read together up to this many series, and this many names: small ones share pages.
-const BATCH_SERIES_MAX: usize = 10_000;
-const BATCH_METRICS_MAX: usize = 200;
 
 /// Writes the table.
 ///
@@ -123,13 +119,6 @@ fn overlapping(mut chosen: Vec<ChosenBlock<'_>>) -> Vec<Vec<ChosenBlock<'_>>> {
     groups
 }
 
-/// A block that is being exported.
-struct SourceBlock<'a> {
-    chosen: ChosenBlock<'a>,
-    reader: BlockReader,
-    deletes: DeleteSet,
-}
-
 /// One export in progress.
 struct TableExport<'a> {
     reader: Arc<ObjectStoreReader>,
@@ -194,28 +183,16 @@ impl<'a> TableExport<'a> {
             .with_intervals())
     }
 
-    async fn open(&self, chosen: ChosenBlock<'a>) -> Result<SourceBlock<'a>, EarlyStop> {
-        let meta = chosen.meta;
-        let mut deletes = Vec::new();
-        for order in self.state.catalogue.deletes_of(meta.id) {
-            let delete = session::compile_delete(self.state, order)
-                .map_err(|reason| FatalError::failed(format!("delete {}: {reason}", order.id)))?;
-            deletes.push(Arc::new(delete).with_range(self.state.catalogue.deleted_range(meta, order)));
-        }
-        let reader = BlockReader::open(self.reader.clone(), meta.clone()).await?;
-        Ok(SourceBlock { chosen, reader, deletes: DeleteSet::new(deletes) })
-    }
-
     /// Writes a group of blocks of one resolution.
     async fn write(&mut self, group: Vec<ChosenBlock<'a>>, file: &mut TableFile) -> Result<(), EarlyStop> {
         let resolution_ms = group[0].meta.resolution_ms;
         let what = format!("at {}", time(group[0].meta.range.start));
         let mut blocks = Vec::new();
         for chosen in group {
-            blocks.push(self.open(chosen).await?);
+            blocks.push(BucketBlock::open(self.reader.clone(), self.state, chosen).await?);
         }
         let local = self.local_selectors();
-        for metrics in batches(&blocks, &local)? {
+        for metrics in metric_batches(&blocks, &local)? {
             for (labels, chunks) in self.read(&blocks, &local, &metrics).await? {
                 let rows = chunks
                     .rows(self.range, resolution_ms)
@@ -232,14 +209,15 @@ impl<'a> TableExport<'a> {
     /// Reads the selected series of some metrics, without deleted times and those that finer blocks have.
     async fn read(
         &self,
-        blocks: &[SourceBlock<'_>],
+        blocks: &[BucketBlock<'_>],
         local: &[Vec<Matcher>],
         metrics: &Matcher,
     ) -> Result<BTreeMap<LabelSet, SeriesChunks>, EarlyStop> {
         let mut found: BTreeMap<LabelSet, SeriesChunks> = BTreeMap::new();
         let limits = SelectLimits { series: usize::MAX, bytes: u64::MAX };
         let memory = QueryMemory::unlimited();
-        for SourceBlock { chosen, reader, deletes } in blocks {
+        for block in blocks {
+            let BucketBlock { chosen, reader, .. } = block;
             for (number, matchers) in local.iter().enumerate() {
                 let matchers = [&matchers[..], std::slice::from_ref(metrics)].concat();
                 for aggregate in aggregates_of(chosen.meta.resolution_ms) {
@@ -255,13 +233,7 @@ impl<'a> TableExport<'a> {
                         {
                             continue;
                         }
-                        let mut erased = deletes.for_series(&series.labels);
-                        chosen
-                            .others
-                            .times_of(&series.labels)
-                            .as_slice()
-                            .iter()
-                            .for_each(|range| erased.insert(*range));
+                        let erased = block.erased_times(&series.labels);
                         let left = chunk::without(series.chunks, &erased)
                             .map_err(|error| FatalError::from_error(&labels.to_string(), &error))?;
                         found.entry(labels).or_default().add(*aggregate, left);
@@ -271,46 +243,4 @@ impl<'a> TableExport<'a> {
         }
         Ok(found)
     }
-}
-
-/// Returns matchers of metric names that together cover the selected series, each for a limited number of them.
-fn batches(blocks: &[SourceBlock<'_>], selectors: &[Vec<Matcher>]) -> Result<Vec<Matcher>, BlockError> {
-    // The empty name is that of series without one.
-    let mut names = BTreeSet::from([String::new()]);
-    for block in blocks {
-        names.extend(
-            block.reader.label_values(METRIC_NAME, selectors, &TimeRange::ALL)?.iter().map(str::to_owned),
-        );
-    }
-    let mut batches: Vec<(usize, Vec<String>)> = Vec::new();
-    for name in names {
-        let named = [vec![Matcher::equal(METRIC_NAME, name.as_str())]];
-        let count = |block: &SourceBlock<'_>| {
-            Ok(block.reader.series(&named, &TimeRange::ALL, Some(BATCH_SERIES_MAX), &NoDeletions)?.len())
-        };
-        let series = blocks.iter().map(count).sum::<Result<usize, BlockError>>()?;
-        let escaped = |letter: char| {
-            if letter.is_ascii_alphanumeric() || letter == '_' {
-                letter.to_string()
-            } else {
-                format!("\\x{{{:x}}}", u32::from(letter))
-            }
-        };
-        let pattern: String = name.chars().map(escaped).collect();
-        match batches
-            .last_mut()
-            .filter(|(held, all)| *held + series <= BATCH_SERIES_MAX && all.len() < BATCH_METRICS_MAX)
-        {
-            Some((held, all)) => {
-                *held += series;
-                all.push(pattern);
-            }
-            None => batches.push((series, vec![pattern])),
-        }
-    }
-    let matcher = |(_, all): (usize, Vec<String>)| {
-        Matcher::new(MatchOp::Regex, METRIC_NAME, all.join("|").as_str())
-            .expect("a few escaped names compile")
-    };
-    Ok(batches.into_iter().map(matcher).collect())
 }

@@ -42,7 +42,12 @@ pub(super) struct ImportCluster {
 impl ImportCluster {
     /// Reads the control state once, from the ingester that answers first.
     pub(super) async fn state(&self) -> Result<ControlState, FatalError> {
-        ClusterContact::new(self.addresses.clone(), self.credentials.clone()).state().await
+        self.contact().state().await
+    }
+
+    /// Returns a client of the ingesters that needs no membership.
+    pub(super) fn contact(&self) -> ClusterContact {
+        ClusterContact::new(self.addresses.clone(), self.credentials.clone())
     }
 
     /// Becomes the importer.

@@ -1,7 +1,7 @@
 //! Makes the blocks of one unit: one per shard that has a series there, or several if it has too many. CPU-bound.
 //!
 //! Held at once: 48 bytes for each series of each foreign block; for each block that is being built, its labels and one
-//! series decoded. Encoded samples wait in temporary files.
+//! series decoded; the labels and runs of the series that the cluster has in the unit's time. Encoded samples wait in temporary files.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use selection::{ReplicaDedup, SeriesKind, chain, merge_replicas};
 use tsdb::{SeriesCursor, SeriesEntry, TsdbBlock, TsdbError};
 
 use super::aggregates;
+use super::coverage::{ImportOverlap, StoredCoverage};
 use super::units::PlannedUnit;
 
 /// The longest block of each level below the last, in block durations.
@@ -53,6 +54,10 @@ impl OutputPart {
     pub(super) fn series_count(&self) -> usize {
         self.locations.len()
     }
+
+    fn by_series(&self) -> impl Iterator<Item = &[SeriesLocation]> {
+        self.locations.chunk_by(|a, b| a.first_location == b.first_location)
+    }
 }
 
 /// Which server wrote a series: the external labels of its block, and its own replica labels.
@@ -62,6 +67,8 @@ type Replica<'a> = (Option<&'a BTreeMap<String, String>>, LabelSet);
 pub(super) struct OpenUnit {
     pub(super) planned: PlannedUnit,
     pub(super) inputs: Vec<Arc<TsdbBlock>>,
+    /// What the cluster has already, and is left out.
+    pub(super) stored: StoredCoverage,
 }
 
 impl OpenUnit {
@@ -106,33 +113,45 @@ impl OpenUnit {
             .collect())
     }
 
-    /// Builds one block; `None` when it has no sample. `on_read` is told how many foreign series were read since its last call.
+    /// Returns what [`Self::build`] would leave out of a part.
+    pub(super) fn find_overlap(&self, part: &OutputPart) -> Result<ImportOverlap, MakeError> {
+        let mut cursors: Vec<SeriesCursor<'_>> = self.inputs.iter().map(|block| block.series()).collect();
+        let mut overlap = ImportOverlap::default();
+        for locations in part.by_series() {
+            self.read(&mut cursors, locations, &mut overlap)?;
+        }
+        Ok(overlap)
+    }
+
+    /// Builds one block, `None` when it has no sample, and returns it with what was left out.
+    /// `on_read` is told how many foreign series were read since its last call.
     pub(super) fn build(
         &self,
         part: &OutputPart,
         id: BlockId,
         settings: &ClusterSettings,
         mut on_read: impl FnMut(usize),
-    ) -> Result<Option<MergedBlock>, MakeError> {
+    ) -> Result<(Option<MergedBlock>, ImportOverlap), MakeError> {
+        let mut overlap = ImportOverlap::default();
         let mut cursors: Vec<SeriesCursor<'_>> = self.inputs.iter().map(|block| block.series()).collect();
-        let series =
-            part.locations.chunk_by(|a, b| a.first_location == b.first_location).flat_map(|locations| {
-                on_read(locations.len());
-                match self.read(&mut cursors, locations) {
-                    Ok(series) => series.into_iter().map(Ok).collect(),
-                    Err(error) => vec![Err(error)],
-                }
-            });
+        let series = part.by_series().flat_map(|locations| {
+            on_read(locations.len());
+            match self.read(&mut cursors, locations, &mut overlap) {
+                Ok(series) => series.into_iter().map(Ok).collect(),
+                Err(error) => vec![Err(error)],
+            }
+        });
         let built =
             block::build_imported(&self.spec(part, id, settings), series, &tempfile::env::temp_dir())?;
-        Ok(Some(built).filter(|built| built.meta.samples > 0))
+        Ok((Some(built).filter(|built| built.meta.samples > 0), overlap))
     }
 
-    /// Reads the series at locations with one hash: nearly always one series.
+    /// Reads the series at locations with one hash, nearly always one series, without what the cluster has.
     fn read(
         &self,
         cursors: &mut [SeriesCursor<'_>],
         locations: &[SeriesLocation],
+        overlap: &mut ImportOverlap,
     ) -> Result<Vec<(LabelSet, ImportedSeries)>, MakeError> {
         let mut copies: BTreeMap<LabelSet, Vec<(usize, Replica<'_>, SeriesEntry)>> = BTreeMap::new();
         for SeriesLocation { location: (input, reference), .. } in locations {
@@ -144,8 +163,13 @@ impl OpenUnit {
             let replica = (external, self.planned.labels.replica_of(&entry.labels));
             copies.entry(labels).or_default().push((input, replica, entry));
         }
-        let merge = |(labels, copies)| Ok((labels, self.merge(cursors, copies)?));
-        copies.into_iter().map(merge).collect()
+        let mut merged = Vec::new();
+        for (labels, copies) in copies {
+            let mut series = self.merge(cursors, copies)?;
+            overlap.add(self.stored.remove_from(&labels, &mut series, self.planned.resolution_ms));
+            merged.push((labels, series));
+        }
+        Ok(merged)
     }
 
     /// Reads the copies of a series as one.
@@ -295,7 +319,7 @@ mod tests {
         let mut found = BTreeMap::new();
         for (id, part) in (1..).zip(&parts) {
             let built =
-                unit.build(part, BlockId(id), settings, drop).expect("undamaged").expect("it has samples");
+                unit.build(part, BlockId(id), settings, drop).expect("undamaged").0.expect("it has samples");
             block::upload_merged(&*store, &built).await.expect("the name is free");
             let reader = Arc::new(ObjectStoreReader::new(Arc::clone(&store)));
             let block = BlockReader::open(reader, built.meta).await.expect("just written");
@@ -352,7 +376,9 @@ mod tests {
                 splits_ms: BTreeSet::new(),
             };
             let [planned] = <[_; 1]>::try_from(units::cut(&[source.meta()], &rules)).expect("one unit");
-            let found = imported(&OpenUnit { planned, inputs: vec![Arc::new(source)] }, &settings).await;
+            let unit =
+                OpenUnit { planned, inputs: vec![Arc::new(source)], stored: StoredCoverage::default() };
+            let found = imported(&unit, &settings).await;
             let with_site = |labels: &LabelSet| {
                 let mut builder = labels.to_builder();
                 builder.set("site", "x");

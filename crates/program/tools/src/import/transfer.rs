@@ -1,11 +1,12 @@
 //! Imports the units of a plan one after the other: fetches their foreign blocks, and makes, uploads and commits their own.
+//! A dry run only finds what they would leave out.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
 use block::{BlockError, SplitLimits};
-use cluster::ImportUnit;
+use cluster::{ControlState, ImportUnit};
 use futures::{StreamExt as _, TryStreamExt as _};
 use model::BlockMeta;
 use object_store::ObjectStore;
@@ -13,8 +14,10 @@ use server::fatal::FatalError;
 use tsdb::TsdbBlock;
 
 use super::control::{ClaimResult, ImportSession};
+use super::coverage::{ImportOverlap, StoredCoverage};
 use super::make::{MakeError, OpenUnit, OutputPart};
 use super::source::{BlockSource, OpenedBlock};
+use super::stored::StoredSamples;
 use super::units::PlannedUnit;
 use super::work::ImportWork;
 use crate::progress::{Progress, short};
@@ -45,47 +48,63 @@ fn stop(what: &str, error: &dyn std::error::Error) -> FatalError {
     ))
 }
 
+/// Where the units go.
+#[derive(Clone, Copy)]
+pub(super) enum Destination<'a> {
+    /// Nowhere: they are only compared with the cluster, whose state this is.
+    DryRun(&'a ControlState),
+    Cluster(&'a ImportSession, &'a Arc<dyn ObjectStore>),
+}
+
 /// An import in progress.
 pub(super) struct UnitTransfer<'a> {
-    importer: &'a ImportSession,
-    objects: Arc<dyn ObjectStore>,
     source: &'a BlockSource,
     work: &'a ImportWork,
+    /// `None` if samples are imported whatever the cluster has.
+    stored: Option<&'a StoredSamples>,
     /// The foreign blocks that this unit or a later one reads, by their position.
     opened: BTreeMap<usize, (Arc<TsdbBlock>, OpenedBlock)>,
     progress: Arc<Progress>,
     tally: ImportTally,
+    overlap: ImportOverlap,
 }
 
 impl<'a> UnitTransfer<'a> {
     pub(super) fn new(
-        importer: &'a ImportSession,
-        objects: Arc<dyn ObjectStore>,
         source: &'a BlockSource,
         work: &'a ImportWork,
+        stored: Option<&'a StoredSamples>,
     ) -> Self {
         let total = work.open_units().map(|planned| planned.samples).sum();
-        let progress = Arc::new(Progress::for_samples(total));
         Self {
-            importer,
-            objects,
             source,
             work,
+            stored,
             opened: BTreeMap::new(),
-            progress,
+            progress: Arc::new(Progress::for_samples(total)),
             tally: ImportTally::default(),
+            overlap: ImportOverlap::default(),
         }
     }
 
     /// Has the cluster forget that the units were imported: all before the first is made, so that a plain import resumes.
-    pub(super) async fn forget(&self) -> Result<(), FatalError> {
+    pub(super) async fn forget(&self, importer: &ImportSession) -> Result<(), FatalError> {
         let units: Vec<ImportUnit> = self.work.open_units().map(|planned| planned.unit.clone()).collect();
-        let forgotten = self.importer.forget(&units).await;
+        let forgotten = importer.forget(&units).await;
         forgotten.map_err(|error| FatalError::from_error("forgetting earlier imports", &error))
     }
 
-    /// Imports all open units; returns how many could not be.
-    pub(super) async fn all(&mut self) -> Result<usize, FatalError> {
+    /// Goes through all open units, and prints what was left out; returns how many failed.
+    pub(super) async fn all(&mut self, destination: Destination<'_>) -> Result<usize, FatalError> {
+        let outcome = self.each_unit(destination).await;
+        self.progress.finish();
+        if let Some(line) = self.overlap.describe() {
+            println!("{line}");
+        }
+        outcome
+    }
+
+    async fn each_unit(&mut self, destination: Destination<'_>) -> Result<usize, FatalError> {
         let work = self.work;
         let units = || work.open_units().enumerate();
         let last_reader: BTreeMap<usize, usize> = units()
@@ -93,7 +112,10 @@ impl<'a> UnitTransfer<'a> {
             .collect();
         let mut failed = 0;
         for (number, planned) in units() {
-            let done = self.unit(planned).await;
+            let done = match destination {
+                Destination::DryRun(state) => self.compare_unit(planned, state).await,
+                Destination::Cluster(importer, objects) => self.import_unit(planned, importer, objects).await,
+            };
             self.opened.retain(|at, _| last_reader[at] > number);
             match done {
                 Ok(()) => {}
@@ -108,9 +130,8 @@ impl<'a> UnitTransfer<'a> {
         Ok(failed)
     }
 
-    /// Removes the progress bar, and returns one line about all that was imported.
+    /// Returns one line about all that was imported.
     pub(super) fn summary(&self) -> String {
-        self.progress.finish();
         self.tally.summary(self.progress.elapsed().as_secs_f64())
     }
 
@@ -127,17 +148,50 @@ impl<'a> UnitTransfer<'a> {
         Ok(block)
     }
 
-    async fn unit(&mut self, planned: &PlannedUnit) -> Result<(), ImportError> {
+    /// Reads what the cluster has in a unit's time. Not beyond it: the next unit continues the same series without a margin.
+    async fn coverage(&self, planned: &PlannedUnit) -> Result<StoredCoverage, FatalError> {
+        let Some(stored) = self.stored else { return Ok(StoredCoverage::default()) };
+        let coverage = stored.coverage(planned.unit.range.closed()).await;
+        coverage.map_err(|error| stop("reading which samples the cluster has", &error))
+    }
+
+    async fn open_unit(
+        &mut self,
+        planned: &PlannedUnit,
+        stored: StoredCoverage,
+    ) -> Result<Arc<OpenUnit>, ImportError> {
         let mut inputs = Vec::new();
         for at in &planned.blocks {
             inputs.push(self.open(*at).await?);
         }
-        let unit = Arc::new(OpenUnit { planned: planned.clone(), inputs });
-        let state = self.importer.state();
-        let divided = Arc::clone(&unit);
-        let shards = Arc::clone(&state.shard_map);
-        let parts = blocking(move || divided.divide(&shards, SplitLimits::DEFAULT)).await?;
-        let claimed = self.importer.claim(&planned.unit, parts.len().max(1) as u32).await;
+        Ok(Arc::new(OpenUnit { planned: planned.clone(), inputs, stored }))
+    }
+
+    async fn compare_unit(&mut self, planned: &PlannedUnit, state: &ControlState) -> Result<(), ImportError> {
+        let stored = self.coverage(planned).await?;
+        // Most units lie before the cluster's first sample, and need not be fetched.
+        if !stored.is_empty() {
+            let unit = self.open_unit(planned, stored).await?;
+            for part in divide(&unit, state).await? {
+                let unit = Arc::clone(&unit);
+                self.overlap.add(blocking(move || unit.find_overlap(&part)).await?);
+            }
+        }
+        self.progress.add(planned.samples, &format!("at {}", time(planned.unit.range.start)));
+        Ok(())
+    }
+
+    async fn import_unit(
+        &mut self,
+        planned: &PlannedUnit,
+        importer: &ImportSession,
+        objects: &Arc<dyn ObjectStore>,
+    ) -> Result<(), ImportError> {
+        let stored = self.coverage(planned).await?;
+        let unit = self.open_unit(planned, stored).await?;
+        let state = importer.state();
+        let parts = divide(&unit, &state).await?;
+        let claimed = importer.claim(&planned.unit, parts.len().max(1) as u32).await;
         let (epoch, ids) = match claimed.map_err(|error| stop("claiming a part", &error))? {
             ClaimResult::Done => return Ok(()),
             ClaimResult::Ours(epoch, ids) => (epoch, ids),
@@ -145,7 +199,6 @@ impl<'a> UnitTransfer<'a> {
         let settings = state.settings.as_ref().expect("only a founded cluster has a plan");
         let samples_per_series =
             planned.samples / parts.iter().map(OutputPart::series_count).sum::<usize>().max(1) as u64;
-        let objects = &self.objects;
         let made = parts.into_iter().zip(ids).map(|(part, id)| {
             let unit = Arc::clone(&unit);
             let settings = settings.clone();
@@ -153,24 +206,30 @@ impl<'a> UnitTransfer<'a> {
             let what = format!("at {}", time(planned.unit.range.start));
             let on_read = move |series: usize| progress.add(series as u64 * samples_per_series, &what);
             async move {
-                let Some(built) = blocking(move || unit.build(&part, id, &settings, on_read)).await? else {
-                    return Ok(None);
-                };
+                let (built, overlap) = blocking(move || unit.build(&part, id, &settings, on_read)).await?;
+                let Some(built) = built else { return Ok((None, overlap)) };
                 let uploaded = block::upload_merged(objects.as_ref(), &built).await;
                 uploaded.map_err(|error: BlockError| stop("uploading", &error))?;
-                Ok::<_, ImportError>(Some(built.meta))
+                Ok::<_, ImportError>((Some(built.meta), overlap))
             }
         });
         let together = std::thread::available_parallelism().map_or(1, usize::from);
-        let made: Vec<Option<BlockMeta>> =
+        let (made, overlaps): (Vec<Option<BlockMeta>>, Vec<ImportOverlap>) =
             futures::stream::iter(made).buffered(together).try_collect().await?;
         let blocks: Vec<BlockMeta> = made.into_iter().flatten().collect();
         let tally = self.tally.with(&blocks);
-        let committed = self.importer.commit(&planned.unit, epoch, blocks).await;
+        let committed = importer.commit(&planned.unit, epoch, blocks).await;
         committed.map_err(|error| stop("publishing", &error))?;
         self.tally = tally;
+        overlaps.into_iter().for_each(|overlap| self.overlap.add(overlap));
         Ok(())
     }
+}
+
+async fn divide(unit: &Arc<OpenUnit>, state: &ControlState) -> Result<Vec<OutputPart>, ImportError> {
+    let unit = Arc::clone(unit);
+    let shards = Arc::clone(&state.shard_map);
+    blocking(move || unit.divide(&shards, SplitLimits::DEFAULT)).await
 }
 
 async fn blocking<T: Send + 'static>(

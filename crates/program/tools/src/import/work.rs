@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::{Catalogue, ClusterLevel, ControlState, ImportState, ImportUnit};
-use model::{BlockRange, TimestampMs};
+use model::{BlockRange, TimeRanges, TimestampMs};
 use server::fatal::FatalError;
 use tsdb::TsdbMeta;
 
@@ -88,6 +88,11 @@ impl ImportWork {
             !matches!(outcome, UnitOutcome::Done | UnitOutcome::Open(RetentionVerdict::Expired))
         };
         self.units.iter().filter(move |(_, outcome)| is_open(*outcome)).map(|(planned, _)| planned)
+    }
+
+    /// Returns the times of all units, finished ones included.
+    pub(super) fn times(&self) -> TimeRanges {
+        self.units.iter().map(|(planned, _)| planned.unit.range.closed()).collect()
     }
 
     /// Returns whether all that was asked for is in the cluster.
