@@ -40,7 +40,6 @@ const RIGHTS: [(&[&str], &[&str]); 8] = [
             "/norn.store.v1.Store/LabelValues",
             "/norn.store.v1.Store/LimitUse",
             "/norn.store.v1.Store/Metadata",
-            "/norn.store.v1.Store/Select",
             "/norn.store.v1.Store/Series",
             "/norn.store.v1.Store/SeriesFrames",
         ],
@@ -53,6 +52,8 @@ const RIGHTS: [(&[&str], &[&str]); 8] = [
             "/norn.query.v1.Query/Instant",
         ],
     ),
+    // An import has the role of a compactor, and looks which samples the heads have already.
+    (&["querier", "compactor"], &["/norn.store.v1.Store/Select"]),
     // A ruler that has lost the control group asks the others whether they have too.
     (&["querier", "ruler"], &["/norn.rules.v1.Rules/Groups"]),
     (

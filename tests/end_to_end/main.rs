@@ -41,6 +41,7 @@ mod full_heads;
 mod gateways;
 mod global_availability;
 mod grafana;
+mod growing;
 mod grpc_auth;
 mod ha_pairs;
 mod histograms;

@@ -117,6 +117,8 @@ impl ClusterLevel {
     pub const RECORDING_PROGRESS: Self = Self(6);
     /// Since this level rules with many alerts leave a part of the alert state to the others.
     pub const ALERT_RESERVE: Self = Self(6);
+    /// Since this level the number of replicas can change.
+    pub const CHANGEABLE_REPLICAS: Self = Self(6);
     /// Since this level calls without the cluster key can be refused.
     pub const CLUSTER_KEY: Self = Self(1);
     /// Highest level that this binary reads.
