@@ -9,8 +9,9 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
+use rustls::sign::SingleCertAndKey;
 use rustls::version::{TLS12, TLS13};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
@@ -80,10 +81,9 @@ fn make(tls: &TlsClient, texts: &PemTexts) -> Result<ClientConfig, String> {
         builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
     };
     let Some((certificate, key)) = &texts.identity else { return Ok(builder.with_no_client_auth()) };
-    let to_error =
-        |error: &dyn std::fmt::Display| format!("unable to use specified client cert and key: {error}");
-    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|error| to_error(&error))?;
-    builder.with_client_auth_cert(certificates(certificate)?, key).map_err(|error| to_error(&error))
+    let identity = service::tls::identity(certificate.as_bytes(), key.as_bytes())
+        .map_err(|error| format!("unable to use specified client cert and key: {error}"))?;
+    Ok(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))))
 }
 
 fn versions(tls: &TlsClient) -> Vec<&'static SupportedProtocolVersion> {

@@ -86,8 +86,13 @@ pub fn system_authorities() -> Vec<CertificateDer<'static>> {
 pub fn identity(certificate: &[u8], key: &[u8]) -> Result<Arc<CertifiedKey>, TlsError> {
     let chain = certificates(certificate)?;
     let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| TlsError::Key)?;
-    let identity = CertifiedKey::from_der(chain, key, &default_provider());
-    identity.map(Arc::new).map_err(TlsError::Identity)
+    let key = default_provider().key_provider.load_private_key(key).map_err(TlsError::Identity)?;
+    // rustls would compare the keys too, but it cannot parse certificates of X.509 version 1, which many servers accept.
+    let (_, own) = x509_parser::parse_x509_certificate(&chain[0]).map_err(|_| TlsError::Certificate)?;
+    if key.public_key().is_some_and(|public| public.as_ref() != own.public_key().raw) {
+        return Err(TlsError::Identity(rustls::InconsistentKeys::KeyMismatch.into()));
+    }
+    Ok(Arc::new(CertifiedKey::new(chain, key)))
 }
 
 /// TLS settings of a server.

@@ -102,6 +102,21 @@ async fn both_sides_show_certificates() {
 }
 
 #[tokio::test]
+async fn a_client_certificate_of_version_1_is_sent() {
+    let port = start("server").await;
+    let keys = |key: &str| {
+        format!(
+            "tls_config: {{ca_file: PKI/authority.pem, cert_file: PKI/client.v1.pem, key_file: PKI/{key}.key.pem}}"
+        )
+    };
+    // This server takes only version 3, so its refusal ends the request.
+    let error = ask(port, &keys("client")).await.expect_err("the server refuses it");
+    assert!(!error.contains("unable to use"), "{error}");
+    let error = ask(port, &keys("server")).await.expect_err("it is another key");
+    assert!(error.contains("unable to use specified client cert and key"), "{error}");
+}
+
+#[tokio::test]
 async fn a_certificate_that_signed_itself_is_trusted_when_it_is_given() {
     let port = start("alone").await;
     let identity = "cert_file: PKI/client.pem, key_file: PKI/client.key.pem";
