@@ -8,7 +8,7 @@
 mod affinity;
 mod copies;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -26,7 +26,7 @@ use http::header::{
     RETRY_AFTER, TE, TRANSFER_ENCODING, UPGRADE, WWW_AUTHENTICATE,
 };
 use http::{HeaderValue, Method, StatusCode};
-use http_client::{HttpClientSettings, HttpRequestHead, HttpSession as Connection};
+use http_client::{HttpClientSettings, HttpPool, HttpRequestHead};
 use model::ErrorKind;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
@@ -51,8 +51,6 @@ const TIMEOUT: Duration = Duration::from_secs(40);
 const SILENT_FOR: Duration = Duration::from_secs(5);
 /// How long a member that kept a request for too long is asked last. Finding that out again costs more.
 const STUCK_FOR: Duration = Duration::from_secs(30);
-/// The maximum number of idle connections per member.
-const IDLE_MAX: usize = 16;
 
 /// The reply of a TLS server to plain HTTP, the same in Norn and in Go.
 const TLS_WANTED: &[u8] = b"Client sent an HTTP request to an HTTPS server.\n";
@@ -116,12 +114,10 @@ struct PushForwarder {
     role: MemberRole,
     /// Whether a member with that role has been seen since this process started.
     was_seen: AtomicBool,
-    client: Arc<HttpClientSettings>,
+    pool: HttpPool,
     write_credentials: WriteCredentials,
     scheme: UrlScheme,
     load: RecentLoad,
-    /// Idle connections, by address.
-    idle: Mutex<HashMap<String, Vec<Connection>>>,
     /// Until when each member that failed to answer is asked last. Old entries are removed.
     silent: Mutex<BTreeMap<String, Instant>>,
     metrics: ForwardMetrics,
@@ -199,11 +195,10 @@ impl PushForwarder {
             session,
             role,
             was_seen: AtomicBool::new(false),
-            client: HttpClientSettings::dialing(client, config.push_dialer.clone()),
+            pool: HttpPool::new(HttpClientSettings::dialing(client, config.push_dialer.clone())),
             write_credentials: config.write_credentials,
             scheme: if client.tls == TlsClient::default() { UrlScheme::Http } else { UrlScheme::Https },
             load: RecentLoad::default(),
-            idle: Mutex::default(),
             silent: Mutex::default(),
             metrics: ForwardMetrics::default(),
             log: LossLog::default(),
@@ -241,7 +236,7 @@ impl PushForwarder {
         push: &ForwardedRequest,
         receipt: watch::Sender<bool>,
     ) -> Result<Response, String> {
-        let mut connection = self.connection(address);
+        let mut connection = self.pool.session(address);
         connection.report_receipt(receipt);
         let url = HttpUrl {
             scheme: self.scheme,
@@ -274,7 +269,6 @@ impl PushForwarder {
             let advice = "give this querier an --http.config.file with tls_config";
             return Err(format!("{address} expects HTTPS: {advice}"));
         }
-        self.keep(address, connection);
         let mut response = Response::new(Body::from(body));
         *response.status_mut() = status;
         *response.headers_mut() = reported;
@@ -288,21 +282,6 @@ impl PushForwarder {
 
     fn ask_last(&self, address: &str, duration: Duration) {
         self.silent.lock().insert(address.to_owned(), Instant::now() + duration);
-    }
-
-    fn connection(&self, address: &str) -> Connection {
-        let idle = self.idle.lock().get_mut(address).and_then(Vec::pop);
-        idle.unwrap_or_else(|| Connection::new(Arc::clone(&self.client)))
-    }
-
-    fn keep(&self, address: &str, connection: Connection) {
-        let mut idle = self.idle.lock();
-        let state = self.session.state();
-        idle.retain(|known, _| state.live(self.role).any(|member| member.http_address == *known));
-        let kept = idle.entry(address.to_owned()).or_default();
-        if kept.len() < IDLE_MAX {
-            kept.push(connection);
-        }
     }
 }
 

@@ -120,6 +120,6 @@ fn speaks_no_tls(error: &io::Error) -> bool {
 
 pub(crate) async fn dial(address: &str) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(address).await?;
-    stream.set_nodelay(true)?;
+    service::tcp::tune(&stream);
     Ok(stream)
 }

@@ -41,8 +41,7 @@ impl StreamDialer {
             }
             _ => format!("dial tcp {}: {error}", url.address),
         })?;
-        // An option that the system refuses makes requests slower, not wrong.
-        let _ = stream.set_nodelay(true);
+        service::tcp::tune(&stream);
         Ok(Box::new(stream))
     }
 }

@@ -2,8 +2,9 @@
 //!
 //! 1. An [`HttpClientSettings`] has the settings of a configuration section, ready for use: certificates, credentials, proxies.
 //! 2. An [`HttpSession`] sends requests to one server at a time over one connection, which it keeps open between requests.
+//! 3. An [`HttpPool`] lends sessions to a caller that sends many requests at once.
 //!
-//! There is no pool: a caller with many servers has a session for each. Files with certificates and secrets are read again
+//! Files with certificates and secrets are read again
 //! whenever they are needed, so rotated ones are used at once. Time limits are the caller's: every future can be dropped.
 
 mod assertion;
@@ -14,6 +15,7 @@ mod credentials;
 mod dial;
 mod error;
 mod oauth2;
+mod pool;
 mod proxy;
 mod session;
 mod tls;
@@ -23,4 +25,5 @@ pub use client::{HttpClientSettings, read as read_source};
 pub use connect::open_stream;
 pub use dial::{ByteStream, StreamDialer};
 pub use error::HttpClientError;
+pub use pool::{HttpPool, PooledSession};
 pub use session::{HttpRequestHead, HttpResponse, HttpSession};

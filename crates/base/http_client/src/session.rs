@@ -52,7 +52,7 @@ pub struct HttpResponse {
 #[derive(Debug)]
 pub struct HttpSession {
     client: Arc<HttpClientSettings>,
-    kept: Option<ClientConnection>,
+    pub(crate) kept: Option<ClientConnection>,
     receipt: Option<watch::Sender<bool>>,
 }
 

@@ -21,6 +21,7 @@ pub mod metrics;
 mod process;
 pub mod readiness;
 pub mod spans;
+pub mod tcp;
 pub mod tls;
 
 pub use backoff::Backoff;

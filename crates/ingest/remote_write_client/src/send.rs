@@ -5,7 +5,6 @@
 //!
 //! Source: the remote write specification 2.0, "Required Written Response Headers"; Prometheus `storage/remote/client.go`.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use config::{RemoteWrite, RemoteWriteMessage};
@@ -13,9 +12,8 @@ use http::header::{
     CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER, USER_AGENT,
 };
 use http::{Method, StatusCode};
-use http_client::{HttpClientError, HttpClientSettings, HttpRequestHead, HttpSession};
+use http_client::{HttpClientError, HttpClientSettings, HttpPool, HttpRequestHead};
 use jiff::Timestamp;
-use parking_lot::Mutex;
 use service::chain;
 
 use crate::RemoteWriteError;
@@ -46,9 +44,7 @@ pub(super) enum SendResult {
 
 /// Sends requests to one receiver.
 pub(super) struct RemoteSender {
-    client: Arc<HttpClientSettings>,
-    /// Idle connections, kept for reuse.
-    idle: Mutex<Vec<HttpSession>>,
+    pool: HttpPool,
     config: RemoteWrite,
     headers: HeaderMap,
 }
@@ -73,7 +69,7 @@ impl RemoteSender {
         }
         headers.insert(CONTENT_ENCODING, HeaderValue::from_static("snappy"));
         headers.insert(USER_AGENT, HeaderValue::from_static(concat!("Norn/", env!("CARGO_PKG_VERSION"))));
-        Ok(Self { client: HttpClientSettings::new(&config.http), idle: Mutex::default(), config, headers })
+        Ok(Self { pool: HttpPool::new(HttpClientSettings::new(&config.http)), config, headers })
     }
 
     /// Sends `bytes`, which are a `message`, once.
@@ -105,9 +101,8 @@ impl RemoteSender {
         let mut headers = self.headers.clone();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
         headers.insert("x-prometheus-remote-write-version", HeaderValue::from_static(version));
-        let idle = self.idle.lock().pop();
-        let mut session = idle.unwrap_or_else(|| HttpSession::new(self.client.clone()));
         let url = &self.config.url;
+        let mut session = self.pool.session(&url.address);
         let headers = &headers;
         let response =
             session.send(HttpRequestHead { method: Method::POST, url, headers, body: body.into() }).await?;
@@ -116,7 +111,6 @@ impl RemoteSender {
         let written = WRITTEN.map(|name| response.header(HeaderName::from_static(name)).to_owned());
         // The status says all that matters, even if the text breaks off.
         let text = session.read(response, RESPONSE_BYTES_MAX).await.unwrap_or_default();
-        self.idle.lock().push(session);
         let text = String::from_utf8_lossy(&text[..text.len().min(256)]).into_owned();
         let text = text.lines().next().unwrap_or_default().to_owned();
         Ok(WriteResponse { status, after, written: sum_of_written(&written), text })

@@ -9,9 +9,8 @@ use http::Method;
 use http::header::{
     ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, USER_AGENT,
 };
-use http_client::{HttpClientSettings, HttpRequestHead, HttpSession};
+use http_client::{HttpClientSettings, HttpPool, HttpRequestHead};
 use model::{LabelSet, MatchOp, Matcher, TimeRange, TimestampMs};
-use parking_lot::Mutex;
 use prost::Message as _;
 use proto::prometheus::read_request::ResponseType;
 use proto::prometheus::{LabelMatcher, ReadQuery, ReadRequest, label_matcher};
@@ -22,8 +21,6 @@ use tracing::{Instrument as _, info_span};
 use crate::response::{self, RemoteSeries};
 use crate::samples::OtherSamples;
 
-/// Maximum number of idle connections.
-const IDLE_MAX: usize = 8;
 /// Maximum bytes read of an error response.
 const REASON_BYTES_MAX: usize = 64 << 10;
 
@@ -52,9 +49,8 @@ impl From<String> for ReadFailure {
 #[derive(Debug)]
 pub(crate) struct ReadServer {
     pub(crate) config: RemoteRead,
-    client: Arc<HttpClientSettings>,
+    pool: HttpPool,
     headers: HeaderMap,
-    idle: Mutex<Vec<HttpSession>>,
 }
 
 impl ReadServer {
@@ -72,7 +68,7 @@ impl ReadServer {
         ] {
             headers.insert(name, HeaderValue::from_static(value));
         }
-        Self { client: HttpClientSettings::new(&config.http), headers, config, idle: Mutex::default() }
+        Self { pool: HttpPool::new(HttpClientSettings::new(&config.http)), headers, config }
     }
 
     /// Returns the series that a selector finds there, sorted by labels, with external labels attached.
@@ -139,9 +135,8 @@ impl ReadServer {
         range: TimeRange,
         memory: &QueryMemory,
     ) -> Result<RemoteSeries, ReadFailure> {
-        let kept = self.idle.lock().pop();
-        let mut session = kept.unwrap_or_else(|| HttpSession::new(Arc::clone(&self.client)));
         let url = &self.config.url;
+        let mut session = self.pool.session(&url.address);
         // Chunks are preferred: they come one after the other, and stay encoded.
         let accepted = [ResponseType::StreamedXorChunks, ResponseType::Samples];
         let body = Bytes::from(request(&[matchers], range, &accepted));
@@ -159,10 +154,6 @@ impl ReadServer {
             limit => limit,
         })?;
         session.keep(response);
-        let mut idle = self.idle.lock();
-        if idle.len() < IDLE_MAX {
-            idle.push(session);
-        }
         Ok(found)
     }
 }

@@ -1,4 +1,5 @@
 //! The client, against real servers.
 
+mod pool;
 mod responses;
 mod tls;
