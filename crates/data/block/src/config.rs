@@ -5,6 +5,7 @@
 
 mod region;
 mod thanos;
+mod transport;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,15 +18,14 @@ use object_store::client::{HttpConnector as _, ReqwestConnector};
 use object_store::local::LocalFileSystem;
 use object_store::{BackoffConfig, Certificate, ClientOptions, ObjectStore, RetryConfig};
 
+use self::transport::BucketConnector;
 use crate::bucket::open_bucket;
 use crate::error::BlockError;
 
 /// The region of a bucket for which none is known.
 const DEFAULT_REGION: &str = "us-east-1";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The longest a single request may take, the upload of a large block included.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
-/// The longest silence while a body is read.
+/// The longest wait for a response, and the longest silence within it. A large upload has more time.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// Retries of one request within the S3 client, and the time they may take together.
 const REQUEST_RETRIES_MAX: usize = 3;
@@ -179,6 +179,7 @@ pub(crate) fn s3_builder(s3: &S3Config) -> Result<AmazonS3Builder, BlockError> {
         .with_config(AmazonS3ConfigKey::S3Endpoint, format!("{scheme}://{host}"))
         .with_virtual_hosted_style_request(s3.virtual_hosted)
         .with_client_options(client)
+        .with_http_connector(BucketConnector { silence_max: READ_TIMEOUT })
         .with_retry(retry);
     // The signature needs that hash anyway.
     let builder =
@@ -202,7 +203,7 @@ fn client_options(s3: &S3Config) -> Result<ClientOptions, BlockError> {
         .with_allow_invalid_certificates(s3.options.accepts_any_certificate)
         .with_connect_timeout(CONNECT_TIMEOUT)
         .with_read_timeout(READ_TIMEOUT)
-        .with_timeout(REQUEST_TIMEOUT);
+        .with_timeout_disabled();
     if let Some(file) = &s3.options.authorities_file {
         let read = std::fs::read(file).map_err(|error| error.to_string());
         let certificates =
