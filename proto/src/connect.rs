@@ -41,7 +41,7 @@ pub type Channel = BoxCloneSyncService<http::Request<Body>, http::Response<Body>
 #[error("{address:?} is not an address of the form host:port")]
 pub struct AddressError {
     address: String,
-    source: tonic::transport::Error,
+    source: http::uri::InvalidUri,
 }
 
 /// For callers that show why a peer cannot be reached.
@@ -317,9 +317,16 @@ pub(crate) fn only_grpc(response: http::Response<Body>) -> Result<http::Response
     Err(ChannelError::new(format!("it answered with HTTP status {status} instead of gRPC: {advice}")))
 }
 
+/// Returns the URI of a server at `host:port`.
+pub(crate) fn origin(scheme: &str, address: &str) -> Result<http::Uri, AddressError> {
+    format!("{scheme}://{address}")
+        .parse()
+        .map_err(|source| AddressError { address: address.to_owned(), source })
+}
+
 pub(crate) fn endpoint(address: &str) -> Result<Endpoint, AddressError> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(|source| AddressError { address: address.to_owned(), source })?
+    // TLS, if any, is added by the connector.
+    let endpoint = Endpoint::from(origin("http", address)?)
         .connect_timeout(CONNECT_TIMEOUT)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)

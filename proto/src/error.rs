@@ -75,12 +75,18 @@ pub fn is_unreachable(status: &Status) -> bool {
     std::error::Error::source(status).is_some()
 }
 
+/// Returns whether a status may be a proxy's report that its server failed, or the end of a stream that a proxy cut short.
+pub fn may_come_from_proxy(status: &Status) -> bool {
+    !status.metadata().contains_key(KIND_KEY)
+        && matches!(status.code(), Code::Unavailable | Code::Unknown | Code::Internal | Code::Cancelled)
+}
+
 /// Returns the first row with a code.
 fn first_of(code: Code) -> Option<&'static ErrorRow> {
     ERROR_TABLE.iter().find(|row| row.code == code)
 }
 
-/// Metadata key for the name of the kind, where the code is ambiguous.
+/// Metadata key for the name of the kind. Releases before 0.5.0 send it only where the code is ambiguous.
 const KIND_KEY: &str = "norn-error-kind";
 /// Metadata key for the address of the leader.
 const LEADER_KEY: &str = "norn-leader";
@@ -89,9 +95,7 @@ const LEADER_KEY: &str = "norn-leader";
 pub fn status(kind: ErrorKind, message: impl Into<String>) -> Status {
     let row = row_of(kind);
     let mut status = Status::new(row.code, message);
-    if first_of(row.code).is_some_and(|first| first.kind != kind) {
-        status.metadata_mut().insert(KIND_KEY, MetadataValue::from_static(row.name));
-    }
+    status.metadata_mut().insert(KIND_KEY, MetadataValue::from_static(row.name));
     status
 }
 

@@ -2,6 +2,7 @@
 //! to fix it.
 
 use std::io;
+use std::net::Ipv6Addr;
 use std::sync::{Arc, Mutex};
 
 use hyper_util::rt::TokioIo;
@@ -10,7 +11,7 @@ use tower::ServiceExt as _;
 use tower::util::BoxCloneSyncService;
 
 use crate::connect::{
-    AddressError, Channel, ChannelError, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, endpoint, only_grpc,
+    AddressError, Channel, ChannelError, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, endpoint, only_grpc, origin,
 };
 use crate::link::PeerConnection;
 use crate::tls::{Dialer, dial, explain};
@@ -46,19 +47,26 @@ impl LastError {
     }
 }
 
-/// Returns the channel to `host:port`, with TLS where it is given; it connects when first used and reconnects by itself.
+/// Returns a channel to `host:port`, with TLS where it is given; it connects when first used and reconnects by itself.
+///
+/// Requests name the host `name`, or else that of the address. A proxy chooses the server by it.
 ///
 /// # Errors
 /// When the address is not `host:port`.
 pub fn channel(
     address: &str,
+    name: Option<&str>,
     tls: Option<Arc<FollowedValue<Dialer>>>,
     pings: Pings,
 ) -> Result<Channel, AddressError> {
-    let mut endpoint = endpoint(address)?;
+    let scheme = if tls.is_some() { "https" } else { "http" };
+    let origin = origin(scheme, &authority(address, name))?;
+    let mut endpoint = endpoint(address)?.origin(origin);
     if pings == Pings::Sent {
-        endpoint =
-            endpoint.http2_keep_alive_interval(KEEPALIVE_INTERVAL).keep_alive_timeout(KEEPALIVE_TIMEOUT);
+        endpoint = endpoint
+            .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
+            .keep_alive_timeout(KEEPALIVE_TIMEOUT)
+            .keep_alive_while_idle(true);
     }
     let failure = LastError::default();
     let noted = failure.clone();
@@ -74,6 +82,15 @@ pub fn channel(
     let channel =
         channel.map_err(move |error| failure.explain(error)).map_result(|response| only_grpc(response?));
     Ok(BoxCloneSyncService::new(CallEnd::Client.traced(channel)))
+}
+
+/// Returns `host:port` with another host, if one is given.
+fn authority(address: &str, name: Option<&str>) -> String {
+    match (name, address.rsplit_once(':')) {
+        (Some(name), Some((_, port))) if name.parse::<Ipv6Addr>().is_ok() => format!("[{name}]:{port}"),
+        (Some(name), Some((_, port))) => format!("{name}:{port}"),
+        _ => address.to_owned(),
+    }
 }
 
 async fn connect(address: &str, tls: Option<&Dialer>, failure: LastError) -> io::Result<PeerConnection> {

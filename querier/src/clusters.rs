@@ -35,7 +35,7 @@ use crate::local::late;
 use crate::sources::known::ways;
 use crate::sources::same_labels::{leave_one, set_times};
 use crate::sources::thanos_stores::ThanosStores;
-use crate::sources::watch::{EntryHealth, FollowedEntry};
+use crate::sources::watch::{FollowedEntry, WatchedStatus};
 use crate::sources::{KnownCluster, RemoteQuerier};
 
 /// How queries over many clusters are answered.
@@ -122,7 +122,7 @@ impl ClusterSet {
         for entry in self.entries().iter() {
             let mut statuses = entry.status();
             // An entry that was taken out of the configuration is not waited for.
-            let _ = statuses.wait_for(|status| !matches!(status.health, EntryHealth::Unknown)).await;
+            let _ = statuses.wait_for(WatchedStatus::is_looked_at).await;
         }
         self.thanos.looked_at().await;
     }

@@ -22,7 +22,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::QueryAdmission;
+use api::{QueryAdmission, RemoteSource};
 use cluster::{ClusterLevel, ControlState};
 use futures::future::{join_all, try_join_all};
 use model::{ErrorKind, NodeId, ShardId};
@@ -255,7 +255,7 @@ impl DataFleet {
         let Some(member) = state.members.get(&node) else {
             return Ok(Err(StorageError::new(ErrorKind::Unavailable, format!("node {node} left"))));
         };
-        options.admission.before_remote_read()?;
+        options.admission.before_remote_read(RemoteSource::Gateways)?;
         let ids = blocks.iter().map(|block| block.id.to_string()).collect();
         let scope = request_scope(options, Of::Blocks(BlockScope { ids }));
         let name = || format!("gateway {} at {}", member.name, member.grpc_address);

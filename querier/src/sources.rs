@@ -2,7 +2,8 @@
 //! of `remote_read` (`remote_read`).
 //!
 //! For another cluster, `watch` follows its entry in the configuration, `known` keeps what it announces, and `remote` sends it
-//! requests. `same_labels` chooses among clusters that hold the same data. `thanos_stores` does all that for Thanos.
+//! requests. `same_labels` chooses among clusters that hold the same data. `thanos_stores` does all that for Thanos. Both call
+//! through `connections`, which retries and hedges.
 //!
 //! A [`Source`] answers for itself alone. All that concerns several of them is in `fan_out`: which ones are asked, what happens when
 //! one is away, limits on the total, and merging. The trait has no default methods, so that a new feature cannot be lost in one kind
@@ -10,8 +11,10 @@
 
 mod callers;
 mod cluster;
+mod connections;
 pub(crate) mod decoded;
 pub(crate) mod known;
+mod mixed_addresses;
 mod own;
 pub(crate) mod remote;
 mod remote_read;
@@ -94,7 +97,7 @@ pub(crate) trait Source: Send + Sync {
     /// Returns how its shards were read so far. A remote source reports that in warnings instead.
     fn shard_reads(&self) -> Vec<ShardRead>;
 
-    /// Returns the warnings about its view of the own cluster. A remote source has them in its responses.
+    /// Returns the warnings that hold whether it is read or not: about a view of the own cluster, or about an entry's addresses.
     fn view_warnings(&self) -> Vec<String>;
 
     /// Returns its part in a query, for `explain`.

@@ -23,6 +23,7 @@ mod browser;
 mod bucket_owner;
 mod clients;
 mod cluster;
+mod cluster_addresses;
 mod clusters;
 mod clusters_tls;
 mod compaction;

@@ -45,7 +45,7 @@ fn configure(dir: &Path, web: &str, global: &str) -> (u16, String) {
 /// Asks for label names as Thanos does.
 async fn read(address: &str, tls: Option<ServerFiles>) -> Result<(), String> {
     let tls = tls.map(|files| Arc::new(Dialer::open(files).expect("valid files")));
-    let channel = foreign::channel(address, tls, Pings::Left).expect("an address");
+    let channel = foreign::channel(address, None, tls, Pings::Left).expect("an address");
     let response = StoreClient::new(channel).label_names(LabelNamesRequest::default()).await;
     response.map(drop).map_err(|status| format!("{status:?}"))
 }

@@ -140,7 +140,8 @@ async fn a_web_server_at_the_address_counts_as_an_unreachable_peer() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("bound").to_string();
         tokio::spawn(service::http::serve(&context, listener, router, HttpSite::default()));
-        for channel in [channel(&address), foreign::channel(&address, None, Pings::Left).expect("an address")]
+        for channel in
+            [channel(&address), foreign::channel(&address, None, None, Pings::Left).expect("an address")]
         {
             let failure =
                 QueryClient::new(channel).reach(ReachRequest::default()).await.expect_err("no such route");
@@ -150,6 +151,26 @@ async fn a_web_server_at_the_address_counts_as_an_unreachable_peer() {
                 "{failure}"
             );
         }
+    }
+}
+
+#[tokio::test]
+async fn a_foreign_server_is_called_by_its_configured_name() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let address = listener.local_addr().expect("bound");
+    let (sender, mut uris) = tokio::sync::mpsc::unbounded_channel();
+    let noting = tower::util::MapRequestLayer::new(move |request: Request<Body>| {
+        sender.send(request.uri().to_string()).expect("the test listens");
+        request
+    });
+    let router = server().layer(noting).add_routes(Routes::new(QueryServer::new(Empty)));
+    tokio::spawn(router.serve_with_incoming(TcpIncoming::from(listener)));
+    for (name, host) in [(None, "127.0.0.1"), (Some("norn.example"), "norn.example"), (Some("::1"), "[::1]")]
+    {
+        let channel = foreign::channel(&address.to_string(), name, None, Pings::Left).expect("an address");
+        QueryClient::new(channel).reach(ReachRequest::default()).await.expect("it is answered");
+        let expected = format!("http://{host}:{}/norn.query.v1.Query/Reach", address.port());
+        assert_eq!(uris.recv().await, Some(expected));
     }
 }
 

@@ -7,15 +7,17 @@ use std::time::Duration;
 
 use api::{Completeness, QueryAdmission};
 use cluster::ControlState;
-use model::{TimeRange, TimestampMs};
+use model::labels::METRIC_NAME;
+use model::{Matcher, TimeRange, TimestampMs};
 use parking_lot::RwLock;
+use storage::{LabelRequest, Queryable as _, StorageError};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::local::late;
-use crate::local::view::ClusterViews;
+use crate::local::view::{ClusterView, ClusterViews};
 use crate::sources::KnownCluster;
-use crate::sources::known::OWN_VALUES_MAX;
+use crate::sources::known::{OWN_VALUES_MAX, OwnMetrics};
 
 /// How often recent series are scanned for labels that have the name of an external label.
 const LOOK_INTERVAL: Duration = Duration::from_secs(30);
@@ -25,16 +27,64 @@ const LOOK_BACK_MS: i64 = 3_600_000;
 const FULL_LOOK_INTERVAL: Duration = Duration::from_secs(3600);
 /// The pause after a failed scan.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// The maximum number of metrics announced for an own value. Beyond it, any metric may carry the value.
+const OWN_METRICS_MAX: usize = 100;
+/// The maximum number of requests for metrics, for each label and scan. With more values, several share a request and its result.
+const METRIC_REQUESTS_MAX: usize = 16;
 
-/// The values that series themselves carry under an external label's name; `None` if there are too many.
-type OwnValues = Option<BTreeSet<String>>;
+/// The values that series themselves carry under an external label's name, each with the metrics of those series. Either is `None`
+/// if there are too many.
+type OwnValues = Option<BTreeMap<String, Option<BTreeSet<String>>>>;
+
+/// What the scans have found.
+#[derive(Default)]
+struct ScannedLabels {
+    /// Keyed by external label; a label not scanned yet is absent. Values and metrics are only ever added, so that none is missed.
+    values: BTreeMap<String, OwnValues>,
+    /// The metrics in `values`, as they are announced.
+    metrics: Arc<[OwnMetrics]>,
+}
+
+impl ScannedLabels {
+    fn add(&mut self, label: String, found: OwnValues) {
+        let known = self.values.entry(label).or_insert_with(|| Some(BTreeMap::new()));
+        *known = known.take().zip(found).and_then(|(mut all, found)| {
+            for (value, metrics) in found {
+                let earlier = all.remove(&value).unwrap_or_else(|| Some(BTreeSet::new()));
+                let joined = earlier.zip(metrics).map(|(earlier, metrics)| &earlier | &metrics);
+                all.insert(value, joined.filter(|metrics| metrics.len() <= OWN_METRICS_MAX));
+            }
+            (all.len() <= OWN_VALUES_MAX).then_some(all)
+        });
+        self.group_metrics();
+    }
+
+    /// Lists values with equal metrics together: the alerts about a hundred clusters are then one short entry.
+    fn group_metrics(&mut self) {
+        let mut groups: BTreeMap<_, BTreeSet<String>> = BTreeMap::new();
+        for (label, values) in &self.values {
+            for (value, metrics) in values.iter().flatten() {
+                if let Some(metrics) = metrics {
+                    groups.entry((label, metrics)).or_default().insert(value.clone());
+                }
+            }
+        }
+        let groups = groups.into_iter();
+        self.metrics = groups
+            .map(|((label, metrics), values)| OwnMetrics {
+                label: label.clone(),
+                values,
+                metrics: metrics.clone(),
+            })
+            .collect();
+    }
+}
 
 /// The local cluster.
 pub(crate) struct OwnCluster {
     pub(crate) views: ClusterViews,
     now_ms: fn() -> TimestampMs,
-    /// Keyed by external label; a label not scanned yet is absent. Values are only ever added, so that none is missed.
-    own_values: RwLock<BTreeMap<String, OwnValues>>,
+    scanned: RwLock<ScannedLabels>,
 }
 
 /// Returns the earliest time that active blocks cover; `None` while there are none.
@@ -44,7 +94,7 @@ pub(super) fn start_ms(state: &ControlState) -> Option<TimestampMs> {
 
 impl OwnCluster {
     pub(crate) fn new(views: ClusterViews, now_ms: fn() -> TimestampMs) -> Self {
-        Self { views, now_ms, own_values: RwLock::default() }
+        Self { views, now_ms, scanned: RwLock::default() }
     }
 
     /// Returns the cluster's announcement; `None` before the cluster is bootstrapped.
@@ -53,8 +103,11 @@ impl OwnCluster {
         let settings = state.settings.as_ref()?;
         let external: BTreeMap<_, _> =
             settings.external_labels.clone().into_iter().filter(|(_, value)| !value.is_empty()).collect();
-        let known = self.own_values.read();
-        let own = |name: &String| (name.clone(), known.get(name).cloned().flatten());
+        let scanned = self.scanned.read();
+        let own = |name: &String| {
+            let values = scanned.values.get(name).and_then(Option::as_ref);
+            (name.clone(), values.map(|values| values.keys().cloned().collect()))
+        };
         // A head that published nothing yet may have samples of any time.
         let all_published =
             state.shard_ids().all(|shard| state.catalogue.published_until_ms(shard) > TimestampMs::MIN);
@@ -63,6 +116,7 @@ impl OwnCluster {
             name: settings.name.clone(),
             ready: !state.shard_map.shards.is_empty(),
             own_values: external.keys().map(own).collect(),
+            own_metrics: Arc::clone(&scanned.metrics),
             external,
             start_ms: start_ms(&state).filter(|_| all_published),
             reports_changes: true,
@@ -115,26 +169,60 @@ impl OwnCluster {
         let late_ms = late::earliest_ms(&view).await.unwrap_or(TimestampMs::MAX);
         let range = TimeRange::new(range.start.min(late_ms), range.end);
         // The external labels may have changed: what is known of a name holds only while it is scanned.
-        self.own_values.write().retain(|name, _| names.contains_key(name));
+        self.scanned.write().values.retain(|name, _| names.contains_key(name));
         for name in names.into_keys() {
-            let range = if self.own_values.read().contains_key(&name) { range } else { TimeRange::ALL };
-            if matches!(self.own_values.read().get(&name), Some(None)) {
+            let range = if self.scanned.read().values.contains_key(&name) { range } else { TimeRange::ALL };
+            if matches!(self.scanned.read().values.get(&name), Some(None)) {
                 continue;
             }
-            let found = view.stored_values(&name, range, OWN_VALUES_MAX).await;
+            let found = scan_label(&view, &name, range).await;
             let found = found.inspect_err(|error| {
                 tracing::debug!(label = name, %error, "cannot read the values of an external label");
             });
-            let found = found.ok()?;
-            let mut known = self.own_values.write();
-            let values = known.entry(name).or_insert_with(|| Some(BTreeSet::new()));
-            if let Some(all) = values {
-                all.extend(found);
-                if all.len() > OWN_VALUES_MAX {
-                    *values = None;
-                }
-            }
+            self.scanned.write().add(name, found.ok()?);
         }
         Some(())
+    }
+}
+
+/// Returns the own values of a label in a time range.
+async fn scan_label(view: &ClusterView, label: &str, range: TimeRange) -> Result<OwnValues, StorageError> {
+    let values = view.stored_values(label, range, OWN_VALUES_MAX).await?;
+    if values.len() > OWN_VALUES_MAX {
+        return Ok(None);
+    }
+    // A selector for the cluster's current value, or a former one, does not mean the series that store it.
+    let is_external = |value: &String| {
+        view.external.get(label) == Some(value) || view.external.displayed_value(label, value) != value
+    };
+    let (external, foreign): (Vec<_>, Vec<_>) = values.into_iter().partition(is_external);
+    let mut found: BTreeMap<_, _> = external.into_iter().map(|value| (value, None)).collect();
+    for group in foreign.chunks(foreign.len().div_ceil(METRIC_REQUESTS_MAX).max(1)) {
+        let selectors = group.iter().map(|value| vec![Matcher::equal(label, value.as_str())]).collect();
+        // One more than the limit shows that there are too many.
+        let request = LabelRequest { selectors, range, limit: Some(OWN_METRICS_MAX + 1) };
+        let metrics: BTreeSet<String> =
+            view.label_values(METRIC_NAME, &request).await?.values.into_iter().collect();
+        found.extend(group.iter().map(|value| (value.clone(), Some(metrics.clone()))));
+    }
+    Ok(Some(found))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn metrics_are_only_added_and_too_many_stand_for_any() {
+        let found =
+            |metrics: &[String]| Some([("us".to_owned(), Some(metrics.iter().cloned().collect()))].into());
+        let names: Vec<String> = (0..=OWN_METRICS_MAX).map(|number| format!("m{number}")).collect();
+        let mut scanned = ScannedLabels::default();
+        scanned.add("cluster".to_owned(), found(&names[..1]));
+        scanned.add("cluster".to_owned(), found(&names[1..2]));
+        assert!(scanned.metrics[0].metrics.iter().eq(&names[..2]));
+        scanned.add("cluster".to_owned(), found(&names[2..]));
+        scanned.add("cluster".to_owned(), found(&names[..1]));
+        assert_eq!(*scanned.metrics, []);
     }
 }

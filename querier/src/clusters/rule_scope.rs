@@ -128,7 +128,7 @@ fn names_cluster(matcher: &Matcher, own: &KnownCluster, labels: &LabelSet) -> bo
 /// an empty result that resolves its alerts.
 fn may_name_silent_entry(matcher: &Matcher, own: &KnownCluster, entry: &str) -> bool {
     let is_about_clusters = &*matcher.name == "cluster" || own.external.contains_key(&*matcher.name);
-    is_about_clusters && (lists(matcher, entry) || !own.may_match(matcher))
+    is_about_clusters && (lists(matcher, entry) || !own.may_match(matcher, &[]))
 }
 
 /// Returns whether a matcher spells out a value.

@@ -1,13 +1,14 @@
-//! Connectors for other clusters and for Thanos stores, built from their entries in the configuration.
+//! Dials other clusters and Thanos stores as their entries in the configuration say: TLS, and the name that requests carry.
 
 use std::sync::Arc;
 
 use config::norn::{ClusterAddress, ServerTls};
-use proto::connect::Connector;
 use proto::foreign::{Pings, channel};
 use proto::tls::{Dialer, ServerFiles};
 use service::ServiceContext;
 use tokio_util::sync::CancellationToken;
+
+use super::connections::EntryConnections;
 
 /// The settings needed to connect to an entry.
 pub(crate) struct CalledEntry<'a> {
@@ -19,22 +20,22 @@ pub(crate) struct CalledEntry<'a> {
 }
 
 impl CalledEntry<'_> {
-    /// Returns a connector for the entry's servers. It reloads changed certificates until `over` is cancelled.
+    /// Returns the connections to the entry's servers. Changed certificates are reloaded until `over` is cancelled.
     ///
     /// # Errors
     /// A message that names the configuration key and the invalid file.
-    pub(crate) fn connector(
+    pub(crate) fn connections(
         self,
         context: &ServiceContext,
         over: CancellationToken,
-    ) -> Result<Connector, String> {
+    ) -> Result<EntryConnections, String> {
+        let name = self.tls.and_then(|tls| tls.server_name.clone()).or_else(|| self.looked_up_name());
         let mut dialer = None;
         if let Some(tls) = self.tls {
-            let name = tls.server_name.clone().or_else(|| self.looked_up_name());
             let files = ServerFiles {
                 authorities: tls.authorities_file.clone(),
                 identity: tls.identity_files.clone(),
-                name,
+                name: name.clone(),
             };
             let opened = Dialer::open(files).map_err(|reason| format!("{}: tls: {reason}", self.location))?;
             let opened = Arc::new(opened);
@@ -42,10 +43,16 @@ impl CalledEntry<'_> {
             dialer = Some(opened);
         }
         let pings = self.pings;
-        Ok(Connector::dialing(move |address| channel(address, dialer.clone(), pings)))
+        let configured = self.addresses.to_vec();
+        Ok(EntryConnections::new(pings, move |address| {
+            // With TLS, requests name the host of the handshake. Without it, an address that was written out names itself.
+            let names_itself =
+                dialer.is_none() && configured.contains(&ClusterAddress::Fixed(address.to_owned()));
+            channel(address, name.as_deref().filter(|_| !names_itself), dialer.clone(), pings)
+        }))
     }
 
-    /// Returns the DNS name that is resolved: certificates carry that name, not the resolved addresses.
+    /// Returns the DNS name that is resolved: certificates and proxies know that name, not the resolved addresses.
     fn looked_up_name(&self) -> Option<String> {
         self.addresses.iter().find_map(|address| match address {
             ClusterAddress::Hosts(address) => Some(address.rsplit_once(':')?.0.to_owned()),

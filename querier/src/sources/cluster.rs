@@ -228,7 +228,7 @@ impl Source for RemoteQuerier {
     }
 
     fn view_warnings(&self) -> Vec<String> {
-        Vec::new()
+        self.mixed_warning().into_iter().collect()
     }
 
     fn report(&self, selects: &[SelectRequest]) -> Vec<ClusterRead> {

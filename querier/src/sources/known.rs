@@ -1,9 +1,10 @@
 //! What a querier knows about each cluster without asking it, and the route to each. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use api::ReadCluster;
-use model::labels::quote;
+use model::labels::{METRIC_NAME, quote};
 use model::{LabelSet, Matcher, TimeRange, TimestampMs};
 use proto::clusters as wire;
 use storage::SelectRequest;
@@ -23,6 +24,8 @@ pub(crate) struct KnownCluster {
     pub(crate) external: BTreeMap<String, String>,
     /// By external label: the values of series that have a label of that name themselves. `None` for any.
     pub(crate) own_values: BTreeMap<String, Option<BTreeSet<String>>>,
+    /// Which metrics carry these values. Any metric may carry a value that is not listed.
+    pub(crate) own_metrics: Arc<[OwnMetrics]>,
     /// Where its oldest block begins, ms; only late samples may be older. `None` while a shard has no block.
     pub(crate) start_ms: Option<TimestampMs>,
     /// The queriers that forward its responses, the nearest first.
@@ -33,6 +36,14 @@ pub(crate) struct KnownCluster {
     pub(crate) until_ms: Option<TimestampMs>,
     /// Whether it can say which samples have changed. Release 0.2.0 cannot, nor can it pass the question on.
     pub(crate) reports_changes: bool,
+}
+
+/// All metrics whose series carry one of some own values of an external label.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct OwnMetrics {
+    pub(crate) label: String,
+    pub(crate) values: BTreeSet<String>,
+    pub(crate) metrics: BTreeSet<String>,
 }
 
 impl KnownCluster {
@@ -66,7 +77,7 @@ impl KnownCluster {
     pub(crate) fn may_have(&self, matchers: &[Matcher], range: TimeRange) -> bool {
         self.start_ms.is_none_or(|start_ms| start_ms <= range.end)
             && !self.times().intersect(&range).is_empty()
-            && matchers.iter().all(|matcher| self.may_match(matcher))
+            && matchers.iter().all(|matcher| self.may_match(matcher, matchers))
     }
 
     /// Returns the time range in which its samples are used.
@@ -80,13 +91,25 @@ impl KnownCluster {
         [&self.name, &self.uuid].into_iter().chain(self.external.get("cluster")).map(String::as_str)
     }
 
-    pub(crate) fn may_match(&self, matcher: &Matcher) -> bool {
+    /// Returns whether a matcher may take a series of the metrics that `selector` names.
+    pub(crate) fn may_match(&self, matcher: &Matcher, selector: &[Matcher]) -> bool {
         let Some(external) = self.external.get(&*matcher.name) else { return true };
         matcher.matches(external)
             || match self.own_values.get(&*matcher.name) {
-                Some(Some(values)) => values.iter().any(|value| matcher.matches(value)),
+                Some(Some(values)) => values
+                    .iter()
+                    .any(|value| matcher.matches(value) && self.may_carry(&matcher.name, value, selector)),
                 _ => true,
             }
+    }
+
+    /// Returns whether a metric that a selector names may carry an own value.
+    fn may_carry(&self, label: &str, value: &str, selector: &[Matcher]) -> bool {
+        let is_named = |metric: &String| {
+            selector.iter().all(|matcher| *matcher.name != *METRIC_NAME || matcher.matches(metric))
+        };
+        let own = self.own_metrics.iter().find(|own| own.label == label && own.values.contains(value));
+        own.is_none_or(|own| own.metrics.iter().any(is_named))
     }
 
     /// Returns why the cluster has nothing that a query selects; `None` if it may have something.
@@ -94,8 +117,9 @@ impl KnownCluster {
         if selects.iter().any(|select| self.may_have(&select.matchers, select.range)) {
             return None;
         }
-        let mut matchers = selects.iter().flat_map(|select| &select.matchers);
-        let refused = matchers.find(|matcher| !self.may_match(matcher));
+        let refused = selects.iter().find_map(|SelectRequest { matchers, .. }| {
+            matchers.iter().find(|matcher| !self.may_match(matcher, matchers))
+        });
         Some(match refused.and_then(|matcher| self.external.get_key_value(&*matcher.name)) {
             Some((name, value)) => format!("the query excludes {name}={}", quote(value)),
             None => "it has no samples that old".to_owned(),
@@ -116,12 +140,18 @@ impl From<&KnownCluster> for wire::Cluster {
             values: values.iter().flatten().cloned().collect(),
             many: values.is_none(),
         };
+        let metrics = |own: &OwnMetrics| wire::OwnMetrics {
+            label: own.label.clone(),
+            values: own.values.iter().cloned().collect(),
+            metrics: own.metrics.iter().cloned().collect(),
+        };
         Self {
             uuid: known.uuid.clone(),
             name: known.name.clone(),
             ready: known.ready,
             external_labels: known.external.clone().into_iter().collect(),
             own_values: known.own_values.iter().map(own).collect(),
+            own_metrics: known.own_metrics.iter().map(metrics).collect(),
             start_ms: known.start_ms.map(|time| time.0),
             path: known.path.clone(),
             since_ms: known.since_ms.map(|time| time.0),
@@ -134,12 +164,18 @@ impl From<&KnownCluster> for wire::Cluster {
 impl From<wire::Cluster> for KnownCluster {
     fn from(wire: wire::Cluster) -> Self {
         let own = |own: wire::OwnValues| (own.name, (!own.many).then(|| own.values.into_iter().collect()));
+        let metrics = |own: wire::OwnMetrics| OwnMetrics {
+            label: own.label,
+            values: own.values.into_iter().collect(),
+            metrics: own.metrics.into_iter().collect(),
+        };
         Self {
             uuid: wire.uuid,
             name: wire.name,
             ready: wire.ready,
             external: wire.external_labels.into_iter().collect(),
             own_values: wire.own_values.into_iter().map(own).collect(),
+            own_metrics: wire.own_metrics.into_iter().map(metrics).collect(),
             start_ms: wire.start_ms.map(TimestampMs),
             path: wire.path,
             since_ms: wire.since_ms.map(TimestampMs),
@@ -200,8 +236,6 @@ impl HeldCluster {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use model::{IntervalAggregate, MatchOp};
     use storage::{ResolutionRange, WantedSamples};
 
@@ -253,6 +287,32 @@ mod tests {
         );
     }
 
+    fn alerts_about_us() -> Arc<[OwnMetrics]> {
+        let values = ["us".to_owned()].into();
+        [OwnMetrics { label: "cluster".to_owned(), values, metrics: ["ALERTS".to_owned()].into() }].into()
+    }
+
+    #[test]
+    fn an_own_value_counts_only_for_the_metrics_that_carry_it() {
+        let mut eu = known("1", &[]);
+        eu.external = [("cluster".to_owned(), "eu".to_owned())].into();
+        eu.own_values = [("cluster".to_owned(), Some(["us".to_owned(), "pg".to_owned()].into()))].into();
+        eu.own_metrics = alerts_about_us();
+        for (selector, expected) in [
+            (r#"up{cluster="us"}"#, false),
+            (r#"{__name__=~"node_.*", cluster="us"}"#, false),
+            (r#"ALERTS{cluster="us"}"#, true),
+            (r#"{__name__=~"up|ALERTS", cluster="us"}"#, true),
+            (r#"{cluster="us"}"#, true),
+            (r#"up{cluster=~"us|pg"}"#, true),
+            (r#"up{cluster="eu"}"#, true),
+        ] {
+            let expr = promql::parse(selector).expect("a selector");
+            let matchers: Vec<Matcher> = expr.selectors().flatten().cloned().collect();
+            assert_eq!(eu.may_have(&matchers, TimeRange::ALL), expected, "{selector}");
+        }
+    }
+
     #[test]
     fn who_is_left_out_has_a_reason() {
         let mut us = known("1", &[]);
@@ -282,6 +342,7 @@ mod tests {
         sent.external = [("cluster".to_owned(), "eu".to_owned())].into();
         sent.own_values =
             [("cluster".to_owned(), None), ("x".to_owned(), Some(["y".to_owned()].into()))].into();
+        sent.own_metrics = alerts_about_us();
         sent.reports_changes = true;
         (sent.since_ms, sent.until_ms) = (Some(TimestampMs(3)), Some(TimestampMs(4)));
         assert_eq!(KnownCluster::from(wire::Cluster::from(&sent)), sent);

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use api::{Completeness, OtherCluster, ReadCluster};
+use api::{Completeness, OtherCluster, ReadCluster, RemoteSource};
 use cluster::RELEASE;
 use futures::future::BoxFuture;
 use model::labels::quote;
@@ -29,15 +29,15 @@ use proto::store;
 use storage::{
     ClusterRead, DownsampledSpan, MemoryError, QueryMemory, SelectRequest, StorageError, WantedSamples,
 };
-use tokio::sync::Notify;
 use tonic::{Response, Status, Streaming};
 
 use self::list::unpack_list;
 use super::SourceOptions;
+use super::connections::FailedRead;
 use super::known::KnownCluster;
 use super::usage::ClusterUsage;
-use super::watch::{EntryHealth, FollowedEntry, WatchedStatus as EntryStatus};
-use crate::fleet::hedge::{HedgePolicy, hedged};
+use super::watch::{EntryHealth, FollowedEntry, WatchedStatus as EntryStatus, client};
+use crate::fleet::hedge::HedgePolicy;
 use crate::fleet::select::{convert, in_time, size_bytes};
 use crate::fleet::{CallError, kind_of};
 use crate::local::queryable::PartSet;
@@ -70,6 +70,30 @@ pub(crate) struct RemoteQuerier {
     /// Whether the entry declined to evaluate the query.
     has_declined: AtomicBool,
     usage: ClusterUsage,
+}
+
+/// What one attempt has added to the bytes of its query. An attempt that fails or is overtaken takes them back.
+struct ReceivedBytes<'a> {
+    total: &'a AtomicU64,
+    bytes: u64,
+}
+
+impl ReceivedBytes<'_> {
+    /// Returns the new total.
+    fn add(&mut self, bytes: u64) -> u64 {
+        self.bytes += bytes;
+        self.total.fetch_add(bytes, Ordering::Relaxed) + bytes
+    }
+
+    fn keep(mut self) {
+        self.bytes = 0;
+    }
+}
+
+impl Drop for ReceivedBytes<'_> {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
 }
 
 /// Returns a select as other clusters get it.
@@ -153,7 +177,9 @@ impl RemoteQuerier {
             error: match &self.status.health {
                 EntryHealth::Away { reason } => reason.to_string(),
                 EntryHealth::Unknown => "it has not answered yet".to_owned(),
-                EntryHealth::Live => String::new(),
+                EntryHealth::Live => {
+                    self.status.mixed.as_ref().map(|mixed| mixed.message.to_string()).unwrap_or_default()
+                }
             },
             clusters: self.clusters.iter().map(ReadCluster::from).collect(),
             release: self.status.release.clone(),
@@ -210,33 +236,28 @@ impl RemoteQuerier {
         }
     }
 
-    /// Tries queriers in order until one is reachable.
-    async fn try_in_order<T, Fut: Future<Output = Result<T, CallError>>>(
-        &self,
-        addresses: &[String],
-        begun: &Arc<Notify>,
-        call: &impl Fn(RemoteClient) -> Fut,
-    ) -> Result<T, StorageError> {
-        let mut last = "none of its queriers is known yet".to_owned();
-        for address in addresses {
-            let client =
-                self.entry.client(address, begun).map_err(|text| self.error(ErrorKind::Internal, &text))?;
-            match call(client).await {
-                Ok(response) => return Ok(response),
-                Err(CallError::Local(error)) => return Err(error),
-                Err(CallError::Status(status)) if is_unreachable(&status) => {
-                    last = format!("{address}: {}", status.message());
-                }
-                Err(CallError::Status(status)) => {
-                    return Err(self.error(kind_of(&status), status.message()));
-                }
+    fn failure(&self, FailedRead { address, error }: FailedRead) -> StorageError {
+        match error {
+            CallError::Local(error) => error,
+            CallError::Status(status) if is_unreachable(&status) => {
+                self.unreachable(&format!("{address}: {}", status.message()))
             }
+            CallError::Status(status) => self.error(kind_of(&status), status.message()),
         }
-        Err(self.unreachable(&last))
+    }
+
+    /// Returns the warning for an entry whose addresses lead to different clusters.
+    pub(super) fn mixed_warning(&self) -> Option<String> {
+        self.status.mixed.as_ref().map(|mixed| self.named(&mixed.message))
     }
 
     /// Asks one of the entry's queriers. Asks others too if it is or seems unreachable or, where `hedge` allows, is slow.
-    async fn ask<T, F, Fut>(&self, hedge: HedgePolicy, call: F) -> Result<T, StorageError>
+    async fn ask<T, F, Fut>(
+        &self,
+        source: RemoteSource<'_>,
+        hedge: HedgePolicy,
+        call: F,
+    ) -> Result<T, StorageError>
     where
         T: Send,
         F: Fn(RemoteClient) -> Fut + Sync,
@@ -248,23 +269,21 @@ impl RemoteQuerier {
         if let EntryHealth::Away { reason } = &self.status.health {
             return Err(self.unreachable(reason));
         }
-        self.options.admission.before_remote_read()?;
-        let begun = Arc::new(Notify::new());
-        let ask = async {
-            // Boxed, because the future is large.
-            let first = Box::pin(self.try_in_order(&self.status.addresses, &begun, &call));
-            match self.status.addresses.as_slice() {
-                [_, others @ ..] if !others.is_empty() => {
-                    let unheard = Arc::new(Notify::new());
-                    let second = Box::pin(self.try_in_order(others, &unheard, &call));
-                    hedged((&self.entry.pace, hedge), &begun, self.entry.lost(), first, second).await
-                }
-                _ => first.await,
-            }
-        };
+        // Such a caller cannot pass on the warning.
+        if let Some(mixed) = &self.status.mixed
+            && self.options.completeness == Completeness::Exact
+        {
+            return Err(self.error(ErrorKind::Unavailable, &mixed.message));
+        }
+        if self.status.addresses.is_empty() {
+            return Err(self.unreachable("none of its queriers is known yet"));
+        }
+        self.options.admission.before_remote_read(source)?;
+        let call = |channel| call(client(channel));
+        let read = self.entry.connections.read(&self.status.addresses, hedge, self.entry.lost(), call);
         let response = async {
             tokio::select! {
-                response = ask => response,
+                response = read => response.map_err(|failed| self.failure(failed)),
                 reason = self.entry.away() => Err(self.unreachable(&reason)),
             }
         };
@@ -281,7 +300,8 @@ impl RemoteQuerier {
             let request = request.clone();
             async move { Ok::<_, CallError>(client.changes(request).await?.into_inner()) }
         };
-        let pending = self.usage.timed(self.ask(HedgePolicy::WhenLost, call));
+        let pending =
+            self.usage.timed(self.ask(RemoteSource::Cluster(self.name()), HedgePolicy::WhenLost, call));
         let response = tokio::time::timeout(CHANGES_TIMEOUT, pending).await.ok()?.ok()?;
         self.marked_versions.lock().extend(response.now.iter().map(|mark| (mark.uuid.clone(), mark.version)));
         Some(response)
@@ -302,7 +322,7 @@ impl RemoteQuerier {
             let wire = wire.clone();
             async move { self.read(client.select(wire).await?, request, memory).await }
         };
-        self.usage.timed(self.ask(HedgePolicy::WhenLost, call)).await
+        self.usage.timed(self.ask(RemoteSource::Cluster(self.name()), HedgePolicy::WhenLost, call)).await
     }
 
     async fn read(
@@ -315,6 +335,7 @@ impl RemoteQuerier {
         let warnings = self.release_warning().into_iter().collect();
         let mut set = PartSet { series: Vec::new(), warnings, memory: memory.empty(), coarse: None };
         let refused = |error: MemoryError| CallError::Local(error.into());
+        let mut received = ReceivedBytes { total: &self.received, bytes: 0 };
         // The first part arrives only after the whole select has finished.
         let mut next = parts.message().await?;
         while let Some(part) = next {
@@ -324,7 +345,7 @@ impl RemoteQuerier {
                     Some(DownsampledSpan::new(part.resolution_ms, TimestampMs(part.coarse_until_ms)));
             }
             if let Some(packed) = part.frame {
-                self.count(&packed, request)?;
+                self.count(&mut received, &packed, request)?;
                 let _text = memory.reserve(packed.size).map_err(refused)?;
                 let frame = unpack::<store::SelectFrame>(&packed).map_err(|error| self.malformed(error))?;
                 set.memory.grow(size_bytes(&frame)).map_err(refused)?;
@@ -333,6 +354,7 @@ impl RemoteQuerier {
             }
             next = in_time(parts.message()).await?;
         }
+        received.keep();
         Ok(set)
     }
 
@@ -346,10 +368,14 @@ impl RemoteQuerier {
         })
     }
 
-    fn count(&self, packed: &Packed, request: &SelectRequest) -> Result<(), CallError> {
+    fn count(
+        &self,
+        received: &mut ReceivedBytes<'_>,
+        packed: &Packed,
+        request: &SelectRequest,
+    ) -> Result<(), CallError> {
         self.usage.received(packed.zstd.len());
-        let received = self.received.fetch_add(packed.zstd.len() as u64, Ordering::Relaxed);
-        if received + packed.zstd.len() as u64 <= SAMPLES_BYTES_MAX {
+        if received.add(packed.zstd.len() as u64) <= SAMPLES_BYTES_MAX {
             return Ok(());
         }
         let matchers: Vec<String> = request.matchers.iter().map(ToString::to_string).collect();
@@ -375,9 +401,12 @@ impl RemoteQuerier {
                 self.usage.received(packed.zstd.len());
                 let list = unpack_list::<M>(packed).await;
                 let list = list.map_err(|(kind, text)| CallError::Local(self.error(kind, &text)))?;
-                Ok((list, warnings.iter().map(|warning| self.named(warning)).collect()))
+                Ok((
+                    list,
+                    warnings.iter().map(|warning| self.named(warning)).chain(self.mixed_warning()).collect(),
+                ))
             }
         };
-        self.ask(HedgePolicy::WhenSilent, call).await
+        self.ask(RemoteSource::ClusterLists(self.name()), HedgePolicy::WhenSilent, call).await
     }
 }

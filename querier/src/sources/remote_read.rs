@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use ::remote_read::ReadServers;
-use api::{Completeness, QueryAdmission};
+use api::{Completeness, QueryAdmission, RemoteSource};
 use async_trait::async_trait;
 use model::{LabelSet, MetricMetadata, SeriesCardinality, SeriesExemplars};
 use storage::{
@@ -39,7 +39,7 @@ impl Source for RemoteReadSource {
     }
 
     fn prospect(&self, wanted: &Selection) -> Prospect {
-        if self.servers.are_asked(&wanted.matchers, wanted.range) {
+        if self.servers.asked(&wanted.matchers, wanted.range).next().is_some() {
             Prospect::Likely
         } else {
             Prospect::Excluded
@@ -55,8 +55,8 @@ impl Source for RemoteReadSource {
         request: &SelectRequest,
         memory: &QueryMemory,
     ) -> Result<SourceSeries, StorageError> {
-        if self.servers.are_asked(&request.matchers, request.range) {
-            self.admission.before_remote_read()?;
+        for server in self.servers.asked(&request.matchers, request.range) {
+            self.admission.before_remote_read(RemoteSource::RemoteRead(server))?;
         }
         let SeriesSet { series, warnings, .. } = self.servers.select(request, memory).await?;
         let lists = vec![(self.origin.clone(), SeriesList::Readable(series))];

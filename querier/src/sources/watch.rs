@@ -1,7 +1,8 @@
 //! Follows one entry of the configuration: which of its queriers answers, and which clusters are behind it.
 //!
 //! One querier at a time is watched and queried; when it stops responding, the next takes over. The entry is unreachable once
-//! no querier has answered in a round. Its last announcement is kept.
+//! no querier has answered in a round. Its last announcement is kept. Now and then all addresses are surveyed, to see whether they
+//! lead to the same clusters.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -10,26 +11,33 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::norn::{ClusterAddress, RemoteCluster};
+use futures::future::join_all;
 use proto::clusters::clusters_client::ClustersClient;
 use proto::clusters::{Announcement, WatchRequest};
-use proto::connect::{Channel, Connector, MESSAGE_BYTES_MAX, noticing};
+use proto::connect::{Channel, MESSAGE_BYTES_MAX};
 use proto::foreign::Pings;
 use service::ServiceContext;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::DropGuard;
+use tonic::Streaming;
 use tracing::{info, warn};
 
 use super::callers::CalledEntry;
+use super::connections::EntryConnections;
 use super::known::KnownCluster;
-use crate::fleet::hedge::CallPace;
+use super::mixed_addresses::{self, AnnouncedAt, MixedAddresses};
 
 /// How long a querier may be silent: it sends a keepalive every two seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(8);
 /// After this silence (two missed keepalives) a querier seems unreachable, and calls to it also go to another querier.
 const LOST_AFTER: Duration = Duration::from_millis(4_500);
-/// How often names are resolved while a querier is watched: its cluster may have new queriers.
-const LOOK_UP_INTERVAL: Duration = Duration::from_secs(30);
+/// How often names are resolved and addresses are surveyed while a querier is watched: its cluster may have new queriers.
+const SURVEY_INTERVAL: Duration = Duration::from_secs(30);
+/// The same while the addresses lead to different clusters, so that a correction soon shows.
+const MIXED_SURVEY_INTERVAL: Duration = Duration::from_secs(5);
+/// The fewest connections of a survey: a single address may lead to different clusters too.
+const SURVEYED_MIN: usize = 2;
 /// How long a querier may take to send its first message.
 const FIRST_WORD_MAX: Duration = Duration::from_secs(3);
 /// The pause between two rounds in which no querier answered.
@@ -69,21 +77,37 @@ pub(crate) struct WatchedStatus {
     pub(crate) heard_at: Option<Instant>,
     /// The round-trip time of an empty request.
     pub(crate) round_trip: Option<Duration>,
+    /// Whether its addresses have been compared.
+    pub(crate) is_surveyed: bool,
+    pub(crate) mixed: Option<MixedAddresses>,
+}
+
+impl WatchedStatus {
+    /// Returns whether the first look at the entry is over.
+    pub(crate) fn is_looked_at(&self) -> bool {
+        self.is_surveyed || matches!(self.health, EntryHealth::Away { .. })
+    }
+}
+
+/// A watch whose first message has arrived.
+struct BegunWatch {
+    client: ClustersClient<Channel>,
+    first: Announcement,
+    stream: Streaming<Announcement>,
 }
 
 /// An entry that is followed until this value is dropped.
 pub(crate) struct FollowedEntry {
     pub(crate) config: RemoteCluster,
-    connector: Connector,
+    pub(super) connections: Arc<EntryConnections>,
     status: watch::Receiver<WatchedStatus>,
-    pub(crate) pace: CallPace,
     _followed: DropGuard,
 }
 
 /// The task that follows an entry.
 struct EntryFollower {
     config: RemoteCluster,
-    connector: Connector,
+    connections: Arc<EntryConnections>,
     status: watch::Sender<WatchedStatus>,
 }
 
@@ -100,37 +124,23 @@ impl FollowedEntry {
             tls: config.tls.as_ref(),
             pings: Pings::Sent,
         };
-        let connector = called.connector(context, over.clone())?;
+        let connections = Arc::new(called.connections(context, over.clone())?);
         let configured_labels = Arc::new(config.external_labels.clone());
         let (sender, status) =
             watch::channel(WatchedStatus { configured_labels, ..WatchedStatus::default() });
-        let follower = EntryFollower { config: config.clone(), connector: connector.clone(), status: sender };
+        let follower =
+            EntryFollower { config: config.clone(), connections: Arc::clone(&connections), status: sender };
         let ended = over.clone();
         context.spawn(format!("cluster {}", config.name), async move {
-            let follow = async { tokio::join!(follower.run(), follower.look_up_again()) };
+            let follow = async { tokio::join!(follower.run(), follower.survey_regularly()) };
             ended.run_until_cancelled(follow).await;
             Ok::<(), Infallible>(())
         });
-        Ok(Arc::new(Self {
-            config,
-            connector,
-            status,
-            pace: CallPace::default(),
-            _followed: over.drop_guard(),
-        }))
+        Ok(Arc::new(Self { config, connections, status, _followed: over.drop_guard() }))
     }
 
     pub(crate) fn status(&self) -> watch::Receiver<WatchedStatus> {
         self.status.clone()
-    }
-
-    /// Returns a client for a querier, which notifies when a response begins.
-    pub(crate) fn client(
-        &self,
-        address: &str,
-        begun: &Arc<Notify>,
-    ) -> Result<ClustersClient<Channel>, String> {
-        Ok(client(noticing(self.connector.channel(address)?, Some(begun))))
     }
 
     /// Returns once the watched querier seems unreachable.
@@ -158,33 +168,50 @@ impl FollowedEntry {
     }
 }
 
-fn client(channel: Channel) -> ClustersClient<Channel> {
+pub(super) fn client(channel: Channel) -> ClustersClient<Channel> {
     ClustersClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
+}
+
+/// Begins to watch the querier on a channel; else returns why it does not answer.
+async fn begin_watch(channel: Channel) -> Result<BegunWatch, String> {
+    let mut client = client(channel);
+    let late = |_| "no answer in time".to_owned();
+    let reported = |status: tonic::Status| status.message().to_owned();
+    let response = tokio::time::timeout(FIRST_WORD_MAX, client.watch(WatchRequest {})).await;
+    let mut stream = response.map_err(late)?.map_err(reported)?.into_inner();
+    let first = next_announcement(&mut stream, FIRST_WORD_MAX).await?;
+    Ok(BegunWatch { client, first, stream })
+}
+
+/// Returns the next message of a watch, or why there is none.
+async fn next_announcement(
+    stream: &mut Streaming<Announcement>,
+    timeout: Duration,
+) -> Result<Announcement, String> {
+    match tokio::time::timeout(timeout, stream.message()).await {
+        Ok(Ok(Some(next))) => Ok(next),
+        Ok(Ok(None)) => Err("it stopped".to_owned()),
+        Ok(Err(status)) => Err(status.message().to_owned()),
+        Err(_) => Err(format!("silent for {} s", timeout.as_secs())),
+    }
 }
 
 impl EntryFollower {
     /// Watches the entry's queriers, one after another.
     async fn run(&self) {
         loop {
-            let mut reasons = self.look_up().await;
+            let errors = self.look_up().await;
             let addresses = Arc::clone(&self.status.borrow().addresses);
-            let mut has_heard = false;
-            for address in addresses.iter() {
-                match self.listen(address).await {
-                    (true, reason) => {
-                        info!(
-                            cluster = self.config.name,
-                            address, reason, "remote querier stopped responding"
-                        );
-                        has_heard = true;
-                        break;
-                    }
-                    (false, reason) => reasons.push(format!("{address}: {reason}")),
+            match self.connections.reach(&addresses, begin_watch).await {
+                Ok((address, watch)) => {
+                    let reason = self.listen(address, watch).await;
+                    info!(cluster = self.config.name, address, reason, "remote querier stopped responding");
+                    self.connections.disconnect(address);
                 }
-            }
-            if !has_heard {
-                self.gone(&reasons.join("; "));
-                tokio::time::sleep(PAUSE).await;
+                Err(reasons) => {
+                    self.gone(&[errors, reasons].concat().join("; "));
+                    tokio::time::sleep(PAUSE).await;
+                }
             }
         }
     }
@@ -213,45 +240,58 @@ impl EntryFollower {
         errors
     }
 
-    /// Resolves names periodically, so that other queriers are known when the watched one fails.
-    async fn look_up_again(&self) {
+    /// Surveys the addresses while the entry answers. Also resolves names, so that other queriers are known when the watched one
+    /// fails.
+    async fn survey_regularly(&self) {
+        let is_live = |status: &WatchedStatus| matches!(status.health, EntryHealth::Live);
         loop {
-            tokio::time::sleep(LOOK_UP_INTERVAL).await;
-            let is_live = matches!(self.status.borrow().health, EntryHealth::Live);
-            if is_live {
+            drop(self.status.subscribe().wait_for(is_live).await);
+            self.survey().await;
+            let is_mixed = self.status.borrow().mixed.is_some();
+            tokio::time::sleep(if is_mixed { MIXED_SURVEY_INTERVAL } else { SURVEY_INTERVAL }).await;
+            if is_live(&self.status.borrow()) {
                 self.look_up().await;
             }
         }
     }
 
-    /// Watches one querier until it stops responding; returns whether it sent anything, and why the watch ended.
-    async fn listen(&self, address: &str) -> (bool, String) {
-        let mut client = match self.connector.channel(address) {
-            Ok(channel) => client(channel),
-            Err(error) => return (false, error.into()),
-        };
-        let late = |_| "no answer in time".to_owned();
-        let reported = |status: tonic::Status| status.message().to_owned();
-        let stream = tokio::time::timeout(FIRST_WORD_MAX, client.watch(WatchRequest {})).await;
-        let mut stream = match stream.map_err(late).and_then(|response| response.map_err(reported)) {
-            Ok(stream) => stream.into_inner(),
-            Err(reason) => return (false, reason),
-        };
-        let mut timeout = FIRST_WORD_MAX;
-        let mut has_heard = false;
+    /// Asks each address on a new connection which clusters are behind it.
+    async fn survey(&self) {
+        let mut addresses = self.status.borrow().addresses.to_vec();
+        // The message must not change with the querier that is watched.
+        addresses.sort();
+        let mut calls = Vec::new();
+        for address in addresses.iter().cycle().take(addresses.len().max(SURVEYED_MIN)) {
+            calls.push(async move {
+                let watch = begin_watch(self.connections.dial(address).ok()?).await.ok()?;
+                let clusters = watch.first.clusters.into_iter().map(KnownCluster::from).collect();
+                Some(AnnouncedAt { address, clusters })
+            });
+        }
+        let announced: Vec<_> = join_all(calls).await.into_iter().flatten().collect();
+        self.status.send_modify(|status| {
+            let mixed = mixed_addresses::compare(&addresses, &announced, status.mixed.clone());
+            if let (None, Some(MixedAddresses { message, .. })) = (&status.mixed, &mixed) {
+                warn!(cluster = self.config.name, reason = %message, "remote cluster is misconfigured");
+            }
+            status.mixed = mixed;
+            status.is_surveyed = true;
+        });
+    }
+
+    /// Follows a watch until its querier stops responding, and returns why it ended.
+    async fn listen(&self, address: &str, watch: BegunWatch) -> String {
+        let BegunWatch { mut client, first, mut stream } = watch;
+        self.heard(address, first);
         let mut measured_at: Option<Instant> = None;
         loop {
-            let next = match tokio::time::timeout(timeout, stream.message()).await {
-                Ok(Ok(Some(next))) => next,
-                Ok(Ok(None)) => return (has_heard, "it stopped".to_owned()),
-                Ok(Err(status)) => return (has_heard, status.message().to_owned()),
-                Err(_) => return (has_heard, format!("silent for {} s", timeout.as_secs())),
-            };
-            self.heard(address, next);
-            (timeout, has_heard) = (SILENCE_MAX, true);
             if measured_at.is_none_or(|measured_at| measured_at.elapsed() >= MEASURE_INTERVAL) {
                 self.measure(&mut client).await;
                 measured_at = Some(Instant::now());
+            }
+            match next_announcement(&mut stream, SILENCE_MAX).await {
+                Ok(next) => self.heard(address, next),
+                Err(reason) => return reason,
             }
         }
     }

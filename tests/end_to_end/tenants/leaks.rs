@@ -275,7 +275,7 @@ async fn no_call_with_a_tenants_certificate_shows_another_tenant() {
         let files =
             ServerFiles { authorities: Some(dir.join("ca.pem")), identity, name: Some("norn".to_owned()) };
         let tls = Arc::new(Dialer::open(files).expect("valid files"));
-        foreign::channel(&address, Some(tls), Pings::Left).expect("an address")
+        foreign::channel(&address, None, Some(tls), Pings::Left).expect("an address")
     });
     for response in &thanos_responses(&hub).await[..8] {
         assert!(response.contains(MARKER), "{response}");

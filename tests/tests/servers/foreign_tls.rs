@@ -26,7 +26,7 @@ async fn start(files: Option<ListenerFiles>) -> String {
 /// Calls a server, and returns why it was not reached.
 async fn call(address: &str, files: Option<ServerFiles>) -> Result<(), String> {
     let tls = files.map(|files| Arc::new(Dialer::open(files).expect("valid files")));
-    let mut channel = channel(address, tls, Pings::Sent).expect("an address");
+    let mut channel = channel(address, None, tls, Pings::Sent).expect("an address");
     let request = Request::post("/a/b").header("content-type", "application/grpc").body(Body::empty());
     let ready = poll_fn(|context| GrpcService::<Body>::poll_ready(&mut channel, context)).await;
     ready.map_err(|error| error.to_string())?;

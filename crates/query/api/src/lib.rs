@@ -58,7 +58,7 @@ pub use error::ApiError;
 pub use external::External;
 pub use openapi::with_openapi;
 pub use origin::RequestOrigin;
-pub use queries::{ActiveQuery, BlockList, Queries, QueryAdmission, QueryContext, QueryPorts};
+pub use queries::{ActiveQuery, BlockList, Queries, QueryAdmission, QueryContext, QueryPorts, RemoteSource};
 pub use query_api::QueryApi;
 pub use routes::query_routes;
 pub use sources::{

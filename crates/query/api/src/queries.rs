@@ -34,6 +34,7 @@ use usage::UsageLog;
 pub use self::blocked::BlockList;
 pub use self::context::{QueryAdmission, QueryContext};
 use self::gate::QueryGate;
+pub use self::gate::RemoteSource;
 use self::scoped::ScopedView;
 use crate::ApiError;
 use crate::costs::{Ended, EndedQuery, QueryCost};

@@ -17,11 +17,14 @@ pub struct ReadServers {
 }
 
 impl ReadServers {
-    /// Returns whether a selector is sent to any server.
-    pub fn are_asked(&self, matchers: &[Matcher], range: TimeRange) -> bool {
+    /// Returns the names of the servers to which a selector is sent.
+    pub fn asked(&self, matchers: &[Matcher], range: TimeRange) -> impl Iterator<Item = &str> {
         self.servers
             .iter()
-            .any(|server| server.range(range, self.own_start_ms).is_some() && server.is_meant(matchers))
+            .filter(move |server| {
+                server.range(range, self.own_start_ms).is_some() && server.is_meant(matchers)
+            })
+            .map(|server| server.config.name.as_str())
     }
 
     /// Returns the series of all servers, and a warning for each that does not answer. On equal timestamps the first server wins.

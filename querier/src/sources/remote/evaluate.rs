@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use api::RemoteSource;
 use async_trait::async_trait;
 use bytes::Bytes;
 use model::labels::quote;
@@ -39,7 +40,10 @@ impl FragmentEvaluator for RemoteQuerier {
             let wire = wire.clone();
             async move { self.frames(client.evaluate(wire).await.map_err(own_error)?, memory).await }
         };
-        let response = self.usage.timed(self.ask(HedgePolicy::WhenSilent, call)).await;
+        let response = self
+            .usage
+            .timed(self.ask(RemoteSource::Cluster(&self.entry.config.name), HedgePolicy::WhenSilent, call))
+            .await;
         self.has_declined.fetch_or(matches!(response, Ok(None)), Ordering::Relaxed);
         if let Err(error) = response.as_ref()
             && is_missing(error)

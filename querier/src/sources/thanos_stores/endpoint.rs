@@ -1,6 +1,7 @@
 //! One configured source: the addresses of its stores, and what each announces.
 
 use std::convert::Infallible;
+use std::future::pending;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
@@ -8,25 +9,31 @@ use api::{OtherCluster, ReadCluster};
 use config::norn::ThanosSource;
 use futures::future::join_all;
 use model::{LabelSet, Matcher, TimeRange};
-use proto::connect::{Channel, Connector, MESSAGE_BYTES_MAX};
+use proto::connect::{Channel, MESSAGE_BYTES_MAX};
 use proto::foreign::Pings;
 use proto::thanos as wire;
 use proto::thanos::info::info_client::InfoClient;
 use proto::thanos::info::{InfoRequest, InfoResponse};
 use proto::thanos::store_client::StoreClient;
 use service::ServiceContext;
+use storage::StorageError;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use crate::fleet::hedge::HedgePolicy;
+use crate::fleet::{CallError, kind_of};
 use crate::sources::callers::CalledEntry;
+use crate::sources::connections::EntryConnections;
 use crate::sources::watch::look_up;
 
 /// How often each store is asked what it has.
 const ASK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long it may take to answer.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// After this time it is also asked on a new connection. If that answers first, the reads on the old one are hedged too.
+const HEDGE_AFTER: Duration = Duration::from_secs(2);
 /// The number of rounds between name lookups.
 const LOOK_UP_ROUNDS: u32 = 6;
 /// What errors call a store while the names of its source have no address.
@@ -110,7 +117,7 @@ pub(super) struct FollowedSource {
     pub(super) timeout: Duration,
     /// Logs once that the stores have history which is not read.
     pub(super) history_warning: Once,
-    connector: Connector,
+    connections: EntryConnections,
     /// Never empty: without an address there is one that stands for all, and has an error.
     endpoints: watch::Sender<Arc<Vec<StoreEndpoint>>>,
     /// Cancelled once every store has answered or failed.
@@ -130,13 +137,13 @@ impl FollowedSource {
             // Thanos servers disconnect callers that send keepalive pings as often as Norn does.
             pings: Pings::Left,
         };
-        let connector = called.connector(context, context.shutdown())?;
+        let connections = called.connections(context, context.shutdown())?;
         let endpoints = watch::Sender::new(Arc::new(vec![StoreEndpoint::unresolved()]));
         Ok(Self {
             config,
             timeout,
             history_warning: Once::new(),
-            connector,
+            connections,
             endpoints,
             looked_at: CancellationToken::new(),
         })
@@ -193,8 +200,34 @@ impl FollowedSource {
         self.looked_at.cancelled().await;
     }
 
-    pub(super) fn client(&self, address: &str) -> Result<StoreClient<Channel>, String> {
-        Ok(StoreClient::new(self.connector.channel(address)?).max_decoding_message_size(MESSAGE_BYTES_MAX))
+    /// Reads from the store at an address. `call` may run several times, also at once.
+    pub(super) async fn read<T, Fut: Future<Output = Result<T, CallError>>>(
+        &self,
+        address: &String,
+        call: impl Fn(StoreClient<Channel>) -> Fut,
+    ) -> Result<T, StorageError> {
+        let call = |channel| call(StoreClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX));
+        let read =
+            self.connections.read(std::slice::from_ref(address), HedgePolicy::WhenLost, pending(), call);
+        read.await.map_err(|failed| match failed.error {
+            CallError::Status(status) => self.error(address, kind_of(&status), status.message()),
+            CallError::Local(error) => error,
+        })
+    }
+
+    /// Asks a store what it has. Its connection has no pings, so this is also what finds a dead one.
+    async fn ask_info(&self, address: &String) -> Result<InfoResponse, String> {
+        let call = |channel| async { Ok(InfoClient::new(channel).info(InfoRequest {}).await?.into_inner()) };
+        let is_late = tokio::time::sleep(HEDGE_AFTER);
+        let read = self.connections.read(std::slice::from_ref(address), HedgePolicy::WhenLost, is_late, call);
+        let Ok(response) = tokio::time::timeout(RESPONSE_TIMEOUT, read).await else {
+            self.connections.disconnect(address);
+            return Err(format!("no answer within {} s", RESPONSE_TIMEOUT.as_secs()));
+        };
+        response.map_err(|failed| match failed.error {
+            CallError::Status(status) => status.message().to_owned(),
+            CallError::Local(error) => error.message,
+        })
     }
 
     /// Polls the stores for their contents every few seconds, until shutdown.
@@ -238,14 +271,7 @@ impl FollowedSource {
     async fn ask(&self, endpoint: &StoreEndpoint) -> StoreEndpoint {
         let StoreEndpoint { address, .. } = endpoint;
         let requested_at = Instant::now();
-        let ask = async {
-            let mut client = InfoClient::new(self.connector.channel(address)?);
-            let response = tokio::time::timeout(RESPONSE_TIMEOUT, client.info(InfoRequest {})).await;
-            let response =
-                response.map_err(|_| format!("no answer within {} s", RESPONSE_TIMEOUT.as_secs()))?;
-            response.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
-        };
-        match ask.await {
+        match self.ask_info(address).await {
             Ok(reported) => {
                 if endpoint.heard.is_none() || endpoint.error.is_some() {
                     info!(source = self.config.name, address, "Thanos store reachable");

@@ -1,9 +1,10 @@
 //! Asks stores for label names, label values and series. A store that does not answer, or refuses, is a warning.
 
 use api::Completeness;
+use futures::TryFutureExt as _;
 use model::{ErrorKind, LabelSet, TimeRange};
 use proto::connect::Channel;
-use proto::error::{kind_of_status, status};
+use proto::error::status;
 use proto::thanos::series_response::Result as Content;
 use proto::thanos::store_client::StoreClient;
 use proto::thanos::{
@@ -16,6 +17,7 @@ use tonic::Status;
 use super::endpoint::StoreEndpoint;
 use super::queried::{QueriedSource, QueriedStores};
 use super::select;
+use crate::fleet::CallError;
 use crate::sources::Selection;
 
 /// Size of a listed series without its labels: its position in the list, and the counts of its shared bytes.
@@ -164,17 +166,12 @@ impl QueriedStores {
                 let ask = &ask;
                 let matchers = &matchers;
                 let ask_one = |address: String| async move {
-                    let client = source
-                        .client(&address)
-                        .map_err(|reason| source.error(&address, ErrorKind::Unavailable, &reason))?;
-                    let calls = ask(ListCall {
-                        source: queried,
-                        client,
-                        matchers: select::matchers(matchers),
-                        range,
-                    });
-                    calls.await.map_err(|status| {
-                        let error = source.error(&address, kind_of_status(&status), status.message());
+                    let call = |client| {
+                        let call =
+                            ListCall { source: queried, client, matchers: select::matchers(matchers), range };
+                        ask(call).map_err(CallError::Status)
+                    };
+                    source.read(&address, call).await.map_err(|error| {
                         // A sidecar refuses what its Prometheus cannot list, such as a label with `/` in its name.
                         if select::is_limit(&error) {
                             error
@@ -200,6 +197,8 @@ impl QueriedStores {
 
 #[cfg(test)]
 mod tests {
+    use proto::error::kind_of_status;
+
     use super::*;
 
     #[test]

@@ -3,18 +3,20 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::{Completeness, QueryAdmission};
+use api::{Completeness, QueryAdmission, RemoteSource};
 use config::norn::ThanosDedup;
 use futures::future::join_all;
 use model::{ErrorKind, IntervalAggregate, LabelSet, MatchOp, Matcher, Samples, TimeRange};
-use proto::error::kind_of_status;
+use proto::connect::Channel;
 use proto::thanos::series_response::Result as Content;
+use proto::thanos::store_client::StoreClient;
 use proto::thanos::{self as wire, Aggr, AggrChunk, PartialResponseStrategy, SeriesRequest, label_matcher};
 use selection::{ReplicaDedup, SeriesKind, ending_at, merge_replicas};
 use storage::{MemoryError, MemoryReservation, QueryMemory, QuerySeries, SelectRequest, StorageError};
 
 use super::endpoint::{FollowedSource, StoreEndpoint};
 use super::{finest, samples, twins};
+use crate::fleet::CallError;
 use crate::sources::decoded::{DecodedSamples, SAMPLE_BYTES};
 use crate::sources::{ClusterUsage, is_missing, partial_warning};
 
@@ -93,7 +95,7 @@ impl FollowedSource {
         };
         let asked: Vec<&StoreEndpoint> = endpoints.iter().filter(|endpoint| may_have(endpoint)).collect();
         if !asked.is_empty() {
-            admission.before_remote_read()?;
+            admission.before_remote_read(RemoteSource::Thanos(&self.config.name))?;
         }
         let responses = join_all(asked.iter().copied().map(one)).await;
         let answered = asked.iter().zip(&responses).filter(|(_, response)| response.is_ok());
@@ -196,13 +198,20 @@ impl FollowedSource {
         request: SeriesRequest,
         memory: &QueryMemory,
     ) -> Result<ReceivedSeries, StorageError> {
-        let failed = |status: tonic::Status| self.error(&address, kind_of_status(&status), status.message());
-        let mut client =
-            self.client(&address).map_err(|reason| self.error(&address, ErrorKind::Invalid, &reason))?;
-        let mut stream = client.series(request).await.map_err(failed)?.into_inner();
+        self.read(&address, |client| self.receive_once(client, &address, request.clone(), memory)).await
+    }
+
+    async fn receive_once(
+        &self,
+        mut client: StoreClient<Channel>,
+        address: &str,
+        request: SeriesRequest,
+        memory: &QueryMemory,
+    ) -> Result<ReceivedSeries, CallError> {
+        let mut stream = client.series(request).await?.into_inner();
         let mut received =
             ReceivedSeries { series: Vec::new(), warnings: Vec::new(), memory: memory.empty() };
-        while let Some(message) = stream.message().await.map_err(failed)? {
+        while let Some(message) = stream.message().await? {
             let series = match message.result {
                 Some(Content::Series(series)) => vec![series],
                 Some(Content::Batch(batch)) => batch.series,
@@ -213,9 +222,10 @@ impl FollowedSource {
                 None => continue,
             };
             for one in series {
-                received.memory.grow(size_bytes(&one)).map_err(StorageError::from)?;
+                received.memory.grow(size_bytes(&one)).map_err(|error| CallError::Local(error.into()))?;
                 let labels = labels(&one.labels);
-                let labels = labels.map_err(|reason| self.error(&address, ErrorKind::Corrupt, &reason))?;
+                let labels = labels
+                    .map_err(|reason| CallError::Local(self.error(address, ErrorKind::Corrupt, &reason)))?;
                 received.series.push((labels, one.chunks));
             }
         }

@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 use storage::StorageError;
 use tokio::time::Instant;
 
-use super::fair_semaphore::{Permit, QueueOptions};
-use super::gate::{GateLane, QueryGate};
+use super::fair_semaphore::QueueOptions;
+use super::gate::{GateLane, LanePermit, QueryGate, RemoteSource};
 use crate::{ApiError, ReadScope};
 
 /// How many views a query tries under one permit, when each becomes too old while it is read.
@@ -29,8 +29,6 @@ pub struct QueryContext {
     timeout: Duration,
     deadline: Instant,
     permit: Arc<QueryPermit>,
-    /// The lane in which the query waits when it has no permit.
-    lane: GateLane,
     /// How many views became too old under the current permit.
     outdated_views: usize,
 }
@@ -42,16 +40,23 @@ pub struct QueryAdmission(Option<Arc<QueryPermit>>);
 struct QueryPermit {
     gate: Arc<QueryGate>,
     options: QueueOptions,
-    /// `None` before the query is admitted, and once an attempt has found the remote lane full.
-    held: Mutex<Option<(GateLane, Permit)>>,
+    state: Mutex<PermitState>,
+}
+
+#[derive(Default)]
+struct PermitState {
+    /// The lane in which the query runs, or waits when it has no permit.
+    lane: GateLane,
+    /// `None` before the query is admitted, and once an attempt has found its next lane full.
+    held: Option<LanePermit>,
 }
 
 impl QueryContext {
     /// Creates the context of a query that arrived at `began`. It has no permit yet.
     pub(super) fn new(gate: &Arc<QueryGate>, scope: ReadScope, began: Instant, timeout: Duration) -> Self {
         let options = gate.options(&scope.caller);
-        let permit = Arc::new(QueryPermit { gate: Arc::clone(gate), options, held: Mutex::default() });
-        Self { scope, timeout, deadline: began + timeout, permit, lane: GateLane::Local, outdated_views: 0 }
+        let permit = Arc::new(QueryPermit { gate: Arc::clone(gate), options, state: Mutex::default() });
+        Self { scope, timeout, deadline: began + timeout, permit, outdated_views: 0 }
     }
 
     /// Returns the caller, and what it asks to read.
@@ -69,15 +74,16 @@ impl QueryContext {
     }
 
     pub(super) fn is_admitted(&self) -> bool {
-        self.permit.held.lock().is_some()
+        self.permit.state.lock().held.is_some()
     }
 
     /// Waits for a permit until the deadline, unless the query holds one. Cancel-safe.
     pub(super) async fn admit(&self) -> Result<(), ApiError> {
         if !self.is_admitted() {
-            let QueryPermit { gate, options, held } = &*self.permit;
-            let permit = gate.enter(self.lane, options, self.deadline, self.timeout).await?;
-            *held.lock() = Some((self.lane, permit));
+            let QueryPermit { gate, options, state } = &*self.permit;
+            let lane = state.lock().lane.clone();
+            let held = Some(gate.enter(&lane, options, self.deadline, self.timeout).await?);
+            *state.lock() = PermitState { lane, held };
         }
         Ok(())
     }
@@ -86,7 +92,6 @@ impl QueryContext {
     pub(super) fn must_retry<T>(&mut self, outcome: &Result<T, ApiError>) -> bool {
         // Even a result is discarded then: a partial response may have turned the refusal into a warning.
         if !self.is_admitted() {
-            self.lane = GateLane::Remote;
             self.outdated_views = 0;
             return true;
         }
@@ -100,7 +105,7 @@ impl QueryContext {
 
 impl Drop for QueryContext {
     fn drop(&mut self) {
-        *self.permit.held.lock() = None;
+        self.permit.state.lock().held = None;
     }
 }
 
@@ -113,15 +118,15 @@ impl QueryAdmission {
         self.0.as_ref().is_some_and(|permit| permit.gate.is_for_rules)
     }
 
-    /// Moves the query to the remote lane. Call it before waiting for a gateway, another cluster or another system.
+    /// Moves the query to the lane of those that need this source too. Call it before waiting for the source.
     ///
     /// # Errors
     /// When that lane is full. The query then has no permit: its attempt is discarded, and it queues in that lane.
-    pub fn before_remote_read(&self) -> Result<(), StorageError> {
+    pub fn before_remote_read(&self, source: RemoteSource<'_>) -> Result<(), StorageError> {
         let Some(permit) = &self.0 else { return Ok(()) };
-        let mut held = permit.held.lock();
-        if matches!(*held, Some((GateLane::Local, _))) {
-            *held = permit.gate.try_enter_remote(&permit.options).map(|taken| (GateLane::Remote, taken));
+        let PermitState { lane, held } = &mut *permit.state.lock();
+        if lane.add(source) {
+            *held = held.take().and_then(|held| permit.gate.try_move(held, lane, &permit.options));
         }
         if held.is_some() {
             return Ok(());
@@ -154,16 +159,46 @@ mod tests {
         let gate = gate_for_one();
         let hanging = admitted(&gate);
         let outliving = hanging.admission();
-        outliving.before_remote_read().expect("the remote lane is free");
+        outliving.before_remote_read(RemoteSource::Gateways).expect("the remote lane is free");
         let mut second = admitted(&gate);
-        assert!(second.admission().before_remote_read().is_err());
+        assert!(second.admission().before_remote_read(RemoteSource::Gateways).is_err());
         assert!(second.must_retry(&Ok(())), "it is discarded");
         assert!(!admitted(&gate).must_retry(&Ok(())));
         assert!(second.admit().now_or_never().is_none(), "it waits in the remote lane");
         drop(hanging);
         second.admit().now_or_never().expect("the first query has ended").expect("it is admitted");
-        second.admission().before_remote_read().expect("it is in the remote lane");
+        second.admission().before_remote_read(RemoteSource::Gateways).expect("it is in the remote lane");
         assert!(!second.must_retry(&Ok(())));
+    }
+
+    /// Returns a query that has asked for these clusters in turn; it is admitted if each of its lanes had room.
+    fn reading(gate: &Arc<QueryGate>, clusters: &[&str]) -> QueryContext {
+        let context = admitted(gate);
+        for cluster in clusters {
+            drop(context.admission().before_remote_read(RemoteSource::Cluster(cluster)));
+        }
+        context
+    }
+
+    #[tokio::test]
+    async fn a_slow_source_holds_up_only_the_queries_that_need_it() {
+        let gate = gate_for_one();
+        let hanging = [reading(&gate, &["eu", "slow"]), reading(&gate, &["slow"])];
+        assert!(hanging.iter().all(QueryContext::is_admitted));
+        assert!(!reading(&gate, &["slow"]).is_admitted());
+        assert!(!reading(&gate, &["eu", "slow"]).is_admitted());
+        assert!(reading(&gate, &["eu"]).is_admitted());
+        assert!(reading(&gate, &["eu", "us"]).is_admitted());
+    }
+
+    #[tokio::test]
+    async fn all_remote_lanes_share_a_limit() {
+        let gate = gate_for_one();
+        let [first, others @ .., last] = ["a", "b", "c", "d", "e"].map(|cluster| reading(&gate, &[cluster]));
+        assert!(first.is_admitted() && others.iter().all(QueryContext::is_admitted));
+        assert!(last.admit().now_or_never().is_none());
+        drop(first);
+        last.admit().now_or_never().expect("the first query has ended").expect("it is admitted");
     }
 
     #[tokio::test]

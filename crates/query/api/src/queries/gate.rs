@@ -1,32 +1,66 @@
 //! Limits how many queries of one kind run at once, and how many wait.
 //!
-//! A gate has two lanes. Every query begins in the local one, and moves to the remote one before it waits for a gateway, another
-//! cluster or another system. If that lane is full, the attempt is discarded and the query queues there. So a bucket or a cluster
-//! that hangs never holds a permit that queries of recent samples need.
+//! Every query begins in the local lane. Before it waits for gateways, another cluster or another system, it moves to the lane of
+//! the queries that need exactly the same sources. If that lane is full, the attempt is discarded and the query queues there. So a
+//! source that hangs fills only lanes of queries that need it. The sources of a query only grow, so it cannot be moved for ever.
 
-use std::sync::Arc;
+use std::collections::{BTreeSet, HashMap};
+use std::hash::{DefaultHasher, Hash, Hasher as _};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use access::{Caller, TenantLimit};
 use model::time::format_duration_ms;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::fair_semaphore::{FairSemaphore, NoPermit, Permit, QueueOptions};
 use crate::ApiError;
 use crate::sources::QueryLimits;
 
-/// What the queries of a lane may wait for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum GateLane {
-    /// Only the cluster's ingesters.
-    Local,
-    /// Anything.
-    Remote,
+/// All remote lanes together run as many queries as this many full ones. Each query may hold data while it waits.
+const FULL_LANES_MAX: usize = 4;
+
+/// What a query may wait for, besides the cluster's ingesters.
+#[derive(Clone, Copy, Debug, Hash)]
+pub enum RemoteSource<'a> {
+    /// The cluster's gateways, and so its bucket.
+    Gateways,
+    /// Samples or results of the other cluster with this name.
+    Cluster(&'a str),
+    /// Lists of that cluster. Queries that do not need it still ask it for one, and must not queue behind those that do.
+    ClusterLists(&'a str),
+    /// The entry of Thanos with this name.
+    Thanos(&'a str),
+    /// The server of `remote_read` with this name.
+    RemoteRead(&'a str),
+}
+
+/// The hashes of the remote sources of a lane's queries; none for the local lane.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct GateLane(BTreeSet<u64>);
+
+impl GateLane {
+    /// Adds a source; returns whether it is new.
+    pub(super) fn add(&mut self, source: RemoteSource<'_>) -> bool {
+        let mut hasher = DefaultHasher::new();
+        source.hash(&mut hasher);
+        self.0.insert(hasher.finish())
+    }
+}
+
+/// The right to run in a lane; free again when dropped.
+pub(super) struct LanePermit {
+    _lane: Permit,
+    /// The share of the limit of all remote lanes; `None` in the local lane.
+    remote: Option<Permit>,
 }
 
 /// The permits for one kind of queries.
 pub(super) struct QueryGate {
-    local: Arc<FairSemaphore>,
+    /// A lane exists while a query runs or waits in it.
+    lanes: Mutex<HashMap<GateLane, Weak<FairSemaphore>>>,
+    /// Limits all remote lanes together, and each tenant over all of them.
     remote: Arc<FairSemaphore>,
     limits: QueryLimits,
     pub(super) is_for_rules: bool,
@@ -34,28 +68,52 @@ pub(super) struct QueryGate {
 
 impl QueryGate {
     pub(super) fn new(limits: &QueryLimits, is_for_rules: bool) -> Arc<Self> {
-        let lane = || FairSemaphore::new(limits.concurrency_max, limits.queued_max);
-        Arc::new(Self { local: lane(), remote: lane(), limits: limits.clone(), is_for_rules })
+        let remote =
+            FairSemaphore::new(limits.concurrency_max.saturating_mul(FULL_LANES_MAX), limits.queued_max);
+        Arc::new(Self { lanes: Mutex::default(), remote, limits: limits.clone(), is_for_rules })
+    }
+
+    fn semaphore(&self, lane: &GateLane) -> Arc<FairSemaphore> {
+        let mut lanes = self.lanes.lock();
+        if let Some(semaphore) = lanes.get(lane).and_then(Weak::upgrade) {
+            return semaphore;
+        }
+        lanes.retain(|_, semaphore| semaphore.strong_count() > 0);
+        let semaphore = FairSemaphore::new(self.limits.concurrency_max, self.limits.queued_max);
+        lanes.insert(lane.clone(), Arc::downgrade(&semaphore));
+        semaphore
     }
 
     /// Waits for a permit until the deadline; `timeout` is for the message. Cancel-safe.
     pub(super) async fn enter(
         &self,
-        lane: GateLane,
+        lane: &GateLane,
         options: &QueueOptions,
         deadline: Instant,
         timeout: Duration,
-    ) -> Result<Permit, ApiError> {
-        let semaphore = if lane == GateLane::Local { &self.local } else { &self.remote };
-        match tokio::time::timeout_at(deadline, semaphore.take(options)).await {
+    ) -> Result<LanePermit, ApiError> {
+        let take = async {
+            // The lane comes first, so that those who queue for a slow source use nothing of the shared limit.
+            let in_lane = self.semaphore(lane).take(options).await?;
+            let remote = if lane.0.is_empty() { None } else { Some(self.remote.take(options).await?) };
+            Ok(LanePermit { _lane: in_lane, remote })
+        };
+        match tokio::time::timeout_at(deadline, take).await {
             Ok(taken) => taken.map_err(|cause| self.full(options, cause)),
             Err(_) => Err(self.timed_out(options, timeout)),
         }
     }
 
-    /// Takes a permit in the remote lane, if one is free.
-    pub(super) fn try_enter_remote(&self, options: &QueueOptions) -> Option<Permit> {
-        self.remote.try_take(options)
+    /// Exchanges a permit for one in a remote lane, if one is free.
+    pub(super) fn try_move(
+        &self,
+        held: LanePermit,
+        lane: &GateLane,
+        options: &QueueOptions,
+    ) -> Option<LanePermit> {
+        let in_lane = self.semaphore(lane).try_take(options)?;
+        let remote = held.remote.or_else(|| self.remote.try_take(options))?;
+        Some(LanePermit { _lane: in_lane, remote: Some(remote) })
     }
 
     /// Returns the queue in which a caller waits.

@@ -1,0 +1,114 @@
+//! Reads over channels that fail as a script says.
+
+use std::future::{pending, ready};
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use futures::future::try_join_all;
+use model::ErrorKind;
+use proto::clusters::ChangesRequest;
+use proto::clusters::clusters_client::ClustersClient;
+use proto::connect::ChannelError;
+use proto::error::status;
+use tonic::Code;
+
+use super::*;
+
+/// What happens to every call on a connection.
+#[derive(Clone, Copy, Debug)]
+enum Link {
+    Answers,
+    Breaks,
+    Silent,
+    ProxyFails,
+    NornRefuses,
+}
+
+use Link::{Answers, Breaks, NornRefuses, ProxyFails, Silent};
+
+/// An entry whose connections behave as `links` says, in the order in which they are opened.
+struct ScriptedEntry {
+    connections: EntryConnections,
+    opened: Arc<AtomicUsize>,
+    calls: AtomicUsize,
+}
+
+impl ScriptedEntry {
+    fn new(links: &'static [Link]) -> Self {
+        let opened = Arc::new(AtomicUsize::new(0));
+        let counter = Arc::clone(&opened);
+        let connections = EntryConnections::new(Pings::Sent, move |_| {
+            let link = links[counter.fetch_add(1, Ordering::Relaxed)];
+            Ok(Channel::new(tower::service_fn(move |_| async move {
+                sleep(Duration::from_millis(10)).await;
+                match link {
+                    // A status needs no message in a body.
+                    Answers => Ok(Status::already_exists("answered").into_http()),
+                    Breaks => Err(ChannelError::new("connection reset")),
+                    Silent => pending().await,
+                    ProxyFails => Ok(Status::unavailable("upstream reset").into_http()),
+                    NornRefuses => Ok(status(ErrorKind::Unavailable, "no leader").into_http()),
+                }
+            })))
+        });
+        Self { connections, opened, calls: AtomicUsize::new(0) }
+    }
+
+    async fn call(&self, channel: Channel) -> Result<(), CallError> {
+        self.calls.fetch_add(1, Ordering::Relaxed);
+        let status =
+            ClustersClient::new(channel).changes(ChangesRequest::default()).await.expect_err("a status");
+        if status.code() == Code::AlreadyExists { Ok(()) } else { Err(status.into()) }
+    }
+
+    async fn read(&self, lost: impl Future<Output = ()>) -> Result<(), ()> {
+        let addresses = ["balancer:9096".to_owned()];
+        let read =
+            self.connections.read(&addresses, HedgePolicy::WhenLost, lost, |channel| self.call(channel));
+        read.await.map_err(drop)
+    }
+
+    /// Returns how many connections were opened, and how many calls were made.
+    fn counts(&self) -> (usize, usize) {
+        (self.opened.load(Ordering::Relaxed), self.calls.load(Ordering::Relaxed))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_address_is_tried_on_several_connections() {
+    let cases: [(&[Link], _, _); 6] = [
+        (&[Answers], Ok(()), (1, 1)),
+        (&[Breaks, Answers], Ok(()), (2, 2)),
+        (&[Breaks, Breaks, Answers], Ok(()), (3, 3)),
+        (&[Breaks, Breaks, Breaks], Err(()), (3, 3)),
+        (&[ProxyFails], Err(()), (1, 2)),
+        (&[NornRefuses], Err(()), (1, 1)),
+    ];
+    for (links, expected, counts) in cases {
+        let entry = ScriptedEntry::new(links);
+        assert_eq!((entry.read(pending()).await, entry.counts()), (expected, counts), "{links:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn reads_that_fail_together_share_one_new_connection() {
+    let entry = ScriptedEntry::new(&[Breaks, Answers]);
+    try_join_all((0..8).map(|_| entry.read(pending()))).await.expect("all are answered");
+    assert_eq!(entry.counts(), (2, 16));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hedge_that_overtakes_a_silent_connection_replaces_it_for_all() {
+    let entry = ScriptedEntry::new(&[Silent, Answers]);
+    assert_eq!(tokio::join!(entry.read(pending()), entry.read(ready(()))), (Ok(()), Ok(())));
+    assert_eq!(entry.read(pending()).await, Ok(()));
+    assert_eq!(entry.counts(), (2, 5));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_entry_is_reached_while_any_new_connection_answers() {
+    let entry = ScriptedEntry::new(&[Silent, Breaks, Answers]);
+    let addresses = ["balancer:9096".to_owned()];
+    let greet = async |channel| entry.call(channel).await.map_err(|_| "it failed".to_owned());
+    assert_eq!(entry.connections.reach(&addresses, greet).await, Ok(("balancer:9096", ())));
+    assert_eq!((entry.read(pending()).await, entry.counts()), (Ok(()), (3, 4)));
+}
