@@ -2,7 +2,7 @@
 //!
 //! 1. `parse` reads the pattern, refuses what Go refuses, with Go's messages, and gives the syntax that Rust's engine
 //!    compiles.
-//! 2. `shape` recognises patterns that need no engine: a few literals, and literals with anything between.
+//! 2. `shape` recognises patterns that need no engine: a few literals, literals with anything between, and a long `list` of those.
 //! 3. `regex-automata` compiles the rest. Matching is linear in the text; the compiled form has a limit, and `cache` keeps it.
 //!
 //! Differences from Go: large character classes count with their size in this engine, so a pattern of thousands
@@ -15,6 +15,7 @@ mod error;
 mod escape;
 mod fold;
 mod group;
+mod list;
 mod measure;
 mod parse;
 mod search;
@@ -107,7 +108,7 @@ impl Regexp {
 
     fn build(pattern: &str, with_groups: bool) -> Result<Self, RegexpError> {
         let parsed = parse::parse(pattern, PatternFlags::WHOLE)?;
-        let shape = PatternShape::from_hir(&parsed.hir);
+        let shape = PatternShape::from_hir(&parsed.hir, pattern.len());
         let prefix = shape::prefix(&parsed.hir);
         let names = if with_groups { parsed.names } else { Vec::new() };
         let program =
@@ -155,12 +156,11 @@ impl Regexp {
         }
     }
 
-    /// Returns about how many bytes the compiled pattern takes, at most 10 MiB and a little.
+    /// Returns about how many bytes the compiled pattern takes.
     pub fn size_bytes(&self) -> usize {
-        let texts =
-            self.set_matches().unwrap_or_default().iter().map(|text| text.len() + size_of::<String>());
-        let program = self.0.program.as_ref().map_or(0, Regex::memory_usage);
-        size_of::<RegexpInner>() + self.0.source.len() + self.0.prefix.len() + texts.sum::<usize>() + program
+        let RegexpInner { source, shape, prefix, program, .. } = &*self.0;
+        let program = program.as_ref().map_or(0, Regex::memory_usage);
+        size_of::<RegexpInner>() + source.len() + prefix.len() + shape.size_bytes() + program
     }
 
     /// Returns the prefix of every match; may be empty.

@@ -1,6 +1,8 @@
-//! Patterns that need no engine: a set of literals, and literals with `.*` or `.+` between them.
+//! Patterns that need no engine: a set of literals, literals with `.*` or `.+` between them, and long lists of such.
 
 use regex_syntax::hir::{Class, ClassUnicode, Hir, HirKind, Literal, Look};
+
+use super::list::WildcardList;
 
 /// How many texts a set may have.
 const SET_MAX: usize = 1 << 16;
@@ -20,6 +22,8 @@ pub(super) enum PatternShape {
     Set(Vec<String>),
     /// Matches literals with gaps between them.
     Gaps(GappedLiterals),
+    /// Matches any of many alternatives.
+    List(WildcardList),
     /// Matches this lower-case ASCII text, ignoring case; it may also match non-ASCII texts.
     AnyCase(String),
     /// Needs the regular expression engine.
@@ -44,7 +48,7 @@ pub(super) struct GappedLiterals {
 }
 
 impl PatternShape {
-    pub(super) fn from_hir(hir: &Hir) -> Self {
+    pub(super) fn from_hir(hir: &Hir, pattern_bytes: usize) -> Self {
         let parts = parts(hir);
         let mut work_bytes = 0;
         if let Some(mut set) = product(&parts, &mut work_bytes) {
@@ -55,12 +59,24 @@ impl PatternShape {
         if let Some(gaps) = GappedLiterals::from_parts(&parts) {
             return Self::Gaps(gaps);
         }
+        if let Some(list) = WildcardList::from_parts(&parts, pattern_bytes) {
+            return Self::List(list);
+        }
         any_case(&parts).map_or(Self::Other, Self::AnyCase)
+    }
+
+    /// Returns the size of what may be much larger than the pattern's text.
+    pub(super) fn size_bytes(&self) -> usize {
+        match self {
+            Self::Set(set) => set.iter().map(|text| text.len() + size_of::<String>()).sum(),
+            Self::List(list) => list.size_bytes(),
+            _ => 0,
+        }
     }
 
     /// Returns whether [`PatternShape::matches`] always has a result.
     pub(super) fn is_complete(&self) -> bool {
-        matches!(self, Self::Set(_) | Self::Gaps(_))
+        matches!(self, Self::Set(_) | Self::Gaps(_) | Self::List(_))
     }
 
     /// Returns whether a text matches, when the shape knows.
@@ -68,6 +84,7 @@ impl PatternShape {
         match self {
             Self::Set(set) => Some(set.binary_search_by(|known| known.as_str().cmp(text)).is_ok()),
             Self::Gaps(gaps) => Some(gaps.matches(text)),
+            Self::List(list) => Some(list.matches(text)),
             Self::AnyCase(small) => text.is_ascii().then(|| text.eq_ignore_ascii_case(small)),
             Self::Other => None,
         }
@@ -113,11 +130,15 @@ impl GappedLiterals {
 }
 
 /// Returns the least length of `.*` and `.+`, when that is what a part is.
-fn gap(hir: &Hir) -> Option<usize> {
+pub(super) fn gap(hir: &Hir) -> Option<usize> {
     let HirKind::Repetition(repetition) = strip_groups(hir).kind() else { return None };
     let HirKind::Class(Class::Unicode(class)) = strip_groups(&repetition.sub).kind() else { return None };
-    let is_all = class.ranges().len() == 1 && class.ranges()[0].len() == ALL_CHARS;
-    (is_all && repetition.max.is_none() && repetition.min <= 1).then_some(repetition.min as usize)
+    (is_any_char(class) && repetition.max.is_none() && repetition.min <= 1).then_some(repetition.min as usize)
+}
+
+/// Returns whether a class is that of `.`.
+pub(super) fn is_any_char(class: &ClassUnicode) -> bool {
+    class.ranges().len() == 1 && class.ranges()[0].len() == ALL_CHARS
 }
 
 /// How many characters there are, with the hole of the surrogates counted as Unicode's ranges do.

@@ -228,6 +228,38 @@ fn hostile_patterns_are_refused_or_linear() {
 }
 
 #[test]
+fn lists_of_host_names_with_unescaped_dots_are_not_too_large() {
+    let hosts: Vec<String> =
+        (0..10_000).map(|n| format!("ip-10-{}-{n}.eu-west-1.compute.internal", n % 7)).collect();
+    for (template, count, suffix) in
+        [("#", 10_000, ""), ("^(#):.+$", 10_000, ":9100"), ("(?i)(#)(:.*)?", 4000, "")]
+    {
+        let hosts = &hosts[..count];
+        let list = Regexp::for_matching(&template.replace('#', &hosts.join("|"))).expect(template);
+        assert!(hosts.iter().step_by(97).all(|host| list.is_match(&format!("{host}{suffix}"))), "{template}");
+        assert!(!list.is_match(&format!("ip-10-1-0.eu-west-1.compute.internal{suffix}")), "{template}");
+    }
+}
+
+proptest::proptest! {
+    #![proptest_config(proptest::prelude::ProptestConfig::with_cases(20))]
+
+    #[test]
+    fn a_long_list_matches_what_the_engine_matches(
+        alternatives in proptest::collection::vec(r"([aksé]|[aksé]|[aks]|\.|\.[*+][ak]){5,7}", 300),
+        template in proptest::sample::select(&["#", "a?(#)", "(#)s.*", "(?i)#"][..]),
+        texts in proptest::collection::vec("[aksKéx\u{17f}\u{212a}\n]{0,7}", 200),
+    ) {
+        let list = alternatives.join("|");
+        let list = if template == "(?i)#" { list.replace('é', "1") } else { list };
+        let pattern = Regexp::new(&template.replace('#', &list)).expect("valid");
+        for text in texts {
+            proptest::prop_assert_eq!(pattern.is_match(&text), pattern.captures(&text).is_some(), "{:?}", text);
+        }
+    }
+}
+
+#[test]
 fn replacements_are_measured_before_they_are_built() {
     let search = SearchPattern::new("x+").expect("valid");
     assert_eq!(search.replace_all("axxb", "$0$0", 6, |_| true).as_deref(), Some("axxxxb"));
