@@ -109,11 +109,8 @@ impl Collector for MemoryMetrics {
                 "Summaries of long windows that were too large to keep",
                 summaries.too_large,
             ),
-            (
-                "norn_query_summaries_unsupported",
-                "Long windows that have no summary because of native histograms or start timestamps",
-                summaries.unsupported,
-            ),
+            // Every kind of sample has a summary now, but the metrics of a release stay.
+            ("norn_query_summaries_unsupported", "Always 0 since release 0.5.0", 0),
         ] {
             let counter = ConstCounter::new(count);
             counter.encode(encoder.encode_descriptor(name, help, None, counter.metric_type())?)?;

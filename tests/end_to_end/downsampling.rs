@@ -1,5 +1,7 @@
 //! Samples of hours, reduced to intervals: the same question at raw resolution, at five minutes and at an hour.
 
+mod bounds;
+
 use std::collections::BTreeMap;
 
 use serde_json::Value;
@@ -101,14 +103,7 @@ fn bits(values: &[f64]) -> Vec<u64> {
     values.iter().map(|value| value.to_bits()).collect()
 }
 
-#[tokio::test]
-async fn intervals_answer_as_their_samples_do() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let port = free_ports(1);
-    let flags = ["--storage.block-duration=12h", "--downsampling.5m-after=1h", "--downsampling.1h-after=12h"];
-    let server = NornProcess::standalone(dir.path(), port, &flags).await;
-    let first_ms = (now_ms() - HOURS * HOUR_MS).div_euclid(WINDOW_MS) * WINDOW_MS;
-    let remote = RemoteWriter::new(&server.address);
+async fn write_hours(remote: &RemoteWriter, first_ms: i64) {
     for hour in 0..HOURS {
         let samples = |name: &str| -> Vec<ResultSample> {
             let start_ms = first_ms + hour * HOUR_MS;
@@ -124,8 +119,28 @@ async fn intervals_answer_as_their_samples_do() {
                 times.map(|time_ms| (time_ms, value("temperature", time_ms / 60_000))).collect();
             request.push(series(name, &[], samples));
         }
+        for (ramp, scrape_ms, phase_ms) in bounds::RAMPS {
+            let metrics = bounds::samples(first_ms, hour, scrape_ms, phase_ms).into_iter();
+            let metrics = metrics.filter(|(_, samples)| !samples.is_empty());
+            request.extend(metrics.map(|(name, samples)| series(name, &[("ramp", ramp)], samples)));
+        }
         remote.write(&request).await.expect("acknowledged");
     }
+}
+
+#[tokio::test]
+async fn intervals_answer_as_their_samples_do() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let port = free_ports(1);
+    let flags = [
+        "--storage.block-duration=12h",
+        "--downsampling.5m-after=1h",
+        "--downsampling.1h-after=12h",
+        "--enable-feature=promql-experimental-functions",
+    ];
+    let server = NornProcess::standalone(dir.path(), port, &flags).await;
+    let first_ms = (now_ms() - HOURS * HOUR_MS).div_euclid(WINDOW_MS) * WINDOW_MS;
+    write_hours(&RemoteWriter::new(&server.address), first_ms).await;
     let bench = DownsampledCluster { api: server.api(), first_ms };
     let expected = bench.raw_responses().await.expect("it answers");
     assert!(expected.values().all(|values| values.len() == 7), "{expected:?}");
@@ -164,6 +179,7 @@ async fn intervals_answer_as_their_samples_do() {
         assert!(!is_exact || chosen == expected[query], "{query} as the engine chooses: {chosen:?}");
     }
     samples_on_borders_count_where_raw_ones_do(&bench).await;
+    bounds::every_function_is_within_its_bound(&bench).await;
 }
 
 /// The last step is at the end of the downsampled window, and reads the sample on it from the next block.

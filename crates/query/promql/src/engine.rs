@@ -1,16 +1,19 @@
 //! The engine's entry points: construction, and the life cycle of one query.
 //!
 //! A query is planned first ([`planning`]), then run ([`run`]), with the help of earlier results where it may ([`reuse`], [`summaries`]).
-//! Its deadline covers all of that.
+//! Its inputs come from the [`reader`], those of long ranges in [`slices`]. Its deadline covers all of that.
 
 mod elsewhere;
 mod estimate;
 mod observer;
 mod options;
 mod planning;
+mod reader;
 mod reuse;
 mod run;
+mod slices;
 mod summaries;
+mod totals;
 mod workers;
 
 use std::sync::Arc;
@@ -29,11 +32,14 @@ pub use estimate::CostEstimate;
 pub use observer::SelectObserver;
 pub use options::{CostLimits, EngineConfig, QueryOptions, SourceResolution};
 pub(crate) use planning::STEPS_MAX;
+pub(crate) use reader::{PlanReader, PushChoice};
 use reuse::ResultCache;
-pub(crate) use run::{PlannedQuery, SelectedSets, StopOnDrop, select};
+pub(crate) use run::{PlannedQuery, StopOnDrop};
+pub(crate) use slices::span_ms;
 pub(crate) use summaries::SummarizedSets;
 use summaries::SummaryCache;
 pub use summaries::SummaryStats;
+pub(crate) use totals::NodeRun;
 pub(crate) use workers::{on_pool, on_workers};
 
 /// Evaluates queries. Cheap to clone; all clones are the same.
@@ -233,6 +239,10 @@ impl Engine {
             options.use_start_timestamps.filter(|own| *own != self.config.use_start_timestamps)
         {
             Arc::make_mut(&mut engine.config).use_start_timestamps = chosen;
+        }
+        // Other systems merge replicas over the range of a select, and the samples of a step are counted as they are read.
+        if options.selects_as_written || options.count_steps {
+            Arc::make_mut(&mut engine.config).slice_ms = None;
         }
         if !options.implied_labels.is_empty() {
             Arc::make_mut(&mut engine.config).implied_labels = options.implied_labels.clone();

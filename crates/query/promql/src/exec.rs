@@ -16,6 +16,7 @@ mod budget;
 mod call;
 mod evaluator;
 mod filter;
+mod fold;
 mod function;
 mod histogram;
 mod kahan;
@@ -31,14 +32,18 @@ mod repeats;
 mod result;
 mod rows;
 mod selector;
+mod slice;
 mod step_values;
 mod vector;
 mod workers;
+
+use std::sync::Arc;
 
 use storage::{MemoryReservation, SeriesSet};
 
 pub(crate) use self::budget::{QueryBudget, StopReason};
 use self::evaluator::Evaluator;
+pub(crate) use self::fold::{FoldedSeries, Folding, forget_first_hint};
 pub use self::measure::NodeStats;
 pub(crate) use self::measure::QueryMeasurements;
 use self::measure::StepSamples;
@@ -46,16 +51,48 @@ pub(crate) use self::partial::{
     FrameError, PartialResult, PushedNode, RemoteResult, RowForms, TablePiece, decode, decode_whole, encode,
     encode_whole, execute_part, is_order_sensitive,
 };
-pub(crate) use self::range::summary::{
-    NoSummary, SummaryBuilder, SummaryKind, SummaryLayout, SummaryPoint, SummaryPoints, SummarySources,
-};
+pub(crate) use self::range::summary::SummaryKind;
+pub(crate) use self::result::folded_matrix;
+pub(crate) use self::slice::{RowsUse, execute_slice};
 pub(crate) use self::workers::EvalWorkers;
 use crate::annotation::QueryAnnotations;
-use crate::ast::Expr;
+use crate::ast::{Expr, NodeId};
 use crate::engine::EngineConfig;
 use crate::error::QueryError;
 use crate::plan::QueryPlan;
 use crate::value::QueryValue;
+
+/// All that a plan is evaluated from.
+pub(crate) struct PlanInputs {
+    /// What is left to evaluate.
+    pub(crate) plan: Arc<QueryPlan>,
+    /// One for each of its selects.
+    pub(crate) sets: Vec<SeriesSet>,
+    /// The nodes that other processes have evaluated, in the order of the arena.
+    pub(crate) pushed: Vec<PushedNode>,
+    pub(crate) subqueries: Vec<FoldedSubquery>,
+}
+
+/// A subquery that was evaluated in slices.
+pub(crate) struct FoldedSubquery {
+    pub(crate) node: NodeId,
+    pub(crate) folded: FoldedSeries,
+    /// See [`PartialResult::unmergeable`].
+    pub(crate) is_unmergeable: bool,
+}
+
+impl PlanInputs {
+    /// Returns the threads that evaluate the plan.
+    pub(crate) fn workers(&self, expr: &Expr) -> EvalWorkers {
+        EvalWorkers::for_plan(expr, &self.plan, &self.sets, &self.pushed)
+    }
+
+    /// Returns the size of the selected series and of the pushed nodes.
+    pub(crate) fn size_bytes(&self) -> u64 {
+        let sets = self.sets.iter().filter_map(|set| set.memory.as_ref()).map(|memory| memory.bytes());
+        sets.chain(self.pushed.iter().flat_map(|node| &node.pieces).map(TablePiece::size_bytes)).sum()
+    }
+}
 
 /// The result of a query whose series are selected.
 pub(crate) struct EvalResult {
@@ -70,21 +107,17 @@ pub(crate) struct EvalResult {
 /// whether the samples of each step are counted.
 pub(crate) fn execute(
     expr: &Expr,
-    plan: &QueryPlan,
-    sets: &[SeriesSet],
-    pushed: Vec<PushedNode>,
+    inputs: PlanInputs,
     config: &EngineConfig,
     budget: &QueryBudget,
     counts_steps: bool,
 ) -> Result<EvalResult, QueryError> {
+    let workers = inputs.workers(expr);
+    let PlanInputs { plan, sets, pushed, subqueries } = inputs;
     let step_samples = counts_steps.then(|| StepSamples::new(plan.query));
-    let workers = EvalWorkers::for_plan(expr, plan, sets, &pushed);
-    let mut evaluator = Evaluator::new(expr, plan, sets, config, budget, workers, step_samples.as_ref());
-    let mut nodes = Vec::with_capacity(expr.nodes.len());
-    let mut pushed = pushed.into_iter().peekable();
-    for (id, _) in expr.nodes() {
-        nodes.push(evaluator.evaluate(id, pushed.next_if(|pushed| pushed.node == id))?);
-    }
+    let mut evaluator = Evaluator::new(expr, &plan, &sets, config, budget, workers, step_samples.as_ref());
+    evaluator.subqueries = subqueries;
+    let nodes = evaluator.evaluate_all(pushed)?;
     let (value, memory) = evaluator.value()?;
     let annotations = evaluator.into_annotations();
     let step_samples = step_samples.map_or_else(Vec::new, StepSamples::into_counts);

@@ -8,7 +8,8 @@ use model::TimestampMs;
 use storage::ClusterRead;
 
 use crate::ast::{Expr, NodeId, NodeKind, UnaryOp};
-use crate::exec::{NodeStats, QueryMeasurements};
+use crate::engine::NodeRun;
+use crate::exec::NodeStats;
 use crate::plan::{NodePlan, QueryPlan};
 
 /// How a query is or was evaluated.
@@ -109,25 +110,16 @@ impl QueryExplanation {
         self
     }
 
-    /// Adds the statistics of a run. `rest` is the part of the plan that was run here, `series` the number of series
-    /// that its selects yielded.
-    pub(crate) fn with_run(
-        mut self,
-        rest: &QueryPlan,
-        merged: &[NodeId],
-        series: &[u64],
-        measures: &QueryMeasurements,
-    ) -> Self {
-        for (index, node) in self.nodes.iter_mut().enumerate() {
-            node.stats = measures.nodes.get(index).copied().flatten();
-            if merged.iter().any(|merged| merged.index() == index) {
+    /// Adds what happened to each node in a run.
+    pub(crate) fn with_run(mut self, runs: &[NodeRun]) -> Self {
+        for (node, run) in self.nodes.iter_mut().zip(runs) {
+            node.stats = run.stats;
+            if run.is_merged {
                 node.by = EvaluatedBy::Storage;
-            } else if !rest.nodes[index].is_wanted {
+            } else if !run.is_here {
                 node.by = EvaluatedBy::StorageWithin;
             } else if let Some(select) = node.select {
-                // The local plan may have fewer selects, numbered differently.
-                let here = rest.nodes[index].select;
-                self.selects[select].series = here.and_then(|here| series.get(here).copied());
+                self.selects[select].series = run.selected;
             }
         }
         self

@@ -11,6 +11,7 @@ mod intervals;
 mod modifier;
 mod narrowing;
 mod node;
+mod pieces;
 mod repeats;
 mod selects;
 
@@ -23,6 +24,7 @@ pub(crate) use self::interval_borders::{IntervalBorders, without_overhang};
 pub(crate) use self::narrowing::JoinFilters;
 pub use self::narrowing::ORIGIN_LABEL;
 pub(crate) use self::node::NodePlan;
+pub(crate) use self::pieces::{PieceBorders, SummaryLayout};
 pub(crate) use self::selects::{MatcherTexts, matcher_texts};
 use crate::ast::{AtModifier, DurationSpec, Expr, ExprNode, NodeId, NodeKind, RangeMode, SubqueryExpr};
 use crate::engine::{EngineConfig, SourceResolution};
@@ -51,7 +53,7 @@ impl StepGrid {
     }
 
     /// Returns how many steps satisfy a condition that holds up to some time and not after it.
-    fn steps_while(&self, holds: impl Fn(TimestampMs) -> bool) -> usize {
+    pub(crate) fn steps_while(&self, holds: impl Fn(TimestampMs) -> bool) -> usize {
         let mut open = 0..self.steps;
         while !open.is_empty() {
             let middle = open.start.midpoint(open.end);

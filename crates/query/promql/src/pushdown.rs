@@ -41,7 +41,7 @@ use self::repeats::DistinctNodes;
 pub use self::report::{PushReport, PushedRun};
 use self::runs::{Cuts, SpanPlan};
 use crate::ast::Expr;
-use crate::engine::{Engine, on_pool, on_workers};
+use crate::engine::{Engine, PlanReader, SummarizedSets, on_pool, on_workers, span_ms};
 use crate::error::QueryError;
 use crate::exec::{
     EvalWorkers, FrameError, PartialResult, PushedNode, QueryBudget, RemoteResult, TablePiece, decode,
@@ -64,7 +64,7 @@ pub(crate) struct QueryPushdown<'a> {
     /// How many series a selector may match, all parts together.
     pub(crate) series_max: usize,
     /// The fields that all fragments share.
-    pub(crate) fragment: PushdownFragment,
+    pub(crate) fragment: &'a PushdownFragment,
 }
 
 /// The results of all evaluators.
@@ -95,14 +95,14 @@ impl QueryPushdown<'_> {
     /// Only errors that central evaluation would also return.
     pub(crate) async fn run(
         &self,
-        partitions: Vec<SeriesPartition>,
+        partitions: &[SeriesPartition],
         nodes: &[NodeToPush],
     ) -> Result<Option<PushdownResults>, QueryError> {
         let boundaries = partitions.iter().map(|partition| partition.boundaries.clone()).collect();
         let distinct = DistinctNodes::new(self.plan, nodes);
         let cuts = self.cuts(boundaries, &distinct.asked).await?;
         let mut requested = Vec::new();
-        for partition in &partitions {
+        for partition in partitions {
             for (at, run) in cuts[&partition.boundaries].iter().enumerate() {
                 // Spans alternate with the steps that cross the boundaries between them.
                 let evaluator = (at % 2 == 0).then(|| &partition.spans[at / 2]);
@@ -166,10 +166,13 @@ impl QueryPushdown<'_> {
         let mut run = PushedRun::default();
         let cluster = partition.cluster.as_ref().unwrap_or(&self.fragment.cluster);
         let mut read = None;
+        let of_whole: Vec<NodeTask> = tasks.iter().map(|task| self.for_whole(*task, plan)).collect();
         if let Some(evaluator) = evaluator {
-            let of_whole = tasks.iter().map(|task| self.for_whole(*task, plan)).collect();
-            let fragment =
-                PushdownFragment { tasks: of_whole, cluster: cluster.clone(), ..self.fragment.clone() };
+            let fragment = PushdownFragment {
+                tasks: of_whole.clone(),
+                cluster: cluster.clone(),
+                ..self.fragment.clone()
+            };
             if let Some(frames) = self.frames(evaluator.as_ref(), plan, &fragment).await? {
                 read = self.read(frames, tasks, plan, &mut run).await?.map(|parts| (evaluator.name(), parts));
             }
@@ -184,7 +187,7 @@ impl QueryPushdown<'_> {
         };
         let selected = plan.nodes.iter().map(|node| series_of(&parts, node)).collect();
         run.seconds = start.elapsed().as_secs_f64();
-        run.take(tasks, &parts);
+        run.take(&of_whole, &parts);
         Ok(FragmentResponse { tasks: tasks.clone(), parts, selected, run })
     }
 
@@ -206,7 +209,7 @@ impl QueryPushdown<'_> {
         &self,
         evaluator: &dyn FragmentEvaluator,
     ) -> Result<Option<(RemoteResult, u64)>, QueryError> {
-        let Some(response) = self.frames(evaluator, self.plan, &self.fragment).await? else {
+        let Some(response) = self.frames(evaluator, self.plan, self.fragment).await? else {
             return Ok(None);
         };
         match decode_whole(&response.frames, &self.budget.memory) {
@@ -265,11 +268,15 @@ impl QueryPushdown<'_> {
         plan: &Arc<QueryPlan>,
         tasks: &[NodeTask],
     ) -> Result<PartialResult, QueryError> {
-        let expr = Arc::clone(self.expr);
-        let plan = Arc::clone(plan);
-        let budget = Arc::clone(self.budget);
-        let raw = Arc::clone(&partition.raw);
-        self.engine.evaluate_part(raw, expr, plan, tasks.to_vec(), cluster, budget).await
+        let Self { engine, expr, budget, .. } = *self;
+        // A slice that turns out too large holds all of the query's memory for a moment, which would fail the other parts.
+        let is_long =
+            plan.selects.iter().any(|select| span_ms(select.range) >= engine.config.long_range_ms());
+        let _turn = if is_long { Some(budget.turn.lock().await) } else { None };
+        let summarized = &SummarizedSets::default();
+        let data = partition.raw.as_ref();
+        let reader = PlanReader { engine, data, expr, summarized, cluster, choice: None, depth: 0 };
+        serve::evaluate_tasks(reader, plan, tasks, budget).await
     }
 }
 

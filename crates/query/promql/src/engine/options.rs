@@ -43,6 +43,9 @@ pub struct EngineConfig {
     pub result_cache_bytes_max: u64,
     /// Size of the cache of the summaries of long windows, in bytes; 0 disables it.
     pub summary_cache_bytes_max: u64,
+    /// The length of the first slice of a long range, in milliseconds; the other lengths of slices follow from it. `None` reads every
+    /// range at once.
+    pub slice_ms: Option<i64>,
     /// See [`QueryOptions::implied_labels`].
     pub implied_labels: LabelSet,
     /// What every select is restricted to. A query takes it from its view, and a fragment carries it.
@@ -69,6 +72,7 @@ impl Default for EngineConfig {
             auto_downsampling: false,
             result_cache_bytes_max: 0,
             summary_cache_bytes_max: 0,
+            slice_ms: Some(24 * 3_600_000),
             implied_labels: LabelSet::default(),
             scope: TenantScope::All,
         }
@@ -127,7 +131,7 @@ pub struct QueryOptions {
     /// external labels: a recorded sum has them, and must still match a sum that is computed now.
     pub implied_labels: LabelSet,
     /// Keeps joins from being narrowed by the matchers of their other side. For data where a further matcher may do more than leave
-    /// out the series that fail it.
+    /// out the series that fail it. Such data is not read in slices either.
     pub selects_as_written: bool,
     /// Further cost limits of this query, besides the engine's; `timeout` limits its duration.
     pub cost: CostLimits,

@@ -1,8 +1,10 @@
 //! Runs a planned query.
 //!
-//! 1. Select: every distinct selector once, all at the same time, labels and encoded samples.
+//! 1. Select: the [`super::reader`] gets every distinct selector once, labels and encoded samples, and the pushed nodes.
 //! 2. Execute, all but small queries on a thread of their own and the CPU pool: [`crate::exec`] reads and evaluates.
 //! 3. Convert the root's result; annotations get their positions.
+//!
+//! A long graph takes the first two steps for each of its [`super::slices`].
 //!
 //! When the deadline passes, or the caller drops the future, a flag stops the workers at their next block of series.
 
@@ -10,17 +12,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
-use storage::{ClusterLabels, Queryable, SeriesPartition, SeriesSet};
+use storage::{ClusterLabels, MemoryReservation, Queryable, SeriesPartition};
 
+use super::totals::PlanTotals;
 use super::workers::on_workers;
-use super::{Engine, QueryOptions, SummarizedSets};
+use super::{Engine, PlanReader, PushChoice, QueryOptions, SummarizedSets};
 use crate::ast::Expr;
 use crate::error::QueryError;
-use crate::exec::{self, EvalResult, EvalWorkers, QueryBudget, RowForms, StopReason};
+use crate::exec::{self, EvalResult, EvalWorkers, FoldedSeries, QueryBudget, RowForms, StopReason};
 use crate::plan::{QueryPlan, StepGrid};
 use crate::pushdown::fragment::{FragmentSettings, PushdownFragment, hash_of};
-use crate::pushdown::{self, ClusterKeys, QueryPushdown};
-use crate::value::{QueryResult, QueryStats};
+use crate::pushdown::{self, ClusterKeys};
+use crate::value::{QueryResult, QueryStats, QueryValue};
 
 /// The part of a query's timeout that is kept back from other clusters, at most.
 const SPARE_MAX: Duration = Duration::from_millis(500);
@@ -96,69 +99,74 @@ impl Drop for StopOnDrop {
     }
 }
 
-/// Series of all selectors of a plan.
-pub(crate) struct SelectedSets {
-    pub(crate) sets: Vec<SeriesSet>,
-    pub(crate) warnings: Vec<String>,
-    pub(crate) series: u64,
+/// The value of a query, and what its evaluation has reported.
+struct Evaluation {
+    value: QueryValue,
+    memory: MemoryReservation,
+    totals: PlanTotals,
+    step_samples: Vec<u64>,
+    /// How long it took until all inputs were there.
+    preparation: Duration,
 }
 
 impl QueryRun<'_> {
     async fn result(&self) -> Result<QueryResult, QueryError> {
         let PlannedQuery { engine, data, expr, plan, options, .. } = &self.query;
+        let data = data.as_ref();
         // A caller that sets the pushdown option, or counts the samples of steps, wants a real evaluation.
         let summarized = &if options.use_cache && options.pushdown.is_none() && !options.count_steps {
-            SummarizedSets::select(engine, data.as_ref(), expr, plan, &self.budget).await?
+            SummarizedSets::select(engine, data, expr, plan, &self.budget).await?
         } else {
             SummarizedSets::default()
         };
-        if options.pushdown.unwrap_or(engine.config.pushdown)
-            && let Some(result) = self.pushed(summarized).await?
-        {
-            return Ok(result);
+        let cluster = &ClusterLabels::new();
+        let reader = PlanReader { engine, data, expr, summarized, cluster, choice: None, depth: 0 };
+        let is_pushed = options.pushdown.unwrap_or(engine.config.pushdown) && !plan.selects.is_empty();
+        let partitions = if is_pushed { data.partitions_of(&plan.selects) } else { Vec::new() };
+        if partitions.is_empty() {
+            return self.evaluate(reader).await;
         }
-        let selected = select(data.as_ref(), plan, summarized, &self.budget).await?;
-        self.execute(Arc::clone(plan), selected, pushdown::PushdownResults::default()).await
-    }
-
-    /// Evaluates the query with the help of the evaluators that hold the data. `None` when they cannot help.
-    async fn pushed(&self, summarized: &SummarizedSets) -> Result<Option<QueryResult>, QueryError> {
-        let PlannedQuery { engine, data, expr, plan, .. } = &self.query;
-        let partitions = if plan.selects.is_empty() { Vec::new() } else { data.partitions_of(&plan.selects) };
         // Fragments do not carry implied labels, so such a query matches its vectors here.
-        let is_cluster_local = !partitions.is_empty() && engine.config.implied_labels.is_empty();
-        let keys = ClusterKeys::from_partitions(&partitions).filter(|_| is_cluster_local);
-        let push = QueryPushdown {
-            engine,
-            expr,
-            plan,
-            whole: plan,
-            budget: &self.budget,
-            series_max: data.series_max(),
-            fragment: self.fragment(keys.is_some()),
-        };
-        if let (Some(_), [SeriesPartition { spans, .. }]) = (&keys, partitions.as_slice())
+        let keys =
+            ClusterKeys::from_partitions(&partitions).filter(|_| engine.config.implied_labels.is_empty());
+        let fragment = self.fragment(keys.is_some());
+        let mut choice = PushChoice { partitions, nodes: Vec::new(), whole: plan, fragment };
+        if let (Some(_), [SeriesPartition { spans, .. }]) = (&keys, choice.partitions.as_slice())
             && let [evaluator] = spans.as_slice()
         {
-            return self.elsewhere(&push, evaluator.as_ref()).await;
-        }
-        let mut nodes = if partitions.is_empty() {
-            Vec::new()
+            let push = reader.pushdown(&choice, plan, &self.budget);
+            if let Some(result) = self.elsewhere(&push, evaluator.as_ref()).await? {
+                return Ok(result);
+            }
         } else {
-            pushdown::pushable(expr, plan, &engine.config, keys.as_ref())
+            choice.nodes = pushdown::pushable(expr, plan, &engine.config, keys.as_ref());
+            summarized.keep_here(expr, &mut choice.nodes);
+        }
+        self.evaluate(PlanReader { choice: Some(&choice), ..reader }).await
+    }
+
+    /// Evaluates the query here, at once or in slices.
+    async fn evaluate(&self, reader: PlanReader<'_>) -> Result<QueryResult, QueryError> {
+        let PlannedQuery { expr, plan, .. } = &self.query;
+        let Some(mut sliced) = reader.sliced_steps(plan, expr.root())? else {
+            return self.finish(self.execute(reader, Arc::clone(&self.budget)).await?);
         };
-        summarized.keep_here(expr, &mut nodes);
-        if nodes.is_empty() {
-            return Ok(None);
+        // The rows of a single slice need not be collected.
+        if sliced.slicer.is_last() {
+            match self.execute(reader, Arc::new(self.budget.for_attempt())).await {
+                Ok(evaluation) => return self.finish(evaluation),
+                Err(error) => sliced.slicer.shorten(error)?,
+            }
         }
-        let mut rest = QueryPlan::clone(plan);
-        rest.leave_out(expr, &nodes.iter().map(|chosen| chosen.node).collect::<Vec<_>>());
-        let selected = select(data.as_ref(), &rest, summarized, &self.budget);
-        let (responses, selected) = futures::future::try_join(push.run(partitions, &nodes), selected).await?;
-        match responses {
-            Some(responses) => self.execute(Arc::new(rest), selected, responses).await.map(Some),
-            None => Ok(None),
-        }
+        let preparation = self.began.elapsed();
+        let (folded, totals) = Box::pin(reader.evaluate_slices(plan, sliced, &self.budget)).await?;
+        let FoldedSeries { series, mut memory, samples, .. } = folded;
+        self.budget.hold(samples)?;
+        self.budget.release(samples);
+        let workers = EvalWorkers::for_bytes(memory.bytes());
+        let value = on_workers(workers, move || Ok(exec::folded_matrix(series))).await?;
+        memory.resize(value.size_bytes())?;
+        self.finish(Evaluation { value, memory, totals, step_samples: Vec::new(), preparation })
     }
 
     fn fragment(&self, is_for_clusters: bool) -> PushdownFragment {
@@ -184,60 +192,49 @@ impl QueryRun<'_> {
         }
     }
 
-    /// Executes a plan over the selected series and the nodes that other processes have evaluated.
+    /// Reads the inputs of all steps, and executes the plan over them.
     async fn execute(
         &self,
-        plan: Arc<QueryPlan>,
-        selected: SelectedSets,
-        responses: pushdown::PushdownResults,
-    ) -> Result<QueryResult, QueryError> {
-        let SelectedSets { sets, mut warnings, series } = selected;
-        let pushdown::PushdownResults { nodes, parts, report, .. } = responses;
-        let PlannedQuery { engine, text, options, .. } = self.query;
-        let expr = Arc::clone(&self.query.expr);
-        let config = Arc::clone(&engine.config);
-        let budget = Arc::clone(&self.budget);
+        reader: PlanReader<'_>,
+        budget: Arc<QueryBudget>,
+    ) -> Result<Evaluation, QueryError> {
+        let (inputs, mut totals) = reader.read(&self.query.plan, &budget).await?;
         let preparation = self.began.elapsed();
-        let counts_steps = options.count_steps;
-        let explanation = options.explain.then(|| self.explained());
-        let workers = EvalWorkers::for_plan(&expr, &plan, &sets, &nodes);
-        let (executed, explanation, parts) = on_workers(workers, move || {
-            let merged: Vec<_> = nodes.iter().map(|pushed| pushed.node).collect();
-            let selected: Vec<u64> = sets.iter().map(|set| set.series.len() as u64).collect();
-            let mut executed = exec::execute(&expr, &plan, &sets, nodes, &config, &budget, counts_steps)?;
-            // From here on the value does not share its labels any more.
-            drop(sets);
+        let expr = Arc::clone(&self.query.expr);
+        let config = Arc::clone(&self.query.engine.config);
+        let counts_steps = self.query.options.count_steps;
+        let executed = on_workers(inputs.workers(&expr), move || {
+            let mut executed = exec::execute(&expr, inputs, &config, &budget, counts_steps)?;
+            // The inputs are gone, so the value does not share its labels any more.
             executed.memory.resize(executed.value.size_bytes())?;
-            let measures = &executed.measures;
-            let explanation =
-                explanation.map(|one| Box::new(one.with_run(&plan, &merged, &selected, measures)));
-            Ok((executed, explanation, parts))
-        })
-        .await?;
-        let EvalResult { value, memory, mut annotations, measures } = executed;
-        let mut stats = QueryStats {
+            Ok(executed)
+        });
+        let EvalResult { value, memory, annotations, measures } = executed.await?;
+        totals.annotations.extend(annotations);
+        totals.add_stats(&measures.nodes);
+        Ok(Evaluation { value, memory, totals, step_samples: measures.step_samples, preparation })
+    }
+
+    fn finish(&self, evaluation: Evaluation) -> Result<QueryResult, QueryError> {
+        let Evaluation { value, memory, totals, step_samples, preparation } = evaluation;
+        let PlanTotals { mut warnings, annotations, pushed, series, remote_samples_read, nodes, .. } = totals;
+        let PlannedQuery { engine, text, options, .. } = self.query;
+        let stats = QueryStats {
             series,
-            samples_read: self.budget.samples_read(),
+            samples_read: self.budget.samples_read().saturating_add(remote_samples_read),
             samples_peak: self.budget.samples_peak(),
             memory_bytes_peak: self.budget.memory.peak(),
             preparation,
             evaluation: self.began.elapsed().saturating_sub(preparation),
         };
-        for part in parts {
-            // Numbers of peers are not trusted.
-            stats.series = stats.series.saturating_add(part.stats.series);
-            stats.samples_read = stats.samples_read.saturating_add(part.stats.samples_read);
-            warnings.extend(part.warnings);
-            annotations.extend(part.annotations);
-        }
         // The series and samples that other processes read are known only now.
         self.budget.within_cost(stats.series, stats.samples_read)?;
         warnings.sort();
         warnings.dedup();
         let (notes, infos) = annotations.into_texts(text, engine.config.annotations_max);
         warnings.extend(notes);
+        let explanation = options.explain.then(|| Box::new(self.explained().with_run(&nodes)));
         let memory = Arc::new(memory);
-        let step_samples = measures.step_samples;
         Ok(QueryResult {
             value,
             warnings,
@@ -245,27 +242,9 @@ impl QueryRun<'_> {
             stats,
             step_samples,
             explanation,
-            pushed: report,
+            pushed,
             reused_steps: 0,
             memory,
         })
     }
-}
-
-/// Runs all selects of a plan concurrently, but for those that summaries have answered.
-pub(crate) async fn select(
-    data: &dyn Queryable,
-    plan: &QueryPlan,
-    summarized: &SummarizedSets,
-    budget: &QueryBudget,
-) -> Result<SelectedSets, QueryError> {
-    let selects = plan.selects.iter().enumerate().map(|(index, request)| match summarized.get(plan, index) {
-        Some(set) => Box::pin(std::future::ready(Ok(set.clone()))),
-        None => data.select(request, &budget.memory),
-    });
-    let sets: Vec<SeriesSet> = futures::future::try_join_all(selects).await?;
-    let series = sets.iter().map(|set| set.series.len() as u64).sum();
-    budget.within_cost(series, 0)?;
-    let warnings = sets.iter().flat_map(|set| set.warnings.iter().cloned()).collect();
-    Ok(SelectedSets { sets, warnings, series })
 }

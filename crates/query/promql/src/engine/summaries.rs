@@ -1,12 +1,12 @@
 //! Long windows that are evaluated again and again, as those of rules are, read only the samples at their ends.
 //!
-//! 1. [`windows`] finds the selectors whose function needs no more than a summary of most of its window.
-//! 2. The [`cache`] says whether such a selector was evaluated shortly before. A query that is asked once makes no summary.
+//! 1. [`windows`] finds the long windows that move on with the time of their query.
+//! 2. The [`cache`] says whether such a selector was evaluated shortly before. A query that is asked once keeps no summary.
 //! 3. The storage reports what has changed since the summary was made ([`storage::Queryable::changes`]), before anything is read.
 //! 4. The [`selector`] updates the summary if it no longer fits, selects the newer samples, and joins both.
 //!
-//! Invariant: the function has the same result over the joined series as over all samples, sums up to rounding. Whenever that
-//! cannot be promised, the selector is read as usual.
+//! Invariant: the cache only saves work. Summaries are made in [`super::slices`], as they are for a window that is not cached, and the
+//! function has the same result over the joined series as over all samples, sums up to rounding.
 
 mod cache;
 mod selector;
@@ -14,7 +14,7 @@ mod windows;
 
 use futures::future::{join_all, try_join_all};
 use std::sync::Arc;
-use storage::{DataChanges, DataMark, Queryable, SelectRequest, SeriesSet};
+use storage::{DataChanges, DataMark, MemoryReservation, Queryable, SelectRequest, SeriesSet};
 
 pub(crate) use self::cache::SummaryCache;
 pub use self::cache::SummaryStats;
@@ -29,8 +29,14 @@ use crate::pushdown::NodeToPush;
 /// The series of the selectors that were answered from summaries.
 #[derive(Default)]
 pub(crate) struct SummarizedSets {
-    /// Each with the selectors that it is for.
-    sets: Vec<(Vec<NodeId>, SeriesSet)>,
+    sets: Vec<SummarizedSet>,
+}
+
+struct SummarizedSet {
+    selectors: Vec<NodeId>,
+    set: SeriesSet,
+    /// The bytes of a summary that the cache has not taken.
+    _memory: Option<MemoryReservation>,
 }
 
 impl SummarizedSets {
@@ -52,7 +58,7 @@ impl SummarizedSets {
         }
         let mut selects = Vec::new();
         for mut window in windows {
-            let reads = data.cluster_reads(std::slice::from_ref(&window.request));
+            let reads = data.cluster_reads(std::slice::from_ref(&window.long.request));
             let mut clusters = reads.into_iter().filter(|read| read.left_out.is_none());
             window.key.cluster = clusters.next().map(|read| read.name);
             if clusters.next().is_some() {
@@ -69,23 +75,19 @@ impl SummarizedSets {
         Ok(Self { sets: sets.into_iter().flatten().collect() })
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.sets.is_empty()
-    }
-
     /// Returns the series for a select of a plan, which may be a part of the plan that they were selected for.
     pub(super) fn get(&self, plan: &QueryPlan, select: usize) -> Option<&SeriesSet> {
         let is_for = |selectors: &[NodeId]| selectors.iter().any(|id| plan[*id].select == Some(select));
-        self.sets.iter().find(|(selectors, _)| is_for(selectors)).map(|(_, set)| set)
+        self.sets.iter().find(|one| is_for(&one.selectors)).map(|one| &one.set)
     }
 
     /// Leaves out the nodes that are evaluated here, from these series.
     pub(crate) fn keep_here(&self, expr: &Expr, nodes: &mut Vec<NodeToPush>) {
-        if self.is_empty() {
+        if self.sets.is_empty() {
             return;
         }
         let mut is_here = vec![false; expr.nodes.len()];
-        self.sets.iter().flat_map(|(selectors, _)| selectors).for_each(|id| is_here[id.index()] = true);
+        self.sets.iter().flat_map(|one| &one.selectors).for_each(|id| is_here[id.index()] = true);
         for (id, node) in expr.nodes() {
             node.for_each_child(|child| is_here[id.index()] |= is_here[child.index()]);
         }
@@ -105,7 +107,7 @@ async fn changes_since(
             groups.push((mark, Vec::new()));
             groups.len() - 1
         });
-        groups[group].1.push(select.window.request.clone());
+        groups[group].1.push(select.window.long.request.clone());
         group_of.push(group);
     }
     let mut calls = Vec::with_capacity(groups.len());

@@ -1,7 +1,7 @@
 //! The limits of a running query, its counters, and the flag that stops it.
 
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use storage::QueryMemory;
@@ -20,42 +20,51 @@ pub(crate) enum StopReason {
 /// A query's current usage, and a flag that stops it. Shared by all of its workers.
 #[derive(Debug)]
 pub(crate) struct QueryBudget {
+    run: Arc<RunState>,
+    /// How many samples are held.
+    held: AtomicU64,
+    /// Held by the part of the query that reads a long range.
+    pub(crate) turn: tokio::sync::Mutex<()>,
+    pub(crate) memory: QueryMemory,
+}
+
+/// What all attempts of a query share.
+#[derive(Debug, Default)]
+struct RunState {
     samples_max: u64,
     timeout: Duration,
-    held: AtomicU64,
     held_peak: AtomicU64,
     read: AtomicU64,
     busy_nanos: AtomicU64,
     stopped: AtomicU8,
     woken: Notify,
     cost: OnceLock<CostLimits>,
-    pub(crate) memory: QueryMemory,
 }
 
 impl QueryBudget {
     pub(crate) fn new(samples_max: u64, timeout: Duration, memory: QueryMemory) -> Self {
+        let run = Arc::new(RunState { samples_max, timeout, ..RunState::default() });
+        Self { run, held: AtomicU64::new(0), turn: tokio::sync::Mutex::default(), memory }
+    }
+
+    /// Returns the budget for work that may fail without failing the query. The samples that it holds are forgotten with it.
+    pub(crate) fn for_attempt(&self) -> Self {
         Self {
-            samples_max,
-            timeout,
-            held: AtomicU64::new(0),
-            held_peak: AtomicU64::new(0),
-            read: AtomicU64::new(0),
-            busy_nanos: AtomicU64::new(0),
-            stopped: AtomicU8::new(0),
-            woken: Notify::new(),
-            cost: OnceLock::new(),
-            memory,
+            run: Arc::clone(&self.run),
+            held: AtomicU64::new(self.held.load(Ordering::Relaxed)),
+            turn: tokio::sync::Mutex::default(),
+            memory: self.memory.clone(),
         }
     }
 
     /// Sets the cost limits of the query; only the first call counts.
     pub(crate) fn limit(&self, cost: CostLimits) {
-        let _ = self.cost.set(cost);
+        let _ = self.run.cost.set(cost);
     }
 
     /// Fails when this many series or samples exceed the query's cost limits.
     pub(crate) fn within_cost(&self, series: u64, samples_read: u64) -> Result<(), QueryError> {
-        let Some(cost) = self.cost.get() else { return Ok(()) };
+        let Some(cost) = self.run.cost.get() else { return Ok(()) };
         if cost.series_max.is_some_and(|max| series > max) {
             return Err(QueryError::TooManySeries);
         }
@@ -67,14 +76,14 @@ impl QueryBudget {
 
     /// Stops the query; the first reason counts.
     pub(crate) fn stop(&self, reason: StopReason) {
-        let _ = self.stopped.compare_exchange(0, reason as u8, Ordering::SeqCst, Ordering::SeqCst);
-        self.woken.notify_waiters();
+        let _ = self.run.stopped.compare_exchange(0, reason as u8, Ordering::SeqCst, Ordering::SeqCst);
+        self.run.woken.notify_waiters();
     }
 
     /// Waits until the query is stopped.
     pub(crate) async fn stopped(&self) -> QueryError {
         loop {
-            let mut woken = std::pin::pin!(self.woken.notified());
+            let mut woken = std::pin::pin!(self.run.woken.notified());
             // From here on a wake-up is not missed, so the flag is checked afterwards.
             woken.as_mut().enable();
             if let Err(error) = self.check() {
@@ -86,9 +95,9 @@ impl QueryBudget {
 
     /// Fails when the query was stopped.
     pub(crate) fn check(&self) -> Result<(), QueryError> {
-        match self.stopped.load(Ordering::SeqCst) {
+        match self.run.stopped.load(Ordering::SeqCst) {
             0 => Ok(()),
-            1 => Err(QueryError::Timeout { limit: self.timeout }),
+            1 => Err(QueryError::Timeout { limit: self.run.timeout }),
             _ => Err(QueryError::Cancelled),
         }
     }
@@ -107,45 +116,45 @@ impl QueryBudget {
     /// Counts decoded samples; fails when the query has read too many, or when these and the held samples exceed the
     /// limit.
     pub(crate) fn read(&self, samples: usize) -> Result<(), QueryError> {
-        let read = self.read.fetch_add(samples as u64, Ordering::Relaxed) + samples as u64;
+        let read = self.run.read.fetch_add(samples as u64, Ordering::Relaxed) + samples as u64;
         self.within_cost(0, read)?;
         self.within_samples(self.held.load(Ordering::Relaxed) + samples as u64)
     }
 
     fn within_samples(&self, held: u64) -> Result<(), QueryError> {
-        self.held_peak.fetch_max(held, Ordering::Relaxed);
-        if held > self.samples_max {
-            return Err(QueryError::TooManySamples { samples_max: self.samples_max });
+        self.run.held_peak.fetch_max(held, Ordering::Relaxed);
+        if held > self.run.samples_max {
+            return Err(QueryError::TooManySamples { samples_max: self.run.samples_max });
         }
         Ok(())
     }
 
     /// Adds the time that a worker spent on a block.
     pub(crate) fn worked(&self, time: Duration) {
-        self.busy_nanos.fetch_add(time.as_nanos() as u64, Ordering::Relaxed);
+        self.run.busy_nanos.fetch_add(time.as_nanos() as u64, Ordering::Relaxed);
     }
 
     /// Returns the time that all workers together spent on blocks.
     pub(crate) fn busy(&self) -> Duration {
-        Duration::from_nanos(self.busy_nanos.load(Ordering::Relaxed))
+        Duration::from_nanos(self.run.busy_nanos.load(Ordering::Relaxed))
     }
 
     /// Returns how many samples were decoded so far.
     pub(crate) fn samples_read(&self) -> u64 {
-        self.read.load(Ordering::Relaxed)
+        self.run.read.load(Ordering::Relaxed)
     }
 
     /// Returns the peak number of samples that were held at a time.
     pub(crate) fn samples_peak(&self) -> u64 {
-        self.held_peak.load(Ordering::Relaxed)
+        self.run.held_peak.load(Ordering::Relaxed)
     }
 
     /// Fails when rows that store this many steps in all are too large for the query's sample limit.
     pub(crate) fn cells(&self, cells: usize) -> Result<(), QueryError> {
         /// A row stores the gaps between its samples too, so a table may be this much larger than its samples.
         const CELLS_PER_SAMPLE_MAX: u64 = 8;
-        if cells as u64 > self.samples_max.saturating_mul(CELLS_PER_SAMPLE_MAX) {
-            return Err(QueryError::TooManySamples { samples_max: self.samples_max });
+        if cells as u64 > self.run.samples_max.saturating_mul(CELLS_PER_SAMPLE_MAX) {
+            return Err(QueryError::TooManySamples { samples_max: self.run.samples_max });
         }
         Ok(())
     }

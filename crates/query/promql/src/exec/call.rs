@@ -224,6 +224,10 @@ impl<'a> Evaluator<'a> {
                     range =
                         Some(RangeVector { samples: RangeSamples::Computed(vector, grid), reference, span });
                 }
+                (Some(NodeResult::Folded { series, .. }), _) => {
+                    let span = PositionRange::default();
+                    range = Some(RangeVector { samples: RangeSamples::Folded(series), reference, span });
+                }
                 (None, NodeKind::Range(selector, _)) => {
                     let samples = RangeSamples::Stored(self.scan(*selector, meter));
                     range = Some(RangeVector { samples, reference, span });

@@ -13,7 +13,7 @@ use super::partial::{PartialTable, PushedNode};
 use super::repeats::RepeatedResults;
 use super::selector::{SelectorOutput, SeriesScan};
 use super::vector::{VectorRows, changed};
-use super::{EvalWorkers, QueryBudget, binary, result};
+use super::{EvalWorkers, FoldedSubquery, QueryBudget, binary, result};
 use crate::annotation::{AnnotationLevel, AnnotationLocation, QueryAnnotations};
 use crate::ast::{AggregateExpr, Expr, NodeId, NodeKind, PositionRange, UnaryOp, ValueType};
 use crate::engine::EngineConfig;
@@ -33,6 +33,8 @@ pub(super) struct Evaluator<'a> {
     step_samples: Option<&'a StepSamples>,
     /// By node: the results that their parents have not used yet.
     results: Vec<Option<HeldResult>>,
+    /// The subqueries that were evaluated in slices, until their turn comes.
+    pub(super) subqueries: Vec<FoldedSubquery>,
     repeats: RepeatedResults<'a>,
     annotations: QueryAnnotations,
     /// The results hold for this part of the series only: see [`super::PartialResult::unmergeable`].
@@ -58,10 +60,23 @@ impl<'a> Evaluator<'a> {
             workers,
             step_samples,
             results: (0..expr.nodes.len()).map(|_| None).collect(),
+            subqueries: Vec::new(),
             repeats: RepeatedResults::new(expr, plan, config, step_samples.is_some()),
             annotations: QueryAnnotations::default(),
             is_unmergeable: false,
         }
+    }
+
+    /// Evaluates all nodes, and returns their statistics.
+    pub(super) fn evaluate_all(
+        &mut self,
+        pushed: Vec<PushedNode>,
+    ) -> Result<Vec<Option<NodeStats>>, QueryError> {
+        let mut pushed = pushed.into_iter().peekable();
+        self.expr
+            .nodes()
+            .map(|(id, _)| self.evaluate(id, pushed.next_if(|pushed| pushed.node == id)))
+            .collect()
     }
 
     /// Evaluates a node, whose children were evaluated before, and keeps its result for its parent. Returns its
@@ -84,7 +99,10 @@ impl<'a> Evaluator<'a> {
             }
             None => match self.repeats.take(id, &mut self.annotations, &meter)? {
                 Some(kept) => Some(kept),
-                None => self.node(id, &mut operands, &meter)?,
+                None => match self.take_subquery(id, &meter) {
+                    Some(folded) => Some(folded),
+                    None => self.node(id, &mut operands, &meter)?,
+                },
             },
         };
         let Some(data) = data else { return Ok(None) };
@@ -96,6 +114,29 @@ impl<'a> Evaluator<'a> {
         let stats = clock.stop(&held);
         self.results[id.index()] = Some(held);
         Ok(Some(stats))
+    }
+
+    /// Returns the result of a node if it is a subquery that was evaluated in slices.
+    fn take_subquery(&mut self, id: NodeId, meter: &Meter<'_>) -> Option<NodeResult> {
+        let index = self.subqueries.iter().position(|subquery| subquery.node == id)?;
+        let FoldedSubquery { folded, is_unmergeable, .. } = self.subqueries.swap_remove(index);
+        if is_unmergeable {
+            meter.note_unmergeable();
+        }
+        let bytes = folded.memory.bytes();
+        meter.keep_block(folded.memory);
+        Some(NodeResult::Folded {
+            series: folded.series.into_iter().collect(),
+            samples: folded.samples,
+            bytes,
+        })
+    }
+
+    /// Takes the result of a node that has no parent here.
+    pub(super) fn take_result(&mut self, id: NodeId) -> HeldResult {
+        let held = self.results[id.index()].take().expect("the topmost node is evaluated");
+        self.budget.release(held.samples);
+        held
     }
 
     /// Begins a node: takes the results that it is evaluated from.
@@ -277,8 +318,7 @@ impl<'a> Evaluator<'a> {
         let root = self.expr.root();
         let grid = self.plan.query;
         let is_instant = grid.step_ms == 0;
-        let held = self.results[root.index()].take().expect("the root is evaluated");
-        self.budget.release(held.samples);
+        let held = self.take_result(root);
         let meter = Meter::new(root, self.budget, self.workers);
         if let NodeResult::Vector(vector) | NodeResult::Subquery(vector, _) = &held.data {
             meter.charge(result::size_bytes(vector))?;
@@ -293,6 +333,7 @@ impl<'a> Evaluator<'a> {
                 let value = String::from_utf8_lossy(&bytes).into_owned();
                 QueryValue::String { time_ms: grid.start_ms, value }
             }
+            NodeResult::Folded { series, .. } => result::folded_matrix(series),
             NodeResult::Stored(series) => QueryValue::Matrix(series),
             NodeResult::Vector(mut vector) => {
                 vector.remove_names(|series| series.drop_name, &meter)?;

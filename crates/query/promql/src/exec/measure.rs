@@ -101,6 +101,7 @@ impl<'a> NodeClock<'a> {
         let (series, samples) = match data {
             NodeResult::Scalar(values) => (0, values.len()),
             NodeResult::Vector(vector) | NodeResult::Subquery(vector, _) => (vector.series.len(), *samples),
+            NodeResult::Folded { series, .. } => (series.len(), *samples),
             NodeResult::Stored(series) => (series.len(), 0),
             NodeResult::Text(_) => (0, 0),
         };

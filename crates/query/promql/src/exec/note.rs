@@ -1,4 +1,4 @@
-//! Annotations about native histograms; the texts are Prometheus's.
+//! Annotations about the samples of a window or a group; the texts about native histograms are Prometheus's.
 
 use model::histogram::{CombineNotes, HistogramError};
 
@@ -22,7 +22,7 @@ impl HistogramOperation {
     }
 }
 
-/// A note about native histograms.
+/// A note about some samples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum EvalNote {
     /// A window holds floats and histograms.
@@ -49,6 +49,8 @@ pub(super) enum EvalNote {
     IncompatibleTypes(&'static str, &'static str, &'static str),
     /// Exponential and custom buckets meet at an operator.
     IncompatibleBuckets(&'static str),
+    /// The result depends on how far apart samples are, which downsampled data does not say.
+    NeedsRawSamples,
 }
 
 impl EvalNote {
@@ -93,6 +95,9 @@ impl EvalNote {
             }
             Self::IncompatibleBuckets(op) => {
                 format!("incompatible bucket layout encountered for binary operator {op}")
+            }
+            Self::NeedsRawSamples => {
+                format!("the function needs raw samples, and has no value where {quoted} is downsampled")
             }
             Self::ClassicAndNative => {
                 let named =

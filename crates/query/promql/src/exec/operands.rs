@@ -2,7 +2,8 @@
 
 use std::collections::VecDeque;
 
-use storage::MemoryReservation;
+use model::LabelSet;
+use storage::{MemoryReservation, Samples};
 
 use super::meter::Meter;
 use super::vector::VectorRows;
@@ -18,6 +19,12 @@ pub(super) enum NodeResult {
     Vector(VectorRows),
     /// A table at the steps of a subquery, which are not those of its parent.
     Subquery(VectorRows, StepGrid),
+    /// The series of a subquery that was evaluated in slices, sorted, with what they count as in the limits.
+    Folded {
+        series: Vec<(LabelSet, Samples)>,
+        samples: usize,
+        bytes: u64,
+    },
     Text(Box<[u8]>),
     /// Samples as stored, of a range that is the whole query.
     Stored(Vec<MatrixSeries>),
@@ -29,6 +36,7 @@ impl NodeResult {
         match self {
             Self::Scalar(values) => size_of_val(values.as_slice()) as u64,
             Self::Vector(vector) | Self::Subquery(vector, _) => vector.size_bytes(),
+            Self::Folded { bytes, .. } => *bytes,
             Self::Text(bytes) => bytes.len() as u64,
             Self::Stored(series) => series.iter().map(MatrixSeries::size_bytes).sum(),
         }
@@ -38,6 +46,7 @@ impl NodeResult {
     pub(super) fn samples(&self) -> usize {
         match self {
             Self::Vector(vector) | Self::Subquery(vector, _) => vector.samples(),
+            Self::Folded { samples, .. } => *samples,
             _ => 0,
         }
     }

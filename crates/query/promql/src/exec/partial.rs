@@ -16,7 +16,7 @@ mod sums;
 mod union;
 mod whole;
 
-use storage::{MemoryReservation, SeriesSet};
+use storage::MemoryReservation;
 
 pub(crate) use self::frame::{FrameError, RowForms, decode, encode};
 pub(super) use self::sums::SumRow;
@@ -30,13 +30,13 @@ use super::meter::Meter;
 use super::operands::{NodeResult, Operands};
 use super::step_values::StepValues;
 use super::vector::{ABSENT, SeriesMeta, VectorRows, is_absent};
-use super::{EvalWorkers, QueryBudget};
+use super::{PlanInputs, QueryBudget};
 use crate::annotation::QueryAnnotations;
 use crate::ast::{AggregateOp, Expr, NodeId, NodeKind};
 use crate::engine::EngineConfig;
 use crate::error::QueryError;
 use crate::function::FunctionKind;
-use crate::plan::{NodeTask, QueryPlan, ResultForm};
+use crate::plan::{NodeTask, ResultForm};
 use crate::value::QueryStats;
 
 /// The result of an evaluation over a part of the series.
@@ -177,19 +177,19 @@ fn cluster_local_nodes(expr: &Expr, tasks: &[NodeTask]) -> Vec<bool> {
 /// The value and the number of samples that `scalar` has seen.
 const SCALAR_CELLS: usize = 2;
 
-/// Evaluates nodes over a part whose series are selected, and some of whose nodes others have evaluated. `plan` is that of the
+/// Evaluates nodes over a part whose series are selected, and some of whose nodes others have evaluated. The inputs are those of the
 /// tasks.
 pub(crate) fn execute_part(
     expr: &Expr,
-    plan: &QueryPlan,
     tasks: &[NodeTask],
-    sets: &[SeriesSet],
-    pushed: Vec<PushedNode>,
+    inputs: PlanInputs,
     config: &EngineConfig,
     budget: &QueryBudget,
 ) -> Result<PartialResult, QueryError> {
-    let workers = EvalWorkers::for_plan(expr, plan, sets, &pushed);
-    let mut evaluator = Evaluator::new(expr, plan, sets, config, budget, workers, None);
+    let workers = inputs.workers(expr);
+    let PlanInputs { plan, sets, pushed, subqueries } = inputs;
+    let mut evaluator = Evaluator::new(expr, &plan, &sets, config, budget, workers, None);
+    evaluator.subqueries = subqueries;
     let mut tables: Vec<Option<PartialTable>> = tasks.iter().map(|_| None).collect();
     let mut memory = budget.memory.empty();
     let cluster_local = cluster_local_nodes(expr, tasks);

@@ -2,10 +2,11 @@
 //!
 //! A series is read once into a buffer; the windows of all steps are slices of it. Windows are open at their start and
 //! closed at their end, and hold no staleness markers. Those of `anchored` and `smoothed` ranges also hold the samples
-//! next to the borders. Over downsampled data they are whole intervals (`intervals`).
+//! next to the borders. Over downsampled data they are whole intervals (`intervals`, `estimates`).
 
 mod counter;
 mod cursor;
+mod estimates;
 pub(super) mod extended;
 mod histogram;
 mod integral;
@@ -19,15 +20,15 @@ mod start_time;
 pub(super) mod summary;
 mod transitions;
 
-use model::TimestampMs;
+use model::{LabelSet, TimestampMs};
 use parking_lot::Mutex;
 use storage::Samples;
 
 use self::cursor::WindowCursor;
-use self::intervals::IntervalWindows;
+use self::intervals::{CoveredIntervals, IntervalWindows};
 use self::pace::BudgetCheck;
-pub(super) use self::samples::split;
 use self::samples::{HistogramSeries, HistogramsSeen, row_histograms};
+pub(super) use self::samples::{split, without_hint};
 use super::blocks::{SERIES_BLOCK, in_blocks};
 use super::meter::Meter;
 use super::quantile;
@@ -59,8 +60,8 @@ pub(super) struct RangeWindow<'a> {
     pub(super) end_ms: TimestampMs,
     /// How far before the start a sample may stand in for it.
     pub(super) before_ms: i64,
-    /// The time over which the samples show the whole change, if they are intervals; it may differ from the range.
-    pub(super) intervals_ms: Option<i64>,
+    /// The intervals that stand in for the window, where the series is downsampled.
+    pub(super) intervals: Option<CoveredIntervals>,
     /// The step's time; differs from `end_ms` by offset and `@`.
     pub(super) step_time: TimestampMs,
     /// The scalar arguments at this step, in order.
@@ -84,6 +85,8 @@ pub(super) enum RangeSamples<'a> {
     Stored(SeriesScan<'a>),
     /// A subquery's result and its grid.
     Computed(VectorRows, StepGrid),
+    /// What the function needs of a subquery that was evaluated in slices.
+    Folded(Vec<(LabelSet, Samples)>),
 }
 
 /// A scalar argument at each step, and its position in the query.
@@ -121,7 +124,7 @@ impl<'a> RangeCall<'a> {
     pub(super) fn scan(&self) -> Option<&SeriesScan<'a>> {
         match &self.range.samples {
             RangeSamples::Stored(scan) => Some(scan),
-            RangeSamples::Computed(..) => None,
+            RangeSamples::Computed(..) | RangeSamples::Folded(_) => None,
         }
     }
 
@@ -144,7 +147,7 @@ impl<'a> RangeCall<'a> {
     pub(super) fn row(&self, index: usize, buffer: &mut Samples) -> Result<VectorRow, QueryError> {
         let (histograms, intervals) = self.read(index, buffer)?;
         self.check_factors(buffer, &histograms)?;
-        if !histograms.is_empty() {
+        if !histograms.is_empty() || intervals.is_some() && estimates::is_estimated(self.kind) {
             let mut row = VectorRow::default();
             self.fill_mixed(self.range.samples.metric_name(index), buffer, histograms, intervals, &mut row)?;
             return Ok(row);
@@ -187,6 +190,12 @@ impl<'a> RangeCall<'a> {
                 row.floats.iter().for_each(|(step, value)| out.push(grid.time(step), *value));
                 Ok((row_histograms(row, grid), None))
             }
+            RangeSamples::Folded(series) => {
+                let (_, samples) = &series[index];
+                out.clear();
+                out.extend_from(samples, 0..samples.len());
+                Ok((split(out), None))
+            }
         }
     }
 
@@ -212,13 +221,13 @@ impl<'a> RangeCall<'a> {
         for (step, result) in near.zip(floats.as_mut_slice()) {
             let step_time = self.grid.time(step);
             let found = cursor.advance_over(intervals.as_ref(), reference.window_end(step_time));
-            let Some((seen, intervals_ms)) = found else { continue };
+            let Some((seen, intervals)) = found else { continue };
             if !pace.goes_on(seen.len(), 0) {
                 break;
             }
             let window = window_of(samples, seen, reference, step_time);
             if let Some(value) =
-                compute(&RangeWindow { falls, intervals_ms, params: self.params(step), ..window })
+                compute(&RangeWindow { falls, intervals, params: self.params(step), ..window })
             {
                 *result = value;
             }
@@ -320,15 +329,15 @@ impl<'a> RangeCall<'a> {
         for step in self.steps_near(&samples.timestamps, &histograms.times) {
             let step_time = self.grid.time(step);
             let end_ms = reference.window_end(step_time);
-            let (seen, floats_ms) = cursor.advance_over(intervals.as_ref(), end_ms).unzip();
-            let (histograms_seen, histograms_ms) =
+            let (seen, of_floats) = cursor.advance_over(intervals.as_ref(), end_ms).unzip();
+            let (histograms_seen, of_histograms) =
                 histogram_cursor.advance_over(intervals.as_ref(), end_ms).unzip();
             if seen.is_none() && histograms_seen.is_none() {
                 continue;
             }
             let window = RangeWindow {
                 falls,
-                intervals_ms: floats_ms.or(histograms_ms).flatten(),
+                intervals: of_floats.or(of_histograms).flatten(),
                 histograms: histograms.seen(histograms_seen.unwrap_or_default()),
                 params: self.params(step),
                 ..window_of(samples, seen.unwrap_or_default(), reference, step_time)
@@ -343,6 +352,7 @@ impl RangeSamples<'_> {
         match self {
             Self::Stored(scan) => scan.series.len(),
             Self::Computed(vector, _) => vector.series.len(),
+            Self::Folded(series) => series.len(),
         }
     }
 
@@ -350,6 +360,7 @@ impl RangeSamples<'_> {
         match self {
             Self::Stored(scan) => SeriesMeta::new(scan.series[index].labels.clone()),
             Self::Computed(vector, _) => vector.series[index].clone(),
+            Self::Folded(series) => SeriesMeta::new(series[index].0.clone()),
         }
     }
 
@@ -357,6 +368,7 @@ impl RangeSamples<'_> {
         match self {
             Self::Stored(scan) => scan.series[index].labels.metric_name(),
             Self::Computed(vector, _) => vector.series[index].labels.metric_name(),
+            Self::Folded(series) => series[index].0.metric_name(),
         }
     }
 }
@@ -380,7 +392,7 @@ fn window_of<'a>(
         start_ms: end_ms.saturating_sub(reference.range_ms),
         end_ms,
         before_ms: reference.before_ms,
-        intervals_ms: None,
+        intervals: None,
         step_time,
         params: [0.0; 2],
     }

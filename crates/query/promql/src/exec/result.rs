@@ -1,7 +1,9 @@
 //! Converts tables to query results.
 
 use model::{LabelSet, TimestampMs};
+use storage::Samples;
 
+use super::range::split;
 use super::vector::VectorRows;
 use crate::plan::StepGrid;
 use crate::value::{MatrixSeries, QueryValue, VectorSample};
@@ -38,6 +40,20 @@ pub(super) fn matrix(vector: VectorRows, grid: StepGrid) -> QueryValue {
         series.push(MatrixSeries { labels: meta.labels, points, histograms });
     }
     series.sort_by(|a, b| a.labels.cmp(&b.labels));
+    QueryValue::Matrix(series)
+}
+
+/// Returns the result of a graph or a subquery from the series of its slices, which are sorted.
+pub(crate) fn folded_matrix(folded: impl IntoIterator<Item = (LabelSet, Samples)>) -> QueryValue {
+    let mut series = Vec::new();
+    for (labels, mut samples) in folded {
+        let histograms = split(&mut samples);
+        series.push(MatrixSeries {
+            labels,
+            points: samples.timestamps.into_iter().zip(samples.floats).collect(),
+            histograms: histograms.times.into_iter().zip(histograms.values).collect(),
+        });
+    }
     QueryValue::Matrix(series)
 }
 

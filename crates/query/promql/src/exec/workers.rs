@@ -39,6 +39,15 @@ impl EvalWorkers {
         Self::for_nanos(estimate_nanos(expr, plan, sets, pushed).unwrap_or(usize::MAX))
     }
 
+    /// Chooses for decoding all samples of some series.
+    pub(crate) fn for_reading(set: &SeriesSet) -> Self {
+        let samples: usize = set.series.iter().map(|series| series.samples.sample_count_max()).sum();
+        let bytes = set.memory.as_ref().map_or(0, |memory| memory.bytes() as usize);
+        Self::for_nanos(
+            set.series.len() * ROW_NANOS + samples.saturating_mul(SAMPLE_NANOS) + bytes * BYTE_NANOS,
+        )
+    }
+
     /// Chooses for encoding or copying this many bytes.
     pub(crate) fn for_bytes(bytes: u64) -> Self {
         Self::for_nanos((bytes as usize).saturating_mul(BYTE_NANOS))

@@ -70,6 +70,9 @@ fn ask(kind: FunctionKind) -> IntervalRequest {
         K::AvgOverTime => (IntervalAggregate::Average, true),
         K::MinOverTime => (IntervalAggregate::Min, true),
         K::MaxOverTime => (IntervalAggregate::Max, true),
+        // The interval that has the extreme is known, but not the time within it.
+        K::TsOfMinOverTime => (IntervalAggregate::Min, false),
+        K::TsOfMaxOverTime => (IntervalAggregate::Max, false),
         _ => (IntervalAggregate::Last, false),
     };
     IntervalRequest { aggregate, exact }

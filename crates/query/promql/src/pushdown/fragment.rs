@@ -112,6 +112,7 @@ impl FragmentSettings {
             implied_labels: _,
             // A field of the fragment itself.
             scope: _,
+            slice_ms: _,
         } = *config;
         Self { lookback_ms, subquery_step_ms, delayed_name_removal, use_start_timestamps, parser, resolution }
     }

@@ -8,16 +8,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use futures::future::try_join;
-use storage::{ClusterLabels, Queryable, SeriesSet};
+use storage::Queryable;
 
 use super::cluster_local::can_merge;
 use super::fragment::{FragmentError, PushdownFragment, hash_of};
 use super::mark::is_whole;
-use super::{ClusterKeys, NodeToPush, PushdownResults, QueryPushdown, pushable};
+use super::{ClusterKeys, NodeToPush, pushable};
 use crate::ast::{Expr, NodeKind, ValueType};
 use crate::engine::{
-    Engine, PlannedQuery, QueryOptions, SelectedSets, StopOnDrop, SummarizedSets, on_workers, select,
+    Engine, PlanReader, PlannedQuery, PushChoice, QueryOptions, StopOnDrop, SummarizedSets, on_workers,
 };
 use crate::error::QueryError;
 use crate::exec::{EvalWorkers, PartialResult, QueryBudget, StopReason, encode, encode_whole, execute_part};
@@ -68,7 +67,7 @@ impl Engine {
             let budget = planned.engine.control(Some(timeout)).0;
             let _stop = StopOnDrop(Some(Arc::clone(&budget)));
             let work = async {
-                let mut part = planned.evaluate(Arc::clone(&data), &budget).await?;
+                let mut part = planned.evaluate(data.as_ref(), &budget).await?;
                 part.stats.samples_read = part.stats.samples_read.saturating_add(budget.samples_read());
                 part.warnings.extend(data.warnings());
                 let forms = planned.fragment.row_forms;
@@ -106,49 +105,47 @@ impl Engine {
         let plan = Arc::new(whole.part(&expr, &fragment.tasks, engine.config())?);
         Ok(Some(PlannedFragment { engine, expr: Arc::new(expr), whole, plan, fragment }))
     }
+}
 
-    /// Selects and evaluates tasks. `plan` is that of the tasks; decoded samples count in the budget. The result cannot
-    /// be merged with that of others when a series has another value of an external label than `cluster` says, or
-    /// when others may have samples of it.
-    pub(super) async fn evaluate_part(
-        &self,
-        data: Arc<dyn Queryable>,
-        expr: Arc<Expr>,
-        plan: Arc<QueryPlan>,
-        tasks: Vec<NodeTask>,
-        cluster: &ClusterLabels,
-        budget: Arc<QueryBudget>,
-    ) -> Result<PartialResult, QueryError> {
-        let SelectedSets { sets, warnings, series } =
-            match select(data.as_ref(), &plan, &SummarizedSets::default(), &budget).await {
-                Err(QueryError::Storage(error)) if error.is_indivisible() => return Ok(unmergeable(&plan)),
-                selected => selected?,
-            };
-        if !has_labels(&sets, cluster) {
-            return Ok(unmergeable(&plan));
-        }
-        let config = Arc::clone(&self.config);
-        let selected = sets.iter().map(|set| set.series.len() as u64).collect();
-        let workers = EvalWorkers::for_plan(&expr, &plan, &sets, &[]);
-        let execute = move || execute_part(&expr, &plan, &tasks, &sets, Vec::new(), &config, &budget);
-        let mut part = on_workers(workers, execute).await?;
-        part.warnings = warnings;
-        part.selected = selected;
-        part.stats.series = series;
-        Ok(part)
+/// Reads for tasks and evaluates them. `plan` is that of the tasks; decoded samples count in the budget. The result cannot
+/// be merged with that of others when a series has another value of an external label than the reader expects, or
+/// when others may have samples of it.
+pub(super) async fn evaluate_tasks(
+    reader: PlanReader<'_>,
+    plan: &Arc<QueryPlan>,
+    tasks: &[NodeTask],
+    budget: &Arc<QueryBudget>,
+) -> Result<PartialResult, QueryError> {
+    let (inputs, totals) = match reader.read(plan, budget).await {
+        Err(QueryError::Storage(error)) if error.is_indivisible() => return Ok(unmergeable(plan)),
+        read => read?,
+    };
+    if totals.has_other_labels {
+        return Ok(unmergeable(plan));
     }
+    let expr = Arc::clone(reader.expr);
+    let tasks = tasks.to_vec();
+    let config = Arc::clone(&reader.engine.config);
+    let budget = Arc::clone(budget);
+    let workers = inputs.workers(&expr);
+    let mut part = on_workers(workers, move || execute_part(&expr, &tasks, inputs, &config, &budget)).await?;
+    // The caller limits the series of each select over all parts.
+    part.selected = vec![0; plan.selects.len()];
+    for (node, run) in plan.nodes.iter().zip(&totals.nodes) {
+        let Some(select) = node.select else { continue };
+        part.selected[select] =
+            part.selected[select].max(run.selected.unwrap_or(0)).max(run.selected_elsewhere);
+    }
+    part.warnings = totals.warnings;
+    part.annotations.extend(totals.annotations);
+    part.stats.series = totals.series;
+    part.stats.samples_read = totals.remote_samples_read;
+    Ok(part)
 }
 
 /// Returns the response that says that the parts cannot be merged.
 fn unmergeable(plan: &QueryPlan) -> PartialResult {
     PartialResult { unmergeable: true, selected: vec![0; plan.selects.len()], ..PartialResult::default() }
-}
-
-/// Returns whether all series have the external labels that the caller relies on.
-fn has_labels(sets: &[SeriesSet], cluster: &ClusterLabels) -> bool {
-    let mut series = sets.iter().flat_map(|set| &set.series);
-    cluster.is_empty()
-        || series.all(|series| cluster.iter().all(|(name, values)| values.contains(series.labels.get(name))))
 }
 
 impl PlannedFragment {
@@ -171,87 +168,34 @@ impl PlannedFragment {
     /// Evaluates the tasks, with the help of the evaluators that hold the data.
     async fn evaluate(
         &self,
-        data: Arc<dyn Queryable>,
-        budget: &Arc<QueryBudget>,
-    ) -> Result<PartialResult, QueryError> {
-        if self.engine.config().pushdown
-            && let Some(part) = self.hand_on(data.as_ref(), budget).await?
-        {
-            return Ok(part);
-        }
-        let expr = Arc::clone(&self.expr);
-        let plan = Arc::clone(&self.plan);
-        let budget = Arc::clone(budget);
-        let PushdownFragment { tasks, cluster, .. } = &self.fragment;
-        self.engine.evaluate_part(data, expr, plan, tasks.clone(), cluster, budget).await
-    }
-
-    /// Evaluates the tasks from the results of other evaluators. `None` when they cannot help.
-    async fn hand_on(
-        &self,
         data: &dyn Queryable,
         budget: &Arc<QueryBudget>,
-    ) -> Result<Option<PartialResult>, QueryError> {
-        let partitions = data.partitions_of(&self.plan.selects);
-        if partitions.is_empty() {
-            return Ok(None);
+    ) -> Result<PartialResult, QueryError> {
+        let Self { engine, expr, whole, plan, fragment } = self;
+        let partitions =
+            if engine.config().pushdown { data.partitions_of(&plan.selects) } else { Vec::new() };
+        let mut summarized = SummarizedSets::default();
+        let mut choice = None;
+        if !partitions.is_empty() {
+            let keys = ClusterKeys::from_partitions(&partitions);
+            let mut nodes = pushable(expr, plan, engine.config(), keys.as_ref());
+            summarized = SummarizedSets::select(engine, data, expr, plan, budget).await?;
+            summarized.keep_here(expr, &mut nodes);
+            nodes.iter_mut().for_each(|chosen| self.leave_states(chosen));
+            let fragment = PushdownFragment { tasks: Vec::new(), ..fragment.clone() };
+            choice = Some(PushChoice { partitions, nodes, whole, fragment });
         }
-        let keys = ClusterKeys::from_partitions(&partitions);
-        let mut chosen = pushable(&self.expr, &self.plan, self.engine.config(), keys.as_ref());
-        let summarized = SummarizedSets::select(&self.engine, data, &self.expr, &self.plan, budget).await?;
-        summarized.keep_here(&self.expr, &mut chosen);
-        if chosen.is_empty() && summarized.is_empty() {
-            return Ok(None);
-        }
-        chosen.iter_mut().for_each(|chosen| self.leave_states(chosen));
-        let mut rest = QueryPlan::clone(&self.plan);
-        rest.leave_out(&self.expr, &chosen.iter().map(|chosen| chosen.node).collect::<Vec<_>>());
-        let push = QueryPushdown {
-            engine: &self.engine,
-            expr: &self.expr,
-            plan: &self.plan,
-            whole: &self.whole,
-            budget,
-            series_max: data.series_max(),
-            fragment: PushdownFragment { tasks: Vec::new(), ..self.fragment.clone() },
+        let cluster = &fragment.cluster;
+        let reader = PlanReader {
+            engine,
+            data,
+            expr,
+            summarized: &summarized,
+            cluster,
+            choice: choice.as_ref(),
+            depth: 0,
         };
-        let selected = select(data, &rest, &summarized, budget);
-        let (responses, selected) = try_join(push.run(partitions, &chosen), selected).await?;
-        let Some(PushdownResults { nodes, parts, selected: pushed, .. }) = responses else { return Ok(None) };
-        let SelectedSets { sets, warnings, series } = selected;
-        if !has_labels(&sets, &self.fragment.cluster) {
-            return Ok(Some(unmergeable(&self.plan)));
-        }
-        let selected = self.count_selected(&pushed, &rest, &sets);
-        let expr = Arc::clone(&self.expr);
-        let tasks = self.fragment.tasks.clone();
-        let config = Arc::clone(&self.engine.config);
-        let budget = Arc::clone(budget);
-        let workers = EvalWorkers::for_plan(&expr, &rest, &sets, &nodes);
-        let execute = move || execute_part(&expr, &rest, &tasks, &sets, nodes, &config, &budget);
-        let mut whole = on_workers(workers, execute).await?;
-        whole.warnings = warnings;
-        whole.stats.series = series;
-        whole.selected = selected;
-        for part in parts {
-            whole.stats.series = whole.stats.series.saturating_add(part.stats.series);
-            whole.stats.samples_read = whole.stats.samples_read.saturating_add(part.stats.samples_read);
-            whole.warnings.extend(part.warnings);
-            whole.annotations.extend(part.annotations);
-        }
-        Ok(Some(whole))
-    }
-
-    /// Returns how many series each select matched, so that the caller can limit the total of all clusters. `pushed` counts by
-    /// node what other evaluators selected; `sets` are the selects of `rest`.
-    fn count_selected(&self, pushed: &[u64], rest: &QueryPlan, sets: &[SeriesSet]) -> Vec<u64> {
-        let mut selected = vec![0; self.plan.selects.len()];
-        for ((node, left), pushed) in self.plan.nodes.iter().zip(&rest.nodes).zip(pushed) {
-            let Some(select) = node.select else { continue };
-            let here = left.select.map_or(0, |index| sets[index].series.len() as u64);
-            selected[select] = here.max(*pushed).max(selected[select]);
-        }
-        selected
+        evaluate_tasks(reader, plan, &fragment.tasks, budget).await
     }
 
     /// Asks other evaluators for a node's states when states are needed here, even though its rows are kept apart

@@ -5,7 +5,7 @@
 //! whatever the grammar allows, [`pushed`] the same of data in several places ([`divided`]), and [`clusters`]
 //! of clusters; [`difference`] compares the results. [`isolation`] keeps queries apart, and [`wanted`] is what
 //! they ask of the data. [`promqltest`] is the scripts' runner, [`data`] what all of them read from.
-//! [`churn`] bounds the memory of long ranges, and [`summaries`] the samples of long windows.
+//! [`churn`] and [`slices`] bound the memory of long ranges, and [`summaries`] the samples of long windows.
 //! [`joins`] and [`repeats`] check the work that the planner saves.
 //! [`formatting`], [`mutations`], [`parser_corpus`] and [`properties`] test the language without evaluating it.
 
@@ -28,5 +28,6 @@ mod pushed;
 mod random;
 mod repeats;
 mod scripts;
+mod slices;
 mod summaries;
 mod wanted;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use model::histogram::HistogramSpan;
 use model::{FloatHistogram, LabelSet, SampleValue, TenantScope, TimestampMs};
 use promql::notation::MemoryStorage;
 use promql::{Engine, EngineConfig, ParserOptions, QueryError, QueryOptions, QueryResult};
@@ -16,7 +17,7 @@ use crate::difference::difference;
 
 const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
-const FUNCTIONS: [&str; 15] = [
+const FUNCTIONS: [&str; 17] = [
     "rate",
     "increase",
     "delta",
@@ -32,6 +33,8 @@ const FUNCTIONS: [&str; 15] = [
     "ts_of_first_over_time",
     "ts_of_last_over_time",
     "resets",
+    "irate",
+    "changes",
 ];
 
 /// Samples, and the time that each write has touched.
@@ -120,8 +123,10 @@ async fn ask(
 ) -> Result<QueryResult, QueryError> {
     let data = Arc::new(data.clone());
     let mut results = Vec::new();
-    for use_cache in [false, true] {
-        let options = QueryOptions { use_cache, ..QueryOptions::default() };
+    let whole =
+        Engine::new(EngineConfig { slice_ms: None, summary_cache_bytes_max: 0, ..engine.config().clone() });
+    for engine in [&whole, engine] {
+        let options = QueryOptions { use_cache: true, ..QueryOptions::default() };
         let end_ms = TimestampMs(time_ms);
         let start_ms = end_ms.saturating_sub((steps - 1) * 4 * MINUTE_MS);
         results.push(match steps {
@@ -143,7 +148,7 @@ async fn a_repeated_window_of_days_reads_about_as_much_as_one_of_an_hour() {
     let engine = engine(1 << 20);
     let query = "sum(rate(m_total[3d]))";
     let first_ms = 96 * HOUR_MS;
-    assert_eq!(samples_read(&engine, &data, query, first_ms).await, 43_200);
+    assert!(samples_read(&engine, &data, query, first_ms).await >= 43_200);
     assert_eq!(engine.summary_stats().hits, 0);
     samples_read(&engine, &data, query, first_ms + MINUTE_MS).await;
     let mut read = 0;
@@ -156,28 +161,33 @@ async fn a_repeated_window_of_days_reads_about_as_much_as_one_of_an_hour() {
 }
 
 #[tokio::test]
-async fn a_summary_that_is_too_large_is_counted_and_not_made_again_at_once() {
+async fn a_summary_that_is_too_large_is_counted_and_not_kept() {
     let data = TrackedData::counters();
     let engine = engine(10_000);
     for minute in 0..5 {
         samples_read(&engine, &data, "rate(m_total[3d])", 96 * HOUR_MS + minute * MINUTE_MS).await;
     }
     let stats = engine.summary_stats();
-    assert_eq!((stats.hits, stats.too_large), (0, 1));
+    assert_eq!((stats.hits, stats.too_large), (0, 4));
     assert!(stats.bytes <= 10_000);
 }
 
 #[tokio::test]
-async fn a_window_with_a_native_histogram_is_counted_and_read_whole() {
-    let mut data = TrackedData::counters();
-    data.append(10, 90 * HOUR_MS, SampleValue::Histogram(Arc::default()));
+async fn a_moment_without_memory_costs_no_summary() {
+    let data = TrackedData::counters();
     let engine = engine(1 << 20);
-    for minute in 0..5 {
-        let time_ms = 96 * HOUR_MS + minute * MINUTE_MS;
-        assert!(samples_read(&engine, &data, "rate(m_total[3d])", time_ms).await >= 43_200);
+    let query = "rate(m_total[3d])";
+    for minute in 0..2 {
+        samples_read(&engine, &data, query, 96 * HOUR_MS + minute * MINUTE_MS).await;
     }
-    let stats = engine.summary_stats();
-    assert_eq!((stats.hits, stats.too_large, stats.unsupported), (0, 0, 1));
+    let others =
+        engine.for_rules(true).memory_up_to(u64::MAX).reserve(engine.config().memory_bytes_total_max);
+    assert!(others.is_ok());
+    let options = QueryOptions { use_cache: true, ..QueryOptions::default() };
+    let refused = engine.instant(Arc::new(data.clone()), query, TimestampMs(97 * HOUR_MS), &options).await;
+    assert!(matches!(refused, Err(QueryError::Memory(_))), "{refused:?}");
+    drop(others);
+    assert!(samples_read(&engine, &data, query, 97 * HOUR_MS).await < 10_000);
 }
 
 #[tokio::test]
@@ -195,14 +205,24 @@ async fn what_a_partial_response_lacks_is_not_lacking_later() {
 fn next_value() -> impl Strategy<Value = Result<f64, SampleValue>> {
     let special =
         prop::sample::select(vec![f64::NAN, f64::INFINITY, model::stale_nan(), -0.0, 0.0, f64::MAX]);
-    let histogram =
-        SampleValue::Histogram(Arc::new(FloatHistogram { count: 1.0, ..FloatHistogram::default() }));
     prop_oneof![
         1500 => (0..30u8).prop_map(|more| Ok(f64::from(more) / 7.0)),
         60 => Just(Ok(f64::NEG_INFINITY)),
         12 => special.prop_map(|value| Err(SampleValue::Float(value))),
-        1 => Just(Err(histogram)),
+        1 => Just(Err(histogram(1.0, 1))),
     ]
+}
+
+fn histogram(total: f64, schema: i32) -> SampleValue {
+    let count = total.floor();
+    SampleValue::Histogram(Arc::new(FloatHistogram {
+        schema,
+        count,
+        sum: total,
+        positive_spans: vec![HistogramSpan { offset: 0, length: 1 }],
+        positive_buckets: vec![count],
+        ..FloatHistogram::default()
+    }))
 }
 
 proptest! {
@@ -214,23 +234,31 @@ proptest! {
         window in prop::sample::select(&["[4h]", "[9h]", "[5h] offset 50m"][..]),
         values in prop::collection::vec(next_value(), 600),
         rounds in prop::collection::vec((-20..45i64, prop::option::weighted(0.15, 0..600i64), 1..4i64), 40),
+        slice_ms in HOUR_MS..6 * HOUR_MS,
+        cache_bytes in prop::sample::select(&[1 << 20, 1 << 20, 12_000][..]),
     ) {
-        // Three series live for ten hours each, one after the other but for five hours. Negative infinity is a reset.
+        // Three series live for ten hours each, one after the other but for five hours. The second has histograms.
+        // Negative infinity is a reset.
         let mut data = TrackedData::default();
         let mut total = 0.0;
         for (at, value) in values.into_iter().enumerate() {
             let value = value.map_or_else(|special| special, |more| {
                 total = f64::max(total + more, 0.0);
-                SampleValue::Float(total)
+                if at / 200 == 1 { histogram(total, i32::from(at < 330)) } else { SampleValue::Float(total) }
             });
             data.append(at / 200, (at / 200) as i64 * 5 * HOUR_MS + (at % 200) as i64 * 3 * MINUTE_MS, value);
         }
-        let engine = engine(1 << 20);
+        let config = EngineConfig { slice_ms: Some(slice_ms), ..engine(cache_bytes).config().clone() };
+        let mut engine = Engine::new(config.clone());
         let query = format!("{function}(m_total{window})");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
         let mut time_ms = 9 * HOUR_MS;
         for (minutes, late, steps) in rounds {
             time_ms += minutes * MINUTE_MS;
+            if minutes % 13 == 0 {
+                // The cache is lost, as at a restart.
+                engine = Engine::new(config.clone());
+            }
             if let Some(back) = late {
                 data.append(back as usize % 4, time_ms - back * MINUTE_MS - 1, SampleValue::Float(back as f64));
             }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use model::lru::LruMap;
 use model::{LabelSet, TimestampMs};
 use parking_lot::Mutex;
-use storage::DataMark;
-use tracing::{info, warn};
+use storage::{DataMark, Samples};
+use tracing::warn;
 
-use super::windows::{LongWindow, SummaryKey};
-use crate::exec::{NoSummary, SummaryLayout, SummaryPoints};
+use super::windows::{MovingWindow, SummaryKey};
+use crate::plan::SummaryLayout;
 
 /// One summary takes at most one in this many bytes of the budget.
 const SUMMARY_SHARE: u64 = 2;
@@ -22,25 +22,17 @@ const ENTRY_BYTES: usize = 1024;
 #[derive(Debug)]
 pub(super) struct Summary {
     pub(super) layout: SummaryLayout,
-    /// Sorted by labels; each has a point.
-    pub(super) series: Vec<(LabelSet, SummaryPoints)>,
-    bytes: u64,
-}
-
-impl Summary {
-    pub(super) fn new(layout: SummaryLayout, series: Vec<(LabelSet, SummaryPoints)>) -> Self {
-        let sizes = series.iter().map(|(labels, points)| labels.as_bytes().len() + size_of_val(&**points));
-        let bytes = (size_of_val(series.as_slice()) + sizes.sum::<usize>()) as u64;
-        Self { layout, series, bytes }
-    }
+    /// Sorted by labels; each has a sample.
+    pub(super) series: Vec<(LabelSet, Arc<Samples>)>,
+    pub(super) bytes: u64,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Entry {
     /// Where the window ended when it was last evaluated.
     used_ms: TimestampMs,
-    /// Where the window ended when it turned out to have no summary.
-    refused_ms: Option<TimestampMs>,
+    /// Whether the log has said that its summary is too large.
+    is_reported: bool,
     /// All changes up to here show in the summary.
     mark: DataMark,
     summary: Option<Arc<Summary>>,
@@ -55,8 +47,6 @@ pub struct SummaryStats {
     pub hits: u64,
     /// How many summaries were not kept for their size.
     pub too_large: u64,
-    /// How many were not made because of native histograms or start timestamps.
-    pub unsupported: u64,
 }
 
 /// Cache of summaries. Shared by all queries of an engine.
@@ -87,62 +77,46 @@ impl SummaryCache {
     }
 
     /// Notes that a window is evaluated. If it is worth a summary, returns the one that it has so far, and its mark.
-    pub(super) fn note_use(&self, window: &LongWindow) -> Option<(DataMark, Option<Arc<Summary>>)> {
-        let end_ms = window.request.range.end;
+    pub(super) fn note_use(&self, window: &MovingWindow) -> Option<(DataMark, Option<Arc<Summary>>)> {
+        let end_ms = window.end_ms();
         let is_near =
             |time_ms: TimestampMs| end_ms.0.abs_diff(time_ms.0) <= (window.key.range_ms / NEAR_SHARE) as u64;
         let known = self.entries.lock().get(&window.key).cloned();
         let is_repeated = known.as_ref().is_some_and(|known| is_near(known.used_ms));
         let entry = Entry { used_ms: end_ms, ..known.unwrap_or_default() };
-        let is_worth_it = is_repeated && !entry.refused_ms.is_some_and(is_near);
-        let found = is_worth_it.then(|| (entry.mark.clone(), entry.summary.clone()));
+        let found = is_repeated.then(|| (entry.mark.clone(), entry.summary.clone()));
         self.put(window, entry);
         found
     }
 
-    /// Keeps the summary of a window in place of an earlier one, unless it is too large.
-    pub(super) fn keep(&self, window: &LongWindow, mark: DataMark, summary: Arc<Summary>) {
-        if summary.bytes > self.summary_bytes_max() {
-            return self.refuse(window, NoSummary::TooLarge);
-        }
+    /// Keeps the summary of a window in place of an earlier one.
+    pub(super) fn keep(&self, window: &MovingWindow, mark: DataMark, summary: Arc<Summary>) {
         self.put(
             window,
-            Entry { used_ms: window.request.range.end, refused_ms: None, mark, summary: Some(summary) },
+            Entry { used_ms: window.end_ms(), is_reported: false, mark, summary: Some(summary) },
         );
     }
 
-    /// Notes that a window has no summary, so that those that follow it do not try again.
-    pub(super) fn refuse(&self, window: &LongWindow, reason: NoSummary) {
-        let matchers = &window.request.matchers;
-        let range_ms = window.key.range_ms;
-        match reason {
-            NoSummary::TooLarge => {
-                self.stats.lock().too_large += 1;
-                warn!(
-                    ?matchers,
-                    range_ms,
-                    "a long window is read whole at each evaluation, because its summary is too large; raise \
-                     --query.summary-cache-size, or the memory of queries"
-                );
-            }
-            NoSummary::NotPlainFloats => {
-                self.stats.lock().unsupported += 1;
-                info!(
-                    ?matchers,
-                    range_ms,
-                    "a long window is read whole at each evaluation, because it has native histograms or start timestamps"
-                );
-            }
+    /// Notes that the summary of a window was too large to keep.
+    pub(super) fn note_too_large(&self, window: &MovingWindow) {
+        self.stats.lock().too_large += 1;
+        let is_reported = self.entries.lock().get(&window.key).is_some_and(|entry| entry.is_reported);
+        if !is_reported {
+            warn!(
+                matchers = ?window.long.request.matchers,
+                range_ms = window.key.range_ms,
+                "a long window is read whole at each evaluation, because its summary is too large; raise \
+                 --query.summary-cache-size, or the memory of queries"
+            );
         }
-        let used_ms = window.request.range.end;
-        self.put(window, Entry { used_ms, refused_ms: Some(used_ms), ..Entry::default() });
+        self.put(window, Entry { used_ms: window.end_ms(), is_reported: true, ..Entry::default() });
     }
 
     pub(super) fn count_hit(&self) {
         self.stats.lock().hits += 1;
     }
 
-    fn put(&self, window: &LongWindow, entry: Entry) {
+    fn put(&self, window: &MovingWindow, entry: Entry) {
         let summary_bytes = entry.summary.as_ref().map_or(0, |summary| summary.bytes);
         let bytes = (ENTRY_BYTES + window.key.size_bytes()) as u64 + summary_bytes;
         let mut entries = self.entries.lock();

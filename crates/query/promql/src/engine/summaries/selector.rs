@@ -3,23 +3,23 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use futures::future::try_join;
 use model::{LabelSet, TimeRange, TimestampMs};
 use storage::{
-    DataChanges, MemoryError, QuerySeries, Queryable, ReadBy, SampleSource, Samples, SelectRequest,
-    SeriesSet, StorageError,
+    DataChanges, MemoryReservation, QuerySeries, Queryable, ReadBy, SelectRequest, SeriesSet, StorageError,
 };
 
+use super::SummarizedSet;
 use super::cache::Summary;
-use super::windows::LongWindow;
-use crate::ast::NodeId;
+use super::windows::MovingWindow;
+use crate::engine::slices::is_too_large;
+use crate::engine::slices::windows::{RecentSamples, SummarizedSamples, WindowFolder, summarized};
 use crate::engine::{Engine, on_workers};
 use crate::error::QueryError;
-use crate::exec::{
-    EvalWorkers, NoSummary, QueryBudget, SummaryBuilder, SummaryLayout, SummaryPoint, SummaryPoints,
-    SummarySources,
-};
+use crate::exec::{EvalWorkers, FoldedSeries, QueryBudget, SummaryKind};
+use crate::plan::{PieceBorders, SummaryLayout};
 
+/// The pieces that only later queries need take at most one in this many bytes of a query's memory.
+const MEMORY_SHARE: u64 = 4;
 /// Joining one series with its summary takes about as long as copying this many bytes.
 const JOIN_BYTES: u64 = 200;
 
@@ -28,120 +28,114 @@ pub(super) struct SummarySelect<'a> {
     pub(super) engine: &'a Engine,
     pub(super) data: &'a dyn Queryable,
     pub(super) budget: &'a Arc<QueryBudget>,
-    pub(super) window: LongWindow,
+    pub(super) window: MovingWindow,
     /// The summary that an earlier query made.
     pub(super) summary: Option<Arc<Summary>>,
 }
 
+/// A summary that answers for the window.
+struct CurrentSummary {
+    summary: Arc<Summary>,
+    /// The warnings of the selects that it was made from just now.
+    warnings: Vec<String>,
+    /// Its bytes, if they are the query's and not the cache's.
+    memory: Option<MemoryReservation>,
+}
+
 impl SummarySelect<'_> {
-    /// Returns the window's selectors and their series; `None` if they must be selected as usual.
-    pub(super) async fn run(
-        self,
-        changes: DataChanges,
-    ) -> Result<Option<(Vec<NodeId>, SeriesSet)>, QueryError> {
+    /// Returns the window's series; `None` if it must be read as without a cache.
+    pub(super) async fn run(self, changes: DataChanges) -> Result<Option<SummarizedSet>, QueryError> {
+        match self.select(changes).await {
+            // The window alone needs less, and the shortage may pass: the cache stays as it is.
+            Err(error) if is_too_large(&error) => Ok(None),
+            selected => selected,
+        }
+    }
+
+    async fn select(&self, changes: DataChanges) -> Result<Option<SummarizedSet>, QueryError> {
         let cache = &self.engine.summaries;
-        let holds = |summary: &&Arc<Summary>| {
+        let long = &self.window.long;
+        let earlier = self.summary.as_ref().filter(|summary| {
             self.window.fits(&summary.layout) && summary.layout.end_ms <= changes.unchanged_until_ms
-        };
-        let found = if let Some(summary) = self.summary.as_ref().filter(holds) {
+        });
+        let current = if let Some(summary) = earlier {
             cache.count_hit();
             cache.keep(&self.window, changes.now, Arc::clone(summary));
-            Some((
-                Arc::clone(summary),
-                self.select(summary.layout.end_ms, self.window.request.range.end).await?,
-            ))
+            Some(CurrentSummary { summary: Arc::clone(summary), warnings: Vec::new(), memory: None })
         } else {
-            match self.update(changes).await {
-                // The processes that hold the samples may still be able to evaluate the window.
-                Err(error) if lacks_memory(&error) => {
-                    cache.refuse(&self.window, NoSummary::TooLarge);
-                    None
-                }
-                updated => updated?,
-            }
+            self.update(changes).await?
         };
-        let Some((summary, recent)) = found.filter(|(_, recent)| recent.coarse.is_none()) else {
+        let Some(CurrentSummary { summary, warnings, memory }) = current else { return Ok(None) };
+        let mut recent = self.select_from(summary.layout.end_ms).await?;
+        if recent.coarse.is_some() {
             return Ok(None);
-        };
-        let start_ms = self.window.request.range.start;
+        }
+        recent.warnings.extend(warnings);
+        let start_ms = long.request.range.start;
+        let kind = long.folding.kind;
         let workers =
             EvalWorkers::for_bytes((summary.series.len() + recent.series.len()) as u64 * JOIN_BYTES);
-        let set = on_workers(workers, move || Ok(joined(&summary, recent, start_ms))).await?;
+        let set = on_workers(workers, move || Ok(joined(&summary, kind, recent, start_ms))).await?;
         if set.series.len() > self.data.series_max() {
             return Err(StorageError::too_many_series(self.data.series_max()).into());
         }
-        Ok(Some((self.window.selectors, set)))
+        Ok(Some(SummarizedSet { selectors: long.selectors.clone(), set, _memory: memory }))
     }
 
-    /// Selects the samples of a closed range.
-    async fn select(&self, start_ms: TimestampMs, end_ms: TimestampMs) -> Result<SeriesSet, QueryError> {
-        if end_ms < start_ms {
+    /// Selects the samples from a time to the end of the window.
+    async fn select_from(&self, start_ms: TimestampMs) -> Result<SeriesSet, QueryError> {
+        let range = TimeRange::new(start_ms, self.window.end_ms());
+        if range.end < range.start {
             return Ok(SeriesSet::default());
         }
-        let request =
-            SelectRequest { range: TimeRange::new(start_ms, end_ms), ..self.window.request.clone() };
+        let request = SelectRequest { range, ..self.window.long.request.clone() };
         Ok(self.data.select(&request, &self.budget.memory).await?)
     }
 
-    /// Makes a new summary from what still holds of the earlier one. Returns it with the samples from its end on.
-    async fn update(&self, changes: DataChanges) -> Result<Option<(Arc<Summary>, SeriesSet)>, QueryError> {
+    /// Makes a new summary from what still holds of the earlier one, and from the samples around that.
+    async fn update(&self, changes: DataChanges) -> Result<Option<CurrentSummary>, QueryError> {
         let cache = &self.engine.summaries;
+        let config = self.engine.config();
         let layout = self.window.layout();
-        let kept = self
-            .summary
-            .as_ref()
-            .map(|summary| kept_times(&summary.layout, &layout, changes.unchanged_until_ms));
-        let kept = kept.filter(|kept| !kept.is_empty()).unwrap_or(layout.start_ms..layout.start_ms);
-        let before = self.select(layout.start_ms, kept.start.saturating_sub(1));
-        let (before, mut after) =
-            try_join(before, self.select(kept.end, self.window.request.range.end)).await?;
-        if before.coarse.is_some() || after.coarse.is_some() {
-            return Ok(None);
-        }
-        after.warnings.extend(before.warnings.iter().cloned());
-        let earlier = self.summary.clone().filter(|_| !kept.is_empty());
-        let is_hit = earlier.is_some();
-        let selector = self.window.selectors[0];
-        let budget = Arc::clone(self.budget);
-        let use_start_timestamps = self.engine.config.use_start_timestamps;
-        let bytes_max = cache.summary_bytes_max();
-        let (built, after) = on_workers(EvalWorkers::Pool, move || {
-            let builder = SummaryBuilder { layout, kept, use_start_timestamps, bytes_max, budget: &budget };
-            let (labels, sources): (Vec<_>, Vec<_>) = sources(&before, earlier.as_deref(), &after).unzip();
-            let built = builder.build(selector, &sources)?.map(|points| {
-                Summary::new(
-                    layout,
-                    labels.into_iter().zip(points).filter(|(_, points)| !points.is_empty()).collect(),
-                )
-            });
-            Ok((built, after))
-        })
-        .await?;
-        let summary = match built {
-            Ok(summary) => Arc::new(summary),
-            Err(reason) => {
-                cache.refuse(&self.window, reason);
+        let bytes_max = cache.summary_bytes_max().min(config.memory_bytes_max / MEMORY_SHARE);
+        let mut folder = WindowFolder::new(config, self.data, self.budget, &self.window.long)
+            .with_borders(PieceBorders::Layout(layout), bytes_max);
+        let mut unread_ms = layout.start_ms;
+        if let Some(earlier) = &self.summary
+            && let kept = kept_times(&earlier.layout, &layout, changes.unchanged_until_ms)
+            && !kept.is_empty()
+        {
+            if !folder.read(closed(unread_ms..kept.start)).await? {
                 return Ok(None);
             }
-        };
-        if is_hit {
+            unread_ms = kept.end;
+            let series = earlier.series.iter().cloned().map(|(labels, summary)| summarized(labels, summary));
+            folder
+                .append(SeriesSet { series: series.collect(), ..SeriesSet::default() }, closed(kept))
+                .await?;
             cache.count_hit();
         }
+        if !folder.read(closed(unread_ms..layout.end_ms)).await? {
+            return Ok(None);
+        }
+        let is_too_large = folder.is_too_large();
+        let WindowFolder { folded: FoldedSeries { series, memory, .. }, warnings, .. } = folder;
+        let series = series.into_iter().map(|(labels, summary)| (labels, Arc::new(summary))).collect();
+        let summary = Arc::new(Summary { layout, series, bytes: memory.bytes() });
         let is_stale = self.data.reads().iter().any(|read| matches!(read.by, ReadBy::Stale { .. }));
         // What is missing now must not be missing from later answers.
-        if after.warnings.is_empty() && !is_stale {
+        let is_kept = !is_too_large && warnings.is_empty() && !is_stale;
+        if is_kept {
             cache.keep(&self.window, changes.now, Arc::clone(&summary));
+        } else if is_too_large {
+            cache.note_too_large(&self.window);
         }
-        Ok(Some((summary, after)))
+        Ok(Some(CurrentSummary { summary, warnings, memory: (!is_kept).then_some(memory) }))
     }
 }
 
-fn lacks_memory(error: &QueryError) -> bool {
-    match error {
-        QueryError::Memory(_) => true,
-        QueryError::Storage(error) => MemoryError::caused(error),
-        _ => false,
-    }
+fn closed(times: Range<TimestampMs>) -> TimeRange {
+    TimeRange::new(times.start, times.end.saturating_sub(1))
 }
 
 /// Returns the times for which a new summary can take the pieces of an earlier one.
@@ -179,56 +173,15 @@ fn side_by_side<A, B>(
     })
 }
 
-fn sources<'a>(
-    before: &'a SeriesSet,
-    earlier: Option<&'a Summary>,
-    after: &'a SeriesSet,
-) -> impl Iterator<Item = (LabelSet, SummarySources)> {
-    let selected =
-        |set: &'a SeriesSet| set.series.iter().map(|one| (one.labels.clone(), Arc::clone(&one.samples)));
-    let earlier = earlier.into_iter().flat_map(|summary| summary.series.iter().cloned());
-    side_by_side(side_by_side(selected(before), earlier), selected(after)).map(|(labels, (old, after))| {
-        let (before, earlier) = old.unwrap_or_default();
-        (labels, SummarySources { before, earlier, after })
-    })
-}
-
 /// Returns the series of a summary and of the samples after it, but for those that end before a time.
-fn joined(summary: &Summary, recent: SeriesSet, start_ms: TimestampMs) -> SeriesSet {
-    let is_seen = |points: &[SummaryPoint]| points.last().is_some_and(|last| last.time_ms >= start_ms);
-    let summarized = summary.series.iter().filter(|(_, points)| is_seen(points)).cloned();
+fn joined(summary: &Summary, kind: SummaryKind, recent: SeriesSet, start_ms: TimestampMs) -> SeriesSet {
+    let seen = summary.series.iter().filter(|(_, samples)| samples.timestamps.last() >= Some(&start_ms));
     let selected = recent.series.into_iter().map(|one| (one.labels, one.samples));
     let mut series = Vec::with_capacity(summary.series.len());
-    for (labels, (points, recent)) in side_by_side(summarized, selected) {
-        let samples = Arc::new(SummarizedSamples { points, end_ms: summary.layout.end_ms, recent });
-        series.push(QuerySeries { labels, samples });
+    for (labels, (samples, source)) in side_by_side(seen.cloned(), selected) {
+        let recent = source.map(|source| RecentSamples { kind, start_ms: summary.layout.end_ms, source });
+        series
+            .push(QuerySeries { labels, samples: Arc::new(SummarizedSamples { summary: samples, recent }) });
     }
     SeriesSet { series, ..recent }
-}
-
-/// The summary of a series up to a time, and its samples from then on.
-struct SummarizedSamples {
-    points: Option<SummaryPoints>,
-    end_ms: TimestampMs,
-    recent: Option<Arc<dyn SampleSource>>,
-}
-
-impl SampleSource for SummarizedSamples {
-    fn read(&self, range: TimeRange, out: &mut Samples) -> Result<(), StorageError> {
-        let points = self.points.as_deref().unwrap_or_default();
-        let points = &points[..points.partition_point(|point| point.time_ms <= range.end)];
-        let points = &points[points.partition_point(|point| point.time_ms < range.start)..];
-        out.hidden.resize(out.len(), 0);
-        out.hidden.extend(points.iter().map(|point| point.hidden));
-        out.timestamps.extend(points.iter().map(|point| point.time_ms));
-        out.floats.extend(points.iter().map(|point| point.value));
-        out.complete_columns();
-        let recent_range = TimeRange::new(range.start.max(self.end_ms), range.end);
-        self.recent.as_ref().map_or(Ok(()), |recent| recent.read(recent_range, out))
-    }
-
-    fn sample_count_max(&self) -> usize {
-        let points = self.points.as_ref().map_or(0, |points| points.len());
-        points + self.recent.as_ref().map_or(0, |recent| recent.sample_count_max())
-    }
 }

@@ -1,12 +1,12 @@
-//! Finds the windows of a plan that are worth a summary, and says which summary each needs.
+//! Chooses the long windows whose summary later queries can use, and says how it is laid out for them.
 
 use model::TimestampMs;
-use storage::SelectRequest;
 
-use crate::ast::{Expr, NodeId, NodeKind};
+use crate::ast::Expr;
 use crate::engine::EngineConfig;
-use crate::exec::{SummaryKind, SummaryLayout};
-use crate::plan::{MatcherTexts, QueryPlan, matcher_texts};
+use crate::engine::slices::windows::{self, LongWindow};
+use crate::exec::SummaryKind;
+use crate::plan::{MatcherTexts, NodePlan, QueryPlan, SummaryLayout, matcher_texts};
 
 const MINUTE_MS: i64 = 60_000;
 /// Heads mostly have all samples of a shorter window, and evaluate it themselves.
@@ -39,20 +39,42 @@ impl SummaryKey {
     }
 }
 
-/// The windows of one select, at all of its steps.
-pub(super) struct LongWindow {
+/// A long window that moves on with the time of its query.
+pub(super) struct MovingWindow {
     pub(super) key: SummaryKey,
-    /// The selectors that share the select.
-    pub(super) selectors: Vec<NodeId>,
-    pub(super) request: SelectRequest,
+    pub(super) long: LongWindow,
     /// The times that are in the windows of all steps.
     common: std::ops::Range<TimestampMs>,
 }
 
-impl LongWindow {
+impl MovingWindow {
+    fn from_long(long: LongWindow, plan: &QueryPlan, config: &EngineConfig) -> Option<Self> {
+        let NodePlan { grid, reference, .. } = &plan[long.selectors[0]];
+        if reference.at_ms.is_some() || grid.end_ms().ms_since(grid.start_ms) > UPDATE_INTERVAL_MS {
+            return None;
+        }
+        let key = SummaryKey {
+            matchers: matcher_texts(&long.request.matchers),
+            cluster: None,
+            kind: long.folding.kind,
+            range_ms: reference.range_ms,
+            offset_ms: reference.offset_ms,
+            use_start_timestamps: config.use_start_timestamps,
+        };
+        // At the ends of time, a window is shorter than its range.
+        let first_ms = reference.window_end(grid.end_ms()).checked_add(1 - reference.range_ms)?;
+        let common = first_ms..reference.window_end(grid.start_ms).checked_add(1)?;
+        Some(Self { key, long, common })
+    }
+
+    /// Returns the end of the last step's window.
+    pub(super) fn end_ms(&self) -> TimestampMs {
+        self.long.request.range.end
+    }
+
     /// Returns whether a summary with this layout answers for these windows.
     pub(super) fn fits(&self, layout: &SummaryLayout) -> bool {
-        layout.start_ms <= self.request.range.start
+        layout.start_ms <= self.long.request.range.start
             && self.common.start <= layout.complete_until_ms
             && layout.end_ms <= self.common.end
     }
@@ -61,8 +83,7 @@ impl LongWindow {
     pub(super) fn layout(&self) -> SummaryLayout {
         let intervals = (self.key.range_ms / PIECES_MIN / UPDATE_INTERVAL_MS).max(1);
         SummaryLayout {
-            kind: self.key.kind,
-            start_ms: self.request.range.start,
+            start_ms: self.long.request.range.start,
             complete_until_ms: self.common.start.saturating_add(UPDATE_INTERVAL_MS),
             piece_ms: UPDATE_INTERVAL_MS << intervals.ilog2(),
             end_ms: self.common.end.saturating_sub(RECENT_MS),
@@ -70,52 +91,8 @@ impl LongWindow {
     }
 }
 
-/// Returns the long windows of a plan. A select counts only if all of its selectors need the same summary.
-pub(super) fn find(expr: &Expr, plan: &QueryPlan, config: &EngineConfig) -> Vec<LongWindow> {
-    let mut windows: Vec<(usize, LongWindow)> = Vec::new();
-    for (_, node) in expr.nodes() {
-        let NodeKind::Call(function, args) = &node.kind else { continue };
-        let Some((kind, arg)) = SummaryKind::for_function(function.kind).zip(args.first()) else { continue };
-        let NodeKind::Range(selector, _) = expr.node(expr.unwrap_parens(*arg)).kind else { continue };
-        let Some((select, window)) = long_window(plan, selector, kind, config) else { continue };
-        match windows.iter_mut().find(|(known, _)| *known == select) {
-            Some((_, known)) if known.key == window.key && known.common == window.common => {
-                known.selectors.push(selector);
-            }
-            Some(_) => {}
-            None => windows.push((select, window)),
-        }
-    }
-    let users = |select: usize| plan.nodes.iter().filter(|node| node.select == Some(select)).count();
-    windows.retain(|(select, window)| users(*select) == window.selectors.len());
-    windows.into_iter().map(|(_, window)| window).collect()
-}
-
-fn long_window(
-    plan: &QueryPlan,
-    selector: NodeId,
-    kind: SummaryKind,
-    config: &EngineConfig,
-) -> Option<(usize, LongWindow)> {
-    let select = plan[selector].select?;
-    let reference = &plan[selector].reference;
-    let grid = plan[selector].grid;
-    let is_plain = reference.mode.is_none() && reference.at_ms.is_none();
-    let is_brief = grid.steps > 0 && grid.end_ms().ms_since(grid.start_ms) <= UPDATE_INTERVAL_MS;
-    if reference.range_ms < RANGE_MS_MIN || !is_plain || !is_brief {
-        return None;
-    }
-    let request = plan.selects[select].clone();
-    let key = SummaryKey {
-        matchers: matcher_texts(&request.matchers),
-        cluster: None,
-        kind,
-        range_ms: reference.range_ms,
-        offset_ms: reference.offset_ms,
-        use_start_timestamps: config.use_start_timestamps,
-    };
-    // At the ends of time, a window is shorter than its range.
-    let first_ms = reference.window_end(grid.end_ms()).checked_add(1 - reference.range_ms)?;
-    let common = first_ms..reference.window_end(grid.start_ms).checked_add(1)?;
-    Some((select, LongWindow { key, selectors: vec![selector], request, common }))
+/// Returns the moving windows of a plan.
+pub(super) fn find(expr: &Expr, plan: &QueryPlan, config: &EngineConfig) -> Vec<MovingWindow> {
+    let long = windows::find(expr, plan, RANGE_MS_MIN, config);
+    long.into_iter().filter_map(|long| MovingWindow::from_long(long, plan, config)).collect()
 }

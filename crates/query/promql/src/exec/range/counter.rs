@@ -78,9 +78,9 @@ pub(super) struct WindowCoverage {
 /// samples cover, before the first.
 #[inline(always)]
 pub(super) fn growth(window: &RangeWindow<'_>, sampled: &WindowCoverage, to_zero: Option<f64>) -> f64 {
-    if let Some(intervals_ms) = window.intervals_ms {
+    if let Some(intervals) = window.intervals {
         // Intervals hold the whole change of their time, also where the series begins or ends.
-        return (window.end_ms - window.start_ms) as f64 / intervals_ms as f64;
+        return (window.end_ms - window.start_ms) as f64 / intervals.length_ms() as f64;
     }
     let seconds = |from: TimestampMs, to: TimestampMs| (to - from) as f64 / 1000.0;
     let mut to_start = seconds(window.start_ms, sampled.first_ms);

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use model::TimestampMs;
 
-use super::intervals::IntervalWindows;
+use super::intervals::{CoveredIntervals, IntervalWindows};
 use crate::ast::RangeMode;
 use crate::plan::TimeReference;
 
@@ -23,15 +23,15 @@ impl<'a> WindowCursor<'a> {
         Self { times, reference, first: 0, next: 0 }
     }
 
-    /// Like [`Self::advance`] for a series that may be downsampled; also returns the length of a window of intervals.
+    /// Like [`Self::advance`] for a series that may be downsampled; also returns the intervals of its window.
     #[inline(always)]
     pub(super) fn advance_over(
         &mut self,
         intervals: Option<&IntervalWindows>,
         end_ms: TimestampMs,
-    ) -> Option<(Range<usize>, Option<i64>)> {
+    ) -> Option<(Range<usize>, Option<CoveredIntervals>)> {
         match intervals.and_then(|intervals| intervals.find(self.times, end_ms)) {
-            Some((seen, length_ms)) => (!seen.is_empty()).then_some((seen, Some(length_ms))),
+            Some((seen, covered)) => (!seen.is_empty()).then_some((seen, Some(covered))),
             None => self.advance(end_ms).map(|seen| (seen, None)),
         }
     }

@@ -68,8 +68,8 @@ pub(super) fn extrapolated(kind: K, window: &RangeWindow<'_>, notes: &mut EvalNo
     };
     let falls_short = counter && counts_from_ms.is_none() && change.count > 0.0 && first.count >= 0.0;
     let to_zero = falls_short.then(|| first.count / change.count);
-    let sampled =
-        WindowCoverage { first_ms: seen.times[0], last_ms: seen.times[last], gaps: last, counts_from_ms };
+    let gaps = last + total(seen.hidden) as usize;
+    let sampled = WindowCoverage { first_ms: seen.times[0], last_ms: seen.times[last], gaps, counts_from_ms };
     let mut factor = growth(window, &sampled, to_zero);
     if kind == K::Rate {
         factor /= (window.end_ms - window.start_ms) as f64 / 1000.0;

@@ -77,7 +77,7 @@ impl<'a> RangeWindow<'a> {
 }
 
 impl RangeCall<'_> {
-    /// Fills the row of a series that has histograms.
+    /// Fills the row of a series that has histograms, or intervals over which the function is estimated.
     pub(super) fn fill_mixed(
         &self,
         metric: &str,
@@ -93,17 +93,16 @@ impl RangeCall<'_> {
             self.meter.notes(self.range.span, notes, metric);
             return pace.end();
         }
-        if matches!(self.kind, K::Rate | K::Increase) {
+        if matches!(self.kind, K::Rate | K::Increase) || self.kind == K::Irate && intervals.is_some() {
             histograms.find_resets();
         }
         self.each_window(floats, &histograms, intervals, |step, window| {
             if !pace.goes_on(window.values.len(), window.histograms.values.len()) {
                 return;
             }
-            let sample = if window.histograms.values.is_empty() {
-                (self.compute)(window).map(WindowResult::Float)
-            } else {
-                self.sample(window, &mut notes)
+            let sample = match window.intervals {
+                Some(covered) => self.estimate(window, covered, &mut notes),
+                None => self.evaluate(window, &mut notes),
             };
             match sample {
                 Some(WindowResult::Float(value)) => row.set(step, value),
@@ -124,6 +123,15 @@ impl RangeCall<'_> {
             self.warn_of_overlap(metric);
         }
         Ok(())
+    }
+
+    /// Evaluates the function for the samples of a window as they are.
+    pub(super) fn evaluate(&self, window: &RangeWindow<'_>, notes: &mut EvalNotes) -> Option<WindowResult> {
+        if window.histograms.values.is_empty() {
+            (self.compute)(window).map(WindowResult::Float)
+        } else {
+            self.sample(window, notes)
+        }
     }
 
     /// Evaluates the function for a window that holds a histogram.

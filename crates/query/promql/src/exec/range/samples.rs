@@ -36,19 +36,26 @@ pub(in super::super) struct HistogramsSeen<'a> {
     pub(in super::super) resets: &'a [bool],
 }
 
-impl HistogramSeries {
-    pub(super) fn is_empty(&self) -> bool {
-        self.times.is_empty()
-    }
-
-    pub(super) fn seen(&self, range: Range<usize>) -> HistogramsSeen<'_> {
-        HistogramsSeen {
+impl HistogramsSeen<'_> {
+    pub(super) fn part(self, range: Range<usize>) -> Self {
+        Self {
             times: &self.times[range.clone()],
             values: &self.values[range.clone()],
             starts: self.starts.get(range.clone()).unwrap_or_default(),
             hidden: self.hidden.get(range.clone()).unwrap_or_default(),
             resets: self.resets.get(range).unwrap_or_default(),
         }
+    }
+}
+
+impl HistogramSeries {
+    pub(super) fn is_empty(&self) -> bool {
+        self.times.is_empty()
+    }
+
+    pub(super) fn seen(&self, range: Range<usize>) -> HistogramsSeen<'_> {
+        let Self { times, values, starts, hidden, resets } = self;
+        HistogramsSeen { times, values, starts, hidden, resets }.part(range)
     }
 
     /// Looks for counter resets between neighbours, once for all windows.
@@ -119,7 +126,7 @@ pub(super) fn row_histograms(row: &VectorRow, grid: &StepGrid) -> HistogramSerie
     }
 }
 
-fn without_hint(histogram: &Arc<FloatHistogram>) -> Arc<FloatHistogram> {
+pub(in super::super) fn without_hint(histogram: &Arc<FloatHistogram>) -> Arc<FloatHistogram> {
     if matches!(histogram.reset_hint, CounterResetHint::Reset | CounterResetHint::NotReset) {
         let mut histogram = FloatHistogram::clone(histogram);
         histogram.reset_hint = CounterResetHint::Unknown;

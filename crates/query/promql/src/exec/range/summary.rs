@@ -3,19 +3,15 @@
 //! A summary is a list of samples, each of which says how many others it stands for. So it is read like any other series, and the
 //! summary of several summaries is that of all their samples. It only holds for windows that cover its whole range.
 
+use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
-use model::{TimeRange, TimestampMs};
-use storage::{SampleSource, Samples};
+use model::histogram::CounterResetHint;
+use model::{FloatHistogram, SampleValue};
+use storage::Samples;
 
-use super::split;
-use crate::ast::NodeId;
-use crate::error::QueryError;
-use crate::exec::blocks::{SERIES_BLOCK, in_blocks};
+use crate::exec::accumulate::HistogramTotal;
 use crate::exec::kahan::KahanSum;
-use crate::exec::meter::Meter;
-use crate::exec::{EvalWorkers, QueryBudget};
 use crate::function::FunctionKind as K;
 
 /// Larger floats are not added up in advance: whether their sum overflows would depend on the order.
@@ -26,30 +22,24 @@ const SUMMAND_MAX: f64 = 1e290;
 pub(crate) enum SummaryKind {
     /// The first and the last.
     Ends,
+    LastTwo,
     /// The first, the last, and those on both sides of each reset.
     Counter,
+    /// The same without a count of the others, which `resets` would take for hidden resets.
+    Resets,
     /// Their sum and its rounding error.
     Sum,
     Min,
     Max,
 }
 
-/// A float, and how many others it stands for.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct SummaryPoint {
-    pub(crate) time_ms: TimestampMs,
-    pub(crate) value: f64,
-    pub(crate) hidden: u32,
-}
-
-/// The summary of one series, in the order of time.
-pub(crate) type SummaryPoints = Arc<[SummaryPoint]>;
-
 impl SummaryKind {
     /// Returns `None` for a function that needs all samples.
     pub(crate) fn for_function(kind: K) -> Option<Self> {
         Some(match kind {
             K::Rate | K::Increase => Self::Counter,
+            K::Resets => Self::Resets,
+            K::Irate | K::Idelta => Self::LastTwo,
             K::SumOverTime | K::AvgOverTime => Self::Sum,
             K::MinOverTime => Self::Min,
             K::MaxOverTime => Self::Max,
@@ -59,171 +49,150 @@ impl SummaryKind {
         })
     }
 
-    /// Appends the summary of some points, of which there is at least one.
-    fn summarize(self, points: &[SummaryPoint], out: &mut Vec<SummaryPoint>) {
-        let last = points.len() - 1;
-        // Next to a NaN, a fall is no reset, and it must not become one.
-        let falls =
-            |at: usize| points[at].value.partial_cmp(&points[at - 1].value).is_none_or(|order| order.is_lt());
+    /// Returns whether the function looks for counter resets, and so at start timestamps and the hints of histograms.
+    pub(crate) fn finds_resets(self) -> bool {
+        matches!(self, Self::Counter | Self::Resets | Self::LastTwo)
+    }
+
+    /// Appends the summary of some samples, none of which is a staleness marker.
+    pub(in crate::exec) fn summarize(self, samples: &Samples, mut piece: Range<usize>, out: &mut Samples) {
+        let is_plain = samples.histograms.is_empty() && samples.start_timestamps.is_empty();
+        while !piece.is_empty() {
+            // Functions notice where the form of samples changes, so each run of one form is summarized alone.
+            let mut others = piece.start + 1..piece.end;
+            let change = if is_plain { None } else { others.find(|at| !continues(samples, *at)) };
+            let end = change.unwrap_or(piece.end);
+            self.summarize_run(samples, piece.start..end, out);
+            piece.start = end;
+        }
+    }
+
+    fn summarize_run(self, samples: &Samples, run: Range<usize>, out: &mut Samples) {
+        let last = run.end - 1;
+        let is_end = |at: usize| at == run.start || at == last;
+        let has_floats = samples.histogram(last).is_none();
         match self {
-            Self::Ends => keep(points, |at| at == 0 || at == last, out),
-            Self::Counter => keep(points, |at| at == 0 || at == last || falls(at) || falls(at + 1), out),
-            Self::Sum => add_up(points, out),
-            Self::Min => out.push(extreme(points, |value, least| value < least)),
-            Self::Max => out.push(extreme(points, |value, most| value > most)),
-        }
-    }
-}
-
-/// Appends the chosen points, among them the last; each also stands for those that were left out before it.
-fn keep(points: &[SummaryPoint], choose: impl Fn(usize) -> bool, out: &mut Vec<SummaryPoint>) {
-    let mut hidden = 0;
-    for (at, point) in points.iter().enumerate() {
-        hidden += point.hidden;
-        if choose(at) {
-            out.push(SummaryPoint { hidden: std::mem::take(&mut hidden), ..*point });
-        } else {
-            hidden += 1;
-        }
-    }
-}
-
-fn add_up(points: &[SummaryPoint], out: &mut Vec<SummaryPoint>) {
-    let is_huge = |point: &SummaryPoint| point.value.is_finite() && point.value.abs() > SUMMAND_MAX;
-    if points.len() <= 2 || points.iter().any(is_huge) {
-        return out.extend(points);
-    }
-    let mut sum = KahanSum::new(points[0].value);
-    points[1..].iter().for_each(|point| sum.add(point.value));
-    let [total, error] = sum.parts();
-    let hidden = points.iter().map(|point| 1 + point.hidden).sum::<u32>() - 2;
-    out.push(SummaryPoint { time_ms: points[0].time_ms, value: total, hidden });
-    out.push(SummaryPoint { time_ms: points[1].time_ms, value: error, hidden: 0 });
-}
-
-/// Returns the first point that no other one beats; a NaN only when all are.
-fn extreme(points: &[SummaryPoint], beats: impl Fn(f64, f64) -> bool) -> SummaryPoint {
-    let better = |best: SummaryPoint, point: &SummaryPoint| {
-        if beats(point.value, best.value) || best.value.is_nan() { *point } else { best }
-    };
-    points[1..].iter().fold(points[0], better)
-}
-
-/// The time range of a summary, and how it is divided. All times are in ms.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct SummaryLayout {
-    pub(crate) kind: SummaryKind,
-    pub(crate) start_ms: TimestampMs,
-    /// All samples before this time are kept, so a window may begin anywhere up to it.
-    pub(crate) complete_until_ms: TimestampMs,
-    /// From there on, the samples between two multiples of this length are summarized together, so the summary can be cut there.
-    pub(crate) piece_ms: i64,
-    /// The end, which does not belong to it.
-    pub(crate) end_ms: TimestampMs,
-}
-
-/// What the summary of one series is made from.
-pub(crate) struct SummarySources {
-    /// The samples before the range that is kept.
-    pub(crate) before: Option<Arc<dyn SampleSource>>,
-    /// An earlier summary.
-    pub(crate) earlier: Option<SummaryPoints>,
-    /// The samples after the range that is kept.
-    pub(crate) after: Option<Arc<dyn SampleSource>>,
-}
-
-/// Why the series of a selector have no summary.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NoSummary {
-    /// A series has native histograms, or start timestamps that count.
-    NotPlainFloats,
-    TooLarge,
-}
-
-/// Makes the summaries of the series of one selector.
-pub(crate) struct SummaryBuilder<'a> {
-    pub(crate) layout: SummaryLayout,
-    /// The whole pieces of earlier summaries that still hold.
-    pub(crate) kept: std::ops::Range<TimestampMs>,
-    pub(crate) use_start_timestamps: bool,
-    /// How large all points together may be.
-    pub(crate) bytes_max: u64,
-    pub(crate) budget: &'a QueryBudget,
-}
-
-impl SummaryBuilder<'_> {
-    /// Returns the summary of each series.
-    pub(crate) fn build(
-        &self,
-        selector: NodeId,
-        series: &[SummarySources],
-    ) -> Result<Result<Vec<SummaryPoints>, NoSummary>, QueryError> {
-        let meter = Meter::new(selector, self.budget, EvalWorkers::Pool);
-        let bytes = AtomicU64::new(0);
-        let refusal = std::sync::OnceLock::new();
-        let blocks = in_blocks(series.len(), SERIES_BLOCK, &meter, |block| {
-            let mut summaries = Vec::with_capacity(block.len());
-            let mut buffer = Samples::default();
-            let mut points = Vec::new();
-            for sources in series[block].iter().take_while(|_| refusal.get().is_none()) {
-                meter.check()?;
-                points.clear();
-                if !self.gather(sources, &mut buffer, &mut points, &meter)? {
-                    refusal.get_or_init(|| NoSummary::NotPlainFloats);
-                }
-                let summary = self.layout.summarize(&points);
-                let size = size_of_val(&*summary);
-                meter.charge(size)?;
-                if bytes.fetch_add(size as u64, Ordering::Relaxed) > self.bytes_max {
-                    refusal.get_or_init(|| NoSummary::TooLarge);
-                }
-                summaries.push(summary);
+            Self::Counter | Self::Resets if has_floats => {
+                let is_needed = |at| is_end(at) || falls(samples, at) || falls(samples, at + 1);
+                self.keep(samples, run.clone(), is_needed, out);
             }
-            Ok(summaries)
-        })?;
-        Ok(refusal.into_inner().map_or_else(|| Ok(blocks.concat()), Err))
+            Self::Counter | Self::Resets => {
+                let is_needed = |at| is_end(at) || is_reset(samples, at) || is_reset(samples, at + 1);
+                self.keep(samples, run.clone(), is_needed, out);
+            }
+            Self::Sum if has_floats => add_floats(samples, run, out),
+            Self::Sum => add_histograms(samples, run, out),
+            Self::Min if has_floats => push_extreme(samples, run, |value, least| value < least, out),
+            Self::Max if has_floats => push_extreme(samples, run, |value, most| value > most, out),
+            Self::LastTwo => out.extend_from(samples, last.saturating_sub(1).max(run.start)..run.end),
+            Self::Ends | Self::Min | Self::Max => self.keep(samples, run.clone(), is_end, out),
+        }
     }
 
-    /// Appends all points of a series in the order of time; returns whether they are plain floats.
-    fn gather(
-        &self,
-        sources: &SummarySources,
-        buffer: &mut Samples,
-        points: &mut Vec<SummaryPoint>,
-        meter: &Meter<'_>,
-    ) -> Result<bool, QueryError> {
-        let mut read =
-            |source: &Option<Arc<dyn SampleSource>>, start_ms, end_ms: TimestampMs, points: &mut Vec<_>| {
-                let Some(source) = source else { return Ok::<_, QueryError>(true) };
-                let mut room = meter.block_memory();
-                room.grow((source.sample_count_max() * 2 * size_of::<SummaryPoint>()) as u64)?;
-                buffer.clear();
-                source.read(TimeRange::new(start_ms, end_ms.saturating_sub(1)), buffer)?;
-                meter.count_read(buffer.len())?;
-                let has_starts = self.use_start_timestamps && !buffer.start_timestamps.is_empty();
-                let is_plain = split(buffer).times.is_empty() && !has_starts;
-                let samples = buffer.timestamps.iter().zip(&buffer.floats);
-                points.extend(samples.map(|(&time_ms, &value)| SummaryPoint { time_ms, value, hidden: 0 }));
-                Ok(is_plain)
-            };
-        let is_plain = read(&sources.before, self.layout.start_ms, self.kept.start, points)?;
-        let earlier = sources.earlier.as_deref().unwrap_or_default();
-        points.extend(earlier.iter().filter(|point| self.kept.contains(&point.time_ms)));
-        Ok(is_plain && read(&sources.after, self.kept.end, self.layout.end_ms, points)?)
+    /// Appends the chosen samples, among them the last; each also stands for those that were left out before it.
+    fn keep(self, samples: &Samples, run: Range<usize>, choose: impl Fn(usize) -> bool, out: &mut Samples) {
+        let mut first = run.start;
+        for at in run.filter(|at| choose(*at)) {
+            let mut value = samples.value(at);
+            if let SampleValue::Histogram(histogram) = &mut value
+                && self.finds_resets()
+                && at > first
+                && histogram.reset_hint == CounterResetHint::Unknown
+            {
+                // Its predecessor is left out, so nobody could find this out again.
+                Arc::make_mut(histogram).reset_hint = CounterResetHint::NotReset;
+            }
+            out.push_value(samples.timestamps[at], samples.start(at), value);
+            if self != Self::Resets {
+                out.hide_last(count(samples, first..at + 1) - 1);
+            }
+            first = at + 1;
+        }
     }
 }
 
-impl SummaryLayout {
-    fn summarize(&self, points: &[SummaryPoint]) -> SummaryPoints {
-        let (complete, mut rest) =
-            points.split_at(points.partition_point(|point| point.time_ms < self.complete_until_ms));
-        let mut summary = complete.to_vec();
-        while let Some(first) = rest.first() {
-            let end_ms = first.time_ms.align_down(self.piece_ms).saturating_add(self.piece_ms);
-            let piece;
-            (piece, rest) = rest.split_at(rest.partition_point(|point| point.time_ms < end_ms).max(1));
-            self.kind.summarize(piece, &mut summary);
+/// Returns how many samples some stand for, themselves included.
+fn count(samples: &Samples, run: Range<usize>) -> u32 {
+    let hidden = samples.hidden.get(run.clone()).unwrap_or_default();
+    hidden.iter().fold(run.len() as u32, |sum, hidden| sum.saturating_add(*hidden))
+}
+
+/// Returns whether a sample has the type, the kind of buckets and the start timestamp of the one before it.
+fn continues(samples: &Samples, at: usize) -> bool {
+    let is_alike = match (samples.histogram(at - 1), samples.histogram(at)) {
+        (Some(before), Some(after)) => {
+            before.schema == after.schema
+                && before.zero_threshold == after.zero_threshold
+                && before.custom_bounds == after.custom_bounds
+                && is_gauge(before) == is_gauge(after)
         }
-        summary.into()
+        (before, after) => before.is_none() && after.is_none(),
+    };
+    is_alike && samples.start(at - 1) == samples.start(at)
+}
+
+fn is_gauge(histogram: &FloatHistogram) -> bool {
+    histogram.reset_hint == CounterResetHint::Gauge
+}
+
+/// Returns whether a float is below the one before it. Next to a NaN, a fall is no reset, and it must not become one.
+fn falls(samples: &Samples, at: usize) -> bool {
+    samples.floats[at].partial_cmp(&samples.floats[at - 1]).is_none_or(|order| order.is_lt())
+}
+
+fn is_reset(samples: &Samples, at: usize) -> bool {
+    let pair = samples.histogram(at - 1).zip(samples.histogram(at));
+    pair.is_none_or(|(before, after)| after.detect_reset(before))
+}
+
+fn is_huge(value: f64) -> bool {
+    value.is_finite() && value.abs() > SUMMAND_MAX
+}
+
+fn add_floats(samples: &Samples, run: Range<usize>, out: &mut Samples) {
+    let values = &samples.floats[run.clone()];
+    if values.len() <= 2 || values.iter().copied().any(is_huge) {
+        return out.extend_from(samples, run);
     }
+    let mut sum = KahanSum::new(values[0]);
+    values[1..].iter().for_each(|value| sum.add(*value));
+    let [total, error] = sum.parts();
+    out.push(samples.timestamps[run.start], total);
+    out.hide_last(count(samples, run.clone()) - 2);
+    out.push(samples.timestamps[run.start + 1], error);
+}
+
+/// Appends one sum for each reset hint, since the result's hint and its warnings depend on which hints there are.
+fn add_histograms(samples: &Samples, run: Range<usize>, out: &mut Samples) {
+    let mut totals: Vec<(CounterResetHint, HistogramTotal, u32)> = Vec::new();
+    for (at, histogram) in run.clone().filter_map(|at| Some((at, samples.histogram(at)?))) {
+        if is_huge(histogram.sum) || is_huge(histogram.count) {
+            return out.extend_from(samples, run);
+        }
+        let weight = count(samples, at..at + 1);
+        match totals.iter_mut().find(|(hint, ..)| *hint == histogram.reset_hint) {
+            Some((_, total, count)) => {
+                total.add(histogram);
+                *count = count.saturating_add(weight);
+            }
+            None => totals.push((histogram.reset_hint, HistogramTotal::new(histogram), weight)),
+        }
+    }
+    for (at, (_, total, count)) in run.zip(totals) {
+        let sum = total.sum().expect("a run has one kind of buckets");
+        out.push_histogram(samples.timestamps[at], Arc::new(sum));
+        out.hide_last(count - 1);
+    }
+}
+
+/// Appends the first float that no other one beats; a NaN only when all are.
+fn push_extreme(samples: &Samples, run: Range<usize>, beats: impl Fn(f64, f64) -> bool, out: &mut Samples) {
+    let values = &samples.floats;
+    let mut best = run.start;
+    for at in run {
+        if beats(values[at], values[best]) || values[best].is_nan() {
+            best = at;
+        }
+    }
+    out.push(samples.timestamps[best], values[best]);
 }

@@ -1,0 +1,182 @@
+//! Gathers the inputs of a plan, for a whole query, a fragment or a slice alike.
+//!
+//! 1. Other processes evaluate the pushed nodes, while the short ranges of the other nodes are selected.
+//! 2. Long windows, and then long subqueries, are read in [`super::slices`]. They take turns, since a slice that turns out too large
+//!    holds all of the query's memory for a moment.
+
+use std::sync::Arc;
+
+use futures::future::{BoxFuture, try_join, try_join_all};
+use storage::{ClusterLabels, Queryable, SeriesPartition, SeriesSet};
+
+use super::slices::windows::{self, LongWindow, WindowFolder};
+use super::totals::PlanTotals;
+use super::{Engine, SummarizedSets};
+use crate::ast::{Expr, NodeId};
+use crate::error::QueryError;
+use crate::exec::{FoldedSubquery, PlanInputs, QueryBudget};
+use crate::plan::QueryPlan;
+use crate::pushdown::fragment::PushdownFragment;
+use crate::pushdown::{NodeToPush, PushdownResults, QueryPushdown};
+
+/// The nodes of a query that other processes evaluate, and how they are asked.
+pub(crate) struct PushChoice<'a> {
+    pub(crate) partitions: Vec<SeriesPartition>,
+    pub(crate) nodes: Vec<NodeToPush>,
+    /// The plan of the whole query.
+    pub(crate) whole: &'a QueryPlan,
+    /// The fields that all fragments share.
+    pub(crate) fragment: PushdownFragment,
+}
+
+/// Reads for the plans of one query.
+#[derive(Clone, Copy)]
+pub(crate) struct PlanReader<'a> {
+    pub(crate) engine: &'a Engine,
+    pub(crate) data: &'a dyn Queryable,
+    pub(crate) expr: &'a Arc<Expr>,
+    pub(crate) summarized: &'a SummarizedSets,
+    /// The external labels that all series are expected to have.
+    pub(crate) cluster: &'a ClusterLabels,
+    pub(crate) choice: Option<&'a PushChoice<'a>>,
+    /// Within how many slices it reads.
+    pub(crate) depth: usize,
+}
+
+impl<'a> PlanReader<'a> {
+    /// Returns the inputs of a plan, and what was reported while they were read.
+    pub(crate) fn read(
+        self,
+        plan: &'a Arc<QueryPlan>,
+        budget: &'a Arc<QueryBudget>,
+    ) -> BoxFuture<'a, Result<(PlanInputs, PlanTotals), QueryError>> {
+        Box::pin(async move {
+            match self.try_read(plan, budget).await? {
+                Some(read) => Ok(read),
+                None => Self { choice: None, ..self }.read(plan, budget).await,
+            }
+        })
+    }
+
+    /// Returns whether a series has the same labels in every select. Over several clusters they may depend on the range.
+    pub(super) fn may_slice(&self, plan: &QueryPlan) -> bool {
+        self.data.cluster_reads(&plan.selects).iter().filter(|read| read.left_out.is_none()).count() <= 1
+    }
+
+    /// Like [`Self::read`]; `None` when the results of other processes cannot be merged.
+    async fn try_read(
+        &self,
+        plan: &Arc<QueryPlan>,
+        budget: &Arc<QueryBudget>,
+    ) -> Result<Option<(PlanInputs, PlanTotals)>, QueryError> {
+        let mut nodes = self.choice.map_or_else(Vec::new, |choice| choice.nodes.clone());
+        nodes.retain(|chosen| plan[chosen.node].is_wanted && plan[chosen.node].grid.steps > 0);
+        let mut rest = Arc::clone(plan);
+        self.leave_out(&mut rest, &nodes.iter().map(|chosen| chosen.node).collect::<Vec<_>>());
+        let long = self.long_subqueries(plan, &rest)?;
+        // These are pushed down slice by slice.
+        nodes.retain(|chosen| !long.contain(chosen.node));
+        let ids: Vec<NodeId> = long.found.iter().map(|(id, _)| *id).collect();
+        self.leave_out(&mut rest, &ids);
+        ids.iter().for_each(|id| Arc::make_mut(&mut rest)[*id].is_wanted = true);
+
+        let windows = self.long_windows(&rest);
+        let selects = self.select_short(&rest, &windows, budget);
+        let (responses, mut sets) = try_join(self.push(plan, &nodes, budget), selects).await?;
+        let Some(PushdownResults { nodes: pushed, parts, report, selected }) = responses else {
+            return Ok(None);
+        };
+        for window in &windows {
+            let folder = WindowFolder::new(self.engine.config(), self.data, budget, window);
+            sets[window.select] = folder.select().await?;
+        }
+        let mut totals = PlanTotals { pushed: report, ..self.count_selected(&rest, &sets) };
+        budget.within_cost(totals.series, 0)?;
+        parts.into_iter().for_each(|part| totals.add_part(part));
+        pushed.iter().for_each(|pushed| totals.nodes[pushed.node.index()].is_merged = true);
+        totals.nodes.iter_mut().zip(selected).for_each(|(node, series)| node.selected_elsewhere = series);
+
+        let mut subqueries = Vec::with_capacity(ids.len());
+        for (node, sliced) in long.found {
+            let (folded, mut of_slices) = self.evaluate_slices(plan, sliced, budget).await?;
+            // The evaluator knows whether that matters at this node.
+            let is_unmergeable = std::mem::take(&mut of_slices.is_unmergeable);
+            subqueries.push(FoldedSubquery { node, folded, is_unmergeable });
+            totals.add_nodes(of_slices);
+        }
+        Ok(Some((PlanInputs { plan: rest, sets, pushed, subqueries }, totals)))
+    }
+
+    /// Leaves nodes out of a plan, which is copied only if there are any.
+    fn leave_out(&self, plan: &mut Arc<QueryPlan>, nodes: &[NodeId]) {
+        if !nodes.is_empty() {
+            Arc::make_mut(plan).leave_out(self.expr, nodes);
+        }
+    }
+
+    /// Returns the long windows of a plan that the cache has not answered.
+    fn long_windows(&self, plan: &QueryPlan) -> Vec<LongWindow> {
+        let config = self.engine.config();
+        let mut windows = windows::find(self.expr, plan, config.long_range_ms(), config);
+        windows.retain(|window| self.summarized.get(plan, window.select).is_none());
+        if windows.is_empty() || self.may_slice(plan) { windows } else { Vec::new() }
+    }
+
+    /// Runs the selects of a plan concurrently. Those of long windows get an empty set.
+    async fn select_short(
+        &self,
+        plan: &QueryPlan,
+        windows: &[LongWindow],
+        budget: &QueryBudget,
+    ) -> Result<Vec<SeriesSet>, QueryError> {
+        let mut selects = Vec::with_capacity(plan.selects.len());
+        for (index, request) in plan.selects.iter().enumerate() {
+            let is_long = windows.iter().any(|window| window.select == index);
+            selects.push(match self.summarized.get(plan, index).cloned() {
+                None if !is_long => self.data.select(request, &budget.memory),
+                set => Box::pin(std::future::ready(Ok(set.unwrap_or_default()))),
+            });
+        }
+        Ok(try_join_all(selects).await?)
+    }
+
+    async fn push(
+        &self,
+        plan: &Arc<QueryPlan>,
+        nodes: &[NodeToPush],
+        budget: &Arc<QueryBudget>,
+    ) -> Result<Option<PushdownResults>, QueryError> {
+        let Some(choice) = self.choice.filter(|_| !nodes.is_empty()) else {
+            return Ok(Some(PushdownResults::default()));
+        };
+        self.pushdown(choice, plan, budget).run(&choice.partitions, nodes).await
+    }
+
+    pub(super) fn pushdown<'p>(
+        &'p self,
+        choice: &'p PushChoice<'p>,
+        plan: &'p Arc<QueryPlan>,
+        budget: &'p Arc<QueryBudget>,
+    ) -> QueryPushdown<'p> {
+        let Self { engine, expr, data, .. } = *self;
+        let PushChoice { whole, fragment, .. } = choice;
+        QueryPushdown { engine, expr, plan, whole, budget, series_max: data.series_max(), fragment }
+    }
+
+    /// Returns the totals of the selects of a plan.
+    fn count_selected(&self, plan: &QueryPlan, sets: &[SeriesSet]) -> PlanTotals {
+        let mut totals = PlanTotals::new(self.expr);
+        for (run, node) in totals.nodes.iter_mut().zip(&plan.nodes) {
+            run.is_here = node.is_wanted;
+            run.selected = node.select.map(|select| sets[select].series.len() as u64);
+        }
+        for set in sets {
+            totals.series += set.series.len() as u64;
+            totals.warnings.extend(set.warnings.iter().cloned());
+            totals.has_other_labels |= self.cluster.iter().any(|(name, values)| {
+                set.series.iter().any(|series| !values.contains(series.labels.get(name)))
+            });
+        }
+        totals
+    }
+}

@@ -1,0 +1,187 @@
+//! Evaluates the expression of a long subquery or graph for a slice of its steps at a time.
+//!
+//! A slice is read and pushed down like a query of its own, so tables, chunks and the work of other processes all have its size.
+//! Between slices a series costs only its samples, however far apart they are.
+
+use std::sync::Arc;
+
+use model::TimeRange;
+
+use super::{Slicer, fold_on_workers, span_ms};
+use crate::ast::{NodeId, NodeKind};
+use crate::engine::reader::PlanReader;
+use crate::engine::totals::PlanTotals;
+use crate::error::QueryError;
+use crate::exec::{FoldedSeries, Folding, QueryBudget, RowsUse, SummaryKind, execute_slice};
+use crate::function::FunctionKind;
+use crate::plan::{NodeTask, PieceBorders, QueryPlan, ResultForm};
+
+/// With one step, operators would behave as in an instant query. The last slice may have half as many.
+const SLICE_STEPS_MIN: i64 = 4;
+/// Within a slice, a row also stores the steps between its samples.
+const SLICE_STEPS_MAX: i64 = 2048;
+/// How deep slices may be nested. Each level takes some of the stack, and multiplies the retries.
+const DEPTH_MAX: usize = 3;
+/// About what an encoded sample takes in the process that reads it.
+const REMOTE_SAMPLE_BYTES: u64 = 4;
+
+/// An expression that is evaluated in slices.
+pub(crate) struct SlicedSteps {
+    node: NodeId,
+    pub(in crate::engine) slicer: Slicer,
+    folding: Option<Folding>,
+    rows_use: RowsUse,
+}
+
+/// The subqueries of a plan that are evaluated in slices. None is within another.
+#[derive(Default)]
+pub(crate) struct LongSubqueries {
+    pub(crate) found: Vec<(NodeId, SlicedSteps)>,
+    /// By node: whether it is within one of them. Empty if there are none.
+    is_within: Vec<bool>,
+}
+
+impl LongSubqueries {
+    pub(crate) fn contain(&self, node: NodeId) -> bool {
+        self.is_within.get(node.index()).is_some_and(|is_within| *is_within)
+    }
+}
+
+impl PlanReader<'_> {
+    /// Returns the slices of a node whose rows are the answer; `None` if it is evaluated at once.
+    pub(crate) fn sliced_steps(
+        &self,
+        plan: &QueryPlan,
+        node: NodeId,
+    ) -> Result<Option<SlicedSteps>, QueryError> {
+        let config = self.engine.config();
+        let grid = plan[node].grid;
+        let range = TimeRange::new(grid.start_ms, grid.end_ms());
+        let is_long =
+            grid.steps > 1 && span_ms(range) > config.long_range_ms() && !plan[node].is_step_invariant;
+        if !is_long || !self.has_separate_steps() || !self.may_slice(plan) {
+            return Ok(None);
+        }
+        // Each slice reads the windows of its first step, so a shorter one would mostly read what the one before it has read.
+        let task = NodeTask { node, first: 0, steps: 1, form: ResultForm::ClusterLocal };
+        let selects = plan.part(self.expr, &[task], config)?.selects;
+        let reach_ms = selects.iter().map(|select| span_ms(select.range)).max().unwrap_or(0);
+        let length_ms_min = reach_ms.max(grid.step_ms.saturating_mul(SLICE_STEPS_MIN));
+        let slicer =
+            Slicer::new(range, config).within(length_ms_min, grid.step_ms.saturating_mul(SLICE_STEPS_MAX));
+        let sliced = SlicedSteps { node, slicer, folding: None, rows_use: RowsUse::Answer };
+        Ok((length_ms_min < span_ms(range)).then_some(sliced))
+    }
+
+    /// Returns whether the result of a step is the same whichever other steps are evaluated with it.
+    fn has_separate_steps(&self) -> bool {
+        // Whether a name is removed at the end is decided for a whole row, and `info` chooses its series for all steps.
+        let calls_info = self.expr.nodes().any(
+            |(_, node)| matches!(&node.kind, NodeKind::Call(function, _) if function.kind == FunctionKind::Info),
+        );
+        self.depth < DEPTH_MAX && !self.engine.config.delayed_name_removal && !calls_info
+    }
+
+    /// Finds the long subqueries among the nodes that `rest` leaves of a plan.
+    pub(crate) fn long_subqueries(
+        &self,
+        plan: &QueryPlan,
+        rest: &QueryPlan,
+    ) -> Result<LongSubqueries, QueryError> {
+        let expr = self.expr;
+        let mut subqueries = LongSubqueries::default();
+        for (id, node) in expr.nodes().rev() {
+            let mut covers = subqueries.contain(id);
+            if let NodeKind::Subquery(subquery) = &node.kind
+                && rest[id].is_wanted
+                && !covers
+                && let Some(sliced) = self.sliced_steps(plan, subquery.expr)?
+            {
+                subqueries.found.push((id, self.for_its_function(plan, id, sliced)));
+                subqueries.is_within.resize(expr.nodes.len(), false);
+                covers = true;
+            }
+            if covers {
+                node.for_each_child(|child| subqueries.is_within[child.index()] = true);
+            }
+        }
+        // Errors come in the order of evaluation.
+        subqueries.found.reverse();
+        Ok(subqueries)
+    }
+
+    /// Keeps no more of a subquery's rows than the function around it needs, if there is one.
+    fn for_its_function(&self, plan: &QueryPlan, subquery: NodeId, sliced: SlicedSteps) -> SlicedSteps {
+        for (_, node) in self.expr.nodes().skip(subquery.index()) {
+            if let NodeKind::Call(function, args) = &node.kind
+                && args.iter().any(|arg| self.expr.unwrap_parens(*arg) == subquery)
+            {
+                let borders = PieceBorders::from_windows(&plan[subquery]);
+                let folding = SummaryKind::for_function(function.kind).map(|kind| Folding { kind, borders });
+                return SlicedSteps { folding, rows_use: RowsUse::Windows, ..sliced };
+            }
+        }
+        sliced
+    }
+
+    /// Evaluates all slices of an expression.
+    pub(crate) async fn evaluate_slices(
+        &self,
+        plan: &QueryPlan,
+        SlicedSteps { node, mut slicer, folding, rows_use }: SlicedSteps,
+        budget: &QueryBudget,
+    ) -> Result<(FoldedSeries, PlanTotals), QueryError> {
+        let inner = PlanReader { depth: self.depth + 1, ..*self };
+        let grid = plan[node].grid;
+        let mut folded = FoldedSeries::new(node, folding, budget);
+        let mut totals = PlanTotals::new(self.expr);
+        while let Some(range) = slicer.current() {
+            let first = grid.steps_while(|time_ms| time_ms < range.start);
+            let steps = grid.steps_while(|time_ms| time_ms <= range.end) - first;
+            let task = NodeTask { node, first, steps, form: ResultForm::ClusterLocal };
+            let slice_budget = Arc::new(budget.for_attempt());
+            slice_budget.hold(folded.samples)?;
+            match inner.evaluate_slice(plan, task, rows_use, &mut folded, &slice_budget).await {
+                Ok((slice, bytes)) => {
+                    slicer.advance(bytes, slice.series);
+                    totals.add_slice(slice);
+                    budget
+                        .within_cost(0, budget.samples_read().saturating_add(totals.remote_samples_read))?;
+                }
+                Err(error) => slicer.shorten(error)?,
+            }
+        }
+        Ok((folded, totals))
+    }
+
+    /// Evaluates one slice, and appends its rows. Also returns about how many bytes that took, in all processes.
+    async fn evaluate_slice(
+        self,
+        plan: &QueryPlan,
+        task: NodeTask,
+        rows_use: RowsUse,
+        folded: &mut FoldedSeries,
+        budget: &Arc<QueryBudget>,
+    ) -> Result<(PlanTotals, u64), QueryError> {
+        let plan = Arc::new(plan.part(self.expr, &[task], self.engine.config())?);
+        let grid = plan[task.node].grid;
+        let (inputs, mut totals) = self.read(&plan, budget).await?;
+        let read_bytes = totals
+            .remote_samples_read
+            .saturating_mul(REMOTE_SAMPLE_BYTES)
+            .saturating_add(inputs.size_bytes());
+        let workers = inputs.workers(self.expr);
+        let expr = Arc::clone(self.expr);
+        let config = Arc::clone(&self.engine.config);
+        let own_budget = Arc::clone(budget);
+        let outcome = fold_on_workers(workers, folded, budget, move |folded| {
+            execute_slice(&expr, inputs, grid, rows_use, folded, &config, &own_budget)
+        })
+        .await?;
+        let table_bytes = outcome.nodes.iter().flatten().map(|stats| stats.memory_bytes).max().unwrap_or(0);
+        totals.add_stats(&outcome.nodes);
+        totals.annotations.extend(outcome.annotations);
+        totals.is_unmergeable |= outcome.is_unmergeable;
+        Ok((totals, read_bytes.saturating_add(table_bytes)))
+    }
+}

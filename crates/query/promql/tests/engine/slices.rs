@@ -1,0 +1,221 @@
+//! Long ranges in slices: the same results as at once, in memory that does not grow with the range.
+
+use std::future::ready;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use model::{FloatHistogram, LabelSet, SampleValue, TenantScope, TimeRange, TimestampMs};
+use promql::notation::MemoryStorage;
+use promql::{Engine, EngineConfig, QueryOptions, QueryResult, QueryValue};
+use proptest::prelude::*;
+use storage::{
+    DataChanges, DataMark, DownsampledSpan, LabelRequest, LabelResponse, QueryMemory, QuerySeries, Queryable,
+    SampleSource, Samples, SelectRequest, SeriesSet, StorageError,
+};
+
+use crate::data::responding;
+use crate::difference::difference;
+use crate::divided::{DividedData, PeerBehaviour};
+use crate::pushed::{QueryTimes, config, evaluate, evaluate_with, partitions, query, runtime};
+use crate::random;
+
+const MINUTE_MS: i64 = 60_000;
+const HOUR_MS: i64 = 60 * MINUTE_MS;
+const DAY_MS: i64 = 24 * HOUR_MS;
+const END_MS: i64 = 100 * DAY_MS;
+const SERIES: usize = 10;
+const SCRAPE_MS: i64 = 10 * MINUTE_MS;
+/// A select reserves this much for each sample, so that few samples stand for many.
+const SAMPLE_BYTES: u64 = 1000;
+/// That is two days of samples.
+const MEMORY_BYTES: u64 = 3_000_000;
+
+proptest! {
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(1000) })]
+
+    #[test]
+    fn tiny_slices_change_no_result(
+        query in query(),
+        series in prop::collection::vec((random::points(), random::starts()), 5),
+        partitions in partitions(),
+        (start, step, steps) in (-3..30i64, 1..4i64, prop::sample::select(vec![1, 2, 30])),
+        slice_ms in 5_000..100_000i64,
+        pushdown in any::<bool>(),
+    ) {
+        let times = QueryTimes { start_ms: start * 7_000, step_ms: step * 9_000, steps };
+        let data = random::load(series).snapshot();
+        let whole = Engine::new(EngineConfig { slice_ms: None, ..config(false) });
+        let expected = runtime().block_on(evaluate(&whole, Arc::clone(&data), &query, times, false));
+        let engine = Engine::new(EngineConfig { slice_ms: Some(slice_ms), ..config(false) });
+        let divided = Arc::new(DividedData { data, engine: engine.clone(), partitions });
+        let found = runtime().block_on(evaluate(&engine, divided, &query, times, pushdown));
+        let problem = difference(&query, &expected, &found);
+        prop_assert!(problem.is_none(), "{} at {:?}: {}", query, times, problem.unwrap_or_default());
+        drop(found);
+        prop_assert_eq!(engine.memory().used(), 0);
+    }
+}
+
+/// Counters that rise by 1 a second from some time on, as floats in `m_total` and as native histograms in `h`.
+#[derive(Clone, Copy)]
+struct SteadyCounters {
+    first_ms: i64,
+}
+
+struct SteadySource {
+    range: TimeRange,
+    has_histograms: bool,
+}
+
+impl SampleSource for SteadySource {
+    fn read(&self, range: TimeRange, out: &mut Samples) -> Result<(), StorageError> {
+        let TimeRange { start, end } = range.intersect(&self.range);
+        let first_ms = start.saturating_add(SCRAPE_MS - 1).align_down(SCRAPE_MS);
+        for time_ms in (first_ms.0..=end.0).step_by(SCRAPE_MS as usize).map(TimestampMs) {
+            let count = time_ms.seconds();
+            let histogram = FloatHistogram { count, zero_count: count, ..FloatHistogram::default() };
+            if self.has_histograms {
+                out.push_histogram(time_ms, Arc::new(histogram));
+            } else {
+                out.push(time_ms, count);
+            }
+        }
+        Ok(())
+    }
+
+    fn sample_count_max(&self) -> usize {
+        (self.range.end.ms_since(self.range.start).max(0) / SCRAPE_MS) as usize + 1
+    }
+}
+
+#[async_trait]
+impl Queryable for SteadyCounters {
+    async fn select(&self, request: &SelectRequest, memory: &QueryMemory) -> Result<SeriesSet, StorageError> {
+        let name = &*request.matchers[0].value;
+        let range = request.range.intersect(&TimeRange::from_ms(self.first_ms, END_MS));
+        let samples: Arc<dyn SampleSource> = Arc::new(SteadySource { range, has_histograms: name == "h" });
+        let memory = memory.reserve((SERIES * samples.sample_count_max()) as u64 * SAMPLE_BYTES)?;
+        let series = (0..SERIES).map(|i| QuerySeries {
+            labels: LabelSet::from_pairs([("__name__", name), ("i", &i.to_string())]),
+            samples: Arc::clone(&samples),
+        });
+        Ok(SeriesSet { series: series.collect(), memory: Some(Arc::new(memory)), ..SeriesSet::default() })
+    }
+
+    /// Knows of no earlier moment, as after a restart.
+    async fn changes(&self, since: &DataMark, _: &[SelectRequest]) -> Option<DataChanges> {
+        Some(DataChanges { now: since.clone(), unchanged_until_ms: TimestampMs::MIN })
+    }
+
+    async fn label_names(&self, _: &LabelRequest) -> Result<LabelResponse<String>, StorageError> {
+        Ok(LabelResponse::default())
+    }
+
+    async fn label_values(&self, _: &str, _: &LabelRequest) -> Result<LabelResponse<String>, StorageError> {
+        Ok(LabelResponse::default())
+    }
+
+    async fn series(&self, _: &LabelRequest) -> Result<LabelResponse<LabelSet>, StorageError> {
+        Ok(LabelResponse::default())
+    }
+
+    fn scope(&self) -> TenantScope {
+        TenantScope::All
+    }
+
+    fn series_max(&self) -> usize {
+        usize::MAX
+    }
+}
+
+async fn ask(engine: &Engine, data: Arc<dyn Queryable>, query: &str, hours: i64) -> QueryResult {
+    let times = QueryTimes { start_ms: END_MS - hours * HOUR_MS, step_ms: HOUR_MS, steps: hours + 1 };
+    let options = QueryOptions { use_cache: true, ..QueryOptions::default() };
+    evaluate_with(engine, data, query, times, &options).await.expect(query)
+}
+
+fn values(result: &QueryResult) -> Vec<f64> {
+    match &result.value {
+        QueryValue::Vector(samples) => samples.iter().map(|sample| sample.value).collect(),
+        QueryValue::Matrix(series) => {
+            series.iter().flat_map(|one| &one.points).map(|point| point.1).collect()
+        }
+        other => panic!("{other:?} has no series"),
+    }
+}
+
+#[tokio::test]
+async fn a_month_takes_the_memory_of_three_days_whatever_the_cache_has() {
+    let data = Arc::new(SteadyCounters { first_ms: 0 });
+    for summary_cache_bytes_max in [0, 5000, 1 << 20] {
+        for (template, is_graph) in [
+            ("sum(rate(m_total[#d]))", false),
+            ("histogram_count(sum(rate(h[#d])))", false),
+            ("sum(quantile_over_time(0.5, rate(m_total[1h])[#d:1h]))", false),
+            ("sum(rate(m_total[1h]))", true),
+        ] {
+            let config =
+                EngineConfig { memory_bytes_max: MEMORY_BYTES, summary_cache_bytes_max, ..config(false) };
+            let engine = Engine::new(config);
+            let mut peaks = Vec::new();
+            // The second time, a summary is made for the cache.
+            for days in [3, 30, 30] {
+                let query = template.replace('#', &days.to_string());
+                let hours = if is_graph { days * 24 } else { 0 };
+                let result = ask(&engine, data.clone(), &query, hours).await;
+                let found = values(&result);
+                assert_eq!(found.len() as i64, hours + 1, "{query}");
+                assert!(found.iter().all(|rate| (rate - SERIES as f64).abs() < 1e-9), "{query}: {found:?}");
+                peaks.push(result.stats.memory_bytes_peak);
+            }
+            assert!(peaks.iter().all(|peak| *peak <= peaks[0] * 3 / 2), "{template}: {peaks:?}");
+            assert_eq!(engine.memory().used(), 0, "{template}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_slice_that_is_too_large_is_read_in_parts() {
+    // Slices grow while there are no samples, and even a day has too many.
+    let data = Arc::new(SteadyCounters { first_ms: END_MS - 3 * DAY_MS });
+    let engine = Engine::new(EngineConfig { memory_bytes_max: MEMORY_BYTES / 8, ..config(false) });
+    let divided: Arc<dyn Queryable> = Arc::new(DividedData {
+        data: data.clone(),
+        engine: engine.clone(),
+        partitions: vec![(PeerBehaviour::Responds, vec![(END_MS - HOUR_MS, PeerBehaviour::Responds)]); 3],
+    });
+    let samples = (3 * DAY_MS / SCRAPE_MS + 1) as f64 * SERIES as f64;
+    assert_eq!(values(&ask(&engine, divided, "sum(count_over_time(m_total[30d]))", 0).await), [samples]);
+    assert_eq!(values(&ask(&engine, data, "count(m_total)", 24).await), [SERIES as f64; 25]);
+}
+
+#[tokio::test]
+async fn series_that_come_and_go_cost_their_samples() {
+    let mut storage = MemoryStorage::default();
+    for alert in 0..300 {
+        let labels = LabelSet::from_pairs([("__name__", "ALERTS"), ("instance", &alert.to_string())]);
+        for days in [29, 1] {
+            let time_ms = TimestampMs(END_MS - days * DAY_MS);
+            storage.append(labels.clone(), time_ms, SampleValue::Float(1.0)).expect("a new time");
+        }
+    }
+    // A value for each step between the two samples would take 97 MB.
+    let engine = Engine::new(EngineConfig { memory_bytes_max: 2 << 20, ..config(false) });
+    for inner in ["ALERTS", "max by (instance) (ALERTS)"] {
+        let query = format!("sum(count_over_time({inner}[30d:1m]))");
+        assert_eq!(values(&ask(&engine, storage.snapshot(), &query, 0).await), [3000.0]);
+    }
+}
+
+#[tokio::test]
+async fn a_window_over_downsampled_data_is_not_summarized() {
+    let data = responding(|request| {
+        let samples = Arc::new(SteadySource { range: request.range, has_histograms: false });
+        let series = vec![QuerySeries { labels: LabelSet::from_pairs([("__name__", "m")]), samples }];
+        let coarse = Some(DownsampledSpan::new(DownsampledSpan::FINE_MS, TimestampMs(END_MS - DAY_MS)));
+        ready(Ok(SeriesSet { series, coarse, ..SeriesSet::default() }))
+    });
+    let result = ask(&Engine::new(config(false)), data, "count_over_time(m[3d])", 0).await;
+    assert_eq!((values(&result), result.stats.samples_read), (vec![432.0], 432));
+    assert!(result.infos[0].contains("approximate"), "{:?}", result.infos);
+}
