@@ -9,6 +9,7 @@
 //! is raised first, and series are limited, so that everything new is in it. From level 4 on it also has an HA pair, a delta, a late
 //! sample, a delete that can be undone, retention rules and usage. From level 5 on it has the strict rules, a second worker's delta, a skipped marker,
 //! a blocked query, a reservation, a tenant's metadata and exemplar, the border of an external label, and a downsampled sample on an interval's border.
+//! From level 6 on it has a scraper's report of its jobs, the progress of a recording rule, and the wanted number of replicas.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -212,7 +213,7 @@ async fn leave_a_former_label(norn: &NornProcess, dir: &Path) {
     reload(&before, false).await;
 }
 
-/// Returns the section `norn`, with the keys that a release knows.
+/// Returns the configuration, with the keys that a release knows.
 fn section_of(release: &str) -> String {
     let limits = "limits: {label: kind, series: 1000, series_total: 5000}";
     let rules = "retention_rules: [{match: deleted, keep: 50y}]";
@@ -220,9 +221,13 @@ fn section_of(release: &str) -> String {
         "0.1.0" => String::new(),
         "0.2.0" => format!("norn: {{{limits}}}\n"),
         "0.3.0" => format!("norn: {{{limits}, usage: true, storage: {{{rules}}}}}\n"),
-        _ => format!(
+        "0.4.0" => format!(
             "norn: {{{limits}, usage: true, storage: {{{rules}, downsample_5m_after: 1s}}, access_file: access.yml}}\n"
         ),
+        // Neither the job nor the rule has a sample, which would be of today and end the stored windows.
+        _ => {
+            format!("scrape_configs: [{{job_name: idle}}]\nrule_files: [rules.yml]\n{}", section_of("0.4.0"))
+        }
     }
 }
 
@@ -237,6 +242,8 @@ async fn stores_a_directory() {
     let dir = tempfile::tempdir().expect("a directory");
     let grants = "grants: [{anonymous: true, tenants: all, may: [read, write, admin]}]\n";
     fs::write(dir.path().join("access.yml"), grants).expect("a file");
+    let rules = "groups: [{name: idle, interval: 1s, rules: [{record: nothing, expr: never_written}]}]\n";
+    fs::write(dir.path().join("rules.yml"), rules).expect("a file");
     let norn = start(BinaryRelease::Earlier(&binary), dir.path(), &section_of(release)).await;
     let api = norn.api();
     let mut level = 0;
