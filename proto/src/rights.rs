@@ -7,7 +7,7 @@ pub(crate) const ROLES: [&str; 7] =
 pub(crate) const INGESTER: &str = "ingester";
 
 /// Roles, and the methods they may call.
-const RIGHTS: [(&[&str], &[&str]); 8] = [
+const RIGHTS: [(&[&str], &[&str]); 9] = [
     (
         &ROLES,
         &[
