@@ -160,6 +160,7 @@ const SPECIAL: &[(&str, &str)] = &[
     ("namespaces", "namespaces: {names: [a]}"),
     ("norn", "norn: {node: {name: a}}"),
     ("partial_response_strategy", "partial_response_strategy: warn"),
+    ("replicas", "replicas: 2"),
     ("scope", "scope: all"),
     ("no_proxy", "proxy_url: 'http://a', no_proxy: b"),
     ("oauth2", "oauth2: {client_id: a, token_url: 'http://b'}"),

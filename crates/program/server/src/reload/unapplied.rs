@@ -283,13 +283,13 @@ mod tests {
                 SettingEffect::Bootstrap(_) => BOOTSTRAP,
                 _ => continue,
             };
-            let texts = ["7", "7s", "true", "{a: b}"].map(|value| {
+            let texts = ["2", "7s", "true", "{a: b}"].map(|value| {
                 key.rsplit('.').fold(value.to_owned(), |inner, name| format!("{{{name}: {inner}}}"))
             });
             let sources = ValueSources { base_dir: Path::new("/"), variable: &|_| None };
             let text = texts.iter().find(|text| Config::parse(text, sources).is_ok()).expect(key);
             let settings = reloaded(text, MemberRole::Ruler);
-            assert_eq!(reasons(&settings, 4), [(*key, reason)]);
+            assert_eq!(reasons(&settings, ClusterLevel::NEWEST.0), [(*key, reason)]);
             let redacted = reloaded(&settings.in_force(&cluster(4)).yaml, MemberRole::Ingester);
             assert_eq!(
                 reasons(&redacted, 4).iter().find(|(_, reason)| *reason != RESTART),
