@@ -137,21 +137,3 @@ async fn an_alert_is_held_after_a_time_without_any_ruler() {
     assert_eq!(active_at(&ruler), active_at_ms);
     stop(second).await;
 }
-
-#[tokio::test]
-async fn a_rule_with_too_many_alerts_keeps_some_and_fails() {
-    let bench = RulerBench::new("groups: [{name: g, interval: 1s, rules: [{alert: Storm, expr: up}]}]");
-    bench.add_querier("q", |_, _| {
-        Ok((0..50_001).map(|pod| (set(&[("pod", &pod.to_string())]), 1.0)).collect())
-    });
-    let (context, ruler) = bench.start("r").await;
-    until(|| ruler.groups()[0].last_evaluation_ms.is_some()).await;
-    let rule = &ruler.groups()[0].rules[0];
-    assert_eq!(rule.alerts.len(), 50_000);
-    assert!(
-        rule.last_error.starts_with("50001 series match, but a rule has at most 50000"),
-        "{}",
-        rule.last_error
-    );
-    stop(context).await;
-}

@@ -2,18 +2,38 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use cluster::{ClusterLevel, ClusterSettings, ControlCommand};
 use model::ErrorKind;
+use proto::connect::Connector;
 use proto::error::status;
 use service::ServiceContext;
+use tests::control::{CLUSTER, MemControl, SHORT_LEASE};
 
 use super::{RulerBench, RulerEvent, now_ms, set, stop, until};
 
 const INTERVAL_MS: i64 = 100;
 const RULES: &str =
     "groups:\n- {name: g, interval: 100ms, rules: [{record: r, expr: up}, {alert: A, expr: down}]}\n";
+
+/// Bootstraps a cluster that accepts late samples. It has no shards, so no result counts as stored.
+fn control_with_window(connector: &Connector) -> MemControl {
+    let settings = ClusterSettings {
+        name: CLUSTER.to_owned(),
+        uuid: "00000000000000000000000000000001".to_owned(),
+        block_duration_ms: 7_200_000,
+        out_of_order_window_ms: 3_600_000,
+        shards: 1,
+        replicas: 1,
+        bootstrap_level: ClusterLevel::NEWEST,
+        ..ClusterSettings::default()
+    };
+    let control = MemControl::new(connector, SHORT_LEASE);
+    control.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });
+    control
+}
 
 /// Returns the sum of a counter over all groups.
 fn count(context: &ServiceContext, outcome: &str) -> u64 {
@@ -29,8 +49,13 @@ impl RulerBench {
         let failed_ms = Arc::new(AtomicI64::new(i64::MAX));
         let failed = Arc::clone(&failed_ms);
         let calls = AtomicUsize::new(0);
+        // A group makes up for no slot before its first, so a reader must have run before the failures.
+        let has_reader = std::fs::read_to_string(self.dir.path().join("rules.yml")).expect("a file") != RULES;
+        let has_reader_run = AtomicBool::new(false);
         self.add_querier("q", move |query, time_ms| {
-            if query == "up" && (1..4).contains(&calls.fetch_add(1, Ordering::Relaxed)) {
+            has_reader_run.fetch_or(query != "up" && query != "down", Ordering::Relaxed);
+            let is_ready = !has_reader || has_reader_run.load(Ordering::Relaxed);
+            if query == "up" && is_ready && (1..4).contains(&calls.fetch_add(1, Ordering::Relaxed)) {
                 failed.fetch_min(time_ms, Ordering::Relaxed);
                 return Err(status(ErrorKind::Unavailable, "cluster us cannot be reached"));
             }
@@ -53,7 +78,7 @@ impl RulerBench {
 
 #[tokio::test]
 async fn failed_slots_are_filled_in_order_and_without_alerts() {
-    let mut bench = RulerBench::new(RULES);
+    let mut bench = RulerBench::with_control(RULES, control_with_window);
     let failed_ms = bench.add_failing_querier();
     bench.control.raise_level();
     let (context, _ruler) = bench.start("r").await;
@@ -73,7 +98,7 @@ async fn failed_slots_are_filled_in_order_and_without_alerts() {
 
 #[tokio::test]
 async fn nothing_is_filled_when_it_is_switched_off() {
-    let mut bench = RulerBench::new(RULES);
+    let mut bench = RulerBench::with_control(RULES, control_with_window);
     bench.catch_up_max_age = Some(Duration::ZERO);
     bench.add_failing_querier();
     bench.control.raise_level();
@@ -85,9 +110,10 @@ async fn nothing_is_filled_when_it_is_switched_off() {
 
 #[tokio::test]
 async fn a_group_follows_the_one_whose_results_it_reads() {
-    let mut bench = RulerBench::new(&format!(
-        "{RULES}- {{name: h, interval: 100ms, rules: [{{record: twice, expr: 2 * r}}]}}\n"
-    ));
+    let mut bench = RulerBench::with_control(
+        &format!("{RULES}- {{name: h, interval: 100ms, rules: [{{record: twice, expr: 2 * r}}]}}\n"),
+        control_with_window,
+    );
     let failed_ms = bench.add_failing_querier();
     bench.control.raise_level();
     let (context, _ruler) = bench.start("r").await;
@@ -98,7 +124,7 @@ async fn a_group_follows_the_one_whose_results_it_reads() {
 #[tokio::test]
 async fn another_ruler_fills_the_time_without_one_unless_the_rules_were_edited() {
     for is_edited in [false, true] {
-        let mut bench = RulerBench::new(RULES);
+        let mut bench = RulerBench::with_control(RULES, control_with_window);
         bench.add_querier("q", |_, _| Ok(vec![(set(&[]), 1.0)]));
         bench.control.raise_level();
         let (first, ruler) = bench.start("r0").await;

@@ -105,10 +105,14 @@ struct RulerBench {
 
 impl RulerBench {
     fn new(rules: &str) -> Self {
+        Self::with_control(rules, MemControl::start)
+    }
+
+    fn with_control(rules: &str, start: impl FnOnce(&Connector) -> MemControl) -> Self {
         let dir = tempfile::tempdir().expect("a folder for the test");
         std::fs::write(dir.path().join("rules.yml"), rules).expect("the folder is writable");
         let connector = Connector::default();
-        let control = MemControl::start(&connector);
+        let control = start(&connector);
         let (sender, events) = mpsc::unbounded_channel();
         Self {
             dir,
