@@ -133,7 +133,7 @@ async fn another_ruler_fills_the_time_without_one_unless_the_rules_were_edited()
         drop(ruler);
         let stopped_ms = now_ms();
         if is_edited {
-            std::fs::write(bench.dir.path().join("rules.yml"), RULES.replace("up", "2 * up"))
+            std::fs::write(bench.dir.path().join("rules.yml"), RULES.replace(": up", ": -up"))
                 .expect("a file");
         }
         until(|| now_ms() > stopped_ms + 3 * INTERVAL_MS).await;
