@@ -5,16 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use cluster::{ClusterLevel, ClusterSettings, ControlCommand, FirstIngester};
-use model::{ErrorKind, NodeId};
+use cluster::{ClusterLevel, ClusterSettings, ControlCommand};
+use model::ErrorKind;
 use proto::connect::Connector;
 use proto::error::status;
-use proto::store::recent_samples_server::{RecentSamples, RecentSamplesServer};
-use proto::store::{TimesRequest, TimesResponse};
 use service::ServiceContext;
 use tests::control::{CLUSTER, MemControl, SHORT_LEASE};
-use tonic::service::Routes;
-use tonic::{Request, Response, Status};
 
 use super::{RulerBench, RulerEvent, now_ms, set, stop, until};
 
@@ -22,20 +18,8 @@ const INTERVAL_MS: i64 = 100;
 const RULES: &str =
     "groups:\n- {name: g, interval: 100ms, rules: [{record: r, expr: up}, {alert: A, expr: down}]}\n";
 
-/// A shard that has no samples, as the bench's appender stores none.
-struct EmptyShard;
-
-#[tonic::async_trait]
-impl RecentSamples for EmptyShard {
-    async fn times(&self, _: Request<TimesRequest>) -> Result<Response<TimesResponse>, Status> {
-        Ok(Response::new(TimesResponse::default()))
-    }
-}
-
-/// Bootstraps a cluster whose shard has a replica: a catch-up asks it what is stored.
-fn control_with_shard(connector: &Connector) -> MemControl {
-    let grpc_address = "shard.test:1".to_owned();
-    connector.serve_in_process(&grpc_address, Routes::new(RecentSamplesServer::new(EmptyShard)));
+/// Bootstraps a cluster that accepts late samples. It has no shards, so no result counts as stored.
+fn control_with_window(connector: &Connector) -> MemControl {
     let settings = ClusterSettings {
         name: CLUSTER.to_owned(),
         uuid: "00000000000000000000000000000001".to_owned(),
@@ -46,9 +30,8 @@ fn control_with_shard(connector: &Connector) -> MemControl {
         bootstrap_level: ClusterLevel::NEWEST,
         ..ClusterSettings::default()
     };
-    let ingesters = vec![FirstIngester { node: NodeId(1), name: "i".to_owned(), grpc_address }];
     let control = MemControl::new(connector, SHORT_LEASE);
-    control.apply(ControlCommand::Establish { settings, ingesters });
+    control.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });
     control
 }
 
@@ -95,7 +78,7 @@ impl RulerBench {
 
 #[tokio::test]
 async fn failed_slots_are_filled_in_order_and_without_alerts() {
-    let mut bench = RulerBench::with_control(RULES, control_with_shard);
+    let mut bench = RulerBench::with_control(RULES, control_with_window);
     let failed_ms = bench.add_failing_querier();
     bench.control.raise_level();
     let (context, _ruler) = bench.start("r").await;
@@ -115,7 +98,7 @@ async fn failed_slots_are_filled_in_order_and_without_alerts() {
 
 #[tokio::test]
 async fn nothing_is_filled_when_it_is_switched_off() {
-    let mut bench = RulerBench::with_control(RULES, control_with_shard);
+    let mut bench = RulerBench::with_control(RULES, control_with_window);
     bench.catch_up_max_age = Some(Duration::ZERO);
     bench.add_failing_querier();
     bench.control.raise_level();
@@ -129,7 +112,7 @@ async fn nothing_is_filled_when_it_is_switched_off() {
 async fn a_group_follows_the_one_whose_results_it_reads() {
     let mut bench = RulerBench::with_control(
         &format!("{RULES}- {{name: h, interval: 100ms, rules: [{{record: twice, expr: 2 * r}}]}}\n"),
-        control_with_shard,
+        control_with_window,
     );
     let failed_ms = bench.add_failing_querier();
     bench.control.raise_level();
@@ -141,7 +124,7 @@ async fn a_group_follows_the_one_whose_results_it_reads() {
 #[tokio::test]
 async fn another_ruler_fills_the_time_without_one_unless_the_rules_were_edited() {
     for is_edited in [false, true] {
-        let mut bench = RulerBench::with_control(RULES, control_with_shard);
+        let mut bench = RulerBench::with_control(RULES, control_with_window);
         bench.add_querier("q", |_, _| Ok(vec![(set(&[]), 1.0)]));
         bench.control.raise_level();
         let (first, ruler) = bench.start("r0").await;
@@ -150,7 +133,7 @@ async fn another_ruler_fills_the_time_without_one_unless_the_rules_were_edited()
         drop(ruler);
         let stopped_ms = now_ms();
         if is_edited {
-            std::fs::write(bench.dir.path().join("rules.yml"), RULES.replace("up", "2 * up"))
+            std::fs::write(bench.dir.path().join("rules.yml"), RULES.replace(": up", ": -up"))
                 .expect("a file");
         }
         until(|| now_ms() > stopped_ms + 3 * INTERVAL_MS).await;
