@@ -25,8 +25,13 @@ async fn write_wide_series(address: &str) {
 
 /// Returns the values of `statement` in a list of series.
 async fn list_statements(api: &ApiClient, parameters: &[(&str, &str)]) -> Vec<String> {
-    let listed = until("a list", async || api.data("/api/v1/series", parameters).await).await;
-    let listed = listed.as_array().expect("an array");
+    let text = until("a list", async || match api.ask("/api/v1/series", parameters).await? {
+        (200, text) => Ok(text),
+        (_, text) => Err(text),
+    })
+    .await;
+    let response: serde_json::Value = serde_json::from_str(&text).expect("JSON");
+    let listed = response["data"].as_array().expect("an array");
     listed.iter().map(|labels| labels["statement"].as_str().expect("a label").to_owned()).collect()
 }
 
@@ -41,7 +46,7 @@ async fn a_read_that_an_ingester_has_no_memory_for_is_refused_and_names_the_caus
         ("/api/v1/series", [ALL, ("partial_response", "true")]),
         ("/api/v1/label/statement/values", [ALL, ("partial_response", "false")]),
         ("/api/v1/query", [("query", "count(wide)"), ("partial_response", "true")]),
-        ("/federate", [ALL, ("", "")]),
+        ("/federate", [ALL, ALL]),
     ] {
         // Had the querier gone on to the other replicas, it would say that the shard has no leader.
         until("the refusal of the first ingester", async || match api.ask(path, &parameters).await? {
