@@ -212,6 +212,15 @@ pub trait Queryable: Send + Sync {
     /// adds the scope to each select and fragment.
     fn scope(&self) -> TenantScope;
 
+    /// Checks the selects of a whole query before anything is read. The engine may then read them in slices or from caches, so a
+    /// limit on their range cannot wait for [`Queryable::select`].
+    ///
+    /// # Errors
+    /// Kind `LimitExceeded` if the caller may not read that much.
+    fn check_selects(&self, _selects: &[SelectRequest]) -> Result<(), StorageError> {
+        Ok(())
+    }
+
     /// Returns how many series a select may match at most; more are [`StorageError::too_many_series`].
     fn series_max(&self) -> usize;
 

@@ -66,16 +66,7 @@ impl ScopedView {
 #[async_trait]
 impl Queryable for ScopedView {
     async fn select(&self, request: &SelectRequest, memory: &QueryMemory) -> Result<SeriesSet, StorageError> {
-        if let Some(((limit_ms, limit), tenant)) = self.exceeded_range_ms(request).zip(self.caller.tenant()) {
-            let message = format!(
-                "a selector reads more than the {} that the limit {} of tenant {tenant:?} in norn.access_file allows: \
-                 take a shorter range, or raise the limit",
-                format_duration_ms(limit_ms),
-                limit.as_str()
-            );
-            self.caller.count_refusal(limit, &message);
-            return Err(StorageError::new(ErrorKind::LimitExceeded, message));
-        }
+        self.check_selects(std::slice::from_ref(request))?;
         let mut request = request.clone();
         self.caller.readable().restrict(&mut request.matchers);
         self.all.select(&request, memory).await
@@ -133,6 +124,21 @@ impl Queryable for ScopedView {
         self.caller.readable().clone()
     }
 
+    fn check_selects(&self, selects: &[SelectRequest]) -> Result<(), StorageError> {
+        let exceeded = selects.iter().find_map(|select| self.exceeded_range_ms(select));
+        let Some(((limit_ms, limit), tenant)) = exceeded.zip(self.caller.tenant()) else {
+            return self.all.check_selects(selects);
+        };
+        let message = format!(
+            "a selector reads more than the {} that the limit {} of tenant {tenant:?} in norn.access_file allows: \
+             take a shorter range, or raise the limit",
+            format_duration_ms(limit_ms),
+            limit.as_str()
+        );
+        self.caller.count_refusal(limit, &message);
+        Err(StorageError::new(ErrorKind::LimitExceeded, message))
+    }
+
     fn series_max(&self) -> usize {
         self.all.series_max()
     }
@@ -142,9 +148,7 @@ impl Queryable for ScopedView {
     }
 
     fn partitions_of(&self, selects: &[SelectRequest]) -> Vec<SeriesPartition> {
-        // Without evaluators the engine selects, and is refused there.
-        let is_refused = selects.iter().any(|select| self.exceeded_range_ms(select).is_some());
-        if is_refused { Vec::new() } else { self.all.partitions_of(selects) }
+        self.all.partitions_of(selects)
     }
 
     fn reads(&self) -> Vec<ShardRead> {
@@ -156,6 +160,7 @@ impl Queryable for ScopedView {
     }
 
     async fn changes(&self, since: &DataMark, selects: &[SelectRequest]) -> Option<DataChanges> {
+        // Without a cached part the whole query runs, and is refused there.
         if selects.iter().any(|select| self.exceeded_range_ms(select).is_some()) {
             return None;
         }

@@ -113,6 +113,7 @@ impl QueryRun<'_> {
     async fn result(&self) -> Result<QueryResult, QueryError> {
         let PlannedQuery { engine, data, expr, plan, options, .. } = &self.query;
         let data = data.as_ref();
+        data.check_selects(&plan.selects)?;
         // A caller that sets the pushdown option, or counts the samples of steps, wants a real evaluation.
         let summarized = &if options.use_cache && options.pushdown.is_none() && !options.count_steps {
             SummarizedSets::select(engine, data, expr, plan, &self.budget).await?
