@@ -207,6 +207,10 @@ fn documented_defaults_are_in_force() {
             "storage.log_shipping_interval",
             after(settings.bucket.shipping_interval.map(|time| time.as_millis() as u64)),
         ),
+        (
+            "storage.series_labels_size",
+            format!("{}KiB", ingester::IngesterConfig::SERIES_LABELS_BYTES_MAX >> 10),
+        ),
         ("storage.read_only_bucket", settings.bucket.is_read_only.to_string()),
         ("storage.retention_time", settings.retention.status().summary),
         ("storage.undo_window", settings.retention.status().flags["retention.undo-window"].clone()),
