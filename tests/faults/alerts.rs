@@ -141,6 +141,12 @@ fn a_parted_network_is_told_once_and_a_lost_majority_soon() {
         let after_s = (now_ms() - parted_at) / 1000;
         tell(format_args!("faults: people hear that the majority is gone after {after_s} s"));
         assert!(after_s <= 180, "{after_s} s");
+        // Each process has its own timer, and the later one would say nothing once the majority is back.
+        until("the message of the other process", async || {
+            let messages = about(&inbox, OUTAGE);
+            if messages.len() >= 2 { Ok(()) } else { Err(format!("{messages:?}")) }
+        })
+        .await;
         lab.heal();
         notified(&inbox, OUTAGE, "resolved").await;
         for name in ["Before", "Parted"] {
