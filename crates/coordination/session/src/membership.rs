@@ -7,10 +7,12 @@ use std::time::{Duration, Instant};
 use alertmanager_state::CommandResult;
 use alerts::{Alarm, AlertCommand, GroupAlertState};
 use cluster::{ControlCommand, ControlResponse, ControlState, MemberRelease, MemberRole};
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use model::{Epoch, ErrorKind, NodeId};
 use parking_lot::Mutex;
 use proto::connect::Connector;
-use proto::control::{AlarmCause, HeartbeatRequest, JoinRequest};
+use proto::control::{AlarmCause, HeartbeatRequest, HeartbeatResponse, JoinRequest};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
@@ -25,6 +27,8 @@ use crate::{KnownAlerts, PeerPaths, SessionError, SessionMetrics};
 
 /// Heartbeats per lease: three may be lost before the holder must stop.
 const HEARTBEATS_PER_LEASE: u32 = 5;
+/// The response to an earlier heartbeat than these would come too late to be of use.
+const HEARTBEATS_IN_FLIGHT_MAX: usize = 4;
 /// Share of a lease during which its holder may act, from sending the last heartbeat whose version its copy has: 7 of 10.
 const LEASE_USE: f64 = 0.7;
 /// The age from which the copy of the control state counts as outdated, unless the lease is longer: more than an election on slow
@@ -373,42 +377,63 @@ impl ClusterSession {
         }
     }
 
-    /// Renews the membership until it ends.
+    /// Renews the membership until it ends. Heartbeats overlap: otherwise a slow response would delay the next heartbeat, and use
+    /// up the lease twice.
     async fn renew(&self, lease: Duration) {
         let mut ticks = tokio::time::interval(lease / HEARTBEATS_PER_LEASE);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut in_flight = FuturesUnordered::new();
         loop {
-            ticks.tick().await;
-            let Some(held @ HeldMembership { membership, .. }) = *self.held.lock() else { return };
-            let sent = Instant::now();
-            let oldest_version = Some(self.pins.oldest(|| self.state().version));
-            let request = HeartbeatRequest {
-                node: membership.node.0,
-                epoch: membership.epoch.0,
-                oldest_version,
-                release: self.config.software.release.clone(),
-                level: self.config.software.level.0,
-                causes: self.own_causes.to_wire(&format!("{} {}", self.config.role, self.config.name)),
-                wants_causes: self.all_causes.lock().is_some(),
-            };
-            match self.client.heartbeat(&self.state(), request).await {
-                Ok(response) => {
-                    self.oldest_of_all.store(response.oldest_version, Ordering::Relaxed);
-                    if let Some(causes) = self.all_causes.lock().as_mut() {
-                        *causes = response.causes;
+            tokio::select! {
+                biased;
+                Some((sent, outcome)) = in_flight.next() => match outcome {
+                    Ok(response) => self.note_renewal(sent, response),
+                    // The leader has ended this membership, so the other heartbeats cannot renew it.
+                    Err(error) if SessionError::kind(&error) == ErrorKind::NotFound => {
+                        *self.held.lock() = None;
+                        return;
                     }
-                    *self.held.lock() = Some(HeldMembership { renewed_at: sent, ..held });
-                    self.freshness.note_leader(response.version, sent);
-                    self.freshness.note_copy(self.state().version);
+                    Err(error) => warn!(%error, "heartbeat failed"),
+                },
+                _ = ticks.tick(), if in_flight.len() < HEARTBEATS_IN_FLIGHT_MAX => {
+                    let Some(HeldMembership { membership, .. }) = *self.held.lock() else { return };
+                    in_flight.push(self.send_heartbeat(membership));
                 }
-                Err(error) if error.kind() == ErrorKind::NotFound => {
-                    *self.held.lock() = None;
-                    return;
-                }
-                Err(error) => warn!(%error, "heartbeat failed"),
             }
             self.measure_age();
         }
+    }
+
+    /// Returns when the heartbeat was sent, and its outcome.
+    async fn send_heartbeat(
+        &self,
+        membership: LiveMembership,
+    ) -> (Instant, Result<HeartbeatResponse, SessionError>) {
+        let sent = Instant::now();
+        let request = HeartbeatRequest {
+            node: membership.node.0,
+            epoch: membership.epoch.0,
+            oldest_version: Some(self.pins.oldest(|| self.state().version)),
+            release: self.config.software.release.clone(),
+            level: self.config.software.level.0,
+            causes: self.own_causes.to_wire(&format!("{} {}", self.config.role, self.config.name)),
+            wants_causes: self.all_causes.lock().is_some(),
+        };
+        (sent, self.client.heartbeat(&self.state(), request).await)
+    }
+
+    fn note_renewal(&self, sent: Instant, response: HeartbeatResponse) {
+        match self.held.lock().as_mut() {
+            Some(held) if held.renewed_at <= sent => held.renewed_at = sent,
+            // A later heartbeat has overtaken this one, or the process is leaving.
+            _ => return,
+        }
+        self.oldest_of_all.store(response.oldest_version, Ordering::Relaxed);
+        if let Some(causes) = self.all_causes.lock().as_mut() {
+            *causes = response.causes;
+        }
+        self.freshness.note_leader(response.version, sent);
+        self.freshness.note_copy(self.state().version);
     }
 
     fn measure_age(&self) {
