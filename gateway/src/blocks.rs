@@ -7,17 +7,27 @@ use block::{BlockError, BlockReader, ObjectLocation, RangeReader};
 use model::lru::LruMap;
 use model::{BlockId, BlockMeta};
 use parking_lot::Mutex;
+use storage::MemoryCache;
+use tokio::sync::Semaphore;
 
 use crate::cache::{CacheDir, CachedReader, EntryKey};
 use crate::joined::SingleFlight;
 use crate::metrics::{BlockMetrics, ResultLabel};
 use crate::quarantine::DamageQuarantine;
 
+/// Opening a block takes this many times its stored index: the file, the decompressed index, and the decoded one.
+const OPENING_FACTOR: u64 = 5;
+/// Blocks that are being opened may together take as much as the open ones, and at least this.
+const OPENING_BYTES_MIN: u64 = 32 << 20;
+
 /// Opens blocks and keeps them open within the limit. A closed block stays in memory until current reads end.
 pub(crate) struct OpenBlocks {
     reader: Arc<CachedReader>,
     open: Mutex<LruMap<BlockId, BlockReader>>,
     opening: SingleFlight<BlockId, BlockReader>,
+    /// A permit for each KiB that blocks may take while they are being opened.
+    opening_room: Arc<Semaphore>,
+    opening_kib_max: u32,
     pub(crate) quarantine: DamageQuarantine,
     metrics: BlockMetrics,
 }
@@ -30,7 +40,17 @@ impl OpenBlocks {
         metrics: BlockMetrics,
     ) -> Self {
         let open = Mutex::new(LruMap::new(bytes_max));
-        Self { reader, open, opening: SingleFlight::new(), quarantine, metrics }
+        let opening_kib_max = u32::try_from(bytes_max.max(OPENING_BYTES_MIN) >> 10).unwrap_or(u32::MAX);
+        let opening_room = Arc::new(Semaphore::new(opening_kib_max as usize));
+        Self {
+            reader,
+            open,
+            opening: SingleFlight::new(),
+            opening_room,
+            opening_kib_max,
+            quarantine,
+            metrics,
+        }
     }
 
     /// Returns an open block; opens it if necessary. Cancel-safe.
@@ -66,31 +86,36 @@ impl OpenBlocks {
         let reader: Arc<dyn RangeReader> = Arc::clone(&self.reader) as _;
         let requested = meta.clone();
         let opens = self.metrics.opens.clone();
+        let room = Arc::clone(&self.opening_room);
+        // A block that is larger than all the room is opened alone.
+        let kib = (meta.series_object.size_bytes.saturating_mul(OPENING_FACTOR) >> 10)
+            .min(self.opening_kib_max.into());
         let open = || async move {
+            let _room = room.acquire_many_owned(kib as u32).await.expect("the semaphore is never closed");
             let opened = BlockReader::open(reader, requested).await;
             let result = if opened.is_ok() { "ok" } else { "failed" };
             opens.get_or_create(&ResultLabel { result }).inc();
             opened
         };
         let opened = self.opening.run(meta.id, open).await?;
+        self.change_open(|open| open.insert(meta.id, opened.clone(), opened.memory_bytes() as u64));
+        Ok(opened)
+    }
+
+    /// Changes which blocks are open. `change` returns those that it has closed.
+    fn change_open<T>(&self, change: impl FnOnce(&mut LruMap<BlockId, BlockReader>) -> T) {
         let mut open = self.open.lock();
-        let closed = open.insert(meta.id, opened.clone(), opened.memory_bytes() as u64);
+        let closed = change(&mut open);
         self.metrics.open.set(open.len() as i64);
         self.metrics.open_bytes.set(open.weight() as i64);
         drop(open);
         // Freeing a large index takes time, so do it without the lock.
         drop(closed);
-        Ok(opened)
     }
 
     /// Closes a block, if it is open. It can be opened again.
     pub(crate) fn close(&self, id: BlockId) {
-        let mut open = self.open.lock();
-        let closed = open.remove(&id);
-        self.metrics.open.set(open.len() as i64);
-        self.metrics.open_bytes.set(open.weight() as i64);
-        drop(open);
-        drop(closed);
+        self.change_open(|open| open.remove(&id));
     }
 
     /// Stores the data for opening a block in the disk cache, without opening it. Does nothing without such a cache.
@@ -115,6 +140,16 @@ impl OpenBlocks {
     /// Returns a result unchanged, and records any damage it reports.
     pub(crate) fn note<T>(&self, meta: &BlockMeta, result: Result<T, BlockError>) -> Result<T, BlockError> {
         self.quarantine.note(meta, result)
+    }
+}
+
+impl MemoryCache for OpenBlocks {
+    fn size_bytes(&self) -> u64 {
+        self.open.lock().weight()
+    }
+
+    fn evict(&self, bytes: u64) {
+        self.change_open(|open| open.evict(bytes));
     }
 }
 

@@ -19,6 +19,7 @@ use async_trait::async_trait;
 use block::{BlockError, RangeReader, coalesce, read_exact, slice};
 use bytes::Bytes;
 use futures::future::try_join_all;
+use storage::MemoryCache;
 
 pub(crate) use dir::CacheDir;
 pub(crate) use entry::EntryKey;
@@ -34,6 +35,17 @@ pub(crate) struct CachedReader {
     dir: Option<Arc<CacheDir>>,
     joined: SingleFlight<EntryKey, Bytes>,
     metrics: CacheMetrics,
+}
+
+impl MemoryCache for CachedReader {
+    fn size_bytes(&self) -> u64 {
+        self.memory.bytes()
+    }
+
+    fn evict(&self, bytes: u64) {
+        self.memory.evict(bytes);
+        self.metrics.memory_bytes.set(self.memory.bytes() as i64);
+    }
 }
 
 impl CachedReader {

@@ -71,14 +71,17 @@ impl Gateway {
         let store =
             MeteredReader::new(ObjectStoreReader::new(objects), metrics.store.clone(), Arc::clone(&health));
         let pages = PageMemory::new(config.cache_memory_bytes);
-        let reader = CachedReader::new(Arc::new(store), pages, cache, metrics.cache.clone());
+        let reader = Arc::new(CachedReader::new(Arc::new(store), pages, cache, metrics.cache.clone()));
+        // Pages give way before indexes, which take longer to load again.
+        engine.memory().add_cache(&reader);
         let quarantine = DamageQuarantine::new(catalogue.clone(), metrics.damage.clone());
         let open_bytes_max = config.open_blocks_bytes_max;
-        let blocks = OpenBlocks::new(Arc::new(reader), open_bytes_max, quarantine, metrics.blocks.clone());
+        let blocks = Arc::new(OpenBlocks::new(reader, open_bytes_max, quarantine, metrics.blocks.clone()));
+        engine.memory().add_cache(&blocks);
         let permits = || Arc::new(Semaphore::new(config.selects_in_flight_max.min(Semaphore::MAX_PERMITS)));
         let service = StoreService {
             catalogue,
-            blocks: Arc::new(blocks),
+            blocks,
             deletes: Arc::default(),
             selects: permits(),
             rule_selects: permits(),

@@ -1,20 +1,20 @@
 //! The gRPC service `Store` for requests that name blocks.
 
+mod lists;
+
 use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use block::{BlockDeletions, BlockError, BlockLabels, BlockReader, SelectedSeries};
+use block::SelectedSeries;
 use cluster::ControlState;
-use futures::{Stream, StreamExt, TryStreamExt, stream};
-use model::{BlockId, ErrorKind, IntervalAggregate, LabelSet, Matcher, SortRange, TimeRange};
-use parking_lot::Mutex;
+use futures::{Stream, stream};
+use model::{BlockId, ErrorKind, IntervalAggregate, TimeRange};
 use promql::Engine;
-use proto::connect::MESSAGE_BYTES_MAX;
 use proto::convert::forms_to_wire;
 use proto::error::status;
-use proto::selectors::{matchers_from_wire, selectors_from_wire};
+use proto::selectors::matchers_from_wire;
 use proto::store::scope::Of;
 use proto::store::store_server::Store;
 use proto::store::{
@@ -23,26 +23,22 @@ use proto::store::{
     MetadataResponse, Scope, SelectFrame, SelectRequest, SeriesResponse, StringsResponse,
 };
 use selection::{ExternalLabels, FormReport, SelectOnlyStorage};
-use service::WorkSize;
 use storage::ResolutionRange;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tonic::{Request, Response, Status};
 
 use crate::block_errors::BlockErrorMapper;
 use crate::blocks::OpenBlocks;
-use crate::deletes::{BlockDeletes, CompiledDeletes, RequestedBlock};
+use crate::deletes::{CompiledDeletes, RequestedBlock};
 use crate::evaluate::BlocksOfRequest;
 use crate::frames::{SelectFrames, size_bytes};
 use crate::metrics::{GatewayMetrics, MethodLabel};
-use crate::select::{SelectQuery, blocks_in_flight};
-use crate::union::SortedUnion;
+use crate::select::SelectQuery;
 
 /// How long a request waits until the gateway's catalogue reaches the version of the request.
 const CATALOGUE_WAIT: Duration = Duration::from_secs(5);
 /// Maximum number of blocks in a request.
 const REQUEST_BLOCKS_MAX: usize = 100_000;
-/// Maximum size of a response that is not a stream: the message limit minus some room for its frame.
-const RESPONSE_BYTES_MAX: usize = MESSAGE_BYTES_MAX - (1 << 20);
 
 /// Handles the requests of queriers.
 #[derive(Clone)]
@@ -58,33 +54,6 @@ pub(crate) struct StoreService {
     pub(crate) metrics: GatewayMetrics,
     /// Evaluates fragments of queries.
     pub(crate) engine: Engine,
-}
-
-/// Maximum number of blocks whose small lists an async thread reads itself.
-const INLINE_BLOCKS_MAX: usize = 4;
-
-/// Parameters shared by all label requests.
-struct LabelQuery {
-    selectors: Vec<Vec<Matcher>>,
-    range: TimeRange,
-    limit: usize,
-    name: String,
-}
-
-impl LabelQuery {
-    /// Returns whether any selector may match a series of a range.
-    fn may_match(&self, range: &SortRange) -> bool {
-        self.selectors.is_empty() || self.selectors.iter().any(|matchers| range.may_match(matchers))
-    }
-
-    async fn from_wire(request: &LabelsRequest) -> Result<Self, Status> {
-        Ok(Self {
-            selectors: selectors_from_wire(&request.selectors).await?,
-            range: TimeRange::from_ms(request.start_ms, request.end_ms),
-            limit: if request.limit == 0 { usize::MAX } else { request.limit as usize },
-            name: request.name.clone(),
-        })
-    }
 }
 
 /// Counts a select as running until its stream has ended.
@@ -221,55 +190,6 @@ impl StoreService {
         Ok(Box::pin(stream::iter(frames)))
     }
 
-    /// Returns the label sets of the series in the blocks of a request.
-    async fn gather_series(&self, request: LabelsRequest) -> Result<Vec<LabelSet>, Status> {
-        let bytes_of = |labels: &LabelSet| labels.as_bytes().len() + 4;
-        let is_quick = |block: &BlockReader, query: &LabelQuery| matches!(query.selectors.as_slice(), [one] if block.selects_quickly(one));
-        let sets = self.gather(request, bytes_of, is_quick, |block, query, erase, union| {
-            let sets = block.series(&query.selectors, &query.range, Some(query.limit), erase)?;
-            union.lock().add(sets, LabelSet::cmp, |set| set);
-            Ok(())
-        });
-        sets.await
-    }
-
-    /// Queries every block, several at a time, and returns the union of the results, cut to the
-    /// limit. Fails as soon as the result exceeds one message.
-    async fn gather<T: Send + 'static>(
-        &self,
-        request: LabelsRequest,
-        bytes_of: fn(&T) -> usize,
-        is_quick: fn(&BlockReader, &LabelQuery) -> bool,
-        ask: LabelLookup<T>,
-    ) -> Result<Vec<T>, Status> {
-        let query = Arc::new(LabelQuery::from_wire(&request).await?);
-        let mut requested = self.requested(request.scope).await?;
-        requested.retain(|requested| query.may_match(&requested.meta.sort_range));
-        let union = Arc::new(Mutex::new(SortedUnion::new(query.limit, bytes_of)));
-        let in_flight = blocks_in_flight(&requested);
-        let are_few = requested.len() <= INLINE_BLOCKS_MAX;
-        let responses = stream::iter(requested).map(|RequestedBlock { meta, deletes, .. }| {
-            let query = Arc::clone(&query);
-            let error_mapper = self.error_mapper();
-            let union = Arc::clone(&union);
-            async move {
-                let reader = self.blocks.get(&meta).await.map_err(|e| error_mapper.status(&meta, &e))?;
-                let gathered = Arc::clone(&union);
-                let size = WorkSize::small_if(are_few && is_quick(&reader, &query));
-                let ask = move || ask(&reader, &query, &BlockDeletes(deletes), &union);
-                let requested = size.run(ask).await;
-                let requested = requested.map_err(|e| {
-                    status(ErrorKind::Internal, format!("reading the index was aborted: {e}"))
-                })?;
-                self.blocks.note(&meta, requested).map_err(|e| error_mapper.status(&meta, &e))?;
-                fit(gathered.lock().bytes())
-            }
-        });
-        responses.buffer_unordered(in_flight).try_collect::<()>().await?;
-        let union = std::mem::replace(&mut *union.lock(), SortedUnion::new(0, bytes_of));
-        Ok(union.into_values())
-    }
-
     fn count<T>(&self, method: &'static str, result: Result<T, Status>) -> Result<Response<T>, Status> {
         let label = match &result {
             Ok(_) => "ok",
@@ -280,36 +200,15 @@ impl StoreService {
     }
 }
 
-/// Fails if a response exceeds one message.
-fn fit(bytes: usize) -> Result<(), Status> {
-    if bytes <= RESPONSE_BYTES_MAX {
-        return Ok(());
-    }
-    let message = format!(
-        "the answer takes {bytes} bytes, more than {RESPONSE_BYTES_MAX}: ask with a limit or a selector"
-    );
-    Err(status(ErrorKind::LimitExceeded, message))
-}
-
-/// Size of a text in a response.
-const TEXT_BYTES: fn(&String) -> usize = |text| text.len() + 4;
-
-/// Adds the result of one block to the union.
-type LabelLookup<T> =
-    fn(&BlockReader, &LabelQuery, &dyn BlockDeletions, &Mutex<SortedUnion<T>>) -> Result<(), BlockError>;
-
-fn add_labels(union: &Mutex<SortedUnion<String>>, labels: &BlockLabels) {
-    union.lock().add(labels.iter(), |known, value| known.as_str().cmp(value), str::to_owned);
-}
-
 type EvaluateStream = Pin<Box<dyn Stream<Item = Result<EvaluateFrame, Status>> + Send>>;
 type SelectStream = Pin<Box<dyn Stream<Item = Result<SelectFrame, Status>> + Send>>;
+type SeriesStream = Pin<Box<dyn Stream<Item = Result<SeriesResponse, Status>> + Send>>;
 
 #[tonic::async_trait]
 impl Store for StoreService {
     type EvaluateStream = EvaluateStream;
     type SelectStream = SelectStream;
-    type SeriesFramesStream = Pin<Box<dyn Stream<Item = Result<SeriesResponse, Status>> + Send>>;
+    type SeriesFramesStream = SeriesStream;
 
     async fn select(&self, request: Request<SelectRequest>) -> Result<Response<SelectStream>, Status> {
         let frames = self.select_frames(request.into_inner()).await;
@@ -325,47 +224,22 @@ impl Store for StoreService {
         &self,
         request: Request<LabelsRequest>,
     ) -> Result<Response<StringsResponse>, Status> {
-        let is_quick = |block: &BlockReader, query: &LabelQuery| {
-            block.lists_quickly(None, &query.selectors, &query.range)
-        };
-        let form = request.get_ref().form();
-        let names = self.gather(request.into_inner(), TEXT_BYTES, is_quick, |block, query, _, union| {
-            add_labels(union, &block.label_names(&query.selectors, &query.range)?);
-            Ok(())
-        });
-        self.count("label_names", names.await.map(|values| StringsResponse::new(&values, form, Vec::new())))
+        self.count("label_names", self.list_names(request.into_inner()).await)
     }
 
     async fn label_values(
         &self,
         request: Request<LabelsRequest>,
     ) -> Result<Response<StringsResponse>, Status> {
-        let is_quick = |block: &BlockReader, query: &LabelQuery| {
-            block.lists_quickly(Some(&query.name), &query.selectors, &query.range)
-        };
-        let form = request.get_ref().form();
-        let values = self.gather(request.into_inner(), TEXT_BYTES, is_quick, |block, query, _, union| {
-            add_labels(union, &block.label_values(&query.name, &query.selectors, &query.range)?);
-            Ok(())
-        });
-        self.count("label_values", values.await.map(|values| StringsResponse::new(&values, form, Vec::new())))
+        self.count("label_values", self.list_values(request.into_inner()).await)
     }
 
     async fn series(&self, request: Request<LabelsRequest>) -> Result<Response<SeriesResponse>, Status> {
-        let form = request.get_ref().form();
-        let sets = self.gather_series(request.into_inner()).await;
-        self.count("series", sets.map(|sets| SeriesResponse::new(&sets, form, Vec::new())))
+        self.count("series", self.list_series(request.into_inner()).await)
     }
 
-    async fn series_frames(
-        &self,
-        request: Request<LabelsRequest>,
-    ) -> Result<Response<Self::SeriesFramesStream>, Status> {
-        let frames = self.gather_series(request.into_inner()).await.map(|sets| -> Self::SeriesFramesStream {
-            let mut sets = sets.into_iter();
-            Box::pin(stream::iter(std::iter::from_fn(move || SeriesResponse::next_frame(&mut sets).map(Ok))))
-        });
-        self.count("series", frames)
+    async fn series_frames(&self, request: Request<LabelsRequest>) -> Result<Response<SeriesStream>, Status> {
+        self.count("series", self.stream_series(request.into_inner()).await)
     }
 
     async fn metadata(&self, _: Request<MetadataRequest>) -> Result<Response<MetadataResponse>, Status> {

@@ -2,27 +2,36 @@
 
 use std::cmp::Ordering;
 
-/// A sorted list without duplicates.
+use storage::{MemoryError, MemoryReservation};
+
+/// The size of a value besides its bytes: its allocation, and its entries in the lists while they are merged.
+const VALUE_OVERHEAD_BYTES: usize = 96;
+
+/// A sorted list without duplicates, within a query's memory.
 pub(crate) struct SortedUnion<T> {
     values: Vec<T>,
     limit: usize,
     bytes_of: fn(&T) -> usize,
     bytes: usize,
+    memory: MemoryReservation,
 }
 
 impl<T> SortedUnion<T> {
     /// Creates an empty list that keeps the first `limit` values; `bytes_of` returns the size of a value.
-    pub(crate) fn new(limit: usize, bytes_of: fn(&T) -> usize) -> Self {
-        Self { values: Vec::new(), limit, bytes_of, bytes: 0 }
+    pub(crate) fn new(limit: usize, bytes_of: fn(&T) -> usize, memory: MemoryReservation) -> Self {
+        Self { values: Vec::new(), limit, bytes_of, bytes: 0, memory }
     }
 
     /// Adds new values from an ascending list; calls `own` only for those. Takes linear time in both lists.
+    ///
+    /// # Errors
+    /// If memory is refused. The list is of no use then.
     pub(crate) fn add<U>(
         &mut self,
         ascending: impl IntoIterator<Item = U>,
         compare: impl Fn(&T, &U) -> Ordering,
         own: impl Fn(U) -> T,
-    ) {
+    ) -> Result<(), MemoryError> {
         let mut position = 0;
         let mut new = Vec::new();
         for value in ascending {
@@ -36,10 +45,12 @@ impl<T> SortedUnion<T> {
                 let value = own(value);
                 self.bytes += (self.bytes_of)(&value);
                 new.push((position, value));
+                let overhead_bytes = (self.values.len() + new.len()) * VALUE_OVERHEAD_BYTES;
+                self.memory.grow_to((self.bytes + overhead_bytes) as u64)?;
             }
         }
         if new.is_empty() {
-            return;
+            return Ok(());
         }
         let mut merged = Vec::with_capacity(self.values.len() + new.len());
         let mut known = std::mem::take(&mut self.values).into_iter();
@@ -53,6 +64,7 @@ impl<T> SortedUnion<T> {
         self.bytes -= merged.iter().skip(self.limit).map(self.bytes_of).sum::<usize>();
         merged.truncate(self.limit);
         self.values = merged;
+        Ok(())
     }
 
     /// Returns the size of all values.
@@ -60,9 +72,9 @@ impl<T> SortedUnion<T> {
         self.bytes
     }
 
-    /// Returns the merged list.
-    pub(crate) fn into_values(self) -> Vec<T> {
-        self.values
+    /// Returns the merged list, and its memory.
+    pub(crate) fn into_values(self) -> (Vec<T>, MemoryReservation) {
+        (self.values, self.memory)
     }
 }
 
@@ -81,16 +93,17 @@ mod tests {
         };
         for _ in 0..500 {
             let limit = 1 + draw(12) as usize;
-            let mut union = SortedUnion::new(limit, |value: &u64| *value as usize);
+            let memory = storage::QueryMemory::unlimited().empty();
+            let mut union = SortedUnion::new(limit, |value: &u64| *value as usize, memory);
             let mut naive = BTreeSet::new();
             for _ in 0..draw(6) {
                 let list: BTreeSet<u64> = (0..draw(8)).map(|_| draw(20)).collect();
-                union.add(&list, |known: &u64, value| known.cmp(value), |value| *value);
+                union.add(&list, |known: &u64, value| known.cmp(value), |value| *value).unwrap();
                 naive.extend(list);
             }
             let naive: Vec<u64> = naive.into_iter().take(limit).collect();
             assert_eq!(union.bytes() as u64, naive.iter().sum::<u64>());
-            assert_eq!(union.into_values(), naive);
+            assert_eq!(union.into_values().0, naive);
         }
     }
 }

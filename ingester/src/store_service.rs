@@ -66,6 +66,7 @@ impl StoreService {
     pub(crate) fn new(reads: ReadAdmission, engine: Engine, series_use: Arc<SeriesUse>) -> Self {
         let share_bytes = engine.config().memory_bytes_total_max / SELECTION_CACHE_SHARE;
         let selections = Arc::new(SelectionCache::new(share_bytes.min(SELECTION_CACHE_BYTES_MAX)));
+        engine.memory().add_cache(&selections);
         Self { reads, engine, selections, series_use }
     }
 

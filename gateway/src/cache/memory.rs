@@ -117,6 +117,14 @@ impl PageMemory {
         state.kept.remove(&name);
     }
 
+    /// Evicts at least this many bytes, or all pages: first those on trial.
+    pub(crate) fn evict(&self, bytes: u64) {
+        let mut state = self.state.lock();
+        let trial_bytes = state.trial.weight();
+        state.trial.evict(bytes);
+        state.kept.evict(bytes.saturating_sub(trial_bytes));
+    }
+
     /// Returns the size of all pages.
     pub(crate) fn bytes(&self) -> u64 {
         let state = self.state.lock();

@@ -30,13 +30,18 @@ pub(crate) enum ListCall<'a> {
 pub(crate) struct PeerList {
     /// Sorted runs, in any number of pieces.
     frames: Vec<JoinedList>,
-    _memory: MemoryReservation,
+    memory: MemoryReservation,
 }
 
 impl PeerList {
     /// Returns whether the list has no entry.
     pub(crate) fn is_empty(&self) -> bool {
         self.frames.iter().all(JoinedList::is_empty)
+    }
+
+    /// Returns how much memory is reserved for it.
+    pub(crate) fn size_bytes(&self) -> u64 {
+        self.memory.bytes()
     }
 
     /// Returns whether another list has the same bytes.
@@ -91,7 +96,7 @@ pub(crate) async fn list(
     };
     let mut memory = memory.empty();
     reserve_frame(&list, &mut memory)?;
-    Ok((PeerList { frames: vec![list], _memory: memory }, served))
+    Ok((PeerList { frames: vec![list], memory }, served))
 }
 
 /// Receives series frame by frame. A refusal ends the stream, so the peer stops too.
@@ -110,7 +115,7 @@ async fn receive_frames(
         reserve_frame(&frame, &mut memory)?;
         frames.push(frame);
     }
-    Ok((PeerList { frames, _memory: memory }, all_served))
+    Ok((PeerList { frames, memory }, all_served))
 }
 
 fn reserve_frame(frame: &JoinedList, memory: &mut MemoryReservation) -> Result<(), CallError> {

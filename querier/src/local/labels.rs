@@ -1,14 +1,16 @@
 //! Lists of label names, label values and series. Peers list what is stored, so external labels are added here.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use api::TRUNCATED;
 use cluster::ClusterLevel;
 use model::labels::METRIC_NAME;
-use model::{LabelSet, MatchOp, Matcher, TimeRange};
+use model::{ErrorKind, LabelSet, MatchOp, Matcher, TimeRange};
 use proto::convert::{matcher_to_wire, matchers_to_wire};
 use proto::store::{self as wire, LabelsRequest};
 use selection::ExternalLabels;
+use service::WorkSize;
 use storage::{LabelRequest, LabelResponse, StorageError};
 
 use super::late;
@@ -16,6 +18,16 @@ use super::merge::{merge_values, truncate};
 use super::view::ClusterView;
 use crate::fleet::PartResponses;
 use crate::fleet::lists::{self, ListCall, PeerList};
+
+/// The most memory of lists that are merged on an async thread: about a millisecond's work.
+const INLINE_BYTES_MAX: u64 = 1 << 20;
+
+/// The series of all peers' lists.
+struct MergedSeries {
+    values: Vec<LabelSet>,
+    /// The length of the longest list of one peer.
+    longest: usize,
+}
 
 impl ClusterView {
     pub(super) async fn list_names(
@@ -77,26 +89,17 @@ impl ClusterView {
     ) -> Result<LabelResponse<LabelSet>, StorageError> {
         let wire_request = self.labels_request(request);
         let peer_limit = Some(wire_request.limit as usize).filter(|limit| *limit > 0);
-        // The lists hold the reservation, so they stay until the response is built.
-        let PartResponses { parts: mut lists, mut warnings } =
+        let PartResponses { parts: lists, mut warnings } =
             self.list(self.series_call(), wire_request).await?;
-        let mut parts = Vec::with_capacity(lists.len());
-        for list in &mut lists {
-            // An ingester sends a run for each of its heads.
-            let mut part = merge_values([list.take_label_sets()?]);
-            truncate(&mut part, peer_limit);
-            parts.push(part);
-        }
-        let longest = parts.iter().map(Vec::len).max().unwrap_or(0);
-        if !self.external.is_empty() {
-            for part in &mut parts {
-                for labels in part.iter_mut() {
-                    *labels = self.external.attach(labels);
-                }
-                part.retain(|labels| is_selected(request, labels));
-            }
-        }
-        let values = merge_values(parts);
+        // Decoding and sorting a long list would hold up the pushes that this querier passes on.
+        let size =
+            WorkSize::small_if(lists.iter().map(PeerList::size_bytes).sum::<u64>() <= INLINE_BYTES_MAX);
+        let external = Arc::clone(&self.external);
+        let selected = request.clone();
+        let merged = size.run(move || merge_series(lists, peer_limit, &external, &selected)).await;
+        let MergedSeries { values, longest } = merged.map_err(|panic| {
+            StorageError::with_source(ErrorKind::Internal, "merging lists failed", panic)
+        })??;
         // Two stored forms of a series become one, so a list that was cut may end up within the limit.
         if let Some(limit) = request.limit
             && values.len() <= limit
@@ -228,6 +231,32 @@ impl ClusterView {
     fn matches_external(&self, matcher: &Matcher) -> bool {
         matcher.matches(self.external.get(&matcher.name).unwrap_or_default())
     }
+}
+
+/// Merges the peers' lists, and gives their series the external labels. The lists hold the reservation until that is done.
+fn merge_series(
+    mut lists: Vec<PeerList>,
+    peer_limit: Option<usize>,
+    external: &ExternalLabels,
+    request: &LabelRequest,
+) -> Result<MergedSeries, StorageError> {
+    let mut parts = Vec::with_capacity(lists.len());
+    for list in &mut lists {
+        // An ingester sends a run for each of its heads.
+        let mut part = merge_values([list.take_label_sets()?]);
+        truncate(&mut part, peer_limit);
+        parts.push(part);
+    }
+    let longest = parts.iter().map(Vec::len).max().unwrap_or(0);
+    if !external.is_empty() {
+        for part in &mut parts {
+            for labels in part.iter_mut() {
+                *labels = external.attach(labels);
+            }
+            part.retain(|labels| is_selected(request, labels));
+        }
+    }
+    Ok(MergedSeries { values: merge_values(parts), longest })
 }
 
 /// Returns whether a request selects a series that has its external labels.

@@ -3,12 +3,12 @@
 //! The account has two parts. Queries and requests reserve their bytes before they allocate them. Everything else, such as heads,
 //! caches, block builds and replay, counts by the allocator's own figure, so that nothing can be forgotten.
 //!
-//! Work is refused in the order of its [`MemoryPriority`], as the sum nears the limit of the process. What lies above the
+//! As the sum nears the limit of the process, caches give way first. Then work is refused in the order of its [`MemoryPriority`]. What lies above the
 //! ceilings is left for publishing, which is never refused, since only publishing frees the heads.
 
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
@@ -20,6 +20,17 @@ const SMALL_PERCENT: u64 = 95;
 const MEASURE_SHARE: u64 = 256;
 /// A shortage is over when the process uses less than this, in percent. It lies below all ceilings, so that the log stays quiet.
 const RECOVERED_PERCENT: u64 = 65;
+/// Caches free one in this many bytes of the limit more than is needed, so that the next reservations need not ask them again.
+const EVICTION_MARGIN_SHARE: u64 = 64;
+
+/// A cache that gives way when its process is short of memory. It must not reserve memory while it holds its own lock.
+pub trait MemoryCache: Send + Sync {
+    /// Returns how many bytes it holds.
+    fn size_bytes(&self) -> u64;
+
+    /// Evicts at least this many bytes, or everything.
+    fn evict(&self, bytes: u64);
+}
 
 /// Which work gives way first when memory is short.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +75,8 @@ pub struct MemoryUsage {
     pub used_bytes: u64,
     /// How many reservations were refused so far.
     pub refusals: u64,
+    /// How many bytes caches have given up so far.
+    pub evicted_bytes: u64,
 }
 
 /// Returns how many bytes the allocator has handed out.
@@ -80,6 +93,9 @@ pub struct MemoryAccount {
     /// The sum of the reservations since that measurement, released ones included.
     unmeasured_bytes: AtomicU64,
     refusals: AtomicU64,
+    /// In the order in which they give way. Locked while they do.
+    caches: Mutex<Vec<Weak<dyn MemoryCache>>>,
+    evicted_bytes: AtomicU64,
     /// Whether the current shortage has been logged.
     is_short: AtomicBool,
 }
@@ -94,6 +110,8 @@ impl MemoryAccount {
             reserved_bytes: AtomicU64::new(0),
             unmeasured_bytes: AtomicU64::new(0),
             refusals: AtomicU64::new(0),
+            caches: Mutex::default(),
+            evicted_bytes: AtomicU64::new(0),
             is_short: AtomicBool::new(false),
         })
     }
@@ -107,7 +125,13 @@ impl MemoryAccount {
             reserved_bytes: self.reserved_bytes.load(Ordering::Relaxed),
             used_bytes: self.used_bytes(),
             refusals: self.refusals.load(Ordering::Relaxed),
+            evicted_bytes: self.evicted_bytes.load(Ordering::Relaxed),
         }
+    }
+
+    /// Adds a cache that gives way before any work is refused.
+    pub(crate) fn add_cache(&self, cache: Weak<dyn MemoryCache>) {
+        self.caches.lock().push(cache);
     }
 
     /// Reserves bytes for a query or a request that then holds `held_bytes`.
@@ -128,7 +152,36 @@ impl MemoryAccount {
         }
         // Nothing is refused by an old figure: a head may have been freed since.
         self.measure();
+        if self.reserve_below(bytes, ceiling_bytes) {
+            return Ok(());
+        }
+        self.evict_for(bytes, ceiling_bytes);
         if self.reserve_below(bytes, ceiling_bytes) { Ok(()) } else { Err(self.refuse(bytes)) }
+    }
+
+    /// Has the caches make room for a reservation below a ceiling.
+    fn evict_for(&self, bytes: u64, ceiling_bytes: u64) {
+        let known = self.caches.lock();
+        let caches: Vec<Arc<dyn MemoryCache>> = known.iter().filter_map(Weak::upgrade).collect();
+        let missing_bytes = self.used_bytes().saturating_add(bytes).saturating_sub(ceiling_bytes);
+        // Another thread may have made room meanwhile. And a reservation that fails either way must not empty the caches.
+        if missing_bytes == 0 || missing_bytes > caches.iter().map(|cache| cache.size_bytes()).sum() {
+            return;
+        }
+        let wanted_bytes = missing_bytes + self.bytes_max / EVICTION_MARGIN_SHARE;
+        let mut freed_bytes = 0;
+        for cache in &caches {
+            if freed_bytes < wanted_bytes {
+                let before_bytes = cache.size_bytes();
+                cache.evict(wanted_bytes - freed_bytes);
+                freed_bytes += before_bytes.saturating_sub(cache.size_bytes());
+            }
+        }
+        self.evicted_bytes.fetch_add(freed_bytes, Ordering::Relaxed);
+        // The measurement raises the figure again where queries still hold evicted entries.
+        let other_bytes = self.other_bytes.load(Ordering::Relaxed);
+        self.other_bytes.store(other_bytes.saturating_sub(freed_bytes), Ordering::Relaxed);
+        self.measure();
     }
 
     /// Releases reserved bytes.
@@ -225,6 +278,32 @@ mod tests {
         drop((dashboard, rule, push));
         let usage = account.usage();
         assert_eq!((usage.reserved_bytes, usage.used_bytes, usage.refusals), (0, 60_000, 3));
+    }
+
+    /// A cache that is all of its process's allocated memory.
+    struct WholeCache(Arc<AtomicU64>);
+
+    impl MemoryCache for WholeCache {
+        fn size_bytes(&self) -> u64 {
+            self.0.load(Ordering::Relaxed)
+        }
+
+        fn evict(&self, bytes: u64) {
+            self.0.store(self.size_bytes().saturating_sub(bytes), Ordering::Relaxed);
+        }
+    }
+
+    #[test]
+    fn a_cache_gives_way_before_a_query_is_refused_but_not_in_vain() {
+        let (account, allocated) = account(70_000);
+        let cache = Arc::new(WholeCache(allocated));
+        let queries = MemoryPool::within(200_000, &account);
+        queries.add_cache(&cache);
+        assert!(queries.query(u64::MAX).reserve(76_000).is_err());
+        assert_eq!(cache.size_bytes(), 70_000);
+        let _reservation = queries.query(u64::MAX).reserve(20_000).unwrap();
+        assert!((50_000..55_000).contains(&cache.size_bytes()), "{}", cache.size_bytes());
+        assert_eq!(account.usage().evicted_bytes, 70_000 - cache.size_bytes());
     }
 
     #[test]

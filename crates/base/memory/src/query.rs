@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use model::ErrorKind;
 
-use crate::account::{MemoryAccount, MemoryPriority, MemoryShortage};
+use crate::account::{MemoryAccount, MemoryCache, MemoryPriority, MemoryShortage};
 
 /// Queries that hold less than this may take the last part of the pool.
 const SMALL_QUERY_BYTES: u64 = 16 << 20;
@@ -106,6 +106,13 @@ impl MemoryPool {
     /// Creates a pool of up to this many bytes, as far as an account has room for them.
     pub fn within(bytes_max: u64, account: &Arc<MemoryAccount>) -> Arc<Self> {
         Arc::new(Self { bytes_max, used: AtomicU64::new(0), account: Some(Arc::clone(account)) })
+    }
+
+    /// Has a cache give way before the pool's account refuses anything. Those that are added first give way first.
+    pub fn add_cache(&self, cache: &Arc<impl MemoryCache + 'static>) {
+        if let Some(account) = &self.account {
+            account.add_cache(Arc::downgrade(cache) as _);
+        }
     }
 
     /// Returns how many bytes are reserved.

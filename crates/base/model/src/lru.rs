@@ -45,7 +45,7 @@ impl<K: Clone + Eq + Hash, V> LruMap<K, V> {
         self.weight += weight;
         self.order.insert(self.clock, key.clone());
         self.slots.insert(key, LruSlot { value, weight, used: self.clock });
-        self.shrink(1, &mut gone);
+        self.shrink(self.weight_max, 1, &mut gone);
         gone
     }
 
@@ -53,12 +53,19 @@ impl<K: Clone + Eq + Hash, V> LruMap<K, V> {
     pub fn set_weight_max(&mut self, weight_max: u64) -> Vec<(K, V)> {
         self.weight_max = weight_max;
         let mut gone = Vec::new();
-        self.shrink(0, &mut gone);
+        self.shrink(weight_max, 0, &mut gone);
         gone
     }
 
-    fn shrink(&mut self, keep_min: usize, gone: &mut Vec<(K, V)>) {
-        while self.weight > self.weight_max && self.slots.len() > keep_min {
+    /// Evicts entries of at least this weight, or all; returns them, oldest first. The limit stays.
+    pub fn evict(&mut self, weight: u64) -> Vec<(K, V)> {
+        let mut gone = Vec::new();
+        self.shrink(self.weight.saturating_sub(weight), 0, &mut gone);
+        gone
+    }
+
+    fn shrink(&mut self, weight_max: u64, keep_min: usize, gone: &mut Vec<(K, V)>) {
+        while self.weight > weight_max && self.slots.len() > keep_min {
             let Some((_, oldest)) = self.order.first_key_value() else { break };
             let oldest = oldest.clone();
             gone.extend(self.remove(&oldest).map(|value| (oldest, value)));

@@ -244,6 +244,24 @@ impl BlockReader {
         limit: Option<usize>,
         erase: &dyn BlockDeletions,
     ) -> Result<Vec<LabelSet>, BlockError> {
+        self.series_within(selectors, range, limit, erase, &mut QueryMemory::unlimited().empty())
+    }
+
+    /// Returns what [`BlockReader::series`] does, and grows an empty reservation to the size of the list.
+    ///
+    /// # Errors
+    /// Kind `Corrupt` when the index is damaged; [`BlockError::Memory`].
+    pub fn series_within(
+        &self,
+        selectors: &[Vec<Matcher>],
+        range: &TimeRange,
+        limit: Option<usize>,
+        erase: &dyn BlockDeletions,
+        memory: &mut MemoryReservation,
+    ) -> Result<Vec<LabelSet>, BlockError> {
+        /// The size of a label set in the list, besides its bytes.
+        const ENTRY_OVERHEAD_BYTES: usize = 2 * size_of::<LabelSet>() + 32;
+        let mut found_bytes = 0;
         let limit = limit.unwrap_or(usize::MAX);
         let SeriesFile { first_ms, last_ms, .. } = &self.block.series;
         let mut found = Vec::new();
@@ -265,6 +283,8 @@ impl BlockReader {
             {
                 continue;
             }
+            found_bytes += labels.as_bytes().len() + ENTRY_OVERHEAD_BYTES;
+            memory.grow_to(found_bytes as u64)?;
             found.push(labels);
         }
         Ok(found)

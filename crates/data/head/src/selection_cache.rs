@@ -8,7 +8,7 @@ mod lists;
 
 use std::sync::Arc;
 
-use memory::{MemoryError, QueryMemory};
+use memory::{MemoryCache, MemoryError, QueryMemory};
 use model::lru::LruMap;
 use model::varint::{push_bytes, push_unsigned};
 use model::{LabelSet, Matcher, SeriesRef, TimeRange, TimestampMs};
@@ -122,6 +122,17 @@ impl SelectorKey {
 pub struct SelectionCache {
     selector_bytes_max: u64,
     selectors: Mutex<LruMap<SelectorKey, CachedSelector>>,
+}
+
+impl MemoryCache for SelectionCache {
+    fn size_bytes(&self) -> u64 {
+        Self::size_bytes(self)
+    }
+
+    fn evict(&self, bytes: u64) {
+        let evicted = self.selectors.lock().evict(bytes);
+        drop(evicted);
+    }
 }
 
 impl SelectionCache {

@@ -19,7 +19,7 @@ pub use append::{AppendOutcome, Appender, LIMIT_REFUSALS_MAX, LimitRefusal, Seri
 pub use changes::{DataChanges, DataMark, ShardMark};
 pub use error::StorageError;
 pub use memory::{
-    GrowingReservation, MemoryAccount, MemoryError, MemoryPool, MemoryReservation, QueryMemory,
+    GrowingReservation, MemoryAccount, MemoryCache, MemoryError, MemoryPool, MemoryReservation, QueryMemory,
     RequestMemory, RequestMemoryError, RequestPool, RequestPoolUsage, TenantMemory,
 };
 pub use model::Samples;

@@ -82,13 +82,21 @@ impl Collector for AccountMetrics {
             let gauge = ConstGauge::new(i64::try_from(bytes).unwrap_or(i64::MAX));
             gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;
         }
-        let refusals = ConstCounter::new(usage.refusals);
-        let help = "Reservations that were refused because this process was near its memory limit";
-        refusals.encode(encoder.encode_descriptor(
-            "norn_memory_refusals",
-            help,
-            None,
-            refusals.metric_type(),
-        )?)
+        for (name, help, count) in [
+            (
+                "norn_memory_refusals",
+                "Reservations that were refused because this process was near its memory limit",
+                usage.refusals,
+            ),
+            (
+                "norn_memory_evicted_bytes",
+                "Bytes that caches gave up because this process was near its memory limit",
+                usage.evicted_bytes,
+            ),
+        ] {
+            let counter = ConstCounter::new(count);
+            counter.encode(encoder.encode_descriptor(name, help, None, counter.metric_type())?)?;
+        }
+        Ok(())
     }
 }
