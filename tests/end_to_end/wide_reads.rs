@@ -93,4 +93,11 @@ async fn a_list_of_many_frames_is_whole_and_can_be_blocked() {
         .await;
     }
     assert_eq!(api.own_metric("norn_querier_queries_blocked_total").await, 4);
+    let block = [("pattern", "/api/v1/status/tsdb"), ("reason", "too dear")];
+    assert_eq!(api.post("/api/v1/admin/blocked_queries", &block).await.expect("an answer").0, 200);
+    until("a blocked page", async || match api.get("/api/v1/status/tsdb").await? {
+        (400, text) if text.contains("too dear") => Ok(()),
+        (status, _) => Err(status.to_string()),
+    })
+    .await;
 }

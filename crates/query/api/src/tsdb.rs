@@ -21,6 +21,8 @@ const LIMIT_MAX: usize = 10_000;
 /// Answers requests for `/api/v1/status/tsdb`; optional `limit`, and `clusters` with one name.
 pub(crate) async fn tsdb(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
     let limit = limit(params.get("limit"))?;
+    // It has no selector, so its path is what an operator blocks.
+    api.queries.check_not_blocked("/api/v1/status/tsdb", &params.caller)?;
     let scope = ReadScope { completeness: Completeness::Exact, ..read_scope(&params) };
     let run = async |data: Arc<dyn storage::Queryable>| Ok(data.cardinality(limit).await?);
     let found = api.queries.read(scope, run).await?;

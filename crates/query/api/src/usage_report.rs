@@ -39,6 +39,7 @@ pub(crate) async fn report(api: Arc<QueryApi>, params: Params) -> Result<ApiResp
         return Ok(ApiResponse::new(1, |json| json.object(|json| json.member("enabled").boolean(false))));
     };
     let limit = params.limit()?.unwrap_or(LIMIT_MAX).min(LIMIT_MAX);
+    api.queries.check_not_blocked("/api/v1/status/usage", &params.caller)?;
     let now_ms = api.queries.now_ms();
     let from_ms = params.duration_ns("within")?.map_or(TimestampMs::ZERO, |within_ns| {
         // Only the first read of a day is noted.
