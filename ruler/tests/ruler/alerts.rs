@@ -137,3 +137,15 @@ async fn an_alert_is_held_after_a_time_without_any_ruler() {
     assert_eq!(active_at(&ruler), active_at_ms);
     stop(second).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_storm_keeps_as_many_alerts_as_a_rule_may_have_and_fails_its_rule() {
+    let bench = RulerBench::new("groups:\n- {name: g, interval: 2s, rules: [{alert: Storm, expr: up}]}\n");
+    bench.add_querier("q", |_, _| Ok((0..50_001).map(|id| (set(&[("id", &id.to_string())]), 1.0)).collect()));
+    let (context, ruler) = bench.start("r").await;
+    until(|| ruler.groups()[0].rules[0].health == ruler::RuleHealth::Bad).await;
+    let rule = ruler.groups()[0].rules[0].clone();
+    assert_eq!(rule.alerts.len(), 50_000);
+    assert!(rule.last_error.contains("50001"), "{}", rule.last_error);
+    stop(context).await;
+}
