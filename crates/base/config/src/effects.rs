@@ -80,6 +80,7 @@ pub const SETTING_EFFECTS: &[(&str, SettingEffect)] = &[
     ("norn.storage.path", Restart),
     ("norn.storage.heads_memory", Restart),
     ("norn.storage.series_labels_size", Restart),
+    ("norn.storage.skip_entries", Restart),
     ("norn.storage.retention_time", Restart),
     ("norn.storage.retention_5m", Restart),
     ("norn.storage.retention_1h", Restart),

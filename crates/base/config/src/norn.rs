@@ -5,6 +5,7 @@ mod cluster;
 mod global;
 mod ha_pairs;
 mod retention_rules;
+mod skip_entries;
 mod tls;
 
 use std::collections::BTreeMap;
@@ -27,6 +28,7 @@ pub use cluster::{ClusterConfig, ClusterTlsConfig, IngesterConfig};
 pub use global::{ClusterAddress, GlobalConfig, RemoteCluster, ThanosDedup, ThanosSource, parse_clusters};
 pub use ha_pairs::{HaPairLabels, PAIR_LABELS_MAX};
 pub use retention_rules::RetentionRuleConfig;
+pub use skip_entries::{InvalidEntryKey, LogEntryKey};
 pub use tls::{ListenerTls, ServerTls};
 
 /// The maximum number of shards; with more, the cost of small Raft groups outweighs the better spread.
@@ -94,6 +96,7 @@ section! {
         scrub_interval: SpannedText,
         heads_memory: SpannedText,
         series_labels_size: SpannedText,
+        skip_entries: Vec<SpannedText>,
     }
 }
 
@@ -232,6 +235,8 @@ pub struct StorageConfig {
     pub heads_memory_bytes: Option<u64>,
     /// How large the labels of a new series may be together; 0 for no limit.
     pub series_labels_bytes: Option<u64>,
+    /// The log entries that replicas leave out.
+    pub skip_entries: Vec<LogEntryKey>,
 }
 
 /// Gateways: the cache of one, and how many serve the same blocks.
@@ -373,6 +378,7 @@ fn storage(
         heads_memory_bytes: errors.size(&key_path.key("heads_memory"), raw.heads_memory.as_ref()),
         series_labels_bytes: errors
             .size(&key_path.key("series_labels_size"), raw.series_labels_size.as_ref()),
+        skip_entries: skip_entries::build(raw.skip_entries, &key_path.key("skip_entries"), errors),
     }
 }
 
