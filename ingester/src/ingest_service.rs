@@ -17,7 +17,7 @@ use proto::ingest::append_response::Result as AppendResult;
 use proto::ingest::ingest_server::Ingest;
 use proto::ingest::{AppendRequest, AppendResponse, DeleteRequest, DeleteResponse, LimitRefusal};
 use service::spans;
-use storage::LIMIT_REFUSALS_MAX;
+use storage::{LIMIT_REFUSALS_MAX, RequestMemory, RequestPool};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -36,6 +36,8 @@ use peers::PeerAddresses;
 
 /// The maximum number of batches in flight per stream; at the limit, the stream is not read. Each shard's queue bounds their bytes.
 const STREAM_IN_FLIGHT_MAX: usize = 4096;
+/// A batch exists this many times until it is applied: decoded, as an entry, in the log, in messages to two followers, and in the head.
+const BATCH_COPIES: usize = 6;
 /// How long a delete waits for a frozen late head to be published: less than a querier waits for its response.
 const LATE_PUBLISH_TIMEOUT: Duration = Duration::from_secs(25);
 
@@ -50,6 +52,7 @@ pub(crate) struct IngestService {
     pub(crate) series_use: Arc<SeriesUse>,
     pub(crate) late_budget: LateBudget,
     pub(crate) screen: BatchScreen,
+    pub(crate) batch_pool: Arc<RequestPool>,
     pub(crate) shutdown: CancellationToken,
 }
 
@@ -59,6 +62,7 @@ struct QueuedBatch {
     bytes: Bytes,
     screened_out: Option<ScreenedOut>,
     outcome: oneshot::Receiver<Result<Bytes, AppendError>>,
+    _memory: RequestMemory,
 }
 
 #[tonic::async_trait]
@@ -228,18 +232,22 @@ impl IngestService {
             let message = format!("this node is not the leader of shard {shard}");
             return Err(AppendError::NotLeader { message, leader_address });
         }
+        let memory = self.batch_pool.request();
+        memory
+            .reserve(BATCH_COPIES * batch.len())
+            .map_err(|error| AppendError::NoRoom(format!("shard {shard}: {error}")))?;
         let decoded = decode(&batch)?;
         if !request.is_scraped {
             self.late_budget.admit(&replica, &decoded)?;
         }
         let pressure = self.screen.room.pressure(&replica);
-        self.screen.check_ceiling(&replica, pressure, &decoded, request.is_scraped)?;
+        self.screen.check_ceiling(&replica, pressure, &decoded)?;
         let (decoded, bytes, screened_out) = match self.screen.screen(&replica, pressure, &decoded) {
             Some((rest, screened_out)) => (decode(&rest)?, rest, Some(screened_out)),
             None => (decoded, batch, None),
         };
         let outcome = replica.submit(bytes.clone(), decoded, ShardId(request.newest_shard), span).await?;
-        Ok(QueuedBatch { bytes, screened_out, outcome })
+        Ok(QueuedBatch { bytes, screened_out, outcome, _memory: memory })
     }
 
     /// Returns whether a member's rights have surely ended. A membership that this node has not heard of yet is a newer one.

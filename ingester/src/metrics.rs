@@ -40,6 +40,8 @@ service::metrics! {
         pub(crate) failures: Counter = "block_cut_failures",
         /// Windows that this node cut before their end to free memory
         pub(crate) early_cuts: Counter = "early_cuts",
+        /// Times that this node had deleted series removed from a head to free memory
+        pub(crate) deleted_removals: Counter = "deleted_series_removals",
     }
 }
 
@@ -50,6 +52,8 @@ service::metrics! {
         samples: Family<ResultLabel, Counter> = "samples",
         /// Staleness markers that shards led here did not store, because their series continue
         skipped_markers: Counter = "markers_skipped",
+        /// Log entries that replicas here skipped because norn.storage.skip_entries names them
+        pub(crate) skipped_entries: Counter = "entries_skipped",
         /// Batches temporarily refused because their shard's late head was full
         pub(crate) late_deferred: Counter = "late_batches_deferred",
         /// Samples in a shard's late heads

@@ -3,13 +3,14 @@
 //! - `metrics` counts them, and logs those that are not stored; `otlp_service` is OpenTelemetry's gRPC.
 //! - `ha_pairs` elects one replica among Prometheus servers that send the same series; `standbys` notices those whose series differ.
 //! - `groups` keeps what batch jobs push in the control state, and `sampler` stores it periodically, as if it were scraped.
-//! - `read_only` refuses all pushes to a cluster with a read-only bucket.
+//! - `read_only` refuses all pushes to a cluster with a read-only bucket, and `reserving` those for which memory is short.
 
 mod groups;
 mod ha_pairs;
 mod metrics;
 mod otlp_service;
 mod read_only;
+mod reserving;
 mod sampler;
 mod standbys;
 
@@ -36,6 +37,7 @@ use self::ha_pairs::HaPairsPort;
 use self::metrics::{PushMetrics, PushReporter};
 use self::otlp_service::OtlpService;
 use self::read_only::ReadOnlyPorts;
+use self::reserving::ReservingWriter;
 use self::sampler::PushedGroupSampler;
 use crate::IngesterConfig;
 use crate::shard::HostedShards;
@@ -106,7 +108,7 @@ impl PushReceivers {
         let states = session.watch();
         let marks_owners = move || states.borrow().level >= ClusterLevel::OWNER_MARKS;
         let sampler_intake = Intake::new(
-            writer.clone(),
+            Arc::new(ReservingWriter { writer: writer.clone(), pool: Arc::clone(&ingester.batch_pool) }),
             pairs.clone(),
             reporter.clone(),
             config.tenants.clone(),

@@ -159,6 +159,7 @@ impl IngesterRole {
             metrics: self.metrics.clone(),
             series_use: self.series_use.clone(),
             late_budget: self.late_budget(),
+            batch_pool: Arc::clone(&self.config.batch_pool),
             screen: BatchScreen {
                 labels_bytes_max: self.config.series_labels_bytes_max,
                 room: self.room.clone(),

@@ -56,9 +56,10 @@ async fn the_metric_that_grew_most_is_refused_first_and_named() {
     assert_eq!(stored.len(), 1);
     let refused = r#"norn_limit_refused_samples_total{label="__name__",value="queries_0"}"#;
     metric(&api, refused, |samples| samples == 51.0).await;
-    until("an alarm that names it", async || {
+    until("an alarm with the rule that drops it", async || {
         let log = norn.log_text();
-        let is_named = log.lines().any(|line| line.contains("alarm raised") && line.contains("queries_0"));
+        let is_named =
+            log.lines().any(|line| line.contains("alarm raised") && line.contains("cart;queries_0"));
         if is_named { Ok(()) } else { Err(log) }
     })
     .await;
@@ -81,6 +82,42 @@ async fn full_heads_cut_early_and_lose_nothing() {
     assert_eq!(api.instant(query, Some(now + 1000)).await.expect("it answers")[0].1, (sent + 2) as f64);
 }
 
+/// Fills the heads, deletes what filled them, and waits until a new series is stored.
+pub(crate) async fn explode_and_delete(norn: &NornProcess, time_ms: i64) {
+    let remote = RemoteWriter::new(&norn.address);
+    let api = norn.api();
+    explode(&remote, 50, time_ms).await;
+    let deleted = api.post("/api/v1/admin/tsdb/delete_series", &[("match[]", r#"{job="cart"}"#)]).await;
+    assert_eq!(deleted.expect("it answers").0, 204);
+    metric(&api, "norn_ingester_deleted_series_removals_total", |removals| removals >= 1.0).await;
+    until("room", async || remote.write(&[series("new", &[], vec![(time_ms, 1.0)])]).await).await;
+}
+
+#[tokio::test]
+async fn deleted_series_leave_full_heads_and_a_cancel_brings_them_back() {
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::write(dir.path().join("norn.yml"), "norn: {storage: {heads_memory: 2MB}}").expect("a file");
+    let flags = ["--config.file=norn.yml", "--web.enable-admin-api"];
+    let mut norn = NornProcess::standalone(dir.path(), free_ports(1), &flags).await;
+    let now = now_ms();
+    explode_and_delete(&norn, now).await;
+    assert_eq!(norn.api().own_metric("norn_ingester_early_cuts_total").await, 0);
+    norn.kill();
+    let norn = NornProcess::standalone(dir.path(), free_ports(1), &flags).await;
+    let api = norn.api();
+    let query = format!(r#"count(queries_0{{statement="{:01000}"}} or new)"#, 0);
+    assert_eq!(api.instant(&query, Some(now)).await.expect("it answers")[0].1, 1.0);
+    let deletes = api.data("/api/v1/admin/tsdb/deletes", &[]).await.expect("it answers");
+    let cancel = format!("/api/v1/admin/tsdb/deletes/{}/cancel", deletes[0]["id"].as_str().expect("an id"));
+    let (status, text) = api.post(&cancel, &[]).await.expect("it answers");
+    assert!(status < 300, "{text}");
+    until("the deleted sample", async || match api.instant(&query, Some(now)).await?[0].1 {
+        2.0 => Ok(()),
+        series => Err(format!("{series} series")),
+    })
+    .await;
+}
+
 fn histograms(numbers: Range<u64>, buckets: u32, timestamp: i64) -> WriteRequest {
     let mut positive_deltas = vec![0; buckets as usize];
     positive_deltas[0] = 1;
@@ -99,7 +136,7 @@ fn histograms(numbers: Range<u64>, buckets: u32, timestamp: i64) -> WriteRequest
 }
 
 #[tokio::test]
-async fn histograms_that_grow_meet_a_ceiling_and_floats_go_on() {
+async fn histograms_that_grow_meet_a_ceiling_and_the_others_go_on() {
     const SERIES: u64 = 3000;
     let dir = tempfile::tempdir().expect("a directory");
     let (norn, remote) = start(dir.path(), "norn: {storage: {heads_memory: 8MB}}").await;
@@ -114,9 +151,14 @@ async fn histograms_that_grow_meet_a_ceiling_and_floats_go_on() {
             Err(refusal) => break refusal,
         }
     };
-    assert!(refusal.starts_with("503") && refusal.contains("takes no native histograms"), "{refusal}");
+    assert!(refusal.starts_with("400") && refusal.contains("histograms that gain buckets"), "{refusal}");
     remote.write(&[series("steady", &[], vec![(now + 1, 2.0)])]).await.expect("floats go on");
-    metric(&norn.api(), "norn_limit_deferred_batches_total", |batches| batches >= 1.0).await;
+    remote.write_request(&histograms(0..10, 500, now + 2)).await.expect("these have their buckets");
+    let mut mixed = histograms(SERIES - 1..SERIES, 500, now + 3);
+    mixed.timeseries.extend(histograms(0..1, 500, now + 3).timeseries);
+    remote.write_request(&mixed).await.expect_err("one of them grows");
+    let counts = norn.api().instant("max(count_over_time(latency[1m]))", Some(now + 1000)).await;
+    assert_eq!(counts.expect("it answers")[0].1, 4.0);
 }
 
 #[tokio::test]

@@ -79,6 +79,7 @@ mod same_alerts;
 mod series_endings;
 mod series_limits;
 mod settings;
+mod skipped_entries;
 mod sources;
 mod splits;
 mod standalone;

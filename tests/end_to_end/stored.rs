@@ -10,6 +10,7 @@
 //! sample, a delete that can be undone, retention rules and usage. From level 5 on it has the strict rules, a second worker's delta, a skipped marker,
 //! a blocked query, a reservation, a tenant's metadata and exemplar, the border of an external label, and a downsampled sample on an interval's border.
 //! From level 6 on it has a scraper's report of its jobs, the progress of a recording rule, and the wanted number of replicas.
+//! A second directory then has a log that removes deleted series from full heads.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -303,6 +304,24 @@ async fn stores_a_directory() {
     }
     drop(norn);
     pack(dir.path(), &responses, &stored().join(format!("{release}-level-{level}")));
+    if level >= 6 {
+        store_a_removal(&binary, &stored().join(format!("{release}-level-{level}-removal"))).await;
+    }
+}
+
+async fn store_a_removal(binary: &Path, target: &Path) {
+    let dir = tempfile::tempdir().expect("a directory");
+    let norn =
+        start(BinaryRelease::Earlier(binary), dir.path(), "norn: {storage: {heads_memory: 1MB}}\n").await;
+    write(&norn, 0).await;
+    crate::full_heads::explode_and_delete(&norn, START_MS).await;
+    write(&norn, 1).await;
+    let mut responses = json!({});
+    for query in ["stored", "new", "queries_0"] {
+        responses[query] = ask(&norn.api(), query).await.expect("an answer");
+    }
+    drop(norn);
+    pack(dir.path(), &responses, target);
 }
 
 fn pack(dir: &Path, responses: &Value, target: &Path) {

@@ -38,7 +38,7 @@ pub(crate) enum HeadsPressure {
     None,
     /// Close to the limit or above it: the metrics that grew most get no new series.
     Near,
-    /// Well above the limit: no histogram is taken.
+    /// Well above the limit: no histogram may gain buckets.
     HistogramCeiling,
     /// The process is about to run out of memory: no sample is taken.
     SampleCeiling,
@@ -77,11 +77,21 @@ impl HeadsRoom {
         let of_node = node_pressure(self.shards.heads_bytes(), self.bytes_max, self.ceiling_bytes);
         // The full node may be a follower's. All of its heads have grown as their leaders' have since it became full.
         let of_followers = match replica.bytes_when_full() {
-            Some(bytes) if replica.head_bytes() >= with_overshoot(bytes) => HeadsPressure::HistogramCeiling,
-            Some(_) => HeadsPressure::Near,
+            Some(bytes) => self.follower_pressure(replica.head_bytes(), bytes),
             None => HeadsPressure::None,
         };
         of_node.max(of_followers)
+    }
+
+    /// Returns the pressure on a full node, by how much one of its heads has grown since it became full.
+    fn follower_pressure(&self, bytes: u64, bytes_when_full: u64) -> HeadsPressure {
+        // Its limits are taken to be in the same proportion as those here.
+        let scaled =
+            u128::from(bytes_when_full) * u128::from(self.ceiling_bytes) / u128::from(self.bytes_max.max(1));
+        let histogram_ceiling_bytes = with_overshoot(bytes_when_full);
+        let ceiling_bytes =
+            u64::try_from(scaled).unwrap_or(u64::MAX).max(with_overshoot(histogram_ceiling_bytes));
+        node_pressure(bytes, bytes_when_full, ceiling_bytes).max(HeadsPressure::Near)
     }
 
     /// Returns the metrics that grew most in a shard's head.
@@ -158,5 +168,18 @@ mod tests {
             assert_eq!(node_pressure(mebibytes << 20, 1000 << 20, 1600 << 20), expected, "{mebibytes}");
         }
         assert_eq!(node_pressure(1 << 40, u64::MAX, u64::MAX), HeadsPressure::None);
+    }
+
+    #[test]
+    fn a_full_follower_has_both_ceilings() {
+        let room = HeadsRoom::new(1000 << 20, 1600 << 20, Arc::default());
+        for (mebibytes, when_full, expected) in [
+            (100, 100, HeadsPressure::Near),
+            (120, 100, HeadsPressure::HistogramCeiling),
+            (160, 100, HeadsPressure::SampleCeiling),
+            (10, 1, HeadsPressure::Near),
+        ] {
+            assert_eq!(room.follower_pressure(mebibytes << 20, when_full << 20), expected, "{mebibytes}");
+        }
     }
 }

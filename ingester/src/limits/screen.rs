@@ -1,12 +1,12 @@
 //! Decides at the leader what of a batch must not reach the log: new series with too large labels, and what heads that are short
 //! of memory cannot take. Every entrance writes through here.
 //!
-//! A batch is deferred as a whole where its sender can wait for room. Otherwise only the refused part is taken out.
+//! Only the refused part is taken out. A batch is deferred as a whole when no sample has room.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use batch::{AppendBatch, RefusalKind, ScreenedBatch, WideSample};
+use batch::{AppendBatch, RefusalKind, ScreenedBatch};
 use bytes::Bytes;
 use head::MetricGrowth;
 use model::LabelSet;
@@ -58,8 +58,7 @@ impl SeriesVerdict<'_> {
 }
 
 impl BatchScreen {
-    /// Checks that the heads have room for a batch whose sender can retry. Scraped histograms do not count: they would hold up
-    /// the floats of all targets, so [`BatchScreen::screen`] takes them out.
+    /// Checks that the heads have room for a batch.
     ///
     /// # Errors
     /// An [`AppendError`] that asks the sender of the samples to retry.
@@ -68,17 +67,12 @@ impl BatchScreen {
         replica: &ShardReplica,
         pressure: HeadsPressure,
         batch: &AppendBatch,
-        is_scraped: bool,
     ) -> Result<(), AppendError> {
-        let refused = match pressure {
-            HeadsPressure::SampleCeiling if !batch.samples().is_empty() => "samples",
-            HeadsPressure::HistogramCeiling if !is_scraped && batch.wide().iter().any(is_histogram) => {
-                "native histograms"
-            }
-            _ => return Ok(()),
-        };
+        if pressure < HeadsPressure::SampleCeiling || batch.samples().is_empty() {
+            return Ok(());
+        }
         self.metrics.deferred.inc();
-        Err(AppendError::NoRoom(format!("{}; retry later", self.ceiling_reason(replica, refused))))
+        Err(AppendError::NoRoom(format!("{}; retry later", self.ceiling_reason(replica, "samples"))))
     }
 
     /// Returns what remains of a batch, if something has to be taken out.
@@ -96,9 +90,9 @@ impl BatchScreen {
         let causes = if is_short { self.room.causes(replica) } else { Arc::default() };
         let verdicts = self.judge_series(replica, pressure, &causes, batch);
         let is_at_ceiling = pressure >= HeadsPressure::HistogramCeiling;
-        let histograms =
-            if is_at_ceiling { batch.wide().iter().filter(|wide| is_histogram(wide)).count() } else { 0 };
-        if histograms == 0 && verdicts.iter().all(Option::is_none) {
+        // Deferring their batches instead would hold up all other samples of their senders.
+        let widening = if is_at_ceiling { replica.head().find_widening(batch) } else { BTreeSet::new() };
+        if widening.is_empty() && verdicts.iter().all(Option::is_none) {
             return None;
         }
         let mut counts = BTreeMap::<SeriesVerdict<'_>, u64>::new();
@@ -109,17 +103,14 @@ impl BatchScreen {
         for (verdict, samples) in counts {
             reasons.push(self.report(verdict, &causes, samples));
         }
-        if histograms > 0 {
-            reasons.push(self.count(
-                "",
-                self.ceiling_reason(replica, "native histograms"),
-                histograms as u64,
-            ));
+        if !widening.is_empty() {
+            let reason = self.ceiling_reason(replica, "native histograms that gain buckets");
+            reasons.push(self.count("", reason, widening.len() as u64));
         }
         reasons.truncate(LIMIT_REFUSALS_MAX);
         let kinds: Vec<_> = verdicts.iter().map(|verdict| verdict.map(SeriesVerdict::kind)).collect();
         let (rest, screened) = ScreenedBatch::new(batch, &kinds, |wide| {
-            (is_at_ceiling && is_histogram(wide)).then_some(RefusalKind::HeadsFull)
+            widening.contains(&wide.position).then_some(RefusalKind::HeadsFull)
         });
         Some((rest, ScreenedOut { screened, reasons }))
     }
@@ -164,7 +155,7 @@ impl BatchScreen {
                     "an ingester is close to its head memory limit, so the metric that grew most gets no new series: {}",
                     describe(&causes[cause])
                 );
-                self.room.note_refusal(&reason);
+                self.room.note_refusal(&with_remedy(&reason, Some(&causes[cause])));
                 self.count(&causes[cause].metric, reason, samples)
             }
             SeriesVerdict::NoMemory => self.count("", FULL_HEADS_REASON.to_owned(), samples),
@@ -188,14 +179,9 @@ impl BatchScreen {
             "an ingester is far above its head memory limit, so shard {} takes no {refused} until a block has freed memory{cause}",
             replica.shard
         );
-        self.room.note_refusal(&reason);
+        self.room.note_refusal(&with_remedy(&reason, causes.first()));
         reason
     }
-}
-
-/// Returns whether a sample is a histogram that takes memory. A staleness marker must still end its series.
-fn is_histogram(wide: &WideSample) -> bool {
-    wide.histogram.as_ref().is_some_and(|histogram| !histogram.is_stale())
 }
 
 fn is_part_of(labels: &LabelSet, cause: &MetricGrowth) -> bool {
@@ -205,6 +191,27 @@ fn is_part_of(labels: &LabelSet, cause: &MetricGrowth) -> bool {
 fn describe(cause: &MetricGrowth) -> String {
     let job = quote(shorten(&cause.job));
     format!("{}{{job={job}}} {} %, by {}", shorten(&cause.metric), cause.percent, shorten(&cause.label))
+}
+
+/// Returns the text of the alarm: a reason, and the relabeling rule that drops its cause.
+fn with_remedy(reason: &str, cause: Option<&MetricGrowth>) -> String {
+    // A rule with a shortened name would match nothing.
+    let Some(cause) = cause.filter(|cause| cause.metric.len().max(cause.job.len()) <= NAME_BYTES_MAX) else {
+        return reason.to_owned();
+    };
+    let regex = quote(&format!("{};{}", escape_regex(&cause.job), escape_regex(&cause.metric)));
+    format!("{reason}. This rule drops it: {{action: drop, source_labels: [job, __name__], regex: {regex}}}")
+}
+
+fn escape_regex(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for letter in text.chars() {
+        if r"\.+*?()|[]{}^$".contains(letter) {
+            escaped.push('\\');
+        }
+        escaped.push(letter);
+    }
+    escaped
 }
 
 fn shorten(name: &str) -> &str {

@@ -31,6 +31,7 @@ const KIND_LATE_WINDOW: u8 = 8;
 /// A late cut, or with a version after it a late drop.
 const KIND_LATE_HEAD: u8 = 9;
 const KIND_STRICT_RULES: u8 = 10;
+const KIND_REMOVE_DELETED: u8 = 11;
 
 /// Version, kind and end of a drop; what it keeps may follow.
 const DROP_BYTES: usize = 10;
@@ -99,6 +100,11 @@ pub(crate) enum ShardCommand {
         stamp_ms: TimestampMs,
         /// What is deleted: a [`cluster::DeleteOrder`], encoded as in the control commands.
         order: Bytes,
+    },
+    /// Removes the series whose samples are all deleted, to free their memory.
+    RemoveDeleted {
+        /// The leader's clock, ms.
+        stamp_ms: TimestampMs,
     },
     /// Has every replica compute a digest of the head as it is here, so that they can be compared.
     Digest {
@@ -174,6 +180,10 @@ impl ShardCommand {
                 out.put_i64_le(stamp_ms.0);
                 out.extend_from_slice(order);
             }
+            Self::RemoveDeleted { stamp_ms } => {
+                out.put_u8(KIND_REMOVE_DELETED);
+                out.put_i64_le(stamp_ms.0);
+            }
             Self::Digest { stamp_ms } => {
                 out.put_u8(KIND_DIGEST);
                 out.put_i64_le(stamp_ms.0);
@@ -240,6 +250,9 @@ impl ShardCommand {
         if bytes.get(1) == Some(&KIND_STRICT_RULES) {
             check(ClusterLevel::STRICT_APPENDS, "the strict rules of appends")?;
         }
+        if bytes.get(1) == Some(&KIND_REMOVE_DELETED) {
+            check(ClusterLevel::DELETED_SERIES_REMOVAL, "a removal of deleted series")?;
+        }
         if bytes.get(1) == Some(&KIND_DROP) && bytes.len() > DROP_BYTES {
             check(ClusterLevel::KEPT_SAMPLES, "a drop that keeps samples")?;
         }
@@ -297,6 +310,7 @@ impl ShardCommand {
                 Some(Self::LateDrop { cut_at_ms: time_ms, version: input.get_u64_le() })
             }
             KIND_DIGEST if input.is_empty() => Some(Self::Digest { stamp_ms: time_ms }),
+            KIND_REMOVE_DELETED if input.is_empty() => Some(Self::RemoveDeleted { stamp_ms: time_ms }),
             KIND_DELETE => Some(Self::Delete { stamp_ms: time_ms, order: input }),
             KIND_LIMIT => {
                 let limits = ShardLimits::decode(&input).ok()?;

@@ -1,7 +1,8 @@
 //! Turns windows into blocks. Runs on every replica, but acts only while it is the leader.
 //!
 //! A reconciler over the frozen window that apply reports:
-//! 1. no window frozen: propose `Cut` when the oldest window in the head is over, or [earlier](super::early_cut) to free memory;
+//! 1. no window frozen: propose `Cut` when the oldest window in the head is over, or [earlier](super::early_cut) to free memory,
+//!    for which deleted series leave first;
 //! 2. a window frozen, not in the catalogue: build its block, upload it, publish it;
 //! 3. in the catalogue: wait for the grace period, propose `Drop`. The end of the window stays in the head, where queries find
 //!    all samples that they need for their first steps after it.
@@ -48,6 +49,8 @@ const ALARM_DELAY_MAX: Duration = Duration::from_secs(300);
 const ALARM_DELAY_MIN: Duration = Duration::from_secs(30);
 /// Where late samples are accepted, a cut waits at most one in this many parts of a window.
 const ALLOWANCE_PART: i64 = 4;
+/// Deleted series are removed once they take this share of a head. Apply goes through all series for it.
+const DELETED_PERCENT_MIN: u64 = 1;
 
 /// The cutter of one shard.
 #[derive(Clone)]
@@ -197,7 +200,25 @@ impl WindowCutter {
         if head.dropped_until_ms() < end_ms.saturating_sub(self.settings.kept_after_publishing_ms()) {
             progress.schedule_drop(end_ms, self.publish_grace);
         }
+        self.maybe_remove_deleted().await?;
         self.maybe_cut(&mut progress.quiet).await
+    }
+
+    /// Proposes the removal of deleted series when memory is short. Otherwise they leave with their window.
+    async fn maybe_remove_deleted(&self) -> Result<(), StepError> {
+        if self.room.pressure(&self.replica) < HeadsPressure::Near
+            || self.session.state().level < ClusterLevel::DELETED_SERIES_REMOVAL
+            || self.replica.head().deleted_percent() < DELETED_PERCENT_MIN
+        {
+            return Ok(());
+        }
+        // A delete still reads the samples that it has masked, for the copy by which it can be cancelled.
+        let Ok(_no_delete) = self.replica.copying.try_lock() else { return Ok(()) };
+        let stamp_ms = self.replica.group.now_ms().await?;
+        self.replica.group.propose(ShardCommand::RemoveDeleted { stamp_ms }.encode()).await?;
+        info!(shard = %self.replica.shard, "heads are short of memory; deleted series removed");
+        self.metrics.deleted_removals.inc();
+        Ok(())
     }
 
     /// Proposes the cut of the oldest window when it is over, or when memory is short.

@@ -39,7 +39,8 @@ pub(crate) struct DeleteCopy<'a> {
     order: DeleteOrder,
     /// The main head and the late ones, each with what was copied from it.
     sources: Vec<(Arc<CopySource>, SampleCounts)>,
-    _guard: MutexGuard<'a, ()>,
+    /// Of the copier, and of the replica.
+    _guards: [MutexGuard<'a, ()>; 2],
 }
 
 struct CopySource {
@@ -76,8 +77,8 @@ impl DeleteCopier {
 
     /// Waits until earlier deletes are done; later ones wait until the result is dropped.
     pub(crate) async fn begin<'a>(&'a self, replica: &'a ShardReplica, order: DeleteOrder) -> DeleteCopy<'a> {
-        let lock = self.lock.lock().await;
-        let mut copy = DeleteCopy { copier: self, replica, order, sources: Vec::new(), _guard: lock };
+        let guards = [self.lock.lock().await, replica.copying.lock().await];
+        let mut copy = DeleteCopy { copier: self, replica, order, sources: Vec::new(), _guards: guards };
         copy.add_heads(Head::deleted_ranges);
         copy
     }

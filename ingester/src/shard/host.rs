@@ -26,6 +26,7 @@ use super::late_budget::LateBudget;
 use super::late_cutter::LateCutter;
 use super::machine::ShardMachine;
 use super::replica::ShardReplica;
+use super::skipping::SkippingMachine;
 use super::splitter::ShardSplitter;
 use super::{proposer, snapshotter};
 use crate::bucket::ClusterBucket;
@@ -230,6 +231,12 @@ impl ShardHost {
         let level = self.session.config().software.level;
         let (machine, shared) =
             ShardMachine::new(config, level, settings.block_duration_ms, self.chunks_dir.clone(), external);
+        let machine = SkippingMachine {
+            machine,
+            shard,
+            skipped: self.norn.storage.skip_entries.clone(),
+            skips: self.metrics.skipped_entries.clone(),
+        };
         let seeding =
             shipping::replay::seed(&self.bucket, &self.host, (shard, voters), Box::new(machine), &shared);
         let Some(machine) = self.context.shutdown().run_until_cancelled(Box::pin(seeding)).await else {

@@ -13,6 +13,8 @@ use super::replica::ShardReplica;
 
 /// The late heads of a node may take one in this many bytes of what its main heads may.
 const HEADS_PART: u64 = 2;
+/// Main and late heads together may exceed the limit of the main ones by one in this many bytes. The rest is for publishing.
+const TOGETHER_PART: u64 = 5;
 /// The smallest budget of a shard: with less, a catch-up would make very small blocks.
 const SHARD_BYTES_MIN: u64 = 4 << 20;
 /// Batches that also have current samples wait only at this many times the budget.
@@ -28,11 +30,17 @@ pub(crate) struct LateBudget {
     pub(crate) deferred: Counter,
 }
 
+/// Returns how large all late heads of a node may be beside its main heads.
+fn node_bytes_max(heads_bytes_max: u64, heads_bytes: u64) -> u64 {
+    let together_bytes_max = heads_bytes_max.saturating_add(heads_bytes_max / TOGETHER_PART);
+    (heads_bytes_max / HEADS_PART).min(together_bytes_max.saturating_sub(heads_bytes))
+}
+
 impl LateBudget {
     /// Returns how large the late heads of one shard may be, their files included.
     pub(crate) fn shard_bytes_max(&self) -> u64 {
         let shards = self.shards.list().len().max(1) as u64;
-        (self.heads_bytes_max / HEADS_PART / shards).max(SHARD_BYTES_MIN)
+        (node_bytes_max(self.heads_bytes_max, self.shards.heads_bytes()) / shards).max(SHARD_BYTES_MIN)
     }
 
     /// Checks that a shard has room for the late samples of a batch.
@@ -73,6 +81,14 @@ fn budget_factor(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn late_heads_get_less_beside_full_main_ones() {
+        assert_eq!(
+            [0, 700, 1000, 1300].map(|heads_bytes| node_bytes_max(1000, heads_bytes)),
+            [500, 500, 200, 0]
+        );
+    }
 
     #[test]
     fn only_batches_with_late_samples_wait() {

@@ -289,6 +289,10 @@ impl StateMachine for ShardMachine {
                 self.shared.changes.deleted(&order);
                 response
             }
+            ShardCommand::RemoveDeleted { .. } => {
+                self.shared.head.load().remove_deleted();
+                Bytes::new()
+            }
             ShardCommand::Limit { limits, .. } => {
                 self.limit(limits);
                 Bytes::new()

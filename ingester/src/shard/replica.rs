@@ -10,7 +10,7 @@ use consensus::RaftGroup;
 use head::Head;
 use model::{ErrorKind, ShardId, TimestampMs};
 use proto::append::AppendError;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::Span;
 
@@ -40,6 +40,8 @@ pub(crate) struct BatchSubmission {
 
 /// A replica on this node.
 pub(crate) struct ShardReplica {
+    /// Locked while a delete copies the samples that it masks.
+    pub(crate) copying: Mutex<()>,
     pub(crate) shard: ShardId,
     pub(crate) group: RaftGroup,
     shared: Arc<SharedState>,
@@ -59,7 +61,7 @@ impl ShardReplica {
     ) -> (Arc<Self>, mpsc::Receiver<BatchSubmission>) {
         let (queue, submissions) = mpsc::channel(QUEUE_BATCHES_MAX);
         let room = Arc::new(Semaphore::new(QUEUE_BYTES_MAX));
-        (Arc::new(Self { shard, group, shared, queue, room, over }), submissions)
+        (Arc::new(Self { shard, group, shared, queue, room, over, copying: Mutex::new(()) }), submissions)
     }
 
     /// Returns the head as it is now; a snapshot may replace it later.

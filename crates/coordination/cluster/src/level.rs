@@ -113,6 +113,8 @@ impl ClusterLevel {
     pub const BLOCKED_QUERIES: Self = Self(5);
     /// Since this level ingesters and gateways send lists of series in frames.
     pub const SERIES_FRAMES: Self = Self(6);
+    /// Since this level a shard's log can remove the series whose samples are all deleted.
+    pub const DELETED_SERIES_REMOVAL: Self = Self(6);
     /// Since this level the alert state says up to which slot the recording rules of a group are stored.
     pub const RECORDING_PROGRESS: Self = Self(6);
     /// Since this level rules with many alerts leave a part of the alert state to the others.

@@ -1,4 +1,4 @@
-//! Estimates which series take a head's memory: those that are new, by metric and job, and those that have ended.
+//! Estimates which series take a head's memory: those that are new, by metric and job, and those that have ended or are deleted.
 //!
 //! It looks at a fixed number of series, so it takes about a millisecond in a head of any size. It needs no history, so a new
 //! leader knows as much as the old one. Nothing here is part of apply.
@@ -46,7 +46,7 @@ impl Head {
         let index = &state.index;
         let mut total_bytes = 0;
         let mut tallies = BTreeMap::<(&str, &str), GrowthTally>::new();
-        for (series, bytes) in examine(&state) {
+        for (_, series, bytes) in examine(&state) {
             total_bytes += bytes;
             if series.first_ms() >= Some(since_ms) {
                 let key = (value_of(index, series, METRIC_NAME), value_of(index, series, "job"));
@@ -69,29 +69,45 @@ impl Head {
 
     /// Returns how much of the memory of all series a drop of everything before `end_ms` would free.
     pub fn ended_percent(&self, end_ms: TimestampMs) -> u64 {
+        share_percent(&self.state.read(), |_, series| series.newest_ms() < Some(end_ms))
+    }
+
+    /// Returns how much of the memory of all series [`Head::remove_deleted`] would free.
+    pub fn deleted_percent(&self) -> u64 {
         let state = self.state.read();
-        let mut total_bytes = 0;
-        let mut ended_bytes = 0;
-        for (series, bytes) in examine(&state) {
-            total_bytes += bytes;
-            if series.newest_ms() < Some(end_ms) {
-                ended_bytes += bytes;
-            }
+        if state.tombstones.is_empty() {
+            return 0;
         }
-        100 * ended_bytes / total_bytes.max(1)
+        share_percent(&state, |slot, _| {
+            state.slots.series_ref(slot).is_some_and(|series| state.is_wholly_deleted(series))
+        })
     }
 }
 
-/// Returns some of the series, each with its memory.
-fn examine(state: &HeadState) -> impl Iterator<Item = (&MemSeries, u64)> {
+/// Returns the share of the memory of all series that those take for which a condition holds.
+fn share_percent(state: &HeadState, is_counted: impl Fn(u32, &MemSeries) -> bool) -> u64 {
+    let mut total_bytes = 0;
+    let mut counted_bytes = 0;
+    for (slot, series, bytes) in examine(state) {
+        total_bytes += bytes;
+        if is_counted(slot, series) {
+            counted_bytes += bytes;
+        }
+    }
+    100 * counted_bytes / total_bytes.max(1)
+}
+
+/// Returns some of the series, each with its slot and its memory.
+fn examine(state: &HeadState) -> impl Iterator<Item = (u32, &MemSeries, u64)> {
     let all = state.index.all();
     let len = all.len();
     (0..len.min(SERIES_MAX)).filter_map(move |at| {
         let spread = (u128::from(at.wrapping_mul(GOLDEN_STEP)) * u128::from(len)) >> u64::BITS;
         let rank = if len <= SERIES_MAX { at as u32 } else { spread as u32 };
-        let series = state.slots.get(all.select(rank)?)?;
+        let slot = all.select(rank)?;
+        let series = state.slots.get(slot)?;
         let label_bytes: u64 = series.pairs.iter().map(|pair| state.index.share_bytes(*pair)).sum();
-        Some((series, (size_of::<MemSeries>() + series.size_bytes()) as u64 + label_bytes))
+        Some((slot, series, (size_of::<MemSeries>() + series.size_bytes()) as u64 + label_bytes))
     })
 }
 

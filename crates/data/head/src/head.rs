@@ -1,15 +1,16 @@
 //! The head as its owner sees it: the calls that change it, in log order, from one thread.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use batch::{AppendBatch, BatchOutcome};
+use batch::{AppendBatch, BatchOutcome, SeriesSlot};
 use model::{LabelSet, Matcher, TimeRange, TimestampMs};
 use parking_lot::{RwLock, RwLockWriteGuard};
 
 use crate::HeadError;
 use crate::exemplars::ExemplarStats;
-use crate::limits::HeadLimits;
+use crate::limits::{self, HeadLimits};
 use crate::schedule::ChunkSchedule;
 use crate::spool::ChunkSpool;
 use crate::state::HeadState;
@@ -165,6 +166,26 @@ impl Head {
         self.state.read().find(labels.stable_hash(), labels).is_some()
     }
 
+    /// Returns the positions of a batch's histograms that are wider than the newest sample of their series.
+    pub fn find_widening(&self, batch: &AppendBatch) -> BTreeSet<u32> {
+        let mut positions = BTreeSet::new();
+        for wide in batch.wide() {
+            let Some(histogram) = &wide.histogram else { continue };
+            let state = self.state.read();
+            let series = match batch.samples()[wide.position as usize].series {
+                SeriesSlot::Ref(series) => state.slots.by_ref(series),
+                SeriesSlot::Declared(index) => {
+                    let labels = &batch.declared()[index as usize];
+                    state.find(labels.stable_hash(), labels).and_then(|slot| state.slots.get(slot))
+                }
+            };
+            if series.is_some_and(|series| limits::widens(series, histogram)) {
+                positions.insert(wide.position);
+            }
+        }
+        positions
+    }
+
     /// Returns the ref of each series that it holds.
     pub fn refs_of(&self, series: &[LabelSet]) -> Vec<Option<model::SeriesRef>> {
         let mut refs = Vec::with_capacity(series.len());
@@ -199,6 +220,13 @@ impl Head {
     pub fn drop_published(&self, end_ms: TimestampMs, keep_from_ms: TimestampMs) {
         self.finish_freezes();
         self.state.write().drop_published(end_ms, keep_from_ms);
+    }
+
+    /// Removes the series whose samples are all deleted and not from before the last cut. If it removes any, those without a
+    /// sample go too, as in a drop. Deterministic, and as costly as [`Head::drop_published`].
+    pub fn remove_deleted(&self) {
+        self.finish_freezes();
+        self.state.write().remove_deleted();
     }
 
     /// Returns the time before which samples are refused, `TimestampMs::MIN` at first.

@@ -116,6 +116,15 @@ fn fits_full_head(index: &HeadIndex, new: &LabelSet) -> bool {
         && index.series_of(METRIC_NAME, "up") < FULL_UP_MIN + index.all().len() * FULL_UP_PERCENT / 100
 }
 
+/// Returns whether a histogram has more buckets than the newest sample of its series. A staleness marker has none.
+pub(crate) fn widens(series: &MemSeries, histogram: &FloatHistogram) -> bool {
+    let newest_buckets = match series.open().last_value() {
+        Some(SampleValue::Histogram(newest)) => newest.buckets_len(),
+        Some(SampleValue::Float(_)) | None => 0,
+    };
+    histogram.buckets_len() > newest_buckets
+}
+
 /// Counts the buckets, spans and custom bounds of a histogram: each takes memory.
 fn width(histogram: &FloatHistogram) -> usize {
     let spans = histogram.positive_spans.len() + histogram.negative_spans.len();

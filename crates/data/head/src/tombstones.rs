@@ -64,8 +64,18 @@ impl HeadTombstones {
                 ranges.forget_before(end_ms);
                 !ranges.is_empty()
             });
+            by_series.shrink_to_fit();
         }
         self.ranges = self.all.values().map(|ranges| ranges.as_slice().len()).sum();
+    }
+
+    /// Forgets the ranges of series that leave the head, and frees their memory.
+    pub(crate) fn remove(&mut self, series: &[SeriesRef]) {
+        for series in series {
+            self.ranges -= self.all.remove(series).map_or(0, |ranges| ranges.as_slice().len());
+            self.at_cut.remove(series);
+        }
+        self.all.shrink_to_fit();
     }
 
     /// Returns the ranges of a series that readers skip.

@@ -12,6 +12,9 @@ const BATCH_SAMPLES_MAX: usize = 20_000;
 /// Maximum bytes of labels and other texts in a batch. With the largest one added, it is still a message that the ingester accepts; a
 /// larger one would break the stream that all shards share.
 const BATCH_TEXT_BYTES_MAX: usize = 16 << 20;
+/// The same for the labels that a batch is known to send: those of series without a ref. Every replica holds several copies of a few
+/// log entries at once, and followers cannot refuse them.
+const BATCH_NEW_TEXT_BYTES_MAX: usize = 2 << 20;
 /// Size of an exemplar in a batch, in samples: it has labels of its own.
 const EXEMPLAR_WEIGHT: usize = 20;
 
@@ -45,18 +48,25 @@ impl AppendData {
 pub struct PartSize {
     samples: usize,
     text_bytes: usize,
+    new_text_bytes: usize,
 }
 
 impl PartSize {
     /// Returns whether a batch of this size is full.
     pub fn is_full(self) -> bool {
-        self.samples >= BATCH_SAMPLES_MAX || self.text_bytes >= BATCH_TEXT_BYTES_MAX
+        self.samples >= BATCH_SAMPLES_MAX
+            || self.text_bytes >= BATCH_TEXT_BYTES_MAX
+            || self.new_text_bytes >= BATCH_NEW_TEXT_BYTES_MAX
     }
 
     /// Returns the size of both together.
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
-        Self { samples: self.samples + other.samples, text_bytes: self.text_bytes + other.text_bytes }
+        Self {
+            samples: self.samples + other.samples,
+            text_bytes: self.text_bytes + other.text_bytes,
+            new_text_bytes: self.new_text_bytes + other.new_text_bytes,
+        }
     }
 }
 
@@ -88,24 +98,33 @@ pub fn divide(map: &ShardMap, all: AppendData) -> Result<Vec<ShardPart>, AppendD
     let owner = |hash, time_ms| {
         router.shard_of(hash, time_ms).expect("each slot has an owner once shards are placed")
     };
+    let mut previous_hash = None;
     for sample in all.samples {
-        let size = PartSize { samples: sample.weight(), text_bytes: sample.series.labels_bytes() };
+        let text_bytes = sample.series.labels_bytes();
+        // The samples of a series are adjacent, and its labels are sent once.
+        let is_first = previous_hash.replace(sample.series.hash()) != Some(sample.series.hash());
+        let new_text_bytes = if is_first && sample.series.location().is_none() { text_bytes } else { 0 };
+        let size = PartSize { samples: sample.weight(), text_bytes, new_text_bytes };
         let shard = owner(sample.series.hash(), sample.time_ms);
         partitioner.add(shard, size, |data| data.samples.push(sample));
     }
     for exemplar in all.exemplars {
         let text_bytes = exemplar.series.labels_bytes() + exemplar.exemplar.labels.as_bytes().len();
         let shard = owner(exemplar.series.hash(), exemplar.exemplar.time_ms);
-        partitioner.add(shard, PartSize { samples: EXEMPLAR_WEIGHT, text_bytes }, |data| {
-            data.exemplars.push(exemplar)
-        });
+        partitioner.add(
+            shard,
+            PartSize { samples: EXEMPLAR_WEIGHT, text_bytes, new_text_bytes: 0 },
+            |data| data.exemplars.push(exemplar),
+        );
     }
     for entry in all.metadata {
         let family = LabelSet::from_pairs([(model::labels::METRIC_NAME, entry.family.as_str())]);
         let text_bytes = entry.family.len() + entry.help.len() + entry.unit.len();
         // Metadata stay with the first owner of a family: two shards would report old and new.
         let shard = owner(family.stable_hash(), TimestampMs::MIN);
-        partitioner.add(shard, PartSize { samples: 0, text_bytes }, |data| data.metadata.push(entry));
+        partitioner.add(shard, PartSize { samples: 0, text_bytes, new_text_bytes: 0 }, |data| {
+            data.metadata.push(entry)
+        });
     }
     partitioner.full.extend(partitioner.open.into_values());
     Ok(partitioner.full)

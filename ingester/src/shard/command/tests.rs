@@ -51,7 +51,11 @@ fn entries_round_trip_and_have_golden_bytes() {
     assert_eq!(limit.encode().as_ref(), golden);
     let refusal = ShardCommand::decode(golden, LEVEL_COMPRESSED).expect_err("too new");
     assert!(refusal.ends_with("start norn 0.2.0 or newer"), "{refusal}");
-    for command in [append, cut, drop, keep, delete, digest, limit] {
+    let removal = ShardCommand::RemoveDeleted { stamp_ms: TimestampMs(5) };
+    assert_eq!(removal.encode().as_ref(), [1, 11, 5, 0, 0, 0, 0, 0, 0, 0]);
+    let refusal = ShardCommand::decode(&removal.encode(), ClusterLevel(5)).expect_err("too new");
+    assert!(refusal.ends_with("start norn 0.5.0 or newer"), "{refusal}");
+    for command in [append, cut, drop, keep, delete, digest, limit, removal] {
         assert_eq!(decode(&encode_at(&command, ClusterLevel::NEWEST)), Some(command));
     }
 }

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use model::ids::hash_within_shard;
-use model::{LabelSet, Matcher, TimeRange, TimestampMs};
+use model::{LabelSet, Matcher, SeriesRef, TimeRange, TimestampMs};
 use roaring::RoaringBitmap;
 
 use super::HeadState;
@@ -71,11 +71,36 @@ impl HeadState {
         self.dropped_until_ms = self.dropped_until_ms.max(keep_from_ms.min(end_ms));
         self.cut(end_ms);
         Arc::make_mut(&mut self.tombstones).drop_before(self.dropped_until_ms);
+        self.drop_samples(&RoaringBitmap::new());
+    }
+
+    /// Does what [`crate::Head::remove_deleted`] describes. The caller has finished all freezes.
+    pub(crate) fn remove_deleted(&mut self) {
+        let deleted: Vec<SeriesRef> =
+            self.tombstones.series().filter(|series| self.is_wholly_deleted(*series)).collect();
+        if deleted.is_empty() {
+            return;
+        }
+        Arc::make_mut(&mut self.tombstones).remove(&deleted);
+        self.drop_samples(&deleted.iter().map(|series| series.0 as u32).collect());
+    }
+
+    /// Returns whether a series has samples, all of them deleted, and none from before the last cut.
+    pub(crate) fn is_wholly_deleted(&self, series: SeriesRef) -> bool {
+        let Some(deleted) = self.tombstones.for_series(series) else { return false };
+        let held = self.slots.by_ref(series).and_then(|series| series.held(self.dropped_until_ms));
+        // Blocks are built from earlier samples, and readers of published ones rely on their deleted ranges.
+        held.is_some_and(|held| held.start >= self.sealed_until_ms && deleted.covers(&held))
+    }
+
+    /// Drops the samples before `dropped_until_ms` and all samples of some slots, and removes the series that have none left.
+    fn drop_samples(&mut self, emptied: &RoaringBitmap) {
         self.oldest_ms = TimestampMs::MAX;
         let mut dead = RoaringBitmap::new();
         for (slot, series) in self.slots.series_mut() {
+            let end_ms = if emptied.contains(slot) { TimestampMs::MAX } else { self.dropped_until_ms };
             let before = series.size_bytes();
-            self.samples -= series.drop_before(self.dropped_until_ms, &mut self.store.spool);
+            self.samples -= series.drop_before(end_ms, &mut self.store.spool);
             self.chunk_bytes = self.chunk_bytes + series.size_bytes() - before;
             if series.newest_ms().is_none() {
                 dead.insert(slot);

@@ -193,3 +193,29 @@ fn a_census_finds_what_grew_and_what_has_ended_by_memory() {
     assert!(head.stats().label_bytes < 30_000);
     assert_eq!(head.growth_since(TimestampMs(50), 20), []);
 }
+
+#[test]
+fn deleted_series_leave_alike_on_a_replica_from_a_snapshot() {
+    let head = Arc::new(Head::new(CONFIG));
+    let labels = |name: &str| LabelSet::from_pairs([("__name__", name), ("job", "cart")]);
+    append_with_exemplar(&head, &labels("published"), 5);
+    head.drop_published(TimestampMs(10), TimestampMs(0));
+    append_with_exemplar(&head, &labels("gone"), 11);
+    append_with_exemplar(&head, &labels("resumed"), 20);
+    head.delete(&[vec![model::Matcher::equal("job", "cart")]], None, model::TimeRange::ALL)
+        .expect("few series");
+    append_with_exemplar(&head, &labels("resumed"), 30);
+    assert!((20..50).contains(&head.deleted_percent()), "{}", head.deleted_percent());
+    for head in [crate::support::restored(&head, CONFIG), head] {
+        head.remove_deleted();
+        let held = ["published", "gone", "resumed"].map(|name| head.has_series(&labels(name)));
+        assert_eq!(held, [true, false, true]);
+        let stats = head.stats();
+        assert_eq!((stats.samples, stats.min_ms, head.deleted_percent()), (3, Some(TimestampMs(20)), 0));
+        let visible = head.select(&[], model::TimeRange::ALL, TimestampMs(0), 10).expect("few series");
+        assert_eq!(
+            visible.iter().flat_map(|series| &series.chunks).map(|chunk| chunk.samples).sum::<u32>(),
+            1
+        );
+    }
+}
