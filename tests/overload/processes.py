@@ -1,0 +1,175 @@
+"""A cluster of real processes with default settings, each with a memory limit, on a loopback address of its own.
+
+With NORN_TEST_CGROUP the kernel enforces the limits, as it does for pods. Without it a process is shown its limit as the
+machine's memory. Either way, one that ends or whose anonymous memory passes its limit is a failure.
+"""
+
+import json
+import os
+import signal
+import subprocess
+import threading
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+from harness import client
+
+INGESTERS = ["ingester-0", "ingester-1", "ingester-2"]
+OTHERS = ["querier", "gateway", "compactor", "scraper", "ruler", "alertmanager"]
+# The promise: the cluster is well this long after the cause has stopped.
+HEALING_SECONDS = 300
+WATCH_SECONDS = 0.05
+FIRST_PORT = 19000
+BUCKET_PORT = 19100
+HOOK_PORT = 19102
+
+
+class BrokenPromise(Exception):
+    """What the test has found."""
+
+
+@dataclass
+class Process:
+    child: subprocess.Popen[bytes]
+    limit_mib: int
+
+
+class Cluster:
+    def __init__(self, norn: Path, directory: Path, limit_mib: int, block_duration: str) -> None:
+        self.norn = norn
+        self.directory = directory
+        self.limit_mib = limit_mib
+        self.block_duration = block_duration
+        self.host = f"127.77.{os.getpid() >> 8 & 255}.{os.getpid() & 255 or 1}"
+        self.running: dict[str, Process] = {}
+        self.peak_percent: dict[str, int] = {}
+        self.failures: list[str] = []
+        self.groups: set[Path] = set()
+        # The page of the one scraped target.
+        self.exposed = b""
+        self.lock = threading.Lock()
+        self.bucket = self.start_bucket()
+        threading.Thread(target=self.watch, daemon=True).start()
+
+    def address(self, name: str, offset: int) -> str:
+        return f"{self.host}:{FIRST_PORT + 3 * (INGESTERS + OTHERS).index(name) + offset}"
+
+    def url(self, name: str) -> str:
+        return f"http://{self.address(name, 1)}"
+
+    def start_bucket(self) -> subprocess.Popen[bytes]:
+        (self.directory / "bucket/norn").mkdir(parents=True)
+        command = [os.environ["NORN_TEST_MINIO"], "server", "bucket", f"--address={self.host}:{BUCKET_PORT}"]
+        environment = {"MINIO_ROOT_USER": "norn", "MINIO_ROOT_PASSWORD": "norn-secret", "MINIO_BROWSER": "off"}
+        environment |= {"MINIO_UPDATE": "off", "HOME": str(self.directory)}
+        with (self.directory / "bucket.log").open("w") as log:
+            return subprocess.Popen(command, cwd=self.directory, env=environment, stdout=log, stderr=log)
+
+    def configure(self, name: str) -> None:
+        hook = f"{self.host}:{HOOK_PORT}"
+        listeners = {f"{kind}_listen_address": self.address(name, n) for n, kind in enumerate(["grpc", "http", "otlp"])}
+        bucket = {"bucket": "norn", "endpoint": f"{self.host}:{BUCKET_PORT}", "insecure": True, "region": "us-east-1"}
+        norn = {
+            "cluster": {"shards": 3, "ingesters": [{"name": one, "address": self.address(one, 0)} for one in INGESTERS]},
+            "node": {"name": name, "zone": name, **listeners},
+            "storage": {"path": name, "block_duration": self.block_duration},
+            "objstore": {"type": "S3", "config": {**bucket, "access_key": "norn", "secret_key": "norn-secret"}},
+        }
+        if name == "alertmanager":
+            norn["alertmanager"] = {"config_file": "routing.yml"}
+        job = {"job_name": "leaky", "scrape_interval": "2s", "static_configs": [{"targets": [hook]}]}
+        config = {"norn": norn, "rule_files": ["rules.yml"], "scrape_configs": [job]}
+        (self.directory / f"{name}.yml").write_text(json.dumps(config))
+
+    def limit_command(self, name: str, limit_mib: int) -> list[str]:
+        """Returns the start of a command that runs the rest of it with a memory limit."""
+        if parent := os.environ.get("NORN_TEST_CGROUP"):
+            group = Path(parent) / f"overload-{os.getpid()}-{name}-{limit_mib}"
+            group.mkdir(exist_ok=True)
+            self.groups.add(group)
+            limit = group / ("memory.max" if (group / "memory.max").exists() else "memory.limit_in_bytes")
+            limit.write_text(str(limit_mib << 20))
+            return ["sh", "-c", 'echo $$ >"$0/cgroup.procs" && exec "$@"', str(group)]
+        meminfo = self.directory / f"{name}.meminfo"
+        meminfo.write_text(f"MemTotal: {limit_mib << 10} kB\n")
+        script = 'mount --bind "$0" /proc/meminfo && exec "$@"'
+        return ["unshare", "--map-root-user", "--mount", "sh", "-c", script, str(meminfo)]
+
+    def start(self, name: str) -> None:
+        self.configure(name)
+        command = [*self.limit_command(name, self.limit_mib), str(self.norn), name.split("-")[0], f"--config.file={name}.yml"]
+        environment = {"PATH": os.environ["PATH"], "AWS_EC2_METADATA_DISABLED": "true"}
+        with self.lock, (self.directory / f"{name}.log").open("a") as log:
+            child = subprocess.Popen(command, cwd=self.directory, env=environment, stdout=log, stderr=log)
+            self.running[name] = Process(child, self.limit_mib)
+
+    def start_all(self) -> None:
+        self.until("the bucket", lambda: client.get(f"http://{self.host}:{BUCKET_PORT}/minio/health/cluster") is not None)
+        for name in INGESTERS + OTHERS:
+            self.start(name)
+        self.await_ready(INGESTERS + OTHERS)
+        for name in self.running:
+            if (seen := client.metric(self.url(name), "norn_memory_max_bytes")) != self.limit_mib << 20:
+                raise BrokenPromise(f"{name} takes {seen} bytes for its limit")
+
+    def await_ready(self, names: list[str]) -> None:
+        self.until(f"{names} to be ready", lambda: all(client.get(f"{self.url(name)}/-/ready", timeout=5) for name in names))
+
+    def kill(self, name: str) -> None:
+        with self.lock:
+            process = self.running.pop(name, None)
+        if process:
+            process.child.kill()
+            process.child.wait()
+
+    def pause_bucket(self) -> None:
+        self.bucket.send_signal(signal.SIGSTOP)
+
+    def resume_bucket(self) -> None:
+        self.bucket.send_signal(signal.SIGCONT)
+
+    def close(self) -> None:
+        for name in list(self.running):
+            self.kill(name)
+        self.bucket.kill()
+        self.bucket.wait()
+        for group in self.groups:
+            group.rmdir()
+
+    def watch(self) -> None:
+        while self.bucket.returncode is None:
+            time.sleep(WATCH_SECONDS)
+            with self.lock:
+                for name, process in list(self.running.items()):
+                    self.inspect(name, process)
+
+    def inspect(self, name: str, process: Process) -> None:
+        if process.child.poll() is not None:
+            self.failures.append(f"{name} ended with status {process.child.returncode}, at a limit of {process.limit_mib} MiB")
+            del self.running[name]
+            return
+        _, resident, shared = map(int, Path(f"/proc/{process.child.pid}/statm").read_text().split()[:3])
+        percent = 100 * (resident - shared) * os.sysconf("SC_PAGE_SIZE") // (process.limit_mib << 20)
+        self.peak_percent[name] = max(self.peak_percent.get(name, 0), percent)
+        if percent > 100:
+            self.failures.append(f"{name} took {percent} % of its {process.limit_mib} MiB")
+
+    def check(self) -> None:
+        if self.failures:
+            raise BrokenPromise(self.failures[0])
+
+    def until(self, what: str, holds: Callable[[], bool], deadline: float | None = None) -> None:
+        """Waits for a condition. A request that fails counts as a no."""
+        deadline = deadline or time.monotonic() + HEALING_SECONDS
+        reason = "it does not hold"
+        while time.monotonic() < deadline:
+            self.check()
+            try:
+                if holds():
+                    return
+            except OSError as error:
+                reason = str(error)
+            time.sleep(0.25)
+        raise BrokenPromise(f"waited in vain for {what}: {reason}")
