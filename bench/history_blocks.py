@@ -187,7 +187,12 @@ def text(word: str) -> bytes:
     return varint(len(word)) + word.encode()
 
 
-def write_block(directory: Path, series: list[tuple[Labels, list[Chunk]]], end_ms: int, interval_ms: int) -> None:
+def sample_count(stored: bytes) -> int:
+    """Returns the number that follows a chunk's length, of one or two bytes, and its encoding."""
+    return int.from_bytes(stored[3:5] if stored[0] & 128 else stored[2:4], "big")
+
+
+def write_block(directory: Path, series: list[tuple[Labels, list[Chunk]]], end_ms: int) -> None:
     """Writes a block as docs/formats/tsdb.md describes it."""
     series.sort()
     symbols = sorted({word for labels, _ in series for pair in labels for word in pair})
@@ -216,7 +221,7 @@ def write_block(directory: Path, series: list[tuple[Labels, list[Chunk]]], end_m
     table_at = len(index)
     index += section(table) + with_crc(struct.pack(">6Q", 5, series_at, postings_at, table_at, postings_at, table_at))
     all_chunks = [chunk for _, chunks in series for chunk in chunks]
-    samples = sum((last_ms - first_ms) // interval_ms + 1 for first_ms, last_ms, _ in all_chunks)
+    samples = sum(sample_count(stored) for _, _, stored in all_chunks)
     ulid = f"01{end_ms:024d}"
     meta = {
         "ulid": ulid,
@@ -252,4 +257,4 @@ def write_blocks(directory: Path, start_ms: int, end_ms: int, series: int, inter
                     pod = pods[number] = new_pod(pod.job, pod.ended)
                     pod.scrape(draw, first, start_ms, interval_ms)
             written += pod.take_series()
-        write_block(directory, [one for one in written if one[1]], block_ms + BLOCK_MS, interval_ms)
+        write_block(directory, [one for one in written if one[1]], block_ms + BLOCK_MS)
