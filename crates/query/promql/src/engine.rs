@@ -35,7 +35,7 @@ pub(crate) use planning::STEPS_MAX;
 pub(crate) use reader::{PlanReader, PushChoice};
 use reuse::ResultCache;
 pub(crate) use run::{PlannedQuery, StopOnDrop};
-pub(crate) use slices::span_ms;
+pub(crate) use slices::{is_too_large, span_ms};
 pub(crate) use summaries::SummarizedSets;
 use summaries::SummaryCache;
 pub use summaries::SummaryStats;

@@ -53,7 +53,7 @@ pub(crate) use self::partial::{
 };
 pub(crate) use self::range::summary::SummaryKind;
 pub(crate) use self::result::folded_matrix;
-pub(crate) use self::slice::{RowsUse, execute_slice};
+pub(crate) use self::slice::{RowsUse, execute_call, execute_slice};
 pub(crate) use self::workers::EvalWorkers;
 use crate::annotation::QueryAnnotations;
 use crate::ast::{Expr, NodeId};

@@ -199,6 +199,12 @@ pub(crate) struct QueryFlags {
         default_missing_value = "true"
     )]
     pub(crate) auto_downsampling: bool,
+    /// Length of the first slice of a long range; tests make it tiny
+    #[arg(long = "query.slice-duration", value_parser = duration, hide = true)]
+    pub(crate) slice_duration: Option<Duration>,
+    /// Memory that a slice of a long range should take; tests make it tiny
+    #[arg(long = "query.slice-size", value_parser = size_bytes, hide = true)]
+    pub(crate) slice_bytes: Option<u64>,
 }
 
 impl QueryFlags {
@@ -222,7 +228,9 @@ impl QueryFlags {
         let sizes = [
             ("query.max-memory-bytes", self.memory_bytes_max),
             ("query.max-total-memory-bytes", self.memory_bytes_total_max),
+            ("query.slice-size", self.slice_bytes),
         ];
+        arguments.extend(self.slice_duration.map(|length| format!("--query.slice-duration={}", ms(length))));
         arguments.extend(self.auto_downsampling.then(|| "--query.auto-downsampling".to_owned()));
         arguments.extend(sizes.iter().filter_map(|(name, size)| Some(format!("--{name}={}", (*size)?))));
         arguments

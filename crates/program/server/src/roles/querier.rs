@@ -76,6 +76,7 @@ fn write_credentials(settings: &ProcessSettings) -> WriteCredentials {
 pub(super) fn engine(settings: &ProcessSettings) -> EngineConfig {
     let query = &settings.query;
     let memory_bytes_total_max = query.memory_bytes_total_max.unwrap_or_else(memory::for_queries_bytes);
+    let usual = EngineConfig::default();
     EngineConfig {
         lookback_ms: query.lookback.as_millis() as i64,
         samples_max: query.samples_max,
@@ -92,7 +93,9 @@ pub(super) fn engine(settings: &ProcessSettings) -> EngineConfig {
         auto_downsampling: query.auto_downsampling,
         result_cache_bytes_max: query.result_cache_bytes_max,
         summary_cache_bytes_max: query.summary_cache_bytes_max,
-        ..EngineConfig::default()
+        slice_ms: query.slice_duration.map(|length| length.as_millis() as i64).or(usual.slice_ms),
+        slice_bytes: query.slice_bytes.unwrap_or(usual.slice_bytes),
+        ..usual
     }
 }
 

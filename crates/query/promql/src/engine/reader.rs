@@ -9,7 +9,8 @@ use std::sync::Arc;
 use futures::future::{BoxFuture, try_join, try_join_all};
 use storage::{ClusterLabels, Queryable, SeriesPartition, SeriesSet};
 
-use super::slices::windows::{self, LongWindow, WindowFolder};
+use super::slices::series::{CallResults, LongSelect, LongSelection};
+use super::slices::windows::{self, WindowFolder};
 use super::totals::PlanTotals;
 use super::{Engine, SummarizedSets};
 use crate::ast::{Expr, NodeId};
@@ -80,17 +81,31 @@ impl<'a> PlanReader<'a> {
         self.leave_out(&mut rest, &ids);
         ids.iter().for_each(|id| Arc::make_mut(&mut rest)[*id].is_wanted = true);
 
-        let windows = self.long_windows(&rest);
-        let selects = self.select_short(&rest, &windows, budget);
+        let long_selects = self.long_selects(&rest);
+        let selects = self.select_short(&rest, &long_selects, budget);
         let (responses, mut sets) = try_join(self.push(plan, &nodes, budget), selects).await?;
         let Some(PushdownResults { nodes: pushed, parts, report, selected }) = responses else {
             return Ok(None);
         };
-        for window in &windows {
-            let folder = WindowFolder::new(self.engine.config(), self.data, budget, window);
-            sets[window.select] = folder.select().await?;
+        let mut results = Vec::new();
+        for long in &long_selects {
+            match Box::pin(self.read_long(&rest, long, budget)).await? {
+                LongSelection::Samples(set) => sets[long.select] = set,
+                LongSelection::Results(of_calls) => {
+                    // The totals count each select once, however many functions read it.
+                    sets[long.select] = of_calls.sets[0].1.clone();
+                    results.push(of_calls);
+                }
+            }
         }
         let mut totals = PlanTotals { pushed: report, ..self.count_selected(&rest, &sets) };
+        for CallResults { sets: of_calls, annotations } in results {
+            totals.annotations.extend(annotations);
+            for (selector, set) in of_calls {
+                Arc::make_mut(&mut rest).select_results(selector);
+                sets.push(set);
+            }
+        }
         budget.within_cost(totals.series, 0)?;
         parts.into_iter().for_each(|part| totals.add_part(part));
         pushed.iter().for_each(|pushed| totals.nodes[pushed.node.index()].is_merged = true);
@@ -114,24 +129,34 @@ impl<'a> PlanReader<'a> {
         }
     }
 
-    /// Returns the long windows of a plan that the cache has not answered.
-    fn long_windows(&self, plan: &QueryPlan) -> Vec<LongWindow> {
+    /// Reads a long select in slices of time if summaries can stand for its samples, and else in slices of series.
+    async fn read_long(
+        &self,
+        plan: &QueryPlan,
+        long: &LongSelect,
+        budget: &Arc<QueryBudget>,
+    ) -> Result<LongSelection, QueryError> {
         let config = self.engine.config();
-        let mut windows = windows::find(self.expr, plan, config.long_range_ms(), config);
-        windows.retain(|window| self.summarized.get(plan, window.select).is_none());
-        if windows.is_empty() || self.may_slice(plan) { windows } else { Vec::new() }
+        let windows = windows::find(self.expr, plan, config.long_range_ms(), config);
+        if let Some(window) = windows.iter().find(|window| window.select == long.select)
+            && self.may_slice(plan)
+            && let Some(set) = WindowFolder::new(config, self.data, budget, window).select().await?
+        {
+            return Ok(LongSelection::Samples(set));
+        }
+        self.read_by_series(plan, long, budget).await
     }
 
-    /// Runs the selects of a plan concurrently. Those of long windows get an empty set.
+    /// Runs the selects of a plan concurrently. The long ones get an empty set.
     async fn select_short(
         &self,
         plan: &QueryPlan,
-        windows: &[LongWindow],
+        long_selects: &[LongSelect],
         budget: &QueryBudget,
     ) -> Result<Vec<SeriesSet>, QueryError> {
         let mut selects = Vec::with_capacity(plan.selects.len());
         for (index, request) in plan.selects.iter().enumerate() {
-            let is_long = windows.iter().any(|window| window.select == index);
+            let is_long = long_selects.iter().any(|long| long.select == index);
             selects.push(match self.summarized.get(plan, index).cloned() {
                 None if !is_long => self.data.select(request, &budget.memory),
                 set => Box::pin(std::future::ready(Ok(set.unwrap_or_default()))),

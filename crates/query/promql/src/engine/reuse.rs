@@ -90,8 +90,8 @@ impl ReusableQuery<'_> {
         Ok(steps.min(grid.steps - usize::from(evaluates_some)))
     }
 
-    /// Evaluates the steps after the reused ones. `None` when warnings or infos differ: then only an evaluation
-    /// of all steps knows them.
+    /// Evaluates the steps after the reused ones. `None` when all steps must be evaluated: warnings or infos differ, or joining both
+    /// parts lacks memory.
     async fn complete(
         &self,
         known: Arc<CachedResult>,
@@ -110,8 +110,10 @@ impl ReusableQuery<'_> {
             return Ok(None);
         }
         let QueryValue::Matrix(late) = &rest.value else { return Ok(None) };
-        let memory = rest.memory.beside(size_bytes(&known.series) + size_bytes(late));
-        let mut memory = memory.map_err(storage::StorageError::from)?;
+        // The earlier result may have more steps and series than are asked for now.
+        let Ok(mut memory) = rest.memory.beside(size_bytes(&known.series) + size_bytes(late)) else {
+            return Ok(None);
+        };
         let earlier_ms = (grid.steps as i64 / EARLIER_SHARE + 1).saturating_mul(grid.step_ms);
         let first_ms = known.first_ms.max(grid.start_ms.saturating_sub(earlier_ms));
         let kept = TimeRange::new(first_ms, grid.time(reused_steps).saturating_sub(1));

@@ -16,7 +16,7 @@ use storage::{ClusterLabels, MemoryReservation, Queryable, SeriesPartition};
 
 use super::totals::PlanTotals;
 use super::workers::on_workers;
-use super::{Engine, PlanReader, PushChoice, QueryOptions, SummarizedSets};
+use super::{Engine, PlanReader, PushChoice, QueryOptions, SummarizedSets, is_too_large};
 use crate::ast::Expr;
 use crate::error::QueryError;
 use crate::exec::{self, EvalResult, EvalWorkers, FoldedSeries, QueryBudget, RowForms, StopReason};
@@ -115,11 +115,27 @@ impl QueryRun<'_> {
         let data = data.as_ref();
         data.check_selects(&plan.selects)?;
         // A caller that sets the pushdown option, or counts the samples of steps, wants a real evaluation.
-        let summarized = &if options.use_cache && options.pushdown.is_none() && !options.count_steps {
+        let summarized = if options.use_cache && options.pushdown.is_none() && !options.count_steps {
             SummarizedSets::select(engine, data, expr, plan, &self.budget).await?
         } else {
             SummarizedSets::default()
         };
+        if !summarized.is_empty() {
+            let attempt =
+                Self { query: self.query.clone(), budget: Arc::new(self.budget.for_attempt()), ..*self };
+            match Box::pin(attempt.result_from(&summarized)).await {
+                // Summaries take memory here that other processes would bear, and a cache must not decide whether a query is answered.
+                Err(error) if is_too_large(&error) => {}
+                result => return result,
+            }
+        }
+        drop(summarized);
+        self.result_from(&SummarizedSets::default()).await
+    }
+
+    async fn result_from(&self, summarized: &SummarizedSets) -> Result<QueryResult, QueryError> {
+        let PlannedQuery { engine, data, expr, plan, options, .. } = &self.query;
+        let data = data.as_ref();
         let cluster = &ClusterLabels::new();
         let reader = PlanReader { engine, data, expr, summarized, cluster, choice: None, depth: 0 };
         let is_pushed = options.pushdown.unwrap_or(engine.config.pushdown) && !plan.selects.is_empty();

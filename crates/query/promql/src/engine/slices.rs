@@ -3,9 +3,13 @@
 //! - [`windows`]: the samples of a long window become a summary.
 //! - [`steps`]: the rows of a long subquery become a summary too, or a list of samples; those of a long graph become its answer.
 //!
+//! Where neither is possible, as for a quantile, the slices are of [`series`] instead.
+//!
 //! Nothing says beforehand how much a slice holds. So the first one has a fixed length, each later one is sized by the one before it,
 //! and one that meets a limit is tried again in shorter parts. Most ranges are a single slice.
 
+mod ranges;
+pub(super) mod series;
 pub(super) mod steps;
 pub(super) mod windows;
 
@@ -16,9 +20,8 @@ use super::{EngineConfig, on_workers};
 use crate::error::QueryError;
 use crate::exec::{EvalWorkers, FoldedSeries, QueryBudget};
 
-/// A slice should take about this much.
-const SLICE_BYTES: u64 = 16 << 20;
-/// Each slice pays for the labels of its series again, so it may take this much for each, if that is more.
+/// Each slice pays for the labels of its series again, so it may take this much for each, if that is more than
+/// [`EngineConfig::slice_bytes`].
 const SERIES_BYTES: u64 = 2 << 10;
 /// A slice should take no more than one in this many bytes of a query's memory.
 const MEMORY_SHARE: u64 = 8;
@@ -51,6 +54,7 @@ pub(super) struct Slicer {
     length_ms_min: i64,
     length_ms_max: i64,
     growth_max: f64,
+    bytes_wanted: u64,
     bytes_max: u64,
 }
 
@@ -63,6 +67,7 @@ impl Slicer {
             length_ms_min: config.slice_ms_min(),
             length_ms_max: length_ms.max(span_ms(range) / SLICES_MIN),
             growth_max: GROWTH_MAX,
+            bytes_wanted: config.slice_bytes,
             bytes_max: config.memory_bytes_max / MEMORY_SHARE,
         }
     }
@@ -99,7 +104,7 @@ impl Slicer {
     fn advance(&mut self, bytes: u64, series: u64) {
         let Some((done, rest)) = self.current().zip(self.rest) else { return };
         self.rest = (done.end < rest.end).then(|| TimeRange::new(done.end.saturating_add(1), rest.end));
-        let wanted_bytes = SLICE_BYTES.max(series.saturating_mul(SERIES_BYTES)).min(self.bytes_max);
+        let wanted_bytes = self.bytes_wanted.max(series.saturating_mul(SERIES_BYTES)).min(self.bytes_max);
         let growth = (wanted_bytes as f64 / bytes.max(1) as f64).min(self.growth_max);
         self.length_ms =
             ((self.length_ms as f64 * growth).ceil() as i64).clamp(self.length_ms_min, self.length_ms_max);
@@ -123,7 +128,7 @@ pub(crate) fn span_ms(range: TimeRange) -> i64 {
 }
 
 /// Returns whether work has met a limit of this process or of another, which less work at a time may not meet.
-pub(super) fn is_too_large(error: &QueryError) -> bool {
+pub(crate) fn is_too_large(error: &QueryError) -> bool {
     match error {
         QueryError::Memory(_) | QueryError::TooManySamples { .. } => true,
         QueryError::Storage(error) => error.kind == ErrorKind::LimitExceeded || MemoryError::caused(error),

@@ -75,6 +75,10 @@ impl SummarizedSets {
         Ok(Self { sets: sets.into_iter().flatten().collect() })
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.sets.is_empty()
+    }
+
     /// Returns the series for a select of a plan, which may be a part of the plan that they were selected for.
     pub(super) fn get(&self, plan: &QueryPlan, select: usize) -> Option<&SeriesSet> {
         let is_for = |selectors: &[NodeId]| selectors.iter().any(|id| plan[*id].select == Some(select));

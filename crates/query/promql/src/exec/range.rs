@@ -128,6 +128,11 @@ impl<'a> RangeCall<'a> {
         }
     }
 
+    /// Returns the scan of the function's results, if it was evaluated in slices.
+    fn results(&self) -> Option<&SeriesScan<'a>> {
+        self.scan().filter(|scan| scan.plan.has_results)
+    }
+
     /// Evaluates the function for all series. Metric names stay.
     pub(super) fn table(&self) -> Result<VectorRows, QueryError> {
         let samples = &self.range.samples;
@@ -145,6 +150,9 @@ impl<'a> RangeCall<'a> {
 
     /// Returns the row of a series.
     pub(super) fn row(&self, index: usize, buffer: &mut Samples) -> Result<VectorRow, QueryError> {
+        if let Some(scan) = self.results() {
+            return scan.result_row(&scan.series[index], &self.grid, buffer);
+        }
         let (histograms, intervals) = self.read(index, buffer)?;
         self.check_factors(buffer, &histograms)?;
         if !histograms.is_empty() || intervals.is_some() && estimates::is_estimated(self.kind) {
@@ -305,6 +313,10 @@ impl<'a> RangeCall<'a> {
             let mut seen = vec![false; steps];
             let mut buffer = Samples::default();
             for index in block {
+                if self.results().is_some() {
+                    self.row(index, &mut buffer)?.sampled_steps().for_each(|step| seen[step] = true);
+                    continue;
+                }
                 let (histograms, intervals) = self.read(index, &mut buffer)?;
                 self.each_window(&buffer, &histograms, intervals, |step, _| seen[step] = true);
             }

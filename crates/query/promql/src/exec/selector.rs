@@ -6,7 +6,7 @@ mod smoothed;
 use std::ops::Range;
 use std::sync::Arc;
 
-use model::{TimeRange, TimestampMs, is_stale};
+use model::{SampleValue, TimeRange, TimestampMs, is_stale};
 use storage::{QuerySeries, Samples};
 
 use super::blocks::{SERIES_BLOCK, in_blocks};
@@ -97,6 +97,26 @@ impl SeriesScan<'_> {
             return Err(QueryError::Execution(message));
         }
         Ok(row(SelectorOutput::Timestamp))
+    }
+
+    /// Returns the row of a series that holds a function's results at the steps of a grid.
+    pub(super) fn result_row(
+        &self,
+        series: &QuerySeries,
+        grid: &StepGrid,
+        buffer: &mut Samples,
+    ) -> Result<VectorRow, QueryError> {
+        buffer.clear();
+        series.samples.read(TimeRange::ALL, buffer)?;
+        let mut row = VectorRow::default();
+        for (at, result_ms) in buffer.timestamps.iter().enumerate() {
+            let step = grid.steps_while(|time_ms| time_ms < *result_ms);
+            match buffer.value(at) {
+                SampleValue::Float(value) => row.set(step, value),
+                SampleValue::Histogram(histogram) => row.put(step, histogram),
+            }
+        }
+        Ok(row)
     }
 
     /// Reads the samples of a series that the steps look at.

@@ -1,7 +1,7 @@
-//! Evaluates a node at one slice of its steps, and appends its rows to those of the slices before.
+//! Evaluates one slice: a node at some of its steps, or a range function for some of its series. The rows are kept as samples.
 
 use model::LabelSet;
-use storage::Samples;
+use storage::{Samples, SeriesSet};
 
 use super::evaluator::Evaluator;
 use super::fold::FoldedSeries;
@@ -10,12 +10,12 @@ use super::meter::Meter;
 use super::operands::NodeResult;
 use super::range::without_hint;
 use super::vector::VectorRow;
-use super::{NodeStats, PlanInputs, QueryBudget};
+use super::{EvalWorkers, NodeStats, PlanInputs, QueryBudget};
 use crate::annotation::QueryAnnotations;
-use crate::ast::Expr;
+use crate::ast::{Expr, NodeId, NodeKind};
 use crate::engine::EngineConfig;
 use crate::error::QueryError;
-use crate::plan::StepGrid;
+use crate::plan::{QueryPlan, StepGrid};
 
 /// What the rows of all slices are for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +61,38 @@ pub(crate) fn execute_slice(
     })?;
     let is_unmergeable = evaluator.is_unmergeable;
     Ok(SliceOutcome { annotations: evaluator.into_annotations(), nodes, is_unmergeable })
+}
+
+/// Evaluates the call of a range function for some series. `plan` is that of the call alone, which has one select. Metric names stay.
+pub(crate) fn execute_call(
+    expr: &Expr,
+    plan: &QueryPlan,
+    node: NodeId,
+    set: &SeriesSet,
+    config: &EngineConfig,
+    budget: &QueryBudget,
+) -> Result<(FoldedSeries, QueryAnnotations), QueryError> {
+    let NodeKind::Call(function, args) = &expr.node(node).kind else {
+        unreachable!("only calls are evaluated in slices of series")
+    };
+    let sets = std::slice::from_ref(set);
+    let mut evaluator = Evaluator::new(expr, plan, sets, config, budget, EvalWorkers::Pool, None);
+    for (id, _) in expr.nodes().take(node.index()) {
+        evaluator.evaluate(id, None)?;
+    }
+    let (meter, mut operands) = evaluator.begin(node)?;
+    let call = evaluator.range_call(node, function, args, &mut operands, &meter)?;
+    let labels: Vec<&LabelSet> = set.series.iter().map(|series| &series.labels).collect();
+    let mut folded = FoldedSeries::new(node, None, budget);
+    folded.append(&labels, &meter, &|index, out| {
+        let row = call.row(index, out)?;
+        out.clear();
+        push_row(&row, &call.grid, RowsUse::Answer, out);
+        Ok(())
+    })?;
+    drop(call);
+    evaluator.end(meter, operands, 0)?;
+    Ok((folded, evaluator.into_annotations()))
 }
 
 fn push_row(row: &VectorRow, grid: &StepGrid, rows_use: RowsUse, out: &mut Samples) {

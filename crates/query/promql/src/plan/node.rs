@@ -27,6 +27,8 @@ pub(crate) struct NodePlan {
     pub(crate) is_wanted: bool,
     /// Whether it is the selector of a range.
     pub(crate) is_ranged: bool,
+    /// Whether it is the selector of a range whose function was evaluated in slices. Its series then hold the results.
+    pub(crate) has_results: bool,
     /// Whether it needs only counts and sums of the histograms that it selects.
     pub(crate) counts_only: bool,
     /// Which of the plan's `selects` has its series.
@@ -49,6 +51,7 @@ pub(super) fn plans(expr: &Expr, query: StepGrid, query_end_ms: TimestampMs) -> 
         is_inlined: false,
         is_wanted: true,
         is_ranged: false,
+        has_results: false,
         counts_only,
         select: None,
         first_equal: None,

@@ -73,6 +73,14 @@ impl QueryPlan {
         self.selects = selects.requests;
     }
 
+    /// Gives a selector a select of its own after all others, whose series hold the results of its function.
+    pub(crate) fn select_results(&mut self, selector: NodeId) {
+        let select = self[selector].select.expect("only what is selected has results");
+        self[selector].select = Some(self.selects.len());
+        self[selector].has_results = true;
+        self.selects.push(self.selects[select].clone());
+    }
+
     fn request(
         &self,
         expr: &Expr,

@@ -113,6 +113,7 @@ impl FragmentSettings {
             // A field of the fragment itself.
             scope: _,
             slice_ms: _,
+            slice_bytes: _,
         } = *config;
         Self { lookback_ms, subquery_step_ms, delayed_name_removal, use_start_timestamps, parser, resolution }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use storage::Queryable;
+use storage::{Queryable, SeriesPartition};
 
 use super::cluster_local::can_merge;
 use super::fragment::{FragmentError, PushdownFragment, hash_of};
@@ -16,7 +16,8 @@ use super::mark::is_whole;
 use super::{ClusterKeys, NodeToPush, pushable};
 use crate::ast::{Expr, NodeKind, ValueType};
 use crate::engine::{
-    Engine, PlanReader, PlannedQuery, PushChoice, QueryOptions, StopOnDrop, SummarizedSets, on_workers,
+    Engine, PlanReader, PlannedQuery, PushChoice, QueryOptions, StopOnDrop, SummarizedSets, is_too_large,
+    on_workers,
 };
 use crate::error::QueryError;
 use crate::exec::{EvalWorkers, PartialResult, QueryBudget, StopReason, encode, encode_whole, execute_part};
@@ -171,30 +172,44 @@ impl PlannedFragment {
         data: &dyn Queryable,
         budget: &Arc<QueryBudget>,
     ) -> Result<PartialResult, QueryError> {
-        let Self { engine, expr, whole, plan, fragment } = self;
+        let Self { engine, expr, plan, .. } = self;
         let partitions =
             if engine.config().pushdown { data.partitions_of(&plan.selects) } else { Vec::new() };
-        let mut summarized = SummarizedSets::default();
+        if !partitions.is_empty()
+            && let summarized = SummarizedSets::select(engine, data, expr, plan, budget).await?
+            && !summarized.is_empty()
+        {
+            let attempt = Arc::new(budget.for_attempt());
+            let partitions = data.partitions_of(&plan.selects);
+            match Box::pin(self.evaluate_from(data, partitions, &summarized, &attempt)).await {
+                // A cache must not decide whether a query is answered.
+                Err(error) if is_too_large(&error) => {}
+                result => return result,
+            }
+        }
+        self.evaluate_from(data, partitions, &SummarizedSets::default(), budget).await
+    }
+
+    async fn evaluate_from(
+        &self,
+        data: &dyn Queryable,
+        partitions: Vec<SeriesPartition>,
+        summarized: &SummarizedSets,
+        budget: &Arc<QueryBudget>,
+    ) -> Result<PartialResult, QueryError> {
+        let Self { engine, expr, whole, plan, fragment } = self;
         let mut choice = None;
         if !partitions.is_empty() {
             let keys = ClusterKeys::from_partitions(&partitions);
             let mut nodes = pushable(expr, plan, engine.config(), keys.as_ref());
-            summarized = SummarizedSets::select(engine, data, expr, plan, budget).await?;
             summarized.keep_here(expr, &mut nodes);
             nodes.iter_mut().for_each(|chosen| self.leave_states(chosen));
             let fragment = PushdownFragment { tasks: Vec::new(), ..fragment.clone() };
             choice = Some(PushChoice { partitions, nodes, whole, fragment });
         }
         let cluster = &fragment.cluster;
-        let reader = PlanReader {
-            engine,
-            data,
-            expr,
-            summarized: &summarized,
-            cluster,
-            choice: choice.as_ref(),
-            depth: 0,
-        };
+        let reader =
+            PlanReader { engine, data, expr, summarized, cluster, choice: choice.as_ref(), depth: 0 };
         evaluate_tasks(reader, plan, &fragment.tasks, budget).await
     }
 

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use promql::Engine;
+use promql::{Engine, EngineConfig};
 
 use crate::divided::divided;
 use crate::promqltest::{self, Arrange};
@@ -22,8 +22,13 @@ pub(crate) fn scripts_in(folder: &Path) -> Vec<PathBuf> {
 /// Keeps all samples in one storage.
 const WHOLE: Arrange = |data, _| data;
 
-async fn run_all(folder: &Path, delayed_name_removal: bool, arrange: Arrange) -> (usize, usize, Vec<String>) {
-    let engine = Engine::new(promqltest::settings(delayed_name_removal));
+/// Returns settings with which every window of a minute or more is read in slices, and each series alone where it cannot be folded.
+fn with_tiny_slices(config: EngineConfig) -> EngineConfig {
+    EngineConfig { slice_ms: Some(30_000), slice_bytes: 1, ..config }
+}
+
+async fn run_all(folder: &Path, config: EngineConfig, arrange: Arrange) -> (usize, usize, Vec<String>) {
+    let engine = Engine::new(config);
     let mut passed = 0;
     let mut total = 0;
     let mut failures = Vec::new();
@@ -41,8 +46,11 @@ async fn run_all(folder: &Path, delayed_name_removal: bool, arrange: Arrange) ->
 
 async fn check_own(folder: &str, delayed_name_removal: bool) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts").join(folder);
-    for arrange in [WHOLE, divided] {
-        let (passed, _, failures) = run_all(&folder, delayed_name_removal, arrange).await;
+    let usual = promqltest::settings(delayed_name_removal);
+    for (config, arrange) in
+        [(usual.clone(), WHOLE), (usual.clone(), divided), (with_tiny_slices(usual), WHOLE)]
+    {
+        let (passed, _, failures) = run_all(&folder, config, arrange).await;
         assert!(failures.is_empty(), "{}", failures.join("\n"));
         assert!(passed > 0, "there are cases in {}", folder.display());
     }
@@ -58,9 +66,9 @@ async fn own_scripts_pass_with_names_removed_late() {
     check_own("delayed", true).await;
 }
 
-async fn check_conformance(arrange: Arrange) {
+async fn check_conformance(config: EngineConfig, arrange: Arrange) {
     let folder = std::env::var("NORN_TEST_PROMQL_SCRIPTS").expect("NORN_TEST_PROMQL_SCRIPTS names a folder");
-    let (passed, _, failures) = run_all(Path::new(&folder), true, arrange).await;
+    let (passed, _, failures) = run_all(Path::new(&folder), config, arrange).await;
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     assert!(passed >= CONFORMANCE_MIN, "{folder} has {passed} cases, fewer than {CONFORMANCE_MIN}");
 }
@@ -68,11 +76,17 @@ async fn check_conformance(arrange: Arrange) {
 #[tokio::test]
 #[ignore = "needs Prometheus's test scripts"]
 async fn conformance_with_prometheus() {
-    check_conformance(WHOLE).await;
+    check_conformance(promqltest::settings(true), WHOLE).await;
 }
 
 #[tokio::test]
 #[ignore = "needs Prometheus's test scripts"]
 async fn conformance_when_pushed() {
-    check_conformance(divided).await;
+    check_conformance(promqltest::settings(true), divided).await;
+}
+
+#[tokio::test]
+#[ignore = "needs Prometheus's test scripts"]
+async fn conformance_in_tiny_slices() {
+    check_conformance(with_tiny_slices(promqltest::settings(true)), WHOLE).await;
 }

@@ -40,13 +40,14 @@ proptest! {
         partitions in partitions(),
         (start, step, steps) in (-3..30i64, 1..4i64, prop::sample::select(vec![1, 2, 30])),
         slice_ms in 5_000..100_000i64,
-        pushdown in any::<bool>(),
+        (pushdown, delayed) in any::<(bool, bool)>(),
+        slice_bytes in prop::sample::select(vec![1, 1, 100, 1 << 20]),
     ) {
         let times = QueryTimes { start_ms: start * 7_000, step_ms: step * 9_000, steps };
         let data = random::load(series).snapshot();
-        let whole = Engine::new(EngineConfig { slice_ms: None, ..config(false) });
+        let whole = Engine::new(EngineConfig { slice_ms: None, ..config(delayed) });
         let expected = runtime().block_on(evaluate(&whole, Arc::clone(&data), &query, times, false));
-        let engine = Engine::new(EngineConfig { slice_ms: Some(slice_ms), ..config(false) });
+        let engine = Engine::new(EngineConfig { slice_ms: Some(slice_ms), slice_bytes, ..config(delayed) });
         let divided = Arc::new(DividedData { data, engine: engine.clone(), partitions });
         let found = runtime().block_on(evaluate(&engine, divided, &query, times, pushdown));
         let problem = difference(&query, &expected, &found);
@@ -57,6 +58,7 @@ proptest! {
 }
 
 /// Counters that rise by 1 a second from some time on, as floats in `m_total` and as native histograms in `h`.
+/// The older points of `downsampled_total` are intervals.
 #[derive(Clone, Copy)]
 struct SteadyCounters {
     first_ms: i64,
@@ -94,12 +96,17 @@ impl Queryable for SteadyCounters {
         let name = &*request.matchers[0].value;
         let range = request.range.intersect(&TimeRange::from_ms(self.first_ms, END_MS));
         let samples: Arc<dyn SampleSource> = Arc::new(SteadySource { range, has_histograms: name == "h" });
-        let memory = memory.reserve((SERIES * samples.sample_count_max()) as u64 * SAMPLE_BYTES)?;
-        let series = (0..SERIES).map(|i| QuerySeries {
-            labels: LabelSet::from_pairs([("__name__", name), ("i", &i.to_string())]),
-            samples: Arc::clone(&samples),
-        });
-        Ok(SeriesSet { series: series.collect(), memory: Some(Arc::new(memory)), ..SeriesSet::default() })
+        let series: Vec<QuerySeries> = (0..SERIES)
+            .map(|i| LabelSet::from_pairs([("__name__", name), ("i", &i.to_string())]))
+            .filter(|labels| {
+                request.matchers.iter().all(|matcher| matcher.matches(labels.get(&matcher.name)))
+            })
+            .map(|labels| QuerySeries { labels, samples: Arc::clone(&samples) })
+            .collect();
+        let memory = memory.reserve((series.len() * samples.sample_count_max()) as u64 * SAMPLE_BYTES)?;
+        let intervals = DownsampledSpan::new(DownsampledSpan::FINE_MS, TimestampMs(END_MS - 20 * DAY_MS));
+        let coarse = (name == "downsampled_total" && range.start < intervals.until_ms).then_some(intervals);
+        Ok(SeriesSet { series, memory: Some(Arc::new(memory)), coarse, ..SeriesSet::default() })
     }
 
     /// Knows of no earlier moment, as after a restart.
@@ -175,6 +182,32 @@ async fn a_month_takes_the_memory_of_three_days_whatever_the_cache_has() {
 }
 
 #[tokio::test]
+async fn what_has_no_summary_is_evaluated_in_slices_of_series() {
+    let data = Arc::new(SteadyCounters { first_ms: 0 });
+    for (query, hours, delayed) in [
+        ("sum(quantile_over_time(0.9, m_total[30d]) - quantile_over_time(0.1, m_total[30d]))", 0, false),
+        ("predict_linear(m_total[30d], time() / 2)", 2, false),
+        ("sum(changes(h[30d]))", 0, false),
+        ("increase(m_total[30d] anchored)", 0, false),
+        ("rate(h[30d] smoothed)", 0, false),
+        ("sum(rate(downsampled_total[30d]))", 0, false),
+        ("absent_over_time(downsampled_total[30d]) or vector(2)", 0, false),
+        ("sum(rate(m_total[1h]))", 30 * 24, true),
+    ] {
+        let whole = Engine::new(EngineConfig { slice_ms: None, ..config(delayed) });
+        let expected = ask(&whole, data.clone(), query, hours).await;
+        // That is enough for one series.
+        let memory_bytes_max = 2 * MEMORY_BYTES;
+        assert!(expected.stats.memory_bytes_peak > 7 * memory_bytes_max, "{query}");
+        let engine = Engine::new(EngineConfig { memory_bytes_max, ..config(delayed) });
+        let found = ask(&engine, data.clone(), query, hours).await;
+        assert_eq!(found.stats.series, SERIES as u64, "{query}");
+        assert_eq!(difference(query, &Ok(expected), &Ok(found)), None, "{query}");
+        assert_eq!(engine.memory().used(), 0, "{query}");
+    }
+}
+
+#[tokio::test]
 async fn a_slice_that_is_too_large_is_read_in_parts() {
     // Slices grow while there are no samples, and even a day has too many.
     let data = Arc::new(SteadyCounters { first_ms: END_MS - 3 * DAY_MS });
@@ -187,6 +220,24 @@ async fn a_slice_that_is_too_large_is_read_in_parts() {
     let samples = (3 * DAY_MS / SCRAPE_MS + 1) as f64 * SERIES as f64;
     assert_eq!(values(&ask(&engine, divided, "sum(count_over_time(m_total[30d]))", 0).await), [samples]);
     assert_eq!(values(&ask(&engine, data, "count(m_total)", 24).await), [SERIES as f64; 25]);
+}
+
+#[tokio::test]
+async fn a_query_that_is_too_large_with_summaries_is_answered_without() {
+    let mut storage = MemoryStorage::default();
+    for pod in 0..300 {
+        let labels = LabelSet::from_pairs([("__name__", "m"), ("pod", &pod.to_string())]);
+        storage.append(labels, TimestampMs(END_MS - HOUR_MS), SampleValue::Float(1.0)).expect("a new time");
+    }
+    // Each of three evaluators may hold its own series, but the process with the summaries would hold all.
+    let engine =
+        Engine::new(EngineConfig { samples_max: 200, summary_cache_bytes_max: 1 << 20, ..config(false) });
+    let partitions = vec![(PeerBehaviour::Responds, Vec::new()); 3];
+    let data = Arc::new(DividedData { data: storage.snapshot(), engine: engine.clone(), partitions });
+    for _ in 0..3 {
+        assert_eq!(values(&ask(&engine, data.clone(), "sum(max_over_time(m[1d]) * 2)", 0).await), [600.0]);
+    }
+    assert!(engine.summary_stats().hits > 0);
 }
 
 #[tokio::test]

@@ -74,7 +74,7 @@ impl PlanReader<'_> {
     }
 
     /// Returns whether the result of a step is the same whichever other steps are evaluated with it.
-    fn has_separate_steps(&self) -> bool {
+    pub(super) fn has_separate_steps(&self) -> bool {
         // Whether a name is removed at the end is decided for a whole row, and `info` chooses its series for all steps.
         let calls_info = self.expr.nodes().any(
             |(_, node)| matches!(&node.kind, NodeKind::Call(function, _) if function.kind == FunctionKind::Info),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use model::{LabelSet, TimeRange, TimestampMs};
 use storage::{QuerySeries, Queryable, SampleSource, Samples, SelectRequest, SeriesSet, StorageError};
 
-use super::{Slicer, fold_on_workers, span_ms};
+use super::{Slicer, fold_on_workers, is_too_large, span_ms};
 use crate::ast::{Expr, NodeId, NodeKind};
 use crate::engine::EngineConfig;
 use crate::error::QueryError;
@@ -107,21 +107,21 @@ impl<'a> WindowFolder<'a> {
         self.folded.folding == Some(self.window.folding)
     }
 
-    /// Returns the series of the whole window.
-    pub(crate) async fn select(mut self) -> Result<SeriesSet, QueryError> {
-        let Self { data, budget, window, .. } = self;
-        if !self.read(window.request.range).await? {
-            drop(self);
-            return Ok(data.select(&window.request, &budget.memory).await?);
+    /// Returns the series of the whole window; `None` if it has downsampled data, or if even its summaries are too large.
+    pub(crate) async fn select(mut self) -> Result<Option<SeriesSet>, QueryError> {
+        match self.read(self.window.request.range).await {
+            Ok(true) => {}
+            Err(error) if !is_too_large(&error) => return Err(error),
+            Ok(false) | Err(_) => return Ok(None),
         }
         let FoldedSeries { series, memory, .. } = self.folded;
         let series = series.into_iter().map(|(labels, summary)| summarized(labels, Arc::new(summary)));
-        Ok(SeriesSet {
+        Ok(Some(SeriesSet {
             series: series.collect(),
             warnings: self.warnings,
             memory: Some(Arc::new(memory)),
             coarse: None,
-        })
+        }))
     }
 
     /// Adds the samples of a closed range. Returns `false` at downsampled data, whose windows have other borders and depend on
