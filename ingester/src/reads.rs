@@ -15,7 +15,7 @@ use head::Head;
 use model::{ErrorKind, NodeId, ShardId, TimeRange, TimestampMs};
 use proto::error::{not_leader, status};
 use proto::store::served::How;
-use proto::store::{ChangeMark, Consistency, LateRange, Served, ShardChanges, ShardScope};
+use proto::store::{ChangesRequest, Consistency, LateRange, Served, ShardChanges, ShardScope};
 use tokio::time::timeout;
 use tonic::Status;
 
@@ -58,8 +58,8 @@ impl HeadRead {
     }
 
     /// Returns what has changed since the mark that a caller has of the shard, and where it has late samples.
-    pub(crate) fn changes(&self, since: &[ChangeMark]) -> ShardChanges {
-        let changes = self.replica.changes().since(self.replica.shard, since);
+    pub(crate) fn changes(&self, request: &ChangesRequest) -> ShardChanges {
+        let changes = self.replica.changes().since(self.replica.shard, request);
         // Read after the changes, so that the ranges cover all that those count.
         let late = self.replica.late();
         let ranges =

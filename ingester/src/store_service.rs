@@ -293,9 +293,11 @@ impl Store for StoreService {
     }
 
     async fn changes(&self, request: Request<ChangesRequest>) -> Result<Response<ChangesResponse>, Status> {
-        let ChangesRequest { scope, since } = request.into_inner();
-        let heads = self.heads(scope).await?;
-        Ok(Response::new(ChangesResponse { shards: heads.iter().map(|read| read.changes(&since)).collect() }))
+        let mut request = request.into_inner();
+        let heads = self.heads(request.scope.take()).await?;
+        Ok(Response::new(ChangesResponse {
+            shards: heads.iter().map(|read| read.changes(&request)).collect(),
+        }))
     }
 
     async fn exemplars(

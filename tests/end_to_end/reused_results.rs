@@ -94,3 +94,31 @@ async fn a_refreshed_dashboard_shows_what_is_stored() {
     let explained = panel(&strict, PANELS[0], end_ms, &[("explain", "true")]).await;
     assert_eq!(explained["explain"].get("cachedSteps"), None);
 }
+
+#[tokio::test]
+async fn a_late_sample_costs_only_the_results_that_may_read_it() {
+    const QUERIES: [&str; 3] = ["requests_total", "cloud_bytes", "{zone=\"a\"}"];
+    let dir = tempfile::tempdir().expect("a directory");
+    let norn = NornProcess::standalone(dir.path(), free_ports(1), &[]).await;
+    let api = norn.api();
+    let remote = RemoteWriter::new(&norn.address);
+    let now_ms = now_ms();
+    let end_ms = now_ms - 5 * 60_000;
+    let samples = vec![(end_ms - 3 * WINDOW_MS, 1.0), (now_ms, 1.0)];
+    let both = ["requests_total", "cloud_bytes"].map(|name| series(name, &[("zone", "a")], samples.clone()));
+    remote.write(&both).await.expect("acknowledged");
+    for query in QUERIES {
+        panel(&api, query, end_ms, &[]).await;
+    }
+    let late = series("cloud_bytes", &[("zone", "a")], vec![(end_ms - 2 * WINDOW_MS - SCRAPE_MS, 2.0)]);
+    remote.write(&[late]).await.expect("acknowledged");
+    for (query, is_reused) in QUERIES.into_iter().zip([true, false, false]) {
+        let found = panel(&api, query, end_ms, &[("explain", "true")]).await;
+        assert_eq!(found["explain"].get("cachedSteps").is_some(), is_reused, "{query}");
+        assert_eq!(
+            found["result"],
+            panel(&api, query, end_ms, &[("nocache", "1")]).await["result"],
+            "{query}"
+        );
+    }
+}

@@ -131,7 +131,7 @@ impl ShardMachine {
             None => {
                 let mut outcome = head.apply_scheduled(stamp_ms, batch, schedule);
                 self.hand_off(&head, &mut outcome);
-                self.shared.changes.appended(batch, &outcome);
+                self.shared.changes.appended(&head, stamp_ms, batch, &outcome);
                 outcome.encode()
             }
         };

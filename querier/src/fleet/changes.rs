@@ -46,10 +46,12 @@ impl LateRanges {
 
 impl DataFleet {
     /// Asks the leaders of some shards, each once for those that it leads. Omits shards that do not answer in time.
+    /// Only changes of `metrics` need to be reported; without any, those of all.
     pub(crate) async fn ask_changes(
         &self,
         options: ViewOptions<'_>,
         mark: &DataMark,
+        metrics: Vec<String>,
         heads: &[HeadScope],
         timeout: Duration,
     ) -> Vec<ShardChanges> {
@@ -58,11 +60,12 @@ impl DataFleet {
         for (shard, mark) in &mark.shards {
             since.push(ChangeMark { shard: shard.0, memory: mark.memory, count: mark.count });
         }
+        let request = ChangesRequest { scope: None, since, metrics };
         // Stale reads are not accepted.
         let reads = HeadReads::new(Duration::ZERO);
         let options = ViewOptions { reads: &reads, ..options };
         let groups = self.by_leader(heads, |_| ());
-        let calls = groups.iter().map(|group| self.ask_node_changes(options, group, &since, deadline));
+        let calls = groups.iter().map(|group| self.ask_node_changes(options, group, &request, deadline));
         join_all(calls).await.concat()
     }
 
@@ -71,11 +74,11 @@ impl DataFleet {
         &self,
         options: ViewOptions<'_>,
         NodeHeads { leader, heads }: &NodeHeads,
-        since: &[ChangeMark],
+        request: &ChangesRequest,
         deadline: Instant,
     ) -> Vec<ShardChanges> {
         let call = |mut client: StoreClient<Channel>, scope| {
-            let request = ChangesRequest { scope: Some(scope), since: since.to_vec() };
+            let request = ChangesRequest { scope: Some(scope), ..request.clone() };
             async move { Ok((in_time(client.changes(request)).await?.into_inner().shards, Vec::new())) }
         };
         if let Some(leader) = leader {

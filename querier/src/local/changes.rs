@@ -1,18 +1,21 @@
 //! Tracks what has changed since an earlier query, so that its finished steps and its summaries can be reused.
 //!
 //! Samples change in two ways:
-//! 1. by entries of the shards' logs: a shard's leader knows the oldest time that entries since a mark have touched;
+//! 1. by entries of the shards' logs: a shard's leader knows the oldest time that entries since a mark have touched in the query's metrics;
 //! 2. by deletes that reach blocks or are cancelled, by imports, retention, splits, new external labels and disasters: they begin a new era, in which no earlier result
 //!    holds.
 //!
 //! Publishing a window and merging raw blocks change nothing that a query sees. Over downsampled blocks the whole range decides
 //! what is read, so their changes are not reported.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster::ControlState;
-use model::{BlockId, ShardId, TimeRange, TimestampMs};
+use model::labels::METRIC_NAME;
+use model::{BlockId, Matcher, ShardId, TimeRange, TimestampMs};
 use proto::store::{ChangeMark, ShardChanges};
+use selection::ExternalLabels;
 use storage::{DataChanges, DataMark, SelectRequest, ShardMark};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -22,6 +25,8 @@ use crate::fleet::changes::LateRanges;
 
 /// How long the leaders have to answer: without their responses a query is evaluated in full.
 const TIMEOUT: Duration = Duration::from_secs(1);
+/// A query of more metrics asks for the changes of all, so that requests stay small.
+const METRICS_MAX: usize = 100;
 
 /// Returns what has changed since a mark; `None` when a leader does not know, or the query may read downsampled blocks.
 pub(crate) async fn since(
@@ -34,7 +39,8 @@ pub(crate) async fn since(
     }
     let heads = view.all_heads().ok()?.heads;
     let shards = heads.len();
-    let responses = view.fleet.ask_changes(view.options(), mark, &heads, TIMEOUT).await;
+    let metrics = metric_names(selects, &view.external).unwrap_or_default();
+    let responses = view.fleet.ask_changes(view.options(), mark, metrics, &heads, TIMEOUT).await;
     if view.shards.is_none() && responses.len() == shards {
         let late = LateRanges::from_responses(&responses);
         // With another, earlier response the view would miss late samples that this mark counts.
@@ -51,6 +57,20 @@ pub(crate) async fn since(
         unchanged_until_ms = unchanged_until_ms.min(TimestampMs(until_ms));
     }
     (now.shards.len() == shards).then_some(DataChanges { now, unchanged_until_ms })
+}
+
+/// Returns all metric names that the series of some selects can have; `None` if they are not known, or too many.
+fn metric_names(selects: &[SelectRequest], external: &ExternalLabels) -> Option<Vec<String>> {
+    // An external label of this name would give series another name than they are stored with.
+    if external.own_pairs().any(|(name, _)| name == METRIC_NAME) {
+        return None;
+    }
+    let mut names = BTreeSet::new();
+    for select in selects {
+        let of_name = select.matchers.iter().filter(|matcher| *matcher.name == *METRIC_NAME);
+        names.extend(of_name.filter(|matcher| !matcher.is_negative()).find_map(Matcher::literal_values)?);
+    }
+    (names.len() <= METRICS_MAX).then(|| names.into_iter().map(str::to_owned).collect())
 }
 
 /// Returns a number that changes after each command that changes samples of any time.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::support::peer::{PeerPart, TestPeer};
+use crate::support::peer::{PeerChange, PeerPart, TestPeer};
 use crate::support::{TestCluster, block};
 use cluster::{
     ControlCommand, ControlResponse, DeleteId, DeleteOrder, DownsamplingOrder, ImportUnit, JobOrder,
@@ -14,7 +14,8 @@ use model::{BlockId, BlockMeta, BlockRange, Epoch, LabelSet, NodeId, ShardId, Ti
 use promql::{Engine, EngineConfig};
 use querier::QuerierConfig;
 
-const SERIES: u64 = 7;
+/// The last two are of a second metric.
+const SERIES: u64 = 9;
 /// These two are in the world's unit of time.
 const WINDOW: i64 = 50;
 const INTERVAL: i64 = 10;
@@ -22,7 +23,7 @@ const SHARDS_MAX: usize = 5;
 /// Changes, each followed by queries.
 const ROUNDS: usize = 120;
 
-const QUERIES: [&str; 12] = [
+const QUERIES: [&str; 15] = [
     "m",
     "sum(rate(m[30s]))",
     "avg by (g) (m)",
@@ -35,6 +36,18 @@ const QUERIES: [&str; 12] = [
     "m - on() group_left() sum(m @ 90)",
     "rate(m[1m] @ end())",
     "avg_over_time(m[1m])",
+    "{g=\"1\"}",
+    "count(m) or n",
+    "{__name__=~\"m|n\"}",
+];
+
+/// As they are written in a URL.
+const WINDOWS: [&str; 5] = [
+    "increase(m[5h])",
+    "count_over_time(m[4h])",
+    "max(max_over_time(m[8h]))/sum(m)",
+    "count_over_time(%7Bg%3D%221%22%7D[4h])",
+    "changes(n[5h])",
 ];
 
 /// The samples of some series.
@@ -65,10 +78,14 @@ struct World {
 
 impl World {
     async fn new(seed: u64, unit_ms: i64) -> Self {
+        let usual = EngineConfig::default();
+        let has_tiny_slices = seed.is_multiple_of(2);
         let engine = EngineConfig {
+            slice_ms: if has_tiny_slices { Some(2 * 3_600_000) } else { usual.slice_ms },
+            slice_bytes: if has_tiny_slices { 1 } else { usual.slice_bytes },
             result_cache_bytes_max: 1 << 20,
             summary_cache_bytes_max: 1 << 20,
-            ..EngineConfig::default()
+            ..usual
         };
         let config = QuerierConfig { engine: Engine::new(engine), ..QuerierConfig::default() };
         let cluster = TestCluster::found(config, &[]).await;
@@ -115,7 +132,11 @@ impl World {
     fn series(number: u64) -> LabelSet {
         let i = number.to_string();
         let g = (number % 3).to_string();
-        LabelSet::from_pairs([("__name__", "m"), ("g", &g), ("i", &i)])
+        LabelSet::from_pairs([
+            ("__name__", if number < SERIES - 2 { "m" } else { "n" }),
+            ("g", &g),
+            ("i", &i),
+        ])
     }
 
     fn shard_of(&self, labels: &LabelSet, time_ms: i64) -> u32 {
@@ -137,9 +158,10 @@ impl World {
             return;
         }
         let value = self.below(1000) as f64 / 7.0;
+        let metric = Some(labels.metric_name().to_owned());
         let samples = self.heads.get_mut(&shard).expect("it has begun").entry(labels).or_default();
         samples.entry(time_ms).or_insert(value);
-        self.ingester.changes.lock().entry(shard).or_default().push(time_ms);
+        self.ingester.changes.lock().entry(shard).or_default().push(PeerChange { metric, time_ms });
     }
 
     /// Returns the raw blocks of a shard, in the order of time.
@@ -198,7 +220,9 @@ impl World {
             }
         }
         let mut changes = self.ingester.changes.lock();
-        self.heads.keys().for_each(|shard| changes.entry(*shard).or_default().push(start_ms));
+        self.heads.keys().for_each(|shard| {
+            changes.entry(*shard).or_default().push(PeerChange { metric: None, time_ms: start_ms })
+        });
         let selector =
             vec![MatcherText { name: "i".to_owned(), op: "=".to_owned(), value: labels.get("i").to_owned() }];
         let order = DeleteOrder {
@@ -351,7 +375,7 @@ impl World {
     async fn check(&mut self, seed: u64) {
         // Few at a time, so that they hit earlier results.
         let query = QUERIES[(3 * seed + self.below(3)) as usize % QUERIES.len()];
-        let escapes = [(' ', "%20"), ('"', "%22"), ('{', "%7B"), ('}', "%7D"), ('=', "%3D")];
+        let escapes = [(' ', "%20"), ('"', "%22"), ('{', "%7B"), ('}', "%7D"), ('=', "%3D"), ('|', "%7C")];
         let escaped = escapes.iter().fold(query.to_owned(), |query, (c, escaped)| query.replace(*c, escaped));
         let step = [5, 15, 60][self.below(3) as usize];
         let end = self.now_ms / 1000 / step * step;
@@ -364,7 +388,7 @@ impl World {
 
     /// Asks long windows with and without summaries.
     async fn check_windows(&self, seed: u64) {
-        for query in ["increase(m[5h])", "count_over_time(m[4h])", "max(max_over_time(m[8h]))/sum(m)"] {
+        for query in WINDOWS {
             let path = format!("query?query={query}&time={}", self.now_ms / 1000);
             let (_, expected) = self.cluster.fetch(&format!("{path}&nocache=1")).await;
             assert_eq!(self.cluster.fetch(&path).await.1, expected, "seed {seed}: {path}");

@@ -162,10 +162,16 @@ impl AppendBatch {
         &self.wide
     }
 
-    /// Returns the earliest time at which applying the batch can add a sample: a delta may add one after its start.
+    /// Iterates over the times from which applying the batch can add samples to a series: a delta may add one after its start.
+    pub fn changed_times(&self) -> impl Iterator<Item = (SeriesSlot, TimestampMs)> {
+        let deltas = self.wide.iter().filter(|wide| wide.is_delta);
+        let starts = deltas.map(|wide| (self.samples[wide.position as usize].series, wide.start_ms));
+        self.samples.iter().map(|sample| (sample.series, sample.time_ms)).chain(starts)
+    }
+
+    /// Returns the earliest time at which applying the batch can add a sample.
     pub fn earliest_ms(&self) -> Option<TimestampMs> {
-        let starts = self.wide.iter().filter(|wide| wide.is_delta).map(|wide| wide.start_ms);
-        self.samples.iter().map(|sample| sample.time_ms).chain(starts).min()
+        self.changed_times().map(|(_, time_ms)| time_ms).min()
     }
 
     /// Returns the exemplars in the order in which they were pushed.

@@ -15,9 +15,10 @@
 //! Not here: the log, clocks, blocks, and external labels, which belong to the cluster.
 //!
 //! Read in this order: `state`, `state::append` (the rules) with `strict`, `deltas` and `recent_deltas`, `series` with `schedule`, `chunk_log`, `spool` and `late`, `limits`, `census`, `exemplars`, `slots`, `index` with `postings` and
-//! `matching`, `look`, `label_table`, `tombstones`, `selection` with `selected_labels` and `selection_cache`, `read`, `series_list`, `sample_times`, `window`, `handoff`, `matched`, `freeze`, `snapshot`.
+//! `matching`, `look`, `label_table`, `tombstones`, `selection` with `selected_labels` and `selection_cache`, `read`, `series_list`, `sample_times`, `window`, `handoff`, `batch_metrics`, `matched`, `freeze`, `snapshot`.
 
 mod bases;
+mod batch_metrics;
 mod blocks;
 mod cardinality;
 mod census;

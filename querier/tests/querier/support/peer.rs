@@ -64,6 +64,18 @@ pub(crate) struct ReplicaStatus {
     pub(crate) applied_index: u64,
 }
 
+/// The oldest time that a change touched, and its metric unless it counts for all.
+pub(crate) struct PeerChange {
+    pub(crate) metric: Option<String>,
+    pub(crate) time_ms: i64,
+}
+
+impl PeerChange {
+    fn concerns(&self, metrics: &[String]) -> bool {
+        metrics.is_empty() || self.metric.as_ref().is_none_or(|metric| metrics.contains(metric))
+    }
+}
+
 /// Ingester or gateway of the test.
 #[derive(Default)]
 pub(crate) struct TestPeer {
@@ -83,8 +95,8 @@ pub(crate) struct TestPeer {
     pub(crate) requested: Mutex<Vec<String>>,
     /// How many calls there were.
     pub(crate) calls: AtomicUsize,
-    /// The oldest times that changes of a shard touched, in the order of changes.
-    pub(crate) changes: Mutex<BTreeMap<u32, Vec<i64>>>,
+    /// The changes of each shard, in their order.
+    pub(crate) changes: Mutex<BTreeMap<u32, Vec<PeerChange>>>,
     /// How many times it was restarted, which resets its count of changes.
     pub(crate) restarts: AtomicUsize,
     /// Whether it evaluates only canonical series and reports no forms, as release 0.3.0 does.
@@ -439,7 +451,7 @@ impl Store for TestPeer {
     }
 
     async fn changes(&self, request: Request<ChangesRequest>) -> Result<Response<ChangesResponse>, Status> {
-        let ChangesRequest { scope, since } = request.into_inner();
+        let ChangesRequest { scope, since, metrics } = request.into_inner();
         let served = self.served(scope.as_ref());
         self.parts(scope)?;
         let changes = self.changes.lock();
@@ -447,7 +459,10 @@ impl Store for TestPeer {
         let reported = |Served { shard, .. }: Served| {
             let times = changes.get(&shard).map_or(&[][..], Vec::as_slice);
             let known = since.iter().find(|mark| mark.shard == shard && mark.memory == memory);
-            let oldest = |mark: &ChangeMark| times[mark.count as usize..].iter().min().copied();
+            let oldest = |mark: &ChangeMark| {
+                let read = times[mark.count as usize..].iter().filter(|change| change.concerns(&metrics));
+                read.map(|change| change.time_ms).min()
+            };
             ShardChanges {
                 now: Some(ChangeMark { shard, memory, count: times.len() as u64 }),
                 unchanged_until_ms: known.map_or(i64::MIN, |mark| oldest(mark).unwrap_or(i64::MAX)),

@@ -1,0 +1,50 @@
+//! Finds the metrics to which a batch has added old samples. A batch names most series by their refs, which only the head can resolve.
+
+use batch::{AppendBatch, BatchOutcome, SeriesSlot};
+use hashbrown::HashMap;
+use model::labels::METRIC_NAME;
+use model::{SeriesRef, TimestampMs};
+
+use crate::Head;
+
+impl Head {
+    /// Returns the names of the metrics whose samples before a time may have changed by a batch, each with the oldest such time, in no
+    /// order. The empty name stands for series without one. Call it after the batch was applied, and before anything is dropped.
+    pub fn metrics_changed_before(
+        &self,
+        batch: &AppendBatch,
+        outcome: &BatchOutcome,
+        end_ms: TimestampMs,
+    ) -> Vec<(String, TimestampMs)> {
+        let state = self.state.read();
+        let name_id = state.index.name_id(METRIC_NAME);
+        let mut oldest_by_pair: HashMap<Option<u32>, TimestampMs> = HashMap::new();
+        let mut previous: Option<(SeriesSlot, TimestampMs)> = None;
+        for (slot, time_ms) in batch.changed_times().filter(|(_, time_ms)| *time_ms < end_ms) {
+            // A backlog has many samples of a series in a row, of which the first is enough.
+            if previous.is_some_and(|(known, known_ms)| known == slot && known_ms <= time_ms) {
+                continue;
+            }
+            previous = Some((slot, time_ms));
+            // The samples of a series that is unknown or refused were not stored.
+            let Some(series) = resolve(slot, outcome).and_then(|series| state.slots.by_ref(series)) else {
+                continue;
+            };
+            let pair = series.pairs.iter().find(|pair| Some(state.index.name_of_pair(**pair)) == name_id);
+            let oldest_ms = oldest_by_pair.entry(pair.copied()).or_insert(time_ms);
+            *oldest_ms = time_ms.min(*oldest_ms);
+        }
+        let mut metrics = Vec::with_capacity(oldest_by_pair.len());
+        for (pair, time_ms) in oldest_by_pair {
+            metrics.push((pair.map_or("", |pair| state.index.value(pair)).to_owned(), time_ms));
+        }
+        metrics
+    }
+}
+
+fn resolve(slot: SeriesSlot, outcome: &BatchOutcome) -> Option<SeriesRef> {
+    match slot {
+        SeriesSlot::Ref(series) => Some(series),
+        SeriesSlot::Declared(index) => outcome.declared_refs[index as usize],
+    }
+}
