@@ -7,6 +7,8 @@
 //!    order where it means something.
 //! 4. A difference must be on the list of [`allowed`] ones; a single other one fails the test.
 //!
+//! Norn must also give these answers with tiny slices, in which all but the shortest windows are then evaluated.
+//!
 //! Two releases are compared with. `NORN_TEST_PROMETHEUS` names the binary of a Prometheus 3.5, which is easily had; native
 //! histograms are compared with it by the test `histograms`. `NORN_TEST_PROMETHEUS_NEWEST` names that of the release whose
 //! language Norn speaks, 3.16: it is asked for everything.
@@ -50,6 +52,8 @@ struct ComparedRelease {
     features: &'static str,
     queries: usize,
     allowed: &'static [AllowedDifference],
+    /// Further flags of Norn.
+    flags: &'static [&'static str],
 }
 
 const OLDER: ComparedRelease = ComparedRelease {
@@ -58,6 +62,12 @@ const OLDER: ComparedRelease = ComparedRelease {
     features: "",
     queries: 4000,
     allowed: allowed::OLDER,
+    flags: &[],
+};
+const OLDER_IN_SLICES: ComparedRelease = ComparedRelease {
+    queries: 500,
+    flags: &["--query.slice-duration=2m", "--query.slice-size=1KB"],
+    ..OLDER
 };
 const NEWEST: ComparedRelease = ComparedRelease {
     variable: "NORN_TEST_PROMETHEUS_NEWEST",
@@ -65,6 +75,7 @@ const NEWEST: ComparedRelease = ComparedRelease {
     features: ",promql-binop-fill-modifiers,use-start-timestamps",
     queries: 5000,
     allowed: allowed::NEWEST,
+    flags: &[],
 };
 
 fn cases(peer: &ComparedRelease, seed: u64) -> Vec<QueryCase> {
@@ -199,6 +210,12 @@ async fn generated_queries_have_one_answer() {
 }
 
 #[tokio::test]
+#[ignore = "needs Prometheus 3"]
+async fn tiny_slices_give_the_answers_of_prometheus() {
+    compare_with(&OLDER_IN_SLICES).await;
+}
+
+#[tokio::test]
 #[ignore = "needs Prometheus 3.16"]
 async fn generated_queries_have_the_answer_of_the_newest() {
     compare_with(&NEWEST).await;
@@ -211,7 +228,8 @@ async fn compare_with(peer: &ComparedRelease) {
     let (_guard, theirs) = start_prometheus(&binary, "global: {}\n", peer.features, dir.path()).await;
     fs::write(dir.path().join("norn.yml"), "global: {}\n").expect("a file");
     let features = format!("{FEATURES}{}", peer.features);
-    let flags = ["--config.file=norn.yml", "--storage.tsdb.retention.time=50y", &features];
+    let flags =
+        [&["--config.file=norn.yml", "--storage.tsdb.retention.time=50y", &features], peer.flags].concat();
     let norn = NornProcess::standalone(dir.path(), free_ports(1), &flags).await;
     for address in [&theirs, &norn.address] {
         match peer.language {
