@@ -46,7 +46,7 @@ pub struct EngineConfig {
     /// The length of the first slice of a long range, in milliseconds; the other lengths of slices follow from it. `None` reads every
     /// range at once.
     pub slice_ms: Option<i64>,
-    /// About how many bytes a slice should take.
+    /// About how many bytes a slice should take. Its copies on the way take several times as much in each process.
     pub slice_bytes: u64,
     /// See [`QueryOptions::implied_labels`].
     pub implied_labels: LabelSet,
@@ -75,7 +75,7 @@ impl Default for EngineConfig {
             result_cache_bytes_max: 0,
             summary_cache_bytes_max: 0,
             slice_ms: Some(24 * 3_600_000),
-            slice_bytes: 16 << 20,
+            slice_bytes: 8 << 20,
             implied_labels: LabelSet::default(),
             scope: TenantScope::All,
         }

@@ -10,7 +10,7 @@ use futures::future::{BoxFuture, try_join, try_join_all};
 use storage::{ClusterLabels, Queryable, SeriesPartition, SeriesSet};
 
 use super::slices::series::{CallResults, LongSelect, LongSelection};
-use super::slices::windows::{self, WindowFolder};
+use super::slices::windows::{self, LongWindow, WindowFolder};
 use super::totals::PlanTotals;
 use super::{Engine, SummarizedSets};
 use crate::ast::{Expr, NodeId};
@@ -87,9 +87,11 @@ impl<'a> PlanReader<'a> {
         let Some(PushdownResults { nodes: pushed, parts, report, selected }) = responses else {
             return Ok(None);
         };
+        let windows = if long_selects.is_empty() { Vec::new() } else { self.long_windows(&rest) };
         let mut results = Vec::new();
         for long in &long_selects {
-            match Box::pin(self.read_long(&rest, long, budget)).await? {
+            let window = windows.iter().find(|window| window.select == long.select);
+            match Box::pin(self.read_long(&rest, long, window, budget)).await? {
                 LongSelection::Samples(set) => sets[long.select] = set,
                 LongSelection::Results(of_calls) => {
                     // The totals count each select once, however many functions read it.
@@ -129,17 +131,23 @@ impl<'a> PlanReader<'a> {
         }
     }
 
-    /// Reads a long select in slices of time if summaries can stand for its samples, and else in slices of series.
+    /// Returns the long windows of a plan for which summaries can stand.
+    fn long_windows(&self, plan: &QueryPlan) -> Vec<LongWindow> {
+        let config = self.engine.config();
+        let windows = windows::find(self.expr, plan, config.long_range_ms(), config);
+        if windows.is_empty() || self.may_slice(plan) { windows } else { Vec::new() }
+    }
+
+    /// Reads a long select in slices of time if it is such a window, and else in slices of series.
     async fn read_long(
         &self,
         plan: &QueryPlan,
         long: &LongSelect,
+        window: Option<&LongWindow>,
         budget: &Arc<QueryBudget>,
     ) -> Result<LongSelection, QueryError> {
         let config = self.engine.config();
-        let windows = windows::find(self.expr, plan, config.long_range_ms(), config);
-        if let Some(window) = windows.iter().find(|window| window.select == long.select)
-            && self.may_slice(plan)
+        if let Some(window) = window
             && let Some(set) = WindowFolder::new(config, self.data, budget, window).select().await?
         {
             return Ok(LongSelection::Samples(set));

@@ -241,6 +241,25 @@ async fn a_query_that_is_too_large_with_summaries_is_answered_without() {
 }
 
 #[tokio::test]
+async fn partial_sums_of_histograms_are_not_taken_for_resets() {
+    let mut storage = MemoryStorage::default();
+    for hour in 0..72 {
+        let count = 1000.0 + hour as f64;
+        let histogram = FloatHistogram { count, zero_count: count, ..FloatHistogram::default() };
+        let time_ms = TimestampMs(END_MS - (72 - hour) * HOUR_MS + 1);
+        // The second day has fewer samples, and so a smaller sum.
+        if !(30..48).contains(&hour) {
+            let labels = LabelSet::from_pairs([("__name__", "h")]);
+            storage.append(labels, time_ms, SampleValue::Histogram(Arc::new(histogram))).expect("a new time");
+        }
+    }
+    let result =
+        ask(&Engine::new(config(false)), storage.snapshot(), "histogram_count(sum_over_time(h[3d]))", 0)
+            .await;
+    assert_eq!(result.warnings, Vec::<String>::new());
+}
+
+#[tokio::test]
 async fn series_that_come_and_go_cost_their_samples() {
     let mut storage = MemoryStorage::default();
     for alert in 0..300 {

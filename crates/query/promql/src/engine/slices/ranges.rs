@@ -42,6 +42,7 @@ impl SeriesShare {
             let mut next = Self { matchers: self.matchers.clone(), series };
             let bytes = next.bytes();
             match parts.last_mut() {
+                // Series without a known size are kept apart, so that there are always two parts.
                 Some(last) if last_bytes + bytes <= bytes_max && bytes > 0 => {
                     last.series.append(&mut next.series);
                     last_bytes += bytes;

@@ -40,6 +40,10 @@ pub(crate) fn find(
         let Some((kind, arg)) = SummaryKind::for_function(function.kind).zip(args.first()) else { continue };
         let NodeKind::Range(selector, _) = expr.node(expr.unwrap_parens(*arg)).kind else { continue };
         let Some(select) = plan[selector].select else { continue };
+        // Such a selector finds resets between neighbouring histograms, and warns of them in a sum. Partial sums have other neighbours.
+        if kind == SummaryKind::Sum && plan[selector].counts_only {
+            continue;
+        }
         let request = &plan.selects[select];
         if plan[selector].reference.range_ms < range_ms_min
             || !is_worth_a_summary(&plan[selector], request, config)
