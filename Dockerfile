@@ -1,4 +1,4 @@
-# The image: one static program, and what it looks for in a file system. Each architecture is built on a machine of its own kind:
+# The image: one static program, its licence notices, and what it looks for in a file system. Each architecture is built on a machine of its own kind:
 #
 #   docker build -t REGISTRY/norn:0.5.0-amd64 .
 #   docker buildx imagetools create -t REGISTRY/norn:0.5.0 REGISTRY/norn:0.5.0-amd64 REGISTRY/norn:0.5.0-arm64
@@ -13,6 +13,7 @@ RUN if [ "$(uname -m)" = aarch64 ]; then export JEMALLOC_SYS_WITH_LG_PAGE=16; fi
     mkdir -p /image/etc/ssl/certs && cp /etc/ssl/certs/ca-certificates.crt /image/etc/ssl/certs/ && \
     mkdir -m 1777 /image/tmp && mkdir -p /owned/data && \
     echo 'norn:x:65532:65532::/:' >/image/etc/passwd
+RUN .ci/licenses /image/licenses
 
 # .ci/release replaces the stage above with a folder of the same layout.
 FROM scratch

@@ -1,16 +1,18 @@
-# Publishes what .ci/release builds. See docs/releasing.md.
+# Publishes what .ci/release builds for a tag. Started by hand, it only builds. See docs/releasing.md.
 name: release
 on:
   push:
     tags: ["v*"]
+  workflow_dispatch:
 permissions:
   contents: read
 env:
-  NORN_TAG: ${{ github.ref_name }}
+  NORN_TAG: ${{ github.ref_type == 'tag' && github.ref_name || '' }}
 
 jobs:
   build:
     strategy:
+      fail-fast: false
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
@@ -19,13 +21,14 @@ jobs:
       - uses: actions/checkout@v5
         with: {persist-credentials: false}
       - run: .ci/release binary archive image checksums verify
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.runner }}
           path: dist/norn-*
           if-no-files-found: error
 
   publish:
+    if: github.event_name == 'push'
     needs: build
     runs-on: ubuntu-24.04
     timeout-minutes: 30
@@ -35,9 +38,9 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with: {persist-credentials: false}
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with: {path: dist, merge-multiple: true}
-      - uses: azure/setup-helm@v4
+      - uses: azure/setup-helm@v5
       - name: Name the image and the version
         run: |
           echo "NORN_IMAGE=ghcr.io/${GITHUB_REPOSITORY,,}" >>"$GITHUB_ENV"
