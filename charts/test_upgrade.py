@@ -93,6 +93,12 @@ class Upgrade(unittest.TestCase):
         self.assertRegex(Release(BUCKET).notes, "(?s)WARNING: image.repository.*WARNING: objectStore.region")
         self.assertNotIn("WARNING", Release(BUCKET, {"image": {"repository": "a/norn"}, "objectStore": {"region": "a"}}).notes)
 
+    def test_a_withdrawn_image_of_minio_is_named_with_its_remedy(self) -> None:
+        self.assertNotIn("withdrawn", Release(preset("minio")).notes)
+        shutil.copy(self.old / "values.yaml", self.new)
+        reused = self.upgrade(Release(preset("minio", self.old), chart=self.old), preset("minio", self.old))
+        self.assertRegex(reused.notes, "withdrawn quay.io/minio/minio.*Set minio.image")
+
     def test_a_pinned_image_gets_no_command_that_it_lacks(self) -> None:
         release = Release(BUCKET, {"image": {"tag": "0.2.0"}})
         self.assertEqual(list(release.named("Job", "Pod")), ["norn-cluster-key", "norn-test"])

@@ -355,7 +355,8 @@ recovery:
 # An S3-compatible store for trials, with one disk and no copy. Any image will do that takes the arguments.
 minio:
   enabled: false
-  image: quay.io/minio/minio:RELEASE.2025-04-22T22-12-26Z
+  # MinIO has withdrawn its own images. This is the community's build from github.com/pgsty/minio.
+  image: docker.io/pgsty/minio:RELEASE.2026-08-04T00-00-00Z@sha256:b6bfe7239bfc83fb90d31612d9704d86039dd714f7904b3f1ad68f211e602372
   args: [server, /data, "--address=:9000"]
   size: 20Gi
   storageClass: ""

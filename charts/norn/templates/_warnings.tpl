@@ -9,6 +9,10 @@ WARNING: image.repository is not set: only nodes that already have the image "no
 
 WARNING: image.tag keeps the pods at {{ $values.image.tag }}, which has no norn doctor, and helm test writes no sample. Remove it to run {{ .Chart.AppVersion }}.
 {{- end }}
+{{- if and $values.minio.enabled (regexMatch "^((quay|docker)\\.io/)?minio/minio[:@]" $values.minio.image) }}
+
+WARNING: MinIO has withdrawn {{ $values.minio.image }}: only nodes that already have it can start the store. Set minio.image to this chart's default, or to a copy of your own.
+{{- end }}
 {{- if and $values.objectStore.bucket (not (or $values.objectStore.region $values.objectStore.endpoint $values.minio.enabled)) }}
 
 WARNING: objectStore.region is not set: S3's global endpoint fails for regions opened since 2019, and for bucket names with dots.
