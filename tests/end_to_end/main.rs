@@ -27,6 +27,7 @@ mod cluster_addresses;
 mod clusters;
 mod clusters_tls;
 mod compaction;
+mod compare;
 mod configurations;
 mod dashboards;
 mod data_frames;

@@ -1,6 +1,7 @@
 //! The commands of the tools; their flags are in the submodules.
 
 mod admin;
+mod compare;
 mod doctor;
 mod history;
 mod query;
@@ -15,6 +16,7 @@ pub(crate) use admin::{
     AdminCommand, AdminFlags, ClusterAddressFlags, DrainFlags, DrainNode, KeyFlags, LeadFlags, LevelAction,
     NodeFlags, VerifyReplicasFlags,
 };
+pub(crate) use compare::{CompareCheck, CompareFlags};
 pub(crate) use doctor::{DoctorCheck, DoctorFlags, RoundTripFlags};
 pub(crate) use history::{
     BackupFlags, DeletesCommand, DeletesFlags, ForgetFlags, PreviewFlags, RetentionRulesFlags,
@@ -46,6 +48,8 @@ pub enum ToolCommand {
     Top(TopFlags),
     /// Evaluate a PromQL expression and print or plot the result
     Query(EvaluateFlags),
+    /// Compare targets, rules, series, alerts, history and answers of two Prometheus-compatible servers
+    Compare(CompareFlags),
     /// Move all replicas off an ingester before removing it
     Drain(DrainFlags),
     /// Recover from a permanent loss of quorum, using a surviving disk or the bucket

@@ -3,7 +3,7 @@
 //! - `tools` inspects blocks and buckets, and has the tables and output that all commands share.
 //! - `admin` shows and changes a running cluster, which it reaches through `contact`; `key` generates its key.
 //! - `backup` copies a bucket; `recover` rebuilds groups that lost their quorum, from disks or buckets.
-//! - `import` and `export` move samples between Norn and other databases.
+//! - `import` and `export` move samples between Norn and other databases; `compare` shows whether a move is complete.
 //! - `query` prints the result of an expression; `check` validates files, and `doctor` an installation; `test_rules` runs unit tests of rules.
 
 mod admin;
@@ -11,6 +11,7 @@ mod backup;
 mod bucket_block;
 mod check;
 mod cli;
+mod compare;
 mod contact;
 mod doctor;
 mod export;
@@ -39,6 +40,7 @@ pub fn run(command: &ToolCommand) -> Result<(), FatalError> {
         ToolCommand::Admin(flags) => admin::run(flags),
         ToolCommand::Top(flags) => admin::top(flags),
         ToolCommand::Query(flags) => query::run(flags),
+        ToolCommand::Compare(flags) => compare::run(flags),
         ToolCommand::Drain(flags) => admin::drain(flags),
         ToolCommand::Recover(flags) => recover::run(flags),
         ToolCommand::Key(flags) => key::run(flags),

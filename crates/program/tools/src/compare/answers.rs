@@ -1,0 +1,226 @@
+//! Compares the results of range queries, whose samples were scraped at different moments.
+//!
+//! Two series differ where, for [`LASTING_STEPS`] steps in a row, only one has values, or the values of one lie clearly above those
+//! of the other: by more than the tolerance, and by more than both vary in that time. A shift in time or noise does not do that.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::StreamExt as _;
+use model::labels::METRIC_NAME;
+use model::{LabelSet, MatchOp};
+use promql::ParserOptions;
+use promql::ast::{AggregateOp, NodeKind};
+
+use super::mismatch::{self, Mismatch, MismatchKind};
+use super::queries::ComparedQuery;
+use super::report::{Cause, ComparisonReport};
+use super::servers::{RangeResult, Sides, StepGrid};
+use super::{Comparison, LASTING_STEPS};
+use crate::cli::CompareCheck::Answers;
+use crate::tools::table::time;
+
+/// Values by the number of their step.
+type StepValues = BTreeMap<usize, f64>;
+
+/// A query that is ready to be sent.
+struct PreparedQuery {
+    subject: String,
+    text: String,
+    /// The names of the metrics that it reads.
+    metrics: Vec<String>,
+}
+
+/// A difference between two results.
+struct AnswerDifference {
+    /// `None` if both have the series, with other values.
+    kind: Option<MismatchKind>,
+    job: String,
+    detail: String,
+}
+
+pub(super) async fn compare(
+    comparison: &Comparison<'_>,
+    queries: Vec<ComparedQuery>,
+    report: &mut ComparisonReport,
+) {
+    if queries.is_empty() {
+        return report.add_not_compared(Answers, "all", "there are no rules, --queries or --dashboards");
+    }
+    let mut seen = BTreeSet::new();
+    let queries = queries.into_iter().filter(|query| seen.insert(query.text.clone())).map(prepare);
+    let requests = queries.map(|query| async move {
+        let response = comparison.servers.query_range(&query.text, comparison.grid).await;
+        (query, response)
+    });
+    let mut responses = comparison.send_all("answers", requests.collect());
+    while let Some((query, response)) = responses.next().await {
+        match response {
+            Ok(results) => report_results(&query, &results, comparison, report),
+            Err(failure) => report.add_failure(Answers, &query.subject, failure),
+        }
+    }
+}
+
+fn prepare(ComparedQuery { origin, mut text }: ComparedQuery) -> PreparedQuery {
+    let mut metrics = Vec::new();
+    // What does not parse here is left to the servers.
+    if let Ok(expression) = promql::parse_with(&text, ParserOptions::everything()) {
+        let matchers = expression.selectors().flatten();
+        let names = matchers.filter(|matcher| &*matcher.name == METRIC_NAME && matcher.op == MatchOp::Equal);
+        metrics = names.map(|matcher| matcher.value.to_string()).collect();
+        let uses = |operators: &[AggregateOp]| {
+            expression.nodes().any(
+                |(_, node)| matches!(&node.kind, NodeKind::Aggregate(call) if operators.contains(&call.op)),
+            )
+        };
+        // Each server may choose other series among equals. It still returns as many, and for topk the same values.
+        if uses(&[AggregateOp::LimitK]) {
+            text = format!("count({expression})");
+        } else if uses(&[AggregateOp::TopK, AggregateOp::BottomK]) {
+            text = format!("sum({expression})");
+        }
+    }
+    PreparedQuery { subject: origin, text, metrics }
+}
+
+fn report_results(
+    query: &PreparedQuery,
+    results: &Sides<RangeResult>,
+    comparison: &Comparison<'_>,
+    report: &mut ComparisonReport,
+) {
+    let metrics: Vec<&str> = query.metrics.iter().map(String::as_str).collect();
+    let tolerance = f64::from(comparison.flags.tolerance_percent) / 100.0;
+    // One line for each cause: a query may have thousands of series.
+    let mut details = BTreeMap::new();
+    for AnswerDifference { kind, job, detail } in find_differences(results, comparison.grid, tolerance) {
+        let cause = match kind {
+            Some(MismatchKind::Added) => report.cause_of_addition(Cause::AnswersDiffer, &job, &metrics),
+            Some(MismatchKind::Relabeled) => report.cause_of_change(Cause::LabelsDiffer, &job, &metrics),
+            Some(MismatchKind::Missing) | None => {
+                report.cause_of_change(Cause::AnswersDiffer, &job, &metrics)
+            }
+        };
+        details.entry(cause).or_insert(detail);
+    }
+    if details.keys().all(|cause| *cause == Cause::OnlyInNew) {
+        if results.old.keys().any(|labels| results.new.contains_key(labels)) {
+            report.add_same(Answers, 1);
+        } else if results.old.is_empty() && results.new.is_empty() {
+            report.add_not_compared(Answers, &query.subject, "empty on both sides");
+        } else {
+            report.add_not_compared(Answers, &query.subject, "too few values");
+        }
+    }
+    for (cause, detail) in details {
+        report.add_difference(Answers, cause, &query.subject, detail);
+    }
+}
+
+fn find_differences(results: &Sides<RangeResult>, grid: StepGrid, tolerance: f64) -> Vec<AnswerDifference> {
+    let unmatched = Sides {
+        old: find_unmatched(&results.old, &results.new),
+        new: find_unmatched(&results.new, &results.old),
+    };
+    let mut differences = Vec::new();
+    for Mismatch { job, kind, detail, .. } in mismatch::explain(unmatched) {
+        differences.push(AnswerDifference { kind: Some(kind), job, detail });
+    }
+    for (labels, old) in &results.old {
+        let Some(new) = results.new.get(labels) else { continue };
+        let Some(step) = find_lasting_difference(old, new, tolerance) else { continue };
+        let values =
+            Sides { old, new }.map(|values| values.get(&step).map_or("no value".to_owned(), f64::to_string));
+        let detail = format!(
+            "at {}, {labels} has {} in OLD and {} in NEW",
+            time(grid.time_ms(step)),
+            values.old,
+            values.new
+        );
+        differences.push(AnswerDifference { kind: None, job: labels.get("job").to_owned(), detail });
+    }
+    differences
+}
+
+/// Returns the series that last on one side, and that the other does not have at all.
+fn find_unmatched<'a>(side: &'a RangeResult, other: &RangeResult) -> Vec<&'a LabelSet> {
+    let unmatched = side.iter().filter(|(labels, _)| !other.contains_key(*labels));
+    let lasting =
+        unmatched.filter(|(_, values)| find_lasting_difference(values, &StepValues::new(), 0.0).is_some());
+    lasting.map(|(labels, _)| labels).collect()
+}
+
+/// Returns the first step of the first lasting difference.
+fn find_lasting_difference(old: &StepValues, new: &StepValues, tolerance: f64) -> Option<usize> {
+    let first_steps: BTreeSet<usize> = old.keys().chain(new.keys()).copied().collect();
+    first_steps.into_iter().find(|first| {
+        let windows = Sides { old, new }.map(|values| {
+            values.range(*first..*first + LASTING_STEPS).map(|(_, value)| *value).collect::<Vec<_>>()
+        });
+        match (windows.old.len(), windows.new.len()) {
+            (LASTING_STEPS, 0) | (0, LASTING_STEPS) => true,
+            (LASTING_STEPS, LASTING_STEPS) => are_apart(&windows.old, &windows.new, tolerance),
+            _ => false,
+        }
+    })
+}
+
+fn are_apart(old: &[f64], new: &[f64], tolerance: f64) -> bool {
+    match (Sides { old, new }).map(|values| values.iter().filter(|value| value.is_finite()).count()) {
+        Sides { old: LASTING_STEPS, new: LASTING_STEPS } => {}
+        Sides { old: LASTING_STEPS, new: 0 } | Sides { old: 0, new: LASTING_STEPS } => return true,
+        // A quotient is NaN while its divisor is 0, which may end at another step on each side.
+        _ => return false,
+    }
+    let [(old_min, old_max), (new_min, new_max)] = [old, new].map(|values| {
+        values.iter().fold((f64::MAX, f64::MIN), |(min, max), value| (min.min(*value), max.max(*value)))
+    });
+    let distance = (old_min - new_max).max(new_min - old_max);
+    let magnitude = old.iter().chain(new).map(|value| value.abs()).fold(0.0, f64::max);
+    // Sums of the same numbers in another order differ in their last digits.
+    let allowed = (magnitude * tolerance.max(1e-9)).max((old_max - old_min) + (new_max - new_min));
+    distance > allowed
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    type Curve = fn(usize) -> Option<f64>;
+
+    fn noise(step: usize) -> Option<f64> {
+        Some(f64::from(crc32c::crc32c(step.pow(3).to_string().as_bytes())))
+    }
+
+    #[test]
+    fn only_a_lasting_and_clear_difference_counts() {
+        let cases: [(&str, Curve, Curve, Option<usize>); 10] = [
+            ("a later scrape of a counter", |step| Some(step as f64), |step| Some(step as f64 + 3.0), None),
+            (
+                "a jump that is seen later",
+                |step| Some(f64::from(step > 20)),
+                |step| Some(f64::from(step > 23)),
+                None,
+            ),
+            ("noise", noise, |step| noise(step + 100), None),
+            ("within the tolerance", |_| Some(100.0), |_| Some(104.0), None),
+            ("NaN on both sides", |_| Some(f64::NAN), |_| Some(f64::NAN), None),
+            ("a short absence", |_| Some(1.0), |step| (!(10..17).contains(&step)).then_some(1.0), None),
+            ("a hole", |_| Some(1.0), |step| (!(10..18).contains(&step)).then_some(1.0), Some(10)),
+            ("beyond the tolerance", |_| Some(100.0), |_| Some(106.0), Some(0)),
+            (
+                "doubled since the move",
+                |_| Some(1.0),
+                |step| Some(if step < 50 { 1.0 } else { 2.0 }),
+                Some(50),
+            ),
+            ("NaN on one side", |_| Some(1.0), |_| Some(f64::NAN), Some(0)),
+        ];
+        for (case, old, new, expected) in cases {
+            let values: Sides<StepValues> = Sides { old, new }
+                .map(|curve| (0..=60).filter_map(|step| Some((step, curve(step)?))).collect());
+            assert_eq!(find_lasting_difference(&values.old, &values.new, 0.05), expected, "{case}");
+            assert_eq!(find_lasting_difference(&values.new, &values.old, 0.05), expected, "{case}, reversed");
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! Finds the times at which the old server has samples of a job, and the new one lacks them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::StreamExt as _;
+use model::TimestampMs;
+
+use super::Comparison;
+use super::report::{Cause, ComparisonReport};
+use super::servers::{RangeResult, Sides, StepGrid};
+use crate::cli::CompareCheck::History;
+use crate::tools::table::time;
+
+/// The usual lookback, so that each sample is seen by one step.
+const STEP_MS: i64 = 300_000;
+/// How many steps one request reads: a week.
+const STEPS_PER_REQUEST: i64 = 2016;
+/// How far back the history is compared if the old server keeps more, or does not say.
+const HISTORY_MS_MAX: u64 = 5 * 365 * 86_400_000;
+
+/// What is known of one job. Steps are added oldest first.
+#[derive(Debug)]
+struct JobHistory {
+    /// The first step at which the old server has it.
+    first_ms: TimestampMs,
+    /// The first and the last step of each time that the new server lacks.
+    gaps: Vec<(TimestampMs, TimestampMs)>,
+}
+
+pub(super) async fn compare(comparison: &Comparison<'_>, report: &mut ComparisonReport) {
+    let history_ms = match comparison.flags.history {
+        Some(history) => history.as_millis() as u64,
+        // Prometheus deletes whole blocks, so it has somewhat more than its retention. Nobody expects that part to move.
+        None => comparison
+            .servers
+            .old_retention_ms()
+            .await
+            .filter(|ms| *ms > 0)
+            .unwrap_or(u64::MAX)
+            .min(HISTORY_MS_MAX),
+    };
+    let query = &format!("count by (job) ({})", comparison.flags.history_selector);
+    let grids = split_into_requests(comparison.grid.end_ms, history_ms as i64);
+    let requests = grids
+        .into_iter()
+        .map(|grid| async move { (grid, comparison.servers.query_range(query, grid).await) });
+    let mut responses = comparison.send_all("history", requests.collect());
+    let mut jobs = BTreeMap::new();
+    while let Some((grid, response)) = responses.next().await {
+        match response {
+            Ok(counts) => add_counts(&counts, grid, &mut jobs),
+            Err(failure) => {
+                report.add_failure(History, &format!("the week from {}", time(grid.start_ms)), failure)
+            }
+        }
+    }
+    if jobs.is_empty() {
+        report.add_not_compared(History, query, "OLD has no such series: give --history-selector");
+    }
+    report_gaps(&jobs, report);
+}
+
+/// Returns the steps of each request, oldest first. The very last step is `end_ms`.
+fn split_into_requests(end_ms: TimestampMs, history_ms: i64) -> Vec<StepGrid> {
+    // The first step must not look back beyond the history.
+    let first_ms = end_ms - (history_ms / STEP_MS - 1).max(0) * STEP_MS;
+    let starts_ms = (first_ms.0..=end_ms.0).step_by((STEPS_PER_REQUEST * STEP_MS) as usize).map(TimestampMs);
+    starts_ms
+        .map(|start_ms| StepGrid {
+            start_ms,
+            end_ms: end_ms.min(start_ms + (STEPS_PER_REQUEST - 1) * STEP_MS),
+            step_ms: STEP_MS,
+        })
+        .collect()
+}
+
+fn add_counts(counts: &Sides<RangeResult>, grid: StepGrid, jobs: &mut BTreeMap<String, JobHistory>) {
+    for (labels, old_counts) in &counts.old {
+        for (step, old_count) in old_counts {
+            let time_ms = grid.time_ms(*step);
+            let job = jobs
+                .entry(labels.get("job").to_owned())
+                .or_insert(JobHistory { first_ms: time_ms, gaps: Vec::new() });
+            let new_count =
+                counts.new.get(labels).and_then(|counts| counts.get(step)).copied().unwrap_or_default();
+            // Targets come and go a little earlier on one side, so a few may be missing.
+            if new_count * 2.0 > *old_count {
+                continue;
+            }
+            match job.gaps.last_mut() {
+                Some((_, last_ms)) if time_ms.ms_since(*last_ms) == STEP_MS => *last_ms = time_ms,
+                _ => job.gaps.push((time_ms, time_ms)),
+            }
+        }
+    }
+}
+
+fn report_gaps(jobs: &BTreeMap<String, JobHistory>, report: &mut ComparisonReport) {
+    // An outage is one line, however many jobs it hit.
+    let mut jobs_by_gap: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
+    for (job, history) in jobs {
+        // A single step may fall between the two servers' first scrapes of a job.
+        let gaps: Vec<_> = history.gaps.iter().filter(|(first_ms, last_ms)| first_ms < last_ms).collect();
+        report.add_same(History, usize::from(gaps.is_empty()));
+        for (first_ms, last_ms) in gaps {
+            let cause = if *first_ms == history.first_ms { Cause::HistoryShort } else { Cause::HistoryHole };
+            jobs_by_gap.entry((*first_ms, *last_ms, cause)).or_default().insert(job);
+        }
+    }
+    for ((first_ms, last_ms, cause), jobs) in jobs_by_gap {
+        let subject = format!("{} to {}", time(first_ms), time(last_ms));
+        let jobs = Vec::from_iter(jobs).join(", ");
+        report.add_difference(
+            History,
+            cause,
+            &subject,
+            format!("NEW lacks half or more of the series of the jobs {jobs}"),
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_cover_each_step_once() {
+        let grids = split_into_requests(TimestampMs(0), 15 * 288 * STEP_MS);
+        let steps: Vec<_> =
+            grids.iter().map(|grid| (grid.start_ms.0 / STEP_MS, grid.end_ms.0 / STEP_MS)).collect();
+        assert_eq!(steps, [(-4319, -2304), (-2303, -288), (-287, 0)]);
+        assert_eq!(split_into_requests(TimestampMs(0), 1000).len(), 1);
+    }
+}

@@ -1,0 +1,192 @@
+//! `norn compare` beside a real Prometheus: one Norn is set up rightly, and another has all mistakes at once, each in a job or a
+//! rule of its own.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use crate::differential::prometheus_with;
+use crate::harness::{NornProcess, RemoteWriter, ScrapeTarget, free_ports, now_ms, series, until};
+
+/// `FIRST` and `SECOND` are the addresses of the targets.
+const JOBS: &str = "
+global: {scrape_interval: 1s, evaluation_interval: 1s, external_labels: {site: SITE}}
+rule_files: [rules.yml]
+scrape_configs:
+  - {job_name: forgotten, static_configs: [{targets: [FIRST]}]}
+  - {job_name: pair, static_configs: [{targets: [FIRST, SECOND]}]}
+  - {job_name: single, static_configs: [{targets: [FIRST]}]}
+  - {job_name: labelled, static_configs: [{targets: [FIRST], labels: {team: shop}}]}
+  - {job_name: reached, metrics_path: /metrics, static_configs: [{targets: [FIRST]}]}
+  - {job_name: often, scrape_interval: 1s, static_configs: [{targets: [FIRST]}]}
+  - {job_name: whole, static_configs: [{targets: [FIRST]}]}
+  - {job_name: detailed, static_configs: [{targets: [FIRST]}]}
+";
+
+const RULES: &str = "
+groups:
+  - name: all
+    rules:
+      - {record: 'job:asked:rate', expr: 'sum by(job)(rate(asked_total{job=\"single\"}[1m]))>bool -1'}
+      - {record: 'job:up:sum', expr: 'sum by (job) (up)'}
+      - {alert: Full, expr: 'disk_used{job=\"whole\"} > 0.5', labels: {severity: page}}
+      - {alert: Slow, expr: 'vector(1)', for: 1s}
+      - {alert: Never, expr: 'no_such_metric > 0'}
+";
+
+/// What is replaced in the two files, and the cause and the words with which it must be reported.
+const MISTAKES: [(&str, &str, &str, &str); 10] = [
+    ("  - {job_name: forgotten", "#", "job_missing", "job forgotten"),
+    ("[FIRST, SECOND]", "[FIRST]", "target_missing", "job pair"),
+    (
+        "single, static_configs: [{targets: [FIRST",
+        "single, static_configs: [{targets: [FIRST, SECOND",
+        "series_added",
+        "job single",
+    ),
+    (", labels: {team: shop}", "", "labels_differ", "NEW lacks the label team"),
+    ("metrics_path: /metrics", "metrics_path: /wrong", "target_down", "404"),
+    ("often, scrape_interval: 1s", "often, scrape_interval: 2s", "interval_differs", "every 2s in NEW"),
+    (
+        "whole,",
+        "whole, metric_relabel_configs: [{source_labels: [__name__], regex: disk_used, action: drop}],",
+        "series_missing",
+        "only OLD has disk_used",
+    ),
+    (
+        "detailed,",
+        "detailed, metric_relabel_configs: [{regex: device, action: labeldrop}],",
+        "labels_differ",
+        "NEW lacks the label device",
+    ),
+    ("      - {record: 'job:up:sum'", "#", "rule_missing", "job:up:sum"),
+    ("for: 1s", "for: 1h", "rule_differs", "for 3600s"),
+];
+
+/// The mistakes in what is pushed, and the effects that others must have.
+const FURTHER_FINDINGS: [(&str, &str); 6] = [
+    ("history_hole", "jobs holed"),
+    ("history_short", "jobs short"),
+    ("answers_differ", "100 in OLD and 200 in NEW"),
+    ("alerts_differ", "fires only in OLD"),
+    ("target_missing", "Shop / Targets"),
+    ("series_missing", "rule Full"),
+];
+
+#[derive(Clone, Copy, PartialEq)]
+enum Setup {
+    Right,
+    Wrong,
+}
+
+/// Writes the rule file into a new directory, and returns the text of the configuration.
+fn configure(dir: &Path, setup: Setup, targets: &[ScrapeTarget; 2]) -> String {
+    let [mut jobs, mut rules] = [JOBS, RULES].map(str::to_owned);
+    for (right, wrong, _, _) in MISTAKES.iter().filter(|_| setup == Setup::Wrong) {
+        assert!(jobs.contains(right) || rules.contains(right), "{right}");
+        jobs = jobs.replace(right, wrong);
+        rules = rules.replace(right, wrong);
+    }
+    fs::create_dir(dir).expect("a directory");
+    fs::write(dir.join("rules.yml"), rules).expect("a file");
+    let site = dir.file_name().expect("a name").to_string_lossy();
+    let [first, second] = targets.each_ref().map(|target| format!("'{}'", target.address));
+    jobs.replace("SITE", &site).replace("FIRST", &first).replace("SECOND", &second)
+}
+
+/// Pushes 50 minutes of history that end at `end_ms`, which all servers still accept beside their scrapes.
+async fn push_history(address: &str, setup: Setup, end_ms: i64) {
+    let samples = |is_lost: fn(i64) -> bool, value: f64| {
+        let minutes = (0..=50).filter(|minute| setup == Setup::Right || !is_lost(*minute));
+        minutes.map(|minute| (end_ms - (50 - minute) * 60_000, value)).collect()
+    };
+    let written = [
+        series("up", &[("job", "holed")], samples(|minute| (15..35).contains(&minute), 1.0)),
+        series("up", &[("job", "short")], samples(|minute| minute < 25, 1.0)),
+        series("price", &[], samples(|_| false, if setup == Setup::Right { 100.0 } else { 200.0 })),
+    ];
+    RemoteWriter::new(address).write(&written).await.expect("acknowledged");
+}
+
+async fn start_norn(dir: &Path, setup: Setup, targets: &[ScrapeTarget; 2]) -> NornProcess {
+    let window = "storage: {tsdb: {out_of_order_time_window: 1h}}\n";
+    let config = configure(dir, setup, targets) + window;
+    fs::write(dir.join("norn.yml"), config).expect("a file");
+    NornProcess::standalone(dir, free_ports(1), &["--config.file=norn.yml"]).await
+}
+
+/// Returns the exit code and the output.
+async fn compare(dir: &Path, old: &str, new: &str, output: &str) -> (Option<i32>, String) {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_norn"));
+    command.arg("compare").args([old, new].map(|address| format!("http://{address}"))).current_dir(dir);
+    command.args([
+        "--range=8s",
+        "--history=1d",
+        "--queries=queries.txt",
+        "--dashboards=.",
+        "--output",
+        output,
+    ]);
+    // The targets are served by this test's runtime.
+    let ended =
+        tokio::task::spawn_blocking(move || command.output()).await.expect("no panic").expect("it starts");
+    let text = if ended.stdout.is_empty() { ended.stderr } else { ended.stdout };
+    (ended.status.code(), String::from_utf8_lossy(&text).into_owned())
+}
+
+fn is_reported(report: &Value, cause: &str, words: &str) -> bool {
+    let mut groups = report["causes"].as_array().into_iter().flatten();
+    groups.any(|group| group["cause"] == cause && group["differences"].to_string().contains(words))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Prometheus 3"]
+async fn a_right_move_passes_and_each_mistake_is_found() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    let text = "disk_used{device=\"sda\"} 0.9\n";
+    let targets = [ScrapeTarget::start(text).await, ScrapeTarget::start(text).await];
+    fs::write(dir.join("queries.txt"), "# A comment.\nprice\ntopk(1, up)\nasked_total\n").expect("a file");
+    let panel = json!({"title": "Targets", "targets": [{"expr": "count by (job) (up{job=\"pair\", instance=~\"$host\"})"}]});
+    fs::write(dir.join("shop.json"), json!({"title": "Shop", "panels": [panel]}).to_string())
+        .expect("a file");
+    let home = dir.join("old");
+    let (_prometheus, old) = prometheus_with(&configure(&home, Setup::Right, &targets), "", &home).await;
+    let right = start_norn(&dir.join("right"), Setup::Right, &targets).await;
+    let wrong = start_norn(&dir.join("wrong"), Setup::Wrong, &targets).await;
+    let end_ms = now_ms() - 30_000;
+    // Each server has its own moments, as if it had scraped.
+    push_history(&old, Setup::Right, end_ms).await;
+    push_history(&right.address, Setup::Right, end_ms - 7000).await;
+    push_history(&wrong.address, Setup::Wrong, end_ms - 7000).await;
+
+    // Prometheus begins to scrape some seconds after Norn, and those must have left the range.
+    let report = until("a comparison of everything, without a difference", async || {
+        let (code, text) = compare(dir, &old, &right.address, "json").await;
+        let report: Value = serde_json::from_str(&text).expect(&text);
+        let counts = [("targets", 9), ("rules", 5), ("alerts", 2), ("history", 10), ("answers", 8)];
+        let is_whole = counts.iter().all(|(check, same)| report["checks"][check]["same"] == *same);
+        if code == Some(0) && is_whole && report["causes"] == json!([]) { Ok(report) } else { Err(text) }
+    })
+    .await;
+    let empty = json!({"check": "answers", "subject": "rule Never", "detail": "empty on both sides"});
+    assert_eq!(report["not_compared"], json!([empty]));
+
+    let findings = MISTAKES.map(|(_, _, cause, words)| (cause, words));
+    until("all mistakes", async || {
+        let (code, text) = compare(dir, &old, &wrong.address, "json").await;
+        assert_eq!(code, Some(1), "{text}");
+        let report: Value = serde_json::from_str(&text).expect(&text);
+        let mut expected = findings.iter().chain(&FURTHER_FINDINGS);
+        let unreported = expected.find(|(cause, words)| !is_reported(&report, cause, words));
+        unreported.map_or(Ok(()), |finding| Err(format!("{finding:?} is not in {text}")))
+    })
+    .await;
+    let (_, text) = compare(dir, &old, &wrong.address, "table").await;
+    assert!(text.starts_with("NEW lacks jobs") && text.ends_with("The servers differ.\n"), "{text}");
+
+    let (code, text) = compare(dir, &old, &targets[0].address, "table").await;
+    assert!(code == Some(2) && text.contains("NEW answers no query"), "{text}");
+}
