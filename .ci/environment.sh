@@ -78,11 +78,15 @@ install_helm() {
     PATH=$cache/norn-helm/bin:$PATH
 }
 
+install_prometheus_and_minio() {
+    [ -x "$NORN_TEST_PROMETHEUS" ] || bench/get-peers "$cache/norn-peers" prometheus
+    conda_program "$NORN_TEST_MINIO" minio-server
+}
+
 install_peers() {
     debian_packages chromium-headless-shell curl iproute2 nftables prometheus prometheus-node-exporter python3-aiosmtpd zstd
-    [ -x "$NORN_TEST_PROMETHEUS" ] || bench/get-peers "$cache/norn-peers" prometheus
+    install_prometheus_and_minio
     [ -x "$NORN_TEST_ALERTMANAGER/usr/bin/amtool" ] || bench/get-peers "$cache/norn-peers" prometheus-alertmanager
-    conda_program "$NORN_TEST_MINIO" minio-server
     # In a subshell, so that this Python stays out of PATH.
     (python_packages norn-frames tests/requirements.txt)
     [ -d ui/node_modules ] || node_packages

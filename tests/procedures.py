@@ -3,7 +3,8 @@
 
 usage: tests/procedures.py NORN [PROCEDURE...]
 
-The pages use fixed ports, so each procedure runs in a network namespace of its own, and all run at once. Needs ip and curl.
+The pages use fixed ports, so each procedure runs in a network namespace of its own, and all run at once. Needs ip and curl;
+the move from Prometheus also promtool, aws, and the programs in NORN_TEST_PROMETHEUS and NORN_TEST_MINIO.
 """
 
 import json
@@ -19,7 +20,7 @@ import textwrap
 import threading
 import time
 from collections.abc import Callable
-from http.server import BaseHTTPRequestHandler, HTTPServer
+from http.server import BaseHTTPRequestHandler, HTTPServer, ThreadingHTTPServer
 from pathlib import Path
 
 from examples import yaml_blocks
@@ -35,7 +36,7 @@ def section(page: str, heading: str) -> str:
 
 def commands(page: str, heading: str) -> list[str]:
     """Returns the indented commands of a section, without the output shown below them."""
-    return re.findall(r"(?m)^ {4,}(?:\$ )?((?:norn|curl|mv) .*)", section(page, heading))
+    return re.findall(r"(?m)^ {4,}(?:\$ )?((?:norn|curl|mv|aws) .*)", section(page, heading))
 
 
 def write_files(page: str, heading: str) -> None:
@@ -186,34 +187,102 @@ def restore_backup() -> None:
         run(command.replace("BLOCK", block))
 
 
-def grow_from_one_process() -> None:
-    """Follows the page with a directory in the place of S3, and then loses an ingester."""
-    doctor, recover, cluster, shards = commands("operations/from-one-process.md", "Move the data")
-    Path("bucket").mkdir()
-    Path("bucket.yml").write_text("{type: FILESYSTEM, config: {directory: bucket}}")
+def start_prometheus() -> None:
+    """Starts a Prometheus that has scraped a shop for three days, and goes on doing so."""
+
+    def orders(seconds: float) -> float:
+        return 2 * (seconds - began)
+
+    class Shop(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            self.send_response(200)
+            self.send_header("Content-Type", "text/plain; version=0.0.4")
+            self.end_headers()
+            self.wfile.write(f"orders_total {orders(time.time())}\n".encode())
+
+        def log_message(self, *_: object) -> None:
+            pass
+
+    now = int(time.time())
+    began = now - 3 * 86400
+    threading.Thread(target=ThreadingHTTPServer(("127.0.0.1", 9100), Shop).serve_forever, daemon=True).start()
+    labels = '{job="shop",instance="127.0.0.1:9100"}'
+    history = [f"orders_total{labels} {orders(at)} {at}\n" for at in range(began, now, 60)]
+    history += [f"up{labels} 1 {at}\n" for at in range(began, now, 60)]
+    Path("history.txt").write_text("".join(history) + "# EOF\n")
+    run("promtool tsdb create-blocks-from openmetrics --max-block-duration=18h history.txt prometheus-data")
     Path("prometheus.yml").write_text(
-        'scrape_configs: [{job_name: kept, scrape_interval: 1s, static_configs: [{targets: ["127.0.0.1:9090"]}]}]'
+        "global: {scrape_interval: 1s, evaluation_interval: 1s, external_labels: {site: a}}\n"
+        "rule_files: [rules.yml]\n"
+        'scrape_configs: [{job_name: shop, static_configs: [{targets: ["127.0.0.1:9100"]}]}]\n'
     )
-    query = """norn query 'count_over_time(up{job="kept"}[1h])'"""
-    server = start("norn standalone --config.file=prometheus.yml")
-    run(query, r'job="kept"\} +\d')
+    rules = [
+        {"record": "job:orders:rate5m", "expr": "sum by (job) (rate(orders_total[5m]))"},
+        {"alert": "Open", "expr": 'up{job="shop"} == 1'},
+    ]
+    Path("rules.yml").write_text(json.dumps({"groups": [{"name": "shop", "rules": rules}]}))
+    panel = {"title": "Orders", "targets": [{"expr": 'increase(orders_total{job=~"$job"}[2d])'}]}
+    Path("dashboards").mkdir()
+    Path("dashboards/shop.json").write_text(json.dumps({"title": "Shop", "panels": [panel]}))
+    flags = "--storage.tsdb.path=prometheus-data --web.listen-address=127.0.0.1:9090 --web.enable-admin-api"
+    start(f"{os.environ['NORN_TEST_PROMETHEUS']} --config.file=prometheus.yml {flags}")
+
+
+def start_minio() -> None:
+    """Starts MinIO, and points the page's bucket.yml and the commands of aws to it."""
+    key, secret = "procedures", "procedures-secret"
+    os.environ.update(MINIO_ROOT_USER=key, MINIO_ROOT_PASSWORD=secret, MINIO_BROWSER="off", MINIO_UPDATE="off")
+    os.environ.update(AWS_ACCESS_KEY_ID=key, AWS_SECRET_ACCESS_KEY=secret, AWS_EC2_METADATA_DISABLED="true")
+    os.environ.update(AWS_CONFIG_FILE=os.devnull, AWS_SHARED_CREDENTIALS_FILE=os.devnull)
+    Path("minio/metrics").mkdir(parents=True)
+    start(f"{os.environ['NORN_TEST_MINIO']} server --address=127.0.0.1:9000 --certs-dir=minio-certs minio")
+    write_files("operations/from-one-process.md", "Move the data")
+    bucket = Path("bucket.yml")
+    bucket.write_text(re.sub(r"endpoint: [\w.-]+", 'endpoint: "127.0.0.1:9000", insecure: true', bucket.read_text()))
+
+
+def move_from_prometheus() -> None:
+    """Follows from-prometheus.md and from-one-process.md, and then loses an ingester. Prometheus stays, as the reference."""
+    page = "operations/from-prometheus.md"
+    start_prometheus()
+    start_minio()
+    shutil.copy("prometheus.yml", "norn.yml")
+    check, standalone = commands(page, "1. Run beside it")
+    run(check)
+    server = start(standalone)
+    (compare,) = commands(page, "3. Check the answers")
+    run(f"{compare} --skip=targets,rules,metrics,alerts,answers; test $? = 1", "The history of NEW begins later")
+
+    dry_run, importing, snapshot = commands(page, "2. Import the history")
+    for command in (dry_run, importing):
+        run(command.replace("/var/lib/prometheus/data", "prometheus-data"))
+    # Each check has compared something, and all three queries have answers.
+    all_same = r"targets +1 .*rules +2 .*metrics +[1-9].*alerts +1 .*history +1 .*answers +3 +0 +0.*No difference"
+    run(compare, all_same)
+    last_import = importing.replace("/var/lib/prometheus/data", "prometheus-data/snapshots/")
+    name = json.loads(run(snapshot, "success"))["data"]["name"]
+    run(last_import.replace("snapshots/", f"snapshots/{name}") + " 2>&1", r"\A(?!.*gap)")
+
+    doctor, copy, recover, cluster, shards = commands("operations/from-one-process.md", "Move the data")
     run(doctor)
     stop(server)
     assert "logs shipped before the stop" in Path("servers.log").read_text()
-    shutil.copytree("data/objects", "bucket", dirs_exist_ok=True)
+    run(copy.replace("data/objects", "norn-data/objects") + " --endpoint-url=http://127.0.0.1:9000")
     run(recover)
-    # Without the job, only the moved samples can answer.
-    Path("prometheus.yml").write_text("scrape_configs: []")
-    start(cluster)
+    # Only the bucket can answer from here on.
+    shutil.rmtree("norn-data")
+    start(cluster.replace("prometheus.yml", "norn.yml") + " --web.listen-address=127.0.0.1:9190")
     run(shards, r"\A[^\n]*\n([^\n]*, [^\n]*, [^\n]*settled[^\n]*\n)+\Z")
-    until("the table of processes", lambda: PROCESS_ROW.search(Path("servers.log").read_text()))
+    until("the cluster", lambda: Path("servers.log").read_text().count("ready in") == 2)
     os.kill(int(dict(PROCESS_ROW.findall(Path("servers.log").read_text()))["ingester-0"]), signal.SIGKILL)
-    run(query, r'job="kept"\} +\d')
+    run(shards, r"\A(?!.*none).*degraded")
+    # In the last seconds, the cluster has only what it scraped and recorded itself.
+    run(f"{compare} --range=8s --history=1h", all_same)
+    print(run(compare, all_same))
 
 
 PROCEDURES = {
-    procedure.__name__: procedure
-    for procedure in (page_someone, join_clusters, lose_nodes, restore_backup, grow_from_one_process)
+    procedure.__name__: procedure for procedure in (page_someone, join_clusters, lose_nodes, restore_backup, move_from_prometheus)
 }
 
 
