@@ -172,3 +172,39 @@ async fn the_checks_a_start_and_a_reload_agree_about_a_file() {
         check(dir.path(), command, 0, &warnings);
     }
 }
+
+#[test]
+fn what_a_start_refuses_fails_both_checks() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    fs::write(dir.join("wrong.yml"), "[wrong").expect("a file");
+    fs::write(dir.join("access.yml"), "{label: team, grants: [{user: ops, tenants: all, may: [read]}]}")
+        .expect("a file");
+    let port = free_ports(2);
+    let start = format!("standalone --config.file=norn.yml --web.listen-address=127.0.0.1:{port}");
+    let listen = format!("listen_address: '127.0.0.1:{}'", port + 1);
+    let entry = format!("name: a, addresses: ['127.0.0.1:{}']", port + 1);
+    let sections = [
+        ("objstore: {type: S3, config: {bucket: b, endpoint: 'http://127.0.0.1'}}".to_owned(), "endpoint"),
+        ("objstore_file: wrong.yml".to_owned(), "wrong.yml"),
+        ("cluster: {key_file: absent.key}".to_owned(), "norn.cluster.key_file"),
+        ("alertmanager: {config_file: wrong.yml}".to_owned(), "wrong.yml"),
+        ("global: {cluster_files: [wrong.yml]}".to_owned(), "wrong.yml"),
+        (format!("global: {{clusters: [{{{entry}, mirror_of: b}}]}}"), "mirror_of"),
+        (format!("global: {{clusters: [{{{entry}, tls: {{ca_file: wrong.yml}}}}]}}"), "not a certificate"),
+        (format!("global: {{thanos: [{{{entry}, tls: {{ca_file: wrong.yml}}}}]}}"), "not a certificate"),
+        (
+            format!("global: {{{listen}, tls: {{cert_file: wrong.yml, key_file: wrong.yml}}}}"),
+            "norn.global.tls",
+        ),
+        (format!("global: {{{listen}}}, access_file: access.yml"), "would let anyone read"),
+    ];
+    let receiver = format!("remote_write: [{{url: 'http://127.0.0.1:{}', headers: {{'a b': c}}}}]", port + 1);
+    let files = sections.map(|(section, cause)| (format!("norn: {{{section}}}"), cause));
+    for (text, cause) in files.into_iter().chain([(receiver, "header name")]) {
+        fs::write(dir.join("norn.yml"), text).expect("a file");
+        check(dir, &start, 2, &[("", cause)]);
+        check(dir, "check config norn.yml", 1, &[("", cause)]);
+        check(dir, "doctor --config.file=norn.yml --skip=zones,storage-class", 1, &[("FAIL", cause)]);
+    }
+}

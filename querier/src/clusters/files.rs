@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use config::norn::{GlobalConfig, RemoteCluster, parse_clusters};
 use parking_lot::Mutex;
+use proto::tls::{Dialer, ServerFiles};
 use service::ServiceContext;
 use service::files::{FileFingerprint, expand, fingerprint};
 use tokio::sync::Notify;
@@ -30,6 +31,28 @@ pub struct ClusterList {
 impl ClusterList {
     pub(crate) fn new(clusters: Arc<ClusterSet>, context: ServiceContext) -> Self {
         Self { clusters, context, config: Mutex::default(), became_global: Notify::new() }
+    }
+
+    /// Reads the entries, their files and their certificates as a querier does, and calls nobody.
+    ///
+    /// # Errors
+    /// A message that names the invalid entry or file.
+    pub fn check(config: &GlobalConfig) -> Result<(), QuerierError> {
+        let clusters = read_all(config).map_err(QuerierError::Clusters)?;
+        let clusters = clusters.iter().map(|cluster| ("clusters", &cluster.name, &cluster.tls));
+        let stores = config.thanos.iter().map(|source| ("thanos", &source.name, &source.tls));
+        for (key, name, tls) in clusters.chain(stores) {
+            let Some(tls) = tls else { continue };
+            let files = ServerFiles {
+                authorities: tls.authorities_file.clone(),
+                identity: tls.identity_files.clone(),
+                name: tls.server_name.clone(),
+            };
+            let to_error =
+                |reason| QuerierError::Clusters(format!("norn.global.{key}: {name}: tls: {reason}"));
+            Dialer::open(files).map_err(to_error)?;
+        }
+        Ok(())
     }
 
     /// Applies `clusters` and `cluster_files`. Clusters that stay are not disturbed.

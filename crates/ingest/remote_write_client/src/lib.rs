@@ -73,6 +73,14 @@ impl RemoteReceivers {
         Self { external: Some(Box::new(external)), memory_bytes, ..Self::default() }
     }
 
+    /// Checks receivers as [`Self::set`] does, and starts nothing.
+    ///
+    /// # Errors
+    /// When the configuration of a receiver is invalid.
+    pub fn check(configs: &[RemoteWrite]) -> Result<(), RemoteWriteError> {
+        configs.iter().try_for_each(|config| send::RemoteSender::new(config.clone()).map(drop))
+    }
+
     /// Sets the receivers. Changed ones keep their queues; removed ones get a short time to flush them.
     ///
     /// # Errors

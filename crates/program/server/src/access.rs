@@ -67,17 +67,20 @@ pub fn for_other_clusters(
     norn: &NornConfig,
     context: &ServiceContext,
 ) -> Result<Option<Arc<FollowedValue<Acceptor>>>, FatalError> {
+    let Some(opened) = open_acceptor(norn)?.map(Arc::new) else { return Ok(None) };
+    context.spawn("certificate for other clusters", Arc::clone(&opened).follow(context.shutdown()));
+    Ok(Some(opened))
+}
+
+/// Reads the certificates of the listener for other clusters, if it has any.
+pub(crate) fn open_acceptor(norn: &NornConfig) -> Result<Option<FollowedValue<Acceptor>>, FatalError> {
     let Some(tls) = &norn.global.tls else { return Ok(None) };
     let files = ListenerFiles {
         certificate: tls.certificate_file.clone(),
         key: tls.private_key_file.clone(),
         client_authorities: tls.client_authorities_file.clone(),
     };
-    let opened =
-        Acceptor::open(files).map_err(|reason| FatalError::usage(format!("norn.global.tls: {reason}")))?;
-    let opened = Arc::new(opened);
-    context.spawn("certificate for other clusters", Arc::clone(&opened).follow(context.shutdown()));
-    Ok(Some(opened))
+    Acceptor::open(files).map(Some).map_err(|reason| FatalError::usage(format!("norn.global.tls: {reason}")))
 }
 
 /// Reads the credentials of a command: the key from a flag, from a configuration, or from `norn cluster` in `./data`.

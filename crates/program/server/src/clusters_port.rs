@@ -73,6 +73,14 @@ impl ClustersPort {
     }
 }
 
+/// Refuses a port that would be a way around the access file. `--web.config.file` is only known when the port is bound.
+pub(crate) fn check_config(norn: &NornConfig) -> Result<(), FatalError> {
+    if norn.global.listen_address.is_some() && norn.access_file.is_some() && depends_on_http(norn) {
+        return Err(FatalError::usage(OPEN_TO_ALL));
+    }
+    Ok(())
+}
+
 /// Returns whether the port neither checks its callers nor is open on purpose.
 fn depends_on_http(norn: &NornConfig) -> bool {
     let checks_callers = norn.global.tls.as_ref().is_some_and(|tls| tls.client_authorities_file.is_some());

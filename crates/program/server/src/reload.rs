@@ -70,6 +70,7 @@ pub(crate) struct ConfigReloader {
     launcher_jobs: Option<PathBuf>,
     is_agent: bool,
     compactor_flags: Option<crate::cli::RetentionFlags>,
+    mode: settings::ProcessMode,
     access_file: AccessFileInForce,
     alertmanager: Option<AlertmanagerFile>,
     /// Global settings currently in effect.
@@ -123,6 +124,7 @@ pub(crate) fn prepare(
         launcher_jobs: settings.launcher_jobs.clone(),
         is_agent: settings.is_agent,
         compactor_flags: settings.compactor_flags.clone(),
+        mode: settings.mode,
         access_file: AccessFileInForce::from_config(&settings.config),
         alertmanager,
         global: settings.config.global.clone(),
@@ -248,7 +250,7 @@ impl ConfigReloader {
         }
         let added = settings::launcher_jobs::add(&mut config, self.launcher_jobs.as_deref());
         added.map_err(|error| error.to_string())?;
-        let warnings = settings::validate_own(&config, self.compactor_flags.as_ref());
+        let warnings = settings::validate_own(&config, self.mode, self.compactor_flags.as_ref());
         config.warnings.extend(warnings.map_err(|error| error.to_string())?);
         self.access_file.check_name(&config)?;
         if self.is_agent {

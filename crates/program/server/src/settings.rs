@@ -41,8 +41,8 @@ pub(crate) use node::NodeSettings;
 pub(crate) use retention::RetentionSettings;
 pub(crate) use retention::selector_rules;
 pub use unused::read_for;
-pub use validation::validate_file;
 pub(crate) use validation::validate_own;
+pub use validation::{validate_file, validate_named_files};
 
 /// The length of a window by default.
 const BLOCK_DURATION_MS: u64 = 2 * 3_600_000;
@@ -67,6 +67,10 @@ pub(crate) enum ProcessMode {
 }
 
 impl ProcessMode {
+    pub(crate) fn has_querier(self) -> bool {
+        matches!(self, Self::Standalone | Self::Role(MemberRole::Querier))
+    }
+
     /// Returns the name for metrics and logs.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
@@ -136,9 +140,7 @@ pub(crate) struct ProcessSettings {
 impl ProcessSettings {
     /// Returns the listen address for the queriers of other clusters, if this process has a querier that serves them.
     pub(crate) fn cluster_listen_address(&self) -> Option<&str> {
-        let has_querier =
-            matches!(self.mode, ProcessMode::Standalone | ProcessMode::Role(MemberRole::Querier));
-        self.config.norn.global.listen_address.as_deref().filter(|_| has_querier)
+        self.config.norn.global.listen_address.as_deref().filter(|_| self.mode.has_querier())
     }
 
     /// Returns the configuration file of the built-in Alertmanager, if it is enabled.

@@ -1,14 +1,23 @@
 //! The checks of a configuration that go beyond its syntax. A start, a reload, `norn check config` and `norn doctor` all run
 //! them, so that a file which passes a check also starts. They have no side effects.
+//!
+//! The files that a configuration names are opened by the roles that use them. [`validate_named_files`] calls the same functions.
 
 use compactor::CompactorError;
+use config::NornConfig;
 use config::norn::BlockedQuery;
+use config::objstore::ObjstoreSource;
 use discovery::Config;
+use notifier::NotifierSetup;
 use promql::ParserOptions;
+use querier::ClusterList;
+use remote_write_client::RemoteReceivers;
 
 use super::retention::{RetentionSettings, selector_rules};
+use super::{ProcessMode, objstore};
 use crate::cli::RetentionFlags;
 use crate::fatal::FatalError;
+use crate::{access, clusters_port};
 
 /// What is known of the process that runs the compactor, whose flags override the retention of the file.
 #[derive(Clone, Copy, Debug)]
@@ -26,14 +35,40 @@ enum CompactorFlags<'a> {
 /// # Errors
 /// One line with the key that would keep a process from starting.
 pub fn validate_file(config: &Config) -> Result<Vec<String>, FatalError> {
+    if matches!(config.norn.objstore, Some(ObjstoreSource::Inline(_))) {
+        objstore(None, &config.norn)?;
+    }
+    RemoteReceivers::check(&config.remote_write)
+        .map_err(|error| FatalError::usage(format!("remote_write: {error}")))?;
+    clusters_port::check_config(&config.norn)?;
     validate(config, CompactorFlags::Unknown)
+}
+
+/// Reads the files that the section `norn` names: bucket, keys, certificates, other clusters and Alertmanager.
+///
+/// # Errors
+/// One line with the first file that would keep a process from starting.
+pub fn validate_named_files(norn: &NornConfig) -> Result<(), FatalError> {
+    objstore(None, norn)?;
+    access::open(norn)?;
+    access::open_acceptor(norn)?;
+    ClusterList::check(&norn.global).map_err(FatalError::usage)?;
+    if let Some(file) = &norn.alertmanager_file {
+        let setup = NotifierSetup::read(file, &|name| std::env::var(name).ok());
+        setup.map_err(|error| FatalError::usage(format!("norn.alertmanager.config_file: {error}")))?;
+    }
+    Ok(())
 }
 
 /// Checks the configuration of this process like [`validate_file`]. `compactor_flags` is `None` if it runs no compactor.
 pub(crate) fn validate_own(
     config: &Config,
+    mode: ProcessMode,
     compactor_flags: Option<&RetentionFlags>,
 ) -> Result<Vec<String>, FatalError> {
+    if mode.has_querier() {
+        clusters_port::check_config(&config.norn)?;
+    }
     validate(config, compactor_flags.map_or(CompactorFlags::Absent, CompactorFlags::Known))
 }
 

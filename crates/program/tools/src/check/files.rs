@@ -165,6 +165,7 @@ fn complete(mut config: Config, is_syntax_only: bool) -> Result<(Config, Vec<Pat
         let found = fs::metadata(file);
         found.map_err(|error| format!("norn.global: error checking file {file:?}: {error}"))?;
     }
+    settings::validate_named_files(&config.norn).map_err(|failure| failure.to_string())?;
     target_files(&mut config)?;
     let warnings = super::tenants::check(&config)?;
     config.warnings.extend(warnings);
