@@ -9,7 +9,7 @@ use control::ControlPlane;
 use model::TimestampMs;
 use service::ReadyGate;
 use session::AlertStates;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, warn};
 
@@ -24,6 +24,8 @@ use crate::shipping::{self, ShippingError};
 const ROUND: Duration = Duration::from_millis(50);
 /// The pause after a failed attempt.
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
+/// How often a lasting failure is logged. Readiness always shows its latest cause.
+const LOG_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Runs on every ingester, but acts only while it is the leader.
 pub(crate) struct ClusterBootstrapper {
@@ -46,18 +48,20 @@ impl ClusterBootstrapper {
     async fn until_bootstrapped(&self) {
         let ControlPlane { group, feed, .. } = &self.plane;
         let mut leadership = group.leadership();
-        let mut logged = String::new();
+        let mut logged: Option<(String, Instant)> = None;
         while feed.state().settings.is_none() {
             if !group.is_leader() {
                 self.gate.open();
             } else if group.read_barrier().await.is_ok() && feed.state().settings.is_none() {
                 let Err(error) = self.found().await else { break };
                 let reason = service::chain(&error);
-                if reason != logged {
+                // The causes differ at each attempt, by the id and the duration of a request.
+                let failure = error.to_string();
+                if logged.as_ref().is_none_or(|(last, at)| *last != failure || at.elapsed() >= LOG_INTERVAL) {
                     error!(reason, "cannot bootstrap the cluster; retrying");
+                    logged = Some((failure, Instant::now()));
                 }
-                self.gate.close(reason.clone());
-                logged = reason;
+                self.gate.close(reason);
                 sleep(RETRY_PAUSE).await;
             }
             if matches!(timeout(ROUND, leadership.changed()).await, Ok(Err(_))) {

@@ -1,8 +1,9 @@
 //! S3 as the object store, over real HTTP with real signatures.
 
+use std::collections::BTreeSet;
 use std::fs;
 
-use tests::s3::MemS3;
+use tests::s3::{BUCKET, MemS3};
 
 use crate::harness::{NornProcess, RemoteWriter, ResultSample, free_ports, now_ms, series, until};
 
@@ -45,6 +46,26 @@ async fn blocks_go_to_s3_and_come_back() {
     norn.kill();
     norn = NornProcess::standalone(dir.path(), port, &flags).await;
     check(&norn, "after kill -9").await;
+}
+
+#[tokio::test]
+async fn a_misspelt_bucket_is_logged_once_with_its_cause_once() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let s3 = MemS3::start().expect("a free port");
+    let text = s3.thanos_yaml("norn").replace(&format!("bucket: {BUCKET}"), "bucket: misspelt");
+    fs::write(dir.path().join("s3.yml"), text).expect("a file");
+    let norn = crate::recovery::begin(dir.path(), "data", &["--objstore.config-file=s3.yml"]);
+    // The reason has the duration of the request, so it changes with each attempt.
+    let mut reasons = BTreeSet::new();
+    until("two attempts", async || {
+        let (_, reason) = norn.api().get("/-/ready").await?;
+        reasons.extend(reason.lines().filter(|line| line.contains("NoSuchBucket")).map(str::to_owned));
+        if reasons.len() > 1 { Ok(()) } else { Err(reason) }
+    })
+    .await;
+    let log = norn.log_text();
+    assert_eq!(log.matches("cannot bootstrap the cluster").count(), 1, "{log}");
+    assert!(log.lines().all(|line| line.matches("<Code>NoSuchBucket").count() <= 1), "{log}");
 }
 
 /// The sum of a metric over its labels, as the process exports it.

@@ -26,12 +26,17 @@ pub enum ServiceError {
 }
 
 /// Joins an error and its sources into one line, outermost first, for logs and messages.
+///
+/// Errors of some libraries end with the text of their source, which is then not repeated.
 pub fn chain(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
-        text.push_str(": ");
-        text.push_str(&error.to_string());
+        let message = error.to_string();
+        if !text.ends_with(&message) {
+            text.push_str(": ");
+            text.push_str(&message);
+        }
         cause = error.source();
     }
     text

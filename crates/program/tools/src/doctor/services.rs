@@ -1,7 +1,5 @@
 //! The checks of other servers: the bucket, and remote clusters.
 
-use std::error::Error as _;
-
 use api::OtherCluster;
 use block::{MissingCapability, ObjectBucket, ObjectStoreConfig};
 use discovery::Config;
@@ -74,12 +72,7 @@ pub(super) async fn bucket(flags: &DoctorFlags, config: &Config) -> Result<Vec<F
 }
 
 fn refusal(error: object_store::Error) -> Finding {
-    // The client's errors repeat their sources, except for those of connections.
-    let mut cause = error.to_string();
-    let root = std::iter::successors(error.source(), |&error| error.source()).last().map(ToString::to_string);
-    if let Some(root) = root.filter(|root| !cause.contains(root)) {
-        cause = format!("{cause}: {root}");
-    }
+    let cause = service::chain(&error);
     let lowercase = cause.to_lowercase();
     let known = REMEDIES.iter().find(|(words, _)| words.iter().any(|word| lowercase.contains(word)));
     Finding::failure(
