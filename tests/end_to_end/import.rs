@@ -260,4 +260,10 @@ async fn an_import_fills_what_is_missing_and_names_overlaps_and_gaps() {
     expect("count_over_time(theirs[1d])", 480.0).await;
     import(&["--again", "--interleave"]);
     expect("count_over_time(both[1d])", 770.0).await;
+
+    until("the importer to leave the list of members", async || {
+        let members = api.json("/api/v1/status/cluster").await?["data"]["members"].to_string();
+        if members.contains("\"import\"") { Err(members) } else { Ok(()) }
+    })
+    .await;
 }

@@ -99,6 +99,17 @@ pub struct ClusterMember {
 }
 
 impl ClusterMember {
+    /// The name under which `norn import` is a member.
+    pub const IMPORT_NAME: &str = "import";
+    /// How the names begin under which `norn backup` is a member.
+    pub const BACKUP_PREFIX: &str = "backup-";
+
+    /// Returns whether it is a command that joined for one job, so that nobody expects it back.
+    pub fn is_command(&self) -> bool {
+        let has_reserved_name = self.name == Self::IMPORT_NAME || self.name.starts_with(Self::BACKUP_PREFIX);
+        self.role == MemberRole::Compactor && self.http_address.is_empty() && has_reserved_name
+    }
+
     /// Returns a live member without addresses. Its id and epoch are assigned when it joins.
     pub(crate) fn new(name: String, role: MemberRole) -> Self {
         Self {

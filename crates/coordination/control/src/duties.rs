@@ -143,7 +143,8 @@ impl ControlLeader {
         for member in
             state.members.values().filter(|member| !member.live && !state.holds_replicas(member.node))
         {
-            if member.draining || away.get(&member.node).is_some_and(|away| *away >= FORGET_AFTER) {
+            let is_gone_for_good = member.draining || member.is_command();
+            if is_gone_for_good || away.get(&member.node).is_some_and(|away| *away >= FORGET_AFTER) {
                 info!(role = %member.role, name = member.name, node = %member.node, "member removed");
                 commands.push(ControlCommand::Forget { node: member.node, epoch: member.epoch });
             }

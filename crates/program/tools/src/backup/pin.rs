@@ -41,7 +41,7 @@ impl PinnedState {
         let contact = ClusterContact::from_flags(&cluster)?;
         let destination = flags.to_dir.iter().chain(&flags.to_file).find_map(|path| path.canonicalize().ok());
         let hash = crc32c::crc32c(destination.unwrap_or_default().as_os_str().as_encoded_bytes());
-        let name = format!("backup-{hash:08x}");
+        let name = format!("{}{hash:08x}", cluster::ClusterMember::BACKUP_PREFIX);
         let seen = state_without(&contact, &name).await?;
         let config = SessionConfig {
             cluster: seen.settings.as_ref().map(|settings| settings.name.clone()).unwrap_or_default(),

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use crate::contact::ClusterContact;
 
 /// The member name of the importer.
-const NAME: &str = "import";
+const NAME: &str = cluster::ClusterMember::IMPORT_NAME;
 /// The importer's role: like a compactor, it writes blocks and commits them.
 const ROLE: MemberRole = MemberRole::Compactor;
 /// How long to wait for another importer (longer than a lease), and how often to check on it.
