@@ -140,12 +140,16 @@ impl HealthWatch {
     /// Logs the problems that have begun or ended, and sets their gauges.
     fn show_changes(&self, before: &[HealthProblem], now: &[HealthProblem]) {
         let unhealthy = &self.metrics.unhealthy;
-        for HealthProblem { part, peer, text } in now.iter().filter(|problem| !problem.is_among(before)) {
-            warn!(part, peer, problem = text, "this ingester is unhealthy");
+        for problem in now.iter().filter(|problem| !problem.is_among(before)) {
+            let HealthProblem { part, peer, text } = problem;
+            let [began, _] = problem.log_messages();
+            warn!(part, peer, problem = text, "{began}");
             unhealthy.get_or_create(&PartLabels { part, peer: peer.clone() }).set(1);
         }
-        for HealthProblem { part, peer, .. } in before.iter().filter(|problem| !problem.is_among(now)) {
-            info!(part, peer, "this part of the ingester is healthy again");
+        for problem in before.iter().filter(|problem| !problem.is_among(now)) {
+            let HealthProblem { part, peer, .. } = problem;
+            let [_, ended] = problem.log_messages();
+            info!(part, peer, "{ended}");
             let labels = PartLabels { part, peer: peer.clone() };
             if peer.is_empty() {
                 unhealthy.get_or_create(&labels).set(0);

@@ -27,6 +27,17 @@ pub(super) struct HealthProblem {
 }
 
 impl HealthProblem {
+    /// Returns the log messages for its beginning and its end. A link also fails when the peer dies, so they blame neither end.
+    pub(super) fn log_messages(&self) -> [&'static str; 2] {
+        match self.part {
+            LINK => [
+                "a peer is slow or does not answer; it may be down",
+                "the peer answers in time again, or is known to be dead",
+            ],
+            _ => ["this ingester is unhealthy", "this part of the ingester is healthy again"],
+        }
+    }
+
     /// Returns whether one of these problems is about the same part.
     pub(super) fn is_among(&self, problems: &[Self]) -> bool {
         problems.iter().any(|other| self.part == other.part && self.peer == other.peer)
@@ -135,6 +146,14 @@ mod tests {
         let reported =
             [1, 1, 0, 1, 1, 1, 0, 1, 0, 0, 0].map(|found| lasting.update(vec![disk.clone(); found]).len());
         assert_eq!(reported, [0, 0, 0, 0, 0, 1, 1, 1, 1, 1, 0]);
+    }
+
+    #[test]
+    fn a_silent_peer_does_not_make_this_ingester_unhealthy() {
+        for (part, is_own) in [(DISK, true), (NETWORK, true), (LINK, false)] {
+            let messages = HealthProblem { part, peer: String::new(), text: String::new() }.log_messages();
+            assert_eq!(messages.map(|message| message.contains("healthy")), [is_own; 2], "{messages:?}");
+        }
     }
 
     #[tokio::test]
