@@ -130,6 +130,9 @@ impl<D> Config<D> {
         let main = self.redacted.file.at(key);
         match &self.redacted_node {
             Some(node) if IN_EITHER_FILE.contains(&key) => (main.or(node.file.at(key)), None),
+            Some(node) if key.starts_with("norn.global.") && node.file.at("norn.global").is_none() => {
+                (main, None)
+            }
             Some(node) if key.starts_with("norn.") => (node.file.at(key), main),
             Some(node) => (main, node.file.at(key)),
             None => (main, None),
@@ -137,6 +140,7 @@ impl<D> Config<D> {
     }
 
     /// Takes the section `norn` from another file. The keys of `IN_EITHER_FILE` count there only if this one lacks them.
+    /// `norn.global` is taken as a whole, from this file if the other lacks it.
     pub fn take_norn_from(&mut self, node: Self) {
         let own = std::mem::replace(&mut self.norn, node.norn);
         self.norn.limits = own.limits.or(self.norn.limits.take());
@@ -146,6 +150,9 @@ impl<D> Config<D> {
         self.norn.blocked_queries = own.blocked_queries.or(self.norn.blocked_queries.take());
         self.norn.push_relabel = own.push_relabel.or(self.norn.push_relabel.take());
         self.norn.counts_usage |= own.counts_usage;
+        if node.redacted.file.at("norn.global").is_none() {
+            self.norn.global = own.global;
+        }
         self.redacted_node = Some(node.redacted);
     }
 

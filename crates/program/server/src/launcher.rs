@@ -70,11 +70,12 @@ pub(crate) fn run(flags: &ClusterFlags) -> Result<(), FatalError> {
             counts_usage: false,
             blocked_queries: None,
             push_relabel: None,
+            global: Default::default(),
             ..norn
         };
         if tls.is_some() || rest != NornConfig::default() {
             warn!(
-                "norn cluster ignores keys of the section norn in {}: it reads only limits, ha_pairs, rules, access_file, usage, blocked_queries, push_relabel_configs, cluster.key_file and the Alertmanager's file",
+                "norn cluster ignores keys of the section norn in {}: it reads only global, limits, ha_pairs, rules, access_file, usage, blocked_queries, push_relabel_configs, cluster.key_file and the Alertmanager's file",
                 file.display()
             );
         }
