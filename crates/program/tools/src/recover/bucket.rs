@@ -30,7 +30,7 @@ pub(super) async fn run(flags: &RecoverBucketFlags, out: &mut dyn Write) -> Resu
         true => from_blocks::rebuild(&objects, out).await?,
         false => manifest(&*objects).await?,
     };
-    let shipped = shipping::survey(&*objects, &state).await.map_err(store_error)?;
+    let mut shipped = shipping::survey(&*objects, &state).await.map_err(store_error)?;
     if let Some(shard) = shipped.ahead.first() {
         let text = format!(
             "manifest {} is older than the shipped log of shard {shard}, and lacks its last blocks: restore the later manifests, \
@@ -39,7 +39,16 @@ pub(super) async fn run(flags: &RecoverBucketFlags, out: &mut dyn Write) -> Resu
         );
         return Err(FatalError::failed(text).into());
     }
+    let owner = BucketOwner::read_with_heartbeat(&*objects).await.map_err(store_error)?;
+    let is_copy = owner.is_some_and(|owner| correct_times_of_copies(&mut shipped, &owner));
     describe(&state, &shipped, out)?;
+    if is_copy {
+        writeln!(
+            out,
+            "The objects are newer than the cluster's last heartbeat, so they are copies. The times above are that heartbeat's; \
+             the last shipment may be earlier."
+        )?;
+    }
     missing::check(&*objects, &state, flags, out).await?;
     if !flags.yes {
         writeln!(out, "Nothing was changed. Add --yes when every ingester's disk is permanently lost.")?;
@@ -103,6 +112,21 @@ async fn announce_wait(objects: &dyn ObjectStore, out: &mut dyn Write) -> Result
 
 fn store_error(error: object_store::Error) -> FatalError {
     FatalError::failed(format!("object store: {error}"))
+}
+
+/// Replaces the times at which the owner cannot have shipped any more by that of its last heartbeat; returns whether there were any.
+///
+/// The time of a shipment is that of its object, which a copy changes. A heartbeat has its time in its content.
+fn correct_times_of_copies(shipped: &mut ShippedLogs, owner: &BucketOwner) -> bool {
+    let timeout_ms = owner.heartbeat_timeout(owner.heartbeat_ms).as_millis() as i64;
+    let mut is_copy = false;
+    for at_ms in shipped.shards_at_ms.values_mut().chain(&mut shipped.alerts_at_ms) {
+        if at_ms.ms_since(owner.heartbeat_ms) > timeout_ms {
+            *at_ms = owner.heartbeat_ms;
+            is_copy = true;
+        }
+    }
+    is_copy
 }
 
 /// Prints what the bucket holds, and the time from which samples are lost.
