@@ -91,6 +91,8 @@ service::metrics! {
         level: Gauge = "level",
         /// Raft groups with two replicas in one availability zone
         groups_sharing_zone: Gauge = "groups_sharing_zone",
+        /// Whether a Raft group has too few replicas to survive the loss of an ingester; 0 for norn standalone
+        redundancy_missing: Gauge = "redundancy_missing",
         /// Size of the control state as JSON; each member but scrapers holds it
         pub(crate) state_bytes: Gauge = "state_bytes",
     }
@@ -100,6 +102,7 @@ impl ClusterMetrics {
     pub(crate) fn set(&self, state: &ControlState) {
         self.level.set(i64::from(state.level.0));
         self.groups_sharing_zone.set(state.groups_sharing_zone() as i64);
+        self.redundancy_missing.set(i64::from(state.missing_redundancy().is_some()));
     }
 
     /// Measures the control state after it has changed, until shutdown.

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 use serde_json::json;
 
@@ -10,7 +11,7 @@ use crate::harness::{
     recover_bucket, series, until,
 };
 use crate::long_views::norn;
-use crate::recovery::{begin, count, not_ready};
+use crate::recovery::{begin, count, files, not_ready};
 
 const ROUTES: &str = "--alertmanager.config-file=routes.yml";
 const INGESTERS: [&str; 3] = ["ingester-0", "ingester-1", "ingester-2"];
@@ -90,6 +91,18 @@ async fn start_single(dir: &Path, flags: &[&str]) -> NornProcess {
     norn
 }
 
+/// Waits until `norn admin shards` gives all three shards this state, and the metric of missing redundancy has this value.
+async fn wait_for_signs(cluster: &LocalCluster, dir: &Path, state: &str, value: u8) {
+    let ingester = cluster.node("ingester-0");
+    until(state, async || {
+        let (_, shards) = norn(&["admin", "shards", "--cluster.address", &ingester.grpc], dir);
+        let (_, metrics) = ApiClient::new(&ingester.http).get("/metrics").await?;
+        let has_metric = metrics.contains(&format!("\nnorn_cluster_redundancy_missing {value}"));
+        if has_metric && shards.matches(state).count() == 3 { Ok(()) } else { Err(shards) }
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_number_of_replicas_changes_at_a_reload_and_too_few_are_reported() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -115,9 +128,13 @@ async fn the_number_of_replicas_changes_at_a_reload_and_too_few_are_reported() {
     reload("    shards:", "    replicas: 1\n    shards:");
     let warnings = wait_for_replicas(&api, 1).await;
     assert!(warnings.contains("shards have 1 of 3 replicas"), "{warnings}");
+    let status = api.json("/api/v1/status/cluster").await.expect("it answers");
+    assert_eq!(status["data"]["lacksRedundancy"], true);
+    wait_for_signs(&cluster, dir, "under-replicated", 1).await;
     assert!(doctor().contains("warn  replicas: by the state of the running cluster"), "{}", doctor());
     reload("    replicas: 1\n", "");
     assert_eq!(wait_for_replicas(&api, 3).await, "null");
+    wait_for_signs(&cluster, dir, "settled", 0).await;
     assert!(doctor().contains("ok    replicas: by the state of the running cluster"), "{}", doctor());
     cluster.kill("ingester-0").await;
     assert_eq!(count(&api, "kept").await, Ok(20));
@@ -158,4 +175,54 @@ async fn a_bucket_that_lacks_the_blocks_is_claimed_only_if_an_operator_says_so()
     let _kept = start("empty");
     until("a manifest", async || recover_bucket(dir, &[&bucket(dir, "empty"), "--accept-missing"]).await)
         .await;
+}
+
+#[tokio::test]
+async fn the_time_of_a_copy_is_not_taken_for_that_of_the_last_shipment() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    let flag = bucket(dir, "bucket");
+    let single = start_single(dir, &[&flag]).await;
+    write(&single, now_ms()).await;
+    stop(single).await;
+    let original = recover_bucket(dir, &[&flag]).await.expect("a manifest");
+    assert!(!original.contains("copies"), "{original}");
+
+    let copied_at = std::time::UNIX_EPOCH + Duration::from_secs(4_102_444_800);
+    let mut paths = vec![dir.join("bucket")];
+    while let Some(path) = paths.pop() {
+        paths.extend(files(&path, ""));
+        fs::File::open(path).and_then(|file| file.set_modified(copied_at)).expect("a file");
+    }
+    let copy = recover_bucket(dir, &[&flag]).await.expect("a manifest");
+    assert!(copy.contains("copies") && !copy.contains("2100-01-01"), "{copy}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_local_clusters_can_be_joined() {
+    let address = format!("127.0.0.1:{}", free_ports(1));
+    let sections = [
+        ("us", format!("listen_address: '{address}'")),
+        ("eu", format!("clusters: [{{name: us, addresses: ['{address}']}}]")),
+    ];
+    let mut running = Vec::new();
+    for (name, section) in sections {
+        let dir = tempfile::tempdir().expect("a directory");
+        let config = format!(
+            "{NO_SCRAPES}global: {{external_labels: {{cluster: {name}}}}}\nnorn: {{global: {{{section}}}}}\n"
+        );
+        fs::write(dir.path().join("prometheus.yml"), config).expect("a file");
+        let mut cluster = LocalCluster::start(dir.path(), &["--config.file=prometheus.yml".to_owned()]).await;
+        let logs = cluster.launcher().log_text() + &cluster.log_text("querier");
+        assert!(!logs.contains("ignores keys") && !logs.contains("norn.global"), "{logs}");
+        let samples = [series("kept", &[], vec![(now_ms(), 1.0)])];
+        until("a write", async || cluster.remote("ingester-0").write(&samples).await).await;
+        running.push((cluster, dir));
+    }
+    let eu = running[1].0.api();
+    until("the series of both", async || match eu.instant("count by (cluster) (kept)", None).await? {
+        clusters if clusters.len() == 2 => Ok(()),
+        clusters => Err(format!("{clusters:?}")),
+    })
+    .await;
 }

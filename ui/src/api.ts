@@ -242,6 +242,8 @@ export interface Cluster {
   level?: number;
   /** Why the level is not higher, where a higher one is to come. */
   nextLevel?: string;
+  /** Present if the loss of one ingester would stop the cluster; a warning says why. */
+  lacksRedundancy?: boolean;
   members: Member[];
   control: Replica[];
   shards: Shard[];

@@ -41,7 +41,8 @@ pub(crate) struct ClusterOverview {
 pub async fn cluster_status(state: &ControlState, connector: &Connector) -> ClusterStatus {
     let IngesterReports { mut replicas, mut health, software, next_level, mut warnings } =
         ask_all(state, connector).await;
-    warnings.extend(state.missing_redundancy().map(|missing| missing.to_string()));
+    let missing_redundancy = state.missing_redundancy();
+    warnings.extend(missing_redundancy.as_ref().map(ToString::to_string));
     let ingesters = state.members.values().filter(|member| member.role == MemberRole::Ingester);
     let control = ingesters.map(|member| replica(state, CONTROL_GROUP, member.node, &mut replicas)).collect();
     let settings = state.settings.as_ref();
@@ -51,6 +52,7 @@ pub async fn cluster_status(state: &ControlState, connector: &Connector) -> Clus
         version: state.version,
         level: state.level.0,
         next_level,
+        lacks_redundancy: missing_redundancy.is_some(),
         members: state
             .members
             .values()

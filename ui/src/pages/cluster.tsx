@@ -10,6 +10,8 @@ import { Answered, Bar, Card, type Column, DataTable, Empty, Notice, Page, Pill,
 const EVERY_MS = 2000;
 /** How many slots all shards share. */
 const SLOTS = 4096;
+/** How many replicas a shard needs to survive the loss of one. */
+const REPLICAS_MIN = 3;
 /** With more shards than this, single squares cannot be told apart. */
 const MATRIX_SHARDS_MAX = 256;
 /** How many zones are counted beside the title. */
@@ -61,7 +63,7 @@ export default function ClusterPage() {
             <Members told={told} />
             <Latencies members={told.members} />
             <Placement told={told} />
-            <Shards shards={told.shards} />
+            <Shards told={told} />
             <Groups told={told} />
           </>
         )}
@@ -251,7 +253,9 @@ function Replicas({ of }: { of: Replica[] }) {
   });
 }
 
-function Shards({ shards }: { shards: Shard[] }) {
+function Shards({ told }: { told: Cluster }) {
+  const { shards } = told;
+  const isUnderReplicated = (shard: Shard) => told.lacksRedundancy === true && shard.replicas.length < REPLICAS_MIN;
   const [text, setText] = useState('');
   const [onlyBad, setOnlyBad] = useState(false);
   if (shards.length === 0) {
@@ -262,7 +266,7 @@ function Shards({ shards }: { shards: Shard[] }) {
     );
   }
   const isMeant = (shard: Shard) =>
-    (!onlyBad || !isSound(shard)) &&
+    (!onlyBad || !isSound(shard) || isUnderReplicated(shard)) &&
     (text === '' || String(shard.shard) === text || shard.replicas.some((replica) => replica.name.includes(text)));
   const rows = shards.filter(isMeant);
   const columns: Column<Shard>[] = [
@@ -278,6 +282,7 @@ function Shards({ shards }: { shards: Shard[] }) {
       cell: (shard) => (
         <>
           <Replicas of={shard.replicas} />
+          {isUnderReplicated(shard) && <Pill tone="warn">under-replicated: stops if an ingester is lost</Pill>}
           {!shard.settled && <small>others are taking over</small>}
         </>
       ),

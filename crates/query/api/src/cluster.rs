@@ -6,7 +6,7 @@
 //! (replicas of the control group), `shards` and `jobs`. `release` and `level` of a member are there once the control
 //! group's leader knows them. A replica that did not answer has only `node`, `name`, `live` and `leaving`, and a
 //! warning names it. `blocks` takes `limit` (1 to 10,000, default 1,000) and `offset`; it returns `total` and `blocks`,
-//! latest end first. Times are ms since the epoch.
+//! latest end first. Times are ms since the epoch. `cluster` has `lacksRedundancy` if the loss of one ingester would stop it.
 //!
 //! `/api/v1/status/limits` takes `limit` (1 to 1,000, default 100). It returns `label`, `series` and `limit` of all
 //! series, `totalReached` (in any shard), `fullIngesters`, and `values` of the label, those with the most series first:
@@ -132,6 +132,9 @@ fn write_cluster(json: &mut JsonWriter, status: &ClusterStatus) {
         json.count("level", status.level);
         if !status.next_level.is_empty() {
             json.text("nextLevel", &status.next_level);
+        }
+        if status.lacks_redundancy {
+            json.member("lacksRedundancy").boolean(true);
         }
         json.member("members").array(&status.members, |json, member| {
             json.object(|json| {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use api::{ClusterStatus, HaPairStatus, MemberStatus, ReplicaStatus, ShardStatus};
 use cluster::ClusterLevel;
+use cluster::settings::REPLICAS;
 use serde_json::{Map, Value};
 
 use crate::cli::OutputFormat;
@@ -147,15 +148,17 @@ pub(super) fn level(status: &ClusterStatus) -> AdminTable {
     }
 }
 
-fn state(shard: &ShardStatus) -> &'static str {
+fn state(status: &ClusterStatus, shard: &ShardStatus) -> &'static str {
     if leader(&shard.replicas).is_none() {
         "unavailable"
     } else if !shard.settled {
         "changing"
-    } else if shard.replicas.iter().all(|replica| replica.live && replica.raft.is_some()) {
-        "settled"
-    } else {
+    } else if shard.replicas.iter().any(|replica| !replica.live || replica.raft.is_none()) {
         "degraded"
+    } else if status.lacks_redundancy && shard.replicas.len() < REPLICAS as usize {
+        "under-replicated"
+    } else {
+        "settled"
     }
 }
 
@@ -168,7 +171,7 @@ pub(super) fn shards(status: &ClusterStatus) -> AdminTable {
             shard.slots.to_string(),
             leader.map_or_else(|| "none".to_owned(), |leader| leader.name.clone()),
             names(&shard.replicas),
-            state(shard).to_owned(),
+            state(status, shard).to_owned(),
             raft.map(|raft| raft.series.to_string()).unwrap_or_default(),
             raft.map(|raft| raft.samples.to_string()).unwrap_or_default(),
             shard.blocks.to_string(),
@@ -309,11 +312,11 @@ mod tests {
     #[test]
     fn a_shard_is_settled_only_when_all_replicas_answer() {
         let mut shard = ShardStatus { settled: true, ..status().shards.remove(0) };
-        assert_eq!(state(&shard), "degraded");
+        assert_eq!(state(&status(), &shard), "degraded");
         shard.replicas[2] = replica(3, "follower", 4, 9);
-        assert_eq!(state(&shard), "settled");
+        assert_eq!(state(&status(), &shard), "settled");
         shard.replicas[0].raft = None;
-        assert_eq!(state(&shard), "unavailable");
+        assert_eq!(state(&status(), &shard), "unavailable");
     }
 
     #[test]

@@ -88,7 +88,7 @@ fn marked(mut displayed: tables::AdminTable) -> tables::AdminTable {
         for row in &mut displayed.rows {
             let mark = match row[column].as_str() {
                 "live" | "settled" => '●',
-                "draining" | "changing" | "degraded" => '▲',
+                "draining" | "changing" | "degraded" | "under-replicated" => '▲',
                 "dead" | "no answer" | "none" | "unavailable" => '◆',
                 _ => continue,
             };

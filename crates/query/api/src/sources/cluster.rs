@@ -154,6 +154,8 @@ pub struct ClusterStatus {
     pub level: u32,
     /// Why the level is not higher; empty when no higher one is to come.
     pub next_level: String,
+    /// Whether a group has too few replicas to survive the loss of an ingester. A warning says why.
+    pub lacks_redundancy: bool,
     /// All members, live or not.
     pub members: Vec<MemberStatus>,
     /// The replicas of the control group.
