@@ -237,7 +237,7 @@ const OWNERS: [DependencyOwner; 24] = [
     DependencyOwner { dependency: "rustls*", crates: &["http_client", "proto", "service"], roles: false },
     DependencyOwner { dependency: "hickory*", crates: &["discovery"], roles: false },
     DependencyOwner { dependency: "lettre", crates: &["alertmanager", "notifier"], roles: false },
-    DependencyOwner { dependency: "reqwest", crates: &["promload"], roles: false },
+    DependencyOwner { dependency: "reqwest", crates: &["block", "promload"], roles: false },
     DependencyOwner { dependency: "kube*", crates: &["discovery", "operator"], roles: false },
     DependencyOwner { dependency: "serde-saphyr", crates: &["config"], roles: false },
     DependencyOwner { dependency: "tracing-subscriber", crates: &["service"], roles: false },

@@ -6,6 +6,7 @@
 mod region;
 mod thanos;
 mod transport;
+mod upload;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,13 +20,14 @@ use object_store::local::LocalFileSystem;
 use object_store::{BackoffConfig, Certificate, ClientOptions, ObjectStore, RetryConfig};
 
 use self::transport::BucketConnector;
+use self::upload::UploadSettings;
 use crate::bucket::open_bucket;
 use crate::error::BlockError;
 
 /// The region of a bucket for which none is known.
 const DEFAULT_REGION: &str = "us-east-1";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The longest wait for a response, and the longest silence within it. A large upload has more time.
+/// The longest wait for a response, and the longest silence within it. A large upload goes on while it makes progress.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// Retries of one request within the S3 client, and the time they may take together.
 const REQUEST_RETRIES_MAX: usize = 3;
@@ -146,7 +148,14 @@ pub fn open_store(config: &ObjectStoreConfig) -> Result<Arc<dyn ObjectStore>, Bl
 pub(crate) fn s3_builder(s3: &S3Config) -> Result<AmazonS3Builder, BlockError> {
     let scheme = if s3.insecure { "http" } else { "https" };
     let host = if s3.virtual_hosted { format!("{}.{}", s3.bucket, s3.endpoint) } else { s3.endpoint.clone() };
-    let client = client_options(s3)?;
+    let authorities = read_authorities(s3)?;
+    let client = client_options(s3, &authorities)?;
+    let uploads = UploadSettings {
+        silence_max: READ_TIMEOUT,
+        allows_http: s3.insecure,
+        accepts_any_certificate: s3.options.accepts_any_certificate,
+        authorities,
+    };
     let retry = RetryConfig {
         backoff: BackoffConfig::default(),
         max_retries: REQUEST_RETRIES_MAX,
@@ -179,7 +188,7 @@ pub(crate) fn s3_builder(s3: &S3Config) -> Result<AmazonS3Builder, BlockError> {
         .with_config(AmazonS3ConfigKey::S3Endpoint, format!("{scheme}://{host}"))
         .with_virtual_hosted_style_request(s3.virtual_hosted)
         .with_client_options(client)
-        .with_http_connector(BucketConnector { silence_max: READ_TIMEOUT })
+        .with_http_connector(BucketConnector { uploads })
         .with_retry(retry);
     // The signature needs that hash anyway.
     let builder =
@@ -197,7 +206,14 @@ fn sts_transport(s3: &S3Config, client: &ClientOptions) -> Result<Option<Arc<dyn
     Ok(Some(Arc::new(client.map_err(|error| config_error(format!("http_config.tls_config: {error}")))?)))
 }
 
-fn client_options(s3: &S3Config) -> Result<ClientOptions, BlockError> {
+/// Returns the PEM of `ca_file`; empty without one.
+fn read_authorities(s3: &S3Config) -> Result<Vec<u8>, BlockError> {
+    let Some(file) = &s3.options.authorities_file else { return Ok(Vec::new()) };
+    std::fs::read(file)
+        .map_err(|error| config_error(format!("http_config.tls_config.ca_file {}: {error}", file.display())))
+}
+
+fn client_options(s3: &S3Config, authorities: &[u8]) -> Result<ClientOptions, BlockError> {
     let mut client = ClientOptions::new()
         .with_allow_http(s3.insecure)
         .with_allow_invalid_certificates(s3.options.accepts_any_certificate)
@@ -205,10 +221,7 @@ fn client_options(s3: &S3Config) -> Result<ClientOptions, BlockError> {
         .with_read_timeout(READ_TIMEOUT)
         .with_timeout_disabled();
     if let Some(file) = &s3.options.authorities_file {
-        let read = std::fs::read(file).map_err(|error| error.to_string());
-        let certificates =
-            read.and_then(|pem| Certificate::from_pem_bundle(&pem).map_err(|error| error.to_string()));
-        let certificates = certificates.map_err(|error| {
+        let certificates = Certificate::from_pem_bundle(authorities).map_err(|error| {
             config_error(format!("http_config.tls_config.ca_file {}: {error}", file.display()))
         })?;
         for certificate in certificates {

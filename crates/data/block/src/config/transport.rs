@@ -1,14 +1,15 @@
 //! How requests reach a bucket whose address stands for many servers.
 //!
-//! - A read without a response after [`HEDGE_AFTER`] is sent again on a new connection. The first attempt goes on, so a slow bucket
+//! - A read without a response after [`HEDGE_AFTER`] is sent again on a new connection, a few times. The first attempt goes on, so a slow bucket
 //!   still works. Writes are never sent twice here.
 //! - When that hedge wins, or a request times out, the idle connections are closed: they may lead to the same dead server.
-//! - The timeout of a large upload grows with its size. The library's read timeout would also run while the body is sent.
+//! - Large uploads go through `upload`.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::future::select_ok;
 use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
@@ -16,26 +17,27 @@ use object_store::client::{
 };
 use tokio::sync::{OnceCell, Semaphore};
 
+use super::upload::{UploadSettings, Uploader};
+
 /// How long a read waits for the start of its response before it is hedged.
 const HEDGE_AFTER: Duration = Duration::from_secs(2);
+/// How often one read is hedged: a load balancer may choose the dead server again.
+const HEDGES_PER_READ_MAX: u32 = 3;
 /// The maximum number of hedges at once, so that a bucket that is slow for all gets little more load.
 const HEDGES_MAX: usize = 16;
-/// The slowest upload that is waited for. TCP itself gives up on a server that acknowledges nothing for 30 seconds.
-const UPLOAD_BYTES_PER_SECOND_MIN: usize = 32 << 10;
 /// A request with a longer body counts as a large upload.
 const SMALL_BODY_BYTES_MAX: usize = 64 << 10;
 
 /// Creates the HTTP client of a bucket.
 #[derive(Debug)]
 pub(super) struct BucketConnector {
-    /// The longest silence of the store.
-    pub(super) silence_max: Duration,
+    pub(super) uploads: UploadSettings,
 }
 
 #[derive(Debug)]
 struct BucketTransport {
     options: ClientOptions,
-    silence_max: Duration,
+    uploads: UploadSettings,
     /// Replacing them closes their idle connections; requests in flight go on.
     pools: Mutex<Arc<ConnectionPools>>,
     /// Keeps no connection.
@@ -47,7 +49,7 @@ struct BucketTransport {
 #[derive(Debug, Default)]
 struct ConnectionPools {
     usual: OnceCell<HttpClient>,
-    uploads: OnceCell<HttpClient>,
+    uploads: OnceCell<Uploader>,
 }
 
 impl HttpConnector for BucketConnector {
@@ -57,7 +59,7 @@ impl HttpConnector for BucketConnector {
         let pools = ConnectionPools { usual: usual.into(), uploads: OnceCell::new() };
         Ok(HttpClient::new(BucketTransport {
             options: options.clone(),
-            silence_max: self.silence_max,
+            uploads: self.uploads.clone(),
             pools: Mutex::new(Arc::new(pools)),
             unpooled: OnceCell::new(),
             hedges: Semaphore::new(HEDGES_MAX),
@@ -72,7 +74,7 @@ impl HttpService for BucketTransport {
         let response = if request.method().is_safe() {
             self.read(&pools, request).await
         } else if request.body().content_length() > SMALL_BODY_BYTES_MAX {
-            self.upload(&pools, request).await
+            pools.uploads.get_or_try_init(|| Uploader::new(self.uploads.clone())).await?.send(request).await
         } else {
             self.send(&pools, request).await
         };
@@ -94,36 +96,27 @@ impl BucketTransport {
         pools: &Arc<ConnectionPools>,
         request: HttpRequest,
     ) -> Result<HttpResponse, HttpError> {
+        let hedges = async {
+            tokio::time::sleep(HEDGE_AFTER).await;
+            select_ok((0..HEDGES_PER_READ_MAX).map(|earlier| Box::pin(self.hedge(request.clone(), earlier))))
+                .await
+        };
         tokio::select! {
             biased;
             response = self.send(pools, request.clone()) => response,
             // A hedge that fails leaves the first attempt running.
-            Ok(response) = self.hedge(request) => {
+            Ok((response, _)) = hedges => {
                 self.discard(pools);
                 Ok(response)
             }
         }
     }
 
-    async fn hedge(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        tokio::time::sleep(HEDGE_AFTER).await;
+    async fn hedge(&self, request: HttpRequest, earlier: u32) -> Result<HttpResponse, HttpError> {
+        tokio::time::sleep(HEDGE_AFTER * earlier).await;
         let _permit = self.hedges.acquire().await.expect("the semaphore is never closed");
         let options = self.options.clone().with_pool_max_idle_per_host(0);
         self.unpooled.get_or_try_init(|| make_client(options)).await?.execute(request).await
-    }
-
-    async fn upload(&self, pools: &ConnectionPools, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let options = self.options.clone().with_read_timeout_disabled();
-        let client = pools.uploads.get_or_try_init(|| make_client(options)).await?;
-        let sending =
-            Duration::from_secs((request.body().content_length() / UPLOAD_BYTES_PER_SECOND_MIN) as u64);
-        let exchange = async {
-            // This client has no timeout of its own, so the short response is read here too.
-            let (head, body) = client.execute(request).await?.into_parts();
-            Ok(HttpResponse::from_parts(head, body.bytes().await?.into()))
-        };
-        let response = tokio::time::timeout(self.silence_max + sending, exchange).await;
-        response.map_err(|elapsed| HttpError::new(HttpErrorKind::Timeout, elapsed))?
     }
 
     /// Closes the idle connections, unless another request has done so since these pools were taken.
@@ -189,7 +182,13 @@ mod tests {
 
     fn client(silence_max: Duration) -> HttpClient {
         let options = ClientOptions::new().with_allow_http(true).with_timeout_disabled();
-        BucketConnector { silence_max }.connect(&options.with_read_timeout(silence_max)).unwrap()
+        let uploads = UploadSettings {
+            silence_max,
+            allows_http: true,
+            accepts_any_certificate: false,
+            authorities: Vec::new(),
+        };
+        BucketConnector { uploads }.connect(&options.with_read_timeout(silence_max)).unwrap()
     }
 
     /// Returns the number of the connection that answered.
@@ -214,7 +213,8 @@ mod tests {
         let reads =
             futures::future::try_join_all((0..4).map(|_| ask(&client, "GET", &url, 0))).await.unwrap();
         let first_new = reads.into_iter().max().unwrap() + 1;
-        dead_below.store(first_new, Ordering::Relaxed);
+        // The first hedge finds a dead server too.
+        dead_below.store(first_new + 1, Ordering::Relaxed);
         assert!(ask(&client, "GET", &url, 0).await.unwrap() >= first_new);
         // A write is not hedged, so it would time out on one of the other dead connections.
         assert!(ask(&client, "PUT", &url, 0).await.unwrap() >= first_new);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use config::HttpUrl;
 use config::discovery::{KubernetesServer, SERVICE_ACCOUNT_DIR};
 use futures::stream::try_unfold;
-use http::header::{HeaderValue, USER_AGENT};
+use http::header::{CONNECTION, HeaderValue, USER_AGENT};
 use http::{Request, Response};
 use http_body::Frame;
 use http_body_util::StreamBody;
@@ -60,7 +60,10 @@ async fn from_kubeconfig(file: &Path) -> Result<Client, String> {
     let read = blocking(move || Kubeconfig::read_from(path)).await.map_err(|error| error.to_string())?;
     let read = read.map_err(|error| chain(&error))?;
     let config = Config::from_custom_kubeconfig(read, &KubeConfigOptions::default()).await;
-    Client::try_from(config.map_err(|error| chain(&error))?).map_err(|error| chain(&error))
+    let mut config = config.map_err(|error| chain(&error))?;
+    // Each request gets a connection of its own, as in `send`. After a timeout, the library would try its idle ones in turn.
+    config.headers.push((CONNECTION, HeaderValue::from_static("close")));
+    Client::try_from(config).map_err(|error| chain(&error))
 }
 
 /// Sends a request over a connection of its own: most are watches, which last for minutes.
