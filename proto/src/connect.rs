@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use futures::{Stream, StreamExt as _};
+use http_body_util::BodyExt as _;
 use hyper_util::rt::TokioIo;
 use service::connection_limit::ConnectionLimit;
 use service::files::FollowedValue;
@@ -103,6 +104,18 @@ pub fn noticing(channel: Channel, begun: Option<&Arc<Notify>>) -> Channel {
             begun.notify_one();
         }
         response
+    }))
+}
+
+/// Returns a channel that calls `on_frame` for each piece of a response.
+pub fn observing(channel: Channel, on_frame: impl Fn() + Clone + Send + Sync + 'static) -> Channel {
+    BoxCloneSyncService::new(channel.map_response(move |response: http::Response<Body>| {
+        response.map(|body| {
+            Body::new(body.map_frame(move |frame| {
+                on_frame();
+                frame
+            }))
+        })
     }))
 }
 

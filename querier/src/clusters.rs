@@ -4,11 +4,13 @@
 //!    several clusters.
 //! 2. Their announcements say which clusters exist, the route to each, and which data each is likely to hold. `own` is what this
 //!    querier announces of the local cluster.
-//! 3. `choice` makes the sources of a query from them, and `rule_scope` those of a rule. `crate::fan_out` reads them.
+//! 3. `choice` makes the sources of a query from them, `rule_scope` those of a rule, and `as_cluster` those of a query that
+//!    takes the view of one cluster. `crate::fan_out` reads them.
 //!
 //! Invariants: an entry is never silently skipped: it answers, or is reported as missing. No cluster is read over two routes,
 //! so nothing is counted twice.
 
+mod as_cluster;
 mod choice;
 mod files;
 mod own;
@@ -32,6 +34,7 @@ pub(crate) use self::own::OwnCluster;
 pub(crate) use self::rule_scope::RuleViews;
 use crate::QuerierError;
 use crate::local::late;
+use crate::metrics::EntryMetrics;
 use crate::sources::known::ways;
 use crate::sources::same_labels::{leave_one, set_times};
 use crate::sources::thanos_stores::ThanosStores;
@@ -75,6 +78,7 @@ pub(crate) struct ClusterSet {
     entries: RwLock<Arc<Vec<Arc<FollowedEntry>>>>,
     limits: FanOutLimits,
     engine: Engine,
+    metrics: EntryMetrics,
     /// The name that a querier without a cluster has in paths.
     name: String,
 }
@@ -86,6 +90,7 @@ impl ClusterSet {
         thanos: ThanosStores,
         limits: FanOutLimits,
         engine: Engine,
+        metrics: EntryMetrics,
     ) -> Self {
         Self {
             own,
@@ -94,6 +99,7 @@ impl ClusterSet {
             entries: RwLock::default(),
             limits,
             engine,
+            metrics,
             name: format!("{:016x}", RandomState::new().hash_one(std::process::id())),
         }
     }
@@ -106,7 +112,7 @@ impl ClusterSet {
         let mut entries = self.entries.write();
         let entry = |config: RemoteCluster| match entries.iter().find(|entry| entry.config == config) {
             Some(known) => Ok(Arc::clone(known)),
-            None => FollowedEntry::follow(context, config),
+            None => FollowedEntry::follow(context, config, &self.metrics),
         };
         let all = configs.into_iter().map(entry).collect::<Result<_, _>>()?;
         *entries = Arc::new(all);
@@ -190,13 +196,16 @@ pub async fn probe_clusters(config: &GlobalConfig) -> Result<Vec<OtherCluster>, 
     let context = ServiceContext::new("probe");
     let _ends_workers = context.shutdown().drop_guard();
     let no_queries = FanOutLimits { timeout: Duration::ZERO, series_max: 0 };
-    let thanos = ThanosStores::new(&context, config, no_queries.timeout).map_err(QuerierError::Clusters)?;
+    let metrics = EntryMetrics::default();
+    let thanos =
+        ThanosStores::new(&context, config, no_queries.timeout, &metrics).map_err(QuerierError::Clusters)?;
     let clusters = ClusterSet::new(
         None,
         Arc::default(),
         thanos,
         no_queries,
         Engine::new(promql::EngineConfig::default()),
+        metrics,
     );
     files::read_all(config).and_then(|all| clusters.set(&context, all)).map_err(QuerierError::Clusters)?;
     clusters.looked_at().await;

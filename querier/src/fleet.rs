@@ -3,10 +3,12 @@
 //! 1. `plan` says which heads and blocks hold a time range.
 //! 2. `nodes` and `replicas` choose the replica of each shard, and `hedge` asks a second one when the first is slow. `reads`
 //!    records which one answered.
-//! 3. `owners` chooses the gateway for each shard's blocks; this module falls back from one gateway to the next.
+//! 3. `owners` chooses the gateway for each shard's blocks; this module falls back from one gateway to the next, and
+//!    `gateway_hedge` asks a second one when the first is slow.
 //! 4. `select` receives series, `lists` their labels, and `changes` what has changed since an earlier query.
 
 pub(crate) mod changes;
+mod gateway_hedge;
 mod gateway_wait;
 pub(crate) mod hedge;
 pub(crate) mod lists;
@@ -89,6 +91,8 @@ pub(crate) struct DataFleet {
     pub(crate) replicas: KnownReplicas,
     /// Of the reads of heads.
     pub(crate) paces: PeerPaces,
+    /// Of the reads of blocks.
+    gateway_paces: PeerPaces,
     /// How long a shard may be without a replica that answers.
     pub(crate) leader_timeout: Duration,
 }
@@ -106,7 +110,7 @@ pub(crate) struct ViewOptions<'a> {
     /// Records how heads were read, and limits how stale they may be.
     pub(crate) reads: &'a HeadReads,
     pub(crate) admission: &'a QueryAdmission,
-    /// Notified when an ingester begins to answer.
+    /// Notified when a peer begins to answer.
     pub(crate) begun: Option<&'a Arc<Notify>>,
 }
 
@@ -145,6 +149,7 @@ impl DataFleet {
             gateway_wait: GatewayWait::default(),
             replicas: KnownReplicas::default(),
             paces: PeerPaces::new(HEDGE_DELAY_MIN),
+            gateway_paces: PeerPaces::new(gateway_hedge::DELAY_MIN),
             leader_timeout,
         }
     }
@@ -249,7 +254,7 @@ impl DataFleet {
     }
 
     /// Asks one gateway. After the inner error, another gateway should be tried.
-    pub(crate) async fn ask_gateway<T, F, Fut>(
+    async fn ask_one_gateway<T, F, Fut>(
         &self,
         options: ViewOptions<'_>,
         state: &ControlState,
@@ -274,7 +279,8 @@ impl DataFleet {
         let mut may_repeat = true;
         let response = loop {
             let begun = Arc::new(Notify::new());
-            let client = store_client(noticing(self.channel_of(&path)?, Some(&begun)));
+            let client =
+                store_client(noticing(noticing(self.channel_of(&path)?, options.begun), Some(&begun)));
             tokio::select! {
                 biased;
                 response = call(client, scope.clone()) => break response,

@@ -56,6 +56,8 @@ service::metrics! {
         pub(crate) retries: Counter = "norn_querier_retries",
         /// Reads for which followers were asked beside a slow leader
         pub(crate) hedged: Counter = "norn_querier_hedged_reads",
+        /// Reads of blocks for which a second gateway was asked beside a slow one
+        pub(crate) gateway_hedges: Counter = "norn_querier_gateway_hedges",
         /// Selects with a partial response because a shard or gateway was missing
         pub(crate) partial: Counter = "norn_querier_partial_answers",
         /// Reads whose catalogue version had become too old
@@ -68,6 +70,38 @@ service::metrics! {
         pub(crate) usage_send_failures: Counter = "norn_usage_send_failures",
         /// Times that reads of metrics found no room in the usage book
         pub(crate) usage_overflows: Counter = "norn_usage_overflows",
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct EntryLabels {
+    entry: String,
+}
+
+service::metrics! {
+    /// Of the reads of other clusters and of Thanos, by their entry in the configuration.
+    pub(crate) struct EntryMetrics {
+        /// Reads of another cluster or of Thanos that were repeated after a connection or a proxy failed
+        retries: Family<EntryLabels, Counter> = "norn_querier_remote_retries",
+        /// Reads of another cluster or of Thanos that were also sent on another connection, because the first was slow or silent
+        hedges: Family<EntryLabels, Counter> = "norn_querier_remote_hedges",
+    }
+}
+
+/// The counters of one entry.
+#[derive(Clone, Default)]
+pub(crate) struct EntryCounters {
+    pub(crate) retries: Counter,
+    pub(crate) hedges: Counter,
+}
+
+impl EntryMetrics {
+    pub(crate) fn counters(&self, entry: &str) -> EntryCounters {
+        let labels = EntryLabels { entry: entry.to_owned() };
+        EntryCounters {
+            retries: self.retries.get_or_create_owned(&labels),
+            hedges: self.hedges.get_or_create_owned(&labels),
+        }
     }
 }
 

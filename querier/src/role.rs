@@ -26,7 +26,7 @@ use crate::config::AdminApi;
 use crate::fleet::DataFleet;
 use crate::fleet::owners::BlockOwners;
 use crate::local::view::ClusterViews;
-use crate::metrics::QuerierMetrics;
+use crate::metrics::{EntryMetrics, QuerierMetrics};
 use crate::query_log::{NotedQueries, QueryLog};
 use crate::serve::clusters::ClustersService;
 use crate::serve::rules::InstantService;
@@ -101,11 +101,13 @@ impl QuerierRole {
         let own = is_member.then(|| Arc::new(OwnCluster::new(views.clone(), TimestampMs::now)));
         let remote_reads = Arc::clone(&config.remote_reads);
         let timeout = config.global.timeout;
-        let thanos =
-            ThanosStores::new(context, &config.norn.global, timeout).map_err(QuerierError::Clusters)?;
-        let engine_of_own = config.engine.clone();
+        let entries = EntryMetrics::default();
+        context.metrics().register(|registry| entries.register(registry));
+        let thanos = ThanosStores::new(context, &config.norn.global, timeout, &entries);
+        let thanos = thanos.map_err(QuerierError::Clusters)?;
         let limits = FanOutLimits { timeout, series_max: config.series_max };
-        let clusters = Arc::new(ClusterSet::new(own, remote_reads, thanos, limits, engine_of_own));
+        let clusters =
+            Arc::new(ClusterSet::new(own, remote_reads, thanos, limits, config.engine.clone(), entries));
         let cluster_list = Arc::new(ClusterList::new(Arc::clone(&clusters), context.clone()));
         cluster_list.set(&config.norn.global)?;
         // A querier without a cluster has no state; the clusters that it asks note its reads.

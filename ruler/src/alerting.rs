@@ -27,7 +27,7 @@ use session::{ClusterSession, LiveMembership, NOTIFIER_LEASE, SessionError};
 use tracing::warn;
 
 pub(crate) use self::moved::FormerRules;
-use crate::expand::{TemplateExpander, generator_url};
+use crate::expand::{TemplateExpander, generator_url, view_parameters};
 use crate::gaps::DataGaps;
 use crate::load::LoadedGroup;
 use crate::metrics::AlertMetrics;
@@ -329,7 +329,10 @@ impl GroupAlerts {
     fn source(&self, id: RuleId) -> Arc<str> {
         let index = self.rules.iter().find(|(_, known)| **known == id).map(|(index, _)| *index);
         let link = match index.map(|index| &self.group.rules[index]) {
-            Some(RuleConfig::Alerting(rule)) => generator_url(&self.external_url(), &rule.expr),
+            Some(RuleConfig::Alerting(rule)) => {
+                let view = view_parameters(&self.session.state(), self.group.reads.scope);
+                generator_url(&self.external_url(), &rule.expr, &view)
+            }
             _ => return Arc::default(),
         };
         if link.len() <= SOURCE_BYTES_MAX { link } else { Arc::default() }

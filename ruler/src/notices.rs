@@ -13,7 +13,7 @@ use session::{ClusterSession, LiveMembership};
 use tracing::warn;
 
 use crate::AlertSettings;
-use crate::expand::generator_url;
+use crate::expand::{generator_url, view_parameters};
 use crate::load::LoadedGroup;
 use crate::senders::{AlertSenders, SendRight};
 
@@ -140,7 +140,8 @@ impl GroupNotices {
             return;
         }
         let state = self.session.state();
-        let url = generator_url(&self.settings.url_in(&state), &rule.expr);
+        let view = view_parameters(&state, self.group.reads.scope);
+        let url = generator_url(&self.settings.url_in(&state), &rule.expr, &view);
         self.senders.send(notices, self.settings.labels_in(&state), url, right).await;
     }
 }

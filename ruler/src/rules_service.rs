@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use alerts::{AlertState, RuleAlert};
-use config::rules::RuleConfig;
+use config::rules::{RuleConfig, RuleScope};
 use model::LabelSet;
 use proto::rules::rules_server::Rules;
 use proto::rules::{
@@ -26,7 +26,9 @@ pub(crate) struct RulesService {
 impl Rules for RulesService {
     async fn groups(&self, request: Request<GroupsRequest>) -> Result<Response<GroupsResponse>, Status> {
         let request = request.into_inner();
-        let groups = self.groups.status().into_iter().map(|group| group_to_wire(group, &request)).collect();
+        let url = self.groups.alert_settings().url_in(&self.groups.ports.session.state());
+        let groups =
+            self.groups.status().into_iter().map(|group| group_to_wire(group, &url, &request)).collect();
         let last_gap =
             self.groups.ports.gaps.last().map(|gap| DataGap { start_ms: gap.start.0, end_ms: gap.end.0 });
         Ok(Response::new(GroupsResponse { groups, last_gap }))
@@ -41,13 +43,16 @@ impl Rules for RulesService {
     }
 }
 
-fn group_to_wire(group: GroupStatus, request: &GroupsRequest) -> WireGroup {
+fn group_to_wire(group: GroupStatus, external_url: &str, request: &GroupsRequest) -> WireGroup {
     WireGroup {
         file: group.file,
         name: group.name,
         interval_seconds: group.interval.as_secs_f64(),
         limit: group.limit,
         has_scope: group.scope.is_some(),
+        reads_own: group.scope == Some(RuleScope::Own),
+        external_url: external_url.to_owned(),
+        cluster: String::new(),
         held: group.held,
         last_evaluation_ms: group.last_evaluation_ms.unwrap_or_default().0,
         evaluation_seconds: group.evaluation_time.as_secs_f64(),

@@ -108,6 +108,93 @@ async fn rules_read_their_own_cluster_unless_they_ask_for_more() {
     .await;
 }
 
+const ERRORS: &str = r#"sum by (route) (requests{code="500"}) / route:requests:sum"#;
+
+/// Starts `us`, and `eu`, which reads it. Both have requests and their recorded sum: a tenth fails in `eu`, and half in `us`.
+async fn start_with_errors(dir: &Path, rules: &str) -> [NornProcess; 2] {
+    let (us, far) = start_cluster(dir, "us", "").await;
+    fs::write(dir.join("routes.yml"), "route: {receiver: r}\nreceivers: [{name: r}]\n").expect("a file");
+    let global = format!(
+        "{{clusters: [{{name: far, addresses: ['{far}']}}]}}, alertmanager: {{config_file: routes.yml}}"
+    );
+    let eu = start_eu(dir, rules, &global).await;
+    for (norn, errors) in [(&eu, 10.0), (&us, 50.0)] {
+        let at_ms = now_ms() - 60_000;
+        let written = [
+            series("requests", &[("route", "/"), ("code", "500")], vec![(at_ms, errors)]),
+            series("route:requests:sum", &[("route", "/")], vec![(at_ms, 100.0)]),
+        ];
+        until("an acknowledgement", async || RemoteWriter::new(&norn.address).write(&written).await).await;
+    }
+    recorded(&eu.api(), "sum(requests)", 60.0).await;
+    [eu, us]
+}
+
+async fn answer(api: &ApiClient, path: &str, parameters: &[(&str, &str)]) -> Value {
+    let (_, text) = api.ask(path, parameters).await.expect("it answers");
+    serde_json::from_str(&text).expect("JSON")
+}
+
+#[tokio::test]
+async fn the_link_of_an_alert_shows_what_its_rule_saw() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let both = r#"sum(requests{cluster=~"eu|us"})"#;
+    let rules = serde_json::json!({"groups": [
+        {"name": "unset", "rules": [{"alert": "0.1", "expr": ERRORS}, {"alert": "60", "expr": both}]},
+        {"name": "own", "scope": "own", "rules": [{"alert": "10", "expr": both}]},
+        {"name": "all", "scope": "all", "rules": [{"alert": "2", "expr": "count(requests)"}]},
+    ]});
+    let [eu, _us] = start_with_errors(dir.path(), &rules.to_string()).await;
+    let api = eu.api();
+    let alerts = until("all alerts", async || {
+        let alerts = api.json("/api/v2/alerts").await?;
+        alerts.as_array().filter(|alerts| alerts.len() == 4).cloned().ok_or_else(|| alerts.to_string())
+    })
+    .await;
+    for alert in alerts {
+        let link = alert["generatorURL"].as_str().expect("a link");
+        let (_, parameters) = link.split_once("?g0.expr=").expect("an expression");
+        let shown = api.json(&format!("/api/v1/query?query={parameters}")).await.expect("it answers");
+        assert_eq!(shown["data"]["result"][0]["value"][1], alert["labels"]["alertname"], "{link}: {shown}");
+    }
+    let groups = api.data("/api/v1/rules", &[]).await.expect("it answers");
+    let own = serde_json::json!({"name": "eu", "labels": {"cluster": "eu"}, "own": true, "url": format!("http://{}", eu.address)});
+    assert_eq!((&groups["groups"][0]["cluster"], &groups["groups"][0]["scope"]), (&own, &"all".into()));
+}
+
+#[tokio::test]
+async fn a_match_that_only_external_labels_prevent_is_explained() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let [eu, _us] = start_with_errors(dir.path(), "groups: []").await;
+    let api = eu.api();
+    let end = now_ms() / 1000;
+    let [start, end] = [end - 20, end].map(|seconds| seconds.to_string());
+    // Range queries, since the result cache must keep both ways of matching apart.
+    let range = [("query", ERRORS), ("start", &start), ("end", &end), ("step", "5")];
+    for (name, ratio) in [("eu", "0.1"), ("us", "0.5"), ("far", "0.5")] {
+        for chosen in [name, ""] {
+            let plain =
+                answer(&api, "/api/v1/query_range", &[&range[..], &[("clusters", chosen)]].concat()).await;
+            assert_eq!(plain["data"]["result"], Value::Array(Vec::new()));
+            assert!(plain["infos"].to_string().contains("external labels (cluster)"), "{chosen}: {plain}");
+        }
+        let seen = answer(&api, "/api/v1/query_range", &[&range[..], &[("as_cluster", name)]].concat()).await;
+        let series = seen["data"]["result"].as_array().expect("series");
+        assert_eq!(
+            (series.len(), &series[0]["values"][0][1], &seen["infos"]),
+            (1, &ratio.into(), &Value::Null),
+            "{seen}"
+        );
+    }
+    let joins = answer(&api, "/api/v1/query_joins", &[("query", ERRORS)]).await;
+    assert_eq!(joins["data"][0]["suggestion"], ERRORS.replace("(route)", "(route, cluster)"), "{joins}");
+    let other =
+        answer(&api, "/api/v1/query", &[("query", "sum by (code) (requests) / route:requests:sum")]).await;
+    assert_eq!(other["infos"], Value::Null, "more than external labels is in the way");
+    let unknown = answer(&api, "/api/v1/query", &[("query", ERRORS), ("as_cluster", "mars")]).await;
+    assert!(unknown["error"].to_string().contains("mars"), "{unknown}");
+}
+
 #[tokio::test]
 async fn recorded_series_match_as_in_prometheus_despite_external_labels() {
     let dir = tempfile::tempdir().expect("a directory");

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use api::{Completeness, QueryAdmission, QueryContext, ReadScope, ViewSource};
-use model::{TimeRange, TimestampMs};
+use model::{LabelSet, TimeRange, TimestampMs};
 use storage::Queryable;
 
 use super::{ClusterSet, own};
@@ -128,8 +128,11 @@ impl ClusterSet {
                 series_max: options.series_max,
                 ..own.views.pinned(options.completeness, options.admission.clone())
             },
+            engine: self
+                .engine
+                .clone()
+                .with_external_names(known.iter().flat_map(|known| known.external.keys().cloned()).collect()),
             known,
-            engine: self.engine.clone(),
         });
         let mut chosen = ChosenClusters { own, remotes, unknown: None, held, series_max: options.series_max };
         chosen.split_entries();
@@ -193,7 +196,10 @@ impl ClusterSet {
 
 impl ViewSource for ClusterSet {
     fn view(&self, context: &QueryContext) -> Arc<dyn Queryable> {
-        let scope = context.read_scope();
+        let mut scope = context.read_scope().clone();
+        if let Some(wanted) = &scope.as_cluster {
+            scope.clusters = self.standpoint(wanted).clusters;
+        }
         let is_alone = !self.reads_others() && self.remote_reads.is_empty() && scope.clusters.is_empty();
         if let Some(own) = &self.own
             && (scope.is_own || is_alone)
@@ -204,7 +210,25 @@ impl ViewSource for ClusterSet {
         if scope.is_own {
             return Arc::new(chosen.fan_out(Vec::new()));
         }
-        self.with_other_systems(chosen, scope, context.admission())
+        self.with_other_systems(chosen, &scope, context.admission())
+    }
+
+    fn implied_labels(&self, scope: &ReadScope) -> LabelSet {
+        scope.as_cluster.as_ref().map(|wanted| self.standpoint(wanted).implied_labels).unwrap_or_default()
+    }
+
+    fn external_names(&self) -> Vec<String> {
+        let mut names = BTreeSet::new();
+        if let Some(own) = &self.own
+            && let Some(settings) = &own.views.fleet.session.state().settings
+        {
+            names.extend(settings.external_labels.keys().cloned());
+        }
+        for entry in self.entries().iter() {
+            let clusters = entry.status().borrow().clusters.clone().unwrap_or_default();
+            names.extend(clusters.iter().flat_map(|known| known.external.keys().cloned()));
+        }
+        names.into_iter().collect()
     }
 
     fn reads_other_systems(&self) -> bool {

@@ -13,7 +13,7 @@ use proto::query::RuleScope;
 use storage::Queryable;
 
 use super::ClusterSet;
-use crate::sources::KnownCluster;
+use crate::sources::{KnownCluster, RemoteQuerier};
 
 /// The views for the query of one rule.
 pub(crate) struct RuleViews<'a> {
@@ -40,10 +40,10 @@ impl ViewSource for RuleViews<'_> {
 
     /// Returns the external labels if the rule reads only the own cluster, else none. Such a rule was written for Prometheus, where
     /// no series has them.
-    fn implied_labels(&self) -> LabelSet {
+    fn implied_labels(&self, _: &ReadScope) -> LabelSet {
         let all = self.clusters;
         match &all.own {
-            Some(own) if !all.reads_others() || all.clusters_of(self) == all.own_and_named(&[]) => {
+            Some(own) if !all.reads_others() || all.clusters_of(self) == all.read_by_own_rule(None) => {
                 session::external_labels(&own.views.fleet.session.state()).label_set().clone()
             }
             _ => LabelSet::default(),
@@ -75,30 +75,35 @@ impl ClusterSet {
         match rule.scope {
             RuleScope::All => Vec::new(),
             RuleScope::Unset if self.inherits_global_rules() => Vec::new(),
-            RuleScope::Own => self.own_and_named(&[]),
-            RuleScope::Unset => {
-                // The evaluation reports a query that does not parse.
-                let expr = promql::parse_with(rule.query, self.engine.config().parser).ok();
-                let matchers: Vec<&Matcher> =
-                    expr.iter().flat_map(|expr| expr.selectors().flatten()).collect();
-                self.own_and_named(&matchers)
-            }
+            RuleScope::Own => self.read_by_own_rule(None),
+            RuleScope::Unset => self.read_by_own_rule(Some(rule.query)),
         }
     }
 
-    /// Returns the names of the own cluster, of those that hold its past, and of those that the matchers name.
-    fn own_and_named(&self, matchers: &[&Matcher]) -> Vec<String> {
+    fn read_by_own_rule(&self, query: Option<&str>) -> Vec<String> {
         let (own, remotes) = self.parties();
-        let own = own.unwrap_or_default();
+        self.read_by_rule(&own.unwrap_or_default(), &remotes, query)
+    }
+
+    /// Returns the names of a rule's own cluster, of those that hold its past, and of those that the matchers of `query` name.
+    pub(super) fn read_by_rule(
+        &self,
+        own: &KnownCluster,
+        remotes: &[RemoteQuerier],
+        query: Option<&str>,
+    ) -> Vec<String> {
+        // The evaluation reports a query that does not parse.
+        let expr = query.and_then(|query| promql::parse_with(query, self.engine.config().parser).ok());
+        let matchers: Vec<&Matcher> = expr.iter().flat_map(|expr| expr.selectors().flatten()).collect();
         let is_named = |entry: &str, labels: Option<&LabelSet>| {
             matchers.iter().any(|matcher| match labels {
-                Some(labels) => names_cluster(matcher, &own, labels),
-                None => may_name_silent_entry(matcher, &own, entry),
+                Some(labels) => names_cluster(matcher, own, labels),
+                None => may_name_silent_entry(matcher, own, entry),
             })
         };
         let mut names = vec![own.uuid.clone()];
-        for remote in &remotes {
-            for known in &remote.clusters {
+        for remote in remotes {
+            for known in remote.clusters.iter().filter(|known| known.uuid != own.uuid) {
                 let is_own_past = known.external == own.external && known.until_ms.is_some();
                 let labels = remote.has_labels().then(|| LabelSet::from_pairs(&known.external));
                 if is_own_past || is_named(remote.name(), labels.as_ref()) {

@@ -1,14 +1,16 @@
 //! Answers the queriers of other clusters.
 
+mod heartbeats;
+
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use access::Caller;
-use api::{AlertList, ApiError, Completeness, Queries, QueryAdmission, Targets};
+use api::{AlertList, ApiError, Completeness, Queries, QueryAdmission, Targets, ViewSource as _};
 use bytes::Bytes;
-use futures::Stream;
 use futures::stream::{self, StreamExt as _};
+use futures::{FutureExt as _, Stream};
 use model::{ErrorKind, IntervalAggregate, TimeRange};
 use proto::clusters::clusters_server::Clusters as ClustersApi;
 use proto::clusters::scope::Completeness as WireCompleteness;
@@ -34,11 +36,12 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
+use self::heartbeats::with_heartbeats;
 use crate::clusters::{ChosenClusters, ClusterSet};
 use crate::fan_out::FanOut;
 use crate::local::queryable::PartSet;
 use crate::sources::{ClusterMark, KnownCluster, SourceChanges, SourceOptions, mark_from_wire, mark_to_wire};
-use crate::status::pages::{label_alerts, label_targets};
+use crate::status::pages::{label_alerts, label_targets, mark_own_groups};
 use crate::status::rules::RulersPort;
 use crate::status::targets::{ScrapersPort, distinct_dropped};
 
@@ -59,6 +62,7 @@ const PACKS_IN_FLIGHT_MAX: usize = 4;
 const READER: &str = "querier of another cluster";
 
 /// gRPC service for the queriers of other clusters.
+#[derive(Clone)]
 pub(crate) struct ClustersService {
     pub(crate) clusters: Arc<ClusterSet>,
     pub(crate) queries: Arc<Queries>,
@@ -153,6 +157,47 @@ impl ClustersService {
         self.queries.read_for_others(completeness(&scope), attempt).await.map_err(|error| refused(&error))
     }
 
+    async fn selected_parts(self, request: WireSelectRequest) -> Result<ResponseStream<SelectPart>, Status> {
+        let WireSelectRequest { scope, select } = request;
+        let request = select_request(&select.ok_or_else(|| missing("what to select"))?).await?;
+        self.queries.note_usage(&Caller::UNRESTRICTED, READER, [&request.matchers]);
+        let memory = self.queries.engine().query_memory();
+        let run = |view: Arc<FanOut>| {
+            let request = &request;
+            let memory = &memory;
+            async move { view.select_parts(request, memory).await }
+        };
+        let set = self.read(scope, run).await?;
+        Ok(stream::iter(parts(set)).map(Ok).boxed())
+    }
+
+    async fn evaluated_parts(self, request: EvaluateRequest) -> Result<ResponseStream<EvaluatePart>, Status> {
+        let EvaluateRequest { scope, fragment } = request;
+        let observer = self.queries.usage_observer(&Caller::UNRESTRICTED, READER);
+        let engine = &self
+            .queries
+            .engine()
+            .clone()
+            .observed(observer)
+            .with_external_names(self.clusters.external_names());
+        let run = |view: Arc<FanOut>| {
+            let fragment = &fragment;
+            async move {
+                let frames = engine.evaluate_fragment(view, fragment).await;
+                frames.map_err(|error| StorageError::new(error.kind(), error.to_string()))
+            }
+        };
+        let frames = self.read(scope, run).await?.unwrap_or_default();
+        let part = async |frame: Bytes| {
+            let size = WorkSize::small_if(frame.len() <= INLINE_PACK_BYTES_MAX);
+            let packed = size.run(move || pack_bytes(&frame)).await;
+            let packed = packed
+                .map_err(|error| status(ErrorKind::Internal, format!("compression failed: {error}")))?;
+            Ok(EvaluatePart { frame: Some(packed) })
+        };
+        Ok(stream::iter(frames).map(part).buffered(PACKS_IN_FLIGHT_MAX).boxed())
+    }
+
     /// Reads from a new view of the clusters of a scope.
     async fn attempt<T, F: Future<Output = Result<T, StorageError>>>(
         &self,
@@ -245,6 +290,7 @@ impl ClustersApi for ClustersService {
             if !unchanged || reported.at.elapsed() >= LIFE_INTERVAL {
                 let announcement = Announcement {
                     unchanged,
+                    sends_heartbeats: true,
                     release: cluster::MemberRelease::own().release,
                     querier: all.identity().0,
                     clusters: if unchanged { Vec::new() } else { clusters.clone() },
@@ -263,42 +309,20 @@ impl ClustersApi for ClustersService {
         &self,
         request: Request<WireSelectRequest>,
     ) -> Result<Response<Self::SelectStream>, Status> {
-        let WireSelectRequest { scope, select } = request.into_inner();
-        let request = select_request(&select.ok_or_else(|| missing("what to select"))?).await?;
-        self.queries.note_usage(&Caller::UNRESTRICTED, READER, [&request.matchers]);
-        let memory = self.queries.engine().query_memory();
-        let run = |view: Arc<FanOut>| {
-            let request = &request;
-            let memory = &memory;
-            async move { view.select_parts(request, memory).await }
-        };
-        let set = self.read(scope, run).await?;
-        Ok(Response::new(stream::iter(parts(set)).map(Ok).boxed()))
+        let request = request.into_inner();
+        let is_wanted = request.scope.as_ref().is_some_and(|scope| scope.wants_heartbeats);
+        let parts = self.clone().selected_parts(request).boxed();
+        Ok(Response::new(if is_wanted { with_heartbeats(parts).await? } else { parts.await? }))
     }
 
     async fn evaluate(
         &self,
         request: Request<EvaluateRequest>,
     ) -> Result<Response<Self::EvaluateStream>, Status> {
-        let EvaluateRequest { scope, fragment } = request.into_inner();
-        let observer = self.queries.usage_observer(&Caller::UNRESTRICTED, READER);
-        let engine = &self.queries.engine().clone().observed(observer);
-        let run = |view: Arc<FanOut>| {
-            let fragment = &fragment;
-            async move {
-                let frames = engine.evaluate_fragment(view, fragment).await;
-                frames.map_err(|error| StorageError::new(error.kind(), error.to_string()))
-            }
-        };
-        let frames = self.read(scope, run).await?.unwrap_or_default();
-        let part = async |frame: Bytes| {
-            let size = WorkSize::small_if(frame.len() <= INLINE_PACK_BYTES_MAX);
-            let packed = size.run(move || pack_bytes(&frame)).await;
-            let packed = packed
-                .map_err(|error| status(ErrorKind::Internal, format!("compression failed: {error}")))?;
-            Ok(EvaluatePart { frame: Some(packed) })
-        };
-        Ok(Response::new(stream::iter(frames).map(part).buffered(PACKS_IN_FLIGHT_MAX).boxed()))
+        let request = request.into_inner();
+        let is_wanted = request.scope.as_ref().is_some_and(|scope| scope.wants_heartbeats);
+        let parts = self.clone().evaluated_parts(request).boxed();
+        Ok(Response::new(if is_wanted { with_heartbeats(parts).await? } else { parts.await? }))
     }
 
     async fn changes(&self, request: Request<ChangesRequest>) -> Result<Response<ChangesResponse>, Status> {
@@ -391,6 +415,7 @@ impl ClustersApi for ClustersService {
         if let Some(own) = &view.own {
             (groups, warnings) = self.rulers.reported(alerts).await;
             label_alerts(&mut groups, &own.view.external);
+            mark_own_groups(&mut groups, &self.clusters);
         }
         let (others, missing) = view.rules(alerts).await.map_err(|error| refused(&error.into()))?;
         groups.extend(others);

@@ -9,6 +9,7 @@ use service::ServiceContext;
 use tokio_util::sync::CancellationToken;
 
 use super::connections::EntryConnections;
+use crate::metrics::EntryCounters;
 
 /// The settings needed to connect to an entry.
 pub(crate) struct CalledEntry<'a> {
@@ -17,6 +18,7 @@ pub(crate) struct CalledEntry<'a> {
     pub(crate) addresses: &'a [ClusterAddress],
     pub(crate) tls: Option<&'a ServerTls>,
     pub(crate) pings: Pings,
+    pub(crate) counters: EntryCounters,
 }
 
 impl CalledEntry<'_> {
@@ -44,7 +46,7 @@ impl CalledEntry<'_> {
         }
         let pings = self.pings;
         let configured = self.addresses.to_vec();
-        Ok(EntryConnections::new(pings, move |address| {
+        Ok(EntryConnections::new(pings, self.counters, move |address| {
             // With TLS, requests name the host of the handshake. Without it, an address that was written out names itself.
             let names_itself =
                 dialer.is_none() && configured.contains(&ClusterAddress::Fixed(address.to_owned()));

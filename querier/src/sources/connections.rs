@@ -5,9 +5,12 @@
 //!
 //! - A read whose connection fails is repeated at the next address, or on a new connection to the same one.
 //! - A read that is slow, or whose server seems lost, is hedged on a connection that was opened just now.
+//! - A read that stays silent is hedged again and again, up to its [`SilenceLimit`]: a balancer may choose the dead server each time.
 //! - An error that Norn itself reports is final.
 //!
 //! Every attempt begins anew and owns what it has received, so a stream that breaks halfway contributes nothing.
+
+mod silence;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -25,18 +28,24 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tracing::debug;
 
+pub(crate) use self::silence::SilenceLimit;
+use self::silence::{LastHeard, hedge_silences};
 use crate::fleet::CallError;
 use crate::fleet::hedge::{CallPace, HedgePolicy, hedged};
+use crate::metrics::EntryCounters;
 
-/// How many connections are tried before an entry counts as unreachable, unless it has more addresses than that.
+/// How many connections a read tries, unless the entry has more addresses than that.
 const ATTEMPTS_MIN: usize = 3;
+/// How many are greeted before an entry counts as unreachable. A balancer may choose the dead one of two servers several times.
+const GREETINGS_MIN: usize = 8;
+/// The time between the starts of two greetings.
+const GREETING_INTERVAL: Duration = Duration::from_millis(75);
 /// How often a read is repeated after a status that may be a proxy's. It may also be a server's, which has done the work.
 const ANSWERED_RETRIES_MAX: usize = 1;
-/// The time between the starts of two attempts to reach an entry, and the pause before a read tries an address a third time. A
-/// load balancer needs a moment to notice a server that has stopped.
+/// The pause before a read tries an address a third time. A load balancer needs a moment to notice a server that has stopped.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(250);
-/// How long hedges share a connection. An older one may have died together with the usual one.
-const SPARE_AGE_MAX: Duration = Duration::from_secs(2);
+/// How long hedges share a connection. An older one may have died together with the usual one, or be that of the read's last hedge.
+const SPARE_AGE_MAX: Duration = Duration::from_secs(1);
 /// How long a connection is kept after its last use. Pods come back under new addresses.
 const IDLE_MAX: Duration = Duration::from_secs(600);
 
@@ -51,6 +60,9 @@ pub(crate) struct EntryConnections {
     /// The connection of the latest hedge, with the time when it was opened.
     spare: Mutex<Option<(Arc<ServerConnection>, Instant)>>,
     pace: CallPace,
+    counters: EntryCounters,
+    /// When a read last succeeded.
+    answered_at: Mutex<Option<Instant>>,
 }
 
 struct ServerConnection {
@@ -70,6 +82,7 @@ impl EntryConnections {
     /// `dial` returns a new channel each time.
     pub(crate) fn new(
         pings: Pings,
+        counters: EntryCounters,
         dial: impl Fn(&str) -> Result<Channel, AddressError> + Send + Sync + 'static,
     ) -> Self {
         Self {
@@ -78,6 +91,8 @@ impl EntryConnections {
             usual: Mutex::default(),
             spare: Mutex::default(),
             pace: CallPace::default(),
+            counters,
+            answered_at: Mutex::default(),
         }
     }
 
@@ -141,6 +156,11 @@ impl EntryConnections {
         self.usual.lock().remove(address);
     }
 
+    /// Returns whether a read has succeeded since then.
+    pub(crate) fn has_answered_since(&self, since: Instant) -> bool {
+        self.answered_at.lock().is_some_and(|answered_at| answered_at > since)
+    }
+
     /// Greets servers on new connections, and returns the address and the response of the first that answers. Reads then use its
     /// connection. Attempts overlap, so silent servers cost little more than one timeout of `greet`.
     ///
@@ -152,10 +172,10 @@ impl EntryConnections {
         greet: impl Fn(Channel) -> Fut,
     ) -> Result<(&'a str, T), Vec<String>> {
         let mut pending = FuturesUnordered::new();
-        for (number, address) in attempts(addresses).enumerate() {
+        for (number, address) in attempts(addresses, GREETINGS_MIN).enumerate() {
             let greet = &greet;
             pending.push(async move {
-                sleep(ATTEMPT_INTERVAL * number as u32).await;
+                sleep(GREETING_INTERVAL * number as u32).await;
                 let greeted = match self.dial(address) {
                     Ok(channel) => greet(channel.clone()).await.map(|response| (channel, response)),
                     Err(error) => Err(error.into()),
@@ -185,25 +205,23 @@ impl EntryConnections {
     pub(crate) async fn read<T, Fut: Future<Output = Result<T, CallError>>>(
         &self,
         addresses: &[String],
-        policy: HedgePolicy,
+        (policy, silence): (HedgePolicy, SilenceLimit),
         lost: impl Future<Output = ()>,
         call: impl Fn(Channel) -> Fut,
     ) -> Result<T, FailedRead> {
         let usual = self.usual(&addresses[0])?;
+        let heard = LastHeard::now();
+        let call = |channel| call(heard.observing(channel));
         let begun = Arc::new(Notify::new());
         // A response that has begun is waited for only where pings would find a dead connection.
         let noticed = Some(&begun).filter(|_| self.pings == Pings::Sent);
         let first =
             self.try_in_order(Arc::clone(&usual), addresses, |channel| call(noticing(channel, noticed)));
         let second = async {
-            let others = [&addresses[1..], &addresses[..1]].concat();
-            let spare = self.spare(&others[0], &usual)?;
-            let (response, connection) = self.try_in_order(spare, &others, &call).await?;
+            let (response, connection) = self.hedge(1, &usual, addresses, &call).await?;
             // Under the other policy the first server may only have been slow.
             if policy == HedgePolicy::WhenLost {
-                self.retire(&usual);
-                self.adopt(Arc::clone(&connection));
-                usual.overtaken.cancel();
+                self.replace(&usual, Arc::clone(&connection));
             }
             Ok((response, connection))
         };
@@ -211,9 +229,39 @@ impl EntryConnections {
             usual.overtaken.run_until_cancelled(lost).await;
         };
         // Boxed, because the futures are large.
-        let (response, _) =
-            hedged((&self.pace, policy), &begun, lost, Box::pin(first), Box::pin(second)).await?;
+        let usual_way = hedged((&self.pace, policy), &begun, lost, Box::pin(first), Box::pin(second));
+        let rescue = hedge_silences(silence, &heard, |number| self.hedge(number, &usual, addresses, &call));
+        let response = tokio::select! {
+            biased;
+            outcome = usual_way => outcome?.0,
+            (response, connection) = rescue => {
+                self.replace(&usual, connection);
+                response
+            }
+        };
+        *self.answered_at.lock() = Some(Instant::now());
         Ok(response)
+    }
+
+    /// Reads on a recent connection other than `slow`. A read's hedges are numbered from 1, and each begins at the next address.
+    async fn hedge<T, Fut: Future<Output = Result<T, CallError>>>(
+        &self,
+        number: usize,
+        slow: &Arc<ServerConnection>,
+        addresses: &[String],
+        call: impl Fn(Channel) -> Fut,
+    ) -> Result<(T, Arc<ServerConnection>), FailedRead> {
+        self.counters.hedges.inc();
+        let mut others = addresses.to_vec();
+        others.rotate_left(number % addresses.len());
+        self.try_in_order(self.spare(&others[0], slow)?, &others, call).await
+    }
+
+    /// Moves the reads of a silent connection to one that has answered.
+    fn replace(&self, silent: &Arc<ServerConnection>, answering: Arc<ServerConnection>) {
+        self.retire(silent);
+        self.adopt(answering);
+        silent.overtaken.cancel();
     }
 
     /// Calls on `connection`, which leads to the first address, and then on others. Returns the response with its connection.
@@ -223,7 +271,7 @@ impl EntryConnections {
         addresses: &[String],
         call: impl Fn(Channel) -> Fut,
     ) -> Result<(T, Arc<ServerConnection>), FailedRead> {
-        let mut next = attempts(addresses).enumerate().skip(1);
+        let mut next = attempts(addresses, ATTEMPTS_MIN).enumerate().skip(1);
         let mut answered_retries = 0;
         loop {
             let error = match call(connection.channel.clone()).await {
@@ -246,6 +294,7 @@ impl EntryConnections {
             let Some((number, address)) = next.next().filter(|_| is_repeated) else {
                 return Err(FailedRead { address: connection.address.clone(), error });
             };
+            self.counters.retries.inc();
             if number > addresses.len() {
                 sleep(ATTEMPT_INTERVAL).await;
             }
@@ -261,8 +310,8 @@ impl ServerConnection {
 }
 
 /// Returns the address of each attempt.
-fn attempts(addresses: &[String]) -> impl Iterator<Item = &String> {
-    addresses.iter().cycle().take(addresses.len().max(ATTEMPTS_MIN))
+fn attempts(addresses: &[String], count_min: usize) -> impl Iterator<Item = &String> {
+    addresses.iter().cycle().take(addresses.len().max(count_min))
 }
 
 #[cfg(test)]

@@ -91,6 +91,11 @@ impl KnownCluster {
         [&self.name, &self.uuid].into_iter().chain(self.external.get("cluster")).map(String::as_str)
     }
 
+    /// Returns whether a query may choose the cluster by this name.
+    pub(crate) fn has_name(&self, name: &str) -> bool {
+        self.names().any(|own| own == name)
+    }
+
     /// Returns whether a matcher may take a series of the metrics that `selector` names.
     pub(crate) fn may_match(&self, matcher: &Matcher, selector: &[Matcher]) -> bool {
         let Some(external) = self.external.get(&*matcher.name) else { return true };

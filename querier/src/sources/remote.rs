@@ -33,7 +33,7 @@ use tonic::{Response, Status, Streaming};
 
 use self::list::unpack_list;
 use super::SourceOptions;
-use super::connections::FailedRead;
+use super::connections::{FailedRead, SilenceLimit};
 use super::known::KnownCluster;
 use super::usage::ClusterUsage;
 use super::watch::{EntryHealth, FollowedEntry, WatchedStatus as EntryStatus, client};
@@ -233,6 +233,7 @@ impl RemoteQuerier {
             completeness: completeness.into(),
             series_max: self.options.series_max as u64,
             versions: clusters.iter().filter_map(version).collect(),
+            wants_heartbeats: true,
         }
     }
 
@@ -251,11 +252,16 @@ impl RemoteQuerier {
         self.status.mixed.as_ref().map(|mixed| self.named(&mixed.message))
     }
 
+    /// Returns how long a select or an evaluation may be silent.
+    fn stream_silence(&self) -> SilenceLimit {
+        if self.status.sends_heartbeats { SilenceLimit::HEARTBEATS } else { SilenceLimit::NONE }
+    }
+
     /// Asks one of the entry's queriers. Asks others too if it is or seems unreachable or, where `hedge` allows, is slow.
     async fn ask<T, F, Fut>(
         &self,
         source: RemoteSource<'_>,
-        hedge: HedgePolicy,
+        hedge: (HedgePolicy, SilenceLimit),
         call: F,
     ) -> Result<T, StorageError>
     where
@@ -300,8 +306,8 @@ impl RemoteQuerier {
             let request = request.clone();
             async move { Ok::<_, CallError>(client.changes(request).await?.into_inner()) }
         };
-        let pending =
-            self.usage.timed(self.ask(RemoteSource::Cluster(self.name()), HedgePolicy::WhenLost, call));
+        let hedge = (HedgePolicy::WhenLost, SilenceLimit::NONE);
+        let pending = self.usage.timed(self.ask(RemoteSource::Cluster(self.name()), hedge, call));
         let response = tokio::time::timeout(CHANGES_TIMEOUT, pending).await.ok()?.ok()?;
         self.marked_versions.lock().extend(response.now.iter().map(|mark| (mark.uuid.clone(), mark.version)));
         Some(response)
@@ -322,7 +328,8 @@ impl RemoteQuerier {
             let wire = wire.clone();
             async move { self.read(client.select(wire).await?, request, memory).await }
         };
-        self.usage.timed(self.ask(RemoteSource::Cluster(self.name()), HedgePolicy::WhenLost, call)).await
+        let hedge = (HedgePolicy::WhenLost, self.stream_silence());
+        self.usage.timed(self.ask(RemoteSource::Cluster(self.name()), hedge, call)).await
     }
 
     async fn read(
@@ -336,7 +343,7 @@ impl RemoteQuerier {
         let mut set = PartSet { series: Vec::new(), warnings, memory: memory.empty(), coarse: None };
         let refused = |error: MemoryError| CallError::Local(error.into());
         let mut received = ReceivedBytes { total: &self.received, bytes: 0 };
-        // The first part arrives only after the whole select has finished.
+        // Without heartbeats, the first part arrives only after the whole select has finished.
         let mut next = parts.message().await?;
         while let Some(part) = next {
             set.warnings.extend(part.warnings.iter().map(|warning| self.named(warning)));
@@ -407,6 +414,11 @@ impl RemoteQuerier {
                 ))
             }
         };
-        self.ask(RemoteSource::ClusterLists(self.name()), HedgePolicy::WhenSilent, call).await
+        self.ask(
+            RemoteSource::ClusterLists(self.name()),
+            (HedgePolicy::WhenSilent, SilenceLimit::LISTS),
+            call,
+        )
+        .await
     }
 }

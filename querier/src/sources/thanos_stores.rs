@@ -26,6 +26,7 @@ use service::ServiceContext;
 use self::endpoint::FollowedSource;
 pub(crate) use self::queried::QueriedStores;
 use super::HeldCluster;
+use crate::metrics::EntryMetrics;
 
 /// Thanos endpoints whose series are read.
 pub(crate) struct ThanosStores {
@@ -43,9 +44,10 @@ impl ThanosStores {
         context: &ServiceContext,
         config: &GlobalConfig,
         timeout: Duration,
+        metrics: &EntryMetrics,
     ) -> Result<Self, String> {
         let follow = |config: &ThanosSource| {
-            let source = Arc::new(FollowedSource::new(context, config.clone(), timeout)?);
+            let source = Arc::new(FollowedSource::new(context, config.clone(), timeout, metrics)?);
             let following = Arc::clone(&source).follow(context.shutdown());
             context.spawn(format!("thanos {}", config.name), following);
             Ok(source)

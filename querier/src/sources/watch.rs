@@ -27,6 +27,7 @@ use super::callers::CalledEntry;
 use super::connections::EntryConnections;
 use super::known::KnownCluster;
 use super::mixed_addresses::{self, AnnouncedAt, MixedAddresses};
+use crate::metrics::EntryMetrics;
 
 /// How long a querier may be silent: it sends a keepalive every two seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(8);
@@ -73,6 +74,8 @@ pub(crate) struct WatchedStatus {
     pub(crate) configured_labels: Arc<BTreeMap<String, String>>,
     /// The release of the querier that announced them.
     pub(crate) release: String,
+    /// Whether that querier sends heartbeats while it works on a read.
+    pub(crate) sends_heartbeats: bool,
     /// When its last message arrived.
     pub(crate) heard_at: Option<Instant>,
     /// The round-trip time of an empty request.
@@ -116,13 +119,18 @@ impl FollowedEntry {
     ///
     /// # Errors
     /// A message that names the entry and the certificate that is invalid.
-    pub(crate) fn follow(context: &ServiceContext, config: RemoteCluster) -> Result<Arc<Self>, String> {
+    pub(crate) fn follow(
+        context: &ServiceContext,
+        config: RemoteCluster,
+        metrics: &EntryMetrics,
+    ) -> Result<Arc<Self>, String> {
         let over = context.shutdown().child_token();
         let called = CalledEntry {
             location: format!("norn.global.clusters: {}", config.name),
             addresses: &config.addresses,
             tls: config.tls.as_ref(),
             pings: Pings::Sent,
+            counters: metrics.counters(&config.name),
         };
         let connections = Arc::new(called.connections(context, over.clone())?);
         let configured_labels = Arc::new(config.external_labels.clone());
@@ -202,12 +210,15 @@ impl EntryFollower {
         loop {
             let errors = self.look_up().await;
             let addresses = Arc::clone(&self.status.borrow().addresses);
+            let began = Instant::now();
             match self.connections.reach(&addresses, begin_watch).await {
                 Ok((address, watch)) => {
                     let reason = self.listen(address, watch).await;
                     info!(cluster = self.config.name, address, reason, "remote querier stopped responding");
                     self.connections.disconnect(address);
                 }
+                // A load balancer sent each greeting to a dead server, and a read to a live one.
+                Err(_) if self.connections.has_answered_since(began) => {}
                 Err(reasons) => {
                     self.gone(&[errors, reasons].concat().join("; "));
                     tokio::time::sleep(PAUSE).await;
@@ -341,6 +352,7 @@ impl EntryFollower {
                 self.compare_labels(&clusters);
                 status.clusters = Some(Arc::new(clusters));
                 status.release = announcement.release;
+                status.sends_heartbeats = announcement.sends_heartbeats;
             }
             !was_live || !announcement.unchanged
         });

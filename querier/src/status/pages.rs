@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::{
-    AlertList, Alertmanagers, Completeness, QueryAdmission, RelabelStep, RuleGroups, RulesSource, Targets,
-    TargetsMetadata, TargetsSource,
+    ActiveTarget, AlertList, Alertmanagers, Completeness, GroupCluster, QueryAdmission, RelabelStep,
+    RuleGroups, RulesSource, Targets, TargetsMetadata, TargetsSource,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -21,12 +21,12 @@ use proto::scrape::{Target, TargetsResponse};
 use selection::ExternalLabels;
 use storage::StorageError;
 
-use super::rules::{RulersPort, groups_from_wire};
+use super::rules::{RulersPort, group_from_wire};
 use super::targets::{ScrapersPort, active};
 use crate::clusters::{ChosenClusters, ClusterSet};
 use crate::fan_out::{ReadKind, check_names};
 use crate::sources::remote::{PendingList, RemoteClient};
-use crate::sources::{RemoteQuerier, partial_warning};
+use crate::sources::{KnownCluster, RemoteQuerier, partial_warning};
 
 /// The rules of all clusters.
 pub(crate) struct AllRules {
@@ -67,10 +67,28 @@ impl ChosenClusters {
             warnings.extend(missing);
             groups.extend(found.groups.into_iter().map(|group| {
                 let file = format!("{}:{}", remote.name(), group.file);
-                Group { file, ..group }
+                let cluster = match remote.clusters.as_slice() {
+                    // Releases before 0.5.0 do not name it.
+                    [only] => only.uuid.clone(),
+                    _ => group.cluster,
+                };
+                Group { file, cluster, ..group }
             }));
         }
         Ok((groups, warnings))
+    }
+
+    /// Returns the cluster that evaluates a group.
+    fn cluster_of(&self, group: &Group) -> Option<GroupCluster> {
+        let own = self.own.as_ref().and_then(|own| own.known.as_ref());
+        if let Some(own) = own.filter(|own| own.uuid == group.cluster) {
+            return Some(GroupCluster { is_own: true, ..group_cluster(own, &own.name, group) });
+        }
+        self.remotes.iter().find_map(|remote| {
+            let known = remote.clusters.iter().find(|known| known.uuid == group.cluster)?;
+            let name = if remote.clusters.len() == 1 { remote.name() } else { &known.name };
+            Some(group_cluster(known, name, group))
+        })
     }
 
     /// Returns the active targets of remote clusters in wire format. Adds their dropped ones, as counts, and warnings for
@@ -85,6 +103,26 @@ impl ChosenClusters {
             targets.add_unlisted(found.unlisted_dropped);
         }
         Ok(active)
+    }
+}
+
+/// Names a cluster by the label `cluster`, which its alerts have, or else by `name`.
+fn group_cluster(known: &KnownCluster, name: &str, group: &Group) -> GroupCluster {
+    GroupCluster {
+        name: known.external.get("cluster").map_or(name, String::as_str).to_owned(),
+        labels: known.external.clone(),
+        is_own: false,
+        url: group.external_url.clone(),
+    }
+}
+
+/// Adds what only a querier knows to the groups of its own cluster: that cluster, and the scope of those that set none.
+pub(crate) fn mark_own_groups(groups: &mut [Group], clusters: &ClusterSet) {
+    let uuid = clusters.identity().0;
+    let reads_all = clusters.inherits_global_rules();
+    for group in groups {
+        group.cluster.clone_from(&uuid);
+        group.has_scope |= reads_all;
     }
 }
 
@@ -112,10 +150,15 @@ impl RulesSource for AllRules {
         if groups.iter().any(|group| !group.has_scope) && self.clusters.inherits_global_rules() {
             warnings.push(ClusterSet::INHERITED_SCOPE.to_owned());
         }
+        mark_own_groups(&mut groups, &self.clusters);
         let (others, missing) = view.rules(alerts).await?;
-        groups.extend(others);
         warnings.extend(missing);
-        Ok(RuleGroups { groups: groups_from_wire(groups, alerts), warnings })
+        let mut listed = Vec::with_capacity(groups.len() + others.len());
+        for group in groups.into_iter().chain(others) {
+            let cluster = view.cluster_of(&group);
+            listed.push(group_from_wire(group, cluster, alerts));
+        }
+        Ok(RuleGroups { groups: listed, warnings })
     }
 
     async fn alertmanagers(&self) -> Result<Alertmanagers, StorageError> {
@@ -132,7 +175,9 @@ impl TargetsSource for AllTargets {
         let mut targets =
             if view.own.is_some() { self.own.targets(clusters).await? } else { Targets::default() };
         let others = view.targets(&mut targets).await?;
-        targets.active.extend(others.into_iter().map(active));
+        targets
+            .active
+            .extend(others.into_iter().map(|target| ActiveTarget { is_remote: true, ..active(target) }));
         Ok(targets)
     }
 

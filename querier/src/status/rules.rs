@@ -3,7 +3,10 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use api::{ActiveAlert, AlertList, Alertmanagers, Rule, RuleGroup, RuleGroups, RuleKind, RulesSource};
+use api::{
+    ActiveAlert, AlertList, Alertmanagers, GroupCluster, GroupScope, Rule, RuleGroup, RuleGroups, RuleKind,
+    RulesSource,
+};
 use async_trait::async_trait;
 use cluster::{ClusterMember, MemberRole};
 use futures::future::join_all;
@@ -19,6 +22,7 @@ use storage::StorageError;
 use super::targets::{RESPONSE_TIMEOUT, missing, reported};
 
 /// Asks the rulers.
+#[derive(Clone)]
 pub(crate) struct RulersPort {
     pub(crate) session: Arc<ClusterSession>,
 }
@@ -74,7 +78,10 @@ impl RulersPort {
 impl RulesSource for RulersPort {
     async fn groups(&self, alerts: AlertList, _: &[String]) -> Result<RuleGroups, StorageError> {
         let (groups, warnings) = self.reported(alerts).await;
-        Ok(RuleGroups { groups: groups_from_wire(groups, alerts), warnings })
+        Ok(RuleGroups {
+            groups: groups.into_iter().map(|group| group_from_wire(group, None, alerts)).collect(),
+            warnings,
+        })
     }
 
     async fn alertmanagers(&self) -> Result<Alertmanagers, StorageError> {
@@ -100,13 +107,20 @@ impl RulesSource for RulersPort {
     }
 }
 
-/// Converts groups from wire format to the API's types.
-pub(crate) fn groups_from_wire(groups: Vec<wire::Group>, alerts: AlertList) -> Vec<RuleGroup> {
-    groups.into_iter().map(|group| group_from_wire(group, alerts)).collect()
-}
-
-fn group_from_wire(group: wire::Group, alerts: AlertList) -> RuleGroup {
+/// Converts a group from wire format to the API's type.
+pub(crate) fn group_from_wire(
+    group: wire::Group,
+    cluster: Option<GroupCluster>,
+    alerts: AlertList,
+) -> RuleGroup {
     RuleGroup {
+        cluster,
+        scope: match (group.has_scope, group.reads_own) {
+            (false, _) => GroupScope::Named,
+            (true, true) => GroupScope::Own,
+            // Also the scope `own` of a release before 0.5.0, which does not say which one is set.
+            (true, false) => GroupScope::All,
+        },
         name: group.name,
         file: group.file,
         interval_seconds: group.interval_seconds,

@@ -27,6 +27,7 @@ use tonic::{Code, Response, Status};
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Asks the scrapers.
+#[derive(Clone)]
 pub(crate) struct ScrapersPort {
     pub(crate) session: Arc<ClusterSession>,
 }
@@ -200,6 +201,7 @@ pub(crate) fn active(target: wire::Target) -> ActiveTarget {
         scrape_interval: target.scrape_interval,
         scrape_timeout: target.scrape_timeout,
         scraper: target.scraper,
+        is_remote: false,
     }
 }
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::support::TestCluster;
 use crate::support::peer::{PeerPart, ReplicaStatus, TestPeer};
+use crate::support::{TestCluster, block};
 use cluster::{ControlCommand, DeleteId, DeleteOrder, MatcherText, ShardDelete};
 use model::{ShardId, TimestampMs};
 use proto::query::InstantRequest;
@@ -221,5 +221,34 @@ async fn a_follower_is_asked_beside_a_slow_leader_but_not_for_every_call() {
         // Once the leader is given up, each shard is asked by itself.
         let calls = follower.calls.swap(0, Ordering::Relaxed);
         assert_eq!(calls == 1, is_hedged, "{calls} calls: {:?}", follower.take_requested());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_second_gateway_is_asked_beside_a_silent_one() {
+    let up = PeerPart::from_series(&[(&[("__name__", "up")], &[(1000, 3.0)])]);
+    for (query, silent) in QUERIES.into_iter().flat_map(|query| [(query, 0), (query, 1)]) {
+        let (cluster, leader, _) = without_leader(ReplicaStatus::default(), QuerierConfig::default()).await;
+        *leader.down.lock() = None;
+        let gateways = ["gateway-0", "gateway-1"].map(|name| {
+            let gateway = Arc::new(TestPeer::default().with_block(7, up.clone()));
+            cluster.add_gateway(name, &gateway);
+            gateway
+        });
+        cluster.control.apply(block(7, 1, 0, 100_000));
+        cluster.settle().await;
+        // These calls earn a hedge for each gateway that is asked.
+        for _ in 0..40 {
+            cluster.data(query).await;
+        }
+        gateways[silent].mute.store(true, Ordering::Relaxed);
+        let began = tokio::time::Instant::now();
+        for _ in 0..4 {
+            assert_eq!(cluster.data(query).await["result"][0]["value"][1], "3");
+        }
+        assert!(
+            began.elapsed() < Duration::from_secs(2),
+            "virtual time: one hedge, and then the other gateway comes first"
+        );
     }
 }

@@ -30,7 +30,7 @@ pub(crate) async fn explain(api: Arc<QueryApi>, params: Params) -> Result<ApiRes
     let time_ms = params.time_or("time", api.queries.now_ms())?;
     let requested = QueryRequest { text: &query, steps: range.unwrap_or(Steps::instant(time_ms)) };
     let (explanation, pushed) = if params.get("analyze") == "false" {
-        let options = api.queries.planning_options(options);
+        let options = api.queries.planning_options(&read_scope(&params), options);
         (explain_only(api.queries.engine(), requested, &options).await?, Vec::new())
     } else {
         let (result, _) = api.queries.run(requested, read_scope(&params), options).await?;

@@ -1,5 +1,7 @@
 //! `/api/v1/query_joins`: for each operator between two vectors, which labels keep their series from matching.
 
+mod external;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
@@ -8,6 +10,7 @@ use model::labels::{METRIC_NAME, is_legacy_label_name, quote};
 use promql::ast::{BinaryExpr, BinaryOp, MatchCardinality, NodeId, NodeKind, ValueType, VectorMatching};
 use promql::{Expr, QueryError, QueryValue};
 
+use self::external::ExternalMismatch;
 use crate::ApiError;
 use crate::endpoint::ApiResponse;
 use crate::params::Params;
@@ -31,6 +34,8 @@ pub(crate) struct Join {
     pub(crate) problem: Option<String>,
     /// The whole query with a matching that works, if one is evident.
     pub(crate) suggestion: Option<String>,
+    /// Set if only external labels are in the way.
+    mismatch: Option<ExternalMismatch>,
 }
 
 impl Join {
@@ -82,10 +87,17 @@ pub(crate) async fn examine(api: &QueryApi, params: &Params, expr: &Expr) -> Res
         let operands = Operands { binary: binary.clone(), sides: [left, right] };
         let query = params.get("query").to_owned();
         let rhs_start = expr.node(binary.rhs).span.start as usize;
-        let work = tokio::task::spawn_blocking(move || operands.compare(node, &query, rhs_start));
-        let (join, fails) = work
+        let external = api.queries.external_names();
+        let work = tokio::task::spawn_blocking(move || operands.compare(node, &query, rhs_start, &external));
+        let (mut join, fails) = work
             .await
             .map_err(|error| ApiError::Internal(format!("the series were not compared: {error}")))?;
+        if let Some(mismatch) = join.mismatch.take() {
+            join.problem = Some(mismatch.problem());
+            let repaired = mismatch.repair(api, params, expr, binary).await?;
+            // A match that ignores the labels pairs the series of one cluster with the sum of all.
+            join.suggestion = repaired.or(join.suggestion.filter(|_| mismatch.is_of_one_cluster));
+        }
         found.push(join);
         if fails {
             break;
@@ -114,7 +126,7 @@ type LabelValues<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
 
 impl Operands {
     /// Returns the findings, and whether the operator makes the query fail. `rhs_start` is a position in `query`.
-    fn compare(&self, node: NodeId, query: &str, rhs_start: usize) -> (Join, bool) {
+    fn compare(&self, node: NodeId, query: &str, rhs_start: usize, external: &[String]) -> (Join, bool) {
         let keys = self.sides.each_ref().map(|side| keys(side, &self.binary.matching));
         let sets = keys.each_ref().map(|keys| keys.iter().collect::<HashSet<_>>());
         let lonely = [0, 1]
@@ -140,7 +152,18 @@ impl Operands {
                 ))
             }
         };
-        let mut join = Join { node, left: self.binary.lhs, series, unmatched, problem, suggestion: None };
+        let mut join = Join {
+            node,
+            left: self.binary.lhs,
+            series,
+            unmatched,
+            problem,
+            suggestion: None,
+            mismatch: None,
+        };
+        if join.matches_nothing() {
+            join.mismatch = ExternalMismatch::find(&keys, external);
+        }
         if join.matches_nothing() || fails {
             let before = query.get(..self.binary.op_span.end as usize);
             let parts = before.zip(self.better_matching(&keys)).zip(query.get(rhs_start..));

@@ -202,8 +202,18 @@ impl Queries {
     }
 
     /// Returns the options with which [`Queries::run`] would plan a query.
-    pub(crate) fn planning_options(&self, options: QueryOptions) -> QueryOptions {
-        QueryOptions { selects_as_written: self.ports.views.reads_other_systems(), ..options }
+    pub(crate) fn planning_options(&self, scope: &ReadScope, options: QueryOptions) -> QueryOptions {
+        let views = &self.ports.views;
+        QueryOptions {
+            selects_as_written: views.reads_other_systems(),
+            implied_labels: views.implied_labels(scope),
+            ..options
+        }
+    }
+
+    /// Returns the names of the external labels of all clusters.
+    pub(crate) fn external_names(&self) -> Vec<String> {
+        self.ports.views.external_names()
     }
 
     /// Evaluates a query in its turn. Cancel-safe: dropping the future stops the query wherever it is.
@@ -293,11 +303,12 @@ impl Queries {
                 self.wait_for_permit(tracked, &context).await?;
             }
             let view = self.scoped_view(views, &context);
-            options.implied_labels = views.implied_labels();
+            options.implied_labels = views.implied_labels(context.read_scope());
             options.selects_as_written = views.reads_other_systems();
             options.timeout = Some(context.time_left());
             let span = info_span!(target: "spans", "promqlEval");
-            let outcome = self.evaluate(request, Arc::clone(&view), &options).instrument(span).await;
+            let engine = self.engine().clone().with_external_names(views.external_names());
+            let outcome = evaluate(&engine, request, Arc::clone(&view), &options).instrument(span).await;
             if !context.must_retry(&outcome) {
                 break (outcome?, view);
             }
@@ -331,19 +342,6 @@ impl Queries {
 
     fn scoped_view(&self, views: &dyn ViewSource, context: &QueryContext) -> Arc<dyn Queryable> {
         ScopedView::around(views.view(context), &context.read_scope().caller, self.ports.now_ms)
-    }
-
-    async fn evaluate(
-        &self,
-        request: QueryRequest<'_>,
-        view: Arc<dyn Queryable>,
-        options: &QueryOptions,
-    ) -> Result<QueryResult, ApiError> {
-        let Steps { start_ms, end_ms, step_ms } = request.steps;
-        if request.steps.is_instant() {
-            return Ok(self.engine().instant(view, request.text, start_ms, options).await?);
-        }
-        Ok(self.engine().range(view, request.text, start_ms, end_ms, step_ms, options).await?)
     }
 
     /// Runs a read that is no PromQL query, such as one of labels, in its turn. `read` may be called again with a newer view.
@@ -470,6 +468,19 @@ impl Queries {
             entry.is_waiting = is_waiting;
         }
     }
+}
+
+async fn evaluate(
+    engine: &Engine,
+    request: QueryRequest<'_>,
+    view: Arc<dyn Queryable>,
+    options: &QueryOptions,
+) -> Result<QueryResult, ApiError> {
+    let Steps { start_ms, end_ms, step_ms } = request.steps;
+    if request.steps.is_instant() {
+        return Ok(engine.instant(view, request.text, start_ms, options).await?);
+    }
+    Ok(engine.range(view, request.text, start_ms, end_ms, step_ms, options).await?)
 }
 
 fn count_refusal(caller: &Caller, error: &ApiError) {

@@ -15,7 +15,7 @@ use crate::endpoint::{ApiResponse, BYTES_PER_ELEMENT};
 use crate::json_writer::{JsonWriter, Members};
 use crate::params::{NANOS_PER_MS, Params, parse_bool, parse_duration_ns};
 use crate::query_api::QueryApi;
-use crate::sources::{Completeness, QueryReport, QueryRequest, ReadScope, Steps};
+use crate::sources::{AsCluster, Completeness, QueryReport, QueryRequest, ReadScope, Steps};
 use crate::{ApiError, TRUNCATED, explain};
 use arrow::ResultTable;
 pub(crate) use options::options;
@@ -167,14 +167,25 @@ pub(crate) fn read_scope(params: &Params) -> ReadScope {
     let counts_usage = parse_bool(params.get("count_usage")) != Some(false);
     ReadScope {
         clusters: clusters(params),
+        as_cluster: as_cluster(params),
         is_from_alert,
         counts_usage,
         ..ReadScope::new(&params.caller, completeness)
     }
 }
 
+/// Reads `as_cluster` and `as_rule`, which are specific to Norn.
+fn as_cluster(params: &Params) -> Option<AsCluster> {
+    let name = Some(params.get("as_cluster").trim()).filter(|name| !name.is_empty())?;
+    let is_rule = parse_bool(params.get("as_rule")) == Some(true);
+    Some(AsCluster { name: name.to_owned(), rule_query: is_rule.then(|| params.get("query").to_owned()) })
+}
+
 /// Returns the names of the clusters that are asked; none for all.
 pub(crate) fn clusters(params: &Params) -> Vec<String> {
+    if let Some(one) = as_cluster(params) {
+        return vec![one.name];
+    }
     let names = params.all("clusters").flat_map(|names| names.split(',')).map(str::trim);
     names.filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }

@@ -13,7 +13,7 @@ use crate::params::Params;
 use crate::query::clusters;
 use crate::query_api::QueryApi;
 use crate::sources::{
-    ActiveAlert, AlertList, Alertmanagers, Rule, RuleGroup, RuleGroups, RuleKind, own_rules,
+    ActiveAlert, AlertList, Alertmanagers, GroupScope, Rule, RuleGroup, RuleGroups, RuleKind, own_rules,
 };
 use crate::targets::rfc3339;
 
@@ -161,6 +161,18 @@ impl RuleGroup {
         json.member("interval").number(self.interval_seconds);
         json.count("limit", self.limit);
         write_evaluation(json, self.evaluation_seconds, self.last_evaluation_ms);
+        let Some(cluster) = &self.cluster else { return };
+        json.member("cluster").object(|json| {
+            json.text("name", &cluster.name);
+            text_map(json.member("labels"), &cluster.labels);
+            json.member("own").boolean(cluster.is_own);
+            json.text("url", &cluster.url);
+        });
+        match self.scope {
+            GroupScope::Named => {}
+            GroupScope::Own => json.text("scope", "own"),
+            GroupScope::All => json.text("scope", "all"),
+        }
     }
 }
 

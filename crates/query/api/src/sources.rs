@@ -17,9 +17,13 @@ pub use cluster::{
     ShardStatus,
 };
 pub use queries::{
-    Completeness, QueryLimits, QueryObserver, QueryReport, QueryRequest, ReadScope, Steps, ViewSource,
+    AsCluster, Completeness, QueryLimits, QueryObserver, QueryReport, QueryRequest, ReadScope, Steps,
+    ViewSource,
 };
-pub use rules::{ActiveAlert, AlertList, Alertmanagers, Rule, RuleGroup, RuleGroups, RuleKind, RulesSource};
+pub use rules::{
+    ActiveAlert, AlertList, Alertmanagers, GroupCluster, GroupScope, Rule, RuleGroup, RuleGroups, RuleKind,
+    RulesSource,
+};
 pub(crate) use scoped::own_metadata;
 pub use scoped::{own_rules, own_targets};
 pub use status::{DisplayedConfig, ProcessStatus, RetentionStatus, UnappliedSetting};

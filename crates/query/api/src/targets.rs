@@ -197,6 +197,10 @@ fn write_active(json: &mut JsonWriter, target: &ActiveTarget) {
         json.key(1, key);
         json.text(text);
     }
+    if target.is_remote {
+        json.key(1, "remote");
+        json.boolean(true);
+    }
     json.raw("}");
 }
 

@@ -234,6 +234,15 @@ impl Engine {
         self.planned(query, explained).await
     }
 
+    /// Returns the engine with other [`EngineConfig::external_names`].
+    #[must_use]
+    pub fn with_external_names(mut self, names: Vec<String>) -> Self {
+        if names != self.config.external_names {
+            Arc::make_mut(&mut self.config).external_names = names;
+        }
+        self
+    }
+
     /// Returns the engine with the scope of a query's view and its own options applied.
     fn chosen(&self, scope: TenantScope, options: &QueryOptions) -> Self {
         let mut engine = self.clone().observed(options.observer.clone());

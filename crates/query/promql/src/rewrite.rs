@@ -29,6 +29,23 @@ impl Expr {
         changed
     }
 
+    /// Returns the query in which the aggregations within a node keep these labels.
+    #[must_use]
+    pub fn with_kept_labels(&self, within: NodeId, names: &[String]) -> Self {
+        let outer = self.node(within).span;
+        let mut changed = self.clone();
+        for node in &mut changed.nodes {
+            let is_within = outer.start <= node.span.start && node.span.end <= outer.end;
+            if is_within && let NodeKind::Aggregate(aggregate) = &mut node.kind {
+                aggregate.grouping.retain(|name| !names.contains(name));
+                if !aggregate.without {
+                    aggregate.grouping.extend_from_slice(names);
+                }
+            }
+        }
+        changed
+    }
+
     /// Returns the query with this matcher in every selector, in place of those for the same label.
     #[must_use]
     pub fn with_enforced_matcher(mut self, enforced: &Matcher) -> Self {

@@ -21,9 +21,11 @@ enum Link {
     Silent,
     ProxyFails,
     NornRefuses,
+    /// Sends a heartbeat each second, this many times, and nothing after that.
+    Beats(usize),
 }
 
-use Link::{Answers, Breaks, NornRefuses, ProxyFails, Silent};
+use Link::{Answers, Beats, Breaks, NornRefuses, ProxyFails, Silent};
 
 /// An entry whose connections behave as `links` says, in the order in which they are opened.
 struct ScriptedEntry {
@@ -32,11 +34,21 @@ struct ScriptedEntry {
     calls: AtomicUsize,
 }
 
+fn beating(count: usize) -> http::Response<tonic::body::Body> {
+    let beats = futures::stream::iter(0..count).then(async |_| {
+        sleep(Duration::from_secs(1)).await;
+        // An empty message of gRPC.
+        Ok::<_, Status>(http_body::Frame::data(bytes::Bytes::from_static(&[0; 5])))
+    });
+    let body = http_body_util::StreamBody::new(beats.chain(futures::stream::pending()));
+    http::Response::new(tonic::body::Body::new(body))
+}
+
 impl ScriptedEntry {
     fn new(links: &'static [Link]) -> Self {
         let opened = Arc::new(AtomicUsize::new(0));
         let counter = Arc::clone(&opened);
-        let connections = EntryConnections::new(Pings::Sent, move |_| {
+        let connections = EntryConnections::new(Pings::Sent, EntryCounters::default(), move |_| {
             let link = links[counter.fetch_add(1, Ordering::Relaxed)];
             Ok(Channel::new(tower::service_fn(move |_| async move {
                 sleep(Duration::from_millis(10)).await;
@@ -45,6 +57,7 @@ impl ScriptedEntry {
                     Answers => Ok(Status::already_exists("answered").into_http()),
                     Breaks => Err(ChannelError::new("connection reset")),
                     Silent => pending().await,
+                    Beats(count) => Ok(beating(count)),
                     ProxyFails => Ok(Status::unavailable("upstream reset").into_http()),
                     NornRefuses => Ok(status(ErrorKind::Unavailable, "no leader").into_http()),
                 }
@@ -62,8 +75,8 @@ impl ScriptedEntry {
 
     async fn read(&self, lost: impl Future<Output = ()>) -> Result<(), ()> {
         let addresses = ["balancer:9096".to_owned()];
-        let read =
-            self.connections.read(&addresses, HedgePolicy::WhenLost, lost, |channel| self.call(channel));
+        let hedge = (HedgePolicy::WhenLost, SilenceLimit::HEARTBEATS);
+        let read = self.connections.read(&addresses, hedge, lost, |channel| self.call(channel));
         read.await.map_err(drop)
     }
 
@@ -94,6 +107,24 @@ async fn reads_that_fail_together_share_one_new_connection() {
     let entry = ScriptedEntry::new(&[Breaks, Answers]);
     try_join_all((0..8).map(|_| entry.read(pending()))).await.expect("all are answered");
     assert_eq!(entry.counts(), (2, 16));
+    assert_eq!(entry.connections.counters.retries.get(), 8);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_is_hedged_for_each_silence_and_not_while_its_server_works() {
+    let cases: [(&[Link], _); 3] =
+        [(&[Silent, Answers], 2), (&[Silent, Silent, Silent, Answers], 4), (&[Beats(20), Answers], 22)];
+    for (links, seconds) in cases {
+        let entry = ScriptedEntry::new(links);
+        let began = Instant::now();
+        assert_eq!((entry.read(pending()).await, began.elapsed().as_secs()), (Ok(()), seconds), "{links:?}");
+        assert_eq!(entry.connections.counters.hedges.get(), links.len() as u64 - 1);
+        assert_eq!(
+            (entry.read(pending()).await, entry.counts().0),
+            (Ok(()), links.len()),
+            "its connection is kept"
+        );
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -40,10 +40,8 @@ impl FragmentEvaluator for RemoteQuerier {
             let wire = wire.clone();
             async move { self.frames(client.evaluate(wire).await.map_err(own_error)?, memory).await }
         };
-        let response = self
-            .usage
-            .timed(self.ask(RemoteSource::Cluster(&self.entry.config.name), HedgePolicy::WhenSilent, call))
-            .await;
+        let hedge = (HedgePolicy::WhenSilent, self.stream_silence());
+        let response = self.usage.timed(self.ask(RemoteSource::Cluster(self.name()), hedge, call)).await;
         self.has_declined.fetch_or(matches!(response, Ok(None)), Ordering::Relaxed);
         if let Err(error) = response.as_ref()
             && is_missing(error)
@@ -65,8 +63,11 @@ impl RemoteQuerier {
         let mut frames = Vec::new();
         let mut held = memory.empty();
         let mut received = 0;
-        // The first part arrives only after the whole evaluation has finished.
+        // Without heartbeats, the first part arrives only after the whole evaluation has finished.
         let mut next = parts.message().await.map_err(own_error)?;
+        while next.as_ref().is_some_and(|part| part.frame.is_none()) {
+            next = in_time(parts.message()).await.map_err(own_error)?;
+        }
         while let Some(EvaluatePart { frame }) = next {
             let packed = frame.unwrap_or_default();
             received += packed.zstd.len() as u64;

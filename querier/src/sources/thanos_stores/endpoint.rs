@@ -24,10 +24,14 @@ use tracing::{info, warn};
 
 use crate::fleet::hedge::HedgePolicy;
 use crate::fleet::{CallError, kind_of};
+use crate::metrics::EntryMetrics;
 use crate::sources::callers::CalledEntry;
 use crate::sources::connections::EntryConnections;
+use crate::sources::connections::SilenceLimit;
 use crate::sources::watch::look_up;
 
+/// A store says nothing while it works.
+const WITHOUT_HEARTBEATS: (HedgePolicy, SilenceLimit) = (HedgePolicy::WhenLost, SilenceLimit::NONE);
 /// How often each store is asked what it has.
 const ASK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long it may take to answer.
@@ -129,6 +133,7 @@ impl FollowedSource {
         context: &ServiceContext,
         config: ThanosSource,
         timeout: Duration,
+        metrics: &EntryMetrics,
     ) -> Result<Self, String> {
         let called = CalledEntry {
             location: format!("norn.global.thanos: {}", config.name),
@@ -136,6 +141,7 @@ impl FollowedSource {
             tls: config.tls.as_ref(),
             // Thanos servers disconnect callers that send keepalive pings as often as Norn does.
             pings: Pings::Left,
+            counters: metrics.counters(&config.name),
         };
         let connections = called.connections(context, context.shutdown())?;
         let endpoints = watch::Sender::new(Arc::new(vec![StoreEndpoint::unresolved()]));
@@ -207,8 +213,7 @@ impl FollowedSource {
         call: impl Fn(StoreClient<Channel>) -> Fut,
     ) -> Result<T, StorageError> {
         let call = |channel| call(StoreClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX));
-        let read =
-            self.connections.read(std::slice::from_ref(address), HedgePolicy::WhenLost, pending(), call);
+        let read = self.connections.read(std::slice::from_ref(address), WITHOUT_HEARTBEATS, pending(), call);
         read.await.map_err(|failed| match failed.error {
             CallError::Status(status) => self.error(address, kind_of(&status), status.message()),
             CallError::Local(error) => error,
@@ -219,7 +224,7 @@ impl FollowedSource {
     async fn ask_info(&self, address: &String) -> Result<InfoResponse, String> {
         let call = |channel| async { Ok(InfoClient::new(channel).info(InfoRequest {}).await?.into_inner()) };
         let is_late = tokio::time::sleep(HEDGE_AFTER);
-        let read = self.connections.read(std::slice::from_ref(address), HedgePolicy::WhenLost, is_late, call);
+        let read = self.connections.read(std::slice::from_ref(address), WITHOUT_HEARTBEATS, is_late, call);
         let Ok(response) = tokio::time::timeout(RESPONSE_TIMEOUT, read).await else {
             self.connections.disconnect(address);
             return Err(format!("no answer within {} s", RESPONSE_TIMEOUT.as_secs()));

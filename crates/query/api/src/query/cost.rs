@@ -61,7 +61,7 @@ async fn estimate(
     options: &QueryOptions,
 ) -> Result<CostEstimate, ApiError> {
     let engine = api.queries.engine();
-    let options = &api.queries.planning_options(options.clone());
+    let options = &api.queries.planning_options(&read_scope(params), options.clone());
     let query = params.get("query");
     let Steps { start_ms, end_ms, step_ms } = steps;
     let run = async |data: Arc<dyn Queryable>| {

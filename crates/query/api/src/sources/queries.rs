@@ -30,6 +30,8 @@ pub struct ReadScope {
     pub completeness: Completeness,
     /// The names of the clusters to query; empty for all.
     pub clusters: Vec<String>,
+    /// The cluster whose view the query takes. It replaces `clusters`.
+    pub as_cluster: Option<AsCluster>,
     /// Whether the caller is another system. It gets only local data: two systems that read each other would loop
     /// forever.
     pub is_own: bool,
@@ -39,6 +41,15 @@ pub struct ReadScope {
     pub counts_usage: bool,
 }
 
+/// A query that reads one cluster, and matches series as that cluster's rules do.
+#[derive(Clone, Debug)]
+pub struct AsCluster {
+    /// One of the cluster's names.
+    pub name: String,
+    /// The query, if it stands for a rule without a scope. Such a rule also reads the clusters that it names.
+    pub rule_query: Option<String>,
+}
+
 impl ReadScope {
     /// Returns the scope of a request for all clusters.
     pub fn new(caller: &Caller, completeness: Completeness) -> Self {
@@ -46,6 +57,7 @@ impl ReadScope {
             caller: caller.clone(),
             completeness,
             clusters: Vec::new(),
+            as_cluster: None,
             is_own: false,
             is_from_alert: false,
             counts_usage: true,
@@ -64,8 +76,13 @@ pub trait ViewSource: Send + Sync {
     fn view(&self, context: &QueryContext) -> Arc<dyn Queryable>;
 
     /// Returns the [`promql::QueryOptions::implied_labels`] of a view that is taken now.
-    fn implied_labels(&self) -> LabelSet {
+    fn implied_labels(&self, _scope: &ReadScope) -> LabelSet {
         LabelSet::default()
+    }
+
+    /// Returns the names of the external labels of all clusters, sorted.
+    fn external_names(&self) -> Vec<String> {
+        Vec::new()
     }
 
     /// Returns whether a view that is taken now may read Thanos or the servers of `remote_read`. Joins are not narrowed then: a

@@ -85,6 +85,31 @@ pub struct Rule {
     pub evaluation_seconds: f64,
 }
 
+/// Which clusters the rules of a group read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum GroupScope {
+    /// Their own cluster, and those that a rule names.
+    #[default]
+    Named,
+    /// Only their own cluster.
+    Own,
+    /// All clusters.
+    All,
+}
+
+/// The cluster that evaluates a group.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct GroupCluster {
+    /// A name by which queries can choose it.
+    pub name: String,
+    /// Its external labels.
+    pub labels: BTreeMap<String, String>,
+    /// Whether it is the querier's own.
+    pub is_own: bool,
+    /// The URL of its web page; empty if it is not known.
+    pub url: String,
+}
+
 /// Rules that are evaluated together, in order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RuleGroup {
@@ -92,6 +117,10 @@ pub struct RuleGroup {
     pub name: String,
     /// The file that defines it.
     pub file: String,
+    /// `None` if it is not known.
+    pub cluster: Option<GroupCluster>,
+    /// Which clusters its rules read.
+    pub scope: GroupScope,
     /// How often it is evaluated.
     pub interval_seconds: f64,
     /// How many series or alerts a rule may make; 0 for any number.

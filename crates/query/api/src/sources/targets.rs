@@ -33,6 +33,8 @@ pub struct ActiveTarget {
     pub scrape_timeout: String,
     /// The member that scrapes it.
     pub scraper: String,
+    /// Whether that is a member of another cluster.
+    pub is_remote: bool,
 }
 
 /// A target that relabeling dropped.

@@ -48,6 +48,8 @@ pub struct EngineConfig {
     pub slice_ms: Option<i64>,
     /// See [`QueryOptions::implied_labels`].
     pub implied_labels: LabelSet,
+    /// The names of the external labels in the data. An operator says when only these keep its sides from matching.
+    pub external_names: Vec<String>,
     /// What every select is restricted to. A query takes it from its view, and a fragment carries it.
     pub scope: TenantScope,
 }
@@ -74,6 +76,7 @@ impl Default for EngineConfig {
             summary_cache_bytes_max: 0,
             slice_ms: Some(24 * 3_600_000),
             implied_labels: LabelSet::default(),
+            external_names: Vec::new(),
             scope: TenantScope::All,
         }
     }

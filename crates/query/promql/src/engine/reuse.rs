@@ -46,7 +46,7 @@ pub(super) async fn run(query: PlannedQuery<'_>) -> Result<QueryResult, QueryErr
     if !is_usual || plan.selects.is_empty() || plan.query.steps < 2 || !steps::are_separable(&query.expr) {
         return query.run().await;
     }
-    let key = ResultKey::new(query.text, plan, engine.config.use_start_timestamps);
+    let key = ResultKey::new(query.text, plan, &engine.config);
     ReusableQuery { query, key }.run().await
 }
 

@@ -1,5 +1,6 @@
 //! Binary operators: between scalars, between a vector and a scalar, and between vectors.
 
+mod external;
 mod histogram;
 mod matching;
 mod set;
@@ -68,7 +69,7 @@ pub(super) fn evaluate(
             return Ok(NodeResult::Scalar(values));
         }
         (NodeResult::Vector(left), NodeResult::Vector(right)) if binary.op.is_set() => {
-            set::evaluate(binary, left, right, &config.implied_labels, meter)?
+            set::evaluate(binary, span, left, right, config, meter)?
         }
         (NodeResult::Vector(left), NodeResult::Vector(right)) => {
             matching::evaluate(binary, span, &left, &right, config, meter)?

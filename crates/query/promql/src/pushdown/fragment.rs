@@ -110,6 +110,8 @@ impl FragmentSettings {
             summary_cache_bytes_max: _,
             // With these, no operator between vectors is pushed down.
             implied_labels: _,
+            // Each querier knows those of the clusters that it reads.
+            external_names: _,
             // A field of the fragment itself.
             scope: _,
             slice_ms: _,

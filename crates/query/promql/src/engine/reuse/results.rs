@@ -25,12 +25,13 @@ pub(super) struct ResultKey {
     lookback_ms: i64,
     resolution: SourceResolution,
     use_start_timestamps: bool,
+    implied_labels: model::LabelSet,
     /// About how many steps there are, in eighths of a doubling: a query of an hour does not cut the results of a day short.
     length: u32,
 }
 
 impl ResultKey {
-    pub(super) fn new(query: &str, plan: &QueryPlan, use_start_timestamps: bool) -> Self {
+    pub(super) fn new(query: &str, plan: &QueryPlan, config: &crate::EngineConfig) -> Self {
         Self {
             query: query.into(),
             scope: plan.scope.clone(),
@@ -38,7 +39,8 @@ impl ResultKey {
             phase_ms: plan.query.start_ms.phase_ms(plan.query.step_ms),
             lookback_ms: plan.lookback_ms,
             resolution: plan.resolution,
-            use_start_timestamps,
+            use_start_timestamps: config.use_start_timestamps,
+            implied_labels: config.implied_labels.clone(),
             length: ((plan.query.steps as f64).log2() * 8.0) as u32,
         }
     }
@@ -180,6 +182,7 @@ mod tests {
             lookback_ms: 0,
             resolution: SourceResolution::Finest,
             use_start_timestamps: false,
+            implied_labels: model::LabelSet::default(),
             length: 0,
         };
         let names = ["a", "b", "c", "d", "e", "f", "g", "h"];

@@ -13,6 +13,7 @@ use smallvec::SmallVec;
 use storage::MemoryReservation;
 
 use super::element;
+use super::external::note_mismatch;
 use super::histogram::{BinaryOperand, OperatorEval};
 use crate::ast::{BinaryExpr, MatchCardinality, PositionRange, VectorMatching};
 use crate::engine::EngineConfig;
@@ -139,6 +140,7 @@ pub(super) fn evaluate(
 ) -> Result<VectorRows, QueryError> {
     let delays_names = config.delayed_name_removal;
     let groups = match_groups(&binary.matching, left, right, &config.implied_labels);
+    note_mismatch(&groups, &config.external_names, span, meter);
     let swapped = binary.matching.cardinality == MatchCardinality::OneToMany;
     let (many, one) = if swapped { (right, left) } else { (left, right) };
     let operator = OperatorEval::new(binary);

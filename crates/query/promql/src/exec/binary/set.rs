@@ -1,9 +1,9 @@
 //! `and`, `or`, `unless`: presence decides, values and labels stay; `or` adds the implied labels.
 
-use model::LabelSet;
-
+use super::external::note_mismatch;
 use super::matching::match_groups;
-use crate::ast::{BinaryExpr, BinaryOp};
+use crate::ast::{BinaryExpr, BinaryOp, PositionRange};
+use crate::engine::EngineConfig;
 use crate::error::QueryError;
 use crate::exec::meter::Meter;
 use crate::exec::step_values::StepValues;
@@ -17,12 +17,16 @@ fn mask(vector: &mut VectorRows, rows: &[u32], marks: &StepValues<bool>, keep: b
 /// Evaluates a set operator.
 pub(super) fn evaluate(
     binary: &BinaryExpr,
+    span: PositionRange,
     mut left: VectorRows,
     mut right: VectorRows,
-    implied: &LabelSet,
+    config: &EngineConfig,
     meter: &Meter<'_>,
 ) -> Result<VectorRows, QueryError> {
-    for group in match_groups(&binary.matching, &left, &right, implied) {
+    let implied = &config.implied_labels;
+    let groups = match_groups(&binary.matching, &left, &right, implied);
+    note_mismatch(&groups, &config.external_names, span, meter);
+    for group in groups {
         meter.check()?;
         match binary.op {
             BinaryOp::And => {
