@@ -97,6 +97,36 @@ async fn a_browser_shows_which_cluster_is_missing() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Chromium, node, and npm ci in ui/"]
+async fn a_browser_silences_an_alert_in_the_cluster_that_pages() {
+    let port = free_ports(3);
+    let served = format!("127.0.0.1:{}", port + 2);
+    let rule = "{alert: Errors, expr: 'sum(vector(1)) / recorded'}";
+    let mut clusters = Vec::new();
+    for (name, port, global) in [
+        ("us", port, format!("{{listen_address: '{served}'}}")),
+        ("eu", port + 1, format!("{{clusters: [{{name: us, addresses: ['{served}']}}]}}")),
+    ] {
+        let dir = tempfile::tempdir().expect("a directory");
+        let config = format!(
+            "global: {{evaluation_interval: 1s, scrape_interval: 1s, external_labels: {{cluster: {name}}}}}\nrule_files: [rules.yml]\n\
+             scrape_configs: [{{job_name: norn, static_configs: [{{targets: ['127.0.0.1:{port}']}}]}}]\nnorn: {{global: {global}}}\n"
+        );
+        let rules =
+            format!("groups: [{{name: g, rules: [{{record: recorded, expr: vector(4)}}, {rule}]}}]\n");
+        let routes = "route: {receiver: nobody}\nreceivers: [{name: nobody}]\n";
+        for (file, text) in
+            [("norn.yml", config.as_str()), ("rules.yml", &rules), ("alertmanager.yml", routes)]
+        {
+            fs::write(dir.path().join(file), text).expect("a file");
+        }
+        let flags = ["--config.file=norn.yml", "--alertmanager.config-file=alertmanager.yml"];
+        clusters.push((NornProcess::standalone(dir.path(), port, &flags).await, dir));
+    }
+    run("tests/fleet.mjs", &[("NORN_URL", format!("http://{}", clusters[1].0.address))]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Chromium, node, and npm ci in ui/"]
 async fn a_browser_can_use_every_page() {
     let dir = tempfile::tempdir().expect("a directory");
     let port = free_ports(23);

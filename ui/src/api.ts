@@ -3,6 +3,7 @@
 import { keepPreviousData, useQuery } from '@tanstack/react-query';
 
 import { chosenClusters } from './clusters/choice';
+import { standpoint } from './clusters/standpoint';
 
 /** The path that the page lies below: all its own paths have one segment. */
 export const base = location.pathname.replace(/[^/]*$/, '');
@@ -33,7 +34,7 @@ export async function ask<T>(
   options: { signal?: AbortSignal; method?: 'GET' | 'POST' } = {},
 ): Promise<Answer<T>> {
   const form = new URLSearchParams();
-  for (const [name, value] of Object.entries({ clusters: chosenClusters().join(','), ...params })) {
+  for (const [name, value] of Object.entries({ clusters: chosenClusters().join(','), ...standpoint(), ...params })) {
     if (value !== undefined && value !== '') form.set(name, String(value));
   }
   const isPost = options.method === 'POST';
@@ -174,6 +175,8 @@ export interface Target {
   scrapeInterval: string;
   scrapeTimeout: string;
   scraper?: string;
+  /** Whether another cluster scrapes it. */
+  remote?: boolean;
 }
 
 export interface Targets {
@@ -357,9 +360,22 @@ export interface Rule {
   alerts?: Alert[];
 }
 
+/** The cluster that evaluates a rule group. */
+export interface GroupCluster {
+  name: string;
+  labels: Labels;
+  own: boolean;
+  /** Of its web page; empty if it is not known. */
+  url: string;
+}
+
 export interface RuleGroup {
   name: string;
   file: string;
+  /** Absent behind a querier of a release before 0.5.0 that reads several clusters. */
+  cluster?: GroupCluster;
+  /** Absent if each rule reads its own cluster and those that it names. */
+  scope?: 'own' | 'all';
   interval: number;
   rules: Rule[];
   lastEvaluation: string;

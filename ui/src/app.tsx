@@ -8,9 +8,9 @@ import { Link, Navigate, Route, Routes, useLocation, useNavigate } from 'react-r
 import { placeOfHash } from './alertmanager/api';
 import { useKeptInAddress } from './address';
 import { mayRead, type Need, useCaller } from './caller';
-import { Chooser } from './clusters/chooser';
+import { Chooser, Standpoint } from './clusters/chooser';
 import { useChosenClusters } from './clusters/choice';
-import { useClusters } from './clusters/known';
+import { useClusters, useOwnAmongMany } from './clusters/known';
 import { Boundary, Empty, Loading, Page } from './parts';
 import { chooseZone, useZone, type Zone, zoneName } from './zone';
 
@@ -90,7 +90,10 @@ export function App() {
   const caller = useCaller();
   const isShown = (place: Place) =>
     mayRead(caller, place.need) && !(place.isOfOwn && isOnlyReading) && !(place.isOfMany && !areMany && !isOnlyReading);
-  const title = PLACES.find((place) => place.path === pathname)?.title ?? 'Not found';
+  const current = PLACES.find((place) => place.path === pathname);
+  const title = current?.title ?? 'Not found';
+  const asCluster = new URLSearchParams(search).get('as_cluster');
+  const ownAmongMany = useOwnAmongMany();
   const main = useRef<HTMLElement>(null);
   const isFirst = useRef(true);
   useEffect(() => {
@@ -128,7 +131,7 @@ export function App() {
             </span>
           )}
           <span style={{ flex: 1 }} />
-          {(all.length > 1 || chosen.length > 0) && <Chooser all={all} />}
+          {asCluster ? <Standpoint name={asCluster} /> : (all.length > 1 || chosen.length > 0) && <Chooser all={all} />}
           <ZoneSwitch zone={zone} />
           <ThemeSwitch />
         </div>
@@ -156,6 +159,7 @@ export function App() {
         ))}
       </AppShell.Navbar>
       <AppShell.Main id="main" ref={main} tabIndex={-1} style={{ outline: 'none' }}>
+        {current?.isOfOwn && ownAmongMany && <p className="aside">This page shows only {ownAmongMany.name}, whichever clusters are chosen.</p>}
         <Boundary key={pathname}>
           <Suspense fallback={<Loading />}>
             <Routes>

@@ -28,6 +28,7 @@ import { BrowserRouter } from 'react-router';
 import { base } from './api';
 import { App } from './app';
 import { chosenClusters } from './clusters/choice';
+import { standpoint } from './clusters/standpoint';
 
 const theme = createTheme({
   primaryColor: 'indigo',
@@ -63,7 +64,7 @@ const client = new QueryClient({
       refetchOnWindowFocus: false,
       staleTime: 1000,
       // The same question to other clusters has another answer.
-      queryKeyHashFn: (key) => hashKey([chosenClusters(), key]),
+      queryKeyHashFn: (key) => hashKey([chosenClusters(), standpoint(), key]),
     },
   },
 });

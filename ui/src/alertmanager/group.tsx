@@ -3,17 +3,21 @@
 import { useState } from 'react';
 import { Link } from 'react-router';
 
+import { LinkThere } from '../clusters/elsewhere';
 import { ago, count, duration } from '../format';
 import { type Column, DataTable, LabelList, Long, Pill } from '../parts';
 import { silenceLink } from './api';
 import type { Knowledge } from './knowledge';
 import { Notified } from './notified';
-import { type AlertGroup, bySeverity, severityRank, type Triaged } from './triage';
+import { ruleLink } from './source';
+import { type AlertGroup, bySeverity, clusterName, type RuleSource, severityRank, type Triaged } from './triage';
 
 /** How many alerts of a group are shown at first. */
 const ROWS = 10;
 /** How many severities a line names. */
 const SEVERITIES_MAX = 4;
+/** How many clusters a line names. */
+const CLUSTERS_MAX = 4;
 
 /** A link in a sentence, without the punctuation after it. */
 const LINK = /(https?:\/\/[^\s<>"]*[^\s<>".,;:!?)\]'])/;
@@ -62,17 +66,60 @@ const COLUMNS: Column<Triaged>[] = [
   { title: 'Value', isNumber: true, cell: (alert) => alert.value && String(Number(alert.value.replace('Inf', 'Infinity'))), sort: (alert) => Number(alert.value) },
 ];
 
-/** Who was notified, and a way to silence it. */
-function notifiedColumn(knowledge: Knowledge): Column<Triaged> {
-  return {
-    title: 'Notifications',
-    cell: (alert) => (
-      <>
-        {alert.state === 'firing' && <Notified labels={alert.labels} knowledge={knowledge} />}
-        <Link to={silenceLink(alert.labels)}>Silence</Link>
-      </>
+/** The cluster of an alert, and the graph that its rule saw there. */
+const CLUSTER_COLUMN: Column<Triaged> = {
+  title: 'Cluster',
+  cell: (alert) =>
+    alert.source && (
+      <Link className="nowrap" to={ruleLink(alert.source.group, alert.source.rule)} title="The graph as this cluster's rule sees it">
+        {clusterName(alert) || 'unknown'}
+      </Link>
     ),
-  };
+  sort: clusterName,
+};
+
+/** Who was notified, and a way to silence it. A silence works only in the cluster that notifies. */
+function Notifications({ alert, knowledge }: { alert: Triaged; knowledge: Knowledge | undefined }) {
+  const cluster = alert.source?.group.cluster;
+  const link = silenceLink(alert.labels);
+  return (
+    <>
+      {knowledge && (!alert.isRemote || alert.known) && (
+        <>
+          {alert.state === 'firing' && <Notified known={alert.known} knowledge={knowledge} />}
+          <Link to={link}>Silence</Link>
+        </>
+      )}
+      {alert.isDeliveryUnknown && <Pill>delivery unknown</Pill>}
+      {alert.isRemote && cluster && (
+        <div>
+          <LinkThere cluster={cluster} path={link}>
+            Go to {cluster.name} to silence
+          </LinkThere>
+        </div>
+      )}
+    </>
+  );
+}
+
+/** Each expression of a rule once: clusters may differ in it. */
+function Expressions({ sources }: { sources: RuleSource[] }) {
+  const distinct = new Map(sources.toReversed().map((source) => [`${source.rule.duration} ${source.rule.query}`, source]));
+  return [...distinct].map(([key, { group, rule }]) => (
+    <div key={key}>
+      <Link className="mono" to={ruleLink(group, rule)}>
+        {rule.query}
+      </Link>{' '}
+      {rule.duration ? <span className="label">for {duration(rule.duration * 1000)}</span> : null}
+    </div>
+  ));
+}
+
+function inClusters(alerts: Triaged[]): string[] {
+  const names = [...new Set(alerts.map(clusterName))].filter(Boolean).toSorted();
+  if (names.length === 0) return [];
+  const rest = names.length - CLUSTERS_MAX;
+  return [`in ${names.slice(0, CLUSTERS_MAX).join(', ')}${rest > 0 ? ` and ${count(rest)} more` : ''}`];
 }
 
 export function severityTone(severity: string): 'bad' | 'warn' | '' {
@@ -80,37 +127,39 @@ export function severityTone(severity: string): 'bad' | 'warn' | '' {
   return rank <= severityRank('error') ? 'bad' : rank <= severityRank('warning') ? 'warn' : '';
 }
 
-/** `isOpenAtFirst` holds until somebody folds or unfolds the group. */
-export function Group({ of, knowledge, isOpenAtFirst }: { of: AlertGroup; knowledge: Knowledge | undefined; isOpenAtFirst: boolean }) {
+interface GroupProps {
+  of: AlertGroup;
+  knowledge: Knowledge | undefined;
+  /** Whether there are several clusters. */
+  areMany: boolean;
+  /** It holds until somebody folds or unfolds the group. */
+  isOpenAtFirst: boolean;
+}
+
+export function Group({ of, knowledge, areMany, isOpenAtFirst }: GroupProps) {
   const [chosen, setChosen] = useState<boolean | null>(null);
   const isOpen = chosen ?? isOpenAtFirst;
-  const { name, source, alerts } = of;
+  const { name, sources, alerts } = of;
+  const notifications: Column<Triaged> = { title: 'Notifications', cell: (alert) => <Notifications alert={alert} knowledge={knowledge} /> };
+  const columns = [...(areMany ? [CLUSTER_COLUMN] : []), ...COLUMNS, ...(knowledge || areMany ? [notifications] : [])];
   const number = (isCounted: (alert: Triaged) => boolean) => alerts.filter(isCounted).length;
   const undelivered = number((alert) => alert.isUndelivered);
   const counts = { firing: number(({ state }) => state === 'firing'), suppressed: number((alert) => alert.isSuppressed), pending: number(({ state }) => state !== 'firing') };
   const summary = Object.entries(counts).flatMap(([state, many]) => (many > 0 ? [`${count(many)} ${state}`] : []));
+  const origin = sources[0] ? `group ${sources[0].group.name}` : 'sent to the Alertmanager';
   return (
     <section className="card alert-group" aria-label={name}>
       <h2>
         <button type="button" aria-expanded={isOpen} onClick={() => setChosen(!isOpen)}>
           <span className="name">{name || 'Alerts without a name'}</span>
           {undelivered > 0 && <Pill tone="bad">{count(undelivered)} undelivered</Pill>}
-          {source?.rule.health === 'err' && <Pill tone="bad">rule failing</Pill>}
+          {sources.some(({ rule }) => rule.health === 'err') && <Pill tone="bad">rule failing</Pill>}
           {bySeverity(alerts).slice(0, SEVERITIES_MAX).map(([severity]) => severity && <Pill key={severity} tone={severityTone(severity)}>{severity}</Pill>)}
-          <span className="aside">{[...summary, source ? `group ${source.group.name}` : 'sent to the Alertmanager'].join(', ')}</span>
+          <span className="aside">{[[summary.join(', '), ...(areMany ? inClusters(alerts) : [])].join(' '), origin].join(areMany ? '; ' : ', ')}</span>
         </button>
       </h2>
-      {isOpen && source && (
-        <div>
-          <Link className="mono" to={`/query?${new URLSearchParams({ 'g0.expr': source.rule.query, 'g0.tab': 'graph' })}`}>
-            {source.rule.query}
-          </Link>{' '}
-          {source.rule.duration ? <span className="label">for {duration(source.rule.duration * 1000)}</span> : null}
-        </div>
-      )}
-      {isOpen && (
-        <DataTable label={`Alerts of ${name}`} rows={alerts} rowsAtFirst={ROWS} columns={knowledge ? [...COLUMNS, notifiedColumn(knowledge)] : COLUMNS} id={(alert) => JSON.stringify(alert.labels)} />
-      )}
+      {isOpen && <Expressions sources={[...new Set(alerts.flatMap(({ source }) => source ?? []))]} />}
+      {isOpen && <DataTable label={`Alerts of ${name}`} rows={alerts} rowsAtFirst={ROWS} columns={columns} id={(alert) => JSON.stringify([clusterName(alert), alert.labels])} />}
     </section>
   );
 }

@@ -61,7 +61,7 @@ export class Knowledge {
   }
 }
 
-export function append<K, V>(lists: Map<K, V[]>, key: K, value: V): void {
+function append<K, V>(lists: Map<K, V[]>, key: K, value: V): void {
   const list = lists.get(key);
   if (list) list.push(value);
   else lists.set(key, [value]);

@@ -2,14 +2,12 @@
 
 import { Link } from 'react-router';
 
-import type { Labels } from '../api';
 import { duration } from '../format';
 import { Pill } from '../parts';
-import type { Fate, PlannedGroup } from './api';
+import type { Fate, KnownAlert, PlannedGroup } from './api';
 import type { Knowledge } from './knowledge';
 
-export function Notified({ labels, knowledge }: { labels: Labels; knowledge: Knowledge }) {
-  const known = knowledge.find(labels);
+export function Notified({ known, knowledge }: { known: KnownAlert | undefined; knowledge: Knowledge }) {
   if (!known) return <Pill>not received yet</Pill>;
   return knowledge.deliveries(known).map(({ group, fate, hasFailed }) => (
     <div key={group.key + group.receiver} style={{ marginBottom: 4 }}>

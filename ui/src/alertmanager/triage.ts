@@ -1,7 +1,8 @@
 // Puts alerts into groups, and both into the order in which somebody on call needs them: undelivered, firing, severe.
 
 import type { Alert, Rule, RuleGroup } from '../api';
-import { append, type Knowledge } from './knowledge';
+import type { KnownAlert } from './api';
+import type { Knowledge } from './knowledge';
 
 /** The usual values of the label `severity`, the worst first. Others rank after the errors and before the warnings. */
 const SEVERITIES = [['page', 'critical', 'emergency', 'fatal', 'p1'], ['error', 'high', 'major', 'p2'], [], ['warning', 'warn', 'medium', 'minor', 'p3'], ['ticket', 'low', 'p4'], ['info', 'p5'], ['none']];
@@ -12,46 +13,98 @@ export function severityRank(severity: string): number {
   return rank === -1 ? OTHER_SEVERITY : rank;
 }
 
+export interface RuleSource {
+  group: RuleGroup;
+  rule: Rule;
+}
+
 export interface Triaged extends Alert {
+  /** Absent for an alert that was sent to the Alertmanager. */
+  source?: RuleSource;
+  /** What this server's Alertmanager knows of it. */
+  known?: KnownAlert;
+  /** Whether the rule of another cluster made it. */
+  isRemote: boolean;
   /** Its notification failed. */
   isUndelivered: boolean;
   /** Silenced or inhibited. */
   isSuppressed: boolean;
+  /** It fires, and only another cluster knows whether it was delivered or silenced. */
+  isDeliveryUnknown: boolean;
   receivers: string[];
   /** The lower, the more urgent. */
   rank: number;
 }
 
-/** The alerts of one rule; without a rule, those of one name that were sent to the Alertmanager. */
+/** The alerts of one rule in all clusters; without a rule, those of one name that were sent to the Alertmanager. */
 export interface AlertGroup {
   key: string;
   name: string;
-  source?: { group: RuleGroup; rule: Rule };
+  /** One for each cluster that has the rule. */
+  sources: RuleSource[];
   /** The most urgent first. */
   alerts: Triaged[];
 }
 
-export function triage(ruleGroups: RuleGroup[], knowledge: Knowledge | undefined): AlertGroup[] {
-  const ofRules = ruleGroups.flatMap((group) =>
-    group.rules.map((rule, at) => ({ key: JSON.stringify([group.file, group.name, at]), name: rule.name, source: { group, rule }, alerts: rule.alerts ?? [] })),
-  );
-  const listed = new Set(ofRules.flatMap(({ alerts }) => alerts.map((alert) => knowledge?.find(alert.labels))));
-  const posted = new Map<string, Alert[]>();
-  for (const known of knowledge?.alerts ?? []) {
-    const { labels, annotations, startsAt } = known;
-    if (!listed.has(known)) append(posted, labels.alertname ?? '', { labels, annotations, state: 'firing', activeAt: startsAt, value: '' });
-  }
-  const all = [...ofRules, ...[...posted].map(([name, alerts]) => ({ key: name, name, alerts }))];
-  return all.map((group) => ({ ...group, alerts: group.alerts.map((alert) => triaged(alert, knowledge)).toSorted((a, b) => a.rank - b.rank) }));
+export interface FleetView {
+  /** Whether the querier reads several clusters. The own alerts then get the external labels, which those of others have. */
+  areMany: boolean;
+  isOwnChosen: boolean;
 }
 
-function triaged(alert: Alert, knowledge: Knowledge | undefined): Triaged {
-  const known = alert.state === 'firing' ? knowledge?.find(alert.labels) : undefined;
+export function triage(ruleGroups: RuleGroup[], knowledge: Knowledge | undefined, { areMany, isOwnChosen }: FleetView): AlertGroup[] {
+  const claimed = new Set<KnownAlert>();
+  const groups = new Map<string, AlertGroup>();
+  const groupOf = (key: string, name: string) => groups.get(key) ?? groups.set(key, { key, name, sources: [], alerts: [] }).get(key)!;
+  // The API lists the own cluster first, so its rules claim an alert before an equal one of another cluster can.
+  for (const { key, source } of keyedRules(ruleGroups)) {
+    const { cluster } = source.group;
+    const isRemote = cluster ? !cluster.own : areMany;
+    const group = groupOf(key, source.rule.name);
+    group.sources.push(source);
+    for (const alert of source.rule.alerts ?? []) {
+      const found = knowledge?.find(alert.labels);
+      // Another cluster's alert is known here only if that cluster sends it here.
+      const known = isRemote && found && claimed.has(found) ? undefined : found;
+      if (known) claimed.add(known);
+      const labels = areMany ? { ...cluster?.labels, ...alert.labels } : alert.labels;
+      group.alerts.push({ ...triaged({ ...alert, labels }, isRemote, alert.state === 'firing' ? known : undefined, knowledge), source });
+    }
+  }
+  for (const known of isOwnChosen ? (knowledge?.alerts ?? []) : []) {
+    const { labels, annotations, startsAt } = known;
+    const name = labels.alertname ?? '';
+    if (!claimed.has(known)) groupOf(name, name).alerts.push(triaged({ labels, annotations, state: 'firing', activeAt: startsAt, value: '' }, false, known, knowledge));
+  }
+  return [...groups.values()].map((group) => ({ ...group, alerts: group.alerts.toSorted((a, b) => a.rank - b.rank) }));
+}
+
+/** Gives each rule a key that it has in every cluster: files differ, so it is its group, its name, and which of its namesakes it is. */
+function keyedRules(ruleGroups: RuleGroup[]): { key: string; source: RuleSource }[] {
+  const namesakes = new Map<string, number>();
+  return ruleGroups.flatMap((group) =>
+    group.rules.map((rule) => {
+      const inCluster = JSON.stringify([group.cluster?.name, group.name, rule.name]);
+      const number = namesakes.get(inCluster) ?? 0;
+      namesakes.set(inCluster, number + 1);
+      return { key: JSON.stringify([group.name, rule.name, number]), source: { group, rule } };
+    }),
+  );
+}
+
+function triaged(alert: Alert, isRemote: boolean, known: KnownAlert | undefined, knowledge: Knowledge | undefined): Triaged {
   const isUndelivered = known !== undefined && knowledge!.deliveries(known).some(({ hasFailed }) => hasFailed);
   const isSuppressed = known?.status.state === 'suppressed';
+  const isDeliveryUnknown = isRemote && !known && alert.state === 'firing';
   const urgency = isUndelivered ? 0 : alert.state !== 'firing' ? 3 : isSuppressed ? 2 : 1;
   const rank = urgency * SEVERITIES.length + severityRank(alert.labels.severity ?? '');
-  return { ...alert, isUndelivered, isSuppressed, receivers: known?.receivers.map(({ name }) => name) ?? [], rank };
+  const receivers = known?.receivers.map(({ name }) => name) ?? [];
+  return { ...alert, ...(known && { known }), isRemote, isUndelivered, isSuppressed, isDeliveryUnknown, receivers, rank };
+}
+
+/** Returns the name of the cluster whose rule made an alert; empty without one. */
+export function clusterName(alert: Triaged): string {
+  return alert.source?.group.cluster?.name ?? '';
 }
 
 /** Keeps the alerts that are meant, and orders the groups that have any by their most urgent one. */

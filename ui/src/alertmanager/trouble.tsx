@@ -3,6 +3,7 @@
 import { Link } from 'react-router';
 
 import type { RuleGroup } from '../api';
+import { useClusters, useOwnAmongMany } from '../clusters/known';
 import { count, plural } from '../format';
 import { Long, Notice } from '../parts';
 import { type Plan, useV2 } from './api';
@@ -13,11 +14,12 @@ const NAMED_MAX = 3;
 /** Shows nothing where this server has no Alertmanager. It counts groups, so it also tells of failed messages about resolved alerts. */
 export function FailedNotifications() {
   const { data } = useV2<Plan>('alerts/plan');
+  const own = useOwnAmongMany();
   const failures = (data?.groups ?? []).flatMap(({ receiver, failures: failed = [] }) => failed.map((failure) => ({ receiver, ...failure })));
   if (failures.length === 0) return null;
   const integrations = [...new Map(failures.toReversed().map((failure) => [`${failure.receiver}, ${failure.integration}`, failure.reason]))];
   return (
-    <Notice tone="bad" title={`${plural(failures.length, 'notification')} failed`} isUrgent>
+    <Notice tone="bad" title={`${plural(failures.length, 'notification')} failed${own ? ` in ${own.name}` : ''}`} isUrgent>
       {integrations.slice(0, NAMED_MAX).map(([name, reason]) => (
         <div key={name} className="wraps">
           <strong>Receiver {name}</strong>: <Long text={reason} />
@@ -31,6 +33,7 @@ export function FailedNotifications() {
 
 /** Names the rules whose alerts are not known: that they are quiet means nothing. */
 export function FailingRules({ groups }: { groups: RuleGroup[] }) {
+  const { areMany } = useClusters().known;
   const rules = groups.flatMap((group) => group.rules.map((rule) => ({ group, rule })));
   const failing = rules.filter(({ rule }) => rule.health === 'err');
   const unknown = rules.filter(({ rule }) => rule.health !== 'err' && rule.health !== 'ok');
@@ -40,7 +43,8 @@ export function FailingRules({ groups }: { groups: RuleGroup[] }) {
         <Notice tone="bad" title={`${plural(failing.length, 'alerting rule is', 'alerting rules are')} failing`}>
           {failing.slice(0, NAMED_MAX).map(({ group, rule }, at) => (
             <div key={at} className="wraps">
-              <strong>{rule.name}</strong>, group {group.name}: <Long text={rule.lastError ?? ''} />
+              <strong>{rule.name}</strong>, group {group.name}
+              {areMany && group.cluster && ` in ${group.cluster.name}`}: <Long text={rule.lastError ?? ''} />
             </div>
           ))}
           {failing.length > NAMED_MAX && <div>and {count(failing.length - NAMED_MAX)} more</div>}

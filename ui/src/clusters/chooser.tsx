@@ -2,14 +2,29 @@
 
 import { Button } from '@mantine/core';
 import { type FocusEvent, type KeyboardEvent, useRef, useState } from 'react';
-import { Link } from 'react-router';
+import { Link, useSearchParams } from 'react-router';
 
 import { Pill } from '../parts';
 import { chooseClusters, useChosenClusters } from './choice';
 import type { KnownCluster } from './known';
+import { STANDPOINT_PARAMETERS } from './standpoint';
 
 /** How many names the button shows. */
 const NAMES_MAX = 2;
+
+/** Stands in place of the chooser while the query page takes the view of one cluster, and ends that. */
+export function Standpoint({ name }: { name: string }) {
+  const [params, setParams] = useSearchParams();
+  const end = () => setParams([...params].filter(([parameter]) => !STANDPOINT_PARAMETERS.includes(parameter)));
+  return (
+    <div className="chooser">
+      <Button variant="default" size="compact-sm" onClick={end} title={`Queries read and match as the rules of ${name} do. Press to query as usual.`}>
+        <span className="chosen-clusters">As {name} sees it</span>
+        <span aria-hidden="true">&nbsp;×</span>
+      </Button>
+    </div>
+  );
+}
 
 export function Chooser({ all }: { all: KnownCluster[] }) {
   const [isOpen, setIsOpen] = useState(false);

@@ -71,7 +71,7 @@ function clustersOf({ lastCheck, ...store }: Store): KnownCluster[] {
     ...shared,
     labels,
     // One cluster alone is called what the configuration calls its entry.
-    name: behind.length === 1 ? store.name : name,
+    name: behind.length === 1 ? store.name : (labels.cluster ?? name),
     ...(behind.length > 1 && { by: store.name }),
     ...(minTime !== undefined && { startMs: minTime }),
   }));
@@ -89,7 +89,9 @@ export function useClusters() {
   const others = (stores.data?.data.query ?? []).flatMap(clustersOf);
   const own = status.data?.data;
   const named = useCaller()?.clusters?.map(({ name, own: isOwn }): KnownCluster => ({ name, labels: {}, isOwn }));
-  const all = named ?? (own?.name ? [{ name: own.name, labels: own.externalLabels ?? {}, isOwn: true }, ...others] : others);
+  // Beside others it goes by its label, as they do: clusters that were not given a name all have the same one.
+  const ownName = (others.length > 0 && own?.externalLabels?.cluster) || own?.name;
+  const all = named ?? (own && ownName ? [{ name: ownName, labels: own.externalLabels ?? {}, isOwn: true }, ...others] : others);
   const isTold = named !== undefined || (own !== undefined && stores.data !== undefined);
   const areMany = isTold ? all.length > 1 : recall(KEY) === 'many';
   useEffect(() => {
@@ -97,6 +99,19 @@ export function useClusters() {
   }, [isTold, areMany]);
   const known: KnownClusters = { all, own: all.find(({ isOwn }) => isOwn)?.name ?? '', areMany };
   return { known, stores };
+}
+
+/** Returns the own cluster, if the querier has one and reads others too. */
+export function useOwnAmongMany(): KnownCluster | undefined {
+  const { all, areMany } = useClusters().known;
+  return areMany ? all.find(({ isOwn }) => isOwn) : undefined;
+}
+
+/** Returns whether the choice of clusters includes the own one. */
+export function useIsOwnChosen(): boolean {
+  const { own } = useClusters().known;
+  const chosen = useChosenClusters();
+  return chosen.length === 0 || chosen.includes(own);
 }
 
 /** Returns the cluster that a page about heads shows where there are several: the own one, unless only others are chosen. */

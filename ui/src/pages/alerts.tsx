@@ -9,9 +9,11 @@ import { useAddressField } from '../address';
 import { readFilter } from '../alertmanager/filter';
 import { Group, severityTone } from '../alertmanager/group';
 import { type Knowledge, useKnowledge } from '../alertmanager/knowledge';
-import { type AlertGroup, bySeverity, select, triage, type Triaged } from '../alertmanager/triage';
+import { type AlertGroup, bySeverity, clusterName, select, triage, type Triaged } from '../alertmanager/triage';
 import { FailedNotifications, FailingRules } from '../alertmanager/trouble';
 import { type RuleGroup, useApi } from '../api';
+import { LinksThere, otherClusters } from '../clusters/elsewhere';
+import { useClusters, useIsOwnChosen, useOwnAmongMany } from '../clusters/known';
 import { count, plural } from '../format';
 import { Answered, Empty, Fault, Loading, Page, Pill, Stats } from '../parts';
 
@@ -44,17 +46,19 @@ export default function AlertsPage() {
 }
 
 function Overview({ ruleGroups, knowledge }: { ruleGroups: RuleGroup[]; knowledge: Knowledge | undefined }) {
-  const groups = useMemo(() => triage(ruleGroups, knowledge), [ruleGroups, knowledge]);
+  const areMany = useClusters().known.areMany || ruleGroups.some(({ cluster }) => cluster?.own === false);
+  const isOwnChosen = useIsOwnChosen() || ruleGroups.some(({ cluster }) => cluster?.own);
+  const groups = useMemo(() => triage(ruleGroups, knowledge, { areMany, isOwnChosen }), [ruleGroups, knowledge, areMany, isOwnChosen]);
   const alerts = useMemo(() => groups.flatMap((group) => group.alerts), [groups]);
   if (groups.length === 0) return <Empty title="There is no alerting rule">List rule files under rule_files, and Alertmanagers under alerting.</Empty>;
-  const evaluated = groups.filter(({ source }) => source?.rule.health === 'ok').length;
+  const evaluated = groups.filter(({ sources }) => sources.length > 0 && sources.every(({ rule }) => rule.health === 'ok')).length;
   return (
     <>
       <FailingRules groups={ruleGroups} />
       {alerts.length > 0 ? (
         <>
-          <Totals alerts={alerts} hasAlertmanager={knowledge !== undefined} />
-          <Filtered groups={groups} total={alerts.length} knowledge={knowledge} />
+          <Totals alerts={alerts} hasAlertmanager={knowledge !== undefined && alerts.some((alert) => !alert.isRemote || alert.known)} />
+          <Filtered groups={groups} alerts={alerts} knowledge={knowledge} areMany={areMany} />
         </>
       ) : (
         <Empty title={evaluated === groups.length ? 'No alert is pending or firing' : 'No alert is known'}>
@@ -67,6 +71,9 @@ function Overview({ ruleGroups, knowledge }: { ruleGroups: RuleGroup[]; knowledg
 
 function Totals({ alerts, hasAlertmanager }: { alerts: Triaged[]; hasAlertmanager: boolean }) {
   const total = (state: keyof typeof STATES) => count(alerts.filter(STATES[state]).length);
+  const own = useOwnAmongMany();
+  const here = own ? ` in ${own.name}` : '';
+  const unknown = alerts.filter((alert) => alert.isDeliveryUnknown);
   const severities = bySeverity(alerts.filter(STATES.firing)).slice(0, SEVERITIES_MAX);
   return (
     <section className="rows totals" aria-label="Totals">
@@ -76,12 +83,18 @@ function Totals({ alerts, hasAlertmanager }: { alerts: Triaged[]; hasAlertmanage
           ['Pending', total('pending')],
           ...(hasAlertmanager
             ? ([
-                ['Undelivered', <span key="undelivered" className={alerts.some(STATES.undelivered) ? 'bad-text' : ''}>{total('undelivered')}</span>],
-                ['Silenced or inhibited', total('suppressed')],
+                [`Undelivered${here}`, <span key="undelivered" className={alerts.some(STATES.undelivered) ? 'bad-text' : ''}>{total('undelivered')}</span>],
+                [`Silenced or inhibited${here}`, total('suppressed')],
               ] satisfies [string, React.ReactNode][])
             : []),
+          ...(unknown.length > 0 ? ([['Delivery unknown', count(unknown.length)]] satisfies [string, string][]) : []),
         ]}
       />
+      {unknown.length > 0 && (
+        <p className="aside">
+          Each cluster shows its deliveries and silences on its own page: <LinksThere clusters={otherClusters(unknown.flatMap(({ source }) => source?.group ?? []))} path="/alerts" />
+        </p>
+      )}
       {severities.some(([severity]) => severity !== '') && (
         <div className="actions">
           <span className="aside">Firing by severity</span>
@@ -96,7 +109,10 @@ function Totals({ alerts, hasAlertmanager }: { alerts: Triaged[]; hasAlertmanage
   );
 }
 
-function Filtered({ groups, total, knowledge }: { groups: AlertGroup[]; total: number; knowledge: Knowledge | undefined }) {
+function Filtered({ groups, alerts, knowledge, areMany }: { groups: AlertGroup[]; alerts: Triaged[]; knowledge: Knowledge | undefined; areMany: boolean }) {
+  const total = alerts.length;
+  const [cluster, setCluster] = useAddressField('cluster');
+  const clusters = [...new Set([...alerts.map(clusterName), cluster])].filter(Boolean).toSorted();
   const [text, setText] = useAddressField('filter');
   const [state, setState] = useAddressField('state');
   const [receiver, setReceiver] = useAddressField('receiver');
@@ -105,14 +121,16 @@ function Filtered({ groups, total, knowledge }: { groups: AlertGroup[]; total: n
   const filter = useMemo(() => readFilter(settled), [settled]);
   const shown = useMemo(() => {
     const hasState = Object.entries(STATES).find(([name]) => name === state)?.[1] ?? (() => true);
-    return select(groups, (alert) => hasState(alert) && (!receiver || !knowledge || alert.receivers.includes(receiver)) && filter.matches(alert.labels));
-  }, [groups, state, receiver, knowledge, filter]);
-  const matching = shown.reduce((sum, { alerts }) => sum + alerts.length, 0);
+    return select(groups, (alert) => hasState(alert) && (!cluster || clusterName(alert) === cluster) && (!receiver || !knowledge || alert.receivers.includes(receiver)) && filter.matches(alert.labels));
+  }, [groups, state, cluster, receiver, knowledge, filter]);
+  const isUnknownLeftOut = (receiver !== '' || state === 'undelivered' || state === 'suppressed') && alerts.some((alert) => alert.isDeliveryUnknown);
+  const matching = shown.reduce((sum, group) => sum + group.alerts.length, 0);
   return (
     <>
       <div className="toolbar">
         <TextInput label="Filter" placeholder='severity="page", team=~"db|web", or any text' value={text} onChange={(e) => setText(e.currentTarget.value)} className="grow" maw={520} />
         <NativeSelect label="State" data={STATE_CHOICES} value={state} onChange={(e) => setState(e.currentTarget.value)} />
+        {(areMany || cluster) && <NativeSelect label="Cluster" data={[{ value: '', label: 'all' }, ...clusters]} value={cluster} onChange={(e) => setCluster(e.currentTarget.value)} />}
         {receiver && (
           <Button variant="default" onClick={() => setReceiver('')}>
             Only receiver {receiver} ×
@@ -123,10 +141,10 @@ function Filtered({ groups, total, knowledge }: { groups: AlertGroup[]; total: n
           {plural(total, 'alert')} in {plural(shown.length, 'group')}
         </span>
       </div>
-      {shown.length === 0 && <Empty title="No alert matches the filter">{filter.fault}</Empty>}
+      {shown.length === 0 && <Empty title="No alert matches the filter">{filter.fault ?? (isUnknownLeftOut && 'Alerts whose delivery is unknown here are left out.')}</Empty>}
       <div className="rows">
         {shown.slice(0, groupsMax).map((group, at) => (
-          <Group key={group.key} of={group} knowledge={knowledge} isOpenAtFirst={shown.length <= UNFOLDED_MAX || (at === 0 && group.alerts[0]!.isUndelivered)} />
+          <Group key={group.key} of={group} knowledge={knowledge} areMany={areMany} isOpenAtFirst={shown.length <= UNFOLDED_MAX || (at === 0 && group.alerts[0]!.isUndelivered)} />
         ))}
       </div>
       {shown.length > groupsMax && (

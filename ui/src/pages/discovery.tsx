@@ -4,6 +4,7 @@ import { TextInput } from '@mantine/core';
 import { useState } from 'react';
 
 import { type Labels, type Targets, useApi } from '../api';
+import { useClusters, useOwnAmongMany } from '../clusters/known';
 import { plural } from '../format';
 import { Answered, Card, type Column, DataTable, Empty, LabelList, More, Page, Pill } from '../parts';
 
@@ -13,6 +14,8 @@ interface Found {
   pool: string;
   discovered: Labels;
   labels: Labels | null;
+  /** The relabeling rules of another cluster are not known here. */
+  isRemote?: boolean;
 }
 
 const COLUMNS: Column<Found>[] = [
@@ -22,7 +25,7 @@ const COLUMNS: Column<Found>[] = [
     cell: (found) => (
       <div className="half">
         {found.labels ? <LabelList labels={found.labels} /> : <Pill tone="warn">dropped</Pill>}
-        <More title="Step by step">{() => <Steps of={found} />}</More>
+        {!found.isRemote && <More title="Step by step">{() => <Steps of={found} />}</More>}
       </div>
     ),
     sort: (found) => (found.labels ? 0 : 1),
@@ -77,13 +80,15 @@ function Steps({ of }: { of: Found }) {
 
 export default function DiscoveryPage() {
   const [text, setText] = useState('');
+  const own = useOwnAmongMany();
+  const { areMany } = useClusters().known;
   const targets = useApi<Targets>('targets', {}, EVERY_MS);
   return (
     <Page title="Service discovery">
       <Answered of={targets}>
         {(told) => {
           const all: Found[] = [
-            ...told.activeTargets.map((one) => ({ pool: one.scrapePool, discovered: one.discoveredLabels, labels: one.labels })),
+            ...told.activeTargets.map((one) => ({ pool: one.scrapePool, discovered: one.discoveredLabels, labels: one.remote ? one.labels : { ...own?.labels, ...one.labels }, isRemote: one.remote === true })),
             ...told.droppedTargets.map((one) => ({ pool: one.scrapePool, discovered: one.discoveredLabels, labels: null })),
           ];
           if (all.length === 0) return <Empty title="Nothing was discovered">Name targets under scrape_configs in the configuration file.</Empty>;
@@ -92,12 +97,13 @@ export default function DiscoveryPage() {
           return (
             <>
               <TextInput label="Filter" placeholder="part of a label or value" value={text} onChange={(e) => setText(e.currentTarget.value)} maw={420} />
+              {areMany && <p className="aside">Other clusters list their dropped targets and their steps of relabeling on their own pages.</p>}
               {pools.length === 0 && <Empty title="Nothing matches the filter" />}
               {pools.map((pool) => {
                 const rows = found.filter((one) => one.pool === pool);
                 const dropped = rows.filter((one) => one.labels === null).length;
                 return (
-                  <Card key={pool} title={pool} aside={`${plural(rows.length - dropped, 'target')} scraped, ${dropped} dropped`}>
+                  <Card key={pool} title={pool} aside={`${plural(rows.length - dropped, 'target')} scraped${areMany && dropped === 0 ? '' : `, ${dropped} dropped`}`}>
                     <DataTable label={`Discovered for ${pool}`} rows={rows} columns={COLUMNS} id={(_, at) => String(at)} />
                   </Card>
                 );

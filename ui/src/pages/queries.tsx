@@ -43,7 +43,7 @@ export default function QueriesPage() {
     },
   ];
   return (
-    <Page title="Query activity">
+    <Page title="Query activity" aside={<span className="aside">of this querier</span>}>
       {cancel.error && <Fault error={cancel.error} title="The query was not cancelled" />}
       <div role="status" aria-live="polite" className="visually-hidden">{cancel.isSuccess ? 'The query was cancelled.' : ''}</div>
       {blocked && toBlock !== null && <BlockForm key={toBlock} query={toBlock} isChangeable={blocked.changeable} onClose={() => setToBlock(null)} />}

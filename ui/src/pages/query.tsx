@@ -4,6 +4,7 @@ import { Button } from '@mantine/core';
 import { type ChangeEvent, useMemo, useRef, useState } from 'react';
 import { useSearchParams } from 'react-router';
 
+import { standpoint, STANDPOINT_PARAMETERS } from '../clusters/standpoint';
 import { Page } from '../parts';
 import { copy, save } from '../query/export';
 import { fixed, fromMarkdown, toMarkdown } from '../query/notebook';
@@ -15,7 +16,7 @@ export default function QueryPage() {
   const [params, setParams] = useSearchParams();
   const cells = useMemo(() => readCells(params), [params]);
   const [shownMs] = useState(() => new Map<number, number | null>());
-  const set = (next: Cell[]) => setParams(writeCells(next));
+  const set = (next: Cell[]) => setParams([...writeCells(next), ...Object.entries(standpoint())]);
   const change = (at: number, part: Partial<Cell>) => set(current().map((old, index) => (index === at ? { ...old, ...part } : old)));
   const actions = (at: number) => (
     <>
@@ -66,7 +67,7 @@ function Notebook({ shownMs, onChange }: { shownMs: ReadonlyMap<number, number |
   const share = () => {
     const address = new URL(location.href);
     const params = writeCells(fixed(current(), shownMs));
-    for (const name of ['tz', 'clusters']) {
+    for (const name of ['tz', 'clusters', ...STANDPOINT_PARAMETERS]) {
       const value = address.searchParams.get(name);
       if (value) params.set(name, value);
     }

@@ -4,8 +4,10 @@ import { NativeSelect, TextInput } from '@mantine/core';
 import { Link } from 'react-router';
 
 import { useAddressField } from '../address';
+import { ruleLink } from '../alertmanager/source';
 import { FailedNotifications } from '../alertmanager/trouble';
 import { type Rule, type RuleGroup, useApi } from '../api';
+import { useClusters } from '../clusters/known';
 import { ago, count, duration, plural, seconds } from '../format';
 import { Answered, Card, type Column, DataTable, Empty, LabelList, Notice, Page, Pill } from '../parts';
 
@@ -27,14 +29,14 @@ function State({ of }: { of: Rule }) {
   return of.health !== 'ok' && of.state === 'inactive' ? <Pill>unknown</Pill> : <Pill tone={STATES[of.state] ?? ''}>{of.state}</Pill>;
 }
 
-const COLUMNS: Column<Rule>[] = [
+const columns = (group: RuleGroup): Column<Rule>[] => [
   {
     title: 'Rule',
     cell: (rule) => (
       <>
         <strong>{rule.name}</strong> {rule.type === 'alerting' && <span className="label">alert{rule.duration ? ` for ${duration(rule.duration * 1000)}` : ''}</span>}
         <div>
-          <Link className="mono" to={`/query?${new URLSearchParams({ 'g0.expr': rule.query, 'g0.tab': 'graph' })}`}>
+          <Link className="mono" to={ruleLink(group, rule)}>
             {rule.query}
           </Link>
         </div>
@@ -53,6 +55,8 @@ const COLUMNS: Column<Rule>[] = [
 export default function RulesPage() {
   const [text, setText] = useAddressField('filter');
   const [health, setHealth] = useAddressField('health');
+  const [cluster, setCluster] = useAddressField('cluster');
+  const { areMany } = useClusters().known;
   const rules = useApi<{ groups: RuleGroup[] }>('rules', { exclude_alerts: 'true' }, EVERY_MS);
   return (
     <Page title="Rules">
@@ -65,7 +69,9 @@ export default function RulesPage() {
           const isMeant = (rule: Rule) => `${rule.name} ${rule.query}`.toLowerCase().includes(text.toLowerCase()) && (health === '' || rule.health === health);
           const all = groups.flatMap((group) => group.rules);
           const failing = all.filter(isFailing).length;
-          const found = groups.map((group) => ({ ...group, rules: group.rules.filter(isMeant) })).filter((group) => group.rules.length > 0);
+          const clusters = [...new Set([...groups.map((group) => group.cluster?.name ?? ''), cluster])].filter(Boolean).toSorted();
+          const ofCluster = groups.filter((group) => cluster === '' || group.cluster?.name === cluster);
+          const found = ofCluster.map((group) => ({ ...group, rules: group.rules.filter(isMeant) })).filter((group) => group.rules.length > 0);
           found.sort((a, b) => Number(b.rules.some(isFailing)) - Number(a.rules.some(isFailing)));
           return (
             <>
@@ -73,19 +79,20 @@ export default function RulesPage() {
               <div className="toolbar">
                 <TextInput label="Filter" placeholder="part of a name or expression" value={text} onChange={(e) => setText(e.currentTarget.value)} className="grow" maw={420} />
                 <NativeSelect label="Health" data={HEALTHS} value={health} onChange={(e) => setHealth(e.currentTarget.value)} />
+                {(areMany || cluster) && <NativeSelect label="Cluster" data={[{ value: '', label: 'all' }, ...clusters]} value={cluster} onChange={(e) => setCluster(e.currentTarget.value)} />}
               </div>
               {found.length === 0 && <Empty title="No rule matches" />}
               {found.map((group) => (
                 <Card
-                  key={`${group.file} ${group.name}`}
-                  title={group.name}
+                  key={`${group.cluster?.name} ${group.file} ${group.name}`}
+                  title={areMany && group.cluster ? `${group.name} in ${group.cluster.name}` : group.name}
                   aside={
                     <span>
                       <span className="mono">{group.file}</span>, every {duration(group.interval * 1000)}, took {seconds(group.evaluationTime)}
                     </span>
                   }
                 >
-                  <DataTable label={`Rules of ${group.name}`} rows={group.rules.toSorted((a, b) => Number(isFailing(b)) - Number(isFailing(a)))} columns={COLUMNS} id={(rule, at) => `${rule.name} ${at}`} />
+                  <DataTable label={`Rules of ${group.name}`} rows={group.rules.toSorted((a, b) => Number(isFailing(b)) - Number(isFailing(a)))} columns={columns(group)} id={(rule, at) => `${rule.name} ${at}`} />
                 </Card>
               ))}
             </>

@@ -7,12 +7,16 @@ import { useSearchParams } from 'react-router';
 import { askV2, isMissing, matcherText, type Silence, useV2 } from '../alertmanager/api';
 import { SilenceForm } from '../alertmanager/form';
 import { FailedNotifications } from '../alertmanager/trouble';
+import { type RuleGroup, useApi } from '../api';
+import { LinksThere, otherClusters } from '../clusters/elsewhere';
+import { useClusters, useOwnAmongMany } from '../clusters/known';
 import { duration, plural, time } from '../format';
-import { Card, type Column, DataTable, Empty, Fault, Loading, More, Page, Pill } from '../parts';
+import { Card, type Column, DataTable, Empty, Fault, Loading, More, Notice, Page, Pill } from '../parts';
 
 export default function SilencesPage() {
   const [params, setParams] = useSearchParams();
   const silences = useV2<Silence[]>('silences');
+  const { areMany } = useClusters().known;
   const client = useQueryClient();
   const end = useMutation({
     mutationFn: (id: string) => askV2(`silence/${id}`, { method: 'DELETE' }),
@@ -22,6 +26,7 @@ export default function SilencesPage() {
   if (isMissing(error)) {
     return (
       <Page title="Silences">
+        {areMany && <OtherSilences />}
         <Empty title="This server runs no Alertmanager">Create silences in the Alertmanagers that it sends alerts to.</Empty>
       </Page>
     );
@@ -44,6 +49,7 @@ export default function SilencesPage() {
       }
     >
       <FailedNotifications />
+      {areMany && <OtherSilences />}
       {(filter !== null || edited) && <SilenceForm key={edited?.id ?? filter} filter={filter ?? ''} edited={edited} onDone={close} />}
       {error ? <Fault error={error} /> : null}
       {end.error ? <Fault error={end.error} title="The silence was not expired" /> : null}
@@ -60,6 +66,20 @@ export default function SilencesPage() {
         </More>
       )}
     </Page>
+  );
+}
+
+/** Says that silences are those of one cluster, and leads to the others with the same matchers. */
+function OtherSilences() {
+  const own = useOwnAmongMany();
+  const filter = useSearchParams()[0].get('filter');
+  const others = otherClusters(useApi<{ groups: RuleGroup[] }>('rules', { type: 'alert', exclude_alerts: 'true' }).data?.data.groups ?? []);
+  return (
+    <Notice tone="plain">
+      {own && `A silence here stops only the notifications of ${own.name}. `}
+      Each cluster has its own silences{others.length > 0 ? ': ' : '.'}
+      <LinksThere clusters={others} path={filter ? `/silences?${new URLSearchParams({ filter })}` : '/silences'} />
+    </Notice>
   );
 }
 

@@ -5,6 +5,7 @@ import { useDeferredValue } from 'react';
 import { Link, useSearchParams } from 'react-router';
 
 import { type Target, type Targets, useApi } from '../api';
+import { useOwnAmongMany } from '../clusters/known';
 import { ago, quoted, seconds } from '../format';
 import { Answered, Card, type Column, DataTable, Empty, LabelList, More, Page, Pill, Yaml } from '../parts';
 
@@ -57,11 +58,14 @@ export default function TargetsPage() {
       { replace: true },
     );
   const words = useDeferredValue(text.toLowerCase().split(/\s+/).filter(Boolean));
+  const own = useOwnAmongMany();
   const targets = useApi<Targets>('targets', { state: 'active' }, EVERY_MS);
   return (
     <Page title="Targets">
       <Answered of={targets}>
-        {({ activeTargets: all }) => {
+        {({ activeTargets }) => {
+          // The targets of other clusters come with their external labels.
+          const all = activeTargets.map((target) => (own && !target.remote ? { ...target, labels: { ...own.labels, ...target.labels } } : target));
           if (all.length === 0) {
             return <Empty title="Nothing is scraped">Name targets under scrape_configs in the file of --config.file, and start Norn again.</Empty>;
           }
@@ -97,7 +101,7 @@ export default function TargetsPage() {
                       </span>
                     }
                   >
-                    <More title="Configuration">{() => <JobConfig job={name} />}</More>
+                    {rows.some((target) => !target.remote) && <More title={own ? `Configuration in ${own.name}` : 'Configuration'}>{() => <JobConfig job={name} />}</More>}
                     <DataTable label={`Targets of ${name}`} rows={rows} columns={COLUMNS} id={(target, at) => `${target.scrapeUrl} ${at}`} />
                   </Card>
                 );

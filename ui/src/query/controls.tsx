@@ -42,7 +42,7 @@ export function Controls({ panel, onChange }: ControlsProps) {
     return text === '' || stepMs !== null;
   };
   return (
-    <div className="toolbar" style={{ marginBottom: '0.75rem' }}>
+    <div className="toolbar controls" style={{ marginBottom: '0.75rem' }}>
       {isRange && <Range panel={panel} onChange={onChange} />}
       <Button.Group>
         <Button variant="default" aria-label="Earlier" onClick={() => shift(-1)}>

@@ -1,1 +1,0 @@
-import{at as e,lt as t}from"./index-PTfnHqo_.js";import{t as n}from"./InputBase-Cx-jmUpB.js";import{A as r}from"./api-x7VBQjTD.js";var i=r(),a=e(e=>{let r=t([`Input`,`InputWrapper`,`TextInput`],null,e);return(0,i.jsx)(n,{component:`input`,...r,__staticSelector:`TextInput`})});a.classes=n.classes,a.displayName=`@mantine/core/TextInput`;export{a as t};

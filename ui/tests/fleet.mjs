@@ -1,0 +1,60 @@
+// Works with the alerts of two clusters on the page of eu, which reads us. Both scrape themselves, and have the alert Errors, whose
+// rule divides by a recorded series.
+//
+//   NORN_URL=http://127.0.0.1:9090 npm run fleet [-- /tmp/pictures]
+
+import assert from 'node:assert/strict';
+
+import { norn, play } from './browser.mjs';
+
+const rows = (page) => page.getByRole('group', { name: 'Alerts of Errors' }).locator('tbody tr');
+const row = (page, cluster) => rows(page).filter({ hasText: `cluster="${cluster}"` });
+const states = async (origin) => (await (await fetch(`${origin}/api/v2/alerts`)).json()).map(({ status }) => status.state);
+
+await play({
+  async 'see one rule of both clusters, and filter by either'(page, look) {
+    await page.goto(`${norn}/alerts`);
+    await page.getByRole('button', { name: /Errors.*2 firing in eu, us/ }).waitFor();
+    await row(page, 'us').filter({ hasText: 'delivery unknown' }).waitFor();
+    await page.getByText('Undelivered in eu').waitFor();
+    await look('fleet-alerts');
+    await page.getByLabel('Filter').fill('cluster="eu"');
+    await row(page, 'us').waitFor({ state: 'detached' });
+    await row(page, 'eu').getByRole('link', { name: 'Silence', exact: true }).waitFor();
+    await page.goto(`${norn}/alerts?clusters=us`);
+    await page.getByText('1 alert in 1 group').waitFor();
+    assert.equal(await page.getByText(/^Undelivered/).count(), 0);
+  },
+
+  async 'see on a phone what the rule of the other cluster saw'(page) {
+    await page.setViewportSize({ width: 390, height: 664 });
+    await page.goto(`${norn}/alerts`);
+    await row(page, 'us').getByRole('link', { name: 'us', exact: true }).click();
+    await page.getByRole('button', { name: 'As us sees it' }).waitFor();
+    await page.getByRole('tab', { name: 'Table' }).click();
+    await page.getByText('0.25', { exact: true }).waitFor();
+    await page.getByRole('button', { name: 'As us sees it' }).click();
+    await page.getByRole('note').filter({ hasText: 'lacks external labels' }).waitFor();
+    await page.goto(`${norn}/query?g0.expr=vector(1)&g0.tab=graph`);
+    const { y, height } = await page.locator('.u-over').boundingBox();
+    assert.ok(y + height <= 664, `the graph is from ${y} to ${y + height}`);
+  },
+
+  async 'find the own targets by their cluster'(page) {
+    await page.goto(`${norn}/targets?${new URLSearchParams({ search: 'cluster="eu"' })}`);
+    await page.getByText('1 of 1 up').waitFor();
+  },
+
+  async 'silence an alert of the other cluster there'(page) {
+    await page.goto(`${norn}/alerts`);
+    const opened = page.context().waitForEvent('page');
+    await row(page, 'us').getByRole('link', { name: 'Go to us to silence' }).click();
+    const there = await opened;
+    await there.getByLabel('Your name').fill('ops');
+    await there.getByLabel('Comment').fill('known');
+    await there.getByLabel('Comment').press('Enter');
+    await there.getByRole('group', { name: 'Active and pending silences' }).waitFor();
+    assert.deepEqual(await states(new URL(there.url()).origin), ['suppressed']);
+    assert.deepEqual(await states(norn), ['active']);
+  },
+});
