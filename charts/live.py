@@ -7,7 +7,8 @@ usage: live.py [--namespace norn-test] [--keep] [--only TEXT] [--two-clusters] [
     live.py --set image.repository=registry.example.com/norn --set objectStore.bucket=norn-test
     live.py --two-clusters --set image.repository=registry.example.com/norn --set objectStore.bucket={namespace}
 
-With --two-clusters there is another one in the namespace NAMESPACE-other, and each query is about both.
+With --two-clusters there is another one in the namespace NAMESPACE-other. Each reads the other by the one address of a Service,
+and has a rule over both, none of whose evaluations may fail. Each query is about both too.
 With --kill-node, that command takes the power of a node on which each cluster has a pod; {node} in it is the node's name.
 Needs kubectl, helm, and three nodes. Clients go through the API server, so nothing has to be exposed. Without KUBECONFIG it
 fails. The namespace is deleted at the end, unless --keep is given.
@@ -18,6 +19,9 @@ CHART = pathlib.Path(__file__).resolve().parent / "norn"
 READY_SECONDS_MAX = 300
 # How long a write is tried again, as every client does; queries are asked once.
 WRITE_SECONDS_MAX = 120
+CLUSTER_COUNT = "count(count by (cluster) (up))"
+GLOBAL_RULE = {"record": "chart_test:clusters", "expr": CLUSTER_COUNT}
+GLOBAL_GROUP = {"name": "chart-test-global", "interval": "5s", "scope": "all", "rules": [GLOBAL_RULE]}
 
 
 class Cluster:
@@ -56,6 +60,10 @@ class Load:
         self.url = f"http://127.0.0.1:{port}/api/v1/namespaces/{cluster.namespace}/{target}/proxy"
         self.stopping, self.written, self.asked, self.faults, self.lost = threading.Event(), {}, 0, [], 0
         self.threads = [threading.Thread(target=target, daemon=True) for target in (self.write, self.ask, self.ask)]
+        # The error of each evaluation of a global rule, by its cluster and time; empty if it had none.
+        self.evaluations, self.began = {}, time.time()
+        if clusters > 1:
+            self.threads.append(threading.Thread(target=self.watch_rules, daemon=True))
 
     def __enter__(self):
         for thread in self.threads:
@@ -68,6 +76,8 @@ class Load:
             thread.join()
         try:
             self.lost = self.count_lost()
+            if self.clusters > 1:
+                self.check_rules()
         finally:
             self.proxy.terminate()
 
@@ -100,7 +110,7 @@ class Load:
         while not self.stopping.is_set():
             self.asked += 1
             try:
-                answer = self.query("count(count by (cluster) (up))")
+                answer = self.query(CLUSTER_COUNT)
                 found = [int(one["value"][1]) for one in answer["data"]["result"]]
                 if answer.get("warnings") or found != [self.clusters]:
                     self.faults.append(f"query: {answer.get('warnings') or f'{found} clusters'}")
@@ -108,6 +118,48 @@ class Load:
                 told = error.read().decode()[:200] if isinstance(error, urllib.error.HTTPError) else ""
                 self.faults.append(f"query: {error} {told}")
             time.sleep(0.05)
+
+    def global_rules(self):
+        """Returns the global rule of each cluster that answers, by the cluster's name."""
+        with urllib.request.urlopen(f"{self.url}/api/v1/rules?rule_group[]={GLOBAL_GROUP['name']}", timeout=10) as reply:
+            return {group["cluster"]["name"]: group["rules"][0] for group in json.load(reply)["data"]["groups"]}
+
+    def wait_for_rules(self):
+        """Waits until the rules of all clusters read all clusters, and stops the proxy. For a load that is not started."""
+        until, found = time.time() + READY_SECONDS_MAX, None
+        try:
+            while time.time() < until:
+                try:
+                    values = [one["value"][1] for one in self.query(GLOBAL_RULE["record"])["data"]["result"]]
+                    found = values, [rule["health"] for rule in self.global_rules().values()]
+                except (OSError, ValueError) as error:
+                    found = error
+                if found == ([str(self.clusters)] * self.clusters, ["ok"] * self.clusters):
+                    return
+                time.sleep(1)
+            sys.exit(f"the global rules do not work after {READY_SECONDS_MAX} s: {found}")
+        finally:
+            self.proxy.terminate()
+
+    def watch_rules(self):
+        """Looks several times in each interval, since a counter of failures would be lost with its ruler."""
+        while not self.stopping.wait(0.5):
+            try:
+                rules = self.global_rules()
+            except (OSError, ValueError):
+                # The queries count an API that does not answer.
+                continue
+            for name, rule in rules.items():
+                if rule["health"] != "unknown":
+                    self.evaluations[name, rule["lastEvaluation"]] = rule.get("lastError", "")
+
+    def check_rules(self):
+        """Adds the evaluations that failed, or that recorded too few clusters, to the faults."""
+        self.faults += [f"rule in {name}: {error}" for (name, _), error in self.evaluations.items() if error]
+        recorded = self.query(f"{GLOBAL_RULE['record']}[{int(time.time() - self.began)}s]")["data"]["result"]
+        values = [{value for _, value in series["values"]} for series in recorded]
+        if values != [{str(self.clusters)}] * self.clusters:
+            self.faults.append(f"rules recorded {values}")
 
     def count_lost(self):
         """Returns how many acknowledged samples are not found as they were written."""
@@ -126,6 +178,15 @@ def install(cluster, arguments):
     if done.returncode:
         sys.exit(done.stderr)
     return arguments
+
+
+def joined(name, other_name, other):
+    """Returns the arguments of a cluster that reads another, and is read by it."""
+    # The Service of the type ClusterIP is headless. This one has a single address, behind which kube-proxy chooses a pod.
+    entry = {"name": other_name, "addresses": [f"norn-clusters.{other.namespace}:9096"]}
+    others = {"served": True, "service": {"type": "NodePort"}, "clusters": [entry]}
+    return ["--set", f"externalLabels.cluster={name}", "--set-json", f"otherClusters={json.dumps(others)}",
+            "--set-json", f"ruleFiles={json.dumps({'global.yml': {'groups': [GLOBAL_GROUP]}})}"]
 
 
 def events(cluster, other, arguments):
@@ -188,14 +249,15 @@ def main():
     other = Cluster(f"{options.namespace}-other") if options.two_clusters else None
     began = time.time()
     if other:
-        install(other, [*arguments, "--set", "externalLabels.cluster=other", "--set", "otherClusters.served=true"])
-        entry = f'otherClusters.clusters=[{{"name": "other", "addresses": ["dns+norn-clusters.{other.namespace}:9096"]}}]'
-        arguments += ["--set", "externalLabels.cluster=own", "--set-json", entry]
+        install(other, [*arguments, *joined("other", "own", cluster)])
+        arguments += joined("own", "other", other)
     arguments = install(cluster, arguments)
     for one in filter(None, (cluster, other)):
         one.ready(3)
     print(f"installed and ready after {time.time() - began:.0f} s")
     try:
+        if other:
+            Load(cluster, 2, "services/norn:http").wait_for_rules()
         planned = [(name, event, "services/norn:http") for name, event in events(cluster, other, arguments)]
         if options.kill_node:
             # The API server waits for ever for a pod that dies under a request, so the load goes to one that survives.
@@ -213,6 +275,8 @@ def main():
             print(f"{name}: {took:.0f} s; {load.lost} of {len(load.written)} samples lost; {len(load.faults)} of {load.asked} queries failed")
             for fault in sorted(set(load.faults))[:5]:
                 print(f"    {fault}")
+            if other:
+                print(f"    {sum(map(bool, load.evaluations.values()))} of {len(load.evaluations)} evaluations of global rules failed")
     finally:
         if not options.keep:
             for one in filter(None, (cluster, other)):
