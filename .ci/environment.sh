@@ -79,7 +79,7 @@ install_helm() {
 }
 
 install_peers() {
-    debian_packages chromium-headless-shell curl iproute2 nftables prometheus prometheus-node-exporter python3-aiosmtpd zstd
+    debian_packages chromium-headless-shell curl haproxy iproute2 nftables nginx-light prometheus prometheus-node-exporter python3-aiosmtpd zstd
     [ -x "$NORN_TEST_PROMETHEUS" ] || bench/get-peers "$cache/norn-peers" prometheus
     [ -x "$NORN_TEST_ALERTMANAGER/usr/bin/amtool" ] || bench/get-peers "$cache/norn-peers" prometheus-alertmanager
     conda_program "$NORN_TEST_MINIO" minio-server

@@ -70,7 +70,10 @@ pub(crate) fn listeners() -> BTreeMap<String, Listeners> {
 impl Configuration<'_> {
     /// Returns the command of every process, by its name. They run in the test's directory.
     pub(crate) fn commands(&self, addresses: [&SiteAddresses; 2]) -> BTreeMap<String, Command> {
-        let mut commands = BTreeMap::from([(BUCKET.to_owned(), self.minio())]);
+        let mut commands = BTreeMap::from([(
+            BUCKET.to_owned(),
+            minio(&self.programs.minio, self.dir, &self.listeners[BUCKET].http),
+        )]);
         let reference = json!({"storage": {"tsdb": {"out_of_order_time_window": "1w"}}});
         let mut reference = self.prometheus(REFERENCE, &reference);
         reference.arg("--web.enable-remote-write-receiver");
@@ -85,7 +88,7 @@ impl Configuration<'_> {
             authority.write(&dir.join("ca.pem"));
             self.write(&format!("{site}/rules.yml"), &rule_file());
             self.write(&format!("{site}/alertmanager.yml"), &alertmanager_file(&addresses.receivers));
-            self.write(&format!("{site}/bucket.yml"), &bucket_file(site, addresses));
+            self.write(&format!("{site}/bucket.yml"), &bucket_file(site, &addresses.bucket));
             for role in ROLES {
                 authority.issue(&dir, role, &[&format!("{site}.norn"), &format!("{role}.{site}.norn")]);
                 for name in site.processes(role) {
@@ -99,27 +102,6 @@ impl Configuration<'_> {
             }
         }
         commands
-    }
-
-    fn minio(&self) -> Command {
-        for site in Site::BOTH {
-            fs::create_dir_all(self.dir.join(format!("{BUCKET}/norn-{site}"))).expect("a directory");
-        }
-        let mut command = Command::new(&self.programs.minio);
-        command.args([
-            "server",
-            BUCKET,
-            "--certs-dir=bucket-certs",
-            "--address",
-            &self.listeners[BUCKET].http,
-        ]);
-        command.envs([
-            ("MINIO_ROOT_USER", BUCKET_USER),
-            ("MINIO_ROOT_PASSWORD", BUCKET_PASSWORD),
-            ("MINIO_BROWSER", "off"),
-            ("MINIO_UPDATE", "off"),
-        ]);
-        command
     }
 
     fn prometheus(&self, name: &str, file: &Value) -> Command {
@@ -176,7 +158,7 @@ impl Configuration<'_> {
             "cluster": {"name": site.name(), "shards": 2, "ingesters": ingesters, "tls": tls},
             "node": {"name": node_name(name), "http_listen_address": http, "grpc_listen_address": grpc},
             "storage": {"path": self.dir.join(name)},
-            "objstore": bucket_file(site, addresses),
+            "objstore": bucket_file(site, &addresses.bucket),
         });
         match role {
             "ingester" => {
@@ -206,9 +188,25 @@ impl Configuration<'_> {
     }
 }
 
-fn bucket_file(site: Site, addresses: &SiteAddresses) -> Value {
+/// Creates the buckets of both clusters, and returns the command of their server.
+pub(crate) fn minio(program: &Path, dir: &Path, address: &str) -> Command {
+    for site in Site::BOTH {
+        fs::create_dir_all(dir.join(format!("{BUCKET}/norn-{site}"))).expect("a directory");
+    }
+    let mut command = Command::new(program);
+    command.args(["server", BUCKET, "--certs-dir=bucket-certs", "--address", address]);
+    command.envs([
+        ("MINIO_ROOT_USER", BUCKET_USER),
+        ("MINIO_ROOT_PASSWORD", BUCKET_PASSWORD),
+        ("MINIO_BROWSER", "off"),
+        ("MINIO_UPDATE", "off"),
+    ]);
+    command
+}
+
+pub(crate) fn bucket_file(site: Site, endpoint: &str) -> Value {
     json!({"type": "S3", "config": {
-        "bucket": format!("norn-{site}"), "endpoint": addresses.bucket, "region": "us-east-1",
+        "bucket": format!("norn-{site}"), "endpoint": endpoint, "region": "us-east-1",
         "insecure": true, "access_key": BUCKET_USER, "secret_key": BUCKET_PASSWORD,
     }})
 }

@@ -29,7 +29,12 @@ impl History {
 
     /// Writes the samples, each `shift_ms` after its minute. Only unshifted ones show in [`Self::sums`].
     pub(crate) async fn write(self, site: Site, ledger: &WriteLedger, shift_ms: i64) {
-        let writer = writer_to(&ledger.address);
+        self.write_to(site, &ledger.address, shift_ms).await;
+    }
+
+    /// As [`Self::write`], to any address.
+    pub(crate) async fn write_to(self, site: Site, address: &str, shift_ms: i64) {
+        let writer = writer_to(address);
         let minutes = 0..(self.end_ms - self.start_ms) / MINUTE_MS;
         let shifted =
             |(time_ms, value): ResultSample| (time_ms + shift_ms, value + shift_ms as f64 / MINUTE_MS as f64);
@@ -57,8 +62,16 @@ impl History {
 
     /// Returns `sum(fleet_history)` over these clusters, at some evenly spaced times that no head keeps.
     pub(crate) fn sums(self, sites: &[Site]) -> Vec<ResultSample> {
-        let weight: f64 = sites.iter().map(|site| site.weight() * SERIES as f64).sum();
-        (1..=4).map(|step| self.sample(step * 10, weight)).collect()
+        (1..=4).map(|step| self.sum_at(step * 10, sites)).collect()
+    }
+
+    /// Returns `sum(fleet_history)` over these clusters in the last minute, which only heads have.
+    pub(crate) fn last_sum(self, sites: &[Site]) -> ResultSample {
+        self.sum_at((self.end_ms - self.start_ms) / MINUTE_MS - 1, sites)
+    }
+
+    fn sum_at(self, minute: i64, sites: &[Site]) -> ResultSample {
+        self.sample(minute, sites.iter().map(|site| site.weight() * SERIES as f64).sum())
     }
 
     /// Evaluates a query at the times of [`Self::sums`].

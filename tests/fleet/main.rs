@@ -5,8 +5,9 @@
 //! Order of reading: [`fault`], [`operation`], [`schedule`], [`fleet`], [`configuration`], [`step`], [`promise`], [`reference`].
 //! The load is in [`target`], [`ledger`], [`history`] and [`dashboards`]; notifications arrive at [`receivers`].
 //!
-//! The [`lifetime`] test shares the harness.
+//! The tests [`balanced`] and [`lifetime`] share the harness.
 
+mod balanced;
 mod configuration;
 mod dashboards;
 mod fault;
