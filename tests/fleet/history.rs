@@ -50,8 +50,8 @@ impl History {
 
     pub(crate) async fn wait_until_published(self, querier: &ApiClient) {
         until("history in the bucket", async || {
-            let status = querier.data("/api/v1/status/cluster", &[]).await?;
-            let shards = status["shards"].as_array().ok_or("no shards")?;
+            let status = querier.json("/api/v1/status/cluster").await?;
+            let shards = status["data"]["shards"].as_array().ok_or("no shards")?;
             let is_published = |shard: &serde_json::Value| {
                 shard["publishedUntil"].as_i64().is_some_and(|until_ms| until_ms > self.start_ms + WINDOW_MS)
             };

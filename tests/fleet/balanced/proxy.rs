@@ -134,7 +134,8 @@ fn haproxy_file(
         listen servers
             mode http
             bind {bucket}
-            option httpchk GET /minio/health/live
+            option httpchk
+            http-check send meth GET uri /minio/health/live ver HTTP/1.1 hdr Host {bucket}
             server server-0 {server_0} check inter 2s fall 2
             server server-1 {server_1} check inter 2s fall 2\n"
     )
