@@ -125,8 +125,13 @@ async fn happen(event: Event, site: &mut BalancedSite) {
             site.restart_querier(number).await;
         }
         Event::LostBucketServer => {
+            let reads = site.bucket_reads().await;
             site.bucket_links[0].set(LinkQuality::Stalled);
             sleep(BUCKET_LOSS).await;
+            until("reads of the bucket", async || {
+                if site.bucket_reads().await > reads + 2 { Ok(()) } else { Err("too few".to_owned()) }
+            })
+            .await;
             site.bucket_links[0].set(LinkQuality::Open(Duration::ZERO));
         }
     }

@@ -70,6 +70,11 @@ impl History {
         self.sum_at((self.end_ms - self.start_ms) / MINUTE_MS - 1, sites)
     }
 
+    /// Returns that sum early in the first or the second window, which only the bucket has.
+    pub(crate) fn published_sum(self, window: i64, sites: &[Site]) -> ResultSample {
+        self.sum_at(window * WINDOW_MS / MINUTE_MS + 10, sites)
+    }
+
     fn sum_at(self, minute: i64, sites: &[Site]) -> ResultSample {
         self.sample(minute, sites.iter().map(|site| site.weight() * SERIES as f64).sum())
     }

@@ -75,7 +75,8 @@ async fn run_client(
 /// Asks the query with this number, and returns what is wrong with its answer.
 pub(super) async fn ask(hub: &ApiClient, history: History, number: u64) -> Result<(), String> {
     let (time_ms, sum) = if number.is_multiple_of(BUCKET_EVERY) {
-        history.sums(&Site::BOTH)[0]
+        // Two blocks in turn, since even the smallest cache keeps one page.
+        history.published_sum((number / BUCKET_EVERY % 2) as i64, &Site::BOTH)
     } else {
         history.last_sum(&Site::BOTH)
     };

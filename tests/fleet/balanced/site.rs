@@ -20,7 +20,8 @@ pub(super) struct BalancedSite {
     pub(super) bucket_links: [NetworkRelay; 2],
     dir: PathBuf,
     querier_files: Vec<Value>,
-    _storage: [NornProcess; 2],
+    /// The ingester and the gateway.
+    storage: [NornProcess; 2],
 }
 
 impl BalancedSite {
@@ -57,7 +58,12 @@ impl BalancedSite {
         history.write_to(site, &storage[0].address, 0).await;
         history.wait_until_published(&queriers[0].api()).await;
         let querier_files = querier_files.to_vec();
-        Self { site, proxy, queriers, bucket_links, dir: dir.to_owned(), querier_files, _storage: storage }
+        Self { site, proxy, queriers, bucket_links, dir: dir.to_owned(), querier_files, storage }
+    }
+
+    /// Returns how often the gateway has read from the bucket.
+    pub(super) async fn bucket_reads(&self) -> u64 {
+        self.storage[1].api().own_metric("norn_gateway_store_reads_total{result=\"ok\"}").await
     }
 
     /// Waits for a querier to end, starts it again, and returns once the balancer sends it reads, as a rollout would.
