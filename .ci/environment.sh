@@ -84,7 +84,7 @@ install_prometheus_and_minio() {
 }
 
 install_peers() {
-    debian_packages chromium-headless-shell curl iproute2 nftables prometheus prometheus-node-exporter python3-aiosmtpd zstd
+    debian_packages chromium-headless-shell curl haproxy iproute2 nftables nginx-light prometheus prometheus-node-exporter python3-aiosmtpd zstd
     install_prometheus_and_minio
     [ -x "$NORN_TEST_ALERTMANAGER/usr/bin/amtool" ] || bench/get-peers "$cache/norn-peers" prometheus-alertmanager
     # In a subshell, so that this Python stays out of PATH.

@@ -50,6 +50,8 @@ pub struct EngineConfig {
     pub slice_bytes: u64,
     /// See [`QueryOptions::implied_labels`].
     pub implied_labels: LabelSet,
+    /// The names of the external labels in the data. An operator says when only these keep its sides from matching.
+    pub external_names: Vec<String>,
     /// What every select is restricted to. A query takes it from its view, and a fragment carries it.
     pub scope: TenantScope,
 }
@@ -77,6 +79,7 @@ impl Default for EngineConfig {
             slice_ms: Some(24 * 3_600_000),
             slice_bytes: 8 << 20,
             implied_labels: LabelSet::default(),
+            external_names: Vec::new(),
             scope: TenantScope::All,
         }
     }
