@@ -77,7 +77,11 @@ impl Engine {
 
     /// Returns this engine with queries that reserve from the account of their process.
     pub fn within(self, account: &Arc<storage::MemoryAccount>) -> Self {
-        Self { memory: MemoryPool::within(self.config.memory_bytes_total_max, account), ..self }
+        let memory = MemoryPool::within(self.config.memory_bytes_total_max, account);
+        // Results give way before summaries, which rules use.
+        memory.add_cache(&self.results);
+        memory.add_cache(&self.summaries);
+        Self { memory, ..self }
     }
 
     /// Returns this engine for the queries of rules, or for all others.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use model::lru::LruMap;
 use model::{TenantScope, TimeRange, TimestampMs};
 use parking_lot::Mutex;
-use storage::DataMark;
+use storage::{DataMark, MemoryCache};
 
 use crate::engine::SourceResolution;
 use crate::plan::QueryPlan;
@@ -64,6 +64,17 @@ pub(super) struct CachedResult {
 pub(crate) struct ResultCache {
     bytes_max: u64,
     kept: Mutex<LruMap<ResultKey, Arc<CachedResult>>>,
+}
+
+impl MemoryCache for ResultCache {
+    fn size_bytes(&self) -> u64 {
+        self.bytes()
+    }
+
+    fn evict(&self, bytes: u64) {
+        let evicted = self.kept.lock().evict(bytes);
+        drop(evicted);
+    }
 }
 
 impl ResultCache {

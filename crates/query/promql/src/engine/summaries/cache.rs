@@ -5,7 +5,7 @@ use std::sync::Arc;
 use model::lru::LruMap;
 use model::{LabelSet, TimestampMs};
 use parking_lot::Mutex;
-use storage::{DataMark, Samples};
+use storage::{DataMark, MemoryCache, Samples};
 use tracing::warn;
 
 use super::windows::{MovingWindow, SummaryKey};
@@ -55,6 +55,17 @@ pub(crate) struct SummaryCache {
     bytes_max: u64,
     entries: Mutex<LruMap<SummaryKey, Entry>>,
     stats: Mutex<SummaryStats>,
+}
+
+impl MemoryCache for SummaryCache {
+    fn size_bytes(&self) -> u64 {
+        self.entries.lock().weight()
+    }
+
+    fn evict(&self, bytes: u64) {
+        let evicted = self.entries.lock().evict(bytes);
+        drop(evicted);
+    }
 }
 
 impl SummaryCache {
