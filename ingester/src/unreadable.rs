@@ -3,7 +3,7 @@
 //! The process is not ready while it has one, which halts a rolling update and shows the operator why. It stays healthy: a
 //! restart would stop its other replicas and fix nothing.
 
-use consensus::{NewerFormat, RaftGroup};
+use consensus::{ApplyError, RaftGroup};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -45,7 +45,7 @@ impl UnreadableReplicas {
     }
 
     /// Reports a group that did not start for this reason, until the replica is `over`.
-    pub(crate) fn note(&self, replica: String, unreadable: NewerFormat, over: CancellationToken) {
+    pub(crate) fn note(&self, replica: String, unreadable: ApplyError, over: CancellationToken) {
         let itself = self.clone();
         self.context.spawn(format!("readability of {replica}"), async move {
             itself.report(replica, &unreadable, &over).await;
@@ -53,7 +53,7 @@ impl UnreadableReplicas {
         });
     }
 
-    async fn report(&self, replica: String, unreadable: &NewerFormat, over: &CancellationToken) {
+    async fn report(&self, replica: String, unreadable: &ApplyError, over: &CancellationToken) {
         error!(replica, reason = %unreadable, "replica stopped; other replicas continue");
         let labels = StoppedReplica {
             replica: replica.clone(),
@@ -82,7 +82,7 @@ mod tests {
             reasons: Family::default(),
         };
         let over = CancellationToken::new();
-        let reason = NewerFormat("start norn 9.0.0 or newer".to_owned());
+        let reason = ApplyError("start norn 9.0.0 or newer".to_owned());
         unreadable.note("shard 3".to_owned(), reason, over.clone());
         while unreadable.count.get() == 0 {
             tokio::task::yield_now().await;

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use cluster::{ClusterSettings, ControlState, GroupName, GroupPlacement};
-use consensus::{ConsensusError, GroupId, NewerFormat, RaftGroup, RaftHost};
+use consensus::{ApplyError, ConsensusError, GroupId, RaftGroup, RaftHost};
 use control::ControlFeed;
 use head::HeadConfig;
 use model::{NodeId, ShardId};
@@ -170,7 +170,7 @@ impl ShardHost {
             match self.start(shard, &first_voters(placement), settings).await {
                 Err(crate::IngesterError::Consensus(ConsensusError::Unreadable { reason, .. })) => {
                     let over = self.context.shutdown().child_token();
-                    self.unreadable.note(format!("shard {shard}"), NewerFormat(reason), over.clone());
+                    self.unreadable.note(format!("shard {shard}"), ApplyError(reason), over.clone());
                     self.unreadable_shards.insert(shard, over.drop_guard());
                 }
                 started => started?,

@@ -12,7 +12,7 @@ use arc_swap::ArcSwap;
 use batch::{AppendBatch, BatchError, BatchOutcome};
 use bytes::Bytes;
 use cluster::{ClusterLevel, ShardLimits};
-use consensus::{FrozenState, NewerFormat, SnapshotFiles, StateMachine};
+use consensus::{ApplyError, FrozenState, SnapshotFiles, StateMachine};
 use head::{ChunkSchedule, Head, HeadConfig, HeadLimits};
 use model::{BlockRange, ShardId, TimestampMs};
 use selection::ExternalLabels;
@@ -113,17 +113,17 @@ impl ShardMachine {
         batches: Result<Vec<AppendBatch>, BatchError>,
         newest: ShardId,
         schedule: ChunkSchedule,
-    ) -> Result<Bytes, NewerFormat> {
+    ) -> Result<Bytes, ApplyError> {
         // The leader decodes each batch before it proposes it, so only a newer release's can fail. All are read before the
         // first is applied: the entry is applied whole or not at all.
         let batches = batches.map_err(|failure| {
-            NewerFormat(format!(
+            ApplyError(format!(
                 "a batch that this release does not know ({failure}): start the release that wrote it"
             ))
         })?;
         if batches.iter().any(AppendBatch::is_reservation) {
             let readable = self.level.check_reads(ClusterLevel::RESERVATIONS, "", "a reservation of series");
-            readable.map_err(|error| NewerFormat(error.to_string()))?;
+            readable.map_err(|error| ApplyError(error.to_string()))?;
         }
         let head = self.shared.head.load();
         let apply = |batch: &AppendBatch| match self.handed_over.misplaced(batch, newest) {
@@ -237,8 +237,8 @@ fn head_limits(of: &ShardLimits) -> HeadLimits {
 }
 
 impl StateMachine for ShardMachine {
-    fn apply(&mut self, index: u64, command: &[u8]) -> Result<Bytes, NewerFormat> {
-        let command = ShardCommand::decode(command, self.level).map_err(NewerFormat)?;
+    fn apply(&mut self, index: u64, command: &[u8]) -> Result<Bytes, ApplyError> {
+        let command = ShardCommand::decode(command, self.level).map_err(ApplyError)?;
         self.shared.begun_index.store(index, Ordering::Release);
         let response = match command {
             ShardCommand::Append { stamp_ms, batches, newest } => {

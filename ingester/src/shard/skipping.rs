@@ -13,7 +13,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use bytes::Bytes;
 use cluster::ClusterLevel;
 use config::norn::LogEntryKey;
-use consensus::{FrozenState, NewerFormat, SnapshotFiles, StateMachine};
+use consensus::{ApplyError, FrozenState, SnapshotFiles, StateMachine};
 use model::ShardId;
 use prometheus_client::metrics::counter::Counter;
 use tracing::{error, warn};
@@ -50,7 +50,7 @@ impl<M> SkippingMachine<M> {
 }
 
 impl<M: StateMachine> StateMachine for SkippingMachine<M> {
-    fn apply(&mut self, index: u64, command: &[u8]) -> Result<Bytes, NewerFormat> {
+    fn apply(&mut self, index: u64, command: &[u8]) -> Result<Bytes, ApplyError> {
         if self.is_skipped(index, command) {
             self.skips.inc();
             return Ok(Bytes::new());
@@ -109,7 +109,7 @@ mod tests {
     struct PanickingMachine;
 
     impl StateMachine for PanickingMachine {
-        fn apply(&mut self, _: u64, _: &[u8]) -> Result<Bytes, NewerFormat> {
+        fn apply(&mut self, _: u64, _: &[u8]) -> Result<Bytes, ApplyError> {
             panic!("a bug\nand more about it")
         }
 

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use bytes::Bytes;
 use consensus::{
-    ConsensusError, FoundFile, FrozenState, GroupId, HostConfig, MessageStream, NewerFormat, NodeId,
+    ApplyError, ConsensusError, FoundFile, FrozenState, GroupId, HostConfig, MessageStream, NodeId,
     RaftGroup, RaftHost, RaftTransport, ResponseStream, SharedFile, SnapshotFiles, StateMachine,
     TransportError,
 };
@@ -42,7 +42,7 @@ impl FrozenState for FileState {
 }
 
 impl StateMachine for FileState {
-    fn apply(&mut self, _: u64, _: &[u8]) -> Result<Bytes, NewerFormat> {
+    fn apply(&mut self, _: u64, _: &[u8]) -> Result<Bytes, ApplyError> {
         Ok(Bytes::new())
     }
 

@@ -21,7 +21,7 @@ pub trait StateMachine: Send + 'static {
     /// # Errors
     /// If this binary cannot read the command. The state must be unchanged; the group stops on this node and resumes
     /// here once a newer binary runs.
-    fn apply(&mut self, index: u64, command: &[u8]) -> Result<Bytes, NewerFormat>;
+    fn apply(&mut self, index: u64, command: &[u8]) -> Result<Bytes, ApplyError>;
 
     /// Returns the size of a command before it was compressed. It approximates the time that applying it takes, and so decides
     /// when a snapshot is due.
@@ -40,15 +40,16 @@ pub trait StateMachine: Send + 'static {
     /// [`FrozenState::files`] returned.
     ///
     /// # Errors
-    /// If the bytes are malformed or a file is damaged; the group then stops on this node. [`NewerFormat`] inside
+    /// If the bytes are malformed or a file is damaged; the group then stops on this node. [`ApplyError`] inside
     /// [`io::Error::other`] says that a newer binary can read them.
     fn restore(&mut self, input: &mut dyn Read, files: &dyn SnapshotFiles) -> io::Result<()>;
 }
 
-/// Data written by a newer binary that this one cannot read. One line: what it is, and what to do.
+/// Why a replica can apply nothing more: a newer binary wrote the data, apply panicked, or a disk went back in time. One line: what it is,
+/// and what to do.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct NewerFormat(pub String);
+pub struct ApplyError(pub String);
 
 /// A frozen state that is being written to a snapshot. Dropping it abandons the snapshot.
 pub trait FrozenState: Send {

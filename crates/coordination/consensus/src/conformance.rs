@@ -10,7 +10,7 @@ use wal::disk::Disk;
 use wal::memory::MemoryDisk;
 use wal::{ExecutionMode, GroupId, Wal, WalConfig};
 
-use crate::api::{FrozenState, NewerFormat, SnapshotFiles, StateMachine, WrittenState};
+use crate::api::{ApplyError, FrozenState, SnapshotFiles, StateMachine, WrittenState};
 use crate::config::HostConfig;
 use crate::elections::ElectionTimer;
 use crate::machine::{self, MachineAdapter};
@@ -21,7 +21,7 @@ use crate::types::TypeConfig;
 struct CounterMachine(u64);
 
 impl StateMachine for CounterMachine {
-    fn apply(&mut self, _: u64, _: &[u8]) -> Result<Bytes, NewerFormat> {
+    fn apply(&mut self, _: u64, _: &[u8]) -> Result<Bytes, ApplyError> {
         self.0 += 1;
         Ok(Bytes::new())
     }

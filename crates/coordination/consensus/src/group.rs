@@ -21,7 +21,7 @@ use tokio::task::JoinHandle;
 use wal::{GroupId, GroupLog, Wal};
 
 use crate::api::{
-    AppliedCommand, FollowerStatus, GroupLeader, GroupState, GroupStatus, NewerFormat, RaftTransport,
+    AppliedCommand, ApplyError, FollowerStatus, GroupLeader, GroupState, GroupStatus, RaftTransport,
 };
 use crate::commits::CommitNotices;
 use crate::contact::{FollowerReports, LeaderContact};
@@ -302,7 +302,7 @@ impl RaftGroup {
     }
 
     /// Returns when the group has stopped here at data that this binary cannot read. Cancel-safe.
-    pub async fn unreadable(&self) -> NewerFormat {
+    pub async fn unreadable(&self) -> ApplyError {
         let mut unreadable = self.inner.running.machine.shared.unreadable.subscribe();
         let met = unreadable.wait_for(Option::is_some).await.expect("the group holds the sender");
         met.clone().expect("wait_for returned a value")

@@ -51,8 +51,8 @@ mod watch;
 mod wire;
 
 pub use api::{
-    AppliedCommand, FollowerStatus, FoundFile, FrozenState, GroupLeader, GroupMembers, GroupState,
-    GroupStatus, MessageStream, NewerFormat, RaftTransport, ResponseStream, SharedFile, SnapshotFiles,
+    AppliedCommand, ApplyError, FollowerStatus, FoundFile, FrozenState, GroupLeader, GroupMembers,
+    GroupState, GroupStatus, MessageStream, RaftTransport, ResponseStream, SharedFile, SnapshotFiles,
     StateMachine, TransportError, WrittenState,
 };
 pub use config::HostConfig;

@@ -25,7 +25,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use wal::ExecutionMode;
 use wal::disk::Disk;
 
-use crate::api::{FrozenState, NewerFormat, StateMachine};
+use crate::api::{ApplyError, FrozenState, StateMachine};
 use crate::snapshot::{SnapshotDraft, SnapshotFile, SnapshotStore};
 use crate::types::{
     LogId, MachineResponse, RaftEntry, RaftSnapshot, SnapshotMeta, StoredMembership, TypeConfig,
@@ -65,7 +65,7 @@ pub(crate) struct MachineShared {
     /// Notified when `bytes_since_snapshot` reaches the limit.
     pub(crate) snapshot_is_due: Notify,
     /// Set when this binary cannot read an entry or snapshot, or panics at one; nothing is applied after that.
-    pub(crate) unreadable: watch::Sender<Option<NewerFormat>>,
+    pub(crate) unreadable: watch::Sender<Option<ApplyError>>,
 }
 
 /// Sends requests to the thread from outside openraft.
@@ -165,9 +165,9 @@ impl MachineWorker {
                         self.shared.count(self.machine.uncompressed_bytes(command) as u64);
                         response
                     }
-                    Err(NewerFormat(reason)) => {
+                    Err(ApplyError(reason)) => {
                         let reason = format!("entry {} of the log: {reason}", entry.log_id.index);
-                        self.shared.unreadable.send_replace(Some(NewerFormat(reason)));
+                        self.shared.unreadable.send_replace(Some(ApplyError(reason)));
                         return;
                     }
                 }
@@ -184,13 +184,13 @@ impl MachineWorker {
     }
 
     /// Calls the state machine, and turns its panic into a reason to stop.
-    fn catch_panic<T>(&mut self, call: impl FnOnce(&mut dyn StateMachine) -> T) -> Result<T, NewerFormat> {
+    fn catch_panic<T>(&mut self, call: impl FnOnce(&mut dyn StateMachine) -> T) -> Result<T, ApplyError> {
         catch_unwind(AssertUnwindSafe(|| call(&mut *self.machine))).map_err(|panic| {
             self.has_panicked = true;
             let text = panic.downcast_ref::<&str>().copied();
             let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
             let line = text.and_then(|text| text.lines().next()).unwrap_or("no message");
-            NewerFormat(format!("applying it panicked ({line}): report this bug, and keep the disk"))
+            ApplyError(format!("applying it panicked ({line}): report this bug, and keep the disk"))
         })
     }
 
@@ -212,9 +212,9 @@ impl MachineWorker {
     fn restore(&mut self, file: SnapshotFile) -> io::Result<()> {
         let file = self.shared.snapshots.keep(file)?;
         let restored = self.catch_panic(|machine| machine.restore(&mut file.stream(), &*file.files));
-        let restored = restored.map_err(|NewerFormat(reason)| {
+        let restored = restored.map_err(|ApplyError(reason)| {
             let index = file.meta.last_log_id.map_or(0, |id| id.index);
-            io::Error::other(NewerFormat(format!("the snapshot up to entry {index}: {reason}")))
+            io::Error::other(ApplyError(format!("the snapshot up to entry {index}: {reason}")))
         });
         restored.flatten().inspect_err(|error| {
             if let Some(unreadable) = unreadable_of(error) {
@@ -229,7 +229,7 @@ impl MachineWorker {
 }
 
 /// Returns the reason if an error says that a newer binary wrote the data.
-fn unreadable_of(error: &io::Error) -> Option<&NewerFormat> {
+fn unreadable_of(error: &io::Error) -> Option<&ApplyError> {
     error.get_ref().and_then(|source| source.downcast_ref())
 }
 

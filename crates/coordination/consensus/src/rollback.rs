@@ -17,7 +17,7 @@ use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::api::NewerFormat;
+use crate::api::ApplyError;
 use crate::error::ConsensusError;
 use crate::group::RunningGroup;
 use crate::types::{LogId, RaftVote, TypeConfig, from_wal_id};
@@ -173,7 +173,7 @@ fn last_entry(running: &RunningGroup) -> Option<LogId> {
 
 /// Stops the replica as unreadable data does: the process lives on, and reports the reason.
 fn stop(running: &RunningGroup, reason: String) {
-    running.machine.shared.unreadable.send_replace(Some(NewerFormat(reason)));
+    running.machine.shared.unreadable.send_replace(Some(ApplyError(reason)));
     let raft = running.raft.clone();
     // The group's own tasks end with Raft, so another one waits for it. Whoever stops the group reports a panic.
     tokio::spawn(async move { drop(raft.shutdown().await) });

@@ -4,7 +4,7 @@ use alertmanager_state::AlertmanagerCommand;
 use alerts::AlertCommand;
 use bytes::{Buf, BufMut};
 use cluster::{ClusterLevel, ControlCommand};
-use consensus::NewerFormat;
+use consensus::ApplyError;
 use usage::UsageNotes;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -57,7 +57,7 @@ impl<'a> ControlEntry<'a> {
     }
 
     /// Decodes an entry like a member that reads up to `level`.
-    pub(crate) fn decode(bytes: &'a [u8], level: ClusterLevel) -> Result<Self, NewerFormat> {
+    pub(crate) fn decode(bytes: &'a [u8], level: ClusterLevel) -> Result<Self, ApplyError> {
         let entry = match bytes {
             [b'{', ..] => Self::State(Box::new(ControlCommand::decode(bytes).map_err(unreadable)?)),
             [alerts::VERSION, ..] => Self::Alerts(AlertCommand::decode(bytes).map_err(unreadable)?),
@@ -69,7 +69,7 @@ impl<'a> ControlEntry<'a> {
             [USAGE, notes @ ..] => Self::Usage(UsageNotes::decode(notes).map_err(unreadable)?),
             _ => {
                 let start = &bytes[..bytes.len().min(2)];
-                return Err(NewerFormat(format!(
+                return Err(ApplyError(format!(
                     "a control command that this release does not know (it begins with {start:?}): start the release that wrote it"
                 )));
             }
@@ -121,8 +121,8 @@ impl<'a> RestorePart<'a> {
     }
 }
 
-pub(crate) fn unreadable(error: impl std::error::Error) -> NewerFormat {
-    NewerFormat(error.to_string())
+pub(crate) fn unreadable(error: impl std::error::Error) -> ApplyError {
+    ApplyError(error.to_string())
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use alertmanager_state::response;
 use alerts::{AlertCommand, AlertStateError, GroupRight};
 use bytes::Bytes;
 use cluster::{ClusterLevel, ControlCommand, ControlResponse, ControlState, LeaseFence, StateError};
-use consensus::{FrozenState, NewerFormat, SnapshotFiles, StateMachine};
+use consensus::{ApplyError, FrozenState, SnapshotFiles, StateMachine};
 use parking_lot::Mutex;
 use session::AlertStates;
 use usage::UsageState;
@@ -87,7 +87,7 @@ impl ControlMachine {
         done.map_or_else(conflict, |()| ControlResponse::Done)
     }
 
-    fn restore_part(&mut self, index: u64, part: RestorePart<'_>) -> Result<ControlResponse, NewerFormat> {
+    fn restore_part(&mut self, index: u64, part: RestorePart<'_>) -> Result<ControlResponse, ApplyError> {
         const INTERRUPTED: &str = "another restore began meanwhile";
         if part.offset == 0 {
             self.restoring.clear();
@@ -113,7 +113,7 @@ impl ControlMachine {
 }
 
 impl StateMachine for ControlMachine {
-    fn apply(&mut self, index: u64, bytes: &[u8]) -> Result<Bytes, NewerFormat> {
+    fn apply(&mut self, index: u64, bytes: &[u8]) -> Result<Bytes, ApplyError> {
         let response = match ControlEntry::decode(bytes, self.level)? {
             ControlEntry::State(command) => self.apply_to_state(index, *command, bytes),
             ControlEntry::Alerts(command) => self.apply_to_alerts(index, command, bytes),

@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 use cluster::{ClusterLevel, ShardLimits};
-use consensus::{FoundFile, FrozenState, NewerFormat, SnapshotFiles};
+use consensus::{ApplyError, FoundFile, FrozenState, SnapshotFiles};
 use head::{Head, HeadConfig, RecentDeltas, SealedFile};
 use model::{BlockRange, TimestampMs};
 
@@ -79,7 +79,7 @@ impl ShardMachine {
                 "a shard snapshot of the unknown format {}: start the release that wrote it",
                 header[0]
             );
-            return Err(io::Error::other(NewerFormat(what)));
+            return Err(io::Error::other(ApplyError(what)));
         }
         let number = |at: usize| i64::from_le_bytes(header[at..at + 8].try_into().expect("eight bytes"));
         let sealed = SealedWindow {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use consensus::{
-    AppliedCommand, ConsensusError, FoundFile, FrozenState, GroupId, HostConfig, MessageStream, NewerFormat,
+    AppliedCommand, ApplyError, ConsensusError, FoundFile, FrozenState, GroupId, HostConfig, MessageStream,
     NodeId, RaftGroup, RaftHost, RaftTransport, ResponseStream, SharedFile, SnapshotFiles, StateMachine,
     TransportError, WalConfig,
 };
@@ -43,9 +43,9 @@ pub(crate) struct LedgerMachine {
 }
 
 impl StateMachine for LedgerMachine {
-    fn apply(&mut self, index: u64, command: &[u8]) -> Result<Bytes, NewerFormat> {
+    fn apply(&mut self, index: u64, command: &[u8]) -> Result<Bytes, ApplyError> {
         if self.is_old && command == NEW_COMMAND.as_bytes() {
-            return Err(NewerFormat("start a newer release".to_owned()));
+            return Err(ApplyError("start a newer release".to_owned()));
         }
         self.entries.push((index, Bytes::copy_from_slice(command)));
         assert!(!self.is_old || command != FATAL_COMMAND.as_bytes(), "a bug");

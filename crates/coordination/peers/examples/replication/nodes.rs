@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consensus::{
-    FrozenState, GroupId, HostConfig, NewerFormat, NodeId, RaftGroup, RaftHost, SnapshotFiles, StateMachine,
+    ApplyError, FrozenState, GroupId, HostConfig, NodeId, RaftGroup, RaftHost, SnapshotFiles, StateMachine,
     WrittenState,
 };
 use peers::{GrpcTransport, PeerAddresses, RaftService};
@@ -25,7 +25,7 @@ const CLUSTER_HASH: u64 = 7;
 struct EmptyMachine;
 
 impl StateMachine for EmptyMachine {
-    fn apply(&mut self, _: u64, _: &[u8]) -> Result<Bytes, NewerFormat> {
+    fn apply(&mut self, _: u64, _: &[u8]) -> Result<Bytes, ApplyError> {
         Ok(Bytes::new())
     }
 

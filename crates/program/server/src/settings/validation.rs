@@ -108,7 +108,10 @@ fn validate_retention(config: &Config, compactor: CompactorFlags<'_>) -> Result<
 fn find_why_nothing_matches(block: &BlockedQuery, config: &Config) -> Option<&'static str> {
     // The pages of cardinality and usage are blocked by their paths.
     let is_page = matches!(block.pattern.trim(), "/api/v1/status/tsdb" | "/api/v1/status/usage");
-    if block.regex.is_none() && !is_page && promql::parse_with(&block.pattern, ParserOptions::everything()).is_err() {
+    if block.regex.is_none()
+        && !is_page
+        && promql::parse_with(&block.pattern, ParserOptions::everything()).is_err()
+    {
         return Some("its pattern is not a query; add regex: true if it is a regular expression");
     }
     let lacks_tenants = block.tenant.is_some() && config.norn.access_file.is_none();
