@@ -33,7 +33,6 @@ const RIGHTS: [(&[&str], &[&str]); 9] = [
             "/norn.scrape.v1.Scrape/RelabelSteps",
             "/norn.scrape.v1.Scrape/Targets",
             "/norn.store.v1.Store/Cardinality",
-            "/norn.store.v1.Store/Changes",
             "/norn.store.v1.Store/Evaluate",
             "/norn.store.v1.Store/Exemplars",
             "/norn.store.v1.Store/LabelNames",
@@ -55,7 +54,7 @@ const RIGHTS: [(&[&str], &[&str]); 9] = [
     // An import has the role of a compactor, and looks which samples the heads have already.
     (&["querier", "compactor"], &["/norn.store.v1.Store/Select"]),
     // A ruler that has lost the control group asks the others whether they have too.
-    (&["querier", "ruler"], &["/norn.rules.v1.Rules/Groups"]),
+    (&["querier", "ruler"], &["/norn.rules.v1.Rules/Groups", "/norn.store.v1.Store/Changes"]),
     (
         // The ingester decides which changes a ruler may make.
         &["alertmanager", "ruler"],

@@ -2,7 +2,7 @@
 //!
 //! 1. The worker notes each current slot. Those that it skipped, or at which a rule got no answer, join the `backlog`.
 //! 2. The alert state says up to which slot the former ruler had come, so the slots since then join it too. So do those at which a group
-//!    whose results this one reads has added some (`producers`).
+//!    whose results this one reads has added some (`producers`), and those whose input has arrived late (`late_arrivals`, `late_input`).
 //! 3. While the current slots succeed, and once the producers have come as far, a slot's missing results are stored (`fill`).
 //! 4. The progress is committed periodically, and as soon as the backlog is empty.
 //!
@@ -11,6 +11,8 @@
 
 mod backlog;
 mod fill;
+mod late_arrivals;
+mod late_input;
 mod producers;
 
 use std::collections::VecDeque;
@@ -30,6 +32,8 @@ use tracing::{info, warn};
 
 use self::backlog::{SlotBacklog, SlotOutcome};
 use self::fill::SlotFiller;
+use self::late_arrivals::LateArrivals;
+use self::late_input::{LateInput, LateSlots};
 use self::producers::GroupProducers;
 use crate::group::EvaluationEnd;
 use crate::load::{ConfiguredGroups, LoadedGroup};
@@ -37,6 +41,7 @@ use crate::metrics::CatchUpMetrics;
 use crate::query::LiveQueriers;
 use crate::recorder::GroupRecorder;
 use crate::schedule::GroupSchedule;
+use crate::status::SharedStatus;
 
 /// How many missed slots a ruler evaluates at once, each with one query at a time: a tenth of the queriers' quota for rules.
 const SLOTS_AT_ONCE_MAX: usize = 2;
@@ -60,6 +65,7 @@ pub(crate) struct CatchUpPorts {
     configured: ConfiguredGroups,
     max_age_ms: i64,
     permits: Arc<Semaphore>,
+    arrivals: Arc<LateArrivals>,
 }
 
 /// Makes up for the missed slots of one group.
@@ -70,6 +76,7 @@ pub(crate) struct GroupCatchUp {
     pub(crate) queriers: LiveQueriers,
     pub(crate) schedule: GroupSchedule,
     pub(crate) metrics: CatchUpMetrics,
+    pub(crate) status: SharedStatus,
 }
 
 /// A catch-up under one lease.
@@ -84,6 +91,7 @@ struct HeldCatchUp {
     shown: VecDeque<(TimestampMs, TimeRange)>,
     filler: SlotFiller,
     producers: GroupProducers,
+    late_input: LateInput,
     /// How often the oldest slot has failed.
     failures: usize,
 }
@@ -95,7 +103,16 @@ impl CatchUpPorts {
         max_age: Option<Duration>,
     ) -> Self {
         let max_age_ms = max_age.and_then(|age| i64::try_from(age.as_millis()).ok()).unwrap_or(i64::MAX);
-        Self { appender, configured, max_age_ms, permits: Arc::new(Semaphore::new(SLOTS_AT_ONCE_MAX)) }
+        let permits = Arc::new(Semaphore::new(SLOTS_AT_ONCE_MAX));
+        Self { appender, configured, max_age_ms, permits, arrivals: Arc::default() }
+    }
+
+    /// Watches for late samples, for as long as it is polled.
+    pub(crate) async fn watch_arrivals(&self, session: &ClusterSession) {
+        if self.max_age_ms > 0 {
+            drop(session.watch().wait_for(|state| state.level >= ClusterLevel::RECORDING_PROGRESS).await);
+            self.arrivals.watch(session).await;
+        }
     }
 }
 
@@ -147,6 +164,8 @@ impl GroupCatchUp {
             .into_iter()
             .filter(|(_, slots)| !slots.is_empty())
             .collect();
+        let CatchUpPorts { configured, arrivals, .. } = self.ports.clone();
+        let late_input = LateInput::new(Arc::clone(&self.recorder.group), configured, arrivals);
         let held = HeldCatchUp {
             owner: self,
             backlog,
@@ -156,6 +175,7 @@ impl GroupCatchUp {
             shown,
             filler,
             producers,
+            late_input,
             failures: 0,
         };
         held.run().await
@@ -223,15 +243,15 @@ impl HeldCatchUp {
     async fn run(mut self) -> Infallible {
         let mut changes = self.backlog.subscribe();
         loop {
-            self.follow_producers().await;
+            self.follow_inputs().await;
             self.commit().await;
             let sync_at = Instant::now() + Duration::from_millis(self.owner.sync_interval_ms() as u64);
             while Instant::now() < sync_at {
                 let due = timeout_at(sync_at, changes.wait_for(|backlog| backlog.next().is_some())).await;
                 let Some(slot_ms) = due.ok().and_then(|backlog| backlog.ok()?.next()) else { break };
-                if !self.producers.have_reached(slot_ms) {
+                if !self.producers.have_reached(slot_ms) || !self.late_input.has_reached(slot_ms) {
                     sleep(self.owner.retry_pause()).await;
-                    self.follow_producers().await;
+                    self.follow_inputs().await;
                     continue;
                 }
                 self.attempt(slot_ms).await;
@@ -241,6 +261,31 @@ impl HeldCatchUp {
                 }
             }
         }
+    }
+
+    async fn follow_inputs(&mut self) {
+        self.follow_late_input().await;
+        self.follow_producers().await;
+    }
+
+    /// Adds the slots whose input has arrived late, and shows that their stored values may be incomplete.
+    async fn follow_late_input(&mut self) {
+        let LateSlots { changed_from_ms, complete } = self.late_input.read(self.owner.session()).await;
+        let now_ms = TimestampMs::now();
+        if let Some(from_ms) = changed_from_ms {
+            let offset_ms = self.owner.group().query_offset_ms;
+            let from_ms = from_ms.max(self.progress.since_ms);
+            self.owner.status.note_late_input(TimeRange::new(from_ms - offset_ms, now_ms - offset_ms));
+        }
+        if let Some(slots) = complete {
+            let slots = TimeRange::new(slots.start.max(self.first_allowed_ms()), slots.end);
+            self.backlog.send_modify(|backlog| backlog.add_unsure(slots));
+        }
+    }
+
+    /// Returns the first slot that is not too old, nor from before the last edit of the rules.
+    fn first_allowed_ms(&self) -> TimestampMs {
+        self.progress.since_ms.max(self.owner.oldest_slot_ms(TimestampMs::now()))
     }
 
     /// Reads how far the producers are, and adds the slots that read what they have filled.
@@ -297,7 +342,10 @@ impl HeldCatchUp {
             self.progress.filled = hull(self.shown.iter().map(|(_, slots)| *slots));
             self.progress.filled_at_ms = now_ms;
         }
-        self.progress.complete_ms = self.backlog.borrow().complete_ms();
+        // A successor must check the slots that wait for late input too.
+        let waiting_ms = self.late_input.waiting_from_ms().unwrap_or(TimestampMs::MAX);
+        let complete_ms = self.backlog.borrow().complete_ms();
+        self.progress.complete_ms = complete_ms.min(waiting_ms.max(self.first_allowed_ms()) - 1);
         let command = AlertCommand::Progress { right: self.right.clone(), progress: self.progress };
         // The next commit replaces this one; until then a successor checks more slots than it needs to.
         if let Err(error) = self.owner.session().change_alerts(&command).await {

@@ -228,6 +228,7 @@ impl GroupWorkers {
             queriers: queriers.clone(),
             schedule,
             metrics: metrics.catch_up(group),
+            status: status.clone(),
         };
         let evaluator =
             GroupEvaluator::new(endings, queriers, (metrics.group(group), status.clone()), alerts, recorder);

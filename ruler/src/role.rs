@@ -128,6 +128,13 @@ impl RulerRole {
                 .await;
             Ok::<(), RulerError>(())
         });
+        let groups = Arc::clone(&self.groups);
+        let shutdown = self.context.shutdown();
+        self.context.spawn("late input of rules", async move {
+            shutdown.run_until_cancelled(groups.ports.catch_up.watch_arrivals(&groups.ports.session)).await;
+            shutdown.cancelled().await;
+            Ok::<(), RulerError>(())
+        });
         let Some(operator) = self.operator.clone() else { return };
         let rules = watch::Sender::<Arc<[NamedFile]>>::new(Arc::from([]));
         let mut seen = rules.subscribe();

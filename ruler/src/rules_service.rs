@@ -54,6 +54,7 @@ fn group_to_wire(group: GroupStatus, external_url: &str, request: &GroupsRequest
         external_url: external_url.to_owned(),
         cluster: String::new(),
         held: group.held,
+        late_input: group.late_input.map(|time| DataGap { start_ms: time.start.0, end_ms: time.end.0 }),
         last_evaluation_ms: group.last_evaluation_ms.unwrap_or_default().0,
         evaluation_seconds: group.evaluation_time.as_secs_f64(),
         rules: group.rules.into_iter().map(|rule| rule_to_wire(rule, request)).collect(),

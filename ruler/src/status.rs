@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use alerts::RuleAlert;
 use config::rules::{RuleConfig, RuleScope};
-use model::{LabelSet, TimestampMs};
+use model::{LabelSet, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 
 use crate::load::LoadedGroup;
@@ -71,6 +71,8 @@ pub struct GroupStatus {
     pub last_evaluation_ms: Option<TimestampMs>,
     /// Duration of the last evaluation.
     pub evaluation_time: Duration,
+    /// The latest time for which input of its recording rules arrived after they were evaluated.
+    pub late_input: Option<TimeRange>,
     /// In the order of evaluation.
     pub rules: Vec<RuleStatus>,
 }
@@ -98,6 +100,7 @@ impl GroupStatus {
             held: false,
             last_evaluation_ms: None,
             evaluation_time: Duration::ZERO,
+            late_input: None,
             rules: group.rules.iter().map(rule_status).collect(),
         }
     }
@@ -197,6 +200,15 @@ impl SharedStatus {
         let status = &mut self.0.lock().status;
         status.last_evaluation_ms = Some(began_ms);
         status.evaluation_time = took;
+    }
+
+    /// Notes a time whose input arrived late. It replaces the last one, unless the two overlap.
+    pub(crate) fn note_late_input(&self, time: TimeRange) {
+        let known = &mut self.0.lock().status.late_input;
+        let start_ms = known
+            .filter(|known| known.end >= time.start)
+            .map_or(time.start, |known| known.start.min(time.start));
+        *known = Some(TimeRange::new(start_ms, time.end));
     }
 
     /// Notes that this process need not evaluate the group now.

@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::json;
 use tests::kube_api::KubeApi;
 
-use crate::harness::{ApiClient, NornProcess, ScrapeTarget, free_ports, now_ms, until};
+use crate::harness::{ApiClient, NornProcess, RemoteWriter, ScrapeTarget, free_ports, now_ms, series, until};
 
 async fn until_recorded(api: &ApiClient, series: &str) {
     until(series, async || api.instant(series, None).await?.pop().ok_or_else(|| "none".to_owned())).await;
@@ -109,4 +109,37 @@ async fn recording_rules_fill_the_time_of_a_restart() {
         })
         .await;
     }
+}
+
+#[tokio::test]
+async fn a_backlog_gets_its_missing_results_and_stored_ones_stay() {
+    /// Longer than the age from which a sample counts as late, and the round in which that is noticed.
+    const OUTAGE_MS: i64 = 75_000;
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::write(dir.path().join("prometheus.yml"), "rule_files: [rules.yml]\n").expect("a file");
+    let rules = "groups:\n- {name: read, interval: 1s, rules: [{record: each, expr: 'last_over_time(load[1s])'}, \
+                 {record: total, expr: 'sum(each) or vector(0)'}]}\n- {name: other, interval: 1s, rules: [{record: o, expr: up}]}";
+    fs::write(dir.path().join("rules.yml"), rules).expect("a file");
+    let norn = NornProcess::standalone(dir.path(), free_ports(1), &["--config.file=prometheus.yml"]).await;
+    let api = norn.api();
+    until_recorded(&api, "total").await;
+    let start_ms = now_ms() + 2000;
+    until_recorded(&api, &format!("timestamp(total) > {}", (start_ms + OUTAGE_MS) / 1000)).await;
+    let backlog = (0..20).map(|second| (start_ms + second * 1000, second as f64)).collect();
+    RemoteWriter::new(&norn.address).write(&[series("load", &[], backlog)]).await.expect("it is accepted");
+    let values_of = async |selector: &str| {
+        let found = api.raw(selector, start_ms + 30_000).await?;
+        Ok::<Vec<f64>, String>(
+            found.into_iter().flat_map(|(_, samples)| samples).map(|(_, value)| value).collect(),
+        )
+    };
+    until("the missing results", async || match values_of("each[1m]").await? {
+        values if values == (0..20).map(f64::from).collect::<Vec<_>>() => Ok(()),
+        values => Err(format!("{values:?}")),
+    })
+    .await;
+    assert_eq!(values_of("total[30s]").await, Ok(vec![0.0; 30]));
+    let groups = api.data("/api/v1/rules", &[]).await.expect("it answers")["groups"].take();
+    assert_eq!(crate::harness::time_ms(&groups[0]["lateInput"]["start"]), start_ms);
+    assert!(groups[1]["lateInput"].is_null(), "{groups}");
 }

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use head::MetricGrowth;
 use model::LabelSet;
 use model::labels::{METRIC_NAME, quote};
+use model::regexp::escape;
 use proto::append::AppendError;
 use proto::ingest::LimitRefusal;
 use storage::LIMIT_REFUSALS_MAX;
@@ -199,19 +200,8 @@ fn with_remedy(reason: &str, cause: Option<&MetricGrowth>) -> String {
     let Some(cause) = cause.filter(|cause| cause.metric.len().max(cause.job.len()) <= NAME_BYTES_MAX) else {
         return reason.to_owned();
     };
-    let regex = quote(&format!("{};{}", escape_regex(&cause.job), escape_regex(&cause.metric)));
+    let regex = quote(&format!("{};{}", escape(&cause.job), escape(&cause.metric)));
     format!("{reason}. This rule drops it: {{action: drop, source_labels: [job, __name__], regex: {regex}}}")
-}
-
-fn escape_regex(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for letter in text.chars() {
-        if r"\.+*?()|[]{}^$".contains(letter) {
-            escaped.push('\\');
-        }
-        escaped.push(letter);
-    }
-    escaped
 }
 
 fn shorten(name: &str) -> &str {

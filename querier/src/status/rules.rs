@@ -125,6 +125,7 @@ pub(crate) fn group_from_wire(
         file: group.file,
         interval_seconds: group.interval_seconds,
         limit: group.limit,
+        late_input: group.late_input.map(|time| model::TimeRange::from_ms(time.start_ms, time.end_ms)),
         rules: group.rules.into_iter().map(|rule| rule_from_wire(rule, alerts)).collect(),
         last_evaluation_ms: TimestampMs(group.last_evaluation_ms),
         evaluation_seconds: group.evaluation_seconds,

@@ -8,7 +8,7 @@ import { ruleLink } from '../alertmanager/source';
 import { FailedNotifications } from '../alertmanager/trouble';
 import { type Rule, type RuleGroup, useApi } from '../api';
 import { useClusters } from '../clusters/known';
-import { ago, count, duration, plural, seconds } from '../format';
+import { ago, count, duration, plural, seconds, time } from '../format';
 import { Answered, Card, type Column, DataTable, Empty, LabelList, Notice, Page, Pill } from '../parts';
 
 const EVERY_MS = 10_000;
@@ -92,6 +92,11 @@ export default function RulesPage() {
                     </span>
                   }
                 >
+                  {group.lateInput && (
+                    <Notice tone="warn">
+                      {`Input from ${time(Date.parse(group.lateInput.start))} to ${time(Date.parse(group.lateInput.end))} arrived late. Missing results are added, but values that were already recorded for that time may be incomplete.`}
+                    </Notice>
+                  )}
                   <DataTable label={`Rules of ${group.name}`} rows={group.rules.toSorted((a, b) => Number(isFailing(b)) - Number(isFailing(a)))} columns={columns(group)} id={(rule, at) => `${rule.name} ${at}`} />
                 </Card>
               ))}

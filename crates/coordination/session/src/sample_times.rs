@@ -151,12 +151,12 @@ fn times_request(selectors: &[Vec<Matcher>], range: TimeRange) -> TimesRequest {
 }
 
 /// Returns the shards that own slots; one that a split is still preparing has no samples.
-fn all_shards(state: &ControlState) -> BTreeSet<ShardId> {
+pub(crate) fn all_shards(state: &ControlState) -> BTreeSet<ShardId> {
     let map = &state.shard_map;
     map.shards.keys().copied().filter(|shard| map.begun_ms(*shard).is_some()).collect()
 }
 
-fn replica_addresses(state: &ControlState, shard: ShardId) -> Vec<String> {
+pub(crate) fn replica_addresses(state: &ControlState, shard: ShardId) -> Vec<String> {
     let Some(placement) = state.shard_map.shards.get(&shard) else { return Vec::new() };
     let nodes = placement.replicas.iter().chain(&placement.leaving);
     nodes.filter_map(|node| state.grpc_address(*node)).map(str::to_owned).collect()

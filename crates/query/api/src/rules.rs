@@ -160,6 +160,12 @@ impl RuleGroup {
         json.member("rules").array(&self.rules, |json, rule| json.object(|json| rule.write(json)));
         json.member("interval").number(self.interval_seconds);
         json.count("limit", self.limit);
+        if let Some(time) = self.late_input {
+            json.member("lateInput").object(|json| {
+                json.text("start", &rfc3339(time.start));
+                json.text("end", &rfc3339(time.end));
+            });
+        }
         write_evaluation(json, self.evaluation_seconds, self.last_evaluation_ms);
         let Some(cluster) = &self.cluster else { return };
         json.member("cluster").object(|json| {

@@ -113,6 +113,8 @@ pub struct GroupCluster {
 /// Rules that are evaluated together, in order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RuleGroup {
+    /// The latest time for which input of its recording rules arrived after they were evaluated.
+    pub late_input: Option<model::TimeRange>,
     /// Its name, unique within the file.
     pub name: String,
     /// The file that defines it.

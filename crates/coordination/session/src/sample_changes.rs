@@ -1,0 +1,99 @@
+//! Asks a shard how far back its samples have changed, so that a ruler learns of input that arrived late.
+
+use std::time::Duration;
+
+use model::{ShardId, TimestampMs};
+use proto::store::scope::Of;
+use proto::store::store_client::StoreClient;
+use proto::store::{ChangeMark, ChangesRequest, Consistency, Scope, ShardScope};
+
+use crate::ClusterSession;
+use crate::sample_times::{all_shards, replica_addresses};
+
+/// How long one replica may take to answer.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A position in one replica's count of its changes. Other replicas cannot interpret it.
+#[derive(Clone, Debug)]
+pub struct ShardMark {
+    shard: ShardId,
+    address: String,
+    mark: ChangeMark,
+}
+
+/// What has changed in a shard since a mark.
+#[derive(Clone, Debug)]
+pub struct ChangesSince {
+    /// The mark for the next request.
+    pub mark: ShardMark,
+    /// No earlier sample has changed. `None` without a mark, and if its replica has restarted or is away.
+    pub unchanged_until_ms: Option<TimestampMs>,
+}
+
+/// No replica of a shard told its changes.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot read the changes of shard {shard}: {reason}")]
+pub struct ChangesError {
+    shard: ShardId,
+    reason: String,
+}
+
+impl ShardMark {
+    /// Returns the shard whose changes it counts.
+    pub fn shard(&self) -> ShardId {
+        self.shard
+    }
+}
+
+impl ClusterSession {
+    /// Returns the shards that take samples.
+    pub fn active_shards(&self) -> Vec<ShardId> {
+        all_shards(&self.state()).into_iter().collect()
+    }
+
+    /// Returns what has changed in some metrics of a shard since a mark. No names stand for all metrics.
+    ///
+    /// # Errors
+    /// If no replica answers.
+    pub async fn changes_since(
+        &self,
+        shard: ShardId,
+        since: Option<&ShardMark>,
+        metrics: &[String],
+    ) -> Result<ChangesSince, ChangesError> {
+        let shard_scope =
+            ShardScope { shard: shard.0, consistency: Consistency::Replica.into(), ..ShardScope::default() };
+        let request = ChangesRequest {
+            scope: Some(Scope { of: Some(Of::Shard(shard_scope)), for_rule: true, ..Scope::default() }),
+            since: since.iter().map(|since| since.mark).collect(),
+            metrics: metrics.to_vec(),
+        };
+        let mut addresses = replica_addresses(&self.state(), shard);
+        // The mark's replica comes first, whoever leads.
+        addresses.sort_by_key(|address| since.is_some_and(|since| since.address != *address));
+        let mut reason = "it has no replica".to_owned();
+        for address in addresses {
+            match self.ask_changes(&address, request.clone()).await {
+                Ok((mark, until_ms)) => {
+                    let unchanged_until_ms = Some(until_ms).filter(|until_ms| *until_ms > TimestampMs::MIN);
+                    return Ok(ChangesSince { mark: ShardMark { shard, address, mark }, unchanged_until_ms });
+                }
+                Err(failure) => reason = format!("{address}: {failure}"),
+            }
+        }
+        Err(ChangesError { shard, reason })
+    }
+
+    async fn ask_changes(
+        &self,
+        address: &str,
+        request: ChangesRequest,
+    ) -> Result<(ChangeMark, TimestampMs), String> {
+        let mut client = StoreClient::new(self.connector().channel(address)?);
+        let response = tokio::time::timeout(RESPONSE_TIMEOUT, client.changes(request)).await;
+        let response =
+            response.map_err(|_| "no answer in time")?.map_err(|status| status.message().to_owned())?;
+        let changes = response.into_inner().shards.pop().ok_or("the response names no shard")?;
+        Ok((changes.now.ok_or("the response has no mark")?, TimestampMs(changes.unchanged_until_ms)))
+    }
+}

@@ -1,0 +1,98 @@
+//! Notices for all groups of a ruler that samples have arrived late, as when a sender delivers its backlog.
+//!
+//! It asks each shard about all metrics. Only where something was late does a group ask about its own ([`super::late_input`]), so the
+//! usual cost does not grow with the number of groups.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use futures::future::join_all;
+use model::{ShardId, TimestampMs};
+use parking_lot::Mutex;
+use session::{ClusterSession, ShardMark};
+use tracing::{debug, info};
+
+/// How often the shards are asked.
+const ROUND: Duration = Duration::from_secs(10);
+/// A sample is late if it was this old when the round before its arrival began. Those of cAdvisor are usually a third as old.
+const LATE_MS: i64 = 60_000;
+/// How many arrivals are kept for groups that have not seen them: over a minute of them in the largest cluster.
+const ARRIVALS_MAX: usize = 2048;
+
+/// Late samples have arrived in one shard during one round.
+#[derive(Clone)]
+pub(super) struct LateArrival {
+    /// Counts the arrivals from 1.
+    pub(super) number: u64,
+    /// The shard's mark before that round.
+    pub(super) since: ShardMark,
+    /// Changes since then of samples before this time are late.
+    pub(super) late_before_ms: TimestampMs,
+}
+
+/// The recent arrivals, the oldest first.
+#[derive(Default)]
+pub(crate) struct LateArrivals(Mutex<VecDeque<LateArrival>>);
+
+/// A shard's mark, and the time from which samples count as current after it.
+type ShardPosition = (ShardMark, TimestampMs);
+
+impl LateArrivals {
+    /// Returns the number of the newest arrival, or 0.
+    pub(super) fn newest_number(&self) -> u64 {
+        self.0.lock().back().map_or(0, |arrival| arrival.number)
+    }
+
+    /// Returns the arrivals after the one with this number.
+    pub(super) fn list_after(&self, number: u64) -> Vec<LateArrival> {
+        self.0.lock().iter().filter(|arrival| arrival.number > number).cloned().collect()
+    }
+
+    /// Asks the shards for as long as it is polled.
+    pub(super) async fn watch(&self, session: &ClusterSession) {
+        let mut positions = BTreeMap::<ShardId, ShardPosition>::new();
+        loop {
+            let shards = session.active_shards().into_iter();
+            let asked = shards.map(|shard| self.advance(session, shard, positions.remove(&shard)));
+            positions = join_all(asked).await.into_iter().flatten().map(|at| (at.0.shard(), at)).collect();
+            tokio::time::sleep(ROUND).await;
+        }
+    }
+
+    /// Notes what has arrived late in a shard since a position, and returns the next one.
+    async fn advance(
+        &self,
+        session: &ClusterSession,
+        shard: ShardId,
+        position: Option<ShardPosition>,
+    ) -> Option<ShardPosition> {
+        let next_late_before_ms = TimestampMs::now().saturating_sub(LATE_MS);
+        let changes = match session.changes_since(shard, position.as_ref().map(|(mark, _)| mark), &[]).await {
+            Ok(changes) => changes,
+            Err(error) => {
+                // The shard takes no samples then, and the old mark covers whatever it takes until the next round.
+                debug!(%error, "cannot look for late samples; retrying");
+                return position;
+            }
+        };
+        match (position, changes.unchanged_until_ms) {
+            (Some((since, late_before_ms)), Some(until_ms)) if until_ms < late_before_ms => {
+                self.note(since, late_before_ms);
+            }
+            (Some(_), None) => {
+                info!(%shard, "a replica has restarted or is away; rules miss the late samples of the last seconds");
+            }
+            _ => {}
+        }
+        Some((changes.mark, next_late_before_ms))
+    }
+
+    fn note(&self, since: ShardMark, late_before_ms: TimestampMs) {
+        let mut arrivals = self.0.lock();
+        let number = arrivals.back().map_or(0, |arrival| arrival.number) + 1;
+        if arrivals.len() == ARRIVALS_MAX {
+            arrivals.pop_front();
+        }
+        arrivals.push_back(LateArrival { number, since, late_before_ms });
+    }
+}
