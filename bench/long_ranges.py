@@ -48,6 +48,8 @@ RULES = [
     f'sum(rate(requests_total{{job="job-{job}"}}[{window}]))' for job in range(REQUESTS_JOBS) for window in ("6h", "1d", "3d")
 ]
 LAGS_MS = {"on time": 0, "15 minutes late": 15 * MINUTE_MS, "23 hours late": 23 * HOUR_MS}
+# Enough for every shard to have some.
+REQUESTS_MIN = 5 * REQUESTS_JOBS
 ROUNDS = 15
 # Summaries are made in the second round.
 FIRST_ROUNDS = 2
@@ -193,14 +195,14 @@ def main() -> None:
     parser = parser_of(__doc__, "norn", "peers")
     usual = [name for name in MEASUREMENTS if name != "quantiles"]
     parser.add_argument("--only", nargs="+", choices=MEASUREMENTS, default=usual, help="loads and measures only these")
-    parser.add_argument("--scale", type=float, default=1, help="multiplies the counters and histograms of 30 days")
+    parser.add_argument("--scale", type=float, default=1, help="multiplies the numbers of series, but for the alerts")
     parser.add_argument("--limits", type=float, default=1, help="multiplies the memory limits")
     args = parser.parse_args()
     counts = {
         "floats": math.ceil(10_000 * args.scale) if {"floats", "quantiles"} & set(args.only) else 0,
         "histograms": math.ceil(1000 * args.scale) if "histograms" in args.only else 0,
         "alerts": 3000,
-        "requests": 600 if "lagging" in args.only else 10 * REQUESTS_JOBS,
+        "requests": max(REQUESTS_MIN, math.ceil(600 * args.scale) if "lagging" in args.only else 0),
     }
     # An import leaves the last hours to the heads.
     end_ms = (int(time.time()) * 1000 - 6 * HOUR_MS) // DAY_MS * DAY_MS

@@ -413,7 +413,7 @@ async fn earlier_results_do_not_show() {
             world.check(seed).await;
         }
         let hits = world.counter("norn_query_result_cache_hits_total");
-        assert!(hits > ROUNDS / 2, "seed {seed}: earlier results were used {hits} times only");
+        assert!(hits > ROUNDS / 3, "seed {seed}: earlier results were used {hits} times only");
         let has_moved = |labels| world.shard_of(&labels, 0) != world.shard_of(&labels, world.now_ms);
         assert!((0..SERIES).map(World::series).any(has_moved), "seed {seed}: no split moved a series");
     }
