@@ -91,6 +91,8 @@ impl QueryResponse {
             infos: texts(&json["infos"]),
             series: Vec::new(),
         };
+        // A reference that stores these labels does not know that they are external.
+        response.infos.retain(|info| !info.contains("lacks external labels"));
         let result = &json["data"]["result"];
         let point = |pair: &Value| Some((pair[0].as_f64()?, numbers(&pair[1])));
         match response.result_type.as_str() {

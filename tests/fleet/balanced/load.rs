@@ -85,6 +85,7 @@ pub(super) async fn ask(hub: &ApiClient, history: History, number: u64) -> Resul
     let parameters = [("query", "sum(fleet_history)"), ("time", &time), ("pushdown", &pushdown)];
     let (_, text) = hub.ask("/api/v1/query", &parameters).await?;
     let answer: Value = serde_json::from_str(&text).map_err(|_| text.clone())?;
-    let is_right = answer["data"]["result"][0]["value"][1] == sum.to_string() && answer["warnings"].is_null();
+    let is_right = answer["data"]["result"][0]["value"][1].as_str() == Some(&sum.to_string())
+        && answer["warnings"].is_null();
     if is_right { Ok(()) } else { Err(format!("expected {sum}: {text}")) }
 }
