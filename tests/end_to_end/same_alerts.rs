@@ -43,6 +43,10 @@ fn comparable(value: &mut Value) {
             for name in ["activeAt", "keepFiringSince", "lastEvaluation", "evaluationTime", "file"] {
                 members.remove(name);
             }
+            // Prometheus's groups name no cluster.
+            if members.contains_key("rules") {
+                members.remove("cluster");
+            }
             members.values_mut().for_each(comparable);
         }
         Value::Array(items) => {
