@@ -103,10 +103,10 @@ impl ShardQueues {
 
     /// Adds a part at the end of its shard's queue. Returns it if the shard has `samples_max` samples already; an empty queue
     /// accepts a part of any size.
-    pub(crate) fn push(&mut self, part: WaitingPart, samples_max: usize) -> Result<(), WaitingPart> {
+    pub(crate) fn push(&mut self, part: WaitingPart, samples_max: usize) -> Result<(), Box<WaitingPart>> {
         let queue = self.queues.entry(part.part.shard).or_default();
         if queue.samples > 0 && queue.samples + part.samples() > samples_max {
-            return Err(part);
+            return Err(Box::new(part));
         }
         queue.push_back(part);
         Ok(())
