@@ -118,7 +118,7 @@ async fn a_backlog_gets_its_missing_results_and_stored_ones_stay() {
     let dir = tempfile::tempdir().expect("a directory");
     fs::write(dir.path().join("prometheus.yml"), "rule_files: [rules.yml]\n").expect("a file");
     let rules = "groups:\n- {name: read, interval: 1s, rules: [{record: each, expr: 'last_over_time(load[1s])'}, \
-                 {record: total, expr: 'sum(each) or vector(0)'}]}\n- {name: other, interval: 1s, rules: [{record: o, expr: up}]}";
+                 {record: total, expr: 'sum(each) or vector(0)'}]}\n- {name: unrelated, interval: 1s, rules: [{record: o, expr: up}]}";
     fs::write(dir.path().join("rules.yml"), rules).expect("a file");
     let norn = NornProcess::standalone(dir.path(), free_ports(1), &["--config.file=prometheus.yml"]).await;
     let api = norn.api();
