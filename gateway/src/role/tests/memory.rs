@@ -65,7 +65,7 @@ async fn open_blocks_give_way_to_a_query() {
         MemoryAccount::new(BYTES_MAX, move || measured.get().map_or(0, |blocks| blocks.size_bytes()));
     let objects = Arc::new(InMemory::new());
     let bench = GatewayBench::with_engine(
-        GatewayConfig::default(),
+        GatewayConfig { cache_memory_bytes: 0, ..GatewayConfig::default() },
         objects,
         Arc::default(),
         engine().within(&account),

@@ -184,6 +184,7 @@ const SPECIAL: &[(&str, &str)] = &[
         "grant_type: 'urn:ietf:params:oauth:grant-type:jwt-bearer', signature_algorithm: RS384",
     ),
     ("sigv4", "sigv4: {}"),
+    ("skip_entries", "skip_entries: [2/81734/9f3a01c4]"),
     ("storage", "storage: {tsdb: {retention: {time: 1d}}}"),
     ("translation_strategy", "translation_strategy: NoTranslation"),
     ("tracing", "tracing: {endpoint: a}"),
