@@ -232,14 +232,18 @@ fn section_of(release: &str) -> String {
     }
 }
 
+fn read_release(binary: &Path) -> String {
+    let version = Command::new(binary).arg("--version").output().expect("it starts").stdout;
+    let version = String::from_utf8(version).expect("text");
+    version.split_whitespace().last().expect("a version").to_owned()
+}
+
 #[tokio::test]
 #[ignore = "writes a directory to be committed"]
 async fn stores_a_directory() {
     let binary =
         std::env::var_os("NORN_TEST_STORES").map(PathBuf::from).expect("NORN_TEST_STORES names a binary");
-    let version = Command::new(&binary).arg("--version").output().expect("it starts").stdout;
-    let version = String::from_utf8(version).expect("text");
-    let release = version.split_whitespace().last().expect("a version");
+    let release = &*read_release(&binary);
     let dir = tempfile::tempdir().expect("a directory");
     let grants = "grants: [{anonymous: true, tenants: all, may: [read, write, admin]}]\n";
     fs::write(dir.path().join("access.yml"), grants).expect("a file");
@@ -304,12 +308,13 @@ async fn stores_a_directory() {
     }
     drop(norn);
     pack(dir.path(), &responses, &stored().join(format!("{release}-level-{level}")));
-    if level >= 6 {
-        store_a_removal(&binary, &stored().join(format!("{release}-level-{level}-removal"))).await;
-    }
+    store_a_removal(&binary, release, level).await;
 }
 
-async fn store_a_removal(binary: &Path, target: &Path) {
+async fn store_a_removal(binary: &Path, release: &str, level: u64) {
+    if level < 6 {
+        return;
+    }
     let dir = tempfile::tempdir().expect("a directory");
     let norn =
         start(BinaryRelease::Earlier(binary), dir.path(), "norn: {storage: {heads_memory: 1MB}}\n").await;
@@ -321,7 +326,7 @@ async fn store_a_removal(binary: &Path, target: &Path) {
         responses[query] = ask(&norn.api(), query).await.expect("an answer");
     }
     drop(norn);
-    pack(dir.path(), &responses, target);
+    pack(dir.path(), &responses, &stored().join(format!("{release}-level-{level}-removal")));
 }
 
 fn pack(dir: &Path, responses: &Value, target: &Path) {

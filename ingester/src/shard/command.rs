@@ -134,68 +134,55 @@ impl ShardCommand {
         match self {
             Self::Append { stamp_ms, batches, newest } => {
                 out.reserve(batches.iter().map(|batch| batch.len() + 4).sum::<usize>() + 16);
-                out.put_u8(KIND_APPEND);
-                out.put_i64_le(stamp_ms.0);
+                put_kind_and_time(&mut out, KIND_APPEND, stamp_ms.0);
                 put_list(&mut out, batches);
                 out.put_u32_le(newest.0);
             }
             Self::PackedAppend { stamp_ms, unpacked_bytes, newest, packed } => {
-                out.put_u8(KIND_APPEND);
-                out.put_i64_le(stamp_ms.0);
+                put_kind_and_time(&mut out, KIND_APPEND, stamp_ms.0);
                 out.put_u32_le(*unpacked_bytes);
                 out.put_u32_le(newest.0);
                 out.extend_from_slice(packed);
             }
             Self::Cut { end_ms, stamp_ms } => {
-                out.put_u8(KIND_CUT);
-                out.put_i64_le(end_ms.0);
+                put_kind_and_time(&mut out, KIND_CUT, end_ms.0);
                 out.put_i64_le(stamp_ms.0);
             }
             Self::Drop { end_ms, keep_from_ms } => {
-                out.put_u8(KIND_DROP);
-                out.put_i64_le(end_ms.0);
+                put_kind_and_time(&mut out, KIND_DROP, end_ms.0);
                 if keep_from_ms < end_ms {
                     out.put_i64_le(keep_from_ms.0);
                 }
             }
             Self::LateWindow { window_ms } => {
-                out.put_u8(KIND_LATE_WINDOW);
-                out.put_i64_le(*window_ms);
+                put_kind_and_time(&mut out, KIND_LATE_WINDOW, *window_ms);
             }
             Self::StrictRules => {
-                out.put_u8(KIND_STRICT_RULES);
-                out.put_i64_le(0);
+                put_kind_and_time(&mut out, KIND_STRICT_RULES, 0);
             }
             Self::LateCut { stamp_ms } => {
-                out.put_u8(KIND_LATE_HEAD);
-                out.put_i64_le(stamp_ms.0);
+                put_kind_and_time(&mut out, KIND_LATE_HEAD, stamp_ms.0);
             }
             Self::LateDrop { cut_at_ms, version } => {
-                out.put_u8(KIND_LATE_HEAD);
-                out.put_i64_le(cut_at_ms.0);
+                put_kind_and_time(&mut out, KIND_LATE_HEAD, cut_at_ms.0);
                 out.put_u64_le(*version);
             }
             Self::Delete { stamp_ms, order } => {
-                out.put_u8(KIND_DELETE);
-                out.put_i64_le(stamp_ms.0);
+                put_kind_and_time(&mut out, KIND_DELETE, stamp_ms.0);
                 out.extend_from_slice(order);
             }
             Self::RemoveDeleted { stamp_ms } => {
-                out.put_u8(KIND_REMOVE_DELETED);
-                out.put_i64_le(stamp_ms.0);
+                put_kind_and_time(&mut out, KIND_REMOVE_DELETED, stamp_ms.0);
             }
             Self::Digest { stamp_ms } => {
-                out.put_u8(KIND_DIGEST);
-                out.put_i64_le(stamp_ms.0);
+                put_kind_and_time(&mut out, KIND_DIGEST, stamp_ms.0);
             }
             Self::HandOver { from_ms, to } => {
-                out.put_u8(KIND_HAND_OVER);
-                out.put_i64_le(from_ms.0);
+                put_kind_and_time(&mut out, KIND_HAND_OVER, from_ms.0);
                 out.put_u32_le(to.0);
             }
             Self::Limit { stamp_ms, limits } => {
-                out.put_u8(KIND_LIMIT);
-                out.put_i64_le(stamp_ms.0);
+                put_kind_and_time(&mut out, KIND_LIMIT, stamp_ms.0);
                 out.extend_from_slice(&limits.encode());
             }
         }
@@ -319,6 +306,12 @@ impl ShardCommand {
             _ => None,
         }
     }
+}
+
+/// Appends what every entry has after its version.
+fn put_kind_and_time(out: &mut BytesMut, kind: u8, time_ms: i64) {
+    out.put_u8(kind);
+    out.put_i64_le(time_ms);
 }
 
 /// Returns the length of some bytes, followed by their zstd frame.

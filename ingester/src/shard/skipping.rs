@@ -35,12 +35,14 @@ impl<M> SkippingMachine<M> {
     }
 
     fn is_skipped(&self, index: u64, command: &[u8]) -> bool {
-        if !self.skipped.iter().any(|key| (key.shard, key.index) == (self.shard.0, index)) {
+        let mut named =
+            self.skipped.iter().filter(|key| (key.shard, key.index) == (self.shard.0, index)).peekable();
+        if named.peek().is_none() {
             return false;
         }
         let key = self.compute_key(index, command);
         let content = describe(command);
-        if !self.skipped.contains(&key) {
+        if !named.any(|named| named.checksum == key.checksum) {
             error!(%key, content, "norn.storage.skip_entries names this entry with another checksum; applying it");
             return false;
         }
