@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
-from .accidents import ACCIDENTS, Accident
+from .accidents import ACCIDENTS, Accident, read_everything
 from .bystander import Bystander
 from .processes import HEALING_SECONDS, INGESTERS, BrokenPromise, Cluster
 
@@ -103,7 +103,11 @@ def run_schedule(cluster: Cluster, bystander: Bystander, choices: random.Random,
     cluster.start_all()
     bystander.start()
     accidents = []
-    for step, thread_count in choices.sample(ACCIDENTS, accident_count):
+    chosen = choices.sample(ACCIDENTS, accident_count)
+    if chosen[0][0] is read_everything:
+        # There is nothing to read yet.
+        chosen.reverse()
+    for step, thread_count in chosen:
         fault = choices.choice(FAULTS)
         accident = Accident(cluster, step.__name__, random.Random(choices.random()))
         accidents.append(accident)

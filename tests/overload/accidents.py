@@ -97,7 +97,8 @@ class Accident:
 
     def count_part(self, part: int, stored: Counter[int]) -> Callable[[], bool]:
         def count() -> bool:
-            query = f'sum by (batch) (count_over_time({{job="{self.job}",group="{part}"}}[3h]))'
+            # The series of alerts have the labels of those that raised them.
+            query = f'sum by (batch) (count_over_time({{job="{self.job}",group="{part}",alertname=""}}[3h]))'
             response = json.loads(client.get(client.api_url(self.cluster.url("querier"), "query", query=query)))
             if warnings := response.get("warnings"):
                 raise OSError(warnings)
