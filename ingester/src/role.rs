@@ -118,7 +118,7 @@ impl IngesterRole {
         let chunks_dir = data.chunks_dir()?;
         let metrics = IngesterMetrics::default();
         context.metrics().register(|registry| metrics.register(registry));
-        let shards = Arc::<HostedShards>::default();
+        let shards = Arc::new(HostedShards::new(config.build_reserve_bytes));
         let pushes = PushReceivers::new(&config, context, &control, session.clone(), writer, shards.clone());
         let series_use = SeriesUse::new(shards.clone(), metrics.limits.clone());
         let reads = ReadAdmission { node, shards: shards.clone(), addresses: addresses.clone() };

@@ -120,6 +120,7 @@ async fn process(start: IngesterStart) -> Result<ProcessExit, ::ingester::Ingest
         limits: SeriesLimits::default(),
         heads_bytes_max: u64::MAX,
         heads_ceiling_bytes: u64::MAX,
+        build_reserve_bytes: u64::MAX,
         batch_pool: storage::RequestPool::new(usize::MAX),
         series_labels_bytes_max: IngesterConfig::SERIES_LABELS_BYTES_MAX,
         future_ms_max: FUTURE_MS_MAX,

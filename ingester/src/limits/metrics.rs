@@ -31,7 +31,7 @@ service::metrics! {
         refused: Family<LimitedValue, Counter> = "refused_samples",
         /// Batches that were not taken because the heads were far above their memory limit; their senders retry
         pub(crate) deferred: Counter = "deferred_batches",
-        /// Memory used by the heads of this node
+        /// Memory used by the heads of this node, and needed to build their largest block beyond the reserve for that
         heads_bytes: Gauge = "heads_bytes",
         /// Memory limit of the heads of this node; above it, new series are refused
         heads_bytes_max: Gauge = "heads_bytes_max",

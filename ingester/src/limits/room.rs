@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn a_full_follower_has_both_ceilings() {
-        let room = HeadsRoom::new(1000 << 20, 1600 << 20, Arc::default());
+        let room = HeadsRoom::new(1000 << 20, 1600 << 20, Arc::new(HostedShards::new(400 << 20)));
         for (mebibytes, when_full, expected) in [
             (100, 100, HeadsPressure::Near),
             (120, 100, HeadsPressure::HistogramCeiling),

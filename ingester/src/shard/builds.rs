@@ -10,6 +10,11 @@ const BUILDS_MAX: u32 = 2;
 /// All builds together may take this percentage of the heads' memory limit in addition.
 const HEADS_PERCENT: u64 = 40;
 
+/// Estimates the most memory that building the block of a head takes.
+pub(crate) fn estimate_bytes(head: &HeadStats) -> u64 {
+    block::build_memory_bytes(head.series, head.labels, head.label_bytes)
+}
+
 /// The permits of a node's cutters to build a block.
 #[derive(Clone)]
 pub(crate) struct BlockBuilds {
@@ -27,8 +32,7 @@ impl BlockBuilds {
 
     /// Waits until a head's block may be built. A large build runs alone, however large: only publishing frees a head.
     pub(crate) async fn admit(&self, head: &HeadStats) -> OwnedSemaphorePermit {
-        let bytes = block::build_memory_bytes(head.series, head.labels, head.label_bytes);
-        let permits = if bytes <= self.permit_bytes { 1 } else { BUILDS_MAX };
+        let permits = if estimate_bytes(head) <= self.permit_bytes { 1 } else { BUILDS_MAX };
         self.permits.clone().acquire_many_owned(permits).await.expect("the semaphore is never closed")
     }
 }

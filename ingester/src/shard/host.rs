@@ -43,14 +43,24 @@ use peers::PeerAddresses;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The replicas on this node.
-#[derive(Default)]
 pub(crate) struct HostedShards {
+    /// The memory that is kept free for building blocks.
+    build_reserve_bytes: u64,
     replicas: RwLock<BTreeMap<ShardId, Arc<ShardReplica>>>,
     started: watch::Sender<()>,
     refusal: OnceLock<String>,
 }
 
 impl HostedShards {
+    pub(crate) fn new(build_reserve_bytes: u64) -> Self {
+        Self {
+            build_reserve_bytes,
+            replicas: RwLock::default(),
+            started: watch::Sender::default(),
+            refusal: OnceLock::new(),
+        }
+    }
+
     pub(crate) fn get(&self, shard: ShardId) -> Option<Arc<ShardReplica>> {
         self.replicas.read().get(&shard).cloned()
     }
@@ -59,9 +69,13 @@ impl HostedShards {
         self.replicas.read().values().cloned().collect()
     }
 
-    /// Returns the memory of all main heads, without waiting for their locks.
+    /// Returns the memory that counts against the limit of the heads, without waiting for their locks: all main heads, and what
+    /// the largest build would need beyond its reserve. Otherwise long labels could fill heads that cannot be published.
     pub(crate) fn heads_bytes(&self) -> u64 {
-        self.replicas.read().values().map(|replica| replica.head_bytes()).sum()
+        let replicas = self.replicas.read();
+        let held_bytes: u64 = replicas.values().map(|replica| replica.head_bytes()).sum();
+        let build_bytes = replicas.values().map(|replica| replica.build_bytes()).max().unwrap_or(0);
+        held_bytes + build_bytes.saturating_sub(self.build_reserve_bytes)
     }
 
     /// Returns a receiver that wakes after each replica that starts.

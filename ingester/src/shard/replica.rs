@@ -74,6 +74,11 @@ impl ShardReplica {
         self.shared.head_bytes.load(Ordering::Relaxed)
     }
 
+    /// Returns the memory that the largest block of the heads would need to be built, without waiting for their locks.
+    pub(crate) fn build_bytes(&self) -> u64 {
+        self.shared.build_bytes.load(Ordering::Relaxed)
+    }
+
     /// Returns the least memory that the head has had since a node of this shard became full; `None` if none is full.
     pub(crate) fn bytes_when_full(&self) -> Option<u64> {
         Some(self.shared.bytes_when_full.load(Ordering::Relaxed)).filter(|bytes| *bytes < u64::MAX)

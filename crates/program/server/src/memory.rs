@@ -13,6 +13,8 @@ use crate::settings::ProcessMode;
 const QUERIES_PERCENT: u64 = 40;
 /// The default memory limit of heads, in percent.
 const HEADS_PERCENT: u64 = 50;
+/// The memory that an ingester keeps free for building blocks, in percent.
+const BUILDS_PERCENT: u64 = 20;
 /// The default memory limit of incoming requests, in percent. Storing a push copies its samples, which takes as much again.
 const REQUESTS_PERCENT: u64 = 5;
 /// The default memory limit of a scraper's series cache, in percent: if all roles run in one process, caching as many series as
@@ -41,6 +43,11 @@ pub(crate) fn for_queries_bytes() -> u64 {
 /// Returns the default memory limit of an ingester's heads.
 pub(crate) fn for_heads_bytes() -> u64 {
     share_bytes(HEADS_PERCENT)
+}
+
+/// Returns the memory that an ingester keeps free for building blocks.
+pub(crate) fn for_builds_bytes() -> u64 {
+    share_bytes(BUILDS_PERCENT)
 }
 
 /// Returns the memory limit of a scraper's series cache.
