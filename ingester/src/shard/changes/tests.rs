@@ -109,7 +109,7 @@ fn too_many_late_metrics_count_for_all_once() {
 }
 
 #[test]
-fn nothing_older_than_what_is_told_has_changed() {
+fn nothing_older_than_the_reported_time_has_changed() {
     const METRICS: [&str; 4] = ["up", "cloud", "queue", ""];
     let tracked = TrackedHead::new();
     let mut changes = Vec::new();
