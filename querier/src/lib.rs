@@ -7,7 +7,7 @@
 //! 4. `sources` reads each of them: the local cluster, other clusters, Thanos stores and servers of `remote_read`.
 //! 5. `local` pins a version of the catalogue, and decides what to read and what to push down. Head and blocks of a shard meet
 //!    at an agreed time, so no sample is seen twice. Late samples are the exception: they are read from both, and merged.
-//! 6. `fleet` sends the requests to ingesters and gateways, and falls back to others when one does not answer.
+//! 6. `data_nodes` sends the requests to ingesters and gateways, and falls back to others when one does not answer.
 //!
 //! Invariants:
 //! 1. All reads of one query belong to one catalogue version. When a shard has moved on, the query starts again.
@@ -26,9 +26,9 @@
 mod admin;
 mod clusters;
 mod config;
+mod data_nodes;
 mod error;
 mod fan_out;
-mod fleet;
 mod forward;
 mod local;
 mod metrics;

@@ -3,7 +3,7 @@
 //! 1. `view` pins a version of the catalogue.
 //! 2. `late` finds the heads with late samples, `families` the shards that were split, and `kept` the blocks that heads can
 //!    answer for.
-//! 3. `fetch` asks the heads and blocks of a plan, through `crate::fleet`.
+//! 3. `fetch` asks the heads and blocks of a plan, through `crate::data_nodes`.
 //! 4. `intervals` selects series in the right resolutions, `labels` lists labels, and `heads` reads what only heads have.
 //! 5. `changes` tells the result cache what has changed, and `pushdown` lets ingesters and gateways evaluate parts of a query.
 //! 6. `queryable` offers all that to the engine.

@@ -23,8 +23,8 @@ use crate::admin::deletes::SeriesDeletes;
 use crate::admin::query_blocks;
 use crate::clusters::{ClusterList, ClusterSet, FanOutLimits, OwnCluster, QuerierMode};
 use crate::config::AdminApi;
-use crate::fleet::DataFleet;
-use crate::fleet::owners::BlockOwners;
+use crate::data_nodes::DataNodes;
+use crate::data_nodes::owners::BlockOwners;
 use crate::local::view::ClusterViews;
 use crate::metrics::{EntryMetrics, QuerierMetrics};
 use crate::query_log::{NotedQueries, QueryLog};
@@ -84,7 +84,7 @@ impl QuerierRole {
         let engine = Arc::new(config.engine.clone());
         let metrics =
             context.metrics().register(|registry| QuerierMetrics::new(registry, concurrency_max, &engine));
-        let fleet = Arc::new(DataFleet::new(
+        let data_nodes = Arc::new(DataNodes::new(
             Arc::clone(&session),
             metrics.clone(),
             BlockOwners::new(config.norn.gateway.replication_factor as usize),
@@ -92,7 +92,7 @@ impl QuerierRole {
         ));
         let log = Arc::<QueryLog>::default();
         let views = ClusterViews {
-            fleet: Arc::clone(&fleet),
+            data_nodes: Arc::clone(&data_nodes),
             series_max: config.series_max,
             engine: Arc::clone(&engine),
             staleness_max: config.staleness_max,
@@ -123,7 +123,7 @@ impl QuerierRole {
         });
         queries.blocks().set_configured(config.norn.blocked_queries.as_deref().unwrap_or_default());
         let deletes =
-            Arc::new(SeriesDeletes { fleet, now_ms: TimestampMs::now, orders: AtomicU64::default() });
+            Arc::new(SeriesDeletes { data_nodes, now_ms: TimestampMs::now, orders: AtomicU64::default() });
         let queries = Arc::new(queries);
         let context = context.clone();
         Ok(Self { queries, context, config, session, deletes, views, log, usage, clusters, cluster_list })

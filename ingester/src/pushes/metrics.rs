@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use intake::{Protocol, PushObserver, PushRefusal, PushVerdict, Pushed, RefusalReason};
+use intake::{Protocol, PushObserver, PushOutcome, PushRefusal, PushVerdict, RefusalReason};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -73,7 +73,7 @@ impl PushReporter {
 }
 
 impl PushObserver for PushReporter {
-    fn refused(&self, protocol: Protocol, refusal: &PushRefusal) {
+    fn count_loss(&self, protocol: Protocol, refusal: &PushRefusal) {
         self.metrics.count_refused(protocol, refusal.reason, refusal.samples);
         let origin = protocol.as_str();
         let reason = refusal.reason.as_str();
@@ -91,9 +91,9 @@ impl PushObserver for PushReporter {
         }
     }
 
-    fn pushed(&self, protocol: Protocol, pushed: &Pushed) {
+    fn count_push(&self, protocol: Protocol, pushed: &PushOutcome) {
         for refusal in &pushed.refusals {
-            self.refused(protocol, refusal);
+            self.count_loss(protocol, refusal);
         }
         let protocol = protocol.as_str();
         if pushed.dropped > 0 && self.log.try_log(protocol, "relabeling", INTENDED_LOG_INTERVAL) {

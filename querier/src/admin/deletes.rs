@@ -32,7 +32,7 @@ use storage::StorageError;
 use tonic::Request;
 
 use super::query_blocks;
-use crate::fleet::DataFleet;
+use crate::data_nodes::DataNodes;
 
 /// How long a shard's leader may take to write the matching samples of its head to a block.
 const COPY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -45,7 +45,7 @@ const CATCH_UP_PAUSE: Duration = Duration::from_millis(200);
 
 /// Implements the API's interface for deleting series and blocking queries.
 pub(crate) struct SeriesDeletes {
-    pub(crate) fleet: Arc<DataFleet>,
+    pub(crate) data_nodes: Arc<DataNodes>,
     pub(crate) now_ms: fn() -> TimestampMs,
     /// How many orders this process has made.
     pub(crate) orders: AtomicU64,
@@ -57,7 +57,7 @@ fn unavailable(text: impl Into<String>) -> StorageError {
 
 impl SeriesDeletes {
     fn membership(&self) -> Result<LiveMembership, StorageError> {
-        let membership = self.fleet.session.membership();
+        let membership = self.data_nodes.session.membership();
         membership.ok_or_else(|| unavailable("this querier is not a member of the cluster at the moment"))
     }
 
@@ -68,10 +68,10 @@ impl SeriesDeletes {
         let selectors =
             selectors.iter().map(|matchers| matchers.iter().map(MatcherText::from).collect()).collect();
         let labels =
-            self.fleet.session.state().settings.as_ref().and_then(|settings| settings.delete_labels());
+            self.data_nodes.session.state().settings.as_ref().and_then(|settings| settings.delete_labels());
         let order = DeleteOrder { id, selectors, labels, start_ms: range.start, end_ms: range.end };
         order.check().map_err(|error| StorageError::new(ErrorKind::Invalid, error.to_string()))?;
-        if self.fleet.session.state().catalogue.deletes().count() >= delete::DELETES_MAX {
+        if self.data_nodes.session.state().catalogue.deletes().count() >= delete::DELETES_MAX {
             let max = delete::DELETES_MAX;
             return Err(unavailable(format!(
                 "the limit of {max} pending deletes is reached: try again after compaction"
@@ -83,7 +83,7 @@ impl SeriesDeletes {
     /// Submits the order to one shard.
     async fn take(&self, request: DeleteRequest) -> Result<ShardDelete, StorageError> {
         let shard = ShardId(request.shard);
-        let state = self.fleet.session.state();
+        let state = self.data_nodes.session.state();
         let published_until_ms =
             (state.level >= ClusterLevel::DELETES_BY_TIME).then(|| state.catalogue.published_until_ms(shard));
         let call = |channel| {
@@ -92,7 +92,7 @@ impl SeriesDeletes {
             async move { Ok(client.delete(request).await?.into_inner()) }
         };
         let copying = if request.is_undoable { COPY_TIMEOUT } else { Duration::ZERO };
-        let taken = self.fleet.ask_leader(shard, copying, call).await;
+        let taken = self.data_nodes.ask_leader(shard, copying, call).await;
         let DeleteResponse { index, frozen_until_ms } = taken.map_err(|error| match error.kind {
             ErrorKind::LimitExceeded => StorageError { kind: ErrorKind::Unavailable, ..error },
             _ => error,
@@ -106,7 +106,7 @@ impl SeriesDeletes {
     }
 
     async fn propose(&self, command: &ControlCommand) -> Result<(), StorageError> {
-        self.fleet.session.propose(command).await.map(drop).map_err(|error| match error {
+        self.data_nodes.session.propose(command).await.map(drop).map_err(|error| match error {
             SessionError::Refused(StateError::Limit(text)) => unavailable(text),
             error => error.into(),
         })
@@ -114,7 +114,7 @@ impl SeriesDeletes {
 
     /// Waits until this process's control state satisfies `is_known`; returns its version.
     async fn known(&self, is_known: impl FnMut(&Arc<ControlState>) -> bool) -> Result<u64, StorageError> {
-        let mut states = self.fleet.session.watch();
+        let mut states = self.data_nodes.session.watch();
         let known = tokio::time::timeout(CATCH_UP_TIMEOUT, states.wait_for(is_known)).await;
         match known {
             Ok(Ok(state)) => Ok(state.version),
@@ -143,14 +143,14 @@ impl SeriesDeletes {
     }
 
     fn next_querier(&self, reached: &BTreeSet<NodeId>) -> Option<(NodeId, String)> {
-        let state = self.fleet.session.state();
+        let state = self.data_nodes.session.state();
         let mut queriers = state.live(MemberRole::Querier);
         let next = queriers.find(|member| !reached.contains(&member.node));
         next.map(|member| (member.node, member.grpc_address.clone()))
     }
 
     async fn reached_by(&self, address: &str, version: u64) -> bool {
-        let Ok(channel) = self.fleet.channel(address) else { return false };
+        let Ok(channel) = self.data_nodes.channel(address) else { return false };
         let mut client = QueryClient::new(channel);
         let call = client.reach(Request::new(ReachRequest { version }));
         matches!(tokio::time::timeout(CATCH_UP_ATTEMPT_TIMEOUT, call).await, Ok(Ok(_)))
@@ -166,21 +166,21 @@ impl Admin for SeriesDeletes {
     ) -> Result<(), StorageError> {
         let order = self.order(&selectors, range)?;
         let id = order.id;
-        if self.fleet.session.state().shard_ids().next().is_none() {
+        if self.data_nodes.session.state().shard_ids().next().is_none() {
             return Err(unavailable("the cluster is not ready yet: its shards are not placed"));
         }
         // Logged before anything happens, since a delete that fails may be done in part.
         let selectors = order.selector_texts().join(" or ");
         tracing::info!(%id, selectors, start_ms = order.start_ms.0, end_ms = order.end_ms.0, "deleting series");
         let at_ms = (self.now_ms)();
-        let is_undoable = self.fleet.session.state().level >= ClusterLevel::UNDO;
+        let is_undoable = self.data_nodes.session.state().level >= ClusterLevel::UNDO;
         if is_undoable {
             let change = HistoryChange::OpenDelete { order: order.clone(), at_ms };
             self.propose(&ControlCommand::ChangeHistory { change }).await?;
             // A state that has the order also has every shard that began before it.
             self.known(|state| state.catalogue.knows_delete(id)).await?;
         }
-        let shards: Vec<ShardId> = self.fleet.session.state().shard_ids().collect();
+        let shards: Vec<ShardId> = self.data_nodes.session.state().shard_ids().collect();
         let request =
             |shard: &ShardId| DeleteRequest { shard: shard.0, order: order.encode().into(), is_undoable };
         let shards =
@@ -192,7 +192,7 @@ impl Admin for SeriesDeletes {
         };
         self.reached_by_all(self.known(is_noted).await?).await?;
         tracing::info!(%id, selectors, is_undoable, "series deleted");
-        let state = self.fleet.session.state();
+        let state = self.data_nodes.session.state();
         let kept =
             state.catalogue.delete(id).map(|request| state.catalogue.intervals_kept_by(&request.order));
         for interval in kept.unwrap_or_default().as_slice() {
@@ -205,13 +205,13 @@ impl Admin for SeriesDeletes {
     }
 
     async fn block_query(&self, block: BlockedQuery) -> Result<(), StorageError> {
-        if self.fleet.session.state().level < ClusterLevel::BLOCKED_QUERIES {
+        if self.data_nodes.session.state().level < ClusterLevel::BLOCKED_QUERIES {
             return Err(unavailable(
                 "blocking through the API needs cluster level 5: finish the upgrade (norn admin level), or use norn.blocked_queries",
             ));
         }
         let block = query_blocks::to_stored(block);
-        self.fleet.session.propose(&ControlCommand::BlockQuery { block: block.clone() }).await?;
+        self.data_nodes.session.propose(&ControlCommand::BlockQuery { block: block.clone() }).await?;
         tracing::info!(pattern = block.pattern, reason = block.reason, "query blocked");
         self.known(|state| state.query_blocks.contains(&block)).await.map(drop)
     }
@@ -219,7 +219,7 @@ impl Admin for SeriesDeletes {
     async fn unblock_query(&self, pattern: &str) -> Result<(), StorageError> {
         let is_blocked =
             |state: &ControlState| state.query_blocks.iter().any(|block| block.pattern == pattern);
-        if !is_blocked(&self.fleet.session.state()) {
+        if !is_blocked(&self.data_nodes.session.state()) {
             let message = format!("no query was blocked through the API with the pattern {pattern:?}");
             return Err(StorageError::new(ErrorKind::NotFound, message));
         }
@@ -229,7 +229,7 @@ impl Admin for SeriesDeletes {
     }
 
     fn deletes(&self) -> Vec<DeleteStatus> {
-        let state = self.fleet.session.state();
+        let state = self.data_nodes.session.state();
         let undo_ms = state.retention.map_or(ClusterRetention::UNDO_MS, |retention| retention.undo_ms);
         let status = |request: &cluster::DeleteRequest| DeleteStatus {
             id: request.order.id.to_string(),
@@ -250,7 +250,7 @@ impl Admin for SeriesDeletes {
     async fn cancel_delete(&self, id: &str) -> Result<(), StorageError> {
         let invalid = |text| StorageError::new(ErrorKind::Invalid, text);
         let id = DeleteId::try_from(id.to_owned()).map_err(|error| invalid(error.to_string()))?;
-        let state = self.fleet.session.state();
+        let state = self.data_nodes.session.state();
         if !state.catalogue.knows_delete(id) {
             return Err(StorageError::new(ErrorKind::NotFound, format!("there is no delete {id}")));
         }
@@ -271,7 +271,7 @@ impl Admin for SeriesDeletes {
     }
 
     async fn clean_tombstones(&self) -> Result<(), StorageError> {
-        self.fleet.session.propose(&ControlCommand::CleanDeletes { at_ms: (self.now_ms)() }).await?;
+        self.data_nodes.session.propose(&ControlCommand::CleanDeletes { at_ms: (self.now_ms)() }).await?;
         tracing::info!("all deletes made final");
         Ok(())
     }

@@ -220,7 +220,7 @@ impl ViewSource for ClusterSet {
     fn external_names(&self) -> Vec<String> {
         let mut names = BTreeSet::new();
         if let Some(own) = &self.own
-            && let Some(settings) = &own.views.fleet.session.state().settings
+            && let Some(settings) = &own.views.data_nodes.session.state().settings
         {
             names.extend(settings.external_labels.keys().cloned());
         }

@@ -99,7 +99,7 @@ impl OwnCluster {
 
     /// Returns the cluster's announcement; `None` before the cluster is bootstrapped.
     pub(crate) fn known(&self) -> Option<KnownCluster> {
-        let state = self.views.fleet.session.state();
+        let state = self.views.data_nodes.session.state();
         let settings = state.settings.as_ref()?;
         let external: BTreeMap<_, _> =
             settings.external_labels.clone().into_iter().filter(|(_, value)| !value.is_empty()).collect();
@@ -127,14 +127,14 @@ impl OwnCluster {
     /// Scans for values that series themselves carry under external label names, until shutdown.
     pub(crate) async fn look(self: Arc<Self>, shutdown: CancellationToken) -> Result<(), Infallible> {
         // Thanos learns no labels before the first scan, so that must not fail for being early.
-        let mut states = self.views.fleet.session.watch();
+        let mut states = self.views.data_nodes.session.watch();
         let placed = async { states.wait_for(|state| !state.shard_map.shards.is_empty()).await.is_ok() };
         shutdown.run_until_cancelled(placed).await;
         let mut last_full = None;
         let mut last_basis = None;
         loop {
             // Imports and late blocks bring old series, and a new external label has not been looked for in them.
-            let state = self.views.fleet.session.state();
+            let state = self.views.data_nodes.session.state();
             let late: Vec<_> = state.shard_ids().map(|shard| state.catalogue.published_late(shard)).collect();
             let basis =
                 Some((state.catalogue.imports_done(), late, self.known().map(|known| known.external)));

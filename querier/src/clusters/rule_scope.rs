@@ -44,7 +44,7 @@ impl ViewSource for RuleViews<'_> {
         let all = self.clusters;
         match &all.own {
             Some(own) if !all.reads_others() || all.clusters_of(self) == all.read_by_own_rule(None) => {
-                session::external_labels(&own.views.fleet.session.state()).label_set().clone()
+                session::external_labels(&own.views.data_nodes.session.state()).label_set().clone()
             }
             _ => LabelSet::default(),
         }
@@ -63,7 +63,7 @@ impl ClusterSet {
     /// Returns whether rules without a scope read all clusters.
     pub(crate) fn inherits_global_rules(&self) -> bool {
         let Some(own) = self.own.as_ref().filter(|_| self.reads_others()) else { return false };
-        let state = own.views.fleet.session.state();
+        let state = own.views.data_nodes.session.state();
         state
             .settings
             .as_ref()

@@ -8,7 +8,7 @@ use cluster::ControlState;
 use model::{ShardId, TimeRange, TimestampMs};
 
 use super::late;
-use crate::fleet::plan::with_intervals;
+use crate::data_nodes::plan::with_intervals;
 
 /// Shards that were split from one shard, and the times at which slots moved between them, ms.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

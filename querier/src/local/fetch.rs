@@ -14,9 +14,9 @@ use storage::{
 
 use super::view::ClusterView;
 use super::{kept, late};
-use crate::fleet::plan::ReadPlan;
-use crate::fleet::select::{SelectedSeries, select};
-use crate::fleet::{CallError, PartResponses, ServedResponse};
+use crate::data_nodes::plan::ReadPlan;
+use crate::data_nodes::select::{SelectedSeries, select};
+use crate::data_nodes::{CallError, PartResponses, ServedResponse};
 
 /// What a select reads.
 pub(crate) struct SelectPlan {
@@ -52,13 +52,14 @@ impl ClusterView {
     {
         // A partial response should lose no more than the head's own time when the head is away.
         let heads_only = if self.partial { None } else { kept::without_blocks(self, plan, range) };
-        let mut response = self.fleet.ask(self.options(), heads_only.as_ref().unwrap_or(plan), &call).await;
+        let mut response =
+            self.data_nodes.ask(self.options(), heads_only.as_ref().unwrap_or(plan), &call).await;
         if heads_only.is_some() && response.as_ref().is_err_and(|error| error.kind == ErrorKind::Conflict) {
             // The heads kept less than expected; the view is not necessarily too old.
             for head in &plan.heads {
-                self.fleet.replicas.forget_held(head.shard);
+                self.data_nodes.replicas.forget_held(head.shard);
             }
-            response = self.fleet.ask(self.options(), plan, &call).await;
+            response = self.data_nodes.ask(self.options(), plan, &call).await;
         }
         self.settle(response).await
     }
@@ -108,7 +109,7 @@ impl ClusterView {
         };
         let PartResponses { parts, mut warnings } = match coarse {
             None => self.ask(&plan, request.range, call).await?,
-            Some(_) => self.settle(self.fleet.ask(self.options(), &plan, call).await).await?,
+            Some(_) => self.settle(self.data_nodes.ask(self.options(), &plan, call).await).await?,
         };
         warnings.extend(missing);
         let mut held = memory.empty();

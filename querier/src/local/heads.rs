@@ -12,8 +12,8 @@ use selection::ExternalLabels;
 use storage::{LabelRequest, LabelResponse, StorageError};
 
 use super::view::ClusterView;
-use crate::fleet::select::in_time;
-use crate::fleet::{CallError, PartResponses};
+use crate::data_nodes::select::in_time;
+use crate::data_nodes::{CallError, PartResponses};
 
 /// Each shard is asked for this multiple of the wanted entries, and for a minimum number. Series are spread over shards by
 /// hash, so an entry that is large overall is then rarely missing from a shard's response.
@@ -44,7 +44,7 @@ pub(crate) async fn exemplars(
         }
     };
     let plan = view.all_heads()?;
-    let response = view.fleet.ask(view.options(), &plan, call).await;
+    let response = view.data_nodes.ask(view.options(), &plan, call).await;
     let PartResponses { parts, warnings } = view.settle(response).await?;
     let mut found: Vec<SeriesExemplars> = parts.into_iter().flatten().collect();
     found.iter_mut().for_each(|series| series.labels = view.external.attach(&series.labels));
@@ -77,7 +77,7 @@ pub(crate) async fn cardinality(
         }
     };
     let plan = view.all_heads()?;
-    let response = view.fleet.ask(view.options(), &plan, call).await;
+    let response = view.data_nodes.ask(view.options(), &plan, call).await;
     let mut total = SeriesCardinality::default();
     view.settle(response).await?.parts.into_iter().for_each(|part| total.merge(part));
     total.metrics.truncate(entries_max);
@@ -99,7 +99,7 @@ pub(crate) async fn metadata(
         }
     };
     let plan = view.all_heads()?;
-    let response = view.fleet.ask(view.options(), &plan, call).await;
+    let response = view.data_nodes.ask(view.options(), &plan, call).await;
     let PartResponses { parts, warnings } = view.settle(response).await?;
     let entries: BTreeSet<_> = parts.into_iter().flatten().map(metadata_from_wire).collect();
     Ok(view.labelled(entries.into_iter().collect(), None, warnings))

@@ -16,7 +16,7 @@ use storage::{DownsampledSpan, QueryMemory, ResolutionRange, SelectRequest, Stor
 use super::fetch::{FoundParts, SelectPlan};
 use super::late;
 use super::view::ClusterView;
-use crate::fleet::plan::{ReadPlan, ShardBlock, blocks_near};
+use crate::data_nodes::plan::{ReadPlan, ShardBlock, blocks_near};
 
 const LATE_AMONG_INTERVALS: &str = "late samples for a time of which only downsampled data is left are not shown until they are downsampled too";
 

@@ -6,7 +6,7 @@ use model::{BlockMeta, ShardId, TimeRange, TimestampMs};
 
 use super::families::families;
 use super::view::ClusterView;
-use crate::fleet::plan::{HeadScope, ReadPlan};
+use crate::data_nodes::plan::{HeadScope, ReadPlan};
 
 /// Which heads kept the end of the window that was published last.
 pub(crate) struct KeptSamples {
@@ -35,7 +35,8 @@ impl KeptSamples {
     /// Returns the time from which a head has all samples.
     pub(crate) fn begin_ms(&self, view: &ClusterView, head: &HeadScope) -> TimestampMs {
         let begin_ms = head.from_ms.saturating_sub(self.kept_ms);
-        let is_held = view.fleet.replicas.held_from_ms(head.shard).is_some_and(|held_ms| held_ms <= begin_ms);
+        let is_held =
+            view.data_nodes.replicas.held_from_ms(head.shard).is_some_and(|held_ms| held_ms <= begin_ms);
         let is_retained = view.state.catalogue.retired_until_ms(head.shard) <= begin_ms;
         let late = view.state.catalogue.published_late(head.shard);
         let has_late_blocks = late.is_some_and(|late| late.until_ms > begin_ms);

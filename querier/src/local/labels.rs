@@ -16,8 +16,8 @@ use storage::{LabelRequest, LabelResponse, StorageError};
 use super::late;
 use super::merge::{merge_values, truncate};
 use super::view::ClusterView;
-use crate::fleet::PartResponses;
-use crate::fleet::lists::{self, ListCall, PeerList};
+use crate::data_nodes::PartResponses;
+use crate::data_nodes::lists::{self, ListCall, PeerList};
 
 /// The most memory of lists that are merged on an async thread: about a millisecond's work.
 const INLINE_BYTES_MAX: u64 = 1 << 20;

@@ -10,8 +10,8 @@ use model::{ErrorKind, ShardId, TimeRange, TimestampMs};
 use storage::{DataMark, StorageError};
 
 use super::view::ClusterView;
-use crate::fleet::changes::LateRanges;
-use crate::fleet::plan::{HeadScope, ReadPlan, head_scope, with_intervals};
+use crate::data_nodes::changes::LateRanges;
+use crate::data_nodes::plan::{HeadScope, ReadPlan, head_scope, with_intervals};
 
 /// How long a shard has to answer: most elections are over by then.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -39,7 +39,7 @@ async fn ranges(view: &ClusterView) -> &LateRanges {
 async fn ask_ranges(view: &ClusterView) -> LateRanges {
     let heads: Vec<_> = view.state.shard_ids().map(|shard| head_scope(&view.state, shard)).collect();
     LateRanges::from_responses(
-        &view.fleet.ask_changes(view.options(), &DataMark::default(), Vec::new(), &heads, TIMEOUT).await,
+        &view.data_nodes.ask_changes(view.options(), &DataMark::default(), Vec::new(), &heads, TIMEOUT).await,
     )
 }
 

@@ -27,10 +27,10 @@ use super::families::{ShardFamily, families_of_query};
 use super::kept::KeptSamples;
 use super::view::ClusterView;
 use super::{intervals, late};
-use crate::fleet::nodes::NodeHeads;
-use crate::fleet::plan::{HeadScope, ReadPlan, blocks_near, widest_search_range};
-use crate::fleet::select::in_time;
-use crate::fleet::{CallError, ServedResponse, ViewOptions};
+use crate::data_nodes::heads::NodeHeads;
+use crate::data_nodes::plan::{HeadScope, ReadPlan, blocks_near, widest_search_range};
+use crate::data_nodes::select::in_time;
+use crate::data_nodes::{CallError, ServedResponse, ViewOptions};
 
 /// How many gateways are asked before the engine reads samples instead.
 const GATEWAYS_ASKED_MAX: usize = 2;
@@ -45,7 +45,7 @@ pub(crate) fn partitions(view: &ClusterView, range: TimeRange) -> Vec<SeriesPart
     }
     // A range that no block reaches needs nothing that heads have kept.
     let kept = blocks_near(&view.state, range).next().map(|_| KeptSamples::new(view, &heads));
-    for node in view.fleet.by_leader(&heads, |head| boundary(view, kept.as_ref(), head)) {
+    for node in view.data_nodes.by_leader(&heads, |head| boundary(view, kept.as_ref(), head)) {
         let head_boundary = boundary(view, kept.as_ref(), &node.heads[0]);
         partitions.push(node_partition(view, node, head_boundary));
     }
@@ -94,7 +94,7 @@ fn family_span(view: &ClusterView, heads: &[HeadScope], start_ms: TimestampMs) -
     let (recent, old): (Vec<HeadScope>, Vec<_>) =
         heads.iter().copied().partition(|head| head.from_ms <= start_ms);
     let mut owners = Vec::new();
-    for node in view.fleet.by_leader(&recent, |_| ()) {
+    for node in view.data_nodes.by_leader(&recent, |_| ()) {
         owners.push(SpanOwner::Heads(HeadGroup {
             view: narrowed(view, &node.heads),
             node,
@@ -138,7 +138,7 @@ fn by_gateway(view: &ClusterView) -> Vec<(Vec<NodeId>, Vec<ShardId>)> {
     let none = BTreeSet::new();
     let mut groups = BTreeMap::new();
     for shard in view.shards.iter().flat_map(|shards| shards.iter()) {
-        let gateways = view.fleet.owners.order(&view.state, &none, *shard, view.round_robin);
+        let gateways = view.data_nodes.owners.order(&view.state, &none, *shard, view.round_robin);
         groups.entry(gateways.first().copied()).or_insert((gateways, Vec::new())).1.push(*shard);
     }
     groups.into_values().collect()
@@ -159,8 +159,8 @@ impl SpanOwner {
     fn name(&self) -> String {
         match self {
             Self::Heads(HeadGroup { view, node, .. }) => {
-                let state = view.fleet.session.state();
-                let leader = view.fleet.presumed_leader(&state, node.heads[0].shard);
+                let state = view.data_nodes.session.state();
+                let leader = view.data_nodes.presumed_leader(&state, node.heads[0].shard);
                 leader.map_or_else(|| "an ingester".to_owned(), |leader| ["ingester at ", leader].concat())
             }
             Self::Blocks(view) => {
@@ -257,13 +257,14 @@ async fn from_heads(
         evaluate(view, client, request(view, fragment.clone(), scope), needed, memory)
     };
     let responses =
-        Box::pin(view.fleet.ask_heads(ViewOptions { partial: false, ..view.options() }, node, &call)).await;
+        Box::pin(view.data_nodes.ask_heads(ViewOptions { partial: false, ..view.options() }, node, &call))
+            .await;
     if group.kept_until_ms.is_some()
         && responses.as_ref().is_err_and(|error| error.kind == ErrorKind::Conflict)
     {
         // The heads kept less than expected; the view is not necessarily too old.
         for head in &node.heads {
-            view.fleet.replicas.forget_held(head.shard);
+            view.data_nodes.replicas.forget_held(head.shard);
         }
         return Ok(None);
     }
@@ -276,7 +277,7 @@ async fn from_blocks(
     needed: TimeRange,
     memory: &QueryMemory,
 ) -> Result<PeerFrames, StorageError> {
-    if !view.fleet.gateway_wait.has_gateway(&view.state, view.fleet.session.paths()).await {
+    if !view.data_nodes.gateway_wait.has_gateway(&view.state, view.data_nodes.session.paths()).await {
         // The engine then selects the samples itself, which waits for a gateway.
         return Ok(None);
     }
@@ -305,8 +306,8 @@ async fn from_gateway(
     };
     let mut last = StorageError::new(ErrorKind::Unavailable, "no gateway is live");
     for node in gateways.iter().take(GATEWAYS_ASKED_MAX) {
-        let state = view.fleet.session.state();
-        let response = view.fleet.ask_gateway(view.options(), &state, *node, &blocks, &call).await;
+        let state = view.data_nodes.session.state();
+        let response = view.data_nodes.ask_gateway(view.options(), &state, *node, &blocks, &call).await;
         match view.settle(response).await? {
             Ok(response) => return Ok(response),
             Err(error) => last = error,

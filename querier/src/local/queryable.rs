@@ -34,8 +34,8 @@ impl ClusterView {
         series: usize,
         held: &MemoryReservation,
     ) -> Result<(), StorageError> {
-        self.fleet.metrics.select_bytes.inc_by(held.bytes());
-        self.fleet.metrics.select_series.inc_by(series as u64);
+        self.data_nodes.metrics.select_bytes.inc_by(held.bytes());
+        self.data_nodes.metrics.select_series.inc_by(series as u64);
         let series_max = self.select_max(request);
         if series > series_max { Err(StorageError::too_many_series(series_max)) } else { Ok(()) }
     }

@@ -13,16 +13,16 @@ use storage::{ShardRead, StorageError};
 use tokio::sync::OnceCell;
 
 use super::forms::SeenForms;
-use crate::fleet::changes::LateRanges;
-use crate::fleet::owners::RoundRobin;
-use crate::fleet::plan::{ReadPlan, plan};
-use crate::fleet::reads::HeadReads;
-use crate::fleet::{DataFleet, ViewOptions};
+use crate::data_nodes::changes::LateRanges;
+use crate::data_nodes::owners::RoundRobin;
+use crate::data_nodes::plan::{ReadPlan, plan};
+use crate::data_nodes::reads::HeadReads;
+use crate::data_nodes::{DataNodes, ViewOptions};
 
 /// Pins the control state as it is when a query asks for a view.
 #[derive(Clone)]
 pub(crate) struct ClusterViews {
-    pub(crate) fleet: Arc<DataFleet>,
+    pub(crate) data_nodes: Arc<DataNodes>,
     pub(crate) series_max: usize,
     /// Has the memory of lists.
     pub(crate) engine: Arc<Engine>,
@@ -32,14 +32,14 @@ pub(crate) struct ClusterViews {
 
 impl ClusterViews {
     pub(crate) fn pinned(&self, completeness: Completeness, admission: QueryAdmission) -> ClusterView {
-        let (state, pin) = self.fleet.session.pin();
+        let (state, pin) = self.data_nodes.session.pin();
         let external = session::external_labels(&state);
         ClusterView {
-            fleet: Arc::clone(&self.fleet),
+            data_nodes: Arc::clone(&self.data_nodes),
             series_max: self.series_max,
             engine: Arc::clone(&self.engine),
             state,
-            outdated_for: self.fleet.session.outdated_for(),
+            outdated_for: self.data_nodes.session.outdated_for(),
             _pin: Arc::new(pin),
             external: Arc::new(external),
             partial: completeness == Completeness::Partial,
@@ -50,7 +50,7 @@ impl ClusterViews {
             late: Arc::default(),
             forms: Arc::default(),
             shards: None,
-            round_robin: self.fleet.owners.next_round_robin(),
+            round_robin: self.data_nodes.owners.next_round_robin(),
             admission,
         }
     }
@@ -59,7 +59,7 @@ impl ClusterViews {
 /// One pinned view.
 #[derive(Clone)]
 pub(crate) struct ClusterView {
-    pub(crate) fleet: Arc<DataFleet>,
+    pub(crate) data_nodes: Arc<DataNodes>,
     pub(crate) series_max: usize,
     pub(crate) engine: Arc<Engine>,
     pub(crate) state: Arc<ControlState>,
@@ -85,7 +85,7 @@ impl ClusterView {
         if let Err(error) = &response
             && error.kind == ErrorKind::Conflict
         {
-            self.fleet.await_newer(self.state.version).await;
+            self.data_nodes.await_newer(self.state.version).await;
         }
         response.map_err(|error| self.name_limit(error))
     }

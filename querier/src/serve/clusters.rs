@@ -137,7 +137,7 @@ impl ClustersService {
         let Some(version) = own.known().and_then(|known| scope.versions.get(&known.uuid).copied()) else {
             return Ok(());
         };
-        let mut states = own.views.fleet.session.watch();
+        let mut states = own.views.data_nodes.session.watch();
         let reached = async { states.wait_for(|state| state.version >= version).await.is_ok() };
         if tokio::time::timeout(VERSION_TIMEOUT, reached).await.unwrap_or(false) {
             return Ok(());

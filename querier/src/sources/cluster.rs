@@ -24,7 +24,7 @@ use super::{
     ClusterMark, KnownCluster, Listed, OriginRole, Prospect, RemoteQuerier, Selection, SeriesList,
     SeriesOrigin, Source, SourceChanges, SourcePartition, SourceSeries, coarsest,
 };
-use crate::fleet::select::labels_from_wire;
+use crate::data_nodes::select::labels_from_wire;
 use crate::local::queryable::PartSet;
 
 pub(crate) fn mark_to_wire(uuid: &str, mark: &DataMark) -> wire::ClusterMark {

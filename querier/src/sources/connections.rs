@@ -30,8 +30,8 @@ use tracing::debug;
 
 pub(crate) use self::silence::SilenceLimit;
 use self::silence::{LastHeard, hedge_silences};
-use crate::fleet::CallError;
-use crate::fleet::hedge::{CallPace, HedgePolicy, hedged};
+use crate::data_nodes::CallError;
+use crate::data_nodes::hedge::{CallPace, HedgePolicy, hedged};
 use crate::metrics::EntryCounters;
 
 /// How many connections a read tries, unless the entry has more addresses than that.

@@ -37,9 +37,9 @@ use super::connections::{FailedRead, SilenceLimit};
 use super::known::KnownCluster;
 use super::usage::ClusterUsage;
 use super::watch::{EntryHealth, FollowedEntry, WatchedStatus as EntryStatus, client};
-use crate::fleet::hedge::HedgePolicy;
-use crate::fleet::select::{convert, in_time, size_bytes};
-use crate::fleet::{CallError, kind_of};
+use crate::data_nodes::hedge::HedgePolicy;
+use crate::data_nodes::select::{convert, in_time, size_bytes};
+use crate::data_nodes::{CallError, kind_of};
 use crate::local::queryable::PartSet;
 
 /// How many bytes of samples one entry may send for one query.

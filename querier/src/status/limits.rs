@@ -8,7 +8,7 @@ use proto::store::store_client::StoreClient;
 use proto::store::{LimitUseRequest, LimitUseResponse, NameCount, ValueUse};
 use storage::StorageError;
 
-use crate::fleet::select::in_time;
+use crate::data_nodes::select::in_time;
 use crate::local::view::ClusterView;
 
 /// Each shard is asked for this multiple of the wanted values, so that a value that is large overall is in every response.
@@ -42,7 +42,7 @@ pub(crate) async fn ask(view: &ClusterView, values_max: usize) -> Result<SeriesL
             Ok((response, served))
         }
     };
-    let response = view.fleet.ask(view.options(), &view.all_heads()?, call).await;
+    let response = view.data_nodes.ask(view.options(), &view.all_heads()?, call).await;
     let responses = view.settle(response).await?;
     found.warnings = responses.warnings;
     found.series = responses.parts.iter().map(|part| part.series).sum();

@@ -68,10 +68,10 @@ impl Protocol {
 /// Counts pushes, and logs what they lose.
 pub trait PushObserver: Send + Sync {
     /// A push was answered.
-    fn pushed(&self, protocol: Protocol, pushed: &Pushed);
+    fn count_push(&self, protocol: Protocol, pushed: &PushOutcome);
 
     /// Samples are lost that the outcome of no push names.
-    fn refused(&self, protocol: Protocol, refusal: &PushRefusal);
+    fn count_loss(&self, protocol: Protocol, refusal: &PushRefusal);
 }
 
 /// Accepts pushes. One per process, shared by all protocols.
@@ -139,30 +139,30 @@ impl Intake {
         caller: &Caller,
         mut request: WriteRequest,
         mut left_out: Vec<PushRefusal>,
-    ) -> Pushed {
+    ) -> PushOutcome {
         left_out.extend(ownership::keep_own(caller, &mut request.series));
         let pushed = self.store(protocol, caller, request, left_out).await;
-        let pushed = pushed.unwrap_or_else(|error| Pushed::failed(&error));
+        let pushed = pushed.unwrap_or_else(|error| PushOutcome::failed(&error));
         caller.count_written(pushed.stored());
-        self.observer.pushed(protocol, &pushed);
+        self.observer.count_push(protocol, &pushed);
         pushed
     }
 
     /// Counts and logs samples that no sender will send again, although their push failed.
     pub fn count_lost(&self, protocol: Protocol, refusal: &PushRefusal) {
-        self.observer.refused(protocol, refusal);
+        self.observer.count_loss(protocol, refusal);
     }
 
     /// Refuses a push that was not read or decoded.
-    pub(crate) fn refuse(&self, protocol: Protocol, error: &StorageError) -> Pushed {
-        let pushed = Pushed::failed(error);
-        self.observer.pushed(protocol, &pushed);
+    pub(crate) fn refuse(&self, protocol: Protocol, error: &StorageError) -> PushOutcome {
+        let pushed = PushOutcome::failed(error);
+        self.observer.count_push(protocol, &pushed);
         pushed
     }
 
     /// Counts a request that its handler refuses as a whole.
     pub(crate) fn count_bad_request(&self, protocol: Protocol, message: &str) {
-        self.observer.pushed(protocol, &Pushed::bad_request(message.to_owned()));
+        self.observer.count_push(protocol, &PushOutcome::bad_request(message.to_owned()));
     }
 
     async fn store(
@@ -171,7 +171,7 @@ impl Intake {
         caller: &Caller,
         mut request: WriteRequest,
         mut left_out: Vec<PushRefusal>,
-    ) -> Result<Pushed, StorageError> {
+    ) -> Result<PushOutcome, StorageError> {
         // Before the election, so that the series of both replicas of a pair stay the same as the stored ones.
         let unwanted = self.relabel(&mut request.series, &mut left_out).await?;
         let dropped = match protocol {
@@ -193,11 +193,11 @@ impl Intake {
         let mut pushed = match dropped.refusals.first() {
             None => self.append(protocol, request).await?,
             Some(refusal) if request.series.is_empty() => {
-                Pushed::from_verdict(PushVerdict::PassedOver(refusal.example.clone()))
+                PushOutcome::from_verdict(PushVerdict::PassedOver(refusal.example.clone()))
             }
             Some(refusal) => {
                 let verdict = PushVerdict::PassedOver(format!("partly stored: {}", refusal.example));
-                Pushed { verdict, ..self.append(protocol, request).await? }
+                PushOutcome { verdict, ..self.append(protocol, request).await? }
             }
         };
         // Neither is a loss, and a sender treats a count of zero as a failure.
@@ -232,7 +232,11 @@ impl Intake {
         Ok(relabeled.dropped)
     }
 
-    async fn append(&self, protocol: Protocol, mut request: WriteRequest) -> Result<Pushed, StorageError> {
+    async fn append(
+        &self,
+        protocol: Protocol,
+        mut request: WriteRequest,
+    ) -> Result<PushOutcome, StorageError> {
         let reported = self.reported.keep_new(&mut request.metadata);
         let mut sent = PointCounts::default();
         request.series.iter().for_each(|series| sent.add(series));
@@ -250,7 +254,7 @@ impl Intake {
         let samples = written(&outcome);
         let histogram_count = written(&histograms);
         outcome.merge(histograms);
-        Ok(Pushed {
+        Ok(PushOutcome {
             samples,
             histograms: histogram_count,
             exemplars: sent.exemplars,
@@ -318,7 +322,7 @@ impl PointCounts {
 
 /// The outcome of a push. To the sender, the points of an HA pair's standby and those that relabeling drops count as stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Pushed {
+pub struct PushOutcome {
     /// Samples that are stored, or were already; with remote write 1.0 histograms among them.
     pub samples: u64,
     /// Number of histograms that were stored.
@@ -349,7 +353,7 @@ pub enum PushVerdict {
     Failed(String),
 }
 
-impl Pushed {
+impl PushOutcome {
     /// Creates the result of a push that fails before anything is stored.
     pub(crate) fn from_verdict(verdict: PushVerdict) -> Self {
         Self { verdict, ..Self::default() }

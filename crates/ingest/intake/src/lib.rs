@@ -18,8 +18,8 @@ use route_table::RouteTable;
 use storage::StorageError;
 
 pub use self::intake::{
-    HaPair, HaPairs, HaSender, HaVerdict, Intake, Protocol, PushObserver, PushRefusal, PushVerdict, Pushed,
-    RefusalReason,
+    HaPair, HaPairs, HaSender, HaVerdict, Intake, Protocol, PushObserver, PushOutcome, PushRefusal,
+    PushVerdict, RefusalReason,
 };
 pub use self::otlp::{OTLP_ENDPOINTS, OtlpReceiver};
 pub use self::pushgateway::{PUSH_GROUP_ENDPOINT, PUSHED_GROUPS_ENDPOINT, PushedGroups};

@@ -23,7 +23,7 @@ use storage::{RequestMemory, SeriesWrite, StorageError};
 
 use crate::body_error;
 use crate::intake::{
-    Intake, Protocol, PushRefusal, PushVerdict, Pushed, RefusalReason, decode_off_thread, respond_with,
+    Intake, Protocol, PushOutcome, PushRefusal, PushVerdict, RefusalReason, decode_off_thread, respond_with,
     with_pause,
 };
 use crate::remote_write::BODY_BYTES_MAX;
@@ -91,7 +91,7 @@ impl OtlpReceiver {
         message: Bytes,
         compression: Compression,
         memory: &RequestMemory,
-    ) -> Result<ExportMetricsServiceResponse, Pushed> {
+    ) -> Result<ExportMetricsServiceResponse, PushOutcome> {
         let decode = move |memory: &RequestMemory| {
             let message = compression.decompress(message, MESSAGE_BYTES_MAX, memory).map_err(body_error)?;
             otlp::from_protobuf(&message, memory)
@@ -109,7 +109,7 @@ impl OtlpReceiver {
         caller: &Caller,
         decode: DecodeRequest,
         memory: &RequestMemory,
-    ) -> Result<ExportMetricsServiceResponse, Pushed> {
+    ) -> Result<ExportMetricsServiceResponse, PushOutcome> {
         let _slot = self.intake.slot().await;
         let rules = Arc::clone(&self.rules);
         let memory = memory.clone();
@@ -175,7 +175,7 @@ async fn export(State(receiver): State<OtlpReceiver>, request: Request) -> Respo
 }
 
 /// Creates the response to a push that is not known to be stored.
-fn refuse(form: Form, pushed: &Pushed) -> Response {
+fn refuse(form: Form, pushed: &PushOutcome) -> Response {
     let code = match pushed.verdict {
         PushVerdict::Later(_) => 14,
         PushVerdict::Refused(_) => 3,

@@ -23,7 +23,7 @@ use route_table::{Access, Endpoint, RouteTable, post};
 use storage::StorageError;
 
 use crate::body_error;
-use crate::intake::{Intake, Protocol, Pushed, decode_off_thread, respond_with};
+use crate::intake::{Intake, Protocol, PushOutcome, decode_off_thread, respond_with};
 use decode::{DecodedWrite, Message, decode};
 
 /// Served by ingesters, and forwarded by queriers.
@@ -69,7 +69,7 @@ async fn write(State(intake): State<Arc<Intake>>, request: Request) -> Response 
 }
 
 /// Sets the headers with the written counts; without them, 2.0 senders assume that nothing was written.
-fn set_written_headers(pushed: &Pushed, headers: &mut HeaderMap) {
+fn set_written_headers(pushed: &PushOutcome, headers: &mut HeaderMap) {
     for (name, count) in [
         ("x-prometheus-remote-write-samples-written", pushed.samples),
         ("x-prometheus-remote-write-histograms-written", pushed.histograms),
@@ -79,7 +79,7 @@ fn set_written_headers(pushed: &Pushed, headers: &mut HeaderMap) {
     }
 }
 
-async fn receive(intake: &Intake, message: Message, request: Request) -> Result<Pushed, StorageError> {
+async fn receive(intake: &Intake, message: Message, request: Request) -> Result<PushOutcome, StorageError> {
     let memory = request_memory(request.extensions());
     let caller = access::Caller::from_request(request.extensions());
     let body = read_body(request.into_body(), BODY_BYTES_MAX, &memory).await.map_err(body_error)?;

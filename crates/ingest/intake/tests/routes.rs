@@ -8,7 +8,7 @@ use axum::body::Body;
 use config::norn::HaPairLabels;
 use http::{Request, header};
 use intake::{
-    HaPairs, HaSender, HaVerdict, Intake, OtlpReceiver, Protocol, PushObserver, PushRefusal, Pushed,
+    HaPairs, HaSender, HaVerdict, Intake, OtlpReceiver, Protocol, PushObserver, PushOutcome, PushRefusal,
     PushedGroups,
 };
 use model::pushed::{GroupLabels, OtherFamilies, PushedFamily, PushedGroup};
@@ -28,9 +28,9 @@ struct Kept {
 struct Silent;
 
 impl PushObserver for Silent {
-    fn pushed(&self, _: Protocol, _: &Pushed) {}
+    fn count_push(&self, _: Protocol, _: &PushOutcome) {}
 
-    fn refused(&self, _: Protocol, _: &PushRefusal) {}
+    fn count_loss(&self, _: Protocol, _: &PushRefusal) {}
 }
 
 /// Elects the replica `a` of every pair, and has no room for the cluster `surplus`.

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use promql::{
-    Engine, EvaluatedBy, ExplainedNode, ExplainedSelect, NodeStats, PushedRun, QueryExplanation, QueryOptions,
+    Engine, EvaluatedBy, ExplainedNode, ExplainedSelect, NodeStats, PushdownRun, QueryExplanation,
+    QueryOptions,
 };
 use storage::ClusterRead;
 
@@ -34,7 +35,7 @@ pub(crate) async fn explain(api: Arc<QueryApi>, params: Params) -> Result<ApiRes
         (explain_only(api.queries.engine(), requested, &options).await?, Vec::new())
     } else {
         let (result, _) = api.queries.run(requested, read_scope(&params), options).await?;
-        (result.explanation.map(|one| *one).unwrap_or_default(), result.pushed.runs)
+        (result.explanation.map(|one| *one).unwrap_or_default(), result.pushdown.runs)
     };
     let weight = explanation.nodes.len() * ELEMENTS_PER_NODE;
     Ok(ApiResponse::new(weight, move |json| write(json, &query, &explanation, &pushed, 0)))
@@ -57,7 +58,7 @@ pub(crate) fn write(
     json: &mut JsonWriter,
     query: &str,
     explanation: &QueryExplanation,
-    pushed: &[PushedRun],
+    pushed: &[PushdownRun],
     reused_steps: usize,
 ) {
     json.object(|json| {
@@ -128,7 +129,7 @@ fn write_select(json: &mut Members<'_>, id: usize, select: &ExplainedSelect) {
     }
 }
 
-fn write_run(json: &mut Members<'_>, run: &PushedRun) {
+fn write_run(json: &mut Members<'_>, run: &PushdownRun) {
     json.text("owner", &run.owner);
     json.member("nodes").array(&run.nodes, |json, (node, first, steps)| {
         json.object(|json| {

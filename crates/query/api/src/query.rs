@@ -50,7 +50,7 @@ impl ResultExtras {
         }
         if let Some(explanation) = &result.explanation {
             let text = json_text(|json| {
-                explain::write(json, query, explanation, &result.pushed.runs, result.reused_steps)
+                explain::write(json, query, explanation, &result.pushdown.runs, result.reused_steps)
             });
             parts.push(("explain", text));
         }
@@ -276,7 +276,7 @@ fn write_samples(json: &mut Members<'_>, result: &QueryResult, which: Stats) {
     let stats = &result.stats;
     let looked_at = match result.step_samples.iter().sum::<u64>() {
         0 => stats.samples_read,
-        counted => counted + result.pushed.runs.iter().map(|run| run.samples_read).sum::<u64>(),
+        counted => counted + result.pushdown.runs.iter().map(|run| run.samples_read).sum::<u64>(),
     };
     if let Stats::PerStep(Steps { start_ms, step_ms, .. }) = which {
         let steps = result.step_samples.iter().zip(0..);

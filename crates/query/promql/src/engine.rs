@@ -32,7 +32,7 @@ pub use estimate::CostEstimate;
 pub use observer::SelectObserver;
 pub use options::{CostLimits, EngineConfig, QueryOptions, SourceResolution};
 pub(crate) use planning::STEPS_MAX;
-pub(crate) use reader::{PlanReader, PushChoice};
+pub(crate) use reader::{PlanReader, PushdownChoice};
 use reuse::ResultCache;
 pub(crate) use run::{PlannedQuery, StopOnDrop};
 pub(crate) use slices::{is_too_large, span_ms};

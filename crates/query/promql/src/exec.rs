@@ -48,7 +48,7 @@ pub use self::measure::NodeStats;
 pub(crate) use self::measure::QueryMeasurements;
 use self::measure::StepSamples;
 pub(crate) use self::partial::{
-    FrameError, PartialResult, PushedNode, RemoteResult, RowForms, TablePiece, decode, decode_whole, encode,
+    FrameError, NodePieces, PartialResult, RemoteResult, RowForms, TablePiece, decode, decode_whole, encode,
     encode_whole, execute_part, is_order_sensitive,
 };
 pub(crate) use self::range::summary::SummaryKind;
@@ -69,7 +69,7 @@ pub(crate) struct PlanInputs {
     /// One for each of its selects.
     pub(crate) sets: Vec<SeriesSet>,
     /// The nodes that other processes have evaluated, in the order of the arena.
-    pub(crate) pushed: Vec<PushedNode>,
+    pub(crate) pushed_down: Vec<NodePieces>,
     pub(crate) subqueries: Vec<FoldedSubquery>,
 }
 
@@ -84,13 +84,13 @@ pub(crate) struct FoldedSubquery {
 impl PlanInputs {
     /// Returns the threads that evaluate the plan.
     pub(crate) fn workers(&self, expr: &Expr) -> EvalWorkers {
-        EvalWorkers::for_plan(expr, &self.plan, &self.sets, &self.pushed)
+        EvalWorkers::for_plan(expr, &self.plan, &self.sets, &self.pushed_down)
     }
 
-    /// Returns the size of the selected series and of the pushed nodes.
+    /// Returns the size of the selected series and of the pushed-down nodes.
     pub(crate) fn size_bytes(&self) -> u64 {
         let sets = self.sets.iter().filter_map(|set| set.memory.as_ref()).map(|memory| memory.bytes());
-        sets.chain(self.pushed.iter().flat_map(|node| &node.pieces).map(TablePiece::size_bytes)).sum()
+        sets.chain(self.pushed_down.iter().flat_map(|node| &node.pieces).map(TablePiece::size_bytes)).sum()
     }
 }
 
@@ -113,11 +113,11 @@ pub(crate) fn execute(
     counts_steps: bool,
 ) -> Result<EvalResult, QueryError> {
     let workers = inputs.workers(expr);
-    let PlanInputs { plan, sets, pushed, subqueries } = inputs;
+    let PlanInputs { plan, sets, pushed_down, subqueries } = inputs;
     let step_samples = counts_steps.then(|| StepSamples::new(plan.query));
     let mut evaluator = Evaluator::new(expr, &plan, &sets, config, budget, workers, step_samples.as_ref());
     evaluator.subqueries = subqueries;
-    let nodes = evaluator.evaluate_all(pushed)?;
+    let nodes = evaluator.evaluate_all(pushed_down)?;
     let (value, memory) = evaluator.value()?;
     let annotations = evaluator.into_annotations();
     let step_samples = step_samples.map_or_else(Vec::new, StepSamples::into_counts);

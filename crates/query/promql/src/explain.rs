@@ -1,5 +1,5 @@
 //! The plan of a query in words and numbers: what is evaluated, on which steps, by which process, from which series;
-//! and, when the query was run, the cost of each part. [`crate::PushReport`] says what other processes evaluated.
+//! and, when the query was run, the cost of each part. [`crate::PushdownReport`] says what other processes evaluated.
 //!
 //! The tree is a list, leaves first, whose entries name their children by index: queries may be deeper than JSON readers
 //! like to go.

@@ -35,21 +35,21 @@ use storage::{
 pub(crate) use self::cluster_local::ClusterKeys;
 use self::fragment::PushdownFragment;
 pub use self::fragment::prefers_intervals;
-pub(crate) use self::mark::{NodeToPush, is_per_series, pushable};
+pub(crate) use self::mark::{PushdownNode, choose_nodes, is_per_series};
 use self::matched::{SeriesBounds, least_matched, matched};
 use self::repeats::DistinctNodes;
-pub use self::report::{PushReport, PushedRun};
+pub use self::report::{PushdownReport, PushdownRun};
 use self::runs::{Cuts, SpanPlan};
 use crate::ast::Expr;
 use crate::engine::{Engine, PlanReader, SummarizedSets, on_pool, on_workers, span_ms};
 use crate::error::QueryError;
 use crate::exec::{
-    EvalWorkers, FrameError, PartialResult, PushedNode, QueryBudget, RemoteResult, TablePiece, decode,
+    EvalWorkers, FrameError, NodePieces, PartialResult, QueryBudget, RemoteResult, TablePiece, decode,
     decode_whole, is_order_sensitive,
 };
 use crate::plan::{NodePlan, NodeTask, QueryPlan};
 
-/// Maximum cutting work on the caller's thread, as pushed nodes times nodes of the query times boundaries; more
+/// Maximum cutting work on the caller's thread, as pushed-down nodes times nodes of the query times boundaries; more
 /// would block an async thread.
 const INLINE_CUT_WORK_MAX: usize = 300;
 
@@ -70,10 +70,10 @@ pub(crate) struct QueryPushdown<'a> {
 /// The results of all evaluators.
 #[derive(Default)]
 pub(crate) struct PushdownResults {
-    pub(crate) nodes: Vec<PushedNode>,
+    pub(crate) nodes: Vec<NodePieces>,
     /// Everything but the tables, one per evaluation.
     pub(crate) parts: Vec<PartialResult>,
-    pub(crate) report: PushReport,
+    pub(crate) report: PushdownReport,
     /// By node: how many series a selector matched at least, in all partitions together.
     pub(crate) selected: Vec<u64>,
 }
@@ -84,7 +84,7 @@ struct FragmentResponse {
     parts: Vec<PartialResult>,
     /// By node: how many series a selector matched.
     selected: Vec<u64>,
-    run: PushedRun,
+    run: PushdownRun,
 }
 
 impl QueryPushdown<'_> {
@@ -96,7 +96,7 @@ impl QueryPushdown<'_> {
     pub(crate) async fn run(
         &self,
         partitions: &[SeriesPartition],
-        nodes: &[NodeToPush],
+        nodes: &[PushdownNode],
     ) -> Result<Option<PushdownResults>, QueryError> {
         let boundaries = partitions.iter().map(|partition| partition.boundaries.clone()).collect();
         let distinct = DistinctNodes::new(self.plan, nodes);
@@ -132,7 +132,7 @@ impl QueryPushdown<'_> {
         let selected = (0..self.plan.nodes.len()).map(|node| least_matched(&partitions, node)).collect();
         let responses = PushdownResults { selected, ..gather(nodes, responses) };
         // Only all parts together know the order that such sums depend on.
-        let is_lost = responses.nodes.iter().any(|pushed| is_order_sensitive(&pushed.pieces));
+        let is_lost = responses.nodes.iter().any(|pushed_down| is_order_sensitive(&pushed_down.pieces));
         if is_lost {
             return Ok(None);
         }
@@ -143,7 +143,7 @@ impl QueryPushdown<'_> {
     async fn cuts(
         &self,
         boundaries: BTreeSet<Vec<Boundary>>,
-        nodes: &[NodeToPush],
+        nodes: &[PushdownNode],
     ) -> Result<Cuts, QueryError> {
         let count = boundaries.iter().map(Vec::len).sum();
         let work = nodes.len().saturating_mul(self.expr.nodes.len()).saturating_mul(count);
@@ -163,7 +163,7 @@ impl QueryPushdown<'_> {
         SpanPlan { tasks, plan }: &SpanPlan,
     ) -> Result<FragmentResponse, QueryError> {
         let start = Instant::now();
-        let mut run = PushedRun::default();
+        let mut run = PushdownRun::default();
         let cluster = partition.cluster.as_ref().unwrap_or(&self.fragment.cluster);
         let mut read = None;
         let of_whole: Vec<NodeTask> = tasks.iter().map(|task| self.for_whole(*task, plan)).collect();
@@ -181,7 +181,7 @@ impl QueryPushdown<'_> {
         (run.owner, parts) = match read {
             Some(read) => read,
             None => (
-                PushedRun::HERE.to_owned(),
+                PushdownRun::HERE.to_owned(),
                 vec![Box::pin(self.here(partition, cluster, plan, tasks)).await?],
             ),
         };
@@ -242,7 +242,7 @@ impl QueryPushdown<'_> {
         response: FragmentResult,
         tasks: &[NodeTask],
         plan: &QueryPlan,
-        run: &mut PushedRun,
+        run: &mut PushdownRun,
     ) -> Result<Option<Vec<PartialResult>>, QueryError> {
         run.bytes = response.frames.iter().map(|frame| frame.len() as u64).sum();
         let expr = Arc::clone(self.expr);
@@ -318,16 +318,19 @@ fn series_of(parts: &[PartialResult], node: &NodePlan) -> u64 {
 }
 
 /// Sorts the tables of all answers by node.
-fn gather(nodes: &[NodeToPush], responses: Vec<FragmentResponse>) -> PushdownResults {
-    let pushed =
-        |NodeToPush { node, form }: &NodeToPush| PushedNode { node: *node, form: *form, pieces: Vec::new() };
+fn gather(nodes: &[PushdownNode], responses: Vec<FragmentResponse>) -> PushdownResults {
+    let pushed_down = |PushdownNode { node, form }: &PushdownNode| NodePieces {
+        node: *node,
+        form: *form,
+        pieces: Vec::new(),
+    };
     let mut gathered =
-        PushdownResults { nodes: nodes.iter().map(pushed).collect(), ..PushdownResults::default() };
+        PushdownResults { nodes: nodes.iter().map(pushed_down).collect(), ..PushdownResults::default() };
     for FragmentResponse { tasks, parts, run, .. } in responses {
         gathered.report.runs.push(run);
         for mut part in parts {
             for (task, table) in tasks.iter().zip(std::mem::take(&mut part.tables)) {
-                let node = gathered.nodes.iter_mut().find(|pushed| pushed.node == task.node);
+                let node = gathered.nodes.iter_mut().find(|pushed_down| pushed_down.node == task.node);
                 let node = node.expect("tasks are of the nodes that were asked for");
                 node.pieces.push(TablePiece { first: task.first, table });
             }

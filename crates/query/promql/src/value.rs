@@ -8,7 +8,7 @@ use storage::MemoryReservation;
 
 use crate::explain::QueryExplanation;
 
-use crate::pushdown::PushReport;
+use crate::pushdown::PushdownReport;
 
 /// The result of a query.
 #[derive(Clone, Debug)]
@@ -26,7 +26,7 @@ pub struct QueryResult {
     /// How it was evaluated, when that was asked for.
     pub explanation: Option<Box<QueryExplanation>>,
     /// The parts that other processes evaluated.
-    pub pushed: PushReport,
+    pub pushdown: PushdownReport,
     /// How many steps were taken from an earlier result; the statistics cover only the other steps.
     pub reused_steps: usize,
     /// The memory that the value takes, held until the last clone of the result is gone.

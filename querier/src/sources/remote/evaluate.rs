@@ -15,9 +15,9 @@ use storage::{FragmentEvaluator, FragmentResult, QueryMemory, StorageError};
 use tonic::{Response, Status, Streaming};
 
 use super::{RemoteClient, RemoteQuerier};
-use crate::fleet::CallError;
-use crate::fleet::hedge::HedgePolicy;
-use crate::fleet::select::in_time;
+use crate::data_nodes::CallError;
+use crate::data_nodes::hedge::HedgePolicy;
+use crate::data_nodes::select::in_time;
 use crate::sources::is_missing;
 
 /// How many bytes of results and states one entry may send for one query.

@@ -22,8 +22,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::fleet::hedge::HedgePolicy;
-use crate::fleet::{CallError, kind_of};
+use crate::data_nodes::hedge::HedgePolicy;
+use crate::data_nodes::{CallError, kind_of};
 use crate::metrics::EntryMetrics;
 use crate::sources::callers::CalledEntry;
 use crate::sources::connections::EntryConnections;

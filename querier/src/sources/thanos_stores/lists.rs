@@ -17,7 +17,7 @@ use tonic::Status;
 use super::endpoint::StoreEndpoint;
 use super::queried::{QueriedSource, QueriedStores};
 use super::select;
-use crate::fleet::CallError;
+use crate::data_nodes::CallError;
 use crate::sources::Selection;
 
 /// Size of a listed series without its labels: its position in the list, and the counts of its shared bytes.

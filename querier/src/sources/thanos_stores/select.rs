@@ -16,7 +16,7 @@ use storage::{MemoryError, MemoryReservation, QueryMemory, QuerySeries, SelectRe
 
 use super::endpoint::{FollowedSource, StoreEndpoint};
 use super::{finest, samples, twins};
-use crate::fleet::CallError;
+use crate::data_nodes::CallError;
 use crate::sources::decoded::{DecodedSamples, SAMPLE_BYTES};
 use crate::sources::{ClusterUsage, is_missing, partial_warning};
 

@@ -9,7 +9,7 @@ use super::run::{PlannedQuery, QueryRun};
 use crate::error::QueryError;
 use crate::exec::RemoteResult;
 use crate::explain::QueryExplanation;
-use crate::pushdown::{PushReport, PushedRun, QueryPushdown};
+use crate::pushdown::{PushdownReport, PushdownRun, QueryPushdown};
 use crate::value::{QueryResult, QueryStats};
 
 impl QueryRun<'_> {
@@ -32,7 +32,7 @@ impl QueryRun<'_> {
         self.budget.within_cost(series, samples_read)?;
         warnings.extend(notes);
         let explanation = self.query.options.explain.then(|| Box::new(self.explained().elsewhere()));
-        let run = PushedRun {
+        let run = PushdownRun {
             owner: evaluator.name(),
             nodes: vec![(self.query.expr.root().index(), 0, self.query.plan.query.steps)],
             series,
@@ -50,7 +50,7 @@ impl QueryRun<'_> {
             evaluation: Duration::ZERO,
         };
         let memory = Arc::new(memory);
-        let pushed = PushReport { runs: vec![run] };
+        let pushdown = PushdownReport { runs: vec![run] };
         Ok(Some(QueryResult {
             value,
             warnings,
@@ -58,7 +58,7 @@ impl QueryRun<'_> {
             stats,
             step_samples: Vec::new(),
             explanation,
-            pushed,
+            pushdown,
             reused_steps: 0,
             memory,
         }))

@@ -1,6 +1,6 @@
 //! Gathers the inputs of a plan, for a whole query, a fragment or a slice alike.
 //!
-//! 1. Other processes evaluate the pushed nodes, while the short ranges of the other nodes are selected.
+//! 1. Other processes evaluate the pushed-down nodes, while the short ranges of the other nodes are selected.
 //! 2. Long windows, and then long subqueries, are read in [`super::slices`]. They take turns, since a slice that turns out too large
 //!    holds all of the query's memory for a moment.
 
@@ -18,12 +18,12 @@ use crate::error::QueryError;
 use crate::exec::{FoldedSubquery, PlanInputs, QueryBudget};
 use crate::plan::QueryPlan;
 use crate::pushdown::fragment::PushdownFragment;
-use crate::pushdown::{NodeToPush, PushdownResults, QueryPushdown};
+use crate::pushdown::{PushdownNode, PushdownResults, QueryPushdown};
 
 /// The nodes of a query that other processes evaluate, and how they are asked.
-pub(crate) struct PushChoice<'a> {
+pub(crate) struct PushdownChoice<'a> {
     pub(crate) partitions: Vec<SeriesPartition>,
-    pub(crate) nodes: Vec<NodeToPush>,
+    pub(crate) nodes: Vec<PushdownNode>,
     /// The plan of the whole query.
     pub(crate) whole: &'a QueryPlan,
     /// The fields that all fragments share.
@@ -39,7 +39,7 @@ pub(crate) struct PlanReader<'a> {
     pub(crate) summarized: &'a SummarizedSets,
     /// The external labels that all series are expected to have.
     pub(crate) cluster: &'a ClusterLabels,
-    pub(crate) choice: Option<&'a PushChoice<'a>>,
+    pub(crate) choice: Option<&'a PushdownChoice<'a>>,
     /// Within how many slices it reads.
     pub(crate) depth: usize,
 }
@@ -84,7 +84,7 @@ impl<'a> PlanReader<'a> {
         let long_selects = self.long_selects(&rest);
         let selects = self.select_short(&rest, &long_selects, budget);
         let (responses, mut sets) = try_join(self.push(plan, &nodes, budget), selects).await?;
-        let Some(PushdownResults { nodes: pushed, parts, report, selected }) = responses else {
+        let Some(PushdownResults { nodes: pushed_down, parts, report, selected }) = responses else {
             return Ok(None);
         };
         let windows = if long_selects.is_empty() { Vec::new() } else { self.long_windows(&rest) };
@@ -100,7 +100,7 @@ impl<'a> PlanReader<'a> {
                 }
             }
         }
-        let mut totals = PlanTotals { pushed: report, ..self.count_selected(&rest, &sets) };
+        let mut totals = PlanTotals { pushdown: report, ..self.count_selected(&rest, &sets) };
         for CallResults { sets: of_calls, annotations } in results {
             totals.annotations.extend(annotations);
             for (selector, set) in of_calls {
@@ -110,7 +110,7 @@ impl<'a> PlanReader<'a> {
         }
         budget.within_cost(totals.series, 0)?;
         parts.into_iter().for_each(|part| totals.add_part(part));
-        pushed.iter().for_each(|pushed| totals.nodes[pushed.node.index()].is_merged = true);
+        pushed_down.iter().for_each(|pushed_down| totals.nodes[pushed_down.node.index()].is_merged = true);
         totals.nodes.iter_mut().zip(selected).for_each(|(node, series)| node.selected_elsewhere = series);
 
         let mut subqueries = Vec::with_capacity(ids.len());
@@ -121,7 +121,7 @@ impl<'a> PlanReader<'a> {
             subqueries.push(FoldedSubquery { node, folded, is_unmergeable });
             totals.add_nodes(of_slices);
         }
-        Ok(Some((PlanInputs { plan: rest, sets, pushed, subqueries }, totals)))
+        Ok(Some((PlanInputs { plan: rest, sets, pushed_down, subqueries }, totals)))
     }
 
     /// Leaves nodes out of a plan, which is copied only if there are any.
@@ -176,7 +176,7 @@ impl<'a> PlanReader<'a> {
     async fn push(
         &self,
         plan: &Arc<QueryPlan>,
-        nodes: &[NodeToPush],
+        nodes: &[PushdownNode],
         budget: &Arc<QueryBudget>,
     ) -> Result<Option<PushdownResults>, QueryError> {
         let Some(choice) = self.choice.filter(|_| !nodes.is_empty()) else {
@@ -187,12 +187,12 @@ impl<'a> PlanReader<'a> {
 
     pub(super) fn pushdown<'p>(
         &'p self,
-        choice: &'p PushChoice<'p>,
+        choice: &'p PushdownChoice<'p>,
         plan: &'p Arc<QueryPlan>,
         budget: &'p Arc<QueryBudget>,
     ) -> QueryPushdown<'p> {
         let Self { engine, expr, data, .. } = *self;
-        let PushChoice { whole, fragment, .. } = choice;
+        let PushdownChoice { whole, fragment, .. } = choice;
         QueryPushdown { engine, expr, plan, whole, budget, series_max: data.series_max(), fragment }
     }
 

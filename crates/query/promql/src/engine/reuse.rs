@@ -24,7 +24,7 @@ use self::results::{CachedResult, ResultKey, joined, size_bytes};
 use super::{PlannedQuery, on_pool};
 use crate::error::QueryError;
 use crate::plan::StepGrid;
-use crate::pushdown::PushReport;
+use crate::pushdown::PushdownReport;
 use crate::value::{MatrixSeries, QueryResult, QueryStats, QueryValue};
 
 /// The prefix of a query's own warnings and infos; the others describe the data at this moment.
@@ -142,7 +142,7 @@ impl ReusableQuery<'_> {
             stats: QueryStats::default(),
             step_samples: Vec::new(),
             explanation: None,
-            pushed: PushReport::default(),
+            pushdown: PushdownReport::default(),
             reused_steps: 0,
             memory: Arc::new(control.0.memory.empty()),
         })

@@ -1,6 +1,6 @@
 //! Runs a planned query.
 //!
-//! 1. Select: the [`super::reader`] gets every distinct selector once, labels and encoded samples, and the pushed nodes.
+//! 1. Select: the [`super::reader`] gets every distinct selector once, labels and encoded samples, and the pushed-down nodes.
 //! 2. Execute, all but small queries on a thread of their own and the CPU pool: [`crate::exec`] reads and evaluates.
 //! 3. Convert the root's result; annotations get their positions.
 //!
@@ -16,7 +16,7 @@ use storage::{ClusterLabels, MemoryReservation, Queryable, SeriesPartition};
 
 use super::totals::PlanTotals;
 use super::workers::on_workers;
-use super::{Engine, PlanReader, PushChoice, QueryOptions, SummarizedSets, is_too_large};
+use super::{Engine, PlanReader, PushdownChoice, QueryOptions, SummarizedSets, is_too_large};
 use crate::ast::Expr;
 use crate::error::QueryError;
 use crate::exec::{self, EvalResult, EvalWorkers, FoldedSeries, QueryBudget, RowForms, StopReason};
@@ -147,7 +147,7 @@ impl QueryRun<'_> {
         let keys =
             ClusterKeys::from_partitions(&partitions).filter(|_| engine.config.implied_labels.is_empty());
         let fragment = self.fragment(keys.is_some());
-        let mut choice = PushChoice { partitions, nodes: Vec::new(), whole: plan, fragment };
+        let mut choice = PushdownChoice { partitions, nodes: Vec::new(), whole: plan, fragment };
         if let (Some(_), [SeriesPartition { spans, .. }]) = (&keys, choice.partitions.as_slice())
             && let [evaluator] = spans.as_slice()
         {
@@ -156,7 +156,7 @@ impl QueryRun<'_> {
                 return Ok(result);
             }
         } else {
-            choice.nodes = pushdown::pushable(expr, plan, &engine.config, keys.as_ref());
+            choice.nodes = pushdown::choose_nodes(expr, plan, &engine.config, keys.as_ref());
             summarized.keep_here(expr, &mut choice.nodes);
         }
         self.evaluate(PlanReader { choice: Some(&choice), ..reader }).await
@@ -234,7 +234,8 @@ impl QueryRun<'_> {
 
     fn finish(&self, evaluation: Evaluation) -> Result<QueryResult, QueryError> {
         let Evaluation { value, memory, totals, step_samples, preparation } = evaluation;
-        let PlanTotals { mut warnings, annotations, pushed, series, remote_samples_read, nodes, .. } = totals;
+        let PlanTotals { mut warnings, annotations, pushdown, series, remote_samples_read, nodes, .. } =
+            totals;
         let PlannedQuery { engine, text, options, .. } = self.query;
         let stats = QueryStats {
             series,
@@ -259,7 +260,7 @@ impl QueryRun<'_> {
             stats,
             step_samples,
             explanation,
-            pushed,
+            pushdown,
             reused_steps: 0,
             memory,
         })

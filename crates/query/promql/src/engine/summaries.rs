@@ -24,7 +24,7 @@ use crate::ast::{Expr, NodeId};
 use crate::error::QueryError;
 use crate::exec::QueryBudget;
 use crate::plan::QueryPlan;
-use crate::pushdown::NodeToPush;
+use crate::pushdown::PushdownNode;
 
 /// The series of the selectors that were answered from summaries.
 #[derive(Default)]
@@ -86,7 +86,7 @@ impl SummarizedSets {
     }
 
     /// Leaves out the nodes that are evaluated here, from these series.
-    pub(crate) fn keep_here(&self, expr: &Expr, nodes: &mut Vec<NodeToPush>) {
+    pub(crate) fn keep_here(&self, expr: &Expr, nodes: &mut Vec<PushdownNode>) {
         if self.sets.is_empty() {
             return;
         }

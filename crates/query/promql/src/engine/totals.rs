@@ -3,7 +3,7 @@
 use crate::annotation::QueryAnnotations;
 use crate::ast::Expr;
 use crate::exec::{NodeStats, PartialResult};
-use crate::pushdown::PushReport;
+use crate::pushdown::PushdownReport;
 
 /// What happened to one node.
 #[derive(Clone, Copy, Debug, Default)]
@@ -25,7 +25,7 @@ pub(crate) struct PlanTotals {
     /// The warnings of the storage.
     pub(crate) warnings: Vec<String>,
     pub(crate) annotations: QueryAnnotations,
-    pub(crate) pushed: PushReport,
+    pub(crate) pushdown: PushdownReport,
     /// The series of all selects; of slices, those of the one that has the most.
     pub(crate) series: u64,
     pub(crate) remote_samples_read: u64,
@@ -65,7 +65,7 @@ impl PlanTotals {
         self.warnings.sort();
         self.warnings.dedup();
         self.annotations.extend(other.annotations);
-        self.pushed.runs.extend(other.pushed.runs);
+        self.pushdown.runs.extend(other.pushdown.runs);
         self.has_other_labels |= other.has_other_labels;
         self.is_unmergeable |= other.is_unmergeable;
         for (node, other) in self.nodes.iter_mut().zip(other.nodes) {

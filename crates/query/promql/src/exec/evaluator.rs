@@ -9,7 +9,7 @@ use super::filter::filtered;
 use super::measure::{NodeClock, NodeStats, StepSamples};
 use super::meter::{Meter, MeterReading};
 use super::operands::{HeldResult, NodeResult, Operands};
-use super::partial::{PartialTable, PushedNode};
+use super::partial::{NodePieces, PartialTable};
 use super::repeats::RepeatedResults;
 use super::selector::{SelectorOutput, SeriesScan};
 use super::vector::{VectorRows, changed};
@@ -70,12 +70,12 @@ impl<'a> Evaluator<'a> {
     /// Evaluates all nodes, and returns their statistics.
     pub(super) fn evaluate_all(
         &mut self,
-        pushed: Vec<PushedNode>,
+        pushed_down: Vec<NodePieces>,
     ) -> Result<Vec<Option<NodeStats>>, QueryError> {
-        let mut pushed = pushed.into_iter().peekable();
+        let mut pushed_down = pushed_down.into_iter().peekable();
         self.expr
             .nodes()
-            .map(|(id, _)| self.evaluate(id, pushed.next_if(|pushed| pushed.node == id)))
+            .map(|(id, _)| self.evaluate(id, pushed_down.next_if(|pushed_down| pushed_down.node == id)))
             .collect()
     }
 
@@ -84,17 +84,17 @@ impl<'a> Evaluator<'a> {
     pub(super) fn evaluate(
         &mut self,
         id: NodeId,
-        pushed: Option<PushedNode>,
+        pushed_down: Option<NodePieces>,
     ) -> Result<Option<NodeStats>, QueryError> {
-        let is_elsewhere = pushed.is_none() && (!self.plan[id].is_wanted || self.plan[id].is_inlined);
+        let is_elsewhere = pushed_down.is_none() && (!self.plan[id].is_wanted || self.plan[id].is_inlined);
         if is_elsewhere || self.repeats.is_skipped(id) {
             return Ok(None);
         }
         let clock = NodeClock::start(self.budget);
         let (meter, mut operands) = self.begin(id)?;
-        let data = match pushed {
-            Some(pushed) => {
-                let merged = self.merged(pushed, &mut operands, &meter)?;
+        let data = match pushed_down {
+            Some(pushed_down) => {
+                let merged = self.merged(pushed_down, &mut operands, &meter)?;
                 Some(filtered(merged, &self.plan.filters.matchers_of(self.expr, id)))
             }
             None => match self.repeats.take(id, &mut self.annotations, &meter)? {

@@ -133,7 +133,7 @@ impl TablePiece {
 
 /// A node that other processes have evaluated, piece by piece. Every step is covered for every series exactly once.
 #[derive(Debug)]
-pub(crate) struct PushedNode {
+pub(crate) struct NodePieces {
     pub(crate) node: NodeId,
     pub(crate) form: ResultForm,
     pub(crate) pieces: Vec<TablePiece>,
@@ -187,23 +187,23 @@ pub(crate) fn execute_part(
     budget: &QueryBudget,
 ) -> Result<PartialResult, QueryError> {
     let workers = inputs.workers(expr);
-    let PlanInputs { plan, sets, pushed, subqueries } = inputs;
+    let PlanInputs { plan, sets, pushed_down, subqueries } = inputs;
     let mut evaluator = Evaluator::new(expr, &plan, &sets, config, budget, workers, None);
     evaluator.subqueries = subqueries;
     let mut tables: Vec<Option<PartialTable>> = tasks.iter().map(|_| None).collect();
     let mut memory = budget.memory.empty();
     let cluster_local = cluster_local_nodes(expr, tasks);
-    let mut pushed = pushed.into_iter().peekable();
+    let mut pushed_down = pushed_down.into_iter().peekable();
     for (id, node) in expr.nodes() {
         let was_unmergeable = evaluator.is_unmergeable;
-        let pushed = pushed.next_if(|pushed| pushed.node == id);
+        let pushed_down = pushed_down.next_if(|pushed_down| pushed_down.node == id);
         let task = tasks.iter().position(|task| task.node == id);
         if let Some(index) = task {
-            let (table, held) = evaluator.table(&tasks[index], pushed)?;
+            let (table, held) = evaluator.table(&tasks[index], pushed_down)?;
             memory.absorb(held);
             tables[index] = Some(table);
         } else {
-            evaluator.evaluate(id, pushed)?;
+            evaluator.evaluate(id, pushed_down)?;
         }
         // Rows of a task that got equal labels meet when the tables are merged.
         if cluster_local[id.index()] || task.is_some() && writes_labels(&node.kind) {
@@ -226,14 +226,14 @@ impl Evaluator<'_> {
     fn table(
         &mut self,
         task: &NodeTask,
-        pushed: Option<PushedNode>,
+        pushed_down: Option<NodePieces>,
     ) -> Result<(PartialTable, MemoryReservation), QueryError> {
         let (meter, mut operands) = self.begin(task.node)?;
-        let table = match (pushed, task.form) {
-            (Some(pushed), ResultForm::ClusterLocal) => {
-                rows_of(Some(self.merged(pushed, &mut operands, &meter)?), &meter)?
+        let table = match (pushed_down, task.form) {
+            (Some(pushed_down), ResultForm::ClusterLocal) => {
+                rows_of(Some(self.merged(pushed_down, &mut operands, &meter)?), &meter)?
             }
-            (Some(pushed), _) => self.merged_table(pushed, &mut operands, &meter)?,
+            (Some(pushed_down), _) => self.merged_table(pushed_down, &mut operands, &meter)?,
             (None, ResultForm::ClusterLocal) => {
                 rows_of(self.node(task.node, &mut operands, &meter)?, &meter)?
             }
@@ -267,7 +267,7 @@ impl Evaluator<'_> {
 /// Returns the table of a node whose rows are put next to those of other parts.
 pub(super) fn rows_of(data: Option<NodeResult>, meter: &Meter<'_>) -> Result<PartialTable, QueryError> {
     let Some(NodeResult::Vector(vector)) = data else {
-        unreachable!("only nodes that yield vectors are pushed as rows")
+        unreachable!("only nodes that yield vectors are pushed down as rows")
     };
     // The table is about to be sent, but counts like any other result.
     let samples = vector.samples();

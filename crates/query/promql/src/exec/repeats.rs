@@ -135,7 +135,7 @@ impl Repeat {
 
 /// Returns by node the largest repeat that it is part of.
 fn largest_repeats(expr: &Expr, plan: &QueryPlan) -> Vec<Option<Repeat>> {
-    // Only operands of nodes that are evaluated here take part: a task leaves states, and a pushed node is merged.
+    // Only operands of nodes that are evaluated here take part: a task leaves states, and a pushed-down node is merged.
     let mut is_operand = vec![false; expr.nodes.len()];
     for (_, node) in expr.nodes().filter(|(id, _)| plan[*id].is_wanted) {
         node.for_each_child(|child| is_operand[child.index()] = plan[child].is_wanted);

@@ -46,7 +46,7 @@ pub(crate) fn execute_slice(
     let workers = inputs.workers(expr);
     let mut evaluator = Evaluator::new(expr, &inputs.plan, &inputs.sets, config, budget, workers, None);
     evaluator.subqueries = std::mem::take(&mut inputs.subqueries);
-    let nodes = evaluator.evaluate_all(std::mem::take(&mut inputs.pushed))?;
+    let nodes = evaluator.evaluate_all(std::mem::take(&mut inputs.pushed_down))?;
     let held = evaluator.take_result(folded.node);
     let meter = Meter::new(folded.node, budget, workers);
     let vector = match held.data.spread(grid.steps, &meter)? {

@@ -2,7 +2,7 @@
 
 use storage::SeriesSet;
 
-use super::partial::PushedNode;
+use super::partial::NodePieces;
 use crate::ast::{Expr, NodeKind};
 use crate::function::FunctionKind;
 use crate::plan::QueryPlan;
@@ -35,8 +35,13 @@ pub(crate) enum EvalWorkers {
 
 impl EvalWorkers {
     /// Chooses for a plan, by its selected series and the nodes that others have evaluated. Takes constant time for large ones.
-    pub(crate) fn for_plan(expr: &Expr, plan: &QueryPlan, sets: &[SeriesSet], pushed: &[PushedNode]) -> Self {
-        Self::for_nanos(estimate_nanos(expr, plan, sets, pushed).unwrap_or(usize::MAX))
+    pub(crate) fn for_plan(
+        expr: &Expr,
+        plan: &QueryPlan,
+        sets: &[SeriesSet],
+        pushed_down: &[NodePieces],
+    ) -> Self {
+        Self::for_nanos(estimate_nanos(expr, plan, sets, pushed_down).unwrap_or(usize::MAX))
     }
 
     /// Chooses for decoding all samples of some series.
@@ -70,8 +75,13 @@ impl EvalWorkers {
 }
 
 /// Returns about how long an evaluation takes at most; `None` when it is long, or cannot be estimated from its size.
-fn estimate_nanos(expr: &Expr, plan: &QueryPlan, sets: &[SeriesSet], pushed: &[PushedNode]) -> Option<usize> {
-    let tables = || pushed.iter().flat_map(|node| &node.pieces).map(|piece| &piece.table);
+fn estimate_nanos(
+    expr: &Expr,
+    plan: &QueryPlan,
+    sets: &[SeriesSet],
+    pushed_down: &[NodePieces],
+) -> Option<usize> {
+    let tables = || pushed_down.iter().flat_map(|node| &node.pieces).map(|piece| &piece.table);
     let selected: usize = sets.iter().map(|set| set.series.len()).sum();
     let rows = 1 + selected + tables().map(|table| table.row_count()).sum::<usize>();
     if rows > THREAD_NANOS_MAX / ROW_NANOS {

@@ -1,7 +1,7 @@
 //! Finds the subexpressions that a query repeats: the same operations on the same selects at the same steps.
 //!
 //! The plan only marks them. Whether work is saved is decided where it would be done, since one occurrence may be evaluated as a part of
-//! a pushed node and another one here: `pushdown::repeats` asks for equal nodes once, and `exec::repeats` evaluates them once.
+//! a pushed-down node and another one here: `pushdown::repeats` asks for equal nodes once, and `exec::repeats` evaluates them once.
 
 use std::collections::HashMap;
 

@@ -8,7 +8,7 @@
 //! Where the parts are clusters that differ in a label, each cluster evaluates the nodes that keep that label
 //! ([`super::cluster_local`]), and nodes that merge such rows leave states.
 //!
-//! Only the constructs listed here are pushed; an unknown construct is evaluated centrally.
+//! Only the constructs listed here are pushed down; an unknown construct is evaluated centrally.
 
 use model::labels::METRIC_NAME;
 use model::{MatchOp, Matcher};
@@ -19,7 +19,7 @@ use crate::engine::EngineConfig;
 use crate::function::{FunctionKind, FunctionSpec};
 use crate::plan::{QueryPlan, ResultForm};
 
-/// Maximum of pushed nodes times nodes of the query: cutting a pushed node's steps takes passes over the whole
+/// Maximum of pushed-down nodes times nodes of the query: cutting a pushed-down node's steps takes passes over the whole
 /// query. No hand-written query is larger; larger ones are evaluated centrally.
 const CUT_WORK_MAX: usize = 100_000;
 
@@ -37,7 +37,7 @@ pub(super) enum NodeClass {
 
 /// A node to push down, and the form of its partial results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct NodeToPush {
+pub(crate) struct PushdownNode {
     pub(crate) node: NodeId,
     pub(crate) form: ResultForm,
 }
@@ -54,12 +54,12 @@ pub(super) fn classes(expr: &Expr, config: &EngineConfig) -> Vec<NodeClass> {
 
 /// Returns the nodes to push, in the order of the arena; none is under another. None at all when they are too
 /// many. `keys` are the labels by which parts differ, if they do.
-pub(crate) fn pushable(
+pub(crate) fn choose_nodes(
     expr: &Expr,
     plan: &QueryPlan,
     config: &EngineConfig,
     keys: Option<&ClusterKeys>,
-) -> Vec<NodeToPush> {
+) -> Vec<PushdownNode> {
     let classes = classes(expr, config);
     let kept = keys.map_or_else(|| vec![None; expr.nodes.len()], |keys| kept(expr, keys, &classes));
     let form_of = |id: NodeId| {
@@ -84,7 +84,7 @@ pub(crate) fn pushable(
         if covers || is_worth_it {
             node.for_each_child(|child| covered[child.index()] = true);
             if !covers {
-                chosen.push(NodeToPush { node: id, form });
+                chosen.push(PushdownNode { node: id, form });
             }
         }
     }

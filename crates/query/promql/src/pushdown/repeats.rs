@@ -1,11 +1,11 @@
-//! Asks only once for pushed nodes that have the same result; the others get copies of its tables.
+//! Asks only once for pushed-down nodes that have the same result; the others get copies of its tables.
 //!
 //! The last of them is the one that is asked for, because equal annotations have the position of the last node that gives them. To an
 //! evaluator this is just a fragment with fewer tasks.
 
 use std::collections::HashMap;
 
-use super::{NodeToPush, PushdownResults};
+use super::{PushdownNode, PushdownResults};
 use crate::engine::on_workers;
 use crate::error::QueryError;
 use crate::exec::{EvalWorkers, PartialResult, QueryBudget, TablePiece};
@@ -14,19 +14,19 @@ use crate::plan::QueryPlan;
 /// The nodes to push, divided into those that are asked for and those that repeat one of these.
 pub(super) struct DistinctNodes {
     /// In the order of the arena.
-    pub(super) asked: Vec<NodeToPush>,
+    pub(super) asked: Vec<PushdownNode>,
     /// Indexes among all nodes to push: of a node that is not asked for, and of the one that it repeats.
     copies: Vec<(usize, usize)>,
 }
 
 impl DistinctNodes {
-    pub(super) fn new(plan: &QueryPlan, nodes: &[NodeToPush]) -> Self {
+    pub(super) fn new(plan: &QueryPlan, nodes: &[PushdownNode]) -> Self {
         let mut distinct = Self { asked: Vec::with_capacity(nodes.len()), copies: Vec::new() };
         let mut lasts = HashMap::new();
-        for (index, pushed) in nodes.iter().enumerate().rev() {
-            let last = *lasts.entry((plan.result_identity(pushed.node), pushed.form)).or_insert(index);
+        for (index, candidate) in nodes.iter().enumerate().rev() {
+            let last = *lasts.entry((plan.result_identity(candidate.node), candidate.form)).or_insert(index);
             if last == index {
-                distinct.asked.push(*pushed);
+                distinct.asked.push(*candidate);
             } else {
                 distinct.copies.push((index, last));
             }

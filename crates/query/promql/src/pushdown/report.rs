@@ -5,14 +5,14 @@ use crate::plan::NodeTask;
 
 /// The parts of a query that other processes evaluated; empty when nothing was pushed down.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct PushReport {
+pub struct PushdownReport {
     /// In the order of partitions and times.
-    pub runs: Vec<PushedRun>,
+    pub runs: Vec<PushdownRun>,
 }
 
 /// The work of one evaluator.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct PushedRun {
+pub struct PushdownRun {
     /// The name of the evaluator.
     pub owner: String,
     /// The nodes of the tree by index, and for each the first step and how many.
@@ -29,7 +29,7 @@ pub struct PushedRun {
     pub seconds: f64,
 }
 
-impl PushedRun {
+impl PushdownRun {
     /// The owner name of parts that the engine evaluated itself, from raw samples.
     pub const HERE: &'static str = "here";
 

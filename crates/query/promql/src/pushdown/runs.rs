@@ -11,7 +11,7 @@ use std::sync::Arc;
 use model::TimeRange;
 use storage::Boundary;
 
-use super::mark::NodeToPush;
+use super::mark::PushdownNode;
 use super::needed;
 use crate::ast::Expr;
 use crate::engine::EngineConfig;
@@ -34,7 +34,7 @@ pub(super) fn cut(
     plan: &QueryPlan,
     config: &EngineConfig,
     partitions: BTreeSet<Vec<Boundary>>,
-    nodes: &[NodeToPush],
+    nodes: &[PushdownNode],
 ) -> Result<Cuts, QueryError> {
     let mut cuts = Cuts::new();
     for boundaries in partitions {
@@ -57,14 +57,14 @@ fn tasks_at(
     plan: &QueryPlan,
     config: &EngineConfig,
     boundaries: &[Boundary],
-    nodes: &[NodeToPush],
+    nodes: &[PushdownNode],
 ) -> Result<Vec<Vec<NodeTask>>, QueryError> {
     let needed_at = |node, step| {
         let task = NodeTask { node, first: step, steps: 1, form: ResultForm::Merged };
         plan.part(expr, &[task], config).map(|part| needed(&part))
     };
     let mut cut = vec![Vec::new(); 2 * boundaries.len() + 1];
-    for NodeToPush { node, form } in nodes {
+    for PushdownNode { node, form } in nodes {
         let steps = plan[*node].grid.steps;
         let mut ends = Vec::with_capacity(cut.len());
         let mut end = 0;

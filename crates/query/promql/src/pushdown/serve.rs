@@ -13,10 +13,10 @@ use storage::{Queryable, SeriesPartition};
 use super::cluster_local::can_merge;
 use super::fragment::{FragmentError, PushdownFragment, hash_of};
 use super::mark::is_whole;
-use super::{ClusterKeys, NodeToPush, pushable};
+use super::{ClusterKeys, PushdownNode, choose_nodes};
 use crate::ast::{Expr, NodeKind, ValueType};
 use crate::engine::{
-    Engine, PlanReader, PlannedQuery, PushChoice, QueryOptions, StopOnDrop, SummarizedSets, is_too_large,
+    Engine, PlanReader, PlannedQuery, PushdownChoice, QueryOptions, StopOnDrop, SummarizedSets, is_too_large,
     on_workers,
 };
 use crate::error::QueryError;
@@ -201,11 +201,11 @@ impl PlannedFragment {
         let mut choice = None;
         if !partitions.is_empty() {
             let keys = ClusterKeys::from_partitions(&partitions);
-            let mut nodes = pushable(expr, plan, engine.config(), keys.as_ref());
+            let mut nodes = choose_nodes(expr, plan, engine.config(), keys.as_ref());
             summarized.keep_here(expr, &mut nodes);
             nodes.iter_mut().for_each(|chosen| self.leave_states(chosen));
             let fragment = PushdownFragment { tasks: Vec::new(), ..fragment.clone() };
-            choice = Some(PushChoice { partitions, nodes, whole, fragment });
+            choice = Some(PushdownChoice { partitions, nodes, whole, fragment });
         }
         let cluster = &fragment.cluster;
         let reader =
@@ -215,7 +215,7 @@ impl PlannedFragment {
 
     /// Asks other evaluators for a node's states when states are needed here, even though its rows are kept apart
     /// there.
-    fn leave_states(&self, chosen: &mut NodeToPush) {
+    fn leave_states(&self, chosen: &mut PushdownNode) {
         let task = self.fragment.tasks.iter().find(|task| task.node == chosen.node);
         let is_merged = task.is_some_and(|task| task.form != ResultForm::ClusterLocal);
         if chosen.form == ResultForm::ClusterLocal
@@ -229,7 +229,7 @@ impl PlannedFragment {
 
 /// Returns whether tasks are of nodes that this version evaluates for others, within their steps, each once.
 fn fits(expr: &Expr, plan: &QueryPlan, tasks: &[NodeTask], engine: &Engine) -> bool {
-    let merged = pushable(expr, plan, engine.config(), None);
+    let merged = choose_nodes(expr, plan, engine.config(), None);
     tasks.iter().enumerate().all(|(index, task)| {
         let Some(node) = expr.nodes.get(task.node.index()) else { return false };
         let is_known = match task.form {

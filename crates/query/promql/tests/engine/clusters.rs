@@ -180,7 +180,7 @@ async fn requested(query: &str) -> Vec<String> {
     let central = evaluate(&engine, clusters.clone(), query, times, false).await;
     let pushed = evaluate(&engine, clusters, query, times, true).await;
     assert_eq!(difference(query, &central, &pushed), None, "{query}");
-    let runs = pushed.expect("it has a result").pushed.runs;
+    let runs = pushed.expect("it has a result").pushdown.runs;
     assert!(runs.iter().all(|run| run.owner == "cluster"), "{query}: {runs:?}");
     let parsed = promql::parse_with(query, config(false).parser).expect("parses");
     let nodes: std::collections::BTreeSet<usize> =

@@ -124,7 +124,7 @@ async fn series_without_a_partner_are_not_selected() {
         assert_eq!(value_difference(query, &written.value, &narrowed.value), None);
         assert_eq!((written.stats.series, narrowed.stats.series), (5, 2));
         assert!(narrowed.stats.samples_read < written.stats.samples_read / 2);
-        assert!(narrowed.pushed.runs.iter().all(|run| run.owner.starts_with("peer")));
+        assert!(narrowed.pushdown.runs.iter().all(|run| run.owner.starts_with("peer")));
     }
 }
 
@@ -154,7 +154,7 @@ async fn rows_that_an_earlier_release_should_have_left_out_are_dropped() {
         evaluate_with(&engine, data.clone(), query, MINUTE, &options(true, true)).await.expect(query);
     let narrowed = evaluate_with(&engine, data, query, MINUTE, &options(true, false)).await.expect(query);
     assert_eq!(value_difference(query, &written.value, &narrowed.value), None);
-    let [run] = narrowed.pushed.runs.as_slice() else { panic!("{:?}", narrowed.pushed) };
+    let [run] = narrowed.pushdown.runs.as_slice() else { panic!("{:?}", narrowed.pushdown) };
     assert_eq!((run.owner.as_str(), run.series), ("peer 0", 5));
 }
 

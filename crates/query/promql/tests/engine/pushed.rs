@@ -200,9 +200,9 @@ async fn check(query: &str) -> QueryResult {
 
 /// Evaluates a query, and returns whether any part was pushed down.
 async fn is_pushed(query: &str) -> bool {
-    let runs = check(query).await.pushed.runs;
+    let runs = check(query).await.pushdown.runs;
     // Two partitions have a boundary that a step may cross; all else must have been answered, and understood.
-    let here = runs.iter().filter(|run| run.owner == promql::PushedRun::HERE).count();
+    let here = runs.iter().filter(|run| run.owner == promql::PushdownRun::HERE).count();
     assert!(here <= 2, "{query}: {runs:?}");
     !runs.is_empty()
 }
@@ -264,7 +264,7 @@ async fn what_does_not_distribute_stays() {
         "sum by (y) (label_replace(rate(m[1m]), \"y\", \"$1\", \"y\", \"(.*)\"))",
     ] {
         let result = check(query).await;
-        let runs = result.pushed.runs;
+        let runs = result.pushdown.runs;
         assert!(runs.is_empty() || query.starts_with("m +"), "{query}: {runs:?}");
     }
     // Too many nodes to find a boundary for each.
@@ -274,7 +274,7 @@ async fn what_does_not_distribute_stays() {
 
 #[tokio::test]
 async fn the_report_says_who_evaluated_what() {
-    let report = check("sum(m)").await.pushed;
+    let report = check("sum(m)").await.pushdown;
     let owners: Vec<&str> = report.runs.iter().map(|run| run.owner.as_str()).collect();
     assert_eq!(owners.len(), 3, "one instant, one run a division: {owners:?}");
     assert!(report.runs.iter().all(|run| run.nodes == [(1, 0, 1)]), "{report:?}");

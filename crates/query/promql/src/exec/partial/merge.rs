@@ -9,7 +9,7 @@ use std::slice::ChunksExact;
 use hashbrown::HashMap;
 use model::LabelSet;
 
-use super::{PartialTable, PushedNode, SCALAR_CELLS, SumRow, TablePiece, rows_of};
+use super::{NodePieces, PartialTable, SCALAR_CELLS, SumRow, TablePiece, rows_of};
 use crate::ast::{AggregateOp, NodeKind, PositionRange};
 use crate::error::QueryError;
 use crate::exec::aggregate::AggregateOutput;
@@ -50,12 +50,12 @@ impl Evaluator<'_> {
     /// Returns the result of a node from the pieces that other processes have evaluated.
     pub(in super::super) fn merged(
         &self,
-        pushed: PushedNode,
+        pushed_down: NodePieces,
         operands: &mut Operands,
         meter: &Meter<'_>,
     ) -> Result<NodeResult, QueryError> {
         use {AggregateOp as A, FunctionKind as K};
-        let PushedNode { node: id, form, pieces } = pushed;
+        let NodePieces { node: id, form, pieces } = pushed_down;
         let merger = PieceMerger { steps: self.plan[id].grid.steps, meter };
         let vector = match &self.expr.node(id).kind {
             _ if form == ResultForm::ClusterLocal => merger.union(pieces)?,
@@ -82,26 +82,26 @@ impl Evaluator<'_> {
     /// Merges the pieces of a node into a table that can be merged again.
     pub(super) fn merged_table(
         &self,
-        pushed: PushedNode,
+        pushed_down: NodePieces,
         operands: &mut Operands,
         meter: &Meter<'_>,
     ) -> Result<PartialTable, QueryError> {
-        let merger = PieceMerger { steps: self.plan[pushed.node].grid.steps, meter };
-        match &self.expr.node(pushed.node).kind {
+        let merger = PieceMerger { steps: self.plan[pushed_down.node].grid.steps, meter };
+        match &self.expr.node(pushed_down.node).kind {
             NodeKind::Aggregate(aggregate) => match aggregate.op {
-                op @ AggregateOp::Sum => return merger.states::<KahanSum>(op, pushed.pieces),
-                op @ AggregateOp::Avg => return merger.states::<RunningMean>(op, pushed.pieces),
-                op @ AggregateOp::Stdvar => return merger.states::<VarianceState>(op, pushed.pieces),
-                op @ AggregateOp::Stddev => return merger.states::<DeviationState>(op, pushed.pieces),
+                op @ AggregateOp::Sum => return merger.states::<KahanSum>(op, pushed_down.pieces),
+                op @ AggregateOp::Avg => return merger.states::<RunningMean>(op, pushed_down.pieces),
+                op @ AggregateOp::Stdvar => return merger.states::<VarianceState>(op, pushed_down.pieces),
+                op @ AggregateOp::Stddev => return merger.states::<DeviationState>(op, pushed_down.pieces),
                 // For all other operators the state is the value.
                 _ => {}
             },
             NodeKind::Call(function, _) if function.kind == FunctionKind::Scalar => {
-                return Ok(PartialTable::from_rows(seen_together(&pushed.pieces, merger.steps)));
+                return Ok(PartialTable::from_rows(seen_together(&pushed_down.pieces, merger.steps)));
             }
             _ => {}
         }
-        rows_of(Some(self.merged(pushed, operands, meter)?), meter)
+        rows_of(Some(self.merged(pushed_down, operands, meter)?), meter)
     }
 }
 

@@ -33,7 +33,7 @@ use tokio::time::Instant;
 use super::plan::HeadScope;
 use super::reads::HeadReads;
 use super::{
-    CallError, DataFleet, ServedResponse, ViewOptions, is_worth_another_try, kind_of, request_scope,
+    CallError, DataNodes, ServedResponse, ViewOptions, is_worth_another_try, kind_of, request_scope,
     store_client,
 };
 
@@ -84,7 +84,7 @@ impl KnownReplicas {
     }
 }
 
-impl DataFleet {
+impl DataNodes {
     /// Notes that a replica did not answer: it is asked last for a while, and the path to it is checked.
     pub(crate) fn note_silent(&self, address: &str) {
         self.replicas.note_silent(address);
@@ -99,7 +99,7 @@ impl DataFleet {
         replicas.iter().map(|(_, address)| (*address).to_owned()).collect()
     }
 
-    /// Returns the first of [`DataFleet::replicas_of`].
+    /// Returns the first of [`DataNodes::replicas_of`].
     pub(crate) fn presumed_leader<'a>(&'a self, state: &'a ControlState, shard: ShardId) -> Option<&'a str> {
         self.ranked_replicas(state, shard).min_by_key(|(rank, _)| *rank).map(|(_, address)| address)
     }

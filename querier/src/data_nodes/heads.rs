@@ -19,7 +19,7 @@ use super::hedge::{HedgePolicy, hedged};
 use super::plan::HeadScope;
 use super::replicas::{late, shard_scope};
 use super::{
-    CallError, DataFleet, PartResponses, ServedResponse, ViewOptions, allow_missing, request_scope,
+    CallError, DataNodes, PartResponses, ServedResponse, ViewOptions, allow_missing, request_scope,
     store_client,
 };
 
@@ -34,7 +34,7 @@ pub(crate) struct NodeHeads {
     pub(crate) heads: Vec<HeadScope>,
 }
 
-impl DataFleet {
+impl DataNodes {
     /// Groups heads by their presumed leader, and by a key of the caller.
     pub(crate) fn by_leader<K: Ord>(
         &self,
@@ -56,7 +56,7 @@ impl DataFleet {
     /// Asks some heads, wherever they can be read.
     ///
     /// # Errors
-    /// Those of [`DataFleet::ask_head`], unless they become warnings of a partial response.
+    /// Those of [`DataNodes::ask_head`], unless they become warnings of a partial response.
     pub(crate) async fn ask_heads<T, F, Fut>(
         &self,
         options: ViewOptions<'_>,

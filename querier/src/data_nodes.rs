@@ -1,7 +1,7 @@
 //! Sends requests to shards and gateways concurrently, and reports those that did not answer.
 //!
 //! 1. `plan` says which heads and blocks hold a time range.
-//! 2. `nodes` and `replicas` choose the replica of each shard, and `hedge` asks a second one when the first is slow. `reads`
+//! 2. `heads` and `replicas` choose the replica of each shard, and `hedge` asks a second one when the first is slow. `reads`
 //!    records which one answered.
 //! 3. `owners` chooses the gateway for each shard's blocks; this module falls back from one gateway to the next, and
 //!    `gateway_hedge` asks a second one when the first is slow.
@@ -10,10 +10,10 @@
 pub(crate) mod changes;
 mod gateway_hedge;
 mod gateway_wait;
+pub(crate) mod heads;
 pub(crate) mod hedge;
 pub(crate) mod lists;
 mod liveness;
-pub(crate) mod nodes;
 pub(crate) mod owners;
 pub(crate) mod plan;
 pub(crate) mod reads;
@@ -40,9 +40,9 @@ use tokio::sync::Notify;
 use tonic::Status;
 
 use self::gateway_wait::GatewayWait;
+use self::heads::HEDGE_DELAY_MIN;
 use self::hedge::PeerPaces;
 use self::liveness::gone;
-use self::nodes::HEDGE_DELAY_MIN;
 use self::owners::{BlockOwners, RoundRobin};
 use self::plan::{ReadPlan, ShardBlock, assign};
 use self::reads::HeadReads;
@@ -83,7 +83,7 @@ impl From<Status> for CallError {
 }
 
 /// The ingesters and gateways that hold data.
-pub(crate) struct DataFleet {
+pub(crate) struct DataNodes {
     pub(crate) session: Arc<ClusterSession>,
     pub(crate) metrics: QuerierMetrics,
     pub(crate) owners: BlockOwners,
@@ -135,7 +135,7 @@ impl<T> PartResponses<T> {
     }
 }
 
-impl DataFleet {
+impl DataNodes {
     pub(crate) fn new(
         session: Arc<ClusterSession>,
         metrics: QuerierMetrics,

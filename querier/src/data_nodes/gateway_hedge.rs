@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 
 use super::hedge::{HedgePolicy, hedged};
 use super::plan::ShardBlock;
-use super::{CallError, DataFleet, ServedResponse, ViewOptions};
+use super::{CallError, DataNodes, ServedResponse, ViewOptions};
 
 /// The minimum delay before a hedge. It is long, because the second gateway may have to load the blocks' indexes.
 pub(super) const DELAY_MIN: Duration = Duration::from_secs(1);
@@ -23,7 +23,7 @@ pub(super) const DELAY_MIN: Duration = Duration::from_secs(1);
 /// The outcome of asking a gateway. After the inner error, another gateway should be tried.
 type GatewayOutcome<T> = Result<Result<T, StorageError>, StorageError>;
 
-impl DataFleet {
+impl DataNodes {
     /// Asks a gateway, and the next one too if it is slow. An error is that of the first.
     pub(crate) async fn ask_gateway<T, F, Fut>(
         &self,

@@ -11,11 +11,11 @@ use proto::store::{ChangeMark, ChangesRequest, Consistency, ShardChanges};
 use storage::DataMark;
 use tokio::time::{Instant, timeout_at};
 
-use super::nodes::NodeHeads;
+use super::heads::NodeHeads;
 use super::plan::HeadScope;
 use super::reads::HeadReads;
 use super::select::in_time;
-use super::{DataFleet, ViewOptions};
+use super::{DataNodes, ViewOptions};
 
 /// The times of late samples that the blocks of a view lack, for each shard that has answered.
 #[derive(Clone, PartialEq)]
@@ -44,7 +44,7 @@ impl LateRanges {
     }
 }
 
-impl DataFleet {
+impl DataNodes {
     /// Asks the leaders of some shards, each once for those that it leads. Omits shards that do not answer in time.
     /// Only changes of `metrics` need to be reported; without any, those of all.
     pub(crate) async fn ask_changes(
