@@ -42,6 +42,9 @@ mod retention;
 mod role;
 mod scrub;
 
+#[cfg(test)]
+mod tests;
+
 pub use config::{CompactorConfig, check_retention};
 pub use error::CompactorError;
 pub use role::Compactor;

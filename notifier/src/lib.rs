@@ -34,6 +34,9 @@ mod snapshot;
 mod store;
 mod worker;
 
+#[cfg(test)]
+mod tests;
+
 pub use cluster_store::ClusterStore;
 pub use role::{NotifierConfig, NotifierRole};
 pub use sample::SampleFindings;

@@ -38,6 +38,9 @@ mod serve;
 mod sources;
 mod status;
 
+#[cfg(test)]
+mod tests;
+
 pub use clusters::{ClusterList, GlobalQueries, QuerierMode, probe_clusters};
 pub use config::{AdminApi, QuerierConfig, WriteCredentials};
 pub use error::QuerierError;

@@ -9,7 +9,8 @@ use std::time::Duration;
 use serde_json::json;
 
 use crate::harness::{
-    ApiClient, BinaryRelease, InboxBehaviour, LocalCluster, ReceivedRequest, WebhookInbox, now_ms, until,
+    ApiClient, BinaryRelease, InboxBehaviour, LocalCluster, RandomNumbers, ReceivedRequest, WebhookInbox,
+    choose_seed, now_ms, until,
 };
 
 /// What the receiver does, one after another.
@@ -86,7 +87,7 @@ async fn nothing_is_lost_when_those_who_notify_are_killed() {
     }
     let api = cluster.api();
     let mut killed = Vec::new();
-    let mut chance = 1u64;
+    let mut random = RandomNumbers::new(choose_seed(1));
     for number in 0..kills {
         let holder = notifying(&processes).await;
         inbox.set_behaviour(BEHAVIOURS[number % BEHAVIOURS.len()]);
@@ -94,9 +95,8 @@ async fn nothing_is_lost_when_those_who_notify_are_killed() {
         if number > 0 {
             post(&api, number - 1, "2026-01-02T00:00:00Z").await;
         }
-        chance = chance.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         // At any moment of what it does with them.
-        tokio::time::sleep(Duration::from_millis((chance >> 33) % 2500)).await;
+        tokio::time::sleep(Duration::from_millis(random.below(2500) as u64)).await;
         cluster.kill(&holder).await;
         killed.push(now_ms() + 1000);
         inbox.set_behaviour(InboxBehaviour::Takes);

@@ -19,11 +19,11 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::{TlsAcceptor, rustls};
 
-use crate::harness::{ApiClient, NornProcess, free_ports, until};
+use crate::harness::{ApiClient, NornProcess, free_ports, norn_command, until};
 
 /// Returns a command whose home is `dir`, and for which all of AWS is at `url`.
 fn isolated_norn(dir: &Path, url: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_norn"));
+    let mut command = norn_command();
     command.current_dir(dir).env_clear().env("HOME", dir).envs([
         ("AWS_REGION", "eu-west-1"),
         ("AWS_ENDPOINT_URL_STS", url),

@@ -1,7 +1,6 @@
 //! What lies behind the addresses of an entry: connections that break, and clusters that do not belong together.
 
 use std::fs;
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -10,7 +9,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::clusters::{error_of, start_cluster, start_global};
-use crate::harness::{ApiClient, NornProcess, RemoteWriter, now_ms, series, until};
+use crate::harness::{ApiClient, NornProcess, RemoteWriter, norn_command, now_ms, series, until};
 
 /// Starts a relay that counts `bytes_left` down with the responses, and closes the one connection on which it passes zero.
 async fn start_breaking_relay(target: String, bytes_left: Arc<AtomicI64>) -> String {
@@ -96,7 +95,7 @@ async fn two_clusters_in_one_entry_are_reported() {
     let url = format!("{}/api/v1/query?query=sum(up)", api.url());
     let alert = reqwest::Client::new().get(url).header("FromAlert", "true").send().await.expect("it answers");
     assert_eq!(alert.status(), 503, "an alert rule of Grafana would not see the warning");
-    let mut doctor = Command::new(env!("CARGO_BIN_EXE_norn"));
+    let mut doctor = norn_command();
     let output = doctor
         .args(["doctor", "--config.file=global.yml"])
         .current_dir(dir.path())

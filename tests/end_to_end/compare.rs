@@ -3,12 +3,13 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use serde_json::{Value, json};
 
 use crate::differential::prometheus_with;
-use crate::harness::{NornProcess, RemoteWriter, ScrapeTarget, free_ports, now_ms, series, until};
+use crate::harness::{
+    NornProcess, RemoteWriter, ScrapeTarget, free_ports, norn_command, now_ms, series, until,
+};
 
 /// `FIRST` and `SECOND` are the addresses of the targets.
 const JOBS: &str = "
@@ -119,7 +120,7 @@ async fn start_norn(dir: &Path, setup: Setup, targets: &[ScrapeTarget; 2]) -> No
 
 /// Returns the exit code and the output.
 async fn compare(dir: &Path, old: &str, new: &str, output: &str) -> (Option<i32>, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_norn"));
+    let mut command = norn_command();
     command.arg("compare").args([old, new].map(|address| format!("http://{address}"))).current_dir(dir);
     command.args([
         "--range=8s",

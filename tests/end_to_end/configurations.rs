@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};
 
-const NORN: &str = env!("CARGO_BIN_EXE_norn");
+use crate::harness::{norn_binary, norn_command};
 
 const CORPUS: &str = include_str!("data/configurations.txt");
 
@@ -59,7 +59,7 @@ fn check_verdicts(program: &str, expected: fn(&ConfigurationCase) -> bool) {
 
 #[test]
 fn configurations_are_judged_as_recorded() {
-    check_verdicts(NORN, |case| case.by_norn);
+    check_verdicts(norn_binary(), |case| case.by_norn);
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn promtool_judges_configurations_as_recorded() {
 }
 
 fn norn(dir: &Path, arguments: &[&str]) -> (Option<i32>, String, String) {
-    let output = Command::new(NORN).args(arguments).current_dir(dir).output().expect("the binary runs");
+    let output = norn_command().args(arguments).current_dir(dir).output().expect("the binary runs");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (output.status.code(), text(&output.stdout), text(&output.stderr))
 }

@@ -6,12 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use config::rules::{AlertingRule, RuleConfig};
 use serde_json::{Value, json};
 
-use crate::harness::{LocalCluster, free_ports, until};
+use crate::harness::{LocalCluster, free_ports, norn_command, until};
 use crate::series_limits::LIMIT_METRICS;
 use crate::surface::promised;
 
@@ -445,7 +444,7 @@ async fn the_dashboard_asks_for_what_is_there() {
 #[test]
 fn the_alerts_say_who_is_affected() {
     let tests = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/end_to_end/data/chart_alerts.yml");
-    let output = Command::new(env!("CARGO_BIN_EXE_norn")).args(["test", "rules", tests]).output();
+    let output = norn_command().args(["test", "rules", tests]).output();
     let output = output.expect("it starts");
     let failures = String::from_utf8_lossy(&output.stderr);
     // A rule file that is not found is only a warning, but then the expected alerts are missing.

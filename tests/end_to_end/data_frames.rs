@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::harness::{NornProcess, RemoteWriter, free_ports, now_ms, request, series, until};
+use crate::harness::{NornProcess, RemoteWriter, free_ports, norn_binary, now_ms, request, series, until};
 use crate::histograms::integer;
 use crate::long_views::norn;
 
@@ -82,12 +82,7 @@ async fn data_frame_libraries_read_answers_and_exports() {
 
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/end_to_end/read_data_frames.py");
     let mut command = Command::new(python);
-    command.arg(script).args([
-        env!("CARGO_BIN_EXE_norn"),
-        &server.address,
-        &old_ms.to_string(),
-        &raw_ms.to_string(),
-    ]);
+    command.arg(script).args([norn_binary(), &server.address, &old_ms.to_string(), &raw_ms.to_string()]);
     let output = command.current_dir(dir.path()).output().expect("Python starts");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }

@@ -19,7 +19,6 @@ mod clusters;
 pub(crate) mod data;
 mod grammar;
 mod long_windows;
-pub(crate) mod random;
 mod response;
 mod tenants;
 
@@ -31,7 +30,7 @@ use std::sync::Arc;
 use self::allowed::AllowedDifference;
 use self::grammar::{QueryGrammar, QueryLanguage};
 use self::response::{EvaluationTimes, QueryCase, QueryResponse, ResponseVerdict};
-use crate::harness::{ApiClient, NornProcess, free_ports, until};
+use crate::harness::{ApiClient, NornProcess, choose_seed, free_ports, until};
 use crate::real_programs::{PROMETHEUS, RunningProgram, required_path};
 
 const SEED: u64 = 3;
@@ -237,7 +236,7 @@ async fn compare_with(peer: &ComparedRelease) {
             QueryLanguage::Newest => data::send_with_native(address).await,
         }
     }
-    let seed = std::env::var("NORN_TEST_SEED").map_or(SEED, |seed| seed.parse().expect("a number"));
+    let seed = choose_seed(SEED);
     let tally = run(cases(peer, seed), peer.allowed, norn.api(), ApiClient::new(&theirs)).await;
     let equal = tally.equal;
     let close = tally.close;

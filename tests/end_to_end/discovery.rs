@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use axum::Router;
 use axum::http::HeaderMap;
@@ -14,7 +13,7 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
 use crate::dashboards::DISCOVERY_FAILING;
-use crate::harness::{ApiClient, NornProcess, ScrapeTarget, free_ports, until};
+use crate::harness::{ApiClient, NornProcess, ScrapeTarget, free_ports, norn_command, until};
 
 /// Returns URL and labels before relabeling of all targets that are up.
 async fn up(api: &ApiClient) -> Result<BTreeMap<String, Value>, String> {
@@ -149,7 +148,7 @@ async fn ec2_with_its_own_keys_does_not_send_the_session_token_of_the_process() 
     let config = format!("scrape_configs:\n  - job_name: ec2\n    ec2_sd_configs: [{ec2}]\n");
     fs::write(dir.path().join("prometheus.yml"), config).expect("a file");
     let address = format!("127.0.0.1:{}", free_ports(1));
-    let mut command = Command::new(env!("CARGO_BIN_EXE_norn"));
+    let mut command = norn_command();
     command.args(["standalone", "--data.dir=data", "--config.file=prometheus.yml"]);
     command.arg(format!("--web.listen-address={address}"));
     // With keys in the environment, neither ~/.aws nor the metadata service is consulted.

@@ -2,18 +2,17 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use serde_json::json;
 use tests::kube_api::KubeApi;
 use tests::s3::{MemS3, PutConditions};
 
-use crate::harness::{NornProcess, free_ports};
+use crate::harness::{NornProcess, free_ports, norn_command};
 
 /// Runs a command, and checks its exit code and that it prints lines with these beginnings and words.
 #[track_caller]
 fn check(dir: &Path, arguments: &str, code: i32, lines: &[(&str, &str)]) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_norn"));
+    let mut command = norn_command();
     command.args(arguments.split(' ')).current_dir(dir).env_clear().envs([
         ("AWS_ACCESS_KEY_ID", tests::s3::ACCESS_KEY),
         ("AWS_SECRET_ACCESS_KEY", tests::s3::SECRET_KEY),

@@ -1,12 +1,11 @@
 //! What a query over many clusters answers when an announcement is old, or a cluster or a store is away.
 
 use std::fs;
-use std::process::Command;
 
 use serde_json::Value;
 
 use crate::clusters::{start_global, start_global_with};
-use crate::harness::{free_ports, now_ms, series, until};
+use crate::harness::{free_ports, norn_command, now_ms, series, until};
 use crate::sources::{Site, ask, becomes, value};
 
 #[tokio::test]
@@ -92,7 +91,7 @@ async fn a_flag_sets_the_default_of_partial_responses() {
         (&lenient, None, true),
         (&lenient, Some("--partial-response=false"), false),
     ] {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_norn"));
+        let mut command = norn_command();
         command.arg("query").arg(format!("--url=http://{}", norn.address)).args(option).arg("load");
         let output = command.output().expect("it runs");
         let said = String::from_utf8_lossy(&output.stderr);

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::future::poll_fn;
 use std::path::Path;
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
@@ -20,7 +19,7 @@ use tonic::Code;
 use tonic::body::Body;
 use tonic::client::GrpcService;
 
-use crate::harness::{ListedProcess, LocalCluster, NornProcess, now_ms, series, until};
+use crate::harness::{ListedProcess, LocalCluster, NornProcess, norn_command, now_ms, series, until};
 
 /// The file with the key, below the directory of a test.
 const KEY: &str = "data/cluster/key";
@@ -227,7 +226,7 @@ async fn certificates_are_replaced_under_load_without_a_failed_request() {
     let plain = with_keys(&key).channel(address).expect("an address");
     assert!(ControlClient::new(plain).status(StatusRequest {}).await.is_err(), "the key does not suffice");
     let file = format!("--config.file={}", cluster.configuration("ingester-0").display());
-    let members = Command::new(env!("CARGO_BIN_EXE_norn")).args(["admin", "members", &file]).output();
+    let members = norn_command().args(["admin", "members", &file]).output();
     let members = members.expect("the binary starts");
     assert!(members.status.success(), "{}", String::from_utf8_lossy(&members.stderr));
     replace(&authorities, &format!("{}{}", old.pem(), new.pem()));

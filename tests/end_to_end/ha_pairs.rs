@@ -1,12 +1,12 @@
 //! HA pairs in a cluster: backlogs that reach different ingesters, the labels that name pairs, and who is shown as elected.
 
 use std::fs;
-use std::process::Command;
 
 use serde_json::Value;
 
 use crate::harness::{
-    LocalCluster, NO_SCRAPES, NornProcess, RemoteWriter, free_ports, now_ms, series, time_ms, until,
+    LocalCluster, NO_SCRAPES, NornProcess, RemoteWriter, free_ports, norn_command, now_ms, series, time_ms,
+    until,
 };
 
 #[tokio::test]
@@ -41,8 +41,7 @@ async fn backlogs_fill_an_outage_once_at_any_ingester() {
         start_ms <= time_ms(&pair["electedAt"]) && time_ms(&pair["electedAt"]) <= time_ms(&pair["lastSeen"])
     );
     let file = format!("--config.file={}", cluster.configuration("ingester-0").display());
-    let output =
-        Command::new(env!("CARGO_BIN_EXE_norn")).args(["admin", "ha-pairs", "--output=json", &file]).output();
+    let output = norn_command().args(["admin", "ha-pairs", "--output=json", &file]).output();
     let listed: Value =
         serde_json::from_slice(&output.expect("the binary starts").stdout).expect("it is JSON");
     assert_eq!([&listed[0]["pair"], &listed[0]["elected_at"]], [&pair["name"], &pair["electedAt"]]);

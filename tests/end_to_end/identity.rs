@@ -17,8 +17,10 @@ use std::path::PathBuf;
 use self::checks::{Queriers, SELECTORS};
 use self::entrances::Entrance;
 use self::model::{NaiveModel, SentSample, labels_of, sum_of};
-use crate::differential::random::RandomNumbers;
-use crate::harness::{ApiClient, BinaryRelease, LocalCluster, ResultLabels, ScrapeTarget, now_ms, until};
+use crate::harness::{
+    ApiClient, BinaryRelease, LocalCluster, RandomNumbers, ResultLabels, ScrapeTarget, choose_seed, now_ms,
+    until,
+};
 
 /// The greatest delay of a sample. Above half an hour, samples arrive behind published blocks.
 const DELAY_MS_MAX: i64 = 3 * 3_600_000;
@@ -281,8 +283,7 @@ impl IdentityRun {
 
 #[tokio::test]
 async fn answers_equal_a_naive_model_whatever_the_entrance_and_the_external_labels() {
-    let seed = std::env::var("NORN_TEST_SEED").map_or(SEED, |seed| seed.parse().expect("a number"));
-    println!("NORN_TEST_SEED={seed}");
+    let seed = choose_seed(SEED);
     let dir = tempfile::tempdir().expect("a directory");
     let mut run = IdentityRun::start(dir.path().to_owned(), seed).await;
     run.send_history().await;

@@ -11,14 +11,14 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Output;
 
 use model::{BlockId, BlockRange, LabelSet, Samples, TimestampMs};
 use serde_json::Value;
 
 use crate::differential::data::{LENGTH_MS, START_MS};
 use crate::differential::{data, prometheus};
-use crate::harness::{ApiClient, NornProcess, RemoteWriter, free_ports, now_ms, series, until};
+use crate::harness::{ApiClient, NornProcess, RemoteWriter, free_ports, norn_command, now_ms, series, until};
 use crate::histograms;
 
 /// Where the histograms begin: behind the floats, as one clock would have it.
@@ -36,7 +36,7 @@ const QUERIES: [&str; 6] = [
 ];
 
 fn norn(arguments: &[&str], dir: &Path) -> Output {
-    let output = Command::new(env!("CARGO_BIN_EXE_norn")).args(arguments).current_dir(dir).output();
+    let output = norn_command().args(arguments).current_dir(dir).output();
     output.expect("the binary starts")
 }
 

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use proto::prometheus::{Label, TimeSeries};
 use serde_json::Value;
 
-use crate::harness::{ApiClient, NornProcess, RemoteWriter, free_ports, now_ms, request, series, until};
+use crate::harness::{
+    ApiClient, NornProcess, RemoteWriter, free_ports, norn_command, now_ms, request, series, until,
+};
 use crate::histograms;
 
 const MINUTE_MS: i64 = 60_000;
@@ -28,7 +29,7 @@ pub(crate) type Graph = BTreeMap<i64, f64>;
 
 /// Runs the binary in a directory; returns whether it succeeded, and all that it printed.
 pub(crate) fn norn(arguments: &[&str], dir: &Path) -> (bool, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_norn")).args(arguments).current_dir(dir).output();
+    let output = norn_command().args(arguments).current_dir(dir).output();
     let output = output.expect("the binary starts");
     (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
 }

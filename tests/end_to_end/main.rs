@@ -3,7 +3,7 @@
 //! Every wait is for a condition that is polled, and ends early when a process ends; see [`harness::until`]. Processes are
 //! killed by the pids this run started; logs are printed when a test fails.
 
-mod harness;
+use tests::harness;
 
 mod alarms;
 mod alert_outages;

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::differential::{data, prometheus_with};
 use crate::grafana::{self, GrafanaCall};
-use crate::harness::{ApiClient, NornProcess, free_ports, until};
+use crate::harness::{ApiClient, NornProcess, free_ports, norn_command, until};
 use crate::import::snapshot;
 use crate::pushdown::alike;
 use crate::real_programs::{RunningProgram, THANOS, required_path};
@@ -190,7 +190,7 @@ fn upload(dir: &Path, blocks: &Path, cluster: &str, replica: &str) -> PathBuf {
 
 /// Imports the blocks of a cluster, its replicas merged.
 fn import(bucket: &Path, cluster: &str, grpc: &str, dir: &Path) {
-    let mut import = Command::new(env!("CARGO_BIN_EXE_norn"));
+    let mut import = norn_command();
     import.args(["import", "tsdb"]).arg(bucket).args(["--cluster.address", grpc, "--data.dir=data"]);
     import.arg("--config.file=norn.yml");
     import.args(["--block-label", &format!("cluster={cluster}")]);

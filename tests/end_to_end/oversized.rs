@@ -6,7 +6,7 @@ use std::fs;
 use std::io::Write as _;
 use std::process::Command;
 
-use crate::harness::{NornProcess, free_ports};
+use crate::harness::{NornProcess, free_ports, norn_binary};
 
 /// What the process may allocate, in kB: more than it needs, and less than what any of these requests would become without a bound.
 const DATA_KB_MAX: u64 = 2_500_000;
@@ -115,7 +115,7 @@ async fn what_is_too_much_is_refused_within_little_memory() {
     let address = format!("127.0.0.1:{}", free_ports(1));
     let mut command = Command::new("sh");
     let limited = format!("ulimit -d {DATA_KB_MAX} && exec \"$0\" \"$@\"");
-    command.args(["-c", &limited, env!("CARGO_BIN_EXE_norn"), "standalone", "--data.dir=data"]);
+    command.args(["-c", &limited, norn_binary(), "standalone", "--data.dir=data"]);
     command.arg(format!("--web.listen-address={address}")).arg("--alertmanager.config-file=alertmanager.yml");
     let mut norn = NornProcess::spawn(dir.path(), "standalone", &address, command);
     norn.ready().await;

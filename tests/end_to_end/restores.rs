@@ -2,16 +2,17 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
-use crate::harness::{NornProcess, RemoteWriter, SHIP_EACH_SECOND, free_ports, now_ms, series, until};
+use crate::harness::{
+    NornProcess, RemoteWriter, SHIP_EACH_SECOND, free_ports, norn_command, now_ms, series, until,
+};
 use crate::recovery::{BUCKET, begin, count, delete, files, lose_disk, shipped, write_filler};
 
 const HOUR_MS: i64 = 3_600_000;
 
 /// Runs a command line; returns what it printed, as an error if it failed.
 fn run(dir: &Path, line: &str) -> Result<String, String> {
-    let output = Command::new(env!("CARGO_BIN_EXE_norn")).args(line.split(' ')).current_dir(dir).output();
+    let output = norn_command().args(line.split(' ')).current_dir(dir).output();
     let output = output.expect("the binary starts");
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     if output.status.success() { Ok(text) } else { Err(text) }

@@ -3,11 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::harness::{LocalCluster, NO_SCRAPES, now_ms, series, until};
+use crate::harness::{LocalCluster, NO_SCRAPES, norn_command, now_ms, series, until};
 use crate::undo::metric;
 
 /// The length of a block.
@@ -88,8 +87,7 @@ impl RulesBench {
 
     fn admin(&self, flag: &str) -> Result<String, String> {
         let file = format!("--config.file={}", self.cluster.configuration("ingester-0").display());
-        let output =
-            Command::new(env!("CARGO_BIN_EXE_norn")).args(["admin", "retention", flag, &file]).output();
+        let output = norn_command().args(["admin", "retention", flag, &file]).output();
         let output = output.expect("the binary starts");
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
         if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }

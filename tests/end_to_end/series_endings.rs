@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
 use crate::differential::prometheus_with;
-use crate::differential::random::RandomNumbers;
+use crate::harness::RandomNumbers;
 use crate::harness::{ApiClient, BinaryRelease, LocalCluster, now_ms, send_signal, until};
 
 const INTERVAL_MS: i64 = 2000;

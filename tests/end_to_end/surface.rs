@@ -6,11 +6,10 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use serde_json::Value;
 
-use crate::harness::{NornProcess, free_ports};
+use crate::harness::{NornProcess, free_ports, norn_command};
 
 /// Returns what a list has, over all releases.
 pub(crate) fn promised(list: &str) -> BTreeSet<String> {
@@ -29,7 +28,7 @@ fn is_accepted(line: &str) -> bool {
     // An expression may begin with a dash, so an unknown flag would pass for one.
     let line = line.replace("query --", "query up --");
     let words = line.split(' ').filter(|word| *word != "-");
-    let output = Command::new(env!("CARGO_BIN_EXE_norn")).args(words).arg("--help").output();
+    let output = norn_command().args(words).arg("--help").output();
     let output = output.expect("the binary starts");
     output.status.success() || String::from_utf8_lossy(&output.stderr).contains("needs a value")
 }

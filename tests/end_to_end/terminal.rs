@@ -2,13 +2,12 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
-use crate::harness::{LocalCluster, NornProcess, until};
+use crate::harness::{LocalCluster, NornProcess, norn_command, until};
 
 /// Runs a command that must succeed in a directory, and returns its output.
 fn output(dir: &Path, arguments: &[&str]) -> Result<String, String> {
-    let ended = Command::new(env!("CARGO_BIN_EXE_norn")).args(arguments).current_dir(dir).output();
+    let ended = norn_command().args(arguments).current_dir(dir).output();
     let ended = ended.expect("the binary starts");
     let text = String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned();
     if ended.status.success() { Ok(text) } else { Err(text) }

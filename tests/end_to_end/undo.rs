@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use crate::harness::{ApiClient, NornProcess, RemoteWriter, free_ports, now_ms, series, until};
+use crate::harness::{ApiClient, NornProcess, RemoteWriter, free_ports, norn_command, now_ms, series, until};
 
 const WINDOW_MS: i64 = 20_000;
 const STEP_MS: i64 = 2000;
@@ -85,10 +84,7 @@ impl HistoryBench {
     pub(crate) fn run(&self, line: &str) -> Result<String, String> {
         let line = line.replace("CLUSTER", &format!("--cluster.address=127.0.0.1:{}", self.port + 1));
         let line = line.replace("URL", &format!("--url=http://{}", self.norn.address));
-        let output = Command::new(env!("CARGO_BIN_EXE_norn"))
-            .args(line.split(' '))
-            .current_dir(self.dir.path())
-            .output();
+        let output = norn_command().args(line.split(' ')).current_dir(self.dir.path()).output();
         let output = output.expect("the binary starts");
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         if output.status.success() { Ok(text) } else { Err(text) }

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -13,7 +12,7 @@ use proto::control::{HeartbeatRequest, JoinRequest};
 use serde_json::Value;
 use tokio::task::JoinHandle;
 
-use crate::harness::{BinaryRelease, LocalCluster, SteadyLoad, free_ports, until};
+use crate::harness::{BinaryRelease, LocalCluster, SteadyLoad, free_ports, norn_command, until};
 use crate::real_programs::required_path;
 
 /// In this order the runbook upgrades them; each role has other processes that go on meanwhile, or nobody waits for it.
@@ -161,7 +160,7 @@ async fn status(cluster: &LocalCluster) -> Result<Value, String> {
 /// Runs `norn admin level`, which must succeed.
 fn admin_level(cluster: &LocalCluster, action: &str) {
     let file = format!("--config.file={}", cluster.configuration("ingester-0").display());
-    let output = Command::new(env!("CARGO_BIN_EXE_norn")).args(["admin", "level", action, &file]).output();
+    let output = norn_command().args(["admin", "level", action, &file]).output();
     let output = output.expect("the binary starts");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -14,7 +13,8 @@ use tests::pki::TestAuthority;
 use crate::differential::data;
 use crate::grafana;
 use crate::harness::{
-    ApiClient, BinaryRelease, LocalCluster, NornProcess, RemoteWriter, free_ports, now_ms, series, until,
+    ApiClient, BinaryRelease, LocalCluster, NornProcess, RemoteWriter, free_ports, norn_command, now_ms,
+    series, until,
 };
 use crate::notifications::AmtoolClient;
 use crate::real_programs::{PROMETHEUS, RunningProgram, required_path};
@@ -168,7 +168,7 @@ fn check_commands(url: &str, dir: &Path) {
     fs::write(dir.join("known.yml"), format!("{{{CLIENT}}}\n")).expect("a file");
     fs::write(dir.join("stranger.yml"), "tls_config: {ca_file: authority.pem}\n").expect("a file");
     let run = |arguments: &[&str], file: &str| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_norn"));
+        let mut command = norn_command();
         command.args(arguments).arg(format!("--url={url}"));
         command.arg(format!("--http.config.file={}", dir.join(file).display()));
         let output = command.output().expect("the binary starts");

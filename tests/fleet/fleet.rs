@@ -158,8 +158,7 @@ impl Fleet {
     /// Stops a process with SIGTERM, and starts it again.
     pub(crate) async fn restart(&self, name: &str) {
         let mut process = self.running.lock().remove(name).expect("a running process");
-        process.signal("TERM");
-        process.ended().await;
+        process.stop().await;
         self.spawn(name);
     }
 

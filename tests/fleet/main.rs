@@ -30,7 +30,7 @@ use std::{env, fs};
 use crate::configuration::Programs;
 use crate::fault::Site;
 use crate::fleet::Fleet;
-use crate::harness::{clock, now_ms, tell};
+use crate::harness::{clock, norn_binary, now_ms, tell};
 use crate::schedule::Step;
 
 const SEED: u64 = 1;
@@ -40,7 +40,7 @@ const MINUTES: u64 = 4;
 #[ignore = "needs MinIO, Prometheus and Alertmanager"]
 async fn the_fleet_keeps_its_promises() {
     let programs = Programs {
-        norn: program("NORN_FLEET_BINARY", Some(env!("CARGO_BIN_EXE_norn"))),
+        norn: program("NORN_FLEET_BINARY", Some(norn_binary())),
         minio: program("NORN_TEST_MINIO", None),
         prometheus: program("NORN_TEST_PROMETHEUS", None),
         alertmanager: program("NORN_TEST_ALERTMANAGER", None),

@@ -4,15 +4,10 @@
 //! The rules stand here; the checkers in `layering/` know none of them and are tested on small inputs of their own. A
 //! new edge between crates is therefore a visible change of this file.
 
-#[path = "layering/errors.rs"]
 mod errors;
-#[path = "layering/fields.rs"]
 mod fields;
-#[path = "layering/graph.rs"]
 mod graph;
-#[path = "layering/manifest.rs"]
 mod manifest;
-#[path = "layering/sizes.rs"]
 mod sizes;
 
 use std::fs;
@@ -31,7 +26,7 @@ const GROUPS: [&str; 8] =
 
 /// A finer order of all crates, lowest first; a crate may import only crates of lower layers.
 const LAYERS: [&[&str]; 13] = [
-    &["route_table"],
+    &["route_table", "seeded_random"],
     &["model", "service"],
     &["memory"],
     &[
@@ -62,7 +57,7 @@ const LAYERS: [&[&str]; 13] = [
         "http_client",
         "alertmanager_state",
     ],
-    &["access", "alertmanager"],
+    &["access", "alertmanager", "promql_script"],
     &["api", "intake", "session", "peers", "discovery", "remote_read", "remote_write_client", "tracer"],
     &["control", "writer", "operator"],
     &ROLES,
@@ -73,7 +68,13 @@ const LAYERS: [&[&str]; 13] = [
 ];
 
 /// Edges that the layers forbid and that stand nevertheless, each for a reason.
-const EXCEPTIONS: [LayerException; 11] = [
+const EXCEPTIONS: [LayerException; 12] = [
+    LayerException {
+        from: "promql",
+        to: "promql_script",
+        kind: DependencyKind::Dev,
+        reason: "its tests run scripts, as those of the HTTP API do",
+    },
     LayerException {
         from: "config",
         to: "discovery",
@@ -84,7 +85,7 @@ const EXCEPTIONS: [LayerException; 11] = [
         from: "norn",
         to: "tests",
         kind: DependencyKind::Dev,
-        reason: "the end-to-end tests of the binary need its path, which cargo gives only to its own package, and the S3 server",
+        reason: "the end-to-end tests of the binary need its path, which cargo gives only to its own package, and the harness",
     },
     LayerException {
         from: "server",
@@ -220,13 +221,24 @@ const OWNERS: [DependencyOwner; 24] = [
             "remote_read",
             "remote_write_client",
             "tools",
+            "tests",
             "simulation",
         ],
         roles: false,
     },
     DependencyOwner {
         dependency: "axum*",
-        crates: &["service", "api", "intake", "request_body", "ui", "route_table", "server", "simulation"],
+        crates: &[
+            "service",
+            "api",
+            "intake",
+            "request_body",
+            "ui",
+            "route_table",
+            "server",
+            "tests",
+            "simulation",
+        ],
         roles: true,
     },
     DependencyOwner {
@@ -237,7 +249,7 @@ const OWNERS: [DependencyOwner; 24] = [
     DependencyOwner { dependency: "rustls*", crates: &["http_client", "proto", "service"], roles: false },
     DependencyOwner { dependency: "hickory*", crates: &["discovery"], roles: false },
     DependencyOwner { dependency: "lettre", crates: &["alertmanager", "notifier"], roles: false },
-    DependencyOwner { dependency: "reqwest", crates: &["block", "promload"], roles: false },
+    DependencyOwner { dependency: "reqwest", crates: &["block", "promload", "tests"], roles: false },
     DependencyOwner { dependency: "kube*", crates: &["discovery", "operator"], roles: false },
     DependencyOwner { dependency: "serde-saphyr", crates: &["config"], roles: false },
     DependencyOwner { dependency: "tracing-subscriber", crates: &["service"], roles: false },

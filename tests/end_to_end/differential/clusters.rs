@@ -11,10 +11,11 @@ use std::path::{Path, PathBuf};
 
 use super::data::{self, send_series};
 use super::grammar::{QueryGrammar, QueryLanguage};
-use super::random::RandomNumbers;
 use super::{QueryCase, SEED, allowed, run, when};
 use crate::clusters::{start_global, start_global_with};
-use crate::harness::{BinaryRelease, NornProcess, WrittenSeries, free_ports, until};
+use crate::harness::{
+    BinaryRelease, NornProcess, RandomNumbers, WrittenSeries, choose_seed, free_ports, until,
+};
 
 const QUERIES: usize = 300;
 /// Labels with values that many series have.
@@ -74,7 +75,7 @@ fn spread(
 
 #[tokio::test]
 async fn clusters_say_what_one_norn_that_holds_everything_says() {
-    let seed = std::env::var("NORN_TEST_SEED").map_or(SEED, |seed| seed.parse().expect("a number"));
+    let seed = choose_seed(SEED);
     let mut random = RandomNumbers::new(seed);
     let dir = tempfile::tempdir().expect("a directory");
     let all = data::all();

@@ -6,8 +6,7 @@
 
 use proto::prometheus::{Histogram, Sample, TimeSeries};
 
-use super::random::RandomNumbers;
-use crate::harness::{RemoteWriter, WrittenSeries, request, series};
+use crate::harness::{RandomNumbers, RemoteWriter, WrittenSeries, request, series};
 use crate::histograms::{float, integer, series as histogram_series};
 
 /// The first sample: 2023-11-14T22:00:00Z, so that the data goes over midnight.

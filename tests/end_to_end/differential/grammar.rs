@@ -7,7 +7,7 @@ use promql::ast::{AggregateOp, ValueType};
 use promql::function::{FunctionArity, FunctionKind, FunctionSpec};
 
 use super::data::{LENGTH_MS, START_MS};
-use super::random::RandomNumbers;
+use crate::harness::RandomNumbers;
 
 /// Functions of Prometheus 3.16 that 3.5 does not have.
 const NEWER: [&str; 10] = [

@@ -6,12 +6,12 @@
 
 use std::fs;
 
-use super::random::RandomNumbers;
 use super::response::{EvaluationTimes, QueryCase};
 use super::{SEED, prometheus_with, run};
 use crate::clusters::start_global;
 use crate::harness::{
-    ApiClient, NornProcess, RemoteWriter, WrittenSeries, free_ports, now_ms, series, until,
+    ApiClient, NornProcess, RandomNumbers, RemoteWriter, WrittenSeries, choose_seed, free_ports, now_ms,
+    series, until,
 };
 
 const MINUTE_MS: i64 = 60_000;
@@ -135,7 +135,7 @@ async fn compare_while_written(more_flags: &[&str], kill_percent: usize) -> u64 
     })
     .await;
 
-    let seed = std::env::var("NORN_TEST_SEED").map_or(SEED, |seed| seed.parse().expect("a number"));
+    let seed = choose_seed(SEED);
     let mut random = RandomNumbers::new(seed);
     for number in FIRST_ASKED_HOUR..HOURS {
         write(&hour(first_ms, number)).await;

@@ -8,7 +8,7 @@ use std::path::Path;
 use super::data::{self, send_series};
 use super::grammar::{QueryGrammar, QueryLanguage};
 use super::{FEATURES, PRINTED_MAX, QueryCase, SEED, TELLING_PERCENT_MIN, allowed, run, when};
-use crate::harness::{BinaryRelease, NornProcess, WrittenSeries, free_ports, until};
+use crate::harness::{BinaryRelease, NornProcess, WrittenSeries, choose_seed, free_ports, until};
 use crate::real_programs::required_path;
 use crate::tenants::{GRANTS, TenantClient};
 
@@ -89,7 +89,7 @@ async fn compare(seed: u64, shared: &NornProcess, twin: &NornProcess) {
 }
 
 fn seed() -> u64 {
-    std::env::var("NORN_TEST_SEED").map_or(SEED, |seed| seed.parse().expect("a number"))
+    choose_seed(SEED)
 }
 
 #[tokio::test]

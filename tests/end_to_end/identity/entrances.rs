@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::process::Command;
 
 use model::varint::{push_bytes, push_unsigned};
 use model::{BlockId, BlockRange, LabelSet, Samples, TimestampMs};
@@ -10,7 +9,7 @@ use prost::Message as _;
 use serde_json::{Value, json};
 
 use super::model::SentSample;
-use crate::harness::{ApiClient, LocalCluster, WrittenSeries};
+use crate::harness::{ApiClient, LocalCluster, WrittenSeries, norn_command};
 
 /// A way into the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,7 +109,7 @@ fn import(configuration: &Path, samples: &[SentSample]) {
         writer.add(&labels, &samples).expect("writable");
     }
     writer.finish().expect("writable");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_norn"));
+    let mut command = norn_command();
     // The samples belong between those that came by other entrances.
     command.args(["import", "tsdb", "--interleave"]).arg(dir.path()).arg("--config.file").arg(configuration);
     let output = command.output().expect("the binary starts");

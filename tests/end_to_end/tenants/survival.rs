@@ -2,13 +2,12 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use super::brake::until_blocked;
 use super::{FLAGS, TenantClient, configure, described_write};
 use crate::harness::{
-    BinaryRelease, LocalCluster, NornProcess, SHIP_EACH_SECOND, free_ports, now_ms, recover_bucket, series,
-    until,
+    BinaryRelease, LocalCluster, NornProcess, SHIP_EACH_SECOND, free_ports, norn_command, now_ms,
+    recover_bucket, series, until,
 };
 use crate::real_programs::required_path;
 use crate::recovery::shipped;
@@ -88,7 +87,7 @@ async fn tenants_stay_apart_through_an_upgrade_from_0_3() {
         }
     }
     let file = format!("--config.file={}", cluster.configuration("ingester-0").display());
-    let raised = Command::new(env!("CARGO_BIN_EXE_norn")).args(["admin", "level", "raise", &file]).output();
+    let raised = norn_command().args(["admin", "level", "raise", &file]).output();
     assert!(raised.expect("the binary starts").status.success());
     root.until_newest_level().await;
     assert_eq!(block().await.0, 200);

@@ -17,7 +17,7 @@ use proto::store::{LabelsRequest, Scope, ShardScope};
 use tokio::sync::{Mutex, MutexGuard};
 
 use crate::harness::shim::{FaultSwitch, FaultSwitches};
-use crate::harness::{ApiClient, NornProcess, ProcessHost, until};
+use crate::harness::{ApiClient, NornProcess, ProcessHost, norn_binary, run_command, until};
 
 /// Initial number of ingesters; each holds all shards.
 pub(crate) const INGESTERS: usize = 3;
@@ -140,11 +140,9 @@ impl FaultsCluster {
     /// # Errors
     /// The output of the failed command.
     pub(crate) async fn command(&self, arguments: &[&str]) -> Result<String, String> {
-        let mut command = tokio::process::Command::from(self.operator.command(env!("CARGO_BIN_EXE_norn")));
+        let mut command = self.operator.command(norn_binary());
         command.args(arguments);
-        let output = command.output().await.expect("the binary starts");
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+        run_command(command).await
     }
 
     /// Waits until no shard has a dead or moving replica, and all replicas of each are equal.
@@ -177,7 +175,7 @@ impl FaultsCluster {
     pub(crate) fn begin(&mut self, index: usize) {
         let node = &mut self.nodes[index];
         assert!(node.process.is_none(), "{} runs", node.name);
-        let mut command = node.host.command(env!("CARGO_BIN_EXE_norn"));
+        let mut command = node.host.command(norn_binary());
         command.arg(node.role).arg(format!("--config.file={}/{}.yml", self.dir.display(), node.name));
         // Killed when dropped, however the test ends.
         command.arg(format!("--launcher.pid={}", std::process::id()));

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::harness::ports::free_ports;
+use crate::harness::free_ports;
 
 /// Host and addresses for one process.
 #[derive(Clone, Debug)]

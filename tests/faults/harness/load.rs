@@ -16,9 +16,9 @@ use tests::history::{
 };
 use tokio::task::JoinSet;
 
-use crate::harness::api::{ResultLabels, ResultSample};
-use crate::harness::remote::{RemoteWriter, WrittenSeries, series};
-use crate::harness::{ApiClient, FaultsCluster, now_ms, until};
+use crate::harness::{
+    ApiClient, FaultsCluster, RemoteWriter, ResultLabels, ResultSample, WrittenSeries, now_ms, series, until,
+};
 
 const WRITERS: u32 = 4;
 /// Number of series per writer.

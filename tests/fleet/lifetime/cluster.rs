@@ -4,14 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use ::model::encoding::escape_query;
 use serde_json::{Value, json};
 
 use super::model::labels;
-use crate::harness::{BinaryRelease, NornProcess, ResultLabels, clock, free_ports, now_ms};
+use crate::harness::{BinaryRelease, NornProcess, ResultLabels, clock, free_ports, norn_command, now_ms};
 
 pub(super) const INGESTERS: [&str; 3] = ["ingester-0", "ingester-1", "ingester-2"];
 pub(super) const PROCESSES: [&str; 6] =
@@ -138,8 +137,7 @@ impl LifetimeCluster {
     pub(super) async fn restart(&mut self, names: &[&'static str]) {
         for name in names {
             let mut process = self.running.remove(name).expect("it runs");
-            process.signal("TERM");
-            process.ended().await;
+            process.stop().await;
             self.start(&[name]).await;
         }
     }
@@ -160,7 +158,7 @@ impl LifetimeCluster {
 
     /// Runs a command of `norn`, in which `CLUSTER` stands for the ingesters' addresses. Returns whether it succeeded, and its output.
     pub(super) fn tool(&self, words: &[&str]) -> (bool, String) {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_norn"));
+        let mut command = norn_command();
         for word in words {
             match *word {
                 "CLUSTER" => {

@@ -5,7 +5,7 @@
 use syn::visit::{self, Visit};
 use syn::{GenericArgument, PathArguments, Type, Visibility};
 
-use crate::sizes::is_test;
+use super::sizes::is_test;
 
 /// Returns the lines of a source file where such an error is declared.
 pub(crate) fn string_errors(text: &str) -> Vec<usize> {

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use proc_macro2::{TokenStream, TokenTree};
 use syn::visit::{self, Visit};
 
-use crate::sizes::is_test;
+use super::sizes::is_test;
 
 /// Names of fields in some source files.
 #[derive(Default)]

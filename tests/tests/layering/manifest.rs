@@ -39,7 +39,7 @@ pub(crate) fn check_disabled_tests(dir: &Path, manifest: &str) -> Vec<String> {
     let Some((_, rest)) = manifest.split_once("\n[lib]\n") else { return Vec::new() };
     let settings: Vec<&str> = rest.lines().take_while(|line| !line.starts_with('[')).collect();
     let mut errors = Vec::new();
-    for path in crate::sizes::source_files(&dir.join("src")) {
+    for path in super::sizes::source_files(&dir.join("src")) {
         let source = fs::read_to_string(&path).expect("a source file is readable text");
         let found =
             [("test = false", source.contains("#[cfg(test)]")), ("doctest = false", has_doctest(&source))];

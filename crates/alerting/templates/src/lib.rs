@@ -26,6 +26,9 @@ mod time;
 mod value;
 mod value_use;
 
+#[cfg(test)]
+mod tests;
+
 pub use alert::{AlertData, AlertTemplate, ExpandOutcome, QueryResults, QuerySample, check_alert_template};
 pub use error::TemplateError;
 pub use notification::{Labels, NotificationData, NotifiedAlert};

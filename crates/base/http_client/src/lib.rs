@@ -20,6 +20,9 @@ mod proxy;
 mod session;
 mod tls;
 
+#[cfg(test)]
+mod tests;
+
 pub use aws::aws_endpoint;
 pub use client::{HttpClientSettings, read as read_source};
 pub use connect::open_stream;

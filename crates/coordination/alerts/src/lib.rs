@@ -18,6 +18,9 @@ mod progress;
 mod rule;
 mod state;
 
+#[cfg(test)]
+mod tests;
+
 pub use alarm::Alarm;
 pub use alert::{AlertAnnotations, AlertStage, AlertState, RuleAlert};
 pub use command::{

@@ -46,6 +46,9 @@ pub mod shard_map;
 pub mod split;
 pub mod state;
 
+#[cfg(test)]
+mod tests;
+
 pub use catalogue::{
     BlockEntry, BlockExtent, BlockPage, BlockState, Catalogue, KeepReason, LatePosition, PublishedLate,
 };

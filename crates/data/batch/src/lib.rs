@@ -24,6 +24,9 @@ mod packed;
 mod reader;
 mod screened;
 
+#[cfg(test)]
+mod tests;
+
 pub use builder::BatchBuilder;
 pub use error::BatchError;
 pub use known::KnownRefs;

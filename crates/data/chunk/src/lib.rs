@@ -32,6 +32,9 @@ mod wide;
 mod without;
 mod xor;
 
+#[cfg(test)]
+mod tests;
+
 pub use container::{CHUNK_SAMPLES_MAX, EncodedChunk, decode, encode};
 pub use error::ChunkError;
 pub use merge::read_merged;

@@ -22,6 +22,9 @@ mod segments;
 mod tombstones;
 mod write;
 
+#[cfg(test)]
+mod tests;
+
 pub use aggregates::AggregateChunk;
 pub use block::{SeriesCursor, TsdbBlock};
 pub use chunk::{ChunkEncoding, TsdbChunk, decode, decode_counter, encode, runs};

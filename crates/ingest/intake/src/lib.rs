@@ -11,6 +11,9 @@ mod otlp;
 mod pushgateway;
 mod remote_write;
 
+#[cfg(test)]
+mod tests;
+
 use std::sync::Arc;
 
 use request_body::BodyError;

@@ -26,6 +26,9 @@ pub mod relabel;
 mod text;
 pub mod write;
 
+#[cfg(test)]
+mod tests;
+
 pub use entry::{ExposedSample, ExpositionEntry, SampleExemplar};
 pub use error::{ParseError, ParsePosition};
 pub use format::{ContentTypeError, ExpositionFormat, accept_header};

@@ -8,7 +8,7 @@
 //!    This holds for any query: sums, ratios, quantiles, maxima. The rest must also have moved less in proportion, or the largest
 //!    group would be blamed whenever everything rises.
 //!
-//! Without a spike, or without a suspect that passes, no cause is named. `tests/routes/incidents.rs` measures the method.
+//! Without a spike, or without a suspect that passes, no cause is named. `tests/incidents.rs` measures the method.
 
 mod findings;
 mod spike;

@@ -53,6 +53,9 @@ mod tenant;
 mod tsdb;
 mod usage_report;
 
+#[cfg(test)]
+mod tests;
+
 pub use costs::QueryCost;
 pub use error::ApiError;
 pub use external::External;

@@ -193,5 +193,4 @@ fn target(name: &str, port: u16, record: &RData) -> Option<model::LabelSet> {
 }
 
 #[cfg(test)]
-#[path = "dns/tests.rs"]
 mod tests;

@@ -7,8 +7,8 @@ use std::path::Path;
 use promql::ast::{AggregateOp, BinaryExpr, BinaryOp, MatchCardinality, NodeKind, RangeMode};
 use promql::function::FunctionSpec;
 use promql::{ParserOptions, parse_with};
+use promql_script::{EvalCase, ScriptCommand};
 
-use crate::promqltest::script::{self, EvalCase, ScriptCommand};
 use crate::scripts::scripts_in;
 
 const MODIFIERS: [&str; 12] = [
@@ -77,7 +77,7 @@ fn own_scripts_evaluate_the_whole_language() {
     let mut covered = BTreeSet::new();
     for path in ["stock", "delayed"].iter().flat_map(|mode| scripts_in(&folder.join(mode))) {
         let text = std::fs::read_to_string(&path).expect("readable");
-        for command in script::parse(&text).expect("the script is well formed") {
+        for command in promql_script::parse(&text).expect("the script is well formed") {
             if let ScriptCommand::Eval(eval) = command
                 && expects_a_result(&eval)
             {

@@ -2,6 +2,7 @@
 //! and parses again to the same.
 
 use promql::{Expr, NESTING_MAX, ParserOptions, parse, parse_selector, parse_with};
+use seeded_random::RandomNumbers;
 
 /// How many mutants each seed has.
 const MUTANTS: usize = 400;
@@ -63,30 +64,18 @@ const SPLICES: &[&str] = &[
     "99999999999999y",
 ];
 
-/// A small generator of numbers (SplitMix64), so that a failure names its seed.
-struct RandomNumbers(u64);
-
-impl RandomNumbers {
-    fn below(&mut self, bound: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((mixed ^ (mixed >> 31)) % bound.max(1) as u64) as usize
+/// Returns an offset between two characters.
+fn pick_position(text: &str, numbers: &mut RandomNumbers) -> usize {
+    let mut at = numbers.below(text.len() + 1);
+    while !text.is_char_boundary(at) {
+        at -= 1;
     }
-
-    /// Returns an offset between two characters.
-    fn position(&mut self, text: &str) -> usize {
-        let mut at = self.below(text.len() + 1);
-        while !text.is_char_boundary(at) {
-            at -= 1;
-        }
-        at
-    }
+    at
 }
 
 fn mutate(text: &mut String, numbers: &mut RandomNumbers) {
-    let a = numbers.position(text);
-    let b = numbers.position(text);
+    let a = pick_position(text, numbers);
+    let b = pick_position(text, numbers);
     let from = a.min(b);
     let to = a.max(b).min(a.min(b) + 12);
     let to = (from..=to).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(from);
@@ -96,7 +85,7 @@ fn mutate(text: &mut String, numbers: &mut RandomNumbers) {
         2 => text.replace_range(from..to, SPLICES[numbers.below(SPLICES.len())]),
         _ => {
             let copy = text[from..to].to_owned();
-            let at = numbers.position(text);
+            let at = pick_position(text, numbers);
             text.insert_str(at, &copy);
         }
     }
@@ -121,7 +110,7 @@ fn mutants_are_refused_or_read_back() {
     for (index, seed) in SEEDS.iter().enumerate() {
         parse_with(seed, ParserOptions::everything()).unwrap_or_else(|e| panic!("{seed}: {e}"));
         for mutant in 0..MUTANTS {
-            let mut numbers = RandomNumbers((index * MUTANTS + mutant) as u64);
+            let mut numbers = RandomNumbers::new((index * MUTANTS + mutant) as u64);
             let mut query = (*seed).to_owned();
             for _ in 0..=numbers.below(4) {
                 mutate(&mut query, &mut numbers);

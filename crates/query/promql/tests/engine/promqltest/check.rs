@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use model::{FloatHistogram, LabelSet, TimestampMs};
 use promql::{MatrixSeries, QueryError, QueryResult, QueryValue};
+use promql_script::{EvalCase, EvalKind, ExpectedAnnotations, TextMatch};
 
 use super::same::{almost_equal, is_expected};
-use super::script::{EvalCase, EvalKind, ExpectedAnnotations, TextMatch};
 use promql::notation::{SequenceValue, SeriesLine};
 
 /// Compares the outcome of a case with what it expects.

@@ -1,25 +1,21 @@
 //! A runner of scripts in Prometheus's promqltest format: `clear`, `load`, `eval instant`, `eval range`.
 //!
-//! [`script`] reads a script, [`starts`] its start timestamps, `promql::notation` its series, which are held in
-//! memory with the [`nhcb`] twins of classic histograms; [`check`] compares results with expectations by the
+//! [`promql_script`] reads a script, and `promql::notation` its series, which are held in
+//! memory with the native twins of classic histograms; [`check`] compares results with expectations by the
 //! rules of [`same`], [`rerun`] says which other queries must yield the same. A script is evaluated case by
 //! case: a case that fails does not stop those after it.
 
 pub(crate) mod check;
-mod nhcb;
 mod rerun;
 pub(crate) mod same;
-pub(crate) mod script;
-mod starts;
 
 use std::sync::Arc;
 
 use model::TimestampMs;
 use promql::notation::MemoryStorage;
 use promql::{Engine, EngineConfig, ParserOptions, QueryOptions};
+use promql_script::{EvalCase, EvalKind, ScriptCommand};
 use storage::Queryable;
-
-use self::script::{EvalCase, EvalKind, ScriptCommand};
 
 /// The outcome of a script.
 #[derive(Debug, Default)]
@@ -68,7 +64,7 @@ pub(crate) async fn run(text: &str, engine: &Engine, arrange: Arrange) -> Script
     let subject = TestSubject { engine, arrange };
     let mut report = ScriptReport::default();
     let mut memory = MemoryStorage::default();
-    for command in script::parse(text).expect("the script is well formed") {
+    for command in promql_script::parse(text).expect("the script is well formed") {
         match command {
             ScriptCommand::Clear => memory = MemoryStorage::default(),
             ScriptCommand::Load(series) => memory.load(TimestampMs(0), series),
