@@ -10,6 +10,7 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
+use service::{AlarmInputs, MetricsRegistry};
 use tokio_util::sync::CancellationToken;
 
 use crate::limits::metrics::LimitMetrics;
@@ -85,6 +86,7 @@ service::metrics! {
         pub(crate) cutter: CutterMetrics = group,
         pub(crate) cluster: ClusterMetrics = group,
         pub(crate) limits: LimitMetrics = group,
+        alarm_inputs: AlarmInputs,
     }
 }
 
@@ -183,11 +185,17 @@ impl ExemplarMetrics {
 }
 
 impl IngesterMetrics {
+    /// Creates the metrics, registers them, and connects them to the process's alarms.
+    pub(crate) fn new(registry: &MetricsRegistry) -> Self {
+        let metrics = Self { alarm_inputs: registry.alarm_inputs(), ..Self::default() };
+        registry.register(|registry| metrics.register(registry));
+        metrics
+    }
+
     /// Counts one batch's outcome.
     pub(crate) fn count(&self, outcome: &batch::BatchOutcome) {
-        let counts = [
-            ("accepted", outcome.accepted),
-            ("duplicate", outcome.duplicate),
+        let stored_counts = [("accepted", outcome.accepted), ("duplicate", outcome.duplicate)];
+        let lost_counts = [
             ("conflicting", outcome.conflicting),
             ("out_of_order", outcome.out_of_order),
             ("too_old", outcome.too_old),
@@ -199,7 +207,10 @@ impl IngesterMetrics {
         self.heads.out_of_order.inc_by(outcome.out_of_order);
         self.heads.too_old.inc_by(outcome.too_old);
         self.heads.out_of_bound.inc_by(outcome.too_new);
-        for (result, count) in counts.into_iter().filter(|(_, count)| *count > 0) {
+        for (result, count) in lost_counts {
+            self.alarm_inputs.count_loss("norn_ingester_samples_total", &[("result", result)], count);
+        }
+        for (result, count) in stored_counts.into_iter().chain(lost_counts).filter(|(_, count)| *count > 0) {
             self.samples.get_or_create(&ResultLabel { result }).inc_by(count);
         }
     }

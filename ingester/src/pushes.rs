@@ -101,8 +101,7 @@ impl PushReceivers {
         let config = ingester.pushes.clone();
         let control = plane.group.clone();
         let feed = plane.feed.clone();
-        let metrics = PushMetrics::default();
-        context.metrics().register(|registry| metrics.register(registry));
+        let metrics = PushMetrics::new(context.metrics());
         let reporter = Arc::new(PushReporter::new(metrics));
         let pairs = Arc::new(HaPairsPort::new(control.clone(), session.clone(), shards, config.ha_pairs));
         let states = session.watch();

@@ -116,8 +116,7 @@ impl IngesterRole {
         };
         let control = ControlPlane::start(control, &host, addresses.clone()).await?;
         let chunks_dir = data.chunks_dir()?;
-        let metrics = IngesterMetrics::default();
-        context.metrics().register(|registry| metrics.register(registry));
+        let metrics = IngesterMetrics::new(context.metrics());
         let shards = Arc::new(HostedShards::new(config.build_reserve_bytes));
         let pushes = PushReceivers::new(&config, context, &control, session.clone(), writer, shards.clone());
         let series_use = SeriesUse::new(shards.clone(), metrics.limits.clone());

@@ -9,6 +9,8 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
+use service::alarm_inputs::{DeliveryDelay, format_labels};
+use service::{AlarmInputs, MetricsRegistry};
 
 use crate::delivery::{DeliveryOutcome, DeliveryResult};
 use crate::queues::{DeliveryReport, IntegrationKey};
@@ -86,10 +88,18 @@ service::metrics! {
             = "alertmanager_config_last_reload_success_timestamp_seconds",
         /// Whether this process holds the notification lease
         pub(crate) may_notify: Gauge = "norn_alertmanager_notifies",
+        alarm_inputs: AlarmInputs,
     }
 }
 
 impl NotifierMetrics {
+    /// Creates the metrics, registers them, and connects them to the process's alarms.
+    pub(crate) fn new(registry: &MetricsRegistry) -> Self {
+        let metrics = Self { alarm_inputs: registry.alarm_inputs(), ..Self::default() };
+        registry.register(|registry| metrics.register(registry));
+        metrics
+    }
+
     /// Counts one attempt, and its notification unless that is retried.
     pub(crate) fn attempted(&self, result: &DeliveryResult) {
         let DeliveryOutcome::Answered(response) = &result.outcome else { return };
@@ -117,6 +127,7 @@ impl NotifierMetrics {
 
     /// Shows the queues of a report in place of those of the one before, and counts the notifications that have expired.
     pub(crate) fn show_queues(&self, before: &DeliveryReport, report: &DeliveryReport) {
+        self.alarm_inputs.set_delivery_delay(find_longest_delay(report));
         for (key, kinds) in &report.expired {
             for kind in kinds {
                 self.count_failed(&key.integration, *kind);
@@ -151,4 +162,12 @@ impl NotifierMetrics {
             self.reload_success_time_seconds.set(now_ms.seconds());
         }
     }
+}
+
+fn find_longest_delay(report: &DeliveryReport) -> Option<DeliveryDelay> {
+    let (key, status) = report.integrations.iter().max_by_key(|(_, status)| status.delay)?;
+    let index = key.index.to_string();
+    let integration =
+        format_labels(&[("receiver", &key.receiver), ("integration", &key.integration), ("index", &index)]);
+    Some(DeliveryDelay { integration, delay: status.delay })
 }

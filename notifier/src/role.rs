@@ -58,8 +58,7 @@ impl NotifierRole {
         store: Arc<dyn NotifierStore>,
         setup: NotifierSetup,
     ) -> Self {
-        let metrics = NotifierMetrics::default();
-        context.metrics().register(|registry| metrics.register(registry));
+        let metrics = NotifierMetrics::new(context.metrics());
         let notifier = Self {
             config,
             context: context.clone(),

@@ -26,7 +26,7 @@ use http::header::{
     RETRY_AFTER, TE, TRANSFER_ENCODING, UPGRADE, WWW_AUTHENTICATE,
 };
 use http::{HeaderValue, Method, StatusCode};
-use http_client::{HttpClientSettings, HttpPool, HttpRequestHead};
+use http_client::{HttpClientError, HttpClientSettings, HttpPool, HttpRequestHead};
 use model::ErrorKind;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
@@ -76,6 +76,15 @@ service::metrics! {
     struct ForwardMetrics in "norn_querier" {
         /// Pushes that were refused here as too large or unreadable; their samples are lost
         refused: Counter = "pushes_refused",
+        alarm_inputs: service::AlarmInputs,
+    }
+}
+
+impl ForwardMetrics {
+    fn count_refused(&self) {
+        self.refused.inc();
+        // The request was not decoded, so it counts as one sample.
+        self.alarm_inputs.count_loss("norn_querier_pushes_refused_total", &[], 1);
     }
 }
 
@@ -85,12 +94,13 @@ pub(crate) fn routes(
     config: &QuerierConfig,
     context: &ServiceContext,
 ) -> RouteTable {
-    let forwarder = PushForwarder::new(session, MemberRole::Ingester, config);
+    let mut forwarder = RequestForwarder::new(session, MemberRole::Ingester, config);
+    forwarder.metrics.alarm_inputs = context.metrics().alarm_inputs();
     context.metrics().register(|registry| forwarder.metrics.register(registry));
     let samples = intake::REMOTE_WRITE_ENDPOINTS.into_iter().chain(intake::OTLP_ENDPOINTS);
-    let routes = samples.map(|endpoint| endpoint.serve(post(push))).chain([
-        intake::PUSHED_GROUPS_ENDPOINT.serve(get(push)),
-        intake::PUSH_GROUP_ENDPOINT.serve(on(&[Method::PUT, Method::POST, Method::DELETE], push)),
+    let routes = samples.map(|endpoint| endpoint.serve(post(forward_request))).chain([
+        intake::PUSHED_GROUPS_ENDPOINT.serve(get(forward_request)),
+        intake::PUSH_GROUP_ENDPOINT.serve(on(&[Method::PUT, Method::POST, Method::DELETE], forward_request)),
     ]);
     RouteTable::with_state(Arc::new(forwarder), routes)
 }
@@ -103,12 +113,13 @@ pub(crate) fn alertmanager_routes(session: Arc<ClusterSession>, config: &Querier
         ("/api/v2/{*rest}", Access::Silence),
     ];
     let routes = paths.map(|(path, access)| {
-        Endpoint::new(access, path, "Forward to the built-in Alertmanager").serve(any(ask_alertmanager))
+        Endpoint::new(access, path, "Forward to the built-in Alertmanager").serve(any(forward_to_alertmanager))
     });
-    RouteTable::with_state(Arc::new(PushForwarder::new(session, MemberRole::Alertmanager, config)), routes)
+    RouteTable::with_state(Arc::new(RequestForwarder::new(session, MemberRole::Alertmanager, config)), routes)
 }
 
-struct PushForwarder {
+/// Forwards requests to the members of one role.
+struct RequestForwarder {
     session: Arc<ClusterSession>,
     /// Role whose members answer.
     role: MemberRole,
@@ -119,7 +130,7 @@ struct PushForwarder {
     scheme: UrlScheme,
     load: RecentLoad,
     /// Until when each member that failed to answer is asked last. Old entries are removed.
-    silent: Mutex<BTreeMap<String, Instant>>,
+    demoted_until: Mutex<BTreeMap<String, Instant>>,
     metrics: ForwardMetrics,
     log: LossLog,
 }
@@ -133,25 +144,41 @@ struct ForwardedRequest {
     body: Bytes,
 }
 
-async fn push(State(forward): State<Arc<PushForwarder>>, request: Request) -> Response {
+/// Why a member gave no response that the sender could use.
+#[derive(Debug, thiserror::Error)]
+enum ForwardError {
+    #[error("no {0} is live")]
+    NoMember(MemberRole),
+    #[error(transparent)]
+    Connection(HttpClientError),
+    #[error("{address} expects HTTPS: give this querier an --http.config.file with tls_config")]
+    ExpectsTls { address: String },
+    #[error("{address} is not responding")]
+    MemberLeft { address: String },
+}
+
+/// Reads a request in full, so that it can be sent more than once, and returns the response of a member.
+async fn forward_request(State(forwarder): State<Arc<RequestForwarder>>, request: Request) -> Response {
     let (mut parts, body) = request.into_parts();
     let caller = Caller::from_request(&parts.extensions);
     if caller.tenant().is_some() {
-        if forward.session.state().level < ClusterLevel::TENANTS {
-            return later(
+        if forwarder.session.state().level < ClusterLevel::TENANTS {
+            return retry_later(
                 "tenants need cluster level 4, which all members enforce: finish the upgrade (norn admin level)",
             );
         }
-        name_tenants(&mut parts.headers, &caller);
+        set_tenant_headers(&mut parts.headers, &caller);
     }
     let memory = request_body::request_memory(&parts.extensions);
     let body = match request_body::read_body(body, BODY_BYTES_MAX, &memory).await {
         Ok(body) => body,
-        Err(error) if error.kind() == ErrorKind::Unavailable => return later(&error.to_string()),
+        // Memory is short at the moment. The sender keeps its samples on a 503.
+        Err(error) if error.kind() == ErrorKind::Unavailable => return retry_later(&error.to_string()),
         Err(error) => {
-            if forward.role == MemberRole::Ingester {
-                forward.metrics.refused.inc();
-                forward
+            // The sender drops its samples on a 400, and no ingester will count that loss.
+            if forwarder.role == MemberRole::Ingester {
+                forwarder.metrics.count_refused();
+                forwarder
                     .log
                     .warn("forwarded_push", "bad_request", 1, || format!("{}: {error}", parts.uri.path()));
             }
@@ -160,24 +187,25 @@ async fn push(State(forward): State<Arc<PushForwarder>>, request: Request) -> Re
     };
     HOP_BY_HOP_HEADERS.iter().for_each(|name| drop(parts.headers.remove(name)));
     let path_and_query = parts.uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
-    let addresses = forward.order(&forward.session.state(), &sender_of(&parts), body.len());
-    let push = ForwardedRequest { method: parts.method, path_and_query, headers: parts.headers, body };
-    let response = tokio::time::timeout(TIMEOUT, forward.send(&addresses, &push)).await;
-    response.unwrap_or_else(|_| later(&format!("no {} answered in time", forward.role)))
+    let addresses = forwarder.rank_members(&forwarder.session.state(), &sender_of(&parts), body.len());
+    let request = ForwardedRequest { method: parts.method, path_and_query, headers: parts.headers, body };
+    let response = tokio::time::timeout(TIMEOUT, forwarder.send(&addresses, &request)).await;
+    response.unwrap_or_else(|_| retry_later(&format!("no {} answered in time", forwarder.role)))
 }
 
-fn name_tenants(headers: &mut HeaderMap, caller: &Caller) {
+fn set_tenant_headers(headers: &mut HeaderMap, caller: &Caller) {
     let tenants = HeaderValue::try_from(caller.tenants().join("|")).expect("names of tenants are ASCII");
     TENANT_HEADERS.iter().for_each(|name| drop(headers.remove(*name)));
     headers.insert(HeaderName::try_from(TENANT_HEADERS[0]).expect("it is a header's name"), tenants);
     headers.insert(NEEDS_ACCESS_FILE, HeaderValue::from_static("true"));
 }
 
-async fn ask_alertmanager(State(forward): State<Arc<PushForwarder>>, mut request: Request) -> Response {
-    let is_there = forward.session.state().live(MemberRole::Alertmanager).next().is_some();
-    if is_there {
-        forward.was_seen.store(true, Ordering::Relaxed);
-    } else if !forward.was_seen.load(Ordering::Relaxed) {
+async fn forward_to_alertmanager(State(forwarder): State<Arc<RequestForwarder>>, mut request: Request) -> Response {
+    let is_live = forwarder.session.state().live(MemberRole::Alertmanager).next().is_some();
+    if is_live {
+        forwarder.was_seen.store(true, Ordering::Relaxed);
+    } else if !forwarder.was_seen.load(Ordering::Relaxed) {
+        // An Alertmanager that was seen before is probably restarting, and its clients get a 503 instead.
         let message = "no Alertmanager runs in this cluster: start norn alertmanager";
         return (StatusCode::NOT_FOUND, Json(json!({ "code": 404, "message": message }))).into_response();
     }
@@ -185,10 +213,10 @@ async fn ask_alertmanager(State(forward): State<Arc<PushForwarder>>, mut request
         let key = HeaderValue::try_from(Uuid::new_v4().to_string()).expect("it is ASCII");
         request.headers_mut().insert(IDEMPOTENCY_KEY.clone(), key);
     }
-    push(State(forward), request).await
+    forward_request(State(forwarder), request).await
 }
 
-impl PushForwarder {
+impl RequestForwarder {
     fn new(session: Arc<ClusterSession>, role: MemberRole, config: &QuerierConfig) -> Self {
         let client = &config.push_client;
         Self {
@@ -199,7 +227,7 @@ impl PushForwarder {
             write_credentials: config.write_credentials,
             scheme: if client.tls == TlsClient::default() { UrlScheme::Http } else { UrlScheme::Https },
             load: RecentLoad::default(),
-            silent: Mutex::default(),
+            demoted_until: Mutex::default(),
             metrics: ForwardMetrics::default(),
             log: LossLog::default(),
         }
@@ -207,86 +235,89 @@ impl PushForwarder {
 
     /// Returns the members' addresses in the order in which to try them for a sender's request. Among notifiers the active one
     /// answers, so that a client sees its new silence at once.
-    fn order(&self, state: &ControlState, sender: &[u8], bytes: usize) -> Vec<String> {
+    fn rank_members(&self, state: &ControlState, sender: &[u8], bytes: usize) -> Vec<String> {
         let zone = &self.session.config().zone;
-        let notifies = state.leases.get(NOTIFIER_LEASE).map(|lease| lease.holder);
+        let active_notifier = state.leases.get(NOTIFIER_LEASE).map(|lease| lease.holder);
         let mut nodes: Vec<_> = state.live(self.role).map(|member| member.node).collect();
-        let mut silent = self.silent.lock();
-        silent.retain(|_, until| Instant::now() < *until);
+        let mut demoted_until = self.demoted_until.lock();
+        demoted_until.retain(|_, until| Instant::now() < *until);
         let rank = |node: &_| {
             let member = &state.members[node];
-            (silent.contains_key(&member.http_address), notifies != Some(member.node), member.zone != *zone)
+            (demoted_until.contains_key(&member.http_address), active_notifier != Some(member.node), member.zone != *zone)
         };
         if self.role == MemberRole::Ingester {
+            // A sender stays with one ingester, whose writer already knows the sender's series.
             nodes = rendezvous::preference(sender, nodes);
         }
         nodes.sort_by_key(rank);
         if self.role == MemberRole::Ingester && !nodes.is_empty() {
-            let equals = nodes.partition_point(|node| rank(node) == rank(&nodes[0]));
-            let chosen = self.load.choose(&nodes[..equals], bytes);
-            nodes[..=chosen].rotate_right(1);
+            let best_count = nodes.partition_point(|node| rank(node) == rank(&nodes[0]));
+            let position = self.load.choose(&nodes[..best_count], bytes);
+            nodes[..=position].rotate_right(1);
         }
         nodes.iter().map(|node| state.members[node].http_address.clone()).collect()
     }
 
     /// Sends a request to one member, and sets `receipt` when that begins to read it.
-    async fn ask(
+    async fn call_member(
         &self,
         address: &str,
-        push: &ForwardedRequest,
+        request: &ForwardedRequest,
         receipt: watch::Sender<bool>,
-    ) -> Result<Response, String> {
+    ) -> Result<Response, ForwardError> {
         let mut connection = self.pool.session(address);
         connection.report_receipt(receipt);
         let url = HttpUrl {
             scheme: self.scheme,
             address: address.to_owned(),
-            path_and_query: push.path_and_query.clone(),
+            path_and_query: request.path_and_query.clone(),
             user: None,
         };
-        let request = HttpRequestHead {
-            method: push.method.clone(),
+        let head = HttpRequestHead {
+            method: request.method.clone(),
             url: &url,
-            headers: &push.headers,
-            body: push.body.clone(),
+            headers: &request.headers,
+            body: request.body.clone(),
         };
-        let reply = if push.method.is_safe() || self.write_credentials == WriteCredentials::Querier {
-            connection.send(request).await
+        let reply = if request.method.is_safe() || self.write_credentials == WriteCredentials::Querier {
+            connection.send(head).await
         } else {
-            connection.relay(request).await
+            connection.relay(head).await
         };
-        let reply = reply.map_err(|error| self.failed(address, error.to_string()))?;
+        let reply = reply.map_err(|error| self.handle_connection_error(address, error))?;
         let status = reply.status();
-        let reported = FORWARDED_HEADERS.iter().filter_map(|name| {
-            let value = reply.header(name);
-            Some((name.clone(), HeaderValue::from_str(value).ok().filter(|_| !value.is_empty())?))
-        });
-        let reported: HeaderMap = reported.collect();
+        let mut headers = HeaderMap::new();
+        for name in &FORWARDED_HEADERS {
+            let text = reply.header(name);
+            if !text.is_empty() && let Ok(value) = HeaderValue::from_str(text) {
+                headers.insert(name.clone(), value);
+            }
+        }
         let body = connection.read(reply, RESPONSE_BYTES_MAX).await;
-        let body = body.map_err(|error| self.failed(address, error.to_string()))?;
+        let body = body.map_err(|error| self.handle_connection_error(address, error))?;
         if status == StatusCode::BAD_REQUEST && body == TLS_WANTED {
             // The sender would think that it made a mistake, and drop its samples.
-            let advice = "give this querier an --http.config.file with tls_config";
-            return Err(format!("{address} expects HTTPS: {advice}"));
+            return Err(ForwardError::ExpectsTls { address: address.to_owned() });
         }
         let mut response = Response::new(Body::from(body));
         *response.status_mut() = status;
-        *response.headers_mut() = reported;
+        *response.headers_mut() = headers;
         Ok(response)
     }
 
-    fn failed(&self, address: &str, reason: String) -> String {
-        self.ask_last(address, SILENT_FOR);
-        reason
+    fn handle_connection_error(&self, address: &str, error: HttpClientError) -> ForwardError {
+        self.demote(address, SILENT_FOR);
+        ForwardError::Connection(error)
     }
 
-    fn ask_last(&self, address: &str, duration: Duration) {
-        self.silent.lock().insert(address.to_owned(), Instant::now() + duration);
+    /// Ranks a member last for a while, so that not every request has to discover its failure.
+    fn demote(&self, address: &str, duration: Duration) {
+        self.demoted_until.lock().insert(address.to_owned(), Instant::now() + duration);
     }
 }
 
 /// Asks the sender to retry later.
-fn later(reason: &str) -> Response {
+fn retry_later(reason: &str) -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, [(RETRY_AFTER, "1")], format!("{reason}\n")).into_response()
 }
 

@@ -6,6 +6,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
+use service::{AlarmInputs, MetricsRegistry};
 use storage::AppendOutcome;
 
 use crate::ScraperError;
@@ -108,10 +109,18 @@ service::metrics! {
         pub(crate) fenced: Counter = "norn_scraper_fenced_scrapes",
         /// Targets whose series got their staleness markers too early, or not at all, after a removal or a takeover
         pub(crate) failed_endings: Counter = "norn_scraper_series_endings_failed",
+        alarm_inputs: AlarmInputs,
     }
 }
 
 impl ScraperMetrics {
+    /// Creates the metrics, registers them, and connects them to the process's alarms.
+    pub(crate) fn new(registry: &MetricsRegistry) -> Self {
+        let metrics = Self { alarm_inputs: registry.alarm_inputs(), ..Self::default() };
+        registry.register(|registry| metrics.register(registry));
+        metrics
+    }
+
     /// Records the time between the starts of two scrapes.
     pub(crate) fn observe_interval(&self, interval_ms: u64, actual_seconds: f64) {
         let labels = IntervalLabels { interval: format_duration_ms(interval_ms) };
@@ -166,6 +175,12 @@ impl ScraperMetrics {
     }
 
     pub(crate) fn count_dropped(&self, reason: DropReason, samples: usize) {
-        self.dropped.get_or_create(&DropLabels { reason: reason.as_str() }).inc_by(samples as u64);
+        let reason = reason.as_str();
+        self.dropped.get_or_create(&DropLabels { reason }).inc_by(samples as u64);
+        self.alarm_inputs.count_loss(
+            "norn_scraper_samples_dropped_total",
+            &[("reason", reason)],
+            samples as u64,
+        );
     }
 }

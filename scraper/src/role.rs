@@ -94,8 +94,7 @@ impl Scraper {
         if config.waiting_samples_max == 0 {
             return Err(ScraperError::BadConfig("waiting_samples_max must not be 0".to_owned()));
         }
-        let metrics = ScraperMetrics::default();
-        context.metrics().register(|registry| metrics.register(registry));
+        let metrics = ScraperMetrics::new(context.metrics());
         let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
         let buffer = WriteBuffer::new(
             session.clone(),

@@ -6,6 +6,7 @@ use intake::{Protocol, PushObserver, PushOutcome, PushRefusal, PushVerdict, Refu
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
+use service::{AlarmInputs, MetricsRegistry};
 use session::LossLog;
 use tracing::info;
 
@@ -43,10 +44,18 @@ service::metrics! {
         dropped: Family<ProtocolLabel, Counter> = "samples_dropped",
         /// Samples and histograms that are not stored, by reason; all but ha_standby are lost
         refused: Family<RefusalLabel, Counter> = "samples_refused",
+        alarm_inputs: AlarmInputs,
     }
 }
 
 impl PushMetrics {
+    /// Creates the metrics, registers them, and connects them to the process's alarms.
+    pub(crate) fn new(registry: &MetricsRegistry) -> Self {
+        let metrics = Self { alarm_inputs: registry.alarm_inputs(), ..Self::default() };
+        registry.register(|registry| metrics.register(registry));
+        metrics
+    }
+
     fn count_refused(&self, protocol: Protocol, reason: RefusalReason, samples: u64) {
         let label = RefusalLabel { protocol: protocol.as_str(), reason: reason.as_str() };
         self.refused.get_or_create(&label).inc_by(samples);
@@ -78,6 +87,8 @@ impl PushObserver for PushReporter {
         let origin = protocol.as_str();
         let reason = refusal.reason.as_str();
         if refusal.reason != RefusalReason::HaStandby {
+            let labels = [("protocol", origin), ("reason", reason)];
+            self.metrics.alarm_inputs.count_loss("norn_push_samples_refused_total", &labels, refusal.samples);
             self.log.warn(origin, reason, refusal.samples, || refusal.example.clone());
         } else if self.log.try_log(origin, reason, INTENDED_LOG_INTERVAL) {
             let example = LossLog::shorten(&refusal.example);

@@ -8,6 +8,7 @@
 //! 3. [`ServiceContext::spawn`] runs workers: a panic or an error makes the process not ready, with that reason;
 //! 4. [`ServiceContext::stop`] makes the process not ready, cancels [`ServiceContext::shutdown`], and waits for the workers.
 
+pub mod alarm_inputs;
 mod backoff;
 mod blocking;
 pub mod connection_limit;
@@ -24,6 +25,7 @@ pub mod spans;
 pub mod tcp;
 pub mod tls;
 
+pub use alarm_inputs::AlarmInputs;
 pub use backoff::Backoff;
 pub use blocking::{BlockingLimit, WorkSize, blocking};
 pub use context::ServiceContext;

@@ -8,16 +8,24 @@ use axum::http::{HeaderMap, header};
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 
+use crate::AlarmInputs;
+
 /// The metrics registry; clones share it.
 #[derive(Clone, Default)]
 pub struct MetricsRegistry {
     registry: Arc<Mutex<Registry>>,
+    alarm_inputs: AlarmInputs,
 }
 
 impl MetricsRegistry {
     /// Registers the metrics of a part of the process, which keeps the handles.
     pub fn register<T>(&self, register: impl FnOnce(&mut Registry) -> T) -> T {
         register(&mut self.registry.lock())
+    }
+
+    /// Returns the figures that this process's alarms read.
+    pub fn alarm_inputs(&self) -> AlarmInputs {
+        self.alarm_inputs.clone()
     }
 
     /// Returns all metrics as OpenMetrics text. Collectors run here: they may read `/proc`.

@@ -123,7 +123,7 @@ impl RemoteEndpoint {
 
     /// Counts samples that are never sent, and logs a line each time the total has doubled.
     pub(super) fn count_dropped(&self, count: usize, reason: &str) {
-        let before = self.metrics.dropped.inc_by(count as u64);
+        let before = self.metrics.count_dropped(count as u64);
         let total = before + count as u64;
         if total.checked_ilog2() != before.checked_ilog2() {
             warn!(remote = self.config.name, reason, total, "samples dropped from remote write");
@@ -134,7 +134,7 @@ impl RemoteEndpoint {
     pub(super) fn count_stored(&self, written: u64, sent: u64) -> u64 {
         let stored = written.min(sent);
         self.metrics.sent.inc_by(stored);
-        self.metrics.failed.inc_by(sent - stored);
+        self.metrics.count_failed(sent - stored);
         stored
     }
 }

@@ -90,11 +90,7 @@ impl RemoteReceivers {
         if running.is_empty() && configs.is_empty() {
             return Ok(());
         }
-        let metrics = self.metrics.get_or_init(|| {
-            let metrics = RemoteMetrics::default();
-            context.metrics().register(|registry| metrics.register(registry));
-            metrics
-        });
+        let metrics = self.metrics.get_or_init(|| RemoteMetrics::new(context.metrics()));
         let old: Vec<RemoteWrite> =
             running.iter().map(|one| one.receiver.endpoint().config.clone()).collect();
         let predecessors = reload::predecessors(&old, configs);

@@ -172,7 +172,7 @@ impl RemoteReceiver {
         if tokio::time::timeout(FLUSH_DEADLINE, send_all).await.is_err() {
             let queue = self.queue.lock();
             let count = queue.len() + queue.in_flight();
-            endpoint.metrics.dropped.inc_by(count as u64);
+            endpoint.metrics.count_dropped(count as u64);
             warn!(
                 remote = endpoint.config.name,
                 count, "samples not sent before shutdown or removal of the receiver"

@@ -1,4 +1,5 @@
-//! Raises the alarms that follow from this process's own metrics and its disk. Nothing is scraped, stored or queried for them.
+//! Raises the alarms that follow from what the parts of this process report, and from its disk.
+//! Nothing is scraped, stored or queried for them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
@@ -8,19 +9,11 @@ use std::time::Duration;
 
 use alerts::Alarm;
 use service::ServiceContext;
+use service::alarm_inputs::{DeliveryDelay, LossesBySeries};
 use session::ClusterSession;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The counters of samples that are not stored or not forwarded, each with the labels of those of its series that are no loss.
-const LOST_SAMPLES: [(&str, &[&str]); 6] = [
-    ("norn_ingester_samples_total", &["result=\"accepted\"", "result=\"duplicate\""]),
-    ("norn_push_samples_refused_total", &["reason=\"ha_standby\""]),
-    ("norn_querier_pushes_refused_total", &[]),
-    ("norn_scraper_samples_dropped_total", &[]),
-    ("prometheus_remote_storage_samples_dropped_total", &[]),
-    ("prometheus_remote_storage_samples_failed_total", &[]),
-];
 /// How many checks back losses are counted: two minutes.
 const LOSS_WINDOW_CHECKS: usize = 12;
 /// A few samples are refused whenever a target or a series changes hands. Losses raise the alarm if there are this many,
@@ -28,9 +21,8 @@ const LOSS_BURST: u64 = 1000;
 /// or if the first and the last are this many checks apart.
 const LOSS_SPREAD_CHECKS: usize = 5;
 
-/// How long the oldest undelivered notification of an integration has been due.
-const DELIVERY_DELAY: &str = "norn_alertmanager_delivery_delay_seconds";
-const DELIVERY_DELAY_SECONDS_MAX: f64 = 60.0;
+/// How long a notification may be due before the alarm is raised.
+const DELIVERY_DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// A disk is almost full when less than one in this many of its bytes are free,
 const FREE_SHARE_MIN: u64 = 10;
@@ -43,56 +35,37 @@ pub(crate) async fn run(
     session: Arc<ClusterSession>,
     disk: Option<PathBuf>,
 ) -> Result<(), Infallible> {
-    let check = |alarm| session.alarm_check(alarm, Duration::ZERO);
-    let (mut samples, mut notifications) = (check(Alarm::SamplesDropped), check(Alarm::NotificationsFailing));
-    let mut space = check(Alarm::DiskAlmostFull);
+    let mut samples = session.alarm_check(Alarm::SamplesDropped, Duration::ZERO);
+    let mut notifications = session.alarm_check(Alarm::NotificationsFailing, Duration::ZERO);
+    let mut space = session.alarm_check(Alarm::DiskAlmostFull, Duration::ZERO);
+    let inputs = context.metrics().alarm_inputs();
     let mut losses = RecentLosses::default();
     let watch = async {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            let (metrics, disk) = (context.metrics().clone(), disk.clone());
-            let read = service::blocking(move || (metrics.encode(), disk.as_deref().and_then(full_disk)));
-            let Ok((metrics, full)) = read.await else { continue };
-            samples.report(losses.update(&metrics));
-            notifications.report(late_notifications(&metrics));
-            space.report(full);
+            samples.report(losses.update(inputs.take_losses()));
+            notifications.report(inputs.delivery_delay().and_then(describe_late_delivery));
+            let disk = disk.clone();
+            if let Ok(cause) = service::blocking(move || disk.as_deref().and_then(full_disk)).await {
+                space.report(cause);
+            }
         }
     };
     context.shutdown().run_until_cancelled(watch).await;
     Ok(())
 }
 
-/// Returns the series of one metric, as text, with their values.
-fn series_of<'a>(metrics: &'a str, name: &'a str) -> impl Iterator<Item = (&'a str, f64)> {
-    let lines = metrics
-        .lines()
-        .filter(move |line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(['{', ' '])));
-    lines.filter_map(|line| {
-        line.rsplit_once(' ').and_then(|(series, value)| Some((series, value.parse().ok()?)))
-    })
-}
-
 /// The samples that were lost between the last checks.
 #[derive(Default)]
 struct RecentLosses {
-    totals: BTreeMap<String, u64>,
     /// For each check, the oldest first: the counters that rose, and by how much.
-    rises: VecDeque<Vec<(String, u64)>>,
+    rises: VecDeque<LossesBySeries>,
 }
 
 impl RecentLosses {
-    fn update(&mut self, metrics: &str) -> Option<String> {
-        let counters = LOST_SAMPLES.iter().flat_map(|(name, harmless)| {
-            series_of(metrics, name)
-                .filter(|(series, _)| !harmless.iter().any(|label| series.contains(label)))
-        });
-        let totals: BTreeMap<String, u64> =
-            counters.map(|(series, total)| (series.to_owned(), total as u64)).collect();
-        let rise = |(series, total): (&String, &u64)| {
-            (series.clone(), total.saturating_sub(*self.totals.get(series).unwrap_or(&0)))
-        };
-        self.rises.push_back(totals.iter().map(rise).filter(|(_, rise)| *rise > 0).collect());
-        self.totals = totals;
+    /// Adds the losses since the last check, and returns the cause of the alarm if there is one.
+    fn update(&mut self, losses: LossesBySeries) -> Option<String> {
+        self.rises.push_back(losses);
         if self.rises.len() > LOSS_WINDOW_CHECKS {
             self.rises.pop_front();
         }
@@ -108,10 +81,9 @@ impl RecentLosses {
     }
 }
 
-fn late_notifications(metrics: &str) -> Option<String> {
-    let (series, seconds) = series_of(metrics, DELIVERY_DELAY).max_by(|a, b| a.1.total_cmp(&b.1))?;
-    let integration = &series[DELIVERY_DELAY.len()..];
-    (seconds > DELIVERY_DELAY_SECONDS_MAX)
+fn describe_late_delivery(DeliveryDelay { integration, delay }: DeliveryDelay) -> Option<String> {
+    let seconds = delay.as_secs_f64();
+    (delay > DELIVERY_DELAY_MAX)
         .then(|| format!("a notification to {integration} has been due for {seconds:.0} seconds"))
 }
 
@@ -133,15 +105,17 @@ mod tests {
     /// Returns at which checks the alarm has a cause, given the total of refused samples at each.
     fn raised(totals: &[u64]) -> Vec<usize> {
         let mut losses = RecentLosses::default();
-        let check = |(index, total): &(usize, &u64)| {
-            let accepted = index * 100_000;
-            let metrics = format!(
-                "norn_ingester_samples_total{{result=\"accepted\"}} {accepted}\n\
-                 norn_ingester_samples_total{{result=\"too_old\"}} {total}\n"
-            );
-            losses.update(&metrics).is_some()
-        };
-        totals.iter().enumerate().filter(check).map(|(index, _)| index).collect()
+        let inputs = service::AlarmInputs::default();
+        let mut previous_total = 0;
+        let mut checks = Vec::new();
+        for (index, total) in totals.iter().enumerate() {
+            inputs.count_loss("refused_total", &[], total - previous_total);
+            previous_total = *total;
+            if losses.update(inputs.take_losses()).is_some() {
+                checks.push(index);
+            }
+        }
+        checks
     }
 
     #[test]
@@ -152,9 +126,10 @@ mod tests {
     }
 
     #[test]
-    fn samples_that_remote_write_drops_raise_the_alarm() {
+    fn the_alarm_names_the_series_with_the_most_losses() {
         let series = "prometheus_remote_storage_samples_dropped_total{remote_name=\"0\"}";
-        let cause = RecentLosses::default().update(&format!("{series} 5000\n"));
+        let cause = RecentLosses::default()
+            .update([(series.to_owned(), 5000), ("refused_total".to_owned(), 2000)].into());
         assert_eq!(cause, Some(format!("{series} rose by 5000 in two minutes")));
     }
 
