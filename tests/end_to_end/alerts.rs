@@ -6,7 +6,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::harness::{ApiClient, LocalCluster, RemoteWriter, free_ports, now_ms, series, until};
+use crate::harness::{ApiClient, DISK_ALARM, LocalCluster, RemoteWriter, free_ports, now_ms, series, until};
 use crate::real_programs::{ALERTMANAGER, RunningProgram, required_path};
 
 const RULES: &str = r#"
@@ -45,7 +45,9 @@ pub(crate) fn alertmanager(dir: &Path, address: &str, more: &[&str]) -> RunningP
 fn seen_by_amtool(address: &str) -> Result<Value, String> {
     let amtool = Path::new(&required_path(ALERTMANAGER)).join("usr/bin/amtool");
     let url = format!("--alertmanager.url=http://{address}");
-    let output = Command::new(amtool).args([&url, "alert", "query", "--output=json"]).output();
+    let output = Command::new(amtool)
+        .args([&url, "alert", "query", "--output=json", &format!("alertname!={DISK_ALARM}")])
+        .output();
     let output = output.map_err(|error| error.to_string())?;
     serde_json::from_slice(&output.stdout)
         .map_err(|error| format!("{error}: {}", String::from_utf8_lossy(&output.stderr)))

@@ -19,7 +19,7 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::{TlsAcceptor, rustls};
 
-use crate::harness::{ApiClient, NornProcess, free_ports, norn_command, until};
+use crate::harness::{ApiClient, DISK_ALARM, NornProcess, free_ports, norn_command, until};
 
 /// Returns a command whose home is `dir`, and for which all of AWS is at `url`.
 fn isolated_norn(dir: &Path, url: &str) -> Command {
@@ -115,8 +115,16 @@ async fn samples_and_alerts_are_signed_and_a_wrong_key_shows() {
     {
         assert_eq!(first_verified(&aws, &format!("/{name}/write")).await.access_key, key, "{name}");
     }
-    let alerts = first_verified(&aws, "/keys/api/v2/alerts").await;
-    assert!(String::from_utf8_lossy(&alerts.body).contains(r#""alertname":"Always""#), "{alerts:?}");
+    until("the signed alert", async || {
+        let requests = aws.verified("/keys/api/v2/alerts");
+        let mut bodies = requests.iter().map(|request| String::from_utf8_lossy(&request.body));
+        if bodies.any(|body| body.contains(r#""alertname":"Always""#)) {
+            Ok(())
+        } else {
+            Err(format!("{requests:?}"))
+        }
+    })
+    .await;
 
     let api = norn.api();
     until_counted(&api, "prometheus_remote_storage_samples_failed_total", "wrong").await;
@@ -289,8 +297,12 @@ async fn notifications_are_published_to_sns_within_its_limits() {
         ("wrong", "other", "topic_arn: t"),
     ]
     .map(sns);
-    let route = "route: {receiver: r, group_by: [alertname], group_wait: 0s, group_interval: 1s}";
-    let config = format!("{route}\nreceivers:\n- name: r\n  sns_configs:\n{}", integrations.concat());
+    let route = format!(
+        "route: {{receiver: r, group_by: [alertname], group_wait: 0s, group_interval: 1s, \
+         routes: [{{matchers: [alertname={DISK_ALARM}], receiver: nobody}}]}}"
+    );
+    let config =
+        format!("{route}\nreceivers:\n- name: nobody\n- name: r\n  sns_configs:\n{}", integrations.concat());
     fs::write(dir.path().join("alertmanager.yml"), config).expect("a file");
     let norn = start(dir.path(), &aws, "--alertmanager.config-file=alertmanager.yml").await;
     let api = norn.api();

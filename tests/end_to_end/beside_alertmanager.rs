@@ -7,7 +7,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use crate::alerts::alertmanager;
-use crate::harness::{ApiClient, NornProcess, WebhookInbox, free_ports, until};
+use crate::harness::{ApiClient, DISK_ALARM, NornProcess, WebhookInbox, free_ports, until};
 use crate::notifications::AmtoolClient;
 use crate::real_programs::RunningProgram;
 
@@ -263,7 +263,10 @@ fn same_for_amtool(amtool: &AmtoolClient, sides: &[ComparedSide; 2], dir: &Path)
                 "silences.json" => file.display().to_string(),
                 word => word.to_owned(),
             });
-            let words: Vec<String> = words.collect();
+            let mut words: Vec<String> = words.collect();
+            if command.starts_with("alert query") {
+                words.push(format!("alertname!={DISK_ALARM}"));
+            }
             let output = amtool.output(&side.api, &words.iter().map(String::as_str).collect::<Vec<_>>());
             let text = String::from_utf8(output.stdout).expect("text");
             if command.starts_with("silence add") {

@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 use serde_json::Value;
 
 use crate::harness::{
-    ApiClient, NornProcess, ReceivedRequest, ScrapeTarget, WebhookInbox, free_ports, until,
+    ApiClient, DISK_ALARM, NornProcess, ReceivedRequest, ScrapeTarget, WebhookInbox, free_ports, until,
 };
 use crate::real_programs::{ALERTMANAGER, required_path};
 
@@ -52,7 +52,8 @@ async fn found_notified_after(api: &ApiClient, time: &str) {
     until("a look at what was told", async || {
         let (_, text) = api.get("/api/v2/alerts/plan").await?;
         let plan: Value = serde_json::from_str(&text).map_err(|error| format!("{error}: {text}"))?;
-        let group = &plan["groups"][0];
+        let mut groups = plan["groups"].as_array().into_iter().flatten();
+        let group = groups.find(|group| group["key"].to_string().contains("AppDown")).ok_or("no group")?;
         let is_reported = group["alerts"][0]["state"] == "told";
         let is_later = group["lastLookAt"].as_str().is_some_and(|at| at > time);
         let metrics = api.get("/metrics").await?.1;
@@ -111,7 +112,7 @@ async fn a_webhook_hears_once_that_a_target_is_gone_and_once_that_it_is_back() {
     assert!(url.starts_with(&format!("http://{}/graph?g0.expr=up", api.address())), "{url}");
 
     let amtool = AmtoolClient::find();
-    let alerts = amtool.json(&api, &["alert", "query"]);
+    let alerts = amtool.json(&api, &["alert", "query", &format!("alertname!={DISK_ALARM}")]);
     assert_eq!(alerts[0]["labels"]["alertname"], "AppDown", "{alerts}");
     let id = amtool.run(&api, &["silence", "add", "alertname=Other", "--comment=why", "--author=me"]);
     // Had it died before it noted the response, telling again would be right.

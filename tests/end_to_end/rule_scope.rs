@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::clusters::start_cluster;
 use crate::harness::{
-    ApiClient, BinaryRelease, NornProcess, RemoteWriter, free_ports, now_ms, series, until,
+    ApiClient, BinaryRelease, DISK_ALARM, NornProcess, RemoteWriter, free_ports, now_ms, series, until,
 };
 use crate::stored;
 
@@ -147,7 +147,7 @@ async fn the_link_of_an_alert_shows_what_its_rule_saw() {
     let [eu, _us] = start_with_errors(dir.path(), &rules.to_string()).await;
     let api = eu.api();
     let alerts = until("all alerts", async || {
-        let alerts = api.json("/api/v2/alerts").await?;
+        let alerts = api.json(&format!("/api/v2/alerts?filter=alertname!%3D{DISK_ALARM}")).await?;
         alerts.as_array().filter(|alerts| alerts.len() == 4).cloned().ok_or_else(|| alerts.to_string())
     })
     .await;

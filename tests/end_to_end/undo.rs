@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use cluster::ClusterLevel;
+
 use crate::harness::{ApiClient, NornProcess, RemoteWriter, free_ports, norn_command, now_ms, series, until};
 
 const WINDOW_MS: i64 = 20_000;
@@ -39,7 +41,7 @@ impl HistoryBench {
         let api = norn.api();
         until("the newest level", async || {
             match api.data("/api/v1/status/cluster", &[]).await?["level"].as_u64() {
-                Some(4..) => Ok(()),
+                Some(level) if level == u64::from(ClusterLevel::NEWEST.0) => Ok(()),
                 level => Err(format!("{level:?}")),
             }
         })

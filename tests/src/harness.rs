@@ -21,7 +21,7 @@ use std::io::Write as _;
 
 pub use api::{ApiClient, ResultLabels, ResultSample};
 pub use binary::{BinaryRelease, norn_binary, norn_command, run_command};
-pub use inbox::{InboxBehaviour, ReceivedRequest, WebhookInbox, time_ms};
+pub use inbox::{DISK_ALARM, InboxBehaviour, ReceivedRequest, WebhookInbox, time_ms};
 pub use load::SteadyLoad;
 pub use local_cluster::{ListedProcess, LocalCluster, NO_SCRAPES};
 pub use ports::free_ports;

@@ -79,7 +79,9 @@ fn normal(value: &mut Value, is_present: &dyn Fn(&str) -> bool) {
 #[tokio::test]
 async fn answers_are_those_of_alertmanager() {
     let router = router();
-    let cases: Vec<Value> = serde_json::from_str(RECORDED).expect("JSON");
+    // What was the future in the recording must stay the future.
+    let recording = RECORDED.replace("2030-01-", "2100-01-");
+    let cases: Vec<Value> = serde_json::from_str(&recording).expect("JSON");
     let mut ids: Vec<(String, String)> = Vec::new();
     let mut errors = Vec::new();
     for case in &cases {

@@ -7,7 +7,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use super::{TenantClient, configure, start_standalone};
-use crate::harness::{InboxBehaviour, WebhookInbox, until};
+use crate::harness::{DISK_ALARM, InboxBehaviour, WebhookInbox, until};
 use crate::real_programs::{ALERTMANAGER, required_path};
 
 /// Silences an alert until the year 2100, and returns the id.
@@ -96,7 +96,10 @@ async fn a_tenant_sees_its_failed_notification_and_only_the_platform_inhibits_ot
     let routes = json!({
         "route": {"receiver": "pager", "group_by": ["alertname"], "group_wait": "0s", "group_interval": "1s"},
         "receivers": [{"name": "pager", "webhook_configs": [{"url": format!("http://{}/", pager.address)}]}],
-        "inhibit_rules": [{"source_matchers": ["severity=critical"], "target_matchers": ["severity=warning"]}],
+        "inhibit_rules": [{
+            "source_matchers": ["severity=critical", format!("alertname!={DISK_ALARM}")],
+            "target_matchers": ["severity=warning"],
+        }],
     });
     fs::write(dir.path().join("alertmanager.yml"), routes.to_string()).expect("a file");
     let norn = start_standalone(dir.path()).await;

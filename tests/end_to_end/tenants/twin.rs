@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::alerts::{post_alert, silence};
 use super::{TenantClient, configure, described_write, start_standalone};
-use crate::harness::{NornProcess, ScrapeTarget, WebhookInbox, now_ms, until};
+use crate::harness::{DISK_ALARM, NornProcess, ScrapeTarget, WebhookInbox, now_ms, until};
 
 const EXEMPLARS_MAX: usize = 40;
 
@@ -22,7 +22,10 @@ async fn start(dir: &Path, pager: &WebhookInbox, targets: &[(&str, &ScrapeTarget
     let routes = json!({
         "route": {"receiver": "pager", "group_by": ["namespace", "alertname"], "group_wait": "0s"},
         "receivers": [{"name": "pager", "webhook_configs": [{"url": format!("http://{}/", pager.address)}]}],
-        "inhibit_rules": [{"source_matchers": ["severity=critical"], "target_matchers": ["severity=warning"]}],
+        "inhibit_rules": [{
+            "source_matchers": ["severity=critical", format!("alertname!={DISK_ALARM}")],
+            "target_matchers": ["severity=warning"],
+        }],
     });
     fs::write(dir.join("alertmanager.yml"), routes.to_string()).expect("a file");
     let norn = start_standalone(dir).await;
@@ -63,7 +66,8 @@ async fn observe(own: &TenantClient, pager: &WebhookInbox) -> Value {
     })
     .await;
     let alerts = own.api.json("/api/v2/alerts").await.expect("its alerts");
-    let alerts = alerts.as_array().into_iter().flatten();
+    let alerts =
+        alerts.as_array().into_iter().flatten().filter(|alert| alert["labels"]["alertname"] != DISK_ALARM);
     json!({
         "metadata": own.api.data("/api/v1/metadata", &[]).await.expect("metadata"),
         "one family": own.api.data("/api/v1/metadata", &[("metric", "queue_length")]).await.expect("metadata"),

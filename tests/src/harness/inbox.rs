@@ -1,4 +1,6 @@
 //! A server that takes JSON and remembers it: an Alertmanager for rulers, or a webhook for those who notify.
+//!
+//! It does not remember the [`DISK_ALARM`].
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -10,6 +12,9 @@ use serde_json::Value;
 use tokio::net::TcpListener;
 
 use crate::harness::until;
+
+/// The one alarm that follows from the developer's machine. Any server of a test may raise it, so tests leave it out of what they count.
+pub const DISK_ALARM: &str = "NornDiskAlmostFull";
 
 /// How the server answers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -67,13 +72,15 @@ impl WebhookInbox {
     async fn take(&self, headers: &HeaderMap, body: &Bytes) -> StatusCode {
         let key = headers.get("idempotency-key").map(|key| key.to_str().expect("a text").to_owned());
         let behaviour = *self.behaviour.lock().expect("nobody panics with it");
-        let got = ReceivedRequest {
+        let mut got = ReceivedRequest {
             at_ms: model::TimestampMs::now().0,
             key: key.unwrap_or_default(),
             body: serde_json::from_slice(body).expect("JSON"),
             behaviour,
         };
-        self.got.lock().expect("nobody panics with it").push(got);
+        if strip_disk_alarm(&mut got.body) {
+            self.got.lock().expect("nobody panics with it").push(got);
+        }
         match behaviour {
             InboxBehaviour::Takes => StatusCode::OK,
             InboxBehaviour::Fails => StatusCode::INTERNAL_SERVER_ERROR,
@@ -114,8 +121,43 @@ impl WebhookInbox {
     }
 }
 
+/// Removes the disk alarm from a ruler's list of alerts or a webhook's message. Returns false if that was all it held.
+fn strip_disk_alarm(body: &mut Value) -> bool {
+    let alerts = if body.is_array() { Some(body) } else { body.get_mut("alerts") };
+    match alerts {
+        Some(Value::Array(alerts)) if !alerts.is_empty() => {
+            alerts.retain(|alert| alert["labels"]["alertname"] != DISK_ALARM);
+            !alerts.is_empty()
+        }
+        _ => true,
+    }
+}
+
 /// Reads a time of an alert, ms since 1970.
 pub fn time_ms(value: &Value) -> i64 {
     let time = value.as_str().and_then(|text| text.parse::<jiff::Timestamp>().ok());
     time.unwrap_or_else(|| panic!("{value} is no time")).as_millisecond()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::harness::ApiClient;
+
+    #[tokio::test]
+    async fn only_the_disk_alarm_is_left_out() {
+        let inbox = WebhookInbox::start().await;
+        let api = ApiClient::new(&inbox.address);
+        let [disk, other] =
+            [DISK_ALARM, "NornRulesFailing"].map(|name| json!({"labels": {"alertname": name}}));
+        for body in
+            [json!([disk]), json!({"alerts": [disk]}), json!([disk, other]), json!({"alerts": [other]})]
+        {
+            assert_eq!(api.post_json("/", &body).await.expect("an answer").0, 200);
+        }
+        let bodies: Vec<Value> = inbox.got().into_iter().map(|request| request.body).collect();
+        assert_eq!(bodies, [json!([other]), json!({"alerts": [other]})]);
+    }
 }

@@ -188,7 +188,8 @@ impl Drop for NornProcess {
 
 /// Sends a signal to a process that this run started.
 pub fn send_signal(pid: u32, signal: &str) {
-    let status = Command::new("kill").args([format!("-{signal}"), pid.to_string()]).status();
+    // Every shell has `kill` built in, while small systems lack the program.
+    let status = Command::new("sh").args(["-c", &format!("kill -{signal} {pid}")]).status();
     assert!(status.is_ok_and(|status| status.success()), "kill -{signal} {pid}");
 }
 
