@@ -3,31 +3,50 @@
 
 use std::sync::Arc;
 
+use model::TimestampMs;
+use serde::Serialize;
+
 use crate::ApiError;
+use crate::as_json;
 use crate::endpoint::ApiResponse;
 use crate::params::Params;
+use crate::queries::ActiveQuery;
 use crate::query_api::QueryApi;
-use crate::targets::rfc3339;
 
 /// Default number of query texts to list.
 const TOP_DEFAULT: usize = 100;
 
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ActiveQueryJson {
+    id: u64,
+    query: Arc<str>,
+    state: &'static str,
+    #[serde(serialize_with = "as_json::rfc3339")]
+    start_time: TimestampMs,
+    duration_seconds: f64,
+    samples_read: u64,
+    memory_bytes: u64,
+}
+
+impl ActiveQueryJson {
+    fn new(query: ActiveQuery) -> Self {
+        Self {
+            id: query.id,
+            query: query.text,
+            state: if query.is_waiting { "waiting" } else { "running" },
+            start_time: query.started_ms,
+            duration_seconds: query.age.as_secs_f64(),
+            samples_read: query.samples_read,
+            memory_bytes: query.memory_bytes,
+        }
+    }
+}
+
 /// Lists the running and waiting queries, oldest first.
 pub(crate) async fn list(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
-    let active = api.queries.active(&params.caller);
-    Ok(ApiResponse::new(active.len() * 8, move |json| {
-        json.array(&active, |json, query| {
-            json.object(|json| {
-                json.count("id", query.id);
-                json.text("query", &query.text);
-                json.text("state", if query.is_waiting { "waiting" } else { "running" });
-                json.text("startTime", &rfc3339(query.started_ms));
-                json.seconds("durationSeconds", query.age);
-                json.count("samplesRead", query.samples_read);
-                json.count("memoryBytes", query.memory_bytes);
-            });
-        });
-    }))
+    let queries: Vec<_> = api.queries.active(&params.caller).into_iter().map(ActiveQueryJson::new).collect();
+    Ok(ApiResponse::from_data(queries.len() * 8, queries))
 }
 
 /// Lists the cost of recent queries by query text, most expensive first.
@@ -35,21 +54,7 @@ pub(crate) async fn top(api: Arc<QueryApi>, params: Params) -> Result<ApiRespons
     let limit = params.limit()?.unwrap_or(TOP_DEFAULT);
     let mut costs = api.queries.costs(&params.caller);
     costs.truncate(limit);
-    Ok(ApiResponse::new(costs.len() * 10, move |json| {
-        json.array(&costs, |json, cost| {
-            json.object(|json| {
-                json.text("query", &cost.text);
-                json.count("count", cost.count);
-                json.count("failed", cost.failed);
-                json.seconds("evaluationSeconds", cost.evaluated);
-                json.seconds("slowestSeconds", cost.slowest);
-                json.seconds("queueSeconds", cost.queued);
-                json.count("samplesRead", cost.samples_read);
-                json.count("peakMemoryBytes", cost.peak_bytes);
-                json.text("lastTime", &rfc3339(cost.last_ms));
-            });
-        });
-    }))
+    Ok(ApiResponse::from_data(costs.len() * 10, costs))
 }
 
 /// Cancels the query whose id is in the path.
@@ -59,5 +64,5 @@ pub(crate) async fn cancel(api: Arc<QueryApi>, params: Params) -> Result<ApiResp
     if !api.queries.cancel(&params.caller, id.parse().map_err(to_error)?) {
         return Err(ApiError::NotFound(format!("there is no active query with the id {id}")));
     }
-    Ok(ApiResponse::new(1, |json| json.text_map([("status", "cancelled")])))
+    Ok(ApiResponse::from_member(1, "status", "cancelled"))
 }

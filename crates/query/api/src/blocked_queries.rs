@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use config::norn::BlockedQuery;
+use serde::Serialize;
 
 use crate::ApiError;
 use crate::admin::admin;
@@ -13,29 +14,38 @@ use crate::query_api::QueryApi;
 /// The longest pattern that is compiled; the cluster keeps none that is much longer.
 const PATTERN_BYTES_MAX: usize = 4096;
 
+#[derive(Serialize)]
+struct BlockListJson {
+    changeable: bool,
+    blocks: Vec<BlockedQueryJson>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct BlockedQueryJson {
+    source: &'static str,
+    pattern: String,
+    regex: bool,
+    reason: String,
+    include_rules: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tenant: Option<String>,
+}
+
 /// Lists the blocks in force at this querier, and says whether more can be added here.
 pub(crate) async fn list(api: Arc<QueryApi>, _: Params) -> Result<ApiResponse, ApiError> {
     let mut all = Vec::new();
     for (source, blocks) in api.queries.blocks().by_source() {
-        all.extend(blocks.iter().map(|block| (source, block.clone())));
+        all.extend(blocks.iter().map(|block| BlockedQueryJson {
+            source,
+            pattern: block.pattern.clone(),
+            regex: block.regex.is_some(),
+            reason: block.reason.clone(),
+            include_rules: block.includes_rules,
+            tenant: block.tenant.clone(),
+        }));
     }
-    Ok(ApiResponse::new(all.len() * 8, move |json| {
-        json.object(|json| {
-            json.member("changeable").boolean(api.admin.is_some());
-            json.member("blocks").array(&all, |json, (source, block)| {
-                json.object(|json| {
-                    json.text("source", source);
-                    json.text("pattern", &block.pattern);
-                    json.member("regex").boolean(block.regex.is_some());
-                    json.text("reason", &block.reason);
-                    json.member("includeRules").boolean(block.includes_rules);
-                    if let Some(tenant) = &block.tenant {
-                        json.text("tenant", tenant);
-                    }
-                });
-            });
-        });
-    }))
+    Ok(ApiResponse::from_data(all.len() * 8, BlockListJson { changeable: api.admin.is_some(), blocks: all }))
 }
 
 /// Takes the keys of an entry of `norn.blocked_queries` as parameters.
@@ -58,13 +68,13 @@ pub(crate) async fn block(api: Arc<QueryApi>, params: Params) -> Result<ApiRespo
         includes_rules: flag(&params, "include_rules")?,
     };
     admin.block_query(block).await?;
-    Ok(ApiResponse::new(1, |json| json.text_map([("status", "blocked")])))
+    Ok(ApiResponse::from_member(1, "status", "blocked"))
 }
 
 /// Removes the block with a `pattern`.
 pub(crate) async fn unblock(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
     admin(&api)?.unblock_query(pattern(&params)?).await?;
-    Ok(ApiResponse::new(1, |json| json.text_map([("status", "unblocked")])))
+    Ok(ApiResponse::from_member(1, "status", "unblocked"))
 }
 
 fn pattern(params: &Params) -> Result<&str, ApiError> {

@@ -5,6 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::{TenantScope, TimestampMs};
+use serde::Serialize;
+
+use crate::as_json;
 
 /// Number of finished queries that are remembered.
 const ENDED_MAX: usize = 10_000;
@@ -24,25 +27,32 @@ pub(crate) struct EndedQuery {
 }
 
 /// The total cost of the queries with one text.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub struct QueryCost {
     /// The text, cut when it is long.
+    #[serde(rename = "query")]
     pub text: Arc<str>,
     /// How often it ran.
     pub count: u64,
     /// How often it had no result: an error, or its caller went away.
     pub failed: u64,
     /// Total evaluation time.
+    #[serde(rename = "evaluationSeconds", serialize_with = "as_json::seconds")]
     pub evaluated: Duration,
     /// Longest evaluation time.
+    #[serde(rename = "slowestSeconds", serialize_with = "as_json::seconds")]
     pub slowest: Duration,
     /// Total time in the queue.
+    #[serde(rename = "queueSeconds", serialize_with = "as_json::seconds")]
     pub queued: Duration,
     /// Total number of samples decoded.
     pub samples_read: u64,
     /// Highest peak memory of one query, in bytes.
+    #[serde(rename = "peakMemoryBytes")]
     pub peak_bytes: u64,
     /// When the last one ended, ms since the epoch.
+    #[serde(rename = "lastTime", serialize_with = "as_json::rfc3339")]
     pub last_ms: TimestampMs,
 }
 

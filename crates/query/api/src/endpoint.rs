@@ -3,6 +3,7 @@
 //! Large results are written and compressed off the async threads. When the caller goes away, the handler's future is
 //! dropped, and the query with it.
 
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::io::Write as _;
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use futures::future::BoxFuture;
 use http::header::{self, HeaderMap, HeaderValue};
 use http::{Method, StatusCode};
 use route_table::{Handlers, Reply, on};
+use serde::Serialize;
 
 use crate::ApiError;
 use crate::json_writer::JsonWriter;
@@ -56,6 +58,20 @@ impl ApiResponse {
     pub(crate) fn new(weight: usize, write: impl FnOnce(&mut JsonWriter) + Send + 'static) -> Self {
         let data = ResponseData::Json { weight, write: Box::new(write) };
         Self { data, warnings: Vec::new(), infos: Vec::new() }
+    }
+
+    /// Creates a response whose `data` serde writes; `weight` is about how many elements that has.
+    pub(crate) fn from_data(weight: usize, data: impl Serialize + Send + 'static) -> Self {
+        Self::new(weight, move |json| json.serialize(&data))
+    }
+
+    /// Creates a response whose `data` is an object with one member.
+    pub(crate) fn from_member(
+        weight: usize,
+        name: &'static str,
+        value: impl Serialize + Send + 'static,
+    ) -> Self {
+        Self::from_data(weight, BTreeMap::from([(name, value)]))
     }
 
     /// Creates a response that is an Arrow stream, without the envelope.

@@ -2,15 +2,18 @@
 
 use std::sync::Arc;
 
+use model::TimestampMs;
 use promql::{
     Engine, EvaluatedBy, ExplainedNode, ExplainedSelect, NodeStats, PushdownRun, QueryExplanation,
     QueryOptions,
 };
+use serde::Serialize;
 use storage::ClusterRead;
 
 use crate::ApiError;
+use crate::as_json;
 use crate::endpoint::ApiResponse;
-use crate::json_writer::{JsonWriter, Members};
+use crate::json_writer::JsonWriter;
 use crate::params::Params;
 use crate::query::{options, read_scope, steps};
 use crate::query_api::QueryApi;
@@ -61,102 +64,202 @@ pub(crate) fn write(
     pushed: &[PushdownRun],
     reused_steps: usize,
 ) {
-    json.object(|json| {
-        json.text("query", query);
-        if reused_steps > 0 {
-            // The rest of the explanation covers the steps that were not cached.
-            json.count("cachedSteps", reused_steps);
-        }
-        json.count("root", explanation.nodes.len().saturating_sub(1));
-        let nodes = explanation.nodes.iter().enumerate();
-        json.member("nodes")
-            .array(nodes, |json, (id, node)| json.object(|json| write_node(json, query, id, node)));
-        let selects = explanation.selects.iter().enumerate();
-        json.member("selects")
-            .array(selects, |json, (id, select)| json.object(|json| write_select(json, id, select)));
-        json.member("pushed").array(pushed, |json, run| json.object(|json| write_run(json, run)));
-        if !explanation.clusters.is_empty() {
-            json.member("clusters")
-                .array(&explanation.clusters, |json, read| json.object(|json| write_cluster(json, read)));
-        }
+    let nodes = explanation.nodes.iter().enumerate();
+    let selects = explanation.selects.iter().enumerate();
+    json.serialize(&ExplanationJson {
+        query,
+        cached_steps: reused_steps,
+        root: explanation.nodes.len().saturating_sub(1),
+        nodes: nodes.map(|(id, node)| NodeJson::new(query, id, node)).collect(),
+        selects: selects.map(|(id, select)| SelectJson::new(id, select)).collect(),
+        pushed: pushed.iter().map(RunJson::new).collect(),
+        clusters: explanation.clusters.iter().map(ClusterJson::new).collect(),
     });
 }
 
-fn write_node(json: &mut Members<'_>, query: &str, id: usize, node: &ExplainedNode) {
-    let (from, to) = node.span;
-    let text = query.get(from..to).unwrap_or_default();
-    json.count("id", id);
-    json.text("kind", node.kind);
-    json.text("name", &node.name);
-    json.text("text", &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]);
-    json.count("from", from);
-    json.count("to", to);
-    json.member("children").array(&node.children, |json, child| json.integer(*child as i64));
-    json.member("start").timestamp(node.start_ms);
-    json.member("step").span(node.step_ms);
-    json.count("steps", node.steps);
-    json.member("stepInvariant").boolean(node.is_step_invariant);
-    json.text("evaluatedBy", evaluated_by(node.by));
-    if let Some(select) = node.select {
-        json.count("select", select);
-    }
-    if let Some(first) = node.same_as {
-        json.count("sameAs", first);
-    }
-    if let Some(stats) = &node.stats {
-        json.member("stats").object(|json| write_stats(json, stats));
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ExplanationJson<'a> {
+    query: &'a str,
+    /// The rest of the explanation covers the steps that were not cached.
+    #[serde(skip_serializing_if = "as_json::is_default")]
+    cached_steps: usize,
+    root: usize,
+    nodes: Vec<NodeJson<'a>>,
+    selects: Vec<SelectJson<'a>>,
+    pushed: Vec<RunJson<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    clusters: Vec<ClusterJson<'a>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct NodeJson<'a> {
+    id: usize,
+    kind: &'static str,
+    name: &'a str,
+    text: &'a str,
+    from: usize,
+    to: usize,
+    children: &'a [usize],
+    #[serde(serialize_with = "as_json::timestamp")]
+    start: TimestampMs,
+    #[serde(serialize_with = "as_json::span")]
+    step: i64,
+    steps: usize,
+    step_invariant: bool,
+    evaluated_by: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    select: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    same_as: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stats: Option<StatsJson>,
+}
+
+impl<'a> NodeJson<'a> {
+    fn new(query: &'a str, id: usize, node: &'a ExplainedNode) -> Self {
+        let (from, to) = node.span;
+        let text = query.get(from..to).unwrap_or_default();
+        Self {
+            id,
+            kind: node.kind,
+            name: &node.name,
+            text: &text[..text.floor_char_boundary(TEXT_BYTES_MAX)],
+            from,
+            to,
+            children: &node.children,
+            start: node.start_ms,
+            step: node.step_ms,
+            steps: node.steps,
+            step_invariant: node.is_step_invariant,
+            evaluated_by: evaluated_by(node.by),
+            select: node.select,
+            same_as: node.same_as,
+            stats: node.stats.as_ref().map(StatsJson::new),
+        }
     }
 }
 
-fn write_stats(json: &mut Members<'_>, stats: &NodeStats) {
-    json.count("series", stats.series);
-    json.count("samples", stats.samples);
-    json.count("samplesRead", stats.samples_read);
-    json.count("memoryBytes", stats.memory_bytes);
-    json.count("resultBytes", stats.result_bytes);
-    json.seconds("wallSeconds", stats.wall);
-    json.seconds("busySeconds", stats.busy);
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct StatsJson {
+    series: u64,
+    samples: u64,
+    samples_read: u64,
+    memory_bytes: u64,
+    result_bytes: u64,
+    wall_seconds: f64,
+    busy_seconds: f64,
 }
 
-fn write_select(json: &mut Members<'_>, id: usize, select: &ExplainedSelect) {
-    json.count("id", id);
-    json.text("selector", &select.selector);
-    json.member("start").timestamp(select.start_ms);
-    json.member("end").timestamp(select.end_ms);
-    json.member("nodes").array(&select.nodes, |json, node| json.integer(*node as i64));
-    if let Some(series) = select.series {
-        json.count("series", series);
+impl StatsJson {
+    fn new(stats: &NodeStats) -> Self {
+        Self {
+            series: stats.series,
+            samples: stats.samples,
+            samples_read: stats.samples_read,
+            memory_bytes: stats.memory_bytes,
+            result_bytes: stats.result_bytes,
+            wall_seconds: stats.wall.as_secs_f64(),
+            busy_seconds: stats.busy.as_secs_f64(),
+        }
     }
 }
 
-fn write_run(json: &mut Members<'_>, run: &PushdownRun) {
-    json.text("owner", &run.owner);
-    json.member("nodes").array(&run.nodes, |json, (node, first, steps)| {
-        json.object(|json| {
-            json.count("node", *node);
-            json.count("firstStep", *first);
-            json.count("steps", *steps);
-        });
-    });
-    json.count("series", run.series);
-    json.count("samplesRead", run.samples_read);
-    json.count("rows", run.rows);
-    json.count("bytes", run.bytes);
-    json.member("seconds").number(run.seconds);
+#[derive(Serialize)]
+struct SelectJson<'a> {
+    id: usize,
+    selector: &'a str,
+    #[serde(serialize_with = "as_json::timestamp")]
+    start: TimestampMs,
+    #[serde(serialize_with = "as_json::timestamp")]
+    end: TimestampMs,
+    nodes: &'a [usize],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    series: Option<u64>,
 }
 
-fn write_cluster(json: &mut Members<'_>, read: &ClusterRead) {
-    json.text("name", &read.name);
-    if let Some(reason) = &read.left_out {
-        json.text("leftOut", reason);
-        return;
+impl<'a> SelectJson<'a> {
+    fn new(id: usize, select: &'a ExplainedSelect) -> Self {
+        Self {
+            id,
+            selector: &select.selector,
+            start: select.start_ms,
+            end: select.end_ms,
+            nodes: &select.nodes,
+            series: select.series,
+        }
     }
-    json.text("owner", &read.evaluator);
-    if let Some(missing) = &read.missing {
-        json.text("missing", missing);
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct RunJson<'a> {
+    owner: &'a str,
+    nodes: Vec<RunNodeJson>,
+    series: u64,
+    samples_read: u64,
+    rows: u64,
+    bytes: u64,
+    #[serde(serialize_with = "as_json::finite")]
+    seconds: f64,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct RunNodeJson {
+    node: usize,
+    first_step: usize,
+    steps: usize,
+}
+
+impl<'a> RunJson<'a> {
+    fn new(run: &'a PushdownRun) -> Self {
+        let nodes =
+            run.nodes.iter().map(|&(node, first_step, steps)| RunNodeJson { node, first_step, steps });
+        Self {
+            owner: &run.owner,
+            nodes: nodes.collect(),
+            series: run.series,
+            samples_read: run.samples_read,
+            rows: run.rows,
+            bytes: run.bytes,
+            seconds: run.seconds,
+        }
     }
-    json.member("bytes").integer(i64::try_from(read.bytes).unwrap_or(i64::MAX));
-    json.seconds("seconds", read.took);
+}
+
+#[derive(Serialize)]
+#[serde(untagged, rename_all_fields = "camelCase")]
+enum ClusterJson<'a> {
+    LeftOut {
+        name: &'a str,
+        left_out: &'a str,
+    },
+    Read {
+        name: &'a str,
+        owner: &'a str,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        missing: Option<&'a str>,
+        bytes: u64,
+        seconds: f64,
+    },
+}
+
+impl<'a> ClusterJson<'a> {
+    fn new(read: &'a ClusterRead) -> Self {
+        match &read.left_out {
+            Some(reason) => Self::LeftOut { name: &read.name, left_out: reason },
+            None => Self::Read {
+                name: &read.name,
+                owner: &read.evaluator,
+                missing: read.missing.as_deref(),
+                bytes: read.bytes,
+                seconds: read.took.as_secs_f64(),
+            },
+        }
+    }
 }
 
 fn evaluated_by(by: EvaluatedBy) -> &'static str {

@@ -136,17 +136,7 @@ pub(crate) async fn features(api: Arc<QueryApi>, _: Params) -> Result<ApiRespons
     let is_given = |flag: &str| api.status.flags.get(flag).is_some_and(|value| value == "true");
     let lifecycle = is_given("web.enable-lifecycle");
     categories.entry("api").or_default().extend([("admin", api.admin.is_some()), ("lifecycle", lifecycle)]);
-    Ok(ApiResponse::new(categories.values().map(BTreeMap::len).sum(), move |json| {
-        json.object(|json| {
-            for (name, category) in &categories {
-                json.member(name).object(|json| {
-                    for (name, is_on) in category {
-                        json.member(name).boolean(*is_on);
-                    }
-                });
-            }
-        });
-    }))
+    Ok(ApiResponse::from_data(categories.values().map(BTreeMap::len).sum(), categories))
 }
 
 fn categories(config: &EngineConfig) -> BTreeMap<&'static str, Category> {

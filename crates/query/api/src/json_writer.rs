@@ -1,13 +1,16 @@
 //! JSON written straight into a byte buffer, in the forms that Prometheus gives its results.
 //!
 //! Timestamps are seconds with three decimals where there is a fraction; values are texts as Go prints them.
+//! Query results and label lists are written piece by piece, for speed. The status API goes through [`JsonWriter::serialize`].
 
 mod float;
+mod formatter;
 mod histogram;
 
 use std::time::Duration;
 
 use model::{LabelSet, TimestampMs};
+use serde::Serialize;
 
 pub(crate) use histogram::write_histogram;
 
@@ -33,6 +36,13 @@ impl JsonWriter {
     /// Returns the written bytes.
     pub(crate) fn finish(self) -> Vec<u8> {
         self.bytes
+    }
+
+    /// Writes a value with serde.
+    pub(crate) fn serialize(&mut self, value: &impl Serialize) {
+        let mut serializer =
+            serde_json::Serializer::with_formatter(&mut self.bytes, formatter::PrometheusFormatter);
+        value.serialize(&mut serializer).expect("all keys are texts, and writing to memory cannot fail");
     }
 
     /// Writes text that is JSON already.
@@ -268,6 +278,14 @@ mod tests {
         let text = written(|json| json.labels(&labels));
         assert_eq!(text, r#"{"__name__":"up","a":"\"\\\n\u0001\u001fé"}"#);
         assert_eq!(written(|json| json.labels(&LabelSet::empty())), "{}");
+    }
+
+    #[test]
+    fn serde_writes_the_same_escapes_and_numbers() {
+        let text: String = ('\0'..='\u{ff}').collect();
+        assert_eq!(written(|json| json.serialize(&text)), written(|json| json.text(&text)));
+        assert_eq!(written(|json| json.serialize(&[15.0, 0.25, 1e-7, 1e21])), "[15,0.25,1e-07,1e+21]");
+        assert_eq!(written(|json| json.serialize(&u64::MAX)), "9223372036854775807");
     }
 
     proptest! {

@@ -11,6 +11,7 @@
 
 mod active;
 mod admin;
+mod as_json;
 mod blocked_queries;
 mod changes;
 mod cluster;

@@ -9,10 +9,11 @@ use std::sync::Arc;
 use model::samples::SampleValue;
 use model::{LabelSet, MatchOp, Matcher, MetricType};
 use scrape::{ExpositionEntry, ExpositionFormat, ExpositionParser, HistogramForm, ParseError};
+use serde::{Serialize, Serializer};
 
 use crate::ApiError;
+use crate::as_json::NamedValue;
 use crate::endpoint::ApiResponse;
-use crate::json_writer::{JsonWriter, Members};
 use crate::params::{Params, parsing};
 use crate::query_api::QueryApi;
 
@@ -58,7 +59,9 @@ pub(crate) async fn self_metrics(api: Arc<QueryApi>, params: Params) -> Result<A
         .map_err(|error| ApiError::Internal(error.to_string()))?
         .map_err(|error| ApiError::Internal(format!("cannot read this process's metrics: {error}")))?;
     families.retain(|family| pattern.as_ref().is_none_or(|pattern| pattern.matches(&family.name)));
-    Ok(ApiResponse::new(families.len() * 10, move |json| json.array(&families, OwnFamily::write)))
+    Ok(ApiResponse::new(families.len() * 10, move |json| {
+        json.serialize(&families.iter().map(FamilyJson::new).collect::<Vec<_>>());
+    }))
 }
 
 /// Reads an OpenMetrics text.
@@ -122,55 +125,85 @@ impl OwnFamily {
             _ => {}
         }
     }
+}
 
-    fn write(json: &mut JsonWriter, family: &Self) {
-        let (kind, key) = match family.metric_type {
-            MetricType::Counter => ("COUNTER", "counter"),
-            MetricType::Histogram => ("HISTOGRAM", "histogram"),
-            MetricType::Gauge | MetricType::Info | MetricType::StateSet => ("GAUGE", "gauge"),
-            _ => ("UNTYPED", "untyped"),
+#[derive(Serialize)]
+struct FamilyJson<'a> {
+    name: &'a str,
+    help: &'a str,
+    #[serde(rename = "type")]
+    kind: &'static str,
+    metric: Vec<SeriesJson<'a>>,
+}
+
+#[derive(Serialize)]
+struct SeriesJson<'a> {
+    label: Vec<NamedValue<'a, &'a str>>,
+    #[serde(flatten)]
+    value: ValueJson,
+}
+
+/// Counts are texts, as all integers of 64 bits are in protobuf's JSON.
+#[derive(Serialize)]
+#[serde(rename_all = "lowercase", rename_all_fields = "camelCase")]
+enum ValueJson {
+    Counter { value: ProtobufFloat },
+    Gauge { value: ProtobufFloat },
+    Untyped { value: ProtobufFloat },
+    Histogram { sample_count: String, sample_sum: ProtobufFloat, bucket: Vec<BucketJson> },
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct BucketJson {
+    cumulative_count: String,
+    upper_bound: ProtobufFloat,
+}
+
+/// A float that is written as a text if JSON has no number for it.
+struct ProtobufFloat(f64);
+
+impl<'a> FamilyJson<'a> {
+    fn new(family: &'a OwnFamily) -> Self {
+        let (kind, to_value): (_, fn(&OwnSeries) -> ValueJson) = match family.metric_type {
+            MetricType::Counter => {
+                ("COUNTER", |series| ValueJson::Counter { value: ProtobufFloat(series.value) })
+            }
+            MetricType::Histogram => ("HISTOGRAM", ValueJson::from_histogram),
+            MetricType::Gauge | MetricType::Info | MetricType::StateSet => {
+                ("GAUGE", |series| ValueJson::Gauge { value: ProtobufFloat(series.value) })
+            }
+            _ => ("UNTYPED", |series| ValueJson::Untyped { value: ProtobufFloat(series.value) }),
         };
-        json.object(|json| {
-            json.text("name", &family.name);
-            json.text("help", &family.help);
-            json.text("type", kind);
-            json.member("metric").array(&family.metrics, |json, metric| {
-                json.object(|json| {
-                    let labels: Vec<_> = metric.labels.iter().collect();
-                    json.member("label").array(&labels, |json, (name, value)| {
-                        json.text_map([("name", *name), ("value", *value)]);
-                    });
-                    json.member(key).object(|json| metric.write(json, family.metric_type));
-                });
-            });
+        let series = family.metrics.iter().map(|series| SeriesJson {
+            label: series.labels.iter().map(|(name, value)| NamedValue { name, value }).collect(),
+            value: to_value(series),
         });
+        Self { name: &family.name, help: &family.help, kind, metric: series.collect() }
     }
 }
 
-impl OwnSeries {
-    fn write(&self, json: &mut Members<'_>, metric_type: MetricType) {
-        if metric_type != MetricType::Histogram {
-            number(json.member("value"), self.value);
-            return;
+impl ValueJson {
+    fn from_histogram(series: &OwnSeries) -> Self {
+        let buckets = series.buckets.iter().map(|(bound, count)| BucketJson {
+            cumulative_count: count.to_string(),
+            upper_bound: ProtobufFloat(*bound),
+        });
+        Self::Histogram {
+            sample_count: series.count.to_string(),
+            sample_sum: ProtobufFloat(series.value),
+            bucket: buckets.collect(),
         }
-        // Whole numbers of 64 bits are texts in protobuf's JSON.
-        json.text("sampleCount", &self.count.to_string());
-        number(json.member("sampleSum"), self.value);
-        json.member("bucket").array(&self.buckets, |json, (bound, count)| {
-            json.object(|json| {
-                json.text("cumulativeCount", &count.to_string());
-                number(json.member("upperBound"), *bound);
-            });
-        });
     }
 }
 
-/// Writes a float; JSON has no number for NaN and the infinities.
-fn number(json: &mut JsonWriter, value: f64) {
-    match value {
-        _ if value.is_finite() => json.number(value),
-        _ if value.is_nan() => json.text("NaN"),
-        _ if value > 0.0 => json.text("Infinity"),
-        _ => json.text("-Infinity"),
+impl Serialize for ProtobufFloat {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.0 {
+            value if value.is_finite() => serializer.serialize_f64(value),
+            value if value.is_nan() => serializer.serialize_str("NaN"),
+            value if value > 0.0 => serializer.serialize_str("Infinity"),
+            _ => serializer.serialize_str("-Infinity"),
+        }
     }
 }

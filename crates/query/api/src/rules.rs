@@ -5,17 +5,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::{Matcher, TimestampMs};
+use serde::Serialize;
 
 use crate::ApiError;
+use crate::as_json;
 use crate::endpoint::ApiResponse;
-use crate::json_writer::{JsonWriter, Members};
-use crate::params::Params;
+use crate::params::{Params, parse_bool};
 use crate::query::clusters;
 use crate::query_api::QueryApi;
 use crate::sources::{
-    ActiveAlert, AlertList, Alertmanagers, GroupScope, Rule, RuleGroup, RuleGroups, RuleKind, own_rules,
+    ActiveAlert, AlertList, Alertmanagers, GroupCluster, GroupScope, Rule, RuleGroup, RuleGroups, RuleKind,
+    own_rules,
 };
-use crate::targets::rfc3339;
 
 /// Which rules are asked for; an empty list leaves nothing out.
 struct Wanted {
@@ -52,12 +53,8 @@ pub(crate) async fn rules(api: Arc<QueryApi>, params: Params) -> Result<ApiRespo
     groups.truncate(limit);
     let weight = groups.iter().map(|group| 8 + group.rules.iter().map(Rule::weight).sum::<usize>()).sum();
     let response = ApiResponse::new(weight, move |json| {
-        json.object(|json| {
-            json.member("groups").array(&groups, |json, group| json.object(|json| group.write(json)));
-            if let Some(next) = &next {
-                json.text("groupNextToken", next);
-            }
-        });
+        let groups = groups.iter().map(GroupJson::new).collect();
+        json.serialize(&GroupsPageJson { groups, group_next_token: next });
     });
     Ok(response.with_notices(warnings, Vec::new()))
 }
@@ -65,14 +62,13 @@ pub(crate) async fn rules(api: Arc<QueryApi>, params: Params) -> Result<ApiRespo
 /// Reads `exclude_alerts` as Go reads booleans.
 fn excludes_alerts(params: &Params) -> Result<bool, ApiError> {
     match params.get("exclude_alerts") {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
-        "" | "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        text => {
+        "" => Ok(false),
+        text => parse_bool(text).ok_or_else(|| {
             let text = model::labels::quote(text);
             let reason =
                 format!("error converting exclude_alerts: strconv.ParseBool: parsing {text}: invalid syntax");
-            Err(ApiError::parameter("exclude_alerts", reason))
-        }
+            ApiError::parameter("exclude_alerts", reason)
+        }),
     }
 }
 
@@ -137,11 +133,7 @@ pub(crate) async fn alerts(api: Arc<QueryApi>, params: Params) -> Result<ApiResp
         RuleKind::Recording => None,
     });
     let alerts: Vec<ActiveAlert> = alerts.flatten().collect();
-    let response = ApiResponse::new(8 + alerts.len() * ALERT_WEIGHT, move |json| {
-        json.object(|json| {
-            json.member("alerts").array(&alerts, |json, alert| json.object(|json| alert.write(json)));
-        });
-    });
+    let response = ApiResponse::from_member(8 + alerts.len() * ALERT_WEIGHT, "alerts", alerts);
     Ok(response.with_notices(warnings, Vec::new()))
 }
 
@@ -153,33 +145,6 @@ impl RuleGroup {
     fn token(&self) -> String {
         format!("{};{}", self.file, self.name)
     }
-
-    fn write(&self, json: &mut Members<'_>) {
-        json.text("name", &self.name);
-        json.text("file", &self.file);
-        json.member("rules").array(&self.rules, |json, rule| json.object(|json| rule.write(json)));
-        json.member("interval").number(self.interval_seconds);
-        json.count("limit", self.limit);
-        if let Some(time) = self.late_input {
-            json.member("lateInput").object(|json| {
-                json.text("start", &rfc3339(time.start));
-                json.text("end", &rfc3339(time.end));
-            });
-        }
-        write_evaluation(json, self.evaluation_seconds, self.last_evaluation_ms);
-        let Some(cluster) = &self.cluster else { return };
-        json.member("cluster").object(|json| {
-            json.text("name", &cluster.name);
-            text_map(json.member("labels"), &cluster.labels);
-            json.member("own").boolean(cluster.is_own);
-            json.text("url", &cluster.url);
-        });
-        match self.scope {
-            GroupScope::Named => {}
-            GroupScope::Own => json.text("scope", "own"),
-            GroupScope::All => json.text("scope", "all"),
-        }
-    }
 }
 
 impl Rule {
@@ -190,106 +155,117 @@ impl Rule {
         };
         16 + alerts * ALERT_WEIGHT
     }
+}
 
-    fn write(&self, json: &mut Members<'_>) {
-        json.text("name", &self.name);
-        json.text("query", &self.query);
-        if self.kind != RuleKind::Recording || !self.labels.is_empty() {
-            text_map(json.member("labels"), &self.labels);
-        }
-        json.text("health", &self.health);
-        if !self.last_error.is_empty() {
-            json.text("lastError", &self.last_error);
-        }
-        write_evaluation(json, self.evaluation_seconds, self.last_evaluation_ms);
-        match &self.kind {
-            RuleKind::Recording => json.text("type", "recording"),
-            RuleKind::Alerting { for_seconds, keep_firing_for_seconds, annotations, state, alerts } => {
-                json.text("type", "alerting");
-                json.text("state", state);
-                json.member("duration").number(*for_seconds);
-                json.member("keepFiringFor").number(*keep_firing_for_seconds);
-                text_map(json.member("annotations"), annotations);
-                match alerts {
-                    Some(alerts) => {
-                        json.member("alerts")
-                            .array(alerts, |json, alert| json.object(|json| alert.write(json)));
-                    }
-                    None => json.member("alerts").raw("null"),
-                }
-            }
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct GroupsPageJson<'a> {
+    groups: Vec<GroupJson<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    group_next_token: Option<String>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct GroupJson<'a> {
+    name: &'a str,
+    file: &'a str,
+    rules: Vec<RuleJson<'a>>,
+    #[serde(serialize_with = "as_json::finite")]
+    interval: f64,
+    limit: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    late_input: Option<TimeRangeJson>,
+    #[serde(serialize_with = "as_json::finite")]
+    evaluation_time: f64,
+    #[serde(serialize_with = "as_json::rfc3339")]
+    last_evaluation: TimestampMs,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cluster: Option<&'a GroupCluster>,
+    #[serde(skip_serializing_if = "as_json::is_default")]
+    scope: GroupScope,
+}
+
+#[derive(Serialize)]
+struct TimeRangeJson {
+    #[serde(serialize_with = "as_json::rfc3339")]
+    start: TimestampMs,
+    #[serde(serialize_with = "as_json::rfc3339")]
+    end: TimestampMs,
+}
+
+impl<'a> GroupJson<'a> {
+    fn new(group: &'a RuleGroup) -> Self {
+        Self {
+            name: &group.name,
+            file: &group.file,
+            rules: group.rules.iter().map(RuleJson::new).collect(),
+            interval: group.interval_seconds,
+            limit: group.limit,
+            late_input: group.late_input.map(|range| TimeRangeJson { start: range.start, end: range.end }),
+            evaluation_time: group.evaluation_seconds,
+            last_evaluation: group.last_evaluation_ms,
+            cluster: group.cluster.as_ref(),
+            // A scope is relative to the group's cluster, so it is shown only with that.
+            scope: if group.cluster.is_some() { group.scope } else { GroupScope::default() },
         }
     }
 }
 
-impl ActiveAlert {
-    /// Returns the value as Prometheus prints it.
-    pub fn value_text(&self) -> String {
-        exponential(self.value)
-    }
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct RuleJson<'a> {
+    name: &'a str,
+    query: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    labels: Option<&'a BTreeMap<String, String>>,
+    health: &'a str,
+    #[serde(skip_serializing_if = "as_json::is_default")]
+    last_error: &'a str,
+    #[serde(serialize_with = "as_json::finite")]
+    evaluation_time: f64,
+    #[serde(serialize_with = "as_json::rfc3339")]
+    last_evaluation: TimestampMs,
+    #[serde(flatten)]
+    kind: &'a RuleKind,
+}
 
-    fn write(&self, json: &mut Members<'_>) {
-        json.member("labels").labels(&self.labels);
-        text_map(json.member("annotations"), &self.annotations);
-        json.text("state", self.state);
-        json.text("activeAt", &rfc3339(self.active_at_ms));
-        if let Some(kept_since_ms) = self.kept_since_ms {
-            json.text("keepFiringSince", &rfc3339(kept_since_ms));
+impl<'a> RuleJson<'a> {
+    fn new(rule: &'a Rule) -> Self {
+        // Prometheus omits empty labels only for recording rules.
+        let shows_labels = rule.kind != RuleKind::Recording || !rule.labels.is_empty();
+        Self {
+            name: &rule.name,
+            query: &rule.query,
+            labels: shows_labels.then_some(&rule.labels),
+            health: &rule.health,
+            last_error: &rule.last_error,
+            evaluation_time: rule.evaluation_seconds,
+            last_evaluation: rule.last_evaluation_ms,
+            kind: &rule.kind,
         }
-        json.text("value", &self.value_text());
     }
 }
 
-fn text_map(json: &mut JsonWriter, map: &BTreeMap<String, String>) {
-    json.text_map(map.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct AlertmanagersJson {
+    active_alertmanagers: Vec<AlertmanagerJson>,
+    dropped_alertmanagers: Vec<AlertmanagerJson>,
 }
 
-/// Returns a float in Go's format `e`: an exponent of two digits and more, always with its sign.
-fn exponential(value: f64) -> String {
-    let text = match value {
-        _ if value.is_nan() => return "NaN".to_owned(),
-        _ if value.is_infinite() => return if value > 0.0 { "+Inf" } else { "-Inf" }.to_owned(),
-        _ => format!("{value:e}"),
-    };
-    let (digits, exponent) = text.split_once('e').expect("the format has an exponent");
-    let sign = if exponent.starts_with('-') { '-' } else { '+' };
-    format!("{digits}e{sign}{:0>2}", exponent.trim_start_matches('-'))
-}
-
-fn write_evaluation(json: &mut Members<'_>, seconds: f64, last_ms: TimestampMs) {
-    json.member("evaluationTime").number(seconds);
-    json.text("lastEvaluation", &rfc3339(last_ms));
+#[derive(Serialize)]
+struct AlertmanagerJson {
+    url: String,
 }
 
 /// `/api/v1/alertmanagers`: the Alertmanagers that receive alerts.
 pub(crate) async fn alertmanagers(api: Arc<QueryApi>, _: Params) -> Result<ApiResponse, ApiError> {
     let Alertmanagers { active, dropped, warnings } = api.rules.alertmanagers().await?;
-    let response = ApiResponse::new(1 + active.len() + dropped.len(), move |json| {
-        json.object(|json| {
-            for (name, urls) in [("activeAlertmanagers", &active), ("droppedAlertmanagers", &dropped)] {
-                json.member(name).array(urls, |json, url| json.object(|json| json.text("url", url)));
-            }
-        });
-    });
-    Ok(response.with_notices(warnings, Vec::new()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn values_of_alerts_are_written_as_go_writes_them() {
-        for (value, text) in [
-            (5.0, "5e+00"),
-            (1_234_567.5, "1.2345675e+06"),
-            (0.0, "0e+00"),
-            (-0.00001, "-1e-05"),
-            (1e300, "1e+300"),
-            (f64::NAN, "NaN"),
-            (f64::NEG_INFINITY, "-Inf"),
-        ] {
-            assert_eq!(exponential(value), text);
-        }
-    }
+    let weight = 1 + active.len() + dropped.len();
+    let data = AlertmanagersJson {
+        active_alertmanagers: active.into_iter().map(|url| AlertmanagerJson { url }).collect(),
+        dropped_alertmanagers: dropped.into_iter().map(|url| AlertmanagerJson { url }).collect(),
+    };
+    Ok(ApiResponse::from_data(weight, data).with_notices(warnings, Vec::new()))
 }

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use model::SeriesCardinality;
 use model::cardinality::NameCount;
+use serde::Serialize;
 
 use crate::ApiError;
+use crate::as_json::NamedValue;
 use crate::endpoint::ApiResponse;
-use crate::json_writer::JsonWriter;
 use crate::params::Params;
 use crate::query::read_scope;
 use crate::query_api::QueryApi;
@@ -25,9 +26,9 @@ pub(crate) async fn tsdb(api: Arc<QueryApi>, params: Params) -> Result<ApiRespon
     api.queries.check_not_blocked("/api/v1/status/tsdb", &params.caller)?;
     let scope = ReadScope { completeness: Completeness::Exact, ..read_scope(&params) };
     let run = async |data: Arc<dyn storage::Queryable>| Ok(data.cardinality(limit).await?);
-    let found = api.queries.read(scope, run).await?;
-    let weight = found.metrics.len() + found.labels.len() * 2 + found.pairs.len();
-    Ok(ApiResponse::new(weight, move |json| write(json, &found, limit)))
+    let heads = api.queries.read(scope, run).await?;
+    let weight = heads.metrics.len() + heads.labels.len() * 2 + heads.pairs.len();
+    Ok(ApiResponse::new(weight, move |json| json.serialize(&TsdbStatus::new(&heads, limit))))
 }
 
 fn limit(text: &str) -> Result<usize, ApiError> {
@@ -41,36 +42,53 @@ fn limit(text: &str) -> Result<usize, ApiError> {
     limit.ok_or_else(|| bad(&format!("limit must not exceed {LIMIT_MAX}")))
 }
 
-fn write(json: &mut JsonWriter, found: &SeriesCardinality, limit: usize) {
-    let label_pairs: u64 = found.labels.iter().map(|label| label.values.count()).sum();
-    json.object(|json| {
-        json.member("headStats").object(|json| {
-            json.count("numSeries", found.series);
-            json.count("numLabelPairs", label_pairs);
-            json.count("chunkCount", found.chunks);
-            json.member("minTime").integer(found.range.map_or(i64::MAX, |range| range.start.0));
-            json.member("maxTime").integer(found.range.map_or(i64::MIN, |range| range.end.0));
-        });
-        let named = |counts: &[NameCount]| -> Vec<(String, u64)> {
-            counts.iter().map(|count| (count.name.clone(), count.series)).collect()
-        };
-        let values: Vec<_> =
-            found.labels.iter().map(|label| (label.name.clone(), label.values.count())).collect();
-        let mut bytes: Vec<_> =
-            found.labels.iter().map(|label| (label.name.clone(), label.value_bytes)).collect();
-        bytes.sort_by(|a, b| b.1.cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
-        for (key, stats) in [
-            ("seriesCountByMetricName", named(&found.metrics)),
-            ("labelValueCountByLabelName", values),
-            ("memoryInBytesByLabelName", bytes),
-            ("seriesCountByLabelValuePair", named(&found.pairs)),
-        ] {
-            json.member(key).array(stats.into_iter().take(limit), |json, (name, count)| {
-                json.object(|json| {
-                    json.text("name", &name);
-                    json.count("value", count);
-                });
-            });
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct TsdbStatus<'a> {
+    head_stats: HeadStats,
+    series_count_by_metric_name: Vec<NamedValue<'a, u64>>,
+    label_value_count_by_label_name: Vec<NamedValue<'a, u64>>,
+    memory_in_bytes_by_label_name: Vec<NamedValue<'a, u64>>,
+    series_count_by_label_value_pair: Vec<NamedValue<'a, u64>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct HeadStats {
+    num_series: u64,
+    num_label_pairs: u64,
+    chunk_count: u64,
+    min_time: i64,
+    max_time: i64,
+}
+
+impl<'a> TsdbStatus<'a> {
+    fn new(heads: &'a SeriesCardinality, limit: usize) -> Self {
+        let values =
+            heads.labels.iter().map(|label| NamedValue { name: &label.name, value: label.values.count() });
+        let mut bytes: Vec<_> = heads
+            .labels
+            .iter()
+            .map(|label| NamedValue { name: &label.name, value: label.value_bytes })
+            .collect();
+        bytes.sort_by(|a, b| b.value.cmp(&a.value).then_with(|| a.name.cmp(b.name)));
+        bytes.truncate(limit);
+        Self {
+            head_stats: HeadStats {
+                num_series: heads.series,
+                num_label_pairs: heads.labels.iter().map(|label| label.values.count()).sum(),
+                chunk_count: heads.chunks,
+                min_time: heads.range.map_or(i64::MAX, |range| range.start.0),
+                max_time: heads.range.map_or(i64::MIN, |range| range.end.0),
+            },
+            series_count_by_metric_name: list_series_counts(&heads.metrics, limit),
+            label_value_count_by_label_name: values.take(limit).collect(),
+            memory_in_bytes_by_label_name: bytes,
+            series_count_by_label_value_pair: list_series_counts(&heads.pairs, limit),
         }
-    });
+    }
+}
+
+fn list_series_counts(counts: &[NameCount], limit: usize) -> Vec<NamedValue<'_, u64>> {
+    counts.iter().take(limit).map(|count| NamedValue { name: &count.name, value: count.series }).collect()
 }

@@ -9,16 +9,17 @@ use model::labels::{METRIC_NAME, quote};
 use model::regexp::escape;
 use model::{TenantScope, TimestampMs};
 use promql::{QueryOptions, QueryValue, VectorSample};
+use serde::Serialize;
 use storage::Queryable;
 use usage::{DAY_MS, LastRead, LastReads, MetricUse, UsageState};
 
 use crate::ApiError;
+use crate::as_json;
 use crate::endpoint::ApiResponse;
-use crate::json_writer::{JsonWriter, Members};
+use crate::json_writer::JsonWriter;
 use crate::params::Params;
 use crate::query_api::QueryApi;
 use crate::sources::Completeness;
-use crate::targets::rfc3339;
 
 /// The maximum number of metrics and of selectors in a response.
 const LIMIT_MAX: usize = 10_000;
@@ -33,10 +34,52 @@ struct UsageReport {
     series: u64,
 }
 
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct UsageJson<'a> {
+    enabled: bool,
+    #[serde(serialize_with = "as_json::rfc3339")]
+    since: TimestampMs,
+    complete: bool,
+    series: u64,
+    unread_series: u64,
+    metrics: Vec<MetricJson<'a>>,
+    selectors_without_name: usize,
+    selectors: Vec<SelectorJson<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    relabel_config: Option<String>,
+}
+
+#[derive(Serialize)]
+struct MetricJson<'a> {
+    name: &'a str,
+    series: u64,
+    state: &'static str,
+    #[serde(flatten)]
+    read: Option<ReadJson<'a>>,
+}
+
+#[derive(Serialize)]
+struct SelectorJson<'a> {
+    selector: &'a str,
+    #[serde(flatten)]
+    read: ReadJson<'a>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ReadJson<'a> {
+    #[serde(serialize_with = "as_json::rfc3339")]
+    last_read: TimestampMs,
+    reader: &'a str,
+    #[serde(skip_serializing_if = "as_json::is_default")]
+    tenant: &'a str,
+}
+
 /// Answers with the `limit` largest metrics. Reads count if they were `within` a duration, or at any time.
 pub(crate) async fn report(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
     let Some(source) = &api.usage else {
-        return Ok(ApiResponse::new(1, |json| json.object(|json| json.member("enabled").boolean(false))));
+        return Ok(ApiResponse::from_member(1, "enabled", false));
     };
     let limit = params.limit()?.unwrap_or(LIMIT_MAX).min(LIMIT_MAX);
     api.queries.check_not_blocked("/api/v1/status/usage", &params.caller)?;
@@ -92,47 +135,35 @@ impl UsageReport {
         let unread: Vec<_> =
             uses.iter().filter(|(_, used)| *used == MetricUse::Unread).map(|(metric, _)| *metric).collect();
         let own_selectors = reads.selectors.iter().filter(|(_, (tenant, _))| self.is_own(tenant));
-        json.object(|json| {
-            json.member("enabled").boolean(true);
-            json.text("since", &rfc3339(self.state.since_ms().unwrap_or_default().max(self.from_ms)));
-            json.member("complete").boolean(reads.is_complete);
-            json.count("series", self.series);
-            json.count("unreadSeries", unread.iter().map(|metric| metric.series).sum::<u64>());
-            json.member("metrics").array(&uses, |json, (metric, used)| {
-                json.object(|json| self.write_metric(json, metric, *used));
-            });
-            json.count("selectorsWithoutName", reads.selectors.len());
-            json.member("selectors").array(own_selectors.take(LIMIT_MAX), |json, (text, (tenant, read))| {
-                json.object(|json| {
-                    json.text("selector", text);
-                    self.write_read(json, tenant, read);
-                });
-            });
-            if !unread.is_empty() {
-                json.text("relabelConfig", &drop_rule(self.caller.own(), &unread));
-            }
+        let selectors = own_selectors.take(LIMIT_MAX).map(|(selector, (tenant, read))| SelectorJson {
+            selector,
+            read: self.describe_read(tenant, read),
+        });
+        json.serialize(&UsageJson {
+            enabled: true,
+            since: self.state.since_ms().unwrap_or_default().max(self.from_ms),
+            complete: reads.is_complete,
+            series: self.series,
+            unread_series: unread.iter().map(|metric| metric.series).sum(),
+            metrics: uses.iter().map(|(metric, usage)| self.describe_metric(metric, *usage)).collect(),
+            selectors_without_name: reads.selectors.len(),
+            selectors: selectors.collect(),
+            relabel_config: (!unread.is_empty()).then(|| drop_rule(self.caller.own(), &unread)),
         });
     }
 
-    fn write_metric(&self, json: &mut Members<'_>, metric: &NameCount, used: MetricUse<'_>) {
-        json.text("name", &metric.name);
-        json.count("series", metric.series);
-        match used {
-            MetricUse::Unread => json.text("state", "unread"),
-            MetricUse::Unknown => json.text("state", "unknown"),
-            MetricUse::Read(tenant, read) => {
-                json.text("state", "read");
-                self.write_read(json, tenant, read);
-            }
-        }
+    fn describe_metric<'a>(&self, metric: &'a NameCount, usage: MetricUse<'a>) -> MetricJson<'a> {
+        let (state, read) = match usage {
+            MetricUse::Unread => ("unread", None),
+            MetricUse::Unknown => ("unknown", None),
+            MetricUse::Read(tenant, read) => ("read", Some(self.describe_read(tenant, read))),
+        };
+        MetricJson { name: &metric.name, series: metric.series, state, read }
     }
 
-    fn write_read(&self, json: &mut Members<'_>, tenant: &str, read: &LastRead) {
-        json.text("lastRead", &rfc3339(read.at_ms));
-        json.text("reader", if self.is_own(tenant) { &read.reader } else { "a reader of all tenants" });
-        if !tenant.is_empty() {
-            json.text("tenant", tenant);
-        }
+    fn describe_read<'a>(&self, tenant: &'a str, read: &'a LastRead) -> ReadJson<'a> {
+        let reader = if self.is_own(tenant) { read.reader.as_str() } else { "a reader of all tenants" };
+        ReadJson { last_read: read.at_ms, reader, tenant }
     }
 
     /// Returns whether the caller may see who read, and with which selector.

@@ -1,14 +1,20 @@
 //! The members, shards, jobs and blocks of a cluster.
+//!
+//! The types that derive `Serialize` are responses of the HTTP API, so the names of their fields must stay.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use model::{BlockMeta, TimestampMs};
+use serde::{Serialize, Serializer};
 use storage::StorageError;
 
+use crate::as_json;
+
 /// One process of the cluster.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub struct MemberStatus {
     /// Node id of the process.
     pub node: u64,
@@ -27,24 +33,29 @@ pub struct MemberStatus {
     /// `host:port` of its HTTP server.
     pub http_address: String,
     /// Its release, and the highest cluster level that it reads; `None` while unknown.
+    #[serde(flatten, serialize_with = "serialize_software")]
     pub software: Option<(String, u32)>,
     /// The state of an ingester's disk and links; `None` if it does not report it.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub health: Option<IngesterHealth>,
 }
 
 /// An ingester's disk, and its links to the ingesters with which it shares a group.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct IngesterHealth {
     /// How long a write to its log takes to become durable.
+    #[serde(rename = "fsyncSeconds", serialize_with = "as_json::seconds")]
     pub fsync: Duration,
     /// The round trip to each peer, by name; `None` if the peer does not answer.
+    #[serde(rename = "peers", serialize_with = "serialize_round_trips")]
     pub round_trips: BTreeMap<String, Option<Duration>>,
     /// What is slow or cut, for people. Each text follows the ingester's name.
     pub problems: Vec<String>,
 }
 
 /// The state of one replica of a Raft group, as the replica reports it.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub struct RaftStatus {
     /// `leader`, `follower`, `candidate`, `learner`, `failed`, or `unreadable` if a newer release wrote the next entry.
     pub state: String,
@@ -61,11 +72,12 @@ pub struct RaftStatus {
     /// Samples in its head.
     pub samples: u64,
     /// Why it has stopped; empty while it runs.
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub reason: String,
 }
 
 /// A replica of a Raft group.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct ReplicaStatus {
     /// The node that holds it.
     pub node: u64,
@@ -76,17 +88,20 @@ pub struct ReplicaStatus {
     /// Whether it is being replaced.
     pub leaving: bool,
     /// `None` when it did not answer.
+    #[serde(flatten)]
     pub raft: Option<RaftStatus>,
 }
 
 /// Shard with its replicas.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub struct ShardStatus {
     /// Id of the shard.
     pub shard: u32,
     /// How many of the 4,096 slots it owns.
     pub slots: u32,
     /// Where its blocks end and its head begins, ms; `None` before the first block.
+    #[serde(rename = "publishedUntil", skip_serializing_if = "Option::is_none")]
     pub published_until_ms: Option<TimestampMs>,
     /// How many blocks of it queries read.
     pub blocks: u64,
@@ -99,18 +114,19 @@ pub struct ShardStatus {
 }
 
 /// A running job of a compactor.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct JobStatus {
     /// Id of the job.
     pub id: String,
     /// Member that claimed the job.
     pub holder: String,
+    /// Whether it makes coarser samples instead of replacing its inputs.
+    #[serde(rename = "kind", serialize_with = "serialize_job_kind")]
+    pub downsamples: bool,
     /// How many blocks it reads.
     pub inputs: u64,
     /// The level of what it writes.
     pub level: u8,
-    /// Whether it makes coarser samples instead of replacing its inputs.
-    pub downsamples: bool,
 }
 
 /// Another cluster that queries read.
@@ -131,18 +147,20 @@ pub struct OtherCluster {
 }
 
 /// A cluster that is read by way of an [`OtherCluster`].
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct ReadCluster {
     /// Name that the cluster announces.
     pub name: String,
     /// Its external labels.
     pub labels: BTreeMap<String, String>,
     /// No sample is older, ms; `None` when that is not known.
+    #[serde(rename = "minTime", skip_serializing_if = "Option::is_none")]
     pub start_ms: Option<TimestampMs>,
 }
 
 /// The cluster as of now.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub struct ClusterStatus {
     /// Its name; empty before it was bootstrapped.
     pub name: String,
@@ -153,8 +171,10 @@ pub struct ClusterStatus {
     /// The cluster level, which decides what members may write.
     pub level: u32,
     /// Why the level is not higher; empty when no higher one is to come.
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub next_level: String,
     /// Whether a group has too few replicas to survive the loss of an ingester. A warning says why.
+    #[serde(skip_serializing_if = "as_json::is_default")]
     pub lacks_redundancy: bool,
     /// All members, live or not.
     pub members: Vec<MemberStatus>,
@@ -165,6 +185,7 @@ pub struct ClusterStatus {
     /// The jobs that are running.
     pub jobs: Vec<JobStatus>,
     /// Warnings that name the members that did not answer.
+    #[serde(skip)]
     pub warnings: Vec<String>,
 }
 
@@ -191,7 +212,8 @@ pub struct BlocksPage {
 }
 
 /// Statistics of the series with one value of the limited label.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub struct LimitedValue {
     /// Value of the label.
     pub value: String,
@@ -206,13 +228,15 @@ pub struct LimitedValue {
     /// The period of that growth, in seconds.
     pub grown_seconds: u64,
     /// The metrics with the most series, estimated, the largest first.
+    #[serde(serialize_with = "as_json::named_values")]
     pub metrics: Vec<(String, u64)>,
     /// The labels of the first metric with the most values, the largest first.
     pub labels: Vec<String>,
 }
 
 /// Limits of series, and how close they are.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub struct SeriesLimits {
     /// The label whose values have limits; empty when none has.
     pub label: String,
@@ -221,25 +245,29 @@ pub struct SeriesLimits {
     /// The total series limit; 0 for no limit.
     pub limit: u64,
     /// Whether a shard has its share of the total limit, and so refuses the new series of everybody.
+    #[serde(rename = "totalReached")]
     pub is_total_reached: bool,
     /// Ingesters whose memory for heads is full, so that no series is added to their shards.
     pub full_ingesters: Vec<String>,
     /// The values with the most series, the largest first.
     pub values: Vec<LimitedValue>,
     /// Warnings that name the members that did not answer.
+    #[serde(skip)]
     pub warnings: Vec<String>,
 }
 
 /// An HA pair of senders.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct HaPairStatus {
     /// The values of the labels that name it.
     pub name: String,
     /// The replica whose samples are stored.
     pub elected: String,
     /// When it was elected; `last_seen_ms` for an election before cluster level 4.
+    #[serde(rename = "electedAt", serialize_with = "as_json::rfc3339")]
     pub elected_ms: TimestampMs,
     /// When its samples were last recorded, which happens every 15 seconds.
+    #[serde(rename = "lastSeen", serialize_with = "as_json::rfc3339")]
     pub last_seen_ms: TimestampMs,
 }
 
@@ -273,4 +301,37 @@ pub trait ClusterSource: Send + Sync {
     fn others(&self) -> Vec<OtherCluster> {
         Vec::new()
     }
+}
+
+fn serialize_software<S: Serializer>(
+    software: &Option<(String, u32)>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    #[derive(Serialize)]
+    struct Software<'a> {
+        release: &'a str,
+        level: u32,
+    }
+    software.as_ref().map(|(release, level)| Software { release, level: *level }).serialize(serializer)
+}
+
+fn serialize_round_trips<S: Serializer>(
+    round_trips: &BTreeMap<String, Option<Duration>>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    #[derive(Serialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Peer<'a> {
+        name: &'a str,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        round_trip_seconds: Option<f64>,
+    }
+    serializer.collect_seq(round_trips.iter().map(|(name, round_trip)| Peer {
+        name,
+        round_trip_seconds: round_trip.map(|time| time.as_secs_f64()),
+    }))
+}
+
+fn serialize_job_kind<S: Serializer>(downsamples: &bool, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(if *downsamples { "downsample" } else { "merge" })
 }

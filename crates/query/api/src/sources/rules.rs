@@ -1,47 +1,70 @@
 //! The rule groups, and the result of their last evaluation.
+//!
+//! The types that derive `Serialize` are responses of the HTTP API, so the names of their fields must stay.
 
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use model::{LabelSet, TimestampMs};
+use serde::Serialize;
 use storage::StorageError;
 
+use crate::as_json;
+
 /// The kind of a rule.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[serde(tag = "type", rename_all = "lowercase")]
 pub enum RuleKind {
     /// The rule records a series.
     #[default]
     Recording,
     /// The rule makes alerts.
     Alerting {
+        /// The highest state of its alerts: `firing`, `pending`, `inactive`; or `unknown`.
+        state: String,
         /// For how long its series must be there before it fires.
+        #[serde(rename = "duration", serialize_with = "as_json::finite")]
         for_seconds: f64,
         /// For how long it keeps firing without them.
+        #[serde(rename = "keepFiringFor", serialize_with = "as_json::finite")]
         keep_firing_for_seconds: f64,
         /// Annotation templates for the alerts, not expanded.
         annotations: BTreeMap<String, String>,
-        /// The highest state of its alerts: `firing`, `pending`, `inactive`; or `unknown`.
-        state: String,
         /// The pending and firing alerts; `None` if they were not requested.
         alerts: Option<Vec<ActiveAlert>>,
     },
 }
 
 /// An alert that is pending or firing.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ActiveAlert {
     /// Labels of the alert.
+    #[serde(serialize_with = "as_json::labels")]
     pub labels: LabelSet,
     /// Expanded annotations of the rule.
     pub annotations: BTreeMap<String, String>,
     /// `pending` or `firing`.
     pub state: &'static str,
     /// When it became active, ms.
+    #[serde(rename = "activeAt", serialize_with = "as_json::rfc3339")]
     pub active_at_ms: TimestampMs,
     /// Since when it fires only because of the rule's `keep_firing_for`, ms.
+    #[serde(
+        rename = "keepFiringSince",
+        serialize_with = "as_json::rfc3339",
+        skip_serializing_if = "Option::is_none"
+    )]
     pub kept_since_ms: Option<TimestampMs>,
     /// The last value of its series.
+    #[serde(serialize_with = "as_json::exponential")]
     pub value: f64,
+}
+
+impl ActiveAlert {
+    /// Returns the value as Prometheus prints it.
+    pub fn value_text(&self) -> String {
+        as_json::format_exponential(self.value)
+    }
 }
 
 /// Whether alerts are listed with their rules.
@@ -86,7 +109,8 @@ pub struct Rule {
 }
 
 /// Which clusters the rules of a group read.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
 pub enum GroupScope {
     /// Their own cluster, and those that a rule names.
     #[default]
@@ -98,13 +122,14 @@ pub enum GroupScope {
 }
 
 /// The cluster that evaluates a group.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct GroupCluster {
     /// A name by which queries can choose it.
     pub name: String,
     /// Its external labels.
     pub labels: BTreeMap<String, String>,
     /// Whether it is the querier's own.
+    #[serde(rename = "own")]
     pub is_own: bool,
     /// The URL of its web page; empty if it is not known.
     pub url: String,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use model::TimestampMs;
 use parking_lot::RwLock;
+use serde::Serialize;
 
 use crate::external::External;
 
@@ -60,7 +61,7 @@ pub struct DisplayedConfig {
 }
 
 /// A setting that is not in force.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct UnappliedSetting {
     /// Its key in the configuration.
     pub key: &'static str,

@@ -1,20 +1,26 @@
 //! The port that lists scrape targets and their metadata.
+//!
+//! The types that derive `Serialize` are responses of the HTTP API, so the names of their fields must stay.
 
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use model::{Matcher, MetricMetadata, TimestampMs};
+use serde::Serialize;
 use storage::StorageError;
 
+use crate::as_json;
+
 /// A target that is scraped.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub struct ActiveTarget {
-    /// Its scrape job.
-    pub scrape_pool: String,
     /// Labels before relabeling.
     pub discovered_labels: BTreeMap<String, String>,
     /// After relabeling, as its series carry them.
     pub labels: BTreeMap<String, String>,
+    /// Its scrape job.
+    pub scrape_pool: String,
     /// URL that is scraped.
     pub scrape_url: String,
     /// The scrape URL as reachable from outside.
@@ -22,8 +28,10 @@ pub struct ActiveTarget {
     /// Why the last scrape failed, or empty.
     pub last_error: String,
     /// When the last scrape began, ms; `None` before the first.
+    #[serde(rename = "lastScrape", serialize_with = "as_json::rfc3339")]
     pub last_scrape_ms: Option<TimestampMs>,
     /// Duration of the last scrape.
+    #[serde(rename = "lastScrapeDuration", serialize_with = "as_json::finite")]
     pub last_scrape_duration_seconds: f64,
     /// `up`, `down` or `unknown`.
     pub health: String,
@@ -34,16 +42,18 @@ pub struct ActiveTarget {
     /// The member that scrapes it.
     pub scraper: String,
     /// Whether that is a member of another cluster.
+    #[serde(rename = "remote", skip_serializing_if = "as_json::is_default")]
     pub is_remote: bool,
 }
 
 /// A target that relabeling dropped.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub struct DroppedTarget {
-    /// Its scrape job.
-    pub scrape_pool: String,
     /// Labels before relabeling.
     pub discovered_labels: BTreeMap<String, String>,
+    /// Its scrape job.
+    pub scrape_pool: String,
 }
 
 /// Active and dropped targets.
@@ -98,7 +108,7 @@ pub struct TargetsMetadata {
 }
 
 /// The result of one relabeling rule for a target.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct RelabelStep {
     /// Rule that was applied.
     pub rule: RelabelRule,
@@ -109,21 +119,29 @@ pub struct RelabelStep {
 }
 
 /// A relabeling rule, with defaults filled in.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub struct RelabelRule {
     /// The labels whose values are joined.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub source_labels: Vec<String>,
+    /// The divisor of `hashmod`, else 0.
+    #[serde(skip_serializing_if = "as_json::is_default")]
+    pub modulus: u64,
     /// Separator between the values of the source labels.
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub separator: String,
     /// The pattern that the joined text, or a label's name, must match.
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub regex: String,
-    /// The divisor of `hashmod`, else 0.
-    pub modulus: u64,
     /// The label that is set.
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub target_label: String,
     /// The template of the new value.
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub replacement: String,
     /// Relabeling action to perform.
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub action: String,
 }
 
