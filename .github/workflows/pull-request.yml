@@ -1,4 +1,4 @@
-# Runs every check that needs only this repository. CONTRIBUTING.md lists those that it leaves out.
+# Runs every check that needs only this repository, and Prometheus's test scripts. CONTRIBUTING.md lists those that it leaves out.
 name: pull request
 on:
   pull_request:
@@ -29,3 +29,13 @@ jobs:
           apt-get update -q
           apt-get install -q -y --no-install-recommends python3-venv
       - run: .ci/run --clone-only
+      # Only now, so that the checks of the tree do not see these files.
+      - name: Check out Prometheus's test scripts
+        uses: actions/checkout@v5
+        with:
+          repository: prometheus/prometheus
+          ref: refs/tags/v3.16.0
+          path: prometheus
+          sparse-checkout: promql/promqltest/testdata
+          persist-credentials: false
+      - run: NORN_TEST_PROMQL_SCRIPTS="$PWD/prometheus/promql/promqltest/testdata" .ci/run conformance

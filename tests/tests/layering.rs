@@ -337,6 +337,38 @@ fn manifests_take_versions_features_and_lints_from_the_workspace() {
 }
 
 #[test]
+fn every_file_of_tests_is_part_of_a_program() {
+    let metadata = metadata();
+    let packages = metadata["packages"].as_array().expect("cargo metadata lists packages");
+    let targets =
+        packages.iter().flat_map(|package| package["targets"].as_array().expect("each has targets"));
+    let roots: Vec<PathBuf> = targets
+        .map(|target| fs::canonicalize(target["src_path"].as_str().expect("a path")).expect("it exists"))
+        .collect();
+    let mut errors = Vec::new();
+    for path in package_dirs(&metadata).iter().flat_map(|dir| sizes::source_files(dir)) {
+        let text = fs::read_to_string(&path).expect("a source file is readable text");
+        let has_tests = text.contains("#[test]") || text.contains("#[tokio::test");
+        if has_tests && !roots.contains(&path.canonicalize().expect("it exists")) && !is_declared(&path) {
+            errors.push(format!("{}: its tests never run: name it in a `mod` line", path.display()));
+        }
+    }
+    assert_none(&errors);
+}
+
+/// Returns whether the parent module of a file has a `mod` line for it.
+fn is_declared(file: &Path) -> bool {
+    let mut module = file.with_extension("");
+    if module.ends_with("mod") {
+        module.pop();
+    }
+    let line = format!("mod {};", module.file_name().expect("a name").display());
+    let dir = module.parent().expect("a folder");
+    let parents = [dir.with_extension("rs"), dir.join("lib.rs"), dir.join("main.rs"), dir.join("mod.rs")];
+    parents.iter().any(|parent| fs::read_to_string(parent).is_ok_and(|text| text.contains(&line)))
+}
+
+#[test]
 fn files_and_functions_keep_their_limits() {
     let metadata = metadata();
     let root = PathBuf::from(metadata["workspace_root"].as_str().expect("cargo metadata names the root"));
