@@ -107,6 +107,10 @@ async fn the_configuration_reloads_and_a_bad_one_changes_nothing() {
     write(&job("a", &second));
     norn.signal("HUP");
     until_up(&api, &[&second]).await;
+    fs::write(dir.path().join("rules.yml"), b"# caf\xe9\n").expect("a file");
+    write(&format!("{}rule_files: [rules.yml]\n", job("a", &second)));
+    let (_, text) = api.post("/-/reload", &[]).await.expect("it answers");
+    assert!(text.contains("rules.yml: line 1 is not UTF-8"), "the cause is missing: {text}");
     write("  - {job_name: a, scrape_interval: soon}\n");
     let (status, text) = api.post("/-/reload", &[]).await.expect("it answers");
     assert_eq!(status, 500, "{text}");

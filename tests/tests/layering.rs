@@ -268,7 +268,11 @@ const OWNERS: [DependencyOwner; 24] = [
         roles: true,
     },
     DependencyOwner { dependency: "clap", crates: &["norn", "server", "tools", "promload"], roles: false },
-    DependencyOwner { dependency: "anyhow", crates: &["server", "tools", "tests"], roles: false },
+    DependencyOwner {
+        dependency: "anyhow",
+        crates: &["discovery", "operator", "server", "tools", "tests"],
+        roles: false,
+    },
     DependencyOwner { dependency: "s3s*", crates: &["tests"], roles: false },
 ];
 

@@ -138,7 +138,7 @@ fn time(text: &str) -> Result<i64, String> {
     if let Ok(seconds) = digits.parse::<f64>() {
         return Ok(sign * (seconds * 1000.0) as i64);
     }
-    Ok(sign * model::time::parse_duration_ms(digits)? as i64)
+    Ok(sign * model::time::parse_duration_ms(digits).map_err(|error| error.to_string())? as i64)
 }
 
 fn eval(head: &str, word: &str, body: &[&str], line: usize) -> Result<EvalCase, String> {

@@ -84,13 +84,6 @@ pub enum UrlError {
     Address(String),
 }
 
-/// For callers that only log the reason of a failed request.
-impl From<UrlError> for String {
-    fn from(error: UrlError) -> Self {
-        error.to_string()
-    }
-}
-
 /// Why bytes are not text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EncodingError {

@@ -86,7 +86,7 @@ impl raw::Tracing {
             if url.path_and_query == "/" && protocol == TracingProtocol::Http {
                 url.path_and_query = HTTP_PATH.to_owned();
             }
-            Ok::<_, String>(url)
+            Ok::<_, crate::UrlError>(url)
         });
         Some(TracingConfig {
             protocol,

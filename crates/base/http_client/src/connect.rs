@@ -9,7 +9,6 @@ use http_body_util::Full;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
-use service::chain;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tokio_rustls::TlsConnector;
@@ -18,6 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::HttpClientError;
 use crate::client::HttpClientSettings;
 use crate::dial::ByteStream;
+use crate::error::ConnectError;
 use crate::proxy::{proxy_of, tunnel};
 
 /// The maximum number of headers in a response. Devices with old servers send more than a hundred, fold them over lines, and
@@ -43,10 +43,10 @@ impl ClientConnection {
     ///
     /// # Errors
     /// With the reason, worded like Go's.
-    pub(crate) async fn open(client: &HttpClientSettings, url: &HttpUrl) -> Result<Self, String> {
+    pub(crate) async fn open(client: &HttpClientSettings, url: &HttpUrl) -> Result<Self, ConnectError> {
         if let Some(socket) = &client.config.unix_socket {
             let stream = UnixStream::connect(socket).await;
-            let stream = stream.map_err(|error| format!("dial unix {}: {error}", socket.display()))?;
+            let stream = stream.map_err(|error| ConnectError::Unix(socket.clone(), error))?;
             let (sender, driver) = speak(stream).await?;
             let scheme = url.scheme;
             let address = url.address.clone();
@@ -95,7 +95,7 @@ fn connect_to<'a>(
     client: &'a HttpClientSettings,
     url: &'a HttpUrl,
     protocol: Option<&'a str>,
-) -> BoxFuture<'a, Result<Box<dyn ByteStream>, String>> {
+) -> BoxFuture<'a, Result<Box<dyn ByteStream>, ConnectError>> {
     Box::pin(async move {
         let (host, port) = url.host_and_port()?;
         let proxy = proxy_of(&client.config.proxy, url);
@@ -104,7 +104,7 @@ fn connect_to<'a>(
             if proxy.scheme == UrlScheme::Https {
                 let name = proxy.host_and_port()?.0;
                 let encrypted = encrypt(client, stream, name, None).await;
-                stream = encrypted.map_err(|error| format!("proxyconnect tcp: {error}"))?;
+                stream = encrypted.map_err(|error| ConnectError::Proxy(error.into()))?;
             }
             // Protocols other than HTTP/1.1 know nothing of proxies.
             if url.scheme == UrlScheme::Https || protocol.is_some() {
@@ -124,28 +124,30 @@ async fn encrypt(
     stream: Box<dyn ByteStream>,
     host: &str,
     protocol: Option<&str>,
-) -> Result<Box<dyn ByteStream>, String> {
+) -> Result<Box<dyn ByteStream>, ConnectError> {
     let tls = &client.config.tls;
-    let mut config = client.tls.get(tls).await.map_err(|error| error.to_string())?;
+    let mut config = client.tls.get(tls).await.map_err(|error| ConnectError::TlsSettings(Box::new(error)))?;
     if let Some(protocol) = protocol {
         Arc::make_mut(&mut config).alpn_protocols = vec![protocol.as_bytes().to_vec()];
     }
     let name = tls.server_name.as_deref().unwrap_or(host).to_owned();
-    let name = ServerName::try_from(name).map_err(|error| format!("tls: {error}"))?;
+    let name = ServerName::try_from(name).map_err(ConnectError::ServerName)?;
     let encrypted = TlsConnector::from(config).connect(name, stream).await;
-    Ok(Box::new(encrypted.map_err(|error| format!("tls: {}", chain(&error)))?))
+    Ok(Box::new(encrypted.map_err(ConnectError::Tls)?))
 }
 
 type OpenSender = (SendRequest<Full<Bytes>>, AbortOnDropHandle<()>);
 
-async fn speak(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Result<OpenSender, String> {
+async fn speak(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+) -> Result<OpenSender, ConnectError> {
     let (sender, connection) = http1::Builder::new()
         .max_headers(HEADERS_MAX)
         .allow_obsolete_multiline_headers_in_responses(true)
         .allow_spaces_after_header_name_in_responses(true)
         .handshake(TokioIo::new(stream))
         .await
-        .map_err(|error| chain(&error))?;
+        .map_err(ConnectError::Http)?;
     let driver = tokio::spawn(async move {
         // The request's own future reports what went wrong.
         drop(connection.await);

@@ -7,6 +7,8 @@ use config::HttpUrl;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
+use crate::error::ConnectError;
+
 /// A byte stream: TCP, TLS over TCP, or one within the process.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
@@ -30,16 +32,13 @@ impl StreamDialer {
     ///
     /// # Errors
     /// With the reason, worded like Go's.
-    pub(crate) async fn dial(&self, url: &HttpUrl) -> Result<Box<dyn ByteStream>, String> {
+    pub(crate) async fn dial(&self, url: &HttpUrl) -> Result<Box<dyn ByteStream>, ConnectError> {
         if let Some(open) = &self.0 {
-            return open(url).map_err(|error| error.to_string());
+            return open(url).map_err(ConnectError::InProcess);
         }
         let stream = TcpStream::connect(url.host_and_port()?).await.map_err(|error| match error.kind() {
-            // Worded like Go's dialer.
-            io::ErrorKind::ConnectionRefused => {
-                format!("dial tcp {}: connect: connection refused", url.address)
-            }
-            _ => format!("dial tcp {}: {error}", url.address),
+            io::ErrorKind::ConnectionRefused => ConnectError::Refused(url.address.clone()),
+            _ => ConnectError::Tcp(url.address.clone(), error),
         })?;
         service::tcp::tune(&stream);
         Ok(Box::new(stream))

@@ -27,6 +27,6 @@ pub use aws::aws_endpoint;
 pub use client::{HttpClientSettings, read as read_source};
 pub use connect::open_stream;
 pub use dial::{ByteStream, StreamDialer};
-pub use error::HttpClientError;
+pub use error::{ConnectError, HttpClientError};
 pub use pool::{HttpPool, PooledSession};
 pub use session::{HttpRequestHead, HttpResponse, HttpSession};

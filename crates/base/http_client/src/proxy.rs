@@ -7,6 +7,7 @@ use config::{HttpUrl, UrlScheme};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::credentials::basic;
+use crate::error::ConnectError;
 
 /// The longest response to a request for a tunnel.
 const RESPONSE_BYTES_MAX: usize = 16 << 10;
@@ -74,7 +75,7 @@ pub(crate) async fn tunnel(
     target: &str,
     proxy: &HttpUrl,
     config: &ProxyConfig,
-) -> Result<(), String> {
+) -> Result<(), ConnectError> {
     let mut request = format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n");
     if let Some(user) = &proxy.user {
         request.push_str(&format!("Proxy-Authorization: {}\r\n", basic(&user.name, user.password.expose())));
@@ -82,29 +83,28 @@ pub(crate) async fn tunnel(
     for (name, values) in &config.connect_headers {
         for value in values {
             if value.expose().contains(['\r', '\n']) || name.contains(['\r', '\n', ':']) {
-                return Err(format!(
-                    "proxy_connect_header {name:?} contains characters that are invalid in a header"
-                ));
+                return Err(ConnectError::ProxyHeader(name.clone()));
             }
             request.push_str(&format!("{name}: {}\r\n", value.expose()));
         }
     }
     request.push_str("\r\n");
-    let said = |error: std::io::Error| format!("proxyconnect tcp: {error}");
-    stream.write_all(request.as_bytes()).await.map_err(said)?;
+    stream.write_all(request.as_bytes()).await.map_err(|error| ConnectError::Proxy(error.into()))?;
     let mut response = Vec::new();
     // Byte by byte: what comes after the empty line belongs to the tunnel.
     while !response.ends_with(b"\r\n\r\n") {
         if response.len() >= RESPONSE_BYTES_MAX {
-            return Err("proxyconnect tcp: the proxy's response headers are too long".to_owned());
+            return Err(ConnectError::Proxy("the proxy's response headers are too long".into()));
         }
-        response.push(stream.read_u8().await.map_err(said)?);
+        response.push(stream.read_u8().await.map_err(|error| ConnectError::Proxy(error.into()))?);
     }
     let text = String::from_utf8_lossy(&response);
     let line = text.lines().next().unwrap_or_default();
     match line.split(' ').nth(1) {
         Some("200") => Ok(()),
-        _ => Err(line.split_once(' ').map_or(line, |(_, status)| status).to_owned()),
+        _ => Err(ConnectError::TunnelRefused(
+            line.split_once(' ').map_or(line, |(_, status)| status).to_owned(),
+        )),
     }
 }
 

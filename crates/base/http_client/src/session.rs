@@ -160,7 +160,7 @@ impl HttpSession {
             }
         }
         let opened = ClientConnection::open(&self.client, &url).await;
-        let mut connection = opened.map_err(|reason| failed(&method, &url, reason))?;
+        let mut connection = opened.map_err(|error| failed(&method, &url, error.to_string()))?;
         let request = self.with_receipt(requested.request(&connection)?, requested.body);
         let response = connection.sender.send_request(request).await;
         let response = response.map_err(|error| failed(&method, &url, chain(&error)))?;

@@ -123,12 +123,6 @@ pub enum ParseDurationError {
     OutOfRange,
 }
 
-impl From<ParseDurationError> for String {
-    fn from(error: ParseDurationError) -> Self {
-        error.to_string()
-    }
-}
-
 /// Parses a Prometheus duration (`1h30m`, `500ms`, `0`): each unit at most once, largest first, integers only.
 ///
 /// Returns milliseconds.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use anyhow::{Context as _, anyhow, bail};
 use config::StaticConfig;
 use model::LabelSet;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
@@ -45,7 +46,7 @@ impl TargetTotals {
     ///
     /// # Errors
     /// A message when the list now exceeds the scraper's limits.
-    pub(crate) fn add(&mut self, targets: &[LabelSet], shared_bytes: usize) -> Result<(), String> {
+    pub(crate) fn add(&mut self, targets: &[LabelSet], shared_bytes: usize) -> anyhow::Result<()> {
         self.targets += targets.len();
         self.label_bytes += targets.iter().map(|own| shared_bytes + own.as_bytes().len()).sum::<usize>();
         self.check()
@@ -56,7 +57,7 @@ impl TargetTotals {
     ///
     /// # Errors
     /// A message when the list would exceed the scraper's limits.
-    pub(crate) fn build(&mut self, parts: &[&LabelMap]) -> Result<LabelSet, String> {
+    pub(crate) fn build(&mut self, parts: &[&LabelMap]) -> anyhow::Result<LabelSet> {
         let labels = parts.iter().flat_map(|part| &part.0);
         self.targets += 1;
         self.label_bytes += labels.map(|(name, value)| name.len() + value.len()).sum::<usize>();
@@ -74,15 +75,15 @@ impl TargetTotals {
         Self { targets: TARGETS_MAX - targets, label_bytes: 0 }
     }
 
-    fn check(&self) -> Result<(), String> {
+    fn check(&self) -> anyhow::Result<()> {
         let Self { targets, label_bytes } = *self;
         if targets > TARGETS_MAX {
-            return Err(format!("{targets} targets, more than the {TARGETS_MAX} allowed"));
+            bail!("{targets} targets, more than the {TARGETS_MAX} allowed");
         }
         if label_bytes > LABEL_BYTES_MAX {
-            return Err(format!(
+            bail!(
                 "the labels of all targets take more than the {LABEL_BYTES_MAX} bytes allowed: shorten them, or list fewer targets"
-            ));
+            );
         }
         Ok(())
     }
@@ -156,10 +157,10 @@ pub(crate) fn listed(mut list: StaticConfig, name: &str, value: &str) -> Arc<Tar
 ///
 /// # Errors
 /// A message when it is too large.
-pub(crate) fn check_text(text: &str) -> Result<(), String> {
+pub(crate) fn check_text(text: &str) -> anyhow::Result<()> {
     let count = |wanted: u8| text.bytes().filter(|byte| *byte == wanted).count();
     if count(b'{') > 2 * TARGETS_MAX || count(b',').max(count(b'\n')) > ITEMS_MAX {
-        return Err(format!("more than the {TARGETS_MAX} targets allowed, or the {ITEMS_MAX} labels"));
+        bail!("more than the {TARGETS_MAX} targets allowed, or the {ITEMS_MAX} labels");
     }
     Ok(())
 }
@@ -168,7 +169,7 @@ pub(crate) fn check_text(text: &str) -> Result<(), String> {
 ///
 /// # Errors
 /// A message when they are not.
-pub(crate) fn check_groups(groups: Vec<StaticConfig>) -> Result<Vec<StaticConfig>, String> {
+pub(crate) fn check_groups(groups: Vec<StaticConfig>) -> anyhow::Result<Vec<StaticConfig>> {
     let mut totals = TargetTotals::default();
     for group in &groups {
         let shared_bytes: usize = group.labels.iter().map(|(name, value)| name.len() + value.len()).sum();
@@ -177,7 +178,7 @@ pub(crate) fn check_groups(groups: Vec<StaticConfig>) -> Result<Vec<StaticConfig
     }
     totals.check()?;
     match groups.iter().map(|group| group.labels.len()).find(|labels| *labels > LABELS_MAX) {
-        Some(labels) => Err(format!("a group with {labels} labels, more than the {LABELS_MAX} allowed")),
+        Some(labels) => Err(anyhow!("a group with {labels} labels, more than the {LABELS_MAX} allowed")),
         None => Ok(groups),
     }
 }
@@ -186,12 +187,11 @@ pub(crate) fn check_groups(groups: Vec<StaticConfig>) -> Result<Vec<StaticConfig
 ///
 /// # Errors
 /// With what is wrong and where.
-pub(crate) fn from_json(text: Vec<u8>) -> Result<Vec<StaticConfig>, String> {
-    let text = config::decode(text).map_err(|error| error.to_string())?;
+pub(crate) fn from_json(text: Vec<u8>) -> anyhow::Result<Vec<StaticConfig>> {
+    let text = config::decode(text)?;
     check_text(&text)?;
-    let groups: Vec<Option<JsonGroup>> = serde_json::from_str(&text).map_err(|error| error.to_string())?;
-    let group =
-        |group: Option<JsonGroup>| group.map(|group| group.0).ok_or("a blank group of targets".to_owned());
+    let groups: Vec<Option<JsonGroup>> = serde_json::from_str(&text)?;
+    let group = |group: Option<JsonGroup>| group.map(|group| group.0).context("a blank group of targets");
     check_groups(groups.into_iter().map(group).collect::<Result<_, _>>()?)
 }
 
@@ -248,7 +248,7 @@ mod tests {
             r#"[{"Targets": ["a:1", null, "b"], "LABELS": {"x": "y"}}, {}]"#,
             "\u{feff}[{\"targets\": [\"a:1\", \"b\"], \"labels\": {\"x\": \"y\"}}, {\"labels\": null}]",
         ] {
-            assert_eq!(read(text), Ok(vec![expected.clone(), StaticConfig::default()]), "{text}");
+            assert_eq!(read(text).expect(text), [expected.clone(), StaticConfig::default()], "{text}");
         }
         for text in ["", "{}", "[null]", r#"[{"target": []}]"#, r#"[{"targets": [1]}]"#, "[{}"] {
             assert!(read(text).is_err(), "{text}");
@@ -272,7 +272,7 @@ mod tests {
             (format!("[{{\"labels\": {{{}}}}}]", labels.join(",")), "1025 labels, more"),
             ("[".repeat(10_000_000), "expected an object"),
         ] {
-            let refusal = from_json(text.into_bytes()).err().unwrap_or_default();
+            let refusal = from_json(text.into_bytes()).expect_err("too many").to_string();
             assert!(refusal.contains(expected), "{refusal}, expected {expected}");
         }
     }
@@ -284,7 +284,7 @@ mod tests {
             labels: BTreeMap::from([("x".to_owned(), "y".repeat(100_000))]),
         };
         assert!(check_groups(vec![group(2000)]).is_ok());
-        let refusal = check_groups(vec![group(2000), group(2000)]).err().unwrap_or_default();
+        let refusal = check_groups(vec![group(2000), group(2000)]).expect_err("too many").to_string();
         assert!(refusal.contains("268435456 bytes allowed"), "{refusal}");
     }
 
@@ -293,7 +293,12 @@ mod tests {
         let first = LabelMap::from_iter([("a", "1"), ("b", "1"), ("empty", "")]);
         let second = LabelMap::from_iter([("b", "2")]);
         let mut totals = TargetTotals { targets: 0, label_bytes: LABEL_BYTES_MAX - 20 };
-        assert_eq!(totals.build(&[&first, &second]), Ok(LabelSet::from_pairs([("a", "1"), ("b", "2")])));
-        assert!(totals.build(&[&first, &second]).is_err_and(|refusal| refusal.contains("bytes allowed")));
+        assert_eq!(
+            totals.build(&[&first, &second]).expect("within the limits"),
+            LabelSet::from_pairs([("a", "1"), ("b", "2")])
+        );
+        assert!(
+            totals.build(&[&first, &second]).is_err_and(|error| error.to_string().contains("bytes allowed"))
+        );
     }
 }

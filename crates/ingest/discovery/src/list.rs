@@ -9,6 +9,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Context as _, anyhow, bail};
 use bytes::Bytes;
 use config::schema::Section;
 use config::{HttpClient, HttpUrl};
@@ -47,7 +48,7 @@ pub(crate) trait ListProvider: Clone + Send + Sync {
     fn read(keys: Self::Keys, check: &mut ProviderCheck<'_>) -> Option<ListDiscovery<Self>>;
 
     /// Returns all targets, or why they cannot be listed.
-    fn look(&mut self, asker: &mut ListClient) -> impl Future<Output = Result<Groups, String>> + Send;
+    fn look(&mut self, asker: &mut ListClient) -> impl Future<Output = anyhow::Result<Groups>> + Send;
 
     /// Returns the timeout of a refresh, unless it is the interval.
     fn timeout(&self) -> Option<Duration> {
@@ -114,7 +115,7 @@ impl<P: ListProvider> PeriodicDiscoverer for ListDiscoverer<P> {
         self.list.provider.timeout().unwrap_or_else(|| self.interval())
     }
 
-    async fn look(&mut self) -> Result<FoundParts, String> {
+    async fn look(&mut self) -> anyhow::Result<FoundParts> {
         self.asker.bytes_left = REFRESH_BYTES_MAX;
         within_limits(self.list.provider.look(&mut self.asker).await?)
     }
@@ -125,7 +126,7 @@ pub(crate) fn one_group(targets: Vec<ListedTarget>) -> Groups {
 }
 
 /// Returns groups as the result of a refresh, unless they exceed the scraper's limits.
-fn within_limits(groups: Vec<Arc<TargetGroup>>) -> Result<FoundParts, String> {
+fn within_limits(groups: Vec<Arc<TargetGroup>>) -> anyhow::Result<FoundParts> {
     let mut totals = TargetTotals::default();
     for group in &groups {
         totals.add(&group.targets, group.labels.as_bytes().len())?;
@@ -166,8 +167,8 @@ impl ListClient {
     }
 
     /// Adds a header to all further requests.
-    pub(crate) fn set_header(&mut self, name: HeaderName, text: &str) -> Result<(), String> {
-        let mut value = HeaderValue::from_str(text).map_err(|_| format!("{name} cannot hold this text"))?;
+    pub(crate) fn set_header(&mut self, name: HeaderName, text: &str) -> anyhow::Result<()> {
+        let mut value = HeaderValue::from_str(text).map_err(|_| anyhow!("{name} cannot hold this text"))?;
         value.set_sensitive(name == AUTHORIZATION);
         self.headers.insert(name, value);
         Ok(())
@@ -183,14 +184,14 @@ impl ListClient {
     ///
     /// # Errors
     /// The path and the reason, when there is no response of the expected form.
-    pub(crate) async fn get<T: DeserializeOwned>(&mut self, path_and_query: &str) -> Result<T, String> {
+    pub(crate) async fn get<T: DeserializeOwned>(&mut self, path_and_query: &str) -> anyhow::Result<T> {
         let url = self.url(path_and_query);
         self.get_url(&url).await
     }
 
-    pub(crate) async fn get_url<T: DeserializeOwned>(&mut self, url: &HttpUrl) -> Result<T, String> {
+    pub(crate) async fn get_url<T: DeserializeOwned>(&mut self, url: &HttpUrl) -> anyhow::Result<T> {
         let text = self.send(Method::GET, url, Bytes::new()).await?;
-        serde_json::from_slice(&text).map_err(|error| format!("{url}: {error}"))
+        serde_json::from_slice(&text).with_context(|| url.to_string())
     }
 
     /// Sends a request and returns the response's body.
@@ -199,14 +200,14 @@ impl ListClient {
         method: Method,
         url: &HttpUrl,
         body: Bytes,
-    ) -> Result<Vec<u8>, String> {
+    ) -> anyhow::Result<Vec<u8>> {
         let (status, _, text) = self.exchange(method, url, body).await?;
         if status.is_success() {
             Ok(text)
         } else {
             let text = String::from_utf8_lossy(&text);
             let said: String = text.trim().chars().take(200).collect();
-            Err(format!("{url}: {status}: {said}"))
+            Err(anyhow!("{url}: {status}: {said}"))
         }
     }
 
@@ -216,17 +217,16 @@ impl ListClient {
         method: Method,
         url: &HttpUrl,
         body: Bytes,
-    ) -> Result<(StatusCode, HeaderMap, Vec<u8>), String> {
+    ) -> anyhow::Result<(StatusCode, HeaderMap, Vec<u8>)> {
         let request = HttpRequestHead { method, url, headers: &self.headers, body };
-        let response = self.session.send(request).await.map_err(|error| error.to_string())?;
+        let response = self.session.send(request).await?;
         let status = response.status();
         let headers = response.headers().clone();
-        let text =
-            self.session.read(response, RESPONSE_BYTES_MAX).await.map_err(|error| error.to_string())?;
+        let text = self.session.read(response, RESPONSE_BYTES_MAX).await?;
         let Some(bytes_left) = self.bytes_left.checked_sub(text.len()) else {
-            return Err(format!(
+            bail!(
                 "{url}: the answers of one refresh take more than the {REFRESH_BYTES_MAX} bytes allowed: ask for fewer targets"
-            ));
+            );
         };
         self.bytes_left = bytes_left;
         Ok((status, headers, text))

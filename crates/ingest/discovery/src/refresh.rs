@@ -4,12 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::anyhow;
+use service::chain;
+
 use crate::group::TargetGroup;
 use crate::sink::DiscovererOutput;
 
 /// Result of a search: target groups by part of the configuration, such as a name or service. A part with an error
 /// keeps its earlier groups.
-pub(crate) type FoundParts = BTreeMap<String, Result<Vec<Arc<TargetGroup>>, String>>;
+pub(crate) type FoundParts = BTreeMap<String, anyhow::Result<Vec<Arc<TargetGroup>>>>;
 
 /// Searches for all targets once.
 pub(crate) trait PeriodicDiscoverer {
@@ -25,7 +28,7 @@ pub(crate) trait PeriodicDiscoverer {
     ///
     /// # Errors
     /// The reason, when the whole search fails.
-    fn look(&mut self) -> impl Future<Output = Result<FoundParts, String>> + Send;
+    fn look(&mut self) -> impl Future<Output = anyhow::Result<FoundParts>> + Send;
 }
 
 /// Returns groups that are found together or not at all.
@@ -39,10 +42,10 @@ pub(crate) fn whole(groups: Vec<Arc<TargetGroup>>) -> FoundParts {
 /// With the part's own reason, or that it did not answer.
 pub(crate) async fn in_time<T>(
     interval: Duration,
-    part: impl Future<Output = Result<T, String>>,
-) -> Result<T, String> {
+    part: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<T> {
     let response = tokio::time::timeout(interval.mul_f32(0.8), part).await;
-    response.unwrap_or_else(|_| Err("no answer within the refresh interval".to_owned()))
+    response.unwrap_or_else(|_| Err(anyhow!("no answer within the refresh interval")))
 }
 
 /// Refreshes until it is dropped.
@@ -56,17 +59,17 @@ pub(crate) async fn refresh(mut discoverer: impl PeriodicDiscoverer, sink: &mut 
         ticks.tick().await;
         match tokio::time::timeout(timeout, discoverer.look()).await {
             Ok(Ok(parts)) => {
-                let error = replace(&mut known, parts);
+                let error = replace(&mut known, parts).map(|error| chain(&*error));
                 sink.tell(known.values().flatten().cloned().collect(), error.as_deref());
             }
-            Ok(Err(reason)) => sink.failed(&reason),
+            Ok(Err(error)) => sink.failed(&chain(&*error)),
             Err(_) => sink.failed("no answer within the refresh interval"),
         }
     }
 }
 
 /// Stores the found groups, and returns the error of the first part that failed.
-fn replace(known: &mut BTreeMap<String, Vec<Arc<TargetGroup>>>, parts: FoundParts) -> Option<String> {
+fn replace(known: &mut BTreeMap<String, Vec<Arc<TargetGroup>>>, parts: FoundParts) -> Option<anyhow::Error> {
     let mut before = std::mem::take(known);
     let mut error = None;
     for (name, found) in parts {
@@ -90,7 +93,7 @@ mod tests {
             vec![Arc::new(TargetGroup { targets, ..TargetGroup::default() })]
         };
         let mut known = BTreeMap::new();
-        let failed = || Err("refused".to_owned());
+        let failed = || Err(anyhow!("refused"));
         for (parts, expected, error) in [
             ([("a", Ok(group("a:1"))), ("b", failed())], &["a:1"][..], true),
             ([("a", Ok(group("a:2"))), ("b", Ok(group("b:1")))], &["a:2", "b:1"], false),

@@ -126,7 +126,7 @@ impl DiscovererOutput {
             warn!(
                 mechanism = self.mechanism,
                 place = self.description,
-                reason,
+                error = reason,
                 "service discovery failed; keeping the previous targets"
             );
             self.changes.send_replace(());

@@ -5,9 +5,11 @@
 //!
 //! A value of the wrong shape is passed on as it is: reading the part then names the error.
 
+use std::error::Error;
 use std::sync::Arc;
 
 use alertmanager_state::AlertMatcher;
+use anyhow::{Context as _, anyhow, bail};
 use config::Secret;
 use config::operator::MatcherStrategy;
 use model::MatchOp;
@@ -45,10 +47,10 @@ struct NamespaceRights {
 impl OperatorFollower {
     /// Keeps `resources` in line with the `AlertmanagerConfig`s, until it is dropped; the first listing replaces `None`.
     /// `check` is given the current `file` and the text of a part, and returns its warnings, or why it is not valid.
-    pub async fn run_alertmanager_configs<F: Send + Sync + 'static>(
+    pub async fn run_alertmanager_configs<F: Send + Sync + 'static, E: Into<Box<dyn Error + Send + Sync>>>(
         self,
         file: watch::Receiver<F>,
-        check: impl Fn(&F, &str) -> Result<Vec<String>, String> + Send + Sync + 'static,
+        check: impl Fn(&F, &str) -> Result<Vec<String>, E> + Send + Sync + 'static,
         resources: watch::Sender<Option<AlertmanagerResources>>,
     ) {
         let mut follower = ResourceFollower::new(self.connect().await, &self.config);
@@ -65,7 +67,8 @@ impl OperatorFollower {
             let rights =
                 NamespaceRights { sees_all_alerts, is_trusted: trusted.contains(&resource.namespace) };
             let text = translate(resource, secrets, rights)?.to_string();
-            let warnings = check(&current.borrow(), &text)?;
+            let warnings =
+                check(&current.borrow(), &text).map_err(|error| anyhow::Error::from_boxed(error.into()))?;
             let name = format!("{}/{}", resource.namespace, resource.name);
             Ok(TranslatedResource { made: vec![(name, Secret::new(text))], warnings, of_tenant: None })
         };
@@ -80,9 +83,9 @@ fn translate(
     resource: &ResourceMetadata,
     secrets: &ReadSecrets,
     rights: NamespaceRights,
-) -> Result<Value, String> {
+) -> anyhow::Result<Value> {
     let Value::Object(mut part) = convert(&resource.spec, &resource.namespace, secrets)? else {
-        return Err("spec is missing, or nested too deeply".to_owned());
+        bail!("spec is missing, or nested too deeply");
     };
     let prefix = format!("{}/{}/", resource.namespace, resource.name);
     let own_alerts = (!rights.sees_all_alerts).then(|| json!(format!("namespace={:?}", resource.namespace)));
@@ -98,7 +101,7 @@ fn translate(
         return Ok(Value::Object(part));
     };
     if first.get("receiver").is_none_or(|receiver| receiver == "") {
-        return Err("route.receiver is missing: name one of the resource's receivers".to_owned());
+        bail!("route.receiver is missing: name one of the resource's receivers");
     }
     first.insert("continue".to_owned(), json!(true));
     route(first, &prefix, own_alerts)?;
@@ -121,7 +124,7 @@ fn translate(
     Ok(Value::Object(part))
 }
 
-fn route(node: &mut Object, prefix: &str, enforced: Option<Value>) -> Result<(), String> {
+fn route(node: &mut Object, prefix: &str, enforced: Option<Value>) -> anyhow::Result<()> {
     for key in ["receiver", "mute_time_intervals", "active_time_intervals"] {
         add_prefix(node.get_mut(key), prefix);
     }
@@ -132,37 +135,40 @@ fn route(node: &mut Object, prefix: &str, enforced: Option<Value>) -> Result<(),
 }
 
 /// Writes the matchers at a key as texts, and adds the enforced one.
-fn matchers(section: &mut Object, key: &str, enforced: Option<Value>) -> Result<(), String> {
+fn matchers(section: &mut Object, key: &str, enforced: Option<Value>) -> anyhow::Result<()> {
     let given = match section.get(key) {
         None => &[][..],
         Some(Value::Array(given)) => given,
-        Some(other) => return Err(format!("{other} is not a list of matchers")),
+        Some(other) => bail!("{other} is not a list of matchers"),
     };
-    let texts: Result<Value, String> = given.iter().map(matcher).chain(enforced.map(Ok)).collect();
+    let texts: anyhow::Result<Value> = given
+        .iter()
+        .map(|matcher| translate_matcher(matcher).with_context(|| format!("matcher {matcher}")))
+        .chain(enforced.map(Ok))
+        .collect();
     section.insert(key.to_owned(), texts?);
     Ok(())
 }
 
-fn matcher(given: &Value) -> Result<Value, String> {
-    let to_error = |reason: &str| format!("matcher {given}: {reason}");
+fn translate_matcher(given: &Value) -> anyhow::Result<Value> {
     let name = given["name"].as_str().filter(|name| !name.is_empty());
-    let name = name.ok_or_else(|| to_error("expected the keys name, value and matchType"))?;
+    let name = name.context("expected the keys name, value and matchType")?;
     let value = given.get("value").map_or(Some(""), Value::as_str);
-    let value = value.ok_or_else(|| to_error("put the value in quotes"))?;
+    let value = value.context("put the value in quotes")?;
     let op = match given["match_type"].as_str().unwrap_or_default() {
         "" if given["regex"] == true => MatchOp::Regex,
         "" | "=" => MatchOp::Equal,
         "!=" => MatchOp::NotEqual,
         "=~" => MatchOp::Regex,
         "!~" => MatchOp::NotRegex,
-        _ => return Err(to_error("matchType must be one of =, !=, =~ and !~")),
+        _ => bail!("matchType must be one of =, !=, =~ and !~"),
     };
     // Child routes have no schema, so nothing else would catch a misspelled key.
     let mut keys = given.as_object().into_iter().flat_map(Object::keys);
     if let Some(key) = keys.find(|key| !["name", "value", "match_type", "regex"].contains(&key.as_str())) {
-        return Err(to_error(&format!("unknown key {key:?}")));
+        bail!("unknown key {key:?}");
     }
-    let matcher = AlertMatcher::new(op, name, value).map_err(|reason| to_error(&reason.to_string()))?;
+    let matcher = AlertMatcher::new(op, name, value)?;
     Ok(json!(matcher.to_string()))
 }
 
@@ -206,9 +212,9 @@ fn integration(kind: &str, settings: &mut Object) {
 
 /// Refuses a receiver that names a file of this process or uses its cloud identity: its author could have either sent to their
 /// own server.
-fn check_untrusted(receiver: &Object, namespace: &str) -> Result<(), String> {
+fn check_untrusted(receiver: &Object, namespace: &str) -> anyhow::Result<()> {
     let refusal = |what: &str, remedy: &str| {
-        Err(format!(
+        Err(anyhow!(
             "{what}, which resources of namespace {namespace:?} may not: {remedy}, or add the namespace to \
              norn.operator.file_namespaces"
         ))

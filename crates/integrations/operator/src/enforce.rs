@@ -2,6 +2,7 @@
 //!
 //! The behaviour is that of prometheus-operator's `pkg/namespacelabeler`, except for the default exemption (`docs/design/program.md#the-enforced-namespace-label`).
 
+use anyhow::Context as _;
 use config::operator::{EnforcedKind, EnforcedLimits, ExcludedResource};
 use model::Matcher;
 use serde_json::{Value, json};
@@ -37,7 +38,7 @@ impl NamespaceEnforcer {
         &self,
         resource: &ResourceMetadata,
         groups: &mut Value,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         if self.exempts(EnforcedKind::PrometheusRules, resource) {
             return Ok(());
         }
@@ -46,8 +47,7 @@ impl NamespaceEnforcer {
             // An expression may also be an integer, which selects nothing.
             if let Some(text) = rule["expr"].as_str() {
                 let name = rule.get("alert").unwrap_or(&rule["record"]);
-                let expr = promql::parse(text)
-                    .map_err(|error| format!("rule {name}: invalid expression: {error}"))?;
+                let expr = promql::parse(text).with_context(|| format!("rule {name}: invalid expression"))?;
                 rule["expr"] = json!(expr.with_enforced_matcher(&matcher).to_string());
             }
         }

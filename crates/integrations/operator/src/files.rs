@@ -3,6 +3,7 @@
 //! Any user who may create a resource could have any file sent to their own server as a password, above all the token of this
 //! process's account. So only resources of some namespaces may name files.
 
+use anyhow::bail;
 use serde_json::{Value, json};
 
 /// Maps whose keys are the user's own.
@@ -13,15 +14,15 @@ const FREE_MAPS: [&str; 6] =
 ///
 /// # Errors
 /// With the key that names one.
-pub(super) fn check(jobs: &mut [Value], namespace: &str, allowed: &[String]) -> Result<(), String> {
+pub(super) fn check(jobs: &mut [Value], namespace: &str, allowed: &[String]) -> anyhow::Result<()> {
     if allowed.iter().any(|allowed| allowed == namespace) {
         return Ok(());
     }
     if let Some(key) = jobs.iter().find_map(first_file) {
-        return Err(format!(
+        bail!(
             "{key} names a file of the scraper, which resources of namespace {namespace:?} may not: take a Secret, or add it to \
              norn.operator.file_namespaces"
-        ));
+        );
     }
     for job in jobs {
         let rules = job["relabel_configs"].as_array_mut();
@@ -64,7 +65,7 @@ mod tests {
         let own = json!({"target_label": "__unix_socket__", "replacement": "/run/docker.sock"});
         for (namespace, rules) in [("monitoring", 1), ("shop", 2)] {
             let mut jobs = [json!({"job_name": "a", "relabel_configs": [own]})];
-            assert_eq!(check(&mut jobs, namespace, &["monitoring".to_owned()]), Ok(()));
+            check(&mut jobs, namespace, &["monitoring".to_owned()]).expect("the job names no file");
             let found = jobs[0]["relabel_configs"].as_array().expect("a list");
             assert_eq!(found.len(), rules, "{namespace}");
             assert!(rules == 1 || found[1]["action"] == "labeldrop");

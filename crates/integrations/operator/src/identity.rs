@@ -8,23 +8,24 @@
 
 use std::sync::Arc;
 
+use anyhow::bail;
 use discovery::ScrapeConfig;
 
 /// Checks that the discoveries of a namespace bring their own credentials, unless it may use those of this process.
 ///
 /// # Errors
 /// With the discovery that does not.
-pub(super) fn check(jobs: &[Arc<ScrapeConfig>], namespace: &str, allowed: &[String]) -> Result<(), String> {
+pub(super) fn check(jobs: &[Arc<ScrapeConfig>], namespace: &str, allowed: &[String]) -> anyhow::Result<()> {
     if allowed.iter().any(|allowed| allowed == namespace) {
         return Ok(());
     }
     for discovery in jobs.iter().flat_map(|job| &job.discoveries) {
         if let Some(remedy) = discovery.missing_credentials() {
-            return Err(format!(
+            bail!(
                 "{}_sd_configs would use the scraper's cloud identity, which resources of namespace {namespace:?} may not: \
                  {remedy}, or add the namespace to norn.operator.file_namespaces",
                 discovery.mechanism()
-            ));
+            );
         }
     }
     Ok(())

@@ -1,6 +1,7 @@
 //! The operator writes Prometheus's keys in another case, and names secrets where Prometheus has their text. This converts
 //! both, for any part of a specification.
 
+use anyhow::anyhow;
 use serde_json::{Map, Value};
 
 use super::secrets::{ReadSecrets, reference};
@@ -33,7 +34,7 @@ const LOWERCASE: [&str; 2] = ["role", "nameValidationScheme"];
 ///
 /// # Errors
 /// When a secret is named that is not there.
-pub(super) fn convert(value: &Value, namespace: &str, secrets: &ReadSecrets) -> Result<Value, String> {
+pub(super) fn convert(value: &Value, namespace: &str, secrets: &ReadSecrets) -> anyhow::Result<Value> {
     if let Some(wanted) = reference(value) {
         return secrets.get(namespace, &wanted).map(|text| Value::String(text.to_owned()));
     }
@@ -47,7 +48,7 @@ pub(super) fn convert(value: &Value, namespace: &str, secrets: &ReadSecrets) -> 
                         let values = map
                             .iter()
                             .map(|(name, value)| Ok((name.clone(), convert(value, namespace, secrets)?)));
-                        Value::Object(values.collect::<Result<_, String>>()?)
+                        Value::Object(values.collect::<anyhow::Result<_>>()?)
                     }
                     Value::String(text) if LOWERCASE.contains(&key.as_str()) => text.to_lowercase().into(),
                     Value::String(text) if key == "nameEscapingScheme" => escaping_scheme(text).into(),
@@ -79,10 +80,10 @@ pub(super) fn is_blank(value: &Value) -> bool {
 }
 
 /// Reads a number as Kubernetes writes it: `1.1` or `1100m`.
-fn quantity(text: &str) -> Result<Value, String> {
+fn quantity(text: &str) -> anyhow::Result<Value> {
     let (digits, divisor) = text.strip_suffix('m').map_or((text, 1.0), |digits| (digits, 1000.0));
     let number: f64 =
-        digits.parse().map_err(|_| format!("{text:?} is not a quantity, expected a number like 1.1"))?;
+        digits.parse().map_err(|_| anyhow!("{text:?} is not a quantity, expected a number like 1.1"))?;
     Ok((number / divisor).into())
 }
 
@@ -151,7 +152,11 @@ mod tests {
                 json!({"native_histogram_min_bucket_factor": 1.1, "labels": {"a": ""}, "honor_labels": false}),
             ),
         ] {
-            assert_eq!(convert(&blank, "a", &ReadSecrets::default()), Ok(expected), "{blank}");
+            assert_eq!(
+                convert(&blank, "a", &ReadSecrets::default()).expect("valid keys"),
+                expected,
+                "{blank}"
+            );
         }
     }
 }

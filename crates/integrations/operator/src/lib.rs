@@ -23,6 +23,7 @@ mod secrets;
 mod translate;
 
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -81,7 +82,7 @@ struct TranslatedResource<T> {
 
 /// Translates a resource, or returns why it is invalid.
 type TranslateResource<T> =
-    Box<dyn Fn(&ResourceMetadata, &ReadSecrets) -> Result<TranslatedResource<T>, String> + Send + Sync>;
+    Box<dyn Fn(&ResourceMetadata, &ReadSecrets) -> anyhow::Result<TranslatedResource<T>> + Send + Sync>;
 
 /// One kind of resource, with the selected namespaces.
 struct FollowedKind<T> {
@@ -119,7 +120,7 @@ impl OperatorFollower {
     ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             type ToJobs = Box<
-                dyn Fn(&ResourceMetadata, &ReadSecrets) -> Result<Vec<serde_json::Value>, String>
+                dyn Fn(&ResourceMetadata, &ReadSecrets) -> anyhow::Result<Vec<serde_json::Value>>
                     + Send
                     + Sync,
             >;
@@ -178,9 +179,12 @@ impl OperatorFollower {
 
     /// Keeps the rules in line with the `PrometheusRule`s, until it is dropped. `read` is given the name and the text of a rule
     /// file and what it is confined to, and returns what is kept of it, or why it is not valid.
-    pub async fn run_rules<T: Clone + PartialEq + Send + Sync + 'static>(
+    pub async fn run_rules<
+        T: Clone + PartialEq + Send + Sync + 'static,
+        E: Into<Box<dyn Error + Send + Sync>> + 'static,
+    >(
         self,
-        read: fn(&str, &str, Option<NamespaceOwner>) -> Result<T, String>,
+        read: fn(&str, &str, Option<NamespaceOwner>) -> Result<T, E>,
         rules: watch::Sender<Arc<[T]>>,
     ) {
         let mut follower = ResourceFollower::new(self.connect().await, &self.config);
@@ -193,7 +197,9 @@ impl OperatorFollower {
             enforcer.apply_to_rules(resource, &mut groups)?;
             let owner = owner_of(&tenants, resource).inspect(|owner| confine::rules(owner, &mut groups));
             let of_tenant = owner.clone().map(|owner| TenantUse::from_rules(owner, resource, &groups));
-            let made = vec![read(&file, &serde_json::json!({ "groups": groups }).to_string(), owner)?];
+            let text = serde_json::json!({ "groups": groups }).to_string();
+            let made =
+                vec![read(&file, &text, owner).map_err(|error| anyhow::Error::from_boxed(error.into()))?];
             Ok(TranslatedResource { made, warnings: Vec::new(), of_tenant })
         };
         follower.follow::<PrometheusRule>(&self.config.rules, Box::new(translate));
@@ -206,10 +212,7 @@ impl OperatorFollower {
         loop {
             match self.clusters.get(&self.config.server).await {
                 Ok(cluster) => return cluster,
-                Err(error) => warn!(
-                    reason = error.to_string(),
-                    "cannot find the API server with the operator's resources"
-                ),
+                Err(error) => warn!(%error, "cannot find the API server with the operator's resources"),
             }
             tokio::time::sleep(CONNECT_PAUSE).await;
         }
@@ -293,7 +296,7 @@ impl<T> ResourceFollower<T> {
             if now.error.is_some() != error.is_some() {
                 match &now.error {
                     Some(reason) => {
-                        warn!(%reason, "cannot watch some of the operator's resources; keeping their last state")
+                        warn!(error = %reason, "cannot watch some of the operator's resources; keeping their last state")
                     }
                     None => info!("watching the operator's resources again"),
                 }
@@ -374,7 +377,7 @@ impl<T> ResourceFollower<T> {
                             warned.insert(key, translated.warnings.join("; "));
                         }
                     }
-                    Err(reason) => drop(rejected.insert(key, reason)),
+                    Err(error) => drop(rejected.insert(key, service::chain(&*error))),
                 }
             }
         }
@@ -423,7 +426,7 @@ impl<T> ResourceFollower<T> {
         for (key, reason) in &rejected {
             if self.rejected.get(key) != Some(reason) {
                 let (kind, namespace, name) = key;
-                warn!(kind, namespace, name, reason, "ignoring an invalid resource");
+                warn!(kind, namespace, name, error = reason, "ignoring an invalid resource");
                 let message = format!("{kind} {name:?} was rejected due to invalid configuration: {reason}");
                 self.write_event(key, "InvalidConfiguration", message).await;
             }
@@ -447,11 +450,11 @@ fn jobs_of(
     global: &ScrapeDefaults,
     server: &KubernetesServer,
     enforced: &EnforcedLimits,
-) -> Result<TranslatedResource<Arc<ScrapeConfig>>, String> {
+) -> anyhow::Result<TranslatedResource<Arc<ScrapeConfig>>> {
     let text = serde_json::json!({ "scrape_configs": translated }).to_string();
     // Resources name no files of this machine that would need a directory, and no variables.
     let sources = ValueSources { base_dir: std::path::Path::new("/"), variable: &|_| None };
-    let mut file = config::parse_scrape_file(&text, global, sources).map_err(|error| error.to_string())?;
+    let mut file = config::parse_scrape_file(&text, global, sources)?;
     for limits in file.jobs.iter_mut().map(|job| &mut job.limits) {
         limits.samples = tighter(limits.samples, enforced.sample_limit);
         limits.targets = tighter(limits.targets, enforced.target_limit);

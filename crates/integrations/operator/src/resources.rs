@@ -141,6 +141,6 @@ pub(super) async fn tell(
     };
     let events = Api::<Event>::namespaced(cluster.client.clone(), &resource.namespace);
     if let Err(error) = in_time(events.create(&PostParams::default(), &event)).await {
-        debug!(reason = reason(&error), "cannot write an event");
+        debug!(error = reason(&error), "cannot write an event");
     }
 }

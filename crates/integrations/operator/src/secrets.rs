@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
+use anyhow::{Context as _, anyhow};
 use discovery::kubernetes::{KubernetesCluster, in_time, reason};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
@@ -32,9 +33,9 @@ type Texts = BTreeMap<String, String>;
 /// Secrets and config maps already read, or why they could not be.
 #[derive(Default)]
 pub(super) struct ReadSecrets {
-    current: BTreeMap<StoreKey, Result<Texts, String>>,
+    current: BTreeMap<StoreKey, Result<Texts, kube::Error>>,
     /// Used while the API server fails, so that its outage removes no job and no receiver.
-    expired: BTreeMap<StoreKey, Result<Texts, String>>,
+    expired: BTreeMap<StoreKey, Result<Texts, kube::Error>>,
 }
 
 /// Reads a value as a reference: `{name, key}` is one to a secret, `{secret: ...}` and `{configMap: ...}` say which.
@@ -71,15 +72,12 @@ impl ReadSecrets {
                         warn!(
                             namespace,
                             name,
-                            reason = reason(&error),
+                            error = reason(&error),
                             "cannot read a secret; keeping its last value"
                         );
                         Ok(last)
                     }
-                    (Err(error), _) => {
-                        let kind = if store == TextStore::Secret { "secret" } else { "config map" };
-                        Err(format!("{kind} {name:?}: {}", reason(&error)))
-                    }
+                    (Err(error), _) => Err(error),
                 };
                 entry.insert(texts);
             }
@@ -90,11 +88,16 @@ impl ReadSecrets {
     ///
     /// # Errors
     /// With the reason why it is not there.
-    pub(super) fn get(&self, namespace: &str, wanted: &TextRef<'_>) -> Result<&str, String> {
+    pub(super) fn get(&self, namespace: &str, wanted: &TextRef<'_>) -> anyhow::Result<&str> {
         let key = (wanted.store, namespace.to_owned(), wanted.name.to_owned());
-        let texts = self.current.get(&key).ok_or("not read")?.as_ref().map_err(Clone::clone)?;
+        let texts = self.current.get(&key).context("not read")?.as_ref().map_err(|error| {
+            let kind = if wanted.store == TextStore::Secret { "secret" } else { "config map" };
+            anyhow!("{kind} {:?}: {}", wanted.name, reason(error))
+        })?;
         let text = texts.get(wanted.key).map(String::as_str);
-        text.ok_or_else(|| format!("key {:?} in {:?} {:?} not found", wanted.key, wanted.store, wanted.name))
+        text.with_context(|| {
+            format!("key {:?} in {:?} {:?} not found", wanted.key, wanted.store, wanted.name)
+        })
     }
 }
 
@@ -158,9 +161,9 @@ mod tests {
         };
         for is_failing in [false, true, true, false] {
             api.set_failing(is_failing);
-            assert_eq!(read_again().await.as_deref(), Ok("u"));
+            assert_eq!(read_again().await.expect("the last value"), "u");
         }
         api.delete("secrets", "a", "s");
-        assert!(read_again().await.is_err_and(|error| error.contains("404")));
+        assert!(read_again().await.is_err_and(|error| error.to_string().contains("404")));
     }
 }

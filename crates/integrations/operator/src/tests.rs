@@ -380,7 +380,7 @@ fn rules_read_and_write_only_their_namespace() {
         assert_eq!(groups[0]["scope"], "all");
         let applied =
             NamespaceEnforcer::new(&enforcing(json!(null)), "own").apply_to_rules(&metadata, &mut groups);
-        applied.map(|()| groups[0]["rules"][0].take())
+        applied.map(|()| groups[0]["rules"][0].take()).map_err(|error| service::chain(&*error))
     };
     for (given, expected) in [
         ("a / b", r#"a{namespace="t"} / b{namespace="t"}"#),
@@ -395,7 +395,7 @@ fn rules_read_and_write_only_their_namespace() {
     let labelled = |namespace: &str| json!({"expr": 1, "labels": {"namespace": namespace, "a": "b"}});
     assert_eq!(enforced("t", labelled("other")), Ok(labelled("t")));
     let error = enforced("t", json!({"alert": "A", "expr": "a{"})).expect_err("invalid");
-    assert!(error.starts_with(r#"rule "A": invalid expression"#), "{error}");
+    assert!(error.starts_with(r#"rule "A": invalid expression: "#), "{error}");
 }
 
 /// What the operator makes of keys that are easily forgotten.

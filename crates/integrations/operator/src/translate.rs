@@ -2,6 +2,7 @@
 //!
 //! The order of the relabeling rules is the operator's: users' own rules rely on what the ones before have set.
 
+use anyhow::{Context as _, bail};
 use config::discovery::KubernetesRole;
 use config::operator::{LabelOperator, LabelSelector};
 use discovery::sanitized;
@@ -82,11 +83,11 @@ pub(super) fn service_monitor(
     resource: &ResourceMetadata,
     secrets: &ReadSecrets,
     role: KubernetesRole,
-) -> Result<Vec<Value>, String> {
+) -> anyhow::Result<Vec<Value>> {
     let spec = &resource.spec;
     let selector = selector(&spec["selector"])?;
     let role = match spec["serviceDiscoveryRole"].as_str() {
-        Some(given) => KubernetesRole::from_endpoints_name(given).map_err(|error| error.to_string())?,
+        Some(given) => KubernetesRole::from_endpoints_name(given)?,
         None => role,
     };
     // The old API has shorter names for its labels than its role.
@@ -131,7 +132,7 @@ pub(super) fn service_monitor(
 }
 
 /// Translates a `PodMonitor`: one job for each of its endpoints.
-pub(super) fn pod_monitor(resource: &ResourceMetadata, secrets: &ReadSecrets) -> Result<Vec<Value>, String> {
+pub(super) fn pod_monitor(resource: &ResourceMetadata, secrets: &ReadSecrets) -> anyhow::Result<Vec<Value>> {
     let spec = &resource.spec;
     let selector = selector(&spec["selector"])?;
     let endpoint = |(index, endpoint): (usize, &Value)| {
@@ -165,11 +166,11 @@ pub(super) fn pod_monitor(resource: &ResourceMetadata, secrets: &ReadSecrets) ->
 }
 
 /// Translates a `Probe`: one job, whose targets are probed by its prober.
-pub(super) fn probe(resource: &ResourceMetadata, secrets: &ReadSecrets) -> Result<Vec<Value>, String> {
+pub(super) fn probe(resource: &ResourceMetadata, secrets: &ReadSecrets) -> anyhow::Result<Vec<Value>> {
     let spec = &resource.spec;
     let prober = &resource.spec["prober"];
     let Some(url) = prober["url"].as_str().filter(|url| !url.is_empty()) else {
-        return Err("prober.url is missing".to_owned());
+        bail!("prober.url is missing");
     };
     let mut job = JobBuilder::new("probe", resource, None, secrets);
     job.take(spec, &["jobName", "prober", "targets", "module", "params", "interval", "scrapeClass"])?;
@@ -198,7 +199,7 @@ pub(super) fn probe(resource: &ResourceMetadata, secrets: &ReadSecrets) -> Resul
         job.rule(json!({"source_labels": ["__address__"], "target_label": "__tmp_ingress_address"}));
         &ingress["relabelingConfigs"]
     } else {
-        return Err("targets names neither staticConfig nor ingress".to_owned());
+        bail!("targets names neither staticConfig nor ingress");
     };
     job.rule(json!({"source_labels": ["__param_target"], "target_label": "instance"}));
     job.set("__address__", url);
@@ -209,7 +210,7 @@ pub(super) fn probe(resource: &ResourceMetadata, secrets: &ReadSecrets) -> Resul
 pub(super) fn scrape_config(
     resource: &ResourceMetadata,
     secrets: &ReadSecrets,
-) -> Result<Vec<Value>, String> {
+) -> anyhow::Result<Vec<Value>> {
     let spec = &resource.spec;
     let mut job = JobBuilder::new("scrapeConfig", resource, None, secrets);
     job.take(spec, &["jobName", "relabelings", "scrapeClass"])?;
@@ -253,20 +254,20 @@ fn port(endpoint: &Value) -> Option<PortReference> {
 }
 
 /// Returns the endpoints of a monitor, unless their jobs would be too large: each repeats all other settings.
-fn endpoints<'a>(spec: &'a Value, key: &str) -> Result<&'a [Value], String> {
+fn endpoints<'a>(spec: &'a Value, key: &str) -> anyhow::Result<&'a [Value]> {
     let items = match &spec[key] {
         Value::Null => return Ok(&[]),
         Value::Array(items) => items,
-        _ => return Err("endpoints is not a list".to_owned()),
+        _ => bail!("endpoints is not a list"),
     };
     let shared = spec.as_object().into_iter().flatten().filter(|(name, _)| name.as_str() != key);
     let each = BARE_JOB_SIZE + shared.map(|(_, value)| size(value)).sum::<usize>();
     if items.len().saturating_mul(each) > REPEATED_SIZE_MAX {
-        return Err(format!(
+        bail!(
             "{} endpoints with {each} settings each are more than {REPEATED_SIZE_MAX} settings; \
              use fewer endpoints, target labels or selector terms, or split the monitor",
             items.len()
-        ));
+        );
     }
     Ok(items.as_slice())
 }
@@ -283,11 +284,11 @@ fn size(value: &Value) -> usize {
     1 + within
 }
 
-fn selector(value: &Value) -> Result<LabelSelector, String> {
+fn selector(value: &Value) -> anyhow::Result<LabelSelector> {
     if value.is_null() {
         return Ok(LabelSelector::default());
     }
-    serde_json::from_value(value.clone()).map_err(|error| format!("selector: {error}"))
+    serde_json::from_value(value.clone()).context("selector")
 }
 
 /// A job under construction.
@@ -319,7 +320,7 @@ impl<'a> JobBuilder<'a> {
     }
 
     /// Copies all keys of a part of the specification, except those in `without`.
-    fn take(&mut self, part: &Value, without: &[&str]) -> Result<(), String> {
+    fn take(&mut self, part: &Value, without: &[&str]) -> anyhow::Result<()> {
         let mut part = part.clone();
         if let Some(part) = part.as_object_mut() {
             part.retain(|key, _| !without.contains(&key.as_str()));
@@ -331,7 +332,7 @@ impl<'a> JobBuilder<'a> {
     }
 
     /// Applies the settings of an endpoint, and those that its resource sets for all endpoints.
-    fn endpoint(&mut self, endpoint: &Value) -> Result<(), String> {
+    fn endpoint(&mut self, endpoint: &Value) -> anyhow::Result<()> {
         let mut shared = Map::new();
         for key in JOB_KEYS {
             shared.insert(key.to_owned(), self.resource.spec[key].clone());
@@ -434,7 +435,7 @@ impl<'a> JobBuilder<'a> {
     }
 
     /// Adds the user's own rules after all others.
-    fn finish(mut self, part: &Value) -> Result<Value, String> {
+    fn finish(mut self, part: &Value) -> anyhow::Result<Value> {
         let own = convert(&part["relabelings"], &self.resource.namespace, self.secrets)?;
         self.rules.extend(own.as_array().into_iter().flatten().cloned());
         self.keys.insert("relabel_configs".to_owned(), Value::Array(self.rules));
@@ -452,7 +453,7 @@ mod tests {
             let spec = json!({"endpoints": vec![json!({}); count], "targetLabels": labels});
             endpoints(&spec, "endpoints").map(<[Value]>::len)
         };
-        assert_eq!(check(100, vec!["a".to_owned(); 100]), Ok(100));
+        assert_eq!(check(100, vec!["a".to_owned(); 100]).expect("within the limit"), 100);
         assert!(check(3000, vec!["a".to_owned(); 3000]).is_err_and(|error| error.contains("split")));
         assert!(check(100, vec!["a".repeat(100_000)]).is_err());
         assert!(check(3000, Vec::new()).is_err());

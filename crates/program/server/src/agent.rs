@@ -3,6 +3,7 @@
 //! Its ingester only holds the control group, and its querier only shows targets and status. What would need stored samples is
 //! refused, in the configuration and over HTTP. See `docs/design/ingestion.md#agent-mode`.
 
+use anyhow::bail;
 use axum::Router;
 use axum::extract::Request;
 use axum::http::{StatusCode, header};
@@ -24,7 +25,7 @@ const REFUSAL: &str = r#"{"status":"error","errorType":"execution","error":"unav
 ///
 /// # Errors
 /// One line that names the key.
-pub(crate) fn check(config: &Config) -> Result<(), String> {
+pub(crate) fn check(config: &Config) -> anyhow::Result<()> {
     let refused = [
         ("rule_files", !config.rule_files.is_empty()),
         ("alerting", config.alerting != AlertingConfig::default()),
@@ -34,12 +35,10 @@ pub(crate) fn check(config: &Config) -> Result<(), String> {
         ("norn.global.listen_address", config.norn.global.listen_address.is_some()),
     ];
     if let Some((key, _)) = refused.iter().find(|(_, is_set)| *is_set) {
-        return Err(format!("{key} is not allowed in agent mode: remove it, or run without --agent"));
+        bail!("{key} is not allowed in agent mode: remove it, or run without --agent");
     }
     if config.remote_write.is_empty() {
-        return Err(
-            "remote_write is missing: an agent stores nothing, so name where it sends samples".to_owned()
-        );
+        bail!("remote_write is missing: an agent stores nothing, so name where it sends samples");
     }
     Ok(())
 }

@@ -62,7 +62,7 @@ impl ServerAddress {
     ///
     /// # Errors
     /// What is wrong with the URL.
-    pub(crate) fn with_client(url: &str, client: Arc<HttpClientSettings>) -> Result<Self, String> {
+    pub(crate) fn with_client(url: &str, client: Arc<HttpClientSettings>) -> Result<Self, config::UrlError> {
         let mut url = HttpUrl::parse(url)?;
         url.path_and_query.truncate(url.path_and_query.trim_end_matches('/').len());
         Ok(Self { url, client, first_contact: None })

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use anyhow::{Context as _, anyhow, bail};
 use axum::extract::State;
 use axum::http::{Method, StatusCode};
 use config::{RemoteRead, RemoteWrite, ScrapeDefaults, TracingConfig};
@@ -24,6 +25,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use remote_write_client::RemoteReceivers;
 use route_table::{Access, Endpoint, RouteTable, any, on};
 use ruler::{RuleFiles, RulerConfig};
+use service::chain;
 use tokio::signal::unix::Signal;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -42,7 +44,7 @@ use crate::settings::{self, ProcessSettings};
 const REQUESTS_MAX: usize = 16;
 
 /// The result of a reload: the error, if there is one.
-type ReloadResult = Result<(), String>;
+type ReloadResult = anyhow::Result<()>;
 
 service::metrics! {
     /// Metrics of the last reload, under Prometheus's names.
@@ -148,7 +150,7 @@ pub(crate) fn prepare(
     };
     if let Some(error) = &reloader.error {
         error!(
-            fault = error,
+            error,
             "the configuration is invalid in a part that this role does not use; starting without it"
         );
         reloader.metrics.successful.set(0);
@@ -168,9 +170,11 @@ async fn reload(State(requests): State<mpsc::Sender<oneshot::Sender<ReloadResult
     let (done, outcome) = oneshot::channel();
     let requested = requests.send(done).await;
     let outcome = if requested.is_ok() { outcome.await.ok() } else { None };
-    match outcome.unwrap_or_else(|| Err("the process is stopping".to_owned())) {
+    match outcome.unwrap_or_else(|| Err(anyhow!("the process is stopping"))) {
         Ok(()) => (StatusCode::OK, String::new()),
-        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("failed to reload config: {error}\n")),
+        Err(error) => {
+            (StatusCode::INTERNAL_SERVER_ERROR, format!("failed to reload config: {}\n", chain(&*error)))
+        }
     }
 }
 
@@ -190,7 +194,7 @@ impl ConfigReloader {
             };
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
-                () = next_look => self.look(),
+                () = next_look => self.reload_if_changed(),
                 // After a SIGHUP, an error is reported only in the log.
                 Some(()) = hangups.recv() => drop(self.reload()),
                 Some(done) = self.requests.recv() => {
@@ -202,9 +206,9 @@ impl ConfigReloader {
     }
 
     /// Reloads if the files differ from the configuration in force. A persistent error is logged once.
-    fn look(&mut self) {
+    fn reload_if_changed(&mut self) {
         if let Some(alertmanager) = &mut self.alertmanager {
-            // The reload logs its own fault.
+            // The reload logs its own error.
             drop(alertmanager.reload(false));
         }
         if self.file.is_none() {
@@ -217,7 +221,7 @@ impl ConfigReloader {
                     self.report.loaded(&config);
                 }
             }
-            // The reload logs its own fault.
+            // The reload logs its own error.
             Ok((config, rules)) => drop(self.apply(config, rules)),
             Err(error) => drop(self.failed(error)),
         }
@@ -242,16 +246,15 @@ impl ConfigReloader {
     }
 
     /// Reads the configuration file, and the rule files if this process has a ruler.
-    fn read(&self) -> Result<(Config, Option<RuleFiles>), String> {
-        let Some(file) = &self.file else { return Err("there is no configuration file".to_owned()) };
-        let mut config = settings::read(file).map_err(|error| error.to_string())?;
+    fn read(&self) -> anyhow::Result<(Config, Option<RuleFiles>)> {
+        let Some(file) = &self.file else { bail!("there is no configuration file") };
+        let mut config = settings::read(file)?;
         if let Some(file) = &self.node_file {
-            config.take_norn_from(settings::read(file).map_err(|error| error.to_string())?);
+            config.take_norn_from(settings::read(file)?);
         }
-        let added = settings::launcher_jobs::add(&mut config, self.launcher_jobs.as_deref());
-        added.map_err(|error| error.to_string())?;
-        let warnings = settings::validate_own(&config, self.mode, self.compactor_flags.as_ref());
-        config.warnings.extend(warnings.map_err(|error| error.to_string())?);
+        settings::launcher_jobs::add(&mut config, self.launcher_jobs.as_deref())?;
+        let warnings = settings::validate_own(&config, self.mode, self.compactor_flags.as_ref())?;
+        config.warnings.extend(warnings);
         self.access_file.check_name(&config)?;
         if self.is_agent {
             crate::agent::check(&config)?;
@@ -259,7 +262,7 @@ impl ConfigReloader {
         crate::tenant_label::check_config(&self.roles.tenants, &config)?;
         let rules = self.roles.ruler.as_ref().map(|_| {
             let config = roles::ruler::with_file(&self.ruler, &config);
-            RuleFiles::read(config).map_err(|error| format!("rules: {error}"))
+            RuleFiles::read(config).context("rules")
         });
         Ok((config, rules.transpose()?))
     }
@@ -278,11 +281,11 @@ impl ConfigReloader {
 
     fn apply(&mut self, config: Config, rules: Option<RuleFiles>) -> ReloadResult {
         if let Some(Err(error)) = self.roles.cluster_list.as_ref().map(|list| list.set(&config.norn.global)) {
-            return self.failed(error.to_string());
+            return self.failed(error.into());
         }
         let set = |remotes: &Arc<RemoteReceivers>| remotes.set(&self.context, &config.remote_write);
         if let Some(Err(error)) = self.roles.remotes.as_ref().map(set) {
-            return self.failed(format!("remote_write: {error}"));
+            return self.failed(anyhow!(error).context("remote_write"));
         }
         if let Some(scraper) = &self.roles.scraper {
             scraper.reload(config.scrape_configs.clone(), config.global.clone());
@@ -327,12 +330,13 @@ impl ConfigReloader {
         Ok(())
     }
 
-    fn failed(&mut self, error: String) -> ReloadResult {
+    fn failed(&mut self, error: anyhow::Error) -> ReloadResult {
         self.metrics.successful.set(0);
         self.report.refused();
-        if self.error.as_ref() != Some(&error) {
-            error!(fault = error, "invalid configuration file; keeping the previous configuration");
-            self.error = Some(error.clone());
+        let message = chain(&*error);
+        if self.error.as_ref() != Some(&message) {
+            error!(error = message, "invalid configuration file; keeping the previous configuration");
+            self.error = Some(message);
         }
         Err(error)
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::access::{FollowedTenants, Tenants};
+use anyhow::bail;
 use cluster::{ClusterSettings, MemberRole};
 use discovery::Config;
 use model::labels::quote;
@@ -67,7 +68,7 @@ impl TenantLabelCheck {
                 let problem = conflict(self.tenants.borrow_and_update().label(), settings);
                 has_conflict.set(i64::from(problem.is_some()));
                 if let Some(reason) = problem {
-                    error!(reason, "refusing the requests of tenants");
+                    error!(error = reason, "refusing the requests of tenants");
                     gate.iter().for_each(|gate| gate.close(reason.clone()));
                 } else if let Some(gate) = gate.take() {
                     gate.open();
@@ -83,14 +84,12 @@ impl TenantLabelCheck {
 }
 
 /// Refuses a reloaded configuration that makes the label of tenants an external one, as a start would.
-pub(crate) fn check_config(tenants: &FollowedTenants, config: &Config) -> Result<(), String> {
+pub(crate) fn check_config(tenants: &FollowedTenants, config: &Config) -> anyhow::Result<()> {
     let Some(tenants) = tenants else { return Ok(()) };
     let tenants = tenants.borrow();
     if config.global.external_labels.contains_key(tenants.label()) {
         let label = quote(tenants.label());
-        return Err(format!(
-            "global.external_labels: {label} is the label of tenants in norn.access_file: choose another"
-        ));
+        bail!("global.external_labels: {label} is the label of tenants in norn.access_file: choose another");
     }
     Ok(())
 }

@@ -5,6 +5,7 @@ use std::io::{self, Read as _};
 use std::path::Path;
 use std::sync::Arc;
 
+use anyhow::{Context as _, anyhow, bail};
 use config::http_client::TlsVersion;
 use config::web::{ClientAuth, TlsServer};
 use config::{SecretSource, ValueSources, WebConfig};
@@ -48,12 +49,10 @@ impl WebAccess {
         let to_error =
             |reason: &dyn std::fmt::Display| FatalError::usage(format!("--web.config.file: {reason}"));
         let token = match &flags.token_file {
-            Some(file) => {
-                std::fs::read_to_string(file).map_err(|error| format!("{}: {error}", file.display()))
-            }
-            None => new_token().map_err(|error| error.to_string()),
+            Some(file) => std::fs::read_to_string(file).with_context(|| file.display().to_string()),
+            None => new_token().map_err(anyhow::Error::from),
         };
-        let token = token.map_err(|reason| to_error(&reason))?;
+        let token = token.map_err(|error| to_error(&service::chain(&*error)))?;
         let make = move |files: &mut FollowedFiles| -> Result<_, FatalError> {
             let Some(file) = &file else { return Ok(AccessRules::default()) };
             let (rules, warnings) = read(file, files)?;
@@ -104,43 +103,43 @@ pub(crate) fn new_token() -> io::Result<String> {
 /// # Errors
 /// What is wrong, with the file.
 pub fn read(file: &Path, files: &mut FollowedFiles) -> Result<(AccessRules, Vec<String>), FatalError> {
-    let of_file = |reason: String| FatalError::usage(format!("{}: {reason}", file.display()));
-    let text = files.read(file).map_err(|error| of_file(error.to_string()))?;
-    let text = config::decode(text).map_err(|error| of_file(error.to_string()))?;
-    let base_dir = file.parent().unwrap_or(Path::new(""));
-    let config = config::web::parse(&text, base_dir).map_err(|error| of_file(error.to_string()))?;
-    let warnings = config.warnings.clone();
-    Ok((rules(config, files).map_err(of_file)?, warnings))
+    read_rules(file, files)
+        .map_err(|error| FatalError::usage(format!("{}: {}", file.display(), service::chain(&*error))))
 }
 
-fn rules(config: WebConfig, files: &mut FollowedFiles) -> Result<AccessRules, String> {
+fn read_rules(file: &Path, files: &mut FollowedFiles) -> anyhow::Result<(AccessRules, Vec<String>)> {
+    let text = config::decode(files.read(file)?)?;
+    let base_dir = file.parent().unwrap_or(Path::new(""));
+    let config = config::web::parse(&text, base_dir)?;
+    let warnings = config.warnings.clone();
+    Ok((rules(config, files)?, warnings))
+}
+
+fn rules(config: WebConfig, files: &mut FollowedFiles) -> anyhow::Result<AccessRules> {
     let mut rules = AccessRules::default();
     for (user, hash) in &config.users {
-        let to_error = |reason| format!("basic_auth_users.{user}: {reason}");
-        AccessRules::check_hash(hash.expose()).map_err(to_error)?;
+        AccessRules::check_hash(hash.expose()).with_context(|| format!("basic_auth_users.{user}"))?;
         rules.users.insert(user.clone(), hash.expose().to_owned());
     }
     for (name, value) in &config.headers {
-        let to_error = || format!("http_server_config.headers.{name}: invalid header value");
+        let to_error = || anyhow!("http_server_config.headers.{name}: invalid header value");
         rules.headers.push((name.parse().map_err(|_| to_error())?, value.parse().map_err(|_| to_error())?));
     }
     rules.limiter = config.rate_limit.map(|limit| RateLimiter::new(limit.interval, limit.burst));
     if let Some(tls) = &config.tls {
         rules.needs_certificate = matches!(tls.client_auth, ClientAuth::Any | ClientAuth::Verified)
             || tls.client_auth != ClientAuth::NotRequested && tls.client_names.is_some();
-        let server =
-            server_tls(tls, config.http2, files).map_err(|reason| format!("tls_server_config: {reason}"))?;
-        rules.tls = Some(server.build().map_err(|error| format!("tls_server_config: {error}"))?);
+        let server = server_tls(tls, config.http2, files).context("tls_server_config")?;
+        rules.tls = Some(server.build().context("tls_server_config")?);
     }
     Ok(rules)
 }
 
-fn server_tls(tls: &TlsServer, http2: bool, files: &mut FollowedFiles) -> Result<ServerTls, String> {
+fn server_tls(tls: &TlsServer, http2: bool, files: &mut FollowedFiles) -> anyhow::Result<ServerTls> {
     let certificate = read_source(&tls.certificate, files)?;
     let key = read_source(&tls.key, files)?;
-    let mut server =
-        ServerTls::new(tls::identity(&certificate, &key).map_err(|error| service::chain(&error))?);
-    server.provider = tls::provider(&tls.cipher_suites, &tls.curves).map_err(|error| error.to_string())?;
+    let mut server = ServerTls::new(tls::identity(&certificate, &key)?);
+    server.provider = tls::provider(&tls.cipher_suites, &tls.curves)?;
     server.prefers_own_order = tls.prefers_own_order;
     let versions = [(TlsVersion::V1_3, &tls::TLS13), (TlsVersion::V1_2, &tls::TLS12)];
     let is_spoken = |version: TlsVersion| tls.version_min <= version && version <= tls.version_max;
@@ -153,10 +152,10 @@ fn server_tls(tls: &TlsServer, http2: bool, files: &mut FollowedFiles) -> Result
         && !tls.cipher_suites.is_empty()
         && HTTP_2_SUITES.iter().all(is_missing)
     {
-        return Err(format!(
+        bail!(
             "cipher_suites has none that HTTP/2 needs: add {}, or set http2: false",
             HTTP_2_SUITES.join(" or ")
-        ));
+        );
     }
     if tls.client_auth != ClientAuth::NotRequested {
         server.clients = Some(client_certificates(tls, files)?);
@@ -165,24 +164,24 @@ fn server_tls(tls: &TlsServer, http2: bool, files: &mut FollowedFiles) -> Result
 }
 
 /// Returns the rules for client certificates. A client without one is checked per route: probes need none.
-fn client_certificates(tls: &TlsServer, files: &mut FollowedFiles) -> Result<ClientCertificates, String> {
+fn client_certificates(tls: &TlsServer, files: &mut FollowedFiles) -> anyhow::Result<ClientCertificates> {
     let is_verified = matches!(tls.client_auth, ClientAuth::Verified | ClientAuth::VerifiedIfGiven);
     let authorities = match &tls.client_authorities {
         _ if !is_verified => None,
         Some(source) => {
             let text = read_source(source, files)?;
             let read = tls::certificates(&text);
-            Some(read.map_err(|error| format!("client_ca_file or client_ca: {error}"))?)
+            Some(read.context("client_ca_file or client_ca")?)
         }
         None => Some(tls::system_authorities()),
     };
     Ok(ClientCertificates { authorities, names: tls.client_names.clone(), are_required: false })
 }
 
-fn read_source(source: &SecretSource, files: &mut FollowedFiles) -> Result<Vec<u8>, String> {
+fn read_source(source: &SecretSource, files: &mut FollowedFiles) -> anyhow::Result<Vec<u8>> {
     match source {
         SecretSource::Inline(text) => Ok(text.expose().as_bytes().to_vec()),
-        SecretSource::File(path) => files.read(path).map_err(|error| format!("{}: {error}", path.display())),
+        SecretSource::File(path) => files.read(path).with_context(|| path.display().to_string()),
     }
 }
 

@@ -89,7 +89,8 @@ static FUNCTIONS: &[TemplateFunction] = &[
     TemplateFunction::pure("parseDuration", TEXT, None, |args| {
         let text = args.text(0);
         let (sign, size) = text.strip_prefix('-').map_or((1.0, text), |size| (-1.0, size));
-        Ok((sign * model::time::parse_duration_ms(size).map_err(String::from)? as f64 / 1e3).into())
+        let duration_ms = model::time::parse_duration_ms(size).map_err(|error| error.to_string())?;
+        Ok((sign * duration_ms as f64 / 1e3).into())
     }),
     TemplateFunction::pure("urlQueryEscape", TEXT, None, |args| Ok(escape_query(args.text(0)).into())),
 ];

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Context as _, anyhow};
 use config::HttpUrl;
 use config::discovery::{KubernetesServer, SERVICE_ACCOUNT_DIR};
 use futures::stream::try_unfold;
@@ -32,15 +33,14 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 /// When the server's address is unknown, or a file cannot be read.
-pub(super) async fn connect(server: &KubernetesServer) -> Result<Client, String> {
+pub(super) async fn connect(server: &KubernetesServer) -> anyhow::Result<Client> {
     match server {
-        KubernetesServer::NotInCluster => Err(
+        KubernetesServer::NotInCluster => Err(anyhow!(
             "KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT are not set: this process runs in no cluster, name an \
              api_server or a kubeconfig_file"
-                .to_owned(),
-        ),
+        )),
         KubernetesServer::Kubeconfig(file) => {
-            from_kubeconfig(file).await.map_err(|reason| format!("{}: {reason}", file.display()))
+            from_kubeconfig(file).await.with_context(|| file.display().to_string())
         }
         KubernetesServer::Url { url, http } => {
             // Only pods have the file.
@@ -55,15 +55,13 @@ pub(super) async fn connect(server: &KubernetesServer) -> Result<Client, String>
     }
 }
 
-async fn from_kubeconfig(file: &Path) -> Result<Client, String> {
+async fn from_kubeconfig(file: &Path) -> anyhow::Result<Client> {
     let path = file.to_owned();
-    let read = blocking(move || Kubeconfig::read_from(path)).await.map_err(|error| error.to_string())?;
-    let read = read.map_err(|error| chain(&error))?;
-    let config = Config::from_custom_kubeconfig(read, &KubeConfigOptions::default()).await;
-    let mut config = config.map_err(|error| chain(&error))?;
+    let kubeconfig = blocking(move || Kubeconfig::read_from(path)).await??;
+    let mut config = Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
     // Each request gets a connection of its own, as in `send`. After a timeout, the library would try its idle ones in turn.
     config.headers.push((CONNECTION, HeaderValue::from_static("close")));
-    Client::try_from(config).map_err(|error| chain(&error))
+    Ok(Client::try_from(config)?)
 }
 
 /// Sends a request over a connection of its own: most are watches, which last for minutes.

@@ -64,7 +64,7 @@ impl ClusterInventory {
     /// # Errors
     /// When the server's address is unknown, or a file cannot be read.
     pub async fn connect(server: &KubernetesServer) -> Result<Self, InventoryError> {
-        connect(server).await.map(Self).map_err(InventoryError::Unavailable)
+        connect(server).await.map(Self).map_err(|error| InventoryError::Unavailable(service::chain(&*error)))
     }
 
     /// Lists the storage classes.

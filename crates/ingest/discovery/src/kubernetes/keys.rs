@@ -1,5 +1,6 @@
 //! The keys of `kubernetes_sd_configs`, and their checks.
 
+use anyhow::Context as _;
 use config::discovery::{KubernetesRole, KubernetesServer, kubernetes_server};
 use config::schema::{ConfigErrors, HttpKeys, KeyPath, Section, SpannedText, texts};
 use config::section;
@@ -214,8 +215,8 @@ fn selectors(
     selectors
 }
 
-fn parse_role(text: &str) -> Result<KubernetesRole, String> {
-    KubernetesRole::from_name(text).ok_or_else(|| format!("unknown Kubernetes SD role {}", quote(text)))
+fn parse_role(text: &str) -> anyhow::Result<KubernetesRole> {
+    KubernetesRole::from_name(text).with_context(|| format!("unknown Kubernetes SD role {}", quote(text)))
 }
 
 /// Returns the kinds of objects for which a role accepts selectors.

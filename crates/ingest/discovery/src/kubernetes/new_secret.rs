@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::api::{ObjectMeta, PostParams};
 use kube::{Api, Error};
 
-use super::client::{connect, in_time, reason};
+use super::client::{connect, in_time};
 use crate::DiscoveryError;
 
 /// The status that an API server returns if the object already exists.
@@ -34,6 +34,6 @@ pub async fn make_secret(
     match in_time(secrets.create(&PostParams::default(), &secret)).await {
         Ok(_) => Ok(true),
         Err(Error::Api(status)) if status.code == CONFLICT => Ok(false),
-        Err(error) => Err(DiscoveryError::Request(reason(&error))),
+        Err(error) => Err(error.into()),
     }
 }

@@ -15,7 +15,7 @@ use kube::{Client, Error};
 use serde::de::IgnoredAny;
 use serde_json::json;
 
-use super::client::{connect, in_time, reason};
+use super::client::{connect, in_time};
 use super::objects::Pod;
 use super::zones::{NOT_FOUND, ZoneLookup, get};
 use crate::DiscoveryError;
@@ -67,12 +67,11 @@ impl OwnSet {
     /// When the request to the API server fails.
     pub async fn after_stop(&self) -> Result<AfterStop, DiscoveryError> {
         let path = format!("/apis/apps/v1/namespaces/{}/statefulsets", self.namespace);
-        let request = Request::new(path).get(&self.name, &GetParams::default());
-        let request = request.map_err(|error| DiscoveryError::Request(error.to_string()))?;
+        let request = Request::new(path).get(&self.name, &GetParams::default())?;
         match in_time(self.client.request::<StatefulSet>(request)).await {
             Ok(set) => Ok(after_stop(&set, ordinal(&self.pod))),
             Err(Error::Api(status)) if status.code == NOT_FOUND => Ok(AfterStop::AllStop),
-            Err(error) => Err(DiscoveryError::Request(reason(&error))),
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -89,8 +88,7 @@ impl OwnSet {
     /// # Errors
     /// When the request to the API server fails.
     pub async fn has_moved(&self, pod: &str, from: IpAddr) -> Result<bool, DiscoveryError> {
-        let pod = get(&self.client, &format!("/api/v1/namespaces/{}/pods", self.namespace), pod).await;
-        let pod: Pod = pod.map_err(|error| DiscoveryError::Request(reason(&error)))?;
+        let pod: Pod = get(&self.client, &format!("/api/v1/namespaces/{}/pods", self.namespace), pod).await?;
         // A pod may have one address of each family.
         Ok(pod.status.pod_ip.parse().is_ok_and(|now: IpAddr| now.is_ipv4() == from.is_ipv4() && now != from))
     }
@@ -109,10 +107,9 @@ impl OwnSet {
         });
         let patch = Patch::Strategic(json!({"status": {"conditions": [condition]}}));
         let pods = Request::new(format!("/api/v1/namespaces/{}/pods", self.namespace));
-        let request = pods.patch_subresource("status", pod, &PatchParams::default(), &patch);
-        let request = request.map_err(|error| DiscoveryError::Request(error.to_string()))?;
+        let request = pods.patch_subresource("status", pod, &PatchParams::default(), &patch)?;
         let response = in_time(self.client.request::<IgnoredAny>(request)).await;
-        response.map(drop).map_err(|error| DiscoveryError::Request(reason(&error)))
+        response.map(drop).map_err(DiscoveryError::from)
     }
 }
 
@@ -172,10 +169,14 @@ mod tests {
         ] {
             api.put("statefulsets", object.clone());
             let reported = own_set(&api, pod).await.after_stop().await;
-            assert_eq!(reported, Ok(expected), "{pod} of {object}");
+            assert_eq!(reported.expect("an answer"), expected, "{pod} of {object}");
         }
         api.delete("statefulsets", "default", "db");
-        assert_eq!(own_set(&api, "db-0").await.after_stop().await, Ok(AfterStop::AllStop), "it is gone");
+        assert_eq!(
+            own_set(&api, "db-0").await.after_stop().await.expect("an answer"),
+            AfterStop::AllStop,
+            "it is gone"
+        );
         api.set_failing(true);
         assert!(own_set(&api, "db-0").await.after_stop().await.is_err(), "nobody knows");
     }
@@ -190,7 +191,7 @@ mod tests {
         let set = own_set(&api, "db-0").await;
         assert!(set.zone().await.is_err(), "there is no such node");
         api.put("nodes", json!({"metadata": {"name": "n1", "labels": {(NODE_ZONE_LABEL): "eu-west-1a"}}}));
-        assert_eq!(set.zone().await.as_deref(), Ok("eu-west-1a"));
+        assert_eq!(set.zone().await.expect("an answer"), "eu-west-1a");
         api.set_failing(true);
         let requested = api.requests().len();
         let recover = async {
@@ -201,7 +202,7 @@ mod tests {
         };
         assert_eq!(tokio::join!(set.zone(), recover).0.expect("a retry"), "eu-west-1a");
         api.put("nodes", json!({"metadata": {"name": "n1"}}));
-        assert_eq!(set.zone().await.as_deref(), Ok(""));
+        assert_eq!(set.zone().await.expect("an answer"), "");
     }
 
     #[tokio::test]

@@ -101,10 +101,10 @@ pub(crate) fn for_endpoints(
     let labels = with(&labels, related.namespace.as_ref().map(|namespace| &namespace.labels));
     match endpoint_targets(endpoints, related, attach, labels.as_bytes().len()) {
         Ok(targets) => TargetGroup { targets, labels },
-        Err(reason) => {
+        Err(error) => {
             let namespace = endpoints.labels.get(NAMESPACE);
             let service = endpoints.service.as_str();
-            warn!(namespace, service, reason, "ignoring endpoints that make too many targets");
+            warn!(namespace, service, error = &*error, "ignoring endpoints that make too many targets");
             TargetGroup::default()
         }
     }
@@ -116,7 +116,7 @@ fn endpoint_targets(
     related: &RelatedObjects,
     attach: AttachMetadata,
     shared_bytes: usize,
-) -> Result<Vec<LabelSet>, String> {
+) -> anyhow::Result<Vec<LabelSet>> {
     let mut totals = TargetTotals::default();
     let mut targets = Vec::new();
     let mut add = |target: &LabelMap| {

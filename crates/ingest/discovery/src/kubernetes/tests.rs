@@ -408,7 +408,7 @@ async fn pods_and_endpoints_get_the_zones_of_their_nodes_and_no_other_label_of_t
         }
     }
     let lookup = ZoneLookup::connect(&discovery(&api, KubernetesRole::Pod).server).await.expect("a client");
-    assert_eq!(lookup.check_nodes_are_listed().await, Ok(()));
+    lookup.check_nodes_are_listed().await.expect("nodes may be listed");
     api.forbid("nodes");
     assert!(lookup.check_nodes_are_listed().await.is_err());
 }

@@ -76,8 +76,8 @@ impl ZoneLookup {
             .notify(|error, _| tracing::warn!(error = reason(error), "zone lookup failed; retrying"));
         match tokio::time::timeout(RETRY_TIME_MAX, attempts).await {
             Ok(Ok(node)) => Ok(node.into_metadata()),
-            Ok(Err(error)) => Err(DiscoveryError::Request(reason(&error))),
-            Err(_) => Err(DiscoveryError::Request("no answer in time".to_owned())),
+            Ok(Err(error)) => Err(error.into()),
+            Err(_) => Err(Error::Service("no answer in time".into()).into()),
         }
     }
 
@@ -86,11 +86,10 @@ impl ZoneLookup {
     /// # Errors
     /// When the API server refuses.
     pub async fn check_nodes_are_listed(&self) -> Result<(), DiscoveryError> {
-        let request = Request::new(NODES).list(&ListParams::default().limit(1));
-        let request = request.map_err(|error| DiscoveryError::Request(error.to_string()))?;
+        let request = Request::new(NODES).list(&ListParams::default().limit(1))?;
         match tokio::time::timeout(RETRY_TIME_MAX, self.0.request::<IgnoredAny>(request)).await {
             Ok(Err(error)) if matches!(&error, Error::Api(status) if status.code == FORBIDDEN) => {
-                Err(DiscoveryError::Request(reason(&error)))
+                Err(error.into())
             }
             _ => Ok(()),
         }

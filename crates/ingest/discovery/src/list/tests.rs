@@ -41,7 +41,7 @@ async fn found(section: &str, responses: &[(&'static str, &'static str)]) -> Vec
                         list.server = HttpUrl::parse(&format!("http://{address}")).expect("a URL");
                         list.server.path_and_query.clear();
                     }
-                    ListDiscoverer::new(&list).look().await.unwrap_or_else(|error| panic!("{section}: {error}"))
+                    ListDiscoverer::new(&list).look().await.unwrap_or_else(|error| panic!("{section}: {error:#}"))
                 })*
                 _ => panic!("{text}"),
             }
@@ -279,7 +279,7 @@ async fn the_answers_of_a_refresh_share_one_limit() {
     let mut discoverer = ListDiscoverer::new(list);
     discoverer.asker.bytes_left = 3;
     discoverer.asker.get::<Value>("/networks").await.expect("two bytes fit");
-    let refusal = discoverer.asker.get::<Value>("/networks").await.expect_err("four do not");
+    let refusal = discoverer.asker.get::<Value>("/networks").await.expect_err("four do not").to_string();
     assert!(refusal.contains("the answers of one refresh"), "{refusal}");
     discoverer.look().await.expect("each refresh has the whole limit");
     serving.abort();
@@ -296,7 +296,7 @@ fn listed_targets_are_limited() {
         (vec![group(250_000, 1), group(1, 1)], "250001 targets, more"),
         (vec![group(3000, 100_000)], "268435456 bytes allowed"),
     ] {
-        let refusal = within_limits(groups).err().unwrap_or_default();
+        let refusal = within_limits(groups).expect_err("too many").to_string();
         assert!(refusal.contains(expected), "{refusal}, expected {expected}");
     }
 }

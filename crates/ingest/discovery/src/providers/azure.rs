@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use config::http_url::escape_query;
 use config::schema::{HttpKeys, SecretText, SpannedText};
@@ -168,11 +169,11 @@ impl ListProvider for Azure {
         })
     }
 
-    async fn look(&mut self, asker: &mut ListClient) -> Result<Groups, String> {
+    async fn look(&mut self, asker: &mut ListClient) -> anyhow::Result<Groups> {
         let Self { ref login, port } = *self;
         // Never send a token over an unencrypted connection.
         if asker.server.scheme == config::UrlScheme::Https {
-            let token = token(asker, login).await.map_err(|error| format!("cannot get a token: {error}"))?;
+            let token = token(asker, login).await.context("cannot get a token")?;
             asker.set_header(AUTHORIZATION, &format!("Bearer {token}"))?;
         }
         let group = match login.resource_group.as_str() {
@@ -199,23 +200,20 @@ impl ListProvider for Azure {
     }
 }
 
-async fn token(asker: &mut ListClient, login: &AzureLogin) -> Result<String, String> {
+async fn token(asker: &mut ListClient, login: &AzureLogin) -> anyhow::Result<String> {
     let resource = format!("https://{}/", asker.server.address);
     let before = asker.headers.clone();
     let response = match &login.method {
         AzureMethod::OAuth { tenant_id, client_id, client_secret } => {
-            let secret = read_source(client_secret).await.map_err(|error| error.to_string())?;
+            let secret = read_source(client_secret).await?;
             let proof = format!("client_secret={}", escape_query(&secret));
             exchange(asker, login, tenant_id, client_id, &resource, &proof).await
         }
         AzureMethod::WorkloadIdentity { tenant_id, client_id, token_file } => {
             if token_file.as_os_str().is_empty() {
-                return Err("AZURE_FEDERATED_TOKEN_FILE is not set: is this pod given a workload identity?"
-                    .to_owned());
+                bail!("AZURE_FEDERATED_TOKEN_FILE is not set: is this pod given a workload identity?");
             }
-            let token = read_source(&SecretSource::File(token_file.clone()))
-                .await
-                .map_err(|error| error.to_string())?;
+            let token = read_source(&SecretSource::File(token_file.clone())).await?;
             let proof = format!(
                 "client_assertion_type={}&client_assertion={}",
                 escape_query("urn:ietf:params:oauth:client-assertion-type:jwt-bearer"),
@@ -232,7 +230,7 @@ async fn token(asker: &mut ListClient, login: &AzureLogin) -> Result<String, Str
         }
     };
     asker.headers = before;
-    let response: Value = serde_json::from_slice(&response?).map_err(|error| error.to_string())?;
+    let response: Value = serde_json::from_slice(&response?)?;
     Ok(text(&response["access_token"]).to_owned())
 }
 
@@ -244,7 +242,7 @@ async fn exchange(
     client_id: &str,
     resource: &str,
     proof: &str,
-) -> Result<Vec<u8>, String> {
+) -> anyhow::Result<Vec<u8>> {
     let scope = escape_query(&format!("{resource}.default"));
     let client_id = escape_query(client_id);
     let form = format!("grant_type=client_credentials&client_id={client_id}&scope={scope}&{proof}");
@@ -255,7 +253,7 @@ async fn exchange(
 }
 
 /// Returns the items of all pages of a list.
-async fn all(asker: &mut ListClient, path_and_query: &str) -> Result<Vec<Value>, String> {
+async fn all(asker: &mut ListClient, path_and_query: &str) -> anyhow::Result<Vec<Value>> {
     let mut found = Vec::new();
     let mut url = asker.url(path_and_query);
     for _ in 0..PAGES_MAX {
@@ -276,7 +274,7 @@ async fn target(
     scale_set: Option<&str>,
     login: &AzureLogin,
     port: u16,
-) -> Result<Option<ListedTarget>, String> {
+) -> anyhow::Result<Option<ListedTarget>> {
     let mut labels = found(
         "__meta_azure_machine_",
         machine,

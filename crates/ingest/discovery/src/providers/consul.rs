@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use anyhow::{Context as _, bail};
 use config::http_url::escape_query;
 use futures::future::join_all;
 use http::StatusCode;
@@ -116,7 +117,7 @@ impl ConsulAgent {
         session: &mut HttpSession,
         path: &str,
         more: &[(&str, &str)],
-    ) -> Result<T, String> {
+    ) -> anyhow::Result<T> {
         let mut url = self.catalogue.server.clone();
         url.path_and_query.push_str(path);
         let own = [
@@ -132,14 +133,14 @@ impl ConsulAgent {
         }
         let (status, text) = get(session, &url, &self.headers).await?;
         if status != StatusCode::OK {
-            return Err(format!("{path}: {status}: {}", String::from_utf8_lossy(&text).trim()));
+            bail!("{path}: {status}: {}", String::from_utf8_lossy(&text).trim());
         }
-        serde_json::from_slice(&text).map_err(|error| format!("{path}: {error}"))
+        serde_json::from_slice(&text).with_context(|| path.to_owned())
     }
 
     /// Returns the names of the services to discover. The catalogue is asked unless the configuration names them and sets no
     /// condition on them.
-    async fn services(&self, session: &mut HttpSession) -> Result<Vec<String>, String> {
+    async fn services(&self, session: &mut HttpSession) -> anyhow::Result<Vec<String>> {
         let catalogue = &self.catalogue;
         if !catalogue.services.is_empty() && catalogue.tags.is_empty() && catalogue.filter.is_none() {
             return Ok(catalogue.services.clone());
@@ -163,7 +164,7 @@ impl ConsulAgent {
         session: &mut HttpSession,
         name: &str,
         datacenter: &str,
-    ) -> Result<TargetGroup, String> {
+    ) -> anyhow::Result<TargetGroup> {
         let catalogue = &self.catalogue;
         let metadata = node_metadata(catalogue);
         let mut more: Vec<(&str, &str)> = metadata.iter().map(|text| ("node-meta", text.as_str())).collect();
@@ -182,7 +183,7 @@ impl PeriodicDiscoverer for ConsulDiscoverer {
         Duration::from_millis(self.agent.catalogue.refresh_interval_ms)
     }
 
-    async fn look(&mut self) -> Result<FoundParts, String> {
+    async fn look(&mut self) -> anyhow::Result<FoundParts> {
         let began = Instant::now();
         let interval = self.interval();
         let agent = &self.agent;

@@ -41,7 +41,7 @@ impl ListProvider for DigitalOcean {
         })
     }
 
-    async fn look(&mut self, asker: &mut ListClient) -> Result<Groups, String> {
+    async fn look(&mut self, asker: &mut ListClient) -> anyhow::Result<Groups> {
         Ok(one_group(if self.lists_databases {
             all(asker, "databases").await?.iter().map(|one| database_target(one, self.port)).collect()
         } else {
@@ -51,7 +51,7 @@ impl ListProvider for DigitalOcean {
 }
 
 /// Returns the items of all pages of a list.
-async fn all(asker: &mut ListClient, list: &str) -> Result<Vec<Value>, String> {
+async fn all(asker: &mut ListClient, list: &str) -> anyhow::Result<Vec<Value>> {
     let mut found = Vec::new();
     for page in 1..=PAGES_MAX {
         let mut response: Value = asker.get(&format!("/v2/{list}?page={page}&per_page=200")).await?;

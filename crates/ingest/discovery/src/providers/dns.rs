@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Context as _, anyhow};
 use config::schema::{SpannedText, texts};
 use config::section;
 use futures::future::join_all;
@@ -83,14 +84,14 @@ impl Provider for DnsDiscovery {
     }
 }
 
-fn parse(text: &str) -> Result<DnsRecordType, String> {
+fn parse(text: &str) -> anyhow::Result<DnsRecordType> {
     match text.to_ascii_uppercase().as_str() {
         "SRV" => Ok(DnsRecordType::Srv),
         "A" => Ok(DnsRecordType::A),
         "AAAA" => Ok(DnsRecordType::Aaaa),
         "MX" => Ok(DnsRecordType::Mx),
         "NS" => Ok(DnsRecordType::Ns),
-        _ => Err(format!("invalid DNS-SD records type {text}")),
+        _ => Err(anyhow!("invalid DNS-SD records type {text}")),
     }
 }
 
@@ -110,11 +111,14 @@ impl PeriodicDiscoverer for DnsDiscoverer {
         Duration::from_millis(self.names.refresh_interval_ms)
     }
 
-    async fn look(&mut self) -> Result<FoundParts, String> {
-        let resolver = TokioResolver::builder_tokio().and_then(|builder| builder.build());
-        let resolver = resolver.map_err(|error| format!("could not load resolv.conf: {error}"))?;
+    async fn look(&mut self) -> anyhow::Result<FoundParts> {
+        let resolver = build_resolver()?;
         Ok(look_up(&self.names, &resolver).await)
     }
+}
+
+fn build_resolver() -> anyhow::Result<TokioResolver> {
+    TokioResolver::builder_tokio().and_then(|builder| builder.build()).context("could not load resolv.conf")
 }
 
 /// Returns the `host:port` of each service that the SRV records of a name list.
@@ -122,9 +126,7 @@ impl PeriodicDiscoverer for DnsDiscoverer {
 /// # Errors
 /// When the lookup fails.
 pub async fn services(name: &str) -> Result<Vec<String>, DiscoveryError> {
-    let resolver = TokioResolver::builder_tokio().and_then(|builder| builder.build());
-    let resolver =
-        resolver.map_err(|error| DiscoveryError::Dns(format!("could not load resolv.conf: {error}")))?;
+    let resolver = build_resolver().map_err(DiscoveryError::Dns)?;
     let group = look_up_one(name, RecordType::SRV, 0, &resolver).await.map_err(DiscoveryError::Dns)?;
     Ok(group.targets.iter().map(|target| target.get(ADDRESS).to_owned()).collect())
 }
@@ -152,11 +154,11 @@ async fn look_up_one(
     record_type: RecordType,
     port: u16,
     resolver: &TokioResolver,
-) -> Result<Arc<TargetGroup>, String> {
+) -> anyhow::Result<Arc<TargetGroup>> {
     let records = match resolver.lookup(name, record_type).await {
         Ok(found) => found.answers().iter().map(|record| record.data.clone()).collect(),
         Err(error) if error.is_no_records_found() || error.is_nx_domain() => Vec::new(),
-        Err(error) => return Err(format!("could not resolve {name:?}: {error}")),
+        Err(error) => return Err(error).context(format!("could not resolve {name:?}")),
     };
     let targets = records.iter().filter_map(|record| target(name, port, record)).collect();
     Ok(Arc::new(TargetGroup { targets, ..TargetGroup::default() }))

@@ -61,7 +61,7 @@ impl ListProvider for Docker {
         })
     }
 
-    async fn look(&mut self, asker: &mut ListClient) -> Result<Groups, String> {
+    async fn look(&mut self, asker: &mut ListClient) -> anyhow::Result<Groups> {
         let containers: Vec<Container> = asker.get(&format!("/containers/json?{}", self.filters)).await?;
         let networks = networks(asker, "__meta_docker_").await?;
         let by_id = by_id(&containers);
@@ -175,7 +175,7 @@ pub(super) fn filters(filters: Option<Vec<Option<Filter>>>, check: &mut Provider
 pub(super) async fn networks(
     asker: &mut ListClient,
     prefix: &str,
-) -> Result<BTreeMap<String, LabelMap>, String> {
+) -> anyhow::Result<BTreeMap<String, LabelMap>> {
     let networks: Vec<Network> = asker.get("/networks").await?;
     let labels = |network: Network| {
         let mut labels = LabelMap::default();
@@ -239,7 +239,7 @@ fn container_targets(
     networks: &BTreeMap<String, LabelMap>,
     rules: &Docker,
     totals: &mut TargetTotals,
-) -> Result<Vec<ListedTarget>, String> {
+) -> anyhow::Result<Vec<ListedTarget>> {
     let common = container_labels(container);
     let ports: Vec<&Port> = container.ports.iter().filter(|port| port.protocol == "tcp").collect();
     let unknown = LabelMap::default();

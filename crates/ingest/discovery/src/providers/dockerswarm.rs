@@ -65,7 +65,7 @@ impl ListProvider for DockerSwarm {
         })
     }
 
-    async fn look(&mut self, asker: &mut ListClient) -> Result<Groups, String> {
+    async fn look(&mut self, asker: &mut ListClient) -> anyhow::Result<Groups> {
         let Self { role, ref filters, port } = *self;
         let mut totals = TargetTotals::default();
         let mut targets = Vec::new();
@@ -185,7 +185,7 @@ fn service_targets(
     networks: &BTreeMap<String, LabelMap>,
     port: u16,
     totals: &mut TargetTotals,
-) -> Result<Vec<ListedTarget>, String> {
+) -> anyhow::Result<Vec<ListedTarget>> {
     let mut common = service_labels(service);
     common.merge(&found(
         "__meta_dockerswarm_service_",
@@ -230,7 +230,7 @@ fn task_targets(
     around: &SwarmObjects<'_>,
     port: u16,
     totals: &mut TargetTotals,
-) -> Result<Vec<ListedTarget>, String> {
+) -> anyhow::Result<Vec<ListedTarget>> {
     let mut common = found(
         "__meta_dockerswarm_task_",
         task,

@@ -5,6 +5,7 @@ mod api;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Context as _, anyhow};
 use config::http_client::Sigv4Config;
 use config::schema::{HttpKeys, SecretText, Section, Sigv4, SpannedText, texts};
 use config::{HttpClient, HttpUrl, section};
@@ -156,8 +157,8 @@ impl Ec2Discoverer {
         Self { instances: instances.clone(), client, session, region: None }
     }
 
-    async fn connect(&mut self) -> Result<Ec2Region, String> {
-        let name = self.client.aws_region().await.map_err(|error| error.to_string())?.to_owned();
+    async fn connect(&mut self) -> anyhow::Result<Ec2Region> {
+        let name = self.client.aws_region().await?.to_owned();
         let endpoint = self.instances.endpoint.clone().unwrap_or_else(|| aws_endpoint("ec2", &name));
         let mut region = Ec2Region { name, endpoint, zones: Vec::new() };
         // Without the right to see zones, targets only lack one label.
@@ -169,25 +170,24 @@ impl Ec2Discoverer {
     }
 
     /// Sends a signed form and returns the XML of the response.
-    async fn ask(&mut self, region: &Ec2Region, form: String) -> Result<String, String> {
+    async fn ask(&mut self, region: &Ec2Region, form: String) -> anyhow::Result<String> {
         let kind = HeaderValue::from_static("application/x-www-form-urlencoded; charset=utf-8");
         let headers = HeaderMap::from_iter([(CONTENT_TYPE, kind)]);
         let body = format!("{form}&Version={VERSION}").into();
         let request =
             HttpRequestHead { method: Method::POST, url: &region.endpoint, headers: &headers, body };
-        let response = self.session.send(request).await.map_err(|error| error.to_string())?;
+        let response = self.session.send(request).await?;
         let status = response.status();
-        let text =
-            self.session.read(response, RESPONSE_BYTES_MAX).await.map_err(|error| error.to_string())?;
-        let text = String::from_utf8(text).map_err(|error| error.to_string())?;
+        let text = self.session.read(response, RESPONSE_BYTES_MAX).await?;
+        let text = String::from_utf8(text)?;
         if status == StatusCode::OK {
             Ok(text)
         } else {
-            Err(api::error_message(&text).unwrap_or_else(|| status.to_string()))
+            Err(anyhow!(api::error_message(&text).unwrap_or_else(|| status.to_string())))
         }
     }
 
-    async fn list(&mut self, region: &Ec2Region) -> Result<Vec<Arc<TargetGroup>>, String> {
+    async fn list(&mut self, region: &Ec2Region) -> anyhow::Result<Vec<Arc<TargetGroup>>> {
         let mut form = format!("Action=DescribeInstances&MaxResults={PAGE_INSTANCES}");
         for (index, filter) in self.instances.filters.iter().enumerate() {
             let prefix = format!("&Filter.{}", index + 1);
@@ -202,8 +202,7 @@ impl Ec2Discoverer {
         let mut totals = TargetTotals::default();
         for _ in 0..PAGES_MAX {
             let text = self.ask(region, format!("{form}{next}")).await;
-            let page: Instances =
-                api::read(&text.map_err(|error| format!("could not describe instances: {error}"))?)?;
+            let page: Instances = api::read(&text.context("could not describe instances")?)?;
             for reservation in &page.reservations.items {
                 let instances = reservation.instances.items.iter();
                 for labels in
@@ -218,7 +217,7 @@ impl Ec2Discoverer {
             }
             next = format!("&NextToken={}", config::http_url::escape_query(&page.next_token));
         }
-        Err(format!(
+        Err(anyhow!(
             "the instances fill more than the {PAGES_MAX} pages allowed: check the endpoint, or add filters"
         ))
     }
@@ -229,7 +228,7 @@ impl PeriodicDiscoverer for Ec2Discoverer {
         Duration::from_millis(self.instances.refresh_interval_ms)
     }
 
-    async fn look(&mut self) -> Result<FoundParts, String> {
+    async fn look(&mut self) -> anyhow::Result<FoundParts> {
         let region = match self.region.take() {
             Some(region) => region,
             None => self.connect().await?,

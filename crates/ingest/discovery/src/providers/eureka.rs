@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::Context as _;
 use bytes::Bytes;
 use config::schema::{HttpKeys, SpannedText};
 use config::section;
@@ -38,13 +39,12 @@ impl ListProvider for Eureka {
         })
     }
 
-    async fn look(&mut self, asker: &mut ListClient) -> Result<Groups, String> {
+    async fn look(&mut self, asker: &mut ListClient) -> anyhow::Result<Groups> {
         asker.set_header(ACCEPT, "application/xml")?;
         let url = asker.url("/apps");
         let body = asker.send(Method::GET, &url, Bytes::new()).await?;
-        let text = config::decode(body).map_err(|reason| format!("{url}: {reason}"))?;
-        let found: Applications =
-            quick_xml::de::from_str(&text).map_err(|error| format!("{url}: {error}"))?;
+        let text = config::decode(body).with_context(|| url.to_string())?;
+        let found: Applications = quick_xml::de::from_str(&text).with_context(|| url.to_string())?;
         let of = |application: &Application| {
             let targets = application.instances.iter().map(|instance| target(&application.name, instance));
             targets.collect::<Vec<_>>()

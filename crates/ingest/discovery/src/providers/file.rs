@@ -155,18 +155,18 @@ impl TargetFiles {
 /// # Errors
 /// With the reason why it cannot be read, or what is wrong with it.
 pub fn read(path: &Path) -> Result<Vec<Arc<TargetGroup>>, DiscoveryError> {
-    let bytes = service::files::read(path).map_err(|error| DiscoveryError::Unreadable(error.to_string()))?;
+    let bytes = service::files::read(path).map_err(DiscoveryError::Unreadable)?;
     parse(path, bytes).map_err(DiscoveryError::InvalidTargets)
 }
 
-fn parse(path: &Path, bytes: Vec<u8>) -> Result<Vec<Arc<TargetGroup>>, String> {
+fn parse(path: &Path, bytes: Vec<u8>) -> anyhow::Result<Vec<Arc<TargetGroup>>> {
     let is_json = path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("json"));
     let groups = if is_json {
         from_json(bytes)?
     } else {
-        let text = config::decode(bytes).map_err(|error| error.to_string())?;
+        let text = config::decode(bytes)?;
         check_text(&text)?;
-        check_groups(config::parse_target_groups(&text).map_err(|error| error.to_string())?)?
+        check_groups(config::parse_target_groups(&text)?)?
     };
     let name = path.display().to_string();
     Ok(groups.into_iter().map(|group| listed(group, "__meta_filepath", &name)).collect())
@@ -191,10 +191,9 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let endless = dir.path().join("endless.yml");
         std::os::unix::fs::symlink("/dev/zero", &endless).expect("a link");
-        assert_eq!(
-            read(&endless),
-            Err(DiscoveryError::Unreadable("is larger than 67108864 bytes".to_owned()))
-        );
+        let error = read(&endless).expect_err("it has no end");
+        assert!(matches!(error, DiscoveryError::Unreadable(_)));
+        assert_eq!(error.to_string(), "is larger than 67108864 bytes");
         let many = dir.path().join("many.yml");
         fs::write(&many, "- {}\n".repeat(600_000)).expect("a file");
         assert!(read(&many).is_err_and(|reason| reason.to_string().contains("250000 targets")));

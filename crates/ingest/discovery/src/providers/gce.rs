@@ -5,6 +5,7 @@
 
 use std::path::PathBuf;
 
+use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use config::http_client::{OauthConfig, SignatureAlgorithm, SignedAssertion};
 use config::http_url::escape_query;
@@ -91,7 +92,7 @@ impl ListProvider for Gce {
         })
     }
 
-    async fn look(&mut self, asker: &mut ListClient) -> Result<Groups, String> {
+    async fn look(&mut self, asker: &mut ListClient) -> anyhow::Result<Groups> {
         // Never send a token over an unencrypted connection.
         if asker.server.scheme == config::UrlScheme::Https && !asker.has_own_login {
             let file = match &self.login {
@@ -100,14 +101,12 @@ impl ListProvider for Gce {
             };
             match file {
                 Some(file) => {
-                    let text = read_source(&SecretSource::File(file.clone()))
-                        .await
-                        .map_err(|error| error.to_string())?;
-                    let http = account(&text).map_err(|error| format!("{}: {error}", file.display()))?;
+                    let text = read_source(&SecretSource::File(file.clone())).await?;
+                    let http = account(&text).with_context(|| file.display().to_string())?;
                     asker.log_in(&http);
                 }
                 None => {
-                    let token = token(asker).await.map_err(|error| format!("cannot get a token: {error}"))?;
+                    let token = token(asker).await.context("cannot get a token")?;
                     asker.set_header(AUTHORIZATION, &format!("Bearer {token}"))?;
                 }
             }
@@ -135,8 +134,8 @@ impl ListProvider for Gce {
 
 /// Reads a credentials file: of a service account, which signs, or of a user, as `gcloud auth application-default login` writes
 /// it.
-fn account(text: &str) -> Result<HttpClient, String> {
-    let file: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
+fn account(text: &str) -> anyhow::Result<HttpClient> {
+    let file: Value = serde_json::from_str(text)?;
     let secret = |name: &str| SecretSource::Inline(Secret::new(self::text(&file[name])));
     let token_url = match self::text(&file["token_uri"]) {
         "" => GOOGLE_TOKENS,
@@ -171,7 +170,7 @@ fn account(text: &str) -> Result<HttpClient, String> {
             ],
             ..oauth2
         },
-        other => return Err(format!("accounts of type {other:?} are not supported yet")),
+        other => bail!("accounts of type {other:?} are not supported yet"),
     };
     Ok(HttpClient {
         authentication: Some(HttpAuthentication::Oauth2(Box::new(oauth2))),
@@ -179,11 +178,11 @@ fn account(text: &str) -> Result<HttpClient, String> {
     })
 }
 
-async fn token(asker: &mut ListClient) -> Result<String, String> {
+async fn token(asker: &mut ListClient) -> anyhow::Result<String> {
     asker.headers.remove(AUTHORIZATION);
     asker.set_header(HeaderName::from_static("metadata-flavor"), "Google")?;
     let response = asker.send(Method::GET, &HttpUrl::parse(MACHINE)?, Bytes::new()).await?;
-    let response: Value = serde_json::from_slice(&response).map_err(|error| error.to_string())?;
+    let response: Value = serde_json::from_slice(&response)?;
     Ok(text(&response["access_token"]).to_owned())
 }
 

@@ -50,7 +50,7 @@ impl ListProvider for Hetzner {
         })
     }
 
-    async fn look(&mut self, asker: &mut ListClient) -> Result<Groups, String> {
+    async fn look(&mut self, asker: &mut ListClient) -> anyhow::Result<Groups> {
         let targets = if self.is_cloud {
             cloud(asker, &self.selector, self.port).await
         } else {
@@ -61,7 +61,7 @@ impl ListProvider for Hetzner {
 }
 
 /// Returns the items of all pages of a list.
-async fn all(asker: &mut ListClient, list: &str, condition: &str) -> Result<Vec<Value>, String> {
+async fn all(asker: &mut ListClient, list: &str, condition: &str) -> anyhow::Result<Vec<Value>> {
     let mut found = Vec::new();
     for page in 1..=PAGES_MAX {
         let mut response: Value = asker.get(&format!("/{list}?page={page}&per_page=50{condition}")).await?;
@@ -73,7 +73,7 @@ async fn all(asker: &mut ListClient, list: &str, condition: &str) -> Result<Vec<
     Ok(found)
 }
 
-async fn cloud(asker: &mut ListClient, selector: &str, port: u16) -> Result<Vec<ListedTarget>, String> {
+async fn cloud(asker: &mut ListClient, selector: &str, port: u16) -> anyhow::Result<Vec<ListedTarget>> {
     let condition = match selector {
         "" => String::new(),
         selector => format!("&label_selector={}", escape_query(selector)),
@@ -141,7 +141,7 @@ fn cloud_target(server: &Value, networks: &BTreeMap<String, &str>, port: u16) ->
     labels.build()
 }
 
-async fn robot(asker: &mut ListClient, port: u16) -> Result<Vec<ListedTarget>, String> {
+async fn robot(asker: &mut ListClient, port: u16) -> anyhow::Result<Vec<ListedTarget>> {
     let servers: Vec<Value> = asker.get("/server").await?;
     Ok(servers.iter().map(|server| robot_target(&server["server"], port)).collect())
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::bail;
 use bytes::Bytes;
 use config::schema::{HttpKeys, SpannedText, without_password};
 use config::{HttpClient, HttpUrl, section};
@@ -96,26 +97,25 @@ impl PeriodicDiscoverer for HttpDiscoverer {
         Duration::from_millis(self.server.refresh_interval_ms)
     }
 
-    async fn look(&mut self) -> Result<FoundParts, String> {
+    async fn look(&mut self) -> anyhow::Result<FoundParts> {
         let response = send(&mut self.session, &self.server.url, &self.headers).await?;
         if response.status() != StatusCode::OK {
-            return Err(format!("server returned HTTP status {}", response.status()));
+            bail!("server returned HTTP status {}", response.status());
         }
         let content_type = response.header(CONTENT_TYPE).trim().to_owned();
         if !is_json(&content_type) {
-            return Err(format!("unsupported content type {content_type:?}"));
+            bail!("unsupported content type {content_type:?}");
         }
-        let text =
-            self.session.read(response, RESPONSE_BYTES_MAX).await.map_err(|error| error.to_string())?;
+        let text = self.session.read(response, RESPONSE_BYTES_MAX).await?;
         let groups = from_json(text)?;
         let listed = |group| listed(group, "__meta_url", &self.server.url_text);
         Ok(whole(groups.into_iter().map(listed).collect()))
     }
 }
 
-async fn send(session: &mut HttpSession, url: &HttpUrl, headers: &HeaderMap) -> Result<HttpResponse, String> {
+async fn send(session: &mut HttpSession, url: &HttpUrl, headers: &HeaderMap) -> anyhow::Result<HttpResponse> {
     let request = HttpRequestHead { method: Method::GET, url, headers, body: Bytes::new() };
-    session.send(request).await.map_err(|error| error.to_string())
+    Ok(session.send(request).await?)
 }
 
 /// Asks for a resource, and returns status and body.
@@ -123,10 +123,10 @@ pub(crate) async fn get(
     session: &mut HttpSession,
     url: &HttpUrl,
     headers: &HeaderMap,
-) -> Result<(StatusCode, Vec<u8>), String> {
+) -> anyhow::Result<(StatusCode, Vec<u8>)> {
     let response = send(session, url, headers).await?;
     let status = response.status();
-    let text = session.read(response, RESPONSE_BYTES_MAX).await.map_err(|error| error.to_string())?;
+    let text = session.read(response, RESPONSE_BYTES_MAX).await?;
     Ok((status, text))
 }
 
@@ -168,7 +168,8 @@ mod tests {
             refresh_interval_ms: 1500,
             http: HttpClient::default(),
         });
-        assert_eq!(discoverer.look().await, Ok(whole(Vec::new())));
+        let parts = discoverer.look().await.expect("an empty list");
+        assert_eq!(parts.into_values().map(|part| part.expect("groups").len()).collect::<Vec<_>>(), [0]);
         let list = r#"[{"targets": ["a:1"], "labels": {"b": "c"}}]"#;
         *says.lock().expect("no panic under it") = (StatusCode::OK, "application/json; charset=UTF-8", list);
         let found =
@@ -181,7 +182,7 @@ mod tests {
             (StatusCode::OK, "application/json", "[null]", "a blank group of targets"),
         ] {
             *says.lock().expect("no panic under it") = (status, kind, text);
-            assert_eq!(discoverer.look().await, Err(reason.to_owned()));
+            assert_eq!(service::chain(&*discoverer.look().await.expect_err(reason)), reason);
         }
         server.abort();
     }

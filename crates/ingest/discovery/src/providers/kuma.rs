@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use config::schema::{HttpKeys, SpannedText, given};
 use config::section;
@@ -65,7 +66,7 @@ impl ListProvider for Kuma {
         })
     }
 
-    async fn look(&mut self, asker: &mut ListClient) -> Result<Groups, String> {
+    async fn look(&mut self, asker: &mut ListClient) -> anyhow::Result<Groups> {
         look(asker, self.client_id.as_deref(), self.fetch_timeout_ms, &mut self.known).await.map(one_group)
     }
 
@@ -87,7 +88,7 @@ async fn look(
     client_id: Option<&str>,
     fetch_timeout_ms: u64,
     known: &mut LastResponse,
-) -> Result<Vec<ListedTarget>, String> {
+) -> anyhow::Result<Vec<ListedTarget>> {
     let client_id = client_id.map_or_else(own_name, str::to_owned);
     let request = json!({
         "version_info": known.version, "response_nonce": known.nonce, "type_url": RESOURCE, "resource_names": [],
@@ -100,9 +101,9 @@ async fn look(
     match status {
         StatusCode::NOT_MODIFIED => return Ok(known.targets.clone()),
         StatusCode::OK => {}
-        status => return Err(format!("{url}: {status}")),
+        status => bail!("{url}: {status}"),
     }
-    let response: Value = serde_json::from_slice(&body).map_err(|error| format!("{url}: {error}"))?;
+    let response: Value = serde_json::from_slice(&body).with_context(|| url.to_string())?;
     // Protobuf's JSON may write names in camel case or snake case.
     let either = |one: &str, other: &str| text(response.get(one).unwrap_or(&response[other])).to_owned();
     *known = LastResponse {

@@ -47,7 +47,7 @@ impl ListProvider for Linode {
         })
     }
 
-    async fn look(&mut self, asker: &mut ListClient) -> Result<Groups, String> {
+    async fn look(&mut self, asker: &mut ListClient) -> anyhow::Result<Groups> {
         let Self { region, separator, port } = &*self;
         if !region.is_empty() {
             asker
@@ -63,7 +63,7 @@ impl ListProvider for Linode {
 }
 
 /// Returns the items of all pages of a list.
-async fn all(asker: &mut ListClient, path: &str) -> Result<Vec<Value>, String> {
+async fn all(asker: &mut ListClient, path: &str) -> anyhow::Result<Vec<Value>> {
     let mut found = Vec::new();
     for page in 1..=PAGES_MAX {
         let mut response: Value = asker.get(&format!("{path}?page={page}&page_size=500")).await?;

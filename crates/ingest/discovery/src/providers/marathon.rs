@@ -69,7 +69,7 @@ impl ListProvider for Marathon {
         })
     }
 
-    async fn look(&mut self, asker: &mut ListClient) -> Result<Groups, String> {
+    async fn look(&mut self, asker: &mut ListClient) -> anyhow::Result<Groups> {
         const PATH: &str = "/v2/apps/?embed=apps.tasks";
         let mut response = asker.get::<Value>(PATH).await;
         for other in &self.others {
@@ -85,7 +85,7 @@ impl ListProvider for Marathon {
     }
 }
 
-fn group(app: &Value, totals: &mut TargetTotals) -> Result<TargetGroup, String> {
+fn group(app: &Value, totals: &mut TargetTotals) -> anyhow::Result<TargetGroup> {
     let image = text(&app["container"]["docker"]["image"]);
     let mut labels =
         LabelMap::from_iter([("__meta_marathon_app", text(&app["id"])), ("__meta_marathon_image", image)]);
@@ -108,7 +108,7 @@ fn ports(app: &Value, is_container_net: bool) -> (Vec<(u64, &Value)>, &'static s
     (items(&app["portDefinitions"]).map(port).collect(), "__meta_marathon_port_definition_label_")
 }
 
-fn targets(app: &Value, totals: &mut TargetTotals) -> Result<Vec<model::LabelSet>, String> {
+fn targets(app: &Value, totals: &mut TargetTotals) -> anyhow::Result<Vec<model::LabelSet>> {
     let is_container_net = app["networks"][0]["mode"] == "container";
     let (ports, prefix) = ports(app, is_container_net);
     let labelled = |(number, given): (u64, &Value)| {

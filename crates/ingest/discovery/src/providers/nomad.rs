@@ -49,7 +49,7 @@ impl ListProvider for Nomad {
         })
     }
 
-    async fn look(&mut self, asker: &mut ListClient) -> Result<Groups, String> {
+    async fn look(&mut self, asker: &mut ListClient) -> anyhow::Result<Groups> {
         let Self { query, separator } = &*self;
         let namespaces: Vec<Value> = asker.get(&format!("/v1/services?{query}")).await?;
         let mut targets = Vec::new();

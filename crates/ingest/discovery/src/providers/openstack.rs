@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use anyhow::Context as _;
 use bytes::Bytes;
 use config::schema::{HttpKeys, SecretText, SpannedText, TlsConfig};
 use config::{HttpUrl, Secret, SecretSource, section};
@@ -144,15 +145,14 @@ impl ListProvider for OpenStack {
         })
     }
 
-    async fn look(&mut self, asker: &mut ListClient) -> Result<Groups, String> {
+    async fn look(&mut self, asker: &mut ListClient) -> anyhow::Result<Groups> {
         look(asker, self).await.map(one_group)
     }
 }
 
-async fn look(asker: &mut ListClient, config: &OpenStack) -> Result<Vec<ListedTarget>, String> {
+async fn look(asker: &mut ListClient, config: &OpenStack) -> anyhow::Result<Vec<ListedTarget>> {
     let OpenStack { role, ref login, port, .. } = *config;
-    let token =
-        authenticate(asker, login).await.map_err(|error| format!("could not authenticate: {error}"))?;
+    let token = authenticate(asker, login).await.context("could not authenticate")?;
     let endpoint = |kind: &str| endpoint(&token, kind, config);
     match role {
         OpenStackRole::Hypervisor => {
@@ -186,10 +186,9 @@ async fn look(asker: &mut ListClient, config: &OpenStack) -> Result<Vec<ListedTa
 }
 
 /// Asks for a token, which all further requests carry; returns the token's description.
-async fn authenticate(asker: &mut ListClient, login: &OpenStackLogin) -> Result<Value, String> {
-    let read = async |source| read_source(source).await.map_err(|error| error.to_string());
-    let password = read(&login.password).await?;
-    let secret = read(&login.credential_secret).await?;
+async fn authenticate(asker: &mut ListClient, login: &OpenStackLogin) -> anyhow::Result<Value> {
+    let password = read_source(&login.password).await?;
+    let secret = read_source(&login.credential_secret).await?;
     let domain = match (login.domain_id.as_str(), login.domain_name.as_str()) {
         ("", "") => json!({"id": "default"}),
         ("", name) => json!({ "name": name }),
@@ -226,13 +225,13 @@ async fn authenticate(asker: &mut ListClient, login: &OpenStackLogin) -> Result<
     let body = Bytes::from(json!({ "auth": auth }).to_string());
     let (status, headers, response) = asker.exchange(Method::POST, &url, body).await?;
     let token = headers.get("x-subject-token").and_then(|token| token.to_str().ok());
-    let token = token.filter(|_| status.is_success()).ok_or_else(|| format!("{url}: {status}"))?;
+    let token = token.filter(|_| status.is_success()).with_context(|| format!("{url}: {status}"))?;
     asker.set_header(HeaderName::from_static("x-auth-token"), token)?;
-    serde_json::from_slice(&response).map_err(|error| format!("{url}: {error}"))
+    serde_json::from_slice(&response).with_context(|| url.to_string())
 }
 
 /// Returns the URL of a service, from the catalogue that comes with a token.
-fn endpoint(token: &Value, kind: &str, config: &OpenStack) -> Result<String, String> {
+fn endpoint(token: &Value, kind: &str, config: &OpenStack) -> anyhow::Result<String> {
     let services = items(&token["token"]["catalog"]).filter(|service| service["type"] == kind);
     let mut endpoints = services.flat_map(|service| items(&service["endpoints"]));
     let found = endpoints.find(|endpoint| {
@@ -240,11 +239,11 @@ fn endpoint(token: &Value, kind: &str, config: &OpenStack) -> Result<String, Str
             && (endpoint["region"] == config.region || endpoint["region_id"] == config.region)
     });
     let url = found.map(|endpoint| text(&endpoint["url"]).trim_end_matches('/').to_owned());
-    url.ok_or_else(|| format!("no {} endpoint of {kind} in region {}", config.availability, config.region))
+    url.with_context(|| format!("no {} endpoint of {kind} in region {}", config.availability, config.region))
 }
 
 /// Returns the items of all pages of a list.
-async fn all(asker: &mut ListClient, url: &str, list: &str) -> Result<Vec<Value>, String> {
+async fn all(asker: &mut ListClient, url: &str, list: &str) -> anyhow::Result<Vec<Value>> {
     let mut found = Vec::new();
     let mut url = HttpUrl::parse(url)?;
     for _ in 0..PAGES_MAX {

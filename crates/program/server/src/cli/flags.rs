@@ -469,8 +469,8 @@ pub fn time_ms(text: &str) -> Result<TimestampMs, FatalError> {
 }
 
 /// Reads a size: a number of bytes, or a number with a unit.
-pub(super) fn size_bytes(text: &str) -> Result<u64, String> {
-    text.parse().or_else(|_| parse_size_bytes(text)).map_err(|error| error.to_string())
+pub(super) fn size_bytes(text: &str) -> Result<u64, config::SizeError> {
+    text.parse().or_else(|_| parse_size_bytes(text))
 }
 
 /// Reads a duration such as `1h30m`.

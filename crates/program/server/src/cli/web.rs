@@ -2,9 +2,11 @@
 //!
 //! Source: Prometheus `cmd/prometheus/main.go` (`computeExternalURL`).
 
+use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use anyhow::{anyhow, bail};
 use clap::Args;
 use config::HttpUrl;
 use model::{MatchOp, Matcher};
@@ -50,7 +52,7 @@ pub(crate) struct AccessFlags {
 #[derive(Clone, Debug, Default)]
 struct OptionalFile(Option<PathBuf>);
 
-fn file_or_none(text: &str) -> Result<OptionalFile, String> {
+fn file_or_none(text: &str) -> Result<OptionalFile, Infallible> {
     Ok(OptionalFile((!text.is_empty()).then(|| PathBuf::from(text))))
 }
 
@@ -117,17 +119,17 @@ impl WebFlags {
 pub(crate) struct ExternalUrl(String);
 
 impl ExternalUrl {
-    fn parse(text: &str) -> Result<Self, String> {
+    fn parse(text: &str) -> anyhow::Result<Self> {
         if text.starts_with(['"', '\'']) || text.ends_with(['"', '\'']) {
-            return Err("URL must not begin or end with quotes".to_owned());
+            bail!("URL must not begin or end with quotes");
         }
         if text.contains("://") {
             HttpUrl::parse(text)?;
         } else if !text.starts_with('/') && text.contains(['.', ':']) {
-            return Err(format!("a URL has a scheme: write http://{text}"));
+            bail!("a URL has a scheme: write http://{text}");
         }
         if text.contains(['?', '#']) {
-            return Err("the URL has a query: give only scheme, host and path".to_owned());
+            bail!("the URL has a query: give only scheme, host and path");
         }
         let is_relative = !text.is_empty() && !text.contains("://") && !text.starts_with('/');
         let slash = if is_relative { "/" } else { "" };
@@ -140,16 +142,16 @@ impl ExternalUrl {
     }
 }
 
-fn origins(pattern: &str) -> Result<Arc<Matcher>, String> {
-    Matcher::new(MatchOp::Regex, "origin", pattern).map(Arc::new).map_err(|error| error.to_string())
+fn origins(pattern: &str) -> anyhow::Result<Arc<Matcher>> {
+    Ok(Arc::new(Matcher::new(MatchOp::Regex, "origin", pattern)?))
 }
 
-fn route_prefix(text: &str) -> Result<String, String> {
+fn route_prefix(text: &str) -> anyhow::Result<String> {
     let is_path = text.bytes().all(|byte| byte.is_ascii_graphic() && !b"?#\"<>\\^`{|}".contains(&byte));
     if is_path && !text.contains("://") {
         Ok(text.to_owned())
     } else {
-        Err("expected a path such as /prometheus".to_owned())
+        Err(anyhow!("expected a path such as /prometheus"))
     }
 }
 
@@ -189,10 +191,13 @@ mod tests {
             ("ftp://host", "URL scheme must be 'http' or 'https'"),
             ("http://host/a?b", "the URL has a query: give only scheme, host and path"),
         ] {
-            assert_eq!(ExternalUrl::parse(url).expect_err(url), expected);
+            assert_eq!(ExternalUrl::parse(url).expect_err(url).to_string(), expected);
         }
         for prefix in ["/a b", "http://host/a", "/a?b"] {
-            assert_eq!(route_prefix(prefix).expect_err(prefix), "expected a path such as /prometheus");
+            assert_eq!(
+                route_prefix(prefix).expect_err(prefix).to_string(),
+                "expected a path such as /prometheus"
+            );
         }
     }
 }

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use http_client::HttpClientSettings;
 
 use crate::client::ServerAddress;
@@ -27,9 +28,9 @@ pub(crate) async fn not_ready<'a>(
 ) -> Vec<(&'a str, String)> {
     let mut waiting = Vec::new();
     for node in &plan.nodes {
-        let call = tokio::time::timeout(RESPONSE_TIMEOUT, ask(plan, node, client)).await;
-        if let Err(reason) = call.unwrap_or_else(|_| Err("no answer in time".to_owned())) {
-            waiting.push((node.name.as_str(), reason));
+        let call = tokio::time::timeout(RESPONSE_TIMEOUT, check_ready(plan, node, client)).await;
+        if let Err(error) = call.unwrap_or_else(|_| Err(anyhow!("no answer in time"))) {
+            waiting.push((node.name.as_str(), service::chain(&*error)));
         }
     }
     waiting
@@ -57,11 +58,11 @@ pub(crate) async fn first_samples(plan: &ClusterPlan, client: &Arc<HttpClientSet
     }
 }
 
-async fn ask(
+async fn check_ready(
     plan: &ClusterPlan,
     node: &PlannedProcess,
     client: &Arc<HttpClientSettings>,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     let (scheme, _) = plan.url.split_once("://").unwrap_or(("http", ""));
     let address = crate::listen::reachable(&node.http_address);
     let server = ServerAddress::with_client(
@@ -72,9 +73,9 @@ async fn ask(
         Ok(_) => Ok(()),
         // The first line says that it is not ready, the next ones why.
         Err(refusal) if refusal.status.is_some() => {
-            Err(refusal.text.lines().nth(1).unwrap_or("no reason given").to_owned())
+            bail!("{}", refusal.text.lines().nth(1).unwrap_or("no reason given"))
         }
-        Err(refusal) => Err(refusal.text),
+        Err(refusal) => bail!(refusal.text),
     }
 }
 

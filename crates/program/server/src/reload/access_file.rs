@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use access::AccessPolicy;
+use anyhow::{Context as _, anyhow};
 use discovery::Config;
 use service::files::FollowedFiles;
 
@@ -28,7 +29,7 @@ impl AccessFileInForce {
     /// Refuses a configuration that names another file. One that names none is accepted, and the file stays in force.
     pub(super) fn check_name(&self, config: &Config) -> ReloadResult {
         match &config.norn.access_file {
-            Some(named) if self.file.as_ref() != Some(named) => Err(format!(
+            Some(named) if self.file.as_ref() != Some(named) => Err(anyhow!(
                 "norn.access_file: {} is not in force, and a reload cannot change that: restart this process",
                 named.display()
             )),
@@ -40,6 +41,6 @@ impl AccessFileInForce {
     pub(super) fn check_content(&self) -> ReloadResult {
         let Some(file) = &self.file else { return Ok(()) };
         let policy = AccessPolicy::read(file, &self.external_labels, &mut FollowedFiles::default());
-        policy.map(drop).map_err(|error| format!("norn.access_file: {error}"))
+        policy.map(drop).context("norn.access_file")
     }
 }

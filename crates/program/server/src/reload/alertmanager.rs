@@ -28,13 +28,13 @@ impl AlertmanagerFile {
                 Ok(())
             }
             Err(error) => {
-                let error = error.to_string();
+                let message = service::chain(&error);
                 self.notifier.reload_failed();
-                if is_asked || self.error.as_ref() != Some(&error) {
-                    error!(fault = error, "invalid Alertmanager configuration; keeping the previous one");
+                if is_asked || self.error.as_ref() != Some(&message) {
+                    error!(error = message, "invalid Alertmanager configuration; keeping the previous one");
                 }
-                self.error = Some(error.clone());
-                Err(error)
+                self.error = Some(message);
+                Err(error.into())
             }
         }
     }

@@ -165,7 +165,7 @@ async fn serve_otlp(builder: &RoleBuilder<'_>, routes: Routes) -> Result<(), Fat
     let routes = process.admission.for_exporters(routes);
     let listener = match listen::bind(&otlp.listen.address, otlp.listen.setting).await {
         Err(error) if otlp.is_usual => {
-            info!(fault = %error, "the default port for OTLP over gRPC is unavailable");
+            info!(%error, "the default port for OTLP over gRPC is unavailable");
             return Ok(());
         }
         listener => listener?,

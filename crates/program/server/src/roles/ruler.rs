@@ -29,7 +29,8 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     let appenders = RulerAppenders { current, late: writer };
     let alertmanagers = AlertmanagerAccess { clusters: builder.clusters(), ..AlertmanagerAccess::default() };
     let ruler = RulerRole::build(config, builder.context, session, appenders, alertmanagers, operator).await;
-    let ruler = Arc::new(ruler.map_err(|error| FatalError::usage(format!("rules: {error}")))?);
+    let ruler =
+        Arc::new(ruler.map_err(|error| FatalError::usage(format!("rules: {}", service::chain(&error))))?);
     builder.reloaded().ruler = Some(Arc::clone(&ruler));
     Ok(BuiltRole {
         http: RouteTable::default(),

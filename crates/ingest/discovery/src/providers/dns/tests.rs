@@ -72,7 +72,8 @@ async fn records_become_targets() {
     let look = async |name: &str, record_type, port| {
         let names = vec![name.to_owned()];
         let names = DnsDiscovery { names, record_type, port, refresh_interval_ms: 60_000 };
-        let groups = look_up(&names, &resolver).await.remove(name).expect("a part for each name")?;
+        let groups = look_up(&names, &resolver).await.remove(name).expect("a part for each name");
+        let groups = groups.map_err(|error| service::chain(&*error))?;
         Ok::<Vec<String>, String>(groups[0].targets.iter().map(ToString::to_string).collect())
     };
     let srv = look("_http._tcp.shop.test.", DnsRecordType::Srv, 0).await.expect("it answers");

@@ -1,5 +1,6 @@
 //! The responses of EC2's query API, as far as they become labels (Amazon's API reference, `DescribeInstances`).
 
+use anyhow::Context as _;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -66,8 +67,8 @@ elements! {
 ///
 /// # Errors
 /// With what is wrong with the XML.
-pub(super) fn read<T: DeserializeOwned>(text: &str) -> Result<T, String> {
-    quick_xml::de::from_str(text).map_err(|error| format!("answer of EC2: {error}"))
+pub(super) fn read<T: DeserializeOwned>(text: &str) -> anyhow::Result<T> {
+    quick_xml::de::from_str(text).context("answer of EC2")
 }
 
 /// Returns the error message in a response.
