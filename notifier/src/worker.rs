@@ -237,29 +237,24 @@ impl NotifierWorker {
         self.metrics.attempted(&delivered);
         let DeliveryResult { key, entry, outcome, is_logged, template_errors, .. } = delivered;
         let DeliveryOutcome::Answered(response) = outcome else { return None };
-        let location = format!("{}/{}[{}]", key.receiver, key.integration, key.index);
+        let receiver = format!("{}/{}[{}]", key.receiver, key.integration, key.index);
         for error in template_errors {
-            warn!(
-                receiver = location,
-                group = key.group,
-                error,
-                "a template failed; its default is used if it has one"
-            );
+            warn!(receiver, group = key.group, error, "a template failed; its default is used if it has one");
         }
         match response.verdict {
             DeliveryVerdict::Taken => {
-                info!(receiver = location, group = key.group, "notification sent");
+                info!(receiver, group = key.group, "notification sent");
                 return (!is_logged).then_some((key, entry));
             }
             DeliveryVerdict::Busy(reason) => warn!(
-                receiver = location,
+                receiver,
                 group = key.group,
                 reason,
                 retry_after_seconds = response.retry_after.map(|pause| pause.as_secs_f64()),
                 "notification failed; retrying"
             ),
             DeliveryVerdict::Refused(reason) => {
-                warn!(receiver = location, group = key.group, reason, "notification refused by the receiver");
+                warn!(receiver, group = key.group, reason, "notification refused by the receiver");
             }
         }
         None

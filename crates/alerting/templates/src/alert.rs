@@ -26,7 +26,7 @@ pub struct AlertData<'a> {
     pub now_ms: i64,
 }
 
-/// One series of the result to a template's query.
+/// One series of the result of a template's query.
 #[derive(Clone, Debug, PartialEq)]
 pub struct QuerySample {
     /// All labels of the series, with its name.

@@ -24,7 +24,7 @@ use crate::value::{ElementKind, TemplateValue};
 #[derive(Debug)]
 pub(crate) enum FunctionError {
     Cause(String),
-    /// The template needs the result to this query first.
+    /// The template needs the result of this query first.
     Asks(String),
 }
 
@@ -66,9 +66,9 @@ pub(crate) enum ArgumentKind {
     Strings,
     /// A list that `list` made.
     List,
-    /// A series of the result to a query.
+    /// A series of the result of a query.
     Sample,
-    /// The result to a query.
+    /// The result of a query.
     Samples,
 }
 

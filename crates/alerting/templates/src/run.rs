@@ -33,7 +33,7 @@ const OPEN_MAX: usize = 100;
 #[derive(Debug)]
 pub(crate) enum RunStop {
     Failed(TemplateError),
-    /// The template needs the result to this query.
+    /// The template needs the result of this query.
     Asks(String),
 }
 

@@ -196,10 +196,10 @@ impl Caller {
         })
     }
 
-    /// Returns the message for the sender if the tenant would hold more than its share of a table with so many permits.
-    pub fn exceeds_share(&self, table: &'static str, held: usize, permits: usize) -> Option<String> {
-        let share = permits / TABLE_SHARE * self.tenants().len();
-        let tenant = self.tenant().filter(|_| held > share)?;
+    /// Returns the message for the sender if the tenant would hold more than its share of a table of `capacity` entries.
+    pub fn exceeds_share(&self, table: &'static str, entries: usize, capacity: usize) -> Option<String> {
+        let share = capacity / TABLE_SHARE * self.tenants().len();
+        let tenant = self.tenant().filter(|_| entries > share)?;
         let message = format!(
             "tenant {tenant:?} is at its limit {table}: {share}, a tenth of what the cluster keeps. No setting raises it: remove some"
         );

@@ -29,5 +29,5 @@ pub use ignored_header::warn_of_tenant;
 pub use refusal::AccessRefusal;
 pub use tenants::{FollowedTenants, NamespaceOwner, PLATFORM_VALUE, Tenants};
 
-/// One tenant may fill one in this many permits of a table that all share, such as that of silences.
+/// One tenant may fill one in this many entries of a table that all share, such as that of silences.
 pub const TABLE_SHARE: usize = 10;

@@ -24,7 +24,7 @@ use crate::group::{LabelMap, TargetGroup, TargetTotals, sanitized};
 use crate::kubernetes::KubernetesClusters;
 use crate::providers::http::AGENT;
 use crate::providers::{Provider, ProviderCheck};
-use crate::refresh::{FoundParts, PeriodicDiscoverer, refresh, whole};
+use crate::refresh::{FoundParts, PeriodicDiscoverer, into_one_part, refresh};
 use crate::sink::DiscovererOutput;
 
 /// The longest response that is read.
@@ -48,7 +48,10 @@ pub(crate) trait ListProvider: Clone + Send + Sync {
     fn read(keys: Self::Keys, check: &mut ProviderCheck<'_>) -> Option<ListDiscovery<Self>>;
 
     /// Returns all targets, or why they cannot be listed.
-    fn look(&mut self, asker: &mut ListClient) -> impl Future<Output = anyhow::Result<Groups>> + Send;
+    fn list_targets(
+        &mut self,
+        client: &mut ListClient,
+    ) -> impl Future<Output = anyhow::Result<Groups>> + Send;
 
     /// Returns the timeout of a refresh, unless it is the interval.
     fn timeout(&self) -> Option<Duration> {
@@ -97,12 +100,12 @@ impl<P: ListProvider> Provider for ListDiscovery<P> {
 /// Discovers the targets that one server lists.
 struct ListDiscoverer<P> {
     list: ListDiscovery<P>,
-    asker: ListClient,
+    client: ListClient,
 }
 
 impl<P: Clone> ListDiscoverer<P> {
     fn new(list: &ListDiscovery<P>) -> Self {
-        Self { asker: ListClient::new(list), list: list.clone() }
+        Self { client: ListClient::new(list), list: list.clone() }
     }
 }
 
@@ -115,9 +118,9 @@ impl<P: ListProvider> PeriodicDiscoverer for ListDiscoverer<P> {
         self.list.provider.timeout().unwrap_or_else(|| self.interval())
     }
 
-    async fn look(&mut self) -> anyhow::Result<FoundParts> {
-        self.asker.bytes_left = REFRESH_BYTES_MAX;
-        within_limits(self.list.provider.look(&mut self.asker).await?)
+    async fn discover(&mut self) -> anyhow::Result<FoundParts> {
+        self.client.bytes_left = REFRESH_BYTES_MAX;
+        within_limits(self.list.provider.list_targets(&mut self.client).await?)
     }
 }
 
@@ -131,7 +134,7 @@ fn within_limits(groups: Vec<Arc<TargetGroup>>) -> anyhow::Result<FoundParts> {
     for group in &groups {
         totals.add(&group.targets, group.labels.as_bytes().len())?;
     }
-    Ok(whole(groups))
+    Ok(into_one_part(groups))
 }
 
 /// Sends requests for JSON to one server.

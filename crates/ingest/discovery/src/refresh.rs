@@ -28,11 +28,11 @@ pub(crate) trait PeriodicDiscoverer {
     ///
     /// # Errors
     /// The reason, when the whole search fails.
-    fn look(&mut self) -> impl Future<Output = anyhow::Result<FoundParts>> + Send;
+    fn discover(&mut self) -> impl Future<Output = anyhow::Result<FoundParts>> + Send;
 }
 
 /// Returns groups that are found together or not at all.
-pub(crate) fn whole(groups: Vec<Arc<TargetGroup>>) -> FoundParts {
+pub(crate) fn into_one_part(groups: Vec<Arc<TargetGroup>>) -> FoundParts {
     FoundParts::from([(String::new(), Ok(groups))])
 }
 
@@ -57,10 +57,10 @@ pub(crate) async fn refresh(mut discoverer: impl PeriodicDiscoverer, sink: &mut 
     let mut known = BTreeMap::new();
     loop {
         ticks.tick().await;
-        match tokio::time::timeout(timeout, discoverer.look()).await {
+        match tokio::time::timeout(timeout, discoverer.discover()).await {
             Ok(Ok(parts)) => {
                 let error = replace(&mut known, parts).map(|error| chain(&*error));
-                sink.tell(known.values().flatten().cloned().collect(), error.as_deref());
+                sink.publish(known.values().flatten().cloned().collect(), error.as_deref());
             }
             Ok(Err(error)) => sink.failed(&chain(&*error)),
             Err(_) => sink.failed("no answer within the refresh interval"),

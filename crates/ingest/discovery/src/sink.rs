@@ -66,7 +66,7 @@ impl DiscovererOutput {
     }
 
     /// Replaces everything that was found before. `error` explains why some groups are stale or missing.
-    pub(crate) fn tell(&mut self, groups: Vec<Arc<TargetGroup>>, error: Option<&str>) {
+    pub(crate) fn publish(&mut self, groups: Vec<Arc<TargetGroup>>, error: Option<&str>) {
         // Report the error first: a caller that waits only for targets may exit as soon as it has them.
         match error {
             Some(reason) => self.note_failure(reason),

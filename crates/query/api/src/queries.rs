@@ -8,7 +8,7 @@
 //!    permit is released and its entry removed.
 //!
 //! Queries, reads of labels, the queries of rules and those of Grafana's alerts each have their own `gate`, where tenants take
-//! `fair_semaphore`. Every view is `scoped` to its caller here, so no handler can forget that.
+//! turns at a `fair_semaphore`. Every view is `scoped` to its caller here, so no handler can forget that.
 
 mod blocked;
 mod context;

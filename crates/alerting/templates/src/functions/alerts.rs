@@ -14,9 +14,9 @@ use crate::alert::QuerySample;
 use crate::time::GoDuration;
 use crate::value::{ContainerType, ElementKind, SafeKind, TemplateValue};
 
-/// A series of the result to a query.
+/// A series of the result of a query.
 pub(crate) static SAMPLE: ContainerType = ContainerType::plain("*template.sample", ElementKind::Anything);
-/// The result to a query.
+/// The result of a query.
 pub(crate) static SAMPLES: ContainerType =
     ContainerType::plain("template.queryResult", ElementKind::Anything);
 
@@ -95,7 +95,7 @@ static FUNCTIONS: &[TemplateFunction] = &[
     TemplateFunction::pure("urlQueryEscape", TEXT, None, |args| Ok(escape_query(args.text(0)).into())),
 ];
 
-/// Returns the result to a query, or asks for it.
+/// Returns the result of a query, or asks for it.
 fn query(surroundings: &FunctionContext<'_>, args: &FunctionArguments<'_>) -> CallResult {
     let query = args.text(0);
     let mut requested = surroundings.requested.borrow_mut();

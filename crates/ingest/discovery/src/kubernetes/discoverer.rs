@@ -58,7 +58,7 @@ impl KubernetesDiscoverer {
                 WatchState { is_complete: false, error: Some(failure) } => sink.failed(&failure),
                 WatchState { is_complete: false, error: None } => {}
                 WatchState { is_complete: true, error: failure } => {
-                    sink.tell(view.groups(), failure.as_deref())
+                    sink.publish(view.groups(), failure.as_deref())
                 }
             }
             view.changed().await;

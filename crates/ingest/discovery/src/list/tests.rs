@@ -32,7 +32,7 @@ async fn found(section: &str, responses: &[(&'static str, &'static str)]) -> Vec
     let sources = ValueSources { base_dir: Path::new("/"), variable: &|_| None };
     let Config { mut scrape_configs, .. } =
         Config::parse(&text, sources).unwrap_or_else(|error| panic!("{text}: {error}"));
-    macro_rules! look {
+    macro_rules! discover {
         ($($variant:ident)*) => {
             match scrape_configs.remove(0).discoveries.remove(0) {
                 $(DiscoveryConfig::$variant(mut list) => {
@@ -41,14 +41,13 @@ async fn found(section: &str, responses: &[(&'static str, &'static str)]) -> Vec
                         list.server = HttpUrl::parse(&format!("http://{address}")).expect("a URL");
                         list.server.path_and_query.clear();
                     }
-                    ListDiscoverer::new(&list).look().await.unwrap_or_else(|error| panic!("{section}: {error:#}"))
+                    ListDiscoverer::new(&list).discover().await.unwrap_or_else(|error| panic!("{section}: {error:#}"))
                 })*
                 _ => panic!("{text}"),
             }
         };
     }
-    let parts =
-        look!(Azure DigitalOcean Docker DockerSwarm Eureka Gce Hetzner Kuma Linode Marathon Nomad OpenStack);
+    let parts = discover!(Azure DigitalOcean Docker DockerSwarm Eureka Gce Hetzner Kuma Linode Marathon Nomad OpenStack);
     serving.abort();
     let groups = parts.into_values().flat_map(|groups| groups.expect("found"));
     let all = |group: Arc<TargetGroup>| {
@@ -277,11 +276,11 @@ async fn the_answers_of_a_refresh_share_one_limit() {
     let config = Config::parse(&text, sources).expect("a configuration");
     let DiscoveryConfig::Docker(list) = &config.scrape_configs[0].discoveries[0] else { panic!("{text}") };
     let mut discoverer = ListDiscoverer::new(list);
-    discoverer.asker.bytes_left = 3;
-    discoverer.asker.get::<Value>("/networks").await.expect("two bytes fit");
-    let refusal = discoverer.asker.get::<Value>("/networks").await.expect_err("four do not").to_string();
+    discoverer.client.bytes_left = 3;
+    discoverer.client.get::<Value>("/networks").await.expect("two bytes fit");
+    let refusal = discoverer.client.get::<Value>("/networks").await.expect_err("four do not").to_string();
     assert!(refusal.contains("the answers of one refresh"), "{refusal}");
-    discoverer.look().await.expect("each refresh has the whole limit");
+    discoverer.discover().await.expect("each refresh has the whole limit");
     serving.abort();
 }
 

@@ -169,12 +169,12 @@ impl ListProvider for Azure {
         })
     }
 
-    async fn look(&mut self, asker: &mut ListClient) -> anyhow::Result<Groups> {
+    async fn list_targets(&mut self, client: &mut ListClient) -> anyhow::Result<Groups> {
         let Self { ref login, port } = *self;
         // Never send a token over an unencrypted connection.
-        if asker.server.scheme == config::UrlScheme::Https {
-            let token = token(asker, login).await.context("cannot get a token")?;
-            asker.set_header(AUTHORIZATION, &format!("Bearer {token}"))?;
+        if client.server.scheme == config::UrlScheme::Https {
+            let token = fetch_token(client, login).await.context("cannot get a token")?;
+            client.set_header(AUTHORIZATION, &format!("Bearer {token}"))?;
         }
         let group = match login.resource_group.as_str() {
             "" => String::new(),
@@ -182,13 +182,13 @@ impl ListProvider for Azure {
         };
         let compute = format!("/subscriptions/{}{group}/providers/Microsoft.Compute", login.subscription_id);
         let mut targets = Vec::new();
-        for machine in all(asker, &format!("{compute}/virtualMachines?{COMPUTE}")).await? {
-            targets.extend(target(asker, &machine, None, login, port).await?);
+        for machine in fetch_all_pages(client, &format!("{compute}/virtualMachines?{COMPUTE}")).await? {
+            targets.extend(target(client, &machine, None, login, port).await?);
         }
-        for set in all(asker, &format!("{compute}/virtualMachineScaleSets?{COMPUTE}")).await? {
+        for set in fetch_all_pages(client, &format!("{compute}/virtualMachineScaleSets?{COMPUTE}")).await? {
             let path = format!("{}/virtualMachines?{COMPUTE}", text(&set["id"]));
-            for machine in all(asker, &path).await? {
-                targets.extend(target(asker, &machine, Some(text(&set["name"])), login, port).await?);
+            for machine in fetch_all_pages(client, &path).await? {
+                targets.extend(target(client, &machine, Some(text(&set["name"])), login, port).await?);
             }
         }
         Ok(one_group(targets))
@@ -200,14 +200,14 @@ impl ListProvider for Azure {
     }
 }
 
-async fn token(asker: &mut ListClient, login: &AzureLogin) -> anyhow::Result<String> {
-    let resource = format!("https://{}/", asker.server.address);
-    let before = asker.headers.clone();
+async fn fetch_token(client: &mut ListClient, login: &AzureLogin) -> anyhow::Result<String> {
+    let resource = format!("https://{}/", client.server.address);
+    let before = client.headers.clone();
     let response = match &login.method {
         AzureMethod::OAuth { tenant_id, client_id, client_secret } => {
             let secret = read_source(client_secret).await?;
             let proof = format!("client_secret={}", escape_query(&secret));
-            exchange(asker, login, tenant_id, client_id, &resource, &proof).await
+            exchange(client, login, tenant_id, client_id, &resource, &proof).await
         }
         AzureMethod::WorkloadIdentity { tenant_id, client_id, token_file } => {
             if token_file.as_os_str().is_empty() {
@@ -219,24 +219,24 @@ async fn token(asker: &mut ListClient, login: &AzureLogin) -> anyhow::Result<Str
                 escape_query("urn:ietf:params:oauth:client-assertion-type:jwt-bearer"),
                 escape_query(&token)
             );
-            exchange(asker, login, tenant_id, client_id, &resource, &proof).await
+            exchange(client, login, tenant_id, client_id, &resource, &proof).await
         }
         AzureMethod::ManagedIdentity(client_id) => {
             let id = client_id.as_ref().map(|id| format!("&client_id={}", escape_query(id)));
             let id = id.unwrap_or_default();
             let url = format!("{MACHINE}?api-version=2018-02-01&resource={}{id}", escape_query(&resource));
-            asker.set_header(HeaderName::from_static("metadata"), "true")?;
-            asker.send(Method::GET, &HttpUrl::parse(&url)?, Bytes::new()).await
+            client.set_header(HeaderName::from_static("metadata"), "true")?;
+            client.send(Method::GET, &HttpUrl::parse(&url)?, Bytes::new()).await
         }
     };
-    asker.headers = before;
+    client.headers = before;
     let response: Value = serde_json::from_slice(&response?)?;
     Ok(text(&response["access_token"]).to_owned())
 }
 
 /// Requests a token with an application's credentials.
 async fn exchange(
-    asker: &mut ListClient,
+    client: &mut ListClient,
     login: &AzureLogin,
     tenant_id: &str,
     client_id: &str,
@@ -247,17 +247,17 @@ async fn exchange(
     let client_id = escape_query(client_id);
     let form = format!("grant_type=client_credentials&client_id={client_id}&scope={scope}&{proof}");
     let url = format!("https://{}/{tenant_id}/oauth2/v2.0/token", login.login_host);
-    asker.headers.remove(AUTHORIZATION);
-    asker.set_header(CONTENT_TYPE, "application/x-www-form-urlencoded")?;
-    asker.send(Method::POST, &HttpUrl::parse(&url)?, Bytes::from(form)).await
+    client.headers.remove(AUTHORIZATION);
+    client.set_header(CONTENT_TYPE, "application/x-www-form-urlencoded")?;
+    client.send(Method::POST, &HttpUrl::parse(&url)?, Bytes::from(form)).await
 }
 
 /// Returns the items of all pages of a list.
-async fn all(asker: &mut ListClient, path_and_query: &str) -> anyhow::Result<Vec<Value>> {
+async fn fetch_all_pages(client: &mut ListClient, path_and_query: &str) -> anyhow::Result<Vec<Value>> {
     let mut found = Vec::new();
-    let mut url = asker.url(path_and_query);
+    let mut url = client.url(path_and_query);
     for _ in 0..PAGES_MAX {
-        let mut response: Value = asker.get_url(&url).await?;
+        let mut response: Value = client.get_url(&url).await?;
         found.extend(response["value"].as_array_mut().map(std::mem::take).unwrap_or_default());
         match text(&response["nextLink"]) {
             "" => break,
@@ -269,7 +269,7 @@ async fn all(asker: &mut ListClient, path_and_query: &str) -> anyhow::Result<Vec
 
 /// Creates a target from a machine; `None` for one that is switched off or has no address.
 async fn target(
-    asker: &mut ListClient,
+    client: &mut ListClient,
     machine: &Value,
     scale_set: Option<&str>,
     login: &AzureLogin,
@@ -295,7 +295,7 @@ async fn target(
     add_map(&mut labels, "__meta_azure_machine_tag_", &machine["tags"]);
     for interface in items(&machine["properties"]["networkProfile"]["networkInterfaces"]) {
         let expand = "$expand=ipConfigurations/publicIPAddress";
-        let interface: Value = asker.get(&format!("{}?{NETWORK}&{expand}", text(&interface["id"]))).await?;
+        let interface: Value = client.get(&format!("{}?{NETWORK}&{expand}", text(&interface["id"]))).await?;
         let properties = &interface["properties"];
         // Machines that are switched off do not say which interface is the first.
         if properties["primary"].is_null() {

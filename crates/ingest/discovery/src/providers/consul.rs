@@ -183,7 +183,7 @@ impl PeriodicDiscoverer for ConsulDiscoverer {
         Duration::from_millis(self.agent.catalogue.refresh_interval_ms)
     }
 
-    async fn look(&mut self) -> anyhow::Result<FoundParts> {
+    async fn discover(&mut self) -> anyhow::Result<FoundParts> {
         let began = Instant::now();
         let interval = self.interval();
         let agent = &self.agent;
@@ -309,7 +309,7 @@ mod tests {
         let server = format!("http://{}/x", listener.local_addr().expect("bound"));
         let serving = tokio::spawn(async move { axum::serve(listener, router).await.expect("it serves") });
         let mut discoverer = ConsulDiscoverer::new(&catalogue(&server));
-        let found = discoverer.look().await.expect("it answers");
+        let found = discoverer.discover().await.expect("it answers");
         assert_eq!(found.keys().collect::<Vec<_>>(), ["web"]);
         let found = found["web"].as_ref().expect("its instances");
         assert_eq!(found[0].labels.to_string(), r#"{__meta_consul_dc="dc1", __meta_consul_service="web"}"#);
@@ -344,7 +344,7 @@ mod tests {
             filter: Some("a".to_owned()),
             ..catalogue(&server)
         });
-        let found = discoverer.look().await.expect("it answers");
+        let found = discoverer.discover().await.expect("it answers");
         let reported: Vec<_> = found.iter().map(|(name, found)| (name.as_str(), found.is_ok())).collect();
         assert_eq!(reported, [("broken", false), ("slow", false), ("web", true)]);
         serving.abort();

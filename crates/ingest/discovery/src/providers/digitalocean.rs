@@ -41,20 +41,28 @@ impl ListProvider for DigitalOcean {
         })
     }
 
-    async fn look(&mut self, asker: &mut ListClient) -> anyhow::Result<Groups> {
+    async fn list_targets(&mut self, client: &mut ListClient) -> anyhow::Result<Groups> {
         Ok(one_group(if self.lists_databases {
-            all(asker, "databases").await?.iter().map(|one| database_target(one, self.port)).collect()
+            fetch_all_pages(client, "databases")
+                .await?
+                .iter()
+                .map(|one| database_target(one, self.port))
+                .collect()
         } else {
-            all(asker, "droplets").await?.iter().filter_map(|one| droplet_target(one, self.port)).collect()
+            fetch_all_pages(client, "droplets")
+                .await?
+                .iter()
+                .filter_map(|one| droplet_target(one, self.port))
+                .collect()
         }))
     }
 }
 
 /// Returns the items of all pages of a list.
-async fn all(asker: &mut ListClient, list: &str) -> anyhow::Result<Vec<Value>> {
+async fn fetch_all_pages(client: &mut ListClient, list: &str) -> anyhow::Result<Vec<Value>> {
     let mut found = Vec::new();
     for page in 1..=PAGES_MAX {
-        let mut response: Value = asker.get(&format!("/v2/{list}?page={page}&per_page=200")).await?;
+        let mut response: Value = client.get(&format!("/v2/{list}?page={page}&per_page=200")).await?;
         found.extend(response[list].as_array_mut().map(std::mem::take).unwrap_or_default());
         if response.pointer("/links/pages/next").is_none() {
             break;

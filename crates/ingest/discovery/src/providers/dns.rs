@@ -111,7 +111,7 @@ impl PeriodicDiscoverer for DnsDiscoverer {
         Duration::from_millis(self.names.refresh_interval_ms)
     }
 
-    async fn look(&mut self) -> anyhow::Result<FoundParts> {
+    async fn discover(&mut self) -> anyhow::Result<FoundParts> {
         let resolver = build_resolver()?;
         Ok(look_up(&self.names, &resolver).await)
     }

@@ -61,9 +61,9 @@ impl ListProvider for Docker {
         })
     }
 
-    async fn look(&mut self, asker: &mut ListClient) -> anyhow::Result<Groups> {
-        let containers: Vec<Container> = asker.get(&format!("/containers/json?{}", self.filters)).await?;
-        let networks = networks(asker, "__meta_docker_").await?;
+    async fn list_targets(&mut self, client: &mut ListClient) -> anyhow::Result<Groups> {
+        let containers: Vec<Container> = client.get(&format!("/containers/json?{}", self.filters)).await?;
+        let networks = networks(client, "__meta_docker_").await?;
         let by_id = by_id(&containers);
         let mut totals = TargetTotals::default();
         let mut targets = Vec::new();
@@ -173,10 +173,10 @@ pub(super) fn filters(filters: Option<Vec<Option<Filter>>>, check: &mut Provider
 
 /// Returns the labels of all networks, by their ids.
 pub(super) async fn networks(
-    asker: &mut ListClient,
+    client: &mut ListClient,
     prefix: &str,
 ) -> anyhow::Result<BTreeMap<String, LabelMap>> {
-    let networks: Vec<Network> = asker.get("/networks").await?;
+    let networks: Vec<Network> = client.get("/networks").await?;
     let labels = |network: Network| {
         let mut labels = LabelMap::default();
         for (name, value) in [

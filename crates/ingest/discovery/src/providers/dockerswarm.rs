@@ -65,27 +65,27 @@ impl ListProvider for DockerSwarm {
         })
     }
 
-    async fn look(&mut self, asker: &mut ListClient) -> anyhow::Result<Groups> {
+    async fn list_targets(&mut self, client: &mut ListClient) -> anyhow::Result<Groups> {
         let Self { role, ref filters, port } = *self;
         let mut totals = TargetTotals::default();
         let mut targets = Vec::new();
         match role {
             SwarmRole::Nodes => {
-                let nodes: Vec<Value> = asker.get(&format!("/nodes?{filters}")).await?;
+                let nodes: Vec<Value> = client.get(&format!("/nodes?{filters}")).await?;
                 targets.extend(nodes.iter().map(|node| node_target(node, port)));
             }
             SwarmRole::Services => {
-                let services: Vec<Value> = asker.get(&format!("/services?{filters}")).await?;
-                let networks = docker::networks(asker, "__meta_dockerswarm_").await?;
+                let services: Vec<Value> = client.get(&format!("/services?{filters}")).await?;
+                let networks = docker::networks(client, "__meta_dockerswarm_").await?;
                 for service in &services {
                     targets.extend(service_targets(service, &networks, port, &mut totals)?);
                 }
             }
             SwarmRole::Tasks => {
-                let tasks: Vec<Value> = asker.get(&format!("/tasks?{filters}")).await?;
-                let services: Vec<Value> = asker.get("/services").await?;
-                let nodes: Vec<Value> = asker.get("/nodes").await?;
-                let networks = docker::networks(asker, "__meta_dockerswarm_").await?;
+                let tasks: Vec<Value> = client.get(&format!("/tasks?{filters}")).await?;
+                let services: Vec<Value> = client.get("/services").await?;
+                let nodes: Vec<Value> = client.get("/nodes").await?;
+                let networks = docker::networks(client, "__meta_dockerswarm_").await?;
                 let around = SwarmObjects::new(&services, &nodes, networks);
                 for task in &tasks {
                     targets.extend(task_targets(task, &around, port, &mut totals)?);

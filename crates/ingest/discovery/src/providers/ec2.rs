@@ -17,7 +17,7 @@ use self::api::{Instance, Instances, Reservation, Zones};
 use super::{Filter, Provider, ProviderCheck};
 use crate::group::{ADDRESS, LabelMap, TargetGroup, TargetTotals, join_host_port, sanitized};
 use crate::kubernetes::KubernetesClusters;
-use crate::refresh::{FoundParts, PeriodicDiscoverer, refresh, whole};
+use crate::refresh::{FoundParts, PeriodicDiscoverer, into_one_part, refresh};
 use crate::sink::DiscovererOutput;
 
 /// How many instances one response has.
@@ -228,14 +228,14 @@ impl PeriodicDiscoverer for Ec2Discoverer {
         Duration::from_millis(self.instances.refresh_interval_ms)
     }
 
-    async fn look(&mut self) -> anyhow::Result<FoundParts> {
+    async fn discover(&mut self) -> anyhow::Result<FoundParts> {
         let region = match self.region.take() {
             Some(region) => region,
             None => self.connect().await?,
         };
         let found = self.list(&region).await;
         self.region = Some(region);
-        found.map(whole)
+        found.map(into_one_part)
     }
 }
 

@@ -39,10 +39,10 @@ impl ListProvider for Eureka {
         })
     }
 
-    async fn look(&mut self, asker: &mut ListClient) -> anyhow::Result<Groups> {
-        asker.set_header(ACCEPT, "application/xml")?;
-        let url = asker.url("/apps");
-        let body = asker.send(Method::GET, &url, Bytes::new()).await?;
+    async fn list_targets(&mut self, client: &mut ListClient) -> anyhow::Result<Groups> {
+        client.set_header(ACCEPT, "application/xml")?;
+        let url = client.url("/apps");
+        let body = client.send(Method::GET, &url, Bytes::new()).await?;
         let text = config::decode(body).with_context(|| url.to_string())?;
         let found: Applications = quick_xml::de::from_str(&text).with_context(|| url.to_string())?;
         let of = |application: &Application| {

@@ -97,7 +97,7 @@ pub(crate) async fn run(files: &FileDiscovery, sink: &mut DiscovererOutput) {
     loop {
         let patterns = files.clone();
         let looked = service::blocking(move || {
-            let changed = state.look(&patterns);
+            let changed = state.read_changed(&patterns);
             (state, changed)
         });
         let (looked, changed) = looked.await.expect("looking at files does not panic");
@@ -105,7 +105,7 @@ pub(crate) async fn run(files: &FileDiscovery, sink: &mut DiscovererOutput) {
         if changed {
             let groups = state.known.values().flat_map(|known| known.groups.iter().cloned()).collect();
             let errors = state.known.values().filter_map(|known| known.error.as_deref());
-            sink.tell(groups, state.error.as_deref().into_iter().chain(errors).next());
+            sink.publish(groups, state.error.as_deref().into_iter().chain(errors).next());
         }
         tokio::time::sleep(LOOK_PAUSE).await;
     }
@@ -114,7 +114,7 @@ pub(crate) async fn run(files: &FileDiscovery, sink: &mut DiscovererOutput) {
 impl TargetFiles {
     /// Reads the changed files, or all of them once the refresh interval is over. Returns whether any file was read or has
     /// disappeared.
-    fn look(&mut self, files: &FileDiscovery) -> bool {
+    fn read_changed(&mut self, files: &FileDiscovery) -> bool {
         let interval = Duration::from_millis(files.refresh_interval_ms);
         let reads_all = self.read_all.is_none_or(|last| last.elapsed() >= interval);
         let mut before = std::mem::take(&mut self.known);
@@ -209,22 +209,22 @@ mod tests {
             refresh_interval_ms: 3_600_000,
         };
         let mut state = TargetFiles::default();
-        assert!(state.look(&files));
+        assert!(state.read_changed(&files));
         assert_eq!(reported(&state), Vec::<String>::new());
         fs::write(&yaml, "- targets: ['a:1', 'b:2']\n  labels: {zone: x}\n").expect("a file");
         fs::write(&json, r#"[{"targets": ["c:3"]}]"#).expect("a file");
-        assert!(state.look(&files));
+        assert!(state.read_changed(&files));
         assert_eq!(reported(&state), ["a:1 x", "b:2 x", "c:3 "]);
         let group = &state.known[&yaml].groups[0];
         assert_eq!(group.labels.get("__meta_filepath"), yaml.display().to_string());
-        assert!(!state.look(&files));
+        assert!(!state.read_changed(&files));
         // A file that became invalid keeps its targets, a deleted one does not.
         fs::write(&yaml, "- targets: 5").expect("a file");
         fs::remove_file(&json).expect("it is there");
-        assert!(state.look(&files));
+        assert!(state.read_changed(&files));
         assert_eq!(reported(&state), ["a:1 x", "b:2 x"]);
         assert!(state.known[&yaml].error.as_deref().is_some_and(|error| error.contains("a list")));
-        assert!(!state.look(&files));
+        assert!(!state.read_changed(&files));
     }
 
     #[test]

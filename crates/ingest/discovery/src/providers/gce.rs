@@ -92,9 +92,9 @@ impl ListProvider for Gce {
         })
     }
 
-    async fn look(&mut self, asker: &mut ListClient) -> anyhow::Result<Groups> {
+    async fn list_targets(&mut self, client: &mut ListClient) -> anyhow::Result<Groups> {
         // Never send a token over an unencrypted connection.
-        if asker.server.scheme == config::UrlScheme::Https && !asker.has_own_login {
+        if client.server.scheme == config::UrlScheme::Https && !client.has_own_login {
             let file = match &self.login {
                 GoogleLogin::File(file) => Some(file),
                 GoogleLogin::Default(file) => file.as_ref().filter(|file| file.exists()),
@@ -103,11 +103,11 @@ impl ListProvider for Gce {
                 Some(file) => {
                     let text = read_source(&SecretSource::File(file.clone())).await?;
                     let http = account(&text).with_context(|| file.display().to_string())?;
-                    asker.log_in(&http);
+                    client.log_in(&http);
                 }
                 None => {
-                    let token = token(asker).await.context("cannot get a token")?;
-                    asker.set_header(AUTHORIZATION, &format!("Bearer {token}"))?;
+                    let token = fetch_token(client).await.context("cannot get a token")?;
+                    client.set_header(AUTHORIZATION, &format!("Bearer {token}"))?;
                 }
             }
         }
@@ -116,7 +116,7 @@ impl ListProvider for Gce {
         let mut targets = Vec::new();
         let mut page = String::new();
         for _ in 0..PAGES_MAX {
-            let response: Value = asker.get(&format!("{path}?{filter}{page}")).await?;
+            let response: Value = client.get(&format!("{path}?{filter}{page}")).await?;
             targets
                 .extend(items(&response["items"]).filter_map(|instance| target(instance, self, self.port)));
             match text(&response["nextPageToken"]) {
@@ -178,10 +178,10 @@ fn account(text: &str) -> anyhow::Result<HttpClient> {
     })
 }
 
-async fn token(asker: &mut ListClient) -> anyhow::Result<String> {
-    asker.headers.remove(AUTHORIZATION);
-    asker.set_header(HeaderName::from_static("metadata-flavor"), "Google")?;
-    let response = asker.send(Method::GET, &HttpUrl::parse(MACHINE)?, Bytes::new()).await?;
+async fn fetch_token(client: &mut ListClient) -> anyhow::Result<String> {
+    client.headers.remove(AUTHORIZATION);
+    client.set_header(HeaderName::from_static("metadata-flavor"), "Google")?;
+    let response = client.send(Method::GET, &HttpUrl::parse(MACHINE)?, Bytes::new()).await?;
     let response: Value = serde_json::from_slice(&response)?;
     Ok(text(&response["access_token"]).to_owned())
 }

@@ -50,21 +50,21 @@ impl ListProvider for Hetzner {
         })
     }
 
-    async fn look(&mut self, asker: &mut ListClient) -> anyhow::Result<Groups> {
+    async fn list_targets(&mut self, client: &mut ListClient) -> anyhow::Result<Groups> {
         let targets = if self.is_cloud {
-            cloud(asker, &self.selector, self.port).await
+            cloud(client, &self.selector, self.port).await
         } else {
-            robot(asker, self.port).await
+            robot(client, self.port).await
         };
         targets.map(one_group)
     }
 }
 
 /// Returns the items of all pages of a list.
-async fn all(asker: &mut ListClient, list: &str, condition: &str) -> anyhow::Result<Vec<Value>> {
+async fn fetch_all_pages(client: &mut ListClient, list: &str, condition: &str) -> anyhow::Result<Vec<Value>> {
     let mut found = Vec::new();
     for page in 1..=PAGES_MAX {
-        let mut response: Value = asker.get(&format!("/{list}?page={page}&per_page=50{condition}")).await?;
+        let mut response: Value = client.get(&format!("/{list}?page={page}&per_page=50{condition}")).await?;
         found.extend(response[list].as_array_mut().map(std::mem::take).unwrap_or_default());
         if response.pointer("/meta/pagination/next_page").is_none_or(Value::is_null) {
             break;
@@ -73,13 +73,13 @@ async fn all(asker: &mut ListClient, list: &str, condition: &str) -> anyhow::Res
     Ok(found)
 }
 
-async fn cloud(asker: &mut ListClient, selector: &str, port: u16) -> anyhow::Result<Vec<ListedTarget>> {
+async fn cloud(client: &mut ListClient, selector: &str, port: u16) -> anyhow::Result<Vec<ListedTarget>> {
     let condition = match selector {
         "" => String::new(),
         selector => format!("&label_selector={}", escape_query(selector)),
     };
-    let servers = all(asker, "servers", &condition).await?;
-    let networks = all(asker, "networks", "").await?;
+    let servers = fetch_all_pages(client, "servers", &condition).await?;
+    let networks = fetch_all_pages(client, "networks", "").await?;
     let names: BTreeMap<String, &str> =
         networks.iter().map(|network| (text_of(&network["id"]), text(&network["name"]))).collect();
     Ok(servers.iter().map(|server| cloud_target(server, &names, port)).collect())
@@ -141,8 +141,8 @@ fn cloud_target(server: &Value, networks: &BTreeMap<String, &str>, port: u16) ->
     labels.build()
 }
 
-async fn robot(asker: &mut ListClient, port: u16) -> anyhow::Result<Vec<ListedTarget>> {
-    let servers: Vec<Value> = asker.get("/server").await?;
+async fn robot(client: &mut ListClient, port: u16) -> anyhow::Result<Vec<ListedTarget>> {
+    let servers: Vec<Value> = client.get("/server").await?;
     Ok(servers.iter().map(|server| robot_target(&server["server"], port)).collect())
 }
 

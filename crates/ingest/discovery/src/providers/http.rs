@@ -13,7 +13,7 @@ use http_client::{HttpClientSettings, HttpRequestHead, HttpResponse, HttpSession
 use super::{Provider, ProviderCheck};
 use crate::group::{from_json, listed};
 use crate::kubernetes::KubernetesClusters;
-use crate::refresh::{FoundParts, PeriodicDiscoverer, refresh, whole};
+use crate::refresh::{FoundParts, PeriodicDiscoverer, into_one_part, refresh};
 use crate::sink::DiscovererOutput;
 
 /// The user agent of this process.
@@ -97,7 +97,7 @@ impl PeriodicDiscoverer for HttpDiscoverer {
         Duration::from_millis(self.server.refresh_interval_ms)
     }
 
-    async fn look(&mut self) -> anyhow::Result<FoundParts> {
+    async fn discover(&mut self) -> anyhow::Result<FoundParts> {
         let response = send(&mut self.session, &self.server.url, &self.headers).await?;
         if response.status() != StatusCode::OK {
             bail!("server returned HTTP status {}", response.status());
@@ -109,7 +109,7 @@ impl PeriodicDiscoverer for HttpDiscoverer {
         let text = self.session.read(response, RESPONSE_BYTES_MAX).await?;
         let groups = from_json(text)?;
         let listed = |group| listed(group, "__meta_url", &self.server.url_text);
-        Ok(whole(groups.into_iter().map(listed).collect()))
+        Ok(into_one_part(groups.into_iter().map(listed).collect()))
     }
 }
 
@@ -168,12 +168,12 @@ mod tests {
             refresh_interval_ms: 1500,
             http: HttpClient::default(),
         });
-        let parts = discoverer.look().await.expect("an empty list");
+        let parts = discoverer.discover().await.expect("an empty list");
         assert_eq!(parts.into_values().map(|part| part.expect("groups").len()).collect::<Vec<_>>(), [0]);
         let list = r#"[{"targets": ["a:1"], "labels": {"b": "c"}}]"#;
         *says.lock().expect("no panic under it") = (StatusCode::OK, "application/json; charset=UTF-8", list);
         let found =
-            discoverer.look().await.expect("a list").remove("").expect("the only part").expect("groups");
+            discoverer.discover().await.expect("a list").remove("").expect("the only part").expect("groups");
         assert_eq!(found[0].targets[0].to_string(), r#"{__address__="a:1"}"#);
         assert_eq!((found[0].labels.get("__meta_url"), found[0].labels.get("b")), (url.as_str(), "c"));
         for (status, kind, text, reason) in [
@@ -182,7 +182,7 @@ mod tests {
             (StatusCode::OK, "application/json", "[null]", "a blank group of targets"),
         ] {
             *says.lock().expect("no panic under it") = (status, kind, text);
-            assert_eq!(service::chain(&*discoverer.look().await.expect_err(reason)), reason);
+            assert_eq!(service::chain(&*discoverer.discover().await.expect_err(reason)), reason);
         }
         server.abort();
     }

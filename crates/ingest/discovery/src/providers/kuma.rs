@@ -66,8 +66,10 @@ impl ListProvider for Kuma {
         })
     }
 
-    async fn look(&mut self, asker: &mut ListClient) -> anyhow::Result<Groups> {
-        look(asker, self.client_id.as_deref(), self.fetch_timeout_ms, &mut self.known).await.map(one_group)
+    async fn list_targets(&mut self, client: &mut ListClient) -> anyhow::Result<Groups> {
+        list_targets(client, self.client_id.as_deref(), self.fetch_timeout_ms, &mut self.known)
+            .await
+            .map(one_group)
     }
 
     fn timeout(&self) -> Option<Duration> {
@@ -83,8 +85,8 @@ struct LastResponse {
     targets: Vec<ListedTarget>,
 }
 
-async fn look(
-    asker: &mut ListClient,
+async fn list_targets(
+    client: &mut ListClient,
     client_id: Option<&str>,
     fetch_timeout_ms: u64,
     known: &mut LastResponse,
@@ -95,9 +97,9 @@ async fn look(
         "node": {"id": client_id},
     });
     let timeout = format_duration_ms(fetch_timeout_ms);
-    let url = asker.url(&format!("/v3/discovery:monitoringassignments?fetch-timeout={timeout}"));
-    asker.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    let (status, _, body) = asker.exchange(Method::POST, &url, Bytes::from(request.to_string())).await?;
+    let url = client.url(&format!("/v3/discovery:monitoringassignments?fetch-timeout={timeout}"));
+    client.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    let (status, _, body) = client.exchange(Method::POST, &url, Bytes::from(request.to_string())).await?;
     match status {
         StatusCode::NOT_MODIFIED => return Ok(known.targets.clone()),
         StatusCode::OK => {}

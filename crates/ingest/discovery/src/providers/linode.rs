@@ -47,15 +47,15 @@ impl ListProvider for Linode {
         })
     }
 
-    async fn look(&mut self, asker: &mut ListClient) -> anyhow::Result<Groups> {
+    async fn list_targets(&mut self, client: &mut ListClient) -> anyhow::Result<Groups> {
         let Self { region, separator, port } = &*self;
         if !region.is_empty() {
-            asker
+            client
                 .set_header(HeaderName::from_static("x-filter"), &json!({ "region": region }).to_string())?;
         }
-        let instances = all(asker, "/linode/instances").await?;
-        let addresses = all(asker, "/networking/ips").await?;
-        let ranges = all(asker, "/networking/ipv6/ranges").await?;
+        let instances = fetch_all_pages(client, "/linode/instances").await?;
+        let addresses = fetch_all_pages(client, "/networking/ips").await?;
+        let ranges = fetch_all_pages(client, "/networking/ipv6/ranges").await?;
         let around = LinodeAddresses { addresses, ranges, separator };
         let with_address = instances.iter().filter(|instance| items(&instance["ipv4"]).next().is_some());
         Ok(one_group(with_address.map(|instance| target(instance, &around, *port)).collect()))
@@ -63,10 +63,10 @@ impl ListProvider for Linode {
 }
 
 /// Returns the items of all pages of a list.
-async fn all(asker: &mut ListClient, path: &str) -> anyhow::Result<Vec<Value>> {
+async fn fetch_all_pages(client: &mut ListClient, path: &str) -> anyhow::Result<Vec<Value>> {
     let mut found = Vec::new();
     for page in 1..=PAGES_MAX {
-        let mut response: Value = asker.get(&format!("{path}?page={page}&page_size=500")).await?;
+        let mut response: Value = client.get(&format!("{path}?page={page}&page_size=500")).await?;
         found.extend(response["data"].as_array_mut().map(std::mem::take).unwrap_or_default());
         if response["pages"].as_u64().unwrap_or(1) <= page as u64 {
             break;

@@ -69,15 +69,15 @@ impl ListProvider for Marathon {
         })
     }
 
-    async fn look(&mut self, asker: &mut ListClient) -> anyhow::Result<Groups> {
+    async fn list_targets(&mut self, client: &mut ListClient) -> anyhow::Result<Groups> {
         const PATH: &str = "/v2/apps/?embed=apps.tasks";
-        let mut response = asker.get::<Value>(PATH).await;
+        let mut response = client.get::<Value>(PATH).await;
         for other in &self.others {
             if response.is_ok() {
                 break;
             }
             let path_and_query = format!("{}{PATH}", other.path_and_query);
-            response = asker.get_url(&HttpUrl { path_and_query, ..other.clone() }).await;
+            response = client.get_url(&HttpUrl { path_and_query, ..other.clone() }).await;
         }
         let response = response?;
         let mut totals = TargetTotals::default();

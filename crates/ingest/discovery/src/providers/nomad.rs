@@ -49,13 +49,13 @@ impl ListProvider for Nomad {
         })
     }
 
-    async fn look(&mut self, asker: &mut ListClient) -> anyhow::Result<Groups> {
+    async fn list_targets(&mut self, client: &mut ListClient) -> anyhow::Result<Groups> {
         let Self { query, separator } = &*self;
-        let namespaces: Vec<Value> = asker.get(&format!("/v1/services?{query}")).await?;
+        let namespaces: Vec<Value> = client.get(&format!("/v1/services?{query}")).await?;
         let mut targets = Vec::new();
         for service in namespaces.iter().flat_map(|namespace| items(&namespace["Services"])) {
             let name = escape_query(text(&service["ServiceName"])).replace('+', "%20");
-            let instances: Vec<Value> = asker.get(&format!("/v1/service/{name}?{query}")).await?;
+            let instances: Vec<Value> = client.get(&format!("/v1/service/{name}?{query}")).await?;
             targets.extend(instances.iter().map(|instance| target(instance, separator)));
         }
         Ok(one_group(targets))

@@ -145,30 +145,33 @@ impl ListProvider for OpenStack {
         })
     }
 
-    async fn look(&mut self, asker: &mut ListClient) -> anyhow::Result<Groups> {
-        look(asker, self).await.map(one_group)
+    async fn list_targets(&mut self, client: &mut ListClient) -> anyhow::Result<Groups> {
+        list_targets(client, self).await.map(one_group)
     }
 }
 
-async fn look(asker: &mut ListClient, config: &OpenStack) -> anyhow::Result<Vec<ListedTarget>> {
+async fn list_targets(client: &mut ListClient, config: &OpenStack) -> anyhow::Result<Vec<ListedTarget>> {
     let OpenStack { role, ref login, port, .. } = *config;
-    let token = authenticate(asker, login).await.context("could not authenticate")?;
+    let token = authenticate(client, login).await.context("could not authenticate")?;
     let endpoint = |kind: &str| endpoint(&token, kind, config);
     match role {
         OpenStackRole::Hypervisor => {
             let compute = endpoint("compute")?;
-            let hypervisors = all(asker, &format!("{compute}/os-hypervisors/detail"), "hypervisors").await?;
+            let hypervisors =
+                fetch_all_pages(client, &format!("{compute}/os-hypervisors/detail"), "hypervisors").await?;
             Ok(hypervisors.iter().map(|hypervisor| hypervisor_target(hypervisor, port)).collect())
         }
         OpenStackRole::Instance => {
             let compute = endpoint("compute")?;
             let network = endpoint("network")?;
             let network = network.trim_end_matches("/v2.0");
-            let ports = all(asker, &format!("{network}/v2.0/ports"), "ports").await?;
-            let floating = all(asker, &format!("{network}/v2.0/floatingips"), "floatingips").await?;
+            let ports = fetch_all_pages(client, &format!("{network}/v2.0/ports"), "ports").await?;
+            let floating =
+                fetch_all_pages(client, &format!("{network}/v2.0/floatingips"), "floatingips").await?;
             let floating = FloatingAddresses::new(&ports, &floating);
             let tenants = if config.all_tenants { "?all_tenants=true" } else { "" };
-            let servers = all(asker, &format!("{compute}/servers/detail{tenants}"), "servers").await?;
+            let servers =
+                fetch_all_pages(client, &format!("{compute}/servers/detail{tenants}"), "servers").await?;
             Ok(servers.iter().flat_map(|server| instance_targets(server, &floating, port)).collect())
         }
         OpenStackRole::LoadBalancer => {
@@ -177,16 +180,19 @@ async fn look(asker: &mut ListClient, config: &OpenStack) -> anyhow::Result<Vec<
             let balancer = balancer.trim_end_matches("/v2.0");
             let network = network.trim_end_matches("/v2.0");
             let balancers =
-                all(asker, &format!("{balancer}/v2.0/lbaas/loadbalancers"), "loadbalancers").await?;
-            let listeners = all(asker, &format!("{balancer}/v2.0/lbaas/listeners"), "listeners").await?;
-            let floating = all(asker, &format!("{network}/v2.0/floatingips"), "floatingips").await?;
+                fetch_all_pages(client, &format!("{balancer}/v2.0/lbaas/loadbalancers"), "loadbalancers")
+                    .await?;
+            let listeners =
+                fetch_all_pages(client, &format!("{balancer}/v2.0/lbaas/listeners"), "listeners").await?;
+            let floating =
+                fetch_all_pages(client, &format!("{network}/v2.0/floatingips"), "floatingips").await?;
             Ok(balancers.iter().filter_map(|one| balancer_target(one, &listeners, &floating)).collect())
         }
     }
 }
 
 /// Asks for a token, which all further requests carry; returns the token's description.
-async fn authenticate(asker: &mut ListClient, login: &OpenStackLogin) -> anyhow::Result<Value> {
+async fn authenticate(client: &mut ListClient, login: &OpenStackLogin) -> anyhow::Result<Value> {
     let password = read_source(&login.password).await?;
     let secret = read_source(&login.credential_secret).await?;
     let domain = match (login.domain_id.as_str(), login.domain_name.as_str()) {
@@ -219,14 +225,14 @@ async fn authenticate(asker: &mut ListClient, login: &OpenStackLogin) -> anyhow:
         ("", name) => auth["scope"] = json!({"project": {"name": name, "domain": domain}}),
         (id, _) => auth["scope"] = json!({"project": {"id": id}}),
     }
-    let version = if asker.server.path_and_query.ends_with("/v3") { "" } else { "/v3" };
-    let url = asker.url(&format!("{version}/auth/tokens"));
-    asker.set_header(CONTENT_TYPE, "application/json")?;
+    let version = if client.server.path_and_query.ends_with("/v3") { "" } else { "/v3" };
+    let url = client.url(&format!("{version}/auth/tokens"));
+    client.set_header(CONTENT_TYPE, "application/json")?;
     let body = Bytes::from(json!({ "auth": auth }).to_string());
-    let (status, headers, response) = asker.exchange(Method::POST, &url, body).await?;
+    let (status, headers, response) = client.exchange(Method::POST, &url, body).await?;
     let token = headers.get("x-subject-token").and_then(|token| token.to_str().ok());
     let token = token.filter(|_| status.is_success()).with_context(|| format!("{url}: {status}"))?;
-    asker.set_header(HeaderName::from_static("x-auth-token"), token)?;
+    client.set_header(HeaderName::from_static("x-auth-token"), token)?;
     serde_json::from_slice(&response).with_context(|| url.to_string())
 }
 
@@ -243,11 +249,11 @@ fn endpoint(token: &Value, kind: &str, config: &OpenStack) -> anyhow::Result<Str
 }
 
 /// Returns the items of all pages of a list.
-async fn all(asker: &mut ListClient, url: &str, list: &str) -> anyhow::Result<Vec<Value>> {
+async fn fetch_all_pages(client: &mut ListClient, url: &str, list: &str) -> anyhow::Result<Vec<Value>> {
     let mut found = Vec::new();
     let mut url = HttpUrl::parse(url)?;
     for _ in 0..PAGES_MAX {
-        let mut response: Value = asker.get_url(&url).await?;
+        let mut response: Value = client.get_url(&url).await?;
         found.extend(response[list].as_array_mut().map(std::mem::take).unwrap_or_default());
         let next = items(&response[format!("{list}_links")]).find(|link| link["rel"] == "next");
         let Some(next) = next else { break };

@@ -69,14 +69,14 @@ async fn records_become_targets() {
     let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a free port");
     let resolver = resolver(socket.local_addr().expect("bound"));
     let server = tokio::spawn(serve(socket));
-    let look = async |name: &str, record_type, port| {
+    let resolve = async |name: &str, record_type, port| {
         let names = vec![name.to_owned()];
         let names = DnsDiscovery { names, record_type, port, refresh_interval_ms: 60_000 };
         let groups = look_up(&names, &resolver).await.remove(name).expect("a part for each name");
         let groups = groups.map_err(|error| service::chain(&*error))?;
         Ok::<Vec<String>, String>(groups[0].targets.iter().map(ToString::to_string).collect())
     };
-    let srv = look("_http._tcp.shop.test.", DnsRecordType::Srv, 0).await.expect("it answers");
+    let srv = resolve("_http._tcp.shop.test.", DnsRecordType::Srv, 0).await.expect("it answers");
     assert_eq!(
         srv,
         [
@@ -102,10 +102,10 @@ async fn records_become_targets() {
             r#"{__address__="ns.test:90", __meta_dns_name="mail.test.", __meta_dns_ns_record_target="ns.test."}"#,
         ),
     ] {
-        assert_eq!(look(name, record_type, 90).await, Ok(vec![expected.to_owned()]), "{name}");
+        assert_eq!(resolve(name, record_type, 90).await, Ok(vec![expected.to_owned()]), "{name}");
     }
-    assert_eq!(look("none.test.", DnsRecordType::A, 90).await, Ok(Vec::new()));
-    let error = look("broken.test.", DnsRecordType::A, 90).await.expect_err("nobody can tell");
+    assert_eq!(resolve("none.test.", DnsRecordType::A, 90).await, Ok(Vec::new()));
+    let error = resolve("broken.test.", DnsRecordType::A, 90).await.expect_err("nobody can tell");
     assert!(error.starts_with("could not resolve \"broken.test.\""), "{error}");
     server.abort();
 }

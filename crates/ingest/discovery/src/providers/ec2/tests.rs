@@ -74,7 +74,7 @@ async fn instances_come_page_by_page() {
         http: HttpClient::default(),
     });
     let found =
-        discoverer.look().await.expect("it answers").remove("").expect("the only part").expect("groups");
+        discoverer.discover().await.expect("it answers").remove("").expect("the only part").expect("groups");
     let ids: Vec<&str> = found[0].targets.iter().map(|target| target.get("__meta_ec2_instance_id")).collect();
     assert_eq!(ids, ["i-1", "i-2"], "an instance without an address is no target");
     let expected = r#"{__address__="10.0.0.1:9100", __meta_ec2_ami="ami-1", __meta_ec2_availability_zone="eu-west-2a", __meta_ec2_availability_zone_id="euw2-az2", __meta_ec2_instance_id="i-1", __meta_ec2_instance_state="running", __meta_ec2_instance_type="t3.micro", __meta_ec2_owner_id="7", __meta_ec2_primary_subnet_id="s-1", __meta_ec2_private_ip="10.0.0.1", __meta_ec2_region="eu-west-2", __meta_ec2_subnet_id=",s-1,", __meta_ec2_tag_Name="web & more", __meta_ec2_vpc_id="v-1"}"#;
