@@ -16,7 +16,6 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use crate::erase::{CompiledRules, JobErase};
-use crate::error::cause;
 use crate::{CompactorConfig, CompactorError};
 
 /// Worker that assesses deletes and counts the series of retention rules.
@@ -47,7 +46,7 @@ impl BlockAssessor {
                 if let Err(error) = self.assess(&state, &entry).await {
                     failed = true;
                     warn!(
-                        block = %entry.meta.id, %error, cause = cause(&error),
+                        block = %entry.meta.id, error = service::chain(&error),
                         "cannot check which deletes and retention rules affect a block; retrying"
                     );
                 }

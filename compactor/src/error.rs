@@ -107,15 +107,4 @@ impl CompactorError {
             _ => false,
         }
     }
-
-    /// Returns the sources of the error, for logs.
-    pub(crate) fn cause(&self) -> String {
-        cause(self)
-    }
-}
-
-/// Returns all sources of an error, for logs.
-pub(crate) fn cause(error: &dyn std::error::Error) -> String {
-    let beneath = std::iter::successors(error.source(), |error| error.source());
-    beneath.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }

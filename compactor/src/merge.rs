@@ -78,7 +78,7 @@ impl MergeWorker {
                     self.metrics.running.set(0);
                     let Err(error) = done else { continue };
                     self.metrics.failures.inc();
-                    warn!(job = %claim.job, %error, cause = error.cause(), "merge failed; retrying");
+                    warn!(job = %claim.job, error = service::chain(&error), "merge failed; retrying");
                     failed.push(claim.order);
                     if error.is_unavailable() || failed.len() >= FAILED_MAX {
                         // Other jobs would fail for the same reason.
@@ -89,7 +89,7 @@ impl MergeWorker {
                 }
                 Ok(None) => {}
                 Err(error) => {
-                    warn!(%error, cause = error.cause(), "cannot claim a job; retrying")
+                    warn!(error = service::chain(&error), "cannot claim a job; retrying")
                 }
             }
             self.rest(&state, &mut failed).await;
@@ -335,7 +335,7 @@ impl MergeWorker {
         let Some(BadBlock { id, reason }) = bad.first() else { return Err(error) };
         self.metrics.bad_inputs.inc();
         warn!(
-            block = %id, reason,
+            block = %id, error = reason,
             "damaged block quarantined; restore its objects, and compaction resumes within an hour"
         );
         Ok(())

@@ -18,7 +18,6 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
-use crate::error::cause;
 use crate::metrics::MergeMetrics;
 use crate::retention::held_fence;
 use crate::{CompactorConfig, CompactorError};
@@ -90,12 +89,12 @@ impl RepairWorker {
         match block::verify(&reader, meta, &|_| {}).await {
             Ok(found) => {
                 if let Some(failure) = found.errors.first() {
-                    debug!(block = %meta.id, faults = found.errors.len(), fault = %failure, "block still damaged");
+                    debug!(block = %meta.id, error_count = found.errors.len(), error = %failure, "block still damaged");
                 }
                 found.errors.is_empty()
             }
             Err(error) => {
-                debug!(block = %meta.id, %error, cause = cause(&error), "cannot verify a block now");
+                debug!(block = %meta.id, error = service::chain(&error), "cannot verify a block now");
                 false
             }
         }

@@ -14,7 +14,6 @@ use session::{ClusterSession, SessionError};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use crate::error::cause;
 use crate::metrics::CompactorMetrics;
 use crate::plan::COMMAND_BLOCKS_MAX;
 use crate::{CompactorConfig, CompactorError, plan};
@@ -90,7 +89,7 @@ impl RetentionWorker {
                 }
                 Err(error) => {
                     self.metrics.round_failures.inc();
-                    warn!(%error, cause = error.cause(), "retention round failed; retrying");
+                    warn!(error = service::chain(&error), "retention round failed; retrying");
                 }
             }
             // A higher level lets the retention be set, and the effect of a new retention must show in the metrics at once.
@@ -255,7 +254,7 @@ impl RetentionWorker {
             }
             Err(error) => {
                 self.metrics.delete_failures.inc();
-                warn!(block = %id, %error, cause = cause(&error), "cannot delete a block; retrying");
+                warn!(block = %id, error = service::chain(&error), "cannot delete a block; retrying");
                 None
             }
         }

@@ -54,7 +54,7 @@ impl ScrubWorker {
                 let Some(entry) = entry.filter(|entry| entry.quarantined.is_none()) else { continue };
                 if let Err(failure) = self.scrub(&entry.meta, state.level, fence).await {
                     self.metrics.failures.inc();
-                    warn!(block = %id, error = %failure, cause = failure.cause(), "cannot scrub a block; retrying");
+                    warn!(block = %id, error = service::chain(&failure), "cannot scrub a block; retrying");
                     due.insert(id);
                 }
             }
@@ -76,7 +76,7 @@ impl ScrubWorker {
         self.metrics.bytes.inc_by(found.bytes);
         let Some(error) = found.errors.first() else { return Ok(()) };
         self.metrics.damaged.inc();
-        error!(block = %meta.id, faults = found.errors.len(), fault = %error, "the scrub found a damaged block; restore its objects");
+        error!(block = %meta.id, error_count = found.errors.len(), %error, "the scrub found a damaged block; restore its objects");
         if level < ClusterLevel::UNDO {
             return Ok(());
         }

@@ -58,7 +58,7 @@ impl ClusterBootstrapper {
                 // The causes differ at each attempt, by the id and the duration of a request.
                 let failure = error.to_string();
                 if logged.as_ref().is_none_or(|(last, at)| *last != failure || at.elapsed() >= LOG_INTERVAL) {
-                    error!(reason, "cannot bootstrap the cluster; retrying");
+                    error!(error = reason, "cannot bootstrap the cluster; retrying");
                     logged = Some((failure, Instant::now()));
                 }
                 self.gate.close(reason);

@@ -54,7 +54,7 @@ impl UnreadableReplicas {
     }
 
     async fn report(&self, replica: String, unreadable: &ApplyError, over: &CancellationToken) {
-        error!(replica, reason = %unreadable, "replica stopped; other replicas continue");
+        error!(replica, error = %unreadable, "replica stopped; other replicas continue");
         let labels = StoppedReplica {
             replica: replica.clone(),
             reason: unreadable.0.chars().take(REASON_CHARS_MAX).collect(),

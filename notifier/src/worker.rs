@@ -249,12 +249,12 @@ impl NotifierWorker {
             DeliveryVerdict::Busy(reason) => warn!(
                 receiver,
                 group = key.group,
-                reason,
+                error = reason,
                 retry_after_seconds = response.retry_after.map(|pause| pause.as_secs_f64()),
                 "notification failed; retrying"
             ),
             DeliveryVerdict::Refused(reason) => {
-                warn!(receiver, group = key.group, reason, "notification refused by the receiver");
+                warn!(receiver, group = key.group, error = reason, "notification refused by the receiver");
             }
         }
         None

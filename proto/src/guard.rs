@@ -154,7 +154,7 @@ impl CallGuard {
             *logged = Some(now);
             let address = request.extensions().get::<PeerIdentity>().and_then(|peer| peer.address);
             let address = address.map(|address| address.to_string());
-            warn!(address, method = request.uri().path(), reason = refusal.message(), "gRPC call refused");
+            warn!(address, method = request.uri().path(), error = refusal.message(), "gRPC call refused");
         }
     }
 }

@@ -319,7 +319,7 @@ impl GroupAlerts {
         for command in std::iter::once(prune).chain(AlertmanagerCommand::put_alerts(ends)) {
             if let (_, Err(reason)) = self.session.change_notifications(&command).await? {
                 let group = &self.group.name;
-                warn!(group, %reason, "cannot store resolved alerts for notifiers");
+                warn!(group, error = %reason, "cannot store resolved alerts for notifiers");
             }
         }
         Ok(())

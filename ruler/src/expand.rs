@@ -192,7 +192,7 @@ impl TemplateExpander {
         };
         self.metrics.expansions.inc();
         self.metrics.failures.inc();
-        warn!(rule = self.rule.alert, reason, "expanding a template of an alerting rule failed");
+        warn!(rule = self.rule.alert, error = reason, "expanding a template of an alerting rule failed");
         let name = self.template_name();
         Ok(format!("<error expanding template: error executing template {name}: {reason}>"))
     }

@@ -131,7 +131,7 @@ impl AlertSenders {
     fn replace(&self, alerting: AlertingConfig, endpoints: AlertmanagerEndpoints) {
         let mut present = self.present.lock();
         for error in endpoints.errors.iter().filter(|error| !present.endpoints.errors.contains(error)) {
-            warn!(fault = error, "ignoring an invalid Alertmanager");
+            warn!(error, "ignoring an invalid Alertmanager");
         }
         let mut before = std::mem::take(&mut present.senders);
         for endpoint in &endpoints.active {

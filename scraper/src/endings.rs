@@ -296,7 +296,7 @@ fn write_markers(
 fn note_failure(shared: &ScraperShared, target: &ScrapeTarget, reason: &str) {
     shared.metrics.failed_endings.inc();
     if shared.endings_log.try_log("scrape", "ending", LOG_INTERVAL) {
-        warn!(url = %target.url, reason, "cannot end the series of a target on time; this is logged once a minute");
+        warn!(url = %target.url, error = reason, "cannot end the series of a target on time; this is logged once a minute");
     }
 }
 

@@ -120,7 +120,7 @@ impl LoopReconciler {
         self.running.clear();
         while let Some(ended) = self.loops.join_next().await {
             if let Err(error) = ended {
-                error!(fault = %error, "scrape loop failed while stopping");
+                error!(%error, "scrape loop failed while stopping");
             }
         }
         Ok(())

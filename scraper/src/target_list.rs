@@ -61,7 +61,7 @@ impl JobTargets {
                         PopulatedTarget::Faulty(reason) => Some(reason),
                         _ => None,
                     }) {
-                        warn!(job = self.job.config.job_name, reason, "ignoring an invalid target");
+                        warn!(job = self.job.config.job_name, error = reason, "ignoring an invalid target");
                     }
                     made
                 }

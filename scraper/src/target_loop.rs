@@ -185,7 +185,7 @@ impl TargetLoop {
             self.shared.metrics.count_failure(&error);
             reason = error.to_string();
             Span::current().record("otel.status_description", &reason);
-            debug!(job = target.job.job_name, url = %target.url, reason, "scrape failed");
+            debug!(job = target.job.job_name, url = %target.url, error = reason, "scrape failed");
             self.shared.failures.note(target, &reason).await;
         } else if counts.left_out > 0 {
             self.shared.metrics.count_dropped(DropReason::NoRoom, counts.left_out as usize);

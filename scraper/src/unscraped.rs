@@ -82,7 +82,8 @@ impl UnscrapedCheck {
                     if self.log.try_log("scrape", "placements", LOG_INTERVAL) {
                         warn!(
                             scraper = peer.name,
-                            reason, "cannot check that another scraper scrapes its targets"
+                            error = reason,
+                            "cannot check that another scraper scrapes its targets"
                         );
                     }
                 }

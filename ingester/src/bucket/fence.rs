@@ -239,7 +239,7 @@ impl BucketFence {
             Ok(manifest) => Some(manifest),
             Err(ManifestError::Store(error)) => return Err(error),
             Err(ManifestError::Damaged(reason)) => {
-                warn!(manifest = %object.location, %reason, "damaged manifest");
+                warn!(manifest = %object.location, error = %reason, "damaged manifest");
                 None
             }
         };

@@ -158,7 +158,7 @@ impl BucketKeeper {
                 None => self.gate.open(),
             }
             if let Some(reason) = problem.as_ref().filter(|_| reported.is_none()) {
-                error!(reason, "this cluster must not change the bucket");
+                error!(error = reason, "this cluster must not change the bucket");
             }
             self.bucket.metrics.bucket_fenced.set(i64::from(problem.is_some()));
             alarm.report(problem.clone());

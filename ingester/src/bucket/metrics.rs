@@ -40,7 +40,7 @@ impl BucketMetrics {
         self.damaged_objects.inc();
         error!(
             %object,
-            reason,
+            error = reason,
             "an object that a recovery needs is damaged; writing it again: check the store and its lifecycle rules"
         );
     }

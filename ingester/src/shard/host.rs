@@ -158,7 +158,7 @@ impl ShardHost {
                 Ok(()) => recovery_gate.open(),
                 Err(_) if outcome == recovering => {}
                 Err(reason) => {
-                    tracing::error!(reason, "cannot recover the shard from the bucket; retrying");
+                    tracing::error!(error = reason, "cannot recover the shard from the bucket; retrying");
                     recovery_gate.close(reason.clone());
                 }
             }

@@ -96,7 +96,7 @@ impl ClusterList {
             known = now;
             match read_all(&config).and_then(|configs| self.clusters.set(&self.context, configs)) {
                 Ok(()) => info!("clusters reloaded"),
-                Err(error) => warn!(fault = error, "invalid cluster file; keeping the previous clusters"),
+                Err(error) => warn!(error, "invalid cluster file; keeping the previous clusters"),
             }
         }
         Ok(())

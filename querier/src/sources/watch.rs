@@ -214,7 +214,12 @@ impl EntryFollower {
             match self.connections.reach(&addresses, begin_watch).await {
                 Ok((address, watch)) => {
                     let reason = self.listen(address, watch).await;
-                    info!(cluster = self.config.name, address, reason, "remote querier stopped responding");
+                    info!(
+                        cluster = self.config.name,
+                        address,
+                        error = reason,
+                        "remote querier stopped responding"
+                    );
                     self.connections.disconnect(address);
                 }
                 // A load balancer sent each greeting to a dead server, and a read to a live one.
@@ -232,7 +237,7 @@ impl EntryFollower {
         self.status.send_if_modified(|status| {
             let is_news = !matches!(&status.health, EntryHealth::Away { .. });
             if is_news {
-                warn!(cluster = self.config.name, reason, "remote cluster unreachable");
+                warn!(cluster = self.config.name, error = reason, "remote cluster unreachable");
             }
             status.health = EntryHealth::Away { reason: reason.into() };
             is_news
@@ -283,7 +288,7 @@ impl EntryFollower {
         self.status.send_modify(|status| {
             let mixed = mixed_addresses::compare(&addresses, &announced, status.mixed.clone());
             if let (None, Some(MixedAddresses { message, .. })) = (&status.mixed, &mixed) {
-                warn!(cluster = self.config.name, reason = %message, "remote cluster is misconfigured");
+                warn!(cluster = self.config.name, error = %message, "remote cluster is misconfigured");
             }
             status.mixed = mixed;
             status.is_surveyed = true;

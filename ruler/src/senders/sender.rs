@@ -120,12 +120,12 @@ impl AlertSender {
                         self.metrics.errors.inc_by(count);
                         self.metrics.dropped.inc_by(count);
                         self.done(&batch);
-                        warn!(alertmanager = %self.url, count, reason, "an Alertmanager refused alerts");
+                        warn!(alertmanager = %self.url, count, error = reason, "an Alertmanager refused alerts");
                     }
                     SendVerdict::Later(reason) => {
                         self.metrics.errors.inc_by(count);
                         if !std::mem::replace(&mut is_failing, true) {
-                            warn!(alertmanager = %self.url, count, reason, "cannot send alerts to an Alertmanager; retrying");
+                            warn!(alertmanager = %self.url, count, error = reason, "cannot send alerts to an Alertmanager; retrying");
                         }
                         tokio::time::sleep(backoff.next_pause()).await;
                     }

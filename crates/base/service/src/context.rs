@@ -155,7 +155,7 @@ impl ServiceContext {
                 Err(panic) => Some(format!("panicked: {}", panic_text(panic.as_ref()))),
             };
             if let Some(reason) = reason {
-                tracing::error!(worker = %name, %reason, "worker failed; process not ready");
+                tracing::error!(worker = %name, error = %reason, "worker failed; process not ready");
                 running.inner.readiness.fail(format!("{name}: {reason}"));
             }
         });

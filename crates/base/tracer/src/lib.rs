@@ -136,7 +136,7 @@ impl ExportWorker {
         let sent = self.collector.send(spans).await;
         match &sent {
             Err(reason) if !self.is_failing => {
-                warn!(reason, "cannot export spans; check the section tracing of the configuration")
+                warn!(error = reason, "cannot export spans; check the section tracing of the configuration")
             }
             Ok(()) if self.is_failing => info!("exporting spans works again"),
             _ => {}

@@ -44,7 +44,7 @@ impl ControlPlane {
         for command in std::iter::once(Vec::new()).chain(states.commands()) {
             match self.commit(ControlEntry::RestoredAlerts(&command).encode()).await {
                 Err(ProposalError::Refused(error)) => {
-                    error!(fault = %error, "alert state only partly restored")
+                    error!(%error, "alert state only partly restored")
                 }
                 committed => drop(committed?),
             }

@@ -39,9 +39,9 @@ pub(crate) async fn follow(session: &ClusterSession) -> SessionError {
             match end {
                 StateStreamError::Unreadable(_) => return SessionError::Unreadable(reason),
                 StateStreamError::Incomplete(_) => {
-                    error!(address, reason, "cannot get the control state; trying the next ingester")
+                    error!(address, error = reason, "cannot get the control state; trying the next ingester")
                 }
-                StateStreamError::Broken(_) => debug!(address, reason, "control stream failed"),
+                StateStreamError::Broken(_) => debug!(address, error = reason, "control stream failed"),
             }
         }
         tokio::time::sleep(RETRY_PAUSE).await;

@@ -59,7 +59,7 @@ async fn follow_log(session: &ClusterSession, known: &watch::Sender<KnownAlerts>
             Ok(()) => debug!(address, "alert stream ended"),
             Err(error) if error == last_error => {}
             Err(error) => {
-                warn!(address, fault = error, "cannot follow alerts; retrying");
+                warn!(address, error, "cannot follow alerts; retrying");
                 last_error = error;
             }
         }

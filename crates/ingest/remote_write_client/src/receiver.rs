@@ -119,7 +119,7 @@ impl RemoteReceiver {
         let before = std::mem::replace(&mut *endpoint.message.lock(), RemoteWriteMessage::V1);
         if before != RemoteWriteMessage::V1 {
             let remote = &endpoint.config.name;
-            warn!(remote, reason, "receiver does not support remote write 2.0; using 1.0");
+            warn!(remote, error = reason, "receiver does not support remote write 2.0; using 1.0");
             self.repeat_metadata();
         }
     }
@@ -230,7 +230,7 @@ impl RemoteReceiver {
                 }
                 SendResult::Refused(reason, written) => {
                     let count = count - endpoint.count_stored(written, count);
-                    warn!(remote, reason, count, "non-recoverable error, samples were not stored");
+                    warn!(remote, error = reason, count, "non-recoverable error, samples were not stored");
                     break;
                 }
                 SendResult::UnknownMessage(reason) => {
@@ -239,7 +239,7 @@ impl RemoteReceiver {
                 }
                 SendResult::Later(reason, after) => {
                     endpoint.metrics.retried.inc_by(count);
-                    warn!(remote, reason, count, "failed to send batch, retrying");
+                    warn!(remote, error = reason, count, "failed to send batch, retrying");
                     let pause = backoff.next_pause();
                     tokio::time::sleep(after.unwrap_or(pause)).await;
                 }
@@ -258,7 +258,7 @@ async fn send_metadata(endpoint: Arc<RemoteEndpoint>, metadata: Vec<MetricMetada
             SendResult::Refused(reason, _)
             | SendResult::Later(reason, _)
             | SendResult::UnknownMessage(reason) => {
-                debug!(remote = endpoint.config.name, reason, "metadata not sent");
+                debug!(remote = endpoint.config.name, error = reason, "metadata not sent");
                 return;
             }
         }

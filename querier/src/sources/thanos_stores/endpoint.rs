@@ -260,7 +260,7 @@ impl FollowedSource {
         let (found, errors) = look_up(&self.config.addresses).await;
         let known = self.endpoints();
         for error in &errors {
-            warn!(source = self.config.name, fault = error, "cannot resolve Thanos stores");
+            warn!(source = self.config.name, error, "cannot resolve Thanos stores");
         }
         if !errors.is_empty() && self.is_resolved() {
             return;
@@ -285,7 +285,7 @@ impl FollowedSource {
             }
             Err(reason) => {
                 if endpoint.error.is_none() {
-                    warn!(source = self.config.name, address, reason, "Thanos store unreachable");
+                    warn!(source = self.config.name, address, error = reason, "Thanos store unreachable");
                 }
                 StoreEndpoint { error: Some(reason.into()), ..endpoint.clone() }
             }

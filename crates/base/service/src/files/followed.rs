@@ -77,7 +77,9 @@ impl<T> FollowedValue<T> {
                 *self.current.write() = Arc::new(made);
                 tracing::info!("{} reloaded", self.what);
             }
-            Err(reason) => tracing::error!(reason, "{} not reloaded; keeping the previous one", self.what),
+            Err(reason) => {
+                tracing::error!(error = reason, "{} not reloaded; keeping the previous one", self.what)
+            }
         }
         *files = read;
     }

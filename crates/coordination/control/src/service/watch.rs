@@ -164,7 +164,7 @@ impl Watcher {
         let reason = format!(
             "the control state has {size} bytes, more than releases before 0.3.0 receive: upgrade all members and tools"
         );
-        error!(reason, "cannot send the control state");
+        error!(error = reason, "cannot send the control state");
         // Those releases ask again at once.
         sleep(KEEPALIVE).await;
         drop(self.events.send(Err(Status::out_of_range(reason))).await);
