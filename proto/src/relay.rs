@@ -101,7 +101,11 @@ impl RelayService {
         if let Some(role) = caller.and_then(|caller| caller.role) {
             parts.headers.insert(CALLER_ROLE, HeaderValue::from_static(role));
         }
-        let call = self.connector.channel(peer)?.oneshot(Request::from_parts(parts, body));
+        let call = self
+            .connector
+            .channel(peer)
+            .map_err(|error| service::chain(&error))?
+            .oneshot(Request::from_parts(parts, body));
         let mut response = call.await.map_err(|error| service::chain(&error))?;
         response.headers_mut().insert(FROM_PEER, HeaderValue::from_static("true"));
         let shutdown = Box::pin(self.shutdown.cancelled_owned());

@@ -137,7 +137,11 @@ impl LiveQueriers {
     }
 
     async fn ask_by(&self, path: &PeerPath, request: InstantRequest) -> Result<InstantResponse, Status> {
-        let channel = self.session.paths().channel(path).map_err(Status::unavailable)?;
+        let channel = self
+            .session
+            .paths()
+            .channel(path)
+            .map_err(|error| Status::unavailable(service::chain(&error)))?;
         let mut client = QueryClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         Ok(client.instant(request).await?.into_inner())
     }

@@ -122,7 +122,7 @@ impl UnscrapedCheck {
 }
 
 async fn ask_placements(session: &ClusterSession, peer: &ClusterMember) -> Result<Vec<u64>, String> {
-    let channel = session.connector().channel(&peer.grpc_address)?;
+    let channel = session.connector().channel(&peer.grpc_address).map_err(|error| service::chain(&error))?;
     let mut client = ScrapeClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
     match tokio::time::timeout(RESPONSE_TIMEOUT, client.placements(PlacementsRequest {})).await {
         Ok(Ok(response)) => Ok(response.into_inner().placements),

@@ -169,7 +169,8 @@ async fn follow_once(
     machine: MachineNumber,
     itself: &Connector,
 ) -> Result<(), Status> {
-    let channel = itself.channel(&address_of(machine)).map_err(Status::internal)?;
+    let channel =
+        itself.channel(&address_of(machine)).map_err(|error| Status::internal(service::chain(&error)))?;
     let mut client = NotificationsClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let mut events = client.follow(FollowRequest {}).await?.into_inner();
     let mut copy = AlertStates::default();

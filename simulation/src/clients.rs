@@ -289,7 +289,8 @@ async fn select(
     scope: ShardScope,
     catalogue_version: u64,
 ) -> Result<BTreeMap<SeriesNumber, Vec<(i64, f64)>>, Status> {
-    let channel = session.connector().channel(address).map_err(Status::internal)?;
+    let channel =
+        session.connector().channel(address).map_err(|error| Status::internal(service::chain(&error)))?;
     let mut client = StoreClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let scope = Scope { catalogue_version, for_rule: false, of: Some(Of::Shard(scope)) };
     let request = SelectRequest {
@@ -355,7 +356,11 @@ async fn digests(
 ) -> Result<Vec<GetDigestResponse>, Status> {
     let client = |node: &NodeId| {
         let address = state.grpc_address(*node).unwrap_or_default();
-        session.connector().channel(address).map(DigestsClient::new).map_err(Status::internal)
+        session
+            .connector()
+            .channel(address)
+            .map(DigestsClient::new)
+            .map_err(|error| Status::internal(service::chain(&error)))
     };
     let mut taken = Err(Status::unavailable("there is no replica"));
     for node in replicas {

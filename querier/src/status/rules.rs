@@ -29,7 +29,8 @@ pub(crate) struct RulersPort {
 
 impl RulersPort {
     fn client(&self, ruler: &ClusterMember) -> Result<RulesClient<Channel>, String> {
-        let channel = self.session.connector().channel(&ruler.grpc_address)?;
+        let channel =
+            self.session.connector().channel(&ruler.grpc_address).map_err(|error| service::chain(&error))?;
         Ok(RulesClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX))
     }
 

@@ -39,7 +39,11 @@ impl ScrapersPort {
     }
 
     fn client(&self, scraper: &ClusterMember) -> Result<ScrapeClient<Channel>, String> {
-        let channel = self.session.connector().channel(&scraper.grpc_address)?;
+        let channel = self
+            .session
+            .connector()
+            .channel(&scraper.grpc_address)
+            .map_err(|error| service::chain(&error))?;
         Ok(ScrapeClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX))
     }
 }

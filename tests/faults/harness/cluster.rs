@@ -228,7 +228,8 @@ impl FaultsCluster {
 
     /// Requests the status of an ingester's groups.
     pub(crate) async fn status(&self, index: usize) -> Result<StatusResponse, String> {
-        let channel = self.connector.channel(&self.nodes[index].host.grpc)?;
+        let channel =
+            self.connector.channel(&self.nodes[index].host.grpc).map_err(|error| error.to_string())?;
         let mut client = ControlClient::new(channel);
         let response = tokio::time::timeout(STATUS_TIMEOUT, client.status(StatusRequest {})).await;
         let response = response.map_err(|_| "no answer in time".to_owned())?;

@@ -248,7 +248,8 @@ impl LocalCluster {
 
     /// Returns the control state of the first ingester.
     pub async fn control_state(&self) -> Result<Box<cluster::ControlState>, String> {
-        let channel = self.connector.channel(&self.node("ingester-0").grpc)?;
+        let channel =
+            self.connector.channel(&self.node("ingester-0").grpc).map_err(|error| error.to_string())?;
         let first =
             async { session::StateStream::open(channel, 0, super::wait::HUNG).await?.receive().await };
         match first.await.map_err(|error| error.to_string())? {
@@ -259,7 +260,7 @@ impl LocalCluster {
 
     /// Asks an ingester what it knows of its groups.
     pub async fn status(&self, name: &str) -> Result<StatusResponse, String> {
-        let channel = self.connector.channel(&self.node(name).grpc)?;
+        let channel = self.connector.channel(&self.node(name).grpc).map_err(|error| error.to_string())?;
         let response = ControlClient::new(channel).status(StatusRequest {}).await;
         response.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
     }

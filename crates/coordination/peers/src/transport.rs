@@ -68,7 +68,8 @@ impl GrpcTransport {
         let unreachable = |reason: String| TransportError::Unreachable { node, reason };
         let address = self.addresses.get(node);
         let address = address.ok_or_else(|| unreachable("its address is not known".to_owned()))?;
-        let channel = self.connector.channel(&address).map_err(|error| unreachable(error.into()))?;
+        let channel =
+            self.connector.channel(&address).map_err(|error| unreachable(service::chain(&error)))?;
         let client = RaftClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);

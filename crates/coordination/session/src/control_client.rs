@@ -209,7 +209,9 @@ impl ControlClient {
             async move {
                 let response = match response {
                     Ok(response) => tokio::time::timeout(ATTEMPT_TIMEOUT, response),
-                    Err(invalid) => return LeaderAttempt::Final(SessionError::Malformed(invalid.into())),
+                    Err(invalid) => {
+                        return LeaderAttempt::Final(SessionError::Malformed(service::chain(&invalid)));
+                    }
                 };
                 let response = tokio::select! {
                     biased;

@@ -72,7 +72,7 @@ async fn follow_one(
     address: &str,
     known: &watch::Sender<KnownAlerts>,
 ) -> Result<(), String> {
-    let channel = connector.channel(address)?;
+    let channel = connector.channel(address).map_err(|error| service::chain(&error))?;
     let mut client = NotificationsClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let said = |status: tonic::Status| status.message().to_owned();
     let mut stream = client.follow(FollowRequest {}).await.map_err(said)?.into_inner();

@@ -89,7 +89,8 @@ impl ClusterSession {
         address: &str,
         request: ChangesRequest,
     ) -> Result<(ChangeMark, TimestampMs), String> {
-        let mut client = StoreClient::new(self.connector().channel(address)?);
+        let mut client =
+            StoreClient::new(self.connector().channel(address).map_err(|error| service::chain(&error))?);
         let response = tokio::time::timeout(RESPONSE_TIMEOUT, client.changes(request)).await;
         let response =
             response.map_err(|_| "no answer in time")?.map_err(|status| status.message().to_owned())?;

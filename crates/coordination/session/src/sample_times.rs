@@ -134,7 +134,7 @@ impl ClusterSession {
     }
 
     async fn ask_replica(&self, address: &str, request: TimesRequest) -> Result<TimesResponse, String> {
-        let channel = self.connector().channel(address)?;
+        let channel = self.connector().channel(address).map_err(|error| service::chain(&error))?;
         let mut client = RecentSamplesClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         match tokio::time::timeout(RESPONSE_TIMEOUT, client.times(request)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),

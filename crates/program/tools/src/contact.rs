@@ -108,7 +108,10 @@ impl ClusterContact {
     }
 
     async fn ask(&self, address: &str) -> Result<ControlState, Status> {
-        let channel = self.connector.channel(address).map_err(Status::invalid_argument)?;
+        let channel = self
+            .connector
+            .channel(address)
+            .map_err(|error| Status::invalid_argument(service::chain(&error)))?;
         let first = async { StateStream::open(channel.clone(), 0, RESPONSE_TIMEOUT).await?.receive().await };
         let state = match first.await {
             Ok(StateUpdate::Snapshot(state)) => *state,

@@ -99,7 +99,7 @@ fn client(
 ) -> Result<DigestsClient<proto::connect::Channel>, String> {
     let address =
         state.grpc_address(node).ok_or_else(|| format!("the address of node {node} is not known"))?;
-    Ok(DigestsClient::new(connector.channel(address)?))
+    Ok(DigestsClient::new(connector.channel(address).map_err(|error| service::chain(&error))?))
 }
 
 /// Has a shard's leader write the entry; another replica refuses.

@@ -120,7 +120,11 @@ impl StoredSamples {
         builder: &mut CoverageBuilder,
     ) -> Result<(), Status> {
         let range = TimeRange::from_ms(request.start_ms, request.end_ms);
-        let channel = self.contact.connector.channel(address).map_err(Status::invalid_argument)?;
+        let channel = self
+            .contact
+            .connector
+            .channel(address)
+            .map_err(|error| Status::invalid_argument(service::chain(&error)))?;
         let mut client = StoreClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let mut frames = in_time(client.select(request)).await?.into_inner();
         while let Some(frame) = in_time(frames.message()).await? {
