@@ -6,6 +6,7 @@ use std::time::Duration;
 use alertmanager::receivers::{DeliveryVerdict, EmailMessage, SmtpConfig};
 use config::SecretSource;
 use config::http_client::{TlsClient, TlsVersion};
+use http_client::{HttpClientError, read_source};
 use lettre::Address;
 use lettre::address::Envelope;
 use lettre::transport::smtp::Error as SmtpError;
@@ -20,6 +21,15 @@ const MECHANISMS: [Mechanism; 2] = [Mechanism::Plain, Mechanism::Login];
 /// How long to wait for the server's goodbye.
 const QUIT_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Why the TLS settings of a mail server cannot be used.
+#[derive(Debug, thiserror::Error)]
+enum MailTlsError {
+    #[error(transparent)]
+    Unreadable(#[from] HttpClientError),
+    #[error(transparent)]
+    Invalid(#[from] SmtpError),
+}
+
 /// Sends a mail over a connection of its own. The caller limits the time.
 pub(crate) async fn send(mail: &EmailMessage, secrets: &HashMap<SecretSource, String>) -> DeliveryVerdict {
     hand_over(&mail.smtp, mail, secrets).await.err().unwrap_or(DeliveryVerdict::Taken)
@@ -30,7 +40,7 @@ async fn hand_over(
     mail: &EmailMessage,
     secrets: &HashMap<SecretSource, String>,
 ) -> Result<(), DeliveryVerdict> {
-    let envelope = envelope(mail).map_err(DeliveryVerdict::Refused)?;
+    let envelope = envelope(mail).map_err(refuse)?;
     let mut connection = connect(email).await?;
     // As in Alertmanager, a relay that offers no authentication gets the mail without it.
     if let Some(username) = &email.username
@@ -47,20 +57,23 @@ async fn hand_over(
     Ok(())
 }
 
+fn refuse(error: impl std::error::Error) -> DeliveryVerdict {
+    DeliveryVerdict::Refused(service::chain(&error))
+}
+
 fn failed(error: SmtpError) -> DeliveryVerdict {
     // The library's text already includes the causes.
     let reason = error.to_string();
     if error.is_permanent() { DeliveryVerdict::Refused(reason) } else { DeliveryVerdict::Busy(reason) }
 }
 
-fn envelope(mail: &EmailMessage) -> Result<Envelope, String> {
+fn envelope(mail: &EmailMessage) -> Result<Envelope, lettre::error::Error> {
     // They were checked when the mail was built; the library's check refuses some that Alertmanager takes.
     let address = |text: &String| {
         let (user, domain) = text.rsplit_once('@').expect("an address has a domain");
         Address::new_dangerous(user, domain)
     };
     Envelope::new(Some(address(&mail.from)), mail.to.iter().map(address).collect())
-        .map_err(|error| error.to_string())
 }
 
 async fn connect(email: &SmtpConfig) -> Result<AsyncSmtpConnection, DeliveryVerdict> {
@@ -68,7 +81,7 @@ async fn connect(email: &SmtpConfig) -> Result<AsyncSmtpConnection, DeliveryVerd
     let hello = ClientId::Domain(email.hello.clone());
     let mut parameters = None;
     if email.has_implicit_tls || email.requires_tls {
-        parameters = Some(tls(host, &email.tls).await.map_err(DeliveryVerdict::Refused)?);
+        parameters = Some(tls(host, &email.tls).await.map_err(refuse)?);
     }
     let implicit = parameters.take_if(|_| email.has_implicit_tls);
     let connected =
@@ -80,32 +93,27 @@ async fn connect(email: &SmtpConfig) -> Result<AsyncSmtpConnection, DeliveryVerd
     Ok(connection)
 }
 
-async fn tls(host: &str, config: &TlsClient) -> Result<TlsParameters, String> {
+async fn tls(host: &str, config: &TlsClient) -> Result<TlsParameters, MailTlsError> {
     let name = config.server_name.clone().unwrap_or_else(|| host.to_owned());
     let mut builder = TlsParameters::builder(name).dangerous_accept_invalid_certs(config.accepts_any);
     if let Some(authorities) = &config.authorities {
-        let pem = read(authorities).await?;
+        let pem = read_source(authorities).await?;
         builder = builder.certificate_store(CertificateStore::None);
         for one in certificates(&pem) {
-            let certificate =
-                Certificate::from_pem(one.as_bytes()).map_err(|error| service::chain(&error))?;
+            let certificate = Certificate::from_pem(one.as_bytes())?;
             builder = builder.add_root_certificate(certificate);
         }
     }
     if let Some((certificate, key)) = &config.identity {
-        let certificate = read(certificate).await?;
-        let key = read(key).await?;
+        let certificate = read_source(certificate).await?;
+        let key = read_source(key).await?;
         let identity = Identity::from_pem(certificate.as_bytes(), key.as_bytes());
-        builder = builder.identify_with(identity.map_err(|error| service::chain(&error))?);
+        builder = builder.identify_with(identity?);
     }
     if config.version_min == Some(TlsVersion::V1_3) {
         builder = builder.set_min_tls_version(LettreTlsVersion::Tlsv13);
     }
-    builder.build().map_err(|error| service::chain(&error))
-}
-
-async fn read(source: &SecretSource) -> Result<String, String> {
-    http_client::read_source(source).await.map_err(|error| error.to_string())
+    Ok(builder.build()?)
 }
 
 /// Splits a text into its certificates.

@@ -22,6 +22,19 @@ use rustls_platform_verifier::Verifier;
 use crate::HttpClientError;
 use crate::client::read;
 
+/// Why a `tls_config` cannot be used.
+#[derive(Debug, thiserror::Error)]
+enum TlsConfigError {
+    #[error("not a certificate in PEM")]
+    Pem(#[source] rustls::pki_types::pem::Error),
+    #[error("unable to use specified CA cert")]
+    Authority(#[source] Box<dyn std::error::Error + Send + Sync>),
+    #[error("unable to use specified client cert and key")]
+    Identity(#[source] service::tls::TlsError),
+    #[error(transparent)]
+    Settings(#[from] Error),
+}
+
 /// The last TLS configuration, with the PEM texts from which it was built.
 #[derive(Debug, Default)]
 pub(crate) struct TlsCache(Mutex<Option<(PemTexts, Arc<ClientConfig>)>>);
@@ -57,32 +70,32 @@ impl TlsCache {
         {
             return Ok(kept.clone());
         }
-        let made = make(tls, &texts)
-            .map_err(|reason| HttpClientError::BadRequest(format!("tls_config: {reason}")))?;
+        let made = make(tls, &texts).map_err(|error| {
+            HttpClientError::BadRequest(format!("tls_config: {}", service::chain(&error)))
+        })?;
         let made = Arc::new(made);
         *self.0.lock() = Some((texts, made.clone()));
         Ok(made)
     }
 }
 
-fn make(tls: &TlsClient, texts: &PemTexts) -> Result<ClientConfig, String> {
+fn make(tls: &TlsClient, texts: &PemTexts) -> Result<ClientConfig, TlsConfigError> {
     let provider = Arc::new(aws_lc_rs::default_provider());
     let versions = versions(tls);
     let builder = ClientConfig::builder_with_provider(provider.clone());
-    let builder = builder.with_protocol_versions(&versions).map_err(|error| error.to_string())?;
+    let builder = builder.with_protocol_versions(&versions)?;
     let builder = if tls.accepts_any {
         builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyServer(provider)))
     } else if let Some(text) = &texts.authorities {
-        let verifier = GivenAuthorities::new(certificates(text)?, provider);
-        let verifier = verifier.map_err(|error| format!("unable to use specified CA cert: {error}"))?;
+        let verifier = GivenAuthorities::new(certificates(text)?, provider)?;
         builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
     } else {
-        let verifier = Verifier::new(provider).map_err(|error| error.to_string())?;
+        let verifier = Verifier::new(provider)?;
         builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
     };
     let Some((certificate, key)) = &texts.identity else { return Ok(builder.with_no_client_auth()) };
-    let identity = service::tls::identity(certificate.as_bytes(), key.as_bytes())
-        .map_err(|error| format!("unable to use specified client cert and key: {error}"))?;
+    let identity =
+        service::tls::identity(certificate.as_bytes(), key.as_bytes()).map_err(TlsConfigError::Identity)?;
     Ok(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))))
 }
 
@@ -94,9 +107,9 @@ fn versions(tls: &TlsClient) -> Vec<&'static SupportedProtocolVersion> {
     all.into_iter().filter(|(version, _)| meant(*version)).map(|(_, version)| version).collect()
 }
 
-fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, TlsConfigError> {
     let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-    read.map_err(|error| format!("not a certificate in PEM: {error}"))
+    read.map_err(TlsConfigError::Pem)
 }
 
 /// Trusts the authorities that are given. One of them may be the server's own certificate: many exporters have a single one
@@ -111,13 +124,13 @@ impl GivenAuthorities {
     fn new(
         certificates: Vec<CertificateDer<'static>>,
         provider: Arc<CryptoProvider>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, TlsConfigError> {
         let mut roots = RootCertStore::empty();
         for certificate in &certificates {
-            roots.add(certificate.clone()).map_err(|error| error.to_string())?;
+            roots.add(certificate.clone()).map_err(|error| TlsConfigError::Authority(error.into()))?;
         }
         let usual = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build();
-        Ok(Self { certificates, usual: usual.map_err(|error| error.to_string())? })
+        Ok(Self { certificates, usual: usual.map_err(|error| TlsConfigError::Authority(error.into()))? })
     }
 }
 
