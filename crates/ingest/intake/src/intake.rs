@@ -1,10 +1,16 @@
-//! The code that all push protocols share: the concurrency limit, appending, and the response to the sender.
+//! The steps that all push protocols share, between decoding a request and responding to it.
 //!
-//! Order: a handler reads a body, takes a slot, decodes the body, and gives the samples to [`Intake::push`]. The
-//! result says what a sender must know: stored; refused permanently, with counts and the first reasons; or to be sent
-//! again later.
+//! A handler reads a body, acquires a slot, decodes the body, and gives the samples to [`Intake::push`], which:
+//! 1. removes the series that the caller's tenant may not write (`ownership`);
+//! 2. relabels the rest (`relabeling`);
+//! 3. drops the series of the standby of an HA pair (`pairs`);
+//! 4. checks the tenant's rate, and appends what is left.
+//!
+//! Nothing is buffered or retried here. The sender waits until the shards have committed its samples, and the `outcome` tells it
+//! whether they are stored, refused for good, or to be sent again. Until then, the sender has the only safe copy.
 
 mod merges;
+mod outcome;
 mod ownership;
 mod pairs;
 mod refusals;
@@ -16,15 +22,15 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 use access::{Caller, FollowedTenants};
-use axum::response::{IntoResponse, Response};
 use config::{RelabelAction, RelabelRule};
-use http::{HeaderValue, StatusCode, header};
 use model::{ErrorKind, MetricMetadata};
 use parking_lot::Mutex;
 use storage::{AppendOutcome, Appender, SeriesWrite, StorageError, WriteRequest};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use self::merges::SeriesSources;
+pub use self::outcome::{PushOutcome, PushVerdict};
+pub(crate) use self::outcome::{add_retry_after, respond_with};
 use self::pairs::{DroppedSeries, keep_elected};
 pub use self::pairs::{HaPairs, HaVerdict};
 pub use self::refusals::{PushRefusal, RefusalReason};
@@ -32,8 +38,6 @@ pub use self::senders::{HaPair, HaSender};
 
 /// How many requests are decoded and stored at once; more wait.
 const REQUESTS_MAX: usize = 128;
-/// When a sender may try again.
-const RETRY_AFTER_SECONDS: &str = "1";
 /// Maximum number of families remembered as stored; beyond it, all are forgotten and stored again.
 const FAMILIES_MAX: usize = 100_000;
 
@@ -67,10 +71,10 @@ impl Protocol {
 
 /// Counts pushes, and logs what they lose.
 pub trait PushObserver: Send + Sync {
-    /// A push was answered.
-    fn count_push(&self, protocol: Protocol, pushed: &PushOutcome);
+    /// Counts a push that is being answered, with the refusals in its outcome.
+    fn count_push(&self, protocol: Protocol, outcome: &PushOutcome);
 
-    /// Samples are lost that the outcome of no push names.
+    /// Counts lost samples that are in the outcome of no push.
     fn count_loss(&self, protocol: Protocol, refusal: &PushRefusal);
 }
 
@@ -80,7 +84,7 @@ pub struct Intake {
     pairs: Arc<dyn HaPairs>,
     observer: Arc<dyn PushObserver>,
     slots: Semaphore,
-    reported: StoredMetadata,
+    stored_metadata: StoredMetadata,
     relabel_rules: Mutex<Arc<[RelabelRule]>>,
     sources: Arc<Mutex<SeriesSources>>,
     tenants: FollowedTenants,
@@ -103,7 +107,7 @@ impl Intake {
             pairs,
             observer,
             slots,
-            reported: StoredMetadata::default(),
+            stored_metadata: StoredMetadata::default(),
             relabel_rules: Mutex::default(),
             sources: Arc::default(),
             tenants,
@@ -128,7 +132,7 @@ impl Intake {
     }
 
     /// Waits until one more request may be decoded.
-    pub(crate) async fn slot(&self) -> SemaphorePermit<'_> {
+    pub(crate) async fn acquire_slot(&self) -> SemaphorePermit<'_> {
         self.slots.acquire().await.expect("the semaphore is never closed")
     }
 
@@ -141,11 +145,11 @@ impl Intake {
         mut left_out: Vec<PushRefusal>,
     ) -> PushOutcome {
         left_out.extend(ownership::keep_own(caller, &mut request.series));
-        let pushed = self.store(protocol, caller, request, left_out).await;
-        let pushed = pushed.unwrap_or_else(|error| PushOutcome::failed(&error));
-        caller.count_written(pushed.stored());
-        self.observer.count_push(protocol, &pushed);
-        pushed
+        let outcome = self.store(protocol, caller, request, left_out).await;
+        let outcome = outcome.unwrap_or_else(|error| PushOutcome::from_error(&error));
+        caller.count_written(outcome.stored());
+        self.observer.count_push(protocol, &outcome);
+        outcome
     }
 
     /// Counts and logs samples that no sender will send again, although their push failed.
@@ -155,9 +159,9 @@ impl Intake {
 
     /// Refuses a push that was not read or decoded.
     pub(crate) fn refuse(&self, protocol: Protocol, error: &StorageError) -> PushOutcome {
-        let pushed = PushOutcome::failed(error);
-        self.observer.count_push(protocol, &pushed);
-        pushed
+        let outcome = PushOutcome::from_error(error);
+        self.observer.count_push(protocol, &outcome);
+        outcome
     }
 
     /// Counts a request that its handler refuses as a whole.
@@ -165,6 +169,7 @@ impl Intake {
         self.observer.count_push(protocol, &PushOutcome::bad_request(message.to_owned()));
     }
 
+    /// Filters and appends the samples. Refusals of single series are in the outcome; an error concerns the whole push.
     async fn store(
         &self,
         protocol: Protocol,
@@ -173,8 +178,8 @@ impl Intake {
         mut left_out: Vec<PushRefusal>,
     ) -> Result<PushOutcome, StorageError> {
         // Before the election, so that the series of both replicas of a pair stay the same as the stored ones.
-        let unwanted = self.relabel(&mut request.series, &mut left_out).await?;
-        let dropped = match protocol {
+        let relabel_drops = self.relabel(&mut request.series, &mut left_out).await?;
+        let ha_drops = match protocol {
             // Groups are sampled by one ingester, whatever labels they have.
             Protocol::Pushgateway => DroppedSeries::default(),
             Protocol::RemoteWrite1 | Protocol::RemoteWrite2 | Protocol::Otlp => {
@@ -190,8 +195,9 @@ impl Intake {
         if caller.tenant().is_some() && (self.marks_owners)() {
             ownership::mark_owner(caller, &mut request);
         }
-        let mut pushed = match dropped.refusals.first() {
+        let mut outcome = match ha_drops.refusals.first() {
             None => self.append(protocol, request).await?,
+            // The election has left nothing, as is usual for a standby, so no shard is called.
             Some(refusal) if request.series.is_empty() => {
                 PushOutcome::from_verdict(PushVerdict::PassedOver(refusal.example.clone()))
             }
@@ -201,17 +207,18 @@ impl Intake {
             }
         };
         // Neither is a loss, and a sender treats a count of zero as a failure.
-        for points in [&dropped.standby, &unwanted] {
-            pushed.samples += points.samples;
-            pushed.histograms += points.histograms;
-            pushed.exemplars += points.exemplars;
+        for points in [&ha_drops.standby, &relabel_drops] {
+            outcome.samples += points.samples;
+            outcome.histograms += points.histograms;
+            outcome.exemplars += points.exemplars;
         }
-        pushed.dropped = unwanted.samples + unwanted.histograms;
-        pushed.refusals.extend(dropped.refusals.into_iter().chain(left_out));
-        if let Some(message) = refusals::message(&pushed.refusals) {
-            pushed.verdict = PushVerdict::Refused(message);
+        outcome.dropped = relabel_drops.samples + relabel_drops.histograms;
+        outcome.refusals.extend(ha_drops.refusals.into_iter().chain(left_out));
+        // A loss outweighs any other verdict, since the sender must hear of it.
+        if let Some(message) = refusals::message(&outcome.refusals) {
+            outcome.verdict = PushVerdict::Refused(message);
         }
-        Ok(pushed)
+        Ok(outcome)
     }
 
     /// Relabels series, and returns what the rules dropped.
@@ -237,39 +244,46 @@ impl Intake {
         protocol: Protocol,
         mut request: WriteRequest,
     ) -> Result<PushOutcome, StorageError> {
-        let reported = self.reported.keep_new(&mut request.metadata);
-        let mut sent = PointCounts::default();
-        request.series.iter().for_each(|series| sent.add(series));
+        let new_metadata = self.stored_metadata.keep_new(&mut request.metadata);
+        let mut totals = PointCounts::default();
+        request.series.iter().for_each(|series| totals.add(series));
         // If the protocol reports written counts by kind, append each kind separately.
-        let apart = match protocol {
+        let histogram_series = match protocol {
             Protocol::RemoteWrite2 => take_histograms(&mut request.series),
             Protocol::RemoteWrite1 | Protocol::Otlp | Protocol::Pushgateway => Vec::new(),
         };
-        let apart = WriteRequest { series: apart, metadata: Vec::new() };
-        let (floats, histograms) = tokio::join!(self.append_some(request), self.append_some(apart));
+        let histogram_request = WriteRequest { series: histogram_series, metadata: Vec::new() };
+        let (floats, histograms) =
+            tokio::join!(self.append_unless_empty(request), self.append_unless_empty(histogram_request));
         let mut outcome = floats?;
         let histograms = histograms?;
-        self.reported.note(reported);
-        let written = |outcome: &AppendOutcome| outcome.accepted + outcome.duplicate;
-        let samples = written(&outcome);
-        let histogram_count = written(&histograms);
+        // Only now is the metadata stored. After a failure, the sender's retry must bring it to the shards again.
+        self.stored_metadata.remember(new_metadata);
+        let samples = count_written(&outcome);
+        let histogram_count = count_written(&histograms);
         outcome.merge(histograms);
         Ok(PushOutcome {
             samples,
             histograms: histogram_count,
-            exemplars: sent.exemplars,
+            exemplars: totals.exemplars,
             dropped: 0,
-            refusals: refusals::from_append(&outcome, sent.samples + sent.histograms),
+            refusals: refusals::from_append(&outcome, totals.samples + totals.histograms),
             verdict: PushVerdict::Stored,
         })
     }
 
-    async fn append_some(&self, request: WriteRequest) -> Result<AppendOutcome, StorageError> {
+    async fn append_unless_empty(&self, request: WriteRequest) -> Result<AppendOutcome, StorageError> {
         if request.series.is_empty() && request.metadata.is_empty() {
             return Ok(AppendOutcome::default());
         }
         self.appender.append(request).await
     }
+}
+
+/// Returns how many samples the sender may regard as written. A retry after a change of leader finds its samples already there,
+/// so duplicates count.
+fn count_written(outcome: &AppendOutcome) -> u64 {
+    outcome.accepted + outcome.duplicate
 }
 
 /// Runs a decoder off the async threads. A panic refuses the request, which would cause it again.
@@ -320,124 +334,6 @@ impl PointCounts {
     }
 }
 
-/// The outcome of a push. To the sender, the points of an HA pair's standby and those that relabeling drops count as stored.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PushOutcome {
-    /// Samples that are stored, or were already; with remote write 1.0 histograms among them.
-    pub samples: u64,
-    /// Number of histograms that were stored.
-    pub histograms: u64,
-    /// Exemplars that were passed on; their individual outcome is not reported.
-    pub exemplars: u64,
-    /// Samples and histograms that relabeling dropped.
-    pub dropped: u64,
-    /// What is not stored, and will not be sent again.
-    pub refusals: Vec<PushRefusal>,
-    /// The verdict for the sender.
-    pub verdict: PushVerdict,
-}
-
-/// The verdict on a push, as reported to the sender.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum PushVerdict {
-    /// Everything is stored.
-    #[default]
-    Stored,
-    /// Some samples can never be stored, for this reason. The rest is stored.
-    Refused(String),
-    /// Some or all samples are dropped, since another replica of their HA pair is stored for their time.
-    PassedOver(String),
-    /// The same push may succeed later.
-    Later(String),
-    /// It failed for a reason that is not the sender's fault.
-    Failed(String),
-}
-
-impl PushOutcome {
-    /// Creates the result of a push that fails before anything is stored.
-    pub(crate) fn from_verdict(verdict: PushVerdict) -> Self {
-        Self { verdict, ..Self::default() }
-    }
-
-    fn failed(error: &StorageError) -> Self {
-        // Buffers are full, or this process stops: a retry, here or at another process, can succeed.
-        let is_passing = matches!(error.kind, ErrorKind::LimitExceeded | ErrorKind::Cancelled);
-        let retry = proto::error::row_of(error.kind).retry || is_passing;
-        let verdict = match error.kind {
-            _ if retry => PushVerdict::Later(error.to_string()),
-            ErrorKind::Invalid => return Self::bad_request(error.to_string()),
-            _ => {
-                tracing::error!(error = error as &dyn std::error::Error, "a push failed");
-                PushVerdict::Failed(error.to_string())
-            }
-        };
-        Self::from_verdict(verdict)
-    }
-
-    fn bad_request(message: String) -> Self {
-        let refusal = PushRefusal { reason: RefusalReason::BadRequest, samples: 1, example: message.clone() };
-        Self { refusals: vec![refusal], ..Self::from_verdict(PushVerdict::Refused(message)) }
-    }
-
-    /// Returns how many samples and histograms of this push are stored, or were already.
-    pub fn stored(&self) -> u64 {
-        let standby = self.refusals.iter().filter(|refusal| refusal.reason == RefusalReason::HaStandby);
-        self.samples + self.histograms - self.dropped - standby.map(|refusal| refusal.samples).sum::<u64>()
-    }
-
-    /// Returns how many samples are lost.
-    pub(crate) fn lost(&self) -> u64 {
-        let lost = self.refusals.iter().filter(|refusal| refusal.reason != RefusalReason::HaStandby);
-        lost.map(|refusal| refusal.samples).sum()
-    }
-
-    /// Returns the HTTP status; `success` is that of a push of which everything is stored.
-    pub fn status(&self, success: StatusCode) -> StatusCode {
-        match self.verdict {
-            PushVerdict::Stored => success,
-            PushVerdict::Refused(_) => StatusCode::BAD_REQUEST,
-            PushVerdict::PassedOver(_) => StatusCode::ACCEPTED,
-            PushVerdict::Later(_) => StatusCode::SERVICE_UNAVAILABLE,
-            PushVerdict::Failed(_) => StatusCode::INTERNAL_SERVER_ERROR,
-        }
-    }
-
-    /// Returns why not everything is stored; `None` when it is.
-    pub(crate) fn reason(&self) -> Option<&str> {
-        match &self.verdict {
-            PushVerdict::Stored => None,
-            PushVerdict::Refused(reason)
-            | PushVerdict::PassedOver(reason)
-            | PushVerdict::Later(reason)
-            | PushVerdict::Failed(reason) => Some(reason),
-        }
-    }
-
-    /// Creates the HTTP response.
-    pub(crate) fn respond(&self, success: StatusCode) -> Response {
-        let status = self.status(success);
-        let response = match self.reason() {
-            None => status.into_response(),
-            Some(reason) => respond_with(status, reason),
-        };
-        with_pause(response)
-    }
-}
-
-/// Adds `Retry-After` where a retry may help.
-pub(crate) fn with_pause(mut response: Response) -> Response {
-    if response.status() == StatusCode::SERVICE_UNAVAILABLE {
-        let value = HeaderValue::from_static(RETRY_AFTER_SECONDS);
-        response.headers_mut().insert(header::RETRY_AFTER, value);
-    }
-    response
-}
-
-/// Creates a response of one line.
-pub(crate) fn respond_with(status: StatusCode, text: &str) -> Response {
-    (status, format!("{text}\n")).into_response()
-}
-
 /// Metadata that shards already store: senders repeat it, and each repetition would be kept in the log.
 #[derive(Default)]
 struct StoredMetadata {
@@ -447,7 +343,7 @@ struct StoredMetadata {
 }
 
 impl StoredMetadata {
-    /// Removes metadata that is already stored; returns the fingerprints of the rest, to be noted once it is stored.
+    /// Removes metadata that is already stored; returns the fingerprints of the rest, to be remembered once it is stored.
     fn keep_new(&self, metadata: &mut Vec<MetricMetadata>) -> Vec<u64> {
         let mut new = Vec::new();
         let known = self.known.lock();
@@ -460,7 +356,7 @@ impl StoredMetadata {
         new
     }
 
-    fn note(&self, fingerprints: Vec<u64>) {
+    fn remember(&self, fingerprints: Vec<u64>) {
         let mut known = self.known.lock();
         if known.len() + fingerprints.len() > FAMILIES_MAX {
             known.clear();

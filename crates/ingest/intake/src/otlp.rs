@@ -23,8 +23,8 @@ use storage::{RequestMemory, SeriesWrite, StorageError};
 
 use crate::body_error;
 use crate::intake::{
-    Intake, Protocol, PushOutcome, PushRefusal, PushVerdict, RefusalReason, decode_off_thread, respond_with,
-    with_pause,
+    Intake, Protocol, PushOutcome, PushRefusal, PushVerdict, RefusalReason, add_retry_after,
+    decode_off_thread, respond_with,
 };
 use crate::remote_write::BODY_BYTES_MAX;
 
@@ -110,7 +110,7 @@ impl OtlpReceiver {
         decode: DecodeRequest,
         memory: &RequestMemory,
     ) -> Result<ExportMetricsServiceResponse, PushOutcome> {
-        let _slot = self.intake.slot().await;
+        let _slot = self.intake.acquire_slot().await;
         let rules = Arc::clone(&self.rules);
         let memory = memory.clone();
         let translated =
@@ -122,14 +122,14 @@ impl OtlpReceiver {
         if !(self.stores_deltas)() {
             left_out.extend(take_deltas(&mut translated.request.series));
         }
-        let pushed = self.intake.push(Protocol::Otlp, caller, translated.request, left_out).await;
-        let partial_success = match &pushed.verdict {
+        let outcome = self.intake.push(Protocol::Otlp, caller, translated.request, left_out).await;
+        let partial_success = match &outcome.verdict {
             PushVerdict::Stored | PushVerdict::PassedOver(_) => None,
             PushVerdict::Refused(reason) => Some(ExportMetricsPartialSuccess {
-                rejected_data_points: pushed.lost() as i64,
+                rejected_data_points: outcome.lost() as i64,
                 error_message: reason.clone(),
             }),
-            PushVerdict::Later(_) | PushVerdict::Failed(_) => return Err(pushed),
+            PushVerdict::Later(_) | PushVerdict::Failed(_) => return Err(outcome),
         };
         Ok(ExportMetricsServiceResponse { partial_success })
     }
@@ -151,7 +151,8 @@ async fn export(State(receiver): State<OtlpReceiver>, request: Request) -> Respo
     let (parts, body) = request.into_parts();
     let (form, compression) = match negotiate(&parts.headers) {
         Ok(negotiated) => negotiated,
-        Err(reason) => {
+        Err(error) => {
+            let reason = error.to_string();
             receiver.intake.count_bad_request(Protocol::Otlp, &reason);
             return respond_with(StatusCode::UNSUPPORTED_MEDIA_TYPE, &reason);
         }
@@ -170,25 +171,27 @@ async fn export(State(receiver): State<OtlpReceiver>, request: Request) -> Respo
     };
     match receiver.receive(&Caller::from_request(&parts.extensions), Box::new(decode), &memory).await {
         Ok(response) => respond(form, &response),
-        Err(pushed) => refuse(form, &pushed),
+        Err(outcome) => refuse(form, &outcome),
     }
 }
 
 /// Creates the response to a push that is not known to be stored.
-fn refuse(form: Form, pushed: &PushOutcome) -> Response {
-    let code = match pushed.verdict {
+fn refuse(form: Form, outcome: &PushOutcome) -> Response {
+    let code = match outcome.verdict {
         PushVerdict::Later(_) => 14,
         PushVerdict::Refused(_) => 3,
         PushVerdict::Stored | PushVerdict::PassedOver(_) | PushVerdict::Failed(_) => 13,
     };
-    let message = pushed.reason().unwrap_or_default().to_owned();
+    let message = outcome.reason().unwrap_or_default().to_owned();
     let (content_type, body) = match form {
         Form::Protobuf => (PROTOBUF, RpcStatus { code, message }.encode_to_vec()),
         Form::Json => {
             (JSON, serde_json::json!({ "code": code, "message": message }).to_string().into_bytes())
         }
     };
-    with_pause((pushed.status(StatusCode::OK), [(header::CONTENT_TYPE, content_type)], body).into_response())
+    add_retry_after(
+        (outcome.status(StatusCode::OK), [(header::CONTENT_TYPE, content_type)], body).into_response(),
+    )
 }
 
 fn respond(form: Form, response: &ExportMetricsServiceResponse) -> Response {
@@ -209,16 +212,23 @@ fn respond(form: Form, response: &ExportMetricsServiceResponse) -> Response {
     }
 }
 
+/// Why the headers of a request name nothing that can be decoded here.
+#[derive(Debug, thiserror::Error)]
+enum UnsupportedContent {
+    #[error("unsupported content type: {0}, supported: [{JSON}, {PROTOBUF}]")]
+    MediaType(String),
+    #[error(transparent)]
+    Compression(#[from] request_body::UnsupportedCompression),
+}
+
 /// Reads the form of the message, and how it is compressed.
-fn negotiate(headers: &HeaderMap) -> Result<(Form, Compression), String> {
+fn negotiate(headers: &HeaderMap) -> Result<(Form, Compression), UnsupportedContent> {
     let text = |name| headers.get(name).map_or("", |value| value.to_str().unwrap_or("unreadable"));
     let content_type = text(header::CONTENT_TYPE);
     let form = match content_type.split(';').next().unwrap_or_default().trim() {
         PROTOBUF => Form::Protobuf,
         JSON => Form::Json,
-        _ => {
-            return Err(format!("unsupported content type: {content_type}, supported: [{JSON}, {PROTOBUF}]"));
-        }
+        _ => return Err(UnsupportedContent::MediaType(content_type.to_owned())),
     };
-    Ok((form, Compression::from_name(text(header::CONTENT_ENCODING)).map_err(|error| error.to_string())?))
+    Ok((form, Compression::from_name(text(header::CONTENT_ENCODING))?))
 }

@@ -26,7 +26,7 @@ use storage::{RequestMemory, StorageError};
 use tokio::task::{JoinError, spawn_blocking};
 
 use crate::body_error;
-use crate::intake::{Intake, Protocol, respond_with, with_pause};
+use crate::intake::{Intake, Protocol, add_retry_after, respond_with};
 
 /// Maximum body size; the stored part is smaller still.
 const BODY_BYTES_MAX: usize = 4 << 20;
@@ -97,10 +97,9 @@ impl From<StorageError> for Refusal {
     }
 }
 
-/// Converts a message about an invalid push.
-impl From<String> for Refusal {
-    fn from(reason: String) -> Self {
-        Self(StatusCode::BAD_REQUEST, reason)
+impl Refusal {
+    fn bad_request(reason: impl std::fmt::Display) -> Self {
+        Self(StatusCode::BAD_REQUEST, reason.to_string())
     }
 }
 
@@ -113,7 +112,7 @@ impl From<JoinError> for Refusal {
 impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
         let Self(status, reason) = self;
-        with_pause(respond_with(status, &reason))
+        add_retry_after(respond_with(status, &reason))
     }
 }
 
@@ -129,14 +128,17 @@ fn check_share(
     own: &[Arc<PushedGroup>],
     labels: &GroupLabels,
     bytes: usize,
-) -> Result<(), String> {
+) -> Result<(), Refusal> {
     let others = || own.iter().filter(|group| group.labels != *labels);
     if caller.tenant().is_none() {
         return Ok(());
     }
     let bytes = bytes + others().map(|group| group.bytes()).sum::<usize>();
     let refusal = caller.exceeds_share("pushed_groups", others().count() + 1, GROUPS_MAX);
-    refusal.or_else(|| caller.exceeds_share("pushed_bytes", bytes, GROUPS_BYTES_MAX)).map_or(Ok(()), Err)
+    match refusal.or_else(|| caller.exceeds_share("pushed_bytes", bytes, GROUPS_BYTES_MAX)) {
+        Some(reason) => Err(Refusal::bad_request(reason)),
+        None => Ok(()),
+    }
 }
 
 async fn show(State(groups): State<Groups>, request: Request) -> Response {
@@ -163,12 +165,12 @@ async fn change(State((groups, intake)): State<(Groups, Arc<Intake>)>, request: 
 
 async fn try_change(groups: &Groups, request: Request) -> Result<StatusCode, Refusal> {
     let (parts, body) = request.into_parts();
-    let Some(mut labels) = read::group_labels(parts.uri.path())? else {
+    let Some(mut labels) = read::group_labels(parts.uri.path()).map_err(Refusal::bad_request)? else {
         return Err(Refusal(StatusCode::NOT_FOUND, "404 page not found".to_owned()));
     };
     let caller = Caller::from_request(&parts.extensions);
     // All series of the group get the label from its key.
-    caller.label(&mut labels).map_err(|error| error.to_string())?;
+    caller.label(&mut labels).map_err(Refusal::bad_request)?;
     if parts.method == Method::DELETE {
         groups.delete(labels).await?;
         return Ok(StatusCode::ACCEPTED);
@@ -182,7 +184,7 @@ async fn try_change(groups: &Groups, request: Request) -> Result<StatusCode, Ref
         let format = read::format(content_type.unwrap_or_default());
         let body = decompressed(&headers, body, &memory).map_err(body_error)?;
         memory.reserve(PARSED_BYTES_PER_BYTE * body.len()).map_err(StorageError::from)?;
-        read::families(format, &body, &group).map_err(Refusal::from)
+        read::families(format, &body, &group).map_err(Refusal::bad_request)
     });
     let families = families.await??;
     let known = own_groups(groups, &caller).await?;
@@ -205,7 +207,8 @@ async fn try_change(groups: &Groups, request: Request) -> Result<StatusCode, Ref
         }
         Err(reason) => {
             groups.note_failure(labels).await?;
-            Err(format!("pushed metrics are invalid or inconsistent with existing metrics: {reason}").into())
+            let text = format!("pushed metrics are invalid or inconsistent with existing metrics: {reason}");
+            Err(Refusal::bad_request(text))
         }
     }
 }

@@ -43,15 +43,27 @@ const VMAGENT_ENCODING_HEADER: &str = "x-victoriametrics-remote-write-version";
 const MESSAGE_V1: &str = "prometheus.WriteRequest";
 const MESSAGE_V2: &str = "io.prometheus.write.v2.Request";
 
-/// Returns the routes of remote write.
-pub(crate) fn routes(intake: Arc<Intake>) -> RouteTable {
-    RouteTable::with_state(intake, REMOTE_WRITE_ENDPOINTS.map(|endpoint| endpoint.serve(post(write))))
+/// Why the headers of a request name nothing that can be decoded here.
+#[derive(Debug, thiserror::Error)]
+enum UnsupportedContent {
+    #[error("expected {MEDIA_TYPE} as the first (media) part, got {0} content-type")]
+    MediaType(String),
+    #[error("unknown remote write protobuf message {0}, supported: {MESSAGE_V1}, {MESSAGE_V2}")]
+    Message(String),
+    #[error("{0} encoding (compression) is not accepted by this server; only snappy is acceptable")]
+    Encoding(String),
 }
 
-async fn write(State(intake): State<Arc<Intake>>, request: Request) -> Response {
+/// Returns the routes of remote write.
+pub(crate) fn routes(intake: Arc<Intake>) -> RouteTable {
+    RouteTable::with_state(intake, REMOTE_WRITE_ENDPOINTS.map(|endpoint| endpoint.serve(post(handle_write))))
+}
+
+async fn handle_write(State(intake): State<Arc<Intake>>, request: Request) -> Response {
     let message = match negotiate(request.headers()) {
         Ok(message) => message,
-        Err(reason) => {
+        Err(error) => {
+            let reason = error.to_string();
             // vmagent tries its own encoding first, and then sends the same samples again.
             if !request.headers().contains_key(VMAGENT_ENCODING_HEADER) {
                 intake.count_bad_request(Protocol::RemoteWrite1, &reason);
@@ -59,31 +71,36 @@ async fn write(State(intake): State<Arc<Intake>>, request: Request) -> Response 
             return respond_with(StatusCode::UNSUPPORTED_MEDIA_TYPE, &reason);
         }
     };
-    let pushed = receive(&intake, message, request).await;
-    let pushed = pushed.unwrap_or_else(|error| intake.refuse(message.protocol(), &error));
-    let mut response = pushed.respond(StatusCode::NO_CONTENT);
+    let outcome = decode_and_push(&intake, message, request).await;
+    let outcome = outcome.unwrap_or_else(|error| intake.refuse(message.protocol(), &error));
+    let mut response = outcome.respond(StatusCode::NO_CONTENT);
     if message == Message::V2 {
-        set_written_headers(&pushed, response.headers_mut());
+        set_written_headers(&outcome, response.headers_mut());
     }
     response
 }
 
 /// Sets the headers with the written counts; without them, 2.0 senders assume that nothing was written.
-fn set_written_headers(pushed: &PushOutcome, headers: &mut HeaderMap) {
+fn set_written_headers(outcome: &PushOutcome, headers: &mut HeaderMap) {
     for (name, count) in [
-        ("x-prometheus-remote-write-samples-written", pushed.samples),
-        ("x-prometheus-remote-write-histograms-written", pushed.histograms),
-        ("x-prometheus-remote-write-exemplars-written", pushed.exemplars),
+        ("x-prometheus-remote-write-samples-written", outcome.samples),
+        ("x-prometheus-remote-write-histograms-written", outcome.histograms),
+        ("x-prometheus-remote-write-exemplars-written", outcome.exemplars),
     ] {
         headers.insert(name, HeaderValue::from(count));
     }
 }
 
-async fn receive(intake: &Intake, message: Message, request: Request) -> Result<PushOutcome, StorageError> {
+async fn decode_and_push(
+    intake: &Intake,
+    message: Message,
+    request: Request,
+) -> Result<PushOutcome, StorageError> {
     let memory = request_memory(request.extensions());
     let caller = access::Caller::from_request(request.extensions());
     let body = read_body(request.into_body(), BODY_BYTES_MAX, &memory).await.map_err(body_error)?;
-    let _slot = intake.slot().await;
+    // The slot is taken after the body has arrived, so that slow senders cannot occupy all of them.
+    let _slot = intake.acquire_slot().await;
     let DecodedWrite { request, invalid } = if body.len() <= INLINE_BYTES_MAX {
         decode(message, &body, &memory)?
     } else {
@@ -103,28 +120,23 @@ pub fn decoded_for_fuzzing(is_v2: bool, message: &[u8]) -> Option<storage::Write
 }
 
 /// Reads media type and encoding, which old senders leave out.
-fn negotiate(headers: &HeaderMap) -> Result<Message, String> {
+fn negotiate(headers: &HeaderMap) -> Result<Message, UnsupportedContent> {
     let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or("unreadable"));
     let content_type = text(header::CONTENT_TYPE).unwrap_or(MEDIA_TYPE).trim();
     let mut parts = content_type.split(';').map(str::trim);
     if parts.next() != Some(MEDIA_TYPE) {
-        return Err(format!(
-            "expected {MEDIA_TYPE} as the first (media) part, got {content_type} content-type"
-        ));
+        return Err(UnsupportedContent::MediaType(content_type.to_owned()));
     }
-    let named = parts.find_map(|part| part.strip_prefix("proto=")).map(|name| name.trim_matches('"'));
-    let message = match named {
+    let message_name = parts.find_map(|part| part.strip_prefix("proto=")).map(|name| name.trim_matches('"'));
+    let message = match message_name {
         None | Some(MESSAGE_V1) => Message::V1,
         Some(MESSAGE_V2) => Message::V2,
-        Some(other) => {
-            let known = format!("supported: {MESSAGE_V1}, {MESSAGE_V2}");
-            return Err(format!("unknown remote write protobuf message {other}, {known}"));
-        }
+        Some(other) => return Err(UnsupportedContent::Message(other.to_owned())),
     };
     match text(header::CONTENT_ENCODING) {
-        Some(encoding) if !encoding.eq_ignore_ascii_case("snappy") => Err(format!(
-            "{encoding} encoding (compression) is not accepted by this server; only snappy is acceptable"
-        )),
+        Some(encoding) if !encoding.eq_ignore_ascii_case("snappy") => {
+            Err(UnsupportedContent::Encoding(encoding.to_owned()))
+        }
         _ => Ok(message),
     }
 }

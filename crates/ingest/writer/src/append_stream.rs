@@ -17,7 +17,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tracing::debug;
 
 /// Maximum number of queued requests; further senders wait.
-const LANE_QUEUE_MAX: usize = 1024;
+const QUEUED_REQUESTS_MAX: usize = 1024;
 /// Maximum number of requests in one message.
 const BUNDLE_REQUESTS_MAX: usize = 256;
 /// The largest batch that is packed together with others. Larger ones are packed by their callers, on all cores.
@@ -41,10 +41,10 @@ pub(crate) struct AppendStream {
 }
 
 /// The running stream. Dropping it fails all requests that wait.
-struct StreamDrive {
+struct StreamTask {
     channel: Channel,
     requests: mpsc::Receiver<PendingAppend>,
-    broken: BreakGuard,
+    break_guard: BreakGuard,
 }
 
 /// Marks a stream as broken when it ends, however that happens.
@@ -52,6 +52,7 @@ struct BreakGuard(Arc<WaitingAppends>);
 
 impl Drop for BreakGuard {
     fn drop(&mut self) {
+        // This drops the sender of every open request, which is how their callers learn that the ingester is gone.
         *self.0.lock() = None;
     }
 }
@@ -59,15 +60,10 @@ impl Drop for BreakGuard {
 impl AppendStream {
     /// Creates a stream and the future that runs it; the stream is dead once the future ends.
     pub(crate) fn new(address: String, channel: Channel) -> (Self, BoxFuture<'static, ()>) {
-        let (queue, requests) = mpsc::channel(LANE_QUEUE_MAX);
+        let (queue, requests) = mpsc::channel(QUEUED_REQUESTS_MAX);
         let waiting = Arc::new(Mutex::new(Some(HashMap::new())));
-        let drive = StreamDrive { channel, requests, broken: BreakGuard(waiting.clone()) };
-        let run = async move {
-            if let Err(reason) = drive.run().await {
-                debug!(address, reason, "append stream failed");
-            }
-        };
-        (Self { queue, waiting }, Box::pin(run))
+        let task = StreamTask { channel, requests, break_guard: BreakGuard(waiting.clone()) };
+        (Self { queue, waiting }, Box::pin(task.run(address)))
     }
 
     /// Returns whether the stream broke.
@@ -77,18 +73,19 @@ impl AppendStream {
 
     /// Sends a request and waits for its response; `None` if the stream broke and the outcome is unknown.
     pub(crate) async fn call(&self, request: AppendRequest, may_bundle: bool) -> Option<AppendResponse> {
-        let (response, answered) = oneshot::channel();
+        let (response, receiver) = oneshot::channel();
         self.queue.send(PendingAppend { request, may_bundle, response }).await.ok()?;
-        answered.await.ok()
+        receiver.await.ok()
     }
 }
 
-impl StreamDrive {
-    async fn run(self) -> Result<(), String> {
-        let Self { channel, requests, broken } = self;
-        let waiting = broken.0.clone();
+impl StreamTask {
+    /// Sends the queued requests and hands each response to its caller, until the stream ends.
+    async fn run(self, address: String) {
+        let Self { channel, requests, break_guard } = self;
+        let waiting = break_guard.0.clone();
         let mut sequence = 0;
-        let numbered = ReceiverStream::new(requests).map(
+        let numbered_requests = ReceiverStream::new(requests).map(
             move |PendingAppend { mut request, may_bundle, response: reply }| {
                 sequence += 1;
                 request.sequence = sequence;
@@ -99,40 +96,52 @@ impl StreamDrive {
                 (request, may_bundle)
             },
         );
-        let outgoing =
-            numbered.ready_chunks(BUNDLE_REQUESTS_MAX).flat_map(|ready| stream::iter(bundled(ready)));
+        let messages = numbered_requests
+            .ready_chunks(BUNDLE_REQUESTS_MAX)
+            .flat_map(|ready| stream::iter(bundle_requests(ready)));
         let mut client = IngestClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        let responses = client.append(outgoing).await;
-        let mut responses = responses.map_err(|status| status.message().to_owned())?.into_inner();
-        while let Some(response) = responses.message().await.map_err(|status| status.message().to_owned())? {
-            let reply = broken.0.lock().as_mut().and_then(|waiting| waiting.remove(&response.sequence));
-            if let Some(reply) = reply {
-                // The caller may have stopped waiting; then the response is dropped.
-                drop(reply.send(response));
-            }
-        }
-        Ok(())
+        let status = match client.append(messages).await {
+            Ok(mut responses) => loop {
+                match responses.get_mut().message().await {
+                    Ok(Some(response)) => deliver_response(&break_guard.0, response),
+                    Ok(None) => return,
+                    Err(status) => break status,
+                }
+            },
+            Err(status) => status,
+        };
+        // The callers retry, and report an error only if no other replica takes their batches.
+        debug!(address, error = status.message(), "append stream failed");
     }
 }
 
-/// Returns the messages for some requests, in their order.
-fn bundled(requests: Vec<(AppendRequest, bool)>) -> Vec<AppendRequest> {
+/// Hands a response to the caller that waits for it. Shards commit independently, so responses come in any order.
+fn deliver_response(waiting: &WaitingAppends, response: AppendResponse) {
+    let reply = waiting.lock().as_mut().and_then(|waiting| waiting.remove(&response.sequence));
+    if let Some(reply) = reply {
+        // The caller may have stopped waiting; then the response is dropped.
+        drop(reply.send(response));
+    }
+}
+
+/// Packs neighbouring requests that allow it into one message. The order is kept, so no batch overtakes an earlier one.
+fn bundle_requests(requests: Vec<(AppendRequest, bool)>) -> Vec<AppendRequest> {
     let mut requests = requests.into_iter().peekable();
     let mut messages = Vec::new();
     while let Some((first, may_bundle)) = requests.next() {
-        let mut bundled = vec![first];
+        let mut bundle = vec![first];
         while let Some((next, _)) = requests.next_if(|(_, may_follow)| may_bundle && *may_follow) {
-            bundled.push(next);
+            bundle.push(next);
         }
-        let size_bytes: usize = bundled.iter().map(|request| request.batch.len()).sum();
+        let size_bytes: usize = bundle.iter().map(|request| request.batch.len()).sum();
         if may_bundle && batch::PACKED_BYTES.contains(&size_bytes) {
-            let batch = batch::pack_all(bundled.iter().map(|request| request.batch.as_ref()));
-            bundled.iter_mut().for_each(|request| request.batch.clear());
-            messages.push(AppendRequest { batch, bundled, ..AppendRequest::default() });
+            let batch = batch::pack_all(bundle.iter().map(|request| request.batch.as_ref()));
+            bundle.iter_mut().for_each(|request| request.batch.clear());
+            messages.push(AppendRequest { batch, bundled: bundle, ..AppendRequest::default() });
         } else {
-            messages.append(&mut bundled);
+            messages.append(&mut bundle);
         }
     }
     messages
@@ -153,7 +162,7 @@ mod tests {
         let request = |(sequence, may_bundle)| {
             (AppendRequest { sequence, batch: batch.clone(), ..AppendRequest::default() }, may_bundle)
         };
-        let messages = bundled((1..).zip([true, true, false, true]).map(request).collect());
+        let messages = bundle_requests((1..).zip([true, true, false, true]).map(request).collect());
         let sequences = |message: &AppendRequest| {
             (message.sequence, message.bundled.iter().map(|request| request.sequence).collect())
         };

@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 
 use hashbrown::HashTable;
 use model::{SeriesRef, ShardId};
-use storage::SeriesLabels;
+use storage::{InvalidLabels, SeriesLabels};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use crate::forms::StoredForm;
@@ -64,10 +64,10 @@ impl KnownLocation {
         labels: SeriesLabels,
         form: &StoredForm,
         recoveries: u32,
-    ) -> Result<SeriesHandle, String> {
+    ) -> Result<SeriesHandle, InvalidLabels> {
         let hash = match known {
             Some(known) => known.hash,
-            None => form.apply(labels.decode().map_err(|error| error.to_string())?).stable_hash(),
+            None => form.apply(labels.decode()?).stable_hash(),
         };
         Ok(SeriesHandle::with_location(labels, form.clone(), hash, known.map(Self::location), recoveries))
     }
@@ -272,7 +272,9 @@ mod tests {
 
     #[test]
     fn labels_that_do_not_decode_have_no_handle() {
-        let reason = KnownLocation::handle(None, sent("bad"), &StoredForm::default(), 0).err();
+        let reason = KnownLocation::handle(None, sent("bad"), &StoredForm::default(), 0)
+            .err()
+            .map(|error| error.to_string());
         assert_eq!(reason.as_deref(), Some("bad labels"));
     }
 

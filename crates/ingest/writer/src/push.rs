@@ -1,14 +1,21 @@
-//! Writes of series by labels: resolves them to handles and remembers where they are stored.
+//! Turns the series of a push into handles, and remembers where each is stored.
 //!
-//! A scraper keeps the handles of its series; a push sends labels each time. Here they become handles, in the order
-//! sent.
+//! A scraper keeps the handles of its series, but a push sends all labels each time. Decoding, hashing and forwarding them
+//! again would be most of its cost, so the writer keeps a cache:
+//! 1. Before the append, each series is looked up by a fingerprint of its labels as they were sent. A hit gives its *location*,
+//!    which is its shard and its reference there. Only the labels of a miss are decoded and checked.
+//! 2. After the append, the locations that the shards have returned go into the cache.
+//!
+//! An outdated location does no harm: the shard reports the reference as unknown, and gets the labels.
+//!
+//! The *form* of a series says which of the cluster's external labels are left out when it is stored (`forms`).
 
 use std::sync::Arc;
 
 use cluster::ControlState;
 use model::{FloatHistogram, TimestampMs};
 use parking_lot::Mutex;
-use storage::{AppendOutcome, SeriesWrite, WriteRequest};
+use storage::{AppendOutcome, InvalidLabels, SeriesLabels, SeriesWrite, WriteRequest};
 
 use crate::forms::{StoredForm, StoredForms};
 use crate::handle::{HandleExemplar, HandleSample, SeriesHandle, SeriesLocation, WideValue};
@@ -17,17 +24,34 @@ use crate::parts::AppendData;
 
 /// Known locations of series from earlier pushes.
 pub(crate) struct PushedSeriesLocations {
-    known: Mutex<KnownSeries>,
-    /// Seed of the fingerprints in `known`.
+    cache: Mutex<KnownSeries>,
+    /// The seed of the fingerprints in `cache`.
     seed: u64,
-    /// The ids of the last two forms, the present one first.
-    forms: Mutex<[u64; 2]>,
+    forms: Mutex<FormHistory>,
+}
+
+/// The ids of the last two forms in which series were stored.
+#[derive(Default)]
+struct FormHistory {
+    current: u64,
+    previous: u64,
+}
+
+impl FormHistory {
+    /// Makes a form the current one, and returns the id of the form that was used before it.
+    fn switch_to(&mut self, form: &StoredForm) -> u64 {
+        if self.current != form.id {
+            self.previous = self.current;
+            self.current = form.id;
+        }
+        self.previous
+    }
 }
 
 impl Default for PushedSeriesLocations {
     fn default() -> Self {
-        let known = KnownSeries::default();
-        Self { seed: known.seed(), known: Mutex::new(known), forms: Mutex::default() }
+        let cache = KnownSeries::default();
+        Self { seed: cache.seed(), cache: Mutex::new(cache), forms: Mutex::default() }
     }
 }
 
@@ -35,8 +59,14 @@ impl Default for PushedSeriesLocations {
 pub(crate) struct PushedSeries {
     fingerprint: LabelsFingerprint,
     handle: SeriesHandle,
-    /// Location known before the push.
-    known: Option<SeriesLocation>,
+    /// What the cache had before the append.
+    cached_location: Option<SeriesLocation>,
+}
+
+impl PushedSeries {
+    fn has_new_location(&self) -> bool {
+        self.handle.location() != self.cached_location
+    }
 }
 
 impl PushedSeriesLocations {
@@ -48,13 +78,13 @@ impl PushedSeriesLocations {
         outcome: &mut AppendOutcome,
     ) -> (AppendData, Vec<PushedSeries>) {
         let forms = StoredForms::new(state, || request.series.iter().filter_map(oldest_ms).min());
-        let (mut data, pushed) = self.resolve(request, &forms.first, state.recoveries(), outcome);
+        let (mut data, series) = self.resolve(request, &forms.first, state.recoveries(), outcome);
         forms.apply(&mut data);
-        (data, pushed)
+        (data, series)
     }
 
-    /// Resolves pushed series to handles; counts those whose labels cannot be stored. Also returns the others, for
-    /// [`Self::learn`].
+    /// Returns the data to append, in the order in which it was sent, and its series for [`Self::remember_locations`].
+    /// A series whose labels cannot be stored is left out, and counted in `outcome`.
     fn resolve(
         &self,
         request: WriteRequest,
@@ -62,69 +92,76 @@ impl PushedSeriesLocations {
         recoveries: u32,
         outcome: &mut AppendOutcome,
     ) -> (AppendData, Vec<PushedSeries>) {
-        let WriteRequest { series, metadata } = request;
-        // With another seed, locations from before a recovery or of another form are not found, and age out.
-        let seed_of = |form_id: u64| self.seed ^ u64::from(recoveries) ^ form_id;
-        let seed = seed_of(form.id);
-        let seed_before = seed_of(self.form_before(form));
+        let WriteRequest { series: writes, metadata } = request;
+        let previous_form_id = self.forms.lock().switch_to(form);
+        let seed = self.derive_seed(form.id, recoveries);
+        let previous_seed = self.derive_seed(previous_form_id, recoveries);
+        // All pushes share the cache, so the hashing is done before it is locked.
         let fingerprints: Vec<LabelsFingerprint> =
-            series.iter().map(|series| fingerprint(&series.labels, seed)).collect();
-        let count = |series: &SeriesWrite| series.samples.len() + series.histograms.len();
-        let mut samples = Vec::with_capacity(series.iter().map(count).sum());
-        let mut pushed = Vec::with_capacity(series.len());
+            writes.iter().map(|write| fingerprint(&write.labels, seed)).collect();
+        let cache_entries = self.find_locations(&fingerprints);
+
+        let sample_count = writes.iter().map(|write| write.samples.len() + write.histograms.len()).sum();
+        let mut samples = Vec::with_capacity(sample_count);
         let mut exemplars = Vec::new();
-        let mut remembered = self.known.lock();
-        let known: Vec<Option<KnownLocation>> =
-            fingerprints.iter().map(|series| remembered.find(*series)).collect();
-        drop(remembered);
-        for (series, (fingerprint, known)) in series.into_iter().zip(fingerprints.into_iter().zip(known)) {
-            let SeriesWrite { labels, samples: floats, histograms, starts, is_delta, exemplars: own } =
-                series;
-            let is_renamed = known.is_none()
-                && seed_before != seed
-                && self.known.lock().find(crate::known::fingerprint(&labels, seed_before)).is_some();
-            match KnownLocation::handle(known, labels, form, recoveries) {
-                Ok(handle) => {
-                    handle.set_renamed(is_renamed);
-                    let before = samples.len();
-                    push_samples(&mut samples, &handle, floats, histograms, &starts);
-                    if is_delta {
-                        mark_deltas(&mut samples[before..]);
-                    }
-                    let exemplar = |exemplar| HandleExemplar { series: handle.clone(), exemplar };
-                    exemplars.extend(own.into_iter().map(exemplar));
-                    pushed.push(PushedSeries {
-                        fingerprint,
-                        handle,
-                        known: known.map(KnownLocation::location),
-                    });
-                }
-                Err(reason) => {
+        let mut series = Vec::with_capacity(writes.len());
+        for ((write, fingerprint), cache_entry) in writes.into_iter().zip(fingerprints).zip(cache_entries) {
+            // A series that was stored in the previous form is new to its shard, but limits must not refuse it (`moved`).
+            let is_renamed = cache_entry.is_none()
+                && previous_seed != seed
+                && self.is_cached(&write.labels, previous_seed);
+            let handle = match KnownLocation::handle(cache_entry, write.labels, form, recoveries) {
+                Ok(handle) => handle,
+                // One invalid series must not cost the sender the others.
+                Err(InvalidLabels(reason)) => {
                     outcome.invalid_series += 1;
                     outcome.first_invalid.get_or_insert(reason);
+                    continue;
                 }
+            };
+            handle.set_renamed(is_renamed);
+            let first_sample = samples.len();
+            add_samples(&mut samples, &handle, write.samples, write.histograms);
+            set_starts(&mut samples[first_sample..], &write.starts);
+            if write.is_delta {
+                mark_deltas(&mut samples[first_sample..]);
             }
+            for exemplar in write.exemplars {
+                exemplars.push(HandleExemplar { series: handle.clone(), exemplar });
+            }
+            let cached_location = cache_entry.map(KnownLocation::location);
+            series.push(PushedSeries { fingerprint, handle, cached_location });
         }
-        (AppendData { samples, exemplars, metadata }, pushed)
+        (AppendData { samples, exemplars, metadata }, series)
     }
 
-    /// Notes the present form, and returns the id of the one before it.
-    fn form_before(&self, form: &StoredForm) -> u64 {
-        let mut forms = self.forms.lock();
-        if forms[0] != form.id {
-            *forms = [form.id, forms[0]];
-        }
-        forms[1]
+    /// Returns the seed of fingerprints. Locations of another form, or from before a recovery, have another seed. So they are not
+    /// found, and age out of the cache.
+    fn derive_seed(&self, form_id: u64, recoveries: u32) -> u64 {
+        self.seed ^ u64::from(recoveries) ^ form_id
     }
 
-    /// Remembers the locations learned by an append.
-    pub(crate) fn learn(&self, pushed: &[PushedSeries]) {
-        let mut learned = pushed.iter().filter(|pushed| pushed.handle.location() != pushed.known).peekable();
-        if learned.peek().is_none() {
+    /// Looks up all series of a push under one lock.
+    fn find_locations(&self, fingerprints: &[LabelsFingerprint]) -> Vec<Option<KnownLocation>> {
+        let mut cache = self.cache.lock();
+        fingerprints.iter().map(|fingerprint| cache.find(*fingerprint)).collect()
+    }
+
+    fn is_cached(&self, labels: &SeriesLabels, seed: u64) -> bool {
+        self.cache.lock().find(fingerprint(labels, seed)).is_some()
+    }
+
+    /// Caches the locations that an append has given to the handles of these series.
+    pub(crate) fn remember_locations(&self, series: &[PushedSeries]) {
+        let mut changes = series.iter().filter(|series| series.has_new_location()).peekable();
+        // Most pushes have no new series, and need not take the lock.
+        if changes.peek().is_none() {
             return;
         }
-        let mut known = self.known.lock();
-        learned.for_each(|pushed| known.learn(pushed.fingerprint, &pushed.handle));
+        let mut cache = self.cache.lock();
+        for series in changes {
+            cache.learn(series.fingerprint, &series.handle);
+        }
     }
 }
 
@@ -134,23 +171,20 @@ fn oldest_ms(series: &SeriesWrite) -> Option<TimestampMs> {
     floats.chain(histograms).chain(series.exemplars.iter().map(|exemplar| exemplar.time_ms)).min()
 }
 
-/// Appends the samples of one series.
-fn push_samples(
+/// Adds the floats of one series to `samples`, and then its histograms.
+fn add_samples(
     samples: &mut Vec<HandleSample>,
     handle: &SeriesHandle,
     floats: Vec<(TimestampMs, f64)>,
     histograms: Vec<(TimestampMs, Arc<FloatHistogram>)>,
-    starts: &[(TimestampMs, TimestampMs)],
 ) {
-    let before = samples.len();
-    let float = |(time_ms, value)| HandleSample::float(handle.clone(), time_ms, value);
-    samples.extend(floats.into_iter().map(float));
-    let histogram = |(time_ms, histogram)| HandleSample {
+    samples.extend(
+        floats.into_iter().map(|(time_ms, value)| HandleSample::float(handle.clone(), time_ms, value)),
+    );
+    samples.extend(histograms.into_iter().map(|(time_ms, histogram)| HandleSample {
         wide: Some(Box::new(WideValue { histogram: Some(histogram), ..WideValue::default() })),
         ..HandleSample::float(handle.clone(), time_ms, 0.0)
-    };
-    samples.extend(histograms.into_iter().map(histogram));
-    set_starts(&mut samples[before..], starts);
+    }));
 }
 
 fn mark_deltas(samples: &mut [HandleSample]) {
@@ -206,7 +240,7 @@ mod tests {
             assert_eq!(handle.hash(), handle.labels().stable_hash());
             let seen = (handle.labels().to_string(), handle.is_kept(), handle.is_renamed());
             handle.set_location(Some((ShardId(1), SeriesRef(7))));
-            locations.learn(&pushed);
+            locations.remember_locations(&pushed);
             seen
         };
         let labels = [("cluster".to_owned(), "eu".to_owned())].into();
@@ -231,7 +265,7 @@ mod tests {
         let location = Some((ShardId(1), SeriesRef(7)));
         let first = push(1);
         first[0].handle.set_location(location);
-        locations.learn(&first);
+        locations.remember_locations(&first);
         assert_eq!(push(2)[0].handle.location(), None);
         let handle = push(1).remove(0).handle;
         handle.forget_lost_location(1);

@@ -1,5 +1,11 @@
-//! Appends samples to their shards, and repeats what a shard could not take: series whose references it has dropped, and samples
-//! that belong to a newer shard.
+//! Appends samples to their shards. Three nested loops repeat what could not be stored, all within one deadline:
+//!
+//! 1. `append_to_shards` divides the samples by the shard map, and again if a shard has split meanwhile.
+//! 2. `append_parts` encodes the batch of one shard, and again with labels for series whose references the shard has dropped.
+//! 3. `send` delivers one batch, and again if the leader fails.
+//!
+//! An append is not atomic. When one shard fails, the others keep their samples, and the caller gets an error. It may then
+//! repeat the whole append, because a sample that is sent twice is stored once.
 
 mod reserve;
 mod send;
@@ -22,7 +28,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use self::send::{BatchResponse, SampleOrigin};
+use self::send::{BatchHeader, BatchResponse, SampleOrigin};
 use crate::append_stream::AppendStream;
 use crate::budget::WriterBudget;
 use crate::encode::encode;
@@ -32,6 +38,10 @@ use crate::moved::moved_series;
 use crate::parts::{AppendData, ShardPart, divide};
 use crate::push::PushedSeriesLocations;
 use crate::refusals::summarize;
+
+/// How often the samples for one shard are encoded. The second batch has labels in place of references that the shard had
+/// dropped, so needing more than this would mean a bug in the shard.
+const ENCODINGS_MAX: usize = 3;
 
 /// Limits of a writer.
 #[derive(Clone, Copy, Debug)]
@@ -69,12 +79,15 @@ pub struct ShardWriter {
     session: Arc<ClusterSession>,
     config: WriterConfig,
     metrics: WriterMetrics,
+    /// The stream to each ingester, by address, with the path that it takes.
     streams: Mutex<HashMap<String, (PeerPath, AppendStream)>>,
-    drives: mpsc::UnboundedSender<BoxFuture<'static, ()>>,
-    pending_drives: Mutex<Option<mpsc::UnboundedReceiver<BoxFuture<'static, ()>>>>,
+    /// Hands the task of each new stream to [`Self::run`], so that a stream outlives the append that opened it.
+    stream_tasks: mpsc::UnboundedSender<BoxFuture<'static, ()>>,
+    /// Taken by [`Self::run`].
+    task_receiver: Mutex<Option<mpsc::UnboundedReceiver<BoxFuture<'static, ()>>>>,
     leaders: GroupLeaders<ShardId>,
     budget: WriterBudget,
-    pushes: PushedSeriesLocations,
+    pushed_series: PushedSeriesLocations,
 }
 
 /// Result of appending to one shard.
@@ -89,17 +102,17 @@ pub enum ShardAppend {
 impl ShardWriter {
     /// Creates a writer; [`ShardWriter::run`] runs its streams.
     pub fn new(session: Arc<ClusterSession>, config: WriterConfig, metrics: WriterMetrics) -> Arc<Self> {
-        let (drives, pending) = mpsc::unbounded_channel();
+        let (stream_tasks, task_receiver) = mpsc::unbounded_channel();
         Arc::new(Self {
             session,
             budget: WriterBudget::new(config.in_flight_bytes_max, metrics.in_flight_bytes.clone()),
             config,
             metrics,
             streams: Mutex::default(),
-            drives,
-            pending_drives: Mutex::new(Some(pending)),
+            stream_tasks,
+            task_receiver: Mutex::new(Some(task_receiver)),
             leaders: GroupLeaders::default(),
-            pushes: PushedSeriesLocations::default(),
+            pushed_series: PushedSeriesLocations::default(),
         })
     }
 
@@ -108,12 +121,12 @@ impl ShardWriter {
     /// # Panics
     /// If called twice.
     pub async fn run(self: Arc<Self>, shutdown: CancellationToken) {
-        let mut pending = self.pending_drives.lock().take().expect("a writer is run once");
-        let mut drives = JoinSet::new();
+        let mut new_tasks = self.task_receiver.lock().take().expect("a writer is run once");
+        let mut tasks = JoinSet::new();
         loop {
             tokio::select! {
-                Some(drive) = pending.recv() => { drives.spawn(drive); }
-                Some(_) = drives.join_next() => {}
+                Some(task) = new_tasks.recv() => { tasks.spawn(task); }
+                Some(_) = tasks.join_next() => {}
                 () = shutdown.cancelled() => return,
             }
         }
@@ -123,29 +136,31 @@ impl ShardWriter {
     pub fn canonicalize(&self, data: &mut AppendData) {
         let state = self.session.state();
         let times = data.samples.iter().map(|sample| sample.time_ms);
-        let times = times.chain(data.exemplars.iter().map(|of| of.exemplar.time_ms));
+        let times = times.chain(data.exemplars.iter().map(|entry| entry.exemplar.time_ms));
         StoredForms::new(&state, || times.min()).apply(data);
     }
 
     /// Appends to all shards that own something of the data.
-    async fn append_everywhere(&self, data: AppendData) -> Result<AppendOutcome, StorageError> {
+    async fn append_to_shards(&self, data: AppendData) -> Result<AppendOutcome, StorageError> {
         let deadline = Instant::now() + self.config.deadline;
         let mut total = AppendOutcome::default();
-        let mut rest = data;
+        let mut remainder = data;
         loop {
-            let parts = divide(&self.session.state().shard_map, rest).map_err(|_| unplaced())?;
+            let parts = divide(&self.session.state().shard_map, remainder).map_err(|_| unplaced())?;
             let appends = parts
                 .iter()
                 .map(|part| self.append_parts(part.shard, vec![part], SampleOrigin::Pushed, deadline));
+            // A shard that fails does not cancel the appends to the others.
             let results = join_all(appends).await;
-            rest = AppendData::default();
+            remainder = AppendData::default();
             for (part, result) in parts.into_iter().zip(results) {
                 match result? {
                     ShardAppend::Appended(outcome) => total.merge(outcome),
-                    ShardAppend::Misplaced => rest.extend(part.data),
+                    // This process has the new shard map by now, so the next pass finds the right shards.
+                    ShardAppend::Misplaced => remainder.extend(part.data),
                 }
             }
-            if rest.is_empty() {
+            if remainder.is_empty() {
                 return Ok(total);
             }
         }
@@ -165,6 +180,7 @@ impl ShardWriter {
         self.append_parts(shard, parts, SampleOrigin::Scraped, deadline).await
     }
 
+    /// Appends parts of one shard as one batch, and repeats the samples whose series the shard no longer knows.
     async fn append_parts(
         &self,
         shard: ShardId,
@@ -172,44 +188,48 @@ impl ShardWriter {
         origin: SampleOrigin,
         deadline: Instant,
     ) -> Result<ShardAppend, StorageError> {
-        let newest = parts.iter().map(|part| part.newest).min().unwrap_or(ShardId(0));
+        let newest_shard = parts.iter().map(|part| part.newest).min().unwrap_or(ShardId(0));
         let mut samples: Vec<&HandleSample> = parts.iter().flat_map(|part| &part.data.samples).collect();
         let mut exemplars: Vec<&HandleExemplar> =
             parts.iter().flat_map(|part| &part.data.exemplars).collect();
         let mut metadata: Vec<&MetricMetadata> = parts.iter().flat_map(|part| &part.data.metadata).collect();
         let recoveries = self.recoveries();
         samples.iter().for_each(|sample| sample.series.forget_lost_location(recoveries));
-        self.declare_moved(shard, newest, recoveries, &samples, deadline).await?;
+        let header = BatchHeader { shard, newest_shard, recoveries, origin };
+        self.declare_moved(header, &samples, deadline).await?;
         let begun_ms = self.session.state().shard_map.begun_ms(shard).unwrap_or(TimestampMs::MIN);
         let mut total = AppendOutcome::default();
-        // The second round sends labels for references that the shard had dropped; a third round would mean a bug in
-        // the shard.
-        for _round in 0..3 {
-            let (bytes, declared) = encode(shard, begun_ms, &samples, &exemplars, &metadata);
-            let (outcome, refusals) =
-                match self.send(shard, newest, recoveries, bytes, origin, deadline).await? {
-                    BatchResponse::Taken(outcome, refusals) => (outcome, refusals),
-                    BatchResponse::Misplaced(known) => {
-                        self.metrics.retries.inc();
-                        self.know(known, deadline).await?;
-                        return Ok(ShardAppend::Misplaced);
-                    }
-                };
-            remember_locations(shard, &declared, &outcome);
-            let unknown: Vec<&HandleSample> =
-                outcome.unknown_samples.iter().filter_map(|at| samples.get(*at as usize).copied()).collect();
+        for _ in 0..ENCODINGS_MAX {
+            let (bytes, declared_series) = encode(shard, begun_ms, &samples, &exemplars, &metadata);
+            let (outcome, refusals) = match self.send_batch(header, bytes, deadline).await? {
+                BatchResponse::Applied(outcome, refusals) => (outcome, refusals),
+                BatchResponse::Misplaced(new_shard) => {
+                    self.metrics.retries.inc();
+                    // With the old shard map, the caller would only make the same batch again.
+                    self.wait_for_shard(new_shard, deadline).await?;
+                    return Ok(ShardAppend::Misplaced);
+                }
+            };
+            remember_locations(shard, &declared_series, &outcome);
+            let unknown_samples: Vec<&HandleSample> = outcome
+                .unknown_samples
+                .iter()
+                .filter_map(|position| samples.get(*position as usize).copied())
+                .collect();
             total.merge(summarize(&outcome, &samples, refusals));
-            if unknown.is_empty() {
+            if unknown_samples.is_empty() {
                 self.metrics.samples.inc_by(total.accepted + total.duplicate);
                 self.metrics.refused.inc_by(total.refused());
                 return Ok(ShardAppend::Appended(total));
             }
-            unknown.iter().for_each(|sample| sample.series.set_location(None));
+            // The head has dropped these series since their last sample. Without a location, they are sent with their labels.
+            unknown_samples.iter().for_each(|sample| sample.series.set_location(None));
             self.metrics.relabelled.inc();
             // Their exemplars arrived before the shard knew the series.
-            let series: HashSet<u64> = unknown.iter().map(|sample| sample.series.hash()).collect();
+            let series: HashSet<u64> = unknown_samples.iter().map(|sample| sample.series.hash()).collect();
             exemplars.retain(|exemplar| series.contains(&exemplar.series.hash()));
-            (samples, metadata) = (unknown, Vec::new());
+            samples = unknown_samples;
+            metadata.clear();
         }
         Err(StorageError::new(ErrorKind::Internal, format!("shard {shard} does not accept declared series")))
     }
@@ -217,44 +237,45 @@ impl ShardWriter {
     /// Adds the series that have moved to their new shard, regardless of its limits. See [`crate::moved`].
     async fn declare_moved(
         &self,
-        shard: ShardId,
-        newest: ShardId,
-        recoveries: u32,
+        header: BatchHeader,
         samples: &[&HandleSample],
         deadline: Instant,
     ) -> Result<(), StorageError> {
-        let moved = {
+        let shard = header.shard;
+        let handles = {
             let state = self.session.state();
             let Some(settings) = &state.settings else { return Ok(()) };
             moved_series(&state.shard_map, settings.block_duration_ms, shard, samples)
         };
-        if moved.is_empty() {
+        if handles.is_empty() {
             return Ok(());
         }
         let mut builder = BatchBuilder::new();
-        for series in &moved {
+        for series in &handles {
             builder.declare(&series.labels());
         }
         let batch = builder.finish();
+        let header = BatchHeader { origin: SampleOrigin::Pushed, ..header };
         // A batch without samples is never misplaced.
-        let response = self.send(shard, newest, recoveries, batch, SampleOrigin::Pushed, deadline).await?;
-        if let BatchResponse::Taken(outcome, _) = response {
-            remember_locations(shard, &moved, &outcome);
+        let response = self.send_batch(header, batch, deadline).await?;
+        if let BatchResponse::Applied(outcome, _) = response {
+            remember_locations(shard, &handles, &outcome);
         }
         Ok(())
     }
 
     /// Waits until this process knows that a shard has begun.
-    async fn know(&self, shard: ShardId, deadline: Instant) -> Result<(), StorageError> {
+    async fn wait_for_shard(&self, shard: ShardId, deadline: Instant) -> Result<(), StorageError> {
         let mut states = self.session.watch();
-        let known = states.wait_for(|state| state.shard_map.newest() >= shard);
-        if matches!(timeout_at(deadline, known).await, Ok(Ok(_))) {
+        let arrival = states.wait_for(|state| state.shard_map.newest() >= shard);
+        if matches!(timeout_at(deadline, arrival).await, Ok(Ok(_))) {
             return Ok(());
         }
         let text = format!("series now belong to shard {shard}, which this process does not know yet");
         Err(StorageError::new(ErrorKind::Unavailable, text))
     }
 
+    /// Returns how often the cluster has been restored from its bucket, as far as this process knows.
     fn recoveries(&self) -> u32 {
         self.session.state().recoveries()
     }
@@ -264,11 +285,11 @@ impl ShardWriter {
 impl Appender for ShardWriter {
     async fn append(&self, request: WriteRequest) -> Result<AppendOutcome, StorageError> {
         let mut outcome = AppendOutcome::default();
-        let (data, pushed) = self.pushes.resolve_by_time(request, &self.session.state(), &mut outcome);
-        let appended = self.append_everywhere(data).await;
+        let (data, series) = self.pushed_series.resolve_by_time(request, &self.session.state(), &mut outcome);
+        let result = self.append_to_shards(data).await;
         // Even a failed append may have stored some series and returned their locations.
-        self.pushes.learn(&pushed);
-        outcome.merge(appended?);
+        self.pushed_series.remember_locations(&series);
+        outcome.merge(result?);
         Ok(outcome)
     }
 }

@@ -65,6 +65,15 @@ pub(super) fn keep_own(caller: &Caller, series: &mut Vec<SeriesWrite>) -> Option
     refusal
 }
 
+/// Why a series cannot be stored as the caller's.
+#[derive(Debug, thiserror::Error)]
+enum OwnershipError {
+    #[error(transparent)]
+    OtherTenant(#[from] access::ForeignValue),
+    #[error("its labels cannot be read")]
+    UnreadableLabels,
+}
+
 struct SeriesLabeller<'a> {
     caller: &'a Caller,
     label: &'a str,
@@ -75,12 +84,11 @@ struct SeriesLabeller<'a> {
 }
 
 impl SeriesLabeller<'_> {
-    fn apply(&mut self, labels: &mut SeriesLabels) -> Result<(), String> {
+    fn apply(&mut self, labels: &mut SeriesLabels) -> Result<(), OwnershipError> {
         let caller = self.caller;
-        let to_add = |given: &str| caller.value_to_add(given).map_err(|error| error.to_string());
         match labels {
             SeriesLabels::Set(set) => {
-                if let Some(value) = to_add(set.get(self.label))? {
+                if let Some(value) = caller.value_to_add(set.get(self.label))? {
                     let mut builder = set.to_builder();
                     builder.set(self.label, value);
                     *set = builder.build();
@@ -88,18 +96,20 @@ impl SeriesLabeller<'_> {
             }
             // The bytes themselves change, since the writer takes equal bytes for the same series.
             SeriesLabels::Sent(sent) => {
-                let (given, location) = match self.name.find(&sent.bytes) {
-                    Some(_) => find(&sent.bytes, self.label).ok_or("its labels cannot be read")?,
+                let (given, field_range) = match self.name.find(&sent.bytes) {
+                    Some(_) => find(&sent.bytes, self.label).ok_or(OwnershipError::UnreadableLabels)?,
                     None => ("", 0..0),
                 };
-                if let Some(value) = to_add(given)? {
+                if let Some(value) = caller.value_to_add(given)? {
                     self.encode_field(value);
                     let size = sent.bytes.len() + self.field.len();
                     if self.buffer.capacity() < size {
                         self.buffer = BytesMut::with_capacity(size.max(BUFFER_BYTES));
                     }
                     // Ours comes first, so that no field that is cut short can swallow it.
-                    for part in [&self.field, &sent.bytes[..location.start], &sent.bytes[location.end..]] {
+                    for part in
+                        [&self.field, &sent.bytes[..field_range.start], &sent.bytes[field_range.end..]]
+                    {
                         self.buffer.extend_from_slice(part);
                     }
                     sent.bytes = self.buffer.split().freeze();
@@ -125,13 +135,13 @@ impl SeriesLabeller<'_> {
 /// refused when it is decoded.
 fn find<'a>(run: &'a [u8], label: &str) -> Option<(&'a str, Range<usize>)> {
     let mut found = None;
-    let read_whole = visit_labels(run, |(name, value), location| {
-        found = (name == label.as_bytes()).then_some((value, location));
+    let read_whole = visit_labels(run, |(name, value), field_range| {
+        found = (name == label.as_bytes()).then_some((value, field_range));
         found.is_none().then_some(())
     });
     match found {
         // Without the empty field, a second one would stand beside ours, and be refused too.
-        Some((value, location)) => Some((std::str::from_utf8(value).ok()?, location)),
+        Some((value, field_range)) => Some((std::str::from_utf8(value).ok()?, field_range)),
         None => read_whole.map(|()| ("", 0..0)),
     }
 }

@@ -19,43 +19,87 @@ const GROUP_LABELS_MAX: usize = 1024;
 /// labels of a histogram for each bucket.
 const LABELS_BYTES_MAX: usize = 4 * super::BODY_BYTES_MAX;
 
+/// Why a request cannot be read. It changes nothing in its group. The messages are Pushgateway's where it has one.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum ReadError {
+    #[error("the path is not valid UTF-8: {}", quote(.0))]
+    PathEncoding(String),
+    #[error("invalid base64 encoding in job name {}", quote(.0))]
+    JobEncoding(String),
+    #[error("odd number of components in label string {}", quote(.0))]
+    OddComponents(String),
+    #[error("improper label name {}", quote(.0))]
+    LabelName(String),
+    #[error("invalid base64 encoding for label {name}={}", quote(.value))]
+    LabelEncoding { name: String, value: String },
+    #[error("job name is required")]
+    NoJob,
+    #[error("the path has {0} labels, more than the {GROUP_LABELS_MAX} allowed")]
+    TooManyLabels(usize),
+    #[error(transparent)]
+    Parse(#[from] scrape::ParseError),
+    #[error("refused: a group of {0} bytes, at most {GROUP_BYTES_MAX} are kept")]
+    GroupTooLarge(usize),
+    #[error("refused: a group of at least {0} bytes, at most {GROUP_BYTES_MAX} are kept")]
+    SamplesTooLarge(usize),
+    #[error(
+        "the labels of all series take more than the {LABELS_BYTES_MAX} bytes allowed: push fewer series"
+    )]
+    LabelsTooLarge,
+}
+
+/// Why metrics that were read cannot be kept. The group records that as a failed push.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum InvalidMetrics {
+    #[error("pushed metrics must not have timestamps")]
+    Timestamp,
+    #[error(
+        "collected metric {} {} was collected before with the same name and label values",
+        quote(.0.metric_name()),
+        .0.without(&[METRIC_NAME])
+    )]
+    RepeatedSeries(LabelSet),
+    #[error("gathered metric family {name} has type {} but should have {}", .found.as_str(), .expected.as_str())]
+    TypeConflict { name: String, found: MetricType, expected: MetricType },
+}
+
 /// Reads the labels of a group from a path; `None` when it is not one of a group.
 ///
 /// # Errors
 /// Pushgateway's message when the path is invalid.
-pub(super) fn group_labels(path: &str) -> Result<Option<GroupLabels>, String> {
+pub(super) fn group_labels(path: &str) -> Result<Option<GroupLabels>, ReadError> {
     let decoded = percent_encoding::percent_decode_str(path).decode_utf8();
-    let path = decoded.map_err(|_| format!("the path is not valid UTF-8: {}", quote(path)))?;
+    let path = decoded.map_err(|_| ReadError::PathEncoding(path.to_owned()))?;
     let Some(rest) = path.strip_prefix("/metrics/job") else { return Ok(None) };
     let encoded = rest.strip_prefix(BASE64_SUFFIX);
     let Some(rest) = encoded.unwrap_or(rest).strip_prefix('/') else { return Ok(None) };
     let (job, others) = rest.split_once('/').unwrap_or((rest, ""));
     let job = match encoded {
         None => job.to_owned(),
-        Some(_) => {
-            decode(job).ok_or_else(|| format!("invalid base64 encoding in job name {}", quote(job)))?
-        }
+        Some(_) => decode(job).ok_or_else(|| ReadError::JobEncoding(job.to_owned()))?,
     };
     let components: Vec<&str> = if others.is_empty() { Vec::new() } else { others.split('/').collect() };
     let (pairs, odd) = components.as_chunks::<2>();
     if !odd.is_empty() {
-        return Err(format!("odd number of components in label string {}", quote(&format!("/{others}"))));
+        return Err(ReadError::OddComponents(format!("/{others}")));
     }
     let mut labels = GroupLabels::new();
     for [given, value] in pairs {
         let name = given.strip_suffix(BASE64_SUFFIX).unwrap_or(given);
         if !is_legacy_label_name(name) || name.starts_with("__") {
-            return Err(format!("improper label name {}", quote(name)));
+            return Err(ReadError::LabelName(name.to_owned()));
         }
         let value = match name == *given {
             true => (*value).to_owned(),
-            false => decode(value)
-                .ok_or_else(|| format!("invalid base64 encoding for label {name}={}", quote(value)))?,
+            false => decode(value).ok_or_else(|| ReadError::LabelEncoding {
+                name: name.to_owned(),
+                value: (*value).to_owned(),
+            })?,
         };
         labels.insert(name.to_owned(), value);
     }
     if job.is_empty() {
-        return Err("job name is required".to_owned());
+        return Err(ReadError::NoJob);
     }
     labels.insert("job".to_owned(), job);
     Ok(Some(labels))
@@ -79,9 +123,9 @@ pub(super) fn families(
     format: ExpositionFormat,
     body: &[u8],
     group: &GroupLabels,
-) -> Result<Result<BTreeMap<String, PushedFamily>, String>, String> {
+) -> Result<Result<BTreeMap<String, PushedFamily>, InvalidMetrics>, ReadError> {
     if group.len() > GROUP_LABELS_MAX {
-        return Err(format!("the path has {} labels, more than the {GROUP_LABELS_MAX} allowed", group.len()));
+        return Err(ReadError::TooManyLabels(group.len()));
     }
     let added = group.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     let added: Vec<(&str, &str)> = added.filter(|(_, value)| !value.is_empty()).collect();
@@ -91,7 +135,7 @@ pub(super) fn families(
     let mut failure = None;
     let mut labels_bytes = 0;
     let mut samples_bytes = 0;
-    while let Some(entry) = parser.next_entry().map_err(|error| error.to_string())? {
+    while let Some(entry) = parser.next_entry()? {
         match entry {
             ExpositionEntry::Type { family, metric_type } => {
                 families.entry(family.to_owned()).or_default().metric_type = metric_type;
@@ -102,9 +146,9 @@ pub(super) fn families(
             ExpositionEntry::Comment | ExpositionEntry::Unit { .. } => {}
             ExpositionEntry::Sample(sample) => {
                 if sample.time_ms.is_some() {
-                    failure.get_or_insert_with(|| "pushed metrics must not have timestamps".to_owned());
+                    failure.get_or_insert(InvalidMetrics::Timestamp);
                 }
-                let sent = parser.labels().map_err(|error| error.to_string())?.build();
+                let sent = parser.labels()?.build();
                 labels_bytes += sent.as_bytes().len();
                 // The group's labels are the same in all series, so the others tell series apart.
                 let own = label_set(sent.iter().filter(|(name, _)| !group.contains_key(*name)));
@@ -118,11 +162,11 @@ pub(super) fn families(
                     samples_bytes += samples.len() - before;
                 }
                 if !series.insert(own.clone()) {
-                    failure.get_or_insert_with(|| repeated(&all()));
+                    failure.get_or_insert_with(|| InvalidMetrics::RepeatedSeries(all()));
                 }
             }
         }
-        if let Some(reason) = excess(samples_bytes, labels_bytes) {
+        if let Some(reason) = find_exceeded_limit(samples_bytes, labels_bytes) {
             return failure.map_or(Err(reason), |failure| Ok(Err(failure)));
         }
     }
@@ -133,35 +177,23 @@ pub(super) fn families(
     let pushed = PushedGroup { labels: group.clone(), families, ..PushedGroup::default() };
     let bytes = pushed.bytes();
     if bytes > GROUP_BYTES_MAX {
-        return Err(format!("refused: a group of {bytes} bytes, at most {GROUP_BYTES_MAX} are kept"));
+        return Err(ReadError::GroupTooLarge(bytes));
     }
     Ok(Ok(pushed.families))
 }
 
 /// Says which limit the series so far exceed. Each line repeats the group's labels, so this cannot wait for the end.
-fn excess(samples_bytes: usize, labels_bytes: usize) -> Option<String> {
+fn find_exceeded_limit(samples_bytes: usize, labels_bytes: usize) -> Option<ReadError> {
     if samples_bytes > GROUP_BYTES_MAX {
-        return Some(format!(
-            "refused: a group of at least {samples_bytes} bytes, at most {GROUP_BYTES_MAX} are kept"
-        ));
+        return Some(ReadError::SamplesTooLarge(samples_bytes));
     }
-    (labels_bytes > LABELS_BYTES_MAX).then(|| {
-        format!(
-            "the labels of all series take more than the {LABELS_BYTES_MAX} bytes allowed: push fewer series"
-        )
-    })
+    (labels_bytes > LABELS_BYTES_MAX).then_some(ReadError::LabelsTooLarge)
 }
 
 fn label_set<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> LabelSet {
     let mut labels: Vec<(&str, &str)> = labels.collect();
     labels.sort_unstable();
     LabelSet::from_sorted(labels).expect("each name is there once, and no text is empty")
-}
-
-fn repeated(labels: &LabelSet) -> String {
-    let name = quote(labels.metric_name());
-    let others = labels.without(&[METRIC_NAME]);
-    format!("collected metric {name} {others} was collected before with the same name and label values")
 }
 
 /// Returns the family that a series belongs to.
@@ -185,17 +217,13 @@ pub(super) fn check_types(
     families: &BTreeMap<String, PushedFamily>,
     group: &GroupLabels,
     known: &[Arc<PushedGroup>],
-) -> Result<(), String> {
+) -> Result<(), InvalidMetrics> {
     for other in known.iter().filter(|other| other.labels != *group) {
         for (name, family) in families {
             let found = family.metric_type;
             let expected = other.families.get(name).map(|other| other.metric_type);
             if let Some(expected) = expected.filter(|expected| *expected != found) {
-                let found = found.as_str();
-                let expected = expected.as_str();
-                return Err(format!(
-                    "gathered metric family {name} has type {found} but should have {expected}"
-                ));
+                return Err(InvalidMetrics::TypeConflict { name: name.clone(), found, expected });
             }
         }
     }
@@ -229,7 +257,7 @@ mod tests {
             ("/metrics/job/a/__x/y", Err("improper label name \"__x\"".to_owned())),
             ("/metrics/job/a/x@base64/*", Err("invalid base64 encoding for label x=\"*\"".to_owned())),
         ] {
-            assert_eq!(group_labels(path), expected, "{path}");
+            assert_eq!(group_labels(path).map_err(|error| error.to_string()), expected, "{path}");
         }
     }
 
@@ -260,7 +288,7 @@ mod tests {
             ),
         ] {
             let found = families(ExpositionFormat::Text, body.as_bytes(), &labels(&[("job", "j")])).unwrap();
-            assert_eq!(found, Err(reason.to_owned()));
+            assert_eq!(found.unwrap_err().to_string(), reason);
         }
         assert!(families(ExpositionFormat::Text, b"up one\n", &labels(&[("job", "j")])).is_err());
         let known = families(ExpositionFormat::Text, b"# TYPE x gauge\nx 1\n", &labels(&[("job", "j")]))
@@ -275,7 +303,7 @@ mod tests {
             ..PushedGroup::default()
         });
         let reason = check_types(&other, &labels(&[("job", "k")]), &[Arc::clone(&group)]).unwrap_err();
-        assert_eq!(reason, "gathered metric family x has type counter but should have gauge");
+        assert_eq!(reason.to_string(), "gathered metric family x has type counter but should have gauge");
         assert_eq!(
             check_types(&other, &group.labels, &[Arc::clone(&group)]),
             Ok(()),
@@ -290,9 +318,12 @@ mod tests {
         let lines =
             |name: &str| (0..1000).map(|at| format!("{name}{{a=\"{at}\"}} 1\n")).collect::<Vec<_>>().concat();
         let reason = "refused: a group of at least 150057 bytes, at most 131072 are kept";
-        assert_eq!(read(&lines("up")), Err(reason.to_owned()));
+        assert_eq!(read(&lines("up")).unwrap_err().to_string(), reason);
         let help = format!("# HELP up {}\nup 1\n", "h".repeat(40_000));
-        assert_eq!(read(&help), Err("refused: a group of 140018 bytes, at most 131072 are kept".to_owned()));
+        assert_eq!(
+            read(&help).unwrap_err().to_string(),
+            "refused: a group of 140018 bytes, at most 131072 are kept"
+        );
         // What is not kept does not count.
         assert_eq!(read(&lines(PUSH_TIME)), Ok(Ok(BTreeMap::new())));
     }
@@ -302,6 +333,6 @@ mod tests {
         let group: GroupLabels =
             (0..=GROUP_LABELS_MAX).map(|at| (format!("a{at}"), "x".to_owned())).collect();
         let reason = "the path has 1025 labels, more than the 1024 allowed";
-        assert_eq!(families(ExpositionFormat::Text, b"up 1\n", &group), Err(reason.to_owned()));
+        assert_eq!(families(ExpositionFormat::Text, b"up 1\n", &group).unwrap_err().to_string(), reason);
     }
 }

@@ -28,7 +28,7 @@ pub(crate) type Pair<'a> = (&'a [u8], &'a [u8]);
 
 /// Passes a run of label fields on.
 pub(super) fn sent(bytes: Bytes) -> SeriesLabels {
-    SeriesLabels::Sent(SentLabels { bytes, decode: |run| decode_labels(run).map_err(InvalidLabels) })
+    SeriesLabels::Sent(SentLabels { bytes, decode: decode_labels })
 }
 
 /// Shows each label in a run of label fields to `visit`, with the position of its field. Returns `None` when they cannot be read.
@@ -49,10 +49,11 @@ pub(crate) fn visit_labels<'a>(
 }
 
 /// Builds the label set of a run of label fields, or says why there is none that can be stored.
-fn decode_labels(run: &[u8]) -> Result<LabelSet, String> {
-    let (pairs, count) = read_pairs(run).map_err(|error| WriteError::from(error).to_string())?;
+fn decode_labels(run: &[u8]) -> Result<LabelSet, InvalidLabels> {
+    let (pairs, count) =
+        read_pairs(run).map_err(|error| InvalidLabels(WriteError::from(error).to_string()))?;
     check_count(count)?;
-    label_set(pairs)
+    build_label_set(pairs)
 }
 
 /// Reads a run of label fields. Returns at most [`LABELS_MAX`] of them, and how many there are.
@@ -72,43 +73,45 @@ fn read_pairs(run: &[u8]) -> Result<(Vec<Pair<'_>>, usize), FieldError> {
 }
 
 /// Refuses too many labels. Call it before they are listed: a label of two bytes takes 32 as a [`Pair`].
-pub(super) fn check_count(count: usize) -> Result<(), String> {
+pub(super) fn check_count(count: usize) -> Result<(), InvalidLabels> {
     if count > LABELS_MAX {
-        return Err(format!("a series has {count} labels, more than the {LABELS_MAX} allowed"));
+        return Err(InvalidLabels(format!(
+            "a series has {count} labels, more than the {LABELS_MAX} allowed"
+        )));
     }
     Ok(())
 }
 
 /// Builds the label set, sorting where the sender did not; or says why there is none.
-fn label_set(mut pairs: Vec<Pair<'_>>) -> Result<LabelSet, String> {
+fn build_label_set(mut pairs: Vec<Pair<'_>>) -> Result<LabelSet, InvalidLabels> {
     if !pairs.is_sorted_by_key(|pair| pair.0) {
         pairs.sort_by_key(|pair| pair.0);
     }
-    let unsound = || format!("invalid metric name or labels, got {}", displayed(&pairs));
+    let invalid = || InvalidLabels(format!("invalid metric name or labels, got {}", format_pairs(&pairs)));
     if let Some(twice) = pairs.windows(2).find(|two| two[0].0 == two[1].0) {
         let name = String::from_utf8_lossy(twice[0].0);
-        return Err(format!(
-            "invalid labels for series, labels {}, duplicated label {name}",
-            displayed(&pairs)
-        ));
+        let labels = format_pairs(&pairs);
+        return Err(InvalidLabels(format!(
+            "invalid labels for series, labels {labels}, duplicated label {name}"
+        )));
     }
     let mut texts = Vec::with_capacity(pairs.len());
     for (name, value) in &pairs {
         let Ok(name) = std::str::from_utf8(name) else {
-            return Err(unsound());
+            return Err(invalid());
         };
         let Ok(value) = std::str::from_utf8(value) else {
-            return Err(unsound());
+            return Err(invalid());
         };
         if !value.is_empty() {
             texts.push((name, value));
         }
     }
     let has_name = texts.iter().any(|(name, _)| *name == METRIC_NAME);
-    LabelSet::from_sorted(texts.iter().copied()).ok().filter(|_| has_name).ok_or_else(unsound)
+    LabelSet::from_sorted(texts.iter().copied()).ok().filter(|_| has_name).ok_or_else(invalid)
 }
 
-fn displayed(pairs: &[Pair<'_>]) -> String {
+fn format_pairs(pairs: &[Pair<'_>]) -> String {
     let texts = pairs.iter().map(|(name, value)| {
         format!("{}={:?}", String::from_utf8_lossy(name), String::from_utf8_lossy(value))
     });

@@ -16,7 +16,7 @@ use model::labels::METRIC_NAME;
 use model::protobuf::{FieldError, FieldValue, MessageFields};
 use model::varint::{ByteCursor, push_bytes, push_unsigned, unsigned_len};
 use model::{MetricMetadata, MetricType, TimestampMs};
-use storage::{SeriesWrite, WriteRequest};
+use storage::{InvalidLabels, SeriesWrite, WriteRequest};
 
 use super::BODY_BYTES_MAX;
 use super::decode::{DecodedWrite, Invalid, Room, WriteError};
@@ -133,7 +133,7 @@ impl<'a> SeriesReader<'a> {
         points.start_all(created_ms);
         let pairs = match self.pairs(&references) {
             Ok(pairs) => pairs,
-            Err(reason) => {
+            Err(InvalidLabels(reason)) => {
                 self.invalid.series(reason, points.sample_count());
                 return Ok(None);
             }
@@ -160,16 +160,18 @@ impl<'a> SeriesReader<'a> {
     }
 
     /// Finds the texts of labels.
-    fn pairs(&self, references: &[u64]) -> Result<Vec<Pair<'a>>, String> {
+    fn pairs(&self, references: &[u64]) -> Result<Vec<Pair<'a>>, InvalidLabels> {
         let (pairs, rest) = references.as_chunks::<2>();
         if !rest.is_empty() {
-            return Err(format!("invalid labelRefs length {}", references.len()));
+            return Err(InvalidLabels(format!("invalid labelRefs length {}", references.len())));
         }
         check_count(pairs.len())?;
         let text = |at: usize, what: &str, reference: u64| {
             self.symbol(reference).ok_or_else(|| {
                 let size = self.symbols.len();
-                format!("labelRefs {at} ({what}) = {reference} outside of symbols table (size {size})")
+                InvalidLabels(format!(
+                    "labelRefs {at} ({what}) = {reference} outside of symbols table (size {size})"
+                ))
             })
         };
         let pair = |(at, [name, value]): (usize, &[u64; 2])| {

@@ -14,7 +14,7 @@ use session::omitted_labels;
 use storage::{AppendOutcome, Appender, SeriesWrite, StorageError, WriteRequest};
 use tokio::time::Instant;
 
-use super::send::{BatchResponse, SampleOrigin};
+use super::send::{BatchHeader, BatchResponse, SampleOrigin};
 use super::{ShardWriter, unplaced};
 use crate::forms::StoredForm;
 use crate::refusals::summarize;
@@ -43,12 +43,14 @@ impl ShardWriter {
         let recoveries = state.recoveries();
         let mut sends = Vec::new();
         for (shard, batch) in reservations(&state, series, time_ms)? {
-            sends.push(self.send(shard, newest, recoveries, batch, SampleOrigin::Pushed, deadline));
+            let header =
+                BatchHeader { shard, newest_shard: newest, recoveries, origin: SampleOrigin::Pushed };
+            sends.push(self.send_batch(header, batch, deadline));
         }
         let mut total = AppendOutcome::default();
         for response in try_join_all(sends).await? {
             // No split misplaces a batch without samples.
-            let BatchResponse::Taken(outcome, refusals) = response else {
+            let BatchResponse::Applied(outcome, refusals) = response else {
                 return Err(StorageError::new(ErrorKind::Unavailable, "the cluster was restored meanwhile"));
             };
             total.merge(summarize(&outcome, &[], refusals));

@@ -1,8 +1,19 @@
-//! Delivers one batch to the leader of its shard: finds the leader, retries during elections, and reads its response.
+//! Delivers one batch to the leader of its shard, and repeats it until a leader acknowledges it or the deadline passes.
+//!
+//! The first attempt goes to the last known leader. When that leader fails, the writer notices it in one of four ways:
+//! 1. Its process has died, so the append stream breaks. The replicas are then tried in turn, with a short pause, until one of
+//!    them leads or names the new leader (`session::GroupLeaders`).
+//! 2. It has lost its leadership, and says so. A redirect is followed at once.
+//! 3. It hangs or is cut off, and the stream stays open. The other replicas are polled until they name its `successor`.
+//! 4. None of these happens within the timeout of the attempt. The batch is sent again, with twice the time.
+//!
+//! The writer cannot know whether the old leader has committed the batch, and need not know: a shard counts a sample that it
+//! already has as a duplicate, which is a success. For the same reason, an error does not mean that nothing was stored.
 
 use std::time::Duration;
 
 use batch::{BatchBuilder, BatchOutcome};
+use bytes::Bytes;
 use cluster::ClusterLevel;
 use model::{ErrorKind, ShardId};
 use parking_lot::Mutex;
@@ -13,11 +24,11 @@ use service::spans;
 use session::{LeaderAttempt, LeaderError, PeerPath};
 use storage::{LimitRefusal, StorageError};
 use tokio::time::{Instant, sleep, timeout_at};
-use tracing::{Instrument as _, field, info_span};
+use tracing::{Instrument as _, Span, field, info_span};
 
 use super::ShardWriter;
 use crate::append_stream::{AppendStream, BUNDLED_BYTES_MAX};
-use crate::successor::successor;
+use crate::successor::wait_for_successor;
 
 /// Timeout of the first attempt, after which another replica is asked. It doubles each time that it is reached, so that a
 /// batch is acknowledged however slow the disks are.
@@ -27,8 +38,8 @@ const ATTEMPT_TIMEOUT_PER_MIB: Duration = Duration::from_secs(1);
 
 /// Response of a shard to a batch.
 pub(super) enum BatchResponse {
-    /// The shard accepted it, except for series over a limit.
-    Taken(BatchOutcome, Vec<LimitRefusal>),
+    /// The batch is committed and applied. The outcome says which of its samples were stored.
+    Applied(BatchOutcome, Vec<LimitRefusal>),
     /// Refused as a whole: some samples belong to another shard. Contains the newest shard, which the sender must know.
     Misplaced(ShardId),
 }
@@ -42,20 +53,29 @@ pub(super) enum SampleOrigin {
     Pushed,
 }
 
+/// Where a batch goes, and what the writer knew of the cluster when it made the batch.
+#[derive(Clone, Copy)]
+pub(super) struct BatchHeader {
+    pub(super) shard: ShardId,
+    /// The newest shard in the map by which the samples were divided. It shows the shard whether the writer has missed a split.
+    pub(super) newest_shard: ShardId,
+    /// How often the cluster had been restored from its bucket. Series references hold only until the next time.
+    pub(super) recoveries: u32,
+    pub(super) origin: SampleOrigin,
+}
+
 /// Result of one attempt to send a batch.
 type SendAttempt = LeaderAttempt<BatchResponse, StorageError>;
 
 impl ShardWriter {
-    /// Sends a batch until a leader responds or the deadline passes. Its references hold for `recoveries`.
-    pub(super) async fn send(
+    /// Sends a batch until a leader responds or the deadline passes.
+    pub(super) async fn send_batch(
         &self,
-        shard: ShardId,
-        newest: ShardId,
-        recoveries: u32,
-        batch: bytes::Bytes,
-        origin: SampleOrigin,
+        header: BatchHeader,
+        batch: Bytes,
         deadline: Instant,
     ) -> Result<BatchResponse, StorageError> {
+        let shard = header.shard;
         let span = info_span!(
             target: spans::TARGET,
             "append",
@@ -64,58 +84,59 @@ impl ShardWriter {
             shard = i64::from(shard.0),
             bytes = batch.len() as i64,
         );
-        let fail = |error: &StorageError| {
-            span.record("otel.status_description", &error.message);
-        };
-        let shards = self.session.state().shard_map.shards.len();
-        let room = timeout_at(deadline, self.budget.take(shard, shards, batch.len())).await;
-        let _room = room.map_err(|_| buffers_full(shard)).inspect_err(fail)?;
-        let attempt_timeout =
-            &Mutex::new(ATTEMPT_TIMEOUT + ATTEMPT_TIMEOUT_PER_MIB * (batch.len() >> 20) as u32);
-        let attempt = |address: String| {
-            let batch = batch.clone();
-            let timeout = *attempt_timeout.lock();
-            async move {
-                if self.recoveries() != recoveries {
-                    return LeaderAttempt::Done(BatchResponse::Misplaced(shard));
-                }
-                let response = tokio::select! {
-                    response = self.attempt(&address, shard, newest, recoveries, batch, origin) => response,
-                    leader = self.successor(shard, &address) => LeaderAttempt::Redirect(leader),
-                    () = sleep(timeout) => {
-                        *attempt_timeout.lock() = timeout * 2;
-                        LeaderAttempt::Retry("timeout".to_owned())
-                    }
-                };
-                if matches!(response, LeaderAttempt::Redirect(_) | LeaderAttempt::Retry(_)) {
-                    self.metrics.retries.inc();
-                }
-                response
-            }
-        };
-        let sent = self.leaders.call(shard, || self.replicas_of(shard), deadline, attempt);
-        let sent = sent.instrument(span.clone()).await.map_err(|error| match error {
-            LeaderError::Final(error) => error,
-            LeaderError::NoLeader(last) => StorageError::new(
+        // The batch keeps its room through all attempts, so a shard without a leader slows its senders down.
+        let shard_count = self.session.state().shard_map.shards.len();
+        let room = timeout_at(deadline, self.budget.take(shard, shard_count, batch.len())).await;
+        let _room = room.map_err(|_| record_error(&span, buffers_full(shard)))?;
+        let timeout = Mutex::new(ATTEMPT_TIMEOUT + ATTEMPT_TIMEOUT_PER_MIB * (batch.len() >> 20) as u32);
+        let attempt = |address: String| self.try_replica(address, header, batch.clone(), &timeout);
+        let delivery = self.leaders.call(shard, || self.replicas_of(shard), deadline, attempt);
+        let error = match delivery.instrument(span.clone()).await {
+            Ok(response) => return Ok(response),
+            Err(LeaderError::Final(error)) => error,
+            Err(LeaderError::NoLeader(reason)) => StorageError::new(
                 ErrorKind::Unavailable,
-                format!("shard {shard} has no leader that answers (last: {last})"),
+                format!("shard {shard} has no leader that answers (last: {reason})"),
             ),
-        });
-        sent.inspect_err(fail)
+        };
+        Err(record_error(&span, error))
     }
 
-    /// Makes one attempt to send a batch to one replica.
-    async fn attempt(
+    /// Makes one attempt at the presumed leader. All attempts of a batch share `next_timeout`.
+    async fn try_replica(
         &self,
-        address: &str,
-        shard: ShardId,
-        newest: ShardId,
-        recoveries: u32,
-        batch: bytes::Bytes,
-        origin: SampleOrigin,
+        address: String,
+        header: BatchHeader,
+        batch: Bytes,
+        next_timeout: &Mutex<Duration>,
     ) -> SendAttempt {
+        // After a recovery the batch's references would name other series, so the caller must encode it again.
+        if self.recoveries() != header.recoveries {
+            return LeaderAttempt::Done(BatchResponse::Misplaced(header.shard));
+        }
+        let timeout = *next_timeout.lock();
+        let attempt = tokio::select! {
+            attempt = self.call_replica(&address, header, batch) => attempt,
+            // The replica is silent, and the others have elected a new leader.
+            leader = self.find_successor(header.shard, &address) => LeaderAttempt::Redirect(leader),
+            // Nobody names another leader, so this one may only be slow.
+            () = sleep(timeout) => {
+                *next_timeout.lock() = timeout * 2;
+                LeaderAttempt::Retry("timeout".to_owned())
+            }
+        };
+        if matches!(attempt, LeaderAttempt::Redirect(_) | LeaderAttempt::Retry(_)) {
+            self.metrics.retries.inc();
+        }
+        attempt
+    }
+
+    /// Sends a batch to one replica, and waits for its response without a timeout.
+    async fn call_replica(&self, address: &str, header: BatchHeader, batch: Bytes) -> SendAttempt {
+        let BatchHeader { shard, newest_shard, recoveries, origin } = header;
+        // With these, the leader refuses a writer whose work has been given to another member.
         let membership = self.session.membership();
-        let (node, epoch) = membership.map_or((0, 0), |m| (m.node.0, m.epoch.0));
+        let (node, epoch) = membership.map_or((0, 0), |membership| (membership.node.0, membership.epoch.0));
         let level = self.packing_level(shard);
         let may_bundle = level >= ClusterLevel::CALLS_BY_NODE && batch.len() <= BUNDLED_BYTES_MAX;
         let is_packed = !may_bundle
@@ -123,12 +144,13 @@ impl ShardWriter {
             && batch::PACKED_BYTES.contains(&batch.len());
         let batch = if is_packed { batch::pack(&batch) } else { batch };
         let request = AppendRequest {
+            // The stream numbers its requests.
             sequence: 0,
             shard: shard.0,
             node,
             epoch,
             batch,
-            newest_shard: newest.0,
+            newest_shard: newest_shard.0,
             is_packed,
             recoveries: Some(recoveries),
             is_scraped: origin == SampleOrigin::Scraped,
@@ -137,20 +159,22 @@ impl ShardWriter {
         };
         let paths = self.session.paths();
         let path = paths.to(address);
-        let append_stream = match self.stream_to(address, &path) {
+        let append_stream = match self.open_stream(address, &path) {
             Ok(append_stream) => append_stream,
             Err(error) => return LeaderAttempt::Final(error),
         };
         let response = tokio::select! {
             biased;
             response = append_stream.call(request, may_bundle) => response,
+            // The session has found another path to the replica, such as a relay. No response is likely on this one.
             () = paths.replaced(&path) => None,
         };
         let Some(response) = response else {
+            // The replica may be dead, or only the link to it. The session finds out which.
             paths.suspect(address);
             return LeaderAttempt::Retry("connection broke".to_owned());
         };
-        read_response(address, shard, response)
+        classify_response(address, shard, response)
     }
 
     /// Returns the level whose compression a batch gets. Only a shard with replicas spans zones, where bytes cost money.
@@ -160,24 +184,24 @@ impl ShardWriter {
         if has_replicas { state.level } else { ClusterLevel::FIRST }
     }
 
-    /// Returns the new leader if `asked` stops responding and no longer leads. See [`successor`].
-    async fn successor(&self, shard: ShardId, asked: &str) -> String {
-        // An empty append: only a leader with a majority accepts it, and other replicas name their leader.
-        let ask = |replica: String| {
-            let nothing = BatchBuilder::new().finish();
-            let newest = self.session.state().shard_map.newest();
-            async move {
-                match self
-                    .attempt(&replica, shard, newest, self.recoveries(), nothing, SampleOrigin::Pushed)
-                    .await
-                {
-                    LeaderAttempt::Done(_) => Some(replica),
-                    LeaderAttempt::Redirect(leader) => Some(leader),
-                    LeaderAttempt::Retry(_) | LeaderAttempt::Final(_) => None,
-                }
-            }
-        };
-        successor(asked, || self.replicas_of(shard), ask).await
+    /// Completes with the address of the new leader once the replica at `address` is silent and no longer leads.
+    async fn find_successor(&self, shard: ShardId, address: &str) -> String {
+        wait_for_successor(address, || self.replicas_of(shard), |replica| self.probe_leader(shard, replica))
+            .await
+    }
+
+    /// Returns the leader that a replica follows, or its own address if it leads.
+    async fn probe_leader(&self, shard: ShardId, replica: String) -> Option<String> {
+        let newest_shard = self.session.state().shard_map.newest();
+        let header =
+            BatchHeader { shard, newest_shard, recoveries: self.recoveries(), origin: SampleOrigin::Pushed };
+        // Only a leader with a majority accepts an empty batch, and other replicas name their leader.
+        let empty_batch = BatchBuilder::new().finish();
+        match self.call_replica(&replica, header, empty_batch).await {
+            LeaderAttempt::Done(_) => Some(replica),
+            LeaderAttempt::Redirect(leader) => Some(leader),
+            LeaderAttempt::Retry(_) | LeaderAttempt::Final(_) => None,
+        }
     }
 
     /// Returns the addresses of a shard's replicas.
@@ -187,20 +211,22 @@ impl ShardWriter {
         nodes.iter().filter_map(|node| state.grpc_address(*node)).map(str::to_owned).collect()
     }
 
-    fn stream_to(&self, address: &str, path: &PeerPath) -> Result<AppendStream, StorageError> {
+    /// Returns the stream to an ingester, and opens a new one if the last has broken or takes another path.
+    fn open_stream(&self, address: &str, path: &PeerPath) -> Result<AppendStream, StorageError> {
         let mut streams = self.streams.lock();
-        if let Some((known, append_stream)) = streams.get(address)
-            && known == path
+        if let Some((stream_path, append_stream)) = streams.get(address)
+            && stream_path == path
             && !append_stream.is_dead()
         {
             return Ok(append_stream.clone());
         }
         streams.retain(|_, (_, append_stream)| !append_stream.is_dead());
-        let invalid = |error| StorageError::new(ErrorKind::Internal, error);
-        let channel = self.session.paths().channel(path).map_err(invalid)?;
-        let (append_stream, drive) = AppendStream::new(address.to_owned(), channel);
-        self.drives
-            .send(drive)
+        let channel = self.session.paths().channel(path);
+        let channel =
+            channel.map_err(|error| StorageError::new(ErrorKind::Internal, service::chain(&error)))?;
+        let (append_stream, task) = AppendStream::new(address.to_owned(), channel);
+        self.stream_tasks
+            .send(task)
             .map_err(|_| StorageError::new(ErrorKind::Cancelled, "the writer has stopped"))?;
         streams.insert(address.to_owned(), (path.clone(), append_stream.clone()));
         Ok(append_stream)
@@ -208,44 +234,52 @@ impl ShardWriter {
 }
 
 /// Decides what follows from a replica's response.
-fn read_response(address: &str, shard: ShardId, response: AppendResponse) -> SendAttempt {
-    let refusal = |one: proto::ingest::LimitRefusal| LimitRefusal {
-        label: one.label,
-        value: one.value,
-        reason: one.reason,
-    };
+fn classify_response(address: &str, shard: ShardId, response: AppendResponse) -> SendAttempt {
     match response.result {
         Some(Response::Outcome(bytes)) => match BatchOutcome::decode(&bytes) {
             Ok(outcome) => {
-                let refusals = response.refusals.into_iter().map(refusal).collect();
-                LeaderAttempt::Done(BatchResponse::Taken(outcome, refusals))
+                let refusals = response.refusals.into_iter().map(limit_refusal_from_wire).collect();
+                LeaderAttempt::Done(BatchResponse::Applied(outcome, refusals))
             }
             Err(error) => {
                 let text = format!("{address} sent a malformed outcome");
                 LeaderAttempt::Final(StorageError::with_source(ErrorKind::Internal, text, error))
             }
         },
-        Some(Response::Failure(failure)) => judge(shard, failure.into()),
+        Some(Response::Failure(failure)) => classify_refusal(shard, failure.into()),
         None => LeaderAttempt::Retry("empty response".to_owned()),
     }
 }
 
+fn limit_refusal_from_wire(refusal: proto::ingest::LimitRefusal) -> LimitRefusal {
+    LimitRefusal { label: refusal.label, value: refusal.value, reason: refusal.reason }
+}
+
 /// Decides what follows from a shard's refusal of a whole batch.
-fn judge(shard: ShardId, error: AppendError) -> SendAttempt {
+fn classify_refusal(shard: ShardId, error: AppendError) -> SendAttempt {
     use ErrorKind::{LimitExceeded, Timeout, Unavailable};
     match error {
+        // The shard has split. Every replica would refuse these bytes, so the caller must divide the samples again.
         AppendError::Misplaced(newest) => LeaderAttempt::Done(BatchResponse::Misplaced(newest)),
         // Retrying here would hold the buffers that up-to-date senders need.
         AppendError::NoRoom(message) => LeaderAttempt::Final(StorageError::new(Unavailable, message)),
         AppendError::NotLeader { leader_address: Some(leader), .. } => LeaderAttempt::Redirect(leader),
+        // An election, a node that is stopping and a full queue usually pass before the deadline.
         AppendError::NotLeader { message, .. }
         | AppendError::Failed { kind: Unavailable | Timeout | LimitExceeded, message } => {
             LeaderAttempt::Retry(message)
         }
+        // No retry changes an invalid batch, or a membership that has ended.
         AppendError::Failed { kind, message } => {
             LeaderAttempt::Final(StorageError::new(kind, format!("shard {shard}: {message}")))
         }
     }
+}
+
+/// Marks the span of an append as failed, and returns the error.
+fn record_error(span: &Span, error: StorageError) -> StorageError {
+    span.record("otel.status_description", &error.message);
+    error
 }
 
 fn buffers_full(shard: ShardId) -> StorageError {
