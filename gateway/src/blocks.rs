@@ -60,7 +60,7 @@ impl OpenBlocks {
     pub(crate) async fn get(&self, meta: &BlockMeta) -> Result<BlockReader, BlockError> {
         self.quarantine.admit(meta.id)?;
         let opened = self.open(meta).await;
-        self.note(meta, opened)
+        self.record_damage(meta, opened)
     }
 
     /// Reads a damaged part of a block again, from the object store if the damage was there.
@@ -138,8 +138,12 @@ impl OpenBlocks {
     }
 
     /// Returns a result unchanged, and records any damage it reports.
-    pub(crate) fn note<T>(&self, meta: &BlockMeta, result: Result<T, BlockError>) -> Result<T, BlockError> {
-        self.quarantine.note(meta, result)
+    pub(crate) fn record_damage<T>(
+        &self,
+        meta: &BlockMeta,
+        result: Result<T, BlockError>,
+    ) -> Result<T, BlockError> {
+        self.quarantine.record_damage(meta, result)
     }
 }
 

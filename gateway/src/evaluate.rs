@@ -39,24 +39,26 @@ impl SeriesSelector for BlocksOfRequest {
             series_max: self.series_max,
             bytes_max: self.bytes_max,
         };
-        let needed = self
+        // The request names the blocks of the whole fragment, and each selector needs only those of its range and resolution.
+        let candidates = self
             .requested
             .iter()
             .filter(|requested| is_needed(&requested.meta, requested.only_copy, request));
-        let chosen = choose(needed.map(|requested| &requested.meta), request.range, request.resolution);
-        let coarse = coarse_of(&chosen);
-        let ids: BTreeSet<BlockId> = chosen.iter().map(|chosen| chosen.meta.id).collect();
+        let choices = choose(candidates.map(|requested| &requested.meta), request.range, request.resolution);
+        let coarse = coarse_of(&choices);
+        let ids: BTreeSet<BlockId> = choices.iter().map(|choice| choice.meta.id).collect();
         let requested =
             self.requested.iter().filter(|requested| ids.contains(&requested.meta.id)).cloned().collect();
-        let SelectedSeries { series, memory: mut held } =
+        let SelectedSeries { series, memory: mut reservation } =
             selection.run(&self.blocks, &self.error_mapper, requested, memory).await?;
+        // The querier compares the forms from all peers, to detect a series of which another peer holds a part.
         if let Some(form) = self.external.form_of(series.iter().map(|series| &series.labels))? {
             self.forms.add(request, form)?;
         }
         let part = |BlockSeries { labels, chunks }| PartSeries { labels, chunks };
         let parts: Vec<PartSeries> = series.into_iter().map(part).collect();
-        held.resize(parts.iter().map(PartSeries::size_bytes).sum())?;
+        reservation.resize(parts.iter().map(PartSeries::size_bytes).sum())?;
         let series = merge_series(vec![parts], &self.external, &request.matchers).await?;
-        Ok(SeriesSet { series, warnings: Vec::new(), memory: Some(Arc::new(held)), coarse })
+        Ok(SeriesSet { series, warnings: Vec::new(), memory: Some(Arc::new(reservation)), coarse })
     }
 }

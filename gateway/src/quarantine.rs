@@ -62,16 +62,20 @@ impl DamageQuarantine {
     pub(crate) fn admit(&self, block: BlockId) -> Result<(), BlockError> {
         let parts = self.parts.lock();
         let first = DamagedPart { block, object: String::new(), location: ObjectLocation::Object };
-        let of_block = parts.range(first..).take_while(|(location, _)| location.block == block);
-        match of_block.into_iter().find(|(location, _)| !location.location.is_contained()) {
-            Some((_, held)) => Err(BlockError::Shared(Arc::clone(&held.error))),
+        let mut block_parts = parts.range(first..).take_while(|(part, _)| part.block == block);
+        match block_parts.find(|(part, _)| !part.location.is_contained()) {
+            Some((_, damage)) => Err(BlockError::Shared(Arc::clone(&damage.error))),
             None => Ok(()),
         }
     }
 
     /// Returns a result unchanged, and records any damage it reports. A missing object counts as damage only while
     /// queries read its block.
-    pub(crate) fn note<T>(&self, meta: &BlockMeta, result: Result<T, BlockError>) -> Result<T, BlockError> {
+    pub(crate) fn record_damage<T>(
+        &self,
+        meta: &BlockMeta,
+        result: Result<T, BlockError>,
+    ) -> Result<T, BlockError> {
         let error = match result {
             Err(error) if error.damage().is_some() => error,
             other => return other,
@@ -83,34 +87,34 @@ impl DamageQuarantine {
         if let Some((object, location)) = error.damage() {
             let file = if object == meta.series_object.key { "series" } else { "chunks" };
             self.metrics.found.get_or_create(&DamageLabel { file, part: location.part() }).inc();
-            let location =
-                DamagedPart { block: meta.id, object: object.to_owned(), location: location.clone() };
-            self.hold(location, meta, &error);
+            let part = DamagedPart { block: meta.id, object: object.to_owned(), location: location.clone() };
+            self.add_part(part, meta, &error);
         }
         Err(BlockError::Shared(error))
     }
 
-    fn hold(&self, location: DamagedPart, meta: &BlockMeta, error: &Arc<BlockError>) {
+    /// Remembers a damaged part, and logs it if it is new.
+    fn add_part(&self, part: DamagedPart, meta: &BlockMeta, error: &Arc<BlockError>) {
         let mut parts = self.parts.lock();
-        if parts.len() >= PARTS_MAX || parts.contains_key(&location) {
+        if parts.len() >= PARTS_MAX || parts.contains_key(&part) {
             return;
         }
-        let lost = if location.location.is_contained() {
+        let consequence = if part.location.is_contained() {
             "queries that need these rows fail"
         } else {
             "queries of this block fail"
         };
         tracing::error!(
-            block = %location.block, object = location.object, place = %location.location, error = service::chain(&**error),
-            "a block is damaged, {lost}: put the object back from the bucket's older versions or from a copy; \
-             'norn bucket verify {}' lists all that is damaged", location.block
+            block = %part.block, object = part.object, place = %part.location, error = service::chain(&**error),
+            "a block is damaged, {consequence}: put the object back from the bucket's older versions or from a copy; \
+             'norn bucket verify {}' lists all that is damaged", part.block
         );
-        parts.insert(location, KnownDamage { meta: meta.clone(), error: Arc::clone(error) });
-        self.gauge(&parts);
+        parts.insert(part, KnownDamage { meta: meta.clone(), error: Arc::clone(error) });
+        self.update_gauge(&parts);
     }
 
-    fn gauge(&self, parts: &BTreeMap<DamagedPart, KnownDamage>) {
-        let mut blocks: Vec<BlockId> = parts.keys().map(|location| location.block).collect();
+    fn update_gauge(&self, parts: &BTreeMap<DamagedPart, KnownDamage>) {
+        let mut blocks: Vec<BlockId> = parts.keys().map(|part| part.block).collect();
         blocks.dedup();
         self.metrics.blocks.set(blocks.len() as i64);
     }
@@ -121,46 +125,45 @@ impl DamageQuarantine {
     }
 
     /// Releases the parts of blocks that queries no longer read; returns the others.
-    fn take_stock(&self) -> Vec<(DamagedPart, BlockMeta)> {
+    fn retain_active_parts(&self) -> Vec<(DamagedPart, BlockMeta)> {
         let mut parts = self.parts.lock();
-        parts.retain(|location, _| self.is_active(location.block));
-        self.gauge(&parts);
-        parts.iter().map(|(location, held)| (location.clone(), held.meta.clone())).collect()
+        parts.retain(|part, _| self.is_active(part.block));
+        self.update_gauge(&parts);
+        parts.iter().map(|(part, damage)| (part.clone(), damage.meta.clone())).collect()
     }
 
-    fn release(&self, location: &DamagedPart) {
+    fn release(&self, part: &DamagedPart) {
         let mut parts = self.parts.lock();
-        if parts.remove(location).is_some() {
-            tracing::info!(block = %location.block, object = location.object, place = %location.location, "damage repaired");
+        if parts.remove(part).is_some() {
+            tracing::info!(block = %part.block, object = part.object, place = %part.location, "damage repaired");
         }
-        self.gauge(&parts);
+        self.update_gauge(&parts);
     }
 }
 
 /// Checks the damaged parts periodically until shutdown.
 pub(crate) async fn run(blocks: Arc<OpenBlocks>, shutdown: CancellationToken) -> Result<(), Infallible> {
-    let looks = async {
+    let rechecks = async {
         loop {
             tokio::time::sleep(RECHECK_PAUSE).await;
             recheck(&blocks).await;
         }
     };
     // The loop only ends by cancellation.
-    let _: Option<()> = shutdown.run_until_cancelled(looks).await;
+    let _: Option<()> = shutdown.run_until_cancelled(rechecks).await;
     Ok(())
 }
 
 /// Reads every damaged part again, one after the other, and releases intact ones.
 pub(crate) async fn recheck(blocks: &OpenBlocks) {
-    let parts = blocks.quarantine.take_stock();
-    // A series that cannot be decoded although all checksums match was written that way: reading it again does not
-    // help.
-    for (location, meta) in
-        parts.into_iter().filter(|(location, _)| !matches!(location.location, ObjectLocation::Series(_)))
-    {
-        // If it cannot be read now, nothing new is known.
-        if blocks.check(&meta, &location.location).await.is_ok() {
-            blocks.quarantine.release(&location);
+    for (part, meta) in blocks.quarantine.retain_active_parts() {
+        // A series that cannot be decoded although all checksums match was written that way: reading it again does not help.
+        if matches!(part.location, ObjectLocation::Series(_)) {
+            continue;
+        }
+        // Any error keeps the part in quarantine, since an unreachable store says nothing about the damage.
+        if blocks.check(&meta, &part.location).await.is_ok() {
+            blocks.quarantine.release(&part);
         }
     }
 }

@@ -108,12 +108,13 @@ impl SelectQuery {
         requested: Vec<RequestedBlock>,
         memory: &QueryMemory,
     ) -> Result<SelectedSeries, SelectError> {
-        let gathered = AtomicU64::new(0);
+        let bytes_read = AtomicU64::new(0);
         // Skip parts of a split block that cannot contain the metric.
         let may_match = |requested: &RequestedBlock| requested.meta.sort_range.may_match(&self.matchers);
         let requested: Vec<RequestedBlock> = requested.into_iter().filter(may_match).collect();
-        let parts = self.parts(&requested);
-        let parts = stream::iter(parts).map(|part| self.one(blocks, error_mapper, part, &gathered, memory));
+        let parts = self.plan_parts(&requested);
+        let parts =
+            stream::iter(parts).map(|part| self.read_part(blocks, error_mapper, part, &bytes_read, memory));
         let parts: Vec<(BlockId, SelectedSeries)> =
             parts.buffer_unordered(blocks_in_flight(&requested)).try_collect().await?;
         let limit = self.series_max;
@@ -123,10 +124,13 @@ impl SelectQuery {
             (block, selected.series)
         });
         let series = match <[_; 1]>::try_from(parts.collect::<Vec<_>>()) {
+            // The series of a single block are sorted and distinct already.
             Ok([(_, series)]) => series,
             Err(parts) => {
-                let merged = service::blocking(move || merge(parts)).await;
-                merged.map_err(|e| status(ErrorKind::Internal, format!("merging blocks was aborted: {e}")))?
+                let merged = service::blocking(move || merge_blocks(parts)).await;
+                merged.map_err(|error| {
+                    status(ErrorKind::Internal, format!("merging blocks was aborted: {error}"))
+                })?
             }
         };
         if series.len() > limit {
@@ -136,8 +140,8 @@ impl SelectQuery {
         Ok(SelectedSeries { series, memory })
     }
 
-    /// Returns the parts to read.
-    fn parts(&self, requested: &[RequestedBlock]) -> Vec<BlockPart> {
+    /// Chooses among blocks of several resolutions, and returns what to read of each.
+    fn plan_parts(&self, requested: &[RequestedBlock]) -> Vec<BlockPart> {
         let deletes: BTreeMap<BlockId, &DeleteSet> =
             requested.iter().map(|requested| (requested.meta.id, &requested.deletes)).collect();
         let part = |ChosenBlock { meta, range, others }: ChosenBlock<'_>| {
@@ -148,43 +152,44 @@ impl SelectQuery {
         chosen.into_iter().map(part).collect()
     }
 
+    /// Reads one part. All parts of the select add to `bytes_read`, and share its limit.
     #[tracing::instrument(target = "spans", name = "read block", skip_all, fields(block = %part.meta.id))]
-    async fn one(
+    async fn read_part(
         &self,
         blocks: &OpenBlocks,
         error_mapper: &BlockErrorMapper,
         part: BlockPart,
-        gathered: &AtomicU64,
+        bytes_read: &AtomicU64,
         memory: &QueryMemory,
     ) -> Result<(BlockId, SelectedSeries), SelectError> {
         let BlockPart { meta, range, others, deletes } = part;
-        let to_error = |e: BlockError| error_mapper.status(&meta, &e);
-        let reader = blocks.get(&meta).await.map_err(to_error)?;
-        let left = self.bytes_max.saturating_sub(gathered.load(Ordering::Relaxed));
-        let limits = SelectLimits { series: self.series_max, bytes: left };
-        let selected = reader.select_within(&self.matchers, range, self.aggregate, limits, memory).await;
-        let selected = match selected {
+        let to_status = |error: BlockError| error_mapper.status(&meta, &error);
+        let reader = blocks.get(&meta).await.map_err(to_status)?;
+        let bytes_left = self.bytes_max.saturating_sub(bytes_read.load(Ordering::Relaxed));
+        let limits = SelectLimits { series: self.series_max, bytes: bytes_left };
+        let selection = reader.select_within(&self.matchers, range, self.aggregate, limits, memory).await;
+        let selection = match selection {
             Ok(SelectedSeries { series, memory }) => {
                 // Reads all times: chunks extend beyond the range, and with intervals a query looks further back.
-                let left = reader.leave_out(series, Arc::new(BlockDeletes(deletes))).await;
-                let left = match left {
+                let remainder = reader.leave_out(series, Arc::new(BlockDeletes(deletes))).await;
+                let remainder = match remainder {
                     Ok(series) => reader.leave_out(series, Arc::new(AnsweredByOthers(others))).await,
                     error => error,
                 };
-                left.map(|series| SelectedSeries { series, memory })
+                remainder.map(|series| SelectedSeries { series, memory })
             }
             // The block knows only the remaining limit; report the original one.
             Err(BlockError::BytesLimit { .. }) => return Err(self.too_many_bytes().into()),
             Err(BlockError::Memory(error)) => return Err(SelectError::Memory(error)),
             error => error,
         };
-        let selected = blocks.note(&meta, selected).map_err(to_error)?;
-        let bytes: u64 = selected.series.iter().map(|series| size_bytes(series) as u64).sum();
-        let total = gathered.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        if total > self.bytes_max {
+        let selection = blocks.record_damage(&meta, selection).map_err(to_status)?;
+        let bytes: u64 = selection.series.iter().map(|series| size_bytes(series) as u64).sum();
+        let bytes_total = bytes_read.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        if bytes_total > self.bytes_max {
             return Err(self.too_many_bytes().into());
         }
-        Ok((meta.id, selected))
+        Ok((meta.id, selection))
     }
 
     fn too_many_bytes(&self) -> Status {
@@ -195,20 +200,20 @@ impl SelectQuery {
 
 /// Merges sorted parts; chunks of a label set are ordered by block id, and so by the end of the blocks' ranges.
 /// On equal timestamps, readers use the same sample as [`block::merge()`].
-fn merge(mut parts: Vec<(BlockId, Vec<BlockSeries>)>) -> Vec<BlockSeries> {
+fn merge_blocks(mut parts: Vec<(BlockId, Vec<BlockSeries>)>) -> Vec<BlockSeries> {
     parts.sort_by_key(|(block, _)| *block);
-    let mut all = Vec::with_capacity(parts.iter().map(|(_, series)| series.len()).sum());
-    parts.into_iter().for_each(|(_, series)| all.extend(series));
+    let mut all_series = Vec::with_capacity(parts.iter().map(|(_, series)| series.len()).sum());
+    parts.into_iter().for_each(|(_, series)| all_series.extend(series));
     // Stable, and fast for sorted runs.
-    all.sort_by(|a, b| a.labels.cmp(&b.labels));
-    all.dedup_by(|next, last| {
+    all_series.sort_by(|a, b| a.labels.cmp(&b.labels));
+    all_series.dedup_by(|next, last| {
         let is_same = next.labels == last.labels;
         if is_same {
             last.chunks.append(&mut next.chunks);
         }
         is_same
     });
-    all
+    all_series
 }
 
 #[cfg(test)]
@@ -234,7 +239,7 @@ mod tests {
             )
         };
         // The block that starts first ends last, as an imported one may.
-        let merged = merge(vec![part(6, &[10, 50, 60]), part(5, &[40, 50])]);
+        let merged = merge_blocks(vec![part(6, &[10, 50, 60]), part(5, &[40, 50])]);
         let mut read = Samples::default();
         chunk::read_merged(&merged[0].chunks, TimestampMs(0), TimestampMs(100), &mut read).expect("whole");
         assert_eq!(

@@ -1,4 +1,12 @@
-//! The gRPC service `Store` for requests that name blocks.
+//! The gRPC service by which queriers read blocks.
+//!
+//! The querier names the blocks, so any gateway can serve any request. A select or an evaluation takes these steps:
+//! 1. It waits until this gateway's catalogue is as new as the query's, and looks the blocks up there.
+//! 2. It waits for a permit, which it keeps until its last frame is sent.
+//! 3. It reads all blocks (`crate::select`), and evaluates the fragment if it has one (`crate::evaluate`).
+//!
+//! The response begins only after that. So a gateway that is slow in any step looks silent, and the querier may send the same
+//! request to another.
 
 mod lists;
 
@@ -57,12 +65,12 @@ pub(crate) struct StoreService {
 }
 
 /// Counts a select as running until its stream has ended.
-struct InFlight {
+struct SelectPermit {
     metrics: GatewayMetrics,
     _permit: OwnedSemaphorePermit,
 }
 
-impl Drop for InFlight {
+impl Drop for SelectPermit {
     fn drop(&mut self) {
         self.metrics.selects_in_flight.dec();
     }
@@ -77,7 +85,7 @@ fn aggregate_from_wire(code: u32) -> Result<IntervalAggregate, Status> {
 impl StoreService {
     /// Finds the requested blocks, at the request's version of the catalogue or a later one, so that each has all
     /// deletes that the request may know. Tombstoned blocks are still served: earlier queries may read them.
-    async fn requested(&self, scope: Option<Scope>) -> Result<Vec<RequestedBlock>, Status> {
+    async fn resolve_blocks(&self, scope: Option<Scope>) -> Result<Vec<RequestedBlock>, Status> {
         let Some(Scope { catalogue_version, of: Some(Of::Blocks(scope)), .. }) = scope else {
             return Err(status(ErrorKind::Invalid, "the request names no blocks"));
         };
@@ -89,38 +97,48 @@ impl StoreService {
         let ids: BTreeSet<BlockId> = scope
             .ids
             .iter()
-            .map(|id| id.parse::<BlockId>().map_err(|e| status(ErrorKind::Invalid, e.to_string())))
+            .map(|id| id.parse::<BlockId>().map_err(|error| status(ErrorKind::Invalid, error.to_string())))
             .collect::<Result<_, _>>()?;
+        let state = self.wait_for_catalogue(catalogue_version).await?;
+        let mut blocks = Vec::with_capacity(ids.len());
+        for id in ids {
+            // The block was deleted after the query's version. The querier restarts the query with a newer one.
+            let Some(entry) = state.catalogue.get(id) else {
+                return Err(status(ErrorKind::NotFound, format!("block {id} is not in the catalogue")));
+            };
+            blocks.push(self.deletes.requested(&state, &entry.meta)?);
+        }
+        Ok(blocks)
+    }
+
+    /// Returns the control state once it has reached the query's version.
+    async fn wait_for_catalogue(&self, query_version: u64) -> Result<Arc<ControlState>, Status> {
         let mut catalogue = self.catalogue.clone();
-        let reached = catalogue.wait_for(|state| state.version >= catalogue_version);
-        let state = match tokio::time::timeout(CATALOGUE_WAIT, reached).await {
-            Ok(Ok(state)) => Arc::clone(&state),
-            _ => {
-                let version = self.catalogue.borrow().version;
-                let message = format!(
-                    "this gateway's catalogue has version {version}, the query's {catalogue_version}"
-                );
-                return Err(status(ErrorKind::Unavailable, message));
-            }
-        };
-        let gone = |id: &BlockId| status(ErrorKind::NotFound, format!("block {id} is not in the catalogue"));
-        let requested = |id: &BlockId| {
-            let entry = state.catalogue.get(*id).ok_or_else(|| gone(id))?;
-            self.deletes.requested(&state, &entry.meta)
-        };
-        ids.iter().map(requested).collect()
+        let arrival = catalogue.wait_for(|state| state.version >= query_version);
+        if let Ok(Ok(state)) = tokio::time::timeout(CATALOGUE_WAIT, arrival).await {
+            return Ok(Arc::clone(&state));
+        }
+        // An older catalogue may lack a delete. This kind of error sends the querier to another gateway.
+        let version = self.catalogue.borrow().version;
+        let message = format!("this gateway's catalogue has version {version}, the query's {query_version}");
+        Err(status(ErrorKind::Unavailable, message))
+    }
+
+    /// Returns the limit of series for a request, in which 0 leaves the choice to this gateway.
+    fn choose_series_max(&self, series_limit: u64) -> usize {
+        if series_limit == 0 { self.select_series_max } else { series_limit as usize }
     }
 
     fn error_mapper(&self) -> BlockErrorMapper {
         BlockErrorMapper { catalogue: self.catalogue.clone() }
     }
 
-    async fn permit(&self, for_rule: bool) -> InFlight {
+    async fn acquire_permit(&self, for_rule: bool) -> SelectPermit {
         let permit =
             Arc::clone(if for_rule { &self.rule_selects } else { &self.selects }).acquire_owned().await;
         let permit = permit.expect("the semaphore is never closed");
         self.metrics.selects_in_flight.inc();
-        InFlight { metrics: self.metrics.clone(), _permit: permit }
+        SelectPermit { metrics: self.metrics.clone(), _permit: permit }
     }
 
     async fn select_frames(&self, request: SelectRequest) -> Result<SelectStream, Status> {
@@ -132,16 +150,12 @@ impl StoreService {
                 preferred_ms: request.resolution_wish_ms,
                 coarsest_ms: request.resolution_most_ms,
             },
-            series_max: if request.series_limit == 0 {
-                self.select_series_max
-            } else {
-                request.series_limit as usize
-            },
+            series_max: self.choose_series_max(request.series_limit),
             bytes_max: self.select_bytes_max,
         };
         let for_rule = request.scope.as_ref().is_some_and(|scope| scope.for_rule);
-        let requested = self.requested(request.scope).await?;
-        let in_flight = self.permit(for_rule).await;
+        let requested = self.resolve_blocks(request.scope).await?;
+        let permit = self.acquire_permit(for_rule).await;
         // The select's own byte limit is already checked; together, selects and queries share the process's memory.
         let memory = self.engine.for_rules(for_rule).memory_up_to(u64::MAX);
         let SelectedSeries { series, mut memory } =
@@ -149,7 +163,7 @@ impl StoreService {
         self.metrics.series.inc_by(series.len() as u64);
         self.metrics.chunk_bytes.inc_by(series.iter().map(|series| size_bytes(series) as u64).sum());
         let frames = SelectFrames::new(series).map(move |frame| {
-            let _held_until_the_last_frame = &in_flight;
+            let _held_until_the_last_frame = &permit;
             memory.shrink(frame.data.len() as u64);
             Ok(frame)
         });
@@ -163,17 +177,17 @@ impl StoreService {
         let for_rule = scope.as_ref().is_some_and(|scope| scope.for_rule);
         let forms = Arc::new(FormReport::new(compares_forms));
         let data = BlocksOfRequest {
-            requested: self.requested(scope).await?,
+            requested: self.resolve_blocks(scope).await?,
             blocks: Arc::clone(&self.blocks),
             error_mapper: self.error_mapper(),
             external: Arc::new(
                 ExternalLabels::new(&external_labels.into_iter().collect()).with_former(former),
             ),
             forms: Arc::clone(&forms),
-            series_max: if series_limit == 0 { self.select_series_max } else { series_limit as usize },
+            series_max: self.choose_series_max(series_limit),
             bytes_max: self.select_bytes_max,
         };
-        let in_flight = self.permit(for_rule).await;
+        let permit = self.acquire_permit(for_rule).await;
         let engine = self.engine.for_rules(for_rule);
         let frames = engine.evaluate_fragment(Arc::new(SelectOnlyStorage(data)), &fragment).await;
         let frames = frames.map_err(|error| status(error.kind(), error.to_string()))?;
@@ -184,13 +198,18 @@ impl StoreService {
             last.forms = Some(forms_to_wire(forms.take()));
         }
         let frames = frames.into_iter().map(move |frame| {
-            let _held_until_the_last_frame = &in_flight;
+            let _held_until_the_last_frame = &permit;
             Ok(frame)
         });
         Ok(Box::pin(stream::iter(frames)))
     }
 
-    fn count<T>(&self, method: &'static str, result: Result<T, Status>) -> Result<Response<T>, Status> {
+    /// Counts a request by its method and result, and returns its response.
+    fn count_request<T>(
+        &self,
+        method: &'static str,
+        result: Result<T, Status>,
+    ) -> Result<Response<T>, Status> {
         let label = match &result {
             Ok(_) => "ok",
             Err(error) => proto::error::row_of(proto::error::kind_of_status(error)).name,
@@ -212,56 +231,56 @@ impl Store for StoreService {
 
     async fn select(&self, request: Request<SelectRequest>) -> Result<Response<SelectStream>, Status> {
         let frames = self.select_frames(request.into_inner()).await;
-        self.count("select", frames)
+        self.count_request("select", frames)
     }
 
     async fn evaluate(&self, request: Request<EvaluateRequest>) -> Result<Response<EvaluateStream>, Status> {
         let frames = self.evaluate_frames(request.into_inner()).await;
-        self.count("evaluate", frames)
+        self.count_request("evaluate", frames)
     }
 
     async fn label_names(
         &self,
         request: Request<LabelsRequest>,
     ) -> Result<Response<StringsResponse>, Status> {
-        self.count("label_names", self.list_names(request.into_inner()).await)
+        self.count_request("label_names", self.list_names(request.into_inner()).await)
     }
 
     async fn label_values(
         &self,
         request: Request<LabelsRequest>,
     ) -> Result<Response<StringsResponse>, Status> {
-        self.count("label_values", self.list_values(request.into_inner()).await)
+        self.count_request("label_values", self.list_values(request.into_inner()).await)
     }
 
     async fn series(&self, request: Request<LabelsRequest>) -> Result<Response<SeriesResponse>, Status> {
-        self.count("series", self.list_series(request.into_inner()).await)
+        self.count_request("series", self.list_series(request.into_inner()).await)
     }
 
     async fn series_frames(&self, request: Request<LabelsRequest>) -> Result<Response<SeriesStream>, Status> {
-        self.count("series", self.stream_series(request.into_inner()).await)
+        self.count_request("series", self.stream_series(request.into_inner()).await)
     }
 
     async fn metadata(&self, _: Request<MetadataRequest>) -> Result<Response<MetadataResponse>, Status> {
-        self.count("metadata", Err(status(ErrorKind::Invalid, "a gateway has no metric metadata")))
+        self.count_request("metadata", Err(status(ErrorKind::Invalid, "a gateway has no metric metadata")))
     }
 
     async fn cardinality(
         &self,
         _: Request<CardinalityRequest>,
     ) -> Result<Response<CardinalityResponse>, Status> {
-        self.count("cardinality", Err(status(ErrorKind::Invalid, "a gateway has no heads")))
+        self.count_request("cardinality", Err(status(ErrorKind::Invalid, "a gateway has no heads")))
     }
 
     async fn limit_use(&self, _: Request<LimitUseRequest>) -> Result<Response<LimitUseResponse>, Status> {
-        self.count("limit_use", Err(status(ErrorKind::Invalid, "a gateway has no heads")))
+        self.count_request("limit_use", Err(status(ErrorKind::Invalid, "a gateway has no heads")))
     }
 
     async fn changes(&self, _: Request<ChangesRequest>) -> Result<Response<ChangesResponse>, Status> {
-        self.count("changes", Err(status(ErrorKind::Invalid, "a gateway has no heads")))
+        self.count_request("changes", Err(status(ErrorKind::Invalid, "a gateway has no heads")))
     }
 
     async fn exemplars(&self, _: Request<ExemplarsRequest>) -> Result<Response<ExemplarsResponse>, Status> {
-        self.count("exemplars", Err(status(ErrorKind::Invalid, "a gateway has no exemplars")))
+        self.count_request("exemplars", Err(status(ErrorKind::Invalid, "a gateway has no exemplars")))
     }
 }

@@ -39,7 +39,7 @@ impl Digests for DigestService {
         let replica = self.shards.get(ShardId(shard)).ok_or_else(unknown)?;
         let none = || status(ErrorKind::NotFound, format!("no digest of entry {index} is kept here"));
         let digest = replica.digests().at(index).await.ok_or_else(none)?;
-        let digest = digest.map_err(|reason| status(ErrorKind::Unavailable, reason))?;
+        let digest = digest.map_err(|error| status(ErrorKind::Unavailable, error.to_string()))?;
         let head::HeadDigest { hash, series, samples } = digest;
         let hash = hash.to_be_bytes().to_vec().into();
         Ok(Response::new(GetDigestResponse { hash, series, samples }))

@@ -50,7 +50,7 @@ impl HeadsOfRequest {
         let size = WorkSize::small_if(head.selects_quickly(&matchers));
         let memory = memory.clone();
         let task = HeadTask { head: Arc::clone(head), from_ms, size };
-        let selected = task.run(move |head| {
+        let work = task.run(move |head| {
             let selection =
                 selections.selection(head, &matchers, external.label_set(), range, from_ms, &memory)?;
             let selection = match wanted {
@@ -58,10 +58,10 @@ impl HeadsOfRequest {
                 WantedSamples::Newest => selection.newest_only(),
             };
             let (series, reservation) = collect_series(head, selection, series_max, &memory)?;
-            let form = (!series.is_empty()).then(|| stored_form(head, &matchers, &external, range));
+            let form = (!series.is_empty()).then(|| find_stored_form(head, &matchers, &external, range));
             Ok((series, reservation, form))
         });
-        let (series, memory, form) = selected.await?;
+        let (series, memory, form) = work.await?;
         Ok(HeadPart { series, form: form.transpose()?, memory })
     }
 }
@@ -91,7 +91,7 @@ impl SeriesSelector for HeadsOfRequest {
     async fn select(&self, request: &SelectRequest, memory: &QueryMemory) -> Result<SeriesSet, StorageError> {
         let mut heads = Vec::with_capacity(self.heads.len());
         for read in self.heads.iter() {
-            heads.extend(read.heads(request.range).map_err(storage_error)?);
+            heads.extend(read.heads(request.range).map_err(to_storage_error)?);
         }
         let matchers: Arc<[Matcher]> = self.external.localize(&request.matchers).into();
         let selects: Vec<_> =
@@ -99,12 +99,13 @@ impl SeriesSelector for HeadsOfRequest {
         let mut selects = stream::iter(selects).buffered(HEADS_IN_FLIGHT_MAX);
         let mut parts = Vec::with_capacity(self.heads.len());
         let mut forms = Vec::new();
-        let mut held = memory.empty();
+        let mut reservation = memory.empty();
         while let Some(part) = selects.try_next().await? {
-            held.absorb(part.memory);
+            reservation.absorb(part.memory);
             forms.extend(part.form);
             parts.push(part.series);
         }
+        // A series may be stored with an external label and without it, in different shards. Only the querier sees both.
         forms.dedup();
         let form = forms.pop();
         if !forms.is_empty() {
@@ -121,7 +122,7 @@ impl SeriesSelector for HeadsOfRequest {
         } else {
             merge_attached(parts, &self.external, &request.matchers).await?
         };
-        Ok(SeriesSet { series, warnings: Vec::new(), memory: Some(Arc::new(held)), coarse: None })
+        Ok(SeriesSet { series, warnings: Vec::new(), memory: Some(Arc::new(reservation)), coarse: None })
     }
 }
 
@@ -130,7 +131,7 @@ impl SeriesSelector for HeadsOfRequest {
 ///
 /// # Errors
 /// [`StorageError::indivisible`] if they differ in their form.
-fn stored_form(
+fn find_stored_form(
     head: &Head,
     matchers: &[Matcher],
     external: &ExternalLabels,
@@ -139,8 +140,8 @@ fn stored_form(
     let mut positions = Vec::new();
     for (position, (name, value)) in (0..).zip(external.own_pairs()) {
         let has_series = |op| {
-            let own = Matcher::new(op, name, value).expect("it has no pattern");
-            head.has_match(&[matchers, &[own]].concat(), range)
+            let matcher = Matcher::new(op, name, value).expect("it has no pattern");
+            head.has_match(&[matchers, &[matcher]].concat(), range)
         };
         if head.has_label(name, value) && has_series(MatchOp::Equal) {
             if has_series(MatchOp::NotEqual) {
@@ -152,6 +153,6 @@ fn stored_form(
     Ok(SeriesForm(positions))
 }
 
-fn storage_error(status: Status) -> StorageError {
+fn to_storage_error(status: Status) -> StorageError {
     StorageError::with_source(kind_of_status(&status), status.message().to_owned(), status)
 }

@@ -143,7 +143,7 @@ impl HealthWatch {
         for problem in now.iter().filter(|problem| !problem.is_among(before)) {
             let HealthProblem { part, peer, text } = problem;
             let [began, _] = problem.log_messages();
-            warn!(part, peer, problem = text, "{began}");
+            warn!(part, peer, error = text, "{began}");
             unhealthy.get_or_create(&PartLabels { part, peer: peer.clone() }).set(1);
         }
         for problem in before.iter().filter(|problem| !problem.is_among(now)) {

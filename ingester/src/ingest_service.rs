@@ -1,4 +1,12 @@
-//! The append streams' receiving end, and deletes.
+//! The leader's end of the writers' append streams, and of deletes.
+//!
+//! 1. Each batch is checked and put into the queue of its shard, in the order of its stream.
+//! 2. The shard's `proposer` makes log entries of the queue.
+//! 3. The batch is answered when its entry is on a majority of disks and applied here. Later batches are read meanwhile.
+//!
+//! The queue is only in memory, and nothing is acknowledged from it. If this process dies, its streams break, and the writers
+//! send all unanswered batches to the next leader. If it only loses the leadership, it answers them with an error, to the same
+//! effect. A follower never forwards a batch: it names the leader.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -30,8 +38,9 @@ use crate::metrics::IngesterMetrics;
 use crate::shard::HostedShards;
 use crate::shard::command::ShardCommand;
 use crate::shard::delete_copies::{CopyError, DeleteCopier};
-use crate::shard::deletes::{TakenDelete, decode_response};
+use crate::shard::deletes::{DeleteRefusal, TakenDelete, decode_response};
 use crate::shard::late_budget::LateBudget;
+use crate::shard::replica::ShardReplica;
 use peers::PeerAddresses;
 
 /// The maximum number of batches in flight per stream; at the limit, the stream is not read. Each shard's queue bounds their bytes.
@@ -75,15 +84,15 @@ impl Ingest for IngestService {
     ) -> Result<Response<Self::AppendStream>, Status> {
         let (responses, stream) = mpsc::channel(STREAM_IN_FLIGHT_MAX);
         // The task ends with its stream, or with the process. The headers go out at once: a writer waits for them.
-        tokio::spawn(self.clone().serve(request.into_inner(), responses));
+        tokio::spawn(self.clone().serve_stream(request.into_inner(), responses));
         Ok(Response::new(Box::pin(ReceiverStream::new(stream))))
     }
 
     async fn delete(&self, request: Request<DeleteRequest>) -> Result<Response<DeleteResponse>, Status> {
         // In a task of its own: once samples are masked, their copy is finished even if the caller has gone.
-        let deleted = tokio::spawn(self.clone().delete_from_head(request.into_inner())).await;
-        let TakenDelete { index, frozen_until_ms } = deleted
-            .map_err(|error| status(ErrorKind::Internal, format!("the delete was aborted: {error}")))??;
+        let task = tokio::spawn(self.clone().delete_from_head(request.into_inner())).await;
+        let TakenDelete { index, frozen_until_ms } =
+            task.map_err(|error| status(ErrorKind::Internal, format!("the delete was aborted: {error}")))??;
         Ok(Response::new(DeleteResponse { index, frozen_until_ms: frozen_until_ms.map(|time| time.0) }))
     }
 }
@@ -105,13 +114,11 @@ fn append_span(request: &AppendRequest) -> Span {
 }
 
 /// Returns the requests of a message, each with its unpacked batch.
-fn unpack(mut message: AppendRequest) -> Vec<(AppendRequest, Result<Bytes, AppendError>)> {
-    let invalid =
-        |error: &BatchError| AppendError::failed(ErrorKind::Invalid, format!("packed batch: {error}"));
+fn unpack_message(mut message: AppendRequest) -> Vec<(AppendRequest, Result<Bytes, AppendError>)> {
     let bytes = std::mem::take(&mut message.batch);
     if message.bundled.is_empty() {
         let batch = if message.is_packed {
-            batch::unpack(&bytes).map_err(|error| invalid(&error))
+            batch::unpack(&bytes).map_err(|error| unpack_error(&error))
         } else {
             Ok(bytes)
         };
@@ -120,95 +127,134 @@ fn unpack(mut message: AppendRequest) -> Vec<(AppendRequest, Result<Bytes, Appen
     let requests = message.bundled.into_iter();
     match batch::unpack_all(&bytes, requests.len()) {
         Ok(batches) => requests.zip(batches.into_iter().map(Ok)).collect(),
-        Err(error) => requests.map(|request| (request, Err(invalid(&error)))).collect(),
+        Err(error) => requests.map(|request| (request, Err(unpack_error(&error)))).collect(),
     }
 }
 
-fn decode(batch: &[u8]) -> Result<AppendBatch, AppendError> {
+fn unpack_error(error: &BatchError) -> AppendError {
+    AppendError::failed(ErrorKind::Invalid, format!("packed batch: {error}"))
+}
+
+fn decode_batch(batch: &[u8]) -> Result<AppendBatch, AppendError> {
     AppendBatch::decode(batch).map_err(|error| AppendError::failed(ErrorKind::Invalid, error.to_string()))
 }
 
+/// Logs that the samples of a delete could not be copied for an undo, and returns the response to the delete.
+fn report_copy_failure(shard: u32, error: &CopyError) -> Status {
+    let error = service::chain(error);
+    tracing::warn!(shard, error, "samples not copied for undoing a delete");
+    status(ErrorKind::LimitExceeded, format!("shard {shard} cannot copy the samples for an undo: {error}"))
+}
+
 impl IngestService {
+    /// Masks samples in the heads of a shard by a log entry, and returns the position of that entry.
     async fn delete_from_head(self, request: DeleteRequest) -> Result<TakenDelete, Status> {
         let DeleteRequest { shard, order, is_undoable } = request;
-        let decoded =
+        let decoded_order =
             DeleteOrder::decode(&order).map_err(|error| status(ErrorKind::Invalid, error.to_string()))?;
-        decoded.check().map_err(|error| status(ErrorKind::Invalid, error.to_string()))?;
+        decoded_order.check().map_err(|error| status(ErrorKind::Invalid, error.to_string()))?;
         let replica = self.shards.get(ShardId(shard)).ok_or_else(|| not_leader(None))?;
-        let refusal = |error| consensus_status(&error, |node| self.addresses.get(node));
+        let to_status = |error| consensus_status(&error, |node| self.addresses.get(node));
         if !replica.group.is_leader() {
             let leader = replica.group.leader().and_then(|node| self.addresses.get(node));
             return Err(not_leader(leader.as_deref()));
         }
-        let not_copied = |error: CopyError| {
-            let error = service::chain(&error);
-            tracing::warn!(shard, error, "samples not copied for undoing a delete");
-            status(
-                ErrorKind::LimitExceeded,
-                format!("shard {shard} cannot copy the samples for an undo: {error}"),
-            )
-        };
-        let stamp_ms = replica.group.now_ms().await.map_err(refusal)?;
-        let mut copy = self.copier.begin(&replica, decoded).await;
+        let stamp_ms = replica.group.now_ms().await.map_err(to_status)?;
+        // The copy is saved before the entry, so that nothing is masked if that fails, and after it, for samples that came between.
+        let mut copy = self.copier.begin(&replica, decoded_order).await;
         if is_undoable {
-            copy.save().await.map_err(not_copied)?;
+            copy.save().await.map_err(|error| report_copy_failure(shard, &error))?;
         }
         let entry = ShardCommand::Delete { stamp_ms, order }.encode();
-        let applied = replica.group.propose(entry).await.map_err(refusal)?;
-        let unknown = || status(ErrorKind::Internal, "unexpected response to a delete");
-        let taken = decode_response(&applied.response).ok_or_else(unknown)?;
-        let taken = taken.map_err(|reason| status(ErrorKind::LimitExceeded, reason))?;
+        let applied = replica.group.propose(entry).await.map_err(to_status)?;
+        let position = match decode_response(&applied.response) {
+            Some(Ok(position)) => position,
+            Some(Err(DeleteRefusal(reason))) => return Err(status(ErrorKind::LimitExceeded, reason)),
+            None => return Err(status(ErrorKind::Internal, "unexpected response to a delete")),
+        };
         if is_undoable {
-            copy.save().await.map_err(not_copied)?;
+            copy.save().await.map_err(|error| report_copy_failure(shard, &error))?;
         }
         drop(copy);
         // The catalogue notes a delete only at the late blocks that it has already.
-        let published =
-            tokio::time::timeout(LATE_PUBLISH_TIMEOUT, replica.late_published_before(taken.index));
-        published.await.map_err(|_| {
+        let publication =
+            tokio::time::timeout(LATE_PUBLISH_TIMEOUT, replica.late_published_before(position.index));
+        publication.await.map_err(|_| {
             let text =
                 format!("the delete waits for late samples of shard {shard} to reach the bucket: try again");
             status(ErrorKind::Unavailable, text)
         })?;
-        Ok(taken)
+        Ok(position)
     }
 
-    async fn serve(
+    /// Serves one writer until it is gone or this process stops. Batches that are queued by then may still be committed.
+    async fn serve_stream(
         self,
         mut requests: Streaming<AppendRequest>,
         responses: mpsc::Sender<Result<AppendResponse, Status>>,
     ) {
-        let mut in_progress = FuturesUnordered::new();
+        let mut pending_responses = FuturesUnordered::new();
         loop {
             tokio::select! {
                 () = self.shutdown.cancelled() => return,
-                Some(response) = in_progress.next() => if responses.send(Ok(response)).await.is_err() { return },
-                message = requests.message(), if in_progress.len() < STREAM_IN_FLIGHT_MAX => {
+                Some(response) = pending_responses.next() => {
+                    if responses.send(Ok(response)).await.is_err() {
+                        return;
+                    }
+                }
+                message = requests.message(), if pending_responses.len() < STREAM_IN_FLIGHT_MAX => {
                     // A broken stream and an ended one are the same: its writer is gone.
                     let Ok(Some(message)) = message else { return };
-                    for (request, batch) in unpack(message) {
+                    for (request, batch) in unpack_message(message) {
                         let span = append_span(&request);
-                        let submitted = match batch {
-                            Ok(batch) => self.submit(&request, batch, span.clone()).await,
+                        let submission = match batch {
+                            Ok(batch) => self.queue_batch(&request, batch, span.clone()).await,
                             Err(refusal) => Err(refusal),
                         };
-                        in_progress.push(self.respond(request.sequence, ShardId(request.shard), submitted, span));
+                        let shard = ShardId(request.shard);
+                        pending_responses.push(self.respond(request.sequence, shard, submission, span));
                     }
                 }
             }
         }
     }
 
-    /// Checks a request and queues its batch, in the order of the stream.
-    async fn submit(
+    /// Checks a request and queues its batch. The stream awaits this for one batch after the other, which keeps their order.
+    async fn queue_batch(
         &self,
         request: &AppendRequest,
-        batch: Bytes,
+        bytes: Bytes,
         span: Span,
     ) -> Result<QueuedBatch, AppendError> {
+        self.check_request(request)?;
+        let shard = ShardId(request.shard);
+        let replica = self.find_leading_replica(shard)?;
+        let memory = self.batch_pool.request();
+        memory
+            .reserve(BATCH_COPIES * bytes.len())
+            .map_err(|error| AppendError::NoRoom(format!("shard {shard}: {error}")))?;
+        // A batch that cannot be decoded must not reach the log, where it would stop every replica.
+        let batch = decode_batch(&bytes)?;
+        // Other senders can keep late samples until there is room. A scraper has no queue on disk.
+        if !request.is_scraped {
+            self.late_budget.admit(&replica, &batch)?;
+        }
+        let pressure = self.screen.room.pressure(&replica);
+        self.screen.check_ceiling(&replica, pressure, &batch)?;
+        // What is refused here costs neither the log nor the followers anything.
+        let (batch, bytes, screened_out) = match self.screen.screen(&replica, pressure, &batch) {
+            Some((rest, screened_out)) => (decode_batch(&rest)?, rest, Some(screened_out)),
+            None => (batch, bytes, None),
+        };
+        let outcome = replica.submit(bytes.clone(), batch, ShardId(request.newest_shard), span).await?;
+        Ok(QueuedBatch { bytes, screened_out, outcome, _memory: memory })
+    }
+
+    /// Checks that this node may take appends, and that the writer may send them.
+    fn check_request(&self, request: &AppendRequest) -> Result<(), AppendError> {
         // Its series references would name other series here. The writer encodes the batch again once it has caught up.
-        if request.recoveries.is_some_and(|known| known < self.feed.state().recoveries()) {
-            let text = "the batch was made before the cluster was restored from its bucket".to_owned();
+        if request.recoveries.is_some_and(|recoveries| recoveries < self.feed.state().recoveries()) {
+            let text = "the batch was made before the cluster was restored from its bucket";
             return Err(AppendError::failed(ErrorKind::Unavailable, text));
         }
         if let Some(reason) = self.shards.refusal() {
@@ -216,55 +262,51 @@ impl IngestService {
         }
         let node = NodeId(request.node);
         let epoch = Epoch(request.epoch);
-        if self.is_deposed(node, epoch) {
-            return Err(AppendError::failed(
-                ErrorKind::Conflict,
-                format!("membership of node {node} with epoch {epoch} has ended"),
-            ));
+        // Another member may have the writer's targets or rules by now, and both would write the same series.
+        if self.has_membership_ended(node, epoch) {
+            let text = format!("membership of node {node} with epoch {epoch} has ended");
+            return Err(AppendError::failed(ErrorKind::Conflict, text));
         }
-        let shard = ShardId(request.shard);
+        Ok(())
+    }
+
+    /// Returns this node's replica of a shard if it leads, and otherwise the error that sends the writer elsewhere.
+    ///
+    /// A leader that has been replaced may not know it yet. That is safe, because it finds no majority to commit the batch.
+    fn find_leading_replica(&self, shard: ShardId) -> Result<Arc<ShardReplica>, AppendError> {
         let Some(replica) = self.shards.get(shard) else {
             let message = format!("shard {shard} has no replica here");
             return Err(AppendError::NotLeader { message, leader_address: None });
         };
         if !replica.group.is_leader() {
+            // During an election there is no address, and the writer tries the next replica after a pause.
             let leader_address = replica.group.leader().and_then(|node| self.addresses.get(node));
             let message = format!("this node is not the leader of shard {shard}");
             return Err(AppendError::NotLeader { message, leader_address });
         }
-        let memory = self.batch_pool.request();
-        memory
-            .reserve(BATCH_COPIES * batch.len())
-            .map_err(|error| AppendError::NoRoom(format!("shard {shard}: {error}")))?;
-        let decoded = decode(&batch)?;
-        if !request.is_scraped {
-            self.late_budget.admit(&replica, &decoded)?;
-        }
-        let pressure = self.screen.room.pressure(&replica);
-        self.screen.check_ceiling(&replica, pressure, &decoded)?;
-        let (decoded, bytes, screened_out) = match self.screen.screen(&replica, pressure, &decoded) {
-            Some((rest, screened_out)) => (decode(&rest)?, rest, Some(screened_out)),
-            None => (decoded, batch, None),
-        };
-        let outcome = replica.submit(bytes.clone(), decoded, ShardId(request.newest_shard), span).await?;
-        Ok(QueuedBatch { bytes, screened_out, outcome, _memory: memory })
+        Ok(replica)
     }
 
     /// Returns whether a member's rights have surely ended. A membership that this node has not heard of yet is a newer one.
-    fn is_deposed(&self, node: NodeId, epoch: Epoch) -> bool {
+    fn has_membership_ended(&self, node: NodeId, epoch: Epoch) -> bool {
         let state = self.feed.state();
         let member = state.members.get(&node).filter(|_| node.0 != 0);
         member.is_some_and(|member| member.epoch > epoch || (member.epoch == epoch && !member.live))
     }
 
+    /// Builds the response to a request: at once if it was refused, and otherwise when its entry is applied or has failed.
     async fn respond(
         &self,
         sequence: u64,
         shard: ShardId,
-        submitted: Result<QueuedBatch, AppendError>,
+        submission: Result<QueuedBatch, AppendError>,
         span: Span,
     ) -> AppendResponse {
-        let (result, refusals) = match async { self.await_outcome(shard, submitted?).await }.await {
+        let outcome = match submission {
+            Ok(batch) => self.await_outcome(shard, batch).await,
+            Err(refusal) => Err(refusal),
+        };
+        let (result, refusals) = match outcome {
             Ok((bytes, refusals)) => (AppendResult::Outcome(bytes), refusals),
             Err(refusal) => {
                 span.record("otel.status_description", field::display(&refusal));
@@ -278,17 +320,18 @@ impl IngestService {
     async fn await_outcome(
         &self,
         shard: ShardId,
-        queued: QueuedBatch,
+        batch: QueuedBatch,
     ) -> Result<(Bytes, Vec<LimitRefusal>), AppendError> {
         let stopping = "this node is stopping; the batch's outcome is unknown";
         let mut bytes =
-            queued.outcome.await.map_err(|_| AppendError::failed(ErrorKind::Unavailable, stopping))??;
+            batch.outcome.await.map_err(|_| AppendError::failed(ErrorKind::Unavailable, stopping))??;
         let mut outcome = BatchOutcome::decode(&bytes).expect("apply has just encoded it");
         let mut refusals = Vec::new();
         if outcome.over_limit > 0 {
-            refusals = self.series_use.refusals(shard, &queued.bytes, &outcome);
+            refusals = self.series_use.refusals(shard, &batch.bytes, &outcome);
         }
-        if let Some(ScreenedOut { screened, reasons }) = queued.screened_out {
+        if let Some(ScreenedOut { screened, reasons }) = batch.screened_out {
+            // The writer reads the outcome by the positions in the batch that it sent.
             screened.restore(&mut outcome);
             bytes = outcome.encode();
             // A writer shows the first reason that concerns a series, and these are the more specific ones.

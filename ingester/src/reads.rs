@@ -1,8 +1,10 @@
 //! Decides whether a replica here may answer for its shard, and reports how the head was read.
 //!
-//! 1. The leader answers under its lease.
-//! 2. A follower asks the leader for the commit index, and answers once it has applied up to it.
-//! 3. A replica that cannot confirm this answers from its own state, if the reader accepts a state that old.
+//! 1. The leader answers at once under its lease. Without a lease, it first has a majority confirm that it still leads.
+//! 2. A follower asks the leader for the commit index, and answers once it has applied up to it. Like the leader, it then has
+//!    every sample that was acknowledged before the read began.
+//! 3. A replica that cannot confirm this in time, because it lags or reaches no leader, refuses the read, and the querier tries
+//!    another. Only if the query accepts a state of its age does it answer, and it reports that read as stale.
 //!
 //! No replica answers for a time at which some of its series belong to a shard that the reader does not know.
 
@@ -131,15 +133,17 @@ impl ReadAdmission {
             return Err(status(ErrorKind::Unavailable, reason));
         }
         let replica = self.shards.get(ShardId(scope.shard)).ok_or_else(|| not_leader(None))?;
-        let address = |node| self.addresses.get(node);
-        let leads = replica.group.is_leader();
-        if !leads && scope.consistency() == Consistency::Leader {
-            return Err(not_leader(replica.group.leader().and_then(address).as_deref()));
+        let is_leader = replica.group.is_leader();
+        if !is_leader && scope.consistency() == Consistency::Leader {
+            // The leader can answer without a round trip, so the querier prefers a redirect on its first attempt.
+            let leader_address = replica.group.leader().and_then(|node| self.addresses.get(node));
+            return Err(not_leader(leader_address.as_deref()));
         }
         let (how, age) = match self.confirm_current(&replica).await {
-            Ok(()) if leads => (How::Leader, Duration::ZERO),
+            Ok(()) if is_leader => (How::Leader, Duration::ZERO),
             Ok(()) => (How::Follower, Duration::ZERO),
-            Err(refusal) => (How::Stale, recent_enough(&replica, &scope).ok_or(refusal)?),
+            // This includes a leader that is cut off: another may have been elected, and have accepted samples since.
+            Err(refusal) => (How::Stale, acceptable_staleness(&replica, &scope).ok_or(refusal)?),
         };
         // Releases before 0.4.0 name no shard.
         let newest = Some(ShardId(scope.newest_shard)).filter(|newest| newest.0 != 0);
@@ -159,23 +163,25 @@ impl ReadAdmission {
     /// Returns once a replica holds everything that was acknowledged before the call.
     async fn confirm_current(&self, replica: &ShardReplica) -> Result<(), Status> {
         let mut barrier = pin!(replica.group.read_barrier());
-        let mut passed = timeout(BARRIER_TIMEOUT, &mut barrier).await;
-        if passed.is_err() {
-            passed = timeout(replica.group.barrier_network_time(), barrier).await;
+        let mut confirmation = timeout(BARRIER_TIMEOUT, &mut barrier).await;
+        // On slow links the round trips alone may take that long, so the same barrier gets their time as well.
+        if confirmation.is_err() {
+            confirmation = timeout(replica.group.barrier_network_time(), barrier).await;
         }
-        let Ok(passed) = passed else {
+        let Ok(confirmation) = confirmation else {
             let text = format!("shard {} cannot confirm that this replica is up to date", replica.shard);
             return Err(status(ErrorKind::Unavailable, text));
         };
-        passed.map_err(|error| consensus_status(&error, |node| self.addresses.get(node)))
+        confirmation.map_err(|error| consensus_status(&error, |node| self.addresses.get(node)))
     }
 }
 
 /// Returns the maximum age of a replica's state, if the reader accepts that age and has not seen a newer state.
-fn recent_enough(replica: &ShardReplica, scope: &ShardScope) -> Option<Duration> {
+fn acceptable_staleness(replica: &ShardReplica, scope: &ShardScope) -> Option<Duration> {
     let age = replica.group.staleness()?;
-    let is_taken =
+    let accepts_age =
         scope.consistency() == Consistency::Replica && age <= Duration::from_millis(scope.age_ms_max);
-    let holds_seen = replica.group.applied_index().unwrap_or(0) >= scope.seen_index;
-    (is_taken && holds_seen).then_some(age)
+    // Otherwise samples would vanish between two reads of one query, or deleted ones come back.
+    let has_seen_entries = replica.group.applied_index().unwrap_or(0) >= scope.seen_index;
+    (accepts_age && has_seen_entries).then_some(age)
 }

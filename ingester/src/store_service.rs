@@ -1,4 +1,14 @@
-//! Reads from the heads led here, and evaluations over them.
+//! The gRPC service by which queriers read the heads on this node, whether it leads their shards or follows.
+//!
+//! Every request takes the same steps:
+//! 1. `crate::reads` admits it for each shard that it names. If one shard refuses, the whole request fails, and the querier
+//!    reads the shards one by one.
+//! 2. The heads are read: `select` sends samples, `lists` labels, and `crate::evaluate` feeds a fragment of a query to the engine.
+//!    `work` keeps large reads off the async threads.
+//! 3. The response ends with how each head was read ([`Served`]), from which the querier learns of leaders and of stale reads.
+//!
+//! A streamed response begins after the first step. The querier turns to other replicas while a response has not begun, so a
+//! replica that lags is replaced, and one that works on a large query is waited for.
 
 mod lists;
 mod select;
@@ -7,9 +17,10 @@ pub(crate) mod work;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use head::SelectionCache;
-use model::{ErrorKind, Exemplar, SeriesCardinality, SeriesExemplars, TimeRange, TimestampMs};
+use model::{ErrorKind, SeriesCardinality, SeriesExemplars, TimeRange, TimestampMs};
 use promql::{Engine, QueryError};
 use proto::convert::{cardinality_to_wire, exemplars_to_wire, forms_to_wire, metadata_to_wire};
 use proto::error::status;
@@ -83,16 +94,16 @@ impl StoreService {
             selectors: Arc::new(selectors_from_wire(&request.selectors).await?),
             selections: Arc::clone(&self.selections),
             range: TimeRange::from_ms(request.start_ms, request.end_ms),
-            limit: limit_of(request.limit),
+            limit: limit_from_wire(request.limit),
             form: request.form(),
             memory: self.memory_for(reader),
             reader,
-            reads: self.heads(request.scope).await?,
+            reads: self.admit_reads(request.scope).await?,
         })
     }
 
     /// Returns the heads of all shards that a request names, once they may be read.
-    async fn heads(&self, scope: Option<Scope>) -> Result<Vec<HeadRead>, Status> {
+    async fn admit_reads(&self, scope: Option<Scope>) -> Result<Vec<HeadRead>, Status> {
         let Scope { of, catalogue_version, .. } = scope.unwrap_or_default();
         let shards = match of {
             Some(Of::Shard(shard)) => vec![shard],
@@ -114,6 +125,11 @@ fn collect_served(reads: &[HeadRead]) -> Vec<Served> {
     reads.iter().map(HeadRead::served).collect()
 }
 
+/// Fails if the querier has missed a split that took effect by `end_ms`: its answer would lack the series of the new shard.
+fn check_shard_map(reads: &[HeadRead], end_ms: TimestampMs) -> Result<(), Status> {
+    reads.iter().try_for_each(|read| read.check_shard_map(end_ms))
+}
+
 /// Returns tasks for work on what the main heads hold now, regardless of blocks.
 fn main_head_tasks(reads: &[HeadRead]) -> Vec<HeadTask> {
     reads.iter().map(|read| HeadTask::for_all_samples(&read.head)).collect()
@@ -121,6 +137,20 @@ fn main_head_tasks(reads: &[HeadRead]) -> Vec<HeadTask> {
 
 fn reader_of(scope: Option<&Scope>) -> Reader {
     if scope.is_some_and(|scope| scope.for_rule) { Reader::Rule } else { Reader::Other }
+}
+
+/// Wraps the frames of an evaluation in messages. There is at least one, and the last reports how the heads were read.
+fn build_messages(
+    mut frames: Vec<Bytes>,
+    reads: &[HeadRead],
+    forms: &FormReport,
+) -> impl Iterator<Item = EvaluateFrame> + use<> {
+    let last_message = EvaluateFrame {
+        frame: frames.pop().unwrap_or_default(),
+        served: collect_served(reads),
+        forms: Some(forms_to_wire(forms.take())),
+    };
+    frames.into_iter().map(|frame| EvaluateFrame { frame, ..EvaluateFrame::default() }).chain([last_message])
 }
 
 /// Returns the response to an evaluation that failed.
@@ -132,8 +162,15 @@ fn refuse_evaluation(error: QueryError, reader: Reader) -> Status {
     }
 }
 
-fn limit_of(limit: u64) -> Option<usize> {
+/// Reads a limit, for which 0 means that there is none.
+fn limit_from_wire(limit: u64) -> Option<usize> {
     (limit > 0).then_some(limit as usize)
+}
+
+/// Returns the most that the exemplars of a series take in a response.
+fn estimate_wire_bytes(series: &SeriesExemplars) -> usize {
+    let label_sets = series.exemplars.iter().map(|exemplar| &exemplar.labels).chain([&series.labels]);
+    label_sets.map(|labels| labels.as_bytes().len() + EXEMPLAR_OVERHEAD_BYTES).sum()
 }
 
 #[tonic::async_trait]
@@ -146,7 +183,7 @@ impl Store for StoreService {
         let request = request.into_inner();
         let matchers = matchers_from_wire(&request.matchers).await?;
         let reader = reader_of(request.scope.as_ref());
-        let reads = self.heads(request.scope).await?;
+        let reads = self.admit_reads(request.scope).await?;
         let range = TimeRange::from_ms(request.start_ms, request.end_ms);
         let heads = reads.iter().map(|read| read.heads(range)).collect::<Result<_, _>>()?;
         let (frames, stream) = mpsc::channel(FRAMES_MAX);
@@ -155,7 +192,7 @@ impl Store for StoreService {
             matchers: Arc::new(matchers),
             range,
             newest_only: request.newest_only,
-            limit: limit_of(request.series_limit).unwrap_or(SERIES_MAX),
+            limit: limit_from_wire(request.series_limit).unwrap_or(SERIES_MAX),
             memory: self.memory_for(reader),
             reader,
             frames,
@@ -174,33 +211,26 @@ impl Store for StoreService {
         let former = former_labels.into_iter().map(|label| (label.name, label.value));
         let reader = reader_of(scope.as_ref());
         let engine = self.engine.for_rules(reader == Reader::Rule);
-        let heads = Arc::new(self.heads(scope).await?);
+        let reads = Arc::new(self.admit_reads(scope).await?);
         let forms = Arc::new(FormReport::new(compares_forms));
         let data = HeadsOfRequest {
             forms: Arc::clone(&forms),
-            heads: Arc::clone(&heads),
+            heads: Arc::clone(&reads),
             selections: Arc::clone(&self.selections),
             external: Arc::new(
                 ExternalLabels::new(&external_labels.into_iter().collect()).with_former(former),
             ),
-            series_max: limit_of(series_limit).unwrap_or(SERIES_MAX),
+            series_max: limit_from_wire(series_limit).unwrap_or(SERIES_MAX),
         };
-        // The caller sees at once that this replica answers, so a long evaluation does not make it ask other replicas.
-        let frames = async move {
-            let evaluated = engine.evaluate_fragment(Arc::new(SelectOnlyStorage(data)), &fragment).await;
-            let frames = evaluated.map_err(|error| refuse_evaluation(error, reader))?;
-            let mut frames = frames.unwrap_or_default();
-            let last = EvaluateFrame {
-                frame: frames.pop().unwrap_or_default(),
-                served: collect_served(&heads),
-                forms: Some(forms_to_wire(forms.take())),
-            };
-            let frames = frames.into_iter().map(|frame| EvaluateFrame { frame, ..EvaluateFrame::default() });
-            Ok(frames.chain([last]).map(Ok).collect::<Vec<_>>())
+        // The evaluation runs inside the stream. So the response begins at once, and a long one is not taken for silence.
+        let evaluation = async move {
+            match engine.evaluate_fragment(Arc::new(SelectOnlyStorage(data)), &fragment).await {
+                // Without frames, the querier knows that it must evaluate the fragment itself.
+                Ok(frames) => build_messages(frames.unwrap_or_default(), &reads, &forms).map(Ok).collect(),
+                Err(error) => vec![Err(refuse_evaluation(error, reader))],
+            }
         };
-        let frames = futures::stream::once(frames);
-        let frames =
-            frames.flat_map(|frames| futures::stream::iter(frames.unwrap_or_else(|error| vec![Err(error)])));
+        let frames = futures::stream::once(evaluation).flat_map(futures::stream::iter);
         Ok(Response::new(Box::pin(frames)))
     }
 
@@ -237,7 +267,7 @@ impl Store for StoreService {
         request: Request<MetadataRequest>,
     ) -> Result<Response<MetadataResponse>, Status> {
         let request = request.into_inner();
-        let reads = self.heads(request.scope).await?;
+        let reads = self.admit_reads(request.scope).await?;
         let family = (!request.family.is_empty()).then_some(request.family.as_str());
         let metadata = reads
             .iter()
@@ -252,8 +282,8 @@ impl Store for StoreService {
         request: Request<CardinalityRequest>,
     ) -> Result<Response<CardinalityResponse>, Status> {
         let request = request.into_inner();
-        let reads = self.heads(request.scope).await?;
-        reads.iter().try_for_each(|read| read.check_shard_map(TimestampMs::now()))?;
+        let reads = self.admit_reads(request.scope).await?;
+        check_shard_map(&reads, TimestampMs::now())?;
         let entries_max = (request.entries_max as usize).min(CARDINALITY_ENTRIES_MAX);
         let mut cardinality = SeriesCardinality::default();
         let memory = self.memory_for(Reader::Other);
@@ -275,29 +305,29 @@ impl Store for StoreService {
         request: Request<LimitUseRequest>,
     ) -> Result<Response<LimitUseResponse>, Status> {
         let LimitUseRequest { scope, values_max } = request.into_inner();
-        let reads = self.heads(scope).await?;
-        reads.iter().try_for_each(|read| read.check_shard_map(TimestampMs::now()))?;
+        let reads = self.admit_reads(scope).await?;
+        check_shard_map(&reads, TimestampMs::now())?;
         let values_max = (values_max as usize).min(CARDINALITY_ENTRIES_MAX);
-        let mut all = LimitUseResponse::default();
+        let mut total = LimitUseResponse::default();
         for read in &reads {
             let series_use = Arc::clone(&self.series_use);
             let shard = read.shard();
             let task = HeadTask::for_all_samples(&read.head);
             let part = task.run(move |head| Ok(series_use.respond(shard, head, values_max))).await;
             let part = part.map_err(|error| Reader::Other.refuse(&error))?;
-            all.label = part.label;
-            all.series += part.series;
-            all.values.extend(part.values);
-            all.is_total_reached |= part.is_total_reached;
+            total.label = part.label;
+            total.series += part.series;
+            total.values.extend(part.values);
+            total.is_total_reached |= part.is_total_reached;
         }
-        Ok(Response::new(LimitUseResponse { served: collect_served(&reads), ..all }))
+        Ok(Response::new(LimitUseResponse { served: collect_served(&reads), ..total }))
     }
 
     async fn changes(&self, request: Request<ChangesRequest>) -> Result<Response<ChangesResponse>, Status> {
         let mut request = request.into_inner();
-        let heads = self.heads(request.scope.take()).await?;
+        let reads = self.admit_reads(request.scope.take()).await?;
         Ok(Response::new(ChangesResponse {
-            shards: heads.iter().map(|read| read.changes(&request)).collect(),
+            shards: reads.iter().map(|read| read.changes(&request)).collect(),
         }))
     }
 
@@ -308,17 +338,13 @@ impl Store for StoreService {
         let request = request.into_inner();
         let selectors = selectors_from_wire(&request.selectors).await?;
         let range = TimeRange::from_ms(request.start_ms, request.end_ms);
-        let reads = self.heads(request.scope).await?;
-        reads.iter().try_for_each(|read| read.check_shard_map(range.end))?;
-        let found = run_on_heads(main_head_tasks(&reads), move |head| Ok(head.exemplars(&selectors, range)));
-        let found = found.await.map_err(|error| Reader::Other.refuse(&error))?;
-        let found: Vec<SeriesExemplars> = found.into_iter().flatten().collect();
-        let exemplar_bytes = |exemplar: &Exemplar| exemplar.labels.as_bytes().len() + EXEMPLAR_OVERHEAD_BYTES;
-        let series_bytes = |series: &SeriesExemplars| {
-            let exemplars: usize = series.exemplars.iter().map(exemplar_bytes).sum();
-            series.labels.as_bytes().len() + EXEMPLAR_OVERHEAD_BYTES + exemplars
-        };
-        let bytes: usize = found.iter().map(series_bytes).sum();
+        let reads = self.admit_reads(request.scope).await?;
+        check_shard_map(&reads, range.end)?;
+        let parts = run_on_heads(main_head_tasks(&reads), move |head| Ok(head.exemplars(&selectors, range)));
+        let parts = parts.await.map_err(|error| Reader::Other.refuse(&error))?;
+        let series: Vec<SeriesExemplars> = parts.into_iter().flatten().collect();
+        // The response is a single message, so it is refused here with a remedy before gRPC refuses it without one.
+        let bytes: usize = series.iter().map(estimate_wire_bytes).sum();
         if bytes > EXEMPLARS_BYTES_MAX {
             let text = format!(
                 "exemplars take {bytes} bytes, more than {EXEMPLARS_BYTES_MAX}: ask for a shorter range"
@@ -326,6 +352,6 @@ impl Store for StoreService {
             return Err(status(ErrorKind::LimitExceeded, text));
         }
         let served = collect_served(&reads);
-        Ok(Response::new(ExemplarsResponse { served, ..exemplars_to_wire(&found) }))
+        Ok(Response::new(ExemplarsResponse { served, ..exemplars_to_wire(&series) }))
     }
 }

@@ -129,7 +129,7 @@ impl StoreService {
             // The limit of one query is the querier's to apply.
             memory: self.engine.for_rules(is_for_rule).memory_up_to(u64::MAX),
         });
-        let mut requested = self.requested(request.scope).await?;
+        let mut requested = self.resolve_blocks(request.scope).await?;
         requested.retain(|requested| query.may_match(&requested.meta.sort_range));
         let union =
             Arc::new(Mutex::new(SortedUnion::new(query.limit, kind.entry_bytes, query.memory.empty())));
@@ -141,15 +141,18 @@ impl StoreService {
             let error_mapper = self.error_mapper();
             let union = Arc::clone(&union);
             async move {
-                let reader = self.blocks.get(&meta).await.map_err(|e| error_mapper.status(&meta, &e))?;
+                let reader =
+                    self.blocks.get(&meta).await.map_err(|error| error_mapper.status(&meta, &error))?;
                 let gathered = Arc::clone(&union);
                 let size = WorkSize::small_if(are_few && is_quick(&reader, &query));
                 let added =
                     size.run(move || add_block(&reader, &query, &BlockDeletes(deletes), &union)).await;
-                let added = added.map_err(|e| {
-                    status(ErrorKind::Internal, format!("reading the index was aborted: {e}"))
+                let added = added.map_err(|error| {
+                    status(ErrorKind::Internal, format!("reading the index was aborted: {error}"))
                 })?;
-                self.blocks.note(&meta, added).map_err(|e| error_mapper.status(&meta, &e))?;
+                self.blocks
+                    .record_damage(&meta, added)
+                    .map_err(|error| error_mapper.status(&meta, &error))?;
                 check_size(gathered.lock().bytes(), bytes_max)
             }
         });

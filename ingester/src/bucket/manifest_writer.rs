@@ -13,8 +13,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::ClusterBucket;
+use super::fence::FenceError;
 use super::manifest::ManifestScope;
-use super::pages::PageSweeper;
+use super::pages::{ManifestError, PageSweeper};
 use super::verified::VerifiedObjects;
 
 /// The pause after a failed write.
@@ -133,18 +134,30 @@ impl ManifestWriter {
             if self.is_in_charge()
                 && let Err(error) = self.sweep_pages(&mut sweeper).await
             {
-                warn!(error, "cannot delete old pages of manifests; retrying in an hour");
+                warn!(
+                    error = service::chain(&error),
+                    "cannot delete old pages of manifests; retrying in an hour"
+                );
             }
         }
     }
 
-    async fn sweep_pages(&self, sweeper: &mut PageSweeper) -> Result<(), String> {
-        let view = self.bucket.fence.check().await.map_err(|error| service::chain(&error))?;
+    async fn sweep_pages(&self, sweeper: &mut PageSweeper) -> Result<(), SweepError> {
+        let view = self.bucket.fence.check().await?;
         if view.newest.is_none() {
             return Ok(());
         }
-        sweeper.sweep(&*self.bucket.objects, &view.manifests).await.map_err(|error| service::chain(&error))
+        sweeper.sweep(&*self.bucket.objects, &view.manifests).await.map_err(SweepError::Pages)
     }
+}
+
+/// Why the pages that no manifest needs were not deleted.
+#[derive(Debug, thiserror::Error)]
+enum SweepError {
+    #[error(transparent)]
+    Fence(#[from] FenceError),
+    #[error(transparent)]
+    Pages(ManifestError),
 }
 
 /// Returns whether a head has published a block since a manifest. That cannot wait: the head is about to drop the samples.

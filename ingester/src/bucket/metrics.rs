@@ -36,11 +36,11 @@ service::metrics! {
 
 impl BucketMetrics {
     /// Counts and logs an object that a recovery would need and could not read.
-    pub(crate) fn report_damage(&self, object: &Path, reason: &str) {
+    pub(crate) fn report_damage(&self, object: &Path, error: &str) {
         self.damaged_objects.inc();
         error!(
             %object,
-            error = reason,
+            error = error,
             "an object that a recovery needs is damaged; writing it again: check the store and its lifecycle rules"
         );
     }

@@ -83,12 +83,12 @@ impl OtlpService {
             self.receiver.count_unread(&StorageError::new(kind, status.message()));
         })?;
         let received = self.receiver.receive_grpc(&caller, message.bytes, message.compression, &memory).await;
-        received.map_err(|pushed| match pushed.verdict {
+        received.map_err(|outcome| match outcome.verdict {
             // Exporters retry on this status.
             PushVerdict::Later(reason) => Status::unavailable(reason),
             PushVerdict::Refused(reason) => Status::invalid_argument(reason),
             PushVerdict::Stored | PushVerdict::PassedOver(_) | PushVerdict::Failed(_) => {
-                Status::internal(format!("{:?}", pushed.verdict))
+                Status::internal(format!("{:?}", outcome.verdict))
             }
         })
     }

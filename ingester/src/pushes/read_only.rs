@@ -34,7 +34,7 @@ impl ReadOnlyPorts {
 
     fn refusal(&self) -> StorageError {
         if self.log.try_log("push", "read_only", LOG_INTERVAL) {
-            warn!(reason = REFUSAL, "push refused");
+            warn!(error = REFUSAL, "push refused");
         }
         StorageError::new(ErrorKind::Unavailable, REFUSAL)
     }

@@ -2,7 +2,7 @@
 
 use batch::{BaseSamples, PACKED_BYTES};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use cluster::{ClusterLevel, ShardLimits};
+use cluster::{ClusterLevel, FormatError, ShardLimits};
 use model::{ShardId, TimestampMs};
 
 /// The version of the encoding; the first byte of each entry.
@@ -127,6 +127,17 @@ pub(crate) enum ShardCommand {
     },
 }
 
+/// Why a log entry cannot be decoded.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum CommandError {
+    #[error(transparent)]
+    NeedsHigherLevel(#[from] FormatError),
+    #[error(
+        "a shard command that this release does not know (it begins with {start:?}): start the release that wrote it"
+    )]
+    Unknown { start: Vec<u8> },
+}
+
 impl ShardCommand {
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
@@ -225,9 +236,9 @@ impl ShardCommand {
     /// Decodes an entry as a member that reads up to `level` would.
     ///
     /// # Errors
-    /// One line when a newer release wrote it, or the bytes are damaged.
-    pub(crate) fn decode(bytes: &[u8], level: ClusterLevel) -> Result<Self, String> {
-        let check = |needed, what| level.check_reads(needed, "", what).map_err(|error| error.to_string());
+    /// When a newer release wrote it, or the bytes are damaged.
+    pub(crate) fn decode(bytes: &[u8], level: ClusterLevel) -> Result<Self, CommandError> {
+        let check = |needed, what| level.check_reads(needed, "", what);
         if bytes.get(1) == Some(&KIND_LIMIT) {
             check(ClusterLevel::SERIES_LIMITS, "a limit of series")?;
         }
@@ -255,10 +266,7 @@ impl ShardCommand {
             }
             _ => None,
         };
-        known.ok_or_else(|| {
-            let start = &bytes[..bytes.len().min(2)];
-            format!("a shard command that this release does not know (it begins with {start:?}): start the release that wrote it")
-        })
+        known.ok_or_else(|| CommandError::Unknown { start: bytes[..bytes.len().min(2)].to_vec() })
     }
 
     fn decode_packed(bytes: &[u8]) -> Option<Self> {

@@ -28,6 +28,21 @@ pub(crate) struct TakenDelete {
     pub(crate) frozen_until_ms: Option<TimestampMs>,
 }
 
+/// Why a delete cannot be applied.
+#[derive(Debug, thiserror::Error)]
+enum DeleteError {
+    #[error(transparent)]
+    Malformed(#[from] cluster::FormatError),
+    #[error(transparent)]
+    Invalid(#[from] cluster::InvalidDelete),
+    #[error(transparent)]
+    Head(#[from] head::HeadError),
+}
+
+/// The message of a [`DeleteError`], which is all that the response of apply carries.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct DeleteRefusal(pub(crate) String);
+
 /// The most recently applied deletes of a shard.
 #[derive(Debug, Default)]
 pub(crate) struct ShardDeletes {
@@ -46,9 +61,9 @@ impl ShardDeletes {
     pub(crate) fn apply(&mut self, heads: &[Arc<Head>], order: &[u8], here: TakenDelete) -> Bytes {
         match self.delete(heads, order, here) {
             Ok(taken) => encode_taken(taken),
-            Err(reason) => {
+            Err(error) => {
                 let mut out = BytesMut::from(&[REFUSED][..]);
-                out.extend_from_slice(reason.as_bytes());
+                out.extend_from_slice(error.to_string().as_bytes());
                 out.freeze()
             }
         }
@@ -59,12 +74,12 @@ impl ShardDeletes {
         heads: &[Arc<Head>],
         order: &[u8],
         here: TakenDelete,
-    ) -> Result<TakenDelete, String> {
-        let order = DeleteOrder::decode(order).map_err(|error| error.to_string())?;
+    ) -> Result<TakenDelete, DeleteError> {
+        let order = DeleteOrder::decode(order)?;
         if let Some((_, taken)) = self.taken.iter().find(|(id, _)| *id == order.id) {
             return Ok(*taken);
         }
-        let selectors = order.compile().map_err(|error| error.to_string())?;
+        let selectors = order.compile()?;
         let of_order = session::labels_of_delete(&order);
         let external = of_order.as_ref().unwrap_or(&self.external);
         let localized: Vec<Vec<Matcher>> = selectors.iter().map(|m| external.localize(m)).collect();
@@ -76,7 +91,7 @@ impl ShardDeletes {
         let concerns = selectors.iter().any(|matchers| external.concerns(matchers));
         let accepts: Option<&dyn Fn(&LabelSet) -> bool> = if concerns { Some(&accepts) } else { None };
         for head in heads {
-            head.delete(&localized, accepts, order.range()).map_err(|error| error.to_string())?;
+            head.delete(&localized, accepts, order.range())?;
         }
         if self.taken.len() >= REMEMBERED_MAX {
             self.taken.pop_front();
@@ -129,7 +144,7 @@ fn encode_taken(taken: TakenDelete) -> Bytes {
 }
 
 /// Reads the response to a delete: its position in the log, or why it was refused; `None` when the bytes are malformed.
-pub(crate) fn decode_response(bytes: &[u8]) -> Option<Result<TakenDelete, String>> {
+pub(crate) fn decode_response(bytes: &[u8]) -> Option<Result<TakenDelete, DeleteRefusal>> {
     let (kind, mut rest) = bytes.split_first()?;
     match *kind {
         TAKEN if rest.len() == TAKEN_BYTES - 1 => {
@@ -138,7 +153,7 @@ pub(crate) fn decode_response(bytes: &[u8]) -> Option<Result<TakenDelete, String
             let end_ms = rest.get_i64_le();
             Some(Ok(TakenDelete { index, frozen_until_ms: (is_frozen == 1).then_some(TimestampMs(end_ms)) }))
         }
-        REFUSED => Some(Err(String::from_utf8_lossy(rest).into_owned())),
+        REFUSED => Some(Err(DeleteRefusal(String::from_utf8_lossy(rest).into_owned()))),
         _ => None,
     }
 }

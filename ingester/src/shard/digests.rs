@@ -23,10 +23,21 @@ const KEPT_MAX: usize = 8;
 /// How many may wait for the one that is computed. Each costs apply a copy of what changes meanwhile.
 const WAITING_MAX: usize = 1;
 
+/// Why there is no digest at an entry. Every caller that asks for it gets a clone.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) enum DigestError {
+    #[error("this replica still computes an earlier one")]
+    Busy,
+    #[error(transparent)]
+    Head(Arc<HeadError>),
+    #[error(transparent)]
+    Aborted(Arc<tokio::task::JoinError>),
+}
+
 /// The digest at an entry, or why there is none.
 struct IndexDigest {
     index: u64,
-    digest: Result<HeadDigest, String>,
+    digest: Result<HeadDigest, DigestError>,
 }
 
 /// The latest digests of one head, by log index.
@@ -54,13 +65,13 @@ impl HeadDigests {
     /// Requests the digest of the current state of a shard's heads, at an entry.
     pub(crate) fn take(&self, index: u64, heads: &[Arc<Head>]) {
         let Ok(permit) = self.jobs.try_reserve() else {
-            return self.keep(index, Err("this replica still computes an earlier one".to_owned()));
+            return self.keep(index, Err(DigestError::Busy));
         };
         let images = heads.iter().map(|head| HeadImage::new(head, &self.directory)).collect();
         permit.send(DigestJob { index, images });
     }
 
-    fn keep(&self, index: u64, digest: Result<HeadDigest, String>) {
+    fn keep(&self, index: u64, digest: Result<HeadDigest, DigestError>) {
         self.known.send_modify(|known| {
             known.push_back(IndexDigest { index, digest });
             let surplus = known.len().saturating_sub(KEPT_MAX);
@@ -69,7 +80,7 @@ impl HeadDigests {
     }
 
     /// Returns the digest at an entry once it is known, or why there is none. `None` when later ones have replaced it.
-    pub(crate) async fn at(&self, index: u64) -> Option<Result<HeadDigest, String>> {
+    pub(crate) async fn at(&self, index: u64) -> Option<Result<HeadDigest, DigestError>> {
         let mut known = self.known.subscribe();
         let reached = known.wait_for(|known| known.iter().any(|known| known.index >= index)).await;
         let reached = reached.expect("its sender is here");
@@ -81,9 +92,11 @@ impl HeadDigests {
         let Some(mut waiting) = self.waiting.lock().take() else { return };
         while let Some(Some(job)) = shutdown.run_until_cancelled(waiting.recv()).await {
             let index = job.index;
-            let digest = service::blocking(move || job.run()).await;
-            let digest = digest.map_err(|panic| panic.to_string());
-            self.keep(index, digest.and_then(|digest| digest.map_err(|error| error.to_string())));
+            let digest = match service::blocking(move || job.run()).await {
+                Ok(digest) => digest.map_err(|error| DigestError::Head(Arc::new(error))),
+                Err(panic) => Err(DigestError::Aborted(Arc::new(panic))),
+            };
+            self.keep(index, digest);
         }
     }
 }

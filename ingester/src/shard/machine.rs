@@ -1,4 +1,11 @@
-//! A shard's state machine: log entries in, head and outcomes out. Deterministic: no clock, no randomness.
+//! A shard's state machine: it applies committed log entries to the heads, and returns their outcomes.
+//!
+//! Every replica applies the same entries in the same order, and reads neither a clock nor a random number. So a follower that
+//! becomes the leader has the same series under the same references, and writers go on where they were. A batch that is in the
+//! log twice, because its writer repeated it after a change of leader, finds its samples in the head and adds none.
+//!
+//! A refused sample is part of an outcome. An [`ApplyError`] is different: it stops this replica, because skipping an entry that
+//! the others apply would let their heads diverge.
 
 mod snapshot;
 
@@ -110,7 +117,8 @@ impl ShardMachine {
         (machine, shared)
     }
 
-    fn append(
+    /// Applies the batches of one entry, and returns an outcome for each. `newest` is the newest shard that all their writers knew.
+    fn apply_append(
         &self,
         stamp_ms: TimestampMs,
         batches: Result<Vec<AppendBatch>, BatchError>,
@@ -119,9 +127,9 @@ impl ShardMachine {
     ) -> Result<Bytes, ApplyError> {
         // The leader decodes each batch before it proposes it, so only a newer release's can fail. All are read before the
         // first is applied: the entry is applied whole or not at all.
-        let batches = batches.map_err(|failure| {
+        let batches = batches.map_err(|error| {
             ApplyError(format!(
-                "a batch that this release does not know ({failure}): start the release that wrote it"
+                "a batch that this release does not know ({error}): start the release that wrote it"
             ))
         })?;
         if batches.iter().any(AppendBatch::is_reservation) {
@@ -129,16 +137,19 @@ impl ShardMachine {
             readable.map_err(|error| ApplyError(error.to_string()))?;
         }
         let head = self.shared.head.load();
-        let apply = |batch: &AppendBatch| match self.handed_over.misplaced(batch, newest) {
-            Some(shard) => encode_misplaced(shard),
-            None => {
-                let mut outcome = head.apply_scheduled(stamp_ms, batch, schedule);
-                self.hand_off(&head, &mut outcome);
-                self.shared.changes.appended(&head, stamp_ms, batch, &outcome);
-                outcome.encode()
+        let mut outcomes = Vec::with_capacity(batches.len());
+        for batch in &batches {
+            // The writer has missed a split. Nothing of its batch is stored, so it can divide all of it again.
+            if let Some(new_shard) = self.handed_over.misplaced(batch, newest) {
+                outcomes.push(encode_misplaced(new_shard));
+                continue;
             }
-        };
-        let outcomes: Vec<Bytes> = batches.iter().map(apply).collect();
+            let mut outcome = head.apply_scheduled(stamp_ms, batch, schedule);
+            self.hand_off(&head, &mut outcome);
+            // Queriers check their cached results against these changes.
+            self.shared.changes.appended(&head, stamp_ms, batch, &outcome);
+            outcomes.push(outcome.encode());
+        }
         Ok(encode_outcomes(&outcomes))
     }
 
@@ -180,7 +191,8 @@ impl ShardMachine {
         std::iter::once(self.shared.head.load_full()).chain(late.heads().cloned()).collect()
     }
 
-    fn cut(&mut self, index: u64, end_ms: TimestampMs, stamp_ms: TimestampMs) {
+    /// Freezes the samples before `end_ms`, so that any replica would build the same block of them. Repeating it changes nothing.
+    fn seal_window(&mut self, index: u64, end_ms: TimestampMs, stamp_ms: TimestampMs) {
         let head = self.shared.head.load();
         // One window at a time: the next cut is proposed again when this one is published.
         if self.sealed.is_some() || end_ms <= head.sealed_until_ms() {
@@ -215,7 +227,8 @@ impl ShardMachine {
         }
     }
 
-    fn forget(&mut self, end_ms: TimestampMs, keep_from_ms: TimestampMs) {
+    /// Drops a window whose block is published, except for its samples from `keep_from_ms` on.
+    fn drop_window(&mut self, end_ms: TimestampMs, keep_from_ms: TimestampMs) {
         let head = self.shared.head.load();
         let dropped_before_ms = head.dropped_until_ms();
         head.drop_published(end_ms, keep_from_ms);
@@ -229,31 +242,33 @@ impl ShardMachine {
 }
 
 /// Converts a shard's limits into those of its head.
-fn head_limits(of: &ShardLimits) -> HeadLimits {
-    let overrides = of.limits.overrides.iter();
+fn head_limits(shard_limits: &ShardLimits) -> HeadLimits {
+    let overrides = shard_limits.limits.overrides.iter();
     HeadLimits {
-        label: of.limits.label.clone(),
-        series_max: of.part(of.limits.series),
-        overrides: overrides.map(|(value, limit)| (value.clone(), of.part(*limit))).collect(),
-        total_max: of.part(of.limits.total),
-        is_full: of.is_full,
-        capacity: of.capacity,
+        label: shard_limits.limits.label.clone(),
+        series_max: shard_limits.part(shard_limits.limits.series),
+        overrides: overrides.map(|(value, limit)| (value.clone(), shard_limits.part(*limit))).collect(),
+        total_max: shard_limits.part(shard_limits.limits.total),
+        is_full: shard_limits.is_full,
+        capacity: shard_limits.capacity,
     }
 }
 
 impl StateMachine for ShardMachine {
     fn apply(&mut self, index: u64, command: &[u8]) -> Result<Bytes, ApplyError> {
-        let command = ShardCommand::decode(command, self.level).map_err(ApplyError)?;
+        let command =
+            ShardCommand::decode(command, self.level).map_err(|error| ApplyError(error.to_string()))?;
+        // A read may see a part of this entry from now on, and must report its index.
         self.shared.begun_index.store(index, Ordering::Release);
         let response = match command {
             ShardCommand::Append { stamp_ms, batches, newest } => {
                 let batches = batches.iter().map(|bytes| AppendBatch::decode(bytes)).collect();
-                self.append(stamp_ms, batches, newest, ChunkSchedule::Even)?
+                self.apply_append(stamp_ms, batches, newest, ChunkSchedule::Even)?
             }
             ShardCommand::PackedAppend { stamp_ms, newest, packed, .. } => {
                 let batches = batch::unpack_entry(&packed, BATCHES_MAX, &**self.shared.head.load());
                 // Where chunks end shows in the ranges of deletes, so only entries that 0.1.0 never applies may move them.
-                self.append(stamp_ms, batches, newest, ChunkSchedule::Staggered)?
+                self.apply_append(stamp_ms, batches, newest, ChunkSchedule::Staggered)?
             }
             ShardCommand::HandOver { from_ms, to } => {
                 let response = self.handed_over.apply(&self.shared.head.load(), to, from_ms);
@@ -261,11 +276,11 @@ impl StateMachine for ShardMachine {
                 response
             }
             ShardCommand::Cut { end_ms, stamp_ms } => {
-                self.cut(index, end_ms, stamp_ms);
+                self.seal_window(index, end_ms, stamp_ms);
                 Bytes::new()
             }
             ShardCommand::Drop { end_ms, keep_from_ms } => {
-                self.forget(end_ms, keep_from_ms);
+                self.drop_window(end_ms, keep_from_ms);
                 Bytes::new()
             }
             ShardCommand::LateWindow { window_ms } => {
@@ -288,9 +303,9 @@ impl StateMachine for ShardMachine {
             }
             ShardCommand::Delete { order, .. } => {
                 let frozen_until_ms = self.sealed.map(|sealed| sealed.range.end);
-                let here = TakenDelete { index, frozen_until_ms };
+                let position = TakenDelete { index, frozen_until_ms };
                 let heads = self.heads();
-                let response = self.deletes.apply(&heads, &order, here);
+                let response = self.deletes.apply(&heads, &order, position);
                 self.shared.changes.deleted(&order);
                 response
             }

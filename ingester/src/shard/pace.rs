@@ -59,7 +59,7 @@ impl EntryPace {
     }
 
     /// Returns whether small batches wait for their deadline even when no entry is in flight.
-    pub(super) fn waits(&self, now: Instant) -> bool {
+    pub(super) fn waits_for_tick(&self, now: Instant) -> bool {
         (self.is_busy || self.futile_waits > 0) && now >= self.rests_until
     }
 
@@ -73,8 +73,8 @@ impl EntryPace {
         (batches < self.senders).then_some(self.commit_time)
     }
 
-    /// Notes an entry; `has_waited` says that it waited for its deadline because of [`EntryPace::waits`].
-    pub(super) fn note_entry(&mut self, batches: usize, has_waited: bool, now: Instant) {
+    /// Records an entry; `has_waited` says that it waited for its deadline because of [`EntryPace::waits_for_tick`].
+    pub(super) fn record_entry(&mut self, batches: usize, has_waited: bool, now: Instant) {
         self.is_busy = batches > 1;
         self.futile_waits = if has_waited && batches < WORTH_BATCHES { self.futile_waits + 1 } else { 0 };
         if self.futile_waits == FUTILE_WAITS_MAX {
@@ -83,8 +83,8 @@ impl EntryPace {
         }
     }
 
-    /// Notes that an entry was answered while other batches were waiting.
-    pub(super) fn note_answer(&mut self, entry: AnsweredEntry, waiting_batches: usize) {
+    /// Records that an entry was answered while other batches were waiting.
+    pub(super) fn record_answer(&mut self, entry: AnsweredEntry, waiting_batches: usize) {
         self.commit_time = entry.commit_time;
         self.senders = entry.batches + waiting_batches;
     }
@@ -101,9 +101,9 @@ mod tests {
         let mut now = began;
         let mut entries = 0;
         while now < began + Duration::from_secs(20) {
-            let waits = pace.waits(now);
-            now = if waits { pace.deadline(now) } else { now };
-            pace.note_entry(batches, waits, now);
+            let waits_for_tick = pace.waits_for_tick(now);
+            now = if waits_for_tick { pace.deadline(now) } else { now };
+            pace.record_entry(batches, waits_for_tick, now);
             now += Duration::from_millis(2);
             entries += 1;
         }

@@ -1,7 +1,12 @@
-//! Gathers waiting batches into log entries and proposes them.
+//! Gathers the waiting batches of one shard into log entries, proposes them, and answers their writers.
 //!
-//! Small batches gather while an entry is in flight, and for as long as `pace` expects more.
-//! Entries are proposed in the order in which batches were received.
+//! 1. Small batches gather while an entry is in flight, and for as long as `pace` expects more.
+//! 2. The entry gets the leader's time, so that all replicas judge the age of its samples alike.
+//! 3. Raft writes it to a majority of disks, and `machine` applies it. Only then do the writers get their outcomes.
+//!
+//! Entries are proposed in the order in which their batches were received. A proposal that fails is not repeated here, since
+//! this node may no longer lead. The writers get the error, and send their batches again. If the entry had reached the next
+//! leader, it is committed all the same, and the second copy of its samples counts as duplicates.
 
 use std::sync::Arc;
 
@@ -14,6 +19,7 @@ use control::ControlFeed;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use head::Head;
 use model::{ShardId, TimestampMs};
 use proto::append::AppendError;
 use tokio::sync::mpsc;
@@ -38,33 +44,34 @@ pub(crate) async fn run(
     replica: Arc<ShardReplica>,
     addresses: Arc<PeerAddresses>,
     feed: Arc<ControlFeed>,
-    mut submissions: mpsc::Receiver<BatchSubmission>,
+    mut queue: mpsc::Receiver<BatchSubmission>,
     shutdown: CancellationToken,
 ) -> Result<(), crate::IngesterError> {
     let mut pace = EntryPace::new(replica.group.ticks(), Instant::now());
-    let mut in_progress = EntriesInFlight::new();
+    let mut in_flight = EntriesInFlight::new();
     loop {
         tokio::select! {
             () = shutdown.cancelled() => return Ok(()),
-            Some(entry) = in_progress.next() => pace.note_answer(entry, submissions.len()),
-            first = submissions.recv(), if in_progress.len() < ENTRIES_IN_FLIGHT_MAX => {
+            Some(entry) = in_flight.next() => pace.record_answer(entry, queue.len()),
+            // At the limit the queue grows, so a slow shard makes larger entries instead of more.
+            first = queue.recv(), if in_flight.len() < ENTRIES_IN_FLIGHT_MAX => {
                 let Some(first) = first else { return Ok(()) };
-                let gathered = gather(first, &mut submissions, &mut in_progress, &mut pace).await;
+                let submissions = gather_batches(first, &mut queue, &mut in_flight, &mut pace).await;
                 // Awaited here, not concurrently with other entries, so that batches keep their order when a new leader has to
                 // ask for the time.
                 let now_ms = tokio::select! {
                     () = shutdown.cancelled() => return Ok(()),
-                    now_ms = prepare(&replica, &feed) => now_ms,
+                    now_ms = prepare_entry(&replica, &feed) => now_ms,
                 };
-                let proposal = PendingProposal { replica: replica.clone(), feed: feed.clone(), gathered };
-                in_progress.push(Box::pin(proposal.run(now_ms, addresses.clone())));
+                let proposal = PendingProposal { replica: replica.clone(), feed: feed.clone(), submissions };
+                in_flight.push(Box::pin(proposal.commit(now_ms, addresses.clone())));
             }
         }
     }
 }
 
 /// Brings the log's late window and rules in line with the control state, and returns the time for the next entry.
-async fn prepare(replica: &ShardReplica, feed: &ControlFeed) -> Result<TimestampMs, ConsensusError> {
+async fn prepare_entry(replica: &ShardReplica, feed: &ControlFeed) -> Result<TimestampMs, ConsensusError> {
     let state = feed.state();
     let settings = state.settings.as_ref().filter(|_| state.level >= ClusterLevel::LATE_SAMPLES);
     if let Some(window_ms) = settings.map(|settings| settings.late_window_ms())
@@ -79,106 +86,115 @@ async fn prepare(replica: &ShardReplica, feed: &ControlFeed) -> Result<Timestamp
     replica.group.now_ms().await
 }
 
-/// Returns the batches of the next entry, by the deadline of its pace.
-async fn gather(
+/// Collects the batches of the next entry, and waits for more while that is worth the delay.
+async fn gather_batches(
     first: BatchSubmission,
-    submissions: &mut mpsc::Receiver<BatchSubmission>,
+    queue: &mut mpsc::Receiver<BatchSubmission>,
     in_flight: &mut EntriesInFlight,
     pace: &mut EntryPace,
 ) -> Vec<BatchSubmission> {
-    let waits = pace.waits(Instant::now());
+    let waits_for_tick = pace.waits_for_tick(Instant::now());
     let deadline = pace.deadline(Instant::now());
     let mut has_waited = false;
     let mut bytes = first.batch.len();
-    let mut gathered = vec![first];
-    while bytes < ENTRY_BYTES_MAX && gathered.len() < BATCHES_MAX {
-        if let Ok(next) = submissions.try_recv() {
+    let mut submissions = vec![first];
+    while bytes < ENTRY_BYTES_MAX && submissions.len() < BATCHES_MAX {
+        if let Ok(next) = queue.try_recv() {
             bytes += next.batch.len();
-            gathered.push(next);
+            submissions.push(next);
             continue;
         }
-        let until = match pace.wait_for_sender(gathered.len()) {
-            _ if bytes >= ENOUGH_BYTES => break,
-            _ if waits || !in_flight.is_empty() => deadline,
-            Some(wait) => deadline.min(Instant::now() + wait),
-            None => break,
+        if bytes >= ENOUGH_BYTES {
+            break;
+        }
+        let until = if waits_for_tick || !in_flight.is_empty() {
+            // The shard is busy, so more batches are likely to come.
+            deadline
+        } else if let Some(wait) = pace.wait_for_sender(submissions.len()) {
+            // The senders of the last entry were just answered, and not all of them are back yet.
+            deadline.min(Instant::now() + wait)
+        } else {
+            // Nobody else is expected, so waiting would only add latency.
+            break;
         };
         tokio::select! {
             biased;
-            Some(entry) = in_flight.next() => pace.note_answer(entry, gathered.len() + submissions.len()),
-            Some(next) = submissions.recv() => {
+            // Earlier entries answer their writers only while they are polled.
+            Some(entry) = in_flight.next() => pace.record_answer(entry, submissions.len() + queue.len()),
+            Some(next) = queue.recv() => {
                 bytes += next.batch.len();
-                gathered.push(next);
+                submissions.push(next);
             }
             () = sleep_until(until) => {
-                has_waited = waits;
+                has_waited = waits_for_tick;
                 break;
             }
         }
     }
-    pace.note_entry(gathered.len(), has_waited, Instant::now());
-    gathered
+    pace.record_entry(submissions.len(), has_waited, Instant::now());
+    submissions
 }
 
 /// An entry in flight.
 struct PendingProposal {
     replica: Arc<ShardReplica>,
     feed: Arc<ControlFeed>,
-    gathered: Vec<BatchSubmission>,
+    submissions: Vec<BatchSubmission>,
 }
 
 impl PendingProposal {
-    /// Proposes it at this time, ms, and answers its writers.
-    async fn run(
+    /// Proposes the entry with the time `now_ms`, and answers all of its writers, whether it succeeds or fails.
+    async fn commit(
         mut self,
         now_ms: Result<TimestampMs, ConsensusError>,
         addresses: Arc<PeerAddresses>,
     ) -> AnsweredEntry {
-        let began = Instant::now();
-        let batches = self.gathered.len();
-        let spans = self.commit_spans();
-        let known = self.replace_known_labels();
-        let proposed = async { self.propose(now_ms?).await }.await;
+        let started_at = Instant::now();
+        let batch_count = self.submissions.len();
+        let spans = self.begin_commit_spans();
+        let known_refs = self.replace_known_labels();
+        let result = match now_ms {
+            Ok(now_ms) => self.propose(now_ms).await,
+            Err(error) => Err(error),
+        };
         drop(spans);
-        match proposed {
-            Ok(applied) => respond_to_all(self.gathered, known, decode_outcomes(applied.response)),
+        match result {
+            Ok(applied) => respond_to_all(self.submissions, known_refs, decode_outcomes(applied.response)),
+            // The entry may still be committed, by this leader or the next. The writers' retry is safe either way.
             Err(error) => {
-                let refusal = append_error(&error, &addresses);
-                for submission in self.gathered {
+                let refusal = to_append_error(&error, &addresses);
+                for submission in self.submissions {
                     // The receiver is gone if the client's stream broke.
                     drop(submission.response.send(Err(refusal.clone())));
                 }
             }
         }
-        AnsweredEntry { batches, commit_time: began.elapsed() }
+        AnsweredEntry { batches: batch_count, commit_time: started_at.elapsed() }
     }
 
     /// Names the series that the head has by their refs: a writer that has restarted, or has too many series to remember, sends their
     /// labels again. If such a series is dropped before the entry is applied, the outcome asks for its samples once more.
     fn replace_known_labels(&mut self) -> Vec<Option<KnownRefs>> {
         let head = self.replica.head();
-        let replace = |submission: &mut BatchSubmission| {
-            let batch = submission.declaring.take()?;
-            let known = KnownRefs(head.refs_of(batch.declared()));
-            known.0.iter().find(|known| known.is_some())?;
-            submission.batch = known.shorten(&batch);
-            Some(known)
-        };
-        self.gathered.iter_mut().map(replace).collect()
+        self.submissions.iter_mut().map(|submission| shorten_batch(&head, submission)).collect()
     }
 
     /// Begins a span in the trace of each batch that has one.
-    fn commit_spans(&self) -> Vec<Span> {
-        let batches = self.gathered.len() as i64;
-        let traced = self.gathered.iter().filter(|submission| !submission.span.is_disabled());
-        traced.map(|one| info_span!(target: "spans", parent: &one.span, "commit", batches)).collect()
+    fn begin_commit_spans(&self) -> Vec<Span> {
+        let batches = self.submissions.len() as i64;
+        let traced = self.submissions.iter().filter(|submission| !submission.span.is_disabled());
+        traced
+            .map(|submission| info_span!(target: "spans", parent: &submission.span, "commit", batches))
+            .collect()
     }
 
+    /// Appends the entry to the log, and returns once it is committed and applied on this replica.
     async fn propose(&self, stamp_ms: TimestampMs) -> Result<AppliedCommand, ConsensusError> {
         self.replica.group.check_room()?;
-        self.begin_behind_blocks(stamp_ms).await?;
-        let batches = self.gathered.iter().map(|submission| submission.batch.clone()).collect();
-        let newest = self.gathered.iter().map(|submission| submission.newest).min().unwrap_or(ShardId(0));
+        self.seal_published_time(stamp_ms).await?;
+        let batches = self.submissions.iter().map(|submission| submission.batch.clone()).collect();
+        // The entry names the oldest shard map among its writers, so that apply checks for every split that one of them missed.
+        let newest = self.submissions.iter().map(|submission| submission.newest).min().unwrap_or(ShardId(0));
         let entry = ShardCommand::Append { stamp_ms, batches, newest };
         let entry = entry.encode_at(self.feed.state().level, &*self.replica.head());
         self.replica.group.propose(entry).await
@@ -186,7 +202,7 @@ impl PendingProposal {
 
     /// Ensures that a head accepts no samples from before the end of the published blocks. A head that was restored on the
     /// blocks of a lost cluster does not know of them.
-    async fn begin_behind_blocks(&self, stamp_ms: TimestampMs) -> Result<(), ConsensusError> {
+    async fn seal_published_time(&self, stamp_ms: TimestampMs) -> Result<(), ConsensusError> {
         let end_ms = self.feed.state().catalogue.published_until_ms(self.replica.shard);
         if self.replica.head().sealed_until_ms() < end_ms {
             self.replica.group.propose(ShardCommand::Cut { end_ms, stamp_ms }.encode()).await?;
@@ -195,20 +211,33 @@ impl PendingProposal {
     }
 }
 
+/// Replaces the labels of the series that the head knows by their refs, and returns those; `None` if the batch stays as it is.
+fn shorten_batch(head: &Head, submission: &mut BatchSubmission) -> Option<KnownRefs> {
+    let batch = submission.declaring.take()?;
+    let known_refs = KnownRefs(head.refs_of(batch.declared()));
+    if known_refs.0.iter().all(Option::is_none) {
+        return None;
+    }
+    submission.batch = known_refs.shorten(&batch);
+    Some(known_refs)
+}
+
+/// Gives each writer the outcome of its own batch.
 fn respond_to_all(
-    gathered: Vec<BatchSubmission>,
-    known: Vec<Option<KnownRefs>>,
+    submissions: Vec<BatchSubmission>,
+    known_refs: Vec<Option<KnownRefs>>,
     outcomes: Option<Vec<Bytes>>,
 ) {
-    let outcomes = outcomes.filter(|outcomes| outcomes.len() == gathered.len());
+    let outcomes = outcomes.filter(|outcomes| outcomes.len() == submissions.len());
     let outcomes = outcomes.expect("apply answers an append with one outcome a batch");
-    for ((submission, known), outcome) in gathered.into_iter().zip(known).zip(outcomes) {
-        let response = match (decode_misplaced(&outcome), known) {
+    for ((submission, known_refs), outcome) in submissions.into_iter().zip(known_refs).zip(outcomes) {
+        let response = match (decode_misplaced(&outcome), known_refs) {
             (Some(shard), _) => Err(AppendError::Misplaced(shard)),
             (None, None) => Ok(outcome),
-            (None, Some(known)) => {
+            // The writer declared these series, and expects their refs in the outcome.
+            (None, Some(known_refs)) => {
                 let mut outcome = BatchOutcome::decode(&outcome).expect("apply has just encoded it");
-                known.restore(&mut outcome);
+                known_refs.restore(&mut outcome);
                 Ok(outcome.encode())
             }
         };
@@ -217,7 +246,7 @@ fn respond_to_all(
 }
 
 /// Converts a consensus error, and names the leader when it is known.
-fn append_error(error: &ConsensusError, addresses: &PeerAddresses) -> AppendError {
+fn to_append_error(error: &ConsensusError, addresses: &PeerAddresses) -> AppendError {
     let message = error.to_string();
     match error {
         ConsensusError::NotLeader { leader, .. } => {

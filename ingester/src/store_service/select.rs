@@ -35,10 +35,12 @@ impl HeadSelect {
     /// Sends all frames, until the reader is gone. `heads` has those of each of `reads`; the reader merges their series.
     pub(super) async fn send(self, reads: Vec<HeadRead>, heads: Vec<Vec<(Arc<Head>, TimestampMs)>>) {
         let shards = stream::iter(heads).map(Ok);
-        let sent = shards.try_for_each_concurrent(HEADS_IN_FLIGHT_MAX, |heads| self.send_shard(heads)).await;
+        let result =
+            shards.try_for_each_concurrent(HEADS_IN_FLIGHT_MAX, |heads| self.send_shard(heads)).await;
+        // The last frame says how the heads were read. An error takes its place, and the querier then discards all frames.
         let served = reads.iter().map(HeadRead::served).collect();
         // The reader may be gone.
-        drop(self.frames.send(sent.map(|()| SelectFrame { served, ..SelectFrame::default() })).await);
+        drop(self.frames.send(result.map(|()| SelectFrame { served, ..SelectFrame::default() })).await);
     }
 
     async fn send_shard(&self, heads: Vec<(Arc<Head>, TimestampMs)>) -> Result<(), Status> {
@@ -63,15 +65,16 @@ impl HeadSelect {
             Ok(if newest_only { selection.newest_only() } else { selection })
         });
         let mut selection = selection.await?;
-        let mut sent = 0;
+        let mut series_count = 0;
         loop {
             let step = task.run(move |head| {
-                let frame = next_frame(head, &mut selection, &mut sent, limit)?;
-                Ok((frame, selection, sent))
+                let frame = build_frame(head, &mut selection, &mut series_count, limit)?;
+                Ok((frame, selection, series_count))
             });
             let frame;
-            (frame, selection, sent) = step.await?;
+            (frame, selection, series_count) = step.await?;
             let Some(frame) = frame else { return Ok(()) };
+            // This waits while the channel is full, so a slow reader pauses the select instead of filling this node's memory.
             if self.frames.send(Ok(frame)).await.is_err() {
                 // The reader is gone, and nobody waits for the rest.
                 return Ok(());
@@ -81,18 +84,18 @@ impl HeadSelect {
 }
 
 /// Returns the next frame of a selection, after the series already sent; `None` at its end.
-fn next_frame(
+fn build_frame(
     head: &Head,
     selection: &mut HeadSelection,
-    sent: &mut usize,
+    series_count: &mut usize,
     limit: usize,
 ) -> Result<Option<SelectFrame>, HeadError> {
     let mut frame = FrameBuilder::default();
     while frame.size_bytes() < FRAME_BYTES
         && let Some(slice) = selection.next_slice(head)?
     {
-        *sent += slice.len();
-        if *sent > limit {
+        *series_count += slice.len();
+        if *series_count > limit {
             return Err(HeadError::TooManySeries { limit });
         }
         for HeadSeries { labels, chunks } in slice {

@@ -43,17 +43,17 @@ fn entries_round_trip_and_have_golden_bytes() {
     let keep = ShardCommand::Drop { end_ms: TimestampMs(4), keep_from_ms: TimestampMs(3) };
     let golden = [1, 3, 4, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0];
     assert_eq!(keep.encode().as_ref(), golden);
-    let refusal = ShardCommand::decode(&golden, LEVEL_COMPRESSED).expect_err("too new");
+    let refusal = ShardCommand::decode(&golden, LEVEL_COMPRESSED).expect_err("too new").to_string();
     assert!(refusal.ends_with("start norn 0.2.0 or newer"), "{refusal}");
     let limits = ShardLimits { slots: 7, ..ShardLimits::default() };
     let limit = ShardCommand::Limit { stamp_ms: TimestampMs(2), limits };
     let golden = b"\x01\x07\x02\0\0\0\0\0\0\0{\"series\":0,\"total\":0,\"slots\":7}";
     assert_eq!(limit.encode().as_ref(), golden);
-    let refusal = ShardCommand::decode(golden, LEVEL_COMPRESSED).expect_err("too new");
+    let refusal = ShardCommand::decode(golden, LEVEL_COMPRESSED).expect_err("too new").to_string();
     assert!(refusal.ends_with("start norn 0.2.0 or newer"), "{refusal}");
     let removal = ShardCommand::RemoveDeleted { stamp_ms: TimestampMs(5) };
     assert_eq!(removal.encode().as_ref(), [1, 11, 5, 0, 0, 0, 0, 0, 0, 0]);
-    let refusal = ShardCommand::decode(&removal.encode(), ClusterLevel(5)).expect_err("too new");
+    let refusal = ShardCommand::decode(&removal.encode(), ClusterLevel(5)).expect_err("too new").to_string();
     assert!(refusal.ends_with("start norn 0.5.0 or newer"), "{refusal}");
     for command in [append, cut, drop, keep, delete, digest, limit, removal] {
         assert_eq!(decode(&encode_at(&command, ClusterLevel::NEWEST)), Some(command));
@@ -97,7 +97,7 @@ fn appends_are_packed_where_all_members_can_read_that() {
     };
     let batches = vec![AppendBatch::decode(&batch).expect("a batch")];
     assert_eq!(unpack(&packed), Some((TimestampMs(77), ShardId(3), batches)));
-    let refusal = ShardCommand::decode(&packed, before).expect_err("too new");
+    let refusal = ShardCommand::decode(&packed, before).expect_err("too new").to_string();
     assert!(refusal.starts_with("a packed append needs cluster level 3"), "{refusal}");
     for length in 0..packed.len() {
         assert_eq!(unpack(&packed[..length]), None, "{length} bytes");
@@ -114,7 +114,7 @@ fn appends_are_compressed_where_all_members_can_read_that() {
     let packed = encode_at(&append, LEVEL_COMPRESSED);
     assert!(packed.len() * 4 < plain.len(), "{} of {} bytes", packed.len(), plain.len());
     assert_eq!((ShardCommand::appended_at(&packed), decode(&packed)), (Some(TimestampMs(77)), Some(append)));
-    let refusal = ShardCommand::decode(&packed, ClusterLevel::FIRST).expect_err("too new");
+    let refusal = ShardCommand::decode(&packed, ClusterLevel::FIRST).expect_err("too new").to_string();
     assert!(refusal.ends_with("start norn 0.2.0 or newer"), "{refusal}");
     for length in 0..packed.len() {
         assert_eq!(decode(&packed[..length]), None, "{length} bytes");

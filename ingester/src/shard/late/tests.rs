@@ -229,7 +229,7 @@ fn entries_have_golden_bytes_and_need_their_level() {
     ] {
         assert_eq!(command.encode().as_ref(), golden);
         assert_eq!(ShardCommand::decode(golden, ClusterLevel::NEWEST), Ok(command));
-        let refusal = ShardCommand::decode(golden, ClusterLevel(3)).expect_err("too new");
+        let refusal = ShardCommand::decode(golden, ClusterLevel(3)).expect_err("too new").to_string();
         assert!(refusal.ends_with("start norn 0.3.0 or newer"), "{refusal}");
     }
 }

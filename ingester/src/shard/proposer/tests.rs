@@ -47,9 +47,9 @@ async fn entries_and_batches(pauses_ms: &[u64], commit_ms: u64) -> (usize, usize
     while began.elapsed() < RUN {
         tokio::select! {
             biased;
-            Some(entry) = in_flight.next() => pace.note_answer(entry, submissions.len()),
+            Some(entry) = in_flight.next() => pace.record_answer(entry, submissions.len()),
             Some(first) = submissions.recv(), if in_flight.len() < ENTRIES_IN_FLIGHT_MAX => {
-                let gathered = gather(first, &mut submissions, &mut in_flight, &mut pace).await;
+                let gathered = gather_batches(first, &mut submissions, &mut in_flight, &mut pace).await;
                 entries += 1;
                 batches += gathered.len();
                 in_flight.push(Box::pin(async move {
