@@ -28,11 +28,10 @@ use promql::Engine;
 use remote_read::RemoteReads;
 use service::ServiceContext;
 
-pub(crate) use self::choice::ChosenClusters;
+pub(crate) use self::choice::{ChosenClusters, UnknownCluster};
 pub use self::files::ClusterList;
 pub(crate) use self::own::OwnCluster;
 pub(crate) use self::rule_scope::RuleViews;
-use crate::QuerierError;
 use crate::local::late;
 use crate::metrics::EntryMetrics;
 use crate::sources::known::ways;
@@ -40,6 +39,7 @@ use crate::sources::same_labels::{leave_one, set_times};
 use crate::sources::thanos_stores::ThanosStores;
 use crate::sources::watch::{FollowedEntry, WatchedStatus};
 use crate::sources::{KnownCluster, RemoteQuerier};
+use crate::{ClusterConfigError, QuerierError};
 
 /// How queries over many clusters are answered.
 #[derive(Clone, Debug, Default)]
@@ -108,7 +108,11 @@ impl ClusterSet {
     ///
     /// # Errors
     /// A message that names the cluster and the certificate that is invalid. Then nothing changes.
-    pub(crate) fn set(&self, context: &ServiceContext, configs: Vec<RemoteCluster>) -> Result<(), String> {
+    pub(crate) fn set(
+        &self,
+        context: &ServiceContext,
+        configs: Vec<RemoteCluster>,
+    ) -> Result<(), ClusterConfigError> {
         let mut entries = self.entries.write();
         let entry = |config: RemoteCluster| match entries.iter().find(|entry| entry.config == config) {
             Some(known) => Ok(Arc::clone(known)),

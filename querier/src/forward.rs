@@ -113,7 +113,8 @@ pub(crate) fn alertmanager_routes(session: Arc<ClusterSession>, config: &Querier
         ("/api/v2/{*rest}", Access::Silence),
     ];
     let routes = paths.map(|(path, access)| {
-        Endpoint::new(access, path, "Forward to the built-in Alertmanager").serve(any(forward_to_alertmanager))
+        Endpoint::new(access, path, "Forward to the built-in Alertmanager")
+            .serve(any(forward_to_alertmanager))
     });
     RouteTable::with_state(Arc::new(RequestForwarder::new(session, MemberRole::Alertmanager, config)), routes)
 }
@@ -200,7 +201,10 @@ fn set_tenant_headers(headers: &mut HeaderMap, caller: &Caller) {
     headers.insert(NEEDS_ACCESS_FILE, HeaderValue::from_static("true"));
 }
 
-async fn forward_to_alertmanager(State(forwarder): State<Arc<RequestForwarder>>, mut request: Request) -> Response {
+async fn forward_to_alertmanager(
+    State(forwarder): State<Arc<RequestForwarder>>,
+    mut request: Request,
+) -> Response {
     let is_live = forwarder.session.state().live(MemberRole::Alertmanager).next().is_some();
     if is_live {
         forwarder.was_seen.store(true, Ordering::Relaxed);
@@ -243,7 +247,11 @@ impl RequestForwarder {
         demoted_until.retain(|_, until| Instant::now() < *until);
         let rank = |node: &_| {
             let member = &state.members[node];
-            (demoted_until.contains_key(&member.http_address), active_notifier != Some(member.node), member.zone != *zone)
+            (
+                demoted_until.contains_key(&member.http_address),
+                active_notifier != Some(member.node),
+                member.zone != *zone,
+            )
         };
         if self.role == MemberRole::Ingester {
             // A sender stays with one ingester, whose writer already knows the sender's series.
@@ -289,7 +297,9 @@ impl RequestForwarder {
         let mut headers = HeaderMap::new();
         for name in &FORWARDED_HEADERS {
             let text = reply.header(name);
-            if !text.is_empty() && let Ok(value) = HeaderValue::from_str(text) {
+            if !text.is_empty()
+                && let Ok(value) = HeaderValue::from_str(text)
+            {
                 headers.insert(name.clone(), value);
             }
         }

@@ -43,7 +43,7 @@ mod tests;
 
 pub use clusters::{ClusterList, GlobalQueries, QuerierMode, probe_clusters};
 pub use config::{AdminApi, QuerierConfig, WriteCredentials};
-pub use error::QuerierError;
+pub use error::{ClusterConfigError, QuerierError};
 pub use query_log::QueryLog;
 pub use role::QuerierRole;
 pub use status::overview::{cluster_status, ha_pairs};

@@ -4,6 +4,7 @@
 mod limits;
 pub(crate) mod overview;
 pub(crate) mod pages;
+mod reports;
 pub(crate) mod retention;
 pub(crate) mod rules;
 pub(crate) mod targets;

@@ -92,7 +92,7 @@ impl SeriesDeletes {
             async move { Ok(client.delete(request).await?.into_inner()) }
         };
         let copying = if request.is_undoable { COPY_TIMEOUT } else { Duration::ZERO };
-        let taken = self.data_nodes.ask_leader(shard, copying, call).await;
+        let taken = self.data_nodes.call_leader(shard, copying, call).await;
         let DeleteResponse { index, frozen_until_ms } = taken.map_err(|error| match error.kind {
             ErrorKind::LimitExceeded => StorageError { kind: ErrorKind::Unavailable, ..error },
             _ => error,

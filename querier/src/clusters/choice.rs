@@ -15,6 +15,13 @@ use crate::sources::{
     SourceOptions,
 };
 
+/// A caller has asked for a cluster that this querier does not serve.
+#[derive(Debug, thiserror::Error)]
+#[error("cluster {uuid} is not behind this querier any more")]
+pub(crate) struct UnknownCluster {
+    uuid: String,
+}
+
 /// The clusters of Norn that a query reads.
 pub(crate) struct ChosenClusters {
     pub(crate) own: Option<OwnSource>,
@@ -126,7 +133,7 @@ impl ClusterSet {
         let own = self.own.as_ref().filter(|_| is_own_chosen).map(|own| OwnSource {
             view: ClusterView {
                 series_max: options.series_max,
-                ..own.views.pinned(options.completeness, options.admission.clone())
+                ..own.views.pin_view(options.completeness, options.admission.clone())
             },
             engine: self
                 .engine
@@ -163,11 +170,11 @@ impl ClusterSet {
         &self,
         uuids: &[String],
         options: SourceOptions,
-    ) -> Result<ChosenClusters, String> {
+    ) -> Result<ChosenClusters, UnknownCluster> {
         let mut missing: BTreeSet<&str> = uuids.iter().map(String::as_str).collect();
         let chosen = self.choose(options, |_, known| missing.remove(known.uuid.as_str()));
         match missing.first() {
-            Some(missing) => Err(format!("cluster {missing} is not behind this querier any more")),
+            Some(missing) => Err(UnknownCluster { uuid: (*missing).to_owned() }),
             None => Ok(chosen),
         }
     }
@@ -204,7 +211,7 @@ impl ViewSource for ClusterSet {
         if let Some(own) = &self.own
             && (scope.is_own || is_alone)
         {
-            return Arc::new(own.views.pinned(scope.completeness, context.admission()));
+            return Arc::new(own.views.pin_view(scope.completeness, context.admission()));
         }
         let chosen = self.named(self.options(scope.completeness, context.admission()), &scope.clusters);
         if scope.is_own {

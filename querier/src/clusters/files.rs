@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use tracing::{info, warn};
 
 use super::ClusterSet;
-use crate::QuerierError;
+use crate::{ClusterConfigError, QuerierError};
 
 /// How often the files are checked for changes.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -48,9 +48,10 @@ impl ClusterList {
                 identity: tls.identity_files.clone(),
                 name: tls.server_name.clone(),
             };
-            let to_error =
-                |reason| QuerierError::Clusters(format!("norn.global.{key}: {name}: tls: {reason}"));
-            Dialer::open(files).map_err(to_error)?;
+            if let Err(error) = Dialer::open(files) {
+                let location = format!("norn.global.{key}: {name}");
+                return Err(QuerierError::Clusters(ClusterConfigError::Tls(location, error)));
+            }
         }
         Ok(())
     }
@@ -85,18 +86,20 @@ impl ClusterList {
 
     /// Reloads changed files until shutdown. An invalid file changes nothing.
     pub(crate) async fn follow_files(self: Arc<Self>) -> Result<(), Infallible> {
-        let mut known = looks(&self.config.lock());
+        let mut known = fingerprint_files(&self.config.lock());
         let shutdown = self.context.shutdown();
         while shutdown.run_until_cancelled(tokio::time::sleep(INTERVAL)).await.is_some() {
             let config = self.config.lock();
-            let now = looks(&config);
+            let now = fingerprint_files(&config);
             if now == known {
                 continue;
             }
             known = now;
             match read_all(&config).and_then(|configs| self.clusters.set(&self.context, configs)) {
                 Ok(()) => info!("clusters reloaded"),
-                Err(error) => warn!(error, "invalid cluster file; keeping the previous clusters"),
+                Err(error) => {
+                    warn!(error = error.to_string(), "invalid cluster file; keeping the previous clusters")
+                }
             }
         }
         Ok(())
@@ -107,15 +110,17 @@ impl ClusterList {
 ///
 /// # Errors
 /// The first error, with the name of its file.
-pub(super) fn read_all(config: &GlobalConfig) -> Result<Vec<RemoteCluster>, String> {
+pub(super) fn read_all(config: &GlobalConfig) -> Result<Vec<RemoteCluster>, ClusterConfigError> {
     let mut clusters = config.clusters.clone();
-    for file in files(config)? {
-        let in_file = |failure: &dyn std::fmt::Display| format!("{}: {failure}", file.display());
-        let text = config::read_text(&file).map_err(|error| in_file(&error))?;
+    for file in list_files(config)? {
+        let text = config::read_text(&file)
+            .map_err(|error| ClusterConfigError::UnreadableFile(file.clone(), error))?;
         let base_dir = file.parent().unwrap_or(Path::new("."));
-        for cluster in parse_clusters(&text, base_dir).map_err(|error| in_file(&error))? {
+        let entries = parse_clusters(&text, base_dir)
+            .map_err(|error| ClusterConfigError::InvalidFile(file.clone(), error))?;
+        for cluster in entries {
             if clusters.iter().any(|known| known.name == cluster.name) {
-                return Err(in_file(&format!("a cluster named {:?} already exists", cluster.name)));
+                return Err(ClusterConfigError::DuplicateName(file, cluster.name));
             }
             clusters.push(cluster);
         }
@@ -124,32 +129,33 @@ pub(super) fn read_all(config: &GlobalConfig) -> Result<Vec<RemoteCluster>, Stri
     Ok(clusters)
 }
 
-fn check_mirrors(clusters: &[RemoteCluster]) -> Result<(), String> {
+fn check_mirrors(clusters: &[RemoteCluster]) -> Result<(), ClusterConfigError> {
     for cluster in clusters {
         let Some(mirrored) = &cluster.mirror_of else { continue };
-        let error = match clusters.iter().find(|other| other.name == *mirrored) {
-            Some(other) if other.name != cluster.name && other.mirror_of.is_none() => continue,
-            Some(_) => "is a mirror itself",
-            None => "is not among the clusters",
-        };
-        let name = &cluster.name;
-        return Err(format!(
-            "norn.global.clusters: {name}: mirror_of: {mirrored:?} {error}: name the cluster that both hold"
-        ));
+        match clusters.iter().find(|other| other.name == *mirrored) {
+            Some(other) if other.name != cluster.name && other.mirror_of.is_none() => {}
+            Some(_) => {
+                return Err(ClusterConfigError::MirrorOfMirror(cluster.name.clone(), mirrored.clone()));
+            }
+            None => return Err(ClusterConfigError::MirrorOfUnknown(cluster.name.clone(), mirrored.clone())),
+        }
     }
     Ok(())
 }
 
-fn files(config: &GlobalConfig) -> Result<Vec<PathBuf>, String> {
+fn list_files(config: &GlobalConfig) -> Result<Vec<PathBuf>, ClusterConfigError> {
     let mut files = Vec::new();
     for pattern in &config.cluster_files {
-        files.extend(expand(pattern).map_err(|error| format!("norn.global.cluster_files: {error}"))?);
+        files.extend(expand(pattern).map_err(ClusterConfigError::Pattern)?);
     }
     Ok(files)
 }
 
 /// Returns a fingerprint of each file.
-fn looks(config: &GlobalConfig) -> Vec<(PathBuf, Option<FileFingerprint>)> {
-    let look = |file: &Path| fingerprint(file);
-    files(config).unwrap_or_default().into_iter().map(|file| (file.clone(), look(&file))).collect()
+fn fingerprint_files(config: &GlobalConfig) -> Vec<(PathBuf, Option<FileFingerprint>)> {
+    list_files(config)
+        .unwrap_or_default()
+        .into_iter()
+        .map(|file| (file.clone(), fingerprint(&file)))
+        .collect()
 }

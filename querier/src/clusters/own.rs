@@ -165,7 +165,7 @@ impl OwnCluster {
     /// Adds the values found in a time range, and in late heads; `None` if they could not be read.
     async fn look_at(&self, range: TimeRange) -> Option<()> {
         let names = self.known()?.external;
-        let view = self.views.pinned(Completeness::Strict, QueryAdmission::EXEMPT);
+        let view = self.views.pin_view(Completeness::Strict, QueryAdmission::EXEMPT);
         let late_ms = late::earliest_ms(&view).await.unwrap_or(TimestampMs::MAX);
         let range = TimeRange::new(range.start.min(late_ms), range.end);
         // The external labels may have changed: what is known of a name holds only while it is scanned.

@@ -33,7 +33,7 @@ impl ViewSource for RuleViews<'_> {
             ReadScope { completeness, clusters: all.clusters_of(self), ..context.read_scope().clone() };
         let mut chosen = all.named(all.options(completeness, context.admission()), &scope.clusters);
         if let Some(source) = &mut chosen.own {
-            source.view = own.views.pinned(Completeness::Exact, context.admission());
+            source.view = own.views.pin_view(Completeness::Exact, context.admission());
         }
         all.with_other_systems(chosen, &scope, context.admission())
     }

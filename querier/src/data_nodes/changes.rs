@@ -47,7 +47,7 @@ impl LateRanges {
 impl DataNodes {
     /// Asks the leaders of some shards, each once for those that it leads. Omits shards that do not answer in time.
     /// Only changes of `metrics` need to be reported; without any, those of all.
-    pub(crate) async fn ask_changes(
+    pub(crate) async fn fetch_changes(
         &self,
         options: ViewOptions<'_>,
         mark: &DataMark,
@@ -64,13 +64,13 @@ impl DataNodes {
         // Stale reads are not accepted.
         let reads = HeadReads::new(Duration::ZERO);
         let options = ViewOptions { reads: &reads, ..options };
-        let groups = self.by_leader(heads, |_| ());
-        let calls = groups.iter().map(|group| self.ask_node_changes(options, group, &request, deadline));
+        let groups = self.group_by_leader(heads, |_| ());
+        let calls = groups.iter().map(|group| self.fetch_node_changes(options, group, &request, deadline));
         join_all(calls).await.concat()
     }
 
     /// Asks the presumed leader of some shards, and each shard by itself if that fails.
-    async fn ask_node_changes(
+    async fn fetch_node_changes(
         &self,
         options: ViewOptions<'_>,
         NodeHeads { leader, heads }: &NodeHeads,
@@ -82,12 +82,12 @@ impl DataNodes {
             async move { Ok((in_time(client.changes(request)).await?.into_inner().shards, Vec::new())) }
         };
         if let Some(leader) = leader {
-            let together = self.ask_together(options, leader, heads, Consistency::Leader, &call);
+            let together = self.read_at_ingester(options, leader, heads, Consistency::Leader, &call);
             if let Ok(Ok(Some(response))) = timeout_at(deadline, together).await {
                 return response;
             }
         }
-        let one_by_one = heads.iter().map(|head| timeout_at(deadline, self.ask_head(options, *head, &call)));
+        let one_by_one = heads.iter().map(|head| timeout_at(deadline, self.read_head(options, *head, &call)));
         let mut responses = Vec::new();
         for response in join_all(one_by_one).await {
             if let Ok(Ok(shards)) = response {

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use session::{ClusterSession, PeerPaths};
 use tokio::time::Instant;
 
-use super::liveness::takes_connections;
+use super::liveness::accepts_connections;
 
 /// Longer than a gateway takes to join once there is a control group, and shorter than Grafana waits for a response.
 const WAIT_MAX: Duration = Duration::from_secs(20);
@@ -30,7 +30,7 @@ pub(crate) struct GatewayWait {
 impl GatewayWait {
     /// Returns whether `state` has a gateway that is worth asking.
     pub(crate) async fn has_gateway(&self, state: &ControlState, paths: &PeerPaths) -> bool {
-        let found = if self.has_reached_one.load(Ordering::Relaxed) {
+        let has_gateway = if self.has_reached_one.load(Ordering::Relaxed) {
             state.live(MemberRole::Gateway).next().is_some()
         } else {
             let probes: FuturesUnordered<_> = state
@@ -39,11 +39,11 @@ impl GatewayWait {
                 .collect();
             probes.any(std::future::ready).await
         };
-        if found {
+        if has_gateway {
             self.has_reached_one.store(true, Ordering::Relaxed);
             *self.missing_since.lock() = None;
         }
-        found
+        has_gateway
     }
 
     /// Returns once there is a gateway, or the outage has lasted for [`WAIT_MAX`].
@@ -67,7 +67,7 @@ impl GatewayWait {
 /// Only a gateway that is called directly, by IP and port, is probed.
 async fn may_respond(address: &str, paths: &PeerPaths) -> bool {
     let Ok(socket) = address.parse() else { return true };
-    let may_respond = !paths.to(address).is_direct() || takes_connections(socket).await;
+    let may_respond = !paths.to(address).is_direct() || accepts_connections(socket).await;
     if !may_respond {
         paths.suspect(address);
     }

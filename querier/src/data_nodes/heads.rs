@@ -1,6 +1,14 @@
-//! Reads the heads of all shards that one ingester leads with one call, so that a query costs by ingesters and not by shards.
+//! Reads the heads of all shards that one ingester leads with one call, so that a query's cost grows with the number of
+//! ingesters and not with that of shards.
 //!
-//! If that call fails, each shard is asked by itself (`replicas`). If it is slow to begin, followers are asked as well.
+//! Two mechanisms keep a slow ingester from holding up the query:
+//! 1. If its response has not begun in its usual time, and at least [`HEDGE_DELAY_MIN`], followers get the same request. That
+//!    is quick, but `hedge` allows it for only one call in twenty.
+//! 2. If the call fails, or its response has not begun after a second, each shard is read by itself. `replicas` then tries all
+//!    replicas, and has no budget.
+//!
+//! Neither applies once the response has begun. An ingester begins it when it has admitted the read of series or of a
+//! fragment, and from then on the time that it takes says more about the query than about the ingester.
 
 use std::collections::BTreeMap;
 use std::future::{Future, pending};
@@ -15,9 +23,9 @@ use proto::store::{Consistency, Scope, ShardsScope};
 use storage::StorageError;
 use tokio::sync::Notify;
 
-use super::hedge::{HedgePolicy, hedged};
+use super::hedge::{HedgePolicy, call_with_hedge};
 use super::plan::HeadScope;
-use super::replicas::{late, shard_scope};
+use super::replicas::{detect_silence, shard_scope};
 use super::{
     CallError, DataNodes, PartResponses, ServedResponse, ViewOptions, allow_missing, request_scope,
     store_client,
@@ -36,7 +44,7 @@ pub(crate) struct NodeHeads {
 
 impl DataNodes {
     /// Groups heads by their presumed leader, and by a key of the caller.
-    pub(crate) fn by_leader<K: Ord>(
+    pub(crate) fn group_by_leader<K: Ord>(
         &self,
         heads: &[HeadScope],
         key: impl Fn(&HeadScope) -> K,
@@ -46,18 +54,17 @@ impl DataNodes {
         for head in heads {
             groups.entry((self.presumed_leader(&state, head.shard), key(head))).or_default().push(*head);
         }
-        let group = |((leader, _), heads): ((Option<&str>, K), _)| NodeHeads {
-            leader: leader.map(str::to_owned),
-            heads,
-        };
-        groups.into_iter().map(group).collect()
+        groups
+            .into_iter()
+            .map(|((leader, _), heads)| NodeHeads { leader: leader.map(str::to_owned), heads })
+            .collect()
     }
 
-    /// Asks some heads, wherever they can be read.
+    /// Reads a group of heads at their leader, and at followers too if the leader is slow.
     ///
     /// # Errors
-    /// Those of [`DataNodes::ask_head`], unless they become warnings of a partial response.
-    pub(crate) async fn ask_heads<T, F, Fut>(
+    /// Those of [`DataNodes::read_head`], unless they become warnings of a partial response.
+    pub(crate) async fn read_heads<T, F, Fut>(
         &self,
         options: ViewOptions<'_>,
         group: &NodeHeads,
@@ -69,14 +76,16 @@ impl DataNodes {
         Fut: Future<Output = Result<ServedResponse<T>, CallError>> + Send,
     {
         let begun = Arc::new(Notify::new());
-        let watched = ViewOptions { begun: Some(&begun), ..options };
-        let leader = self.ask_leader_first(watched, group, call);
-        let followers = async { Box::pin(self.ask_followers(options, group, call)).await };
-        let pace = self.paces.get(group.leader.as_deref().unwrap_or_default());
-        hedged((&pace, HedgePolicy::WhenSilent), &begun, pending(), leader, followers).await
+        let leader_options = ViewOptions { begun: Some(&begun), ..options };
+        let leader = self.read_at_leaders(leader_options, group, call);
+        // Few reads are hedged, so this large future is allocated only when it is first polled.
+        let followers = async { Box::pin(self.read_at_followers(options, group, call)).await };
+        let pace = self.ingester_paces.get(group.leader.as_deref().unwrap_or_default());
+        call_with_hedge(&pace, HedgePolicy::WhenSilent, &begun, pending(), leader, followers).await
     }
 
-    async fn ask_leader_first<T, F, Fut>(
+    /// Reads the heads with one call to their presumed leader, or else shard by shard.
+    async fn read_at_leaders<T, F, Fut>(
         &self,
         options: ViewOptions<'_>,
         NodeHeads { leader, heads }: &NodeHeads,
@@ -89,18 +98,19 @@ impl DataNodes {
     {
         if let Some(leader) = leader.as_ref().filter(|_| heads.len() > 1)
             && let Some(response) =
-                self.ask_together(options, leader, heads, Consistency::Leader, call).await?
+                self.read_at_ingester(options, leader, heads, Consistency::Leader, call).await?
         {
             return Ok(PartResponses { parts: vec![response], warnings: Vec::new() });
         }
-        let one_by_one = heads.iter().map(|head| async {
-            allow_missing(self.ask_head(options, *head, call).await.map(|part| vec![part]), options.partial)
+        // There is a single shard, or the ingester did not answer for all of them: each may have another leader by now.
+        let shard_reads = heads.iter().map(|head| async {
+            allow_missing(self.read_head(options, *head, call).await.map(|part| vec![part]), options.partial)
         });
-        Ok(PartResponses::joined(try_join_all(one_by_one).await?))
+        Ok(PartResponses::concat(try_join_all(shard_reads).await?))
     }
 
-    /// Asks the next replica of each shard, once.
-    async fn ask_followers<T, F, Fut>(
+    /// Reads each head at its best follower. Nothing is retried, because the request to the leader is still open.
+    async fn read_at_followers<T, F, Fut>(
         &self,
         options: ViewOptions<'_>,
         group: &NodeHeads,
@@ -113,24 +123,26 @@ impl DataNodes {
         let no_response = || StorageError::new(model::ErrorKind::Unavailable, "no follower answers");
         let mut followers: BTreeMap<String, Vec<HeadScope>> = BTreeMap::new();
         for head in &group.heads {
-            let other =
-                self.replicas_of(head.shard).into_iter().find(|other| Some(other) != group.leader.as_ref());
-            followers.entry(other.ok_or_else(no_response)?).or_default().push(*head);
+            let follower = self
+                .replicas_of(head.shard)
+                .into_iter()
+                .find(|follower| Some(follower) != group.leader.as_ref());
+            followers.entry(follower.ok_or_else(no_response)?).or_default().push(*head);
         }
         self.metrics.hedged.inc();
         let calls = followers.iter().map(|(address, heads)| async move {
-            self.ask_together(options, address, heads, Consistency::Replica, call)
+            self.read_at_ingester(options, address, heads, Consistency::Replica, call)
                 .await?
                 .ok_or_else(no_response)
         });
         Ok(PartResponses { parts: try_join_all(calls).await?, warnings: Vec::new() })
     }
 
-    /// Asks one ingester for several shards at once, and accepts no stale read. `None` when it does not answer for all of them.
+    /// Reads several heads with one call to one ingester, and accepts no stale read. `None` when it does not answer for all of them.
     ///
     /// # Errors
     /// Errors that retrying on another replica would not fix.
-    pub(crate) async fn ask_together<T, F, Fut>(
+    pub(crate) async fn read_at_ingester<T, F, Fut>(
         &self,
         options: ViewOptions<'_>,
         address: &str,
@@ -153,17 +165,18 @@ impl DataNodes {
             // A response within the process is ready at once, and then needs no timer.
             biased;
             response = call(client, request_scope(options, of)) => response,
-            () = late(Some(&begun)) => {
-                self.note_silent(address);
+            () = detect_silence(Some(&begun)) => {
+                self.mark_silent(address);
                 return Ok(None);
             }
         };
         match response {
             Ok((response, served)) => {
-                self.note_served(options.reads, &served);
+                self.record_reads(options.reads, &served);
                 Ok(Some(response))
             }
             Err(CallError::Local(error)) => Err(error),
+            // The refusal may concern a single shard. If it lasts, the read of that shard reports it.
             Err(CallError::Status(_)) => Ok(None),
         }
     }

@@ -1,5 +1,8 @@
 //! Hedged calls: asks a second server when the first is slower than usual or seems unreachable. The first response wins.
 //!
+//! A hedge doubles the work of a call. If every slow call were hedged, an overloaded cluster would get twice its load, so hedges
+//! have a budget: [`CALLS_PER_HEDGE`] calls earn one. Hedges for a server that seems unreachable are free.
+//!
 //! Each peer has its own usual time and its own budget, so a slow one neither delays nor uses up the hedges of the others.
 
 use std::collections::{HashMap, VecDeque};
@@ -73,11 +76,11 @@ impl Default for CallPace {
 
 #[derive(Default)]
 struct RecentCalls {
-    made: u64,
+    count: u64,
     /// When each unused hedge was earned, the oldest first.
-    saved: VecDeque<Instant>,
+    saved_hedges: VecDeque<Instant>,
     /// The durations of the latest calls.
-    recent: VecDeque<Duration>,
+    durations: VecDeque<Duration>,
 }
 
 impl CallPace {
@@ -86,45 +89,47 @@ impl CallPace {
     }
 
     /// Returns the 95th percentile of the latest calls.
-    fn usual(&self) -> Duration {
-        let mut recent: Vec<Duration> = self.calls.lock().recent.iter().copied().collect();
-        recent.sort_unstable();
-        recent.get(recent.len() * 95 / 100).copied().unwrap_or_default()
+    fn usual_duration(&self) -> Duration {
+        let mut durations: Vec<Duration> = self.calls.lock().durations.iter().copied().collect();
+        durations.sort_unstable();
+        durations.get(durations.len() * 95 / 100).copied().unwrap_or_default()
     }
 
+    /// Counts a call towards the next hedge.
     fn count_call(&self) {
         let mut calls = self.calls.lock();
-        calls.made += 1;
-        if calls.made.is_multiple_of(CALLS_PER_HEDGE) {
-            if calls.saved.len() == SAVED_MAX {
-                calls.saved.pop_front();
+        calls.count += 1;
+        if calls.count.is_multiple_of(CALLS_PER_HEDGE) {
+            if calls.saved_hedges.len() == SAVED_MAX {
+                calls.saved_hedges.pop_front();
             }
-            calls.saved.push_back(Instant::now());
+            calls.saved_hedges.push_back(Instant::now());
         }
     }
 
-    fn answered(&self, took: Duration) {
+    fn record_duration(&self, duration: Duration) {
         let mut calls = self.calls.lock();
-        calls.recent.push_back(took);
-        if calls.recent.len() > RECENT_MAX {
-            calls.recent.pop_front();
+        calls.durations.push_back(duration);
+        if calls.durations.len() > RECENT_MAX {
+            calls.durations.pop_front();
         }
     }
 
-    /// Returns whether one more call may be hedged, and counts it.
-    fn may_repeat(&self) -> bool {
-        let saved = &mut self.calls.lock().saved;
-        while saved.len() > 1 && saved[0].elapsed() >= SAVED_FOR {
-            saved.pop_front();
+    /// Takes one hedge from the budget; `false` if none is left.
+    fn try_spend_hedge(&self) -> bool {
+        let saved_hedges = &mut self.calls.lock().saved_hedges;
+        while saved_hedges.len() > 1 && saved_hedges[0].elapsed() >= SAVED_FOR {
+            saved_hedges.pop_front();
         }
-        saved.pop_front().is_some()
+        saved_hedges.pop_front().is_some()
     }
 }
 
 /// Returns the first response of two calls. The second call is made when the first has not begun to answer for a while, or once
 /// `lost` signals that the first server seems unreachable.
-pub(crate) async fn hedged<T, E>(
-    (pace, policy): (&CallPace, HedgePolicy),
+pub(crate) async fn call_with_hedge<T, E>(
+    pace: &CallPace,
+    policy: HedgePolicy,
     begun: &Notify,
     lost: impl Future<Output = ()>,
     first: impl Future<Output = Result<T, E>>,
@@ -134,21 +139,23 @@ pub(crate) async fn hedged<T, E>(
     if policy == HedgePolicy::WhenSilent {
         pace.count_call();
     }
-    let is_slow = async {
+    let overdue = async {
         if policy == HedgePolicy::WhenLost {
             return pending().await;
         }
+        // Most calls end within the minimum, and never pay for computing the percentile.
         sleep_until(requested_at + pace.silence_min).await;
-        sleep_until(requested_at + pace.usual()).await;
-        if !pace.may_repeat() {
+        sleep_until(requested_at + pace.usual_duration()).await;
+        if !pace.try_spend_hedge() {
             pending::<()>().await;
         }
     };
-    let silence = async {
+    let hedge_trigger = async {
         tokio::select! {
             biased;
+            // The server is working on the call, and a second one would have to start from the beginning.
             () = begun.notified() => pending().await,
-            () = is_slow => {}
+            () = overdue => {}
             () = lost => {}
         }
     };
@@ -156,17 +163,20 @@ pub(crate) async fn hedged<T, E>(
     tokio::select! {
         biased;
         response = &mut first => {
+            // Errors may be quick and large responses slow, so neither counts towards the usual duration.
             if response.is_ok() && policy == HedgePolicy::WhenSilent {
-                pace.answered(requested_at.elapsed());
+                pace.record_duration(requested_at.elapsed());
             }
             return response;
         }
-        () = silence => {}
+        () = hedge_trigger => {}
     }
     tokio::select! {
+        // The first call stays open, and its outcome counts even if it is an error.
         response = &mut first => response,
         response = second => match response {
             Ok(response) => Ok(response),
+            // A hedge must not fail a call that would have succeeded without it.
             Err(_) => first.await,
         },
     }
@@ -188,7 +198,7 @@ mod tests {
         first: impl Future<Output = Result<u8, ()>>,
         second: impl Future<Output = Result<u8, ()>>,
     ) -> Result<u8, ()> {
-        hedged((pace, HedgePolicy::WhenSilent), begun, pending(), first, second).await
+        call_with_hedge(pace, HedgePolicy::WhenSilent, begun, pending(), first, second).await
     }
 
     /// Makes enough calls to allow one hedged call.
@@ -224,7 +234,7 @@ mod tests {
             let pace = CallPace::default();
             (0..10 * CALLS_PER_HEDGE).for_each(|_| pace.count_call());
             tokio::time::advance(pause).await;
-            assert_eq!((0..100).filter(|_| pace.may_repeat()).count(), expected);
+            assert_eq!((0..100).filter(|_| pace.try_spend_hedge()).count(), expected);
         }
     }
 
@@ -259,10 +269,11 @@ mod tests {
             let pace = CallPace::default();
             let gone = || tokio::time::sleep(Duration::from_secs(3));
             let begun = Notify::new();
-            let response = hedged((&pace, policy), &begun, gone(), pending(), after(30, Ok(2))).await;
+            let response = call_with_hedge(&pace, policy, &begun, gone(), pending(), after(30, Ok(2))).await;
             assert_eq!(response, Ok(2));
             begun.notify_one();
-            let response = hedged((&pace, policy), &begun, gone(), after(5000, Ok(1)), after(0, Ok(2))).await;
+            let response =
+                call_with_hedge(&pace, policy, &begun, gone(), after(5000, Ok(1)), after(0, Ok(2))).await;
             assert_eq!(response, Ok(1), "what has begun to come is waited for");
         }
     }

@@ -18,11 +18,11 @@ const ATTEMPTS: usize = 2;
 
 /// Returns once a peer that has not begun to answer stops accepting connections. Never returns if the response has begun, or if
 /// the peer is not reached by IP and port, as within one process.
-pub(crate) async fn gone(address: &str, begun: &Notify) {
+pub(crate) async fn detect_unreachable(address: &str, begun: &Notify) {
     let Ok(address) = address.parse::<SocketAddr>() else { return std::future::pending().await };
     while tokio::time::timeout(PROBE_INTERVAL, begun.notified()).await.is_err() {
         let mut failures = 0;
-        while failures < ATTEMPTS && !takes_connections(address).await {
+        while failures < ATTEMPTS && !accepts_connections(address).await {
             failures += 1;
         }
         if failures == ATTEMPTS {
@@ -32,7 +32,7 @@ pub(crate) async fn gone(address: &str, begun: &Notify) {
     std::future::pending().await
 }
 
-pub(crate) async fn takes_connections(address: SocketAddr) -> bool {
+pub(crate) async fn accepts_connections(address: SocketAddr) -> bool {
     matches!(tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_)))
 }
 
@@ -43,19 +43,21 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_who_takes_no_connections_is_gone() {
+    async fn a_peer_is_unreachable_only_if_it_accepts_no_connections() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound").to_string();
         let begun = Notify::new();
-        let slow = tokio::time::timeout(PROBE_INTERVAL * 3, gone(&address, &begun)).await;
+        let slow = tokio::time::timeout(PROBE_INTERVAL * 3, detect_unreachable(&address, &begun)).await;
         assert!(slow.is_err(), "it is there, and takes its time");
         drop(listener);
-        gone(&address, &begun).await;
+        detect_unreachable(&address, &begun).await;
         begun.notify_one();
         assert!(
-            tokio::time::timeout(PROBE_INTERVAL * 3, gone(&address, &begun)).await.is_err(),
+            tokio::time::timeout(PROBE_INTERVAL * 3, detect_unreachable(&address, &begun)).await.is_err(),
             "it has begun"
         );
-        assert!(tokio::time::timeout(PROBE_INTERVAL * 3, gone("standalone", &begun)).await.is_err());
+        assert!(
+            tokio::time::timeout(PROBE_INTERVAL * 3, detect_unreachable("standalone", &begun)).await.is_err()
+        );
     }
 }

@@ -25,13 +25,13 @@ pub(crate) struct BlockOwners {
     replicas: usize,
     next: AtomicUsize,
     /// When each gateway last failed. Bounded by the number of gateways that ever existed.
-    failed: Mutex<HashMap<NodeId, Instant>>,
+    failed_at: Mutex<HashMap<NodeId, Instant>>,
 }
 
 impl BlockOwners {
     /// Each shard has `replicas` owners if there are enough gateways.
     pub(crate) fn new(replicas: usize) -> Self {
-        Self { replicas: replicas.max(1), next: AtomicUsize::new(0), failed: Mutex::default() }
+        Self { replicas: replicas.max(1), next: AtomicUsize::new(0), failed_at: Mutex::default() }
     }
 
     /// Returns the next position in the round-robin.
@@ -39,13 +39,13 @@ impl BlockOwners {
         RoundRobin(self.next.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// Notes that a gateway did not answer.
-    pub(crate) fn failed(&self, gateway: NodeId) {
-        self.failed.lock().insert(gateway, Instant::now());
+    /// Records that a gateway did not answer, or was overtaken by a hedge.
+    pub(crate) fn mark_failed(&self, gateway: NodeId) {
+        self.failed_at.lock().insert(gateway, Instant::now());
     }
 
     /// Returns the live gateways that are not `excluded`, in the order in which they are asked for a shard's blocks.
-    pub(crate) fn order(
+    pub(crate) fn rank_gateways(
         &self,
         state: &ControlState,
         excluded: &BTreeSet<NodeId>,
@@ -55,14 +55,15 @@ impl BlockOwners {
         let live = state.live(MemberRole::Gateway).map(|member| member.node);
         let mut order = rendezvous::for_shard(shard, live);
         let owners = self.replicas.min(order.len());
+        // Only the owners take turns, so that a shard's blocks fill the caches of few gateways.
         if owners > 1 {
             order[..owners].rotate_left(round_robin.0 % owners);
         }
         order.retain(|gateway| !excluded.contains(gateway));
         let now = Instant::now();
-        let mut failed = self.failed.lock();
-        failed.retain(|_, at| now.duration_since(*at) < FAILED_FOR);
-        order.sort_by_key(|gateway| failed.contains_key(gateway));
+        let mut failed_at = self.failed_at.lock();
+        failed_at.retain(|_, at| now.duration_since(*at) < FAILED_FOR);
+        order.sort_by_key(|gateway| failed_at.contains_key(gateway));
         order
     }
 }
@@ -108,16 +109,19 @@ mod tests {
         let state = state(5);
         let owners = BlockOwners::new(2);
         let none = BTreeSet::new();
-        let order = |round_robin| owners.order(&state, &none, ShardId(7), round_robin);
+        let order = |round_robin| owners.rank_gateways(&state, &none, ShardId(7), round_robin);
         let first = order(owners.next_round_robin());
         let second = order(owners.next_round_robin());
         assert_eq!((first[0], first[1], &first[2..]), (second[1], second[0], &second[2..]));
         assert_eq!(order(owners.next_round_robin()), first);
-        owners.failed(first[0]);
+        owners.mark_failed(first[0]);
         assert_eq!(order(RoundRobin(0)), [&first[1..], &first[..1]].concat());
         assert_eq!(order(RoundRobin(1)), [&first[1..], &first[..1]].concat());
         let excluded = BTreeSet::from([first[1]]);
-        assert_eq!(owners.order(&state, &excluded, ShardId(7), RoundRobin(0)).last(), Some(&first[0]));
+        assert_eq!(
+            owners.rank_gateways(&state, &excluded, ShardId(7), RoundRobin(0)).last(),
+            Some(&first[0])
+        );
         tokio::time::advance(FAILED_FOR).await;
         assert_eq!(order(RoundRobin(0)), first);
     }
@@ -126,7 +130,7 @@ mod tests {
     fn one_gateway_or_none_is_enough() {
         let owners = BlockOwners::new(3);
         let none = BTreeSet::new();
-        assert_eq!(owners.order(&state(1), &none, ShardId(1), RoundRobin(1)).len(), 1);
-        assert_eq!(owners.order(&state(0), &none, ShardId(1), RoundRobin(1)), []);
+        assert_eq!(owners.rank_gateways(&state(1), &none, ShardId(1), RoundRobin(1)).len(), 1);
+        assert_eq!(owners.rank_gateways(&state(0), &none, ShardId(1), RoundRobin(1)), []);
     }
 }

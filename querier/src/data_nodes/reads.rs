@@ -15,7 +15,16 @@ use storage::{ReadBy, ShardRead};
 pub(crate) struct HeadReads {
     /// The maximum age of the state of a replica that cannot reach a leader; zero disables such reads.
     pub(crate) age_max: Duration,
-    shards: Mutex<BTreeMap<ShardId, (u64, ShardRead)>>,
+    shards: Mutex<BTreeMap<ShardId, ShardHistory>>,
+}
+
+/// What the reads of one shard have returned so far.
+#[derive(Debug)]
+struct ShardHistory {
+    /// A stale replica must have applied this index, or the query would see samples disappear.
+    seen_index: u64,
+    /// The read with the weakest guarantee, which decides whether the result gets a warning.
+    weakest_read: ShardRead,
 }
 
 impl HeadReads {
@@ -25,11 +34,11 @@ impl HeadReads {
 
     /// Returns the highest index of a shard's log that a read may have seen.
     pub(crate) fn seen_index(&self, shard: ShardId) -> u64 {
-        self.shards.lock().get(&shard).map_or(0, |(index, _)| *index)
+        self.shards.lock().get(&shard).map_or(0, |history| history.seen_index)
     }
 
-    /// Notes how one head was read.
-    pub(crate) fn note(&self, served: &Served, state: &ControlState) {
+    /// Records how one head was read.
+    pub(crate) fn record(&self, served: &Served, state: &ControlState) {
         let by = match served.how() {
             How::Leader => ReadBy::Leader,
             How::Follower => ReadBy::Follower,
@@ -37,18 +46,21 @@ impl HeadReads {
         };
         let shard = ShardId(served.shard);
         let node = NodeId(served.node);
-        let replica = state.members.get(&node).map_or_else(|| format!("node {node}"), |m| m.name.clone());
+        let replica =
+            state.members.get(&node).map_or_else(|| format!("node {node}"), |member| member.name.clone());
         let read = ShardRead { shard, replica, by };
         let mut shards = self.shards.lock();
-        let (seen, known) = shards.entry(shard).or_insert_with(|| (served.seen_index, read.clone()));
-        *seen = served.seen_index.max(*seen);
-        if read.by > known.by {
-            *known = read;
+        let history = shards
+            .entry(shard)
+            .or_insert_with(|| ShardHistory { seen_index: served.seen_index, weakest_read: read.clone() });
+        history.seen_index = history.seen_index.max(served.seen_index);
+        if read.by > history.weakest_read.by {
+            history.weakest_read = read;
         }
     }
 
     /// Returns how each shard was read.
     pub(crate) fn report(&self) -> Vec<ShardRead> {
-        self.shards.lock().values().map(|(_, read)| read.clone()).collect()
+        self.shards.lock().values().map(|history| history.weakest_read.clone()).collect()
     }
 }

@@ -1,15 +1,17 @@
-//! Which replica of a shard is asked.
+//! Reads the head of one shard, at whichever replica can answer for it.
 //!
-//! 1. The leader, which answers under its lease. Other replicas redirect to it.
-//! 2. If the leader is unknown or does not answer, the other replicas: one that reaches the leader confirms that it is up to
-//!    date.
-//! 3. If that keeps failing for a while, a replica may answer without confirmation, provided that the query allows it and the
-//!    replica's state is recent enough.
+//! A read is made of rounds (`replica_round`), and a round tries the replicas in this order:
+//! 1. The leader, which answers under its lease. A replica that does not lead redirects the request to it.
+//! 2. If the leader refuses, or is silent for [`BEGIN_TIMEOUT`], each replica in turn. A follower first confirms with the
+//!    leader that it is up to date, so its answer is as complete as the leader's.
 //!
-//! While a replica is silent, another is asked too. The silent one is then asked last for a while, so that not every query has
-//! to discover the failure.
+//! During an election all replicas refuse, and another round begins after a pause. In rounds that begin after
+//! [`STALE_READ_DELAY`], a replica may answer without confirmation if the query accepts the age of its state; the result then
+//! has a warning. The first round that begins after [`DataNodes::leader_timeout`] is the last one.
+//!
+//! A silent replica is tried last for [`SILENT_FOR`], so that not every query has to discover the failure.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,27 +34,27 @@ use tokio::time::Instant;
 
 use super::plan::HeadScope;
 use super::reads::HeadReads;
+use super::replica_round::{ReadTarget, ReplicaRound};
 use super::{
-    CallError, DataNodes, ServedResponse, ViewOptions, is_worth_another_try, kind_of, request_scope,
-    store_client,
+    CallError, DataNodes, ServedResponse, ViewOptions, is_retryable, kind_of, request_scope, store_client,
 };
 
 /// The pause before the next round when no replica answered.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// How long a shard's leader may take to begin its response before another replica is asked, too.
+/// How long a replica may take to begin its response before another replica is asked, too.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a query waits for a leader before it accepts a stale read: most elections are over by then.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
+const STALE_READ_DELAY: Duration = Duration::from_secs(1);
 /// How long a replica that did not answer is asked last.
 const SILENT_FOR: Duration = Duration::from_secs(5);
 
-/// The known state of replicas, by address.
+/// What earlier requests have shown about the replicas. All queries share it.
 #[derive(Default)]
 pub(crate) struct KnownReplicas {
     leaders: GroupLeaders<ShardId>,
     /// The time from which a shard's heads had all samples, as last reported, ms.
     held_from_ms: Mutex<HashMap<ShardId, TimestampMs>>,
-    /// When each replica last failed to answer. Old entries are removed.
+    /// When each replica last failed to answer, by address. Old entries are removed.
     silent: Mutex<HashMap<String, Instant>>,
 }
 
@@ -70,12 +72,12 @@ impl KnownReplicas {
         self.held_from_ms.lock().get(&shard).copied()
     }
 
-    /// Forgets what a shard's heads hold.
-    pub(crate) fn forget_held(&self, shard: ShardId) {
+    /// Forgets [`Self::held_from_ms`] of a shard, after its head turned out to start later.
+    pub(crate) fn forget_head_start(&self, shard: ShardId) {
         self.held_from_ms.lock().remove(&shard);
     }
 
-    fn note_silent(&self, address: &str) {
+    fn mark_silent(&self, address: &str) {
         let mut silent = self.silent.lock();
         silent.retain(|_, at| at.elapsed() < SILENT_FOR);
         silent.insert(address.to_owned(), Instant::now());
@@ -85,27 +87,27 @@ impl KnownReplicas {
 }
 
 impl DataNodes {
-    /// Notes that a replica did not answer: it is asked last for a while, and the path to it is checked.
-    pub(crate) fn note_silent(&self, address: &str) {
-        self.replicas.note_silent(address);
+    /// Records that a replica did not answer: it is asked last for a while, and the path to it is checked.
+    pub(crate) fn mark_silent(&self, address: &str) {
+        self.replicas.mark_silent(address);
         self.session.paths().suspect(address);
     }
 
     /// Returns the replicas of a shard in the order in which they are asked: the last known leader, then live ones.
     pub(crate) fn replicas_of(&self, shard: ShardId) -> Vec<String> {
         let state = self.session.state();
-        let mut replicas: Vec<_> = self.ranked_replicas(&state, shard).collect();
+        let mut replicas: Vec<_> = self.rank_replicas(&state, shard).collect();
         replicas.sort_by_key(|(rank, _)| *rank);
         replicas.iter().map(|(_, address)| (*address).to_owned()).collect()
     }
 
     /// Returns the first of [`DataNodes::replicas_of`].
     pub(crate) fn presumed_leader<'a>(&'a self, state: &'a ControlState, shard: ShardId) -> Option<&'a str> {
-        self.ranked_replicas(state, shard).min_by_key(|(rank, _)| *rank).map(|(_, address)| address)
+        self.rank_replicas(state, shard).min_by_key(|(rank, _)| *rank).map(|(_, address)| address)
     }
 
     /// Returns the addresses of a shard's replicas with their ranks; the lowest is asked first.
-    fn ranked_replicas<'a>(
+    fn rank_replicas<'a>(
         &'a self,
         state: &'a ControlState,
         shard: ShardId,
@@ -116,15 +118,17 @@ impl DataNodes {
         nodes.iter().filter_map(move |node| {
             let address = state.grpc_address(*node)?;
             let is_live = state.members.get(node).is_some_and(|member| member.live);
-            Some(((self.replicas.is_silent(address), leader.as_deref() != Some(address), !is_live), address))
+            let is_leader = leader.as_deref() == Some(address);
+            // `false` sorts first. Silence weighs most, because the control state learns of a failure only later.
+            Some(((self.replicas.is_silent(address), !is_leader, !is_live), address))
         })
     }
 
-    /// Asks a shard's head, wherever it can be read.
+    /// Reads a shard's head, in as many rounds as it takes. `call` sends the request to one replica.
     ///
     /// # Errors
     /// Kind `Unavailable` naming the shard when no replica answers in time, else the first other error.
-    pub(crate) async fn ask_head<T, F, Fut>(
+    pub(crate) async fn read_head<T, F, Fut>(
         &self,
         options: ViewOptions<'_>,
         head: HeadScope,
@@ -135,140 +139,138 @@ impl DataNodes {
         F: Fn(StoreClient<Channel>, Scope) -> Fut + Sync,
         Fut: Future<Output = Result<ServedResponse<T>, CallError>> + Send,
     {
-        let began = Instant::now();
+        let started_at = Instant::now();
         loop {
-            let is_last = began.elapsed() >= self.leader_timeout;
-            let age_max = if is_last || began.elapsed() >= LEADER_TIMEOUT {
+            let is_last_round = started_at.elapsed() >= self.leader_timeout;
+            // A complete answer after a short election is better than a stale one now.
+            let age_max = if is_last_round || started_at.elapsed() >= STALE_READ_DELAY {
                 options.reads.age_max
             } else {
                 Duration::ZERO
             };
-            let ask = |channel, consistency| {
+            let send = |channel, consistency| {
                 let of = Of::Shard(shard_scope(options, head, consistency, age_max));
                 call(store_client(noticing(channel, options.begun)), request_scope(options, of))
             };
-            match self.ask_replicas(head.shard, &ask).await {
+            match self.run_round(head.shard, &send).await {
                 Ok((response, served)) => {
-                    self.note_served(options.reads, &served);
+                    self.record_reads(options.reads, &served);
                     return Ok(response);
                 }
                 Err(NoResponse::Final(error)) => return Err(error),
-                Err(NoResponse::NoLeader(reason)) if is_last => return Err(no_leader(head.shard, &reason)),
+                Err(NoResponse::NoLeader(reason)) if is_last_round => {
+                    return Err(no_leader_error(head.shard, &reason));
+                }
                 Err(NoResponse::NoLeader(reason)) => {
-                    tracing::debug!(shard = %head.shard, reason, "retrying a shard request");
+                    // All replicas have refused, as they do until one of them has won the election.
+                    tracing::debug!(shard = %head.shard, error = reason, "retrying a shard request");
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
             }
         }
     }
 
-    /// Notes how heads were read.
-    pub(crate) fn note_served(&self, reads: &HeadReads, served: &[Served]) {
+    /// Records how heads were read: in `reads` for this query's warnings, and in the known replicas for later queries.
+    pub(crate) fn record_reads(&self, reads: &HeadReads, reports: &[Served]) {
         let state = self.session.state();
-        for served in served {
-            reads.note(served, &state);
-            self.metrics.count_read(served.how());
-            if let Some(from_ms) = served.held_from_ms {
-                self.replicas.held_from_ms.lock().insert(ShardId(served.shard), TimestampMs(from_ms));
+        for report in reports {
+            let shard = ShardId(report.shard);
+            reads.record(report, &state);
+            self.metrics.count_read(report.how());
+            if let Some(from_ms) = report.held_from_ms {
+                self.replicas.held_from_ms.lock().insert(shard, TimestampMs(from_ms));
             }
-            if let (How::Leader, Some(address)) = (served.how(), state.grpc_address(NodeId(served.node))) {
-                self.replicas.leaders.set(ShardId(served.shard), address.to_owned());
+            if let (How::Leader, Some(address)) = (report.how(), state.grpc_address(NodeId(report.node))) {
+                self.replicas.leaders.set(shard, address.to_owned());
             }
         }
     }
 
-    /// Sends an idempotent request to a shard's leader, wherever it is. `work` is how long the leader may need for it.
-    pub(crate) async fn ask_leader<T, F, Fut>(
+    /// Sends an idempotent request to a shard's leader, wherever it is. `work_time` is how long the leader may need for it.
+    pub(crate) async fn call_leader<T, F, Fut>(
         &self,
         shard: ShardId,
-        work: Duration,
+        work_time: Duration,
         call: F,
     ) -> Result<T, StorageError>
     where
         F: Fn(Channel) -> Fut,
         Fut: Future<Output = Result<T, CallError>>,
     {
-        let deadline = Instant::now() + self.leader_timeout + work;
-        let attempt = |address: String| self.ask_one(shard, address, &call);
-        let pending = self.replicas.leaders.call(shard, || self.replicas_of(shard), deadline, attempt).await;
-        pending.map_err(|error| match error {
+        let deadline = Instant::now() + self.leader_timeout + work_time;
+        let attempt = |address: String| self.call_replica(shard, address, &call);
+        let response = self.replicas.leaders.call(shard, || self.replicas_of(shard), deadline, attempt).await;
+        response.map_err(|error| match error {
             NoResponse::Final(error) => error,
-            NoResponse::NoLeader(last) => no_leader(shard, &last),
+            NoResponse::NoLeader(reason) => no_leader_error(shard, &reason),
         })
     }
 
-    /// Asks the leader, and then one replica after the other: the next one when one refuses, or does not begin to answer in
-    /// time. While only silent ones are left, those that refused are asked again: they may have elected a leader. The first response wins.
-    async fn ask_replicas<T, F, Fut>(&self, shard: ShardId, ask: &F) -> Result<T, NoResponse>
+    /// Runs one [`ReplicaRound`]. The first response wins, and the requests that are still open are cancelled.
+    async fn run_round<T, F, Fut>(&self, shard: ShardId, send: &F) -> Result<T, NoResponse>
     where
         T: Send,
         F: Fn(Channel, Consistency) -> Fut + Sync,
         Fut: Future<Output = Result<T, CallError>> + Send,
     {
         let replicas = self.replicas_of(shard);
-        let Some(first) = replicas.first() else {
+        let Some(presumed_leader) = replicas.first() else {
             return Err(NoResponse::NoLeader("no replica is known".to_owned()));
         };
-        // A replica that is not the leader may still be up to date, so the first one is tried again.
-        let mut others: Vec<&String> = replicas.iter().skip(1).chain([first]).collect();
-        others.sort_by_key(|address| self.replicas.is_silent(address));
-        let mut others = VecDeque::from(others);
-        let mut refusing = Vec::new();
-        let mut last = String::new();
-        let mut latest = None;
-        let mut running = FuturesUnordered::<BoxFuture<'_, (Option<&String>, Result<T, NoResponse>)>>::new();
-        let mut begun = Some(Arc::new(Notify::new()));
-        let leader_begun = begun.clone();
-        running.push(Box::pin(async move {
-            let led = |channel| ask(noticing(channel, leader_begun.as_ref()), Consistency::Leader);
-            let attempt = |address: String| self.ask_one(shard, address, &led);
-            (None, self.replicas.leaders.follow(shard, first.clone(), &attempt).await)
+        let leader_begun = Arc::new(Notify::new());
+        let mut round = ReplicaRound::new(Arc::clone(&leader_begun), self.order_fallbacks(&replicas));
+        let mut open_requests =
+            FuturesUnordered::<BoxFuture<'_, (ReadTarget<'_>, Result<T, NoResponse>)>>::new();
+        open_requests.push(Box::pin(async move {
+            let call = |channel| send(noticing(channel, Some(&leader_begun)), Consistency::Leader);
+            let attempt = |address: String| self.call_replica(shard, address, &call);
+            (ReadTarget::Leader, self.replicas.leaders.follow(shard, presumed_leader.clone(), &attempt).await)
         }));
         loop {
             tokio::select! {
+                // A response that has arrived goes before any timer.
                 biased;
-                response = running.next() => match response {
-                    Some((address, Err(NoResponse::NoLeader(reason)))) => {
-                        last = reason;
-                        refusing.extend(address);
-                        if address.is_some() && address == latest.as_ref() {
-                            begun = None;
-                        }
-                    }
+                outcome = open_requests.next() => match outcome {
+                    Some((target, Err(NoResponse::NoLeader(reason)))) => round.record_refusal(target, reason),
+                    // This is the answer, or an error that another replica would only repeat.
                     Some((_, response)) => return response,
-                    None => return Err(NoResponse::NoLeader(last)),
+                    None => return Err(NoResponse::NoLeader(round.into_last_refusal())),
                 },
-                () = late(begun.as_deref()) => {
-                    let leader = self.replicas.leaders.get(shard);
-                    let silent = latest.take().or(leader);
-                    self.note_silent(silent.as_ref().unwrap_or(first));
-                    begun = None;
+                // The replica may only be slow, so its request stays open beside the next one.
+                () = detect_silence(round.begin_signal()) => {
+                    if let Some(ReadTarget::Replica(address)) = round.stop_waiting() {
+                        self.mark_silent(address);
+                    } else {
+                        // A redirect may have taken the request to another replica than the presumed leader.
+                        let leader = self.replicas.leaders.get(shard);
+                        self.mark_silent(leader.as_ref().unwrap_or(presumed_leader));
+                    }
                 }
-                () = tokio::time::sleep(RETRY_PAUSE), if begun.is_none() && !refusing.is_empty() => {
-                    others.extend(refusing.drain(..));
-                }
+                // A hung leader keeps the round open, while those that refused may have elected a new one.
+                () = tokio::time::sleep(RETRY_PAUSE), if round.can_retry_refusers() => round.requeue_refusers(),
             }
-            if !running.is_empty() && begun.is_some() {
-                continue;
+            if let Some((address, begun)) = round.advance() {
+                open_requests.push(Box::pin(async move {
+                    let call = |channel| send(noticing(channel, Some(&begun)), Consistency::Replica);
+                    let attempt = self.call_replica(shard, address.to_owned(), &call).await;
+                    // Every replica has its own turn, so there is no need to follow a redirect.
+                    (ReadTarget::Replica(address), attempt.without_redirect(address))
+                }));
             }
-            let next = others.pop_front();
-            begun = next.map(|_| Arc::new(Notify::new()));
-            latest = next.cloned();
-            running.extend(next.map(|address| -> BoxFuture<'_, _> {
-                let begun = begun.clone();
-                Box::pin(async move {
-                    let call = |channel| ask(noticing(channel, begun.as_ref()), Consistency::Replica);
-                    (
-                        Some(address),
-                        self.ask_one(shard, address.clone(), &call).await.without_redirect(address),
-                    )
-                })
-            }));
         }
     }
 
-    /// Makes one attempt at one replica.
-    async fn ask_one<T, F, Fut>(
+    /// Returns the order in which a round tries `replicas` after the first of them has failed as the leader.
+    fn order_fallbacks<'a>(&self, replicas: &'a [String]) -> Vec<&'a str> {
+        // The first one may have lost its leadership and still be up to date, so it is tried again as a follower.
+        let mut fallbacks: Vec<&str> =
+            replicas.iter().skip(1).chain(replicas.first()).map(String::as_str).collect();
+        fallbacks.sort_by_key(|address| self.replicas.is_silent(address));
+        fallbacks
+    }
+
+    /// Sends one request to one replica, and decides what follows from its outcome.
+    async fn call_replica<T, F, Fut>(
         &self,
         shard: ShardId,
         address: String,
@@ -286,6 +288,7 @@ impl DataNodes {
         let response = tokio::select! {
             biased;
             response = call(channel) => response,
+            // The session has found another path to the replica, such as a relay. No response is likely on this one.
             () = self.session.paths().replaced(&path) => return LeaderAttempt::Retry("link failed".to_owned()),
         };
         let status = match response {
@@ -293,21 +296,23 @@ impl DataNodes {
             Err(CallError::Local(error)) => return LeaderAttempt::Final(error),
             Err(CallError::Status(status)) => status,
         };
-        if !is_worth_another_try(&status) {
+        if !is_retryable(&status) {
             let text = format!("shard {shard} at {address}: {}", status.message());
             return LeaderAttempt::Final(StorageError::with_source(kind_of(&status), text, status));
         }
         self.metrics.retries.inc();
         if is_unreachable(&status) {
-            self.note_silent(&address);
+            self.mark_silent(&address);
         }
         match leader_address(&status) {
+            // Followers name a dead leader until they have elected another, so a redirect to a silent one is ignored.
             Some(leader) if !self.replicas.is_silent(&leader) => LeaderAttempt::Redirect(leader),
             _ => LeaderAttempt::Retry(status.message().to_owned()),
         }
     }
 }
 
+/// Describes a read of one head to a replica. `age_max` is the age of an unconfirmed state that the query accepts.
 pub(crate) fn shard_scope(
     options: ViewOptions<'_>,
     head: HeadScope,
@@ -319,18 +324,19 @@ pub(crate) fn shard_scope(
         from_ms: head.from_ms.0,
         consistency: consistency.into(),
         age_ms_max: age_max.as_millis() as u64,
+        // Even a stale replica must have all that this query has already seen, and every acknowledged delete.
         seen_index: options.reads.seen_index(head.shard).max(head.index_min),
         newest_shard: options.newest_shard.0,
     }
 }
 
-fn no_leader(shard: ShardId, last: &str) -> StorageError {
-    let text = format!("shard {shard} has no leader that answers (last: {last})");
+fn no_leader_error(shard: ShardId, reason: &str) -> StorageError {
+    let text = format!("shard {shard} has no leader that answers (last: {reason})");
     StorageError::new(ErrorKind::Unavailable, text)
 }
 
-/// Returns when a response should have begun and has not; never when none is awaited.
-pub(crate) async fn late(begun: Option<&Notify>) {
+/// Completes if a response has not begun within [`BEGIN_TIMEOUT`]. Never completes once it has begun, or if none is awaited.
+pub(crate) async fn detect_silence(begun: Option<&Notify>) {
     if let Some(begun) = begun
         && tokio::time::timeout(BEGIN_TIMEOUT, begun.notified()).await.is_err()
     {

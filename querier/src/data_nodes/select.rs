@@ -21,7 +21,8 @@ pub(crate) struct SelectedSeries {
     pub(crate) memory: MemoryReservation,
 }
 
-/// Selects at one peer.
+/// Receives all series of a select from one peer. If the stream breaks, none of them is kept, so a retry elsewhere cannot
+/// return a series twice.
 pub(crate) async fn select(
     mut client: StoreClient<Channel>,
     request: SelectRequest,
@@ -34,18 +35,19 @@ pub(crate) async fn select(
     let mut served = Vec::new();
     while let Some(mut frame) = in_time(frames.message()).await? {
         served.append(&mut frame.served);
-        let refused = |error: storage::MemoryError| CallError::Local(error.into());
-        memory.grow(size_bytes(&frame)).map_err(refused)?;
-        memory.make_room(&mut series, frame.labels_sizes.len()).map_err(refused)?;
-        series.extend(convert(frame).map_err(CallError::Local)?);
+        memory.grow(size_bytes(&frame))?;
+        memory.make_room(&mut series, frame.labels_sizes.len())?;
+        series.extend(decode_frame(frame).map_err(CallError::Local)?);
     }
     Ok((SelectedSeries { series, memory }, served))
 }
 
 /// Waits for a response; a peer that is silent for too long counts as unreachable.
 pub(crate) async fn in_time<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-    let silent = |_| status(ErrorKind::Timeout, format!("silent for {} seconds", SILENCE_MAX.as_secs()));
-    tokio::time::timeout(SILENCE_MAX, call).await.map_err(silent)?
+    match tokio::time::timeout(SILENCE_MAX, call).await {
+        Ok(response) => response,
+        Err(_) => Err(status(ErrorKind::Timeout, format!("silent for {} seconds", SILENCE_MAX.as_secs()))),
+    }
 }
 
 /// Reads labels from the wire.
@@ -65,20 +67,21 @@ pub(crate) fn size_bytes(frame: &SelectFrame) -> u64 {
 }
 
 /// Returns the series of a frame.
-pub(crate) fn convert(frame: SelectFrame) -> Result<Vec<PartSeries>, StorageError> {
-    let encoded = |chunk: WireChunk| EncodedChunk {
+pub(crate) fn decode_frame(frame: SelectFrame) -> Result<Vec<PartSeries>, StorageError> {
+    let to_chunk = |chunk: WireChunk| EncodedChunk {
         start_ms: chunk.start_ms,
         end_ms: chunk.end_ms,
         samples: chunk.samples,
         data: chunk.data,
     };
-    let series = read_frame(frame, encoded).map_err(|error| {
+    let series = read_frame(frame, to_chunk).map_err(|error| {
         StorageError::with_source(
             ErrorKind::Corrupt,
             format!("malformed response from a peer: {error}"),
             error,
         )
     })?;
-    let part = |(labels, chunks): (Bytes, _)| Ok(PartSeries { labels: labels_from_wire(&labels)?, chunks });
-    series.into_iter().map(part).collect()
+    let to_series =
+        |(labels, chunks): (Bytes, _)| Ok(PartSeries { labels: labels_from_wire(&labels)?, chunks });
+    series.into_iter().map(to_series).collect()
 }

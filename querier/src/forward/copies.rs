@@ -15,7 +15,7 @@ use http::StatusCode;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
-use super::{ForwardedRequest, PushForwarder, SILENT_FOR, STUCK_FOR, later};
+use super::{ForwardError, ForwardedRequest, RequestForwarder, SILENT_FOR, STUCK_FOR, retry_later};
 
 /// How many members may work on one request.
 const COPIES_MAX: usize = 2;
@@ -30,77 +30,89 @@ pub(super) const PROBE_PATH: &str = "/-/healthy";
 
 /// How asking one member ended.
 struct ForwardAttempt {
-    response: Result<Response, String>,
+    response: Result<Response, ForwardError>,
     /// Whether the member may have worked on the request, or still may.
     is_copy: bool,
 }
 
-impl PushForwarder {
+impl RequestForwarder {
     /// Tries members in order, starting the next when one fails or falls silent. If all fail, a member's own reason says more
     /// than a broken connection.
-    pub(super) async fn send(&self, addresses: &[String], push: &ForwardedRequest) -> Response {
-        let mut others = addresses.iter();
+    pub(super) async fn send(&self, addresses: &[String], request: &ForwardedRequest) -> Response {
+        let mut candidates = addresses.iter();
         let mut refusal = None;
-        let mut failure = format!("no {} is live", self.role);
+        let mut failure = ForwardError::NoMember(self.role);
         let mut ended_copies = 0;
         let silence = Notify::new();
-        let mut running = FuturesUnordered::new();
+        let mut open_attempts = FuturesUnordered::new();
         loop {
-            if ended_copies + running.len() < COPIES_MAX {
-                running.extend(others.next().map(|address| self.attempt(address, push, &silence)));
+            if ended_copies + open_attempts.len() < COPIES_MAX {
+                open_attempts
+                    .extend(candidates.next().map(|address| self.try_member(address, request, &silence)));
             }
             let attempt = tokio::select! {
-                attempt = running.next() => attempt,
+                attempt = open_attempts.next() => attempt,
+                // The silent member may still answer, so its attempt stays open beside the next one.
                 () = silence.notified() => continue,
             };
             let Some(ForwardAttempt { response, is_copy }) = attempt else {
-                return refusal.unwrap_or_else(|| later(&failure));
+                return refusal.unwrap_or_else(|| retry_later(&failure.to_string()));
             };
+            // A member that never read the request has put no load on the shards, and does not count.
             ended_copies += usize::from(is_copy);
             match response {
                 Ok(response) if response.status() != StatusCode::SERVICE_UNAVAILABLE => return response,
                 // Another ingester would wait for the same shard.
-                Ok(response) if is_copy && self.role == MemberRole::Ingester && !push.body.is_empty() => {
+                Ok(response) if is_copy && self.role == MemberRole::Ingester && !request.body.is_empty() => {
                     return response;
                 }
+                // This member cannot serve the request now, as when it is stopping. The next one may.
                 Ok(response) => refusal = Some(response),
-                Err(reason) => failure = reason,
+                // The member may have stored the request before it died. Sending it again is harmless.
+                Err(error) => failure = error,
             }
         }
     }
 
     /// Asks one member. If it falls silent or is stuck, notifies `silence` and goes on waiting while it is a member.
-    async fn attempt(&self, address: &str, push: &ForwardedRequest, silence: &Notify) -> ForwardAttempt {
+    async fn try_member(
+        &self,
+        address: &str,
+        request: &ForwardedRequest,
+        silence: &Notify,
+    ) -> ForwardAttempt {
         let (receipt, received) = watch::channel(false);
-        let mut response = pin!(self.ask(address, push, receipt));
+        let mut response = pin!(self.call_member(address, request, receipt));
         tokio::select! {
             biased;
             response = &mut response => {
                 // A request without a body gets no receipt.
-                let is_copy = *received.borrow() || (response.is_ok() && push.body.is_empty());
+                let is_copy = *received.borrow() || (response.is_ok() && request.body.is_empty());
                 return ForwardAttempt { response, is_copy };
             }
-            () = self.falls_silent(address, received.clone()) => self.ask_last(address, SILENT_FOR),
-            () = sleep(RESPONSE_WAIT) => self.ask_last(address, STUCK_FOR),
+            () = self.detect_silence(address, received.clone()) => self.demote(address, SILENT_FOR),
+            () = sleep(RESPONSE_WAIT) => self.demote(address, STUCK_FOR),
         }
         silence.notify_one();
         let mut states = self.session.watch();
         let response = tokio::select! {
             response = response => response,
-            _ = states.wait_for(|state| has_left(state, address)) => Err(format!("{address} is not responding")),
+            _ = states.wait_for(|state| has_left(state, address)) => {
+                Err(ForwardError::MemberLeft { address: address.to_owned() })
+            }
         };
         ForwardAttempt { response, is_copy: true }
     }
 
     /// Returns when a member does not confirm a request, or is lost afterwards.
-    async fn falls_silent(&self, address: &str, mut received: watch::Receiver<bool>) {
+    async fn detect_silence(&self, address: &str, mut received: watch::Receiver<bool>) {
         let mut is_alive = timeout(CONFIRM_TIMEOUT, received.changed()).await.is_ok();
         while is_alive {
             sleep(PROBE_PAUSE).await;
             let probe =
                 ForwardedRequest { path_and_query: PROBE_PATH.to_owned(), ..ForwardedRequest::default() };
             let response =
-                timeout(CONFIRM_TIMEOUT, self.ask(address, &probe, watch::Sender::new(false))).await;
+                timeout(CONFIRM_TIMEOUT, self.call_member(address, &probe, watch::Sender::new(false))).await;
             is_alive = matches!(response, Ok(Ok(_))) && !has_left(&self.session.state(), address);
         }
     }
@@ -108,6 +120,6 @@ impl PushForwarder {
 
 /// Returns whether the membership of the process at an address has ended, as when it is cut off from the others.
 fn has_left(state: &ControlState, address: &str) -> bool {
-    let mut there = state.members.values().filter(|member| member.http_address == address).peekable();
-    there.peek().is_some() && there.all(|member| !member.live)
+    let mut members = state.members.values().filter(|member| member.http_address == address).peekable();
+    members.peek().is_some() && members.all(|member| !member.live)
 }

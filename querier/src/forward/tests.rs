@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 
 use super::*;
 
-fn forward(zone: &str) -> PushForwarder {
+fn forward(zone: &str) -> RequestForwarder {
     let config = SessionConfig {
         cluster: String::new(),
         seeds: Vec::new(),
@@ -24,7 +24,7 @@ fn forward(zone: &str) -> PushForwarder {
         claimed: None,
         software: cluster::MemberRelease::own(),
     };
-    PushForwarder::new(
+    RequestForwarder::new(
         ClusterSession::new(config, Connector::default()),
         MemberRole::Ingester,
         &QuerierConfig::default(),
@@ -135,11 +135,11 @@ async fn ingesters_of_the_own_zone_share_a_sender_and_silent_ones_come_last() {
         });
     }
     let forward = forward("a");
-    let order = || forward.order(&state, b"sender", 100).join(" ");
+    let order = || forward.rank_members(&state, b"sender", 100).join(" ");
     let mut orders = [order(), order()];
     orders.sort();
     assert_eq!(orders, ["a1 a2 b1", "a2 a1 b1"]);
-    forward.failed("a2", String::new());
+    forward.demote("a2", SILENT_FOR);
     assert_eq!(order(), "a1 b1 a2");
 }
 
@@ -183,7 +183,7 @@ async fn no_third_member_gets_a_copy() {
     assert_eq!(forward("").send(&order, &a_push()).await.status(), 204);
     let busy = ingester(StatusCode::SERVICE_UNAVAILABLE).await;
     let order = [busy.clone(), busy, good];
-    let to_notifiers = PushForwarder { role: MemberRole::Alertmanager, ..forward("") };
+    let to_notifiers = RequestForwarder { role: MemberRole::Alertmanager, ..forward("") };
     for push in [a_push(), ForwardedRequest { body: Bytes::new(), ..a_push() }] {
         assert_eq!(to_notifiers.send(&order, &push).await.status(), 503);
         assert_eq!(to_notifiers.send(&order[1..], &push).await.status(), 202);
@@ -195,5 +195,8 @@ async fn an_ingester_that_answers_only_its_probes_does_not_keep_a_write() {
     let order = [slow_ingester(usize::MAX, None).await, ingester(StatusCode::ACCEPTED).await];
     let forward = forward("");
     assert_eq!(forward.send(&order, &a_push()).await.status(), 202);
-    assert!(forward.silent.lock().contains_key(&order[0]), "the next write goes to the other one first");
+    assert!(
+        forward.demoted_until.lock().contains_key(&order[0]),
+        "the next write goes to the other one first"
+    );
 }

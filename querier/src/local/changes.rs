@@ -40,7 +40,7 @@ pub(crate) async fn since(
     let heads = view.all_heads().ok()?.heads;
     let shards = heads.len();
     let metrics = metric_names(selects, &view.external).unwrap_or_default();
-    let responses = view.data_nodes.ask_changes(view.options(), mark, metrics, &heads, TIMEOUT).await;
+    let responses = view.data_nodes.fetch_changes(view.options(), mark, metrics, &heads, TIMEOUT).await;
     if view.shards.is_none() && responses.len() == shards {
         let late = LateRanges::from_responses(&responses);
         // With another, earlier response the view would miss late samples that this mark counts.

@@ -29,7 +29,7 @@ pub(crate) struct SelectPlan {
 }
 
 /// The series that heads and blocks returned for a selector.
-pub(crate) struct FoundParts {
+pub(crate) struct FetchedSeries {
     /// One list per response, without external labels.
     pub(crate) lists: Vec<Vec<PartSeries>>,
     pub(crate) warnings: Vec<String>,
@@ -38,8 +38,9 @@ pub(crate) struct FoundParts {
 }
 
 impl ClusterView {
-    /// Asks the heads and blocks of a plan; the head alone for shards whose heads kept all of the range.
-    pub(super) async fn ask<T, F, Fut>(
+    /// Reads the heads and blocks of a plan. A head keeps the end of its last published window, and where that covers `range`,
+    /// the shard's blocks are left out, which saves a call to a gateway.
+    pub(super) async fn read_preferring_heads<T, F, Fut>(
         &self,
         plan: &ReadPlan,
         range: TimeRange,
@@ -50,18 +51,18 @@ impl ClusterView {
         F: Fn(StoreClient<Channel>, wire::Scope) -> Fut + Sync,
         Fut: Future<Output = Result<ServedResponse<T>, CallError>> + Send,
     {
-        // A partial response should lose no more than the head's own time when the head is away.
+        // A partial response should lose no more than the head's own time when the head is unavailable.
         let heads_only = if self.partial { None } else { kept::without_blocks(self, plan, range) };
         let mut response =
-            self.data_nodes.ask(self.options(), heads_only.as_ref().unwrap_or(plan), &call).await;
+            self.data_nodes.read_plan(self.options(), heads_only.as_ref().unwrap_or(plan), &call).await;
         if heads_only.is_some() && response.as_ref().is_err_and(|error| error.kind == ErrorKind::Conflict) {
-            // The heads kept less than expected; the view is not necessarily too old.
+            // The heads may only have kept less than expected, so the blocks are tried before the query is restarted.
             for head in &plan.heads {
-                self.data_nodes.replicas.forget_held(head.shard);
+                self.data_nodes.replicas.forget_head_start(head.shard);
             }
-            response = self.data_nodes.ask(self.options(), plan, &call).await;
+            response = self.data_nodes.read_plan(self.options(), plan, &call).await;
         }
-        self.settle(response).await
+        self.check_response(response).await
     }
 
     /// Returns how many series a select may match.
@@ -75,7 +76,7 @@ impl ClusterView {
         request: &SelectRequest,
         mut plan: SelectPlan,
         memory: &QueryMemory,
-    ) -> Result<FoundParts, StorageError> {
+    ) -> Result<FetchedSeries, StorageError> {
         plan.warnings.extend(late::add_heads(self, &mut plan.reads, request.range).await?);
         self.fetch_planned(request, plan, memory).await
     }
@@ -86,9 +87,9 @@ impl ClusterView {
         request: &SelectRequest,
         plan: SelectPlan,
         memory: &QueryMemory,
-    ) -> Result<FoundParts, StorageError> {
-        let SelectPlan { reads: plan, coarse, resolution, warnings: missing } = plan;
-        let base = wire::SelectRequest {
+    ) -> Result<FetchedSeries, StorageError> {
+        let SelectPlan { reads: plan, coarse, resolution, warnings: plan_warnings } = plan;
+        let template = wire::SelectRequest {
             scope: None,
             matchers: matchers_to_wire(&self.external.localize(&request.matchers)),
             start_ms: request.range.start.0,
@@ -100,25 +101,28 @@ impl ClusterView {
             resolution_most_ms: resolution.coarsest_ms,
         };
         let call = |client: StoreClient<Channel>, scope: wire::Scope| {
-            let start_ms = base.start_ms.max(first_sample_ms(&scope, coarse).0);
+            let start_ms = template.start_ms.max(first_sample_ms(&scope, coarse).0);
             select(
                 client,
-                wire::SelectRequest { scope: Some(scope), start_ms, ..base.clone() },
+                wire::SelectRequest { scope: Some(scope), start_ms, ..template.clone() },
                 memory.clone(),
             )
         };
         let PartResponses { parts, mut warnings } = match coarse {
-            None => self.ask(&plan, request.range, call).await?,
-            Some(_) => self.settle(self.data_nodes.ask(self.options(), &plan, call).await).await?,
+            None => self.read_preferring_heads(&plan, request.range, call).await?,
+            // Heads have no downsampled intervals, so they cannot stand in for these blocks.
+            Some(_) => {
+                self.check_response(self.data_nodes.read_plan(self.options(), &plan, call).await).await?
+            }
         };
-        warnings.extend(missing);
-        let mut held = memory.empty();
+        warnings.extend(plan_warnings);
+        let mut reservation = memory.empty();
         let mut lists = Vec::with_capacity(parts.len());
         for SelectedSeries { series, memory } in parts {
-            held.absorb(memory);
+            reservation.absorb(memory);
             lists.push(series);
         }
-        Ok(FoundParts { lists, warnings, memory: held, coarse })
+        Ok(FetchedSeries { lists, warnings, memory: reservation, coarse })
     }
 }
 

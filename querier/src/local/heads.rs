@@ -44,8 +44,8 @@ pub(crate) async fn exemplars(
         }
     };
     let plan = view.all_heads()?;
-    let response = view.data_nodes.ask(view.options(), &plan, call).await;
-    let PartResponses { parts, warnings } = view.settle(response).await?;
+    let response = view.data_nodes.read_plan(view.options(), &plan, call).await;
+    let PartResponses { parts, warnings } = view.check_response(response).await?;
     let mut found: Vec<SeriesExemplars> = parts.into_iter().flatten().collect();
     found.iter_mut().for_each(|series| series.labels = view.external.attach(&series.labels));
     found.retain(|series| request.selectors.iter().any(|m| ExternalLabels::accepts(m, &series.labels)));
@@ -77,9 +77,9 @@ pub(crate) async fn cardinality(
         }
     };
     let plan = view.all_heads()?;
-    let response = view.data_nodes.ask(view.options(), &plan, call).await;
+    let response = view.data_nodes.read_plan(view.options(), &plan, call).await;
     let mut total = SeriesCardinality::default();
-    view.settle(response).await?.parts.into_iter().for_each(|part| total.merge(part));
+    view.check_response(response).await?.parts.into_iter().for_each(|part| total.merge(part));
     total.metrics.truncate(entries_max);
     total.pairs.truncate(entries_max);
     Ok(total)
@@ -99,8 +99,8 @@ pub(crate) async fn metadata(
         }
     };
     let plan = view.all_heads()?;
-    let response = view.data_nodes.ask(view.options(), &plan, call).await;
-    let PartResponses { parts, warnings } = view.settle(response).await?;
+    let response = view.data_nodes.read_plan(view.options(), &plan, call).await;
+    let PartResponses { parts, warnings } = view.check_response(response).await?;
     let entries: BTreeSet<_> = parts.into_iter().flatten().map(metadata_from_wire).collect();
     Ok(view.labelled(entries.into_iter().collect(), None, warnings))
 }

@@ -13,7 +13,7 @@ use selection::{
 };
 use storage::{DownsampledSpan, QueryMemory, ResolutionRange, SelectRequest, StorageError, WantedSamples};
 
-use super::fetch::{FoundParts, SelectPlan};
+use super::fetch::{FetchedSeries, SelectPlan};
 use super::late;
 use super::view::ClusterView;
 use crate::data_nodes::plan::{ReadPlan, ShardBlock, blocks_near};
@@ -93,7 +93,7 @@ pub(crate) async fn find(
     view: &ClusterView,
     request: &SelectRequest,
     memory: &QueryMemory,
-) -> Result<FoundParts, StorageError> {
+) -> Result<FetchedSeries, StorageError> {
     let first = plan(view, request).await?;
     let mut by_resolution: BTreeMap<i64, Vec<&BlockMeta>> = BTreeMap::new();
     for meta in hidden(view, request.range, first.resolution) {
@@ -137,8 +137,8 @@ fn only(blocks: &[&BlockMeta], interval_ms: i64) -> SelectPlan {
 
 /// Adds the intervals in which their series has no samples yet. `known` is the range in which `found` has all samples.
 fn add_missing(
-    found: &mut FoundParts,
-    intervals: FoundParts,
+    found: &mut FetchedSeries,
+    intervals: FetchedSeries,
     interval_ms: i64,
     known: TimeRange,
     external: &ExternalLabels,

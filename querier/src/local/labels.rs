@@ -139,7 +139,7 @@ impl ClusterView {
         let range = TimeRange::from_ms(base.start_ms, base.end_ms);
         let mut plan = self.plan(range)?;
         let missing = late::add_heads(self, &mut plan, range).await?;
-        let responses = self.ask(&plan, range, |client, scope| {
+        let responses = self.read_preferring_heads(&plan, range, |client, scope| {
             lists::list(client, call, LabelsRequest { scope: Some(scope), ..base.clone() }, memory.clone())
         });
         let mut responses = responses.await?;

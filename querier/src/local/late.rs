@@ -39,7 +39,10 @@ async fn ranges(view: &ClusterView) -> &LateRanges {
 async fn ask_ranges(view: &ClusterView) -> LateRanges {
     let heads: Vec<_> = view.state.shard_ids().map(|shard| head_scope(&view.state, shard)).collect();
     LateRanges::from_responses(
-        &view.data_nodes.ask_changes(view.options(), &DataMark::default(), Vec::new(), &heads, TIMEOUT).await,
+        &view
+            .data_nodes
+            .fetch_changes(view.options(), &DataMark::default(), Vec::new(), &heads, TIMEOUT)
+            .await,
     )
 }
 

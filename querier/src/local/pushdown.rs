@@ -1,8 +1,12 @@
-//! Pushdown: a replica evaluates query fragments over a shard's head, and one gateway over its blocks.
+//! Tells the engine which ingesters and gateways can evaluate fragments of a query, and sends the fragments to them.
 //!
-//! Shards share one request if their blocks end at the same time and they use the same ingester or gateway; the peer then
-//! merges the states of each group. If a peer does not answer soon, the engine evaluates from samples instead, and that path
-//! reports any error.
+//! The series are divided into *partitions*, so that all samples of a series are in one of them. A partition's time is divided
+//! into *spans* at its boundaries. Usually a partition is the shards that one ingester leads, and it has two spans: gateways
+//! hold the time before the end of the blocks, and the ingester holds the rest. Shards that were split within the query's range
+//! have passed series on, so such a *family* is one partition, with more spans.
+//!
+//! A fragment is hedged and retried like any other read (`crate::data_nodes`). Pushdown only saves work: if the peers cannot
+//! evaluate a fragment, or are unavailable, the engine selects the raw samples instead. That read reports what is missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,8 +22,8 @@ use proto::store::scope::Of;
 use proto::store::store_client::StoreClient;
 use proto::store::{EvaluateRequest, FormerLabel, Scope};
 use storage::{
-    Boundary, FragmentEvaluator, FragmentResult, MemoryError, MemoryReservation, QueryMemory,
-    ResolutionRange, SeriesPartition, StorageError,
+    Boundary, FragmentEvaluator, FragmentResult, MemoryReservation, QueryMemory, ResolutionRange,
+    SeriesPartition, StorageError,
 };
 use tonic::Status;
 
@@ -27,6 +31,7 @@ use super::families::{ShardFamily, families_of_query};
 use super::kept::KeptSamples;
 use super::view::ClusterView;
 use super::{intervals, late};
+use crate::data_nodes::blocks::GatewayFailure;
 use crate::data_nodes::heads::NodeHeads;
 use crate::data_nodes::plan::{HeadScope, ReadPlan, blocks_near, widest_search_range};
 use crate::data_nodes::select::in_time;
@@ -36,30 +41,35 @@ use crate::data_nodes::{CallError, ServedResponse, ViewOptions};
 const GATEWAYS_ASKED_MAX: usize = 2;
 
 /// Partitions the series that a view has in a range; empty before its shards are placed.
-pub(crate) fn partitions(view: &ClusterView, range: TimeRange) -> Vec<SeriesPartition> {
+pub(crate) fn partition_series(view: &ClusterView, range: TimeRange) -> Vec<SeriesPartition> {
     let Ok(ReadPlan { mut heads, .. }) = view.all_heads() else { return Vec::new() };
     let mut partitions = Vec::new();
     for ShardFamily { shards, borders_ms } in families_of_query(&view.state, range) {
         let members: Vec<_> = heads.extract_if(.., |head| shards.contains(&head.shard)).collect();
-        partitions.push(family_partition(view, borders_ms, &members));
+        partitions.push(build_family_partition(view, borders_ms, &members));
     }
     // A range that no block reaches needs nothing that heads have kept.
-    let kept = blocks_near(&view.state, range).next().map(|_| KeptSamples::new(view, &heads));
-    for node in view.data_nodes.by_leader(&heads, |head| boundary(view, kept.as_ref(), head)) {
-        let head_boundary = boundary(view, kept.as_ref(), &node.heads[0]);
-        partitions.push(node_partition(view, node, head_boundary));
+    let kept_samples = blocks_near(&view.state, range).next().map(|_| KeptSamples::new(view, &heads));
+    for node in
+        view.data_nodes.group_by_leader(&heads, |head| find_boundary(view, kept_samples.as_ref(), head))
+    {
+        let head_boundary = find_boundary(view, kept_samples.as_ref(), &node.heads[0]);
+        partitions.push(build_node_partition(view, node, head_boundary));
     }
     partitions
 }
 
 /// Returns where a shard's blocks end, and from when its head has all samples.
-fn boundary(view: &ClusterView, kept: Option<&KeptSamples>, head: &HeadScope) -> Boundary {
-    Boundary { end_ms: head.from_ms, begin_ms: kept.map_or(head.from_ms, |kept| kept.begin_ms(view, head)) }
+fn find_boundary(view: &ClusterView, kept_samples: Option<&KeptSamples>, head: &HeadScope) -> Boundary {
+    Boundary {
+        end_ms: head.from_ms,
+        begin_ms: kept_samples.map_or(head.from_ms, |kept_samples| kept_samples.begin_ms(view, head)),
+    }
 }
 
 /// Builds the partition for shards that share a leader and a boundary.
-fn node_partition(view: &ClusterView, mut node: NodeHeads, boundary: Boundary) -> SeriesPartition {
-    let view = narrowed(view, &node.heads);
+fn build_node_partition(view: &ClusterView, mut node: NodeHeads, boundary: Boundary) -> SeriesPartition {
+    let view = restrict_view(view, &node.heads);
     for head in &mut node.heads {
         head.from_ms = boundary.begin_ms;
     }
@@ -73,43 +83,47 @@ fn node_partition(view: &ClusterView, mut node: NodeHeads, boundary: Boundary) -
 
 /// Builds one partition for shards between which series moved. The location of samples changes at each border, and where blocks
 /// end; between two such times each series is in one shard, in its head or in its blocks.
-fn family_partition(
+fn build_family_partition(
     view: &ClusterView,
     borders_ms: BTreeSet<TimestampMs>,
     heads: &[HeadScope],
 ) -> SeriesPartition {
     let boundaries_ms: BTreeSet<TimestampMs> =
         heads.iter().map(|head| head.from_ms).chain(borders_ms).collect();
-    let mut spans = vec![family_span(view, heads, TimestampMs::MIN)];
+    let mut spans = vec![build_family_span(view, heads, TimestampMs::MIN)];
     let mut boundaries = Vec::new();
     for boundary_ms in boundaries_ms {
         boundaries.push(Boundary::at(boundary_ms));
-        spans.push(family_span(view, heads, boundary_ms));
+        spans.push(build_family_span(view, heads, boundary_ms));
     }
-    SeriesPartition { boundaries, spans, raw: narrowed(view, heads), cluster: None }
+    SeriesPartition { boundaries, spans, raw: restrict_view(view, heads), cluster: None }
 }
 
 /// Returns the peers that hold a family's samples from a time until the next border.
-fn family_span(view: &ClusterView, heads: &[HeadScope], start_ms: TimestampMs) -> Arc<dyn FragmentEvaluator> {
-    let (recent, old): (Vec<HeadScope>, Vec<_>) =
+fn build_family_span(
+    view: &ClusterView,
+    heads: &[HeadScope],
+    start_ms: TimestampMs,
+) -> Arc<dyn FragmentEvaluator> {
+    let (in_heads, in_blocks): (Vec<HeadScope>, Vec<_>) =
         heads.iter().copied().partition(|head| head.from_ms <= start_ms);
     let mut owners = Vec::new();
-    for node in view.data_nodes.by_leader(&recent, |_| ()) {
+    for node in view.data_nodes.group_by_leader(&in_heads, |_| ()) {
         owners.push(SpanOwner::Heads(HeadGroup {
-            view: narrowed(view, &node.heads),
+            view: restrict_view(view, &node.heads),
             node,
             kept_until_ms: None,
         }));
     }
-    if !old.is_empty() {
-        owners.push(SpanOwner::Blocks(narrowed(view, &old)));
+    if !in_blocks.is_empty() {
+        owners.push(SpanOwner::Blocks(restrict_view(view, &in_blocks)));
     }
     Arc::new(SpanOwners(owners))
 }
 
 /// Returns a view of only the shards of some heads.
-fn narrowed(view: &ClusterView, heads: &[HeadScope]) -> Arc<ClusterView> {
-    Arc::new(view.only(heads.iter().map(|head| head.shard)))
+fn restrict_view(view: &ClusterView, heads: &[HeadScope]) -> Arc<ClusterView> {
+    Arc::new(view.restrict_to(heads.iter().map(|head| head.shard)))
 }
 
 /// Heads that share one request.
@@ -121,7 +135,7 @@ struct HeadGroup {
     kept_until_ms: Option<TimestampMs>,
 }
 
-fn request(view: &ClusterView, fragment: Bytes, scope: Scope) -> EvaluateRequest {
+fn build_request(view: &ClusterView, fragment: Bytes, scope: Scope) -> EvaluateRequest {
     let former = view.external.former().iter().cloned();
     EvaluateRequest {
         scope: Some(scope),
@@ -134,18 +148,21 @@ fn request(view: &ClusterView, fragment: Bytes, scope: Scope) -> EvaluateRequest
 }
 
 /// Groups the shards of a view by their first gateway; returns also all gateways for each group, the best one first.
-fn by_gateway(view: &ClusterView) -> Vec<(Vec<NodeId>, Vec<ShardId>)> {
-    let none = BTreeSet::new();
+fn group_by_gateway(view: &ClusterView) -> Vec<(Vec<NodeId>, Vec<ShardId>)> {
+    let excluded = BTreeSet::new();
     let mut groups = BTreeMap::new();
     for shard in view.shards.iter().flat_map(|shards| shards.iter()) {
-        let gateways = view.data_nodes.owners.order(&view.state, &none, *shard, view.round_robin);
+        let gateways = view.data_nodes.owners.rank_gateways(&view.state, &excluded, *shard, view.round_robin);
         groups.entry(gateways.first().copied()).or_insert((gateways, Vec::new())).1.push(*shard);
     }
     groups.into_values().collect()
 }
 
-/// One peer's result; `None` if the peer does not support the fragment.
-type PeerFrames = Option<(Vec<Bytes>, MemoryReservation)>;
+/// The encoded result of a fragment, from one peer or several.
+struct ResultFrames {
+    frames: Vec<Bytes>,
+    reservation: MemoryReservation,
+}
 
 /// The peers that hold the samples of some shards for a time span.
 enum SpanOwner {
@@ -165,7 +182,7 @@ impl SpanOwner {
             }
             Self::Blocks(view) => {
                 let mut names = Vec::new();
-                for (gateways, _) in by_gateway(view) {
+                for (gateways, _) in group_by_gateway(view) {
                     names.push(match gateways.first().and_then(|node| view.state.members.get(node)) {
                         Some(member) => format!("gateway {}", member.name),
                         None => "a gateway".to_owned(),
@@ -177,22 +194,23 @@ impl SpanOwner {
     }
 
     /// Returns whether there may be samples of a range.
-    fn has(&self, needed: TimeRange) -> Result<bool, StorageError> {
+    fn may_have_samples(&self, range: TimeRange) -> Result<bool, StorageError> {
         match self {
             Self::Heads(_) => Ok(true),
-            Self::Blocks(view) => Ok(!view.plan(needed)?.blocks.is_empty()),
+            Self::Blocks(view) => Ok(!view.plan(range)?.blocks.is_empty()),
         }
     }
 
-    async fn respond(
+    /// Evaluates a fragment that reads the samples of `range`; `None` if the engine must evaluate it from raw samples.
+    async fn evaluate(
         &self,
         fragment: Bytes,
-        needed: TimeRange,
+        range: TimeRange,
         memory: &QueryMemory,
-    ) -> Result<PeerFrames, StorageError> {
+    ) -> Result<Option<ResultFrames>, StorageError> {
         match self {
-            Self::Heads(group) => from_heads(group, fragment, needed, memory).await,
-            Self::Blocks(view) => Box::pin(from_blocks(view, fragment, needed, memory)).await,
+            Self::Heads(group) => evaluate_over_heads(group, fragment, range, memory).await,
+            Self::Blocks(view) => Box::pin(evaluate_over_blocks(view, fragment, range, memory)).await,
         }
     }
 }
@@ -209,160 +227,162 @@ impl FragmentEvaluator for SpanOwners {
     async fn evaluate(
         &self,
         fragment: Bytes,
-        needed: TimeRange,
+        range: TimeRange,
         memory: &QueryMemory,
     ) -> Result<Option<FragmentResult>, StorageError> {
         let mut calls = Vec::new();
         for owner in &self.0 {
             if let SpanOwner::Blocks(view) = owner
-                && !gateways_suffice(view, &fragment, needed).await
+                && !gateways_have_all_samples(view, &fragment, range).await
             {
                 return Ok(None);
             }
-            if owner.has(needed)? {
-                calls.push(owner.respond(fragment.clone(), needed, memory));
+            if owner.may_have_samples(range)? {
+                calls.push(owner.evaluate(fragment.clone(), range, memory));
             }
         }
         // With nothing to read there is no response either: the engine evaluates that at once by itself.
         let responses = futures::future::try_join_all(calls).await?;
-        let joined = joined(responses);
-        Ok(joined.map(|(frames, memory)| FragmentResult {
+        Ok(concat_results(responses).map(|ResultFrames { frames, reservation }| FragmentResult {
             frames,
-            memory: Some(Arc::new(memory)),
+            memory: Some(Arc::new(reservation)),
             origin: String::new(),
         }))
     }
 }
 
 /// Returns whether gateways find all samples of a range by themselves: they know no late heads, and choose blocks by time alone.
-async fn gateways_suffice(view: &ClusterView, fragment: &[u8], needed: TimeRange) -> bool {
-    intervals::hidden(view, needed, ResolutionRange::default()).is_empty()
-        && !(intervals::are_outdated(view, needed) && promql::prefers_intervals(fragment))
-        && late::blocks_suffice(view, needed).await
+async fn gateways_have_all_samples(view: &ClusterView, fragment: &[u8], range: TimeRange) -> bool {
+    intervals::hidden(view, range, ResolutionRange::default()).is_empty()
+        && !(intervals::are_outdated(view, range) && promql::prefers_intervals(fragment))
+        && late::blocks_suffice(view, range).await
 }
 
-async fn from_heads(
+/// Evaluates a fragment at the replicas of a group of heads.
+async fn evaluate_over_heads(
     group: &HeadGroup,
     fragment: Bytes,
-    needed: TimeRange,
+    range: TimeRange,
     memory: &QueryMemory,
-) -> Result<PeerFrames, StorageError> {
+) -> Result<Option<ResultFrames>, StorageError> {
     let HeadGroup { view, node, .. } = group;
-    let start_ms = group.kept_until_ms.map_or(needed.start, |until_ms| needed.start.max(until_ms));
+    let start_ms = group.kept_until_ms.map_or(range.start, |until_ms| range.start.max(until_ms));
     // Imported blocks may reach beyond the boundary: then no single evaluator has all samples of a series.
-    if !view.plan(TimeRange::new(start_ms, needed.end))?.blocks.is_empty() {
+    if !view.plan(TimeRange::new(start_ms, range.end))?.blocks.is_empty() {
         return Ok(None);
     }
     let call = |client: StoreClient<Channel>, scope| {
-        evaluate(view, client, request(view, fragment.clone(), scope), needed, memory)
+        evaluate_at_peer(view, client, build_request(view, fragment.clone(), scope), range, memory)
     };
-    let responses =
-        Box::pin(view.data_nodes.ask_heads(ViewOptions { partial: false, ..view.options() }, node, &call))
-            .await;
+    // A fragment's result has no place for the warning about a missing shard, so that is left to the read of raw samples.
+    let options = ViewOptions { partial: false, ..view.options() };
+    let responses = Box::pin(view.data_nodes.read_heads(options, node, &call)).await;
     if group.kept_until_ms.is_some()
         && responses.as_ref().is_err_and(|error| error.kind == ErrorKind::Conflict)
     {
-        // The heads kept less than expected; the view is not necessarily too old.
+        // The heads may only have kept less than expected. If the view is too old, the read of raw samples finds that out.
         for head in &node.heads {
-            view.data_nodes.replicas.forget_held(head.shard);
+            view.data_nodes.replicas.forget_head_start(head.shard);
         }
         return Ok(None);
     }
-    Ok(joined(view.settle(responses).await?.parts))
+    Ok(concat_results(view.check_response(responses).await?.parts))
 }
 
-async fn from_blocks(
+/// Evaluates a fragment over the blocks of a view, with one request to each gateway that owns some of them.
+async fn evaluate_over_blocks(
     view: &ClusterView,
     fragment: Bytes,
-    needed: TimeRange,
+    range: TimeRange,
     memory: &QueryMemory,
-) -> Result<PeerFrames, StorageError> {
+) -> Result<Option<ResultFrames>, StorageError> {
     if !view.data_nodes.gateway_wait.has_gateway(&view.state, view.data_nodes.session.paths()).await {
         // The engine then selects the samples itself, which waits for a gateway.
         return Ok(None);
     }
     let mut calls = Vec::new();
-    for (gateways, shards) in by_gateway(view) {
-        let view = view.only(shards.into_iter());
-        if !view.plan(needed)?.blocks.is_empty() {
+    for (gateways, shards) in group_by_gateway(view) {
+        let view = view.restrict_to(shards.into_iter());
+        if !view.plan(range)?.blocks.is_empty() {
             let fragment = fragment.clone();
-            calls.push(async move { from_gateway(&view, &gateways, fragment, needed, memory).await });
+            calls.push(async move { evaluate_at_gateway(&view, &gateways, fragment, range, memory).await });
         }
     }
-    Ok(joined(futures::future::try_join_all(calls).await?))
+    Ok(concat_results(futures::future::try_join_all(calls).await?))
 }
 
-async fn from_gateway(
+/// Evaluates a fragment at the first of `gateways`, or at the next one if that fails.
+async fn evaluate_at_gateway(
     view: &ClusterView,
     gateways: &[NodeId],
     fragment: Bytes,
-    needed: TimeRange,
+    range: TimeRange,
     memory: &QueryMemory,
-) -> Result<PeerFrames, StorageError> {
+) -> Result<Option<ResultFrames>, StorageError> {
     // The gateway chooses among these. Finer blocks right before the range tell it that no intervals are needed there.
-    let blocks = view.plan(widest_search_range(&view.state, needed))?.blocks;
+    let blocks = view.plan(widest_search_range(&view.state, range))?.blocks;
     let call = |client: StoreClient<Channel>, scope| {
-        evaluate(view, client, request(view, fragment.clone(), scope), needed, memory)
+        evaluate_at_peer(view, client, build_request(view, fragment.clone(), scope), range, memory)
     };
-    let mut last = StorageError::new(ErrorKind::Unavailable, "no gateway is live");
+    let mut last_error = StorageError::new(ErrorKind::Unavailable, "no gateway is live");
     for node in gateways.iter().take(GATEWAYS_ASKED_MAX) {
         let state = view.data_nodes.session.state();
-        let response = view.data_nodes.ask_gateway(view.options(), &state, *node, &blocks, &call).await;
-        match view.settle(response).await? {
-            Ok(response) => return Ok(response),
-            Err(error) => last = error,
+        let response = view.data_nodes.read_at_gateway(view.options(), &state, *node, &blocks, &call).await;
+        match response {
+            Ok(result) => return Ok(result),
+            Err(GatewayFailure::Retryable(error)) => last_error = error,
+            Err(GatewayFailure::Final(error)) => return Err(view.handle_error(error).await),
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
-/// Concatenates responses; `None` if one is missing, or there are none.
-fn joined(responses: impl IntoIterator<Item = PeerFrames>) -> PeerFrames {
-    let mut all: PeerFrames = None;
-    for response in responses {
-        let (frames, memory) = response?;
-        match &mut all {
-            Some((known, held)) => {
-                known.extend(frames);
-                held.absorb(memory);
-            }
-            None => all = Some((frames, memory)),
-        }
+/// Concatenates the results of several peers. Returns `None` if there is no peer, or if one has no result: the others alone
+/// would give a wrong answer.
+fn concat_results(results: impl IntoIterator<Item = Option<ResultFrames>>) -> Option<ResultFrames> {
+    let mut results = results.into_iter();
+    let mut total = results.next()??;
+    for result in results {
+        let ResultFrames { frames, reservation } = result?;
+        total.frames.extend(frames);
+        total.reservation.absorb(reservation);
     }
-    all
+    Some(total)
 }
 
 /// Evaluates a fragment on one peer. The engine's deadline bounds the total time; the silence timeout applies between frames.
-async fn evaluate(
+async fn evaluate_at_peer(
     view: &ClusterView,
     mut client: StoreClient<Channel>,
     request: EvaluateRequest,
-    needed: TimeRange,
+    range: TimeRange,
     memory: &QueryMemory,
-) -> Result<ServedResponse<PeerFrames>, CallError> {
+) -> Result<ServedResponse<Option<ResultFrames>>, CallError> {
     let shards = shards_of(view, &request);
-    let mut stream = client.evaluate(request).await.map_err(own_error)?.into_inner();
+    let mut stream = client.evaluate_at_peer(request).await.map_err(classify_status)?.into_inner();
     let mut frames = Vec::new();
     let mut served = Vec::new();
     let mut forms = None;
-    let mut held = memory.empty();
-    // The first frame arrives only after the whole evaluation has finished.
-    let mut next = stream.try_next().await.map_err(own_error)?;
-    while let Some(mut message) = next {
-        let refused = |error: MemoryError| CallError::Local(error.into());
-        held.grow(message.frame.len() as u64).map_err(refused)?;
+    let mut reservation = memory.empty();
+    // The first frame arrives only after the whole evaluation, so silence before it is no sign of a failure.
+    let mut next_message = stream.try_next().await.map_err(classify_status)?;
+    while let Some(mut message) = next_message {
+        reservation.grow(message.frame.len() as u64)?;
         served.append(&mut message.served);
         forms = message.forms.or(forms);
-        frames.extend(Some(message.frame).filter(|frame| !frame.is_empty()));
-        next = in_time(stream.try_next()).await?;
+        // An ingester that cannot evaluate the fragment still sends one message, to report how it read its heads.
+        if !message.frame.is_empty() {
+            frames.push(message.frame);
+        }
+        next_message = in_time(stream.try_next()).await?;
     }
     if frames.is_empty() {
         return Ok((None, served));
     }
     // A peer of an earlier release reports no forms, and evaluates only canonical series.
-    let all_canonical = || vec![SelectedForm::new(&[], needed, SeriesForm::default())];
+    let all_canonical = || vec![SelectedForm::new(&[], range, SeriesForm::default())];
     view.forms.add(&shards, forms.map_or_else(all_canonical, forms_from_wire)).map_err(CallError::Local)?;
-    Ok((Some((frames, held)), served))
+    Ok((Some(ResultFrames { frames, reservation }), served))
 }
 
 /// Returns the shards that a request reads. Heads are asked one by one when they cannot be asked together.
@@ -374,8 +394,8 @@ fn shards_of(view: &ClusterView, request: &EvaluateRequest) -> Arc<BTreeSet<Shar
     }
 }
 
-/// Passes on the peer's own message for an invalid query or an exceeded limit.
-fn own_error(status: Status) -> CallError {
+/// Makes an invalid query or an exceeded limit final, with the peer's own message: the user sees the same error as without pushdown.
+fn classify_status(status: Status) -> CallError {
     match kind_of_status(&status) {
         kind @ (ErrorKind::LimitExceeded | ErrorKind::TooManySeries | ErrorKind::Evaluation) => {
             CallError::Local(StorageError::new(kind, status.message()))

@@ -1,12 +1,10 @@
 //! A view of the local cluster as the [`Queryable`] that the engine reads from.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use model::{
-    LabelSet, MetricMetadata, SelectedForm, SeriesCardinality, SeriesExemplars, ShardId, TenantScope,
-    TimeRange,
+    LabelSet, MetricMetadata, SelectedForm, SeriesCardinality, SeriesExemplars, TenantScope, TimeRange,
 };
 use selection::{PartSeries, merge_parts, merge_series};
 use storage::{
@@ -14,7 +12,7 @@ use storage::{
     Queryable, SelectRequest, SeriesPartition, SeriesSet, ShardRead, StorageError,
 };
 
-use super::fetch::FoundParts;
+use super::fetch::FetchedSeries;
 use super::view::ClusterView;
 use super::{changes, heads, intervals, pushdown};
 
@@ -28,13 +26,13 @@ pub(crate) struct PartSet {
 
 impl ClusterView {
     /// Counts the selected series, and fails if they exceed the limit.
-    fn count(
+    fn count_series(
         &self,
         request: &SelectRequest,
         series: usize,
-        held: &MemoryReservation,
+        reservation: &MemoryReservation,
     ) -> Result<(), StorageError> {
-        self.data_nodes.metrics.select_bytes.inc_by(held.bytes());
+        self.data_nodes.metrics.select_bytes.inc_by(reservation.bytes());
         self.data_nodes.metrics.select_series.inc_by(series as u64);
         let series_max = self.select_max(request);
         if series > series_max { Err(StorageError::too_many_series(series_max)) } else { Ok(()) }
@@ -42,9 +40,11 @@ impl ClusterView {
 
     /// Fails with [`StorageError::indivisible`] if shards outside this view may have another form of the selected series.
     fn check_forms(&self, request: &SelectRequest, lists: &[Vec<PartSeries>]) -> Result<(), StorageError> {
-        let lacks_some =
-            |shards: &&Arc<BTreeSet<ShardId>>| self.state.shard_ids().any(|shard| !shards.contains(&shard));
-        let Some(shards) = self.shards.as_ref().filter(lacks_some) else { return Ok(()) };
+        let Some(shards) = &self.shards else { return Ok(()) };
+        // A view of all shards sees every form of a series, and merges them itself.
+        if self.state.shard_ids().all(|shard| shards.contains(&shard)) {
+            return Ok(());
+        }
         let form = self.external.form_of(lists.iter().flatten().map(|series| &series.labels))?;
         self.forms.add(shards, form.map(|form| SelectedForm::new(&request.matchers, request.range, form)))
     }
@@ -55,9 +55,10 @@ impl ClusterView {
         request: &SelectRequest,
         memory: &QueryMemory,
     ) -> Result<PartSet, StorageError> {
-        let FoundParts { lists, warnings, memory, coarse } = intervals::find(self, request, memory).await?;
+        let FetchedSeries { lists, warnings, memory, coarse } =
+            intervals::find(self, request, memory).await?;
         let series = merge_parts(lists, &self.external, &request.matchers).await?;
-        self.count(request, series.len(), &memory)?;
+        self.count_series(request, series.len(), &memory)?;
         Ok(PartSet { series, warnings, memory, coarse })
     }
 }
@@ -65,10 +66,11 @@ impl ClusterView {
 #[async_trait]
 impl Queryable for ClusterView {
     async fn select(&self, request: &SelectRequest, memory: &QueryMemory) -> Result<SeriesSet, StorageError> {
-        let FoundParts { lists, warnings, memory, coarse } = intervals::find(self, request, memory).await?;
+        let FetchedSeries { lists, warnings, memory, coarse } =
+            intervals::find(self, request, memory).await?;
         self.check_forms(request, &lists)?;
         let series = merge_series(lists, &self.external, &request.matchers).await?;
-        self.count(request, series.len(), &memory)?;
+        self.count_series(request, series.len(), &memory)?;
         Ok(SeriesSet { series, warnings, memory: Some(Arc::new(memory)), coarse })
     }
 
@@ -98,7 +100,7 @@ impl Queryable for ClusterView {
     fn partitions_of(&self, selects: &[SelectRequest]) -> Vec<SeriesPartition> {
         let start = selects.iter().map(|select| select.range.start).min().unwrap_or(TimeRange::ALL.start);
         let end = selects.iter().map(|select| select.range.end).max().unwrap_or(TimeRange::ALL.end);
-        pushdown::partitions(self, TimeRange::new(start, end))
+        pushdown::partition_series(self, TimeRange::new(start, end))
     }
 
     fn reads(&self) -> Vec<ShardRead> {

@@ -24,14 +24,15 @@ use crate::data_nodes::{DataNodes, ViewOptions};
 pub(crate) struct ClusterViews {
     pub(crate) data_nodes: Arc<DataNodes>,
     pub(crate) series_max: usize,
-    /// Has the memory of lists.
+    /// Lists of labels and series take their memory from this engine's pool.
     pub(crate) engine: Arc<Engine>,
     /// The maximum age of the state of a replica that cannot reach a leader.
     pub(crate) staleness_max: Duration,
 }
 
 impl ClusterViews {
-    pub(crate) fn pinned(&self, completeness: Completeness, admission: QueryAdmission) -> ClusterView {
+    /// Creates a view of the current catalogue. Its blocks are not deleted while the view exists.
+    pub(crate) fn pin_view(&self, completeness: Completeness, admission: QueryAdmission) -> ClusterView {
         let (state, pin) = self.data_nodes.session.pin();
         let external = session::external_labels(&state);
         ClusterView {
@@ -44,6 +45,7 @@ impl ClusterViews {
             external: Arc::new(external),
             partial: completeness == Completeness::Partial,
             reads: Arc::new(HeadReads::new(match completeness {
+                // Rules read this way. They would store a result that lacks samples, or alert on it, so no read may be stale.
                 Completeness::Exact => Duration::ZERO,
                 Completeness::Strict | Completeness::Partial => self.staleness_max,
             })),
@@ -68,6 +70,7 @@ pub(crate) struct ClusterView {
     /// Keeps the blocks of this version from being deleted.
     pub(crate) _pin: Arc<session::VersionPin>,
     pub(crate) external: Arc<ExternalLabels>,
+    /// Whether a shard or block that cannot be read is a warning instead of an error.
     pub(crate) partial: bool,
     pub(crate) reads: Arc<HeadReads>,
     /// Where the shards have late samples, once that was asked.
@@ -80,14 +83,29 @@ pub(crate) struct ClusterView {
 }
 
 impl ClusterView {
-    /// Returns the response. If the view turned out to be too old, first waits for a newer control state.
-    pub(crate) async fn settle<T>(&self, response: Result<T, StorageError>) -> Result<T, StorageError> {
-        if let Err(error) = &response
-            && error.kind == ErrorKind::Conflict
-        {
-            self.data_nodes.await_newer(self.state.version).await;
+    /// Returns a response of the data nodes, with its error passed through [`Self::handle_error`].
+    pub(crate) async fn check_response<T>(
+        &self,
+        response: Result<T, StorageError>,
+    ) -> Result<T, StorageError> {
+        match response {
+            Ok(response) => Ok(response),
+            Err(error) => Err(self.handle_error(error).await),
         }
-        response.map_err(|error| self.name_limit(error))
+    }
+
+    /// Prepares an error of the data nodes for the caller of the view.
+    pub(crate) async fn handle_error(&self, error: StorageError) -> StorageError {
+        match error.kind {
+            // The view is too old, and the query will restart. Without the wait it would pin the same version again.
+            ErrorKind::Conflict => {
+                self.data_nodes.wait_for_newer_state(self.state.version).await;
+                error
+            }
+            // The peer's message does not name the flag that sets the limit.
+            ErrorKind::TooManySeries => StorageError::too_many_series(self.series_max),
+            _ => error,
+        }
     }
 
     /// Returns the parameters common to all requests of the view.
@@ -104,7 +122,7 @@ impl ClusterView {
     }
 
     /// Returns a view of only the given shards.
-    pub(crate) fn only(&self, shards: impl Iterator<Item = ShardId>) -> Self {
+    pub(crate) fn restrict_to(&self, shards: impl Iterator<Item = ShardId>) -> Self {
         Self { shards: Some(Arc::new(shards.collect())), ..self.clone() }
     }
 
@@ -129,13 +147,5 @@ impl ClusterView {
             ));
         }
         warnings
-    }
-
-    /// Adds to a peer's limit error the flag that sets the limit.
-    fn name_limit(&self, error: StorageError) -> StorageError {
-        match error.kind {
-            ErrorKind::TooManySeries => StorageError::too_many_series(self.series_max),
-            _ => error,
-        }
     }
 }

@@ -37,7 +37,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use self::heartbeats::with_heartbeats;
-use crate::clusters::{ChosenClusters, ClusterSet};
+use crate::clusters::{ChosenClusters, ClusterSet, UnknownCluster};
 use crate::fan_out::FanOut;
 use crate::local::queryable::PartSet;
 use crate::sources::{ClusterMark, KnownCluster, SourceChanges, SourceOptions, mark_from_wire, mark_to_wire};
@@ -113,7 +113,11 @@ async fn select_request(wire: &store::SelectRequest) -> Result<SelectRequest, St
 }
 
 impl ClustersService {
-    fn chosen(&self, scope: &Scope, admission: QueryAdmission) -> Result<ChosenClusters, String> {
+    fn choose_clusters(
+        &self,
+        scope: &Scope,
+        admission: QueryAdmission,
+    ) -> Result<ChosenClusters, UnknownCluster> {
         let options = self.clusters.options(completeness(scope), admission);
         let wanted = usize::try_from(scope.series_max).ok().filter(|wanted| *wanted > 0);
         let series_max = options.series_max.min(wanted.unwrap_or(usize::MAX));
@@ -126,7 +130,8 @@ impl ClustersService {
     #[allow(clippy::result_large_err, reason = "tonic's own error type")]
     fn view(&self, scope: Option<Scope>) -> Result<ChosenClusters, Status> {
         let scope = scope.ok_or_else(|| missing("its clusters"))?;
-        self.chosen(&scope, QueryAdmission::EXEMPT).map_err(|text| status(ErrorKind::Unavailable, text))
+        self.choose_clusters(&scope, QueryAdmission::EXEMPT)
+            .map_err(|error| status(ErrorKind::Unavailable, error.to_string()))
     }
 
     /// Waits for the control state that the caller's change mark is from. A response from an older one would be cached as current.
@@ -205,8 +210,9 @@ impl ClustersService {
         admission: QueryAdmission,
         run: &impl Fn(Arc<FanOut>) -> F,
     ) -> Result<T, ApiError> {
-        let chosen =
-            self.chosen(scope, admission).map_err(|text| StorageError::new(ErrorKind::Unavailable, text))?;
+        let chosen = self
+            .choose_clusters(scope, admission)
+            .map_err(|error| StorageError::new(ErrorKind::Unavailable, error.to_string()))?;
         Ok(run(Arc::new(chosen.fan_out(Vec::new()))).await?)
     }
 }

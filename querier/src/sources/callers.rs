@@ -9,6 +9,7 @@ use service::ServiceContext;
 use tokio_util::sync::CancellationToken;
 
 use super::connections::EntryConnections;
+use crate::ClusterConfigError;
 use crate::metrics::EntryCounters;
 
 /// The settings needed to connect to an entry.
@@ -30,7 +31,7 @@ impl CalledEntry<'_> {
         self,
         context: &ServiceContext,
         over: CancellationToken,
-    ) -> Result<EntryConnections, String> {
+    ) -> Result<EntryConnections, ClusterConfigError> {
         let name = self.tls.and_then(|tls| tls.server_name.clone()).or_else(|| self.looked_up_name());
         let mut dialer = None;
         if let Some(tls) = self.tls {
@@ -39,7 +40,8 @@ impl CalledEntry<'_> {
                 identity: tls.identity_files.clone(),
                 name: name.clone(),
             };
-            let opened = Dialer::open(files).map_err(|reason| format!("{}: tls: {reason}", self.location))?;
+            let opened =
+                Dialer::open(files).map_err(|error| ClusterConfigError::Tls(self.location.clone(), error))?;
             let opened = Arc::new(opened);
             context.spawn(format!("certificates of {}", self.location), Arc::clone(&opened).follow(over));
             dialer = Some(opened);

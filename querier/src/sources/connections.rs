@@ -31,7 +31,7 @@ use tracing::debug;
 pub(crate) use self::silence::SilenceLimit;
 use self::silence::{LastHeard, hedge_silences};
 use crate::data_nodes::CallError;
-use crate::data_nodes::hedge::{CallPace, HedgePolicy, hedged};
+use crate::data_nodes::hedge::{CallPace, HedgePolicy, call_with_hedge};
 use crate::metrics::EntryCounters;
 
 /// How many connections a read tries, unless the entry has more addresses than that.
@@ -166,7 +166,7 @@ impl EntryConnections {
     ///
     /// # Errors
     /// The last reason of each address.
-    pub(crate) async fn reach<'a, T, Fut: Future<Output = Result<T, String>>>(
+    pub(crate) async fn reach<'a, T, E: std::fmt::Display, Fut: Future<Output = Result<T, E>>>(
         &self,
         addresses: &'a [String],
         greet: impl Fn(Channel) -> Fut,
@@ -177,8 +177,11 @@ impl EntryConnections {
             pending.push(async move {
                 sleep(GREETING_INTERVAL * number as u32).await;
                 let greeted = match self.dial(address) {
-                    Ok(channel) => greet(channel.clone()).await.map(|response| (channel, response)),
-                    Err(error) => Err(error.into()),
+                    Ok(channel) => match greet(channel.clone()).await {
+                        Ok(response) => Ok((channel, response)),
+                        Err(error) => Err(format!("{address}: {error}")),
+                    },
+                    Err(error) => Err(format!("{address}: {}", service::chain(&error))),
                 };
                 (number % addresses.len(), greeted)
             });
@@ -191,7 +194,7 @@ impl EntryConnections {
                     self.adopt(ServerConnection::new(address, channel));
                     return Ok((address, response));
                 }
-                Err(reason) => reasons[position] = format!("{address}: {reason}"),
+                Err(reason) => reasons[position] = reason,
             }
         }
         Err(reasons)
@@ -229,7 +232,7 @@ impl EntryConnections {
             usual.overtaken.run_until_cancelled(lost).await;
         };
         // Boxed, because the futures are large.
-        let usual_way = hedged((&self.pace, policy), &begun, lost, Box::pin(first), Box::pin(second));
+        let usual_way = call_with_hedge(&self.pace, policy, &begun, lost, Box::pin(first), Box::pin(second));
         let rescue = hedge_silences(silence, &heard, |number| self.hedge(number, &usual, addresses, &call));
         let response = tokio::select! {
             biased;
@@ -280,7 +283,7 @@ impl EntryConnections {
             };
             let is_repeated = match &error {
                 CallError::Status(status) if is_unreachable(status) => {
-                    debug!(address = connection.address, reason = status.message(), "connection failed");
+                    debug!(address = connection.address, error = status.message(), "connection failed");
                     self.retire(&connection);
                     true
                 }

@@ -38,7 +38,7 @@ use super::known::KnownCluster;
 use super::usage::ClusterUsage;
 use super::watch::{EntryHealth, FollowedEntry, WatchedStatus as EntryStatus, client};
 use crate::data_nodes::hedge::HedgePolicy;
-use crate::data_nodes::select::{convert, in_time, size_bytes};
+use crate::data_nodes::select::{decode_frame, in_time, size_bytes};
 use crate::data_nodes::{CallError, kind_of};
 use crate::local::queryable::PartSet;
 
@@ -357,7 +357,7 @@ impl RemoteQuerier {
                 let frame = unpack::<store::SelectFrame>(&packed).map_err(|error| self.malformed(error))?;
                 set.memory.grow(size_bytes(&frame)).map_err(refused)?;
                 set.memory.make_room(&mut set.series, frame.labels_sizes.len()).map_err(refused)?;
-                set.series.extend(convert(frame).map_err(CallError::Local)?);
+                set.series.extend(decode_frame(frame).map_err(CallError::Local)?);
             }
             next = in_time(parts.message()).await?;
         }

@@ -26,6 +26,7 @@ use service::ServiceContext;
 use self::endpoint::FollowedSource;
 pub(crate) use self::queried::QueriedStores;
 use super::HeldCluster;
+use crate::ClusterConfigError;
 use crate::metrics::EntryMetrics;
 
 /// Thanos endpoints whose series are read.
@@ -45,14 +46,14 @@ impl ThanosStores {
         config: &GlobalConfig,
         timeout: Duration,
         metrics: &EntryMetrics,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ClusterConfigError> {
         let follow = |config: &ThanosSource| {
             let source = Arc::new(FollowedSource::new(context, config.clone(), timeout, metrics)?);
             let following = Arc::clone(&source).follow(context.shutdown());
             context.spawn(format!("thanos {}", config.name), following);
             Ok(source)
         };
-        let sources = config.thanos.iter().map(follow).collect::<Result<Vec<_>, String>>()?;
+        let sources = config.thanos.iter().map(follow).collect::<Result<Vec<_>, ClusterConfigError>>()?;
         Ok(Self { sources, own_since_ms: config.since_ms })
     }
 

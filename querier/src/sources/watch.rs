@@ -27,6 +27,7 @@ use super::callers::CalledEntry;
 use super::connections::EntryConnections;
 use super::known::KnownCluster;
 use super::mixed_addresses::{self, AnnouncedAt, MixedAddresses};
+use crate::ClusterConfigError;
 use crate::metrics::EntryMetrics;
 
 /// How long a querier may be silent: it sends a keepalive every two seconds.
@@ -123,7 +124,7 @@ impl FollowedEntry {
         context: &ServiceContext,
         config: RemoteCluster,
         metrics: &EntryMetrics,
-    ) -> Result<Arc<Self>, String> {
+    ) -> Result<Arc<Self>, ClusterConfigError> {
         let over = context.shutdown().child_token();
         let called = CalledEntry {
             location: format!("norn.global.clusters: {}", config.name),
@@ -180,13 +181,24 @@ pub(super) fn client(channel: Channel) -> ClustersClient<Channel> {
     ClustersClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 
+/// Why the watch of a remote querier did not begin, or has ended.
+#[derive(Debug, thiserror::Error)]
+enum WatchError {
+    #[error("no answer in time")]
+    NoResponse,
+    #[error("silent for {} s", .0.as_secs())]
+    Silent(Duration),
+    #[error("it stopped")]
+    Stopped,
+    #[error("{}", .0.message())]
+    Status(tonic::Status),
+}
+
 /// Begins to watch the querier on a channel; else returns why it does not answer.
-async fn begin_watch(channel: Channel) -> Result<BegunWatch, String> {
+async fn begin_watch(channel: Channel) -> Result<BegunWatch, WatchError> {
     let mut client = client(channel);
-    let late = |_| "no answer in time".to_owned();
-    let reported = |status: tonic::Status| status.message().to_owned();
     let response = tokio::time::timeout(FIRST_WORD_MAX, client.watch(WatchRequest {})).await;
-    let mut stream = response.map_err(late)?.map_err(reported)?.into_inner();
+    let mut stream = response.map_err(|_| WatchError::NoResponse)?.map_err(WatchError::Status)?.into_inner();
     let first = next_announcement(&mut stream, FIRST_WORD_MAX).await?;
     Ok(BegunWatch { client, first, stream })
 }
@@ -195,12 +207,12 @@ async fn begin_watch(channel: Channel) -> Result<BegunWatch, String> {
 async fn next_announcement(
     stream: &mut Streaming<Announcement>,
     timeout: Duration,
-) -> Result<Announcement, String> {
+) -> Result<Announcement, WatchError> {
     match tokio::time::timeout(timeout, stream.message()).await {
         Ok(Ok(Some(next))) => Ok(next),
-        Ok(Ok(None)) => Err("it stopped".to_owned()),
-        Ok(Err(status)) => Err(status.message().to_owned()),
-        Err(_) => Err(format!("silent for {} s", timeout.as_secs())),
+        Ok(Ok(None)) => Err(WatchError::Stopped),
+        Ok(Err(status)) => Err(WatchError::Status(status)),
+        Err(_) => Err(WatchError::Silent(timeout)),
     }
 }
 
@@ -213,11 +225,11 @@ impl EntryFollower {
             let began = Instant::now();
             match self.connections.reach(&addresses, begin_watch).await {
                 Ok((address, watch)) => {
-                    let reason = self.listen(address, watch).await;
+                    let error = self.listen(address, watch).await;
                     info!(
                         cluster = self.config.name,
                         address,
-                        error = reason,
+                        error = error.to_string(),
                         "remote querier stopped responding"
                     );
                     self.connections.disconnect(address);
@@ -225,7 +237,9 @@ impl EntryFollower {
                 // A load balancer sent each greeting to a dead server, and a read to a live one.
                 Err(_) if self.connections.has_answered_since(began) => {}
                 Err(reasons) => {
-                    self.gone(&[errors, reasons].concat().join("; "));
+                    let reasons: Vec<String> =
+                        errors.iter().map(ToString::to_string).chain(reasons).collect();
+                    self.mark_unreachable(&reasons.join("; "));
                     tokio::time::sleep(PAUSE).await;
                 }
             }
@@ -233,7 +247,7 @@ impl EntryFollower {
     }
 
     /// Records that no querier answers.
-    fn gone(&self, reason: &str) {
+    fn mark_unreachable(&self, reason: &str) {
         self.status.send_if_modified(|status| {
             let is_news = !matches!(&status.health, EntryHealth::Away { .. });
             if is_news {
@@ -245,7 +259,7 @@ impl EntryFollower {
     }
 
     /// Resolves the queriers' addresses and returns the errors. A name that fails to resolve keeps its last addresses.
-    async fn look_up(&self) -> Vec<String> {
+    async fn look_up(&self) -> Vec<LookupError> {
         let (found, errors) = look_up(&self.config.addresses).await;
         if errors.is_empty() || self.status.borrow().addresses.is_empty() {
             self.status.send_if_modified(|status| {
@@ -296,9 +310,9 @@ impl EntryFollower {
     }
 
     /// Follows a watch until its querier stops responding, and returns why it ended.
-    async fn listen(&self, address: &str, watch: BegunWatch) -> String {
+    async fn listen(&self, address: &str, watch: BegunWatch) -> WatchError {
         let BegunWatch { mut client, first, mut stream } = watch;
-        self.heard(address, first);
+        self.record_announcement(address, first);
         let mut measured_at: Option<Instant> = None;
         loop {
             if measured_at.is_none_or(|measured_at| measured_at.elapsed() >= MEASURE_INTERVAL) {
@@ -306,8 +320,8 @@ impl EntryFollower {
                 measured_at = Some(Instant::now());
             }
             match next_announcement(&mut stream, SILENCE_MAX).await {
-                Ok(next) => self.heard(address, next),
-                Err(reason) => return reason,
+                Ok(next) => self.record_announcement(address, next),
+                Err(error) => return error,
             }
         }
     }
@@ -339,7 +353,7 @@ impl EntryFollower {
         }
     }
 
-    fn heard(&self, address: &str, announcement: Announcement) {
+    fn record_announcement(&self, address: &str, announcement: Announcement) {
         self.status.send_if_modified(|status| {
             let was_live = matches!(status.health, EntryHealth::Live);
             if !was_live {
@@ -364,16 +378,27 @@ impl EntryFollower {
     }
 }
 
+/// Why a configured name has no addresses.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LookupError {
+    #[error("could not resolve {0:?}: {1}")]
+    Hosts(String, std::io::Error),
+    #[error(transparent)]
+    Services(discovery::DiscoveryError),
+    #[error("DNS lookup timed out")]
+    Timeout,
+}
+
 /// Resolves configured addresses; returns every `host:port` found, and an error for each name that failed.
-pub(crate) async fn look_up(addresses: &[ClusterAddress]) -> (Vec<String>, Vec<String>) {
+pub(crate) async fn look_up(addresses: &[ClusterAddress]) -> (Vec<String>, Vec<LookupError>) {
     let mut found = Vec::new();
     let mut errors = Vec::new();
     for address in addresses {
         let looked_up = match address {
             ClusterAddress::Fixed(address) => Ok(vec![address.clone()]),
-            ClusterAddress::Hosts(address) => in_time(hosts(address)).await,
+            ClusterAddress::Hosts(address) => in_time(resolve_hosts(address)).await,
             ClusterAddress::Services(name) => {
-                in_time(async { discovery::services(name).await.map_err(|error| error.to_string()) }).await
+                in_time(async { discovery::services(name).await.map_err(LookupError::Services) }).await
             }
         };
         match looked_up {
@@ -385,13 +410,12 @@ pub(crate) async fn look_up(addresses: &[ClusterAddress]) -> (Vec<String>, Vec<S
     (found, errors)
 }
 
-async fn in_time<T>(look_up: impl Future<Output = Result<T, String>>) -> Result<T, String> {
-    let late = |_| "DNS lookup timed out".to_owned();
-    tokio::time::timeout(LOOK_UP_TIMEOUT, look_up).await.map_err(late)?
+async fn in_time<T>(look_up: impl Future<Output = Result<T, LookupError>>) -> Result<T, LookupError> {
+    tokio::time::timeout(LOOK_UP_TIMEOUT, look_up).await.map_err(|_| LookupError::Timeout)?
 }
 
-async fn hosts(address: &str) -> Result<Vec<String>, String> {
+async fn resolve_hosts(address: &str) -> Result<Vec<String>, LookupError> {
     let found = tokio::net::lookup_host(address).await;
-    let found = found.map_err(|error| format!("could not resolve {address:?}: {error}"))?;
+    let found = found.map_err(|error| LookupError::Hosts(address.to_owned(), error))?;
     Ok(found.map(|address| address.to_string()).collect())
 }

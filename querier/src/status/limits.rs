@@ -42,8 +42,8 @@ pub(crate) async fn ask(view: &ClusterView, values_max: usize) -> Result<SeriesL
             Ok((response, served))
         }
     };
-    let response = view.data_nodes.ask(view.options(), &view.all_heads()?, call).await;
-    let responses = view.settle(response).await?;
+    let response = view.data_nodes.read_plan(view.options(), &view.all_heads()?, call).await;
+    let responses = view.check_response(response).await?;
     found.warnings = responses.warnings;
     found.series = responses.parts.iter().map(|part| part.series).sum();
     found.is_total_reached = responses.parts.iter().any(|part| part.is_total_reached);

@@ -21,6 +21,7 @@ use session::ClusterSession;
 use storage::StorageError;
 
 use super::limits;
+use super::reports::ReportError;
 use super::retention::retention_status;
 use crate::clusters::ClusterSet;
 use crate::local::view::ClusterViews;
@@ -91,11 +92,11 @@ struct IngesterReports {
     warnings: Vec<String>,
 }
 
-async fn ask(connector: &Connector, ingester: &ClusterMember) -> Result<StatusResponse, String> {
+async fn ask(connector: &Connector, ingester: &ClusterMember) -> Result<StatusResponse, ReportError> {
     let mut client = ControlClient::new(connector.channel(&ingester.grpc_address)?);
     let response = tokio::time::timeout(RESPONSE_TIMEOUT, client.status(StatusRequest {})).await;
-    let response = response.map_err(|_| format!("no answer within {} s", RESPONSE_TIMEOUT.as_secs()))?;
-    Ok(response.map_err(|status| status.message().to_owned())?.into_inner())
+    let response = response.map_err(|_| ReportError::OverviewTimeout(RESPONSE_TIMEOUT))?;
+    Ok(response?.into_inner())
 }
 
 /// Asks all live ingesters.
@@ -116,9 +117,9 @@ async fn ask_all(state: &ControlState, connector: &Connector) -> IngesterReports
                     reported.next_level = status.next_level;
                 }
             }
-            Err(reason) => {
+            Err(error) => {
                 let location = format!("ingester {} at {}", ingester.name, ingester.grpc_address);
-                reported.warnings.push(format!("{location} does not report its replicas: {reason}"));
+                reported.warnings.push(format!("{location} does not report its replicas: {error}"));
             }
         }
     }
@@ -136,7 +137,7 @@ impl ClusterSource for ClusterOverview {
     }
 
     async fn limits(&self, values_max: usize) -> Result<SeriesLimits, StorageError> {
-        limits::ask(&self.views.pinned(Completeness::Partial, QueryAdmission::EXEMPT), values_max).await
+        limits::ask(&self.views.pin_view(Completeness::Partial, QueryAdmission::EXEMPT), values_max).await
     }
 
     fn ha_pairs(&self) -> Vec<HaPairStatus> {

@@ -19,7 +19,7 @@ use proto::rules::{
 use session::ClusterSession;
 use storage::StorageError;
 
-use super::targets::{RESPONSE_TIMEOUT, missing, reported};
+use super::reports::{ReportError, await_report, describe_missing};
 
 /// Asks the rulers.
 #[derive(Clone)]
@@ -28,20 +28,20 @@ pub(crate) struct RulersPort {
 }
 
 impl RulersPort {
-    fn client(&self, ruler: &ClusterMember) -> Result<RulesClient<Channel>, String> {
+    fn client(&self, ruler: &ClusterMember) -> Result<RulesClient<Channel>, ReportError> {
         let channel =
             self.session.connector().channel(&ruler.grpc_address).map_err(|error| service::chain(&error))?;
         Ok(RulesClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX))
     }
 
-    async fn ask(&self, ruler: &ClusterMember, alerts: AlertList) -> Result<GroupsResponse, String> {
+    async fn ask(&self, ruler: &ClusterMember, alerts: AlertList) -> Result<GroupsResponse, ReportError> {
         let request = GroupsRequest { without_alerts: alerts == AlertList::LeftOut };
-        reported(tokio::time::timeout(RESPONSE_TIMEOUT, self.client(ruler)?.groups(request)).await)
+        await_report(self.client(ruler)?.groups(request)).await
     }
 
-    async fn ask_alertmanagers(&self, ruler: &ClusterMember) -> Result<AlertmanagersResponse, String> {
+    async fn ask_alertmanagers(&self, ruler: &ClusterMember) -> Result<AlertmanagersResponse, ReportError> {
         let mut client = self.client(ruler)?;
-        reported(tokio::time::timeout(RESPONSE_TIMEOUT, client.alertmanagers(AlertmanagersRequest {})).await)
+        await_report(client.alertmanagers(AlertmanagersRequest {})).await
     }
 }
 
@@ -56,7 +56,7 @@ impl RulersPort {
         for (ruler, response) in rulers.into_iter().zip(responses) {
             match response {
                 Ok(response) => groups.extend(response.groups),
-                Err(reason) => warnings.push(missing(ruler, &reason)),
+                Err(error) => warnings.push(describe_missing(ruler, &error)),
             }
         }
         // The ruler that evaluates a group knows its state. The order is Prometheus's.
@@ -98,7 +98,7 @@ impl RulesSource for RulersPort {
                     active.extend(response.active);
                     dropped.extend(response.dropped);
                 }
-                Err(reason) => warnings.push(missing(ruler, &reason)),
+                Err(error) => warnings.push(describe_missing(ruler, &error)),
             }
         }
         dropped.retain(|url| !active.contains(url));

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use api::{
     ActiveTarget, DroppedTarget, RelabelRule, RelabelStep, TargetMetadata, Targets, TargetsMetadata,
@@ -20,11 +19,9 @@ use proto::scrape::{
 };
 use session::ClusterSession;
 use storage::StorageError;
-use tokio::time::error::Elapsed;
-use tonic::{Code, Response, Status};
+use tonic::Code;
 
-/// How long a scraper or ruler may take to report its targets or rules.
-pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+use super::reports::{ReportError, await_report, describe_missing};
 
 /// Asks the scrapers.
 #[derive(Clone)]
@@ -33,12 +30,12 @@ pub(crate) struct ScrapersPort {
 }
 
 impl ScrapersPort {
-    async fn ask(&self, scraper: &ClusterMember) -> Result<TargetsResponse, String> {
+    async fn ask(&self, scraper: &ClusterMember) -> Result<TargetsResponse, ReportError> {
         let mut client = self.client(scraper)?;
-        reported(tokio::time::timeout(RESPONSE_TIMEOUT, client.targets(TargetsRequest {})).await)
+        await_report(client.targets(TargetsRequest {})).await
     }
 
-    fn client(&self, scraper: &ClusterMember) -> Result<ScrapeClient<Channel>, String> {
+    fn client(&self, scraper: &ClusterMember) -> Result<ScrapeClient<Channel>, ReportError> {
         let channel = self
             .session
             .connector()
@@ -46,19 +43,6 @@ impl ScrapersPort {
             .map_err(|error| service::chain(&error))?;
         Ok(ScrapeClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX))
     }
-}
-
-/// Returns the response of a scraper or ruler, or why there is none.
-pub(crate) fn reported<T>(response: Result<Result<Response<T>, Status>, Elapsed>) -> Result<T, String> {
-    let response =
-        response.map_err(|_| format!("no answer within {} seconds", RESPONSE_TIMEOUT.as_secs()))?;
-    response.map(Response::into_inner).map_err(|status| status.message().to_owned())
-}
-
-/// Returns the warning that a member's part of a response is missing.
-pub(crate) fn missing(member: &ClusterMember, reason: &str) -> String {
-    let location = format!("{} {} at {}", member.role, member.name, member.grpc_address);
-    format!("partial result: {location} does not answer: {reason}")
 }
 
 impl ScrapersPort {
@@ -75,7 +59,7 @@ impl ScrapersPort {
                     targets.active.extend(response.active);
                     targets.dropped.extend(response.dropped);
                 }
-                Err(reason) => warnings.push(missing(scraper, &reason)),
+                Err(error) => warnings.push(describe_missing(scraper, &error)),
             }
         }
         (targets, warnings)
@@ -125,15 +109,14 @@ impl TargetsSource for ScrapersPort {
         let scrapers: Vec<&ClusterMember> = state.live(MemberRole::Scraper).collect();
         let ask = async |scraper: &ClusterMember| {
             let mut client = self.client(scraper)?;
-            let response = tokio::time::timeout(RESPONSE_TIMEOUT, client.metadata(request.clone())).await;
-            reported(response)
+            await_report(client.metadata(request.clone())).await
         };
         let responses = join_all(scrapers.iter().map(|scraper| ask(scraper))).await;
         let mut found = TargetsMetadata::default();
         for (scraper, response) in scrapers.into_iter().zip(responses) {
             match response {
                 Ok(response) => found.entries.extend(response.entries.into_iter().map(target_metadata)),
-                Err(reason) => found.warnings.push(missing(scraper, &reason)),
+                Err(error) => found.warnings.push(describe_missing(scraper, &error)),
             }
         }
         // Families of one target stay together.
@@ -153,19 +136,18 @@ impl TargetsSource for ScrapersPort {
         for scraper in self.session.state().live(MemberRole::Scraper) {
             let mut client = match self.client(scraper) {
                 Ok(client) => client,
-                Err(reason) => {
-                    last = StorageError::new(ErrorKind::Unavailable, missing(scraper, &reason));
+                Err(error) => {
+                    last = StorageError::new(ErrorKind::Unavailable, describe_missing(scraper, &error));
                     continue;
                 }
             };
-            match tokio::time::timeout(RESPONSE_TIMEOUT, client.relabel_steps(request.clone())).await {
-                Ok(Ok(response)) => return Ok(response.into_inner().steps.into_iter().map(step).collect()),
-                Ok(Err(status)) if status.code() == Code::NotFound => {
+            match await_report(client.relabel_steps(request.clone())).await {
+                Ok(response) => return Ok(response.steps.into_iter().map(step).collect()),
+                Err(ReportError::Status(status)) if status.code() == Code::NotFound => {
                     return Err(StorageError::new(ErrorKind::NotFound, status.message()));
                 }
-                response => {
-                    let reason = reported(response).err().unwrap_or_default();
-                    last = StorageError::new(ErrorKind::Unavailable, missing(scraper, &reason));
+                Err(error) => {
+                    last = StorageError::new(ErrorKind::Unavailable, describe_missing(scraper, &error));
                 }
             }
         }

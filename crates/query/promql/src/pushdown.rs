@@ -7,7 +7,7 @@
 //! 3. A [`fragment`] goes to each evaluator, with all of its nodes; the responses are tables (`exec::partial`).
 //! 4. The engine merges the tables and evaluates the rest.
 //!
-//! Where one cluster has everything that a query selects, it evaluates all of the query ([`QueryPushdown::whole`]).
+//! Where one cluster has everything that a query selects, it evaluates all of the query ([`QueryPushdown::evaluate_whole_query`]).
 //!
 //! Invariants: for each node, every series is evaluated at every step exactly once; an evaluator that does not answer,
 //! or has another version, is replaced by evaluation from raw samples; an error reaches the user only where central
@@ -93,23 +93,25 @@ impl QueryPushdown<'_> {
     ///
     /// # Errors
     /// Only errors that central evaluation would also return.
-    pub(crate) async fn run(
+    pub(crate) async fn evaluate_nodes(
         &self,
         partitions: &[SeriesPartition],
         nodes: &[PushdownNode],
     ) -> Result<Option<PushdownResults>, QueryError> {
         let boundaries = partitions.iter().map(|partition| partition.boundaries.clone()).collect();
         let distinct = DistinctNodes::new(self.plan, nodes);
-        let cuts = self.cuts(boundaries, &distinct.asked).await?;
-        let mut requested = Vec::new();
+        let cuts = self.cut_steps(boundaries, &distinct.asked).await?;
+        let mut evaluations = Vec::new();
         for partition in partitions {
-            for (at, run) in cuts[&partition.boundaries].iter().enumerate() {
-                // Spans alternate with the steps that cross the boundaries between them.
-                let evaluator = (at % 2 == 0).then(|| &partition.spans[at / 2]);
-                requested.extend(run.as_ref().map(|run| self.ask(evaluator, partition, run)));
+            for (position, span) in cuts[&partition.boundaries].iter().enumerate() {
+                let Some(span) = span else { continue };
+                // Spans alternate with the steps that cross the boundaries between them, which have no evaluator.
+                let evaluator = (position % 2 == 0).then(|| &partition.spans[position / 2]);
+                evaluations.push(self.evaluate_span(evaluator, partition, span));
             }
         }
-        let responses: Vec<FragmentResponse> = match try_join_all(requested).await {
+        let responses: Vec<FragmentResponse> = match try_join_all(evaluations).await {
+            // A series may have samples in several partitions, so no evaluator is sure to see all of it.
             Err(QueryError::Storage(error)) if error.is_indivisible() => return Ok(None),
             responses => responses?,
         };
@@ -117,30 +119,26 @@ impl QueryPushdown<'_> {
             return Ok(None);
         }
         let series_max = self.series_max as u64;
-        let mut parts = responses.iter().map(|response| &*response.selected);
-        let requested = |of: &SeriesPartition| cuts[&of.boundaries].iter().flatten().count();
-        let partitions: Vec<Vec<&[u64]>> =
-            partitions.iter().map(|of| parts.by_ref().take(requested(of)).collect()).collect();
-        match matched(&partitions) {
+        let series_counts = group_series_counts(partitions, &cuts, &responses);
+        match matched(&series_counts) {
             SeriesBounds { least, .. } if least > series_max => {
                 return Err(StorageError::too_many_series(self.series_max).into());
             }
-            // Only the sum over all parts shows whether there are too many series.
+            // The spans of a partition may have the same series or different ones. Only a central select can count them.
             SeriesBounds { most, .. } if most > series_max => return Ok(None),
             _ => {}
         }
-        let selected = (0..self.plan.nodes.len()).map(|node| least_matched(&partitions, node)).collect();
-        let responses = PushdownResults { selected, ..gather(nodes, responses) };
+        let selected = (0..self.plan.nodes.len()).map(|node| least_matched(&series_counts, node)).collect();
+        let results = PushdownResults { selected, ..group_by_node(nodes, responses) };
         // Only all parts together know the order that such sums depend on.
-        let is_lost = responses.nodes.iter().any(|pushed_down| is_order_sensitive(&pushed_down.pieces));
-        if is_lost {
+        if results.nodes.iter().any(|node| is_order_sensitive(&node.pieces)) {
             return Ok(None);
         }
-        distinct.copy_tables(responses, self.budget).await.map(Some)
+        distinct.copy_tables(results, self.budget).await.map(Some)
     }
 
     /// Cuts the nodes' steps at all boundaries, on the CPU pool when that may take a while.
-    async fn cuts(
+    async fn cut_steps(
         &self,
         boundaries: BTreeSet<Vec<Boundary>>,
         nodes: &[PushdownNode],
@@ -155,8 +153,8 @@ impl QueryPushdown<'_> {
         if work <= INLINE_CUT_WORK_MAX { cut() } else { on_pool(cut).await }
     }
 
-    /// Sends a section to an evaluator, or evaluates it here when no evaluator can.
-    async fn ask(
+    /// Has an evaluator evaluate the tasks of a span, or evaluates them here if it has none or that one fails.
+    async fn evaluate_span(
         &self,
         evaluator: Option<&Arc<dyn FragmentEvaluator>>,
         partition: &SeriesPartition,
@@ -165,34 +163,36 @@ impl QueryPushdown<'_> {
         let start = Instant::now();
         let mut run = PushdownRun::default();
         let cluster = partition.cluster.as_ref().unwrap_or(&self.fragment.cluster);
-        let mut read = None;
-        let of_whole: Vec<NodeTask> = tasks.iter().map(|task| self.for_whole(*task, plan)).collect();
+        let mut remote_result = None;
+        let query_tasks: Vec<NodeTask> = tasks.iter().map(|task| self.locate_in_query(*task, plan)).collect();
         if let Some(evaluator) = evaluator {
             let fragment = PushdownFragment {
-                tasks: of_whole.clone(),
+                tasks: query_tasks.clone(),
                 cluster: cluster.clone(),
                 ..self.fragment.clone()
             };
-            if let Some(frames) = self.frames(evaluator.as_ref(), plan, &fragment).await? {
-                read = self.read(frames, tasks, plan, &mut run).await?.map(|parts| (evaluator.name(), parts));
+            if let Some(response) = self.send_fragment(evaluator.as_ref(), plan, &fragment).await? {
+                let parts = self.decode_response(response, tasks, plan, &mut run).await?;
+                remote_result = parts.map(|parts| (evaluator.name(), parts));
             }
         }
-        let parts;
-        (run.owner, parts) = match read {
-            Some(read) => read,
-            None => (
-                PushdownRun::HERE.to_owned(),
-                vec![Box::pin(self.here(partition, cluster, plan, tasks)).await?],
-            ),
+        let (owner, parts) = match remote_result {
+            Some(result) => result,
+            // Only this span falls back to raw samples. The results of the other evaluators are still used.
+            None => {
+                let part = Box::pin(self.evaluate_here(partition, cluster, plan, tasks)).await?;
+                (PushdownRun::HERE.to_owned(), vec![part])
+            }
         };
-        let selected = plan.nodes.iter().map(|node| series_of(&parts, node)).collect();
+        run.owner = owner;
+        let selected = plan.nodes.iter().map(|node| count_series(&parts, node)).collect();
         run.seconds = start.elapsed().as_secs_f64();
-        run.take(&of_whole, &parts);
+        run.record_results(&query_tasks, &parts);
         Ok(FragmentResponse { tasks: tasks.clone(), parts, selected, run })
     }
 
     /// Returns a task with its steps counted in the whole query.
-    fn for_whole(&self, task: NodeTask, plan: &QueryPlan) -> NodeTask {
+    fn locate_in_query(&self, task: NodeTask, plan: &QueryPlan) -> NodeTask {
         let whole = self.whole[task.node].grid;
         let grid = plan[task.node].grid;
         if whole.steps <= 1 || whole.step_ms == 0 {
@@ -205,17 +205,17 @@ impl QueryPushdown<'_> {
     ///
     /// # Errors
     /// Only errors that central evaluation would also return.
-    pub(crate) async fn whole(
+    pub(crate) async fn evaluate_whole_query(
         &self,
         evaluator: &dyn FragmentEvaluator,
     ) -> Result<Option<(RemoteResult, u64)>, QueryError> {
-        let Some(response) = self.frames(evaluator, self.plan, self.fragment).await? else {
+        let Some(response) = self.send_fragment(evaluator, self.plan, self.fragment).await? else {
             return Ok(None);
         };
         match decode_whole(&response.frames, &self.budget.memory) {
-            Ok(mut whole) => {
-                name_warnings(&response.origin, &mut whole.warnings[0]);
-                Ok(Some((whole, response.frames.iter().map(|frame| frame.len() as u64).sum())))
+            Ok(mut result) => {
+                prefix_warnings(&response.origin, &mut result.warnings[0]);
+                Ok(Some((result, response.frames.iter().map(|frame| frame.len() as u64).sum())))
             }
             Err(FrameError::Memory(error)) => Err(error.into()),
             Err(_) => Ok(None),
@@ -223,7 +223,7 @@ impl QueryPushdown<'_> {
     }
 
     /// Sends a fragment to an evaluator. `None` when it cannot evaluate the fragment.
-    async fn frames(
+    async fn send_fragment(
         &self,
         evaluator: &dyn FragmentEvaluator,
         plan: &QueryPlan,
@@ -232,12 +232,13 @@ impl QueryPushdown<'_> {
         match evaluator.evaluate(fragment.encode(), needed(plan), &self.budget.memory).await {
             Ok(response) => Ok(response),
             Err(error) if is_final(&error) => Err(error.into()),
+            // The evaluator may be unavailable. The select of raw samples tries again, and reports what is missing.
             Err(_) => Ok(None),
         }
     }
 
     /// Decodes a response. `None` when it cannot be used.
-    async fn read(
+    async fn decode_response(
         &self,
         response: FragmentResult,
         tasks: &[NodeTask],
@@ -249,19 +250,19 @@ impl QueryPushdown<'_> {
         let budget = Arc::clone(self.budget);
         let tasks = tasks.to_vec();
         let selects = plan.selects.len();
-        let read = move || match decode(&response.frames, &expr, &tasks, &budget.memory) {
+        let decode_frames = move || match decode(&response.frames, &expr, &tasks, &budget.memory) {
             Ok(mut parts) => {
-                parts.iter_mut().for_each(|part| name_warnings(&response.origin, &mut part.warnings));
+                parts.iter_mut().for_each(|part| prefix_warnings(&response.origin, &mut part.warnings));
                 Ok(parts.iter().all(|part| part.selected.len() == selects).then_some(parts))
             }
             Err(FrameError::Memory(error)) => Err(error.into()),
             Err(_) => Ok(None),
         };
-        on_workers(EvalWorkers::for_bytes(run.bytes), read).await
+        on_workers(EvalWorkers::for_bytes(run.bytes), decode_frames).await
     }
 
     /// Evaluates tasks from raw samples.
-    async fn here(
+    async fn evaluate_here(
         &self,
         partition: &SeriesPartition,
         cluster: &ClusterLabels,
@@ -281,7 +282,7 @@ impl QueryPushdown<'_> {
 }
 
 /// Prefixes warnings with the name of their cluster.
-fn name_warnings(origin: &str, warnings: &mut [String]) {
+fn prefix_warnings(origin: &str, warnings: &mut [String]) {
     if !origin.is_empty() {
         warnings.iter_mut().for_each(|warning| *warning = format!("{origin}: {warning}"));
     }
@@ -309,8 +310,23 @@ fn is_final(error: &StorageError) -> bool {
         )
 }
 
+/// Returns how many series the selectors matched, by partition, span and node. `responses` are in the order of `cuts`.
+fn group_series_counts<'a>(
+    partitions: &[SeriesPartition],
+    cuts: &Cuts,
+    responses: &'a [FragmentResponse],
+) -> Vec<Vec<&'a [u64]>> {
+    let mut counts = responses.iter().map(|response| response.selected.as_slice());
+    let mut by_partition = Vec::with_capacity(partitions.len());
+    for partition in partitions {
+        let span_count = cuts[&partition.boundaries].iter().flatten().count();
+        by_partition.push(counts.by_ref().take(span_count).collect());
+    }
+    by_partition
+}
+
 /// Returns how many series the parts selected for a node of their plan; 0 when it is not a selector.
-fn series_of(parts: &[PartialResult], node: &NodePlan) -> u64 {
+fn count_series(parts: &[PartialResult], node: &NodePlan) -> u64 {
     parts
         .iter()
         .filter_map(|part| part.selected.get(node.select?))
@@ -318,24 +334,20 @@ fn series_of(parts: &[PartialResult], node: &NodePlan) -> u64 {
 }
 
 /// Sorts the tables of all answers by node.
-fn gather(nodes: &[PushdownNode], responses: Vec<FragmentResponse>) -> PushdownResults {
-    let pushed_down = |PushdownNode { node, form }: &PushdownNode| NodePieces {
-        node: *node,
-        form: *form,
-        pieces: Vec::new(),
-    };
-    let mut gathered =
-        PushdownResults { nodes: nodes.iter().map(pushed_down).collect(), ..PushdownResults::default() };
+fn group_by_node(nodes: &[PushdownNode], responses: Vec<FragmentResponse>) -> PushdownResults {
+    let nodes =
+        nodes.iter().map(|&PushdownNode { node, form }| NodePieces { node, form, pieces: Vec::new() });
+    let mut results = PushdownResults { nodes: nodes.collect(), ..PushdownResults::default() };
     for FragmentResponse { tasks, parts, run, .. } in responses {
-        gathered.report.runs.push(run);
+        results.report.runs.push(run);
         for mut part in parts {
             for (task, table) in tasks.iter().zip(std::mem::take(&mut part.tables)) {
-                let node = gathered.nodes.iter_mut().find(|pushed_down| pushed_down.node == task.node);
+                let node = results.nodes.iter_mut().find(|pieces| pieces.node == task.node);
                 let node = node.expect("tasks are of the nodes that were asked for");
                 node.pieces.push(TablePiece { first: task.first, table });
             }
-            gathered.parts.push(part);
+            results.parts.push(part);
         }
     }
-    gathered
+    results
 }

@@ -26,18 +26,33 @@ pub(super) async fn translate(request: Request, next: Next) -> Response {
     }
     let (mut head, body) = request.into_parts();
     head.headers.remove(ENCODING);
-    let read = axum::body::to_bytes(body, BYTES_MAX).await.map_err(|error| error.to_string());
-    match read.and_then(|body| plain(&body)) {
+    let read = axum::body::to_bytes(body, BYTES_MAX).await.map_err(DecompressError::Body);
+    match read.and_then(|body| decompress_messages(&body)) {
         Ok(body) => {
             let mut response = next.run(Request::from_parts(head, Body::from(body.freeze()))).await;
             response.headers_mut().insert(ENCODING, HeaderValue::from_static("snappy"));
-            response.map(|body| Body::new(body.map_frame(|frame| frame.map_data(|data| compressed(&data)))))
+            response.map(|body| {
+                Body::new(body.map_frame(|frame| frame.map_data(|data| compress_messages(&data))))
+            })
         }
         Err(reason) => {
             let reason = format!("a request cannot be decompressed: {reason}");
             status(ErrorKind::Invalid, reason).into_http::<Body>().into_response()
         }
     }
+}
+
+/// Why the body of a request cannot be decompressed.
+#[derive(Debug, thiserror::Error)]
+enum DecompressError {
+    #[error(transparent)]
+    Body(axum::Error),
+    #[error("a message is truncated")]
+    Truncated,
+    #[error("snappy: {0}")]
+    Snappy(std::io::Error),
+    #[error("more than {BYTES_MAX} bytes")]
+    TooLarge,
 }
 
 /// Splits off the first message; returns whether it is compressed, and its bytes.
@@ -49,7 +64,7 @@ fn next_message<'a>(body: &mut &'a [u8]) -> Option<(bool, &'a [u8])> {
 }
 
 /// Returns the same messages, each compressed.
-fn compressed(mut body: &[u8]) -> Bytes {
+fn compress_messages(mut body: &[u8]) -> Bytes {
     let mut messages = BytesMut::new();
     while !body.is_empty() {
         let (_, message) = next_message(&mut body).expect("tonic yields whole messages");
@@ -64,20 +79,20 @@ fn compressed(mut body: &[u8]) -> Bytes {
 }
 
 /// Returns the same messages, none of them compressed.
-fn plain(mut body: &[u8]) -> Result<BytesMut, String> {
+fn decompress_messages(mut body: &[u8]) -> Result<BytesMut, DecompressError> {
     let mut messages = BytesMut::new();
     while !body.is_empty() {
-        let (is_compressed, message) = next_message(&mut body).ok_or("a message is truncated")?;
+        let (is_compressed, message) = next_message(&mut body).ok_or(DecompressError::Truncated)?;
         let mut text = Vec::new();
         if !is_compressed {
             text.extend_from_slice(message);
         } else {
             let room = (BYTES_MAX - messages.len().min(BYTES_MAX)) as u64;
             let read = snap::read::FrameDecoder::new(message).take(room + 1).read_to_end(&mut text);
-            read.map_err(|error| format!("snappy: {error}"))?;
+            read.map_err(DecompressError::Snappy)?;
         }
         if messages.len() + text.len() > BYTES_MAX {
-            return Err(format!("more than {BYTES_MAX} bytes"));
+            return Err(DecompressError::TooLarge);
         }
         messages.put_u8(0);
         messages.put_u32(text.len() as u32);
@@ -97,20 +112,20 @@ mod tests {
     #[test]
     fn messages_are_compressed_one_by_one() {
         let response = [message(0, &[7; 10_000]), message(0, b""), message(0, b"short")].concat();
-        let sent = compressed(&response);
+        let sent = compress_messages(&response);
         assert!(sent.len() < 1000, "{} bytes", sent.len());
-        assert_eq!(plain(&sent).as_deref(), Ok(&response[..]));
+        assert_eq!(decompress_messages(&sent).unwrap(), response);
     }
 
     #[test]
     fn messages_are_decompressed_within_a_limit() {
-        let sent = [compressed(&message(0, b"a query")).to_vec(), message(0, b"plain")].concat();
+        let sent = [compress_messages(&message(0, b"a query")).to_vec(), message(0, b"plain")].concat();
         let expected = [message(0, b"a query"), message(0, b"plain")].concat();
-        assert_eq!(plain(&sent).as_deref(), Ok(&expected[..]));
-        let large = compressed(&message(0, &vec![0; BYTES_MAX + 1]));
+        assert_eq!(decompress_messages(&sent).unwrap(), expected);
+        let large = compress_messages(&message(0, &vec![0; BYTES_MAX + 1]));
         assert!(large.len() < BYTES_MAX);
         for broken in [&sent[..3], &sent[..20], &message(1, b"not snappy"), &large] {
-            assert!(plain(broken).is_err());
+            assert!(decompress_messages(broken).is_err());
         }
     }
 }

@@ -22,6 +22,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use crate::ClusterConfigError;
 use crate::data_nodes::hedge::HedgePolicy;
 use crate::data_nodes::{CallError, kind_of};
 use crate::metrics::EntryMetrics;
@@ -134,7 +135,7 @@ impl FollowedSource {
         config: ThanosSource,
         timeout: Duration,
         metrics: &EntryMetrics,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ClusterConfigError> {
         let called = CalledEntry {
             location: format!("norn.global.thanos: {}", config.name),
             addresses: &config.addresses,
@@ -221,17 +222,20 @@ impl FollowedSource {
     }
 
     /// Asks a store what it has. Its connection has no pings, so this is also what finds a dead one.
-    async fn ask_info(&self, address: &String) -> Result<InfoResponse, String> {
+    async fn ask_info(&self, address: &String) -> Result<InfoResponse, StorageError> {
         let call = |channel| async { Ok(InfoClient::new(channel).info(InfoRequest {}).await?.into_inner()) };
         let is_late = tokio::time::sleep(HEDGE_AFTER);
         let read = self.connections.read(std::slice::from_ref(address), WITHOUT_HEARTBEATS, is_late, call);
         let Ok(response) = tokio::time::timeout(RESPONSE_TIMEOUT, read).await else {
             self.connections.disconnect(address);
-            return Err(format!("no answer within {} s", RESPONSE_TIMEOUT.as_secs()));
+            let text = format!("no answer within {} s", RESPONSE_TIMEOUT.as_secs());
+            return Err(StorageError::new(ErrorKind::Timeout, text));
         };
         response.map_err(|failed| match failed.error {
-            CallError::Status(status) => status.message().to_owned(),
-            CallError::Local(error) => error.message,
+            CallError::Status(status) => {
+                StorageError::with_source(kind_of(&status), status.message().to_owned(), status)
+            }
+            CallError::Local(error) => error,
         })
     }
 
@@ -260,7 +264,7 @@ impl FollowedSource {
         let (found, errors) = look_up(&self.config.addresses).await;
         let known = self.endpoints();
         for error in &errors {
-            warn!(source = self.config.name, error, "cannot resolve Thanos stores");
+            warn!(source = self.config.name, error = error.to_string(), "cannot resolve Thanos stores");
         }
         if !errors.is_empty() && self.is_resolved() {
             return;
@@ -283,11 +287,16 @@ impl FollowedSource {
                 }
                 StoreEndpoint::announced(address.clone(), &reported, requested_at)
             }
-            Err(reason) => {
+            Err(error) => {
                 if endpoint.error.is_none() {
-                    warn!(source = self.config.name, address, error = reason, "Thanos store unreachable");
+                    warn!(
+                        source = self.config.name,
+                        address,
+                        error = error.message,
+                        "Thanos store unreachable"
+                    );
                 }
-                StoreEndpoint { error: Some(reason.into()), ..endpoint.clone() }
+                StoreEndpoint { error: Some(error.message.into()), ..endpoint.clone() }
             }
         }
     }

@@ -129,8 +129,8 @@ impl QueriedStores {
                     None => continue,
                 };
                 for one in series {
-                    let labels =
-                        select::labels(&one.labels).map_err(|reason| status(ErrorKind::Corrupt, reason))?;
+                    let labels = select::decode_labels(&one.labels)
+                        .map_err(|error| status(ErrorKind::Corrupt, error.0))?;
                     let labels = labels.without(&dropped);
                     let times = self.times(call.source, &labels);
                     if times.is_some_and(|times| !times.intersect(&request.range).is_empty()) {

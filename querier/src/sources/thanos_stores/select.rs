@@ -12,7 +12,9 @@ use proto::thanos::series_response::Result as Content;
 use proto::thanos::store_client::StoreClient;
 use proto::thanos::{self as wire, Aggr, AggrChunk, PartialResponseStrategy, SeriesRequest, label_matcher};
 use selection::{ReplicaDedup, SeriesKind, ending_at, merge_replicas};
-use storage::{MemoryError, MemoryReservation, QueryMemory, QuerySeries, SelectRequest, StorageError};
+use storage::{
+    InvalidLabels, MemoryError, MemoryReservation, QueryMemory, QuerySeries, SelectRequest, StorageError,
+};
 
 use super::endpoint::{FollowedSource, StoreEndpoint};
 use super::{finest, samples, twins};
@@ -223,9 +225,8 @@ impl FollowedSource {
             };
             for one in series {
                 received.memory.grow(size_bytes(&one)).map_err(|error| CallError::Local(error.into()))?;
-                let labels = labels(&one.labels);
-                let labels = labels
-                    .map_err(|reason| CallError::Local(self.error(address, ErrorKind::Corrupt, &reason)))?;
+                let labels = decode_labels(&one.labels)
+                    .map_err(|error| CallError::Local(self.error(address, ErrorKind::Corrupt, &error.0)))?;
                 received.series.push((labels, one.chunks));
             }
         }
@@ -261,21 +262,21 @@ fn size_bytes(series: &wire::Series) -> u64 {
 }
 
 /// Reads labels, which Thanos does not promise to be text.
-pub(super) fn labels(labels: &[wire::Label]) -> Result<LabelSet, String> {
-    let text = |bytes: &[u8]| {
-        std::str::from_utf8(bytes).map(str::to_owned).map_err(|_| {
-            let displayed: Vec<String> = labels
-                .iter()
-                .map(|l| {
-                    format!("{}={:?}", String::from_utf8_lossy(&l.name), String::from_utf8_lossy(&l.value))
-                })
-                .collect();
-            format!("a label of {{{}}} is not UTF-8", displayed.join(", "))
-        })
-    };
-    let pairs: Result<Vec<(String, String)>, String> =
-        labels.iter().map(|label| Ok((text(&label.name)?, text(&label.value)?))).collect();
-    Ok(LabelSet::from_pairs(pairs?))
+pub(super) fn decode_labels(labels: &[wire::Label]) -> Result<LabelSet, InvalidLabels> {
+    let mut pairs = Vec::with_capacity(labels.len());
+    for label in labels {
+        let (Ok(name), Ok(value)) = (std::str::from_utf8(&label.name), std::str::from_utf8(&label.value))
+        else {
+            let texts: Vec<String> = labels.iter().map(format_label).collect();
+            return Err(InvalidLabels(format!("a label of {{{}}} is not UTF-8", texts.join(", "))));
+        };
+        pairs.push((name, value));
+    }
+    Ok(LabelSet::from_pairs(pairs))
+}
+
+fn format_label(label: &wire::Label) -> String {
+    format!("{}={:?}", String::from_utf8_lossy(&label.name), String::from_utf8_lossy(&label.value))
 }
 
 fn merge(

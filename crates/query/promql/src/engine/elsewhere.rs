@@ -14,24 +14,26 @@ use crate::value::{QueryResult, QueryStats};
 
 impl QueryRun<'_> {
     /// Explains the query once all evaluators have answered.
-    pub(super) fn explained(&self) -> QueryExplanation {
+    pub(super) fn explain(&self) -> QueryExplanation {
         let PlannedQuery { data, expr, plan, .. } = &self.query;
         let clusters = data.cluster_reads(&plan.selects);
         QueryExplanation { clusters, ..QueryExplanation::from_plan(expr, plan) }
     }
 
     /// Sends the whole query to an evaluator that has all of its data. `None` when that evaluator cannot evaluate it.
-    pub(super) async fn elsewhere(
+    pub(super) async fn evaluate_elsewhere(
         &self,
-        push: &QueryPushdown<'_>,
+        query_pushdown: &QueryPushdown<'_>,
         evaluator: &dyn FragmentEvaluator,
     ) -> Result<Option<QueryResult>, QueryError> {
-        let Some((whole, bytes)) = push.whole(evaluator).await? else { return Ok(None) };
+        let Some((result, bytes)) = query_pushdown.evaluate_whole_query(evaluator).await? else {
+            return Ok(None);
+        };
         let RemoteResult { value, warnings: [mut warnings, notes], infos, series, samples_read, memory } =
-            whole;
+            result;
         self.budget.within_cost(series, samples_read)?;
         warnings.extend(notes);
-        let explanation = self.query.options.explain.then(|| Box::new(self.explained().elsewhere()));
+        let explanation = self.query.options.explain.then(|| Box::new(self.explain().elsewhere()));
         let run = PushdownRun {
             owner: evaluator.name(),
             nodes: vec![(self.query.expr.root().index(), 0, self.query.plan.query.steps)],

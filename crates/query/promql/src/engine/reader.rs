@@ -53,7 +53,8 @@ impl<'a> PlanReader<'a> {
     ) -> BoxFuture<'a, Result<(PlanInputs, PlanTotals), QueryError>> {
         Box::pin(async move {
             match self.try_read(plan, budget).await? {
-                Some(read) => Ok(read),
+                Some(inputs) => Ok(inputs),
+                // Without pushdown there is nothing to merge, so this second attempt is the last.
                 None => Self { choice: None, ..self }.read(plan, budget).await,
             }
         })
@@ -71,27 +72,28 @@ impl<'a> PlanReader<'a> {
         budget: &Arc<QueryBudget>,
     ) -> Result<Option<(PlanInputs, PlanTotals)>, QueryError> {
         let mut nodes = self.choice.map_or_else(Vec::new, |choice| choice.nodes.clone());
-        nodes.retain(|chosen| plan[chosen.node].is_wanted && plan[chosen.node].grid.steps > 0);
-        let mut rest = Arc::clone(plan);
-        self.leave_out(&mut rest, &nodes.iter().map(|chosen| chosen.node).collect::<Vec<_>>());
-        let long = self.long_subqueries(plan, &rest)?;
+        nodes.retain(|candidate| plan[candidate.node].is_wanted && plan[candidate.node].grid.steps > 0);
+        // The local plan is what remains without the pushed-down nodes and the long subqueries.
+        let mut local_plan = Arc::clone(plan);
+        self.leave_out(&mut local_plan, &nodes.iter().map(|candidate| candidate.node).collect::<Vec<_>>());
+        let long = self.long_subqueries(plan, &local_plan)?;
         // These are pushed down slice by slice.
-        nodes.retain(|chosen| !long.contain(chosen.node));
-        let ids: Vec<NodeId> = long.found.iter().map(|(id, _)| *id).collect();
-        self.leave_out(&mut rest, &ids);
-        ids.iter().for_each(|id| Arc::make_mut(&mut rest)[*id].is_wanted = true);
+        nodes.retain(|candidate| !long.contain(candidate.node));
+        let subquery_ids: Vec<NodeId> = long.found.iter().map(|(id, _)| *id).collect();
+        self.leave_out(&mut local_plan, &subquery_ids);
+        subquery_ids.iter().for_each(|id| Arc::make_mut(&mut local_plan)[*id].is_wanted = true);
 
-        let long_selects = self.long_selects(&rest);
-        let selects = self.select_short(&rest, &long_selects, budget);
-        let (responses, mut sets) = try_join(self.push(plan, &nodes, budget), selects).await?;
+        let long_selects = self.long_selects(&local_plan);
+        let selects = self.select_short(&local_plan, &long_selects, budget);
+        let (responses, mut sets) = try_join(self.push_down(plan, &nodes, budget), selects).await?;
         let Some(PushdownResults { nodes: pushed_down, parts, report, selected }) = responses else {
             return Ok(None);
         };
-        let windows = if long_selects.is_empty() { Vec::new() } else { self.long_windows(&rest) };
+        let windows = if long_selects.is_empty() { Vec::new() } else { self.long_windows(&local_plan) };
         let mut results = Vec::new();
         for long in &long_selects {
             let window = windows.iter().find(|window| window.select == long.select);
-            match Box::pin(self.read_long(&rest, long, window, budget)).await? {
+            match Box::pin(self.read_long(&local_plan, long, window, budget)).await? {
                 LongSelection::Samples(set) => sets[long.select] = set,
                 LongSelection::Results(of_calls) => {
                     // The totals count each select once, however many functions read it.
@@ -100,11 +102,11 @@ impl<'a> PlanReader<'a> {
                 }
             }
         }
-        let mut totals = PlanTotals { pushdown: report, ..self.count_selected(&rest, &sets) };
+        let mut totals = PlanTotals { pushdown: report, ..self.count_selected(&local_plan, &sets) };
         for CallResults { sets: of_calls, annotations } in results {
             totals.annotations.extend(annotations);
             for (selector, set) in of_calls {
-                Arc::make_mut(&mut rest).select_results(selector);
+                Arc::make_mut(&mut local_plan).select_results(selector);
                 sets.push(set);
             }
         }
@@ -113,15 +115,15 @@ impl<'a> PlanReader<'a> {
         pushed_down.iter().for_each(|pushed_down| totals.nodes[pushed_down.node.index()].is_merged = true);
         totals.nodes.iter_mut().zip(selected).for_each(|(node, series)| node.selected_elsewhere = series);
 
-        let mut subqueries = Vec::with_capacity(ids.len());
+        let mut subqueries = Vec::with_capacity(subquery_ids.len());
         for (node, sliced) in long.found {
-            let (folded, mut of_slices) = self.evaluate_slices(plan, sliced, budget).await?;
+            let (folded, mut slice_totals) = self.evaluate_slices(plan, sliced, budget).await?;
             // The evaluator knows whether that matters at this node.
-            let is_unmergeable = std::mem::take(&mut of_slices.is_unmergeable);
+            let is_unmergeable = std::mem::take(&mut slice_totals.is_unmergeable);
             subqueries.push(FoldedSubquery { node, folded, is_unmergeable });
-            totals.add_nodes(of_slices);
+            totals.add_nodes(slice_totals);
         }
-        Ok(Some((PlanInputs { plan: rest, sets, pushed_down, subqueries }, totals)))
+        Ok(Some((PlanInputs { plan: local_plan, sets, pushed_down, subqueries }, totals)))
     }
 
     /// Leaves nodes out of a plan, which is copied only if there are any.
@@ -173,7 +175,8 @@ impl<'a> PlanReader<'a> {
         Ok(try_join_all(selects).await?)
     }
 
-    async fn push(
+    /// Has other processes evaluate `nodes`; `None` when their results cannot be merged.
+    async fn push_down(
         &self,
         plan: &Arc<QueryPlan>,
         nodes: &[PushdownNode],
@@ -182,10 +185,10 @@ impl<'a> PlanReader<'a> {
         let Some(choice) = self.choice.filter(|_| !nodes.is_empty()) else {
             return Ok(Some(PushdownResults::default()));
         };
-        self.pushdown(choice, plan, budget).run(&choice.partitions, nodes).await
+        self.prepare_pushdown(choice, plan, budget).evaluate_nodes(&choice.partitions, nodes).await
     }
 
-    pub(super) fn pushdown<'p>(
+    pub(super) fn prepare_pushdown<'p>(
         &'p self,
         choice: &'p PushdownChoice<'p>,
         plan: &'p Arc<QueryPlan>,

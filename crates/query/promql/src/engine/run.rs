@@ -1,12 +1,16 @@
-//! Runs a planned query.
+//! Runs a planned query within its deadline.
 //!
-//! 1. Select: the [`super::reader`] gets every distinct selector once, labels and encoded samples, and the pushed-down nodes.
-//! 2. Execute, all but small queries on a thread of their own and the CPU pool: [`crate::exec`] reads and evaluates.
-//! 3. Convert the root's result; annotations get their positions.
+//! 1. Cached summaries stand in for long windows, where there are any.
+//! 2. The run decides what to push down: nothing, some nodes of the query, or all of it if one other cluster has all its data.
+//! 3. The [`super::reader`] gathers the inputs: the results of those nodes, and the series of the other selectors.
+//! 4. [`crate::exec`] evaluates the rest. All but small queries leave the async threads for that.
+//! 5. The value gets its statistics and warnings.
 //!
-//! A long graph takes the first two steps for each of its [`super::slices`].
+//! A long graph takes steps 3 and 4 for each of its [`super::slices`].
 //!
-//! When the deadline passes, or the caller drops the future, a flag stops the workers at their next block of series.
+//! The engine knows no replicas: the storage behind [`Queryable`] hedges and retries, and here a slow replica is only a slow
+//! read. When the deadline passes, or the caller drops the future, the open reads are dropped, and a flag stops the workers at
+//! their next block of series.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,7 +30,7 @@ use crate::pushdown::{self, ClusterKeys};
 use crate::value::{QueryResult, QueryStats, QueryValue};
 
 /// The part of a query's timeout that is kept back from other clusters, at most.
-const SPARE_MAX: Duration = Duration::from_millis(500);
+const TIMEOUT_MARGIN_MAX: Duration = Duration::from_millis(500);
 
 /// A query that is parsed and planned, and its options.
 #[derive(Clone)]
@@ -46,7 +50,7 @@ impl<'a> PlannedQuery<'a> {
         Ok(Self { plan: Arc::new(plan), ..self.clone() })
     }
 
-    /// Runs the query, for as long as it may take.
+    /// Runs the query until it has a result, is stopped, or times out.
     pub(crate) fn run(self) -> BoxFuture<'a, Result<QueryResult, QueryError>> {
         Box::pin(async move {
             let Self { engine, options, .. } = self;
@@ -55,16 +59,18 @@ impl<'a> PlannedQuery<'a> {
             let timeout_max = engine.timeout();
             let timeout = options.timeout.unwrap_or(timeout_max).min(timeout_max);
             let run = QueryRun { query: self, budget: Arc::clone(&budget), timeout, began: Instant::now() };
-            let stop = StopOnDrop(Some(Arc::clone(&budget)));
+            let stop_guard = StopOnDrop(Some(Arc::clone(&budget)));
             tokio::select! {
                 // A result that is ready at once needs no timer.
                 biased;
-                result = run.result() => {
-                    stop.disarm();
+                result = run.compute_result() => {
+                    stop_guard.disarm();
                     result
                 }
+                // The query was stopped from outside, perhaps while it waits for a read that checks no flag.
                 error = budget.stopped() => Err(error),
                 () = tokio::time::sleep(timeout) => {
+                    // Dropping the future does not stop the workers on other threads.
                     budget.stop(StopReason::Timeout);
                     Err(budget.stopped().await)
                 }
@@ -85,7 +91,7 @@ pub(super) struct QueryRun<'a> {
 pub(crate) struct StopOnDrop(pub(crate) Option<Arc<QueryBudget>>);
 
 impl StopOnDrop {
-    /// Leaves the query running state as it is: no worker is left, and the caller may run the query again.
+    /// Drops the guard without stopping the query: no worker is left, and the caller may run it again with the same budget.
     pub(crate) fn disarm(mut self) {
         self.0 = None;
     }
@@ -110,7 +116,8 @@ struct Evaluation {
 }
 
 impl QueryRun<'_> {
-    async fn result(&self) -> Result<QueryResult, QueryError> {
+    /// Evaluates the query with the cached summaries of its long windows, and without them if they make it too large.
+    async fn compute_result(&self) -> Result<QueryResult, QueryError> {
         let PlannedQuery { engine, data, expr, plan, options, .. } = &self.query;
         let data = data.as_ref();
         data.check_selects(&plan.selects)?;
@@ -123,75 +130,84 @@ impl QueryRun<'_> {
         if !summarized.is_empty() {
             let attempt =
                 Self { query: self.query.clone(), budget: Arc::new(self.budget.for_attempt()), ..*self };
-            match Box::pin(attempt.result_from(&summarized)).await {
+            match Box::pin(attempt.distribute_and_evaluate(&summarized)).await {
                 // Summaries take memory here that other processes would bear, and a cache must not decide whether a query is answered.
                 Err(error) if is_too_large(&error) => {}
                 result => return result,
             }
         }
         drop(summarized);
-        self.result_from(&SummarizedSets::default()).await
+        self.distribute_and_evaluate(&SummarizedSets::default()).await
     }
 
-    async fn result_from(&self, summarized: &SummarizedSets) -> Result<QueryResult, QueryError> {
+    /// Decides which parts of the query other processes evaluate, and evaluates the rest.
+    async fn distribute_and_evaluate(&self, summarized: &SummarizedSets) -> Result<QueryResult, QueryError> {
         let PlannedQuery { engine, data, expr, plan, options, .. } = &self.query;
         let data = data.as_ref();
         let cluster = &ClusterLabels::new();
         let reader = PlanReader { engine, data, expr, summarized, cluster, choice: None, depth: 0 };
-        let is_pushed = options.pushdown.unwrap_or(engine.config.pushdown) && !plan.selects.is_empty();
-        let partitions = if is_pushed { data.partitions_of(&plan.selects) } else { Vec::new() };
+        let may_push_down = options.pushdown.unwrap_or(engine.config.pushdown) && !plan.selects.is_empty();
+        let partitions = if may_push_down { data.partitions_of(&plan.selects) } else { Vec::new() };
+        // Pushdown is off, or the storage has no other process to evaluate in, as within an ingester.
         if partitions.is_empty() {
-            return self.evaluate(reader).await;
+            return self.evaluate_here(reader).await;
         }
         // Fragments do not carry implied labels, so such a query matches its vectors here.
-        let keys =
+        let cluster_keys =
             ClusterKeys::from_partitions(&partitions).filter(|_| engine.config.implied_labels.is_empty());
-        let fragment = self.fragment(keys.is_some());
+        let fragment = self.build_fragment(cluster_keys.is_some());
         let mut choice = PushdownChoice { partitions, nodes: Vec::new(), whole: plan, fragment };
-        if let (Some(_), [SeriesPartition { spans, .. }]) = (&keys, choice.partitions.as_slice())
+        if cluster_keys.is_some()
+            && let [SeriesPartition { spans, .. }] = choice.partitions.as_slice()
             && let [evaluator] = spans.as_slice()
         {
-            let push = reader.pushdown(&choice, plan, &self.budget);
-            if let Some(result) = self.elsewhere(&push, evaluator.as_ref()).await? {
+            // One cluster has all the data, so there is nothing to merge. If it cannot evaluate the query, no node is pushed down.
+            let pushdown = reader.prepare_pushdown(&choice, plan, &self.budget);
+            if let Some(result) = self.evaluate_elsewhere(&pushdown, evaluator.as_ref()).await? {
                 return Ok(result);
             }
         } else {
-            choice.nodes = pushdown::choose_nodes(expr, plan, &engine.config, keys.as_ref());
+            choice.nodes = pushdown::choose_nodes(expr, plan, &engine.config, cluster_keys.as_ref());
+            // The summaries are in this process, and another would have to read the whole window.
             summarized.keep_here(expr, &mut choice.nodes);
         }
-        self.evaluate(PlanReader { choice: Some(&choice), ..reader }).await
+        self.evaluate_here(PlanReader { choice: Some(&choice), ..reader }).await
     }
 
     /// Evaluates the query here, at once or in slices.
-    async fn evaluate(&self, reader: PlanReader<'_>) -> Result<QueryResult, QueryError> {
+    async fn evaluate_here(&self, reader: PlanReader<'_>) -> Result<QueryResult, QueryError> {
         let PlannedQuery { expr, plan, .. } = &self.query;
-        let Some(mut sliced) = reader.sliced_steps(plan, expr.root())? else {
-            return self.finish(self.execute(reader, Arc::clone(&self.budget)).await?);
+        let Some(mut slices) = reader.sliced_steps(plan, expr.root())? else {
+            return self.build_result(self.read_and_execute(reader, Arc::clone(&self.budget)).await?);
         };
         // The rows of a single slice need not be collected.
-        if sliced.slicer.is_last() {
-            match self.execute(reader, Arc::new(self.budget.for_attempt())).await {
-                Ok(evaluation) => return self.finish(evaluation),
-                Err(error) => sliced.slicer.shorten(error)?,
+        if slices.slicer.is_last() {
+            match self.read_and_execute(reader, Arc::new(self.budget.for_attempt())).await {
+                Ok(evaluation) => return self.build_result(evaluation),
+                // A query that was too large goes on in shorter slices. Any other error ends it.
+                Err(error) => slices.slicer.shorten(error)?,
             }
         }
         let preparation = self.began.elapsed();
-        let (folded, totals) = Box::pin(reader.evaluate_slices(plan, sliced, &self.budget)).await?;
+        let (folded, totals) = Box::pin(reader.evaluate_slices(plan, slices, &self.budget)).await?;
         let FoldedSeries { series, mut memory, samples, .. } = folded;
+        // Each slice was within the limit of samples. This checks the limit for all of them together.
         self.budget.hold(samples)?;
         self.budget.release(samples);
         let workers = EvalWorkers::for_bytes(memory.bytes());
         let value = on_workers(workers, move || Ok(exec::folded_matrix(series))).await?;
         memory.resize(value.size_bytes())?;
-        self.finish(Evaluation { value, memory, totals, step_samples: Vec::new(), preparation })
+        self.build_result(Evaluation { value, memory, totals, step_samples: Vec::new(), preparation })
     }
 
-    fn fragment(&self, is_for_clusters: bool) -> PushdownFragment {
+    /// Returns what all fragments of this query share. The tasks are filled in for each evaluator.
+    fn build_fragment(&self, is_for_clusters: bool) -> PushdownFragment {
         let PlannedQuery { engine, text, expr, plan, .. } = &self.query;
         let config = &engine.config;
         // Other clusters must return their errors before the deadline passes here.
-        let spare = if is_for_clusters { (self.timeout / 10).min(SPARE_MAX) } else { Duration::ZERO };
-        let timeout = self.timeout.saturating_sub(spare);
+        let margin =
+            if is_for_clusters { (self.timeout / 10).min(TIMEOUT_MARGIN_MAX) } else { Duration::ZERO };
+        let timeout = self.timeout.saturating_sub(margin);
         PushdownFragment {
             query: (*text).to_owned(),
             settings: FragmentSettings::from_config(config, plan.lookback_ms, plan.resolution),
@@ -210,7 +226,7 @@ impl QueryRun<'_> {
     }
 
     /// Reads the inputs of all steps, and executes the plan over them.
-    async fn execute(
+    async fn read_and_execute(
         &self,
         reader: PlanReader<'_>,
         budget: Arc<QueryBudget>,
@@ -220,19 +236,20 @@ impl QueryRun<'_> {
         let expr = Arc::clone(&self.query.expr);
         let config = Arc::clone(&self.query.engine.config);
         let counts_steps = self.query.options.count_steps;
-        let executed = on_workers(inputs.workers(&expr), move || {
-            let mut executed = exec::execute(&expr, inputs, &config, &budget, counts_steps)?;
+        let execution = on_workers(inputs.workers(&expr), move || {
+            let mut execution = exec::execute(&expr, inputs, &config, &budget, counts_steps)?;
             // The inputs are gone, so the value does not share its labels any more.
-            executed.memory.resize(executed.value.size_bytes())?;
-            Ok(executed)
+            execution.memory.resize(execution.value.size_bytes())?;
+            Ok(execution)
         });
-        let EvalResult { value, memory, annotations, measures } = executed.await?;
+        let EvalResult { value, memory, annotations, measures } = execution.await?;
         totals.annotations.extend(annotations);
         totals.add_stats(&measures.nodes);
         Ok(Evaluation { value, memory, totals, step_samples: measures.step_samples, preparation })
     }
 
-    fn finish(&self, evaluation: Evaluation) -> Result<QueryResult, QueryError> {
+    /// Checks the cost of the whole query, and adds statistics, warnings and the explanation to its value.
+    fn build_result(&self, evaluation: Evaluation) -> Result<QueryResult, QueryError> {
         let Evaluation { value, memory, totals, step_samples, preparation } = evaluation;
         let PlanTotals { mut warnings, annotations, pushdown, series, remote_samples_read, nodes, .. } =
             totals;
@@ -249,9 +266,9 @@ impl QueryRun<'_> {
         self.budget.within_cost(stats.series, stats.samples_read)?;
         warnings.sort();
         warnings.dedup();
-        let (notes, infos) = annotations.into_texts(text, engine.config.annotations_max);
-        warnings.extend(notes);
-        let explanation = options.explain.then(|| Box::new(self.explained().with_run(&nodes)));
+        let (evaluation_warnings, infos) = annotations.into_texts(text, engine.config.annotations_max);
+        warnings.extend(evaluation_warnings);
+        let explanation = options.explain.then(|| Box::new(self.explain().with_run(&nodes)));
         let memory = Arc::new(memory);
         Ok(QueryResult {
             value,

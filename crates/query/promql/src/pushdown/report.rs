@@ -33,7 +33,7 @@ impl PushdownRun {
     /// The owner name of parts that the engine evaluated itself, from raw samples.
     pub const HERE: &'static str = "here";
 
-    pub(super) fn take(&mut self, tasks: &[NodeTask], parts: &[PartialResult]) {
+    pub(super) fn record_results(&mut self, tasks: &[NodeTask], parts: &[PartialResult]) {
         self.nodes = tasks.iter().map(|task| (task.node.index(), task.first, task.steps)).collect();
         for part in parts {
             self.series = self.series.saturating_add(part.stats.series);

@@ -1,0 +1,39 @@
+//! Waits for the report of one member. A member that gives none becomes a warning, and does not fail the page.
+
+use std::time::Duration;
+
+use cluster::ClusterMember;
+use proto::connect::AddressError;
+use tonic::{Response, Status};
+
+/// How long a scraper or ruler may take to report its targets or rules.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Why a member gave no report.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReportError {
+    #[error("{}", service::chain(.0))]
+    Address(#[from] AddressError),
+    /// A scraper or ruler was too slow.
+    #[error("no answer within {} seconds", RESPONSE_TIMEOUT.as_secs())]
+    Timeout,
+    /// An ingester was too slow for the overview, which waits only this long.
+    #[error("no answer within {} s", .0.as_secs())]
+    OverviewTimeout(Duration),
+    #[error("{}", .0.message())]
+    Status(#[from] Status),
+}
+
+/// Waits for the response of a scraper or ruler.
+pub(super) async fn await_report<T>(
+    call: impl Future<Output = Result<Response<T>, Status>>,
+) -> Result<T, ReportError> {
+    let response = tokio::time::timeout(RESPONSE_TIMEOUT, call).await.map_err(|_| ReportError::Timeout)?;
+    Ok(response?.into_inner())
+}
+
+/// Returns the warning that a member's part of a response is missing.
+pub(super) fn describe_missing(member: &ClusterMember, error: &ReportError) -> String {
+    let location = format!("{} {} at {}", member.role, member.name, member.grpc_address);
+    format!("partial result: {location} does not answer: {error}")
+}
