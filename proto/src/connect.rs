@@ -45,13 +45,6 @@ pub struct AddressError {
     source: http::uri::InvalidUri,
 }
 
-/// For callers that show why a peer cannot be reached.
-impl From<AddressError> for String {
-    fn from(error: AddressError) -> Self {
-        service::chain(&error)
-    }
-}
-
 /// A call that did not reach its peer, or was interrupted.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
