@@ -42,10 +42,10 @@ pub(crate) fn remote_items(scraped: &AppendData) -> impl Iterator<Item = RemoteI
         let value = histogram.map_or(SampleValue::Float(sample.value), SampleValue::Histogram);
         let start_ms = wide.map_or(TimestampMs::ZERO, |wide| wide.start_ms);
         let what = RemoteValue::Sample { time_ms: sample.time_ms, start_ms, value };
-        RemoteItem { labels: sample.series.labels(), what }
+        RemoteItem { labels: sample.series.cached_labels(), what }
     });
     let exemplars = scraped.exemplars.iter().map(|exemplar| RemoteItem {
-        labels: exemplar.series.labels(),
+        labels: exemplar.series.cached_labels(),
         what: RemoteValue::Exemplar(exemplar.exemplar.clone()),
     });
     samples.chain(exemplars)

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::hash::BuildHasher;
 
 use hashbrown::DefaultHashBuilder;
-use model::MetricMetadata;
+use model::{MetricMetadata, MetricType};
 use scrape::ExpositionEntry;
 
 /// Maximum number of families with remembered metadata; beyond that, all are dropped and sent again.
@@ -14,13 +14,32 @@ const TEXT_BYTES_MAX: usize = 4096;
 
 #[derive(Default)]
 pub(crate) struct FamilyMetadata {
-    known: BTreeMap<String, MetricMetadata>,
+    known: BTreeMap<Box<str>, KnownFamily>,
     changed: HashSet<String>,
     /// Hashes of the metadata lines of the last scrape, in order: they rarely change.
     said: Vec<u64>,
     /// Number of metadata lines in the current scrape so far.
     at: usize,
     hasher: DefaultHashBuilder,
+}
+
+/// The metadata of a family without its name. Many families have only a series or two, so their size matters.
+#[derive(Clone, Default, PartialEq)]
+struct KnownFamily {
+    metric_type: MetricType,
+    help: Box<str>,
+    unit: Box<str>,
+}
+
+impl KnownFamily {
+    fn to_metadata(&self, family: &str) -> MetricMetadata {
+        MetricMetadata {
+            family: family.to_owned(),
+            metric_type: self.metric_type,
+            help: self.help.to_string(),
+            unit: self.unit.to_string(),
+        }
+    }
 }
 
 impl FamilyMetadata {
@@ -58,16 +77,15 @@ impl FamilyMetadata {
         if self.known.len() >= FAMILIES_MAX && !self.known.contains_key(family) {
             self.forget();
         }
-        let known = self.known.entry(family.to_owned()).or_default();
-        let before = known.clone();
-        family.clone_into(&mut known.family);
+        let before = self.known.get(family).cloned();
+        let known = self.known.entry(family.into()).or_default();
         match entry {
             ExpositionEntry::Type { metric_type, .. } => known.metric_type = *metric_type,
-            ExpositionEntry::Help { help, .. } => help.as_ref().clone_into(&mut known.help),
-            ExpositionEntry::Unit { unit, .. } => (*unit).clone_into(&mut known.unit),
+            ExpositionEntry::Help { help, .. } => known.help = Box::from(&**help),
+            ExpositionEntry::Unit { unit, .. } => known.unit = Box::from(*unit),
             ExpositionEntry::Comment | ExpositionEntry::Sample(_) => {}
         }
-        if *known != before {
+        if before.is_none_or(|before| before != *known) {
             self.changed.insert(family.to_owned());
         }
     }
@@ -75,13 +93,17 @@ impl FamilyMetadata {
     /// Returns the metadata that changed since the last call.
     pub(crate) fn take_changed(&mut self) -> Vec<MetricMetadata> {
         self.said.truncate(self.at);
-        let known = &self.known;
-        self.changed.drain().filter_map(|family| known.get(&family).cloned()).collect()
+        // Draining would keep the room for all families, which only the first scrape needs.
+        let changed = std::mem::take(&mut self.changed);
+        changed
+            .iter()
+            .filter_map(|family| Some(self.known.get(family.as_str())?.to_metadata(family)))
+            .collect()
     }
 
     /// Returns the metadata of all families, ordered by name.
     pub(crate) fn all(&self) -> Vec<MetricMetadata> {
-        self.known.values().cloned().collect()
+        self.known.iter().map(|(family, known)| known.to_metadata(family)).collect()
     }
 
     /// Drops everything, so that it is sent again.

@@ -133,7 +133,7 @@ impl<'a> BodyReader<'a> {
         let part = if parser.is_beside_native() { None } else { self.part(&labels)? };
         let series = match part {
             Some(_) if !self.target.histograms.always_classic => None,
-            _ => series_labels(labels, self.target)?.map(SeriesHandle::new),
+            _ => self.make_handle(labels, key)?,
         };
         if self.is_full() {
             self.counts.scraped += 1;
@@ -142,6 +142,16 @@ impl<'a> BodyReader<'a> {
         }
         self.counts.added += u64::from(series.is_some());
         Ok(Some(self.known.series.insert(key, LineSeries { series, part })))
+    }
+
+    /// Makes the handle of a new series from its exposed labels; `None` if metric relabelling drops it.
+    fn make_handle(
+        &self,
+        exposed: LabelSetBuilder,
+        key: &[u8],
+    ) -> Result<Option<SeriesHandle>, ScraperError> {
+        let labels = series_labels(exposed, self.target)?;
+        Ok(labels.map(|labels| SeriesHandle::scraped(&labels, key, &self.target.labels)))
     }
 
     /// Returns which part of a converted histogram a new series is, if any.
@@ -156,7 +166,7 @@ impl<'a> BodyReader<'a> {
         let whole = match self.conversion.present(&key) {
             Some(whole) => whole.clone(),
             None => {
-                let series = series_labels(labels, self.target)?.map(SeriesHandle::new);
+                let series = self.make_handle(labels, &key)?;
                 Arc::new(ConvertedSeries { key, series })
             }
         };
@@ -172,8 +182,7 @@ impl<'a> BodyReader<'a> {
         let job = &self.target.job;
         let time_ms = sample.time_ms.filter(|_| job.honor_timestamps);
         let is_timed = time_ms.is_some() && !job.track_timestamps_staleness;
-        let (meaning, occurrence) = self.known.series.touch(line, is_timed);
-        let LineSeries { series, part } = meaning.clone();
+        let (LineSeries { series, part }, occurrence) = self.known.series.touch(line, is_timed);
         // Counted here, since those of a converted histogram pile up before it is pushed.
         if !exemplars.is_empty() && (series.is_some() || part.is_some()) {
             self.take_value_bytes(exemplar_bytes(&exemplars))?;
@@ -354,5 +363,19 @@ mod tests {
                 "{read:?} {body}"
             );
         }
+    }
+
+    #[test]
+    fn a_series_is_kept_once() {
+        let (target, mut known) = target();
+        let mut reader = BodyReader::new(&target, TimestampMs(1), &mut known);
+        reader.read(ExpositionFormat::OpenMetrics2, b"m{job=\"own\"} 1\n# EOF\n").expect("a valid body");
+        let series = reader.collected.samples.remove(0).series;
+        assert_eq!(series.labels().to_string(), r#"m{exported_job="own", instance="t:1", job="j"}"#);
+        assert!(series.labels().unshared_bytes() > 0, "nothing keeps the whole labels");
+        known.series.end_good();
+        known.series.begin();
+        let (_, key) = known.series.expected().expect("the line is cached");
+        assert!(std::ptr::eq(key, series.key()), "the cache has no copy of the key");
     }
 }

@@ -7,7 +7,10 @@
 //! series gets one staleness marker if the next successful scrape lacks it, or if a scrape fails. As in Prometheus,
 //! series with their own timestamps get no marker, unless the job tracks them.
 //!
-//! Memory is proportional to the last successful body: other lines are dropped.
+//! Memory is proportional to the last successful body: other lines are dropped. Keys are compared byte by byte, so two series are
+//! never confused.
+
+mod content;
 
 use std::collections::HashSet;
 use std::hash::BuildHasher;
@@ -17,13 +20,16 @@ use hashbrown::{DefaultHashBuilder, HashTable};
 use scrape::SampleExemplar;
 use writer::SeriesHandle;
 
-use crate::conversion::HistogramPart;
+use self::content::LineContent;
+pub(crate) use self::content::LineSeries;
 use crate::series_room::{SeriesRoom, SeriesShare};
 
 /// Marks a line that no scrape has seen.
 const NEVER: u32 = 0;
 /// Minimum number of free entries before the lines are compacted.
 const FREE_MIN: usize = 64;
+/// The list of lines grows by one in this many. Doubling would leave a quarter of it unused on average.
+const GROWTH_SHARE: usize = 8;
 /// The size of a line without its texts: the line itself, its index entry, and the handle of its series.
 const LINE_BYTES: usize = 256;
 
@@ -35,7 +41,7 @@ pub(crate) struct LineId(u32);
 const NONE: LineId = LineId(u32::MAX);
 
 pub(crate) struct SeriesCache {
-    /// Lines in order of their first appearance; an empty key marks a free entry.
+    /// Lines in order of their first appearance.
     lines: Vec<CacheLine>,
     free: Vec<LineId>,
     index: HashTable<LineId>,
@@ -57,8 +63,7 @@ pub(crate) struct SeriesCache {
 }
 
 struct CacheLine {
-    key: Box<[u8]>,
-    meaning: LineSeries,
+    content: LineContent,
     next: LineId,
     seen: u32,
     /// Last scrape before the current one that had the line.
@@ -67,17 +72,6 @@ struct CacheLine {
     timed: bool,
     /// Hash of the last exemplars; 0 if there were none.
     exemplars: u64,
-    /// The line's share of the memory for series.
-    bytes: usize,
-}
-
-/// The series that a line belongs to.
-#[derive(Clone, Default)]
-pub(crate) struct LineSeries {
-    /// `None` if metric relabelling drops the series, or if it is only part of a converted histogram.
-    pub(crate) series: Option<SeriesHandle>,
-    /// Part of the converted histogram, if any.
-    pub(crate) part: Option<Arc<HistogramPart>>,
 }
 
 /// Whether a line occurred earlier in the same scrape.
@@ -128,7 +122,8 @@ impl SeriesCache {
     pub(crate) fn expected(&self) -> Option<(LineId, &[u8])> {
         let id = self.lines.get(self.last.0 as usize).map_or(self.first, |last| last.next);
         let line = self.lines.get(id.0 as usize)?;
-        (!line.key.is_empty()).then_some((id, &*line.key))
+        let key = line.content.key();
+        (!key.is_empty()).then_some((id, key))
     }
 
     /// Finds a line by its key.
@@ -138,13 +133,13 @@ impl SeriesCache {
         {
             return Some(id);
         }
-        let is_it = |id: &LineId| *self.lines[id.0 as usize].key == *key;
+        let is_it = |id: &LineId| self.lines[id.0 as usize].content.key() == key;
         self.index.find(self.hasher.hash_one(key), is_it).copied()
     }
 
     /// Records that a line is present, and returns its series.
     #[inline]
-    pub(crate) fn touch(&mut self, id: LineId, timed: bool) -> (&LineSeries, LineOccurrence) {
+    pub(crate) fn touch(&mut self, id: LineId, timed: bool) -> (LineSeries, LineOccurrence) {
         match self.lines.get_mut(self.last.0 as usize) {
             Some(last) => last.next = id,
             None => self.first = id,
@@ -153,41 +148,37 @@ impl SeriesCache {
         let line = &mut self.lines[id.0 as usize];
         line.timed = timed;
         if line.seen == self.scrape {
-            return (&line.meaning, LineOccurrence::Again);
+            return (line.content.meaning(), LineOccurrence::Again);
         }
         (line.seen_before, line.seen) = (line.seen, self.scrape);
         self.touched += 1;
-        (&line.meaning, LineOccurrence::First)
+        (line.content.meaning(), LineOccurrence::First)
     }
 
     /// Adds a new line. It must still be touched.
     pub(crate) fn insert(&mut self, key: &[u8], meaning: LineSeries) -> LineId {
-        let labels_bytes = meaning.series.as_ref().map_or(0, |series| series.labels().as_bytes().len());
-        let bytes = LINE_BYTES + key.len() + labels_bytes;
-        self.share.take(bytes);
-        let line = CacheLine {
-            key: key.into(),
-            meaning,
-            next: NONE,
-            seen: NEVER,
-            seen_before: NEVER,
-            timed: false,
-            exemplars: 0,
-            bytes,
-        };
+        let content = LineContent::new(key, meaning);
+        self.share.take(budget_bytes(&content));
+        let line =
+            CacheLine { content, next: NONE, seen: NEVER, seen_before: NEVER, timed: false, exemplars: 0 };
         let id = match self.free.pop() {
             Some(id) => {
                 self.lines[id.0 as usize] = line;
                 id
             }
             None => {
+                if self.lines.len() == self.lines.capacity() {
+                    self.lines.reserve_exact(self.lines.len() / GROWTH_SHARE + 1);
+                }
                 self.lines.push(line);
                 LineId(self.lines.len() as u32 - 1)
             }
         };
         let lines = &self.lines;
         let hasher = &self.hasher;
-        self.index.insert_unique(hasher.hash_one(key), id, |id| hasher.hash_one(&*lines[id.0 as usize].key));
+        self.index.insert_unique(hasher.hash_one(key), id, |id| {
+            hasher.hash_one(lines[id.0 as usize].content.key())
+        });
         id
     }
 
@@ -200,7 +191,7 @@ impl SeriesCache {
             let marked = self.marked;
             self.forget(|line| {
                 if line.seen == good && !line.timed && !marked {
-                    vanished.extend(line.meaning.series.take());
+                    vanished.extend(line.content.series().cloned());
                 }
                 line.seen != scrape
             });
@@ -234,7 +225,7 @@ impl SeriesCache {
             return Vec::new();
         }
         let current = self.lines.iter().filter(|line| line.seen == self.good && !line.timed);
-        current.filter_map(|line| line.meaning.series.clone()).collect()
+        current.filter_map(|line| line.content.series().cloned()).collect()
     }
 
     /// Records the exemplars of a line and returns whether they changed: targets repeat them.
@@ -255,14 +246,14 @@ impl SeriesCache {
     fn forget(&mut self, mut is_gone: impl FnMut(&mut CacheLine) -> bool) {
         for at in 0..self.lines.len() {
             let line = &mut self.lines[at];
-            if line.key.is_empty() || !is_gone(line) {
+            if line.content.is_free() || !is_gone(line) {
                 continue;
             }
             let id = LineId(at as u32);
-            let entry = self.index.find_entry(self.hasher.hash_one(&*line.key), |known| *known == id);
+            let entry = self.index.find_entry(self.hasher.hash_one(line.content.key()), |known| *known == id);
             entry.expect("each line is in the index").remove();
-            self.share.give_back(line.bytes);
-            (line.key, line.meaning) = (Box::default(), LineSeries::default());
+            self.share.give_back(budget_bytes(&line.content));
+            line.content = LineContent::Free;
             self.free.push(id);
         }
         if self.free.len() > FREE_MIN.max(self.lines.len() / 2) {
@@ -273,11 +264,11 @@ impl SeriesCache {
     /// Compacts the lines, which frees memory.
     fn move_together(&mut self) {
         self.free = Vec::new();
-        self.lines.retain(|line| !line.key.is_empty());
+        self.lines.retain(|line| !line.content.is_free());
         self.lines.shrink_to_fit();
         let lines = &self.lines;
         let hasher = &self.hasher;
-        let hash = |id: &LineId| hasher.hash_one(&*lines[id.0 as usize].key);
+        let hash = |id: &LineId| hasher.hash_one(lines[id.0 as usize].content.key());
         self.index = HashTable::with_capacity(lines.len());
         for id in (0..lines.len() as u32).map(LineId) {
             self.index.insert_unique(hash(&id), id, hash);
@@ -291,11 +282,16 @@ impl SeriesCache {
     /// Removes series from `vanished` that another line of this scrape has, with the labels written differently.
     fn keep_written_otherwise(&self, vanished: &mut Vec<SeriesHandle>) {
         let gone: HashSet<u64> = vanished.iter().map(SeriesHandle::hash).collect();
-        let there = self.lines.iter().filter_map(|line| line.meaning.series.as_ref()).map(SeriesHandle::hash);
+        let there = self.lines.iter().filter_map(|line| line.content.series()).map(SeriesHandle::hash);
         let kept: HashSet<u64> = there.filter(|hash| gone.contains(hash)).collect();
         let mut reported = HashSet::new();
         vanished.retain(|series| !kept.contains(&series.hash()) && reported.insert(series.hash()));
     }
+}
+
+/// Returns a line's share of the memory for series. Its labels count in full, since a reload that adds `remote_write` unpacks them all.
+fn budget_bytes(content: &LineContent) -> usize {
+    LINE_BYTES + content.key().len() + content.series().map_or(0, SeriesHandle::labels_bytes)
 }
 
 #[cfg(test)]
@@ -309,7 +305,8 @@ mod tests {
     }
 
     fn series(name: &str) -> SeriesHandle {
-        SeriesHandle::new(LabelSet::from_pairs([("__name__", name.trim())]))
+        let labels = LabelSet::from_pairs([("__name__", name.trim())]);
+        SeriesHandle::scraped(&labels, name.as_bytes(), &LabelSet::empty())
     }
 
     /// Scrapes lines, `!` before a name for a timestamp of its own, and returns the marked series' names.
@@ -423,5 +420,13 @@ mod tests {
         assert_eq!(scrape(&mut cache, "s5,s7,new", true).len(), 998);
         assert_eq!((cache.len(), cache.lines.len()), (3, 3));
         assert_eq!(scrape(&mut cache, "s7,new", true), ["s5"]);
+    }
+
+    #[test]
+    fn a_line_takes_little_beside_its_handle() {
+        let mut cache = unlimited();
+        let many: Vec<String> = (0..1025).map(|number| format!("s{number}")).collect();
+        scrape(&mut cache, &many.join(","), true);
+        assert!(cache.lines.capacity() * size_of::<CacheLine>() <= 45 * many.len());
     }
 }

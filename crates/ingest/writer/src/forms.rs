@@ -19,7 +19,7 @@ use crate::parts::AppendData;
 pub(crate) struct StoredForm {
     /// Differs between forms, in this process; 0 if nothing is left out.
     pub(crate) id: u64,
-    omitted: Option<Arc<ExternalLabels>>,
+    pub(crate) omitted: Option<Arc<ExternalLabels>>,
 }
 
 impl StoredForm {

@@ -5,9 +5,11 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use model::{Exemplar, FloatHistogram, LabelSet, SeriesRef, ShardId, TimestampMs};
 use parking_lot::Mutex;
+use selection::ExternalLabels;
 use storage::SeriesLabels;
 
 use crate::forms::StoredForm;
+use crate::packed_labels::PackedLabels;
 
 /// Handle of a series for writers. Cheap to clone; all clones share the reference once it is known.
 ///
@@ -15,20 +17,40 @@ use crate::forms::StoredForm;
 #[derive(Clone)]
 pub struct SeriesHandle(Arc<HandleInner>);
 
+/// A scraper holds one for each series, so a test keeps it from growing.
 struct HandleInner {
-    labels: SeriesLabels,
+    labels: HandleLabels,
     /// What is left out of `labels`. It never changes, so that labels and hash always agree.
-    form: StoredForm,
+    omitted: Option<Arc<ExternalLabels>>,
     hash: u64,
     /// The id of the last form that was found to leave the labels as they are.
     unaltered_by: AtomicU64,
-    /// The handle of this series in the last form that altered it.
-    altered: Mutex<Option<SeriesHandle>>,
     /// Whether the series was stored in another form before, and limits must let it pass.
     is_renamed: AtomicBool,
-    location: Mutex<Option<SeriesLocation>>,
-    /// The value of `ControlState::recoveries` for which `location` holds.
+    state: Mutex<HandleState>,
+    /// The value of `ControlState::recoveries` for which the location holds.
     recoveries: AtomicU32,
+}
+
+enum HandleLabels {
+    Whole(SeriesLabels),
+    Packed(PackedLabels),
+}
+
+struct HandleState {
+    shard: Option<ShardId>,
+    /// Has no meaning without a shard. One `Option` around both would take another word.
+    reference: SeriesRef,
+    derived: Option<Box<DerivedValues>>,
+}
+
+/// What was computed from the labels and is needed again. Most series have none of it.
+#[derive(Default)]
+struct DerivedValues {
+    /// The id of the last form that altered this series, and its handle in that form.
+    altered: Option<(u64, SeriesHandle)>,
+    /// The result of [`SeriesHandle::cached_labels`].
+    labels: Option<LabelSet>,
 }
 
 /// Shard of a series, and the reference within that shard.
@@ -41,6 +63,14 @@ impl SeriesHandle {
         Self::with_location(SeriesLabels::Set(labels), StoredForm::default(), hash, None, 0)
     }
 
+    /// Creates the handle of a scraped series, which also holds its key: its text in the target's response.
+    ///
+    /// Whatever the labels have in common with the key, or with the labels of the target, is kept only once.
+    pub fn scraped(labels: &LabelSet, key: &[u8], target: &LabelSet) -> Self {
+        let packed = HandleLabels::Packed(PackedLabels::pack(labels, key, target));
+        Self::build(packed, StoredForm::default(), labels.stable_hash(), None, 0)
+    }
+
     /// Creates a handle from valid labels with the known stable hash of their form.
     pub(crate) fn with_location(
         labels: SeriesLabels,
@@ -49,29 +79,66 @@ impl SeriesHandle {
         location: Option<SeriesLocation>,
         recoveries: u32,
     ) -> Self {
+        Self::build(HandleLabels::Whole(labels), form, hash, location, recoveries)
+    }
+
+    fn build(
+        labels: HandleLabels,
+        form: StoredForm,
+        hash: u64,
+        location: Option<SeriesLocation>,
+        recoveries: u32,
+    ) -> Self {
+        let mut state = HandleState { shard: None, reference: SeriesRef(0), derived: None };
+        state.set_location(location);
         Self(Arc::new(HandleInner {
             labels,
             unaltered_by: AtomicU64::new(form.id),
-            form,
+            omitted: form.omitted,
             hash,
-            altered: Mutex::new(None),
             is_renamed: AtomicBool::new(false),
-            location: Mutex::new(location),
+            state: Mutex::new(state),
             recoveries: AtomicU32::new(recoveries),
         }))
     }
 
-    /// Returns the labels.
+    /// Returns the key of a [scraped](Self::scraped) series. That of any other series is empty.
+    #[inline]
+    pub fn key(&self) -> &[u8] {
+        match &self.0.labels {
+            HandleLabels::Whole(_) => &[],
+            HandleLabels::Packed(packed) => packed.key(),
+        }
+    }
+
+    /// Returns the labels. Those of a scraped or pushed series are built each time.
     pub fn labels(&self) -> LabelSet {
-        let labels = self.0.labels.decode();
-        self.0.form.apply(
-            labels.expect("labels of a handle were decoded before it was made, or have the bytes of such"),
-        )
+        let labels = self.original_labels();
+        match &self.0.omitted {
+            Some(omitted) => omitted.canonical(&labels),
+            None => labels,
+        }
+    }
+
+    /// Returns the labels and keeps them in the handle, for callers that need them with every sample.
+    pub fn cached_labels(&self) -> LabelSet {
+        let mut state = self.0.state.lock();
+        state.derived.get_or_insert_default().labels.get_or_insert_with(|| self.labels()).clone()
+    }
+
+    /// Returns the labels that the series had before it got its form.
+    fn original_labels(&self) -> LabelSet {
+        match &self.0.labels {
+            HandleLabels::Whole(labels) => labels
+                .decode()
+                .expect("labels of a handle were decoded before it was made, or have the bytes of such"),
+            HandleLabels::Packed(packed) => packed.unpack(),
+        }
     }
 
     /// Returns whether the series had a label before it got its form.
     pub(crate) fn was_sent_with(&self, (name, value): &(String, String)) -> bool {
-        self.0.labels.decode().is_ok_and(|labels| labels.get(name) == value)
+        self.original_labels().get(name) == value
     }
 
     /// Returns the handle of this series in a form; `None` if it is this one. Reads the labels once for each form.
@@ -79,9 +146,10 @@ impl SeriesHandle {
         if self.0.unaltered_by.load(Ordering::Relaxed) == form.id {
             return None;
         }
-        let mut altered = self.0.altered.lock();
-        if altered.as_ref().is_some_and(|altered| altered.0.form.id == form.id) {
-            return altered.clone();
+        let mut state = self.0.state.lock();
+        let altered = state.derived.as_ref().and_then(|derived| derived.altered.as_ref());
+        if let Some((_, handle)) = altered.filter(|(form_id, _)| *form_id == form.id) {
+            return Some(handle.clone());
         }
         let labels = self.labels();
         let stored = form.apply(labels.clone());
@@ -91,8 +159,9 @@ impl SeriesHandle {
         }
         let handle =
             Self::with_location(SeriesLabels::Set(labels), form.clone(), stored.stable_hash(), None, 0);
-        handle.set_renamed(altered.as_ref().unwrap_or(self).is_kept());
-        Some(altered.insert(handle).clone())
+        handle.set_renamed(altered.map_or(state.shard.is_some(), |(_, earlier)| earlier.is_kept()));
+        state.derived.get_or_insert_default().altered = Some((form.id, handle.clone()));
+        Some(handle)
     }
 
     /// Returns whether the series was stored in another form, and has not been stored in this one yet.
@@ -105,9 +174,12 @@ impl SeriesHandle {
         self.0.is_renamed.store(is_renamed, Ordering::Relaxed);
     }
 
-    /// Returns how many bytes the labels take.
-    pub(crate) fn labels_bytes(&self) -> usize {
-        self.0.labels.size_bytes()
+    /// Returns how many bytes the labels take when they are not packed.
+    pub fn labels_bytes(&self) -> usize {
+        match &self.0.labels {
+            HandleLabels::Whole(labels) => labels.size_bytes(),
+            HandleLabels::Packed(packed) => packed.unpacked_bytes(),
+        }
     }
 
     /// Returns the labels' stable hash.
@@ -128,12 +200,13 @@ impl SeriesHandle {
 
     /// Returns where the series is stored, if known.
     pub(crate) fn location(&self) -> Option<SeriesLocation> {
-        *self.0.location.lock()
+        let state = self.0.state.lock();
+        Some((state.shard?, state.reference))
     }
 
     /// Sets or clears where the series is stored.
     pub(crate) fn set_location(&self, location: Option<SeriesLocation>) {
-        *self.0.location.lock() = location;
+        self.0.state.lock().set_location(location);
         if location.is_some() {
             self.set_renamed(false);
         }
@@ -150,6 +223,13 @@ impl SeriesHandle {
     /// Returns whether both are clones of the same handle.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl HandleState {
+    fn set_location(&mut self, location: Option<SeriesLocation>) {
+        self.shard = location.map(|(shard, _)| shard);
+        self.reference = location.map_or(SeriesRef(0), |(_, reference)| reference);
     }
 }
 
@@ -204,8 +284,6 @@ impl HandleSample {
 
 #[cfg(test)]
 mod tests {
-    use selection::ExternalLabels;
-
     use super::*;
 
     #[test]
@@ -214,7 +292,8 @@ mod tests {
             StoredForm::without(ExternalLabels::new(&[("cluster".to_owned(), value.to_owned())].into()))
         };
         let plain = LabelSet::from_pairs([("__name__", "up")]);
-        let scraped = || SeriesHandle::new(LabelSet::from_pairs([("__name__", "up"), ("cluster", "eu")]));
+        let target = LabelSet::from_pairs([("cluster", "eu")]);
+        let scraped = || SeriesHandle::scraped(&plain.with_defaults(&target), b"up", &target);
         assert!(!scraped().in_form(&form("eu")).expect("it has that label").is_renamed());
         let handle = scraped();
         assert!(handle.in_form(&form("us")).is_none());
@@ -227,5 +306,19 @@ mod tests {
             handle.in_form(&form("eu")).is_some_and(|again| again.is_same(&stored) && !again.is_renamed())
         );
         assert!(handle.in_form(&StoredForm::default()).is_none());
+    }
+
+    #[test]
+    fn a_handle_with_its_reference_counts_takes_128_bytes() {
+        assert_eq!(size_of::<HandleInner>() + 2 * size_of::<usize>(), 128);
+    }
+
+    #[test]
+    fn whole_labels_are_kept_only_on_request() {
+        let labels = LabelSet::from_pairs([("__name__", "up")]);
+        let handle = SeriesHandle::scraped(&labels, b"up", &LabelSet::empty());
+        assert!(handle.labels().unshared_bytes() > 0);
+        assert_eq!(handle.cached_labels().unshared_bytes(), 0);
+        assert_eq!((handle.hash(), handle.cached_labels()), (labels.stable_hash(), labels));
     }
 }

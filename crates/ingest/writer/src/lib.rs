@@ -1,6 +1,6 @@
 //! Divides samples among shards, and sends them to their leaders. Ingesters, scrapers and rulers all write through it.
 //!
-//! 1. Each series has a [`SeriesHandle`], which remembers its reference in its shard. A scraper keeps its handles; `push` finds
+//! 1. Each series has a [`SeriesHandle`], which remembers its reference in its shard. A scraper keeps its handles, with `packed_labels`; `push` finds
 //!    those of pushed series among the `known` ones. `forms` leaves the cluster's own labels out.
 //! 2. [`divide`] splits the samples into parts, by the shard map.
 //! 3. [`ShardWriter`] turns parts into a batch (`encode`), and `send` delivers it to the shard's leader over an `append_stream`.
@@ -17,6 +17,7 @@ mod forms;
 mod handle;
 mod known;
 mod moved;
+mod packed_labels;
 mod parts;
 mod push;
 mod refusals;

@@ -1,0 +1,69 @@
+//! The key and the series of a cached line. The usual line is only a handle, which holds both.
+
+use std::sync::Arc;
+
+use writer::SeriesHandle;
+
+use crate::conversion::HistogramPart;
+
+/// The series that a line belongs to.
+#[derive(Clone, Default)]
+pub(crate) struct LineSeries {
+    /// `None` if metric relabelling drops the series, or if it is only part of a converted histogram.
+    pub(crate) series: Option<SeriesHandle>,
+    /// Part of the converted histogram, if any.
+    pub(crate) part: Option<Arc<HistogramPart>>,
+}
+
+pub(super) enum LineContent {
+    /// The entry can be used for another line.
+    Free,
+    /// A series whose handle has the line's key.
+    Series(SeriesHandle),
+    /// A line that is dropped, or that belongs to a converted histogram.
+    Other(Box<OtherLine>),
+}
+
+pub(super) struct OtherLine {
+    key: Box<[u8]>,
+    meaning: LineSeries,
+}
+
+impl LineContent {
+    pub(super) fn new(key: &[u8], meaning: LineSeries) -> Self {
+        match meaning {
+            LineSeries { series: Some(series), part: None } if series.key() == key => Self::Series(series),
+            meaning => Self::Other(Box::new(OtherLine { key: key.into(), meaning })),
+        }
+    }
+
+    pub(super) fn is_free(&self) -> bool {
+        matches!(self, Self::Free)
+    }
+
+    #[inline]
+    pub(super) fn key(&self) -> &[u8] {
+        match self {
+            Self::Free => &[],
+            Self::Series(series) => series.key(),
+            Self::Other(other) => &other.key,
+        }
+    }
+
+    pub(super) fn series(&self) -> Option<&SeriesHandle> {
+        match self {
+            Self::Free => None,
+            Self::Series(series) => Some(series),
+            Self::Other(other) => other.meaning.series.as_ref(),
+        }
+    }
+
+    #[inline]
+    pub(super) fn meaning(&self) -> LineSeries {
+        match self {
+            Self::Free => LineSeries::default(),
+            Self::Series(series) => LineSeries { series: Some(series.clone()), part: None },
+            Self::Other(other) => other.meaning.clone(),
+        }
+    }
+}
