@@ -1,5 +1,6 @@
 //! The querier, against ingesters and gateways.
 
+mod change_requests;
 mod deletes;
 mod fan_out;
 mod replicas;

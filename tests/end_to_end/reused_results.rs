@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use crate::harness::{ApiClient, NornProcess, RemoteWriter, free_ports, now_ms, series, until};
+use crate::harness::{ApiClient, NornProcess, RemoteWriter, free_ports, norn_command, now_ms, series, until};
 
 const WINDOW_MS: i64 = 20_000;
 const SCRAPE_MS: i64 = 2000;
@@ -120,5 +120,27 @@ async fn a_late_sample_costs_only_the_results_that_may_read_it() {
             panel(&api, query, end_ms, &[("nocache", "1")]).await["result"],
             "{query}"
         );
+    }
+}
+
+#[tokio::test]
+async fn by_default_only_large_graphs_are_cached() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let address = format!("127.0.0.1:{}", free_ports(1));
+    let mut command = norn_command();
+    command.args(["standalone", "--data.dir=data", &format!("--web.listen-address={address}")]);
+    let mut norn = NornProcess::spawn(dir.path(), "standalone", &address, command);
+    norn.ready().await;
+    let api = norn.api();
+    let remote = RemoteWriter::new(&address);
+    let end_ms = now_ms();
+    for time_ms in (end_ms - 2 * WINDOW_MS..end_ms).step_by(SCRAPE_MS as usize) {
+        write(&remote, time_ms, 0..1000).await;
+    }
+    for (query, is_reused) in [("sum(requests_total{pod=\"1\"})", false), ("sum(requests_total)", true)] {
+        let first = panel(&api, query, end_ms, &[]).await;
+        let second = panel(&api, query, end_ms, &[("explain", "true")]).await;
+        assert_eq!(second["explain"].get("cachedSteps").is_some(), is_reused, "{query}");
+        assert_eq!(second["result"], first["result"], "{query}");
     }
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tests::pki::TestAuthority;
 
 use crate::fault::{BUCKET, PROMETHEUS_PAIR, ROLES, Site};
-use crate::harness::free_ports;
+use crate::harness::{CACHE_ALL_GRAPHS, free_ports};
 
 /// The Prometheus that gives the reference answers at the end.
 pub(crate) const REFERENCE: &str = "reference";
@@ -144,6 +144,7 @@ impl Configuration<'_> {
         let mut command = Command::new(&self.programs.norn);
         command.arg(role).arg(format!("--config.file={}/{name}.yml", self.dir.display()));
         command.arg(format!("--query.max-concurrency={QUERY_PERMITS}"));
+        command.arg(CACHE_ALL_GRAPHS);
         command.args(["--web.enable-lifecycle", "--web.enable-admin-api"]);
         command
     }

@@ -25,7 +25,7 @@ pub use inbox::{DISK_ALARM, InboxBehaviour, ReceivedRequest, WebhookInbox, time_
 pub use load::SteadyLoad;
 pub use local_cluster::{ListedProcess, LocalCluster, NO_SCRAPES};
 pub use ports::free_ports;
-pub use process::{NornProcess, RefusedStart, send_signal};
+pub use process::{CACHE_ALL_GRAPHS, NornProcess, RefusedStart, send_signal};
 pub use recovered::{SHIP_EACH_SECOND, recover_bucket};
 pub use remote::{RemoteWriter, WrittenSeries, request, series};
 pub use seeded_random::{RandomNumbers, choose_seed};

@@ -6,8 +6,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use model::{ShardId, TimeRange, TimestampMs};
 use proto::connect::Channel;
+use proto::store::scope::Of;
 use proto::store::store_client::StoreClient;
-use proto::store::{ChangeMark, ChangesRequest, Consistency, ShardChanges};
+use proto::store::{ChangeMark, ChangesRequest, Consistency, Scope, ShardChanges};
 use storage::DataMark;
 use tokio::time::{Instant, timeout_at};
 
@@ -56,16 +57,12 @@ impl DataNodes {
         timeout: Duration,
     ) -> Vec<ShardChanges> {
         let deadline = Instant::now() + timeout;
-        let mut since = Vec::with_capacity(mark.shards.len());
-        for (shard, mark) in &mark.shards {
-            since.push(ChangeMark { shard: shard.0, memory: mark.memory, count: mark.count });
-        }
-        let request = ChangesRequest { scope: None, since, metrics };
         // Stale reads are not accepted.
         let reads = HeadReads::new(Duration::ZERO);
         let options = ViewOptions { reads: &reads, ..options };
         let groups = self.group_by_leader(heads, |_| ());
-        let calls = groups.iter().map(|group| self.fetch_node_changes(options, group, &request, deadline));
+        let calls =
+            groups.iter().map(|group| self.fetch_node_changes(options, group, mark, &metrics, deadline));
         join_all(calls).await.concat()
     }
 
@@ -74,11 +71,13 @@ impl DataNodes {
         &self,
         options: ViewOptions<'_>,
         NodeHeads { leader, heads }: &NodeHeads,
-        request: &ChangesRequest,
+        mark: &DataMark,
+        metrics: &[String],
         deadline: Instant,
     ) -> Vec<ShardChanges> {
-        let call = |mut client: StoreClient<Channel>, scope| {
-            let request = ChangesRequest { scope: Some(scope), ..request.clone() };
+        let call = |mut client: StoreClient<Channel>, scope: Scope| {
+            let since = select_marks(mark, &scope);
+            let request = ChangesRequest { scope: Some(scope), since, metrics: metrics.to_vec() };
             async move { Ok((in_time(client.changes(request)).await?.into_inner().shards, Vec::new())) }
         };
         if let Some(leader) = leader {
@@ -96,4 +95,20 @@ impl DataNodes {
         }
         responses
     }
+}
+
+/// Returns the marks of a request's own shards. With all marks in each request, a query's bytes would grow with the square of the cluster.
+fn select_marks(mark: &DataMark, scope: &Scope) -> Vec<ChangeMark> {
+    let shards = match &scope.of {
+        Some(Of::Shard(one)) => std::slice::from_ref(one),
+        Some(Of::Shards(several)) => several.shards.as_slice(),
+        Some(Of::Blocks(_)) | None => &[],
+    };
+    let mut marks = Vec::with_capacity(shards.len());
+    for shard in shards.iter().map(|scope| scope.shard) {
+        if let Some(known) = mark.shards.get(&ShardId(shard)) {
+            marks.push(ChangeMark { shard, memory: known.memory, count: known.count });
+        }
+    }
+    marks
 }

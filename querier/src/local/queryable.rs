@@ -63,6 +63,13 @@ impl ClusterView {
     }
 }
 
+/// Returns the shortest range that includes those of all selects.
+fn covering_range(selects: &[SelectRequest]) -> TimeRange {
+    let start = selects.iter().map(|select| select.range.start).min().unwrap_or(TimeRange::ALL.start);
+    let end = selects.iter().map(|select| select.range.end).max().unwrap_or(TimeRange::ALL.end);
+    TimeRange::new(start, end)
+}
+
 #[async_trait]
 impl Queryable for ClusterView {
     async fn select(&self, request: &SelectRequest, memory: &QueryMemory) -> Result<SeriesSet, StorageError> {
@@ -76,6 +83,11 @@ impl Queryable for ClusterView {
 
     async fn changes(&self, since: &DataMark, selects: &[SelectRequest]) -> Option<DataChanges> {
         changes::since(self, since, selects).await
+    }
+
+    fn count_leaders(&self, selects: &[SelectRequest]) -> Option<usize> {
+        let plan = self.plan(covering_range(selects)).ok().filter(|plan| plan.blocks.is_empty())?;
+        Some(self.data_nodes.group_by_leader(&plan.heads, |_| ()).len())
     }
 
     async fn cardinality(&self, entries_max: usize) -> Result<SeriesCardinality, StorageError> {
@@ -98,9 +110,7 @@ impl Queryable for ClusterView {
     }
 
     fn partitions_of(&self, selects: &[SelectRequest]) -> Vec<SeriesPartition> {
-        let start = selects.iter().map(|select| select.range.start).min().unwrap_or(TimeRange::ALL.start);
-        let end = selects.iter().map(|select| select.range.end).max().unwrap_or(TimeRange::ALL.end);
-        pushdown::partition_series(self, TimeRange::new(start, end))
+        pushdown::partition_series(self, covering_range(selects))
     }
 
     fn reads(&self) -> Vec<ShardRead> {

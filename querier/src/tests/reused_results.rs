@@ -85,6 +85,7 @@ impl World {
             slice_ms: if has_tiny_slices { Some(2 * 3_600_000) } else { usual.slice_ms },
             slice_bytes: if has_tiny_slices { 1 } else { usual.slice_bytes },
             result_cache_bytes_max: 1 << 20,
+            result_cache_samples_min: 0,
             summary_cache_bytes_max: 1 << 20,
             ..usual
         };

@@ -11,6 +11,8 @@ use crate::harness::{ApiClient, BinaryRelease, norn_command, recovered, until};
 
 /// How much of a log is printed when a test fails.
 const LOG_LINES: usize = 60;
+/// Tests have so little data that their graphs would bypass the result cache. [`NornProcess::start`] therefore gives queriers this flag.
+pub const CACHE_ALL_GRAPHS: &str = "--query.result-cache-min-samples=0";
 
 /// A running process; killed when dropped.
 pub struct NornProcess {
@@ -43,7 +45,13 @@ impl NornProcess {
         arguments: &[String],
     ) -> Self {
         let mut command = release.command();
-        command.args(arguments);
+        // A command that the launcher printed has the flag already, and earlier releases do not know it.
+        command.args(arguments.iter().filter(|argument| *argument != CACHE_ALL_GRAPHS));
+        let has_querier =
+            matches!(arguments.first().map(String::as_str), Some("standalone" | "cluster" | "querier"));
+        if has_querier && matches!(release, BinaryRelease::Today) {
+            command.arg(CACHE_ALL_GRAPHS);
+        }
         Self::spawn(dir, name, address, command)
     }
 

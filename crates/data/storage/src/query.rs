@@ -253,6 +253,12 @@ pub trait Queryable: Send + Sync {
         None
     }
 
+    /// Returns how many leaders of shards answer these selectors, without asking any. Returns `None` if the selectors may read more
+    /// than the heads of the local cluster.
+    fn count_leaders(&self, _selects: &[SelectRequest]) -> Option<usize> {
+        None
+    }
+
     /// Returns each cluster's part in a query with these selectors; empty if there is only one cluster.
     fn cluster_reads(&self, _selects: &[SelectRequest]) -> Vec<ClusterRead> {
         Vec::new()

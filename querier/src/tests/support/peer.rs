@@ -97,6 +97,8 @@ pub(crate) struct TestPeer {
     pub(crate) calls: AtomicUsize,
     /// The changes of each shard, in their order.
     pub(crate) changes: Mutex<BTreeMap<u32, Vec<PeerChange>>>,
+    /// The shards of the marks in each request for changes that it answered.
+    pub(crate) received_marks: Mutex<Vec<Vec<u32>>>,
     /// How many times it was restarted, which resets its count of changes.
     pub(crate) restarts: AtomicUsize,
     /// Whether it evaluates only canonical series and reports no forms, as release 0.3.0 does.
@@ -454,6 +456,7 @@ impl Store for TestPeer {
         let ChangesRequest { scope, since, metrics } = request.into_inner();
         let served = self.served(scope.as_ref());
         self.parts(scope)?;
+        self.received_marks.lock().push(since.iter().map(|mark| mark.shard).collect());
         let changes = self.changes.lock();
         let memory = self.restarts.load(Ordering::Relaxed) as u64;
         let reported = |Served { shard, .. }: Served| {

@@ -205,6 +205,9 @@ pub(crate) struct QueryFlags {
     /// Memory that a slice of a long range should take; tests make it tiny
     #[arg(long = "query.slice-size", value_parser = size_bytes, hide = true)]
     pub(crate) slice_bytes: Option<u64>,
+    /// Samples for each leader below which a graph bypasses the result cache; tests make it 0
+    #[arg(long = "query.result-cache-min-samples", hide = true)]
+    pub(crate) result_cache_samples_min: Option<u64>,
 }
 
 impl QueryFlags {
@@ -229,6 +232,7 @@ impl QueryFlags {
             ("query.max-memory-bytes", self.memory_bytes_max),
             ("query.max-total-memory-bytes", self.memory_bytes_total_max),
             ("query.slice-size", self.slice_bytes),
+            ("query.result-cache-min-samples", self.result_cache_samples_min),
         ];
         arguments.extend(self.slice_duration.map(|length| format!("--query.slice-duration={}", ms(length))));
         arguments.extend(self.auto_downsampling.then(|| "--query.auto-downsampling".to_owned()));

@@ -167,6 +167,10 @@ impl Queryable for ScopedView {
         self.all.changes(since, selects).await
     }
 
+    fn count_leaders(&self, selects: &[SelectRequest]) -> Option<usize> {
+        self.all.count_leaders(selects)
+    }
+
     fn cluster_reads(&self, selects: &[SelectRequest]) -> Vec<ClusterRead> {
         self.all.cluster_reads(selects)
     }

@@ -41,6 +41,9 @@ pub struct EngineConfig {
     pub auto_downsampling: bool,
     /// Size of the cache of range query results, in bytes; 0 disables it.
     pub result_cache_bytes_max: u64,
+    /// A range query over heads alone bypasses that cache if it takes fewer samples than this for each leader. The default costs a
+    /// leader about as much as the request for its changes.
+    pub result_cache_samples_min: u64,
     /// Size of the cache of the summaries of long windows, in bytes; 0 disables it.
     pub summary_cache_bytes_max: u64,
     /// The length of the first slice of a long range, in milliseconds; the other lengths of slices follow from it. `None` reads every
@@ -75,6 +78,7 @@ impl Default for EngineConfig {
             pushdown: true,
             auto_downsampling: false,
             result_cache_bytes_max: 0,
+            result_cache_samples_min: 10_000,
             summary_cache_bytes_max: 0,
             slice_ms: Some(24 * 3_600_000),
             slice_bytes: 8 << 20,

@@ -8,6 +8,9 @@
 //!    own.
 //! 4. Both are joined, and kept ([`results`]) with the mark from step 2: later changes are checked next time.
 //!
+//! Step 2 is a round trip to every leader, which costs more than a small query saves. For such a query the cache only notes that it was
+//! cheap, and it is evaluated in full until it no longer is.
+//!
 //! Invariant: the result is that of an evaluation of all steps, its warnings and infos included. Annotations belong
 //! to a whole evaluation, so steps are reused only when evaluating the other steps produced the same ones.
 
@@ -20,7 +23,7 @@ use model::{TimeRange, TimestampMs};
 use storage::{DataMark, ReadBy};
 
 pub(crate) use self::results::ResultCache;
-use self::results::{CachedResult, ResultKey, joined, size_bytes};
+use self::results::{CacheEntry, CachedResult, ResultKey, joined, size_bytes};
 use super::{PlannedQuery, on_pool};
 use crate::error::QueryError;
 use crate::plan::StepGrid;
@@ -53,7 +56,13 @@ pub(super) async fn run(query: PlannedQuery<'_>) -> Result<QueryResult, QueryErr
 impl ReusableQuery<'_> {
     async fn run(self) -> Result<QueryResult, QueryError> {
         let PlannedQuery { engine, data, plan, .. } = &self.query;
-        let known = engine.results.get(&self.key);
+        let known = match engine.results.get(&self.key) {
+            Some(CacheEntry::Cheap { samples }) if self.is_cheap(samples) => {
+                return self.evaluate(None).await;
+            }
+            Some(CacheEntry::Result(known)) => Some(known),
+            Some(CacheEntry::Cheap { .. }) | None => None,
+        };
         let since = known.as_ref().map_or_else(DataMark::default, |known| known.mark.clone());
         let Some(changes) = data.changes(&since, &plan.selects).await else {
             return self.query.run().await;
@@ -66,13 +75,32 @@ impl ReusableQuery<'_> {
                 return Ok(result);
             }
         }
+        self.evaluate(Some(changes.now)).await
+    }
+
+    /// Evaluates all steps, and updates the cache. The result can be kept only with a mark from before the evaluation.
+    async fn evaluate(&self, mark: Option<DataMark>) -> Result<QueryResult, QueryError> {
+        let PlannedQuery { engine, plan, .. } = &self.query;
         let result = self.query.clone().run().await?;
-        if let QueryValue::Matrix(series) = &result.value
+        // Short steps make many samples out of few.
+        let samples = result.stats.samples_read.max(result.stats.samples_peak);
+        if self.is_cheap(samples) {
+            engine.results.put(&self.key, CacheEntry::Cheap { samples });
+        } else if let (Some(mark), QueryValue::Matrix(series)) = (mark, &result.value)
             && engine.results.takes(size_bytes(series))
         {
-            self.keep(changes.now, plan.query.start_ms, series.clone(), &result);
+            self.keep(mark, plan.query.start_ms, series.clone(), &result);
+        } else {
+            engine.results.remove(&self.key);
         }
         Ok(result)
+    }
+
+    /// Returns whether evaluating this many samples costs less than asking what has changed.
+    fn is_cheap(&self, samples: u64) -> bool {
+        let PlannedQuery { engine, data, plan, .. } = &self.query;
+        let Some(leaders) = data.count_leaders(&plan.selects) else { return false };
+        samples < engine.config.result_cache_samples_min.saturating_mul(leaders as u64)
     }
 
     /// Returns how many of the first steps can be reused.
@@ -165,6 +193,6 @@ impl ReusableQuery<'_> {
             warnings: result.warnings.clone(),
             infos: result.infos.clone(),
         };
-        self.query.engine.results.put(&self.key, result);
+        self.query.engine.results.put(&self.key, CacheEntry::Result(Arc::new(result)));
     }
 }

@@ -107,6 +107,7 @@ impl FragmentSettings {
             per_step_stats: _,
             scrape_interval_ms: _,
             result_cache_bytes_max: _,
+            result_cache_samples_min: _,
             summary_cache_bytes_max: _,
             // With these, no operator between vectors is pushed down.
             implied_labels: _,

@@ -13,6 +13,8 @@ use crate::value::MatrixSeries;
 
 /// One result takes at most one in this many bytes of the budget.
 const RESULT_SHARE: u64 = 8;
+/// About what an entry takes without its query and its series. It limits the number of entries that have no series.
+const ENTRY_BYTES: u64 = 512;
 
 /// Everything that the steps of a result depend on, besides the samples.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -46,6 +48,16 @@ impl ResultKey {
     }
 }
 
+/// What is known from the last run of a query.
+#[derive(Clone, Debug)]
+pub(super) enum CacheEntry {
+    /// It took so few samples that its result was not worth keeping.
+    Cheap {
+        samples: u64,
+    },
+    Result(Arc<CachedResult>),
+}
+
 /// The results at all steps from the first to the last one.
 #[derive(Debug)]
 pub(super) struct CachedResult {
@@ -63,7 +75,7 @@ pub(super) struct CachedResult {
 #[derive(Debug)]
 pub(crate) struct ResultCache {
     bytes_max: u64,
-    kept: Mutex<LruMap<ResultKey, Arc<CachedResult>>>,
+    kept: Mutex<LruMap<ResultKey, CacheEntry>>,
 }
 
 impl MemoryCache for ResultCache {
@@ -97,17 +109,25 @@ impl ResultCache {
         bytes <= self.bytes_max / RESULT_SHARE
     }
 
-    pub(super) fn get(&self, key: &ResultKey) -> Option<Arc<CachedResult>> {
+    pub(super) fn get(&self, key: &ResultKey) -> Option<CacheEntry> {
         self.kept.lock().get(key).cloned()
     }
 
-    /// Keeps a result in place of an earlier one, unless it is too large.
-    pub(super) fn put(&self, key: &ResultKey, result: CachedResult) {
-        let bytes = size_bytes(&result.series) + key.query.len() as u64;
+    pub(super) fn remove(&self, key: &ResultKey) {
+        self.kept.lock().remove(key);
+    }
+
+    /// Keeps an entry in place of an earlier one, unless it is too large.
+    pub(super) fn put(&self, key: &ResultKey, entry: CacheEntry) {
+        let series_bytes = match &entry {
+            CacheEntry::Cheap { .. } => 0,
+            CacheEntry::Result(result) => size_bytes(&result.series),
+        };
+        let bytes = ENTRY_BYTES + key.query.len() as u64 + series_bytes;
         let mut kept = self.kept.lock();
         kept.remove(key);
         if self.takes(bytes) {
-            kept.insert(key.clone(), Arc::new(result), bytes);
+            kept.insert(key.clone(), entry, bytes);
         }
     }
 }
@@ -183,7 +203,8 @@ mod tests {
             warnings: Vec::new(),
             infos: Vec::new(),
         };
-        let one = size_bytes(&result(100).series) + 1;
+        let one = ENTRY_BYTES + 1 + size_bytes(&result(100).series);
+        let entry = |size| CacheEntry::Result(Arc::new(result(size)));
         let cache = ResultCache::new(one * RESULT_SHARE);
         let key = |name: &str| ResultKey {
             query: name.into(),
@@ -197,14 +218,16 @@ mod tests {
             length: 0,
         };
         let names = ["a", "b", "c", "d", "e", "f", "g", "h"];
-        names.iter().for_each(|name| cache.put(&key(name), result(100)));
+        names.iter().for_each(|name| cache.put(&key(name), entry(100)));
         assert!(names.iter().all(|name| cache.get(&key(name)).is_some()), "there is room for all");
         assert!(cache.get(&key("a")).is_some());
-        cache.put(&key("i"), result(100));
+        cache.put(&key("i"), entry(100));
         let left: Vec<&str> = names.iter().copied().filter(|name| cache.get(&key(name)).is_some()).collect();
         assert_eq!(left, ["a", "c", "d", "e", "f", "g", "h"]);
-        cache.put(&key("c"), result(101));
+        cache.put(&key("c"), entry(101));
         assert!(cache.get(&key("c")).is_none(), "it is too large");
         assert_eq!(cache.bytes(), 7 * one);
+        cache.put(&key("a"), CacheEntry::Cheap { samples: 0 });
+        assert_eq!(cache.bytes(), 6 * one + ENTRY_BYTES + 1);
     }
 }
