@@ -454,7 +454,9 @@ mod tests {
             endpoints(&spec, "endpoints").map(<[Value]>::len)
         };
         assert_eq!(check(100, vec!["a".to_owned(); 100]).expect("within the limit"), 100);
-        assert!(check(3000, vec!["a".to_owned(); 3000]).is_err_and(|error| error.contains("split")));
+        assert!(
+            check(3000, vec!["a".to_owned(); 3000]).is_err_and(|error| error.to_string().contains("split"))
+        );
         assert!(check(100, vec!["a".repeat(100_000)]).is_err());
         assert!(check(3000, Vec::new()).is_err());
     }

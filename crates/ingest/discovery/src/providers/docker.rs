@@ -300,6 +300,6 @@ mod tests {
         };
         let mut totals = TargetTotals::with_room_for(10);
         let found = container_targets(&container, &endpoints, &BTreeMap::new(), &rules, &mut totals);
-        assert!(found.is_err_and(|refusal| refusal.contains("250001 targets")));
+        assert!(found.is_err_and(|error| error.to_string().contains("250001 targets")));
     }
 }

@@ -291,7 +291,7 @@ mod tests {
             service_targets(&services[0], &around.networks, 80, &mut TargetTotals::with_room_for(10)),
             task_targets(&task, &around, 80, &mut TargetTotals::with_room_for(10)),
         ] {
-            assert!(found.is_err_and(|refusal| refusal.contains("250001 targets")));
+            assert!(found.is_err_and(|error| error.to_string().contains("250001 targets")));
         }
     }
 }

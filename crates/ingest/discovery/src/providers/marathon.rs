@@ -152,6 +152,6 @@ mod tests {
         let many = vec![json!({}); 3000];
         let app = json!({"portDefinitions": many, "tasks": many});
         let found = group(&app, &mut TargetTotals::with_room_for(10));
-        assert!(found.is_err_and(|refusal| refusal.contains("250001 targets")));
+        assert!(found.is_err_and(|error| error.to_string().contains("250001 targets")));
     }
 }
