@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use block::{BlockError, BlockReader, ObjectStoreReader};
+use block::{BlockError, BlockReader};
 use cluster::{
     BlockEntry, BlockState, ControlCommand, ControlState, DeleteAssessment, HistoryChange, JobDelete,
     MemberRole, SelectorRetention, rendezvous,
@@ -82,7 +82,7 @@ impl BlockAssessor {
     }
 
     async fn assess(&self, state: &ControlState, entry: &BlockEntry) -> Result<(), CompactorError> {
-        let reader = Arc::new(ObjectStoreReader::new(Arc::clone(&self.config.objects)));
+        let reader = Arc::new(self.config.open_reader());
         let reader = BlockReader::open(reader, entry.meta.clone()).await;
         let reader = reader.map_err(|source| unreadable(entry.meta.id, source))?;
         if has_unassessed_note(entry) {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use block::SplitLimits;
+use block::{ObjectStoreReader, SplitLimits};
 use cluster::SelectorRule;
 use model::time::format_duration_ms;
 use object_store::ObjectStore;
@@ -42,6 +42,11 @@ impl CompactorConfig {
     pub const DELETION_DELAY: Duration = Duration::from_secs(3600);
     /// One minute, like Prometheus's own loop.
     pub const INTERVAL: Duration = Duration::from_secs(60);
+
+    /// Returns a reader of the bucket that keeps the large parts of open blocks out of the heap.
+    pub(crate) fn open_reader(&self) -> ObjectStoreReader {
+        ObjectStoreReader::with_spool(Arc::clone(&self.objects), self.spool_dir.clone())
+    }
 
     /// Creates a configuration with the default delay and interval, and no scrub.
     pub fn new(objects: Arc<dyn ObjectStore>, retention: ConfiguredRetention, spool_dir: PathBuf) -> Self {

@@ -16,10 +16,7 @@
 
 use std::sync::Arc;
 
-use block::{
-    BlockError, DownsampleSpec, MergeOutput, MergedBlock, ObjectStoreReader, RangeReader, SplitLimits,
-    StoredBlock,
-};
+use block::{BlockError, DownsampleSpec, MergeOutput, MergedBlock, RangeReader, SplitLimits, StoredBlock};
 use cluster::{
     BadBlock, BlockState, Catalogue, ControlCommand, ControlResponse, ControlState, DownsamplingOrder,
     JobDelete, JobId, JobOrder, StateError,
@@ -266,7 +263,7 @@ impl MergeWorker {
     }
 
     fn reader(&self) -> Arc<dyn RangeReader> {
-        Arc::new(ObjectStoreReader::new(Arc::clone(&self.config.objects)))
+        Arc::new(self.config.open_reader())
     }
 
     /// Merges the inputs of one part into a local file.

@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use block::ObjectStoreReader;
 use cluster::{ControlCommand, ControlState, LeaseFence};
 use model::{BlockId, BlockMeta};
 use service::Backoff;
@@ -86,7 +85,7 @@ impl RepairWorker {
     }
 
     async fn is_whole(&self, meta: &BlockMeta) -> bool {
-        let reader = ObjectStoreReader::new(Arc::clone(&self.config.objects));
+        let reader = self.config.open_reader();
         match block::verify(&reader, meta, &|_| {}).await {
             Ok(found) => {
                 if let Some(failure) = found.errors.first() {

@@ -8,7 +8,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use block::ObjectStoreReader;
 use cluster::{BadBlock, BlockState, ClusterLevel, ControlCommand, HistoryChange, LeaseFence};
 use model::{BlockId, BlockMeta, TimestampMs};
 use session::ClusterSession;
@@ -68,7 +67,7 @@ impl ScrubWorker {
         level: ClusterLevel,
         fence: LeaseFence,
     ) -> Result<(), CompactorError> {
-        let reader = ObjectStoreReader::new(Arc::clone(&self.config.objects));
+        let reader = self.config.open_reader();
         let found = block::verify(&reader, meta, &|_| {}).await;
         let found =
             found.map_err(|source| CompactorError::Assess { block: meta.id, source: Box::new(source) })?;

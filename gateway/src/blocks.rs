@@ -154,9 +154,10 @@ impl MemoryCache for OpenBlocks {
 }
 
 /// Returns the reads of [`BlockReader::open`]: one object completely, and the end of the other.
-pub(crate) fn opening_reads(meta: &BlockMeta) -> [(&str, Range<u64>); 2] {
+pub(crate) fn opening_reads(meta: &BlockMeta) -> Vec<(&str, Range<u64>)> {
     let series = &meta.series_object;
     let chunks = &meta.chunks_object;
     let tail_start = chunks.size_bytes.saturating_sub(chunks.tail_bytes);
-    [(&series.key, 0..series.size_bytes), (&chunks.key, tail_start..chunks.size_bytes)]
+    let parts = block::divide_object(series).into_iter().map(|range| (series.key.as_str(), range));
+    parts.chain([(chunks.key.as_str(), tail_start..chunks.size_bytes)]).collect()
 }

@@ -154,6 +154,10 @@ impl RangeReader for CachedReader {
         Ok(found.into_iter().map(|bytes| bytes.expect("the store gave what was missing")).collect())
     }
 
+    fn spool_dir(&self) -> Option<&std::path::Path> {
+        self.dir.as_deref().map(CacheDir::root)
+    }
+
     async fn forget(&self, key: &str, range: Range<u64>) {
         let name = EntryKey::new(key, range).name();
         self.memory.forget(name);

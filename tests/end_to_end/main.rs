@@ -92,6 +92,7 @@ mod thanos;
 mod thanos_bucket;
 mod traces;
 mod undo;
+mod unpublished_blocks;
 mod upgrades;
 mod web_auth;
 mod wide_reads;

@@ -111,6 +111,10 @@ impl CacheDir {
         Ok(())
     }
 
+    pub(crate) fn root(&self) -> &Path {
+        &self.root
+    }
+
     /// Returns the current size limit.
     pub(crate) fn size_bytes_max(&self) -> u64 {
         self.size_bytes_max

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alerts::Alarm;
-use block::{BlockSeries, BlockSpec, MergedBlock};
+use block::{BlockError, BlockSeries, BlockSpec, DictionaryLimit};
 use cluster::{ClusterLevel, ClusterSettings, ControlCommand};
 use head::{Head, HeadSeries};
 use model::{BlockId, BlockMeta, BlockRange, ShardId, TimestampMs};
@@ -73,7 +73,7 @@ pub(super) enum StepError {
     #[error("cannot read the head")]
     Head(#[from] head::HeadError),
     #[error("cannot build or upload the block")]
-    Block(#[from] block::BlockError),
+    Block(#[from] BlockError),
     #[error("catalogue")]
     Publish(#[from] session::SessionError),
     #[error("shard log")]
@@ -325,10 +325,14 @@ impl WindowCutter {
         command: impl FnOnce(Box<BlockMeta>) -> ControlCommand,
     ) -> Result<(), StepError> {
         let began = Instant::now();
-        let built = self.build(head, id, window).await?;
-        block::upload_merged(self.objects.as_ref(), &built).await?;
-        let meta = built.meta.clone();
-        drop(built);
+        let meta = match self.build_and_upload(Arc::clone(&head), id, window, DictionaryLimit::Small).await {
+            // A leader of an earlier release may have uploaded the block without publishing it. Its bytes must not change.
+            Err(BlockError::Conflict { .. }) => {
+                info!(block = %id, "the block exists with other bytes; building it as earlier releases do");
+                self.build_and_upload(head, id, window, DictionaryLimit::Large).await?
+            }
+            upload => upload?,
+        };
         self.session.propose(&command(Box::new(meta.clone()))).await?;
         self.metrics.published.inc();
         info!(
@@ -338,12 +342,13 @@ impl WindowCutter {
         Ok(())
     }
 
-    async fn build(
+    async fn build_and_upload(
         &self,
         head: Arc<Head>,
         id: BlockId,
         window: SealedWindow,
-    ) -> Result<MergedBlock, block::BlockError> {
+        dictionary: DictionaryLimit,
+    ) -> Result<BlockMeta, BlockError> {
         let mut metadata = head.metadata(None);
         batch::owners::unmark_metadata(&mut metadata);
         let spec = BlockSpec {
@@ -365,9 +370,12 @@ impl WindowCutter {
             let _permit = permit;
             let series = head.window(window.range);
             let series = series.map(|HeadSeries { labels, chunks }| BlockSeries { labels, chunks });
-            block::build_in_files(&spec, series, &spool_dir)
+            block::build_in_files(&spec, series, &spool_dir, dictionary)
         };
-        service::blocking(build).await.expect("building a block does not panic and is not cancelled")
+        let block =
+            service::blocking(build).await.expect("building a block does not panic and is not cancelled")?;
+        block::upload_merged(self.objects.as_ref(), &block).await?;
+        Ok(block.meta)
     }
 }
 

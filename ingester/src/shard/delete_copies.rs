@@ -193,7 +193,7 @@ impl CopySource {
         let series = matched.map_while(|series| series.map_err(|error| damage = Some(error)).ok());
         let series = series.filter(is_selected).filter(has_more);
         let series = series.map(|HeadSeries { labels, chunks }| BlockSeries { labels, chunks });
-        let built = block::build_in_files(spec, series, spool_dir)?;
+        let built = block::build_in_files(spec, series, spool_dir, block::DictionaryLimit::Small)?;
         damage.map_or(Ok(built), |error| Err(error.into()))
     }
 }

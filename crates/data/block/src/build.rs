@@ -29,8 +29,8 @@ use crate::layout::{self, BlockIdentity, BlockStats};
 use crate::merge::MergedBlock;
 use crate::order::{LabelTable, LabelTableBuilder};
 use crate::reader::BlockSeries;
-use crate::series::{self, SeriesRow, WrittenChunks};
-use crate::spool::{BuildSpool, SPOOLED_BYTES_MIN};
+use crate::series::{self, DictionaryLimit, SeriesRow, WrittenChunks};
+use crate::spool::{BlockSpool, SPOOLED_BYTES_MIN};
 pub use imported::{ImportedSeries, SeriesAggregates, build_imported};
 use values::{SpooledValues, ValueStore};
 
@@ -127,13 +127,19 @@ pub fn build<S: SeriesInput>(
     spec: &BlockSpec,
     series: impl IntoIterator<Item = S>,
 ) -> Result<BuiltBlock, BlockError> {
-    let (meta, series_bytes, chunks_bytes) =
-        build_with(spec, series, BuildSpool::default(), Vec::new(), Vec::with_capacity)?;
+    let (meta, series_bytes, chunks_bytes) = build_with(
+        spec,
+        series,
+        BlockSpool::default(),
+        DictionaryLimit::Large,
+        Vec::new(),
+        Vec::with_capacity,
+    )?;
     Ok(BuiltBlock { meta, series_bytes, chunks_bytes: chunks_bytes.into() })
 }
 
-/// Builds the block that [`build`] does, in anonymous files of a directory. Label values, samples and both files
-/// stay out of the heap; [`build_memory_bytes`] says what remains.
+/// Builds a block in anonymous files of a directory. Label values, samples and both files stay out of the heap;
+/// [`build_memory_bytes`] says what remains. With large dictionaries it has the same bytes as that of [`build`].
 ///
 /// # Errors
 /// Fails like [`build`].
@@ -141,17 +147,18 @@ pub fn build_in_files<S: SeriesInput>(
     spec: &BlockSpec,
     series: impl IntoIterator<Item = S>,
     spool_dir: &Path,
+    dictionary: DictionaryLimit,
 ) -> Result<MergedBlock, BlockError> {
     let file = || tempfile::tempfile_in(spool_dir).map_err(not_spooled);
     let values = SpooledValues::new(file()?);
     let chunks = file()?;
     let (meta, series_bytes, chunks) =
-        build_with(spec, series, BuildSpool::in_directory(spool_dir), values, |_| chunks)?;
+        build_with(spec, series, BlockSpool::in_directory(spool_dir), dictionary, values, |_| chunks)?;
     Ok(MergedBlock::new(meta, series_bytes, chunks))
 }
 
 /// Estimates the most heap memory that [`build_in_files`] takes for so many series, with so many different labels of so
-/// many bytes together.
+/// many bytes together, and with small dictionaries.
 pub fn build_memory_bytes(series: u64, labels: u64, label_bytes: u64) -> u64 {
     /// A series with 16 labels.
     const SERIES_BYTES: u64 = 130;
@@ -161,7 +168,7 @@ pub fn build_memory_bytes(series: u64, labels: u64, label_bytes: u64) -> u64 {
     const DICTIONARY_COPIES: u64 = 3;
     /// The buffers of the spools and of zstd.
     const FIXED_BYTES: u64 = 5 * SPOOLED_BYTES_MIN as u64;
-    let dictionary_bytes = label_bytes.min(series::DICTIONARY_BYTES_MAX as u64);
+    let dictionary_bytes = label_bytes.min(DictionaryLimit::Small.bytes() as u64);
     FIXED_BYTES + series * SERIES_BYTES + labels * LABEL_BYTES + dictionary_bytes * DICTIONARY_COPIES
 }
 
@@ -172,7 +179,8 @@ fn not_spooled(error: io::Error) -> BlockError {
 fn build_with<S: SeriesInput, V: ValueStore, K: FileSink>(
     spec: &BlockSpec,
     series: impl IntoIterator<Item = S>,
-    spool: BuildSpool,
+    spool: BlockSpool,
+    dictionary: DictionaryLimit,
     values: V,
     sink: impl FnOnce(usize) -> K,
 ) -> Result<(BlockMeta, Bytes, K), BlockError> {
@@ -206,7 +214,7 @@ fn build_with<S: SeriesInput, V: ValueStore, K: FileSink>(
     let (sink, written) = written?;
     drop(values);
     let order = RowOrder { rows: &rows, sort_labels: &sort_labels };
-    let (meta, series_bytes) = seal(spec, &identity, &table, order, &series_rows, &written)?;
+    let (meta, series_bytes) = seal(spec, &identity, &table, order, &series_rows, &written, dictionary)?;
     Ok((meta, series_bytes, sink))
 }
 
@@ -252,12 +260,14 @@ pub(crate) fn seal(
     order: RowOrder<'_>,
     series_rows: &[SeriesRow],
     written: &WrittenChunks,
+    dictionary: DictionaryLimit,
 ) -> Result<(BlockMeta, Bytes), BlockError> {
     let mut metadata = spec.metadata.clone();
     metadata.sort_unstable();
     metadata.dedup();
-    let (series_bytes, series_tail) = series::write(identity, table, order, series_rows, &metadata, written)
-        .map_err(|reason| BlockError::Encode { file: layout::SERIES_FILE, reason })?;
+    let (series_bytes, series_tail) =
+        series::write(identity, table, order, series_rows, &metadata, written, dictionary)
+            .map_err(|reason| BlockError::Encode { file: layout::SERIES_FILE, reason })?;
     let (series_key, chunks_key) = layout::object_keys(spec.id);
     let meta = BlockMeta {
         id: spec.id,
@@ -300,7 +310,7 @@ impl<V: ValueStore> EncodedSeries<V> {
     fn encode<S: SeriesInput>(
         spec: &BlockSpec,
         series: impl IntoIterator<Item = S>,
-        spool: BuildSpool,
+        spool: BlockSpool,
         mut values: V,
     ) -> Result<Self, BlockError> {
         let series = series.into_iter();

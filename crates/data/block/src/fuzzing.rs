@@ -11,6 +11,7 @@ use crate::chunks::{decode_value, join_value};
 use crate::describe::entry;
 use crate::index::{self, LabelIndex};
 use crate::section::{self, SectionKind};
+use crate::spool::BlockSpool;
 
 /// Rows of an index that a few bytes may claim; a reader accepts as many as the catalogue says.
 const ROWS_MAX: u32 = 1000;
@@ -57,7 +58,7 @@ pub fn index(raw: &[u8]) {
     let _ = fix_value_checksums(raw);
     let _ = index::sizes(raw);
     let Ok(rows) = ByteCursor::new(raw).u32() else { return };
-    let Ok(index) = LabelIndex::decode(raw, rows.min(ROWS_MAX)) else { return };
+    let Ok(index) = LabelIndex::decode(raw, rows.min(ROWS_MAX), &BlockSpool::default()) else { return };
     let mut labels = index.row_labels();
     for row in 0..index.rows() {
         let _ = labels.for_row(row);
@@ -80,7 +81,7 @@ pub fn framed(body: &[u8]) {
     let mut bytes = body.to_vec();
     bytes.extend_from_slice(&crc32c::crc32c(body).to_le_bytes());
     for kind in [SectionKind::Index, SectionKind::Metadata, SectionKind::Pages] {
-        let Ok(raw) = section::decode(kind, &bytes) else { continue };
+        let Ok(raw) = section::decode(kind, &bytes, &BlockSpool::default()) else { continue };
         match kind {
             SectionKind::Index => index(&raw),
             SectionKind::Metadata => drop(serde_json::from_slice::<Vec<model::MetricMetadata>>(&raw)),
@@ -110,7 +111,7 @@ mod tests {
 
     use super::*;
     use crate::order::LabelTable;
-    use crate::spool::BuildSpool;
+    use crate::spool::BlockSpool;
 
     fn good_value() -> Vec<u8> {
         let chunks = [
@@ -133,7 +134,7 @@ mod tests {
 
     fn good_frame() -> Vec<u8> {
         let framed =
-            section::encode(SectionKind::Index, &good_index(), &BuildSpool::default()).expect("small");
+            section::encode(SectionKind::Index, &good_index(), &BlockSpool::default()).expect("small");
         framed[..framed.len() - 4].to_vec()
     }
 
@@ -182,7 +183,7 @@ mod tests {
         model::varint::push_bytes(&mut bytes, &values);
         model::varint::push_bytes(&mut bytes, &[1, 0]);
         fix_value_checksums(&mut bytes).expect("an index");
-        let refusal = LabelIndex::decode(&bytes, 1).err();
+        let refusal = LabelIndex::decode(&bytes, 1, &BlockSpool::default()).err();
         assert_eq!(refusal.as_deref(), Some("index of label \"x\": its values are malformed"));
     }
 

@@ -33,7 +33,8 @@ mod tests {
         let mut table = LabelTable::new(series.iter());
         let (rows, _) = table.rows(&table.sort_labels());
         let bytes = encode(&table, &rows).expect("valid");
-        let index = LabelIndex::decode(&bytes, rows.len() as u32).expect("just encoded");
+        let index = LabelIndex::decode(&bytes, rows.len() as u32, &crate::spool::BlockSpool::default())
+            .expect("just encoded");
         (rows.iter().map(|row| series[*row as usize].clone()).collect(), index)
     }
 
@@ -91,7 +92,7 @@ mod tests {
             let mut bytes = encode(&table, &rows).expect("valid").to_vec();
             let position = position.index(bytes.len());
             bytes[position] ^= bits;
-            if let Ok(index) = LabelIndex::decode(&bytes, rows.len() as u32) {
+            if let Ok(index) = LabelIndex::decode(&bytes, rows.len() as u32, &crate::spool::BlockSpool::default()) {
                 let mut labels = index.row_labels();
                 for row in 0..rows.len() as u32 {
                     let _ = labels.for_row(row);

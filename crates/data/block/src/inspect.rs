@@ -16,6 +16,7 @@ use crate::range::{RangeReader, read_exact};
 use crate::reader::tail_of;
 use crate::section::{self, SectionKind, SectionLocation};
 use crate::series::key_values;
+use crate::spool::BlockSpool;
 
 /// The structure of a block.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -117,12 +118,12 @@ fn embedded(
     bytes: &Bytes,
     key: &str,
     kind: SectionKind,
-) -> Result<(SectionLocation, Vec<u8>), String> {
+) -> Result<(SectionLocation, Bytes), String> {
     let value = file.key_values.iter().find(|(name, _)| name == key).map(|(_, value)| value);
     let value = value.ok_or_else(|| format!("no {key} in the metadata"))?;
     let location: SectionLocation = serde_json::from_str(value).map_err(|e| format!("{key}: {e}"))?;
     let framed = location.bytes_of(bytes).ok_or_else(|| format!("{location:?} is outside the file"))?;
-    Ok((location, section::decode(kind, framed)?))
+    Ok((location, section::decode(kind, framed, &BlockSpool::default())?))
 }
 
 /// Describes a file from its last bytes.

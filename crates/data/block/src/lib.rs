@@ -59,7 +59,8 @@ pub use location::ObjectLocation;
 pub use merge::{
     DownsampleSpec, MergeInput, MergeOutput, MergedBlock, SplitLimits, StoredBlock, downsample, merge, split,
 };
-pub use range::{ObjectStoreReader, RangeReader, coalesce, read_exact, slice};
+pub use range::{ObjectStoreReader, RangeReader, coalesce, divide_object, read_exact, slice};
 pub use reader::{BlockReader, BlockSeries, SelectLimits, SelectedSeries};
+pub use series::DictionaryLimit;
 pub use upload::{delete, delete_orphan, upload, upload_merged};
 pub use verify::{BlockVerification, verify};

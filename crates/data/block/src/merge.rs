@@ -37,7 +37,7 @@ use crate::erase::BlockDeletions;
 use crate::error::BlockError;
 use crate::layout::{self, ColumnContent};
 use crate::reader::RowColumns;
-use crate::spool::BuildSpool;
+use crate::spool::BlockSpool;
 use batches::{BATCHES_AHEAD_MAX, BatchReader, InputPages};
 use rows::RowJoiner;
 use write::MergeWork;
@@ -193,7 +193,7 @@ async fn join(
     })?;
     let opens = (OPEN_ROWS_MAX / rows.into_iter().fold(1, u64::max)).clamp(1, OPENS_MAX);
     let to_error = |block| move |source| BlockError::Input { block, source: Box::new(source) };
-    let mut joiner = RowJoiner::new(all_rows, BuildSpool::in_directory(spool_dir));
+    let mut joiner = RowJoiner::new(all_rows, BlockSpool::in_directory(spool_dir));
     let mut pages = Vec::with_capacity(inputs.len());
     let mut inputs = inputs.into_iter().peekable();
     while inputs.peek().is_some() {

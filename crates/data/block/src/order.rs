@@ -11,7 +11,7 @@ use model::labels::METRIC_NAME;
 
 use crate::error::BlockError;
 use crate::layout;
-use crate::spool::BuildSpool;
+use crate::spool::BlockSpool;
 use crate::texts::{StoredText, TextInterner, TextStore};
 
 /// A label that occurs in this many metrics identifies targets ...
@@ -57,7 +57,7 @@ pub(crate) struct LabelTableBuilder {
 
 impl LabelTableBuilder {
     /// Returns an empty builder whose label values go to a spool.
-    pub(crate) fn new(spool: BuildSpool) -> Self {
+    pub(crate) fn new(spool: BlockSpool) -> Self {
         Self {
             texts: TextStore::new(spool),
             names: TextInterner::default(),
@@ -145,7 +145,7 @@ impl LabelTable {
     /// Numbers the labels of series.
     #[cfg(test)]
     pub(crate) fn new<'a>(series: impl Iterator<Item = &'a LabelSet>) -> Self {
-        let mut builder = LabelTableBuilder::new(BuildSpool::default());
+        let mut builder = LabelTableBuilder::new(BlockSpool::default());
         series.for_each(|labels| builder.push(labels).expect("memory takes everything"));
         builder.finish()
     }

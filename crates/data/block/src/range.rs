@@ -1,20 +1,26 @@
 //! Ranged reads: the port through which a block's bytes come, and the merging of nearby reads.
 
 use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use model::ObjectMeta;
 use object_store::{ObjectStore, ObjectStoreExt, path::Path};
 
+use crate::blocking::on_blocking_thread;
 use crate::error::BlockError;
 use crate::location::ObjectLocation;
+use crate::spool::BlockSpool;
 use crate::upload::with_retries;
 
 /// Two parts with at most this many unneeded bytes between them are read together: bytes are cheaper than requests.
 const GAP_BYTES_MAX: u64 = 256 << 10;
 /// No single read is longer, unless one part is: reads of one query run in parallel.
 const READ_BYTES_MAX: u64 = 8 << 20;
+/// An object that is needed whole is read in parts of this size, of which one is on the heap.
+const OBJECT_PART_BYTES: u64 = 16 << 20;
 
 /// Where a block's bytes come from: the object store itself, or a cache in front of it.
 #[async_trait]
@@ -44,6 +50,42 @@ pub trait RangeReader: Send + Sync {
     ///
     /// A reader that keeps nothing has nothing to do.
     async fn forget(&self, _key: &str, _range: Range<u64>) {}
+
+    /// Returns a directory for the large parts of the blocks that are opened. Without one they are held in memory.
+    fn spool_dir(&self) -> Option<&std::path::Path> {
+        None
+    }
+}
+
+/// Returns the spool for the blocks that are opened through a reader.
+pub(crate) fn open_spool(reader: &dyn RangeReader) -> BlockSpool {
+    reader.spool_dir().map(BlockSpool::in_directory).unwrap_or_default()
+}
+
+/// Returns the ranges in which an object is read as a whole.
+pub fn divide_object(object: &ObjectMeta) -> Vec<Range<u64>> {
+    let starts = (0..object.size_bytes).step_by(OBJECT_PART_BYTES as usize);
+    starts.map(|start| start..object.size_bytes.min(start + OBJECT_PART_BYTES)).collect()
+}
+
+/// Reads a whole object. A large one comes back as a mapped file, if the reader has a directory for that.
+pub(crate) async fn read_object(reader: &dyn RangeReader, object: &ObjectMeta) -> Result<Bytes, BlockError> {
+    let ObjectMeta { key, size_bytes, .. } = object;
+    if *size_bytes <= OBJECT_PART_BYTES {
+        return read_exact(reader, key, 0..*size_bytes).await;
+    }
+    let spool = open_spool(reader);
+    let length = *size_bytes as usize;
+    let mut buffer = on_blocking_thread(key, move || Ok(spool.allocate(length))).await?;
+    for range in divide_object(object) {
+        let part = read_exact(reader, key, range.clone()).await?;
+        buffer = on_blocking_thread(key, move || {
+            buffer[range.start as usize..range.end as usize].copy_from_slice(&part);
+            Ok(buffer)
+        })
+        .await?;
+    }
+    Ok(Bytes::from_owner(buffer))
 }
 
 /// Returns a part of the bytes of a range that holds it; shares them.
@@ -57,12 +99,18 @@ pub fn slice(bytes: &Bytes, range: &Range<u64>, part: &Range<u64>) -> Bytes {
 /// Reads straight from the object store; transient failures are tried again a few times.
 pub struct ObjectStoreReader {
     store: Arc<dyn ObjectStore>,
+    spool_dir: Option<PathBuf>,
 }
 
 impl ObjectStoreReader {
     /// Reads from `store`.
     pub fn new(store: Arc<dyn ObjectStore>) -> Self {
-        Self { store }
+        Self { store, spool_dir: None }
+    }
+
+    /// Reads from `store`, and keeps the large parts of open blocks in temporary files of a directory.
+    pub fn with_spool(store: Arc<dyn ObjectStore>, spool_dir: PathBuf) -> Self {
+        Self { store, spool_dir: Some(spool_dir) }
     }
 }
 
@@ -75,6 +123,10 @@ impl RangeReader for ObjectStoreReader {
             read.map_err(|e| BlockError::store("reading", key, e))
         })
         .await
+    }
+
+    fn spool_dir(&self) -> Option<&std::path::Path> {
+        self.spool_dir.as_deref()
     }
 }
 

@@ -97,7 +97,9 @@ impl BlockReader {
             Err(error) if error.kind() == ErrorKind::Corrupt => {
                 let series = &meta.series_object;
                 let chunks = &meta.chunks_object;
-                reader.forget(&series.key, 0..series.size_bytes).await;
+                for range in crate::divide_object(series) {
+                    reader.forget(&series.key, range).await;
+                }
                 reader.forget(&chunks.key, tail_of(&meta)?).await;
                 OpenBlock::read(&*reader, &meta).await?
             }

@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::spool::BuildSpool;
+use crate::spool::BlockSpool;
 
 /// zstd's level for sections; they are small against the samples, and read once.
 const SECTION_ZSTD_LEVEL: i32 = 3;
@@ -76,7 +76,7 @@ impl SectionLocation {
 ///
 /// # Errors
 /// A message when it is larger than a reader would unpack, or zstd or the spool fails.
-pub(crate) fn encode(kind: SectionKind, raw: &[u8], spool: &BuildSpool) -> Result<Bytes, String> {
+pub(crate) fn encode(kind: SectionKind, raw: &[u8], spool: &BlockSpool) -> Result<Bytes, String> {
     if raw.len() > RAW_BYTES_MAX {
         return Err(format!(
             "the {} takes {} bytes, at most {RAW_BYTES_MAX} can be read",
@@ -108,7 +108,7 @@ pub(crate) fn location(kind: SectionKind, offset: usize, framed: &[u8]) -> Secti
 ///
 /// # Errors
 /// A message that describes the problem.
-pub(crate) fn decode(kind: SectionKind, bytes: &[u8]) -> Result<Vec<u8>, String> {
+pub(crate) fn decode(kind: SectionKind, bytes: &[u8], spool: &BlockSpool) -> Result<Bytes, String> {
     let (body, crc) = bytes.split_last_chunk::<CRC_BYTES>().ok_or("too short for a checksum")?;
     let stored = u32::from_le_bytes(*crc);
     let computed = crc32c::crc32c(body);
@@ -128,21 +128,26 @@ pub(crate) fn decode(kind: SectionKind, bytes: &[u8]) -> Result<Vec<u8>, String>
     if raw_length > RAW_BYTES_MAX {
         return Err(format!("unpacks to {raw_length} bytes, at most {RAW_BYTES_MAX} are read"));
     }
-    let raw = zstd::bulk::decompress(packed, raw_length).map_err(|e| e.to_string())?;
-    if raw.len() != raw_length {
-        return Err(format!("unpacks to {} bytes, expected {raw_length}", raw.len()));
+    let mut raw = spool.allocate(raw_length);
+    let length = zstd::bulk::decompress_to_buffer(packed, &mut raw).map_err(|e| e.to_string())?;
+    if length != raw_length {
+        return Err(format!("unpacks to {length} bytes, expected {raw_length}"));
     }
-    Ok(raw)
+    Ok(Bytes::from_owner(raw))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn decode(kind: SectionKind, bytes: &[u8]) -> Result<Vec<u8>, String> {
+        super::decode(kind, bytes, &BlockSpool::default()).map(Vec::from)
+    }
+
     #[test]
     fn round_trips_and_refuses_every_flipped_byte() {
         let raw = b"some postings, some postings, some postings".to_vec();
-        let framed = encode(SectionKind::Index, &raw, &BuildSpool::default()).expect("small").to_vec();
+        let framed = encode(SectionKind::Index, &raw, &BlockSpool::default()).expect("small").to_vec();
         assert_eq!(decode(SectionKind::Index, &framed), Ok(raw));
         assert!(decode(SectionKind::Pages, &framed).is_err());
         for position in 0..framed.len() {

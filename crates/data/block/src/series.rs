@@ -10,4 +10,5 @@ mod write;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) use read::decode_page_crcs;
 pub(crate) use read::{SeriesFile, check_identity, key_values, read_column};
-pub(crate) use write::{DICTIONARY_BYTES_MAX, SeriesRow, WrittenChunks, write};
+pub use write::DictionaryLimit;
+pub(crate) use write::{SeriesRow, WrittenChunks, write};

@@ -1,7 +1,9 @@
-//! Keeps the large intermediate results of a build out of the heap: label values, the index, and `series.parquet`.
+//! Keeps label values, the index and `series.parquet` out of the heap while a block is built or open.
 //!
 //! What is small stays in memory. The rest goes to files without a name and comes back memory-mapped, so the kernel can reclaim its
 //! pages, and the libraries that need a slice still get one. This is the crate's only unsafe code.
+
+mod buffer;
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -10,24 +12,26 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use memmap2::{Mmap, MmapMut};
 
+pub(crate) use buffer::SpooledText;
+
 /// From this size on, bytes go to a file.
 pub(crate) const SPOOLED_BYTES_MIN: usize = 4 << 20;
 
-/// Where a build keeps large results. The default keeps them in memory.
+/// Where large parts of a block are kept. The default keeps them in memory.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct BuildSpool {
+pub(crate) struct BlockSpool {
     directory: Option<PathBuf>,
 }
 
 /// Collects bytes; [`SpoolWriter::finish`] returns them.
 pub(crate) struct SpoolWriter {
-    spool: BuildSpool,
+    spool: BlockSpool,
     /// The bytes after those in the file.
     buffer: Vec<u8>,
     file: Option<File>,
 }
 
-impl BuildSpool {
+impl BlockSpool {
     /// Returns a spool that keeps its files in a directory.
     pub(crate) fn in_directory(directory: &Path) -> Self {
         Self { directory: Some(directory.to_owned()) }
@@ -50,11 +54,7 @@ impl BuildSpool {
             bytes.truncate(written);
             return Ok(bytes.into());
         };
-        let mut file = tempfile::tempfile_in(directory)?;
-        // A full disk must be an error here. In a mapped hole it would end the process.
-        io::copy(&mut io::repeat(0).take(bytes_max as u64), &mut file)?;
-        // SAFETY: the file has no name and no other handle, so nothing else can change or shorten it.
-        let mut map = unsafe { MmapMut::map_mut(&file) }?;
+        let mut map = map_zeros(directory, bytes_max)?;
         let written = write(&mut map)?;
         Ok(Bytes::from_owner(map).slice(..written))
     }
@@ -63,6 +63,15 @@ impl BuildSpool {
     fn directory_for(&self, bytes: usize) -> Option<&Path> {
         self.directory.as_deref().filter(|_| bytes >= SPOOLED_BYTES_MIN)
     }
+}
+
+/// Maps a new file that is filled with zeros.
+fn map_zeros(directory: &Path, bytes: usize) -> io::Result<MmapMut> {
+    let mut file = tempfile::tempfile_in(directory)?;
+    // A full disk must be an error here. In a mapped hole it would end the process.
+    io::copy(&mut io::repeat(0).take(bytes as u64), &mut file)?;
+    // SAFETY: the file has no name and no other handle, so nothing else can change or shorten it.
+    unsafe { MmapMut::map_mut(&file) }
 }
 
 impl SpoolWriter {

@@ -1,4 +1,4 @@
-//! The different label values of a block that is being built, each stored once, in segments of a [`BuildSpool`].
+//! The different label values of a block that is being built, each stored once, in segments of a [`BlockSpool`].
 
 use std::io::{self, Write};
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use hashbrown::HashTable;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::spool::{BuildSpool, SPOOLED_BYTES_MIN};
+use crate::spool::{BlockSpool, SPOOLED_BYTES_MIN};
 
 /// The location of a text in a [`TextStore`].
 #[derive(Clone, Copy, Debug)]
@@ -19,14 +19,14 @@ pub(crate) struct StoredText {
 /// Texts, of which only the last segment is on the heap.
 #[derive(Default)]
 pub(crate) struct TextStore {
-    pub(crate) spool: BuildSpool,
+    pub(crate) spool: BlockSpool,
     sealed: Vec<Bytes>,
     open: Vec<u8>,
 }
 
 impl TextStore {
     /// Returns an empty store.
-    pub(crate) fn new(spool: BuildSpool) -> Self {
+    pub(crate) fn new(spool: BlockSpool) -> Self {
         Self { spool, ..Self::default() }
     }
 

@@ -19,7 +19,7 @@ use crate::blocking::on_blocking_thread;
 use crate::chunks::{ColumnPage, PageTable};
 use crate::error::BlockError;
 use crate::location::ObjectLocation;
-use crate::range::{RangeReader, coalesce, read_exact};
+use crate::range::{RangeReader, coalesce, open_spool, read_exact, read_object};
 use crate::reader::tail_of;
 use crate::series::SeriesFile;
 
@@ -114,7 +114,7 @@ impl BlockVerification {
         on_bytes: &(dyn Fn(u64) + Sync),
     ) -> Result<Option<DecodedSeriesFile>, BlockError> {
         let object = &meta.series_object;
-        let bytes = read_exact(reader, &object.key, 0..object.size_bytes).await;
+        let bytes = read_object(reader, object).await;
         let Some(bytes) = self.keep(bytes)? else { return Ok(None) };
         self.bytes += object.size_bytes;
         on_bytes(object.size_bytes);
@@ -123,8 +123,9 @@ impl BlockVerification {
             meta.series_object.crc32c = crc32c::crc32c(&bytes);
         }
         let checked = meta.clone();
+        let spool = open_spool(reader);
         let decoded = on_blocking_thread(&object.key, move || {
-            let series = SeriesFile::decode(&checked, &bytes)?;
+            let series = SeriesFile::decode(&checked, &bytes, &spool)?;
             let (samples, errors) = series::check(&checked, &series, &bytes);
             Ok((series, samples, errors))
         });

@@ -16,7 +16,7 @@ use crate::intervals::{self, IntervalColumns};
 use crate::merge::MergedBlock;
 use crate::order::LabelTableBuilder;
 use crate::series::SeriesRow;
-use crate::spool::BuildSpool;
+use crate::spool::BlockSpool;
 use crate::{chunks, layout};
 
 /// What is known of a series without its raw samples. Totals are of any stretches that lie within one interval each, and are
@@ -65,7 +65,7 @@ pub fn build_imported<E: From<BlockError>>(
         resolution_ms => layout::interval_windows_of(spec.range, resolution_ms),
     };
     let mut values = SpooledValues::new(file()?);
-    let mut table = LabelTableBuilder::new(BuildSpool::in_directory(spool_dir));
+    let mut table = LabelTableBuilder::new(BlockSpool::in_directory(spool_dir));
     let mut series_rows = Vec::new();
     for one in series {
         let (labels, data) = one?;
@@ -96,7 +96,8 @@ pub fn build_imported<E: From<BlockError>>(
     }
     let (chunks, written) = written?;
     let order = RowOrder { rows: &rows, sort_labels: &sort_labels };
-    let (meta, series_bytes) = seal(spec, &identity, &table, order, &series_rows, &written)?;
+    let (meta, series_bytes) =
+        seal(spec, &identity, &table, order, &series_rows, &written, crate::DictionaryLimit::Large)?;
     Ok(MergedBlock::new(meta, series_bytes, chunks))
 }
 

@@ -9,6 +9,7 @@ use model::varint::{ByteCursor, ReadError};
 use super::postings;
 use super::row_labels::RowLabels;
 use super::row_pairs::{RowPairs, RunVisitor};
+use crate::spool::{BlockSpool, SpooledText};
 
 /// The minimum size of a name's entry: its length, how many values it has, and the lengths of the two lists.
 pub(super) const NAME_BYTES_MIN: usize = 4;
@@ -24,7 +25,7 @@ pub(crate) struct LabelIndex {
     rows: u32,
     names: Vec<NameEntry>,
     /// Texts of all values, one after the other.
-    text: String,
+    text: SpooledText,
     /// Where the value of each pair starts in `text`; one more at the end.
     text_starts: Vec<u32>,
     /// Postings of all pairs, encoded.
@@ -39,7 +40,7 @@ impl LabelIndex {
     ///
     /// # Errors
     /// A message that says where the bytes are wrong; also when they are of another number of rows.
-    pub(crate) fn decode(bytes: &[u8], rows: u32) -> Result<Self, String> {
+    pub(crate) fn decode(bytes: &[u8], rows: u32, spool: &BlockSpool) -> Result<Self, String> {
         let mut cursor = ByteCursor::new(bytes);
         let malformed = |e: ReadError| format!("index {e}");
         let stored_rows = cursor.u32().map_err(malformed)?;
@@ -49,7 +50,7 @@ impl LabelIndex {
         let mut index = Self {
             rows,
             names: Vec::new(),
-            text: String::new(),
+            text: SpooledText::new(spool.clone()),
             text_starts: Vec::new(),
             postings: Vec::new(),
             posting_starts: Vec::new(),
@@ -67,6 +68,7 @@ impl LabelIndex {
             return Err(format!("index has trailing bytes at byte {}", cursor.offset()));
         }
         index.text_starts.push(u32::try_from(index.text.len()).map_err(|_| "values exceed 4 GiB")?);
+        index.text.shrink_to_fit();
         index.row_pairs = RowPairs::invert(rows, |visit| index.visit_runs(visit))?;
         Ok(index)
     }
@@ -206,6 +208,6 @@ impl LabelIndex {
     pub(crate) fn memory_bytes(&self) -> usize {
         let names: usize = self.names.iter().map(|entry| size_of::<NameEntry>() + entry.name.len()).sum();
         let starts = size_of_val(&*self.text_starts) + size_of_val(&*self.posting_starts);
-        names + self.text.len() + self.postings.len() + starts + self.row_pairs.memory_bytes()
+        names + self.text.memory_bytes() + self.postings.len() + starts + self.row_pairs.memory_bytes()
     }
 }

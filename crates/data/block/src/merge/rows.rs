@@ -10,7 +10,7 @@ use crate::erase::BlockDeletions;
 use crate::error::BlockError;
 use crate::order::{LabelTable, LabelTableBuilder};
 use crate::reader::BlockReader;
-use crate::spool::BuildSpool;
+use crate::spool::BlockSpool;
 
 /// Stands for the series of an input's row that the output does not get.
 const LEFT_OUT: u32 = u32::MAX;
@@ -58,7 +58,7 @@ pub(super) struct RowJoiner {
 
 impl RowJoiner {
     /// Creates a joiner for inputs that have this many rows together.
-    pub(super) fn new(rows: u32, spool: BuildSpool) -> Self {
+    pub(super) fn new(rows: u32, spool: BlockSpool) -> Self {
         // Lists that grow leave their earlier copies resident for some seconds. Unused room is never touched.
         let series_max = u64::from(rows).min(SplitLimits::DEFAULT.series) as usize;
         let mut table = LabelTableBuilder::new(spool);

@@ -10,7 +10,7 @@ use model::{BlockMeta, SortKey, SortRange};
 
 use crate::error::BlockError;
 use crate::location::ObjectLocation;
-use crate::range::{RangeReader, read_exact};
+use crate::range::{RangeReader, open_spool, read_object};
 use crate::series::SeriesFile;
 
 /// A cut is moved to a better position when that shifts no more than this part of a block.
@@ -87,10 +87,11 @@ async fn add(
     mut series: AllSeries,
 ) -> Result<AllSeries, BlockError> {
     let object = &meta.series_object;
-    let bytes = read_exact(reader, &object.key, 0..object.size_bytes).await?;
+    let bytes = read_object(reader, object).await?;
+    let spool = open_spool(reader);
     let key = object.key.clone();
     let added = tokio::task::spawn_blocking(move || {
-        let file = SeriesFile::decode(&meta, &bytes)?;
+        let file = SeriesFile::decode(&meta, &bytes, &spool)?;
         series.add(&meta, &file)?;
         Ok(series)
     });

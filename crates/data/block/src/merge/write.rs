@@ -126,7 +126,15 @@ impl MergeWork {
             sort_labels: &table.positions(sort_names.iter().map(String::as_str)),
         };
         let identity = kept.identity(spec, &windows);
-        let (meta, series_bytes) = build::seal(spec, &identity, &table, order, &kept.series_rows, &written)?;
+        let (meta, series_bytes) = build::seal(
+            spec,
+            &identity,
+            &table,
+            order,
+            &kept.series_rows,
+            &written,
+            crate::DictionaryLimit::Large,
+        )?;
         Ok(MergedBlock::new(meta, series_bytes, file))
     }
 

@@ -14,7 +14,7 @@ use crate::error::BlockError;
 use crate::intervals;
 use crate::layout::ColumnContent;
 use crate::location::ObjectLocation;
-use crate::range::{RangeReader, coalesce, read_exact};
+use crate::range::{RangeReader, coalesce, open_spool, read_exact, read_object};
 use crate::series::SeriesFile;
 
 /// If fewer than one in this many rows are selected, they are checked one by one.
@@ -58,12 +58,13 @@ impl OpenBlock {
         let series = &meta.series_object;
         let chunks = &meta.chunks_object;
         let (series_bytes, tail) = futures::try_join!(
-            read_exact(reader, &series.key, 0..series.size_bytes),
+            read_object(reader, series),
             read_exact(reader, &chunks.key, tail_of(meta)?),
         )?;
         let meta = meta.clone();
+        let spool = open_spool(reader);
         on_blocking_thread(&series.key, move || {
-            let series = SeriesFile::decode(&meta, &series_bytes)?;
+            let series = SeriesFile::decode(&meta, &series_bytes, &spool)?;
             let pages = Arc::new(PageTable::decode(&meta, &series, &tail)?);
             Ok(Self { meta, series, pages })
         })

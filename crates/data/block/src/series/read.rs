@@ -13,6 +13,7 @@ use crate::index::LabelIndex;
 use crate::layout::{self, BlockStats, ChunksMetadata};
 use crate::location::ObjectLocation;
 use crate::section::{self, SectionKind, SectionLocation};
+use crate::spool::BlockSpool;
 
 /// A decoded `series.parquet`.
 pub(crate) struct SeriesFile {
@@ -43,7 +44,7 @@ impl SeriesFile {
     ///
     /// # Errors
     /// [`BlockError::Corrupt`] with the location when the bytes are not those that the catalogue names.
-    pub(crate) fn decode(meta: &BlockMeta, bytes: &Bytes) -> Result<Self, BlockError> {
+    pub(crate) fn decode(meta: &BlockMeta, bytes: &Bytes, spool: &BlockSpool) -> Result<Self, BlockError> {
         let object = &meta.series_object;
         let corrupt =
             |location: ObjectLocation, reason: String| BlockError::corrupt(&object.key, location, reason);
@@ -64,10 +65,10 @@ impl SeriesFile {
         let rows =
             u32::try_from(stats.series).map_err(|e| corrupt(ObjectLocation::Metadata, e.to_string()))?;
         let section = |key: &str, kind: SectionKind| {
-            read_section(bytes, entries, key, kind)
+            read_section(bytes, entries, key, kind, spool)
                 .map_err(|e| corrupt(ObjectLocation::Section(kind.name()), e))
         };
-        let index = LabelIndex::decode(&section(layout::KV_INDEX, SectionKind::Index)?, rows);
+        let index = LabelIndex::decode(&section(layout::KV_INDEX, SectionKind::Index)?, rows, spool);
         let metadata = serde_json::from_slice(&section(layout::KV_METADATA, SectionKind::Metadata)?);
         let page_crcs = decode_page_crcs(&section(layout::KV_PAGES, SectionKind::Pages)?);
         let column = |name: &str| ObjectLocation::Column(name.to_owned());
@@ -142,10 +143,11 @@ fn read_section(
     entries: &[KeyValue],
     key: &str,
     kind: SectionKind,
-) -> Result<Vec<u8>, String> {
+    spool: &BlockSpool,
+) -> Result<Bytes, String> {
     let location: SectionLocation = layout::lookup_json(entries, key)?;
     let framed = location.bytes_of(bytes).ok_or_else(|| format!("{location:?} is outside the file"))?;
-    section::decode(kind, framed)
+    section::decode(kind, framed, spool)
 }
 
 pub(crate) fn decode_page_crcs(raw: &[u8]) -> Result<Vec<u32>, String> {

@@ -22,11 +22,28 @@ use crate::texts::TextStore;
 
 /// zstd's level for the columns; they are small, so the best ratio that is still quick.
 const ZSTD_LEVEL: i32 = 3;
-/// Dictionaries never fall back to plain values below this size (the library's default is 1 MiB).
-pub(crate) const DICTIONARY_BYTES_MAX: usize = 64 << 20;
 const PAGE_BYTES: usize = 256 << 10;
 /// How many rows' values are gathered before they are handed to the column writer.
 const BATCH_ROWS: usize = 16 << 10;
+
+/// The size at which the dictionary of a label's column ends, and plain values follow. Writing it takes up to three times that
+/// memory. All releases read both sizes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DictionaryLimit {
+    /// For blocks that must be built beside full heads.
+    Small,
+    /// For blocks that are kept for long. Releases before 0.5.0 use it for all blocks.
+    Large,
+}
+
+impl DictionaryLimit {
+    pub(crate) const fn bytes(self) -> usize {
+        match self {
+            Self::Small => 8 << 20,
+            Self::Large => 64 << 20,
+        }
+    }
+}
 
 /// The values of the `s_` columns for one series.
 #[derive(Clone, Copy, Debug)]
@@ -89,6 +106,7 @@ pub(crate) fn write(
     series_rows: &[SeriesRow],
     metadata: &[MetricMetadata],
     chunks: &WrittenChunks,
+    dictionary: DictionaryLimit,
 ) -> Result<(Bytes, u64), String> {
     let columns = LabelColumns::choose(table);
     let RowOrder { rows, sort_labels } = order;
@@ -96,7 +114,7 @@ pub(crate) fn write(
     let mut file = spool.writer();
     let to_error = |e: parquet::errors::ParquetError| e.to_string();
     let schema = schema(table, &columns).map_err(to_error)?;
-    let properties = properties(&columns, sort_labels).map_err(to_error)?;
+    let properties = properties(&columns, sort_labels, dictionary).map_err(to_error)?;
     let mut writer = SerializedFileWriter::new(&mut file, schema, Arc::new(properties)).map_err(to_error)?;
     if !rows.is_empty() {
         let mut group = writer.next_row_group().map_err(to_error)?;
@@ -162,7 +180,11 @@ fn schema(table: &LabelTable, columns: &LabelColumns) -> parquet::errors::Result
     Type::group_type_builder("series").with_fields(fields).build().map(Arc::new)
 }
 
-fn properties(columns: &LabelColumns, sort_labels: &[u32]) -> parquet::errors::Result<WriterProperties> {
+fn properties(
+    columns: &LabelColumns,
+    sort_labels: &[u32],
+    dictionary: DictionaryLimit,
+) -> parquet::errors::Result<WriterProperties> {
     // Rows are sorted by the columns of the sort labels up to the first that has no column.
     let sorting = sort_labels.iter().map_while(|name| columns.own.iter().position(|own| own == name));
     let sorting = sorting.map(|column| SortingColumn {
@@ -173,7 +195,7 @@ fn properties(columns: &LabelColumns, sort_labels: &[u32]) -> parquet::errors::R
     let mut properties = WriterProperties::builder()
         .set_created_by(layout::CREATED_BY.to_owned())
         .set_compression(Compression::ZSTD(ZstdLevel::try_new(ZSTD_LEVEL)?))
-        .set_dictionary_page_size_limit(DICTIONARY_BYTES_MAX)
+        .set_dictionary_page_size_limit(dictionary.bytes())
         .set_data_page_size_limit(PAGE_BYTES)
         .set_max_row_group_row_count(None)
         .set_max_row_group_bytes(None)

@@ -10,13 +10,16 @@ use parquet::data_type::{ByteArray, ByteArrayType, Int32Type};
 use parquet::file::metadata::KeyValue;
 use parquet::file::reader::{FileReader, SerializedFileReader};
 
-use crate::build::rows_hash;
+use crate::build::RowsHash;
 use crate::describe::entry;
 use crate::error::BlockError;
 use crate::index::LabelIndex;
 use crate::layout;
 use crate::location::ObjectLocation;
 use crate::series::{SeriesFile, key_values, read_column};
+
+/// How many values of a column are held at once. All labels of a block may be larger than the memory.
+const BATCH_ROWS: u32 = 256;
 
 /// Checks a file that was decoded; returns how many samples each row is said to have, and what is wrong.
 pub(super) fn check(meta: &BlockMeta, series: &SeriesFile, bytes: &Bytes) -> (Vec<i32>, Vec<BlockError>) {
@@ -27,17 +30,15 @@ pub(super) fn check(meta: &BlockMeta, series: &SeriesFile, bytes: &Bytes) -> (Ve
     };
     let samples = read_column::<Int32Type>(&file, layout::SAMPLES_COLUMN, series.rows());
     let entries = key_values(file.metadata());
-    let mut labels = series.index.row_labels();
-    let labels: Result<Vec<LabelSet>, String> = (0..series.rows()).map(|row| labels.for_row(row)).collect();
     let mut checks = vec![(ObjectLocation::Metadata, described(meta, entries))];
-    match &labels {
-        Ok(labels) => {
-            checks.push((ObjectLocation::Metadata, hashed(series, labels)));
+    match hash_rows(&series.index) {
+        Ok(hash) => {
+            checks.push((ObjectLocation::Metadata, compare_hash(series, hash)));
             checks.push((ObjectLocation::Metadata, sorted(entries, &series.index)));
-            checks.push((ObjectLocation::Section("index"), within(meta, labels)));
-            checks.extend(columns(&file, &series.index, labels));
+            checks.push((ObjectLocation::Section("index"), check_sort_range(meta, &series.index)));
+            checks.extend(compare_columns(&file, &series.index));
         }
-        Err(reason) => checks.push((ObjectLocation::Section("index"), Err(reason.clone()))),
+        Err(reason) => checks.push((ObjectLocation::Section("index"), Err(reason))),
     }
     if !series.metadata.is_sorted_by(|a, b| a < b) {
         let reason = "is not sorted, or has an entry twice".to_owned();
@@ -70,8 +71,17 @@ fn described(meta: &BlockMeta, entries: &[KeyValue]) -> Result<(), String> {
     Err(differing.join("; "))
 }
 
-fn hashed(series: &SeriesFile, labels: &[LabelSet]) -> Result<(), String> {
-    let hash = format!("{:032x}", rows_hash(labels.iter()));
+fn hash_rows(index: &LabelIndex) -> Result<u128, String> {
+    let mut labels = index.row_labels();
+    let mut hash = RowsHash::default();
+    for row in 0..index.rows() {
+        hash.push(&labels.for_row(row)?);
+    }
+    Ok(hash.finish())
+}
+
+fn compare_hash(series: &SeriesFile, hash: u128) -> Result<(), String> {
+    let hash = format!("{hash:032x}");
     if hash == series.rows_xxh3 {
         return Ok(());
     }
@@ -99,20 +109,21 @@ fn sorted(entries: &[KeyValue], index: &LabelIndex) -> Result<(), String> {
 }
 
 /// Checks that all rows belong to the block's part of the shard.
-fn within(meta: &BlockMeta, labels: &[LabelSet]) -> Result<(), String> {
-    let is_within =
-        |labels: &LabelSet| meta.sort_range.contains(labels.metric_name(), || labels.stable_hash());
-    match labels.iter().position(|labels| !is_within(labels)) {
-        Some(row) => Err(format!("row {row}, {}, is outside the block's part of the shard", labels[row])),
-        None => Ok(()),
+fn check_sort_range(meta: &BlockMeta, index: &LabelIndex) -> Result<(), String> {
+    let mut row_labels = index.row_labels();
+    for row in 0..index.rows() {
+        let labels = row_labels.for_row(row)?;
+        if !meta.sort_range.contains(labels.metric_name(), || labels.stable_hash()) {
+            return Err(format!("row {row}, {labels}, is outside the block's part of the shard"));
+        }
     }
+    Ok(())
 }
 
 /// Compares the label columns, which other programs read, with the index, which this program reads.
-fn columns(
+fn compare_columns(
     file: &SerializedFileReader<Bytes>,
     index: &LabelIndex,
-    labels: &[LabelSet],
 ) -> Vec<(ObjectLocation, Result<(), String>)> {
     let schema = file.metadata().file_metadata().schema_descr();
     let columns: Vec<String> = schema.columns().iter().map(|column| column.name().to_owned()).collect();
@@ -125,21 +136,13 @@ fn columns(
     let mut checks = Vec::new();
     for (number, column) in columns.iter().enumerate() {
         let Some(name) = column.strip_prefix(layout::LABEL_COLUMN_PREFIX) else { continue };
-        let is_rest = column == layout::REST_COLUMN;
-        let expected = |labels: &LabelSet| -> Vec<u8> {
-            if is_rest {
-                let rest = labels.into_iter().filter(|(name, _)| !own(name));
-                LabelSet::from_pairs(rest).as_bytes().to_vec()
+        let pairs = index.pairs_of(name);
+        let checked = compare_column(file, number, index, |row, value| {
+            if column == layout::REST_COLUMN {
+                let labels = index.pairs_of_row(row).map(|pair| (index.name_of(pair), index.value(pair)));
+                value == LabelSet::from_pairs(labels.filter(|(name, _)| !own(name))).as_bytes()
             } else {
-                labels.get(name).as_bytes().to_vec()
-            }
-        };
-        let checked = optional(file, number, labels.len()).and_then(|values| {
-            let is_right =
-                |row: usize| values[row].as_ref().map_or(&[][..], ByteArray::data) == expected(&labels[row]);
-            match (0..labels.len()).find(|row| !is_right(*row)) {
-                Some(row) => Err(format!("row {row} is not what the index says: {}", labels[row])),
-                None => Ok(()),
+                value == index.pair_of_row(row, &pairs).map_or("", |pair| index.value(pair)).as_bytes()
             }
         });
         checks.push((ObjectLocation::Column(column.clone()), checked));
@@ -150,26 +153,39 @@ fn columns(
     checks
 }
 
-/// Reads an optional column of texts.
-fn optional(
+/// Checks each row of an optional column of texts. A missing value counts as an empty one.
+fn compare_column(
     file: &SerializedFileReader<Bytes>,
     column: usize,
-    rows: usize,
-) -> Result<Vec<Option<ByteArray>>, String> {
-    let mut all = Vec::with_capacity(rows);
+    index: &LabelIndex,
+    is_right: impl Fn(u32, &[u8]) -> bool,
+) -> Result<(), String> {
+    let mut row = 0;
     for group in 0..file.num_row_groups() {
         let group = file.get_row_group(group).map_err(|e| e.to_string())?;
         let reader = group.get_column_reader(column).map_err(|e| e.to_string())?;
         let mut reader = get_typed_column_reader::<ByteArrayType>(reader);
-        let mut levels = Vec::new();
-        let mut values = Vec::new();
-        let wanted = rows.saturating_sub(all.len());
-        reader.read_records(wanted, Some(&mut levels), None, &mut values).map_err(|e| e.to_string())?;
-        let mut values = values.into_iter();
-        all.extend(levels.into_iter().map(|level| if level > 0 { values.next() } else { None }));
+        loop {
+            let mut levels = Vec::new();
+            let mut values = Vec::new();
+            let wanted = BATCH_ROWS.min(index.rows() - row) as usize;
+            reader.read_records(wanted, Some(&mut levels), None, &mut values).map_err(|e| e.to_string())?;
+            if levels.is_empty() {
+                break;
+            }
+            let mut values = values.iter();
+            for level in levels.into_iter().take(wanted) {
+                let value = if level > 0 { values.next() } else { None };
+                if !is_right(row, value.map_or(&[], ByteArray::data)) {
+                    let labels = index.row_labels().for_row(row)?;
+                    return Err(format!("row {row} is not what the index says: {labels}"));
+                }
+                row += 1;
+            }
+        }
     }
-    if all.len() != rows {
-        return Err(format!("{} rows, expected {rows}", all.len()));
+    if row != index.rows() {
+        return Err(format!("{row} rows, expected {}", index.rows()));
     }
-    Ok(all)
+    Ok(())
 }

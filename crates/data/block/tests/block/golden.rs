@@ -144,7 +144,9 @@ async fn labels_that_are_spooled_give_the_bytes_of_a_build_in_memory() {
     let in_memory = block::build(&spec(RANGE), inputs()).expect("valid input");
     assert!(in_memory.series_bytes.len() > 8 << 20, "every part is large enough for a file");
     let dir = tempfile::tempdir().expect("a directory");
-    let spooled = block::build_in_files(&spec(RANGE), inputs().rev(), dir.path()).expect("valid input");
+    let spooled =
+        block::build_in_files(&spec(RANGE), inputs().rev(), dir.path(), block::DictionaryLimit::Large)
+            .expect("valid input");
     assert_eq!(spooled.meta, in_memory.meta);
     let store = object_store::memory::InMemory::new();
     block::upload(&store, &in_memory).await.expect("the store is empty");

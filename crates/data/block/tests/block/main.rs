@@ -3,6 +3,7 @@
 mod damage;
 mod downsample;
 mod golden;
+mod long_labels;
 mod merge;
 mod model;
 mod reading;
