@@ -31,8 +31,10 @@ use crate::types::{
     LogId, MachineResponse, RaftEntry, RaftSnapshot, SnapshotMeta, StoredMembership, TypeConfig,
 };
 
-/// Maximum number of requests that wait for the thread; their entries are also in the log's cache.
+/// Maximum number of requests that wait for the thread.
 const ORDERS_MAX: usize = 64;
+/// Maximum bytes of their commands. A replica that catches up reads its log much faster than it applies it.
+const QUEUED_BYTES_MAX: usize = 4 << 20;
 /// Minimum bytes of commands applied between two snapshots, for each byte of the newest snapshot's stream.
 const LOG_BYTES_PER_SNAPSHOT_BYTE: u64 = 1;
 /// Number of steps in which a frozen state is written before the thread yields.
@@ -340,6 +342,15 @@ impl MachineHandle {
     }
 }
 
+impl MachineAdapter {
+    /// Waits until the thread has applied all that was sent to it.
+    async fn flush(&self) -> io::Result<()> {
+        let (done, flushed) = oneshot::channel();
+        self.orders.send(MachineRequest::Flush(done)).await.map_err(worker_stopped)?;
+        flushed.await.map_err(worker_stopped)?
+    }
+}
+
 impl RaftStateMachine<TypeConfig> for MachineAdapter {
     type SnapshotData = SnapshotFile;
     type SnapshotBuilder = MachineSnapshotBuilder;
@@ -352,6 +363,7 @@ impl RaftStateMachine<TypeConfig> for MachineAdapter {
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
+        let mut queued_bytes = 0;
         while let Some(item) = entries.next().await {
             let (entry, responder) = item?;
             assert!(Some(entry.log_id) > self.applied, "no entry is applied twice");
@@ -359,11 +371,16 @@ impl RaftStateMachine<TypeConfig> for MachineAdapter {
             if let EntryPayload::Membership(membership) = &entry.payload {
                 self.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
             }
+            if let EntryPayload::Normal(command) = &entry.payload {
+                queued_bytes += command.as_bytes().len();
+            }
             self.orders.send(MachineRequest::Apply(entry, responder)).await.map_err(worker_stopped)?;
+            if queued_bytes >= QUEUED_BYTES_MAX {
+                self.flush().await?;
+                queued_bytes = 0;
+            }
         }
-        let (done, flushed) = oneshot::channel();
-        self.orders.send(MachineRequest::Flush(done)).await.map_err(worker_stopped)?;
-        flushed.await.map_err(worker_stopped)?
+        self.flush().await
     }
 
     async fn get_snapshot_builder(&mut self) -> MachineSnapshotBuilder {
