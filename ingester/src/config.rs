@@ -41,6 +41,8 @@ pub struct IngesterConfig {
     pub heads_bytes_max: u64,
     /// At this much memory of the heads, the shards that this node leads take no samples.
     pub heads_ceiling_bytes: u64,
+    /// The account of the process, from which block builds and snapshot installs reserve.
+    pub memory: Arc<storage::MemoryAccount>,
     /// The memory that is kept free for building blocks. What a build would need beyond it counts as memory of the heads.
     pub build_reserve_bytes: u64,
     /// The memory of batches: of pushes on their way to leaders, and of those that wait for a log here.

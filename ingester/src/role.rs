@@ -47,6 +47,7 @@ use crate::reads::ReadAdmission;
 use crate::sample_times_service::SampleTimesService;
 use crate::shard::builds::BlockBuilds;
 use crate::shard::delete_copies::DeleteCopier;
+use crate::shard::installs::SnapshotInstalls;
 use crate::shard::late_budget::LateBudget;
 use crate::shard::replica::ShardReplica;
 use crate::shard::{HostedShards, ShardHost};
@@ -260,7 +261,8 @@ impl IngesterRole {
             future_ms_max: self.config.future_ms_max,
             publish_grace: self.config.publish_grace,
             late_budget: self.late_budget(),
-            builds: BlockBuilds::new(self.config.heads_bytes_max),
+            builds: BlockBuilds::new(self.config.heads_bytes_max, Arc::clone(&self.config.memory)),
+            installs: SnapshotInstalls::new(Arc::clone(&self.config.memory)),
             room: self.room.clone(),
             unreadable,
             unreadable_shards: BTreeMap::new(),

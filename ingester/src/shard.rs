@@ -19,6 +19,7 @@ pub(crate) mod early_cut;
 pub(crate) mod frozen;
 pub(crate) mod handover;
 pub(crate) mod host;
+pub(crate) mod installs;
 pub(crate) mod late;
 pub(crate) mod late_budget;
 pub(crate) mod late_cutter;

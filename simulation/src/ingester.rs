@@ -120,6 +120,7 @@ async fn process(start: IngesterStart) -> Result<ProcessExit, ::ingester::Ingest
         limits: SeriesLimits::default(),
         heads_bytes_max: u64::MAX,
         heads_ceiling_bytes: u64::MAX,
+        memory: storage::MemoryAccount::new(u64::MAX, || 0),
         build_reserve_bytes: u64::MAX,
         batch_pool: storage::RequestPool::new(usize::MAX),
         series_labels_bytes_max: IngesterConfig::SERIES_LABELS_BYTES_MAX,

@@ -21,6 +21,8 @@ const NEAR_PERCENT: u64 = 90;
 const OVERSHOOT_PART: u64 = 5;
 /// and at least by this much: small heads pass their limit by more than that before they are reported as full.
 const OVERSHOOT_BYTES_MIN: u64 = 16 << 20;
+/// Main and late heads together take no new series or buckets from this percentage of the ceiling for samples on.
+const COMBINED_PERCENT: u64 = 85;
 /// A metric of one job is a cause if its new series take this share of a head. Ordinary ones stay below it.
 const GROWTH_PERCENT_MIN: u64 = 20;
 /// How long a series counts as new.
@@ -38,6 +40,8 @@ pub(crate) enum HeadsPressure {
     None,
     /// Close to the limit or above it: the metrics that grew most get no new series.
     Near,
+    /// Above the limit: no new series is taken, even before the report of full heads has reached the log.
+    SeriesCeiling,
     /// Well above the limit: no histogram may gain buckets.
     HistogramCeiling,
     /// The process is about to run out of memory: no sample is taken.
@@ -74,7 +78,9 @@ impl HeadsRoom {
 
     /// Returns the pressure on a shard. Takes no lock of a head.
     pub(crate) fn pressure(&self, replica: &ShardReplica) -> HeadsPressure {
-        let of_node = node_pressure(self.shards.heads_bytes(), self.bytes_max, self.ceiling_bytes);
+        let heads_bytes = self.shards.heads_bytes();
+        let of_node = node_pressure(heads_bytes, self.bytes_max, self.ceiling_bytes)
+            .max(combined_pressure(heads_bytes + self.shards.late_bytes(), self.ceiling_bytes));
         // The full node may be a follower's. All of its heads have grown as their leaders' have since it became full.
         let of_followers = match replica.bytes_when_full() {
             Some(bytes) => self.follower_pressure(replica.head_bytes(), bytes),
@@ -141,8 +147,22 @@ fn node_pressure(bytes: u64, bytes_max: u64, ceiling_bytes: u64) -> HeadsPressur
         HeadsPressure::SampleCeiling
     } else if bytes >= with_overshoot(bytes_max) {
         HeadsPressure::HistogramCeiling
+    } else if bytes >= bytes_max.saturating_add(OVERSHOOT_BYTES_MIN) {
+        HeadsPressure::SeriesCeiling
     } else if bytes >= bytes_max / 100 * NEAR_PERCENT {
         HeadsPressure::Near
+    } else {
+        HeadsPressure::None
+    }
+}
+
+/// Returns the pressure of main and late heads together. The budget of the late ones usually prevents any, but it does not hold
+/// back scrapes, nor main heads that grow later while the bucket is away.
+fn combined_pressure(bytes: u64, ceiling_bytes: u64) -> HeadsPressure {
+    if bytes >= ceiling_bytes {
+        HeadsPressure::SampleCeiling
+    } else if bytes >= ceiling_bytes / 100 * COMBINED_PERCENT {
+        HeadsPressure::HistogramCeiling
     } else {
         HeadsPressure::None
     }
@@ -161,7 +181,9 @@ mod tests {
         for (mebibytes, expected) in [
             (899, HeadsPressure::None),
             (900, HeadsPressure::Near),
-            (1199, HeadsPressure::Near),
+            (1015, HeadsPressure::Near),
+            (1016, HeadsPressure::SeriesCeiling),
+            (1199, HeadsPressure::SeriesCeiling),
             (1200, HeadsPressure::HistogramCeiling),
             (1600, HeadsPressure::SampleCeiling),
         ] {

@@ -124,16 +124,19 @@ impl BatchScreen {
         causes: &[MetricGrowth],
         batch: &'a AppendBatch,
     ) -> Vec<Option<SeriesVerdict<'a>>> {
-        // The report of full heads takes a second to reach the log. From then on apply refuses, and leaves room for `up`.
-        let is_unreported = pressure >= HeadsPressure::HistogramCeiling && !replica.limits().is_full;
+        let is_full = replica.limits().is_full;
         let mut verdicts = Vec::with_capacity(batch.declared().len());
         for labels in batch.declared() {
             let verdict = if labels.as_bytes().len() > self.labels_bytes_max {
                 Some(SeriesVerdict::LargeLabels(labels.get(METRIC_NAME)))
             } else if let Some(cause) = causes.iter().position(|cause| is_part_of(labels, cause)) {
                 Some(SeriesVerdict::GrewMost(cause))
+            } else if is_full {
+                // Apply would refuse them too, but their labels would fill the log. It still has room for some `up`.
+                (labels.get(METRIC_NAME) != "up").then_some(SeriesVerdict::NoMemory)
             } else {
-                is_unreported.then_some(SeriesVerdict::NoMemory)
+                // The report of full heads takes a second to reach the log.
+                (pressure >= HeadsPressure::SeriesCeiling).then_some(SeriesVerdict::NoMemory)
             };
             verdicts.push(verdict.filter(|_| !replica.head().has_series(labels)));
         }

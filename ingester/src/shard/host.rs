@@ -22,6 +22,7 @@ use tracing::{debug, info};
 use super::builds::BlockBuilds;
 use super::catch_up::CatchUp;
 use super::cutter::WindowCutter;
+use super::installs::{InstallingMachine, SnapshotInstalls};
 use super::late_budget::LateBudget;
 use super::late_cutter::LateCutter;
 use super::machine::ShardMachine;
@@ -78,6 +79,11 @@ impl HostedShards {
         held_bytes + build_bytes.saturating_sub(self.build_reserve_bytes)
     }
 
+    /// Returns the memory of all late heads, without waiting for their locks.
+    pub(crate) fn late_bytes(&self) -> u64 {
+        self.replicas.read().values().map(|replica| replica.late_bytes()).sum()
+    }
+
     /// Returns a receiver that wakes after each replica that starts.
     pub(crate) fn started(&self) -> watch::Receiver<()> {
         self.started.subscribe()
@@ -122,6 +128,7 @@ pub(crate) struct ShardHost {
     pub(crate) publish_grace: Duration,
     pub(crate) late_budget: LateBudget,
     pub(crate) builds: BlockBuilds,
+    pub(crate) installs: Arc<SnapshotInstalls>,
     pub(crate) room: Arc<HeadsRoom>,
     pub(crate) unreadable: UnreadableReplicas,
     /// Shards whose replica here did not start, since a newer release wrote it or apply panicked. Dropping a guard stops the reports about its
@@ -246,7 +253,7 @@ impl ShardHost {
         let (machine, shared) =
             ShardMachine::new(config, level, settings.block_duration_ms, self.chunks_dir.clone(), external);
         let machine = SkippingMachine {
-            machine,
+            machine: InstallingMachine { machine, shared: shared.clone(), installs: self.installs.clone() },
             shard,
             skipped: self.norn.storage.skip_entries.clone(),
             skips: self.metrics.skipped_entries.clone(),

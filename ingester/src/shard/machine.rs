@@ -44,6 +44,8 @@ pub(crate) struct SharedState {
     pub(crate) begun_index: AtomicU64,
     /// The memory of the head after the last entry, for readers that must not wait for its lock. Apply does not read it.
     pub(crate) head_bytes: AtomicU64,
+    /// The memory of the late heads, likewise.
+    pub(crate) late_bytes: AtomicU64,
     /// The memory that the largest block of the heads would need to be built, likewise.
     pub(crate) build_bytes: AtomicU64,
     /// The least of `head_bytes` since the heads became full; `u64::MAX` while they are not.
@@ -87,6 +89,7 @@ impl ShardMachine {
             head: ArcSwap::from_pointee(Head::in_directory(config, &chunks_dir)),
             begun_index: AtomicU64::new(0),
             head_bytes: AtomicU64::new(0),
+            late_bytes: AtomicU64::new(0),
             build_bytes: AtomicU64::new(0),
             bytes_when_full: AtomicU64::new(u64::MAX),
             sealed: watch::Sender::new(None),
@@ -206,6 +209,8 @@ impl ShardMachine {
         let shared = &self.shared;
         let bytes = shared.head.load().held_bytes();
         shared.head_bytes.store(bytes, Ordering::Relaxed);
+        let late_bytes = shared.late.borrow().heads().map(|head| head.held_bytes()).sum();
+        shared.late_bytes.store(late_bytes, Ordering::Relaxed);
         let build_bytes = self.heads().iter().map(|head| super::builds::estimate_bytes(&head.stats())).max();
         shared.build_bytes.store(build_bytes.unwrap_or(0), Ordering::Relaxed);
         if shared.limits.load().is_full {

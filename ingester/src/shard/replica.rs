@@ -74,6 +74,11 @@ impl ShardReplica {
         self.shared.head_bytes.load(Ordering::Relaxed)
     }
 
+    /// Returns the memory of the late heads, without waiting for their locks.
+    pub(crate) fn late_bytes(&self) -> u64 {
+        self.shared.late_bytes.load(Ordering::Relaxed)
+    }
+
     /// Returns the memory that the largest block of the heads would need to be built, without waiting for their locks.
     pub(crate) fn build_bytes(&self) -> u64 {
         self.shared.build_bytes.load(Ordering::Relaxed)

@@ -1,10 +1,10 @@
 //! The memory account of a process, from which the pools of queries and of requests reserve.
 //!
-//! The account has two parts. Queries and requests reserve their bytes before they allocate them. Everything else, such as heads,
-//! caches, block builds and replay, counts by the allocator's own figure, so that nothing can be forgotten.
+//! The account has two parts. Queries, requests, block builds and snapshot installs reserve their bytes before they allocate them.
+//! Everything else, such as heads, caches and replay, counts by the allocator's own figure, so that nothing can be forgotten.
 //!
-//! As the sum nears the limit of the process, caches give way first. Then work is refused in the order of its [`MemoryPriority`]. What lies above the
-//! ceilings is left for publishing, which is never refused, since only publishing frees the heads.
+//! As the sum nears the limit of the process, caches give way first. Then work is refused in the order of its [`MemoryPriority`]. Work that
+//! must not be refused, such as publishing, takes a [`PriorityReservation`], for which the others have to make room.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -79,6 +79,26 @@ pub struct MemoryUsage {
     pub evicted_bytes: u64,
 }
 
+/// Memory for work that is never refused. Dropping it releases the memory.
+#[derive(Debug)]
+pub struct PriorityReservation {
+    account: Arc<MemoryAccount>,
+    bytes: u64,
+}
+
+impl PriorityReservation {
+    /// Returns whether its memory is free by now, so that the work can begin. Other work may still hold some of it.
+    pub fn is_available(&self) -> bool {
+        self.account.shrink_caches().used_bytes <= self.account.share_bytes(SMALL_PERCENT)
+    }
+}
+
+impl Drop for PriorityReservation {
+    fn drop(&mut self) {
+        self.account.release(self.bytes);
+    }
+}
+
 /// Returns how many bytes the allocator has handed out.
 type ReadAllocator = Box<dyn Fn() -> u64 + Send>;
 
@@ -129,6 +149,27 @@ impl MemoryAccount {
         }
     }
 
+    /// Reserves bytes however full the process is. Caches give way at once, and other work is refused until there is room.
+    pub fn reserve_with_priority(self: &Arc<Self>, bytes: u64) -> PriorityReservation {
+        self.reserved_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.shrink_caches();
+        PriorityReservation { account: Arc::clone(self), bytes }
+    }
+
+    /// Evicts from the caches what the process uses beyond the ceiling of large rules, and returns the state afterwards.
+    /// Memory also grows while nobody reserves any, as in a follower, so the process calls this regularly.
+    pub fn shrink_caches(&self) -> MemoryUsage {
+        let usage = self.usage();
+        let ceiling_bytes = self.share_bytes(MemoryPriority::High.ceiling_percent());
+        if usage.used_bytes <= ceiling_bytes {
+            return usage;
+        }
+        let known = self.caches.lock();
+        let caches: Vec<Arc<dyn MemoryCache>> = known.iter().filter_map(Weak::upgrade).collect();
+        self.evict(&caches, usage.used_bytes - ceiling_bytes);
+        self.usage()
+    }
+
     /// Adds a cache that gives way before any work is refused.
     pub(crate) fn add_cache(&self, cache: Weak<dyn MemoryCache>) {
         self.caches.lock().push(cache);
@@ -168,9 +209,13 @@ impl MemoryAccount {
         if missing_bytes == 0 || missing_bytes > caches.iter().map(|cache| cache.size_bytes()).sum() {
             return;
         }
+        self.evict(&caches, missing_bytes);
+    }
+
+    fn evict(&self, caches: &[Arc<dyn MemoryCache>], missing_bytes: u64) {
         let wanted_bytes = missing_bytes + self.bytes_max / EVICTION_MARGIN_SHARE;
         let mut freed_bytes = 0;
-        for cache in &caches {
+        for cache in caches {
             if freed_bytes < wanted_bytes {
                 let before_bytes = cache.size_bytes();
                 cache.evict(wanted_bytes - freed_bytes);
@@ -336,5 +381,27 @@ mod tests {
         outside.reserve(2000).unwrap();
         assert!(matches!(requests.request().reserve(2000), Err(RequestMemoryError::Pool { .. })));
         assert_eq!(account.usage().reserved_bytes, 2000);
+    }
+
+    #[test]
+    fn a_build_waits_for_running_queries_and_keeps_new_ones_out() {
+        let (account, _) = account(60_000);
+        let queries = MemoryPool::within(40_000, &account);
+        let rule = queries.rule_query(u64::MAX).reserve(20_000).unwrap();
+        let build = account.reserve_with_priority(20_000);
+        assert!(!build.is_available());
+        drop(rule);
+        assert!(queries.rule_query(u64::MAX).reserve(20_000).is_err());
+        assert!(build.is_available());
+        drop(build);
+        queries.rule_query(u64::MAX).reserve(20_000).unwrap();
+    }
+
+    #[test]
+    fn caches_give_way_to_memory_that_nobody_reserved() {
+        let (account, allocated) = account(90_000);
+        let cache = Arc::new(WholeCache(allocated));
+        MemoryPool::within(40_000, &account).add_cache(&cache);
+        assert!((80_000..85_000).contains(&account.shrink_caches().used_bytes));
     }
 }

@@ -7,6 +7,6 @@ mod account;
 mod query;
 mod request;
 
-pub use account::{MemoryAccount, MemoryCache, MemoryShortage, MemoryUsage};
+pub use account::{MemoryAccount, MemoryCache, MemoryShortage, MemoryUsage, PriorityReservation};
 pub use query::{MemoryError, MemoryPool, MemoryReservation, QueryMemory, TenantMemory};
 pub use request::{GrowingReservation, RequestMemory, RequestMemoryError, RequestPool, RequestPoolUsage};

@@ -19,8 +19,9 @@ pub use append::{AppendOutcome, Appender, LIMIT_REFUSALS_MAX, LimitRefusal, Seri
 pub use changes::{DataChanges, DataMark, ShardMark};
 pub use error::StorageError;
 pub use memory::{
-    GrowingReservation, MemoryAccount, MemoryCache, MemoryError, MemoryPool, MemoryReservation, QueryMemory,
-    RequestMemory, RequestMemoryError, RequestPool, RequestPoolUsage, TenantMemory,
+    GrowingReservation, MemoryAccount, MemoryCache, MemoryError, MemoryPool, MemoryReservation,
+    PriorityReservation, QueryMemory, RequestMemory, RequestMemoryError, RequestPool, RequestPoolUsage,
+    TenantMemory,
 };
 pub use model::Samples;
 pub use pushdown::{Boundary, ClusterLabels, FragmentEvaluator, FragmentResult, SeriesPartition};

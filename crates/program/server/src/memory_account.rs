@@ -3,7 +3,8 @@
 //! Source: jemalloc(3), on `epoch`, `stats.*` and `arena.<i>.dirty_decay_ms`.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
@@ -19,6 +20,11 @@ use crate::fatal::FatalError;
 const PURGE_PERCENT: u64 = 75;
 /// They do so only if they are more than one in this many bytes of the limit, since pages that are needed again must be faulted in.
 const PURGE_SHARE: u64 = 32;
+/// How fast memory is assumed to grow at most. It decides when the account is checked next.
+const GROWTH_BYTES_PER_MS: u64 = 1 << 20;
+/// The shortest and the longest pause between two checks.
+const CHECK_PAUSE_MIN: Duration = Duration::from_millis(25);
+const CHECK_PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// Creates the account, and registers its metrics.
 ///
@@ -32,7 +38,21 @@ pub(crate) fn create(context: &ServiceContext) -> Result<Arc<MemoryAccount>, Fat
         MemoryAccount::new(bytes_max, move || measure(bytes_max).expect("they were read at the start"));
     let metrics = Box::new(AccountMetrics(Arc::clone(&account)));
     context.metrics().register(|registry| registry.register_collector(metrics));
+    let watched = Arc::downgrade(&account);
+    // A thread of its own goes on while the runtime is overloaded, which is when memory grows fastest.
+    let thread = std::thread::Builder::new().name("memory".to_owned()).spawn(move || watch(&watched));
+    thread.map_err(|error| FatalError::failed(format!("cannot start a thread: {error}")))?;
     Ok(account)
+}
+
+/// Returns freed pages and shrinks the caches also while nothing reserves memory, as in a replay or a merge. It checks more
+/// often the closer the process is to its limit.
+fn watch(account: &Weak<MemoryAccount>) {
+    while let Some(usage) = account.upgrade().map(|account| account.shrink_caches()) {
+        let room_bytes = (usage.bytes_max / 100 * PURGE_PERCENT).saturating_sub(usage.used_bytes);
+        let pause = Duration::from_millis(room_bytes / GROWTH_BYTES_PER_MS);
+        std::thread::sleep(pause.clamp(CHECK_PAUSE_MIN, CHECK_PAUSE_MAX));
+    }
 }
 
 /// Returns the bytes of the pages that the allocator has in use. The kernel also counts the freed pages that the allocator keeps for

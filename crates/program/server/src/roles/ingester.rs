@@ -62,6 +62,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
             .heads_memory_bytes
             .unwrap_or_else(memory::for_heads_bytes),
         heads_ceiling_bytes: heads_ceiling_bytes(settings),
+        memory: builder.process.memory.clone(),
         build_reserve_bytes: memory::for_builds_bytes(),
         // Requests and the shards' queues have limits of their own, so only the account needs to refuse.
         batch_pool: storage::RequestPool::within(usize::MAX, &builder.process.memory),
