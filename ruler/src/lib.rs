@@ -12,7 +12,7 @@
 //! 3. when the lease or the membership is lost, or another ruler should have it, stop, forget the last results, and start over.
 //!
 //! Beside the groups, `checks` notices rules that stall or fail and gaps in the data (`gaps`), and `outage` sends Norn's alarms.
-//! [`RuleTester`] runs the same steps over samples in memory, for tests of rules.
+//! [`RuleTester`] runs the same steps over samples in memory, for tests of rules. [`BackfillRule`] lends them to `norn backfill`.
 //!
 //! Invariants: nothing is written without a live membership that holds the lease; a rule whose query fails, or whose
 //! result breaks a limit, writes nothing; series that vanish from a rule's result get a staleness marker at that time. A
@@ -20,6 +20,7 @@
 
 mod alerting;
 mod assignment;
+mod backfill;
 mod catch_up;
 mod checks;
 mod config;
@@ -49,6 +50,7 @@ mod status;
 mod worker;
 
 pub use crate::config::{AlertSettings, AlertmanagerAccess, RulerConfig};
+pub use backfill::BackfillRule;
 pub use error::RulerError;
 pub use joins::unsafe_joins;
 pub use lints::lints;

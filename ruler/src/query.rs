@@ -18,11 +18,11 @@ use tracing::warn;
 
 use crate::RulerError;
 
-/// One sample of a result; all have the time that was asked for.
+/// One sample of a result; all have the time that was asked for. In a backfill, the value is all samples of a series.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct QuerySample {
+pub(crate) struct QuerySample<V = SampleValue> {
     pub(crate) labels: LabelSet,
-    pub(crate) value: SampleValue,
+    pub(crate) value: V,
 }
 
 /// Answers the queries of rules and of their templates.

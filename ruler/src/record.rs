@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 
 use config::rules::RecordingRule;
+use model::LabelSet;
 use model::labels::METRIC_NAME;
-use model::{LabelSet, SampleValue};
 use selection::ExternalLabels;
 
 use crate::RulerError;
@@ -17,12 +17,12 @@ use crate::query::QuerySample;
 /// # Errors
 /// [`RulerError::SameLabelset`] when two series become one; [`RulerError::Limit`] when there are more than `limit`, if
 /// that is not 0.
-pub(crate) fn name_results(
-    samples: Vec<QuerySample>,
+pub(crate) fn name_results<V>(
+    samples: Vec<QuerySample<V>>,
     rule: &RecordingRule,
     external: &ExternalLabels,
     limit: u64,
-) -> Result<Vec<(LabelSet, SampleValue)>, RulerError> {
+) -> Result<Vec<(LabelSet, V)>, RulerError> {
     let mut seen = HashSet::with_capacity(samples.len());
     let mut named = Vec::with_capacity(samples.len());
     for QuerySample { labels, value } in samples {
@@ -45,6 +45,8 @@ pub(crate) fn name_results(
 
 #[cfg(test)]
 mod tests {
+    use model::SampleValue;
+
     use super::*;
 
     type Pairs<'a> = &'a [(&'a str, &'a str)];
