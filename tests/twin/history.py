@@ -1,0 +1,93 @@
+"""Compares what the twins have stored and sent. They scrape and evaluate at different times, so only the order of events counts."""
+
+import time
+from collections.abc import Iterator, Mapping
+from itertools import pairwise
+
+from harness.systems import System
+
+from .setup import EVALUATION_SECONDS, FOR_SECONDS, LOOKBACK_SECONDS, SCRAPE_SECONDS, SPIKE_PERIOD_SECONDS, SPIKE_SECONDS
+from .twins import Twins
+from .world import series_name
+
+RECORDED = '{__name__=~"hub:level|remote:level|reader:count"}'
+STORED = '{__name__=~"level|build|running|incident|hub:level|remote:level|reader:count"}'
+STEP_SECONDS = 0.25
+# Rule results are stored a millisecond later where a staleness marker has their time.
+TOLERANCE_SECONDS = 0.002
+
+Points = dict[str, list[tuple[float, str]]]
+
+
+class History:
+    def __init__(self, system: System, start: int, end: int) -> None:
+        self.system = system
+        self.start = start
+        self.end = end
+        self.samples = self.read_samples(STORED)
+        # Staleness markers show only in a graph.
+        graph = system.ask("query_range", query=STORED, start=start, end=end, step=STEP_SECONDS)["result"]
+        self.graph: Points = {series_name(series["metric"]): series["values"] for series in graph}
+
+    def read_samples(self, selector: str) -> Points:
+        result = self.system.ask("query", query=f"{selector}[{self.end - self.start}s]", time=self.end)["result"]
+        return {series_name(series["metric"]): series["values"] for series in result}
+
+    def list_changes(self) -> dict[str, list[str]]:
+        """Returns the values of each series without repetitions, and "absent" wherever it ends or has a gap."""
+        changes: dict[str, list[str]] = {}
+        for name, samples in self.samples.items():
+            steps = [at for at, _ in self.graph.get(name, [])] or [samples[-1][0]]
+            pairs = pairwise([*steps, self.end + STEP_SECONDS])
+            gaps = [(at + STEP_SECONDS, "absent") for at, following in pairs if following - at > STEP_SECONDS]
+            values = [value for _, value in sorted([*samples, *gaps], key=lambda point: point[0])]
+            changes[name] = [value for before, value in pairwise(["", *values]) if value != before]
+        return changes
+
+    def find_wrong_endings(self) -> Iterator[str]:
+        ended = {name: steps[-1][0] - self.samples[name][-1][0] for name, steps in self.graph.items() if steps[-1][0] < self.end}
+        for name, visible_seconds in ended.items():
+            if visible_seconds >= LOOKBACK_SECONDS - STEP_SECONDS:
+                yield f"{name} has no staleness marker"
+        # A last scrape that began late is closer to the next planned one, so single series prove nothing.
+        is_early = [seconds < SCRAPE_SECONDS * 0.7 for name, seconds in ended.items() if "=running" in name]
+        if sum(is_early) > len(is_early) / 3:
+            yield f"{sum(is_early)} of {len(is_early)} series of removed targets end before their next planned scrape"
+
+    def find_wrong_alerts(self) -> Iterator[str]:
+        spikes = self.read_samples('ALERTS{spike!=""}')
+        if not spikes:
+            yield "no spike was ever pending"
+        for name, samples in spikes.items():
+            if any(at % SPIKE_PERIOD_SECONDS >= SPIKE_SECONDS for at, _ in samples):
+                yield f"{name} outlasts its spike"
+        for name, samples in self.read_samples('ALERTS{alertname="Incident", alertstate="firing"}').items():
+            cause = self.samples[name.replace("ALERTS,alertname=Incident,alertstate=firing", "incident")]
+            if samples[0][0] - cause[0][0] < FOR_SECONDS - TOLERANCE_SECONDS:
+                yield f"{name} fired before its time"
+
+    def find_holes(self) -> Iterator[str]:
+        for name, samples in self.read_samples(RECORDED).items():
+            for (before, _), (after, _) in pairwise(samples):
+                if abs(after - before - EVALUATION_SECONDS) > TOLERANCE_SECONDS:
+                    yield f"{name} has no result between {before} and {after}"
+
+
+def compare(what: str, ours: Mapping[str, list[str]], theirs: Mapping[str, list[str]]) -> Iterator[str]:
+    for name in sorted({*ours, *theirs}):
+        if ours.get(name) != theirs.get(name):
+            yield f"{what} {name}: {ours.get(name)}, but Prometheus has {theirs.get(name)}"
+
+
+def find_differences(twins: Twins) -> Iterator[str]:
+    for receiver in "norn", "webhook":
+        yield from compare(f"sent to {receiver}:", twins.world.received(receiver), twins.world.received("prometheus"))
+    end = int(time.time())
+    ours = History(twins.norn, twins.began, end)
+    theirs = History(twins.prometheus, twins.began, end)
+    yield from compare("stored:", ours.list_changes(), theirs.list_changes())
+    # Prometheus makes up for no evaluation that it misses on a busy machine.
+    yield from ours.find_holes()
+    for history in ours, theirs:
+        for problem in *history.find_wrong_endings(), *history.find_wrong_alerts():
+            yield f"{history.system.name}: {problem}"
