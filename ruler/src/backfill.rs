@@ -11,7 +11,7 @@ use config::rules::{RecordingRule, RuleReads};
 use model::labels::METRIC_NAME;
 use model::{BlockRange, LabelSet, Matcher, TimeRange, TimestampMs};
 use promql::Expr;
-use promql::ast::{AtModifier, DurationOp, DurationSpec, NodeKind, ValueType};
+use promql::ast::{AtModifier, DurationSpec, NodeKind, ValueType};
 use promql::function::FunctionKind;
 use selection::ExternalLabels;
 
@@ -148,9 +148,9 @@ impl fmt::Display for BackfillRule {
     }
 }
 
+/// Any computed duration counts, since it may call `step()` or `range()`.
 fn refers_to_steps(duration: &DurationSpec) -> bool {
-    let DurationSpec::Expression(expr) = duration else { return false };
-    expr.ops.iter().any(|op| matches!(op, DurationOp::Range | DurationOp::Step))
+    matches!(duration, DurationSpec::Expression(_))
 }
 
 /// Returns the path under which rulers know a group's file, on which its slots depend. The backfill may have been given a copy.
