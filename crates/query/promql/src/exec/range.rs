@@ -163,6 +163,9 @@ impl<'a> RangeCall<'a> {
         // Most queries ask for a rate: it gets a loop of its own, into which it is inlined.
         let floats = if self.kind == FunctionKind::Rate && self.range.reference.mode.is_none() {
             self.floats(buffer, intervals, counter::rate)?
+        } else if self.kind == FunctionKind::SumOverTime && self.range.reference.mode.is_none() {
+            let mut sums = over_time::GrowingSum::default();
+            self.floats(buffer, intervals, |window| Some(sums.advance(window)))?
         } else {
             self.floats(buffer, intervals, self.compute)?
         };
@@ -218,7 +221,7 @@ impl<'a> RangeCall<'a> {
         &self,
         samples: &Samples,
         intervals: Option<IntervalWindows>,
-        compute: impl Fn(&RangeWindow<'_>) -> Option<f64>,
+        mut compute: impl FnMut(&RangeWindow<'_>) -> Option<f64>,
     ) -> Result<StepValues<f64>, QueryError> {
         let reference = &self.range.reference;
         let mut pace = BudgetCheck::new(self.meter);

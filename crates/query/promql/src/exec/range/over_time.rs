@@ -1,13 +1,34 @@
 //! Aggregates over time (Prometheus, `promql/functions.go`).
 
+use model::TimestampMs;
+
 use super::RangeWindow;
 use crate::exec::kahan::{KahanSum, RunningMean};
 use crate::exec::quantile;
 
+/// Sums the successive windows of one series. While the series is younger than the range, each window only adds samples to the one
+/// before it, and its sum goes on from there. The additions are the same, so the result is too, to the last bit.
+#[derive(Default)]
+pub(super) struct GrowingSum {
+    first_ms: Option<TimestampMs>,
+    samples: usize,
+    sum: KahanSum,
+}
+
+impl GrowingSum {
+    pub(super) fn advance(&mut self, window: &RangeWindow<'_>) -> f64 {
+        let first_ms = window.times.first().copied();
+        if self.first_ms != first_ms || !(1..=window.values.len()).contains(&self.samples) {
+            *self = Self { first_ms, samples: 1, sum: KahanSum::new(window.values[0]) };
+        }
+        window.values[self.samples..].iter().for_each(|value| self.sum.add(*value));
+        self.samples = window.values.len();
+        self.sum.value()
+    }
+}
+
 pub(super) fn sum(window: &RangeWindow<'_>) -> Option<f64> {
-    let mut sum = KahanSum::new(window.values[0]);
-    window.values[1..].iter().for_each(|value| sum.add(*value));
-    Some(sum.value())
+    Some(GrowingSum::default().advance(window))
 }
 
 pub(super) fn avg(window: &RangeWindow<'_>) -> Option<f64> {
