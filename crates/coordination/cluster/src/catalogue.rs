@@ -22,6 +22,7 @@ mod losses;
 mod only_copy;
 mod pages;
 mod rebuild;
+mod replacements;
 mod retention;
 mod undo;
 

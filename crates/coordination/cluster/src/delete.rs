@@ -214,6 +214,9 @@ pub struct DeleteRequest {
     /// Whether some shard may not have applied it yet; no block has a note of it then. Level 4.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_open: bool,
+    /// The name of what takes the place of the samples. A cancel then deletes that in turn. Level 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced_by: Option<String>,
     /// Shards with a window that was frozen before the delete and is not published yet: index of the delete, end of the
     /// window.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -222,7 +225,15 @@ pub struct DeleteRequest {
 
 impl DeleteRequest {
     pub(crate) fn new(order: DeleteOrder, at_ms: TimestampMs) -> Self {
-        Self { order, at_ms, clean: false, is_undoable: false, is_open: false, awaits: BTreeMap::new() }
+        Self {
+            order,
+            at_ms,
+            clean: false,
+            is_undoable: false,
+            is_open: false,
+            replaced_by: None,
+            awaits: BTreeMap::new(),
+        }
     }
 
     /// Returns whether a block published now was cut before the delete.

@@ -62,6 +62,15 @@ pub enum HistoryChange {
         /// Start of its undo window.
         at_ms: TimestampMs,
     },
+    /// Like [`HistoryChange::OpenDelete`], for samples whose place imported ones will take.
+    OpenReplacement {
+        /// Samples to delete.
+        order: DeleteOrder,
+        /// See [`crate::DeleteRequest::replaced_by`].
+        replaced_by: String,
+        /// Start of its undo window.
+        at_ms: TimestampMs,
+    },
     /// Reserves the name for a copy of deleted samples: an orphan until [`HistoryChange::KeepCopy`].
     ReserveCopy {
         /// Name of the block to write.

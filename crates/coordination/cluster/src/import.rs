@@ -12,6 +12,7 @@ use std::fmt;
 use model::{BlockId, BlockRange, Epoch};
 use serde::{Deserialize, Serialize};
 
+use crate::delete::DeleteId;
 use crate::job::JobId;
 use crate::lease::Lease;
 
@@ -41,6 +42,15 @@ impl fmt::Display for ImportUnit {
 }
 
 impl ImportUnit {
+    /// Returns a unit whose samples replace those of a delete. It cannot be committed once that delete is cancelled. Level 6.
+    pub fn replacing(delete: DeleteId, name: &str, range: BlockRange) -> Self {
+        Self { source: format!("{delete}/{name}"), range }
+    }
+
+    pub(crate) fn replaced_delete(&self) -> Option<DeleteId> {
+        DeleteId::try_from(self.source.split_once('/')?.0.to_owned()).ok()
+    }
+
     /// Returns the end of the range in a unit's text.
     pub(crate) fn end_of(text: &str) -> Option<i64> {
         text.rsplit(' ').next()?.parse().ok()

@@ -109,6 +109,7 @@ impl Catalogue {
                 return Err(StateError::Fenced(text));
             }
         };
+        self.check_replacement(unit)?;
         for (at, block) in blocks.iter().enumerate() {
             let named = minted.contains(&block.id) && blocks[..at].iter().all(|other| other.id != block.id);
             let within = unit.range.start <= block.range.start && block.range.end <= unit.range.end;

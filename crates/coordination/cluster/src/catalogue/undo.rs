@@ -105,7 +105,8 @@ impl Catalogue {
                 false => format!("there is no delete {id}"),
             }));
         }
-        self.deletes.remove(&id);
+        let request = self.deletes.remove(&id).expect("it can be cancelled");
+        self.invert_replacement(request, at_ms);
         for entry in self.blocks.matching_mut(|entry| entry.deletes.contains_key(&id)) {
             Arc::make_mut(entry).deletes.remove(&id);
         }

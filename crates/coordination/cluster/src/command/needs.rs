@@ -87,6 +87,7 @@ fn level_for_history(change: &HistoryChange) -> ClusterLevel {
         | HistoryChange::ForgetBlocks { .. }
         | HistoryChange::UnforgetBlocks { .. }
         | HistoryChange::Quarantine { .. } => ClusterLevel::UNDO,
+        HistoryChange::OpenReplacement { .. } => ClusterLevel::BACKFILL,
         HistoryChange::SetSelectorRules { .. }
         | HistoryChange::StartSelectorRules { .. }
         | HistoryChange::CountSeries { .. } => ClusterLevel::SELECTOR_RETENTION,

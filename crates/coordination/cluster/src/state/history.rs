@@ -23,6 +23,9 @@ impl ControlState {
             HistoryChange::OpenDelete { order, at_ms } => {
                 self.try_edit(|all, _| all.open_delete(order, at_ms))
             }
+            HistoryChange::OpenReplacement { order, replaced_by, at_ms } => {
+                self.try_edit(|all, _| all.open_replacement(order, replaced_by, at_ms))
+            }
             HistoryChange::ReserveCopy { block, at_ms } => {
                 self.try_edit(|all, _| all.reserve_copy(block, at_ms))
             }

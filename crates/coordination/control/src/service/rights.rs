@@ -83,7 +83,9 @@ pub(crate) fn check_notifications(caller: GrpcCaller, command: &AlertmanagerComm
 
 fn role_of_change(change: &HistoryChange) -> MemberRole {
     match change {
-        HistoryChange::OpenDelete { .. } | HistoryChange::CancelDelete { .. } => MemberRole::Querier,
+        HistoryChange::OpenDelete { .. }
+        | HistoryChange::OpenReplacement { .. }
+        | HistoryChange::CancelDelete { .. } => MemberRole::Querier,
         HistoryChange::SetRetention { .. }
         | HistoryChange::SetSelectorRules { .. }
         | HistoryChange::CountSeries { .. }
