@@ -7,6 +7,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files = [
         "norn/raft.proto",
         "norn/alerts.proto",
+        "norn/backfill.proto",
         "norn/control.proto",
         "norn/ingest.proto",
         "norn/notifications.proto",

@@ -88,16 +88,27 @@ package!(
 
 /// Packages that refer to messages of one another, in the paths that the generated code expects.
 mod packages {
+    pub(crate) mod backfill {
+        #[allow(missing_docs, clippy::all, reason = "generated")]
+        pub mod v1 {
+            include!(concat!(env!("OUT_DIR"), "/norn.backfill.v1.rs"));
+        }
+    }
     pub(crate) mod clusters {
         #[allow(missing_docs, clippy::all, reason = "generated")]
         pub mod v1 {
             include!(concat!(env!("OUT_DIR"), "/norn.clusters.v1.rs"));
         }
     }
+    pub(crate) mod query {
+        pub(crate) use crate::query as v1;
+    }
     pub(crate) mod store {
         pub(crate) use crate::store as v1;
     }
 }
+/// The history of recording rules.
+pub use packages::backfill::v1 as backfill;
 /// Queries over many clusters.
 pub use packages::clusters::v1 as clusters;
 

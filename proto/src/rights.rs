@@ -7,7 +7,7 @@ pub(crate) const ROLES: [&str; 7] =
 pub(crate) const INGESTER: &str = "ingester";
 
 /// Roles, and the methods they may call.
-const RIGHTS: [(&[&str], &[&str]); 9] = [
+const RIGHTS: [(&[&str], &[&str]); 10] = [
     (
         &ROLES,
         &[
@@ -53,6 +53,8 @@ const RIGHTS: [(&[&str], &[&str]); 9] = [
     ),
     // An import has the role of a compactor, and looks which samples the heads have already.
     (&["querier", "compactor"], &["/norn.store.v1.Store/Select"]),
+    // A backfill is an import.
+    (&["compactor"], &["/norn.backfill.v1.Backfill/Evaluate", "/norn.backfill.v1.Backfill/Replace"]),
     // A ruler that has lost the control group asks the others whether they have too.
     (&["querier", "ruler"], &["/norn.rules.v1.Rules/Groups", "/norn.store.v1.Store/Changes"]),
     (

@@ -12,6 +12,7 @@ use std::time::Duration;
 use alerts::Alarm;
 use api::{BlockList, Queries, QueryApi, QueryPorts, RulesSource, TargetsSource};
 use model::TimestampMs;
+use proto::backfill::backfill_server::BackfillServer;
 use proto::clusters::clusters_server::ClustersServer;
 use proto::query::query_server::QueryServer;
 use route_table::RouteTable;
@@ -28,6 +29,7 @@ use crate::fleet::owners::BlockOwners;
 use crate::local::view::ClusterViews;
 use crate::metrics::{EntryMetrics, QuerierMetrics};
 use crate::query_log::{NotedQueries, QueryLog};
+use crate::serve::backfill::BackfillService;
 use crate::serve::clusters::ClustersService;
 use crate::serve::rules::InstantService;
 use crate::serve::thanos::ThanosServices;
@@ -159,8 +161,7 @@ impl QuerierRole {
             usage: self.usage.clone().map(|sender| sender as _),
             status: self.config.status.clone(),
             metrics: Arc::new(move || metrics.encode()),
-            admin: (self.config.admin_api == AdminApi::On && self.is_member())
-                .then(|| Arc::clone(&self.deletes) as _),
+            admin: self.admin().map(|deletes| deletes as _),
         })
         .merge(ui::routes())
     }
@@ -175,7 +176,7 @@ impl QuerierRole {
         forward::alertmanager_routes(Arc::clone(&self.session), &self.config)
     }
 
-    /// Returns the service by which other roles query.
+    /// Returns the services by which other roles and `norn backfill` query.
     pub fn grpc_routes(&self) -> Option<Routes> {
         let service = InstantService {
             queries: Arc::clone(&self.queries),
@@ -184,7 +185,17 @@ impl QuerierRole {
             scope_warning: Once::new(),
             tenants: self.config.tenants.clone(),
         };
-        Some(Routes::new(QueryServer::new(service)))
+        let backfill = BackfillService {
+            queries: Arc::clone(&self.queries),
+            session: Arc::clone(&self.session),
+            clusters: Arc::clone(&self.clusters),
+            deletes: self.admin(),
+        };
+        Some(Routes::new(QueryServer::new(service)).add_service(BackfillServer::new(backfill)))
+    }
+
+    fn admin(&self) -> Option<Arc<SeriesDeletes>> {
+        (self.config.admin_api == AdminApi::On && self.is_member()).then(|| Arc::clone(&self.deletes))
     }
 
     /// Returns the services that remote queriers call, both Norn's and Thanos's.

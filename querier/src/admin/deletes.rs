@@ -56,6 +56,58 @@ fn unavailable(text: impl Into<String>) -> StorageError {
 }
 
 impl SeriesDeletes {
+    /// Deletes samples, and returns the id of the delete. See [`cluster::DeleteRequest::replaced_by`] for a replacement.
+    pub(crate) async fn delete(
+        &self,
+        selectors: &[Vec<Matcher>],
+        range: TimeRange,
+        replaced_by: Option<String>,
+    ) -> Result<DeleteId, StorageError> {
+        let order = self.order(selectors, range)?;
+        let id = order.id;
+        if self.fleet.session.state().shard_ids().next().is_none() {
+            return Err(unavailable("the cluster is not ready yet: its shards are not placed"));
+        }
+        // Logged before anything happens, since a delete that fails may be done in part.
+        let selectors = order.selector_texts().join(" or ");
+        tracing::info!(%id, selectors, start_ms = order.start_ms.0, end_ms = order.end_ms.0, "deleting series");
+        let at_ms = (self.now_ms)();
+        let is_undoable = self.fleet.session.state().level >= ClusterLevel::UNDO;
+        // The control group refuses a replacement below its level, before anything is deleted.
+        if is_undoable || replaced_by.is_some() {
+            let order = order.clone();
+            let change = match replaced_by {
+                Some(replaced_by) => HistoryChange::OpenReplacement { order, replaced_by, at_ms },
+                None => HistoryChange::OpenDelete { order, at_ms },
+            };
+            self.propose(&ControlCommand::ChangeHistory { change }).await?;
+            // A state that has the order also has every shard that began before it.
+            self.known(|state| state.catalogue.knows_delete(id)).await?;
+        }
+        let shards: Vec<ShardId> = self.fleet.session.state().shard_ids().collect();
+        let request =
+            |shard: &ShardId| DeleteRequest { shard: shard.0, order: order.encode().into(), is_undoable };
+        let shards =
+            futures::future::try_join_all(shards.iter().map(|shard| self.take(request(shard)))).await?;
+        self.propose(&ControlCommand::RequestDelete { order, shards, at_ms }).await?;
+        let is_noted = |state: &Arc<ControlState>| {
+            state.catalogue.knows_delete(id)
+                && state.catalogue.delete(id).is_none_or(|request| !request.is_open)
+        };
+        self.reached_by_all(self.known(is_noted).await?).await?;
+        tracing::info!(%id, selectors, is_undoable, "series deleted");
+        let state = self.fleet.session.state();
+        let kept =
+            state.catalogue.delete(id).map(|request| state.catalogue.intervals_kept_by(&request.order));
+        for interval in kept.unwrap_or_default().as_slice() {
+            tracing::warn!(
+                %id, selectors, start_ms = interval.start.0, end_ms = interval.end.0,
+                "downsampled data keeps deleted samples in this interval, since it cannot be made again; delete the whole interval to remove them"
+            );
+        }
+        Ok(id)
+    }
+
     fn membership(&self) -> Result<LiveMembership, StorageError> {
         let membership = self.fleet.session.membership();
         membership.ok_or_else(|| unavailable("this querier is not a member of the cluster at the moment"))
@@ -164,44 +216,7 @@ impl Admin for SeriesDeletes {
         selectors: Vec<Vec<Matcher>>,
         range: TimeRange,
     ) -> Result<(), StorageError> {
-        let order = self.order(&selectors, range)?;
-        let id = order.id;
-        if self.fleet.session.state().shard_ids().next().is_none() {
-            return Err(unavailable("the cluster is not ready yet: its shards are not placed"));
-        }
-        // Logged before anything happens, since a delete that fails may be done in part.
-        let selectors = order.selector_texts().join(" or ");
-        tracing::info!(%id, selectors, start_ms = order.start_ms.0, end_ms = order.end_ms.0, "deleting series");
-        let at_ms = (self.now_ms)();
-        let is_undoable = self.fleet.session.state().level >= ClusterLevel::UNDO;
-        if is_undoable {
-            let change = HistoryChange::OpenDelete { order: order.clone(), at_ms };
-            self.propose(&ControlCommand::ChangeHistory { change }).await?;
-            // A state that has the order also has every shard that began before it.
-            self.known(|state| state.catalogue.knows_delete(id)).await?;
-        }
-        let shards: Vec<ShardId> = self.fleet.session.state().shard_ids().collect();
-        let request =
-            |shard: &ShardId| DeleteRequest { shard: shard.0, order: order.encode().into(), is_undoable };
-        let shards =
-            futures::future::try_join_all(shards.iter().map(|shard| self.take(request(shard)))).await?;
-        self.propose(&ControlCommand::RequestDelete { order, shards, at_ms }).await?;
-        let is_noted = |state: &Arc<ControlState>| {
-            state.catalogue.knows_delete(id)
-                && state.catalogue.delete(id).is_none_or(|request| !request.is_open)
-        };
-        self.reached_by_all(self.known(is_noted).await?).await?;
-        tracing::info!(%id, selectors, is_undoable, "series deleted");
-        let state = self.fleet.session.state();
-        let kept =
-            state.catalogue.delete(id).map(|request| state.catalogue.intervals_kept_by(&request.order));
-        for interval in kept.unwrap_or_default().as_slice() {
-            tracing::warn!(
-                %id, selectors, start_ms = interval.start.0, end_ms = interval.end.0,
-                "downsampled data keeps deleted samples in this interval, since it cannot be made again; delete the whole interval to remove them"
-            );
-        }
-        Ok(())
+        self.delete(&selectors, range, None).await.map(drop)
     }
 
     async fn block_query(&self, block: BlockedQuery) -> Result<(), StorageError> {

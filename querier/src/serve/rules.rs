@@ -50,13 +50,17 @@ impl Query for InstantService {
     }
 
     async fn reach(&self, request: Request<ReachRequest>) -> Result<Response<ReachResponse>, Status> {
-        let version = request.into_inner().version;
-        let mut states = self.session.watch();
-        // The caller times out eventually, which drops this future.
-        let reached = states.wait_for(|state| state.version >= version).await;
-        reached.map_err(|_| status(ErrorKind::Unavailable, "this querier is stopping"))?;
+        reach_version(&self.session, request.into_inner().version).await?;
         Ok(Response::new(ReachResponse {}))
     }
+}
+
+/// Waits until new queries read this version of the control state or a later one.
+pub(super) async fn reach_version(session: &ClusterSession, version: u64) -> Result<(), Status> {
+    let mut states = session.watch();
+    // The caller times out eventually, which drops this future.
+    let reached = states.wait_for(|state| state.version >= version).await;
+    reached.map(drop).map_err(|_| status(ErrorKind::Unavailable, "this querier is stopping"))
 }
 
 fn caller(tenant: Option<RuleTenant>, tenants: &FollowedTenants) -> Option<Caller> {

@@ -204,10 +204,7 @@ pub(crate) async fn build(
                 if let Some(routes) = &part.grpc {
                     builder.connector.serve_in_process(&in_process_address(role), routes.clone());
                 }
-                if part.ingester.is_some() {
-                    // Command-line tools call the ingester's services.
-                    built.grpc = part.grpc.clone();
-                }
+                built.offer_to_tools(role, part.grpc.clone());
                 built.take(part);
             }
             builder.roles_ready.cancel();
@@ -225,6 +222,19 @@ fn runs_in_standalone(role: MemberRole, settings: &ProcessSettings) -> bool {
 }
 
 impl BuiltRoles {
+    /// Puts on a standalone's socket what command-line tools call: the ingester's services, and the querier's for backfills.
+    fn offer_to_tools(&mut self, role: MemberRole, routes: Option<Routes>) {
+        match (role, routes) {
+            (MemberRole::Ingester, routes) => self.grpc = routes,
+            (MemberRole::Querier, Some(routes)) => {
+                let path = format!("/{}/{{*rest}}", proto::backfill::backfill_server::SERVICE_NAME);
+                let router = self.grpc.take().unwrap_or_default().into_axum_router();
+                self.grpc = Some(Routes::from(router.route_service(&path, routes)));
+            }
+            _ => {}
+        }
+    }
+
     /// Spawns the workers of all roles.
     pub(crate) fn start(&self) {
         self.roles.iter().for_each(|role| role.start());

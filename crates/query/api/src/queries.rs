@@ -252,6 +252,20 @@ impl Queries {
         Ok(result)
     }
 
+    /// Evaluates the query of a rule for past times. It takes no permit or memory of rules, and leaves the caches to dashboards.
+    ///
+    /// # Errors
+    /// Fails like [`Queries::run`].
+    pub async fn run_backfill(
+        &self,
+        request: QueryRequest<'_>,
+        scope: ReadScope,
+        views: &dyn ViewSource,
+    ) -> Result<QueryResult, ApiError> {
+        let run = self.run_tracked(&self.gate, views, request, scope, QueryOptions::default());
+        Ok(run.instrument(query_span(request)).await?.0)
+    }
+
     /// Lists a query as active while it waits and runs, and records why it failed.
     async fn run_tracked(
         &self,
