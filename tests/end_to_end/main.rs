@@ -15,6 +15,7 @@ mod alertmanagers;
 mod alerts;
 mod append_rules;
 mod aws;
+mod backfill;
 mod backup;
 mod bad_input;
 mod beside_alertmanager;

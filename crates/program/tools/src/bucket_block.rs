@@ -12,7 +12,7 @@ use server::fatal::FatalError;
 
 /// Metrics are read together up to this many series, and this many names: small ones share pages.
 const BATCH_SERIES_MAX: usize = 10_000;
-const BATCH_METRICS_MAX: usize = 200;
+pub(crate) const BATCH_METRICS_MAX: usize = 200;
 
 /// An opened block, with the deletes that concern it.
 pub(crate) struct BucketBlock<'a> {
@@ -69,28 +69,31 @@ pub(crate) fn metric_batches(
             Ok(block.reader.series(&named, &TimeRange::ALL, Some(BATCH_SERIES_MAX), &NoDeletions)?.len())
         };
         let series = blocks.iter().map(count).sum::<Result<usize, BlockError>>()?;
-        let escaped = |letter: char| {
-            if letter.is_ascii_alphanumeric() || letter == '_' {
-                letter.to_string()
-            } else {
-                format!("\\x{{{:x}}}", u32::from(letter))
-            }
-        };
-        let pattern: String = name.chars().map(escaped).collect();
         match batches
             .last_mut()
             .filter(|(held, all)| *held + series <= BATCH_SERIES_MAX && all.len() < BATCH_METRICS_MAX)
         {
             Some((held, all)) => {
                 *held += series;
-                all.push(pattern);
+                all.push(name);
             }
-            None => batches.push((series, vec![pattern])),
+            None => batches.push((series, vec![name])),
         }
     }
-    let matcher = |(_, all): (usize, Vec<String>)| {
-        Matcher::new(MatchOp::Regex, METRIC_NAME, all.join("|").as_str())
-            .expect("a few escaped names compile")
+    Ok(batches.iter().map(|(_, names)| match_metrics(names)).collect())
+}
+
+/// Returns a matcher of at most [`BATCH_METRICS_MAX`] metric names.
+pub(crate) fn match_metrics(names: &[impl AsRef<str>]) -> Matcher {
+    let escaped = |letter: char| {
+        if letter.is_ascii_alphanumeric() || letter == '_' {
+            letter.to_string()
+        } else {
+            format!("\\x{{{:x}}}", u32::from(letter))
+        }
     };
-    Ok(batches.into_iter().map(matcher).collect())
+    let patterns: Vec<String> =
+        names.iter().map(|name| name.as_ref().chars().map(escaped).collect()).collect();
+    Matcher::new(MatchOp::Regex, METRIC_NAME, patterns.join("|").as_str())
+        .expect("a few escaped names compile")
 }

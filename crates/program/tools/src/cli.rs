@@ -30,7 +30,8 @@ pub(crate) use tools::{
     CheckWebConfigFlags, DumpFlags, InspectFlags, LintScope, LsFlags, OutputFormat, VerifyFlags,
 };
 pub(crate) use transfer::{
-    ExportBlocksFlags, ExportFlags, ExportTableFlags, ExportTextFlags, ImportFlags, LabelsLayout,
+    BackfillFlags, ExportBlocksFlags, ExportFlags, ExportTableFlags, ExportTextFlags, ImportFlags,
+    ImportTargetFlags, LabelsLayout,
 };
 
 /// A command that does one job and exits.
@@ -66,6 +67,8 @@ pub enum ToolCommand {
     /// Import blocks from another database into a running cluster
     #[command(subcommand)]
     Import(ImportCommand),
+    /// Give recording rules their history in a running cluster
+    Backfill(BackfillFlags),
     /// Export samples from a querier, any remote-read server or a bucket
     #[command(subcommand)]
     Export(ExportCommand),

@@ -123,9 +123,10 @@ impl ClusterContact {
                 "the cluster is not bootstrapped, or its shards are not placed yet",
             ));
         }
-        // A standalone's ingester has only a name inside its process, and no port.
-        for ingester in state.live(MemberRole::Ingester).filter(|member| !member.grpc_address.contains(':')) {
-            self.connector.redirect(&ingester.grpc_address, channel.clone());
+        // A standalone's roles have only names inside its process, and share its port.
+        let members = state.live(MemberRole::Ingester).chain(state.live(MemberRole::Querier));
+        for member in members.filter(|member| !member.grpc_address.contains(':')) {
+            self.connector.redirect(&member.grpc_address, channel.clone());
         }
         Ok(state)
     }

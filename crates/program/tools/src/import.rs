@@ -10,12 +10,16 @@
 //! The catalogue records which units are done, so an import may be killed at any point and repeated: finished units
 //! are skipped, and unfinished ones are redone under other names. A block that cannot be read stops no other unit. The reasons
 //! are in `docs/design/blocks.md#import` and `docs/design/blocks.md#downsampled-blocks-of-thanos`.
+//!
+//! A [`backfill`] imports the results of recording rules in the same way.
 
 mod aggregates;
+pub(crate) mod backfill;
 mod control;
 mod coverage;
 mod gaps;
 mod make;
+mod outputs;
 mod plan;
 mod retention;
 mod scratch;
@@ -31,9 +35,10 @@ use cluster::{ClusterRetention, ControlState};
 use object_store::{ObjectStore, ObjectStoreExt as _};
 use server::fatal::FatalError;
 use server::{access, settings};
+use tokio::runtime::Runtime;
 use tsdb::TsdbMeta;
 
-use crate::cli::ImportFlags;
+use crate::cli::{ImportFlags, ImportTargetFlags};
 use crate::tools::ownership;
 use control::ImportCluster;
 use retention::KeptFor;
@@ -47,26 +52,31 @@ use work::ImportWork;
 /// # Errors
 /// One line, when it cannot begin, or not everything could be imported.
 pub(crate) fn run(flags: &ImportFlags) -> Result<(), FatalError> {
+    start_runtime()?.block_on(import(flags))
+}
+
+fn start_runtime() -> Result<Runtime, FatalError> {
     service::logs::init("warn", "logfmt").map_err(FatalError::usage)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let runtime =
-        runtime.map_err(|error| FatalError::failed(format!("cannot start the runtime: {error}")))?;
-    runtime.block_on(import(flags))
+    runtime.map_err(|error| FatalError::failed(format!("cannot start the runtime: {error}")))
+}
+
+/// Explains an error after which the work can be resumed.
+fn stop(what: &str, error: &dyn std::error::Error) -> FatalError {
+    FatalError::failed(format!(
+        "{what}: {}: run the same command again, it continues where it stopped",
+        service::chain(error)
+    ))
 }
 
 async fn import(flags: &ImportFlags) -> Result<(), FatalError> {
-    let target = ImportTarget::from_flags(flags)?;
+    let target = ImportTarget::from_flags(&flags.target)?;
     let state = target.cluster.state().await?;
     let source = BlockSource::open(&flags.source)?;
-    let in_force = state
-        .retention
-        .map(|ClusterRetention { rules, .. }| [rules.raw_ms, rules.five_minutes_ms, rules.hour_ms]);
-    let work =
-        ImportWork::plan(&state, list(&source, flags).await?, flags, in_force.unwrap_or(target.kept_for))?;
+    let work = ImportWork::plan(&state, list(&source, flags).await?, flags, target.kept_for(&state))?;
     work.print(&state.catalogue);
     work.check(state.level, flags)?;
     target.check_bucket(&state).await?;
-    ownership::check(&target.objects, &state).await?;
     let stored = StoredSamples::new(target.cluster.contact(), Arc::clone(&target.objects));
     let mut failed_units = 0;
     if work.open_units().next().is_some() {
@@ -113,12 +123,11 @@ async fn list(source: &BlockSource, flags: &ImportFlags) -> Result<SourceListing
 struct ImportTarget {
     cluster: ImportCluster,
     objects: Arc<dyn ObjectStore>,
-    /// The retention that the configuration file states, for a cluster whose control state has none.
-    kept_for: KeptFor,
+    config: discovery::Config,
 }
 
 impl ImportTarget {
-    fn from_flags(flags: &ImportFlags) -> Result<Self, FatalError> {
+    fn from_flags(flags: &ImportTargetFlags) -> Result<Self, FatalError> {
         let config = flags.config_file.as_deref().map(settings::read).transpose()?.unwrap_or_default();
         scratch::choose(flags.data_dir.as_deref().or(config.norn.storage.path.as_deref()))?;
         let mut addresses = flags.cluster_addresses.clone();
@@ -142,15 +151,22 @@ impl ImportTarget {
         let objects = block::open_store(&objects);
         let name = name.unwrap_or_else(|| settings::CLUSTER_NAME.to_owned());
         let credentials = access::command_credentials(flags.key_file.as_deref(), &config.norn)?;
-        let storage = &config.norn.storage;
-        let raw_ms = storage.retention_ms.or(config.tsdb.retention_ms);
-        let stated = [raw_ms, storage.retention_5m_ms.or(raw_ms), storage.retention_1h_ms.or(raw_ms)];
         Ok(Self {
-            kept_for: stated
-                .map(|kept_ms| kept_ms.and_then(|ms| i64::try_from(ms).ok()).filter(|ms| *ms > 0)),
+            config,
             cluster: ImportCluster { name, addresses, credentials },
             objects: objects.map_err(|error| FatalError::usage(format!("object store: {error}")))?,
         })
+    }
+
+    /// Returns the retention in force, or that of the configuration file if the control state has none.
+    fn kept_for(&self, state: &ControlState) -> KeptFor {
+        if let Some(ClusterRetention { rules, .. }) = state.retention {
+            return [rules.raw_ms, rules.five_minutes_ms, rules.hour_ms];
+        }
+        let storage = &self.config.norn.storage;
+        let raw_ms = storage.retention_ms.or(self.config.tsdb.retention_ms);
+        let stated = [raw_ms, storage.retention_5m_ms.or(raw_ms), storage.retention_1h_ms.or(raw_ms)];
+        stated.map(|kept_ms| kept_ms.and_then(|ms| i64::try_from(ms).ok()).filter(|ms| *ms > 0))
     }
 
     /// Imports the units, or in a dry run only compares them; returns how many failed.
@@ -176,8 +192,13 @@ impl ImportTarget {
         outcome.inspect(|_| println!("{summary}"))
     }
 
-    /// Checks that an object of the cluster is in the bucket: the cluster would not find blocks imported into another bucket.
+    /// Checks that the bucket is the cluster's: the cluster would not find blocks imported into another bucket.
     async fn check_bucket(&self, state: &ControlState) -> Result<(), FatalError> {
+        self.check_newest_block(state).await?;
+        ownership::check(&self.objects, state).await
+    }
+
+    async fn check_newest_block(&self, state: &ControlState) -> Result<(), FatalError> {
         let Some(newest) = state.catalogue.active().max_by_key(|meta| meta.id) else { return Ok(()) };
         let key = object_store::path::Path::from(newest.series_object.key.as_str());
         match self.objects.head(&key).await {

@@ -4,6 +4,7 @@
 //! - `admin` shows and changes a running cluster, which it reaches through `contact`; `key` generates its key.
 //! - `backup` copies a bucket; `recover` rebuilds groups that lost their quorum, from disks or buckets.
 //! - `import` and `export` move samples between Norn and other databases; `compare` shows whether a move is complete.
+//!   `import` also backfills recording rules.
 //! - `query` prints the result of an expression; `check` validates files, and `doctor` an installation; `test_rules` runs unit tests of rules.
 
 mod admin;
@@ -48,6 +49,7 @@ pub fn run(command: &ToolCommand) -> Result<(), FatalError> {
         ToolCommand::Doctor(flags) => doctor::run(flags),
         ToolCommand::Test(flags) => test_rules::run(flags),
         ToolCommand::Import(ImportCommand::Tsdb(flags)) => import::run(flags),
+        ToolCommand::Backfill(flags) => import::backfill::run(flags),
         ToolCommand::Export(ExportCommand::Openmetrics(flags)) => export::text(flags),
         ToolCommand::Export(ExportCommand::Tsdb(flags)) => export::blocks(flags),
         ToolCommand::Export(ExportCommand::Parquet(flags)) => export::table(flags),

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 /// The minimum time between two lines.
 const LINE_PAUSE: Duration = Duration::from_secs(10);
 
-/// Counts samples, bytes or queries up to a total, which is 0 if unknown.
+/// Counts samples, bytes, queries or evaluations up to a total, which is 0 if unknown.
 pub(crate) struct Progress {
     bar: ProgressBar,
     unit: &'static str,
@@ -27,6 +27,10 @@ impl Progress {
 
     pub(crate) fn for_queries(total: u64) -> Self {
         Self::new(total, "queries")
+    }
+
+    pub(crate) fn for_evaluations(total: u64) -> Self {
+        Self::new(total, "evaluations")
     }
 
     fn new(total: u64, unit: &'static str) -> Self {

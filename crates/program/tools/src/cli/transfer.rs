@@ -1,4 +1,4 @@
-//! The flags of `norn import` and `norn export`.
+//! The flags of `norn import`, `norn backfill` and `norn export`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -7,12 +7,9 @@ use clap::{Args, ValueEnum};
 use model::TimestampMs;
 use server::cli::{HttpFlags, duration, time_ms};
 
-/// `norn import tsdb`.
+/// The cluster that takes imported samples, and its bucket.
 #[derive(Args, Clone, Debug)]
-pub struct ImportFlags {
-    /// Directory of blocks, directory of one block, or Thanos object store configuration file
-    #[arg(value_name = "SOURCE")]
-    pub(crate) source: PathBuf,
+pub(crate) struct ImportTargetFlags {
     /// Configuration file whose `norn` section names the ingesters and the object store
     #[arg(long = "config.file", value_name = "FILE")]
     pub(crate) config_file: Option<PathBuf>,
@@ -31,6 +28,16 @@ pub struct ImportFlags {
     /// Data directory of a norn standalone that uses its default object store
     #[arg(long = "data.dir", value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
+}
+
+/// `norn import tsdb`.
+#[derive(Args, Clone, Debug)]
+pub struct ImportFlags {
+    /// Directory of blocks, directory of one block, or Thanos object store configuration file
+    #[arg(value_name = "SOURCE")]
+    pub(crate) source: PathBuf,
+    #[command(flatten)]
+    pub(crate) target: ImportTargetFlags,
     /// Import only blocks with this Thanos external label; may be repeated
     #[arg(long = "block-label", value_name = "NAME=VALUE", value_parser = label)]
     pub(crate) block_labels: Vec<(String, String)>,
@@ -56,6 +63,40 @@ pub struct ImportFlags {
     #[arg(long = "skip-expired")]
     pub(crate) skip_expired: bool,
     /// Print what would be imported, with overlaps and gaps, without importing
+    #[arg(long = "dry-run")]
+    pub(crate) dry_run: bool,
+}
+
+/// `norn backfill`.
+#[derive(Args, Clone, Debug)]
+pub struct BackfillFlags {
+    /// Rule files; their alerting rules are ignored
+    #[arg(value_name = "RULE-FILE", required = true)]
+    pub(crate) rule_files: Vec<PathBuf>,
+    #[command(flatten)]
+    pub(crate) target: ImportTargetFlags,
+    /// Evaluate from this time on, as RFC 3339 or Unix seconds
+    #[arg(long = "start", value_name = "TIME", value_parser = time_ms)]
+    pub(crate) start_ms: TimestampMs,
+    /// Evaluate before this time, in the same forms [default: a minute ago]
+    #[arg(long = "end", value_name = "TIME", value_parser = time_ms)]
+    pub(crate) end_ms: Option<TimestampMs>,
+    /// Only the rules of this group; may be repeated
+    #[arg(long = "group", value_name = "NAME")]
+    pub(crate) groups: Vec<String>,
+    /// Interval of groups that have none [default: global.evaluation_interval, then 1m]
+    #[arg(long = "evaluation-interval", value_name = "DURATION", value_parser = duration)]
+    pub(crate) interval: Option<Duration>,
+    /// Replace the stored values between --start and --end; norn admin deletes cancel undoes it
+    #[arg(long = "replace", requires = "end_ms")]
+    pub(crate) replace: bool,
+    /// Time range whose results are stored together, at most 14d; a shorter one needs less room and makes more blocks
+    #[arg(long = "part-duration", value_name = "DURATION", value_parser = duration, default_value = "14d")]
+    pub(crate) part_duration: Duration,
+    /// How many queries run at once
+    #[arg(long = "concurrency", value_name = "NUMBER", value_parser = clap::value_parser!(u8).range(1..=64), default_value = "2")]
+    pub(crate) concurrency: u8,
+    /// Check the rules and print the plan, without changing anything
     #[arg(long = "dry-run")]
     pub(crate) dry_run: bool,
 }

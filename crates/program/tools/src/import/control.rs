@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{ControlCommand, ControlResponse, ControlState, ImportUnit, MemberRole};
+use cluster::{ControlCommand, ControlResponse, ControlState, ImportState, ImportUnit, MemberRole};
 use model::{BlockId, BlockMeta, Epoch, ErrorKind, TimestampMs};
 use proto::connect::{CallCredentials, Connector};
 use server::fatal::FatalError;
@@ -25,6 +25,8 @@ const IMPORTER_TIMEOUT: Duration = Duration::from_secs(40);
 const OTHER_PAUSE: Duration = Duration::from_millis(500);
 /// How long joining may take.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a committed command may take to reach this process.
+const STATE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How many times a command is proposed while the control group has no leader.
 const PROPOSALS_MAX: u32 = 5;
 /// How many units one command forgets.
@@ -134,6 +136,28 @@ impl ImportSession {
     /// Returns the control state.
     pub(super) fn state(&self) -> Arc<ControlState> {
         self.session.state()
+    }
+
+    /// Returns whether a unit is noted as imported.
+    pub(super) fn is_done(&self, unit: &ImportUnit) -> bool {
+        self.state().catalogue.import(unit) == Some(&ImportState::Done)
+    }
+
+    /// Waits until [`Self::state`] has a unit that was committed.
+    pub(super) async fn await_done(&self, unit: &ImportUnit) -> Result<(), FatalError> {
+        self.await_state(|state| state.catalogue.import(unit) == Some(&ImportState::Done)).await
+    }
+
+    /// Waits until [`Self::state`] shows a change that was committed.
+    pub(super) async fn await_state(
+        &self,
+        has_change: impl Fn(&ControlState) -> bool,
+    ) -> Result<(), FatalError> {
+        let mut states = self.session.watch();
+        match tokio::time::timeout(STATE_TIMEOUT, states.wait_for(|state| has_change(state))).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(FatalError::failed("the control group sends no updates: run the same command again")),
+        }
     }
 
     /// Claims a part of a block.

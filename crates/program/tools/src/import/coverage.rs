@@ -26,9 +26,19 @@ struct StoredRun {
     step_ms: Option<i64>,
 }
 
-/// The runs of the cluster's series within some time, by their canonical labels.
+/// The runs and staleness markers of the cluster's series within some time, by their canonical labels.
 #[derive(Debug, Default)]
-pub(super) struct StoredCoverage(HashMap<LabelSet, Vec<StoredRun>>);
+pub(super) struct StoredCoverage {
+    runs: HashMap<LabelSet, Vec<StoredRun>>,
+    markers: HashMap<LabelSet, Vec<TimestampMs>>,
+}
+
+/// The times at which the cluster has one series.
+pub(super) struct StoredTimes {
+    pub(super) runs: TimeRanges,
+    /// Of its staleness markers, ascending.
+    pub(super) markers: Vec<TimestampMs>,
+}
 
 /// What an import leaves out because the cluster has the series at that time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -62,12 +72,24 @@ impl ImportOverlap {
 
 impl StoredCoverage {
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.runs.is_empty()
     }
 
     /// Returns the earliest time of any series.
     pub(super) fn first_ms(&self) -> Option<TimestampMs> {
-        self.0.values().flatten().map(|run| run.range.start).min()
+        self.runs.values().flatten().map(|run| run.range.start).min()
+    }
+
+    pub(super) fn times_of(&self, labels: &LabelSet) -> StoredTimes {
+        let runs = self.runs.get(labels).into_iter().flatten().map(|run| run.range).collect();
+        let mut markers = self.markers.get(labels).cloned().unwrap_or_default();
+        markers.sort_unstable();
+        StoredTimes { runs, markers }
+    }
+
+    /// Returns the series that have values.
+    pub(super) fn into_series(self) -> impl Iterator<Item = LabelSet> {
+        self.runs.into_keys()
     }
 
     /// Notes stored samples, or with a resolution above 0 one point of each stored interval. Calls may come in any order of time.
@@ -76,8 +98,11 @@ impl StoredCoverage {
             0 => runs_of_samples(samples),
             _ => runs_of_intervals(&samples.timestamps, resolution_ms),
         };
+        for position in (0..samples.len()).filter(|position| samples.value(*position).is_stale()) {
+            self.markers.entry(labels.clone()).or_default().push(samples.timestamps[position]);
+        }
         if !runs.is_empty() {
-            self.0.entry(labels).or_default().extend(runs);
+            self.runs.entry(labels).or_default().extend(runs);
         }
     }
 
@@ -88,7 +113,7 @@ impl StoredCoverage {
         series: &mut ImportedSeries,
         resolution_ms: i64,
     ) -> ImportOverlap {
-        let Some(runs) = self.0.get(labels) else { return ImportOverlap::default() };
+        let Some(runs) = self.runs.get(labels) else { return ImportOverlap::default() };
         match series {
             ImportedSeries::Raw(samples) => remove_times(samples, &with_margins(runs, &samples.timestamps)),
             ImportedSeries::Aggregates(SeriesAggregates { points, count, sum, min, max }) => {

@@ -6,18 +6,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use block::{BlockSpec, ImportedSeries, MergedBlock, SplitLimits};
+use block::{ImportedSeries, MergedBlock, SplitLimits};
 use cluster::{ClusterSettings, ShardMap};
-use model::{BlockId, BlockRange, LabelSet, Samples, ShardId, SortKey, SortRange};
+use model::{BlockId, LabelSet, Samples};
 use selection::{ReplicaDedup, SeriesKind, chain, merge_replicas};
 use tsdb::{SeriesCursor, SeriesEntry, TsdbBlock, TsdbError};
 
 use super::aggregates;
 use super::coverage::{ImportOverlap, StoredCoverage};
+use super::outputs::{OutputDivider, OutputPart, SeriesLocation};
 use super::units::PlannedUnit;
-
-/// The longest block of each level below the last, in block durations.
-const LEVEL_DURATIONS: [i64; 3] = [1, 4, 12];
 
 /// Why a unit was not made.
 #[derive(Debug, thiserror::Error)]
@@ -28,36 +26,8 @@ pub(super) enum MakeError {
     Block(#[from] block::BlockError),
     #[error("the cluster has no shards yet")]
     NoShards,
-}
-
-/// A series in one foreign block.
-struct SeriesLocation {
-    metric: Arc<str>,
-    /// Of its labels in the cluster.
-    hash: u64,
-    /// The position of the block in the unit, and the reference in its index.
-    location: (u32, u32),
-    /// The first location of the same series in any block.
-    first_location: (u32, u32),
-}
-
-/// The series of one block that is made.
-pub(super) struct OutputPart {
-    shard: ShardId,
-    sort_range: SortRange,
-    /// In the order of the foreign indexes, which are read through a window; the locations of a series together.
-    locations: Vec<SeriesLocation>,
-}
-
-impl OutputPart {
-    /// Returns how many series of foreign blocks it reads.
-    pub(super) fn series_count(&self) -> usize {
-        self.locations.len()
-    }
-
-    fn by_series(&self) -> impl Iterator<Item = &[SeriesLocation]> {
-        self.locations.chunk_by(|a, b| a.first_location == b.first_location)
-    }
+    #[error("reading a temporary file")]
+    Spool(#[source] std::io::Error),
 }
 
 /// Which server wrote a series: the external labels of its block, and its own replica labels.
@@ -79,8 +49,7 @@ impl OpenUnit {
         limits: SplitLimits,
     ) -> Result<Vec<OutputPart>, MakeError> {
         let range = self.planned.unit.range;
-        let mut of_shard: BTreeMap<ShardId, Vec<SeriesLocation>> = BTreeMap::new();
-        let mut metric: Arc<str> = Arc::from("");
+        let mut divider = OutputDivider::new(shards, range.start);
         for (input, block) in (0..).zip(&self.inputs) {
             let mut cursor = block.series();
             while let Some(entry) = cursor.next_series()? {
@@ -89,28 +58,12 @@ impl OpenUnit {
                     continue;
                 }
                 let labels = self.planned.labels.for_series(&entry.labels);
-                let shard =
-                    shards.owner_at(shards.shard_of(&labels).ok_or(MakeError::NoShards)?, range.start);
-                if *metric != *labels.metric_name() {
-                    metric = labels.metric_name().into();
-                }
                 // A reference is a 16th of an offset, as 32 bits in the format's own postings.
-                let location = (input, entry.reference as u32);
-                let series = SeriesLocation {
-                    metric: Arc::clone(&metric),
-                    hash: labels.stable_hash(),
-                    location,
-                    first_location: location,
-                };
-                of_shard.entry(shard).or_default().push(series);
+                divider.add(&labels, (input, entry.reference as u32)).ok_or(MakeError::NoShards)?;
             }
         }
-        let bytes = self.inputs.iter().map(|block| block.size_bytes()).max().unwrap_or(0)
-            / of_shard.len().max(1) as u64;
-        Ok(of_shard
-            .into_iter()
-            .flat_map(|(shard, locations)| parts_of(shard, locations, bytes, limits))
-            .collect())
+        let bytes = self.inputs.iter().map(|block| block.size_bytes()).max().unwrap_or(0);
+        Ok(divider.finish(bytes, limits))
     }
 
     /// Returns what [`Self::build`] would leave out of a part.
@@ -141,8 +94,8 @@ impl OpenUnit {
                 Err(error) => vec![Err(error)],
             }
         });
-        let built =
-            block::build_imported(&self.spec(part, id, settings), series, &tempfile::env::temp_dir())?;
+        let spec = part.spec(id, self.planned.unit.range, self.planned.resolution_ms, settings);
+        let built = block::build_imported(&spec, series, &tempfile::env::temp_dir())?;
         Ok((Some(built).filter(|built| built.meta.samples > 0), overlap))
     }
 
@@ -207,65 +160,6 @@ impl OpenUnit {
         replicas.sort_by_key(|samples| samples.timestamps.first().copied());
         Ok(ImportedSeries::Raw(merge_replicas(replicas, ReplicaDedup::Penalty, SeriesKind::Any)))
     }
-
-    fn spec(&self, part: &OutputPart, id: BlockId, settings: &ClusterSettings) -> BlockSpec {
-        let range: BlockRange = self.planned.unit.range;
-        let is_exceeded = |durations: &&i64| {
-            range.end.ms_since(range.start) > settings.block_duration_ms.saturating_mul(**durations)
-        };
-        BlockSpec {
-            id,
-            shard: part.shard,
-            range,
-            level: LEVEL_DURATIONS.iter().filter(is_exceeded).count() as u8,
-            // No head cut it.
-            cut_index: 0,
-            parents: Vec::new(),
-            resolution_ms: self.planned.resolution_ms,
-            sort_range: part.sort_range.clone(),
-            external_labels: settings.bootstrap_labels().clone(),
-            // Blocks of Prometheus do not say what their metrics are.
-            metadata: Vec::new(),
-        }
-    }
-}
-
-/// Cuts the series of a shard into parts that are not too large for a block.
-fn parts_of(
-    shard: ShardId,
-    mut locations: Vec<SeriesLocation>,
-    bytes: u64,
-    limits: SplitLimits,
-) -> Vec<OutputPart> {
-    locations.sort_by(|a, b| (&a.metric, a.hash, a.location).cmp(&(&b.metric, b.hash, b.location)));
-    let mut series = 0;
-    for same in locations.chunk_by_mut(|a, b| a.hash == b.hash && a.metric == b.metric) {
-        let first_location = same[0].location;
-        same.iter_mut().for_each(|location| location.first_location = first_location);
-        series += 1;
-    }
-    let series_per_part = u64::div_ceil(series, limits.parts_of(series, bytes) as u64);
-    let mut parts = vec![OutputPart { shard, sort_range: SortRange::ALL, locations: Vec::new() }];
-    let mut taken = 0;
-    for location in locations {
-        let begins_series = location.location == location.first_location;
-        if begins_series && taken == series_per_part {
-            let key = Some(SortKey { metric: location.metric.to_string(), hash: location.hash });
-            parts.last_mut().expect("there is one at least").sort_range.end.clone_from(&key);
-            parts.push(OutputPart {
-                shard,
-                sort_range: SortRange { start: key, end: None },
-                locations: Vec::new(),
-            });
-            taken = 0;
-        }
-        taken += u64::from(begins_series);
-        parts.last_mut().expect("there is one at least").locations.push(location);
-    }
-    parts
-        .iter_mut()
-        .for_each(|part| part.locations.sort_by_key(|location| (location.first_location, location.location)));
-    parts
 }
 
 #[cfg(test)]
@@ -273,7 +167,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use block::{BlockReader, ObjectStoreReader};
-    use model::{MatchOp, Matcher, NodeId, TimeRange, TimestampMs};
+    use model::{BlockRange, MatchOp, Matcher, NodeId, TimeRange, TimestampMs};
     use object_store::ObjectStore;
     use object_store::memory::InMemory;
     use tsdb::BlockWriter;

@@ -2,6 +2,7 @@
 //!
 //! Samples are decoded one series at a time, and only their runs are kept (see [`super::coverage`]).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ use storage::{QueryMemory, ResolutionRange};
 use tonic::Status;
 
 use super::coverage::{StoredCoverage, touched_intervals};
-use crate::bucket_block::{BucketBlock, metric_batches};
+use crate::bucket_block::{BATCH_METRICS_MAX, BucketBlock, match_metrics, metric_batches};
 use crate::contact::ClusterContact;
 
 /// How much time of a block is in memory at once.
@@ -43,6 +44,8 @@ pub(super) enum StoredError {
     Cluster(FatalError),
     #[error("no replica of shard {shard} answered ({failures})")]
     Shard { shard: ShardId, failures: String },
+    #[error("the first ingester that answers lags behind the control group")]
+    Behind,
     #[error(transparent)]
     Block(#[from] BlockError),
     #[error(transparent)]
@@ -53,6 +56,22 @@ pub(super) enum StoredError {
 pub(super) struct StoredSamples {
     contact: ClusterContact,
     objects: Arc<ObjectStoreReader>,
+}
+
+/// What a reading covers.
+pub(super) struct StoredScope {
+    /// Of metric names; a series must match one.
+    selectors: Vec<Vec<Matcher>>,
+    /// The oldest version of the control state that may be read.
+    version: u64,
+}
+
+impl StoredScope {
+    pub(super) fn for_metrics<'a>(names: impl Iterator<Item = &'a str>, version: u64) -> Self {
+        let names: Vec<&str> = names.collect::<BTreeSet<_>>().into_iter().collect();
+        let selectors = names.chunks(BATCH_METRICS_MAX).map(|names| vec![match_metrics(names)]).collect();
+        Self { selectors, version }
+    }
 }
 
 /// One reading in progress.
@@ -68,12 +87,22 @@ impl StoredSamples {
 
     /// Returns what the cluster has in a range now, without what was deleted.
     pub(super) async fn coverage(&self, range: TimeRange) -> Result<StoredCoverage, StoredError> {
+        let all = Matcher::new(MatchOp::Regex, METRIC_NAME, ".*").expect("the pattern is valid");
+        self.coverage_of(&StoredScope { selectors: vec![vec![all]], version: 0 }, range).await
+    }
+
+    /// Returns the same for some metrics.
+    pub(super) async fn coverage_of(
+        &self,
+        scope: &StoredScope,
+        range: TimeRange,
+    ) -> Result<StoredCoverage, StoredError> {
         let mut attempts = 0;
         let (state, mut builder) = loop {
             // A head refuses a state that lacks a block which it has dropped, so each attempt takes a new one.
             let state = self.contact.state().await.map_err(StoredError::Cluster)?;
             attempts += 1;
-            match self.read_heads(&state, range).await {
+            match self.read_heads(&state, scope, range).await {
                 Ok(builder) => break (state, builder),
                 Err(error) if attempts == ATTEMPTS_MAX => return Err(error),
                 Err(_) => tokio::time::sleep(ATTEMPT_PAUSE).await,
@@ -81,7 +110,7 @@ impl StoredSamples {
         };
         for chosen in selection::choose(state.catalogue.active(), range, ResolutionRange::default()) {
             let block = BucketBlock::open(Arc::clone(&self.objects), &state, chosen).await;
-            builder.add_block(&block.map_err(StoredError::Cluster)?, range).await?;
+            builder.add_block(&block.map_err(StoredError::Cluster)?, scope, range).await?;
         }
         Ok(builder.coverage)
     }
@@ -90,25 +119,31 @@ impl StoredSamples {
     async fn read_heads(
         &self,
         state: &ControlState,
+        scope: &StoredScope,
         range: TimeRange,
     ) -> Result<CoverageBuilder, StoredError> {
+        if state.version < scope.version {
+            return Err(StoredError::Behind);
+        }
         let mut builder = CoverageBuilder {
             external: session::external_labels(state),
             coverage: StoredCoverage::default(),
         };
-        'shards: for (shard, placement) in &state.shard_map.shards {
+        for (shard, placement) in &state.shard_map.shards {
             // A shard that a split is still preparing has no samples.
             let Some(begun_ms) = state.shard_map.begun_ms(*shard) else { continue };
-            let request = head_request(state, *shard, begun_ms, range);
-            let mut failures = Vec::new();
-            for address in placement.hosts().filter_map(|node| state.grpc_address(node)) {
-                // What a failed replica has sent stays: the next one only repeats it.
-                match self.read_replica(address, request.clone(), &mut builder).await {
-                    Ok(()) => continue 'shards,
-                    Err(status) => failures.push(format!("{address}: {}", status.message())),
+            'selectors: for matchers in &scope.selectors {
+                let request = head_request(state, *shard, begun_ms, matchers, range);
+                let mut failures = Vec::new();
+                for address in placement.hosts().filter_map(|node| state.grpc_address(node)) {
+                    // What a failed replica has sent stays: the next one only repeats it.
+                    match self.read_replica(address, request.clone(), &mut builder).await {
+                        Ok(()) => continue 'selectors,
+                        Err(status) => failures.push(format!("{address}: {}", status.message())),
+                    }
                 }
+                return Err(StoredError::Shard { shard: *shard, failures: failures.join("; ") });
             }
-            return Err(StoredError::Shard { shard: *shard, failures: failures.join("; ") });
         }
         Ok(builder)
     }
@@ -139,14 +174,19 @@ impl CoverageBuilder {
         Ok(())
     }
 
-    async fn add_block(&mut self, block: &BucketBlock<'_>, range: TimeRange) -> Result<(), StoredError> {
+    async fn add_block(
+        &mut self,
+        block: &BucketBlock<'_>,
+        scope: &StoredScope,
+        range: TimeRange,
+    ) -> Result<(), StoredError> {
         let resolution_ms = block.chosen.meta.resolution_ms;
         // The point of an interval may lie behind the part of it that is asked for.
         let range = touched_intervals(range.intersect(&block.chosen.range), resolution_ms);
         let range = range.intersect(&block.chosen.meta.range.closed());
         let limits = SelectLimits { series: usize::MAX, bytes: u64::MAX };
         let memory = QueryMemory::unlimited();
-        for metrics in metric_batches(std::slice::from_ref(block), &[Vec::new()])? {
+        for metrics in metric_batches(std::slice::from_ref(block), &scope.selectors)? {
             let matchers = [metrics];
             let mut start_ms = range.start;
             while start_ms <= range.end {
@@ -177,11 +217,12 @@ impl CoverageBuilder {
     }
 }
 
-/// Returns the request for all series of a shard that the blocks of a state lack.
+/// Returns the request for the matching series of a shard that the blocks of a state lack.
 fn head_request(
     state: &ControlState,
     shard: ShardId,
     begun_ms: TimestampMs,
+    matchers: &[Matcher],
     range: TimeRange,
 ) -> SelectRequest {
     let scope = ShardScope {
@@ -192,10 +233,9 @@ fn head_request(
         seen_index: u64::MAX,
         ..ShardScope::default()
     };
-    let all = Matcher::new(MatchOp::Regex, METRIC_NAME, ".*").expect("the pattern is valid");
     SelectRequest {
         scope: Some(Scope { catalogue_version: state.version, of: Some(Of::Shard(scope)), for_rule: false }),
-        matchers: matchers_to_wire(&[all]),
+        matchers: matchers_to_wire(matchers),
         start_ms: range.start.0,
         end_ms: range.end.0,
         series_limit: u32::MAX.into(),

@@ -15,8 +15,10 @@ use tsdb::TsdbBlock;
 
 use super::control::{ClaimResult, ImportSession};
 use super::coverage::{ImportOverlap, StoredCoverage};
-use super::make::{MakeError, OpenUnit, OutputPart};
+use super::make::{MakeError, OpenUnit};
+use super::outputs::OutputPart;
 use super::source::{BlockSource, OpenedBlock};
+use super::stop;
 use super::stored::StoredSamples;
 use super::units::PlannedUnit;
 use super::work::ImportWork;
@@ -39,13 +41,6 @@ impl From<FatalError> for ImportError {
     fn from(error: FatalError) -> Self {
         Self::Stop(error)
     }
-}
-
-fn stop(what: &str, error: &dyn std::error::Error) -> FatalError {
-    FatalError::failed(format!(
-        "{what}: {}: run the same import again, it continues where it stopped",
-        service::chain(error)
-    ))
 }
 
 /// Where the units go.

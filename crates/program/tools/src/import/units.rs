@@ -18,7 +18,7 @@ use tsdb::TsdbMeta;
 use super::plan::AddedLabels;
 
 /// The longest block that compactors make by default, and Thanos too.
-const FORTNIGHT_MS: i64 = 14 * 86_400_000;
+pub(super) const FORTNIGHT_MS: i64 = 14 * 86_400_000;
 
 /// What decides the units besides the blocks.
 pub(super) struct UnitRules {
