@@ -8,10 +8,10 @@
 //!
 //! Below the cluster level that introduces the alert state, alerts exist only in this process.
 
+mod former_copies;
 mod moved;
 
-use std::collections::BTreeMap;
-use std::convert::Infallible;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use config::rules::{AlertingRule, RuleConfig};
 use futures::{StreamExt, TryStreamExt};
 use model::{Epoch, LabelSet, TimestampMs};
 use parking_lot::Mutex;
-use service::WorkSize;
+use service::{ServiceContext, WorkSize};
 use session::{ClusterSession, LiveMembership, NOTIFIER_LEASE, SessionError};
 use tracing::warn;
 
@@ -31,7 +31,7 @@ use crate::expand::{TemplateExpander, generator_url, view_parameters};
 use crate::gaps::DataGaps;
 use crate::load::LoadedGroup;
 use crate::metrics::AlertMetrics;
-use crate::notices::{GroupNotices, SharedMemory};
+use crate::notices::{GroupNotices, HeldNotices, SharedMemory};
 use crate::query::{LiveQueriers, QuerySample};
 use crate::{AlertSettings, RulerError};
 
@@ -48,6 +48,7 @@ const INLINE_ALERTS_MAX: usize = 64;
 
 /// Alert state of one rule group.
 pub(crate) struct GroupAlerts {
+    context: ServiceContext,
     group: Arc<LoadedGroup>,
     session: Arc<ClusterSession>,
     notices: GroupNotices,
@@ -72,6 +73,8 @@ pub(crate) struct LeftAlerts {
     epoch: Option<Epoch>,
     /// Whether the group was taken over in the alert state with that epoch.
     is_in_state: bool,
+    /// The rules whose alerts were looked for in former groups with that epoch.
+    checked_for_copies: BTreeSet<RuleId>,
 }
 
 /// A rule's alerts after an evaluation.
@@ -86,6 +89,7 @@ pub(crate) struct AlertEvaluation {
 
 impl GroupAlerts {
     pub(crate) fn new(
+        context: ServiceContext,
         notices: GroupNotices,
         gaps: DataGaps,
         former: Arc<FormerRules>,
@@ -97,6 +101,7 @@ impl GroupAlerts {
         let slots_committed_ms = TimestampMs::ZERO;
         let annotations_committed_ms = TimestampMs::ZERO;
         Self {
+            context,
             group,
             session,
             notices,
@@ -237,6 +242,7 @@ impl GroupAlerts {
             work.await.map_err(|_| RulerError::Worker("evaluating an alerting rule"))?;
         let refused = self.commit(id, &memory, slot_ms).await?;
         memory.lock().release_news();
+        self.remove_former_copies(id, &memory);
         outcome?;
         let overflow = match (left_out, refused) {
             (0, 0) => None,
@@ -380,18 +386,10 @@ impl GroupAlerts {
         }
     }
 
-    /// Returns the work that keeps alerts firing while their rules are not evaluated.
-    pub(crate) fn keep_firing(
-        &mut self,
-        membership: LiveMembership,
-    ) -> impl Future<Output = Infallible> + use<> {
-        self.notices.clone().keep_firing(self.memories(), (membership, self.right().epoch))
-    }
-
-    /// Sends the firing alerts one last time, because this process has lost the cluster and there may be no successor.
-    pub(crate) async fn send_final(&mut self) {
-        let memories = self.memories();
-        self.notices.send_final(&memories).await;
+    /// Returns what sends the alerts beside the evaluations.
+    pub(crate) fn held_notices(&mut self, membership: LiveMembership) -> HeldNotices {
+        let right = (membership, self.right().epoch);
+        HeldNotices { notices: self.notices.clone(), memories: self.memories(), right }
     }
 
     /// Returns the memory of each alerting rule, with its index in the group.
@@ -468,6 +466,6 @@ mod tests {
         let before = rule_ids(&[rule("a"), rule("b"), rule("a")]);
         let after = rule_ids(&[rule("new"), rule("a"), rule("a"), rule("b")]);
         assert_eq!([before[&0], before[&2], before[&1]], [after[&1], after[&2], after[&3]]);
-        assert_eq!(after.values().collect::<std::collections::BTreeSet<_>>().len(), 4);
+        assert_eq!(after.values().collect::<BTreeSet<_>>().len(), 4);
     }
 }

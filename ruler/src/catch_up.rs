@@ -4,6 +4,7 @@
 //! 2. The alert state says up to which slot the former ruler had come, so the slots since then join it too. So do those at which a group
 //!    whose results this one reads has added some (`producers`), and those whose input has arrived late (`late_arrivals`, `late_input`).
 //! 3. While the current slots succeed, and once the producers have come as far, a slot's missing results are stored (`fill`).
+//!    A group whose next slot is far off does not wait for it, but probes with its oldest missed one.
 //! 4. The progress is committed periodically, and as soon as the backlog is empty.
 //!
 //! Invariants: no stored sample changes; no slot is evaluated from before the rules were as they are now; a current evaluation waits for
@@ -27,10 +28,10 @@ use service::chain;
 use session::{ClusterSession, SessionError};
 use storage::Appender;
 use tokio::sync::{Semaphore, watch};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-use self::backlog::{SlotBacklog, SlotOutcome};
+use self::backlog::{CatchUpPace, NextSlot, SlotBacklog, SlotOutcome};
 use self::fill::SlotFiller;
 use self::late_arrivals::LateArrivals;
 use self::late_input::{LateInput, LateSlots};
@@ -54,6 +55,8 @@ const SYNC_SLOTS_MAX: i64 = 20;
 const FILLED_SHOWN_MS: i64 = 3 * SYNC_INTERVAL_MS_MAX;
 /// The longest pause after a failed read of the progress, and before a producer is asked again.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
+/// The pause before each probe. After a restart, it also lets a sender's backlog be noticed first.
+const PROBE_PAUSE: Duration = Duration::from_secs(15);
 
 /// The missed slots of one group, shared by its worker and its catch-up.
 pub(crate) type SharedBacklog = watch::Sender<SlotBacklog>;
@@ -118,7 +121,8 @@ impl CatchUpPorts {
 
 impl GroupCatchUp {
     pub(crate) fn new_backlog(&self) -> SharedBacklog {
-        watch::Sender::new(SlotBacklog::new(self.schedule, self.metrics.clone()))
+        let first_ms = self.schedule.next_after(TimestampMs::now());
+        watch::Sender::new(SlotBacklog::new(self.schedule, self.metrics.clone(), first_ms))
     }
 
     /// Notes a current slot that was evaluated.
@@ -142,9 +146,7 @@ impl GroupCatchUp {
         if self.ports.max_age_ms == 0 || self.group().recording_rules().next().is_none() {
             return std::future::pending().await;
         }
-        let mut changes = backlog.subscribe();
-        let has_level = || self.session().state().level >= ClusterLevel::RECORDING_PROGRESS;
-        drop(changes.wait_for(|backlog| backlog.first_ms().is_some() && has_level()).await);
+        drop(self.session().watch().wait_for(|state| state.level >= ClusterLevel::RECORDING_PROGRESS).await);
         let right = GroupRight { group: self.group().lease(), epoch };
         let progress = loop {
             match self.take_over(&right, &backlog).await {
@@ -192,7 +194,7 @@ impl GroupCatchUp {
             .change_alerts(&AlertCommand::Take { right: right.clone(), at_ms: TimestampMs::now() })
             .await?;
         let former = self.session().read_alerts(&right.group).await?.progress();
-        let first_ms = backlog.borrow().first_ms().expect("a current slot was awaited");
+        let first_ms = backlog.borrow().first_ms();
         let begun = RecordingProgress::begun(self.group().recording_definition(), first_ms - 1);
         let Some(former) = former else { return Ok(begun) };
         let left = TimeRange::new(former.complete_ms.saturating_add(1), first_ms - 1);
@@ -241,14 +243,12 @@ impl GroupCatchUp {
 
 impl HeldCatchUp {
     async fn run(mut self) -> Infallible {
-        let mut changes = self.backlog.subscribe();
         loop {
             self.follow_inputs().await;
             self.commit().await;
             let sync_at = Instant::now() + Duration::from_millis(self.owner.sync_interval_ms() as u64);
             while Instant::now() < sync_at {
-                let due = timeout_at(sync_at, changes.wait_for(|backlog| backlog.next().is_some())).await;
-                let Some(slot_ms) = due.ok().and_then(|backlog| backlog.ok()?.next()) else { break };
+                let Some(slot_ms) = self.wait_for_slot().await else { continue };
                 if !self.producers.have_reached(slot_ms) || !self.late_input.has_reached(slot_ms) {
                     sleep(self.owner.retry_pause()).await;
                     self.follow_inputs().await;
@@ -263,6 +263,23 @@ impl HeldCatchUp {
         }
     }
 
+    /// Returns the oldest missed slot as soon as it may be evaluated, or `None` after a pause.
+    async fn wait_for_slot(&mut self) -> Option<TimestampMs> {
+        let mut changes = self.backlog.subscribe();
+        let due_ms = changes.borrow_and_update().next();
+        if due_ms.is_some() {
+            return due_ms;
+        }
+        if timeout(PROBE_PAUSE, changes.changed()).await.is_err() {
+            let until_ms = TimestampMs::now() + PROBE_PAUSE.as_millis() as i64;
+            self.backlog.send_if_modified(|backlog| backlog.probe_if_idle_until(until_ms));
+        }
+        // An outage has just ended, so what is known of the inputs may be from before it.
+        changes.borrow().next()?;
+        self.follow_inputs().await;
+        self.backlog.borrow().next()
+    }
+
     async fn follow_inputs(&mut self) {
         self.follow_late_input().await;
         self.follow_producers().await;
@@ -271,15 +288,22 @@ impl HeldCatchUp {
     /// Adds the slots whose input has arrived late, and shows that their stored values may be incomplete.
     async fn follow_late_input(&mut self) {
         let LateSlots { changed_from_ms, complete } = self.late_input.read(self.owner.session()).await;
-        let now_ms = TimestampMs::now();
         if let Some(from_ms) = changed_from_ms {
-            let offset_ms = self.owner.group().query_offset_ms;
-            let from_ms = from_ms.max(self.progress.since_ms);
-            self.owner.status.note_late_input(TimeRange::new(from_ms - offset_ms, now_ms - offset_ms));
+            self.show_late_input(from_ms);
         }
         if let Some(slots) = complete {
             let slots = TimeRange::new(slots.start.max(self.first_allowed_ms()), slots.end);
             self.backlog.send_modify(|backlog| backlog.add_unsure(slots));
+        }
+    }
+
+    /// Shows that the values which were stored from a slot on may have been computed from incomplete input.
+    fn show_late_input(&self, from_ms: TimestampMs) {
+        let offset_ms = self.owner.group().query_offset_ms;
+        let time =
+            TimeRange::new(from_ms.max(self.progress.since_ms) - offset_ms, TimestampMs::now() - offset_ms);
+        if !time.is_empty() {
+            self.owner.status.note_late_input(time);
         }
     }
 
@@ -292,6 +316,7 @@ impl HeldCatchUp {
     async fn follow_producers(&mut self) {
         for slots in self.producers.read(self.owner.session()).await {
             let slots = TimeRange::new(slots.start.max(self.progress.since_ms), slots.end);
+            self.show_late_input(slots.start);
             self.backlog.send_modify(|backlog| backlog.add_unsure(slots));
         }
         if self.backlog.borrow().is_empty() {
@@ -301,21 +326,26 @@ impl HeldCatchUp {
 
     /// Evaluates the oldest missed slot once.
     async fn attempt(&mut self, slot_ms: TimestampMs) {
-        let is_last = !self.backlog.borrow().contains(slot_ms + self.owner.schedule.interval_ms());
         let permit = self.owner.ports.permits.acquire().await.expect("nothing closes the semaphore");
-        let result = self.filler.fill(slot_ms, is_last).await;
+        let next = self.backlog.borrow().successor(slot_ms);
+        let is_probe = self.backlog.borrow().pace() != CatchUpPace::Running;
+        let result = self.filler.fill(slot_ms, next).await;
         drop(permit);
         let has_added = self.filler.take_has_added();
         if has_added {
             self.filled = Some(hull(self.filled.into_iter().chain([TimeRange::new(slot_ms, slot_ms)])));
+            if next == NextSlot::Stored && self.owner.group().reads_own_history() {
+                self.show_late_input(slot_ms);
+            }
         }
         let outcome = match result {
             Ok(()) if has_added => SlotOutcome::Filled,
             Ok(()) => SlotOutcome::Unchanged,
-            Err(error) if error.is_temporary() && self.failures + 1 < ATTEMPTS_MAX => {
-                // The outage may be back, and only the next current slot tells.
-                self.backlog.send_modify(SlotBacklog::pause);
-                self.failures += 1;
+            Err(error) if error.is_temporary() && (is_probe || self.failures + 1 < ATTEMPTS_MAX) => {
+                // Probes that run into timeouts would keep the permits from other groups.
+                let pace = if error.is_unavailable() { CatchUpPace::Paused } else { CatchUpPace::Stopped };
+                self.backlog.send_modify(|backlog| backlog.set_pace(pace));
+                self.failures += usize::from(!is_probe);
                 return;
             }
             Err(error) => {
@@ -325,7 +355,7 @@ impl HeldCatchUp {
             }
         };
         self.failures = 0;
-        self.backlog.send_modify(|backlog| backlog.finish(slot_ms, outcome));
+        self.backlog.send_modify(|backlog| backlog.finish(slot_ms, outcome, next));
     }
 
     async fn commit(&mut self) {

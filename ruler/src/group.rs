@@ -7,7 +7,6 @@
 mod run;
 
 use std::collections::HashSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -24,6 +23,7 @@ use crate::alerting::{GroupAlerts, LeftAlerts};
 use crate::endings::{GroupEndings, is_named_by};
 use crate::load::LoadedGroup;
 use crate::metrics::GroupMetrics;
+use crate::notices::HeldNotices;
 use crate::query::LiveQueriers;
 use crate::recorder::GroupRecorder;
 use crate::status::SharedStatus;
@@ -161,17 +161,9 @@ impl GroupEvaluator {
         self.endings.end_now(vanished, slot_ms).await;
     }
 
-    /// Sends the firing alerts one last time, because this process has lost the cluster.
-    pub(crate) async fn send_final(&mut self) {
-        self.alerts.send_final().await;
-    }
-
-    /// Returns the work that keeps alerts firing while their rules are not evaluated.
-    pub(crate) fn keep_firing(
-        &mut self,
-        membership: LiveMembership,
-    ) -> impl Future<Output = Infallible> + use<> {
-        self.alerts.keep_firing(membership)
+    /// Returns what sends the alerts beside the evaluations. Call it after [`Self::begin`].
+    pub(crate) fn held_notices(&mut self, membership: LiveMembership) -> HeldNotices {
+        self.alerts.held_notices(membership)
     }
 
     /// Evaluates all rules for one slot, as long as the membership is valid.

@@ -206,8 +206,13 @@ impl GroupWorkers {
             senders: Arc::clone(senders),
             settings: config.alerts.clone(),
         };
-        let alerts =
-            GroupAlerts::new(notices, gaps.clone(), Arc::clone(former_rules), metrics.alerts.clone());
+        let alerts = GroupAlerts::new(
+            context.clone(),
+            notices,
+            gaps.clone(),
+            Arc::clone(former_rules),
+            metrics.alerts.clone(),
+        );
         let schedule = GroupSchedule::new(&group.file, &group.name, group.interval_ms);
         let endings = GroupEndings {
             group: Arc::clone(group),

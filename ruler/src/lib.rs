@@ -32,6 +32,7 @@ mod group;
 mod groups;
 mod inputs;
 mod joins;
+mod lapses;
 mod lints;
 mod load;
 mod metrics;

@@ -71,6 +71,16 @@ impl LoadedGroup {
         recording.flat_map(|(_, inputs)| inputs.metrics.iter().map(String::as_str))
     }
 
+    /// Returns whether a recording rule may read results of the group's earlier slots: by a range, or because they are recorded after it.
+    pub(crate) fn reads_own_history(&self) -> bool {
+        let mut rules = self.rules.iter().zip(&self.inputs.rules).enumerate();
+        rules.any(|(index, (rule, inputs))| {
+            let writers = if inputs.ranges_ms.is_empty() { &self.rules[index..] } else { &self.rules[..] };
+            matches!(rule, RuleConfig::Recording(_))
+                && writers.iter().any(|writer| inputs.metrics.iter().any(|metric| metric == writer.name()))
+        })
+    }
+
     /// Returns a hash of all that decides the results of the recording rules and their times.
     pub(crate) fn recording_definition(&self) -> u64 {
         let tenant = self.owner.as_ref().map(|owner| &owner.tenant);

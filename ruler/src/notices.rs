@@ -19,6 +19,9 @@ use crate::senders::{AlertSenders, SendRight};
 
 /// How long alerts keep firing after this process has lost the cluster, unless a successor updates them.
 const LAST_WORD_HOLDS_MS: i64 = 3_600_000;
+/// How late a lapsed membership may be noticed for its alerts still to be sent one last time: the cluster gives the group to no
+/// other ruler before the lease has run out.
+const LAST_WORD_WITHIN: Duration = Duration::from_secs(1);
 /// How often a group with firing alerts shows in the alert state that it has a ruler. Notifiers end the alerts of a group without one, and
 /// a ruler that starts later overestimates the gap since then by at most this much.
 const TOUCH_INTERVAL: Duration = Duration::from_secs(10);
@@ -35,6 +38,14 @@ pub(crate) struct GroupNotices {
     pub(crate) session: Arc<ClusterSession>,
     pub(crate) senders: Arc<AlertSenders>,
     pub(crate) settings: AlertSettings,
+}
+
+/// Sends the alerts of a group under one lease, beside its evaluations.
+pub(crate) struct HeldNotices {
+    pub(crate) notices: GroupNotices,
+    /// The memory of each alerting rule, with its index in the group.
+    pub(crate) memories: Vec<(usize, SharedMemory)>,
+    pub(crate) right: (LiveMembership, Epoch),
 }
 
 impl GroupNotices {
@@ -67,74 +78,6 @@ impl GroupNotices {
         self.send(index.1, notices, SendRight::Holder { membership, lease }).await;
     }
 
-    /// Keeps the alerts of rules firing that fail, hang or wait for others. Runs beside the evaluations until it is dropped.
-    pub(crate) async fn keep_firing(
-        self,
-        memories: Vec<(usize, SharedMemory)>,
-        right: (LiveMembership, Epoch),
-    ) -> Infallible {
-        let resend = async {
-            // An eighth of the validity: a notice is replaced long before it ends.
-            let check_ms =
-                (self.settings.times.validity_ms(self.group.interval_ms) / 8).max(RESEND_CHECK_MS_MIN);
-            loop {
-                let now_ms = TimestampMs::now();
-                for (index, memory) in self.prolonged(&memories) {
-                    let evaluated_ms = memory.lock().evaluated_ms();
-                    if evaluated_ms.is_some_and(|at_ms| now_ms - at_ms > self.group.interval_ms + check_ms) {
-                        self.send_due(index, memory, now_ms, right).await;
-                    }
-                }
-                tokio::time::sleep(Duration::from_millis(check_ms as u64)).await;
-            }
-        };
-        tokio::select! {
-            never = resend => never,
-            never = self.touch_state(&memories, right.1) => never,
-        }
-    }
-
-    async fn touch_state(&self, memories: &[(usize, SharedMemory)], epoch: Epoch) -> Infallible {
-        loop {
-            tokio::time::sleep(TOUCH_INTERVAL).await;
-            let has_alerts = self.prolonged(memories).iter().any(|(_, memory)| {
-                memory.lock().active().any(|(_, alert)| alert.stage.state() == AlertState::Firing)
-            });
-            if has_alerts && self.session.state().level >= ClusterLevel::ALERT_STATE {
-                let take = AlertCommand::Take {
-                    right: GroupRight { group: self.group.lease(), epoch },
-                    at_ms: TimestampMs::now(),
-                };
-                if let Err(error) = self.session.change_alerts(&take).await {
-                    warn!(group = self.group.name, %error, "cannot renew a rule group in the alert state");
-                }
-            }
-        }
-    }
-
-    /// Sends the firing alerts one last time, because this process has lost the cluster and there may be no successor.
-    pub(crate) async fn send_final(&self, memories: &[(usize, SharedMemory)]) {
-        let ends_at_ms = TimestampMs::now() + LAST_WORD_HOLDS_MS;
-        for ((_, rule), memory) in self.prolonged(memories) {
-            let notices = memory.lock().last_notices(ends_at_ms);
-            self.send(rule, notices, SendRight::Anyone).await;
-        }
-    }
-
-    /// Returns the rules whose alerts outlast their evaluations: all but heartbeats.
-    fn prolonged<'a>(
-        &'a self,
-        memories: &'a [(usize, SharedMemory)],
-    ) -> Vec<((usize, &'a AlertingRule), &'a SharedMemory)> {
-        let prolonged = memories.iter().filter_map(|(index, memory)| match &self.group.rules[*index] {
-            RuleConfig::Alerting(rule) if !self.group.inputs.rules[*index].is_heartbeat => {
-                Some(((*index, rule), memory))
-            }
-            _ => None,
-        });
-        prolonged.collect()
-    }
-
     async fn send(&self, rule: &AlertingRule, notices: Vec<AlertNotice>, right: SendRight) {
         if notices.is_empty() {
             return;
@@ -143,5 +86,76 @@ impl GroupNotices {
         let view = view_parameters(&state, self.group.reads.scope);
         let url = generator_url(&self.settings.url_in(&state), &rule.expr, &view);
         self.senders.send(notices, self.settings.labels_in(&state), url, right).await;
+    }
+}
+
+impl HeldNotices {
+    /// Keeps the alerts of rules firing that fail, hang or wait for others. Runs beside the evaluations until it is dropped.
+    pub(crate) async fn keep_firing(&self) -> Infallible {
+        let resend = async {
+            // An eighth of the validity: a notice is replaced long before it ends.
+            let check_ms = (self.notices.settings.times.validity_ms(self.notices.group.interval_ms) / 8)
+                .max(RESEND_CHECK_MS_MIN);
+            loop {
+                let now_ms = TimestampMs::now();
+                for (index, memory) in self.prolonged() {
+                    let evaluated_ms = memory.lock().evaluated_ms();
+                    if evaluated_ms
+                        .is_some_and(|at_ms| now_ms - at_ms > self.notices.group.interval_ms + check_ms)
+                    {
+                        self.notices.send_due(index, memory, now_ms, self.right).await;
+                    }
+                }
+                tokio::time::sleep(Duration::from_millis(check_ms as u64)).await;
+            }
+        };
+        tokio::select! {
+            never = resend => never,
+            never = self.touch_state(self.right.1) => never,
+        }
+    }
+
+    async fn touch_state(&self, epoch: Epoch) -> Infallible {
+        loop {
+            tokio::time::sleep(TOUCH_INTERVAL).await;
+            let has_alerts = self.prolonged().iter().any(|(_, memory)| {
+                memory.lock().active().any(|(_, alert)| alert.stage.state() == AlertState::Firing)
+            });
+            if has_alerts && self.notices.session.state().level >= ClusterLevel::ALERT_STATE {
+                let take = AlertCommand::Take {
+                    right: GroupRight { group: self.notices.group.lease(), epoch },
+                    at_ms: TimestampMs::now(),
+                };
+                if let Err(error) = self.notices.session.change_alerts(&take).await {
+                    warn!(group = self.notices.group.name, %error, "cannot renew a rule group in the alert state");
+                }
+            }
+        }
+    }
+
+    /// Sends the firing alerts with a distant end, because this process may have lost the cluster and there may be no successor.
+    pub(crate) async fn note_lapse(&self, lapsed_for: Duration) {
+        // Queued notices are dropped during a lapse, so the next evaluation sends all of them again.
+        self.memories.iter().for_each(|(_, memory)| memory.lock().reset_notices());
+        if lapsed_for >= LAST_WORD_WITHIN {
+            return;
+        }
+        let ends_at_ms = TimestampMs::now() + LAST_WORD_HOLDS_MS;
+        for ((_, rule), memory) in self.prolonged() {
+            let notices = memory.lock().last_notices(ends_at_ms);
+            self.notices.send(rule, notices, SendRight::Anyone).await;
+        }
+    }
+
+    /// Returns the rules whose alerts outlast their evaluations: all but heartbeats.
+    fn prolonged(&self) -> Vec<((usize, &AlertingRule), &SharedMemory)> {
+        let prolonged =
+            self.memories.iter().filter_map(|(index, memory)| match &self.notices.group.rules[*index] {
+                RuleConfig::Alerting(rule) if !self.notices.group.inputs.rules[*index].is_heartbeat => {
+                    Some(((*index, rule), memory))
+                }
+                _ => None,
+            });
+        prolonged.collect()
     }
 }

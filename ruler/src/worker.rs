@@ -1,6 +1,7 @@
 //! The worker of one group: waits until it is assigned, evaluates slot after slot, gives the group back.
 
 use std::convert::Infallible;
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,15 +16,14 @@ use tracing::{info, warn};
 use crate::assignment::{GroupAssignment, assignment, live_rulers};
 use crate::catch_up::{GroupCatchUp, SharedBacklog};
 use crate::group::{EvaluationEnd, GroupEvaluator, GroupMemory};
+use crate::lapses::run_while_member;
+use crate::notices::HeldNotices;
 use crate::schedule::GroupSchedule;
 
 /// How long a free group is left to the ruler that should have it: a heartbeat and an election.
 pub(crate) const TAKE_LATER_GRACE: Duration = Duration::from_secs(5);
 /// The pause while there is no membership, and after an attempt that failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// How late a lapsed membership may be noticed for its alerts still to be sent one last time: the cluster gives the group to no
-/// other ruler before the lease has run out.
-const LAST_WORD_WITHIN: Duration = Duration::from_secs(1);
 
 /// One group's worker.
 pub(crate) struct GroupWorker {
@@ -167,13 +167,12 @@ impl GroupWorker {
     /// Evaluates until the group is no longer this ruler's, and sends the alerts one last time if the cluster is lost.
     async fn evaluate_while_held(&mut self, held: &GroupLease) {
         let session = Arc::clone(&self.evaluator.session);
-        let lapsed = tokio::select! {
-            () = self.evaluate_and_keep_firing(held) => None,
-            lapsed = session.wait_lapsed(held.membership) => lapsed,
-        };
-        if lapsed.is_some_and(|ago| ago < LAST_WORD_WITHIN) {
-            self.evaluator.send_final().await;
+        if run_while_member(&session, held.membership, self.begin(held), |_| ready(())).await != Some(true) {
+            return;
         }
+        let notices = self.evaluator.held_notices(held.membership);
+        let work = Box::pin(self.evaluate_and_keep_firing(held, &notices));
+        run_while_member(&session, held.membership, work, |lapsed_for| notices.note_lapse(lapsed_for)).await;
     }
 
     /// Takes over the former holder's state; `false` when the group is no longer this ruler's.
@@ -194,23 +193,19 @@ impl GroupWorker {
         true
     }
 
-    async fn evaluate_and_keep_firing(&mut self, held: &GroupLease) {
-        if !self.begin(held).await {
-            return;
-        }
-        let keep_firing = self.evaluator.keep_firing(held.membership);
+    async fn evaluate_and_keep_firing(&mut self, held: &GroupLease, notices: &HeldNotices) {
         let backlog = self.catch_up.new_backlog();
         let catch_up = self.catch_up.clone().run(backlog.clone(), held.epoch);
         tokio::select! {
             () = self.evaluate_slots(held, &backlog) => {}
-            never = keep_firing => match never {},
+            never = notices.keep_firing() => match never {},
             never = catch_up => match never {},
         }
     }
 
     /// Evaluates slot after slot.
     async fn evaluate_slots(&mut self, held: &GroupLease, backlog: &SharedBacklog) {
-        let mut slot_ms = self.schedule.next_after(TimestampMs::now());
+        let mut slot_ms = backlog.borrow().first_ms();
         loop {
             let due = tokio::select! {
                 due = wait_for_slot(self.schedule, slot_ms) => due,

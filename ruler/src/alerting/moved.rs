@@ -3,7 +3,8 @@
 //! No ruler knows whether a rule is gone or has moved, since rulers reload at different times. So:
 //! 1. the ruler that had the rule gives its alerts an end in the alert state, as far off as that of a notice;
 //! 2. a rule that has its first result continues the alerts of rules with its name and labels that this ruler does not know;
-//! 3. once the end has passed, the first ruler removes the alerts. If it has stopped by then, notifiers still resolve them in time.
+//! 3. it removes their copies from a group that is gone (`former_copies`);
+//! 4. once the end has passed, the first ruler removes the alerts. If it has stopped by then, notifiers still resolve them in time.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use model::{LabelSet, TimestampMs};
 use parking_lot::Mutex;
 use service::chain;
 use session::{ClusterSession, KnownAlerts, SessionError};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
@@ -33,6 +34,8 @@ const READ_REUSED_FOR: Duration = Duration::from_secs(60);
 pub(crate) struct FormerRules {
     configured: ConfiguredGroups,
     last_read: tokio::sync::Mutex<Option<FormerRead>>,
+    /// Has one permit, since several rules may need the lease of the same former group.
+    pub(super) removals: Semaphore,
 }
 
 /// What one copy of the alert state had of former rules.
@@ -43,7 +46,8 @@ struct FormerRead {
 }
 
 /// A rule in the alert state that has the id of a configured one, in a group that is not configured to have it.
-struct FormerRule {
+pub(super) struct FormerRule {
+    pub(super) lease: String,
     state: RuleAlertState,
     /// When its group was last heard of.
     touched_ms: TimestampMs,
@@ -51,10 +55,15 @@ struct FormerRule {
 
 impl FormerRules {
     pub(crate) fn new(configured: ConfiguredGroups) -> Self {
-        Self { configured, last_read: tokio::sync::Mutex::default() }
+        Self { configured, last_read: tokio::sync::Mutex::default(), removals: Semaphore::new(1) }
     }
 
-    async fn find(&self, id: RuleId, session: &ClusterSession) -> Vec<Arc<FormerRule>> {
+    /// Returns whether this ruler has a group with rules under the name of a lease.
+    pub(super) fn is_configured(&self, lease: &str) -> bool {
+        self.configured.get().iter().any(|group| group.lease() == lease && !group.rules.is_empty())
+    }
+
+    pub(super) async fn find(&self, id: RuleId, session: &ClusterSession) -> Vec<Arc<FormerRule>> {
         // Held during the read, so that a ruler has one copy of the state at a time.
         let mut last_read = self.last_read.lock().await;
         let groups = self.configured.get();
@@ -93,7 +102,11 @@ fn former_rules(
     for (lease, group) in state.groups() {
         for (id, rule) in group.rules() {
             if configured.contains(id) && by_lease.get(lease).is_none_or(|ids| !ids.contains(id)) {
-                let rule = FormerRule { state: rule.clone(), touched_ms: group.touched_ms() };
+                let rule = FormerRule {
+                    lease: lease.to_owned(),
+                    state: rule.clone(),
+                    touched_ms: group.touched_ms(),
+                };
                 former.entry(*id).or_default().push(Arc::new(rule));
             }
         }
@@ -209,14 +222,8 @@ impl GroupAlerts {
         let retired_ms = TimestampMs::now();
         tokio::time::sleep(Duration::from_millis(self.expiry_delay_ms() as u64)).await;
         let lease = self.group.lease();
-        let is_configured = self
-            .former
-            .configured
-            .get()
-            .iter()
-            .any(|group| group.lease() == lease && !group.rules.is_empty());
         // The group is back, or a ruler that has not reloaded yet has it. That one will retire it in turn.
-        if is_configured || self.session.state().leases.contains_key(&lease) {
+        if self.former.is_configured(&lease) || self.session.state().leases.contains_key(&lease) {
             return;
         }
         if let Err(error) = self.drop_under_lease(lease, retired_ms).await {

@@ -12,6 +12,7 @@ use model::{LabelSet, Matcher, SampleValue, TimeRange, TimestampMs, stale_nan};
 use storage::{AppendOutcome, Appender};
 
 use super::GroupCatchUp;
+use super::backlog::NextSlot;
 use crate::RulerError;
 use crate::query::LiveQueriers;
 use crate::recorder::{GroupRecorder, RuleSeries, append};
@@ -46,11 +47,11 @@ impl SlotFiller {
         std::mem::take(&mut self.has_added)
     }
 
-    /// Evaluates the rules in their order. `is_last` says that the next slot is not missing. Repeating a call changes nothing.
+    /// Evaluates the rules in their order. Repeating a call changes nothing.
     ///
     /// # Errors
     /// A temporary error at once, since later rules may read the result; any other after the remaining rules.
-    pub(super) async fn fill(&mut self, slot_ms: TimestampMs, is_last: bool) -> Result<(), RulerError> {
+    pub(super) async fn fill(&mut self, slot_ms: TimestampMs, next: NextSlot) -> Result<(), RulerError> {
         let group = Arc::clone(&self.recorder.group);
         let time_ms = slot_ms - group.query_offset_ms;
         let before = match self.previous.take() {
@@ -79,12 +80,12 @@ impl SlotFiller {
                 self.store(markers(vanished), time_ms).await?;
             }
         }
-        if is_last {
+        if next == NextSlot::Stored {
             // The next slot was evaluated without knowing the series of this one.
             let next_ms = time_ms + group.interval_ms;
             let continued = self.stored_at(next_ms).await?;
             self.store(markers(present.difference(&continued)), next_ms).await?;
-        } else {
+        } else if next == NextSlot::Missed {
             self.previous = Some((slot_ms, present));
         }
         outcome

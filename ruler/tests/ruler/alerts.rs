@@ -115,6 +115,24 @@ async fn an_alert_follows_its_rule_to_another_group() {
 }
 
 #[tokio::test]
+async fn a_group_that_was_renamed_while_no_ruler_ran_keeps_no_copy_of_its_alert() {
+    let bench = RulerBench::new(ONE_ALERT);
+    bench.add_querier("q", |_, _| Ok(vec![(set(&[]), 0.0)]));
+    bench.control.raise_level();
+    let (first, ruler) = bench.start("r0").await;
+    until(|| active_at(&ruler).is_some()).await;
+    let active_at_ms = active_at(&ruler);
+    stop(first).await;
+    std::fs::write(bench.dir.path().join("rules.yml"), ONE_ALERT.replace("name: g", "name: h"))
+        .expect("a file");
+    let (second, ruler) = bench.start("r1").await;
+    until(|| active_at(&ruler).is_some() && bench.control.alerts() == 1).await;
+    assert_eq!(active_at(&ruler), active_at_ms);
+    assert_eq!(bench.control.notified().alerts().count(), 0, "no end is reported");
+    stop(second).await;
+}
+
+#[tokio::test]
 async fn an_alert_is_held_after_a_time_without_any_ruler() {
     let mut bench = RulerBench::new(ONE_ALERT);
     // A gap of a second then distorts the lookback, but is no long outage.

@@ -137,6 +137,7 @@ async fn another_ruler_fills_the_time_without_one_unless_the_rules_were_edited()
                 .expect("a file");
         }
         until(|| now_ms() > stopped_ms + 3 * INTERVAL_MS).await;
+        let restarted_ms = now_ms();
         let (second, _ruler) = bench.start("r1").await;
         let resumed_ms = bench.next_value("r1", "r").await;
         let mut missing: BTreeSet<i64> = (1..=3).map(|slots| resumed_ms - slots * INTERVAL_MS).collect();
@@ -149,7 +150,7 @@ async fn another_ruler_fills_the_time_without_one_unless_the_rules_were_edited()
                     })
                     .await
                 {
-                    assert!(time_ms >= resumed_ms, "the edited rule was evaluated at {time_ms}");
+                    assert!(time_ms >= restarted_ms, "the edited rule was evaluated at {time_ms}");
                 }
             }
             missing.clear();

@@ -329,6 +329,11 @@ impl RuleMemory {
         notices
     }
 
+    /// Makes all notices due, because earlier ones may have been dropped.
+    pub fn reset_notices(&mut self) {
+        self.alerts.values_mut().for_each(|alert| alert.sent_at_ms = None);
+    }
+
     /// Returns the last slot at which the rule's query was answered.
     pub fn evaluated_ms(&self) -> Option<TimestampMs> {
         self.evaluated_ms

@@ -46,6 +46,14 @@ impl StateFreshness {
         self.0.borrow().current_at
     }
 
+    /// Waits until a condition holds, which is checked whenever the copy has become fresher. Cancel-safe.
+    pub(crate) async fn wait_until(&self, holds: impl Fn() -> bool) {
+        let mut versions = self.0.subscribe();
+        while !holds() {
+            versions.changed().await.expect("the sender is borrowed");
+        }
+    }
+
     /// Waits until the copy lacks a version that the leader had at some time, and `deadline` of that time has passed. Cancel-safe.
     pub(crate) async fn behind_until(&self, deadline: impl Fn(Instant) -> Instant) {
         let mut versions = self.0.subscribe();

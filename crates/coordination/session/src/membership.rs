@@ -248,6 +248,11 @@ impl ClusterSession {
         }
     }
 
+    /// Waits until a membership that has lapsed is valid again, which an ended one never is. Cancel-safe.
+    pub async fn wait_renewed(&self, membership: LiveMembership) {
+        self.freshness.wait_until(|| self.membership() == Some(membership)).await;
+    }
+
     /// Returns a check that raises an alarm once it has failed for `delay`.
     pub fn alarm_check(&self, alarm: Alarm, delay: Duration) -> AlarmCheck {
         self.own_causes.check(alarm, delay)

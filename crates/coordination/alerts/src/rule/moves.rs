@@ -27,6 +27,14 @@ impl RuleMemory {
         stage.lifetime_ms.map_or(TimestampMs::MAX, |ms| evaluated_ms.saturating_add(ms))
     }
 
+    /// Forgets the alerts that the same rule in another group has committed, at least as far advanced.
+    pub fn forget_continued(&mut self, successor: &Self) {
+        self.alerts.retain(|labels, alert| {
+            let own = successor.committed.get(labels);
+            own.is_none_or(|own| own.stage.fired_at_ms.is_none() && alert.stage.fired_at_ms.is_some())
+        });
+    }
+
     /// Continues the chosen alerts that a rule of another group had at a time. To be called before the first evaluation.
     pub fn adopt(
         &mut self,

@@ -1,0 +1,103 @@
+//! Removes the copies that a moved rule's alerts have left in a group that is gone.
+//!
+//! Notifiers take an alert as firing while any group has it so. A copy would delay its resolution, and hide its next beginning: for
+//! minutes, or for an hour if no ruler saw the group go. A group that still exists lets its copies expire instead.
+
+use std::convert::Infallible;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use alerts::{AlertCommand, GroupRight, RuleId, RuleMemory};
+use model::TimestampMs;
+use parking_lot::Mutex;
+use session::{ClusterSession, SessionError};
+use tracing::warn;
+
+use super::{FormerRules, GroupAlerts};
+use crate::notices::SharedMemory;
+
+/// The pause while a ruler that has not reloaded yet holds the former group, and after a failure.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const ATTEMPTS_MAX: usize = 5;
+
+/// The removal for one rule. It ends when this ruler forgets the rule's alerts, and the next holder begins anew.
+struct CopyRemoval {
+    id: RuleId,
+    memory: Weak<Mutex<RuleMemory>>,
+    former: Arc<FormerRules>,
+    session: Arc<ClusterSession>,
+}
+
+impl GroupAlerts {
+    /// Begins to remove the copies of a rule's alerts, once under each lease. The rule's own must be committed.
+    pub(super) fn remove_former_copies(&mut self, id: RuleId, memory: &SharedMemory) {
+        if !self.left.is_in_state || !self.left.checked_for_copies.insert(id) {
+            return;
+        }
+        let removal = CopyRemoval {
+            id,
+            memory: Arc::downgrade(memory),
+            former: Arc::clone(&self.former),
+            session: Arc::clone(&self.session),
+        };
+        // In a task of its own, because an evaluation may be dropped, and would then keep the former group's lease.
+        let shutdown = self.context.shutdown();
+        self.context.spawn(format!("moved alerts of rule group {}", self.group.key()), async move {
+            shutdown.run_until_cancelled(removal.run()).await;
+            Ok::<(), Infallible>(())
+        });
+    }
+}
+
+impl CopyRemoval {
+    async fn run(self) {
+        for rule in self.former.find(self.id, &self.session).await {
+            let lease = &rule.lease;
+            let mut failures = 0;
+            while failures < ATTEMPTS_MAX
+                && self.memory.strong_count() > 0
+                && !self.former.is_configured(lease)
+            {
+                match self.remove_if_free(lease).await {
+                    Ok(true) => break,
+                    Ok(false) => {}
+                    Err(error) => {
+                        failures += 1;
+                        warn!(lease, %error, "cannot remove moved alerts from their former group");
+                    }
+                }
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+
+    /// Returns `false` if a ruler holds the group.
+    async fn remove_if_free(&self, lease: &str) -> Result<bool, SessionError> {
+        let _permit = self.former.removals.acquire().await.expect("nothing closes the semaphore");
+        if self.session.state().leases.contains_key(lease) {
+            return Ok(false);
+        }
+        let held = self.session.take_lease(lease).await?;
+        let removed = self.remove(GroupRight { group: lease.to_owned(), epoch: held.fence.epoch }).await;
+        removed.and(self.session.release_lease(&held.fence).await).map(|()| true)
+    }
+
+    async fn remove(&self, right: GroupRight) -> Result<(), SessionError> {
+        let state = self.session.read_alerts(&right.group).await?;
+        let (Some(copies), Some(memory)) = (state.rules().get(&self.id), self.memory.upgrade()) else {
+            return Ok(());
+        };
+        let mut copies = RuleMemory::from_state(copies);
+        copies.forget_continued(&memory.lock());
+        let Some(change) = copies.changes(self.id) else { return Ok(()) };
+        // The present time would prolong the group's other alerts.
+        let take = AlertCommand::Take { right: right.clone(), at_ms: TimestampMs::ZERO };
+        self.session.change_alerts(&take).await?;
+        for part in change.split(&right.group) {
+            self.session
+                .change_alerts(&AlertCommand::Change { right: right.clone(), rules: vec![part] })
+                .await?;
+        }
+        Ok(())
+    }
+}
