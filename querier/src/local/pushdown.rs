@@ -359,7 +359,7 @@ async fn evaluate_at_peer(
     memory: &QueryMemory,
 ) -> Result<ServedResponse<Option<ResultFrames>>, CallError> {
     let shards = shards_of(view, &request);
-    let mut stream = client.evaluate_at_peer(request).await.map_err(classify_status)?.into_inner();
+    let mut stream = client.evaluate(request).await.map_err(classify_status)?.into_inner();
     let mut frames = Vec::new();
     let mut served = Vec::new();
     let mut forms = None;

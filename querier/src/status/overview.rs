@@ -93,9 +93,7 @@ struct IngesterReports {
 }
 
 async fn ask(connector: &Connector, ingester: &ClusterMember) -> Result<StatusResponse, ReportError> {
-    let mut client = ControlClient::new(
-        connector.channel(&ingester.grpc_address).map_err(|error| service::chain(&error))?,
-    );
+    let mut client = ControlClient::new(connector.channel(&ingester.grpc_address)?);
     let response = tokio::time::timeout(RESPONSE_TIMEOUT, client.status(StatusRequest {})).await;
     let response = response.map_err(|_| ReportError::OverviewTimeout(RESPONSE_TIMEOUT))?;
     Ok(response?.into_inner())

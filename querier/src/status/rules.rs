@@ -29,8 +29,7 @@ pub(crate) struct RulersPort {
 
 impl RulersPort {
     fn client(&self, ruler: &ClusterMember) -> Result<RulesClient<Channel>, ReportError> {
-        let channel =
-            self.session.connector().channel(&ruler.grpc_address).map_err(|error| service::chain(&error))?;
+        let channel = self.session.connector().channel(&ruler.grpc_address)?;
         Ok(RulesClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX))
     }
 

@@ -36,11 +36,7 @@ impl ScrapersPort {
     }
 
     fn client(&self, scraper: &ClusterMember) -> Result<ScrapeClient<Channel>, ReportError> {
-        let channel = self
-            .session
-            .connector()
-            .channel(&scraper.grpc_address)
-            .map_err(|error| service::chain(&error))?;
+        let channel = self.session.connector().channel(&scraper.grpc_address)?;
         Ok(ScrapeClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX))
     }
 }

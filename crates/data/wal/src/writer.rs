@@ -397,7 +397,7 @@ impl LogWriter {
     fn fail(&mut self, commands: Vec<QueuedCommand>, error: &WalError) {
         let cause = std::error::Error::source(error).map(|cause| format!(": {cause}")).unwrap_or_default();
         let reason = format!("{error}{cause}");
-        tracing::error!(%reason, "WAL has failed");
+        tracing::error!(error = %reason, "WAL has failed");
         self.queue.set_admission(AppendAdmission::Failed(reason.clone()));
         let waiting = commands.into_iter().chain(self.queue.take_all());
         for done in waiting.filter_map(|command| command.done) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use api::{OtherCluster, ReadCluster};
 use config::norn::ThanosSource;
 use futures::future::join_all;
-use model::{LabelSet, Matcher, TimeRange};
+use model::{ErrorKind, LabelSet, Matcher, TimeRange};
 use proto::connect::{Channel, MESSAGE_BYTES_MAX};
 use proto::foreign::Pings;
 use proto::thanos as wire;

@@ -107,7 +107,7 @@ impl OpenUnit {
         overlap: &mut ImportOverlap,
     ) -> Result<Vec<(LabelSet, ImportedSeries)>, MakeError> {
         let mut copies: BTreeMap<LabelSet, Vec<(usize, Replica<'_>, SeriesEntry)>> = BTreeMap::new();
-        for SeriesLocation { location: (input, reference), .. } in locations {
+        for SeriesLocation { position: (input, reference), .. } in locations {
             let input = *input as usize;
             let meta = self.inputs[input].meta();
             let entry = cursors[input].series_at(u64::from(*reference))?;

@@ -16,9 +16,9 @@ pub(super) struct SeriesLocation {
     /// Of its labels in the cluster.
     hash: u64,
     /// The position of the input in the unit, and the reference in its index.
-    pub(super) location: (u32, u32),
+    pub(super) position: (u32, u32),
     /// The first location of the same series in any input.
-    first_location: (u32, u32),
+    first_position: (u32, u32),
 }
 
 /// The series of one block that is made.
@@ -36,7 +36,7 @@ impl OutputPart {
     }
 
     pub(super) fn by_series(&self) -> impl Iterator<Item = &[SeriesLocation]> {
-        self.locations.chunk_by(|a, b| a.first_location == b.first_location)
+        self.locations.chunk_by(|a, b| a.first_position == b.first_position)
     }
 
     /// Describes its block.
@@ -82,14 +82,14 @@ impl<'a> OutputDivider<'a> {
     }
 
     /// Adds a series by its labels in the cluster, and returns its shard; `None` if there are no shards.
-    pub(super) fn add(&mut self, labels: &LabelSet, location: (u32, u32)) -> Option<ShardId> {
+    pub(super) fn add(&mut self, labels: &LabelSet, position: (u32, u32)) -> Option<ShardId> {
         let shard = self.shards.owner_at(self.shards.shard_of(labels)?, self.start_ms);
         if *self.metric != *labels.metric_name() {
             self.metric = labels.metric_name().into();
         }
         let metric = Arc::clone(&self.metric);
         let series =
-            SeriesLocation { metric, hash: labels.stable_hash(), location, first_location: location };
+            SeriesLocation { metric, hash: labels.stable_hash(), position, first_position: position };
         self.by_shard.entry(shard).or_default().push(series);
         Some(shard)
     }
@@ -109,18 +109,18 @@ fn parts_of(
     bytes: u64,
     limits: SplitLimits,
 ) -> Vec<OutputPart> {
-    locations.sort_by(|a, b| (&a.metric, a.hash, a.location).cmp(&(&b.metric, b.hash, b.location)));
+    locations.sort_by(|a, b| (&a.metric, a.hash, a.position).cmp(&(&b.metric, b.hash, b.position)));
     let mut series = 0;
     for same in locations.chunk_by_mut(|a, b| a.hash == b.hash && a.metric == b.metric) {
-        let first_location = same[0].location;
-        same.iter_mut().for_each(|location| location.first_location = first_location);
+        let first_position = same[0].position;
+        same.iter_mut().for_each(|location| location.first_position = first_position);
         series += 1;
     }
     let series_per_part = u64::div_ceil(series, limits.parts_of(series, bytes) as u64);
     let mut parts = vec![OutputPart { shard, sort_range: SortRange::ALL, locations: Vec::new() }];
     let mut taken = 0;
     for location in locations {
-        let begins_series = location.location == location.first_location;
+        let begins_series = location.position == location.first_position;
         if begins_series && taken == series_per_part {
             let key = Some(SortKey { metric: location.metric.to_string(), hash: location.hash });
             parts.last_mut().expect("there is one at least").sort_range.end.clone_from(&key);
@@ -136,6 +136,6 @@ fn parts_of(
     }
     parts
         .iter_mut()
-        .for_each(|part| part.locations.sort_by_key(|location| (location.first_location, location.location)));
+        .for_each(|part| part.locations.sort_by_key(|location| (location.first_position, location.position)));
     parts
 }

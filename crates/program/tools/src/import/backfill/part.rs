@@ -115,7 +115,7 @@ impl EvaluatedPart {
         tallies: &mut [RuleTally],
     ) -> Result<MergedBlock, MakeError> {
         let series = output.by_series().flatten().map(|series| {
-            let (labels, last_record) = &self.results.series[series.location.1 as usize];
+            let (labels, last_record) = &self.results.series[series.position.1 as usize];
             let results = self.results.read(*last_record).map_err(MakeError::Spool)?;
             let missing =
                 find_missing(&results, &self.rules, &self.stored.times_of(labels), self.range, tallies);
