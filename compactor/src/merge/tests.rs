@@ -162,7 +162,8 @@ impl MergeBench {
     async fn seen(&self) -> VisibleSamples {
         let mut seen = VisibleSamples::new();
         for meta in self.control.state().catalogue.active() {
-            let reader: Arc<dyn RangeReader> = Arc::new(ObjectStoreReader::new(Arc::clone(&self.objects)));
+            let reader: Arc<dyn RangeReader> =
+                Arc::new(block::ObjectStoreReader::new(Arc::clone(&self.objects)));
             let reader = BlockReader::open(reader, meta.clone()).await.expect("an active block opens");
             for series in reader.select(&[], TimeRange::ALL, usize::MAX).await.expect("undamaged") {
                 let mut samples = Samples::default();
@@ -668,7 +669,7 @@ async fn blocks_that_a_query_reads_stay_until_it_ends() {
     for meta in &inputs {
         assert!(bench.s3.object(&meta.series_object.key).is_some(), "{}", meta.id);
     }
-    let reader: Arc<dyn RangeReader> = Arc::new(ObjectStoreReader::new(Arc::clone(&bench.objects)));
+    let reader: Arc<dyn RangeReader> = Arc::new(block::ObjectStoreReader::new(Arc::clone(&bench.objects)));
     for meta in before.catalogue.active() {
         BlockReader::open(Arc::clone(&reader), meta.clone()).await.expect("a long query still reads it");
     }
