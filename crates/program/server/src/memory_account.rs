@@ -68,12 +68,13 @@ fn measure(bytes_max: u64) -> tikv_jemalloc_ctl::Result<u64> {
     Ok(allocated_bytes)
 }
 
-/// Returns all freed pages to the system. An arena does that whenever its decay time is set, also to the same value.
+/// Returns all freed pages to the system. An arena does that when its decay time is set to zero. Any other value only restarts the decay.
 fn purge_freed_pages() -> tikv_jemalloc_ctl::Result<()> {
     for arena in 0..arenas::narenas::read()? {
         let key = format!("arena.{arena}.dirty_decay_ms\0");
         // An arena that no thread has used yet has no settings.
         let Ok::<isize, _>(decay_ms) = key.name().read() else { continue };
+        key.name().write(0_isize)?;
         key.name().write(decay_ms)?;
     }
     Ok(())
@@ -118,5 +119,29 @@ impl Collector for AccountMetrics {
             counter.encode(encoder.encode_descriptor(name, help, None, counter.metric_type())?)?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[global_allocator]
+    static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
+    fn read_freed_bytes() -> usize {
+        epoch::advance().unwrap();
+        stats::resident::read().unwrap().saturating_sub(stats::active::read().unwrap())
+    }
+
+    #[test]
+    fn freed_pages_go_back_to_the_system_near_the_limit() {
+        let mut buffers: Vec<Vec<u8>> = (0..512).map(|_| vec![1; 512 << 10]).collect();
+        // Neighbours would merge into large extents, which the allocator returns by itself.
+        buffers.iter_mut().step_by(2).for_each(|buffer| *buffer = Vec::new());
+        measure(256 << 20).unwrap();
+        let freed_bytes = read_freed_bytes();
+        assert!(freed_bytes < 96 << 20, "{freed_bytes}");
+        drop(std::hint::black_box(buffers));
     }
 }
