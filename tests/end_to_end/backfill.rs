@@ -103,7 +103,7 @@ impl BackfillBench {
 
     /// Starts a backfill of [`CHAIN`], and returns it when it is stuck behind its first part.
     async fn begin_without_gateway(&self, cluster: &mut LocalCluster, more: &[&str]) -> NornProcess {
-        cluster.kill("gateway-0").await;
+        cluster.kill("gateway").await;
         let mut running = NornProcess::start(self.dir.path(), "backfill", "", &self.prepare(CHAIN, more));
         until("the first part", async || {
             assert!(running.runs(), "{}", running.log_text());
@@ -184,8 +184,7 @@ async fn chained_rules_get_their_history_once() {
     // In every minute the series of some pod ends, and so also at the borders of parts.
     bench.write("raw", |pod, minute| Some(((pod + minute) % PODS) as f64)).await;
     let groups = "[{name: last, query_offset: 7s, rules: [{record: peak, expr: 'max_over_time(total[10m])'}, {alert: A, expr: raw}]}, \
-                  {name: first, rules: [{record: high, expr: raw > 3}, {record: total, expr: 'sum by (site) (high) + time()'}, \
-                  {record: pinned, expr: raw @ end()}]}]";
+                  {name: first, rules: [{record: high, expr: raw > 3}, {record: total, expr: 'sum by (site) (high) + time()'}]}]";
     assert_says(&bench.run(groups, &["--dry-run"]).expect("a plan"), "stage 3: rules.yml: group \"last\"");
     assert_eq!(bench.read("high").await, Matrix::new());
     bench.run(groups, &["--part-duration=2h"]).expect("a backfill");
@@ -194,7 +193,6 @@ async fn chained_rules_get_their_history_once() {
     bench.check_equal("high", "raw > 3").await;
     bench.check_equal("total", "sum by (site) (raw > 3) + time()").await;
     bench.check_equal("peak", "max_over_time(total[10m])").await;
-    bench.check_equal("pinned", "raw").await;
     assert_eq!(bench.read("ALERTS").await, Matrix::new());
 
     assert_says(&bench.run(groups, &[]).expect("a backfill"), "added 0 samples");
@@ -274,6 +272,15 @@ async fn a_rule_fails_only_at_the_times_at_which_a_ruler_would() {
 }
 
 #[tokio::test]
+async fn the_end_of_a_query_is_the_time_of_each_evaluation() {
+    let (bench, _norn) = BackfillBench::on_standalone(10, &[]).await;
+    bench.write("raw", |_, minute| Some(minute as f64)).await;
+    bench.run("[{name: g, rules: [{record: pinned, expr: raw @ end()}]}]", &[]).expect("a backfill");
+    bench.expect("sum(count_over_time(pinned[1h]))", 10 * PODS).await;
+    bench.check_equal("pinned", "raw").await;
+}
+
+#[tokio::test]
 async fn histograms_are_recorded_like_floats() {
     let (bench, _norn) = BackfillBench::on_standalone(10, &[]).await;
     for number in 0..histograms::WINDOWS {
@@ -305,7 +312,7 @@ async fn a_killed_replacement_resumes_and_is_undone_as_a_whole() {
     let both = "{__name__=~\"double|total\"}";
     let former = bench.read(both).await;
     bench.begin_without_gateway(&mut cluster, &["--replace"]).await.kill();
-    cluster.start_again("gateway-0").await;
+    cluster.start_again("gateway").await;
     let output = bench.run(CHAIN, &["--replace"]).expect("a backfill");
     assert_says(&output, "resuming: 1 of");
     bench.expect("sum_over_time(total[1h])", 10 * 2 * PODS).await;
@@ -326,7 +333,7 @@ async fn a_replacement_that_is_cancelled_midway_stores_nothing_more() {
     let former = bench.read("double").await;
     let mut running = bench.begin_without_gateway(&mut cluster, &["--replace"]).await;
     bench.cancel().await;
-    cluster.start_again("gateway-0").await;
+    cluster.start_again("gateway").await;
     assert!(!running.ended().await.success());
     assert_says(&running.log_text(), "was cancelled");
     assert_eq!(bench.read("{__name__=~\"double|total\"}").await, former);

@@ -11,6 +11,7 @@
 //! a blocked query, a reservation, a tenant's metadata and exemplar, the border of an external label, and a downsampled sample on an interval's border.
 //! From level 6 on it has a scraper's report of its jobs, the progress of a recording rule, and the wanted number of replicas.
 //! A second directory then has a log that removes deleted series from full heads.
+//! `stores_a_directory_with_replacements` writes a third, with a replacement that stands and one that was undone.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -60,12 +61,22 @@ pub(crate) fn unpack(release: &Path, dir: &Path) {
 }
 
 pub(crate) async fn start(release: BinaryRelease<'_>, dir: &Path, more: &str) -> NornProcess {
+    start_with_flags(release, dir, more, &[]).await
+}
+
+async fn start_with_flags(
+    release: BinaryRelease<'_>,
+    dir: &Path,
+    more: &str,
+    flags: &[String],
+) -> NornProcess {
     let config = format!("global: {{external_labels: {{cluster: stored}}}}\n{more}");
     fs::write(dir.join("still.yml"), config).expect("a file");
     let address = format!("127.0.0.1:{}", free_ports(1));
     let mut arguments = vec!["standalone".to_owned(), format!("--web.listen-address={address}")];
     arguments.push("--data.dir=data".to_owned());
     arguments.extend(FLAGS.map(str::to_owned));
+    arguments.extend_from_slice(flags);
     let mut norn = NornProcess::start_release(release, dir, "norn", &address, &arguments);
     norn.ready().await;
     norn
@@ -327,6 +338,43 @@ async fn store_a_removal(binary: &Path, release: &str, level: u64) {
     }
     drop(norn);
     pack(dir.path(), &responses, &stored().join(format!("{release}-level-{level}-removal")));
+}
+
+#[tokio::test]
+#[ignore = "writes a directory to be committed"]
+async fn stores_a_directory_with_replacements() {
+    let binary =
+        std::env::var_os("NORN_TEST_STORES").map(PathBuf::from).expect("NORN_TEST_STORES names a binary");
+    let dir = tempfile::tempdir().expect("a directory");
+    let grpc = format!("127.0.0.1:{}", free_ports(1));
+    let flags = [format!("--grpc.listen-address={grpc}")];
+    let norn = start_with_flags(BinaryRelease::Earlier(&binary), dir.path(), "", &flags).await;
+    let api = norn.api();
+    crate::backfill::await_level(&api).await;
+    for metric in ["undone", "replaced"] {
+        let former = series(metric, &[], vec![(START_MS, 1.0)]);
+        RemoteWriter::new(&norn.address).write(&[former]).await.expect("acknowledged");
+        let rules =
+            format!("groups: [{{name: g, interval: 5s, rules: [{{record: {metric}, expr: vector(2)}}]}}]");
+        fs::write(dir.path().join("rules.yml"), rules).expect("a file");
+        let mut backfill = Command::new(&binary);
+        backfill.args(["backfill", "rules.yml", "--replace", "--start=1750000000", "--end=1750000020"]);
+        backfill.args(["--data.dir=data", "--cluster.address", &grpc]).current_dir(dir.path());
+        assert!(backfill.status().expect("it starts").success());
+    }
+    let deletes = api.data("/api/v1/admin/tsdb/deletes", &[]).await.expect("a list");
+    administer(&api, &format!("deletes/{}/cancel", deletes[0]["id"].as_str().expect("an id")), &[]).await;
+    let mut responses = json!({});
+    for query in ["undone", "replaced"] {
+        responses[query] = ask(&api, query).await.expect("an answer");
+    }
+    let level = &api.data("/api/v1/status/cluster", &[]).await.expect("a status")["level"];
+    drop(norn);
+    pack(
+        dir.path(),
+        &responses,
+        &stored().join(format!("{}-level-{level}-replacements", read_release(&binary))),
+    );
 }
 
 fn pack(dir: &Path, responses: &Value, target: &Path) {
