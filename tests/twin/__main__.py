@@ -60,7 +60,9 @@ def run_schedule(twins: Twins, seed: int, step_count: int) -> None:
         run_step(twins, choices, number, fault, edit)
     twins.raise_level()
     wait_until_none(twins.find_unended)
-    wait_until_none(lambda: find_differences(twins), COMPARISON_PAUSE_SECONDS)
+    # The end is fixed, because a busy machine keeps missing evaluations that it has yet to make up for.
+    end = int(time.time()) + 1
+    wait_until_none(lambda: find_differences(twins, end), COMPARISON_PAUSE_SECONDS)
 
 
 def run_seed(options: argparse.Namespace, seed: int) -> bool:

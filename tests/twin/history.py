@@ -1,6 +1,5 @@
 """Compares what the twins have stored and sent. They scrape and evaluate at different times, so only the order of events counts."""
 
-import time
 from collections.abc import Iterator, Mapping
 from itertools import pairwise
 
@@ -12,7 +11,7 @@ from .world import series_name
 
 RECORDED = '{__name__=~"hub:level|remote:level|reader:count"}'
 STORED = '{__name__=~"level|build|running|incident|hub:level|remote:level|reader:count"}'
-STEP_SECONDS = 0.25
+STEP_SECONDS = 0.5
 # Rule results are stored a millisecond later where a staleness marker has their time.
 TOLERANCE_SECONDS = 0.002
 
@@ -73,21 +72,27 @@ class History:
                     yield f"{name} has no result between {before} and {after}"
 
 
+def drop_interruptions(events: list[str]) -> list[str]:
+    """No series or alert here comes back after its end. Prometheus 3.5 interrupts some when a job's parameters change."""
+    kept = [event for event in events[:-1] if event not in ("absent", "resolved")]
+    return list(dict.fromkeys([*kept, *events[-1:]]))
+
+
 def compare(what: str, ours: Mapping[str, list[str]], theirs: Mapping[str, list[str]]) -> Iterator[str]:
     for name in sorted({*ours, *theirs}):
-        if ours.get(name) != theirs.get(name):
+        if ours.get(name) != drop_interruptions(theirs.get(name, [])):
             yield f"{what} {name}: {ours.get(name)}, but Prometheus has {theirs.get(name)}"
 
 
-def find_differences(twins: Twins) -> Iterator[str]:
+def find_differences(twins: Twins, end: int) -> Iterator[str]:
     for receiver in "norn", "webhook":
         yield from compare(f"sent to {receiver}:", twins.world.received(receiver), twins.world.received("prometheus"))
-    end = int(time.time())
     ours = History(twins.norn, twins.began, end)
     theirs = History(twins.prometheus, twins.began, end)
     yield from compare("stored:", ours.list_changes(), theirs.list_changes())
     # Prometheus makes up for no evaluation that it misses on a busy machine.
     yield from ours.find_holes()
+    yield from ours.find_wrong_endings()
     for history in ours, theirs:
-        for problem in *history.find_wrong_endings(), *history.find_wrong_alerts():
+        for problem in history.find_wrong_alerts():
             yield f"{history.system.name}: {problem}"
