@@ -1,5 +1,6 @@
 """Norn as a hub, an agent that writes to it and a cluster that it reads; and one Prometheus that does the work of all three."""
 
+import sys
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import Any
@@ -31,14 +32,20 @@ class Mismatch(Exception):
 
 
 def wait_until_none(find_problems: Callable[[], Iterable[str]], poll_seconds: float = POLL_SECONDS) -> None:
-    deadline = time.monotonic() + WAIT_SECONDS_MAX
+    """Gives up only when the problems have stopped getting fewer."""
+    deadline = fewest = float("inf")
     while True:
         try:
             problems = list(find_problems())
+            count = len(problems)
         except OSError as error:
             problems = [str(error)]
+            count = sys.maxsize
         if not problems:
             return
+        if count < fewest:
+            fewest = count
+            deadline = time.monotonic() + WAIT_SECONDS_MAX
         if time.monotonic() > deadline:
             raise Mismatch("\n  ".join([f"{len(problems)} problems", *problems[:20]]))
         time.sleep(poll_seconds)
