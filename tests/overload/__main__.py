@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
-from .accidents import ACCIDENTS, Accident, read_everything
+from .accidents import ACCIDENTS, Accident, now_ms, read_everything
 from .bystander import Bystander
 from .processes import HEALING_SECONDS, INGESTERS, BrokenPromise, Cluster
 
@@ -23,6 +23,7 @@ from .processes import HEALING_SECONDS, INGESTERS, BrokenPromise, Cluster
 REFUSED_SECONDS = 4
 ACCIDENT_SECONDS_MAX = 20
 LOWERED_PERCENT = 85
+BLOCK_DURATION = "30s"
 
 Fault = Callable[[Cluster, random.Random], AbstractContextManager[None]]
 
@@ -117,10 +118,13 @@ def run_schedule(cluster: Cluster, bystander: Bystander, choices: random.Random,
             run_accident(accident, step, thread_count)
         print(dict(accident.statuses), flush=True)
     stopped = time.monotonic()
+    stopped_ms = now_ms()
     deadline = stopped + HEALING_SECONDS
     cluster.until("the pages of old pods", lambda: bystander.broken <= bystander.paged, deadline)
     cluster.until("the page of a new pod", bystander.is_new_pod_paged, deadline)
     healing_seconds = round(time.monotonic() - stopped)
+    if cluster.block_duration == BLOCK_DURATION:
+        cluster.until("the blocks of the accidents", lambda: cluster.has_published(stopped_ms), deadline)
     bystander.stop_and_read_back()
     for accident in accidents:
         accident.read_back()
@@ -155,7 +159,7 @@ def main() -> None:
     parser.add_argument("--seeds", type=int, default=1, help="how many seeds run, one after the other")
     parser.add_argument("--accidents", type=int, default=3, help="how many accidents a seed has")
     parser.add_argument("--memory", type=int, default=512, help="the limit of each process, MiB")
-    parser.add_argument("--block-duration", default="30s", help="short by default, so that blocks are built and read")
+    parser.add_argument("--block-duration", default=BLOCK_DURATION, help="short by default, so that blocks are built and read")
     options = parser.parse_args()
     outcomes = [run_seed(options, seed) for seed in range(options.seed, options.seed + options.seeds)]
     sys.exit(0 if all(outcomes) else 1)

@@ -18,6 +18,7 @@ from harness import client
 
 INGESTERS = ["ingester-0", "ingester-1", "ingester-2"]
 OTHERS = ["querier", "gateway", "compactor", "scraper", "ruler", "alertmanager"]
+SHARDS = 3
 # The promise: the cluster is well this long after the cause has stopped.
 HEALING_SECONDS = 300
 WATCH_SECONDS = 0.05
@@ -72,7 +73,7 @@ class Cluster:
         listeners = {f"{kind}_listen_address": self.address(name, n) for n, kind in enumerate(["grpc", "http", "otlp"])}
         bucket = {"bucket": "norn", "endpoint": f"{self.host}:{BUCKET_PORT}", "insecure": True, "region": "us-east-1"}
         norn = {
-            "cluster": {"shards": 3, "ingesters": [{"name": one, "address": self.address(one, 0)} for one in INGESTERS]},
+            "cluster": {"shards": SHARDS, "ingesters": [{"name": one, "address": self.address(one, 0)} for one in INGESTERS]},
             "node": {"name": name, "zone": name, **listeners},
             "storage": {"path": name, "block_duration": self.block_duration},
             "objstore": {"type": "S3", "config": {**bucket, "access_key": "norn", "secret_key": "norn-secret"}},
@@ -116,6 +117,11 @@ class Cluster:
 
     def await_ready(self, names: list[str]) -> None:
         self.until(f"{names} to be ready", lambda: all(client.get(f"{self.url(name)}/-/ready", timeout=5) for name in names))
+
+    def has_published(self, time_ms: int) -> bool:
+        """Returns whether the blocks of every shard reach a time."""
+        blocks = client.ask(self.url("querier"), "status/blocks")["blocks"]
+        return len({block["shard"] for block in blocks if block["maxTime"] >= time_ms}) == SHARDS
 
     def kill(self, name: str) -> None:
         with self.lock:
