@@ -2,8 +2,9 @@
 
 pub(crate) use tests::harness::relay::{LinkQuality, NetworkRelay};
 pub(crate) use tests::harness::{
-    ApiClient, BinaryRelease, NornProcess, RandomNumbers, RemoteWriter, ResultLabels, ResultSample,
-    WrittenSeries, exact_now_ms as now_ms, free_ports, norn_binary, norn_command, series, tell, until,
+    ApiClient, BinaryRelease, CACHE_ALL_GRAPHS, NornProcess, RandomNumbers, RemoteWriter, ResultLabels,
+    ResultSample, WrittenSeries, exact_now_ms as now_ms, free_ports, norn_binary, norn_command, series, tell,
+    until,
 };
 
 use std::sync::LazyLock;

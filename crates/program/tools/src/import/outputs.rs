@@ -23,8 +23,8 @@ pub(super) struct SeriesLocation {
 
 /// The series of one block that is made.
 pub(super) struct OutputPart {
-    shard: ShardId,
-    sort_range: SortRange,
+    pub(super) shard: ShardId,
+    pub(super) sort_range: SortRange,
     /// In the order of the foreign indexes, which are read through a window; the locations of a series together.
     locations: Vec<SeriesLocation>,
 }
