@@ -69,13 +69,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         series_labels_bytes_max: series_labels_bytes_max(settings),
         future_ms_max: IngesterConfig::FUTURE_MS_MAX,
         publish_grace: IngesterConfig::PUBLISH_GRACE,
-        pushes: PushConfig {
-            otlp: settings.config.otlp.clone(),
-            ha_pairs: settings.config.norn.ha_pairs.clone().unwrap_or_default(),
-            sample_interval: Duration::from_millis(settings.config.global.scrape_interval_ms),
-            request_pool: Arc::clone(&builder.process.request_pool),
-            tenants: builder.process.admission.tenants(),
-        },
+        pushes: configure_pushes(builder),
         engine: builder.engine.clone(),
         log: LogConfig::default(),
     };
@@ -90,6 +84,17 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         role: Box::new(ingester.clone()),
         ingester: Some(ingester),
     })
+}
+
+fn configure_pushes(builder: &RoleBuilder<'_>) -> PushConfig {
+    let settings = builder.settings;
+    PushConfig {
+        otlp: settings.config.otlp.clone(),
+        ha_pairs: settings.config.norn.ha_pairs.clone().unwrap_or_default(),
+        sample_interval: Duration::from_millis(settings.config.global.scrape_interval_ms),
+        request_pool: Arc::clone(&builder.process.request_pool),
+        tenants: builder.process.admission.tenants(),
+    }
 }
 
 /// Returns at how much memory heads take no samples. A low `heads_memory` does not lower it: existing series go on for as long
