@@ -99,12 +99,12 @@ def run_accident(accident: Accident, step: Callable[[Accident], None], thread_co
     accident.cluster.exposed = b""
 
 
-def run_schedule(cluster: Cluster, bystander: Bystander, choices: random.Random, accident_count: int) -> str:
+def run_schedule(cluster: Cluster, bystander: Bystander, choices: random.Random, options: argparse.Namespace) -> str:
     """Returns the figures of a run in which the promise held."""
     cluster.start_all()
     bystander.start()
     accidents = []
-    chosen = choices.sample(ACCIDENTS, accident_count)
+    chosen = choices.sample(ACCIDENTS, options.accidents)
     if chosen[0][0] is read_everything:
         # There is nothing to read yet.
         chosen.reverse()
@@ -123,7 +123,7 @@ def run_schedule(cluster: Cluster, bystander: Bystander, choices: random.Random,
     cluster.until("the pages of old pods", lambda: bystander.broken <= bystander.paged, deadline)
     cluster.until("the page of a new pod", bystander.is_new_pod_paged, deadline)
     healing_seconds = round(time.monotonic() - stopped)
-    if cluster.block_duration == BLOCK_DURATION:
+    if options.wait_for_blocks and options.block_duration == BLOCK_DURATION:
         cluster.until("the blocks of the accidents", lambda: cluster.has_published(stopped_ms), deadline)
     bystander.stop_and_read_back()
     for accident in accidents:
@@ -140,7 +140,7 @@ def run_seed(options: argparse.Namespace, seed: int) -> bool:
     cluster = Cluster(options.norn.resolve(), directory, options.memory, options.block_duration)
     bystander = Bystander(cluster)
     try:
-        figures = run_schedule(cluster, bystander, random.Random(seed), options.accidents)
+        figures = run_schedule(cluster, bystander, random.Random(seed), options)
         print(f"seed {seed} holds: {figures}", flush=True)
     except BrokenPromise as failure:
         print(f"\nseed {seed} FAILS: {failure}. Peaks in % {cluster.peak_percent}; logs are in {directory}", flush=True)
@@ -160,6 +160,7 @@ def main() -> None:
     parser.add_argument("--accidents", type=int, default=3, help="how many accidents a seed has")
     parser.add_argument("--memory", type=int, default=512, help="the limit of each process, MiB")
     parser.add_argument("--block-duration", default=BLOCK_DURATION, help="short by default, so that blocks are built and read")
+    parser.add_argument("--wait-for-blocks", action=argparse.BooleanOptionalAction, default=True, help="before the read-back")
     options = parser.parse_args()
     outcomes = [run_seed(options, seed) for seed in range(options.seed, options.seed + options.seeds)]
     sys.exit(0 if all(outcomes) else 1)
