@@ -17,15 +17,13 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::metrics::LimitMetrics;
-use super::room::HeadsRoom;
+use super::room::{HEAD_LABEL_BYTES_MAX, HeadsRoom};
 use crate::shard::HostedShards;
 
 /// How often the heads are measured: at a million new series per second they would grow by a gigabyte meanwhile.
 const ROUND: Duration = Duration::from_millis(500);
 /// The percentage of the memory limit below which new series are accepted again.
 const ROOM_PERCENT: u64 = 95;
-/// A head whose different labels have this size is full too. The index of its block can be twice as large, and at most 1 GiB.
-const HEAD_LABEL_BYTES_MAX: u64 = 384 << 20;
 
 /// Measures the heads of this node.
 pub(crate) struct HeadsMemory {
@@ -61,8 +59,7 @@ impl HeadsMemory {
         let state = self.feed.state();
         let Some(membership) = self.session.membership() else { return };
         let Some(member) = state.members.get(&membership.node) else { return };
-        let label_bytes =
-            self.shards.list().iter().map(|replica| replica.head().stats().label_bytes).max().unwrap_or(0);
+        let label_bytes = self.shards.list().iter().map(|replica| replica.label_bytes()).max().unwrap_or(0);
         let full = is_full(bytes, self.bytes_max, member.heads_full)
             || is_full(label_bytes, HEAD_LABEL_BYTES_MAX, member.heads_full);
         if full == member.heads_full || state.level < ClusterLevel::SERIES_LIMITS {

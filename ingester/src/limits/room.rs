@@ -15,7 +15,9 @@ use tokio::time::Instant;
 use crate::shard::HostedShards;
 use crate::shard::replica::ShardReplica;
 
-/// From this percentage of the memory limit on, the rest is kept for the metrics that did not grow much.
+/// A head whose different labels have this size is full too. The index of its block can be twice as large, and at most 1 GiB.
+pub(super) const HEAD_LABEL_BYTES_MAX: u64 = 384 << 20;
+/// From this percentage of the memory limit or of that size on, the rest is kept for the metrics that did not grow much.
 const NEAR_PERCENT: u64 = 90;
 /// Histograms may take heads beyond their limit by one in this many bytes,
 const OVERSHOOT_PART: u64 = 5;
@@ -86,7 +88,7 @@ impl HeadsRoom {
             Some(bytes) => self.follower_pressure(replica.head_bytes(), bytes),
             None => HeadsPressure::None,
         };
-        of_node.max(of_followers)
+        of_node.max(of_followers).max(label_pressure(replica.label_bytes()))
     }
 
     /// Returns the pressure on a full node, by how much one of its heads has grown since it became full.
@@ -168,6 +170,15 @@ fn combined_pressure(bytes: u64, ceiling_bytes: u64) -> HeadsPressure {
     }
 }
 
+/// Returns the pressure of a head's labels. In an ingester of some gigabytes, long labels reach their limit before the memory does.
+fn label_pressure(label_bytes: u64) -> HeadsPressure {
+    if label_bytes >= HEAD_LABEL_BYTES_MAX / 100 * NEAR_PERCENT {
+        HeadsPressure::Near
+    } else {
+        HeadsPressure::None
+    }
+}
+
 fn with_overshoot(bytes: u64) -> u64 {
     bytes.saturating_add((bytes / OVERSHOOT_PART).max(OVERSHOOT_BYTES_MIN))
 }
@@ -203,5 +214,11 @@ mod tests {
         ] {
             assert_eq!(room.follower_pressure(mebibytes << 20, when_full << 20), expected, "{mebibytes}");
         }
+    }
+
+    #[test]
+    fn the_cause_is_refused_before_labels_fill_a_head() {
+        assert_eq!(label_pressure(340 << 20), HeadsPressure::None);
+        assert_eq!(label_pressure(350 << 20), HeadsPressure::Near);
     }
 }

@@ -44,6 +44,8 @@ pub(crate) struct SharedState {
     pub(crate) begun_index: AtomicU64,
     /// The memory of the head after the last entry, for readers that must not wait for its lock. Apply does not read it.
     pub(crate) head_bytes: AtomicU64,
+    /// The size of its different labels, likewise.
+    pub(crate) label_bytes: AtomicU64,
     /// The memory of the late heads, likewise.
     pub(crate) late_bytes: AtomicU64,
     /// The memory that the largest block of the heads would need to be built, likewise.
@@ -89,6 +91,7 @@ impl ShardMachine {
             head: ArcSwap::from_pointee(Head::in_directory(config, &chunks_dir)),
             begun_index: AtomicU64::new(0),
             head_bytes: AtomicU64::new(0),
+            label_bytes: AtomicU64::new(0),
             late_bytes: AtomicU64::new(0),
             build_bytes: AtomicU64::new(0),
             bytes_when_full: AtomicU64::new(u64::MAX),
@@ -209,6 +212,7 @@ impl ShardMachine {
         let shared = &self.shared;
         let bytes = shared.head.load().held_bytes();
         shared.head_bytes.store(bytes, Ordering::Relaxed);
+        shared.label_bytes.store(shared.head.load().stats().label_bytes, Ordering::Relaxed);
         let late_bytes = shared.late.borrow().heads().map(|head| head.held_bytes()).sum();
         shared.late_bytes.store(late_bytes, Ordering::Relaxed);
         let build_bytes = self.heads().iter().map(|head| super::builds::estimate_bytes(&head.stats())).max();

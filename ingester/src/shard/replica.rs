@@ -74,6 +74,11 @@ impl ShardReplica {
         self.shared.head_bytes.load(Ordering::Relaxed)
     }
 
+    /// Returns the size of the head's different labels, without waiting for its lock.
+    pub(crate) fn label_bytes(&self) -> u64 {
+        self.shared.label_bytes.load(Ordering::Relaxed)
+    }
+
     /// Returns the memory of the late heads, without waiting for their locks.
     pub(crate) fn late_bytes(&self) -> u64 {
         self.shared.late_bytes.load(Ordering::Relaxed)
