@@ -8,7 +8,8 @@
 //!    replicas, and has no budget.
 //!
 //! Neither applies once the response has begun. An ingester begins it when it has admitted the read of series or of a
-//! fragment, and from then on the time that it takes says more about the query than about the ingester.
+//! fragment, and from then on the time that it takes says more about the query than about the ingester. If it freezes
+//! then, the keep-alive pings of its connection fail the call.
 
 use std::collections::BTreeMap;
 use std::future::{Future, pending};
@@ -17,6 +18,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use proto::connect::{Channel, noticing};
+use proto::error::is_unreachable;
 use proto::store::scope::Of;
 use proto::store::store_client::StoreClient;
 use proto::store::{Consistency, Scope, ShardsScope};
@@ -176,6 +178,11 @@ impl DataNodes {
                 Ok(Some(response))
             }
             Err(CallError::Local(error)) => Err(error),
+            // Otherwise the read of each shard would begin by waiting for the same ingester.
+            Err(CallError::Status(status)) if is_unreachable(&status) => {
+                self.mark_silent(address);
+                Ok(None)
+            }
             // The refusal may concern a single shard. If it lasts, the read of that shard reports it.
             Err(CallError::Status(_)) => Ok(None),
         }

@@ -5,9 +5,10 @@
 //! 2. If the leader refuses, or is silent for [`BEGIN_TIMEOUT`], each replica in turn. A follower first confirms with the
 //!    leader that it is up to date, so its answer is as complete as the leader's.
 //!
-//! During an election all replicas refuse, and another round begins after a pause. In rounds that begin after
+//! During an election all replicas refuse, and another round begins after a pause. In requests that are sent after
 //! [`STALE_READ_DELAY`], a replica may answer without confirmation if the query accepts the age of its state; the result then
-//! has a warning. The first round that begins after [`DataNodes::leader_timeout`] is the last one.
+//! has a warning. The first round that begins after [`DataNodes::leader_timeout`] is the last one. From that time on, a round
+//! that only a few silent replicas keep open ends the read too.
 //!
 //! A silent replica is tried last for [`SILENT_FOR`], so that not every query has to discover the failure.
 
@@ -34,7 +35,7 @@ use tokio::time::Instant;
 
 use super::plan::HeadScope;
 use super::reads::HeadReads;
-use super::replica_round::{ReadTarget, ReplicaRound};
+use super::replica_round::{ReadTarget, ReplicaRound, has_begun};
 use super::{
     CallError, DataNodes, ServedResponse, ViewOptions, is_retryable, kind_of, request_scope, store_client,
 };
@@ -140,19 +141,19 @@ impl DataNodes {
         Fut: Future<Output = Result<ServedResponse<T>, CallError>> + Send,
     {
         let started_at = Instant::now();
+        let deadline = started_at + self.leader_timeout;
+        // A complete answer after a short election is better than a stale one now.
+        let stale_from = deadline.min(started_at + STALE_READ_DELAY);
         loop {
-            let is_last_round = started_at.elapsed() >= self.leader_timeout;
-            // A complete answer after a short election is better than a stale one now.
-            let age_max = if is_last_round || started_at.elapsed() >= STALE_READ_DELAY {
-                options.reads.age_max
-            } else {
-                Duration::ZERO
-            };
+            let is_last_round = Instant::now() >= deadline;
             let send = |channel, consistency| {
+                // Each request decides this anew, because a hung replica keeps its round open.
+                let age_max =
+                    if Instant::now() >= stale_from { options.reads.age_max } else { Duration::ZERO };
                 let of = Of::Shard(shard_scope(options, head, consistency, age_max));
                 call(store_client(noticing(channel, options.begun)), request_scope(options, of))
             };
-            match self.run_round(head.shard, &send).await {
+            match self.run_round(head.shard, deadline, &send).await {
                 Ok((response, served)) => {
                     self.record_reads(options.reads, &served);
                     return Ok(response);
@@ -207,7 +208,7 @@ impl DataNodes {
     }
 
     /// Runs one [`ReplicaRound`]. The first response wins, and the requests that are still open are cancelled.
-    async fn run_round<T, F, Fut>(&self, shard: ShardId, send: &F) -> Result<T, NoResponse>
+    async fn run_round<T, F, Fut>(&self, shard: ShardId, deadline: Instant, send: &F) -> Result<T, NoResponse>
     where
         T: Send,
         F: Fn(Channel, Consistency) -> Fut + Sync,
@@ -218,7 +219,8 @@ impl DataNodes {
             return Err(NoResponse::NoLeader("no replica is known".to_owned()));
         };
         let leader_begun = Arc::new(Notify::new());
-        let mut round = ReplicaRound::new(Arc::clone(&leader_begun), self.order_fallbacks(&replicas));
+        let mut round =
+            ReplicaRound::new(Arc::clone(&leader_begun), self.order_fallbacks(&replicas), deadline);
         let mut open_requests =
             FuturesUnordered::<BoxFuture<'_, (ReadTarget<'_>, Result<T, NoResponse>)>>::new();
         open_requests.push(Box::pin(async move {
@@ -234,7 +236,7 @@ impl DataNodes {
                     Some((target, Err(NoResponse::NoLeader(reason)))) => round.record_refusal(target, reason),
                     // This is the answer, or an error that another replica would only repeat.
                     Some((_, response)) => return response,
-                    None => return Err(NoResponse::NoLeader(round.into_last_refusal())),
+                    None => return Err(NoResponse::NoLeader(round.last_refusal().to_owned())),
                 },
                 // The replica may only be slow, so its request stays open beside the next one.
                 () = detect_silence(round.begin_signal()) => {
@@ -247,7 +249,12 @@ impl DataNodes {
                     }
                 }
                 // A hung leader keeps the round open, while those that refused may have elected a new one.
-                () = tokio::time::sleep(RETRY_PAUSE), if round.can_retry_refusers() => round.requeue_refusers(),
+                () = tokio::time::sleep(RETRY_PAUSE), if round.can_retry_refusers() => {
+                    if round.should_give_up() {
+                        return Err(NoResponse::Final(no_leader_error(shard, round.last_refusal())));
+                    }
+                    round.requeue_refusers();
+                }
             }
             if let Some((address, begun)) = round.advance() {
                 open_requests.push(Box::pin(async move {
@@ -338,9 +345,28 @@ fn no_leader_error(shard: ShardId, reason: &str) -> StorageError {
 /// Completes if a response has not begun within [`BEGIN_TIMEOUT`]. Never completes once it has begun, or if none is awaited.
 pub(crate) async fn detect_silence(begun: Option<&Notify>) {
     if let Some(begun) = begun
-        && tokio::time::timeout(BEGIN_TIMEOUT, begun.notified()).await.is_err()
+        && !has_begun(begun)
     {
-        return;
+        tokio::time::sleep(BEGIN_TIMEOUT).await;
+        if !has_begun(begun) {
+            return;
+        }
     }
     std::future::pending().await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_response_that_has_begun_is_never_taken_for_silence() {
+        let begun = Notify::new();
+        detect_silence(Some(&begun)).await;
+        begun.notify_one();
+        // A round looks again after each refusal of an earlier request.
+        for _ in 0..2 {
+            assert!(tokio::time::timeout(BEGIN_TIMEOUT * 2, detect_silence(Some(&begun))).await.is_err());
+        }
+    }
 }

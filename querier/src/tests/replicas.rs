@@ -5,12 +5,16 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster::{ControlCommand, DeleteId, DeleteOrder, MatcherText, ShardDelete};
+use http_body_util::StreamBody;
 use model::{ShardId, TimestampMs};
+use proto::connect::Channel;
 use proto::query::InstantRequest;
 use proto::query::query_client::QueryClient;
 use proto::store::served::How;
 use serde_json::{Value, json};
 use tonic::Status;
+use tonic::body::Body;
+use tower::ServiceExt as _;
 
 use crate::QuerierConfig;
 use crate::tests::support::peer::{PeerPart, ReplicaStatus, TestPeer};
@@ -252,4 +256,63 @@ async fn a_second_gateway_is_asked_beside_a_silent_one() {
             "virtual time: one hedge, and then the other gateway comes first"
         );
     }
+}
+
+/// Delays each response of an ingester far beyond the wait for an election, but not until the request times out.
+fn delay_responses(cluster: &TestCluster, name: &str) {
+    let channel = cluster.connector.channel(name).expect("it is served");
+    let delayed = channel.map_future(|response| async move {
+        tokio::time::sleep(Duration::from_secs(20)).await;
+        response.await
+    });
+    cluster.connector.redirect(name, Channel::new(delayed));
+}
+
+/// Queries a leader and a follower whose state has the given age, after delaying some of them.
+async fn query_with_delays(age_ms: u64, delayed: &[&str]) -> (u16, Value) {
+    let (cluster, leader, _) = without_leader(stale(age_ms), QuerierConfig::default()).await;
+    *leader.down.lock() = None;
+    for name in delayed {
+        delay_responses(&cluster, name);
+    }
+    cluster.fetch(QUERIES[1]).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hung_leader_does_not_prevent_a_stale_read() {
+    let (_, body) = query_with_delays(1200, &["ingester-1"]).await;
+    assert_eq!(read_by(&body), [("ingester-2", "stale", 1.2); 2], "{body}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hung_leader_is_given_up_when_the_others_keep_refusing() {
+    let (status, body) = query_with_delays(5001, &["ingester-1"]).await;
+    assert_eq!(status, 503, "{body}");
+    assert!(body["error"].as_str().expect("an error").contains("has no leader that answers"), "{body}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_query_waits_when_all_replicas_are_slow() {
+    let (_, body) = query_with_delays(5001, &["ingester-1", "ingester-2"]).await;
+    assert_eq!(read_by(&body), [("ingester-1", "leader", 0.0); 2], "{body}");
+}
+
+/// Keeps the headers of a response, and fails its body as a connection does whose ping is not answered.
+fn break_body(response: http::Response<Body>) -> http::Response<Body> {
+    let frame: std::io::Result<http_body::Frame<bytes::Bytes>> = Err(std::io::ErrorKind::TimedOut.into());
+    response.map(|_| Body::new(StreamBody::new(futures::stream::iter([frame]))))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_whose_connection_fails_within_a_response_is_not_asked_again() {
+    let status = ReplicaStatus { how: How::Follower, ..ReplicaStatus::default() };
+    let (cluster, leader, _) = without_leader(status, QuerierConfig::default()).await;
+    *leader.down.lock() = None;
+    cluster.control.raise_level();
+    cluster.settle().await;
+    let channel = cluster.connector.channel("ingester-1").expect("it is served");
+    cluster.connector.redirect("ingester-1", Channel::new(channel.map_response(break_body)));
+    let (_, body) = cluster.fetch(QUERIES[1]).await;
+    assert_eq!(read_by(&body), [("ingester-2", "follower", 0.0); 2], "{body}");
+    assert_eq!(leader.calls.load(Ordering::Relaxed), 1);
 }
