@@ -158,6 +158,13 @@ impl RangeReader for CachedReader {
         self.dir.as_deref().map(CacheDir::root)
     }
 
+    fn spool_failure_callback(&self) -> Option<Arc<dyn Fn() + Send + Sync>> {
+        let failures = self.metrics.spool_failures.clone();
+        Some(Arc::new(move || {
+            failures.inc();
+        }))
+    }
+
     async fn forget(&self, key: &str, range: Range<u64>) {
         let name = EntryKey::new(key, range).name();
         self.memory.forget(name);

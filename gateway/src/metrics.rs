@@ -42,6 +42,8 @@ service::metrics! {
         pub(crate) corrupt: Counter => reads.get_or_create_owned(&ResultLabel { result: "corrupt" }),
         /// Entries that could not be written
         pub(crate) write_failures: Counter = "write_failures",
+        /// Temporary files that could not be written, so that a part of a block was opened in memory
+        pub(crate) spool_failures: Counter = "spool_failures",
         /// Entries evicted from the cache
         pub(crate) evictions: Counter = "evictions",
         /// Entries of the cache on disk

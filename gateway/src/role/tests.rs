@@ -63,6 +63,16 @@ fn samples(pod: usize, range: BlockRange) -> Vec<(i64, f64)> {
 
 /// A block of one hour with one metric and this many pods.
 fn block_of(hour: i64, metric: &str, pods: usize) -> BuiltBlock {
+    block_with_labels(hour, metric, pods, |pod| labels(metric, pod))
+}
+
+/// Like [`block_of`], with the labels that `labels_of` gives each pod.
+fn block_with_labels(
+    hour: i64,
+    metric: &str,
+    pods: usize,
+    labels_of: impl Fn(usize) -> LabelSet,
+) -> BuiltBlock {
     let range = BlockRange::from_ms(hour * HOUR_MS, (hour + 1) * HOUR_MS);
     let spec = BlockSpec {
         id: BlockId((range.end.0 as u128) << 80 | 7),
@@ -87,7 +97,7 @@ fn block_of(hour: i64, metric: &str, pods: usize) -> BuiltBlock {
             samples(pod, range)
                 .into_iter()
                 .for_each(|(time_ms, value)| all.push(TimestampMs(time_ms), value));
-            (labels(metric, pod), all)
+            (labels_of(pod), all)
         })
         .collect();
     let inputs = series.iter().map(|(labels, samples)| BlockInput { labels, samples });

@@ -55,11 +55,18 @@ pub trait RangeReader: Send + Sync {
     fn spool_dir(&self) -> Option<&std::path::Path> {
         None
     }
+
+    /// Returns a function to call whenever a part is held in memory because [`Self::spool_dir`] cannot be written.
+    fn spool_failure_callback(&self) -> Option<Arc<dyn Fn() + Send + Sync>> {
+        None
+    }
 }
 
 /// Returns the spool for the blocks that are opened through a reader.
 pub(crate) fn open_spool(reader: &dyn RangeReader) -> BlockSpool {
-    reader.spool_dir().map(BlockSpool::in_directory).unwrap_or_default()
+    let mut spool = reader.spool_dir().map(BlockSpool::in_directory).unwrap_or_default();
+    spool.on_failure = reader.spool_failure_callback();
+    spool
 }
 
 /// Returns the ranges in which an object is read as a whole.

@@ -5,9 +5,11 @@
 
 mod buffer;
 
+use std::fmt;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use memmap2::{Mmap, MmapMut};
@@ -18,9 +20,17 @@ pub(crate) use buffer::SpooledText;
 pub(crate) const SPOOLED_BYTES_MIN: usize = 4 << 20;
 
 /// Where large parts of a block are kept. The default keeps them in memory.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub(crate) struct BlockSpool {
     directory: Option<PathBuf>,
+    /// Called when a buffer stays on the heap because its file cannot be written.
+    pub(crate) on_failure: Option<Arc<dyn Fn() + Send + Sync>>,
+}
+
+impl fmt::Debug for BlockSpool {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("BlockSpool").field("directory", &self.directory).finish_non_exhaustive()
+    }
 }
 
 /// Collects bytes; [`SpoolWriter::finish`] returns them.
@@ -34,7 +44,7 @@ pub(crate) struct SpoolWriter {
 impl BlockSpool {
     /// Returns a spool that keeps its files in a directory.
     pub(crate) fn in_directory(directory: &Path) -> Self {
-        Self { directory: Some(directory.to_owned()) }
+        Self { directory: Some(directory.to_owned()), on_failure: None }
     }
 
     /// Returns an empty writer.

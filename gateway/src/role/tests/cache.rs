@@ -205,3 +205,24 @@ async fn what_was_published_before_is_fetched_within_a_part_of_the_cache_newest_
     assert_eq!(bench.select(select_all(&[&built[13].meta])).await.expect("healthy").0.len(), 1);
     assert_eq!((bench.store_reads(), bench.cache_reads()[1]), (15, 2), "only its page is read");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_temporary_file_that_cannot_be_written_is_counted() {
+    // Label values go to a file when they exceed 8 MiB together.
+    let built = block_with_labels(4, "a", 1100, |pod| {
+        LabelSet::from_pairs([("__name__", "a".to_owned()), ("pod", format!("{pod:08192}"))])
+    });
+    for is_broken in [false, true] {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let cache_dir = dir.path().join("cache");
+        let bench = GatewayBench::new(with_cache(&cache_dir)).await;
+        if is_broken {
+            // The cache would create a missing directory again.
+            std::fs::remove_dir_all(&cache_dir).expect("removable");
+            std::fs::write(&cache_dir, b"").expect("writable");
+        }
+        bench.publish(&built).await;
+        bench.gateway.service.blocks.get(&built.meta).await.expect("it opens without a disk too");
+        assert_eq!(bench.metrics.cache.spool_failures.get() > 0, is_broken);
+    }
+}

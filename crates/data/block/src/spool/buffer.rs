@@ -28,6 +28,9 @@ impl BlockSpool {
                 Err(error) => {
                     let path = directory.display();
                     tracing::warn!(%path, bytes, %error, "cannot write a temporary file; opening the block in memory");
+                    if let Some(on_failure) = &self.on_failure {
+                        on_failure();
+                    }
                 }
             }
         }
