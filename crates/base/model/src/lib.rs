@@ -58,3 +58,6 @@ pub use time::{BlockRange, TimeRange};
 pub use time_ranges::TimeRanges;
 pub use timestamp::TimestampMs;
 pub use unicode::{is_letter, is_letter_or_digit, is_printable};
+
+#[cfg(test)]
+mod tests;

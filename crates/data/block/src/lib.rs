@@ -64,3 +64,6 @@ pub use reader::{BlockReader, BlockSeries, SelectLimits, SelectedSeries};
 pub use series::DictionaryLimit;
 pub use upload::{delete, delete_orphan, upload, upload_merged};
 pub use verify::{BlockVerification, verify};
+
+#[cfg(test)]
+mod tests;

@@ -76,3 +76,6 @@ pub use selection_cache::SelectionCache;
 pub use series_list::{LABEL_SET_OVERHEAD_BYTES, SeriesList};
 pub use snapshot::HeadDigest;
 pub use spool::SealedFile;
+
+#[cfg(test)]
+mod tests;

@@ -39,3 +39,6 @@ pub use execution::{BackgroundWork, ExecutionMode};
 pub use group::{GroupLog, ReadPlan};
 pub use types::{Done, GroupId, LogEntry, LogId, LogState, SavedVote};
 pub use wal::{Wal, WalHealth, WalStats};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,222 @@
+//! What a head still takes at its limits, and what it counts as its memory.
+
+use std::sync::Arc;
+
+use batch::{AppendBatch, BatchBuilder, BatchOutcome, RefusalKind};
+use model::histogram::HistogramSpan;
+use model::{Exemplar, FloatHistogram, LabelSet, MetricMetadata, TimestampMs};
+
+use crate::{Head, HeadConfig, HeadLimits};
+
+const CONFIG: HeadConfig =
+    HeadConfig { out_of_order_window_ms: 0, future_ms_max: 1000, series_max: 10_000, exemplars_max: 100 };
+
+fn full() -> HeadLimits {
+    HeadLimits { is_full: true, ..HeadLimits::default() }
+}
+
+/// Returns a replica that starts from a snapshot of a full head.
+fn full_replica(head: &Arc<Head>) -> Arc<Head> {
+    let replica = super::support::restored(head, CONFIG);
+    replica.set_limits(full());
+    replica
+}
+
+fn apply(head: &Head, builder: BatchBuilder) -> BatchOutcome {
+    head.apply(TimestampMs(0), &AppendBatch::decode(&builder.finish()).expect("a builder writes batches"))
+}
+
+fn describe(head: &Head, family: &str, help_bytes: usize) {
+    let mut builder = BatchBuilder::new();
+    let help = "h".repeat(help_bytes);
+    builder.push_metadata(&MetricMetadata { family: family.to_owned(), help, ..MetricMetadata::default() });
+    apply(head, builder);
+}
+
+fn append_with_exemplar(head: &Head, labels: &LabelSet, time_ms: i64) {
+    let time_ms = TimestampMs(time_ms);
+    let mut builder = BatchBuilder::new();
+    let index = builder.declare(labels);
+    builder.push_declared(index, time_ms, 1.0);
+    builder.push_exemplar(labels, &Exemplar { labels: LabelSet::empty(), value: 1.0, time_ms });
+    assert_eq!(apply(head, builder).accepted, 1);
+}
+
+#[test]
+fn metadata_counts_and_cannot_keep_a_head_full() {
+    let head = Arc::new(Head::new(CONFIG));
+    describe(&head, "ordinary", 50);
+    (0..2500).for_each(|at| describe(&head, &format!("long{at}"), 4000));
+    assert!(head.held_bytes() > 10_000_000);
+    head.set_limits(full());
+    assert!(head.held_bytes() < 8_500_000);
+    describe(&head, "late-and-long", 4000);
+    assert_eq!((head.metadata(Some("ordinary")).len(), head.metadata(Some("late-and-long")).len()), (1, 0));
+    assert!(full_replica(&head).metadata(None) == head.metadata(None));
+    head.set_limits(HeadLimits::default());
+    describe(&head, "late-and-long", 4000);
+    assert_eq!(head.metadata(Some("late-and-long")).len(), 1);
+}
+
+#[test]
+fn a_full_head_takes_ordinary_metadata() {
+    let head = Head::new(CONFIG);
+    head.set_limits(full());
+    describe(&head, "late", 50);
+    assert_eq!(head.metadata(Some("late")).len(), 1);
+}
+
+#[test]
+fn exemplars_count_and_cannot_keep_a_head_full() {
+    let head = Head::new(CONFIG);
+    let long = LabelSet::from_pairs([("__name__", "x".repeat(20_000))]);
+    (0..50).for_each(|time_ms| append_with_exemplar(&head, &long, time_ms));
+    append_with_exemplar(&head, &LabelSet::from_pairs([("__name__", "stays")]), 500);
+    head.drop_before(TimestampMs(100));
+    assert!((20_000..40_000).contains(&head.held_bytes()), "the labels count once: {}", head.held_bytes());
+    head.set_limits(full());
+    assert!(head.held_bytes() < 20_000);
+    assert_eq!((head.exemplar_stats().held, head.exemplar_stats().appended), (1, 51));
+    head.drop_before(TimestampMs(600));
+    assert_eq!(head.exemplar_stats().held, 0);
+}
+
+/// Appends a histogram, or a float for no buckets; returns why it was refused.
+fn append(head: &Head, labels: &LabelSet, time_ms: i64, buckets: u32) -> Option<RefusalKind> {
+    let histogram = (buckets > 0).then(|| FloatHistogram {
+        count: f64::from(buckets),
+        positive_spans: vec![HistogramSpan { offset: 0, length: buckets }],
+        positive_buckets: vec![1.0; buckets as usize],
+        ..FloatHistogram::default()
+    });
+    let mut builder = BatchBuilder::new();
+    let index = builder.declare(labels);
+    builder.push_declared(index, TimestampMs(time_ms), 1.0);
+    builder.widen_last(TimestampMs::ZERO, histogram.as_ref());
+    apply(head, builder).first_refusal.map(|(_, kind)| kind)
+}
+
+#[test]
+fn a_full_head_refuses_histograms_that_are_suddenly_wide() {
+    let labels = LabelSet::from_pairs([("__name__", "latency")]);
+    let refused = Some(RefusalKind::HeadsFull);
+    for (before, buckets, expected) in [
+        (0, 511, None),
+        (0, 512, refused),
+        (10, 320, None),
+        (10, 5000, refused),
+        (1000, 2001, None),
+        (1000, 2002, refused),
+    ] {
+        let head = Arc::new(Head::new(CONFIG));
+        assert_eq!(append(&head, &labels, 1, before), None);
+        head.set_limits(full());
+        for replica in [full_replica(&head), head] {
+            assert_eq!(append(&replica, &labels, 2, buckets), expected, "{buckets} after {before}");
+            assert_eq!(append(&replica, &labels, 3, 0), None, "floats go on");
+        }
+    }
+}
+
+fn team_series(team: &str, name: &str, instance: &str) -> LabelSet {
+    LabelSet::from_pairs([("__name__", name), ("instance", instance), ("team", team)])
+}
+
+/// Adds series of one name until one is refused; returns how many were added, and the refusal.
+fn fill(head: &Head, team: &str, name: &str) -> (u64, RefusalKind) {
+    let refusal =
+        |at: u64| append(head, &team_series(team, name, &at.to_string()), 1, 0).map(|kind| (at, kind));
+    (0..=CONFIG.series_max).find_map(refusal).expect("a head has a limit of its own")
+}
+
+#[test]
+fn reports_have_bounded_room_beyond_the_limit_of_a_team() {
+    for (series_max, room) in [(10, 80), (1000, 100)] {
+        let head = Head::new(CONFIG);
+        head.set_limits(HeadLimits { label: "team".to_owned(), series_max, ..HeadLimits::default() });
+        assert_eq!(fill(&head, "a", "requests"), (series_max, RefusalKind::OverLabelLimit));
+        for name in ["scrape_timeout_seconds", "scrape_sample_limit", "scrape_body_size_bytes"] {
+            assert_eq!(append(&head, &team_series("a", name, "new"), 1, 0), None, "{name}");
+        }
+        assert_eq!(fill(&head, "a", "up"), (room - 3, RefusalKind::OverLabelLimit));
+        assert_eq!(append(&head, &team_series("b", "requests", "new"), 1, 0), None, "others do not notice");
+    }
+}
+
+#[test]
+fn reports_have_bounded_room_beyond_the_total() {
+    let head = Head::new(CONFIG);
+    head.set_limits(HeadLimits { total_max: 10, ..HeadLimits::default() });
+    assert_eq!(fill(&head, "a", "requests"), (10, RefusalKind::OverTotal));
+    assert_eq!(fill(&head, "b", "up"), (80, RefusalKind::OverTotal));
+}
+
+#[test]
+fn a_full_head_has_bounded_room_for_up() {
+    let head = Arc::new(Head::new(CONFIG));
+    head.set_limits(full());
+    let many = (0..32).map(|at| (format!("l{at}"), "v")).chain([("__name__".to_owned(), "up")]);
+    for labels in [
+        team_series("a", "scrape_series_added", "new"),
+        team_series("a", "up", &"x".repeat(2048)),
+        LabelSet::from_pairs(many),
+    ] {
+        assert_eq!(append(&head, &labels, 1, 0), Some(RefusalKind::HeadsFull));
+    }
+    assert_eq!(fill(&head, "a", "up"), (105, RefusalKind::HeadsFull));
+    assert_eq!(fill(&full_replica(&head), "b", "up"), (0, RefusalKind::HeadsFull), "a restart gives no room");
+}
+
+#[test]
+fn a_census_finds_what_grew_and_what_has_ended_by_memory() {
+    let head = Head::new(CONFIG);
+    let write = |name: &str, count: usize, value_bytes: usize, time_ms: i64| {
+        let mut builder = BatchBuilder::new();
+        for number in 0..count {
+            let id = format!("{number:0value_bytes$}");
+            let index =
+                builder.declare(&LabelSet::from_pairs([("__name__", name), ("id", &id), ("job", "cart")]));
+            builder.push_declared(index, TimestampMs(time_ms), 1.0);
+        }
+        assert_eq!(apply(&head, builder).accepted, count as u64);
+    };
+    write("steady", 3000, 4, 10);
+    write("exploding", 500, 2000, 100);
+    write("modest", 500, 5, 100);
+    write("steady", 3000, 4, 200);
+    let grown = head.growth_since(TimestampMs(50), 20);
+    let named: Vec<_> = grown.iter().map(|one| (&*one.metric, &*one.job, &*one.label)).collect();
+    assert_eq!(named, [("exploding", "cart", "id")]);
+    assert_eq!(head.ended_percent(TimestampMs(100)), 0);
+    assert!((40..80).contains(&head.ended_percent(TimestampMs(101))));
+    assert!(head.stats().label_bytes > 1_000_000);
+    head.drop_before(TimestampMs(101));
+    assert!(head.stats().label_bytes < 30_000);
+    assert_eq!(head.growth_since(TimestampMs(50), 20), []);
+}
+
+#[test]
+fn deleted_series_leave_alike_on_a_replica_from_a_snapshot() {
+    let head = Arc::new(Head::new(CONFIG));
+    let labels = |name: &str| LabelSet::from_pairs([("__name__", name), ("job", "cart")]);
+    append_with_exemplar(&head, &labels("published"), 5);
+    head.drop_published(TimestampMs(10), TimestampMs(0));
+    append_with_exemplar(&head, &labels("gone"), 11);
+    append_with_exemplar(&head, &labels("resumed"), 20);
+    head.delete(&[vec![model::Matcher::equal("job", "cart")]], None, model::TimeRange::ALL)
+        .expect("few series");
+    append_with_exemplar(&head, &labels("resumed"), 30);
+    assert!((20..50).contains(&head.deleted_percent()), "{}", head.deleted_percent());
+    for head in [super::support::restored(&head, CONFIG), head] {
+        head.remove_deleted();
+        let held = ["published", "gone", "resumed"].map(|name| head.has_series(&labels(name)));
+        assert_eq!(held, [true, false, true]);
+        let stats = head.stats();
+        assert_eq!((stats.samples, stats.min_ms, head.deleted_percent()), (3, Some(TimestampMs(20)), 0));
+        let visible = head.select(&[], model::TimeRange::ALL, TimestampMs(0), 10).expect("few series");
+        assert_eq!(
+            visible.iter().flat_map(|series| &series.chunks).map(|chunk| chunk.samples).sum::<u32>(),
+            1
+        );
+    }
+}
