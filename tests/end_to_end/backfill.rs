@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use crate::harness::{
     ApiClient, LocalCluster, NO_SCRAPES, NornProcess, RemoteWriter, ResultLabels, ResultSample, free_ports,
-    now_ms, series, until,
+    norn_command, now_ms, series, until,
 };
 use crate::histograms;
 
@@ -167,7 +166,7 @@ pub(crate) async fn await_level(api: &ApiClient) {
 }
 
 fn run_norn(dir: &Path, arguments: &[String]) -> Result<String, String> {
-    let output = Command::new(env!("CARGO_BIN_EXE_norn")).args(arguments).current_dir(dir).output();
+    let output = norn_command().args(arguments).current_dir(dir).output();
     let output = output.expect("the binary starts");
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     if output.status.success() { Ok(text) } else { Err(text) }

@@ -17,8 +17,9 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
 use crate::differential::prometheus_with;
-use crate::harness::RandomNumbers;
-use crate::harness::{ApiClient, BinaryRelease, LocalCluster, now_ms, send_signal, until};
+use crate::harness::{
+    ApiClient, BinaryRelease, LocalCluster, RandomNumbers, choose_seed, now_ms, send_signal, until,
+};
 
 const INTERVAL_MS: i64 = 2000;
 /// How many targets each job has, and how many groups each kind of rule: enough for every scraper and ruler to have some.
@@ -314,8 +315,7 @@ async fn series_change_hands_as_in_one_undisturbed_prometheus() {
     let (prometheus, address) = prometheus_with(&config, "", dir.path()).await;
     twins.prometheus = Some((prometheus.pid(), ApiClient::new(&address)));
     twins.step(&[]).await;
-    let seed = std::env::var("NORN_TEST_SEED").map_or(SEED, |seed| seed.parse().expect("a number"));
-    let mut random = RandomNumbers::new(seed);
+    let mut random = RandomNumbers::new(choose_seed(SEED));
     // Each change happens once; the seed decides which of the files meets which of the processes, and when.
     let mut of_files = vec![Change::Relabel, Change::Limit, Change::ReplacePods, Change::RenameGroups];
     let mut of_processes =
