@@ -44,8 +44,10 @@ use crate::recorder::GroupRecorder;
 use crate::schedule::GroupSchedule;
 use crate::status::SharedStatus;
 
-/// How many missed slots a ruler evaluates at once, each with one query at a time: a tenth of the queriers' quota for rules.
-const SLOTS_AT_ONCE_MAX: usize = 2;
+/// How many queries for missed slots a ruler runs at once: a tenth of the queriers' quota for rules.
+const QUERIES_AT_ONCE_MAX: usize = 2;
+/// How many missed slots have their results in memory. They are more than the queries, since a slot also waits for its commits.
+const SLOTS_AT_ONCE_MAX: usize = 8;
 /// How often a missed slot is tried, each time after a current one has succeeded.
 const ATTEMPTS_MAX: usize = 5;
 /// The progress is committed once in this time or in this many slots, whichever is sooner. A successor checks the slots since then again.
@@ -67,7 +69,8 @@ pub(crate) struct CatchUpPorts {
     appender: Arc<dyn Appender>,
     configured: ConfiguredGroups,
     max_age_ms: i64,
-    permits: Arc<Semaphore>,
+    slot_permits: Arc<Semaphore>,
+    query_permits: Arc<Semaphore>,
     arrivals: Arc<LateArrivals>,
 }
 
@@ -106,8 +109,9 @@ impl CatchUpPorts {
         max_age: Option<Duration>,
     ) -> Self {
         let max_age_ms = max_age.and_then(|age| i64::try_from(age.as_millis()).ok()).unwrap_or(i64::MAX);
-        let permits = Arc::new(Semaphore::new(SLOTS_AT_ONCE_MAX));
-        Self { appender, configured, max_age_ms, permits, arrivals: Arc::default() }
+        let slot_permits = Arc::new(Semaphore::new(SLOTS_AT_ONCE_MAX));
+        let query_permits = Arc::new(Semaphore::new(QUERIES_AT_ONCE_MAX));
+        Self { appender, configured, max_age_ms, slot_permits, query_permits, arrivals: Arc::default() }
     }
 
     /// Watches for late samples, for as long as it is polled.
@@ -326,7 +330,7 @@ impl HeldCatchUp {
 
     /// Evaluates the oldest missed slot once.
     async fn attempt(&mut self, slot_ms: TimestampMs) {
-        let permit = self.owner.ports.permits.acquire().await.expect("nothing closes the semaphore");
+        let permit = self.owner.ports.slot_permits.acquire().await.expect("nothing closes the semaphore");
         let next = self.backlog.borrow().successor(slot_ms);
         let is_probe = self.backlog.borrow().pace() != CatchUpPace::Running;
         let result = self.filler.fill(slot_ms, next).await;

@@ -24,14 +24,12 @@ use super::GroupEvaluator;
 use crate::RulerError;
 use crate::load::LoadedGroup;
 use crate::query::{LiveQueriers, QuerySample};
-use crate::recorder::{RuleSeries, append};
+use crate::recorder::{RuleSeries, WAITING_SERIES_MAX, append};
 
 /// How many queries of one group run at once.
 const QUERIES_AT_ONCE_MAX: usize = 4;
 /// How long a rule's series wait for the results of other rules.
 const WRITE_DELAY_MAX: Duration = Duration::from_millis(250);
-/// With this many series, those that wait are appended at once.
-const WAITING_SERIES_MAX: usize = 10_000;
 
 /// The group is no longer held here.
 pub(super) struct GroupLost;

@@ -5,12 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use async_trait::async_trait;
 use cluster::{ClusterLevel, ClusterSettings, ControlCommand};
 use model::ErrorKind;
 use proto::connect::Connector;
 use proto::error::status;
 use service::ServiceContext;
+use storage::{AppendOutcome, Appender, StorageError, WriteRequest};
 use tests::control::{CLUSTER, MemControl, SHORT_LEASE};
+use tokio::sync::Barrier;
 
 use super::{RulerBench, RulerEvent, now_ms, set, stop, until};
 
@@ -160,4 +163,27 @@ async fn another_ruler_fills_the_time_without_one_unless_the_rules_were_edited()
         }
         stop(second).await;
     }
+}
+
+/// Answers appends only once enough of them are in flight.
+struct GatheringAppender(Barrier);
+
+#[async_trait]
+impl Appender for GatheringAppender {
+    async fn append(&self, _: WriteRequest) -> Result<AppendOutcome, StorageError> {
+        self.0.wait().await;
+        Ok(AppendOutcome { accepted: 1, ..AppendOutcome::default() })
+    }
+}
+
+#[tokio::test]
+async fn independent_rules_do_not_wait_for_the_commits_of_each_other() {
+    let rules = "groups: [{name: g, interval: 100ms, rules: [{record: a, expr: up}, {record: b, expr: x}, {record: c, expr: y}]}]";
+    let mut bench = RulerBench::with_control(rules, control_with_window);
+    bench.late_appender = Some(Arc::new(GatheringAppender(Barrier::new(3))));
+    bench.add_failing_querier();
+    bench.control.raise_level();
+    let (context, _ruler) = bench.start("r").await;
+    until(|| count(&context, "filled") > 0).await;
+    stop(context).await;
 }

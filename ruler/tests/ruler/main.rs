@@ -97,6 +97,7 @@ struct RulerBench {
     catch_up_max_age: Option<Duration>,
     /// Takes the place of the one that records events.
     appender: Option<Arc<dyn Appender>>,
+    late_appender: Option<Arc<dyn Appender>>,
     connector: Connector,
     control: MemControl,
     sender: mpsc::UnboundedSender<RulerEvent>,
@@ -120,6 +121,7 @@ impl RulerBench {
             alerts: AlertSettings::default(),
             catch_up_max_age: None,
             appender: None,
+            late_appender: None,
             connector,
             control,
             sender,
@@ -182,6 +184,7 @@ impl RulerBench {
         context.spawn("session", Arc::clone(&session).run(context.shutdown()));
         let recorder = Arc::new(EventRecorder { ruler: name, events: self.sender.clone() });
         let late = Arc::new(EventRecorder { ruler: "late", events: self.sender.clone() });
+        let late = self.late_appender.clone().unwrap_or(late);
         let appenders = RulerAppenders { current: self.appender.clone().unwrap_or(recorder), late };
         let clusters = context.metrics().register(KubernetesClusters::register);
         let alertmanagers = AlertmanagerAccess { clusters, ..AlertmanagerAccess::default() };
