@@ -32,7 +32,9 @@ FEED_MS = 3 * MINUTE
 # Sums differ in their last bits with the order in which their parts arrive.
 RELATIVE_TOLERANCE = 1e-12
 
-Results = dict[tuple[str, float], float]
+# The metric, all labels, and the time.
+SampleKey = tuple[str, str, float]
+Results = dict[SampleKey, float]
 
 
 class Hub(LocalCluster):
@@ -53,7 +55,11 @@ class Hub(LocalCluster):
     def read_results(self, names: set[str], start: int, end: int) -> Results:
         query = f"{{__name__=~`{'|'.join(map(re.escape, names))}`}}[{end - start}s]"
         result = self.ask("query", query=query, time=end)["result"]
-        return {(str(series["metric"]), at): float(value) for series in result for at, value in series["values"]}
+        return {
+            (series["metric"]["__name__"], str(series["metric"]), at): float(value)
+            for series in result
+            for at, value in series["values"]
+        }
 
     def find_unhealthy(self) -> Iterator[str]:
         groups = self.ask("rules")["groups"]
@@ -86,30 +92,57 @@ def sleep_until(seconds: float) -> None:
     time.sleep(max(0, seconds - time.time()))
 
 
-def find_differences(ours: Results, theirs: Results) -> Iterator[str]:
+def find_differences(ours: Results, theirs: Results) -> Iterator[SampleKey]:
     for key in sorted({*ours, *theirs}):
         if key in ours and key in theirs:
             both = ours[key], theirs[key]
             if math.isclose(*both, rel_tol=RELATIVE_TOLERANCE) or all(map(math.isnan, both)):
                 continue
-        yield f"{key}: {ours.get(key)}, but undisturbed {theirs.get(key)}"
+        yield key
+
+
+def describe_late_groups(groups: list[Any], differences: list[SampleKey], ours: Results, ended: int) -> Iterator[str]:
+    """Times are seconds after the end of the outage."""
+    for group in groups:
+        names = {rule["name"] for rule in group["rules"]}
+        keys = [key for key in differences if key[0] in names]
+        if not keys:
+            continue
+        missing = sum(key not in ours for key in keys)
+        times = sorted({at - ended for _, _, at in keys})
+        errors = [rule["lastError"] for rule in group["rules"] if rule.get("lastError")]
+        yield (
+            f"{group['name']}: {missing} samples missing and {len(keys) - missing} wrong, "
+            f"at {len(times)} times from {times[0]:+.0f} to {times[-1]:+.0f} s; "
+            f"last evaluation {group['lastEvaluation']}, late input {group.get('lateInput')}, first error {errors[:1]}"
+        )
 
 
 def check_recovery(hub: Hub, undisturbed: Hub, read: Callable[[Hub, int], Results], ended: int, seconds_max: int) -> bool:
+    def compare(end: int) -> list[str]:
+        heading = f"{hub.name} at {time.strftime('%T')}, {time.time() - ended:.0f} s after the outage"
+        ours = read(hub, end)
+        theirs = read(undisturbed, end)
+        differences = list(find_differences(ours, theirs))
+        if differences:
+            late = describe_late_groups(hub.ask("rules")["groups"], differences, ours, ended)
+            print("\n  ".join([f"{heading}: {len(differences)} samples differ", *late]), flush=True)
+        return [f"{key[1:]}: {ours.get(key)}, but undisturbed {theirs.get(key)}" for key in differences]
+
     try:
-        wait_until_none(lambda: find_differences(read(hub, ended), read(undisturbed, ended)), poll_seconds=10)
+        wait_until_none(lambda: compare(ended), poll_seconds=10)
         seconds = time.time() - ended
         print(f"{hub.name}: the results of the outage are equal {seconds:.0f} s after it", flush=True)
         # Later results may be computed from those that were filled.
         undisturbed.wait("an evaluation of every group", lambda: undisturbed.slowest_group()[1] > ended)
         end = int(time.time()) + 1
-        wait_until_none(lambda: find_differences(read(hub, end), read(undisturbed, end)), poll_seconds=10)
+        wait_until_none(lambda: compare(end), poll_seconds=10)
     except Mismatch as failure:
         print(f"{hub.name} FAILS: {failure}", flush=True)
         return False
     results = read(hub, end)
     holds = bool(results) and seconds <= seconds_max
-    series_count = len({series for series, _ in results})
+    series_count = len({series for _, series, _ in results})
     print(f"{hub.name} {'holds' if holds else 'FAILS'}: {len(results)} equal samples of {series_count} series", flush=True)
     return holds
 
