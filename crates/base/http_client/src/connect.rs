@@ -19,6 +19,7 @@ use crate::client::HttpClientSettings;
 use crate::dial::ByteStream;
 use crate::error::ConnectError;
 use crate::proxy::{proxy_of, tunnel};
+use crate::short_reads::ShortReads;
 
 /// The maximum number of headers in a response. Devices with old servers send more than a hundred, fold them over lines, and
 /// put spaces before colons; Go's client accepts all of that.
@@ -145,7 +146,7 @@ async fn speak(
         .max_headers(HEADERS_MAX)
         .allow_obsolete_multiline_headers_in_responses(true)
         .allow_spaces_after_header_name_in_responses(true)
-        .handshake(TokioIo::new(stream))
+        .handshake(TokioIo::new(ShortReads(stream)))
         .await
         .map_err(ConnectError::Http)?;
     let driver = tokio::spawn(async move {

@@ -18,6 +18,7 @@ mod oauth2;
 mod pool;
 mod proxy;
 mod session;
+mod short_reads;
 mod tls;
 
 #[cfg(test)]

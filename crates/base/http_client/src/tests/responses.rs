@@ -114,8 +114,8 @@ async fn a_url_may_name_who_asks() {
     }
 }
 
-/// Sends one response as it stands, and returns what the client read of it.
-async fn read(response: Vec<u8>) -> Result<Vec<u8>, String> {
+/// Starts a server that sends one response as it stands.
+async fn serve_once(response: Vec<u8>) -> HttpUrl {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let url = format!("http://{}/", listener.local_addr().expect("bound"));
     tokio::spawn(async move {
@@ -123,7 +123,12 @@ async fn read(response: Vec<u8>) -> Result<Vec<u8>, String> {
         let _ = stream.read(&mut [0; 4096]).await;
         let _ = stream.write_all(&response).await;
     });
-    let url = HttpUrl::parse(&url).expect("a URL");
+    HttpUrl::parse(&url).expect("a URL")
+}
+
+/// Returns what the client reads of a response.
+async fn read(response: Vec<u8>) -> Result<Vec<u8>, String> {
+    let url = serve_once(response).await;
     let request =
         HttpRequestHead { method: Method::GET, url: &url, headers: &HeaderMap::new(), body: Bytes::new() };
     let mut session = session();
@@ -149,4 +154,23 @@ async fn answers_of_old_devices_and_eager_proxies_are_read() {
     assert_eq!(read(respond(ok)).await.as_deref(), Ok(&b"ok"[..]));
     let error = read(respond(long)).await.expect_err("too long");
     assert!(error.contains("is longer than 100 bytes"), "{error}");
+}
+
+#[tokio::test]
+async fn a_large_body_comes_in_small_parts_even_after_large_headers() {
+    let cookie = "c".repeat(100_000);
+    let body = "0123456789".repeat(100_000);
+    let text =
+        format!("HTTP/1.1 200 OK\r\nset-cookie: {cookie}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+    let url = serve_once(text.into_bytes()).await;
+    let request =
+        HttpRequestHead { method: Method::GET, url: &url, headers: &HeaderMap::new(), body: Bytes::new() };
+    let mut response = session().send(request).await.expect("an answer");
+    assert_eq!(response.header("set-cookie").len(), cookie.len());
+    let mut received: Vec<u8> = Vec::new();
+    while let Some(part) = response.chunk().await.expect("a whole body") {
+        assert!(part.len() <= 16 << 10, "the buffer has grown to {} bytes", part.len());
+        received.extend_from_slice(&part);
+    }
+    assert!(received == body.as_bytes());
 }
