@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::hash::BuildHasher;
+use std::sync::Arc;
 
 use hashbrown::DefaultHashBuilder;
 use model::{MetricMetadata, MetricType};
@@ -14,7 +15,7 @@ const TEXT_BYTES_MAX: usize = 4096;
 
 #[derive(Default)]
 pub(crate) struct FamilyMetadata {
-    known: BTreeMap<Box<str>, KnownFamily>,
+    known: KnownFamilies,
     changed: HashSet<String>,
     /// Hashes of the metadata lines of the last scrape, in order: they rarely change.
     said: Vec<u64>,
@@ -22,6 +23,10 @@ pub(crate) struct FamilyMetadata {
     at: usize,
     hasher: DefaultHashBuilder,
 }
+
+/// The metadata of all families of a target. Clones share it until it changes.
+#[derive(Clone, Default)]
+pub(crate) struct KnownFamilies(Arc<BTreeMap<Box<str>, KnownFamily>>);
 
 /// The metadata of a family without its name. Many families have only a series or two, so their size matters.
 #[derive(Clone, Default, PartialEq)]
@@ -38,6 +43,17 @@ impl KnownFamily {
             metric_type: self.metric_type,
             help: self.help.to_string(),
             unit: self.unit.to_string(),
+        }
+    }
+}
+
+impl KnownFamilies {
+    /// Returns the metadata of one family, or for `""` that of all, ordered by name.
+    pub(crate) fn select(&self, family: &str) -> Vec<MetricMetadata> {
+        if family.is_empty() {
+            self.0.iter().map(|(name, known)| known.to_metadata(name)).collect()
+        } else {
+            self.0.get(family).map(|known| known.to_metadata(family)).into_iter().collect()
         }
     }
 }
@@ -74,18 +90,19 @@ impl FamilyMetadata {
     }
 
     fn update(&mut self, family: &str, entry: &ExpositionEntry<'_>) {
-        if self.known.len() >= FAMILIES_MAX && !self.known.contains_key(family) {
+        if self.known.0.len() >= FAMILIES_MAX && !self.known.0.contains_key(family) {
             self.forget();
         }
-        let before = self.known.get(family).cloned();
-        let known = self.known.entry(family.into()).or_default();
+        let before = self.known.0.get(family);
+        let mut known = before.cloned().unwrap_or_default();
         match entry {
             ExpositionEntry::Type { metric_type, .. } => known.metric_type = *metric_type,
             ExpositionEntry::Help { help, .. } => known.help = Box::from(&**help),
             ExpositionEntry::Unit { unit, .. } => known.unit = Box::from(*unit),
             ExpositionEntry::Comment | ExpositionEntry::Sample(_) => {}
         }
-        if before.is_none_or(|before| before != *known) {
+        if before != Some(&known) {
+            Arc::make_mut(&mut self.known.0).insert(family.into(), known);
             self.changed.insert(family.to_owned());
         }
     }
@@ -97,18 +114,18 @@ impl FamilyMetadata {
         let changed = std::mem::take(&mut self.changed);
         changed
             .iter()
-            .filter_map(|family| Some(self.known.get(family.as_str())?.to_metadata(family)))
+            .filter_map(|family| Some(self.known.0.get(family.as_str())?.to_metadata(family)))
             .collect()
     }
 
-    /// Returns the metadata of all families, ordered by name.
-    pub(crate) fn all(&self) -> Vec<MetricMetadata> {
-        self.known.iter().map(|(family, known)| known.to_metadata(family)).collect()
+    /// Returns the metadata of all families.
+    pub(crate) fn all(&self) -> KnownFamilies {
+        self.known.clone()
     }
 
     /// Drops everything, so that it is sent again.
     pub(crate) fn forget(&mut self) {
-        self.known.clear();
+        self.known = KnownFamilies::default();
         self.changed.clear();
         self.said.clear();
         self.at = 0;
@@ -141,6 +158,19 @@ mod tests {
         families.forget();
         families.note(&ExpositionEntry::Unit { family: "a", unit: "s" });
         assert_eq!(families.take_changed().len(), 1);
-        assert_eq!(families.all()[0].unit, "s");
+        assert_eq!(families.all().select("")[0].unit, "s");
+    }
+
+    #[test]
+    fn the_status_shares_the_metadata_until_it_changes() {
+        let mut families = FamilyMetadata::default();
+        families.note(&ExpositionEntry::Unit { family: "a", unit: "s" });
+        let shown = families.all();
+        families.note(&ExpositionEntry::Unit { family: "a", unit: "s" });
+        assert!(Arc::ptr_eq(&shown.0, &families.all().0));
+        families.note(&ExpositionEntry::Unit { family: "a", unit: "m" });
+        assert_eq!(shown.select("a")[0].unit, "s");
+        assert_eq!(families.all().select("a")[0].unit, "m");
+        assert!(shown.select("b").is_empty());
     }
 }

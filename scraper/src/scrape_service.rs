@@ -67,9 +67,8 @@ impl Scrape for ScrapeService {
             if entries.len() >= limit {
                 break;
             }
-            let all = status.metadata();
-            let reported = all.iter().filter(|known| family.is_empty() || known.family == family);
-            entries.extend(reported.map(|known| reported_metadata(&status, known)));
+            let reported = status.metadata().select(&family);
+            entries.extend(reported.iter().map(|known| reported_metadata(&status, known)));
         }
         Ok(Response::new(TargetMetadataResponse { entries }))
     }

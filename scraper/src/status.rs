@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use model::{LabelSet, MetricMetadata, TimestampMs};
+use model::{LabelSet, TimestampMs};
 use parking_lot::Mutex;
 
+use crate::families::KnownFamilies;
 use crate::populate::{DiscardedTarget, before_relabeling};
 use crate::target::{ScrapeTarget, TargetOrigin};
 
@@ -53,7 +54,7 @@ pub(crate) struct TargetStatus {
     /// Limit that refused series of the last appended scrape.
     limit: Mutex<Option<String>>,
     /// Metadata of the target's families, ordered by name; replaced completely on a change.
-    metadata: Mutex<Arc<[MetricMetadata]>>,
+    metadata: Mutex<KnownFamilies>,
     /// Whether something of the target was dropped since [`Self::take_lost`].
     lost: AtomicBool,
 }
@@ -102,12 +103,12 @@ impl TargetStatus {
         self.lost.swap(false, Ordering::Relaxed)
     }
 
-    pub(crate) fn metadata(&self) -> Arc<[MetricMetadata]> {
+    pub(crate) fn metadata(&self) -> KnownFamilies {
         self.metadata.lock().clone()
     }
 
-    pub(crate) fn set_metadata(&self, metadata: Vec<MetricMetadata>) {
-        *self.metadata.lock() = metadata.into();
+    pub(crate) fn set_metadata(&self, metadata: KnownFamilies) {
+        *self.metadata.lock() = metadata;
     }
 
     pub(crate) fn set(&self, last: LastScrape) {
