@@ -24,7 +24,7 @@ use model::{
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::chunks::{self, FileSink, encode_value};
-use crate::error::BlockError;
+use crate::error::{BlockError, SamplesError};
 use crate::layout::{self, BlockIdentity, BlockStats};
 use crate::merge::MergedBlock;
 use crate::order::{LabelTable, LabelTableBuilder};
@@ -189,7 +189,7 @@ fn build_with<S: SeriesInput, V: ValueStore, K: FileSink>(
     let sort_labels = table.sort_labels();
     let (rows, twins) = table.rows(&sort_labels);
     if let Some((twin, _)) = twins {
-        return Err(invalid(spec, &table.label_set(twin as usize), "is given twice".to_owned()));
+        return Err(invalid(spec, &table.label_set(twin as usize), "is given twice"));
     }
     let windows = [spec.range.start, spec.range.end];
     let mut hash = RowsHash::default();
@@ -267,7 +267,7 @@ pub(crate) fn seal(
     metadata.dedup();
     let (series_bytes, series_tail) =
         series::write(identity, table, order, series_rows, &metadata, written, dictionary)
-            .map_err(|reason| BlockError::Encode { file: layout::SERIES_FILE, reason })?;
+            .map_err(|error| BlockError::Encode { file: layout::SERIES_FILE, reason: error.to_string() })?;
     let (series_key, chunks_key) = layout::object_keys(spec.id);
     let meta = BlockMeta {
         id: spec.id,
@@ -326,9 +326,8 @@ impl<V: ValueStore> EncodedSeries<V> {
             samples.clear();
             let read = input.read(spec.range.closed(), &mut samples);
             let labels = input.into_labels();
-            let checked = read.map_err(|error| error.to_string());
-            let checked = checked.and_then(|()| check(spec, &samples));
-            checked.map_err(|reason| invalid(spec, &labels, reason))?;
+            read.map_err(|error| invalid(spec, &labels, error))?;
+            check(spec, &samples).map_err(|error| invalid(spec, &labels, error))?;
             if samples.is_empty() {
                 continue;
             }
@@ -346,30 +345,38 @@ impl<V: ValueStore> EncodedSeries<V> {
     }
 }
 
-fn invalid(spec: &BlockSpec, labels: &LabelSet, reason: String) -> BlockError {
-    BlockError::InvalidInput { block: spec.id, series: labels.to_string(), reason }
+fn invalid(spec: &BlockSpec, labels: &LabelSet, reason: impl std::fmt::Display) -> BlockError {
+    BlockError::InvalidInput { block: spec.id, series: labels.to_string(), reason: reason.to_string() }
 }
 
-/// Checks a series' samples; the error describes the problem.
-fn check(spec: &BlockSpec, samples: &Samples) -> Result<(), String> {
+/// Checks that a series' samples can be stored in this block.
+fn check(spec: &BlockSpec, samples: &Samples) -> Result<(), SamplesError> {
     let timestamps = &samples.timestamps;
     if timestamps.len() != samples.floats.len() {
-        return Err(format!("{} timestamps but {} values", timestamps.len(), samples.floats.len()));
+        return Err(SamplesError::UnequalLengths {
+            timestamps: timestamps.len(),
+            values: samples.floats.len(),
+        });
     }
     if !samples.histograms.iter().all(|(_, histogram)| histogram.is_storable()) {
-        return Err("a histogram's spans are not those of its buckets".to_owned());
+        return Err(SamplesError::HistogramSpans);
     }
     if i32::try_from(timestamps.len()).is_err() {
-        return Err(format!("has {} samples, at most {} can be stored", timestamps.len(), i32::MAX));
+        return Err(SamplesError::TooMany { samples: timestamps.len() });
     }
     if let Some(pair) = timestamps.windows(2).find(|pair| pair[0] >= pair[1]) {
-        return Err(format!("timestamp {} follows {}", pair[1], pair[0]));
+        return Err(SamplesError::OutOfOrder { time_ms: pair[1], previous_ms: pair[0] });
     }
     let Some(first) = timestamps.first() else { return Ok(()) };
     let Some(last) = timestamps.last() else { return Ok(()) };
     let range = spec.range;
     if !range.contains(*first) || !range.contains(*last) {
-        return Err(format!("samples from {first} to {last} are outside [{}, {})", range.start, range.end));
+        return Err(SamplesError::OutsideRange {
+            first: *first,
+            last: *last,
+            start: range.start,
+            end: range.end,
+        });
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use model::{BlockMeta, BlockRange, ObjectMeta, ShardId};
 use parquet::errors::ParquetError;
 use parquet::file::metadata::{KeyValue, PageIndexPolicy, ParquetMetaData, ParquetMetaDataReader};
 
-use crate::error::BlockError;
+use crate::error::{BlockError, FileError};
 use crate::layout::{self, BlockStats, ChunksMetadata};
 use crate::location::ObjectLocation;
 use crate::range::{RangeReader, read_exact};
@@ -67,27 +67,25 @@ pub(crate) fn footer(tail: &Bytes, size_bytes: u64) -> Result<ParquetMetaData, P
 /// Rebuilds the catalogue's entry from the metadata of `series.parquet`.
 ///
 /// # Errors
-/// A message that names the key.
+/// The error names the key.
 pub(crate) fn entry(
     entries: &[KeyValue],
     series_key: &str,
     chunks_key: &str,
     size_bytes: u64,
-) -> Result<BlockMeta, String> {
+) -> Result<BlockMeta, FileError> {
     let format = layout::lookup(entries, layout::KV_FORMAT)?;
     if format != layout::FORMAT_VERSION {
-        return Err(format!("format {format}, this program reads format {}", layout::FORMAT_VERSION));
+        return Err(FileError::UnknownFormat { format: format.to_owned() });
     }
     let stats: BlockStats = layout::lookup_json(entries, layout::KV_STATS)?;
     let chunks: ChunksMetadata = layout::lookup_json(entries, layout::KV_CHUNKS)?;
     let last: SectionLocation = layout::lookup_json(entries, layout::KV_PAGES)?;
     let tail_start = last.offset.checked_add(last.length).filter(|start| *start <= size_bytes);
-    let tail_start = tail_start.ok_or_else(|| format!("{last:?} is outside the file"))?;
+    let tail_start = tail_start.ok_or(FileError::OutsideFile { location: last })?;
     let is_there = |key: &str| entries.iter().any(|entry| entry.key == key);
     Ok(BlockMeta {
-        id: layout::lookup(entries, layout::KV_BLOCK)?
-            .parse::<model::BlockId>()
-            .map_err(|error| error.to_string())?,
+        id: layout::lookup(entries, layout::KV_BLOCK)?.parse::<model::BlockId>()?,
         shard: ShardId(number(entries, layout::KV_SHARD)?),
         range: BlockRange::from_ms(number(entries, layout::KV_MINT)?, number(entries, layout::KV_MAXT)?),
         level: number(entries, layout::KV_LEVEL)?,
@@ -122,10 +120,14 @@ pub(crate) fn entry(
     })
 }
 
-fn number<T: std::str::FromStr<Err: std::fmt::Display>>(
+fn number<T: std::str::FromStr<Err = std::num::ParseIntError>>(
     entries: &[KeyValue],
     key: &str,
-) -> Result<T, String> {
+) -> Result<T, FileError> {
     let text = layout::lookup(entries, key)?;
-    text.parse().map_err(|e| format!("{key} is {text:?}: {e}"))
+    text.parse().map_err(|source| FileError::MalformedNumber {
+        key: key.to_owned(),
+        text: text.to_owned(),
+        source,
+    })
 }

@@ -1,9 +1,14 @@
-//! The one error of this crate.
+//! The public error of this crate, and the causes that it reports.
+
+mod reading;
+mod writing;
 
 use model::{BlockId, ErrorKind};
 use storage::{MemoryError, StorageError};
 
 use crate::location::ObjectLocation;
+pub(crate) use reading::{FileError, IndexError, SectionError, ValueError, VerifyError};
+pub(crate) use writing::{EncodeError, SamplesError};
 
 /// An error of a block or its store.
 #[derive(Debug, thiserror::Error)]

@@ -183,7 +183,8 @@ mod tests {
         model::varint::push_bytes(&mut bytes, &values);
         model::varint::push_bytes(&mut bytes, &[1, 0]);
         fix_value_checksums(&mut bytes).expect("an index");
-        let refusal = LabelIndex::decode(&bytes, 1, &BlockSpool::default()).err();
+        let refusal =
+            LabelIndex::decode(&bytes, 1, &BlockSpool::default()).err().map(|error| error.to_string());
         assert_eq!(refusal.as_deref(), Some("index of label \"x\": its values are malformed"));
     }
 

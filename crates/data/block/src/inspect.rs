@@ -8,7 +8,7 @@ use parquet::errors::ParquetError;
 use parquet::file::metadata::{PageIndexPolicy, ParquetMetaData, ParquetMetaDataReader};
 use serde::Serialize;
 
-use crate::error::BlockError;
+use crate::error::{BlockError, FileError};
 use crate::index::{self, LabelLayout};
 use crate::layout;
 use crate::location::ObjectLocation;
@@ -97,10 +97,11 @@ pub async fn inspect(reader: &dyn RangeReader, meta: &BlockMeta) -> Result<Block
         (layout::KV_METADATA, SectionKind::Metadata),
         (layout::KV_PAGES, SectionKind::Pages),
     ] {
-        let corrupt = |e: String| BlockError::corrupt(&series.key, ObjectLocation::Section(kind.name()), e);
+        let corrupt =
+            |e: FileError| BlockError::corrupt(&series.key, ObjectLocation::Section(kind.name()), e);
         let (location, raw) = embedded(&series_layout, &series_bytes, key, kind).map_err(corrupt)?;
         if kind == SectionKind::Index {
-            labels = index::sizes(&raw).map_err(corrupt)?;
+            labels = index::sizes(&raw).map_err(|error| corrupt(error.into()))?;
         }
         sections.push(SectionLayout {
             name: kind.name(),
@@ -118,11 +119,12 @@ fn embedded(
     bytes: &Bytes,
     key: &str,
     kind: SectionKind,
-) -> Result<(SectionLocation, Bytes), String> {
+) -> Result<(SectionLocation, Bytes), FileError> {
     let value = file.key_values.iter().find(|(name, _)| name == key).map(|(_, value)| value);
-    let value = value.ok_or_else(|| format!("no {key} in the metadata"))?;
-    let location: SectionLocation = serde_json::from_str(value).map_err(|e| format!("{key}: {e}"))?;
-    let framed = location.bytes_of(bytes).ok_or_else(|| format!("{location:?} is outside the file"))?;
+    let value = value.ok_or_else(|| FileError::MissingKey { key: key.to_owned() })?;
+    let location: SectionLocation = serde_json::from_str(value)
+        .map_err(|source| FileError::MalformedJson { key: key.to_owned(), source })?;
+    let framed = location.bytes_of(bytes).ok_or(FileError::OutsideFile { location })?;
     Ok((location, section::decode(kind, framed, &BlockSpool::default())?))
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use model::{Matcher, TimeRange};
 use roaring::RoaringBitmap;
 
-use crate::error::BlockError;
+use crate::error::{BlockError, IndexError};
 use crate::index::LabelIndex;
 use crate::reader::{BlockReader, OpenBlock};
 
@@ -149,8 +149,8 @@ fn first_pairs(index: &LabelIndex, rows: &RoaringBitmap) -> Vec<u32> {
 /// Returns which of one label's pairs any of the rows has, ascending.
 ///
 /// # Errors
-/// A message that names the value when postings are damaged.
-fn values_of(index: &LabelIndex, rows: &RoaringBitmap, wanted: Range<u32>) -> Result<Vec<u32>, String> {
+/// The error names the value when postings are damaged.
+fn values_of(index: &LabelIndex, rows: &RoaringBitmap, wanted: Range<u32>) -> Result<Vec<u32>, IndexError> {
     if rows.len() > u64::from(wanted.end - wanted.start) * ROWS_OF_A_VALUE {
         let mut found = Vec::new();
         for pair in wanted {

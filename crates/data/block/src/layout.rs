@@ -6,6 +6,8 @@ use model::{BlockId, BlockRange, ShardId, SortRange, TimestampMs};
 use parquet::file::metadata::KeyValue;
 use serde::{Deserialize, Serialize};
 
+use crate::error::FileError;
+
 /// The format's version, in the metadata of both files. A reader refuses any other.
 pub(crate) const FORMAT_VERSION: &str = "1";
 /// The writer name in both files. It names the format only: replicas of different releases write equal bytes.
@@ -239,21 +241,24 @@ pub(crate) fn json(value: &impl Serialize) -> String {
 /// Looks up one entry of a file's metadata.
 ///
 /// # Errors
-/// A message that names the missing key.
-pub(crate) fn lookup<'a>(entries: &'a [KeyValue], key: &str) -> Result<&'a str, String> {
+/// The error names the missing key.
+pub(crate) fn lookup<'a>(entries: &'a [KeyValue], key: &str) -> Result<&'a str, FileError> {
     let entry = entries.iter().find(|entry| entry.key == key);
-    entry.and_then(|entry| entry.value.as_deref()).ok_or_else(|| format!("no {key} in the metadata"))
+    entry
+        .and_then(|entry| entry.value.as_deref())
+        .ok_or_else(|| FileError::MissingKey { key: key.to_owned() })
 }
 
 /// Reads one JSON entry of a file's metadata.
 ///
 /// # Errors
-/// A message that names the key.
+/// The error names the key.
 pub(crate) fn lookup_json<T: serde::de::DeserializeOwned>(
     entries: &[KeyValue],
     key: &str,
-) -> Result<T, String> {
-    serde_json::from_str(lookup(entries, key)?).map_err(|e| format!("{key}: {e}"))
+) -> Result<T, FileError> {
+    serde_json::from_str(lookup(entries, key)?)
+        .map_err(|source| FileError::MalformedJson { key: key.to_owned(), source })
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::error::{EncodeError, SectionError};
 use crate::spool::BlockSpool;
 
 /// zstd's level for sections; they are small against the samples, and read once.
@@ -75,17 +76,17 @@ impl SectionLocation {
 /// Returns the framed bytes of a section.
 ///
 /// # Errors
-/// A message when it is larger than a reader would unpack, or zstd or the spool fails.
-pub(crate) fn encode(kind: SectionKind, raw: &[u8], spool: &BlockSpool) -> Result<Bytes, String> {
+/// Fails when it is larger than a reader would unpack, or zstd or the spool fails.
+pub(crate) fn encode(kind: SectionKind, raw: &[u8], spool: &BlockSpool) -> Result<Bytes, EncodeError> {
     if raw.len() > RAW_BYTES_MAX {
-        return Err(format!(
-            "the {} takes {} bytes, at most {RAW_BYTES_MAX} can be read",
-            kind.name(),
-            raw.len()
-        ));
+        return Err(EncodeError::SectionTooLarge {
+            section: kind.name(),
+            bytes: raw.len(),
+            bytes_max: RAW_BYTES_MAX,
+        });
     }
     let bytes_max = HEADER_BYTES + zstd::zstd_safe::compress_bound(raw.len()) + CRC_BYTES;
-    spool.fill(bytes_max, |out| write_frame(kind, raw, out)).map_err(|e| e.to_string())
+    spool.fill(bytes_max, |out| write_frame(kind, raw, out)).map_err(EncodeError::Io)
 }
 
 /// Returns how many bytes it wrote. It compresses in one call, since a stream would give other bytes than earlier releases do.
@@ -107,31 +108,31 @@ pub(crate) fn location(kind: SectionKind, offset: usize, framed: &[u8]) -> Secti
 /// Checks a section's frame and unpacks it.
 ///
 /// # Errors
-/// A message that describes the problem.
-pub(crate) fn decode(kind: SectionKind, bytes: &[u8], spool: &BlockSpool) -> Result<Bytes, String> {
-    let (body, crc) = bytes.split_last_chunk::<CRC_BYTES>().ok_or("too short for a checksum")?;
+/// Fails when the bytes are damaged.
+pub(crate) fn decode(kind: SectionKind, bytes: &[u8], spool: &BlockSpool) -> Result<Bytes, SectionError> {
+    let (body, crc) = bytes.split_last_chunk::<CRC_BYTES>().ok_or(SectionError::MissingChecksum)?;
     let stored = u32::from_le_bytes(*crc);
     let computed = crc32c::crc32c(body);
     if stored != computed {
-        return Err(format!("checksum {computed:08x}, expected {stored:08x}"));
+        return Err(SectionError::Checksum { computed, stored });
     }
-    let (magic, rest) = body.split_first_chunk::<4>().ok_or("too short for a header")?;
+    let (magic, rest) = body.split_first_chunk::<4>().ok_or(SectionError::MissingHeader)?;
     if *magic != kind.magic() {
-        return Err(format!("starts with {magic:?}, expected {:?}", kind.magic()));
+        return Err(SectionError::Magic { actual: *magic, expected: kind.magic() });
     }
-    let (version, rest) = rest.split_first().ok_or("too short for a header")?;
+    let (version, rest) = rest.split_first().ok_or(SectionError::MissingHeader)?;
     if *version != kind.version() {
-        return Err(format!("has version {version}, this program reads version {}", kind.version()));
+        return Err(SectionError::Version { actual: *version, expected: kind.version() });
     }
-    let (raw_length, packed) = rest.split_first_chunk::<4>().ok_or("too short for a header")?;
+    let (raw_length, packed) = rest.split_first_chunk::<4>().ok_or(SectionError::MissingHeader)?;
     let raw_length = u32::from_le_bytes(*raw_length) as usize;
     if raw_length > RAW_BYTES_MAX {
-        return Err(format!("unpacks to {raw_length} bytes, at most {RAW_BYTES_MAX} are read"));
+        return Err(SectionError::TooLarge { bytes: raw_length, bytes_max: RAW_BYTES_MAX });
     }
     let mut raw = spool.allocate(raw_length);
-    let length = zstd::bulk::decompress_to_buffer(packed, &mut raw).map_err(|e| e.to_string())?;
+    let length = zstd::bulk::decompress_to_buffer(packed, &mut raw)?;
     if length != raw_length {
-        return Err(format!("unpacks to {length} bytes, expected {raw_length}"));
+        return Err(SectionError::Length { actual: length, expected: raw_length });
     }
     Ok(Bytes::from_owner(raw))
 }
@@ -140,7 +141,7 @@ pub(crate) fn decode(kind: SectionKind, bytes: &[u8], spool: &BlockSpool) -> Res
 mod tests {
     use super::*;
 
-    fn decode(kind: SectionKind, bytes: &[u8]) -> Result<Vec<u8>, String> {
+    fn decode(kind: SectionKind, bytes: &[u8]) -> Result<Vec<u8>, SectionError> {
         super::decode(kind, bytes, &BlockSpool::default()).map(Vec::from)
     }
 
@@ -148,7 +149,7 @@ mod tests {
     fn round_trips_and_refuses_every_flipped_byte() {
         let raw = b"some postings, some postings, some postings".to_vec();
         let framed = encode(SectionKind::Index, &raw, &BlockSpool::default()).expect("small").to_vec();
-        assert_eq!(decode(SectionKind::Index, &framed), Ok(raw));
+        assert_eq!(decode(SectionKind::Index, &framed).expect("undamaged"), raw);
         assert!(decode(SectionKind::Pages, &framed).is_err());
         for position in 0..framed.len() {
             let mut damaged = framed.clone();

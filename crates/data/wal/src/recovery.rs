@@ -98,8 +98,11 @@ pub(crate) fn recover(
         recovered.head_first_lsn = last.header.first_lsn;
     }
     let oldest = epochs.first().map(|(_, name)| (*name).clone()).unwrap_or_default();
-    recovered.groups =
-        replay.finish().map_err(|reason| WalError::Corrupt { segment: oldest, offset: 0, reason })?;
+    recovered.groups = replay.finish().map_err(|gap| WalError::Corrupt {
+        segment: oldest,
+        offset: 0,
+        reason: gap.to_string(),
+    })?;
     Ok(recovered)
 }
 

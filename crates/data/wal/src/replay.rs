@@ -10,6 +10,14 @@ use crate::index::{EntrySlot, GroupIndex};
 use crate::segment::RecordLocation;
 use crate::types::{LogId, SavedVote};
 
+/// A gap in the log of a group.
+#[derive(Debug, thiserror::Error)]
+#[error("group {group}: entry {index} is missing")]
+pub(crate) struct MissingEntry {
+    group: u32,
+    index: u64,
+}
+
 /// The groups so far.
 #[derive(Default)]
 pub(crate) struct LogReplay {
@@ -54,8 +62,8 @@ impl LogReplay {
     /// Returns the logs of all groups.
     ///
     /// # Errors
-    /// A message that names the group and the entry that is missing.
-    pub(crate) fn finish(self) -> Result<BTreeMap<u32, GroupIndex>, String> {
+    /// The error names the group and the entry that is missing.
+    pub(crate) fn finish(self) -> Result<BTreeMap<u32, GroupIndex>, MissingEntry> {
         self.groups.into_iter().map(|(id, group)| Ok((id, group.finish(id)?))).collect()
     }
 }
@@ -76,11 +84,11 @@ impl ReplayedGroup {
         self.entries.insert(id.index, (id, payload_bytes, location));
     }
 
-    fn finish(self, group: u32) -> Result<GroupIndex, String> {
+    fn finish(self, group: u32) -> Result<GroupIndex, MissingEntry> {
         let mut expected = self.purged.map(|purged| purged.index + 1);
         for index in self.entries.keys() {
             if expected.is_some_and(|expected| expected != *index) {
-                return Err(format!("group {group}: entry {} is missing", expected.unwrap_or_default()));
+                return Err(MissingEntry { group, index: expected.unwrap_or_default() });
             }
             expected = Some(index + 1);
         }

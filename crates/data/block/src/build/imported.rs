@@ -11,7 +11,7 @@ use super::values::{SpooledValues, ValueStore as _};
 use super::{
     BlockSpec, RowOrder, check, identity, invalid, kinds, not_spooled, rows_hash, seal, series_row_of,
 };
-use crate::error::BlockError;
+use crate::error::{BlockError, SamplesError};
 use crate::intervals::{self, IntervalColumns};
 use crate::merge::MergedBlock;
 use crate::order::LabelTableBuilder;
@@ -80,7 +80,7 @@ pub fn build_imported<E: From<BlockError>>(
     let sort_labels = table.sort_labels();
     let (rows, twins) = table.rows(&sort_labels);
     if let Some((twin, _)) = twins {
-        return Err(invalid(spec, &table.label_set(twin as usize), "is given twice".to_owned()).into());
+        return Err(invalid(spec, &table.label_set(twin as usize), "is given twice").into());
     }
     let hash = rows_hash(rows.iter().map(|row| table.label_set(*row as usize)));
     let identity = identity(spec, &windows, series_rows.iter(), hash);
@@ -106,7 +106,7 @@ fn encode(
     spec: &BlockSpec,
     windows: &[TimestampMs],
     data: ImportedSeries,
-) -> Result<Option<(SeriesRow, Vec<Bytes>)>, String> {
+) -> Result<Option<(SeriesRow, Vec<Bytes>)>, SamplesError> {
     assert_eq!(matches!(data, ImportedSeries::Raw(_)), spec.resolution_ms == 0, "series fit their block");
     let SeriesAggregates { points, count, sum, min, max } = match data {
         ImportedSeries::Aggregates(aggregates) => aggregates,

@@ -12,7 +12,7 @@ use parquet::file::metadata::{
 };
 use parquet::file::serialized_reader::SerializedPageReader;
 
-use crate::error::BlockError;
+use crate::error::{BlockError, FileError};
 use crate::layout::{self, ChunksMetadata, ColumnContent};
 use crate::location::ObjectLocation;
 use crate::series::SeriesFile;
@@ -63,7 +63,7 @@ impl PageTable {
     /// [`BlockError::Corrupt`] with the location when the bytes or the two files do not belong together.
     pub(crate) fn decode(meta: &BlockMeta, series: &SeriesFile, tail: &Bytes) -> Result<Self, BlockError> {
         let object = &meta.chunks_object;
-        let corrupt = |reason: String| BlockError::corrupt(&object.key, ObjectLocation::Footer, reason);
+        let corrupt = |reason: FileError| BlockError::corrupt(&object.key, ObjectLocation::Footer, reason);
         let tail_crc32c = crc32c::crc32c(tail);
         let actual = ChunksMetadata {
             size_bytes: object.size_bytes,
@@ -72,17 +72,17 @@ impl PageTable {
             tail_crc32c,
         };
         if actual != series.chunks {
-            return Err(corrupt(format!("{actual:?}, expected {:?}", series.chunks)));
+            return Err(corrupt(FileError::OtherChunks { actual, expected: series.chunks }));
         }
         let mut reader = ParquetMetaDataReader::new()
             .with_column_index_policy(PageIndexPolicy::Skip)
             .with_offset_index_policy(PageIndexPolicy::Optional);
-        reader.try_parse_sized(tail, object.size_bytes).map_err(|e| corrupt(e.to_string()))?;
-        let metadata = reader.finish().map_err(|e| corrupt(e.to_string()))?;
+        reader.try_parse_sized(tail, object.size_bytes).map_err(|e| corrupt(e.into()))?;
+        let metadata = reader.finish().map_err(|e| corrupt(e.into()))?;
         let entries = crate::series::key_values(&metadata);
         crate::series::check_identity(meta, entries).map_err(corrupt)?;
         if layout::lookup(entries, layout::KV_ROWS_XXH3).map_err(corrupt)? != series.rows_xxh3 {
-            return Err(corrupt("holds other rows than the series object".to_owned()));
+            return Err(corrupt(FileError::OtherRows));
         }
         let columns = columns(meta, entries, &metadata).map_err(corrupt)?;
         let columns =
@@ -161,7 +161,7 @@ impl PageTable {
     /// # Errors
     /// [`BlockError::Corrupt`] with column and rows.
     pub(crate) fn decode_page(&self, page: &ColumnPage, bytes: Bytes) -> Result<Vec<ByteArray>, BlockError> {
-        let corrupt = |reason: String| {
+        let corrupt = |reason: FileError| {
             let rows = &page.rows;
             let column = self.column_name(page);
             let location = ObjectLocation::Page { column, first_row: rows.start, last_row: rows.end - 1 };
@@ -169,14 +169,14 @@ impl PageTable {
         };
         let crc = crc32c::crc32c(&bytes);
         if crc != page.crc32c {
-            return Err(corrupt(format!("page checksum {crc:08x}, expected {:08x}", page.crc32c)));
+            return Err(corrupt(FileError::PageChecksum { computed: crc, stored: page.crc32c }));
         }
         let column = self.columns[page.column]
             .descriptor
             .as_ref()
-            .ok_or_else(|| corrupt("the file has no row group".to_owned()))?;
+            .ok_or_else(|| corrupt(FileError::MissingRowGroup))?;
         let rows = page.rows.len();
-        let to_error = |e: parquet::errors::ParquetError| corrupt(e.to_string());
+        let to_error = |e: parquet::errors::ParquetError| corrupt(e.into());
         // The page is read as if it were a column chunk of its own that starts at byte 0.
         let alone = column
             .clone()
@@ -192,7 +192,7 @@ impl PageTable {
         let mut reader = get_typed_column_reader::<ByteArrayType>(reader);
         reader.read_records(rows, None, None, &mut values).map_err(to_error)?;
         if values.len() != rows {
-            return Err(corrupt(format!("{} values, expected {rows}", values.len())));
+            return Err(corrupt(FileError::ValueCount { actual: values.len(), expected: rows }));
         }
         Ok(values)
     }
@@ -209,18 +209,18 @@ fn columns(
     meta: &BlockMeta,
     entries: &[KeyValue],
     metadata: &ParquetMetaData,
-) -> Result<Vec<WindowColumn>, String> {
+) -> Result<Vec<WindowColumn>, FileError> {
     let bounds: Vec<TimestampMs> = layout::lookup_json(entries, layout::KV_WINDOWS)?;
     let is_whole = bounds.first() == Some(&meta.range.start) && bounds.last() == Some(&meta.range.end);
     if !is_whole || !bounds.is_sorted_by(|a, b| a < b) || bounds.len() > layout::WINDOWS_MAX {
-        return Err(format!("{} does not cover the block's range", layout::KV_WINDOWS));
+        return Err(FileError::UncoveredRange);
     }
     let windows: Vec<BlockRange> =
         bounds.windows(2).map(|bounds| BlockRange::new(bounds[0], bounds[1])).collect();
     let contents = ColumnContent::for_resolution(meta.resolution_ms);
     let groups = metadata.row_groups();
     if groups.iter().any(|group| group.num_columns() != windows.len() * contents.len()) {
-        return Err(format!("{} and the columns do not agree", layout::KV_WINDOWS));
+        return Err(FileError::ColumnCount);
     }
     let column = |number: usize| WindowColumn {
         content: contents[number / windows.len()],
@@ -238,26 +238,25 @@ fn with_pages(
     metadata: &ParquetMetaData,
     crcs: &[u32],
     rows: u32,
-) -> Result<Vec<WindowColumn>, String> {
+) -> Result<Vec<WindowColumn>, FileError> {
     let mut crcs = crcs.iter();
     let mut group_start = 0i64;
     for (group_number, group) in metadata.row_groups().iter().enumerate() {
         let index = metadata.page_index_for_row_group(group_number);
         for (number, column) in columns.iter_mut().enumerate() {
-            let locations = index
-                .page_locations(number)
-                .ok_or_else(|| format!("row group {group_number} has no offset index"))?;
+            let locations =
+                index.page_locations(number).ok_or(FileError::MissingOffsetIndex { group_number })?;
             let ends = locations.iter().skip(1).map(|next| next.first_row_index).chain([group.num_rows()]);
             // The writer ends all pages at about the same unpacked size.
             let unpacked_bytes = group.column(number).uncompressed_size() / locations.len().max(1) as i64;
             for (location, end) in locations.iter().zip(ends) {
-                let crc32c = *crcs.next().ok_or("more pages than checksums")?;
-                let row = |row: i64| u32::try_from(group_start + row).map_err(|e| e.to_string());
-                let start = u64::try_from(location.offset).map_err(|e| e.to_string())?;
-                let length = u64::try_from(location.compressed_page_size).map_err(|e| e.to_string())?;
+                let crc32c = *crcs.next().ok_or(FileError::MissingPageChecksum)?;
+                let row = |row: i64| u32::try_from(group_start + row);
+                let start = u64::try_from(location.offset)?;
+                let length = u64::try_from(location.compressed_page_size)?;
                 let rows = row(location.first_row_index)?..row(end)?;
                 if rows.is_empty() {
-                    return Err(format!("page {} has no rows", column.pages.len()));
+                    return Err(FileError::EmptyPage { page: column.pages.len() });
                 }
                 let bytes = start..start + length;
                 let unpacked_bytes = unpacked_bytes.clamp(length as i64, u32::MAX.into()) as u32;
@@ -272,7 +271,7 @@ fn with_pages(
         starts.chain([rows]).eq([0].into_iter().chain(ends))
     };
     if crcs.next().is_some() || !columns.iter().all(is_covered) {
-        return Err("pages do not cover the rows".to_owned());
+        return Err(FileError::UncoveredRows);
     }
     Ok(columns)
 }

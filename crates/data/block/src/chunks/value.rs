@@ -10,6 +10,8 @@ use chunk::EncodedChunk;
 use model::varint::{self, ByteCursor, ReadError};
 use model::{Samples, TimeRange, TimestampMs};
 
+use crate::error::ValueError;
+
 /// How many samples one chunk holds at most: above 480 the encoding gains little, and a clipped range reads less.
 pub(crate) const CHUNK_SAMPLES_MAX: usize = 512;
 
@@ -50,22 +52,23 @@ pub(crate) fn join_value(window_start_ms: TimestampMs, chunks: &[EncodedChunk]) 
 /// Checks a value and returns the chunks that overlap `range`, in time order.
 ///
 /// # Errors
-/// A message that describes the problem.
+/// Fails when the bytes are damaged.
 pub(crate) fn decode_value(
     window_start_ms: TimestampMs,
     value: &[u8],
     range: &TimeRange,
-) -> Result<Vec<EncodedChunk>, String> {
-    let (body, crc) = value.split_last_chunk::<4>().ok_or("too short for a checksum")?;
+) -> Result<Vec<EncodedChunk>, ValueError> {
+    let (body, crc) = value.split_last_chunk::<4>().ok_or(ValueError::MissingChecksum)?;
     let stored = u32::from_le_bytes(*crc);
     let computed = crc32c::crc32c(body);
     if stored != computed {
-        return Err(format!("checksum {computed:08x}, expected {stored:08x}"));
+        return Err(ValueError::Checksum { computed, stored });
     }
     let mut cursor = ByteCursor::new(body);
     let mut chunks = Vec::new();
     while !cursor.is_at_end() {
-        let chunk = decode_chunk(window_start_ms, &mut cursor).map_err(|e| format!("chunk list {e}"))?;
+        let chunk =
+            decode_chunk(window_start_ms, &mut cursor).map_err(|source| ValueError::ChunkList { source })?;
         if chunk.start_ms <= range.end && range.start <= chunk.end_ms {
             // Many values have one chunk, and a list's first growth would make room for four.
             if cursor.is_at_end() {

@@ -4,11 +4,12 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use fst::Streamer;
-use model::varint::{ByteCursor, ReadError};
+use model::varint::ByteCursor;
 
 use super::postings;
 use super::row_labels::RowLabels;
 use super::row_pairs::{RowPairs, RunVisitor};
+use crate::error::IndexError;
 use crate::spool::{BlockSpool, SpooledText};
 
 /// The minimum size of a name's entry: its length, how many values it has, and the lengths of the two lists.
@@ -39,13 +40,12 @@ impl LabelIndex {
     /// Reads an index. Linear in the number of labels of all rows.
     ///
     /// # Errors
-    /// A message that says where the bytes are wrong; also when they are of another number of rows.
-    pub(crate) fn decode(bytes: &[u8], rows: u32, spool: &BlockSpool) -> Result<Self, String> {
+    /// Fails when the bytes are damaged, or are of another number of rows.
+    pub(crate) fn decode(bytes: &[u8], rows: u32, spool: &BlockSpool) -> Result<Self, IndexError> {
         let mut cursor = ByteCursor::new(bytes);
-        let malformed = |e: ReadError| format!("index {e}");
-        let stored_rows = cursor.u32().map_err(malformed)?;
+        let stored_rows = cursor.u32()?;
         if stored_rows != rows {
-            return Err(format!("index of {stored_rows} rows, the file has {rows}"));
+            return Err(IndexError::RowCount { stored_rows, rows });
         }
         let mut index = Self {
             rows,
@@ -56,75 +56,78 @@ impl LabelIndex {
             posting_starts: Vec::new(),
             row_pairs: RowPairs::default(),
         };
-        let names = cursor.count(NAME_BYTES_MIN).map_err(malformed)?;
+        let names = cursor.count(NAME_BYTES_MIN)?;
         for _ in 0..names {
-            let name = cursor.text().map_err(malformed)?;
-            let values = cursor.u32().map_err(malformed)?;
-            let fst = cursor.bytes().map_err(malformed)?;
-            let lists = cursor.bytes().map_err(malformed)?;
-            index.add_name(name, values, fst, lists).map_err(|e| format!("index of label {name:?}: {e}"))?;
+            let name = cursor.text()?;
+            let values = cursor.u32()?;
+            let fst = cursor.bytes()?;
+            let lists = cursor.bytes()?;
+            index.add_name(name, values, fst, lists).map_err(|source| IndexError::DecodeLabel {
+                name: name.to_owned(),
+                source: Box::new(source),
+            })?;
         }
         if !cursor.is_at_end() {
-            return Err(format!("index has trailing bytes at byte {}", cursor.offset()));
+            return Err(IndexError::TrailingBytes { offset: cursor.offset() });
         }
-        index.text_starts.push(u32::try_from(index.text.len()).map_err(|_| "values exceed 4 GiB")?);
+        index.text_starts.push(u32::try_from(index.text.len()).map_err(|_| IndexError::ValuesTooLarge)?);
         index.text.shrink_to_fit();
         index.row_pairs = RowPairs::invert(rows, |visit| index.visit_runs(visit))?;
         Ok(index)
     }
 
-    fn add_name(&mut self, name: &str, values: u32, fst: &[u8], lists: &[u8]) -> Result<(), String> {
+    fn add_name(&mut self, name: &str, values: u32, fst: &[u8], lists: &[u8]) -> Result<(), IndexError> {
         if self.names.last().is_some_and(|last| last.name.as_str() >= name) {
-            return Err("names are not ascending".to_owned());
+            return Err(IndexError::UnsortedNames);
         }
         if values as usize > lists.len() {
-            return Err(format!("{values} values, but only {} bytes of postings", lists.len()));
+            return Err(IndexError::ShortPostings { values, bytes: lists.len() });
         }
         let first = self.posting_starts.len() as u32;
         // The library trusts whatever has the right checksum. After a panic the index is dropped.
         let added = catch_unwind(AssertUnwindSafe(|| self.add_values(values, fst, lists)));
-        added.map_err(|_| "its values are malformed")??;
-        let end = u32::try_from(self.posting_starts.len()).map_err(|_| "more than 2^32 values")?;
+        added.map_err(|_| IndexError::MalformedValues)??;
+        let end = u32::try_from(self.posting_starts.len()).map_err(|_| IndexError::TooManyValues)?;
         if end - first != values {
-            return Err(format!("{} values, expected {values}", end - first));
+            return Err(IndexError::ValueCount { actual: end - first, expected: values });
         }
         self.names.push(NameEntry { name: name.to_owned(), pairs: first..end });
         Ok(())
     }
 
-    fn add_values(&mut self, values: u32, fst: &[u8], lists: &[u8]) -> Result<(), String> {
-        let fst = fst::Map::new(fst).map_err(|e| e.to_string())?;
-        fst.as_fst().verify().map_err(|e| e.to_string())?;
+    fn add_values(&mut self, values: u32, fst: &[u8], lists: &[u8]) -> Result<(), IndexError> {
+        let fst = fst::Map::new(fst)?;
+        fst.as_fst().verify()?;
         let end = self.posting_starts.len() + values as usize;
         let base = self.postings.len();
         let mut stream = fst.stream();
         while let Some((value, offset)) = stream.next() {
             // A few bytes can stand for any number of values.
             if self.posting_starts.len() == end {
-                return Err(format!("more than the expected {values} values"));
+                return Err(IndexError::ExtraValues { expected: values });
             }
-            let value = std::str::from_utf8(value).map_err(|_| "a value is not UTF-8")?;
+            let value = std::str::from_utf8(value).map_err(|_| IndexError::NotUtf8)?;
             if value.is_empty() || offset >= lists.len() as u64 {
-                return Err(format!("value {value:?} is empty or has no postings"));
+                return Err(IndexError::EmptyValue { value: value.to_owned() });
             }
-            self.text_starts.push(u32::try_from(self.text.len()).map_err(|_| "values exceed 4 GiB")?);
+            self.text_starts.push(u32::try_from(self.text.len()).map_err(|_| IndexError::ValuesTooLarge)?);
             self.text.push_str(value);
-            let start = u32::try_from(base + offset as usize).map_err(|_| "postings exceed 4 GiB")?;
+            let start = u32::try_from(base + offset as usize).map_err(|_| IndexError::PostingsTooLarge)?;
             self.posting_starts.push(start);
         }
         self.postings.extend_from_slice(lists);
         Ok(())
     }
 
-    fn visit_runs(&self, visit: RunVisitor<'_>) -> Result<(), String> {
+    fn visit_runs(&self, visit: RunVisitor<'_>) -> Result<(), IndexError> {
         (0..self.pairs()).try_for_each(|pair| self.for_each_run(pair, |run| visit(pair, run)))
     }
 
     /// Hands each run of rows that have a pair to `visit`.
-    pub(crate) fn for_each_run(&self, pair: u32, visit: impl FnMut(Range<u32>)) -> Result<(), String> {
+    pub(crate) fn for_each_run(&self, pair: u32, visit: impl FnMut(Range<u32>)) -> Result<(), IndexError> {
         let bytes = &self.postings[self.posting_starts[pair as usize] as usize..];
         let read = postings::for_each_run(bytes, self.rows, visit);
-        read.map(|_| ()).map_err(|e| format!("postings of {:?}: {e}", self.value(pair)))
+        read.map(|_| ()).map_err(|source| IndexError::Postings { value: self.value(pair).to_owned(), source })
     }
 
     /// Returns how many runs of rows have a pair; `None` when its postings are damaged.

@@ -7,6 +7,7 @@ use model::LabelSet;
 use model::varint::push_bytes;
 
 use super::read::{LabelIndex, NameEntry};
+use crate::error::IndexError;
 
 /// Reads the labels of rows in any order; quickest in that of the block, or of their labels.
 pub(crate) struct RowLabels<'a> {
@@ -33,8 +34,8 @@ impl<'a> RowLabels<'a> {
     /// Returns the labels of a row.
     ///
     /// # Errors
-    /// A message when the row has two values of one label.
-    pub(crate) fn for_row(&mut self, row: u32) -> Result<LabelSet, String> {
+    /// Fails when the row has two values of one label.
+    pub(crate) fn for_row(&mut self, row: u32) -> Result<LabelSet, IndexError> {
         let mut count = 0;
         let mut end = 0;
         let mut is_same = true;
@@ -51,7 +52,7 @@ impl<'a> RowLabels<'a> {
             end = label.end;
         }
         self.labels.truncate(count);
-        LabelSet::from_bytes(&self.stored[..end]).map_err(|error| format!("row {row}: {error}"))
+        LabelSet::from_bytes(&self.stored[..end]).map_err(|source| IndexError::Row { row, source })
     }
 
     /// Replaces the stored form from `start` on by one label.

@@ -6,6 +6,8 @@
 use std::cmp::Ordering;
 use std::ops::Range;
 
+use crate::error::IndexError;
+
 /// The first bits of a code of two, three and five bytes.
 const TWO_BYTES: u8 = 0b1000_0000;
 const THREE_BYTES: u8 = 0b1100_0000;
@@ -26,11 +28,11 @@ impl RowPairs {
     /// Inverts postings. `visit_runs` is called twice, and visits all runs by ascending pairs.
     ///
     /// # Errors
-    /// Those of `visit_runs`; a message when the codes take more than 4 GiB.
+    /// Those of `visit_runs`; also fails when the codes take more than 4 GiB.
     pub(super) fn invert(
         rows: u32,
-        visit_runs: impl Fn(RunVisitor<'_>) -> Result<(), String>,
-    ) -> Result<Self, String> {
+        visit_runs: impl Fn(RunVisitor<'_>) -> Result<(), IndexError>,
+    ) -> Result<Self, IndexError> {
         let mut last_pairs = vec![0; rows as usize];
         let mut ends = vec![0u32; rows as usize];
         visit_runs(&mut |pair, run| {
@@ -43,8 +45,10 @@ impl RowPairs {
         let mut total = 0u32;
         for end in &mut ends {
             let length = std::mem::replace(end, total);
-            total =
-                total.checked_add(length).filter(|total| *total < u32::MAX).ok_or("labels exceed 4 GiB")?;
+            total = total.saturating_add(length);
+            if total == u32::MAX {
+                return Err(IndexError::LabelsTooLarge);
+            }
         }
         let mut codes = vec![0; total as usize];
         last_pairs.fill(0);

@@ -6,6 +6,7 @@ use model::{MatchOp, Matcher};
 use roaring::RoaringBitmap;
 
 use super::LabelIndex;
+use crate::error::IndexError;
 
 /// Up to this many rows are checked one by one against matchers, instead of reading the matchers' postings.
 const FEW_ROWS_MAX: usize = 256;
@@ -26,8 +27,8 @@ impl LabelIndex {
     /// value it accepts; so absent labels need no list of their own. Matchers that keep come first, to leave little to do.
     ///
     /// # Errors
-    /// A message that names the label when postings are damaged.
-    pub(crate) fn select(&self, matchers: &[Matcher]) -> Result<RoaringBitmap, String> {
+    /// The error names the label when postings are damaged.
+    pub(crate) fn select(&self, matchers: &[Matcher]) -> Result<RoaringBitmap, IndexError> {
         if let Some(few) = self.few_rows(matchers) {
             let matches = |row: &u32| matchers.iter().all(|m| m.matches(self.value_of_row(*row, &m.name)));
             return Ok(few.into_iter().filter(matches).collect());
@@ -81,7 +82,7 @@ impl LabelIndex {
     }
 
     /// Returns the rows whose value of the matcher's label is one of those that are wanted; the label is present there.
-    fn union(&self, matcher: &Matcher, wanted: WantedValues) -> Result<RoaringBitmap, String> {
+    fn union(&self, matcher: &Matcher, wanted: WantedValues) -> Result<RoaringBitmap, IndexError> {
         let mut rows = RoaringBitmap::new();
         let Some(entry) = self.entry(&matcher.name) else { return Ok(rows) };
         let is_wanted = |pair: &u32| matcher.matches(self.value(*pair)) == (wanted == WantedValues::Accepted);
@@ -89,7 +90,10 @@ impl LabelIndex {
             let read = self.for_each_run(pair, |run| {
                 rows.insert_range(run);
             });
-            read.map_err(|e| format!("label {:?}: {e}", matcher.name))
+            read.map_err(|source| IndexError::SelectLabel {
+                name: matcher.name.to_string(),
+                source: Box::new(source),
+            })
         };
         // A matcher knows literals and a prefix of its positive form only.
         let positive = (wanted == WantedValues::Accepted) != matcher.is_negative();

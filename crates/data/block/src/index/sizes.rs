@@ -1,7 +1,9 @@
 //! The sizes of an index's parts, which show what each label costs.
 
-use model::varint::{ByteCursor, ReadError};
+use model::varint::ByteCursor;
 use serde::Serialize;
+
+use crate::error::IndexError;
 
 /// The size of one label in the index, before compression.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -19,22 +21,19 @@ pub struct LabelLayout {
 /// Reads the sizes of all labels out of an index.
 ///
 /// # Errors
-/// A message that says where the bytes are wrong.
-pub(crate) fn sizes(index: &[u8]) -> Result<Vec<LabelLayout>, String> {
+/// The error says where the bytes are wrong.
+pub(crate) fn sizes(index: &[u8]) -> Result<Vec<LabelLayout>, IndexError> {
     let mut cursor = ByteCursor::new(index);
-    let mut read = || -> Result<Vec<LabelLayout>, ReadError> {
-        let _rows = cursor.u32()?;
-        let names = cursor.count(super::read::NAME_BYTES_MIN)?;
-        let mut labels = Vec::new();
-        for _ in 0..names {
-            labels.push(LabelLayout {
-                name: cursor.text()?.to_owned(),
-                values: cursor.u32()?,
-                fst_bytes: cursor.bytes()?.len() as u64,
-                postings_bytes: cursor.bytes()?.len() as u64,
-            });
-        }
-        Ok(labels)
-    };
-    read().map_err(|e| format!("index {e}"))
+    let _rows = cursor.u32()?;
+    let names = cursor.count(super::read::NAME_BYTES_MIN)?;
+    let mut labels = Vec::new();
+    for _ in 0..names {
+        labels.push(LabelLayout {
+            name: cursor.text()?.to_owned(),
+            values: cursor.u32()?,
+            fst_bytes: cursor.bytes()?.len() as u64,
+            postings_bytes: cursor.bytes()?.len() as u64,
+        });
+    }
+    Ok(labels)
 }

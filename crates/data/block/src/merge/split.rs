@@ -8,7 +8,7 @@ use hashbrown::HashMap;
 use model::labels::METRIC_NAME;
 use model::{BlockMeta, SortKey, SortRange};
 
-use crate::error::BlockError;
+use crate::error::{BlockError, IndexError};
 use crate::location::ObjectLocation;
 use crate::range::{RangeReader, open_spool, read_object};
 use crate::series::SeriesFile;
@@ -117,7 +117,7 @@ struct AllSeries {
 
 impl AllSeries {
     fn add(&mut self, meta: &BlockMeta, file: &SeriesFile) -> Result<(), BlockError> {
-        let corrupt = |reason: String| {
+        let corrupt = |reason: IndexError| {
             BlockError::corrupt(&meta.series_object.key, ObjectLocation::Section("index"), reason)
         };
         let bytes = meta.chunks_object.size_bytes / meta.series.max(1);

@@ -10,7 +10,7 @@ use storage::{MemoryReservation, QueryMemory};
 use super::{BlockSeries, RowColumns, SelectLimits, tail_of};
 use crate::blocking::on_blocking_thread;
 use crate::chunks::{ColumnPage, PageTable};
-use crate::error::BlockError;
+use crate::error::{BlockError, IndexError};
 use crate::intervals;
 use crate::layout::ColumnContent;
 use crate::location::ObjectLocation;
@@ -171,7 +171,7 @@ impl OpenBlock {
         move |row| labels.for_row(row).map_err(|e| self.corrupt_index(e))
     }
 
-    pub(crate) fn corrupt_index(&self, reason: String) -> BlockError {
+    pub(crate) fn corrupt_index(&self, reason: IndexError) -> BlockError {
         BlockError::corrupt(&self.meta.series_object.key, ObjectLocation::Section("index"), reason)
     }
 }

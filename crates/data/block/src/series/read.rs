@@ -8,7 +8,7 @@ use parquet::data_type::{DataType, Int32Type, Int64Type};
 use parquet::file::metadata::{KeyValue, ParquetMetaData};
 use parquet::file::reader::{FileReader, SerializedFileReader};
 
-use crate::error::BlockError;
+use crate::error::{BlockError, FileError};
 use crate::index::LabelIndex;
 use crate::layout::{self, BlockStats, ChunksMetadata};
 use crate::location::ObjectLocation;
@@ -47,23 +47,22 @@ impl SeriesFile {
     pub(crate) fn decode(meta: &BlockMeta, bytes: &Bytes, spool: &BlockSpool) -> Result<Self, BlockError> {
         let object = &meta.series_object;
         let corrupt =
-            |location: ObjectLocation, reason: String| BlockError::corrupt(&object.key, location, reason);
+            |location: ObjectLocation, reason: FileError| BlockError::corrupt(&object.key, location, reason);
         if bytes.len() as u64 != object.size_bytes {
-            let reason = format!("{} bytes, expected {}", bytes.len(), object.size_bytes);
+            let reason = FileError::Size { actual: bytes.len(), expected: object.size_bytes };
             return Err(corrupt(ObjectLocation::Object, reason));
         }
         // Nothing below parses a byte that this checksum has not covered.
         let crc = crc32c::crc32c(bytes);
         if crc != object.crc32c {
-            let reason = format!("checksum {crc:08x}, expected {:08x}", object.crc32c);
+            let reason = FileError::Checksum { computed: crc, stored: object.crc32c };
             return Err(corrupt(ObjectLocation::Object, reason));
         }
         let file = SerializedFileReader::new(bytes.clone())
-            .map_err(|e| corrupt(ObjectLocation::Footer, e.to_string()))?;
+            .map_err(|e| corrupt(ObjectLocation::Footer, e.into()))?;
         let entries = key_values(file.metadata());
         let stats = check_identity(meta, entries).map_err(|e| corrupt(ObjectLocation::Metadata, e))?;
-        let rows =
-            u32::try_from(stats.series).map_err(|e| corrupt(ObjectLocation::Metadata, e.to_string()))?;
+        let rows = u32::try_from(stats.series).map_err(|e| corrupt(ObjectLocation::Metadata, e.into()))?;
         let section = |key: &str, kind: SectionKind| {
             read_section(bytes, entries, key, kind, spool)
                 .map_err(|e| corrupt(ObjectLocation::Section(kind.name()), e))
@@ -78,19 +77,19 @@ impl SeriesFile {
             |name: &str| read_column::<Int32Type>(&file, name, rows).map_err(|e| corrupt(column(name), e));
         let samples = column32(layout::SAMPLES_COLUMN)?;
         if samples.iter().map(|samples| i64::from(*samples)).sum::<i64>() != meta.samples as i64 {
-            let reason = "does not add up to the block's samples".to_owned();
+            let reason = FileError::SampleCount;
             return Err(corrupt(column(layout::SAMPLES_COLUMN), reason));
         }
         let first_ms: Vec<_> = column64(layout::MINT_COLUMN)?.into_iter().map(TimestampMs).collect();
         let last_ms: Vec<_> = column64(layout::MAXT_COLUMN)?.into_iter().map(TimestampMs).collect();
         Ok(Self {
-            index: index.map_err(|e| corrupt(ObjectLocation::Section("index"), e))?,
+            index: index.map_err(|e| corrupt(ObjectLocation::Section("index"), e.into()))?,
             kinds: column32(layout::KINDS_COLUMN)?.into_iter().map(|kinds| kinds as u8).collect(),
             all_begun_ms: first_ms.iter().copied().max().unwrap_or(TimestampMs::MIN),
             first_ended_ms: last_ms.iter().copied().min().unwrap_or(TimestampMs::MAX),
             first_ms,
             last_ms,
-            metadata: metadata.map_err(|e| corrupt(ObjectLocation::Section("metadata"), e.to_string()))?,
+            metadata: metadata.map_err(|e| corrupt(ObjectLocation::Section("metadata"), e.into()))?,
             chunks: layout::lookup_json(entries, layout::KV_CHUNKS)
                 .map_err(|e| corrupt(ObjectLocation::Metadata, e))?,
             page_crcs: page_crcs.map_err(|e| corrupt(ObjectLocation::Section("pages"), e))?,
@@ -114,26 +113,26 @@ pub(crate) fn key_values(metadata: &ParquetMetaData) -> &[KeyValue] {
 }
 
 /// Compares a file's metadata with the catalogue.
-pub(crate) fn check_identity(meta: &BlockMeta, entries: &[KeyValue]) -> Result<BlockStats, String> {
+pub(crate) fn check_identity(meta: &BlockMeta, entries: &[KeyValue]) -> Result<BlockStats, FileError> {
     let format = layout::lookup(entries, layout::KV_FORMAT)?;
     if format != layout::FORMAT_VERSION {
-        return Err(format!("format {format}, this program reads format {}", layout::FORMAT_VERSION));
+        return Err(FileError::UnknownFormat { format: format.to_owned() });
     }
     let id = layout::lookup(entries, layout::KV_BLOCK)?;
     if id != meta.id.to_string() {
-        return Err(format!("is of block {id}, expected {}", meta.id));
+        return Err(FileError::OtherBlock { actual: id.to_owned(), expected: meta.id });
     }
     let resolution_ms = match entries.iter().any(|entry| entry.key == layout::KV_RESOLUTION) {
         true => layout::lookup_json(entries, layout::KV_RESOLUTION)?,
         false => 0,
     };
     if resolution_ms != meta.resolution_ms {
-        return Err(format!("has a resolution of {resolution_ms} ms, expected {} ms", meta.resolution_ms));
+        return Err(FileError::OtherResolution { actual_ms: resolution_ms, expected_ms: meta.resolution_ms });
     }
     let stats: BlockStats = layout::lookup_json(entries, layout::KV_STATS)?;
     let expected = BlockStats { series: meta.series, samples: meta.samples };
     if stats != expected {
-        return Err(format!("has {stats:?}, expected {expected:?}"));
+        return Err(FileError::OtherStats { actual: stats, expected });
     }
     Ok(stats)
 }
@@ -144,18 +143,18 @@ fn read_section(
     key: &str,
     kind: SectionKind,
     spool: &BlockSpool,
-) -> Result<Bytes, String> {
+) -> Result<Bytes, FileError> {
     let location: SectionLocation = layout::lookup_json(entries, key)?;
-    let framed = location.bytes_of(bytes).ok_or_else(|| format!("{location:?} is outside the file"))?;
-    section::decode(kind, framed, spool)
+    let framed = location.bytes_of(bytes).ok_or(FileError::OutsideFile { location })?;
+    Ok(section::decode(kind, framed, spool)?)
 }
 
-pub(crate) fn decode_page_crcs(raw: &[u8]) -> Result<Vec<u32>, String> {
+pub(crate) fn decode_page_crcs(raw: &[u8]) -> Result<Vec<u32>, FileError> {
     let mut cursor = ByteCursor::new(raw);
-    let count = cursor.count(4).map_err(|e| e.to_string())?;
-    let (crcs, rest) = cursor.take(count * 4).map_err(|e| e.to_string())?.as_chunks::<4>();
+    let count = cursor.count(4)?;
+    let (crcs, rest) = cursor.take(count * 4)?.as_chunks::<4>();
     if !rest.is_empty() || !cursor.is_at_end() {
-        return Err("trailing bytes".to_owned());
+        return Err(FileError::TrailingBytes);
     }
     Ok(crcs.iter().map(|crc| u32::from_le_bytes(*crc)).collect())
 }
@@ -165,19 +164,20 @@ pub(crate) fn read_column<T: DataType>(
     file: &SerializedFileReader<Bytes>,
     name: &str,
     rows: u32,
-) -> Result<Vec<T::T>, String> {
+) -> Result<Vec<T::T>, FileError> {
     let mut values = Vec::new();
     let schema = file.metadata().file_metadata().schema_descr();
-    let column = schema.columns().iter().position(|column| column.name() == name).ok_or("no such column")?;
+    let column =
+        schema.columns().iter().position(|column| column.name() == name).ok_or(FileError::MissingColumn)?;
     for group in 0..file.num_row_groups() {
-        let group = file.get_row_group(group).map_err(|e| e.to_string())?;
-        let reader = group.get_column_reader(column).map_err(|e| e.to_string())?;
+        let group = file.get_row_group(group)?;
+        let reader = group.get_column_reader(column)?;
         let mut reader = get_typed_column_reader::<T>(reader);
         let wanted = (rows as usize).saturating_sub(values.len());
-        reader.read_records(wanted, None, None, &mut values).map_err(|e| e.to_string())?;
+        reader.read_records(wanted, None, None, &mut values)?;
     }
     if values.len() != rows as usize {
-        return Err(format!("{} values, expected {rows}", values.len()));
+        return Err(FileError::ValueCount { actual: values.len(), expected: rows as usize });
     }
     Ok(values)
 }

@@ -14,6 +14,7 @@ use parquet::file::writer::{SerializedFileWriter, SerializedRowGroupWriter};
 use parquet::schema::types::{ColumnPath, Type};
 
 use crate::build::RowOrder;
+use crate::error::EncodeError;
 use crate::index;
 use crate::layout::{self, BlockIdentity, key_value};
 use crate::order::LabelTable;
@@ -98,7 +99,7 @@ impl LabelColumns {
 /// Returns the file's bytes, from the table's spool, and how many of them at its end are page index and footer. `series_rows` are in the order of the table.
 ///
 /// # Errors
-/// A message when the library or the spool refuses.
+/// Fails when the library or the spool refuses.
 pub(crate) fn write(
     identity: &BlockIdentity<'_>,
     table: &LabelTable,
@@ -107,19 +108,18 @@ pub(crate) fn write(
     metadata: &[MetricMetadata],
     chunks: &WrittenChunks,
     dictionary: DictionaryLimit,
-) -> Result<(Bytes, u64), String> {
+) -> Result<(Bytes, u64), EncodeError> {
     let columns = LabelColumns::choose(table);
     let RowOrder { rows, sort_labels } = order;
     let spool = &table.texts.spool;
     let mut file = spool.writer();
-    let to_error = |e: parquet::errors::ParquetError| e.to_string();
-    let schema = schema(table, &columns).map_err(to_error)?;
-    let properties = properties(&columns, sort_labels, dictionary).map_err(to_error)?;
-    let mut writer = SerializedFileWriter::new(&mut file, schema, Arc::new(properties)).map_err(to_error)?;
+    let schema = schema(table, &columns)?;
+    let properties = properties(&columns, sort_labels, dictionary)?;
+    let mut writer = SerializedFileWriter::new(&mut file, schema, Arc::new(properties))?;
     if !rows.is_empty() {
-        let mut group = writer.next_row_group().map_err(to_error)?;
-        write_columns(&mut group, table, &columns, rows, series_rows).map_err(to_error)?;
-        group.close().map_err(to_error)?;
+        let mut group = writer.next_row_group()?;
+        write_columns(&mut group, table, &columns, rows, series_rows)?;
+        group.close()?;
     }
     for entry in identity.key_values() {
         writer.append_key_value_metadata(entry);
@@ -128,7 +128,7 @@ pub(crate) fn write(
     writer.append_key_value_metadata(key_value(layout::KV_SORT_LABELS, layout::json(&sort_names)));
     writer.append_key_value_metadata(key_value(layout::KV_CHUNKS, layout::json(&chunks.metadata)));
     let sections = [
-        (layout::KV_INDEX, SectionKind::Index, index::encode(table, rows).map_err(|e| e.to_string())?),
+        (layout::KV_INDEX, SectionKind::Index, index::encode(table, rows)?),
         (layout::KV_METADATA, SectionKind::Metadata, layout::json(&metadata).into()),
         (layout::KV_PAGES, SectionKind::Pages, encode_page_crcs(&chunks.page_crcs).into()),
     ];
@@ -136,12 +136,12 @@ pub(crate) fn write(
         let framed = section::encode(kind, &raw, spool)?;
         drop(raw);
         let location = section::location(kind, writer.bytes_written(), &framed);
-        writer.write_all(&framed).map_err(|e| e.to_string())?;
+        writer.write_all(&framed)?;
         writer.append_key_value_metadata(key_value(key, layout::json(&location)));
     }
     let tail_start = writer.bytes_written() as u64;
-    writer.close().map_err(to_error)?;
-    let bytes = file.finish().map_err(|e| e.to_string())?;
+    writer.close()?;
+    let bytes = file.finish()?;
     let tail = bytes.len() as u64 - tail_start;
     Ok((bytes, tail))
 }

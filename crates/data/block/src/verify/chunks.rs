@@ -10,7 +10,7 @@ use roaring::RoaringBitmap;
 use super::page_bytes;
 use crate::build::kinds;
 use crate::chunks::{ColumnPage, PageTable, decode_value};
-use crate::error::BlockError;
+use crate::error::{BlockError, ValueError};
 use crate::layout::{self, ColumnContent};
 use crate::location::ObjectLocation;
 use crate::series::SeriesFile;
@@ -85,11 +85,11 @@ impl RowCheck {
         content: ColumnContent,
         window: BlockRange,
         value: &[u8],
-    ) -> Result<(), String> {
+    ) -> Result<(), ValueError> {
         let mut last_ms = None;
         for chunk in decode_value(window.start, value, &TimeRange::ALL)? {
             if last_ms.is_some_and(|last_ms| last_ms >= chunk.start_ms) {
-                return Err(format!("a chunk from {} overlaps the one before", chunk.start_ms));
+                return Err(ValueError::Overlap { start_ms: chunk.start_ms });
             }
             last_ms = Some(chunk.end_ms);
             self.chunk(row, content, window, &chunk)?;
@@ -103,21 +103,23 @@ impl RowCheck {
         content: ColumnContent,
         window: BlockRange,
         chunk: &EncodedChunk,
-    ) -> Result<(), String> {
+    ) -> Result<(), ValueError> {
         let mut samples = Samples::default();
         chunk::decode(&chunk.data, &mut samples)
-            .map_err(|e| format!("the chunk from {}: {e}", chunk.start_ms))?;
+            .map_err(|source| ValueError::Chunk { start_ms: chunk.start_ms, source })?;
         let times = &samples.timestamps;
         let actual = (times.first().copied(), times.last().copied(), times.len());
         let stated = (Some(chunk.start_ms), Some(chunk.end_ms), chunk.samples as usize);
         if actual != stated {
-            return Err(format!("a chunk holds {actual:?} (first, last, count), and says {stated:?}"));
+            return Err(ValueError::WrongSummary { actual, stated });
         }
         if !window.contains(chunk.start_ms) || !window.contains(chunk.end_ms) {
-            return Err(format!(
-                "the chunk from {} to {} is outside its window [{}, {})",
-                chunk.start_ms, chunk.end_ms, window.start, window.end
-            ));
+            return Err(ValueError::OutsideWindow {
+                start_ms: chunk.start_ms,
+                end_ms: chunk.end_ms,
+                window_start: window.start,
+                window_end: window.end,
+            });
         }
         let summary = &mut self.rows[row as usize];
         summary.first_ms = summary.first_ms.min(chunk.start_ms);

@@ -12,7 +12,7 @@ use parquet::file::reader::{FileReader, SerializedFileReader};
 
 use crate::build::RowsHash;
 use crate::describe::entry;
-use crate::error::BlockError;
+use crate::error::{BlockError, VerifyError};
 use crate::index::LabelIndex;
 use crate::layout;
 use crate::location::ObjectLocation;
@@ -41,7 +41,7 @@ pub(super) fn check(meta: &BlockMeta, series: &SeriesFile, bytes: &Bytes) -> (Ve
         Err(reason) => checks.push((ObjectLocation::Section("index"), Err(reason))),
     }
     if !series.metadata.is_sorted_by(|a, b| a < b) {
-        let reason = "is not sorted, or has an entry twice".to_owned();
+        let reason = VerifyError::UnsortedMetadata;
         checks.push((ObjectLocation::Section("metadata"), Err(reason)));
     }
     let errors = checks.into_iter().filter_map(|(location, checked)| Some((location, checked.err()?)));
@@ -50,7 +50,7 @@ pub(super) fn check(meta: &BlockMeta, series: &SeriesFile, bytes: &Bytes) -> (Ve
 }
 
 /// Compares the file's description of the block with the catalogue.
-fn described(meta: &BlockMeta, entries: &[KeyValue]) -> Result<(), String> {
+fn described(meta: &BlockMeta, entries: &[KeyValue]) -> Result<(), VerifyError> {
     let series = &meta.series_object;
     let chunks = &meta.chunks_object;
     let mut own = entry(entries, &series.key, &chunks.key, series.size_bytes)?;
@@ -68,10 +68,10 @@ fn described(meta: &BlockMeta, entries: &[KeyValue]) -> Result<(), String> {
         .collect();
     differing.sort_unstable();
     differing.dedup();
-    Err(differing.join("; "))
+    Err(VerifyError::CatalogueEntry { differing })
 }
 
-fn hash_rows(index: &LabelIndex) -> Result<u128, String> {
+fn hash_rows(index: &LabelIndex) -> Result<u128, VerifyError> {
     let mut labels = index.row_labels();
     let mut hash = RowsHash::default();
     for row in 0..index.rows() {
@@ -80,21 +80,21 @@ fn hash_rows(index: &LabelIndex) -> Result<u128, String> {
     Ok(hash.finish())
 }
 
-fn compare_hash(series: &SeriesFile, hash: u128) -> Result<(), String> {
+fn compare_hash(series: &SeriesFile, hash: u128) -> Result<(), VerifyError> {
     let hash = format!("{hash:032x}");
     if hash == series.rows_xxh3 {
         return Ok(());
     }
-    Err(format!("{} is {}, its rows have {hash}", layout::KV_ROWS_XXH3, series.rows_xxh3))
+    Err(VerifyError::RowsHash { stored: series.rows_xxh3.clone(), computed: hash })
 }
 
 /// Checks that rows are sorted by the labels that the metadata names.
-fn sorted(entries: &[KeyValue], index: &LabelIndex) -> Result<(), String> {
+fn sorted(entries: &[KeyValue], index: &LabelIndex) -> Result<(), VerifyError> {
     let by: Vec<String> = layout::lookup_json(entries, layout::KV_SORT_LABELS)?;
     let mut names: Vec<&str> = by.iter().map(String::as_str).collect();
     names.sort_unstable();
     if !names.iter().copied().eq(index.names()) {
-        return Err(format!("{} are not the labels of the index", layout::KV_SORT_LABELS));
+        return Err(VerifyError::SortLabels);
     }
     // Pairs of one name ascend with its values, so rows compare by pairs.
     let ranges: Vec<_> = by.iter().map(|name| index.pairs_of(name)).collect();
@@ -103,18 +103,18 @@ fn sorted(entries: &[KeyValue], index: &LabelIndex) -> Result<(), String> {
         order.into_iter().find(|order| *order != Ordering::Equal).unwrap_or(Ordering::Equal)
     };
     match (1..index.rows()).find(|row| compare(row - 1, *row) != Ordering::Less) {
-        Some(row) => Err(format!("row {row} does not sort behind the row before it")),
+        Some(row) => Err(VerifyError::UnsortedRow { row }),
         None => Ok(()),
     }
 }
 
 /// Checks that all rows belong to the block's part of the shard.
-fn check_sort_range(meta: &BlockMeta, index: &LabelIndex) -> Result<(), String> {
+fn check_sort_range(meta: &BlockMeta, index: &LabelIndex) -> Result<(), VerifyError> {
     let mut row_labels = index.row_labels();
     for row in 0..index.rows() {
         let labels = row_labels.for_row(row)?;
         if !meta.sort_range.contains(labels.metric_name(), || labels.stable_hash()) {
-            return Err(format!("row {row}, {labels}, is outside the block's part of the shard"));
+            return Err(VerifyError::OutsideSortRange { row, labels });
         }
     }
     Ok(())
@@ -124,7 +124,7 @@ fn check_sort_range(meta: &BlockMeta, index: &LabelIndex) -> Result<(), String> 
 fn compare_columns(
     file: &SerializedFileReader<Bytes>,
     index: &LabelIndex,
-) -> Vec<(ObjectLocation, Result<(), String>)> {
+) -> Vec<(ObjectLocation, Result<(), VerifyError>)> {
     let schema = file.metadata().file_metadata().schema_descr();
     let columns: Vec<String> = schema.columns().iter().map(|column| column.name().to_owned()).collect();
     let own = |name: &str| {
@@ -148,7 +148,7 @@ fn compare_columns(
         checks.push((ObjectLocation::Column(column.clone()), checked));
     }
     if let Some(name) = index.names().find(|name| !own(name) && !has_rest) {
-        checks.push((ObjectLocation::Footer, Err(format!("no column has the label {name:?}"))));
+        checks.push((ObjectLocation::Footer, Err(VerifyError::MissingLabelColumn { name: name.to_owned() })));
     }
     checks
 }
@@ -159,17 +159,17 @@ fn compare_column(
     column: usize,
     index: &LabelIndex,
     is_right: impl Fn(u32, &[u8]) -> bool,
-) -> Result<(), String> {
+) -> Result<(), VerifyError> {
     let mut row = 0;
     for group in 0..file.num_row_groups() {
-        let group = file.get_row_group(group).map_err(|e| e.to_string())?;
-        let reader = group.get_column_reader(column).map_err(|e| e.to_string())?;
+        let group = file.get_row_group(group)?;
+        let reader = group.get_column_reader(column)?;
         let mut reader = get_typed_column_reader::<ByteArrayType>(reader);
         loop {
             let mut levels = Vec::new();
             let mut values = Vec::new();
             let wanted = BATCH_ROWS.min(index.rows() - row) as usize;
-            reader.read_records(wanted, Some(&mut levels), None, &mut values).map_err(|e| e.to_string())?;
+            reader.read_records(wanted, Some(&mut levels), None, &mut values)?;
             if levels.is_empty() {
                 break;
             }
@@ -178,14 +178,14 @@ fn compare_column(
                 let value = if level > 0 { values.next() } else { None };
                 if !is_right(row, value.map_or(&[], ByteArray::data)) {
                     let labels = index.row_labels().for_row(row)?;
-                    return Err(format!("row {row} is not what the index says: {labels}"));
+                    return Err(VerifyError::OtherLabels { row, labels });
                 }
                 row += 1;
             }
         }
     }
     if row != index.rows() {
-        return Err(format!("{row} rows, expected {}", index.rows()));
+        return Err(VerifyError::RowCount { actual: row, expected: index.rows() });
     }
     Ok(())
 }
