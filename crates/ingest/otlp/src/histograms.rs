@@ -9,6 +9,7 @@ use model::histogram::{
     HistogramSpan, SentHistogram, SentSide,
 };
 
+use crate::error::PointError;
 use crate::wire::{Buckets, ExponentialHistogramDataPoint, HistogramDataPoint};
 
 /// The zero bucket's width, which the protocol leaves open.
@@ -25,12 +26,10 @@ pub(crate) fn stale() -> FloatHistogram {
 ///
 /// # Errors
 /// The reason why it cannot be stored.
-pub(crate) fn exponential(point: &ExponentialHistogramDataPoint) -> Result<FloatHistogram, String> {
+pub(crate) fn exponential(point: &ExponentialHistogramDataPoint) -> Result<FloatHistogram, PointError> {
     if point.scale < EXPONENTIAL_SCHEMA_MIN {
         let scale = point.scale;
-        return Err(format!(
-            "cannot convert exponential to native histogram. Scale must be >= -4, was {scale}"
-        ));
+        return Err(PointError::Scale { scale });
     }
     let merged = u32::try_from(point.scale - EXPONENTIAL_SCHEMA_MAX).unwrap_or(0);
     let sent = SentHistogram {
@@ -43,14 +42,14 @@ pub(crate) fn exponential(point: &ExponentialHistogramDataPoint) -> Result<Float
         negative: exponential_side(point.negative.as_ref(), merged)?,
         ..SentHistogram::default()
     };
-    sent.check().map_err(|error| error.to_string())
+    Ok(sent.check()?)
 }
 
 /// Converts explicit bounds.
 ///
 /// # Errors
 /// The reason why it cannot be stored.
-pub(crate) fn explicit(point: &HistogramDataPoint) -> Result<FloatHistogram, String> {
+pub(crate) fn explicit(point: &HistogramDataPoint) -> Result<FloatHistogram, PointError> {
     let buckets = point.bucket_counts.iter().enumerate().map(|(index, count)| (index as i64, *count));
     let sent = SentHistogram {
         count: point.count,
@@ -60,11 +59,11 @@ pub(crate) fn explicit(point: &HistogramDataPoint) -> Result<FloatHistogram, Str
         custom_bounds: point.explicit_bounds.clone(),
         ..SentHistogram::default()
     };
-    sent.check().map_err(|error| error.to_string())
+    Ok(sent.check()?)
 }
 
 /// Converts one side, with 2 to the power of `merged` buckets in one.
-fn exponential_side(buckets: Option<&Buckets>, merged: u32) -> Result<SentSide, String> {
+fn exponential_side(buckets: Option<&Buckets>, merged: u32) -> Result<SentSide, PointError> {
     let Some(buckets) = buckets else { return Ok(SentSide::default()) };
     let offset = i64::from(buckets.offset);
     // A shift by 63 leaves the sign, as any larger one would.
@@ -73,7 +72,7 @@ fn exponential_side(buckets: Option<&Buckets>, merged: u32) -> Result<SentSide, 
 }
 
 /// Lays buckets out; indexes ascend, and the counts of equal ones are added.
-fn side(buckets: impl Iterator<Item = (i64, u64)>) -> Result<SentSide, String> {
+fn side(buckets: impl Iterator<Item = (i64, u64)>) -> Result<SentSide, PointError> {
     let mut filled: Vec<(i64, u64)> = Vec::new();
     for (index, count) in buckets.filter(|(_, count)| *count > 0) {
         match filled.last_mut().filter(|(last, _)| *last == index) {
@@ -81,9 +80,7 @@ fn side(buckets: impl Iterator<Item = (i64, u64)>) -> Result<SentSide, String> {
             None => filled.push((index, count)),
         }
         if filled.len() > HISTOGRAM_BUCKETS_MAX {
-            return Err(format!(
-                "histogram has more than the {HISTOGRAM_BUCKETS_MAX} buckets that are stored: send fewer buckets"
-            ));
+            return Err(PointError::TooManyBuckets);
         }
     }
     let mut side = SentSide::default();
@@ -92,8 +89,7 @@ fn side(buckets: impl Iterator<Item = (i64, u64)>) -> Result<SentSide, String> {
     for (index, count) in filled {
         let gap = index - end;
         if side.spans.is_empty() || gap > EMPTY_MAX {
-            let offset =
-                i32::try_from(gap).map_err(|_| format!("a bucket has the index {index}, out of range"))?;
+            let offset = i32::try_from(gap).map_err(|_| PointError::BucketIndex { index })?;
             side.spans.push(HistogramSpan { offset, length: 0 });
         } else {
             for _ in 0..gap {
@@ -148,12 +144,12 @@ mod tests {
 
     #[test]
     fn what_cannot_be_stored_says_why() {
-        let reason = exponential(&point(-5, 0, &[1])).unwrap_err();
+        let reason = exponential(&point(-5, 0, &[1])).unwrap_err().to_string();
         assert_eq!(reason, "cannot convert exponential to native histogram. Scale must be >= -4, was -5");
-        let reason = exponential(&point(0, i32::MAX, &[1, 1])).unwrap_err();
+        let reason = exponential(&point(0, i32::MAX, &[1, 1])).unwrap_err().to_string();
         assert_eq!(reason, "a bucket has the index 2147483648, out of range");
         let miscounted = ExponentialHistogramDataPoint { count: 1, ..point(0, 0, &[1]) };
-        assert!(exponential(&miscounted).unwrap_err().contains("observation"));
+        assert!(exponential(&miscounted).unwrap_err().to_string().contains("observation"));
     }
 
     #[test]
@@ -174,6 +170,8 @@ mod tests {
     fn too_many_buckets_are_not_laid_out() {
         let buckets = |count: usize| (0..count as i64).map(|index| (index, 1));
         assert_eq!(side(buckets(HISTOGRAM_BUCKETS_MAX)).unwrap().deltas.len(), HISTOGRAM_BUCKETS_MAX);
-        assert!(side(buckets(HISTOGRAM_BUCKETS_MAX + 1)).unwrap_err().contains("send fewer buckets"));
+        assert!(
+            side(buckets(HISTOGRAM_BUCKETS_MAX + 1)).unwrap_err().to_string().contains("send fewer buckets")
+        );
     }
 }

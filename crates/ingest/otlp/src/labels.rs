@@ -13,6 +13,7 @@ use model::LabelSet;
 use model::labels::METRIC_NAME;
 
 use crate::attributes::{find, text};
+use crate::error::NameError;
 use crate::wire::{KeyValue, ScopeMetrics};
 
 const SERVICE_NAME: &str = "service.name";
@@ -46,7 +47,7 @@ impl ScopeLabels {
     ///
     /// # Errors
     /// The reason why a promoted attribute cannot become a label.
-    pub(crate) fn from_resource(attributes: &[KeyValue], rules: &OtlpConfig) -> Result<Self, String> {
+    pub(crate) fn from_resource(attributes: &[KeyValue], rules: &OtlpConfig) -> Result<Self, NameError> {
         let mut origin = Self::default();
         for attribute in attributes.iter().filter(|attribute| rules.promoted.holds(&attribute.key)) {
             let value = text(attribute.value.as_ref()).into_owned();
@@ -69,7 +70,7 @@ impl ScopeLabels {
     ///
     /// # Errors
     /// The reason why one of its attributes cannot become a label.
-    pub(crate) fn set_scope(&mut self, metrics: &ScopeMetrics, rules: &OtlpConfig) -> Result<(), String> {
+    pub(crate) fn set_scope(&mut self, metrics: &ScopeMetrics, rules: &OtlpConfig) -> Result<(), NameError> {
         self.scope.clear();
         let scope = metrics.scope.as_ref().filter(|scope| rules.promotes_scope && !scope.name.is_empty());
         let Some(scope) = scope else { return Ok(()) };
@@ -94,7 +95,7 @@ impl ScopeLabels {
         &self,
         attributes: &[KeyValue],
         rules: &OtlpConfig,
-    ) -> Result<PointLabels<'_>, String> {
+    ) -> Result<PointLabels<'_>, NameError> {
         Ok(PointLabels { own: own_labels(attributes.iter(), rules)?, shared: Some(self) })
     }
 
@@ -107,7 +108,7 @@ impl ScopeLabels {
         &self,
         attributes: &[KeyValue],
         rules: &OtlpConfig,
-    ) -> Result<Option<PointLabels<'_>>, String> {
+    ) -> Result<Option<PointLabels<'_>>, NameError> {
         let is_other = |attribute: &&KeyValue| !IDENTIFYING.contains(&attribute.key.as_str());
         if self.identity.is_empty() || !attributes.iter().any(|attribute| is_other(&attribute)) {
             return Ok(None);
@@ -153,7 +154,7 @@ impl PointLabels<'_> {
 fn own_labels<'a>(
     attributes: impl Iterator<Item = &'a KeyValue>,
     rules: &OtlpConfig,
-) -> Result<LabelPairs, String> {
+) -> Result<LabelPairs, NameError> {
     let mut sorted: Vec<&KeyValue> = attributes.collect();
     sorted.sort_by_key(|attribute| &attribute.key);
     let mut pairs = LabelPairs::new();
@@ -176,14 +177,14 @@ fn own_labels<'a>(
 /// Returns the name of the label that an attribute becomes.
 ///
 /// # Errors
-/// Prometheus's message when there is no valid name.
-fn label_name<'a>(name: &'a str, rules: &OtlpConfig) -> Result<Cow<'a, str>, String> {
+/// Fails when there is no valid name.
+fn label_name<'a>(name: &'a str, rules: &OtlpConfig) -> Result<Cow<'a, str>, NameError> {
     let is_blank = |name: &str| name.chars().all(|char| char == '_');
     if name.is_empty() {
-        return Err("label name is empty".to_owned());
+        return Err(NameError::EmptyLabel);
     }
     if !rules.strategy.escapes() {
-        let reason = || format!("label name {name:?} contains only underscores");
+        let reason = || NameError::OnlyUnderscores { name: name.to_owned() };
         return if is_blank(name) { Err(reason()) } else { Ok(Cow::Borrowed(name)) };
     }
     let mut escaped = escape(name, rules.preserves_underscores);
@@ -193,7 +194,7 @@ fn label_name<'a>(name: &'a str, rules: &OtlpConfig) -> Result<Cow<'a, str>, Str
         escaped = Cow::Owned(format!("key{escaped}"));
     }
     if is_blank(&escaped) {
-        return Err(format!("normalization for label name {name:?} resulted in invalid name {escaped:?}"));
+        return Err(NameError::InvalidLabel { name: name.to_owned(), normalized: escaped.into_owned() });
     }
     Ok(escaped)
 }
@@ -251,7 +252,7 @@ mod tests {
             ("__", &as_is, "label name \"__\" contains only underscores"),
             ("..", &classic, "normalization for label name \"..\" resulted in invalid name \"__\""),
         ] {
-            assert_eq!(label_name(name, rules), Err(reason.to_owned()));
+            assert_eq!(label_name(name, rules).unwrap_err().to_string(), reason);
         }
     }
 

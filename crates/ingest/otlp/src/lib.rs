@@ -10,6 +10,7 @@
 //! Source: the OTLP specification 1.x; Prometheus `storage/remote/otlptranslator` and its library `otlptranslator`.
 
 mod attributes;
+mod error;
 mod histograms;
 mod json;
 mod labels;
@@ -40,7 +41,7 @@ pub fn from_protobuf(
     bytes: &[u8],
     memory: &RequestMemory,
 ) -> Result<wire::ExportMetricsServiceRequest, StorageError> {
-    memory.reserve(weight::check_protobuf(bytes).map_err(invalid)? + bytes.len())?;
+    memory.reserve(weight::check_protobuf(bytes)? + bytes.len())?;
     prost::Message::decode(bytes)
         .map_err(|error| invalid(format!("not a protobuf of ExportMetricsServiceRequest: {error}")))
 }
@@ -53,7 +54,7 @@ pub fn from_json(
     bytes: &[u8],
     memory: &RequestMemory,
 ) -> Result<wire::ExportMetricsServiceRequest, StorageError> {
-    memory.reserve(weight::check_json(bytes).map_err(invalid)? + bytes.len())?;
+    memory.reserve(weight::check_json(bytes)? + bytes.len())?;
     serde_json::from_slice(bytes)
         .map_err(|error| invalid(format!("not a JSON of ExportMetricsServiceRequest: {error}")))
 }

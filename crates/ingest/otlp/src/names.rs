@@ -4,6 +4,8 @@
 
 use config::otlp::NameTranslation;
 
+use crate::error::NameError;
+
 /// Metric type as far as it affects the name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NameKind {
@@ -102,13 +104,13 @@ fn escape_unit(unit: &str) -> String {
 /// Returns the name of a metric's family.
 ///
 /// # Errors
-/// Prometheus's message when there is no valid name.
+/// Fails when there is no valid name.
 pub(crate) fn metric_name(
     name: &str,
     unit: &str,
     kind: NameKind,
     strategy: NameTranslation,
-) -> Result<String, String> {
+) -> Result<String, NameError> {
     let named = match (strategy.escapes(), strategy.adds_suffixes()) {
         (true, true) => escaped_with_suffixes(name, unit, kind),
         (true, false) => escaped(name),
@@ -116,10 +118,10 @@ pub(crate) fn metric_name(
         (false, false) => name.to_owned(),
     };
     if named.is_empty() {
-        return Err(format!("normalization for metric {name:?} resulted in empty name"));
+        return Err(NameError::EmptyMetric { name: name.to_owned() });
     }
     if strategy.escapes() && named != name && named.chars().all(|char| char == '_') {
-        return Err(format!("normalization for metric {name:?} resulted in invalid name {named:?}"));
+        return Err(NameError::InvalidMetric { name: name.to_owned(), normalized: named });
     }
     Ok(named)
 }
@@ -244,7 +246,7 @@ mod tests {
             ("#$", "normalization for metric \"#$\" resulted in empty name"),
             ("_#_", "normalization for metric \"_#_\" resulted in invalid name \"___\""),
         ] {
-            assert_eq!(metric_name(name, "", NameKind::Gauge, ESCAPED), Err(reason.to_owned()));
+            assert_eq!(metric_name(name, "", NameKind::Gauge, ESCAPED).unwrap_err().to_string(), reason);
         }
     }
 

@@ -7,6 +7,7 @@ use model::histogram::EXPONENTIAL_SCHEMA_MAX;
 use model::{Exemplar, LabelSet, TimestampMs};
 use storage::SeriesWrite;
 
+use crate::error::PointError;
 use crate::histograms;
 use crate::labels::PointLabels;
 use crate::translate::SeriesCollector;
@@ -37,17 +38,13 @@ pub(crate) enum PointTemporality {
 
 impl PointTemporality {
     /// Refuses a delta that would spoil the total of its series.
-    fn check(self, family: &str, value: f64) -> Result<(), String> {
+    fn check(self, family: &str, value: f64) -> Result<(), PointError> {
         let is_valid = match self {
             Self::Cumulative => true,
             Self::Delta => value.is_finite(),
             Self::MonotonicDelta => value.is_finite() && value >= 0.0,
         };
-        if is_valid {
-            Ok(())
-        } else {
-            Err(format!("metric {family:?} has the delta {value}, which cannot be added up"))
-        }
+        if is_valid { Ok(()) } else { Err(PointError::InvalidDelta { family: family.to_owned(), value }) }
     }
 }
 
@@ -67,7 +64,12 @@ impl PointTimes {
     }
 
     /// Checks the value of a point, and gives a delta a start if it has none before its end.
-    fn checked(mut self, temporality: PointTemporality, family: &str, value: f64) -> Result<Self, String> {
+    fn checked(
+        mut self,
+        temporality: PointTemporality,
+        family: &str,
+        value: f64,
+    ) -> Result<Self, PointError> {
         if !self.is_end {
             temporality.check(family, value)?;
         }
@@ -92,7 +94,7 @@ pub(crate) trait DataPoint {
         family: &str,
         labels: &PointLabels<'_>,
         out: &mut SeriesCollector<'_>,
-    ) -> Result<(), String>;
+    ) -> Result<(), PointError>;
 
     /// Returns its time in ms.
     fn time_ms(&self) -> TimestampMs {
@@ -128,13 +130,13 @@ impl DataPoint for NumberDataPoint {
         family: &str,
         labels: &PointLabels<'_>,
         out: &mut SeriesCollector<'_>,
-    ) -> Result<(), String> {
+    ) -> Result<(), PointError> {
         let value = match self.value {
             Some(number_data_point::Value::AsDouble(value)) => value,
             Some(number_data_point::Value::AsInt(value)) => value as f64,
             None if self.when().is_end => model::stale_nan(),
             None => {
-                return Err(format!("a point of metric {family:?} has no value, or one that is no number"));
+                return Err(PointError::MissingValue { family: family.to_owned() });
             }
         };
         let when = self.when().checked(out.temporality, family, value)?;
@@ -153,7 +155,7 @@ impl DataPoint for HistogramDataPoint {
         family: &str,
         labels: &PointLabels<'_>,
         out: &mut SeriesCollector<'_>,
-    ) -> Result<(), String> {
+    ) -> Result<(), PointError> {
         let when = self.when().checked(out.temporality, family, self.sum.unwrap_or_default())?;
         if out.rules.converts_histograms {
             let histogram = if when.is_end { histograms::stale() } else { histograms::explicit(self)? };
@@ -202,7 +204,7 @@ impl DataPoint for ExponentialHistogramDataPoint {
         family: &str,
         labels: &PointLabels<'_>,
         out: &mut SeriesCollector<'_>,
-    ) -> Result<(), String> {
+    ) -> Result<(), PointError> {
         let when = self.when().checked(out.temporality, family, self.sum.unwrap_or_default())?;
         let mut histogram = if when.is_end { histograms::stale() } else { histograms::exponential(self)? };
         if out.temporality != PointTemporality::Cumulative && !when.is_end && histogram.buckets_len() == 0 {
@@ -223,7 +225,7 @@ impl DataPoint for SummaryDataPoint {
         family: &str,
         labels: &PointLabels<'_>,
         out: &mut SeriesCollector<'_>,
-    ) -> Result<(), String> {
+    ) -> Result<(), PointError> {
         let when = self.when();
         add_float(out.series(labels, &format!("{family}_sum"), None), when, self.sum);
         add_float(out.series(labels, &format!("{family}_count"), None), when, self.count as f64);

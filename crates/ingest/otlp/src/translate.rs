@@ -10,6 +10,7 @@ use config::OtlpConfig;
 use model::{FloatHistogram, LabelSet, MetricMetadata, MetricType, TimestampMs};
 use storage::{GrowingReservation, RequestMemory, RequestMemoryError, SeriesWrite, WriteRequest};
 
+use crate::error::PointError;
 use crate::labels::{PointLabels, ScopeLabels};
 use crate::names::{NameKind, metric_name, unit_name};
 use crate::points::{DataPoint, PointTemporality};
@@ -129,19 +130,14 @@ impl<'a> SeriesCollector<'a> {
     /// Returns whether there is room for another label set.
     ///
     /// # Errors
-    /// A message when there is no room.
-    pub(crate) fn room(&mut self) -> Result<(), String> {
-        self.reserve().map_err(|error| error.to_string())?;
+    /// Fails when there is no room.
+    pub(crate) fn room(&mut self) -> Result<(), PointError> {
+        self.reserve()?;
         if self.label_bytes > LABEL_BYTES_MAX {
-            return Err(format!(
-                "the labels of all series take more than {LABEL_BYTES_MAX} bytes: send smaller batches"
-            ));
+            return Err(PointError::SeriesLabelsTooLarge { bytes_max: LABEL_BYTES_MAX });
         }
         if self.built_bytes > self.built_bytes_max {
-            return Err(format!(
-                "the labels of all points and buckets take more than {} bytes: send smaller batches",
-                self.built_bytes_max
-            ));
+            return Err(PointError::PointLabelsTooLarge { bytes_max: self.built_bytes_max });
         }
         Ok(())
     }
@@ -206,9 +202,9 @@ impl<'a> SeriesCollector<'a> {
         series
     }
 
-    fn reject(&mut self, points: usize, reason: String) {
+    fn reject(&mut self, points: usize, reason: PointError) {
         self.translation.rejected += points as u64;
-        self.translation.reason.get_or_insert(reason);
+        self.translation.reason.get_or_insert_with(|| reason.to_string());
     }
 
     fn resource(&mut self, metrics: &ResourceMetrics) {
@@ -216,12 +212,12 @@ impl<'a> SeriesCollector<'a> {
         let all = || metrics.scope_metrics.iter().flat_map(|scope| &scope.metrics);
         let mut origin = match ScopeLabels::from_resource(attributes, self.rules) {
             Ok(origin) => origin,
-            Err(reason) => return self.reject(all().map(points).sum(), reason),
+            Err(reason) => return self.reject(all().map(points).sum(), reason.into()),
         };
         self.times = None;
         for scope in &metrics.scope_metrics {
             if let Err(reason) = origin.set_scope(scope, self.rules) {
-                self.reject(scope.metrics.iter().map(points).sum(), reason);
+                self.reject(scope.metrics.iter().map(points).sum(), reason.into());
                 continue;
             }
             for metric in &scope.metrics {
@@ -237,9 +233,8 @@ impl<'a> SeriesCollector<'a> {
     }
 
     /// Adds the points of a metric. The error is a reason to leave all of them out.
-    fn metric(&mut self, metric: &Metric, origin: &ScopeLabels) -> Result<(), String> {
-        let unreadable =
-            || format!("unsupported metric type, or malformed points, in metric {:?}", metric.name);
+    fn metric(&mut self, metric: &Metric, origin: &ScopeLabels) -> Result<(), PointError> {
+        let unreadable = || PointError::UnsupportedType { name: metric.name.clone() };
         let data = metric.data.as_ref().ok_or_else(unreadable)?;
         self.temporality = match (temporality(data), data) {
             (AggregationTemporality::Cumulative, _) => PointTemporality::Cumulative,
@@ -248,7 +243,7 @@ impl<'a> SeriesCollector<'a> {
             }
             (AggregationTemporality::Delta, _) => PointTemporality::Delta,
             (AggregationTemporality::Unspecified, _) => {
-                return Err(format!("invalid temporality and type combination for metric {:?}", metric.name));
+                return Err(PointError::Temporality { name: metric.name.clone() });
             }
         };
         let (kind, metric_type) = match data {
@@ -277,7 +272,9 @@ impl<'a> SeriesCollector<'a> {
 
     fn points<P: DataPoint>(&mut self, points: &[P], family: &str, origin: &ScopeLabels) {
         for point in points {
-            let labels = self.room().and_then(|()| origin.labels(point.attributes(), self.rules));
+            let labels = self
+                .room()
+                .and_then(|()| origin.labels(point.attributes(), self.rules).map_err(PointError::Name));
             if let Err(reason) = labels.and_then(|labels| point.add(family, &labels, self)) {
                 self.reject(1, reason);
                 continue;
@@ -289,14 +286,12 @@ impl<'a> SeriesCollector<'a> {
     }
 
     /// Adds the series with the other attributes of a resource, for as long as its points last.
-    fn target_info(&mut self, attributes: &[KeyValue], origin: &ScopeLabels) -> Result<(), String> {
+    fn target_info(&mut self, attributes: &[KeyValue], origin: &ScopeLabels) -> Result<(), PointError> {
         let Some((first, last)) = self.times else { return Ok(()) };
         let Some(labels) = origin.target_info(attributes, self.rules)? else { return Ok(()) };
         self.room()?;
         if self.target_info_samples >= TARGET_INFO_SAMPLES_MAX {
-            return Err(format!(
-                "the resources make more than {TARGET_INFO_SAMPLES_MAX} samples of target_info: send smaller batches"
-            ));
+            return Err(PointError::TooMuchTargetInfo { samples_max: TARGET_INFO_SAMPLES_MAX });
         }
         let first = first.max(last - TARGET_INFO_STEP_MS * TARGET_INFO_MAX);
         let times = (first.0..last.0).step_by(TARGET_INFO_STEP_MS as usize).map(TimestampMs).chain([last]);

@@ -5,6 +5,7 @@ use std::mem::size_of;
 
 use model::protobuf::FieldShape;
 
+use crate::error::WeightError;
 use crate::wire;
 
 /// Maximum decoded size of one request: eight times the largest body.
@@ -68,20 +69,19 @@ static ATTRIBUTES: FieldShape = FieldShape::Message { bytes: 0, fields: &[(1, &A
 /// Returns the decoded size of a protobuf request, without the texts that are copied from it.
 ///
 /// # Errors
-/// A message for the sender when the request is too large, or when it cannot be weighed to its end: the decoder skips
+/// Fails when the request is too large, or when it cannot be weighed to its end: the decoder skips
 /// groups, which OTLP does not use, and would decode whatever follows them.
-pub(crate) fn check_protobuf(bytes: &[u8]) -> Result<usize, String> {
-    let total = REQUEST
-        .weigh(bytes, DECODED_BYTES_MAX)
-        .map_err(|error| format!("not a protobuf of ExportMetricsServiceRequest: {error}"))?;
+pub(crate) fn check_protobuf(bytes: &[u8]) -> Result<usize, WeightError> {
+    let total =
+        REQUEST.weigh(bytes, DECODED_BYTES_MAX).map_err(|source| WeightError::Malformed { source })?;
     check(total)
 }
 
 /// Returns the decoded size of a JSON request, without the texts that are copied from it.
 ///
 /// # Errors
-/// A message for the sender when the request is too large.
-pub(crate) fn check_json(text: &[u8]) -> Result<usize, String> {
+/// Fails when the request is too large.
+pub(crate) fn check_json(text: &[u8]) -> Result<usize, WeightError> {
     let objects_bytes = json_messages(text) * OBJECT_BYTES + json_further_fields(text) * FIELD_BYTES;
     check(objects_bytes + json_list_values(text) * LIST_VALUE_BYTES)
 }
@@ -157,13 +157,11 @@ fn skip_string(bytes: &mut std::slice::Iter<'_, u8>) {
     }
 }
 
-fn check(bytes: usize) -> Result<usize, String> {
+fn check(bytes: usize) -> Result<usize, WeightError> {
     if bytes <= DECODED_BYTES_MAX {
         return Ok(bytes);
     }
-    Err(format!(
-        "the request takes more than the {DECODED_BYTES_MAX} bytes allowed once it is decoded: send smaller batches"
-    ))
+    Err(WeightError::TooLarge { bytes_max: DECODED_BYTES_MAX })
 }
 
 #[cfg(test)]

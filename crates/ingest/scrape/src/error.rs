@@ -1,6 +1,10 @@
 //! Errors of parsing expositions.
 
+mod causes;
+
 use std::fmt;
+
+pub(crate) use causes::{FamilyError, NumberError, ValueError};
 
 /// A parse error with its position. The message is Prometheus's where it has one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

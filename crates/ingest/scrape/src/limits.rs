@@ -1,6 +1,8 @@
 //! Size limits of one series. A byte of a body may become dozens of bytes once it is read, and looking for
 //! labels that are given twice takes time with the square of their number.
 
+use crate::error::ValueError;
+
 /// Maximum number of labels of a series, and of an exemplar.
 pub const LABELS_MAX: usize = 1024;
 /// The longest line of a text with a sample, and the largest metric of a protobuf.
@@ -10,13 +12,11 @@ pub const METRIC_BYTES_MAX: usize = 4 << 20;
 const EXPANDED_BYTES_MAX: usize = 128 << 20;
 
 /// Checks the size of a metric that expands to `parts` series, each with `key_bytes` of name and labels.
-pub(crate) fn check_expansion(key_bytes: usize, parts: usize) -> Result<(), String> {
+pub(crate) fn check_expansion(key_bytes: usize, parts: usize) -> Result<(), ValueError> {
     if key_bytes.saturating_mul(parts) <= EXPANDED_BYTES_MAX {
         return Ok(());
     }
-    Err(format!(
-        "the {parts} series of a metric take more than the {EXPANDED_BYTES_MAX} bytes allowed: shorten its name and labels, or use fewer buckets"
-    ))
+    Err(ValueError::ExpansionTooLarge { parts, bytes_max: EXPANDED_BYTES_MAX })
 }
 
 /// Returns the message for a series that has too many labels.

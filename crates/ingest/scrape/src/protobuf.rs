@@ -100,7 +100,8 @@ impl<'a> ProtobufReader<'a> {
                 if labels_of(self.metric.labels).nth(LABELS_MAX).is_some() {
                     return Err(self.error(too_many_labels()));
                 }
-                check_expansion(self.key_shared, self.parts.len()).map_err(|message| self.error(message))?;
+                check_expansion(self.key_shared, self.parts.len())
+                    .map_err(|error| self.error(error.to_string()))?;
                 return self.sample().map(Some);
             }
             if !self.read_family()? {
@@ -118,7 +119,7 @@ impl<'a> ProtobufReader<'a> {
         let Some(message) = message else { return Ok(false) };
         self.family = ProtobufFamily::read(message).map_err(|error| self.malformed(error))?;
         if self.family.has_metrics() {
-            self.family.check().map_err(|message| self.error(message))?;
+            self.family.check().map_err(|error| self.error(error.to_string()))?;
             self.pending_metadata.extend([MetadataStep::Type, MetadataStep::Unit, MetadataStep::Help]);
             self.pending_metadata.retain(|meta| *meta != MetadataStep::Unit || !self.family.unit.is_empty());
         }
@@ -154,7 +155,7 @@ impl<'a> ProtobufReader<'a> {
         // No label begins with this byte, so keys are unique.
         self.key.push(part.name as u8);
         self.key.extend_from_slice(&part.bound.to_bits().to_le_bytes());
-        let value = part.value().map_err(|message| self.error(message))?;
+        let value = part.value().map_err(|error| self.error(error.to_string()))?;
         let time_ms = (self.metric.time_ms != TimestampMs::ZERO).then_some(self.metric.time_ms);
         Ok(ExpositionEntry::Sample(ExposedSample { value, time_ms, start_ms: self.metric.start_ms }))
     }

@@ -3,6 +3,7 @@
 use model::MetricType;
 use model::protobuf::{FieldError, FieldValue, MessageFields};
 
+use crate::error::FamilyError;
 use crate::quote::quote;
 
 /// The enum `MetricType`.
@@ -77,16 +78,16 @@ impl<'a> ProtobufFamily<'a> {
     }
 
     /// Checks texts, type and unit, with Prometheus's error messages.
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), FamilyError> {
         let name = quote(self.name);
         if self.name.is_empty() || std::str::from_utf8(self.name).is_err() {
-            return Err(format!("invalid metric name: {name}"));
+            return Err(FamilyError::Name { name });
         }
         if std::str::from_utf8(self.help).is_err() {
-            return Err(format!("invalid help for metric {name}: {}", quote(self.help)));
+            return Err(FamilyError::Help { name, help: quote(self.help) });
         }
         if let ProtobufType::Other(kind) = self.kind {
-            return Err(format!("unknown metric type for metric {name}: {kind}"));
+            return Err(FamilyError::Type { name, kind });
         }
         let (stem, what) = match self.name.strip_suffix(b"_total") {
             Some(stem) if self.kind == ProtobufType::Counter => (stem, "counter"),
@@ -94,7 +95,7 @@ impl<'a> ProtobufFamily<'a> {
         };
         let is_suffix = || stem.strip_suffix(self.unit).is_some_and(|rest| rest.ends_with(b"_"));
         if !self.unit.is_empty() && (std::str::from_utf8(self.unit).is_err() || !is_suffix()) {
-            return Err(format!("unit {} not a suffix of {what} {name}", quote(self.unit)));
+            return Err(FamilyError::Unit { unit: quote(self.unit), what, name });
         }
         Ok(())
     }

@@ -10,6 +10,7 @@ use model::varint::unzigzag;
 
 use super::exemplar::timestamp_ms;
 use super::family::ProtobufType;
+use crate::error::ValueError;
 use crate::parser::HistogramForm;
 use crate::part::PartName;
 
@@ -230,17 +231,17 @@ impl ProtobufPart<'_> {
     }
 
     /// Returns the value, or the error of an invalid native histogram.
-    pub(super) fn value(&self) -> Result<SampleValue, String> {
+    pub(super) fn value(&self) -> Result<SampleValue, ValueError> {
         let Some((message, kind)) = self.native else {
             let float =
                 if self.float.is_nan() { f64::from_bits(model::sample::NORMAL_NAN_BITS) } else { self.float };
             return Ok(SampleValue::Float(float));
         };
-        let mut sent = read_native(message).map_err(|error| error.to_string())?;
+        let mut sent = read_native(message)?;
         if kind == ProtobufType::GaugeHistogram {
             sent.reset_hint = CounterResetHint::Gauge;
         }
-        let mut histogram = sent.check().map_err(|error| error.to_string())?;
+        let mut histogram = sent.check()?;
         histogram.compact();
         Ok(SampleValue::Histogram(Arc::new(histogram)))
     }

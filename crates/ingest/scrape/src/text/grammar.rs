@@ -272,15 +272,15 @@ impl<'a> TextReader<'a> {
         if token != TextToken::Value {
             return Err(self.cursor.unexpected(&format!("expected value after {after}"), token));
         }
-        float::parse(self.number()).map_err(|message| self.cursor.while_parsing(message))
+        float::parse(self.number()).map_err(|error| self.cursor.while_parsing(error))
     }
 
     /// Reads the last token as a timestamp: milliseconds in the classic format, seconds in OpenMetrics.
     fn timestamp(&mut self, what: &str) -> Result<TimestampMs, ParseError> {
         if self.dialect == TextDialect::Classic {
-            return float::parse_millis(self.number()).map_err(|message| self.cursor.while_parsing(message));
+            return float::parse_millis(self.number()).map_err(|error| self.cursor.while_parsing(error));
         }
-        let seconds = float::parse(self.number()).map_err(|message| self.cursor.while_parsing(message))?;
+        let seconds = float::parse(self.number()).map_err(|error| self.cursor.while_parsing(error))?;
         if !seconds.is_finite() {
             let printed = model::float::format_plain(seconds);
             return Err(self.cursor.error(format!("invalid {what} {printed}")));

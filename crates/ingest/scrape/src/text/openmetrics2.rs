@@ -18,7 +18,7 @@ use model::{FloatHistogram, LabelSetBuilder, MetricType, TimestampMs};
 use super::lexer::{LexerCursor, LexerState, QuotedText, TextToken, first_repeated};
 use super::{ByteSpan, unescape};
 use crate::entry::{ExposedSample, ExpositionEntry, SampleExemplar};
-use crate::error::ParseError;
+use crate::error::{ParseError, ValueError};
 use crate::float;
 use crate::limits::{LABELS_MAX, METRIC_BYTES_MAX, check_expansion, too_long, too_many_labels};
 use crate::parser::HistogramForm;
@@ -329,12 +329,13 @@ impl<'a> OpenMetrics2Reader<'a> {
             let composite = CompositeValue::read(&mut self.cursor, self.family.metric_type)?;
             self.read_rest()?;
             let parts = composite.into_parts(self.family.metric_type, self.histograms);
-            self.parts = parts.map_err(|message| self.cursor.error(message))?;
+            self.parts = parts.map_err(|error| self.cursor.error(error.to_string()))?;
             let key_bytes = self.series.end - self.series.start;
-            check_expansion(key_bytes, self.parts.len()).map_err(|message| self.cursor.error(message))?;
+            check_expansion(key_bytes, self.parts.len())
+                .map_err(|error| self.cursor.error(error.to_string()))?;
         } else {
             let value = self.number()?;
-            self.check_value(value).map_err(|message| self.cursor.while_parsing(message))?;
+            self.check_value(value).map_err(|error| self.cursor.while_parsing(error))?;
             self.read_rest()?;
             self.parts.push(LinePart::float(PartName::Plain, 0.0, value));
         }
@@ -383,7 +384,7 @@ impl<'a> OpenMetrics2Reader<'a> {
         let start = self.cursor.at;
         self.cursor.take_while(|byte| !matches!(byte, b' ' | b'\n'));
         let text = self.cursor.slice(start, self.cursor.at);
-        float::parse(text).map_err(|message| self.cursor.while_parsing(message))
+        float::parse(text).map_err(|error| self.cursor.while_parsing(error))
     }
 
     /// Reads seconds as milliseconds.
@@ -397,21 +398,19 @@ impl<'a> OpenMetrics2Reader<'a> {
     }
 
     /// Checks a value without fields against its family's type.
-    fn check_value(&self, value: f64) -> Result<(), String> {
+    fn check_value(&self, value: f64) -> Result<(), ValueError> {
         let metric_type = self.family.metric_type;
         let error = match metric_type {
             MetricType::Histogram | MetricType::GaugeHistogram | MetricType::Summary => {
-                return Err(format!("composite value required for metric type {:?}", metric_type.as_str()));
+                return Err(ValueError::NotComposite { metric_type: metric_type.as_str() });
             }
-            MetricType::Counter if value.is_nan() => "the value of a counter is NaN",
-            MetricType::Info if value != 1.0 => "the value of an info metric is not 1",
-            MetricType::StateSet if value != 0.0 && value != 1.0 => "the value of a state is neither 0 nor 1",
-            MetricType::StateSet if !self.has_state_label() => {
-                "a state has no label with the name of its family"
-            }
+            MetricType::Counter if value.is_nan() => ValueError::NanCounter,
+            MetricType::Info if value != 1.0 => ValueError::InvalidInfo,
+            MetricType::StateSet if value != 0.0 && value != 1.0 => ValueError::InvalidState,
+            MetricType::StateSet if !self.has_state_label() => ValueError::MissingStateLabel,
             _ => return Ok(()),
         };
-        Err(error.to_owned())
+        Err(error)
     }
 
     fn has_state_label(&self) -> bool {

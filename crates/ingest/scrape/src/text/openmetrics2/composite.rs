@@ -6,7 +6,7 @@ use model::histogram::{
 use model::{FloatHistogram, MetricType};
 
 use super::LinePart;
-use crate::error::ParseError;
+use crate::error::{ParseError, ValueError};
 use crate::float;
 use crate::parser::HistogramForm;
 use crate::part::PartName;
@@ -58,7 +58,7 @@ impl CompositeValue {
             }
             let value = cursor.slice(start, cursor.at);
             let is_first = composite.set(metric_type, name, value);
-            if !is_first.map_err(|message| cursor.while_parsing(message))? {
+            if !is_first.map_err(|error| cursor.while_parsing(error))? {
                 return Err(cursor.while_parsing(format!("field {} appears twice", quote(name))));
             }
             match cursor.peek() {
@@ -73,7 +73,7 @@ impl CompositeValue {
     }
 
     /// Sets a field; false when it was given before.
-    fn set(&mut self, metric_type: MetricType, name: &[u8], value: &[u8]) -> Result<bool, String> {
+    fn set(&mut self, metric_type: MetricType, name: &[u8], value: &[u8]) -> Result<bool, ValueError> {
         use MetricType::{GaugeHistogram, Histogram, Summary};
         let is_first = match (metric_type, name) {
             (Histogram | Summary, b"count") | (GaugeHistogram, b"gcount") => {
@@ -104,7 +104,10 @@ impl CompositeValue {
                 self.negative.counts.replace(counts(value)?).is_none()
             }
             _ => {
-                return Err(format!("no field {} in a value of type {}", quote(name), metric_type.as_str()));
+                return Err(ValueError::UnknownField {
+                    name: quote(name),
+                    metric_type: metric_type.as_str(),
+                });
             }
         };
         Ok(is_first)
@@ -115,18 +118,18 @@ impl CompositeValue {
         mut self,
         metric_type: MetricType,
         histograms: HistogramForm,
-    ) -> Result<Vec<LinePart>, String> {
-        let count = self.count.ok_or("missing field: count")?;
-        let sum = self.sum.ok_or("missing field: sum")?;
+    ) -> Result<Vec<LinePart>, ValueError> {
+        let count = self.count.ok_or(ValueError::MissingField("count"))?;
+        let sum = self.sum.ok_or(ValueError::MissingField("sum"))?;
         if metric_type == MetricType::Summary {
-            let quantiles = self.quantiles.ok_or("missing field: quantile")?;
+            let quantiles = self.quantiles.ok_or(ValueError::MissingField("quantile"))?;
             return Ok(series([PartName::Count, PartName::Sum, PartName::Quantile], count, sum, quantiles));
         }
         let is_gauge = metric_type == MetricType::GaugeHistogram;
         let buckets = self.buckets.take();
         let mut parts = Vec::new();
         if self.schema.is_none() && buckets.is_none() {
-            return Err("missing field: bucket".to_owned());
+            return Err(ValueError::MissingField("bucket"));
         }
         if self.schema.is_some() && histograms != HistogramForm::Classic {
             parts.push(LinePart::native(self.into_native(count, sum, is_gauge)?));
@@ -143,9 +146,9 @@ impl CompositeValue {
         Ok(parts)
     }
 
-    fn into_native(self, count: f64, sum: f64, is_gauge: bool) -> Result<FloatHistogram, String> {
-        let zero_threshold = self.zero_threshold.ok_or("missing field: zero_threshold")?;
-        let zero_count = self.zero_count.ok_or("missing field: zero_count")?;
+    fn into_native(self, count: f64, sum: f64, is_gauge: bool) -> Result<FloatHistogram, ValueError> {
+        let zero_threshold = self.zero_threshold.ok_or(ValueError::MissingField("zero_threshold"))?;
+        let zero_count = self.zero_count.ok_or(ValueError::MissingField("zero_count"))?;
         let sides = [self.positive, self.negative]
             .map(|side| (side.spans.unwrap_or_default(), side.counts.unwrap_or_default()));
         // One count that is fractional or too large for an integer makes all of them floats.
@@ -172,7 +175,7 @@ impl CompositeValue {
             negative,
             custom_bounds: Vec::new(),
         };
-        let mut histogram = sent.check().map_err(|error| error.to_string())?;
+        let mut histogram = sent.check()?;
         histogram.compact();
         Ok(histogram)
     }
@@ -186,72 +189,72 @@ fn series(names: [PartName; 3], count: f64, sum: f64, bounded: Vec<(f64, f64)>) 
     parts
 }
 
-fn not_negative(text: &[u8]) -> Result<f64, String> {
+fn not_negative(text: &[u8]) -> Result<f64, ValueError> {
     let number = float::parse(text)?;
-    if number < 0.0 { Err(format!("{} is negative", quote(text))) } else { Ok(number) }
+    if number < 0.0 { Err(ValueError::Negative { text: quote(text) }) } else { Ok(number) }
 }
 
-fn schema(text: &[u8]) -> Result<i32, String> {
+fn schema(text: &[u8]) -> Result<i32, ValueError> {
     let number = std::str::from_utf8(text).ok().and_then(|text| text.parse().ok());
     let is_known = |schema: &i32| (EXPONENTIAL_SCHEMA_MIN..=EXPONENTIAL_SCHEMA_MAX).contains(schema);
-    number.filter(is_known).ok_or_else(|| format!("schema {} is not between -4 and 8", quote(text)))
+    number.filter(is_known).ok_or_else(|| ValueError::Schema { text: quote(text) })
 }
 
 /// Returns the items of a list in brackets.
-fn items(text: &[u8]) -> Result<impl Iterator<Item = &[u8]>, String> {
+fn items(text: &[u8]) -> Result<impl Iterator<Item = &[u8]>, ValueError> {
     let inner = text.strip_prefix(b"[").and_then(|text| text.strip_suffix(b"]"));
-    let inner = inner.ok_or_else(|| format!("{} is not a list in brackets", quote(text)))?;
+    let inner = inner.ok_or_else(|| ValueError::NotList { text: quote(text) })?;
     Ok(inner.split(|byte| *byte == b',').filter(|item| !item.is_empty()))
 }
 
 /// Splits an item at its colon.
-fn pair(item: &[u8]) -> Result<(&[u8], &[u8]), String> {
-    let colon = memchr::memchr(b':', item).ok_or_else(|| format!("no colon in {}", quote(item)))?;
+fn pair(item: &[u8]) -> Result<(&[u8], &[u8]), ValueError> {
+    let colon = memchr::memchr(b':', item).ok_or_else(|| ValueError::MissingColon { item: quote(item) })?;
     Ok((&item[..colon], &item[colon + 1..]))
 }
 
-fn counts(text: &[u8]) -> Result<Vec<f64>, String> {
-    items(text)?.map(float::parse).collect()
+fn counts(text: &[u8]) -> Result<Vec<f64>, ValueError> {
+    items(text)?.map(|item| float::parse(item).map_err(ValueError::Number)).collect()
 }
 
-fn spans(text: &[u8]) -> Result<Vec<HistogramSpan>, String> {
-    let span = |item: &[u8]| -> Result<HistogramSpan, String> {
+fn spans(text: &[u8]) -> Result<Vec<HistogramSpan>, ValueError> {
+    let span = |item: &[u8]| -> Result<HistogramSpan, ValueError> {
         let (offset, length) = pair(item)?;
         let parsed = || {
             let offset = std::str::from_utf8(offset).ok()?.parse().ok()?;
             Some(HistogramSpan { offset, length: std::str::from_utf8(length).ok()?.parse().ok()? })
         };
-        parsed().ok_or_else(|| format!("{} is not a span", quote(item)))
+        parsed().ok_or_else(|| ValueError::NotSpan { item: quote(item) })
     };
     items(text)?.map(span).collect()
 }
 
 /// Reads pairs of which the first numbers ascend.
-fn ascending(text: &[u8]) -> Result<Vec<(f64, f64)>, String> {
+fn ascending(text: &[u8]) -> Result<Vec<(f64, f64)>, ValueError> {
     let mut pairs: Vec<(f64, f64)> = Vec::new();
     for item in items(text)? {
         let (bound, value) = pair(item)?;
         let bound = float::parse(bound)?;
         if bound.is_nan() || pairs.last().is_some_and(|(before, _)| bound <= *before) {
-            return Err(format!("{} is not larger than the value before it", quote(item)));
+            return Err(ValueError::NotAscending { item: quote(item) });
         }
         pairs.push((bound, float::parse(value)?));
     }
     Ok(pairs)
 }
 
-fn buckets(text: &[u8]) -> Result<Vec<(f64, f64)>, String> {
+fn buckets(text: &[u8]) -> Result<Vec<(f64, f64)>, ValueError> {
     let buckets = ascending(text)?;
     match buckets.last() {
         Some((f64::INFINITY, _)) => Ok(buckets),
-        _ => Err("the last bucket is not that of +Inf".to_owned()),
+        _ => Err(ValueError::MissingInfinity),
     }
 }
 
-fn quantiles(text: &[u8]) -> Result<Vec<(f64, f64)>, String> {
+fn quantiles(text: &[u8]) -> Result<Vec<(f64, f64)>, ValueError> {
     let quantiles = ascending(text)?;
     match quantiles.iter().find(|(quantile, _)| !(0.0..=1.0).contains(quantile)) {
-        Some((quantile, _)) => Err(format!("quantile {quantile} is not between 0 and 1")),
+        Some((quantile, _)) => Err(ValueError::QuantileRange { quantile: *quantile }),
         None => Ok(quantiles),
     }
 }
