@@ -265,7 +265,7 @@ fn issuer(
             let file = base_dir.join(file);
             let bytes = files.read(&file).map_err(|error| error.to_string());
             let text = bytes.and_then(|bytes| config::decode(bytes).map_err(|error| error.to_string()));
-            text.and_then(|text| parse_keys(text.as_bytes()))
+            text.and_then(|text| parse_keys(text.as_bytes()).map_err(|error| error.to_string()))
                 .map_err(|reason| format!("{}: {reason}", file.display()))
         };
         KeySource::File(errors.convert(&path.key("jwks_file"), raw.jwks_file.as_ref(), read)?)

@@ -7,9 +7,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::{HttpClient, HttpUrl};
-use http::{HeaderMap, Method};
-use http_client::{HttpClientSettings, HttpRequestHead, HttpSession};
+use config::{HttpClient, HttpUrl, UrlError};
+use http::{HeaderMap, Method, StatusCode};
+use http_client::{HttpClientError, HttpClientSettings, HttpRequestHead, HttpSession};
 use jsonwebtoken::jwk::{AlgorithmParameters, Jwk, PublicKeyUse};
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -132,9 +132,10 @@ impl Issuer {
         let guard = if is_known { self.fetching.try_lock().ok() } else { Some(self.fetching.lock().await) };
         if guard.is_some() && self.fetched.lock().begins_fetch(id) {
             let fetch = tokio::time::timeout(FETCH_TIMEOUT, Box::pin(fetch(document, client))).await;
-            match fetch.unwrap_or_else(|_| Err("no answer in time".to_owned())) {
+            match fetch.unwrap_or(Err(FetchError::Timeout)) {
                 Ok(keys) => self.fetched.lock().replace(keys, id),
                 Err(error) => {
+                    let error = error.to_string();
                     warn!(issuer = self.config.name, error, "cannot fetch the keys of an issuer");
                     self.fetched.lock().error = Some(error);
                 }
@@ -153,35 +154,69 @@ impl Issuer {
     }
 }
 
-async fn fetch(document: &HttpUrl, client: &HttpClient) -> Result<Vec<Jwk>, String> {
-    let mut session = HttpSession::new(HttpClientSettings::new(client));
-    let found: Value = serde_json::from_slice(&get(&mut session, document).await?).unwrap_or_default();
-    let url = found["jwks_uri"].as_str().ok_or_else(|| format!("{document} has no jwks_uri"))?;
-    let url = HttpUrl::parse(url).map_err(|error| format!("jwks_uri of {document}: {error}"))?;
-    parse_keys(&get(&mut session, &url).await?).map_err(|reason| format!("{url}: {reason}"))
+/// Why the keys of an issuer could not be fetched.
+#[derive(Debug, thiserror::Error)]
+enum FetchError {
+    #[error("no answer in time")]
+    Timeout,
+    #[error("{url} has no jwks_uri")]
+    MissingKeysUrl { url: Box<HttpUrl> },
+    #[error("jwks_uri of {url}: {source}")]
+    InvalidKeysUrl { url: Box<HttpUrl>, source: UrlError },
+    #[error("{url}: {source}")]
+    Request { url: Box<HttpUrl>, source: Box<HttpClientError> },
+    #[error("{url}: {status}")]
+    Status { url: Box<HttpUrl>, status: StatusCode },
+    #[error("{url}: {source}")]
+    KeySet { url: Box<HttpUrl>, source: KeySetError },
 }
 
-async fn get(session: &mut HttpSession, url: &HttpUrl) -> Result<Vec<u8>, String> {
+/// Why a document is not a usable key set.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum KeySetError {
+    #[error("not JSON: {source}")]
+    Json { source: serde_json::Error },
+    #[error("no RSA or EC key under \"keys\"")]
+    NoKey,
+}
+
+async fn fetch(document: &HttpUrl, client: &HttpClient) -> Result<Vec<Jwk>, FetchError> {
+    let mut session = HttpSession::new(HttpClientSettings::new(client));
+    let found: Value = serde_json::from_slice(&get(&mut session, document).await?).unwrap_or_default();
+    let url = found["jwks_uri"]
+        .as_str()
+        .ok_or_else(|| FetchError::MissingKeysUrl { url: Box::new(document.clone()) })?;
+    let url = HttpUrl::parse(url)
+        .map_err(|source| FetchError::InvalidKeysUrl { url: Box::new(document.clone()), source })?;
+    parse_keys(&get(&mut session, &url).await?)
+        .map_err(|source| FetchError::KeySet { url: Box::new(url.clone()), source })
+}
+
+async fn get(session: &mut HttpSession, url: &HttpUrl) -> Result<Vec<u8>, FetchError> {
     let request =
         HttpRequestHead { method: Method::GET, url, headers: &HeaderMap::new(), body: Default::default() };
-    let response = session.send(request).await.map_err(|error| format!("{url}: {error}"))?;
+    let response = session
+        .send(request)
+        .await
+        .map_err(|source| FetchError::Request { url: Box::new(url.clone()), source: Box::new(source) })?;
     if !response.status().is_success() {
-        return Err(format!("{url}: {}", response.status()));
+        return Err(FetchError::Status { url: Box::new(url.clone()), status: response.status() });
     }
-    session.read(response, DOCUMENT_BYTES_MAX).await.map_err(|error| format!("{url}: {error}"))
+    session
+        .read(response, DOCUMENT_BYTES_MAX)
+        .await
+        .map_err(|source| FetchError::Request { url: Box::new(url.clone()), source: Box::new(source) })
 }
 
 /// Reads a key set, and keeps the public keys for signatures.
-pub(crate) fn parse_keys(json: &[u8]) -> Result<Vec<Jwk>, String> {
-    let set: Value = serde_json::from_slice(json).map_err(|error| format!("not JSON: {error}"))?;
+pub(crate) fn parse_keys(json: &[u8]) -> Result<Vec<Jwk>, KeySetError> {
+    let set: Value = serde_json::from_slice(json).map_err(|source| KeySetError::Json { source })?;
     let keys = set["keys"].as_array().into_iter().flatten();
     let keys = keys.filter_map(|key| serde_json::from_value::<Jwk>(key.clone()).ok()).filter(|key| {
         matches!(key.algorithm, AlgorithmParameters::RSA(_) | AlgorithmParameters::EllipticCurve(_))
             && key.common.public_key_use != Some(PublicKeyUse::Encryption)
     });
-    Some(keys.collect::<Vec<_>>())
-        .filter(|keys| !keys.is_empty())
-        .ok_or_else(|| "no RSA or EC key under \"keys\"".to_owned())
+    Some(keys.collect::<Vec<_>>()).filter(|keys| !keys.is_empty()).ok_or(KeySetError::NoKey)
 }
 
 #[cfg(test)]

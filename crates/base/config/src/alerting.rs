@@ -5,6 +5,7 @@ use model::labels::quote;
 use crate::ValueSources;
 use crate::check::{ConfigErrors, KeyPath, SpannedText};
 use crate::discovery::{Discovery, NoDiscovery};
+use crate::error::ValueError;
 use crate::global::{ScrapeDefaults, positive_duration};
 use crate::http_client::{self, HttpClient};
 use crate::http_url::UrlScheme;
@@ -121,11 +122,11 @@ fn build_one<D: Discovery>(
     }
 }
 
-fn api_version(text: &str) -> Result<(), String> {
+fn api_version(text: &str) -> Result<(), ValueError> {
     if text == API_VERSION {
         return Ok(());
     }
-    Err(format!("expected Alertmanager api version to be one of [{API_VERSION}] but got {text}"))
+    Err(ValueError::ApiVersion { expected: API_VERSION, text: text.to_owned() })
 }
 
 /// Refuses a URL in place of an address: no later step would turn it into one.

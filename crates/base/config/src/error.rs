@@ -1,8 +1,12 @@
 //! Errors of the configuration, with their positions, and of single values.
 
+mod value;
+
 use std::fmt;
 
 use model::labels::quote;
+
+pub(crate) use value::ValueError;
 
 /// Position in the text; both numbers count from 1, 0 means unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

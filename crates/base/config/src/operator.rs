@@ -5,12 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use model::labels::quote;
 use serde::Deserialize;
 
 use crate::ValueSources;
 use crate::check::{ConfigErrors, KeyPath, SpannedText, texts};
 use crate::discovery::{KubernetesRole, KubernetesServer, kubernetes_server};
+use crate::error::ValueError;
 use crate::http_client;
 use crate::schema::{HttpKeys, Redact, RedactedValue, Section};
 use crate::section;
@@ -154,15 +154,12 @@ pub enum MatcherStrategy {
 }
 
 impl MatcherStrategy {
-    fn parse(name: &str) -> Result<Self, String> {
+    fn parse(name: &str) -> Result<Self, ValueError> {
         match name {
             "OnNamespace" => Ok(Self::OnNamespace),
             "OnNamespaceExceptForAlertmanagerNamespace" => Ok(Self::OnOtherNamespaces),
             "None" => Ok(Self::None),
-            _ => Err(format!(
-                "{} is not a strategy, expected OnNamespace, OnNamespaceExceptForAlertmanagerNamespace or None",
-                quote(name)
-            )),
+            _ => Err(ValueError::MatcherStrategy { name: name.to_owned() }),
         }
     }
 }

@@ -6,6 +6,7 @@ use model::Regexp;
 use model::labels::quote;
 
 use crate::check::{ConfigErrors, KeyPath, SpannedText};
+use crate::error::ValueError;
 use crate::labels::is_label_name;
 use crate::raw;
 use crate::schema::Section;
@@ -59,10 +60,10 @@ impl RelabelAction {
         Self::ALL.iter().find(|(_, action)| *action == self).map_or("", |(name, _)| name)
     }
 
-    fn parse(text: &str) -> Result<Self, String> {
+    fn parse(text: &str) -> Result<Self, ValueError> {
         let lower = text.to_ascii_lowercase();
         let found = Self::ALL.iter().find(|(name, _)| *name == lower).map(|(_, action)| *action);
-        found.ok_or_else(|| format!("unknown relabel action {}", quote(text)))
+        found.ok_or_else(|| ValueError::RelabelAction { text: text.to_owned() })
     }
 
     fn needs_target(self) -> bool {
@@ -217,20 +218,19 @@ pub(crate) fn build_all(
 }
 
 /// Compiles a rule's expression. Prometheus compiles it with its anchors, so the error is that of the anchored expression.
-fn regexp(text: &str, action: RelabelAction) -> Result<Regexp, String> {
+fn regexp(text: &str, action: RelabelAction) -> Result<Regexp, ValueError> {
     // Long lists of metrics to keep have more groups than a pattern may have whose groups are used.
     let uses_groups = matches!(action, RelabelAction::Replace | RelabelAction::LabelMap);
     let compile = if uses_groups { Regexp::new } else { Regexp::for_matching };
     compile(text).map_err(|error| {
         let error = compile(&format!("^(?s:{text})$")).err().unwrap_or(error);
         let looks_around = ["(?!", "(?=", "(?<!", "(?<="].iter().any(|part| text.contains(part));
-        let error = error.to_string();
         if looks_around {
-            format!("{error}: write the pattern without a look-around, and use action drop for what must not match")
-        } else if error.contains("invalid repeat count") {
-            format!("{error}: at most 1000 repetitions can be asked for")
+            ValueError::LookAround { error }
+        } else if error.to_string().contains("invalid repeat count") {
+            ValueError::RepeatCount { error }
         } else {
-            error
+            ValueError::Pattern(error)
         }
     })
 }

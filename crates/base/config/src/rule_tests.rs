@@ -8,7 +8,7 @@ use model::TimestampMs;
 use serde_saphyr::Spanned;
 
 use crate::check::{ConfigErrors, KeyPath, SpannedText};
-use crate::error::ConfigError;
+use crate::error::{ConfigError, ValueError};
 use crate::labels::RawLabels;
 use crate::raw;
 use crate::schema::Section;
@@ -192,18 +192,18 @@ fn labels(labels: Option<RawLabels>) -> BTreeMap<String, String> {
 }
 
 /// Reads a number as YAML has it, `.inf` and `.nan` included.
-fn number(text: &str) -> Result<f64, String> {
+fn number(text: &str) -> Result<f64, ValueError> {
     let plain = text.replacen(".inf", "inf", 1).replacen(".nan", "nan", 1);
-    model::float::parse(&plain).ok_or_else(|| format!("not a number: {text:?}"))
+    model::float::parse(&plain).ok_or_else(|| ValueError::Number { text: text.to_owned() })
 }
 
 /// Reads a time as seconds since 1970 or in the form of RFC 3339.
-fn unix_ms(text: &str) -> Result<i64, String> {
+fn unix_ms(text: &str) -> Result<i64, ValueError> {
     if let Ok(seconds) = text.parse::<f64>() {
         return Ok((seconds * 1000.0).round() as i64);
     }
     let time = text.parse::<jiff::Timestamp>();
-    time.map(|time| time.as_millisecond()).map_err(|_| format!("cannot parse {text:?} to a valid timestamp"))
+    time.map(|time| time.as_millisecond()).map_err(|_| ValueError::Timestamp { text: text.to_owned() })
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use model::labels::quote;
 use crate::ValueSources;
 use crate::check::{ConfigErrors, KeyPath, SpannedText, texts};
 use crate::discovery::{Discovery, NoDiscovery};
+use crate::error::ValueError;
 use crate::global::{ScrapeDefaults, default_escaping, log_file, positive_duration, protocols};
 use crate::histograms::{HistogramRules, schema_of_factor};
 use crate::http_client::{self, HttpClient};
@@ -293,8 +294,8 @@ fn histograms(raw: &raw::Scrape<impl Section>, global: &ScrapeDefaults) -> Histo
     }
 }
 
-fn fallback_protocol(text: &str) -> Result<ScrapeProtocol, String> {
-    text.parse().map_err(|error| format!("invalid fallback_scrape_protocol: {error}"))
+fn fallback_protocol(text: &str) -> Result<ScrapeProtocol, ValueError> {
+    text.parse().map_err(|source| ValueError::FallbackProtocol { source })
 }
 
 /// Returns the path, and the parameters written after it. A blank path is the server's root.
@@ -313,8 +314,8 @@ fn metrics_path(
     (format!("{slash}{path}"), params)
 }
 
-fn parse_scheme(text: &str) -> Result<UrlScheme, String> {
-    UrlScheme::parse(text).ok_or_else(|| format!("unknown scheme {}, expected http or https", quote(text)))
+fn parse_scheme(text: &str) -> Result<UrlScheme, ValueError> {
+    UrlScheme::parse(text).ok_or_else(|| ValueError::Scheme { text: text.to_owned() })
 }
 
 /// Refuses URLs where addresses are expected. Only without relabeling: with it, a URL may become a parameter.

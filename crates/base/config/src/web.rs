@@ -9,6 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::check::{ConfigErrors, KeyPath, SpannedText};
+use crate::error::ValueError;
 use crate::schema::Section;
 use crate::yaml::{self, YamlDocument};
 use crate::{ConfigError, Secret, SecretSource, TlsVersion, raw};
@@ -204,25 +205,23 @@ fn source(inline: Option<SpannedText>, file: Option<SpannedText>, base_dir: &Pat
 }
 
 /// Reads the name that Go has for it.
-fn client_auth(text: &str) -> Result<ClientAuth, String> {
+fn client_auth(text: &str) -> Result<ClientAuth, ValueError> {
     match text {
         "NoClientCert" => Ok(ClientAuth::NotRequested),
         "RequestClientCert" => Ok(ClientAuth::AnyIfGiven),
         "RequireClientCert" | "RequireAnyClientCert" => Ok(ClientAuth::Any),
         "VerifyClientCertIfGiven" => Ok(ClientAuth::VerifiedIfGiven),
         "RequireAndVerifyClientCert" => Ok(ClientAuth::Verified),
-        _ => Err(format!("invalid ClientAuth: {text}")),
+        _ => Err(ValueError::ClientAuth { text: text.to_owned() }),
     }
 }
 
-fn version(text: &str) -> Result<TlsVersion, String> {
+fn version(text: &str) -> Result<TlsVersion, ValueError> {
     match text {
         "TLS12" => Ok(TlsVersion::V1_2),
         "TLS13" => Ok(TlsVersion::V1_3),
-        "TLS10" | "TLS11" => {
-            Err(format!("{text} is not supported, it is no longer safe: write TLS12 or TLS13"))
-        }
-        _ => Err(format!("unknown TLS version: {text}")),
+        "TLS10" | "TLS11" => Err(ValueError::UnsafeTlsVersion { text: text.to_owned() }),
+        _ => Err(ValueError::TlsVersion { text: text.to_owned() }),
     }
 }
 
@@ -238,10 +237,10 @@ impl raw::RateLimit {
 }
 
 /// Reads a duration as Go writes it: `100ms`, `1.5s`, `1m30s`; a number alone is in nanoseconds.
-fn go_duration(text: &str) -> Result<Duration, String> {
+fn go_duration(text: &str) -> Result<Duration, ValueError> {
     const UNITS: [(&str, f64); 7] =
         [("ns", 1e-9), ("us", 1e-6), ("µs", 1e-6), ("ms", 1e-3), ("s", 1.0), ("m", 60.0), ("h", 3600.0)];
-    let error = || format!("not a duration: {text:?}, expected one like 100ms, 1s or 1m30s");
+    let error = || ValueError::Duration { text: text.to_owned() };
     if let Ok(nanoseconds) = text.parse() {
         return Ok(Duration::from_nanos(nanoseconds));
     }

@@ -14,11 +14,20 @@ use serde_json::{Value, json};
 /// How long the assertion is valid; the token that it is exchanged for has its own expiry.
 const VALID_SECONDS: i64 = 600;
 
+/// The configured key cannot sign an assertion.
+#[derive(Debug, thiserror::Error)]
+#[error("client_certificate_key: {0}")]
+pub(crate) struct SigningKeyError(#[source] Box<dyn Error + Send + Sync>);
+
 /// Returns the assertion, signed with a key in PEM.
 ///
 /// # Errors
 /// When the key is not valid for this algorithm.
-pub(crate) fn signed(assertion: &SignedAssertion, from: &OauthConfig, key: &str) -> Result<String, String> {
+pub(crate) fn signed(
+    assertion: &SignedAssertion,
+    from: &OauthConfig,
+    key: &str,
+) -> Result<String, SigningKeyError> {
     let now = TimestampMs::now().whole_seconds();
     let audience = match assertion.audience.as_str() {
         "" => from.token_url.to_string(),
@@ -44,11 +53,11 @@ pub(crate) fn signed(assertion: &SignedAssertion, from: &OauthConfig, key: &str)
         SignatureAlgorithm::Rs512 => Algorithm::RS512,
     });
     header.kid = Some(assertion.key_id.clone()).filter(|id| !id.is_empty());
-    sign(&header, &claims, key).map_err(|error| format!("client_certificate_key: {error}"))
+    sign(&header, &claims, key).map_err(SigningKeyError)
 }
 
 /// Signs with the first private key of a PEM file, which may be in PKCS #1 or PKCS #8.
-fn sign(header: &Header, claims: &Value, pem: &str) -> Result<String, Box<dyn Error>> {
+fn sign(header: &Header, claims: &Value, pem: &str) -> Result<String, Box<dyn Error + Send + Sync>> {
     let key = PrivateKeyDer::from_pem_slice(pem.as_bytes())?;
     let is_rsa = any_supported_type(&key)?.algorithm() == rustls::SignatureAlgorithm::RSA;
     let pkcs1 = match &key {

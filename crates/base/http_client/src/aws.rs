@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use aws_identity::{AssumedRole, AwsCredentials, AwsIdentity, StsTransport, TransportError};
+use aws_identity::{
+    AssumedRole, AwsCredentials, AwsCredentialsError, AwsIdentity, StsTransport, TransportError,
+};
 use config::http_client::Sigv4Config;
 use config::{HttpUrl, UrlScheme};
 use http::header::{AUTHORIZATION, HOST};
@@ -18,6 +20,23 @@ use crate::{HttpClientError, HttpClientSettings, HttpRequestHead, HttpSession};
 
 /// The longest response of STS that is read.
 const STS_RESPONSE_BYTES_MAX: usize = 1 << 20;
+
+/// Why a request could not be signed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SigningError {
+    #[error(transparent)]
+    Identity(Box<HttpClientError>),
+    #[error(transparent)]
+    Credentials(#[from] AwsCredentialsError),
+    #[error("the AWS access key, session token or region has control characters")]
+    ControlCharacters,
+    #[error("cannot sign: {0}")]
+    Url(#[from] url::ParseError),
+    #[error("cannot sign: {0}")]
+    Request(#[from] http::Error),
+    #[error("cannot sign: {0}")]
+    Signature(#[from] object_store::Error),
+}
 
 /// Signs the requests of one section of the configuration.
 #[derive(Debug)]
@@ -45,9 +64,10 @@ impl AwsSigner {
 
     /// Signs a request. One for `SERVICE.amazonaws.com` goes to the service's endpoint in the region, which the configuration
     /// may not know.
-    pub(crate) async fn sign(&self, request: PendingRequest<'_>) -> Result<SignedHead, String> {
-        let credentials = self.credentials().await.map_err(|error| error.to_string())?;
-        let credential = credentials.valid_at(TimestampMs::now()).await.map_err(|error| error.to_string())?;
+    pub(crate) async fn sign(&self, request: PendingRequest<'_>) -> Result<SignedHead, SigningError> {
+        let credentials =
+            self.credentials().await.map_err(|error| SigningError::Identity(Box::new(error)))?;
+        let credential = credentials.valid_at(TimestampMs::now()).await?;
         let service = &self.config.service;
         let mut url = request.url.clone();
         if url.address.strip_suffix(".amazonaws.com") == Some(service) {
@@ -109,13 +129,13 @@ fn sign(
     credential: &AwsCredential,
     service: &str,
     region: &str,
-) -> Result<SignedHead, String> {
+) -> Result<SignedHead, SigningError> {
     // The library panics on values that no header may hold, and on URLs that `Url` refuses.
     let in_headers = [&credential.key_id, region, credential.token.as_deref().unwrap_or_default()];
     if in_headers.iter().any(|text| HeaderValue::from_str(text).is_err()) {
-        return Err("the AWS access key, session token or region has control characters".to_owned());
+        return Err(SigningError::ControlCharacters);
     }
-    let mut parsed = Url::parse(&request.url.to_string()).map_err(|error| format!("cannot sign: {error}"))?;
+    let mut parsed = Url::parse(&request.url.to_string())?;
     // AWS verifies the path without repeated slashes, which are common where a workspace's URL ends with one.
     let mut path = parsed.path().to_owned();
     while path.contains("//") {
@@ -123,11 +143,10 @@ fn sign(
     }
     parsed.set_path(&path);
     let signed = http::Request::builder().method(request.method).uri(parsed.as_str());
-    let mut signed: HttpRequest =
-        signed.body(request.body.clone().into()).map_err(|error| format!("cannot sign: {error}"))?;
+    let mut signed: HttpRequest = signed.body(request.body.clone().into())?;
     signed.headers_mut().clone_from(request.headers);
     let authorizer = AwsAuthorizer::new(credential, service, region);
-    authorizer.try_authorize(&mut signed, None).map_err(|error| format!("cannot sign: {error}"))?;
+    authorizer.try_authorize(&mut signed, None)?;
     let mut headers = signed.into_parts().0.headers;
     for secret in [AUTHORIZATION.as_str(), "x-amz-security-token"] {
         headers.get_mut(secret).into_iter().for_each(|value| value.set_sensitive(true));
@@ -146,7 +165,7 @@ mod tests {
 
     use super::*;
 
-    fn signed(url: &str, key_id: &str) -> Result<SignedHead, String> {
+    fn signed(url: &str, key_id: &str) -> Result<SignedHead, SigningError> {
         let credential = AwsCredential { key_id: key_id.to_owned(), secret_key: "s".to_owned(), token: None };
         let url = HttpUrl::parse(url).expect("a URL");
         let headers = HeaderMap::new();
@@ -167,7 +186,7 @@ mod tests {
         for (url, key_id, expected) in
             [("http://a", "k\nk", "control characters"), ("http://1.2.3.400", "k", "cannot sign")]
         {
-            assert!(signed(url, key_id).is_err_and(|error| error.contains(expected)), "{url}");
+            assert!(signed(url, key_id).is_err_and(|error| error.to_string().contains(expected)), "{url}");
         }
     }
 }

@@ -65,7 +65,7 @@ async fn ask(from: &OauthConfig) -> Result<AccessToken, HttpClientError> {
     let (status, text) = match &from.assertion {
         Some(assertion) => {
             let key = read(&assertion.signing_key).await?;
-            let signed = signed(assertion, from, &key).map_err(refused)?;
+            let signed = signed(assertion, from, &key).map_err(|error| refused(error.to_string()))?;
             let grant = "urn:ietf:params:oauth:grant-type:jwt-bearer";
             exchange(from, &[("grant_type", grant), ("assertion", &signed)], None).await?
         }

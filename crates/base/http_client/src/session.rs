@@ -141,8 +141,10 @@ impl HttpSession {
         requested: PendingRequest<'_>,
         signer: &AwsSigner,
     ) -> Result<HttpResponse, HttpClientError> {
-        let signed =
-            signer.sign(requested).await.map_err(|reason| failed(requested.method, requested.url, reason))?;
+        let signed = signer
+            .sign(requested)
+            .await
+            .map_err(|error| failed(requested.method, requested.url, error.to_string()))?;
         self.send_once(PendingRequest { url: &signed.url, headers: &signed.headers, ..requested }).await
     }
 

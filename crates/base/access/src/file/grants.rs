@@ -29,6 +29,33 @@ section! {
     }
 }
 
+/// Why the grantee or the tenants of a grant are refused.
+#[derive(Debug, thiserror::Error)]
+enum GrantError {
+    #[error("the issuer {} is not listed under issuers", quote(.name))]
+    UnknownIssuer { name: String },
+    #[error("issuer is missing: name one of issuers")]
+    MissingIssuer,
+    #[error("an issuer needs one of group, subject and service_accounts")]
+    OnlyIssuer,
+    #[error(
+        "expected exactly one of user, token_sha256, certificate, anonymous, group, subject and service_accounts"
+    )]
+    NotOneGrantee,
+    #[error("service_accounts is {}, expected namespace:name, each a whole name or *", quote(.accounts))]
+    ServiceAccounts { accounts: String },
+    #[error("token_sha256 is not 64 hexadecimal digits: write what `printf %s TOKEN | sha256sum` prints")]
+    TokenHash,
+    #[error("{} is not the name of a tenant, {NAME_RULE}", quote(.name))]
+    TenantName { name: String },
+    #[error("{} is a value of the tenant {}: name that", quote(.name), quote(.owner))]
+    TenantValue { name: String, owner: String },
+    #[error("expected names: put numbers and words like yes in quotes")]
+    NotText,
+    #[error("expected a list like [payments], or one of all, own and by_header")]
+    NotList,
+}
+
 pub(super) fn build(
     raw: Option<Vec<Option<GrantKeys>>>,
     tenants: &Tenants,
@@ -47,9 +74,9 @@ pub(super) fn build(
     let mut grants = Grants::new();
     for (path, raw) in items {
         raw.report(&path, errors);
-        let grantee = grantee(&raw, issuers).map_err(|reason| errors.add(&path, reason)).ok();
+        let grantee = grantee(&raw, issuers).map_err(|error| errors.add(&path, error.to_string())).ok();
         let granted = granted(raw.tenants.as_ref(), tenants)
-            .map_err(|reason| errors.add(&path.key("tenants"), reason))
+            .map_err(|error| errors.add(&path.key("tenants"), error.to_string()))
             .ok();
         let rights = rights(raw.may.as_deref().unwrap_or_default(), &path.key("may"), errors);
         let Some((grantee, tenants)) = grantee.zip(granted) else { continue };
@@ -68,12 +95,12 @@ pub(super) fn build(
     grants
 }
 
-fn grantee(raw: &GrantKeys, issuers: &BTreeSet<String>) -> Result<Grantee, String> {
+fn grantee(raw: &GrantKeys, issuers: &BTreeSet<String>) -> Result<Grantee, GrantError> {
     let text = |value: &Option<SpannedText>| given(value.clone());
     let issuer = || match text(&raw.issuer) {
         Some(name) if issuers.contains(&name) => Ok(name),
-        Some(name) => Err(format!("the issuer {} is not listed under issuers", quote(&name))),
-        None => Err("issuer is missing: name one of issuers".to_owned()),
+        Some(name) => Err(GrantError::UnknownIssuer { name }),
+        None => Err(GrantError::MissingIssuer),
     };
     let of_issuer = [
         text(&raw.group).map(|group| Ok(Grantee::Group { issuer: issuer()?, group })),
@@ -81,7 +108,7 @@ fn grantee(raw: &GrantKeys, issuers: &BTreeSet<String>) -> Result<Grantee, Strin
         text(&raw.service_accounts).map(|accounts| service_account(issuer()?, &accounts)),
     ];
     if text(&raw.issuer).is_some() && of_issuer.iter().all(Option::is_none) {
-        return Err("an issuer needs one of group, subject and service_accounts".to_owned());
+        return Err(GrantError::OnlyIssuer);
     }
     let others = [
         text(&raw.user).map(|user| Ok(Grantee::User(user))),
@@ -92,46 +119,36 @@ fn grantee(raw: &GrantKeys, issuers: &BTreeSet<String>) -> Result<Grantee, Strin
     let mut found = of_issuer.into_iter().chain(others).flatten();
     match (found.next(), found.next()) {
         (Some(grantee), None) => grantee,
-        _ => Err("expected exactly one of user, token_sha256, certificate, anonymous, group, subject and service_accounts".to_owned()),
+        _ => Err(GrantError::NotOneGrantee),
     }
 }
 
-fn service_account(issuer: String, accounts: &str) -> Result<Grantee, String> {
+fn service_account(issuer: String, accounts: &str) -> Result<Grantee, GrantError> {
     let is_part = |part: &str| part == "*" || !(part.is_empty() || part.contains(['*', ':']));
     match accounts.split_once(':') {
         Some((namespace, name)) if is_part(namespace) && is_part(name) => {
             Ok(Grantee::ServiceAccount { issuer, namespace: namespace.to_owned(), name: name.to_owned() })
         }
-        _ => Err(format!(
-            "service_accounts is {}, expected namespace:name, each a whole name or *",
-            quote(accounts)
-        )),
+        _ => Err(GrantError::ServiceAccounts { accounts: accounts.to_owned() }),
     }
 }
 
 /// The message does not repeat the text, which may be the token itself.
-fn token_hash(hash: &str) -> Result<Grantee, String> {
+fn token_hash(hash: &str) -> Result<Grantee, GrantError> {
     if hash.len() != HASH_DIGITS || !hash.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        return Err(
-            "token_sha256 is not 64 hexadecimal digits: write what `printf %s TOKEN | sha256sum` prints"
-                .to_owned(),
-        );
+        return Err(GrantError::TokenHash);
     }
     Ok(Grantee::TokenHash(hash.to_ascii_lowercase()))
 }
 
-fn granted(raw: Option<&YamlTree>, tenants: &Tenants) -> Result<GrantedTenants, String> {
+fn granted(raw: Option<&YamlTree>, tenants: &Tenants) -> Result<GrantedTenants, GrantError> {
     let name = |item: &YamlTree| match item {
-        YamlTree::Text(name) if !is_tenant_name(name) => {
-            Err(format!("{} is not the name of a tenant, {NAME_RULE}", quote(name)))
+        YamlTree::Text(name) if !is_tenant_name(name) => Err(GrantError::TenantName { name: name.clone() }),
+        YamlTree::Text(name) if tenants.values(name).is_empty() => {
+            Err(GrantError::TenantValue { name: name.clone(), owner: tenants.owners[name].clone() })
         }
-        YamlTree::Text(name) if tenants.values(name).is_empty() => Err(format!(
-            "{} is a value of the tenant {}: name that",
-            quote(name),
-            quote(&tenants.owners[name])
-        )),
         YamlTree::Text(name) => Ok(name.clone()),
-        _ => Err("expected names: put numbers and words like yes in quotes".to_owned()),
+        _ => Err(GrantError::NotText),
     };
     match raw {
         Some(YamlTree::Text(word)) if word == "all" => Ok(GrantedTenants::All),
@@ -140,7 +157,7 @@ fn granted(raw: Option<&YamlTree>, tenants: &Tenants) -> Result<GrantedTenants, 
         Some(YamlTree::List(items)) if !items.is_empty() => {
             items.iter().map(name).collect::<Result<_, _>>().map(GrantedTenants::Listed)
         }
-        _ => Err("expected a list like [payments], or one of all, own and by_header".to_owned()),
+        _ => Err(GrantError::NotList),
     }
 }
 

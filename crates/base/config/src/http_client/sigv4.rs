@@ -1,9 +1,8 @@
 //! `sigv4`: requests are signed for AWS with Signature Version 4.
 
-use model::labels::quote;
-
 use super::{HttpAuthentication, HttpClient, Secret};
 use crate::check::{ConfigErrors, KeyPath, SpannedText};
+use crate::error::ValueError;
 use crate::raw;
 use crate::schema::Section;
 
@@ -102,9 +101,9 @@ pub(crate) fn add_to(
 }
 
 /// Checks the name of a region or a service, which becomes part of signatures and host names.
-pub(crate) fn scope_name(name: &str) -> Result<String, String> {
+pub(crate) fn scope_name(name: &str) -> Result<String, ValueError> {
     if !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b)) {
         return Ok(name.to_owned());
     }
-    Err(format!("{} is not a name of AWS, expected letters, digits and dashes", quote(name)))
+    Err(ValueError::AwsName { name: name.to_owned() })
 }

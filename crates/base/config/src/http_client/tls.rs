@@ -4,6 +4,7 @@ use std::path::Path;
 
 use super::{SecretSource, pair};
 use crate::check::{ConfigErrors, KeyPath, SpannedText};
+use crate::error::ValueError;
 use crate::raw;
 use crate::schema::Section;
 
@@ -87,13 +88,11 @@ fn is_outdated(version: &str, path: &KeyPath, errors: &mut ConfigErrors) -> bool
     is_outdated
 }
 
-fn parse_version(text: &str) -> Result<TlsVersion, String> {
+fn parse_version(text: &str) -> Result<TlsVersion, ValueError> {
     match text {
         "TLS12" => Ok(TlsVersion::V1_2),
         "TLS13" => Ok(TlsVersion::V1_3),
-        "TLS10" | "TLS11" => {
-            Err(format!("{text} is not supported, it is no longer safe: write TLS12 or TLS13"))
-        }
-        _ => Err(format!("unknown TLS version: {text}")),
+        "TLS10" | "TLS11" => Err(ValueError::UnsafeTlsVersion { text: text.to_owned() }),
+        _ => Err(ValueError::TlsVersion { text: text.to_owned() }),
     }
 }
