@@ -17,7 +17,7 @@ mod state;
 
 pub use alert::{AlertAnnotations, AlertFingerprint, MessageSortKey, PostedAlert, compare_labels};
 pub use command::{AlertmanagerCommand, COMMAND_BYTES_MAX, VERSION};
-pub use error::{InputError, StateError};
+pub use error::{InputError, MatcherError, StateError};
 pub use log::{LogEntry, LogKey, sorted_fingerprints};
 pub use matchers::{AlertMatcher, ParsedMatchers, parse_matcher, parse_matchers};
 pub use silence::{SilenceDraft, SilenceId, SilenceMatcher, SilenceState, StoredSilence};

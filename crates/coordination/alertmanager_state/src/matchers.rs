@@ -12,9 +12,9 @@ use std::cmp::Ordering;
 use std::fmt;
 
 use model::labels::quote;
-use model::{LabelSet, MatchOp, Regexp};
+use model::{LabelSet, MatchOp, Regexp, RegexpError};
 
-use crate::InputError;
+use crate::{InputError, MatcherError};
 
 /// A condition on one label of an alert. An absent label has the value `""`.
 #[derive(Clone)]
@@ -43,16 +43,19 @@ impl AlertMatcher {
     /// # Errors
     /// When the value is not a pattern and the operator needs one.
     pub fn new(op: MatchOp, name: impl Into<String>, value: impl Into<String>) -> Result<Self, InputError> {
-        let value = value.into();
+        Self::compile(op, name.into(), value.into()).map_err(|error| InputError::Matcher(error.into()))
+    }
+
+    pub(crate) fn compile(op: MatchOp, name: String, value: String) -> Result<Self, RegexpError> {
         let pattern = match op {
             MatchOp::Equal | MatchOp::NotEqual => None,
             MatchOp::Regex | MatchOp::NotRegex => {
-                Regexp::for_matching(&value).map_err(|error| InputError::Matcher(error.to_string()))?;
+                Regexp::for_matching(&value)?;
                 let on_one_line = Regexp::for_matching(&format!("(?-s:{value})"));
-                Some(on_one_line.map_err(|error| InputError::Matcher(error.to_string()))?)
+                Some(on_one_line?)
             }
         };
-        Ok(Self { name: name.into(), op, value, pattern })
+        Ok(Self { name, op, value, pattern })
     }
 
     /// Returns the compiled pattern of `=~` and `!~`.
@@ -88,7 +91,7 @@ impl AlertMatcher {
 /// Reads any number of matchers, with or without braces: `{a="b", c=~"d.*"}`.
 ///
 /// # Errors
-/// A message that names the part which neither grammar reads.
+/// The error names the part which neither grammar reads.
 pub fn parse_matchers(text: &str) -> Result<ParsedMatchers, InputError> {
     choose(text, strict::parse(text), classic::parse_all(text)).map_err(InputError::Matcher)
 }
@@ -99,12 +102,11 @@ pub fn parse_matchers(text: &str) -> Result<ParsedMatchers, InputError> {
 /// As for [`parse_matchers`]; also for braces, and for more or fewer than one.
 pub fn parse_matcher(text: &str) -> Result<AlertMatcher, InputError> {
     if text.starts_with('{') || text.ends_with('}') {
-        return Err(InputError::Matcher(format!("unexpected open or close brace: {text}")));
+        return Err(InputError::Matcher(MatcherError::Braces(text.to_owned())));
     }
     let strict = strict::parse(text).and_then(|matchers| match matchers.len() {
         1 => Ok(matchers),
-        0 => Err("no matchers".to_owned()),
-        count => Err(format!("expected 1 matcher, found {count}")),
+        count => Err(MatcherError::Count(count)),
     });
     let parsed = choose(text, strict, classic::parse(text).map(|matcher| vec![matcher]))
         .map_err(InputError::Matcher)?;
@@ -113,9 +115,9 @@ pub fn parse_matcher(text: &str) -> Result<AlertMatcher, InputError> {
 
 fn choose(
     text: &str,
-    strict: Result<Vec<AlertMatcher>, String>,
-    classic: Result<Vec<AlertMatcher>, String>,
-) -> Result<ParsedMatchers, String> {
+    strict: Result<Vec<AlertMatcher>, MatcherError>,
+    classic: Result<Vec<AlertMatcher>, MatcherError>,
+) -> Result<ParsedMatchers, MatcherError> {
     let advise = |matchers: Vec<AlertMatcher>, reason: &str| {
         let written: Vec<String> = matchers.iter().map(AlertMatcher::to_string).collect();
         let warning = format!("{} {reason}, write {}", quote(text), written.join(","));

@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use model::labels::quote;
 use model::{MatchOp, TimestampMs};
 
-use crate::InputError;
 use crate::matchers::AlertMatcher;
+use crate::{InputError, MatcherError};
 
 /// The maximum size of all texts of one silence.
 pub(crate) const SILENCE_BYTES_MAX: usize = 16 << 10;
@@ -176,30 +175,28 @@ impl SilenceDraft {
     }
 }
 
-fn check_set(index: usize, set: &[SilenceMatcher]) -> Result<(), String> {
+fn check_set(index: usize, set: &[SilenceMatcher]) -> Result<(), MatcherError> {
     let mut matches_nothing_given = true;
     let mut patterns_bytes = 0;
     for (position, matcher) in set.iter().enumerate() {
         let to_error =
-            |to_error: String| format!("invalid label matcher {position} in set {index}: {to_error}");
+            |cause: MatcherError| MatcherError::InSet { set: index, position, cause: Box::new(cause) };
         if matcher.name.is_empty() {
-            return Err(to_error("invalid label name \"\"".to_owned()));
+            return Err(to_error(MatcherError::EmptyName));
         }
-        let compiled = AlertMatcher::new(matcher.op, matcher.name.as_str(), matcher.value.as_str());
-        let compiled = compiled.map_err(|error| {
-            to_error(format!("invalid regular expression {}: {error}", quote(&matcher.value)))
+        let compiled = AlertMatcher::compile(matcher.op, matcher.name.clone(), matcher.value.clone());
+        let compiled = compiled.map_err(|cause| {
+            to_error(MatcherError::SilencePattern { pattern: matcher.value.clone(), cause })
         })?;
         patterns_bytes += compiled.pattern_size_bytes();
         if patterns_bytes > PATTERNS_BYTES_MAX {
-            return Err(to_error(format!(
-                "the patterns take more than the {PATTERNS_BYTES_MAX} bytes allowed"
-            )));
+            return Err(to_error(MatcherError::PatternsSize(PATTERNS_BYTES_MAX)));
         }
         let is_negative = matches!(matcher.op, MatchOp::NotEqual | MatchOp::NotRegex);
         matches_nothing_given &= !is_negative && compiled.matches("");
     }
     if set.is_empty() || matches_nothing_given {
-        return Err(format!("matcher set {index}: at least one matcher must not match the empty string"));
+        return Err(MatcherError::MatchesEmpty(index));
     }
     Ok(())
 }

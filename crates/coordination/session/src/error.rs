@@ -2,6 +2,8 @@
 
 use cluster::StateError;
 use model::ErrorKind;
+use model::labels::LabelError;
+use proto::connect::AddressError;
 use storage::StorageError;
 
 /// Error of joining, proposing or following.
@@ -56,4 +58,30 @@ impl From<SessionError> for StorageError {
     fn from(error: SessionError) -> Self {
         Self::with_source(error.kind(), error.to_string(), error)
     }
+}
+
+/// Why one replica of a shard gave no usable response.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReplicaError {
+    #[error("{}", service::chain(.0))]
+    Address(#[from] AddressError),
+    #[error("{}", .0.message())]
+    Status(tonic::Status),
+    #[error("no answer in time")]
+    Timeout,
+    #[error("the response names no shard")]
+    MissingShard,
+    #[error("the response has no mark")]
+    MissingMark,
+}
+
+/// Why a shard gave no usable response. Of several replicas, it names the last that was asked.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ShardReadError {
+    #[error("it has no replica")]
+    NoReplica,
+    #[error("{address}: {cause}")]
+    Replica { address: String, cause: ReplicaError },
+    #[error(transparent)]
+    Labels(#[from] LabelError),
 }

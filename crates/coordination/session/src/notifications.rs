@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use proto::connect::{Connector, MESSAGE_BYTES_MAX};
+use proto::connect::{AddressError, Connector, MESSAGE_BYTES_MAX};
 use proto::notifications::FollowRequest;
 use proto::notifications::notifications_client::NotificationsClient;
 use tokio::sync::watch;
 use tracing::{debug, warn};
 
-use crate::{AlertStates, ClusterSession};
+use crate::{AlertCommandError, AlertStates, ClusterSession};
 
 /// Lease of the process that sends notifications.
 pub const NOTIFIER_LEASE: &str = "alertmanager";
@@ -17,6 +17,21 @@ pub const NOTIFIER_LEASE: &str = "alertmanager";
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Maximum time without a message; the server sends heartbeats more often.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
+
+/// Why the stream of alert states broke off.
+#[derive(Debug, thiserror::Error)]
+enum AlertStreamError {
+    #[error("{}", service::chain(.0))]
+    Address(#[from] AddressError),
+    #[error("{}", .0.message())]
+    Status(tonic::Status),
+    #[error("no message in time")]
+    Timeout,
+    #[error("ingester lags behind")]
+    Behind,
+    #[error(transparent)]
+    Command(#[from] AlertCommandError),
+}
 
 /// Both alert states at one index of the control group's log.
 #[derive(Clone, Debug, Default)]
@@ -55,7 +70,7 @@ async fn follow_log(session: &ClusterSession, known: &watch::Sender<KnownAlerts>
             _ = sources.changed() => continue,
             ended = follow_one(session.connector(), &address, known) => ended,
         };
-        match ended {
+        match ended.map_err(|error| error.to_string()) {
             Ok(()) => debug!(address, "alert stream ended"),
             Err(error) if error == last_error => {}
             Err(error) => {
@@ -71,27 +86,22 @@ async fn follow_one(
     connector: &Connector,
     address: &str,
     known: &watch::Sender<KnownAlerts>,
-) -> Result<(), String> {
-    let channel = connector.channel(address).map_err(|error| service::chain(&error))?;
+) -> Result<(), AlertStreamError> {
+    let channel = connector.channel(address)?;
     let mut client = NotificationsClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let said = |status: tonic::Status| status.message().to_owned();
-    let mut stream = client.follow(FollowRequest {}).await.map_err(said)?.into_inner();
+    let mut stream = client.follow(FollowRequest {}).await.map_err(AlertStreamError::Status)?.into_inner();
     let mut states = AlertStates::default();
     loop {
         let next = tokio::time::timeout(SILENCE_MAX, stream.message()).await;
-        let next = next.map_err(|_| "no message in time".to_owned())?.map_err(said)?;
+        let next = next.map_err(|_| AlertStreamError::Timeout)?.map_err(AlertStreamError::Status)?;
         let Some(event) = next else { return Ok(()) };
-        event
-            .commands
-            .iter()
-            .try_for_each(|command| states.apply(command))
-            .map_err(|error| error.to_string())?;
+        event.commands.iter().try_for_each(|command| states.apply(command))?;
         let index = known.borrow().index;
         if event.index == 0 || (event.index == index && event.commands.is_empty()) {
             continue;
         }
         if event.index < index {
-            return Err("ingester lags behind".to_owned());
+            return Err(AlertStreamError::Behind);
         }
         known.send_replace(KnownAlerts { index: event.index, states: states.clone() });
     }

@@ -8,6 +8,7 @@ use proto::store::store_client::StoreClient;
 use proto::store::{ChangeMark, ChangesRequest, Consistency, Scope, ShardScope};
 
 use crate::ClusterSession;
+use crate::error::{ReplicaError, ShardReadError};
 use crate::sample_times::{all_shards, replica_addresses};
 
 /// How long one replica may take to answer.
@@ -35,7 +36,7 @@ pub struct ChangesSince {
 #[error("cannot read the changes of shard {shard}: {reason}")]
 pub struct ChangesError {
     shard: ShardId,
-    reason: String,
+    reason: ShardReadError,
 }
 
 impl ShardMark {
@@ -71,14 +72,14 @@ impl ClusterSession {
         let mut addresses = replica_addresses(&self.state(), shard);
         // The mark's replica comes first, whoever leads.
         addresses.sort_by_key(|address| since.is_some_and(|since| since.address != *address));
-        let mut reason = "it has no replica".to_owned();
+        let mut reason = ShardReadError::NoReplica;
         for address in addresses {
             match self.ask_changes(&address, request.clone()).await {
                 Ok((mark, until_ms)) => {
                     let unchanged_until_ms = Some(until_ms).filter(|until_ms| *until_ms > TimestampMs::MIN);
                     return Ok(ChangesSince { mark: ShardMark { shard, address, mark }, unchanged_until_ms });
                 }
-                Err(failure) => reason = format!("{address}: {failure}"),
+                Err(failure) => reason = ShardReadError::Replica { address, cause: failure },
             }
         }
         Err(ChangesError { shard, reason })
@@ -88,13 +89,11 @@ impl ClusterSession {
         &self,
         address: &str,
         request: ChangesRequest,
-    ) -> Result<(ChangeMark, TimestampMs), String> {
-        let mut client =
-            StoreClient::new(self.connector().channel(address).map_err(|error| service::chain(&error))?);
+    ) -> Result<(ChangeMark, TimestampMs), ReplicaError> {
+        let mut client = StoreClient::new(self.connector().channel(address)?);
         let response = tokio::time::timeout(RESPONSE_TIMEOUT, client.changes(request)).await;
-        let response =
-            response.map_err(|_| "no answer in time")?.map_err(|status| status.message().to_owned())?;
-        let changes = response.into_inner().shards.pop().ok_or("the response names no shard")?;
-        Ok((changes.now.ok_or("the response has no mark")?, TimestampMs(changes.unchanged_until_ms)))
+        let response = response.map_err(|_| ReplicaError::Timeout)?.map_err(ReplicaError::Status)?;
+        let changes = response.into_inner().shards.pop().ok_or(ReplicaError::MissingShard)?;
+        Ok((changes.now.ok_or(ReplicaError::MissingMark)?, TimestampMs(changes.unchanged_until_ms)))
     }
 }

@@ -14,6 +14,7 @@ use proto::store::recent_samples_client::RecentSamplesClient;
 use proto::store::{Selector, TimesRequest, TimesResponse};
 
 use crate::ClusterSession;
+use crate::error::{ReplicaError, ShardReadError};
 
 /// How long one replica may take to answer.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,7 +38,7 @@ pub struct SeriesTimes {
 #[error("cannot read the times of samples from shard {shard}: {reason}")]
 pub struct SampleTimesError {
     shard: ShardId,
-    reason: String,
+    reason: ShardReadError,
 }
 
 impl ClusterSession {
@@ -106,7 +107,7 @@ impl ClusterSession {
             let response = self.ask_shard(shard, &request).await;
             for series in response.map_err(|reason| SampleTimesError { shard, reason })?.series {
                 let labels = LabelSet::from_bytes(&series.labels);
-                let labels = labels.map_err(|error| SampleTimesError { shard, reason: error.to_string() })?;
+                let labels = labels.map_err(|error| SampleTimesError { shard, reason: error.into() })?;
                 found.push(SeriesTimes {
                     labels,
                     times_ms: series.times_ms.into_iter().map(TimestampMs).collect(),
@@ -117,8 +118,12 @@ impl ClusterSession {
     }
 
     /// Returns the first response of a replica. Any replica may answer once it has confirmed that it is up to date.
-    async fn ask_shard(&self, shard: ShardId, request: &TimesRequest) -> Result<TimesResponse, String> {
-        let mut failure = "it has no replica".to_owned();
+    async fn ask_shard(
+        &self,
+        shard: ShardId,
+        request: &TimesRequest,
+    ) -> Result<TimesResponse, ShardReadError> {
+        let mut failure = ShardReadError::NoReplica;
         for round in 0..ROUNDS_MAX {
             if round > 0 {
                 tokio::time::sleep(ROUND_PAUSE).await;
@@ -126,20 +131,20 @@ impl ClusterSession {
             for address in replica_addresses(&self.state(), shard) {
                 match self.ask_replica(&address, TimesRequest { shard: shard.0, ..request.clone() }).await {
                     Ok(response) => return Ok(response),
-                    Err(reason) => failure = format!("{address}: {reason}"),
+                    Err(reason) => failure = ShardReadError::Replica { address, cause: reason },
                 }
             }
         }
         Err(failure)
     }
 
-    async fn ask_replica(&self, address: &str, request: TimesRequest) -> Result<TimesResponse, String> {
-        let channel = self.connector().channel(address).map_err(|error| service::chain(&error))?;
+    async fn ask_replica(&self, address: &str, request: TimesRequest) -> Result<TimesResponse, ReplicaError> {
+        let channel = self.connector().channel(address)?;
         let mut client = RecentSamplesClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         match tokio::time::timeout(RESPONSE_TIMEOUT, client.times(request)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(status.message().to_owned()),
-            Err(_) => Err("no answer in time".to_owned()),
+            Ok(Err(status)) => Err(ReplicaError::Status(status)),
+            Err(_) => Err(ReplicaError::Timeout),
         }
     }
 }

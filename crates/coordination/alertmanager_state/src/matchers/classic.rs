@@ -3,9 +3,10 @@
 use model::MatchOp;
 
 use super::AlertMatcher;
+use crate::MatcherError;
 
 /// Reads a list. Commas within quotes do not end a matcher.
-pub(super) fn parse_all(text: &str) -> Result<Vec<AlertMatcher>, String> {
+pub(super) fn parse_all(text: &str) -> Result<Vec<AlertMatcher>, MatcherError> {
     let text = text.strip_prefix('{').unwrap_or(text);
     let text = text.strip_suffix('}').unwrap_or(text);
     let mut parts = Vec::new();
@@ -34,8 +35,8 @@ pub(super) fn parse_all(text: &str) -> Result<Vec<AlertMatcher>, String> {
 }
 
 /// Reads one matcher.
-pub(super) fn parse(text: &str) -> Result<AlertMatcher, String> {
-    let make_error = || format!("bad matcher format: {text}");
+pub(super) fn parse(text: &str) -> Result<AlertMatcher, MatcherError> {
+    let make_error = || MatcherError::Format(text.to_owned());
     let rest = text.trim_start();
     let is_of_name = |(at, c): (usize, char)| {
         c.is_ascii_alphabetic() || c == '_' || c == ':' || (at > 0 && c.is_ascii_digit())
@@ -47,12 +48,12 @@ pub(super) fn parse(text: &str) -> Result<AlertMatcher, String> {
     let after = |(sign, op): (&str, MatchOp)| Some((rest.trim_start().strip_prefix(sign)?, op));
     let (value, op) =
         operators.into_iter().find_map(after).filter(|_| !name.is_empty()).ok_or_else(make_error)?;
-    AlertMatcher::new(op, name, unescape(value.trim())?).map_err(|error| error.to_string())
+    Ok(AlertMatcher::compile(op, name.to_owned(), unescape(value.trim())?)?)
 }
 
 /// Takes off the quotes. `\"`, `\n` and `\\` are escapes, any other backslash stands for itself.
-fn unescape(raw: &str) -> Result<String, String> {
-    let error = || format!("matcher value contains unescaped double quote: {raw}");
+fn unescape(raw: &str) -> Result<String, MatcherError> {
+    let error = || MatcherError::UnescapedQuote(raw.to_owned());
     let (quoted, is_quoted) = raw.strip_prefix('"').map_or((raw, false), |rest| (rest, true));
     let mut value = String::new();
     let mut is_closed = !is_quoted;

@@ -1,12 +1,12 @@
 //! The strict grammar: names and values are words, or texts in double quotes with the escapes of Go.
 
 use model::MatchOp;
-use model::labels::quote;
 
 use super::{AlertMatcher, is_reserved};
+use crate::MatcherError;
 
 /// Reads a list, in braces or not; one comma may end it.
-pub(super) fn parse(text: &str) -> Result<Vec<AlertMatcher>, String> {
+pub(super) fn parse(text: &str) -> Result<Vec<AlertMatcher>, MatcherError> {
     let mut reader = MatcherReader { text, rest: text.trim_start() };
     let has_brace = reader.take("{");
     let mut matchers = Vec::new();
@@ -14,7 +14,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<AlertMatcher>, String> {
         let name = reader.word("a label name")?;
         let op = reader.operator()?;
         let value = reader.word("a label value")?;
-        matchers.push(AlertMatcher::new(op, name, value).map_err(|error| error.to_string())?);
+        matchers.push(AlertMatcher::compile(op, name, value)?);
         if !reader.take(",") {
             break;
         }
@@ -32,9 +32,9 @@ struct MatcherReader<'a> {
 }
 
 impl<'a> MatcherReader<'a> {
-    fn expected(&self, what: &str) -> String {
+    fn expected(&self, what: &'static str) -> MatcherError {
         let column = self.text[..self.text.len() - self.rest.len()].chars().count() + 1;
-        format!("{}: expected {what} at character {column}", quote(self.text))
+        MatcherError::Expected { text: self.text.to_owned(), what, column }
     }
 
     fn advance(&mut self, bytes: usize) -> &'a str {
@@ -51,7 +51,7 @@ impl<'a> MatcherReader<'a> {
         is_next
     }
 
-    fn operator(&mut self) -> Result<MatchOp, String> {
+    fn operator(&mut self) -> Result<MatchOp, MatcherError> {
         let operators = [
             ("=~", MatchOp::Regex),
             ("=", MatchOp::Equal),
@@ -62,7 +62,7 @@ impl<'a> MatcherReader<'a> {
         found.map(|(_, op)| op).ok_or_else(|| self.expected("an operator such as '=', '!=', '=~' or '!~'"))
     }
 
-    fn word(&mut self, what: &str) -> Result<String, String> {
+    fn word(&mut self, what: &'static str) -> Result<String, MatcherError> {
         if self.rest.starts_with('"') {
             let length =
                 quoted_length(self.rest).ok_or_else(|| self.expected("a closing quote after this"))?;
