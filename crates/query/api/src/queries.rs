@@ -1,6 +1,6 @@
 //! The queries of one process: admission, queueing, tracking and cancellation.
 //!
-//! 1. A query is entered in the list of active ones. Unless it is `blocked`, it waits for a permit to run. The wait counts against the
+//! 1. A query is entered in the list of active ones (`tracking`). Unless it is `blocked`, it waits for a permit to run. The wait counts against the
 //!    query's timeout, and the queue is bounded.
 //! 2. It runs with a view of the data. Its `context` carries the caller, the deadline and the permit, and says when an attempt
 //!    must be repeated.
@@ -16,16 +16,15 @@ mod fair_semaphore;
 mod gate;
 mod noting;
 mod scoped;
+mod tracking;
 
-use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
-use std::time::Duration;
 
 use access::Caller;
-use model::{TenantScope, TimestampMs};
+use model::TimestampMs;
 use parking_lot::Mutex;
-use promql::{Engine, QueryControl, QueryOptions, QueryResult};
+use promql::{Engine, QueryOptions, QueryResult};
 use storage::{QueryMemory, Queryable};
 use tokio::time::Instant;
 use tracing::{Instrument as _, Span, field, info_span};
@@ -36,50 +35,13 @@ pub use self::context::{QueryAdmission, QueryContext};
 use self::gate::QueryGate;
 pub use self::gate::RemoteSource;
 use self::scoped::ScopedView;
+pub use self::tracking::ActiveQuery;
+use self::tracking::{RunningQueries, TrackedQuery};
 use crate::ApiError;
-use crate::costs::{Ended, EndedQuery, QueryCost};
-use crate::origin::RequestOrigin;
+use crate::costs::Ended;
 use crate::sources::{
     Completeness, QueryLimits, QueryObserver, QueryReport, QueryRequest, ReadScope, Steps, ViewSource,
 };
-
-/// How much of a query's text is kept while it runs, and after.
-const TEXT_BYTES_MAX: usize = 1024;
-
-/// A query that runs or waits for its turn.
-#[derive(Clone, Debug)]
-pub struct ActiveQuery {
-    /// The id for cancelling it; unique in this process.
-    pub id: u64,
-    /// Its text, cut when it is long.
-    pub text: Arc<str>,
-    /// When it arrived, ms since the epoch.
-    pub started_ms: TimestampMs,
-    /// How long ago that was.
-    pub age: Duration,
-    /// Whether it still waits for its turn.
-    pub is_waiting: bool,
-    /// How many samples it decoded so far.
-    pub samples_read: u64,
-    /// How many bytes it holds now.
-    pub memory_bytes: u64,
-}
-
-struct RunningQuery {
-    /// What it can read.
-    scope: TenantScope,
-    text: Arc<str>,
-    started_ms: TimestampMs,
-    began: Instant,
-    is_waiting: bool,
-    control: QueryControl,
-}
-
-#[derive(Default)]
-struct RunningQueries {
-    last_id: u64,
-    by_id: BTreeMap<u64, RunningQuery>,
-}
 
 /// The dependencies that queries need.
 pub struct QueryPorts {
@@ -125,41 +87,6 @@ fn query_span(request: QueryRequest<'_>) -> Span {
         step = steps.step_ms,
         otel.status_description = field::Empty,
     )
-}
-
-/// Removes a query from the list and notifies the observer, however the query ends.
-struct TrackedQuery<'a> {
-    queries: &'a Queries,
-    caller: Caller,
-    id: u64,
-    began: Instant,
-    control: QueryControl,
-    report: QueryReport,
-}
-
-impl Drop for TrackedQuery<'_> {
-    fn drop(&mut self) {
-        let entry = self.queries.active.lock().by_id.remove(&self.id).expect("it is there until now");
-        if entry.is_waiting {
-            self.report.queued = self.began.elapsed();
-        }
-        self.report.evaluated = self.began.elapsed().saturating_sub(self.report.queued);
-        self.report.text = Arc::clone(&entry.text);
-        self.queries.ports.observer.finished(&self.report);
-        // The samples that remote evaluators read are known only at the end.
-        let samples_read = self.report.samples_read.max(entry.control.samples_read());
-        self.caller.count_query(samples_read, self.report.evaluated);
-        self.queries.ended.lock().push(EndedQuery {
-            scope: entry.scope,
-            text: entry.text,
-            ended_ms: self.queries.now_ms(),
-            queued: self.report.queued,
-            evaluated: self.report.evaluated,
-            samples_read,
-            peak_bytes: entry.control.memory_bytes_peak(),
-            succeeded: self.report.succeeded,
-        });
-    }
 }
 
 impl Queries {
@@ -415,72 +342,6 @@ impl Queries {
 
     fn read_context(&self, scope: ReadScope) -> QueryContext {
         QueryContext::new(&self.label_gate, scope, Instant::now(), self.engine().timeout())
-    }
-
-    /// Returns the queries that run or wait within the caller's scope, the oldest first.
-    pub fn active(&self, caller: &Caller) -> Vec<ActiveQuery> {
-        let mut visible = Vec::new();
-        for (id, entry) in &self.active.lock().by_id {
-            if caller.readable().covers(&entry.scope) {
-                visible.push(ActiveQuery {
-                    id: *id,
-                    text: Arc::clone(&entry.text),
-                    started_ms: entry.started_ms,
-                    age: entry.began.elapsed(),
-                    is_waiting: entry.is_waiting,
-                    samples_read: entry.control.samples_read(),
-                    memory_bytes: entry.control.memory_bytes(),
-                });
-            }
-        }
-        visible
-    }
-
-    /// Returns the cost of recent queries within the caller's scope by query text, most expensive first.
-    pub fn costs(&self, caller: &Caller) -> Vec<QueryCost> {
-        self.ended.lock().costs(caller.readable())
-    }
-
-    /// Stops a query; `false` when there is none by that id within the caller's scope.
-    pub fn cancel(&self, caller: &Caller, id: u64) -> bool {
-        let control = match self.active.lock().by_id.get(&id) {
-            Some(entry) if caller.readable().covers(&entry.scope) => entry.control.clone(),
-            _ => return false,
-        };
-        control.cancel();
-        true
-    }
-
-    fn track(&self, caller: &Caller, request: QueryRequest<'_>, control: QueryControl) -> TrackedQuery<'_> {
-        self.ports.observer.started();
-        let began = Instant::now();
-        let text = request.text[..request.text.floor_char_boundary(TEXT_BYTES_MAX)].into();
-        let entry = RunningQuery {
-            scope: caller.readable().clone(),
-            text,
-            started_ms: self.now_ms(),
-            began,
-            is_waiting: true,
-            control: control.clone(),
-        };
-        let mut active = self.active.lock();
-        active.last_id += 1;
-        let id = active.last_id;
-        active.by_id.insert(id, entry);
-        let report = QueryReport {
-            steps: Some(request.steps),
-            origin: RequestOrigin::current(),
-            caller: caller.name().map(str::to_owned),
-            tenant: caller.tenant().cloned(),
-            ..QueryReport::default()
-        };
-        TrackedQuery { queries: self, caller: caller.clone(), id, began, control, report }
-    }
-
-    fn set_waiting(&self, id: u64, is_waiting: bool) {
-        if let Some(entry) = self.active.lock().by_id.get_mut(&id) {
-            entry.is_waiting = is_waiting;
-        }
     }
 }
 
