@@ -10,7 +10,7 @@ use std::sync::Arc;
 use alerts::{AlertAnnotations, AlertState, RuleMemory, RuleOptions};
 use config::rules::{RuleConfig, RuleFile};
 use model::{LabelSet, SampleValue, TimestampMs, stale_nan};
-use promql::notation::MemoryStorage;
+use promql::notation::{DuplicateSample, MemoryStorage};
 use promql::{Engine, QueryOptions, QueryValue};
 use selection::ExternalLabels;
 use service::chain;
@@ -139,7 +139,9 @@ impl RuleTester {
                     progress.evaluate(rule, (slot_ms, time_ms), group.limit, options, &queries).await;
                 drop(queries);
                 let stored = series.map_err(|error| chain(&error));
-                let stored = stored.and_then(|series| progress.store(memory, series, time_ms));
+                let stored = stored.and_then(|series| {
+                    progress.store(memory, series, time_ms).map_err(|error| chain(&error))
+                });
                 if let Err(reason) = stored {
                     let rule = match rule {
                         RuleConfig::Recording(rule) => rule.record.clone(),
@@ -213,13 +215,13 @@ impl RuleProgress {
         memory: &mut MemoryStorage,
         series: Vec<(LabelSet, SampleValue)>,
         time_ms: TimestampMs,
-    ) -> Result<(), String> {
+    ) -> Result<(), DuplicateSample> {
         let mut written = HashSet::new();
         let mut outcome = Ok(());
         for (labels, value) in series {
             match memory.append(labels.clone(), time_ms, value) {
                 Ok(()) => drop(written.insert(labels)),
-                Err(conflict) => outcome = Err(conflict.to_string()),
+                Err(conflict) => outcome = Err(conflict),
             }
         }
         for labels in self.written.difference(&written) {

@@ -142,7 +142,7 @@ fn read_posted(
             Ok(alert) => valid.push(alert),
             Err(error) => {
                 api.metrics.invalid.inc();
-                errors.push(error);
+                errors.push(error.to_string());
             }
         }
     }
@@ -170,6 +170,19 @@ struct PostedBody {
     starts_at: Option<TimestampMs>,
     ends_at: Option<TimestampMs>,
     generator_url: String,
+}
+
+/// Why one alert of a request is refused, while the others are accepted.
+#[derive(Debug, thiserror::Error)]
+enum InvalidAlert {
+    #[error(transparent)]
+    Tenant(#[from] access::ForeignValue),
+    #[error("invalid label set: invalid name \"\"")]
+    EmptyLabelName,
+    #[error("invalid annotations: invalid name \"\"")]
+    EmptyAnnotationName,
+    #[error(transparent)]
+    Content(#[from] alertmanager_state::InputError),
 }
 
 impl PostedBody {
@@ -207,14 +220,14 @@ impl PostedBody {
         caller: &Caller,
         now: TimestampMs,
         resolve_timeout_ms: i64,
-    ) -> Result<PostedAlert, String> {
+    ) -> Result<PostedAlert, InvalidAlert> {
         let mut labels = self.labels.unwrap_or_default();
-        caller.label(&mut labels).map_err(|error| error.to_string())?;
+        caller.label(&mut labels)?;
         if labels.contains_key("") {
-            return Err("invalid label set: invalid name \"\"".to_owned());
+            return Err(InvalidAlert::EmptyLabelName);
         }
         if self.annotations.contains_key("") {
-            return Err("invalid annotations: invalid name \"\"".to_owned());
+            return Err(InvalidAlert::EmptyAnnotationName);
         }
         let ends_at = self.ends_at.unwrap_or(now.saturating_add(resolve_timeout_ms));
         let alert = PostedAlert {
@@ -228,7 +241,8 @@ impl PostedBody {
             updated_at: now,
             end_known_at: (ends_at <= now).then_some(now),
         };
-        alert.check().map(|()| alert).map_err(|error| error.to_string())
+        alert.check()?;
+        Ok(alert)
     }
 }
 

@@ -40,6 +40,15 @@ pub(crate) struct ReceivedRequest {
     memory: RequestMemory,
 }
 
+/// A body has more objects, lists or values than allowed.
+#[derive(Debug, thiserror::Error)]
+#[error("it has {count} {name}, more than {limit}")]
+struct TooManyParts {
+    name: &'static str,
+    count: usize,
+    limit: usize,
+}
+
 pub(crate) async fn receive(request: Request) -> Result<ReceivedRequest, BodyError> {
     let (parts, body) = request.into_parts();
     let memory = request_body::request_memory(&parts.extensions);
@@ -67,7 +76,7 @@ pub(crate) fn read(request: &ReceivedRequest, what: &str) -> Result<Value, ApiEr
 
 /// Refuses a body with too many parts: each uses tens or hundreds of bytes of memory, however short its text is.
 /// Returns about how much memory the parsed body takes.
-fn check_counts(body: &[u8]) -> Result<usize, String> {
+fn check_counts(body: &[u8]) -> Result<usize, TooManyParts> {
     let mut objects = 0_usize;
     let mut lists = 0_usize;
     let mut commas = 0_usize;
@@ -89,7 +98,7 @@ fn check_counts(body: &[u8]) -> Result<usize, String> {
         [(objects, OBJECTS_MAX, "objects"), (lists, LISTS_MAX, "lists"), (commas, COMMAS_MAX, "values")]
     {
         if count > limit {
-            return Err(format!("it has {count} {name}, more than {limit}"));
+            return Err(TooManyParts { name, count, limit });
         }
     }
     Ok(objects * OBJECT_BYTES + (lists + commas) * VALUE_BYTES + 2 * body.len())
@@ -213,7 +222,8 @@ mod tests {
             (format!(r#""\\"{lists}"#), too_many_lists),
             (lists, too_many_lists),
         ] {
-            assert_eq!(check_counts(body.as_bytes()).err().as_deref(), expected, "{}", &body[..8]);
+            let refusal = check_counts(body.as_bytes()).err().map(|error| error.to_string());
+            assert_eq!(refusal.as_deref(), expected, "{}", &body[..8]);
         }
     }
 }

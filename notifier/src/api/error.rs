@@ -22,8 +22,8 @@ pub(crate) enum ApiError {
 
 impl ApiError {
     /// Refuses the content of a request.
-    pub(crate) fn content(message: impl Into<String>) -> Self {
-        Self::Sentence(StatusCode::BAD_REQUEST, message.into())
+    pub(crate) fn content(message: impl std::fmt::Display) -> Self {
+        Self::Sentence(StatusCode::BAD_REQUEST, message.to_string())
     }
 
     /// Refuses the form of a request.

@@ -13,6 +13,15 @@ use model::tenant_scope::ScopeValues;
 /// The caller of a request.
 pub(super) struct ApiCaller(pub(super) Caller);
 
+/// A matcher of a silence asks for the value of another tenant.
+#[derive(Debug, thiserror::Error)]
+#[error("{name}={value:?} is not a value of tenant {tenants}")]
+pub(super) struct ForeignMatcher {
+    name: String,
+    value: String,
+    tenants: String,
+}
+
 impl<S: Sync> FromRequestParts<S> for ApiCaller {
     type Rejection = Infallible;
 
@@ -34,18 +43,17 @@ pub(super) fn owns_silence(caller: &Caller, draft: &SilenceDraft) -> bool {
 ///
 /// # Errors
 /// When it asks for another tenant's value: it would mute nothing.
-pub(super) fn confine(caller: &Caller, draft: &mut SilenceDraft) -> Result<(), String> {
+pub(super) fn confine(caller: &Caller, draft: &mut SilenceDraft) -> Result<(), ForeignMatcher> {
     let Some(own) = caller.own().limited() else { return Ok(()) };
     for set in draft.matcher_sets.iter_mut().filter(|set| !requires_own(set, own)) {
         if let Some(other) =
             set.iter().find(|matcher| matcher.name == own.label() && matcher.op == MatchOp::Equal)
         {
-            return Err(format!(
-                "{}={:?} is not a value of tenant {}",
-                other.name,
-                other.value,
-                caller.tenants().join("|")
-            ));
+            return Err(ForeignMatcher {
+                name: other.name.clone(),
+                value: other.value.clone(),
+                tenants: caller.tenants().join("|"),
+            });
         }
         let matcher = own.matcher();
         set.push(SilenceMatcher {

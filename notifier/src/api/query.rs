@@ -15,6 +15,15 @@ const PATTERNS_BYTES_MAX: usize = 64 << 20;
 /// All parameters in their order.
 pub(crate) type QueryParameters = Vec<(String, String)>;
 
+/// Why the matchers of a parameter are refused.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FilterError {
+    #[error(transparent)]
+    Matcher(#[from] alertmanager_state::InputError),
+    #[error("the patterns take more than the {PATTERNS_BYTES_MAX} bytes allowed")]
+    PatternsTooLarge,
+}
+
 /// Reads a flag as Alertmanager does: any value but its words for yes means no; without a value the flag is on.
 pub(crate) fn flag(parameters: &QueryParameters, name: &str) -> bool {
     let given = parameters.iter().rev().find(|(key, _)| key == name).map(|(_, value)| value.to_lowercase());
@@ -23,14 +32,14 @@ pub(crate) fn flag(parameters: &QueryParameters, name: &str) -> bool {
 }
 
 /// Reads the matchers of a parameter that may come several times.
-pub(crate) fn matchers(parameters: &QueryParameters, name: &str) -> Result<Vec<AlertMatcher>, String> {
+pub(crate) fn matchers(parameters: &QueryParameters, name: &str) -> Result<Vec<AlertMatcher>, FilterError> {
     let mut matchers = Vec::new();
     let mut patterns_bytes = 0;
     for (_, text) in parameters.iter().filter(|(key, _)| key == name) {
-        let matcher = parse_matcher(text).map_err(|error| error.to_string())?;
+        let matcher = parse_matcher(text)?;
         patterns_bytes += matcher.pattern_size_bytes();
         if patterns_bytes > PATTERNS_BYTES_MAX {
-            return Err(format!("the patterns take more than the {PATTERNS_BYTES_MAX} bytes allowed"));
+            return Err(FilterError::PatternsTooLarge);
         }
         matchers.push(matcher);
     }

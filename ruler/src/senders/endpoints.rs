@@ -56,7 +56,7 @@ impl AlertmanagerEndpoints {
                         }
                         Ok(_) => {}
                         Err(EndpointError::Dropped(url)) => endpoints.dropped.push(url),
-                        Err(EndpointError::Faulty(error)) => endpoints.errors.push(error),
+                        Err(EndpointError::Faulty(error)) => endpoints.errors.push(error.to_string()),
                     }
                 }
             }
@@ -69,7 +69,18 @@ impl AlertmanagerEndpoints {
 enum EndpointError {
     /// Relabeling dropped it; this would be its URL.
     Dropped(String),
-    Faulty(String),
+    Faulty(InvalidEndpoint),
+}
+
+/// Why the labels of a target do not make a URL.
+#[derive(Debug, thiserror::Error)]
+enum InvalidEndpoint {
+    #[error("{0:?} is not a valid scheme for an Alertmanager")]
+    Scheme(String),
+    #[error("{0:?} is not a valid hostname")]
+    Hostname(String),
+    #[error(transparent)]
+    Url(config::UrlError),
 }
 
 fn endpoint(
@@ -96,16 +107,15 @@ fn endpoint(
     url(&labels.build()).map_err(EndpointError::Faulty)
 }
 
-fn url(labels: &LabelSet) -> Result<HttpUrl, String> {
+fn url(labels: &LabelSet) -> Result<HttpUrl, InvalidEndpoint> {
     let scheme = labels.get(SCHEME);
     let address = labels.get(ADDRESS);
     let path = labels.get(PATH);
-    UrlScheme::parse(scheme)
-        .ok_or_else(|| format!("{scheme:?} is not a valid scheme for an Alertmanager"))?;
+    UrlScheme::parse(scheme).ok_or_else(|| InvalidEndpoint::Scheme(scheme.to_owned()))?;
     if address.contains('/') {
-        return Err(format!("{address:?} is not a valid hostname"));
+        return Err(InvalidEndpoint::Hostname(address.to_owned()));
     }
-    HttpUrl::parse(&format!("{scheme}://{address}{path}")).map_err(|error| error.to_string())
+    HttpUrl::parse(&format!("{scheme}://{address}{path}")).map_err(InvalidEndpoint::Url)
 }
 
 #[cfg(test)]

@@ -21,8 +21,11 @@ pub enum MessageError {
     #[error("the key of {0} is empty")]
     NoKey(&'static str),
     /// A mail address is malformed.
-    #[error("{0}")]
+    #[error("{} is not a mail address", model::labels::quote(.0))]
     Address(String),
+    /// A list of mail addresses is malformed, for this reason.
+    #[error("{list} is not a list of mail addresses: {1}", list = model::labels::quote(.0))]
+    AddressList(String, &'static str),
     /// A mail has this many senders.
     #[error("must be exactly one 'from' address (got: {0})")]
     Senders(usize),

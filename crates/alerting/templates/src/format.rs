@@ -6,7 +6,7 @@ mod printer;
 mod quoted;
 mod verbs;
 
-pub(crate) use self::output::{LimitedText, TEXT_BYTES_MAX};
+pub(crate) use self::output::{LimitedText, TEXT_BYTES_MAX, TextTooLong};
 use self::printer::ValuePrinter;
 pub(crate) use self::quoted::{backquote, code_point, quote};
 use crate::value::TemplateValue;
@@ -17,7 +17,7 @@ pub(crate) fn push_value(out: &mut LimitedText, value: &TemplateValue) {
 }
 
 /// Returns values as Go's `Sprint` does, with a space between two of which neither is a string.
-pub(crate) fn print(values: &[TemplateValue]) -> Result<String, String> {
+pub(crate) fn print(values: &[TemplateValue]) -> Result<String, TextTooLong> {
     let mut out = LimitedText::default();
     let mut was_text = true;
     for value in values {
@@ -32,7 +32,7 @@ pub(crate) fn print(values: &[TemplateValue]) -> Result<String, String> {
 }
 
 /// Returns values with a space between all of them and a newline at the end.
-pub(crate) fn println(values: &[TemplateValue]) -> Result<String, String> {
+pub(crate) fn println(values: &[TemplateValue]) -> Result<String, TextTooLong> {
     let mut out = LimitedText::default();
     for (number, value) in values.iter().enumerate() {
         if number > 0 {
@@ -45,7 +45,7 @@ pub(crate) fn println(values: &[TemplateValue]) -> Result<String, String> {
 }
 
 /// Returns a format with its verbs replaced by values. A mismatch shows in the text, as in Go: `%!d(string=x)`.
-pub(crate) fn printf(format: &str, values: &[TemplateValue]) -> Result<String, String> {
+pub(crate) fn printf(format: &str, values: &[TemplateValue]) -> Result<String, TextTooLong> {
     let mut out = LimitedText::default();
     verbs::fill(&mut out, format, values);
     out.finish()

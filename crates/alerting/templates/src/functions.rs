@@ -14,6 +14,7 @@ mod text;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::error::Error;
 
 use self::patterns::PatternWork;
 use crate::alert::QueryResults;
@@ -23,20 +24,14 @@ use crate::value::{ElementKind, TemplateValue};
 /// Why a function returned no value.
 #[derive(Debug)]
 pub(crate) enum FunctionError {
-    Cause(String),
+    Cause(Box<dyn Error>),
     /// The template needs the result of this query first.
     Asks(String),
 }
 
-impl From<String> for FunctionError {
-    fn from(cause: String) -> Self {
-        Self::Cause(cause)
-    }
-}
-
-impl From<&str> for FunctionError {
-    fn from(cause: &str) -> Self {
-        Self::Cause(cause.to_owned())
+impl<E: Into<Box<dyn Error>>> From<E> for FunctionError {
+    fn from(cause: E) -> Self {
+        Self::Cause(cause.into())
     }
 }
 

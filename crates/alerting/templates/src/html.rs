@@ -7,6 +7,7 @@
 mod check;
 mod context;
 mod css;
+mod error;
 mod escape;
 
 pub(crate) use self::check::check;

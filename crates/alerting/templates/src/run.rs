@@ -163,7 +163,7 @@ impl<'t> TemplateRunner<'t> {
             None => self.out.push_str(text),
             Some(context) => match context.after(text, &mut |displayed| self.out.push_str(displayed)) {
                 Ok(context) => self.html = Some(context),
-                Err(cause) => return self.fail(cause),
+                Err(cause) => return self.fail(cause.to_string()),
             },
         }
         self.check_length()
@@ -184,7 +184,7 @@ impl<'t> TemplateRunner<'t> {
             None => format::push_value(&mut self.out, value),
             Some(context) => match html::escape(context, &already_escaped(pipeline, value)) {
                 Ok(text) => self.out.push_str(&text),
-                Err(cause) => return self.fail(cause),
+                Err(cause) => return self.fail(cause.to_string()),
             },
         }
         self.check_length()

@@ -2,6 +2,7 @@
 
 mod civil;
 mod encoding;
+mod error;
 mod layout;
 mod methods;
 mod read;
@@ -9,6 +10,7 @@ mod zone;
 
 use std::fmt;
 
+use self::error::TimeError;
 pub(crate) use self::methods::{DURATION_METHODS, LOCATION, NAMED_METHODS, TIME_METHODS};
 pub(crate) use self::read::read;
 use self::zone::DisplayZone;
@@ -55,7 +57,7 @@ impl ZonedTime {
     }
 
     /// Returns the same point in time, shown in a zone of the IANA database.
-    pub(crate) fn in_zone(&self, name: &str) -> Result<Self, String> {
+    pub(crate) fn in_zone(&self, name: &str) -> Result<Self, TimeError> {
         Ok(Self { zone: DisplayZone::by_name(name)?, ..self.clone() })
     }
 

@@ -103,6 +103,27 @@ pub struct DayRange {
     pub last: i32,
 }
 
+/// Why a value of a time interval is invalid.
+#[derive(Debug, thiserror::Error)]
+enum IntervalError {
+    #[error("{} is not a time zone, expected a name like Europe/Berlin", quote(.0))]
+    Zone(String),
+    #[error("{} is not a time, expected HH:MM from 00:00 to 24:00", quote(.0))]
+    Time(String),
+    #[error("{} is not a number", quote(.0))]
+    Number(String),
+    #[error("{} is none of {expected}", quote(.text))]
+    Name { text: String, expected: String },
+    #[error("{} ends before it starts: write two ranges", quote(.0))]
+    Reversed(String),
+    #[error("{} is not a day of the month, expected 1 to 31 or -31 to -1", quote(.0))]
+    Day(String),
+    #[error("the last day must be negative if the first is")]
+    PositiveLastDay,
+    #[error("day {last} is always before day {first}")]
+    ReversedDays { first: i32, last: i32 },
+}
+
 pub(super) fn build_all(
     raw: Option<Vec<Option<NamedIntervalsKeys>>>,
     old: Option<Vec<Option<NamedIntervalsKeys>>>,
@@ -133,7 +154,7 @@ fn build(raw: IntervalKeys, path: &KeyPath, errors: &mut ConfigErrors) -> TimeIn
     let times = errors.items(&path.key("times"), raw.times, "range of times");
     let minutes = times.into_iter().filter_map(|(path, raw)| minutes(raw, &path, errors)).collect();
     let mut ranges =
-        |key: &str, raw: Option<Vec<SpannedText>>, parse: fn(&str) -> Result<NumberRange, String>| {
+        |key: &str, raw: Option<Vec<SpannedText>>, parse: fn(&str) -> Result<NumberRange, IntervalError>| {
             let mut ranges = Vec::new();
             for (index, text) in raw.iter().flatten().enumerate() {
                 ranges.extend(errors.convert(&path.key(key).index(index), Some(text), parse));
@@ -154,11 +175,9 @@ fn build(raw: IntervalKeys, path: &KeyPath, errors: &mut ConfigErrors) -> TimeIn
     }
 }
 
-fn time_zone(name: &str) -> Result<String, String> {
+fn time_zone(name: &str) -> Result<String, IntervalError> {
     let known = jiff::tz::TimeZone::get(name);
-    known
-        .map(|_| name.to_owned())
-        .map_err(|_| format!("{} is not a time zone, expected a name like Europe/Berlin", quote(name)))
+    known.map(|_| name.to_owned()).map_err(|_| IntervalError::Zone(name.to_owned()))
 }
 
 fn minutes(raw: TimesKeys, path: &KeyPath, errors: &mut ConfigErrors) -> Option<NumberRange> {
@@ -175,8 +194,8 @@ fn minutes(raw: TimesKeys, path: &KeyPath, errors: &mut ConfigErrors) -> Option<
 }
 
 /// Reads `HH:MM`, up to `24:00`.
-fn minute_of_day(text: &str) -> Result<i32, String> {
-    let error = || format!("{} is not a time, expected HH:MM from 00:00 to 24:00", quote(text));
+fn minute_of_day(text: &str) -> Result<i32, IntervalError> {
+    let error = || IntervalError::Time(text.to_owned());
     let (hour, minute) = text.split_once(':').ok_or_else(error)?;
     let number = |digits: &str| {
         let is_number = digits.len() == 2 && digits.bytes().all(|b| b.is_ascii_digit());
@@ -189,7 +208,7 @@ fn minute_of_day(text: &str) -> Result<i32, String> {
 }
 
 /// Reads months, by name or number.
-fn months(text: &str) -> Result<NumberRange, String> {
+fn months(text: &str) -> Result<NumberRange, IntervalError> {
     named_range(text, &MONTHS, 1, Some((1, 12)))
 }
 
@@ -199,7 +218,7 @@ fn named_range(
     names: &[&str],
     first: i32,
     allowed: Option<(i32, i32)>,
-) -> Result<NumberRange, String> {
+) -> Result<NumberRange, IntervalError> {
     let lowercase = text.to_lowercase();
     let member = |member: &str| {
         let named = names.iter().position(|name| *name == member).map(|index| index as i32 + first);
@@ -208,34 +227,33 @@ fn named_range(
             member.parse().ok().filter(|number| (min..=max).contains(number))
         };
         named.or_else(number).ok_or_else(|| match names {
-            [] => format!("{} is not a number", quote(member)),
-            names => format!("{} is none of {}", quote(member), names.join(", ")),
+            [] => IntervalError::Number(member.to_owned()),
+            names => IntervalError::Name { text: member.to_owned(), expected: names.join(", ") },
         })
     };
     let (start, end) = lowercase.split_once(':').unwrap_or((&lowercase, &lowercase));
     let range = NumberRange { start: member(start)?, end: member(end)? };
     if range.start > range.end {
-        return Err(format!("{} ends before it starts: write two ranges", quote(text)));
+        return Err(IntervalError::Reversed(text.to_owned()));
     }
     Ok(range)
 }
 
 /// Reads days of a month, where negative ones count from its end.
-fn days(text: &str) -> Result<NumberRange, String> {
+fn days(text: &str) -> Result<NumberRange, IntervalError> {
     let day = |day: &str| {
         let number = day.parse::<i32>().ok().filter(|day| *day != 0 && (-31..=31).contains(day));
-        number
-            .ok_or_else(|| format!("{} is not a day of the month, expected 1 to 31 or -31 to -1", quote(day)))
+        number.ok_or_else(|| IntervalError::Day(day.to_owned()))
     };
     let (first, last) = text.split_once(':').unwrap_or((text, text));
     let first = day(first)?;
     let last = day(last)?;
     if first < 0 && last > 0 {
-        return Err("the last day must be negative if the first is".to_owned());
+        return Err(IntervalError::PositiveLastDay);
     }
     let in_shortest = |day: i32| if day < 0 { DAYS_OF_MONTH_MIN + day } else { day };
     if in_shortest(first) > in_shortest(last) {
-        return Err(format!("day {last} is always before day {first}"));
+        return Err(IntervalError::ReversedDays { first, last });
     }
     Ok(NumberRange { start: first, end: last })
 }

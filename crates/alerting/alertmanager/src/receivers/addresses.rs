@@ -5,11 +5,11 @@
 use std::net::IpAddr;
 use std::str::Chars;
 
-use model::labels::quote;
+use crate::MessageError;
 
 /// Returns the addresses of a list such as `A Person <a@example.org>, b@example.org (on call),`; at least one.
-pub(super) fn parse(list: &str) -> Result<Vec<String>, String> {
-    let to_error = |reason: &str| format!("{} is not a list of mail addresses: {reason}", quote(list));
+pub(super) fn parse(list: &str) -> Result<Vec<String>, MessageError> {
+    let to_error = |reason: &'static str| MessageError::AddressList(list.to_owned(), reason);
     let mut items = Vec::new();
     let mut item = String::new();
     let mut in_brackets = None;
@@ -35,8 +35,7 @@ pub(super) fn parse(list: &str) -> Result<Vec<String>, String> {
     }
     items.push(in_brackets.unwrap_or(item));
     let items = items.iter().map(|item| item.trim()).filter(|item| !item.is_empty());
-    let checked =
-        items.map(|item| address(item).ok_or_else(|| format!("{} is not a mail address", quote(item))));
+    let checked = items.map(|item| address(item).ok_or_else(|| MessageError::Address(item.to_owned())));
     let addresses: Vec<String> = checked.collect::<Result<_, _>>()?;
     if addresses.is_empty() { Err(to_error("it is empty")) } else { Ok(addresses) }
 }

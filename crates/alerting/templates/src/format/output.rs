@@ -3,6 +3,11 @@
 /// How long a template, a text that it makes, and its result may be.
 pub(crate) const TEXT_BYTES_MAX: usize = 1 << 20;
 
+/// A text has outgrown [`TEXT_BYTES_MAX`].
+#[derive(Debug, thiserror::Error)]
+#[error("more than {TEXT_BYTES_MAX} bytes of text")]
+pub(crate) struct TextTooLong;
+
 /// A text with a maximum length, so that its writer can stop early.
 #[derive(Debug, Default)]
 pub(crate) struct LimitedText {
@@ -35,7 +40,7 @@ impl LimitedText {
     }
 
     /// Returns the text, or an error if it became too long.
-    pub(crate) fn finish(self) -> Result<String, String> {
-        if self.is_full { Err(format!("more than {TEXT_BYTES_MAX} bytes of text")) } else { Ok(self.text) }
+    pub(crate) fn finish(self) -> Result<String, TextTooLong> {
+        if self.is_full { Err(TextTooLong) } else { Ok(self.text) }
     }
 }

@@ -1,6 +1,6 @@
 //! Numbers and times for people: `humanize` and its relatives.
 
-use model::float::format_general_digits;
+use model::float::{format_general, format_general_digits};
 
 use super::{CallResult, FunctionArguments};
 use crate::time::ZonedTime;
@@ -8,16 +8,29 @@ use crate::value::TemplateValue;
 
 const SMALL: [&str; 8] = ["m", "u", "n", "p", "f", "a", "z", "y"];
 
+/// Why a value cannot be used as a number or a time.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ConversionError {
+    #[error("strconv.ParseFloat: parsing {}: {cause}", crate::format::quote(.text))]
+    Text { text: String, cause: &'static str },
+    #[error("can't convert <nil> to float")]
+    Nil,
+    #[error("can't convert {0} to float")]
+    Type(&'static str),
+    #[error("{} cannot be represented as a nanoseconds timestamp since it overflows int64", format_general(*.0))]
+    TimeOverflow(f64),
+}
+
 /// Returns a number, a text that reads as one, or the seconds of a duration.
-pub(super) fn number(value: &TemplateValue) -> Result<f64, String> {
+pub(super) fn number(value: &TemplateValue) -> Result<f64, ConversionError> {
     match value {
         TemplateValue::Float(number) => Ok(*number),
         TemplateValue::Int(number) => Ok(*number as f64),
         TemplateValue::Duration(duration) => Ok(duration.seconds()),
         TemplateValue::String(text) => crate::syntax::read_float(text)
-            .map_err(|cause| format!("strconv.ParseFloat: parsing {}: {cause}", crate::format::quote(text))),
-        TemplateValue::Nil => Err("can't convert <nil> to float".to_owned()),
-        other => Err(format!("can't convert {} to float", other.type_name())),
+            .map_err(|cause| ConversionError::Text { text: text.to_string(), cause }),
+        TemplateValue::Nil => Err(ConversionError::Nil),
+        other => Err(ConversionError::Type(other.type_name())),
     }
 }
 
@@ -104,13 +117,10 @@ pub(super) fn humanize_duration(args: &FunctionArguments<'_>) -> CallResult {
 }
 
 /// Returns the time this many seconds after the Unix epoch, to the millisecond.
-fn time_of(seconds: f64) -> Result<ZonedTime, String> {
+fn time_of(seconds: f64) -> Result<ZonedTime, ConversionError> {
     let nanos = seconds * 1e9;
     if !(i64::MIN as f64..=i64::MAX as f64).contains(&nanos) {
-        let seconds = model::float::format_general(seconds);
-        return Err(format!(
-            "{seconds} cannot be represented as a nanoseconds timestamp since it overflows int64"
-        ));
+        return Err(ConversionError::TimeOverflow(seconds));
     }
     Ok(ZonedTime::from_unix_ms(nanos as i64 / 1_000_000))
 }

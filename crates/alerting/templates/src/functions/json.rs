@@ -3,16 +3,25 @@
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use model::float::format_plain;
 
-use crate::format::LimitedText;
+use crate::format::{LimitedText, TextTooLong};
 use crate::value::TemplateValue;
 
-pub(super) fn write(value: &TemplateValue) -> Result<String, String> {
-    let mut out = LimitedText::default();
-    push(&mut out, value)?;
-    out.finish()
+/// Why a value cannot be written as JSON.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum JsonError {
+    #[error("json: unsupported value: {}", format_plain(*.0))]
+    NotFinite(f64),
+    #[error(transparent)]
+    TooLong(#[from] TextTooLong),
 }
 
-fn push(out: &mut LimitedText, value: &TemplateValue) -> Result<(), String> {
+pub(super) fn write(value: &TemplateValue) -> Result<String, JsonError> {
+    let mut out = LimitedText::default();
+    push(&mut out, value)?;
+    Ok(out.finish()?)
+}
+
+fn push(out: &mut LimitedText, value: &TemplateValue) -> Result<(), JsonError> {
     if out.is_full() {
         return Ok(());
     }
@@ -49,7 +58,7 @@ fn push(out: &mut LimitedText, value: &TemplateValue) -> Result<(), String> {
 fn push_members<'v>(
     out: &mut LimitedText,
     members: impl Iterator<Item = (&'v str, &'v TemplateValue)>,
-) -> Result<(), String> {
+) -> Result<(), JsonError> {
     out.push('{');
     for (number, (name, value)) in members.enumerate() {
         separate(out, number);
@@ -88,9 +97,9 @@ fn push_string(out: &mut LimitedText, text: &str) {
 }
 
 /// Returns the shortest digits, with an exponent only for very small or large numbers.
-fn float(number: f64) -> Result<String, String> {
+fn float(number: f64) -> Result<String, JsonError> {
     if !number.is_finite() {
-        return Err(format!("json: unsupported value: {}", format_plain(number)));
+        return Err(JsonError::NotFinite(number));
     }
     if number == 0.0 || (1e-6..1e21).contains(&number.abs()) {
         return Ok(format_plain(number));

@@ -59,12 +59,12 @@ impl<'t> HtmlChecker<'t> {
         match node {
             TemplateNode::Text(at, text) => match context.after(text, &mut |_| ()) {
                 Ok(context) => Ok(Some(context)),
-                Err(cause) => self.error(*at, cause),
+                Err(cause) => self.error(*at, cause.to_string()),
             },
             TemplateNode::Action(pipeline) if !pipeline.variables.is_empty() => Ok(Some(context)),
             TemplateNode::Action(pipeline) => match refuse(context) {
                 Ok(()) => Ok(Some(context)),
-                Err(cause) => self.error(pipeline.at, cause),
+                Err(cause) => self.error(pipeline.at, cause.to_string()),
             },
             TemplateNode::If(branches) | TemplateNode::With(branches) => self.branches(branches, context),
             TemplateNode::Range(pipeline, body, otherwise) => {

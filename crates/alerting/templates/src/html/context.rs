@@ -1,6 +1,7 @@
 //! Tracks the context in an HTML text.
 
 use super::css::CssContext;
+use super::error::HtmlError;
 
 /// A context in an HTML text, which decides how values are escaped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -179,7 +180,7 @@ impl HtmlContext {
     }
 
     /// Returns the context after some text of a template, and writes its visible part.
-    pub(crate) fn after(self, text: &str, write: &mut dyn FnMut(&str)) -> Result<Self, String> {
+    pub(crate) fn after(self, text: &str, write: &mut dyn FnMut(&str)) -> Result<Self, HtmlError> {
         let mut context = self;
         let mut rest = text;
         while !rest.is_empty() {
@@ -191,7 +192,7 @@ impl HtmlContext {
     }
 
     /// Reads up to the next change of context; returns it and how many bytes were read.
-    fn step(self, text: &str, write: &mut dyn FnMut(&str)) -> Result<(Self, usize), String> {
+    fn step(self, text: &str, write: &mut dyn FnMut(&str)) -> Result<(Self, usize), HtmlError> {
         let all = text.len();
         let spaces = all - text.trim_start_matches(SPACES).len();
         let first = text[spaces..].chars().next();
@@ -216,9 +217,8 @@ impl HtmlContext {
                 Some(_) => {
                     let length = name_length(&text[spaces..])?;
                     if length == 0 {
-                        let displayed =
-                            crate::format::quote(&text[spaces..].chars().take(32).collect::<String>());
-                        return Err(format!("expected space, attr name, or end of tag, but got {displayed}"));
+                        let excerpt = text[spaces..].chars().take(32).collect();
+                        return Err(HtmlError::MalformedTag { excerpt });
                     }
                     let attribute = AttributeKind::named(element, &text[spaces..spaces + length]);
                     let is_over = spaces + length < all;
@@ -314,12 +314,12 @@ fn only_step(element: HtmlElement, text: &str, write: &mut dyn FnMut(&str)) -> (
 }
 
 /// Returns the length of an attribute's name.
-fn name_length(text: &str) -> Result<usize, String> {
+fn name_length(text: &str) -> Result<usize, HtmlError> {
     let end = text.find(|c| SPACES.contains(&c) || ['=', '>', '\'', '"', '<'].contains(&c));
     match end.map(|end| (end, &text[end..])) {
         Some((_, rest)) if rest.starts_with(['\'', '"', '<']) => {
-            let displayed = crate::format::quote(&text.chars().take(32).collect::<String>());
-            Err(format!("{} in attribute name: {displayed}", crate::format::quote(&rest[..1])))
+            let excerpt = text.chars().take(32).collect();
+            Err(HtmlError::AttributeName { character: rest[..1].to_owned(), excerpt })
         }
         Some((end, _)) => Ok(end),
         None => Ok(text.len()),

@@ -4,6 +4,7 @@ use std::fmt::Write;
 
 use super::context::{AttributeKind, HtmlContext, HtmlElement, QuoteStyle, UrlPart};
 use super::css::{self, CssContext};
+use super::error::HtmlError;
 use crate::format;
 use crate::value::{SafeKind, TemplateValue};
 
@@ -14,7 +15,7 @@ const UNSAFE_URL: &str = "#ZgotmplZ";
 ///
 /// # Errors
 /// Why no action is allowed in this context.
-pub(crate) fn escape(context: HtmlContext, value: &TemplateValue) -> Result<String, String> {
+pub(crate) fn escape(context: HtmlContext, value: &TemplateValue) -> Result<String, HtmlError> {
     refuse(context)?;
     let (text, safe) = match value {
         TemplateValue::Nil => (String::new(), None),
@@ -47,7 +48,7 @@ fn escape_css(text: &str, context: CssContext, safe: Option<SafeKind>) -> String
 }
 
 /// Refuses contexts where a value cannot be made safe.
-pub(super) fn refuse(context: HtmlContext) -> Result<(), String> {
+pub(super) fn refuse(context: HtmlContext) -> Result<(), HtmlError> {
     let reason = match context {
         HtmlContext::Text
         | HtmlContext::Comment
@@ -69,7 +70,7 @@ pub(super) fn refuse(context: HtmlContext) -> Result<(), String> {
             "in a tag, outside of attributes' values"
         }
     };
-    Err(format!("a value may not appear {reason}"))
+    Err(HtmlError::UnsafeContext(reason))
 }
 
 /// Escapes text; text that is already HTML keeps its entities.

@@ -11,8 +11,21 @@ pub(crate) struct NumberLiteral {
     pub(crate) looks_like_float: bool,
 }
 
+/// Why a token is not a number or a character.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum NumberError {
+    #[error("illegal number syntax: {}", crate::format::quote(.0))]
+    Syntax(String),
+    #[error("integer overflow: {}", crate::format::quote(.0))]
+    Overflow(String),
+    #[error("invalid syntax")]
+    Escape,
+    #[error("malformed character constant: {0}")]
+    Character(String),
+}
+
 impl NumberLiteral {
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub(super) fn parse(text: &str) -> Result<Self, NumberError> {
         let (int, unsigned) = integer(text);
         let is_hex =
             text.len() > 2 && text.to_ascii_lowercase().starts_with("0x") && !text.contains(['p', 'P']);
@@ -20,9 +33,9 @@ impl NumberLiteral {
         let whole = int.map(|int| int as f64).or(unsigned.map(|unsigned| unsigned as f64));
         let float = whole.or_else(|| read_float(text).ok());
         match float {
-            None => Err(format!("illegal number syntax: {}", crate::format::quote(text))),
+            None => Err(NumberError::Syntax(text.to_owned())),
             Some(_) if whole.is_none() && !text.contains(['.', 'e', 'E', 'p', 'P']) => {
-                Err(format!("integer overflow: {}", crate::format::quote(text)))
+                Err(NumberError::Overflow(text.to_owned()))
             }
             Some(float) => {
                 // The limit itself, 2^63, is a float and no integer any more.
@@ -34,11 +47,11 @@ impl NumberLiteral {
     }
 
     /// Reads a character in single quotes, which is a number.
-    pub(super) fn parse_character(text: &str) -> Result<Self, String> {
+    pub(super) fn parse_character(text: &str) -> Result<Self, NumberError> {
         let mut bytes = Vec::new();
-        let rest = unescape(&text[1..], '\'', &mut bytes).ok_or("invalid syntax")?;
+        let rest = unescape(&text[1..], '\'', &mut bytes).ok_or(NumberError::Escape)?;
         if rest != "'" {
-            return Err(format!("malformed character constant: {text}"));
+            return Err(NumberError::Character(text.to_owned()));
         }
         let code = match std::str::from_utf8(&bytes).ok().and_then(|text| text.chars().next()) {
             Some(c) => i64::from(u32::from(c)),

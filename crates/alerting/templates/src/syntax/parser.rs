@@ -418,8 +418,8 @@ impl<'t> TemplateParser<'t> {
         let token = self.next();
         let mut at = token.at;
         let text = token.text;
-        let number = |number: std::result::Result<NumberLiteral, String>| {
-            number.map(OperandTerm::Number).map_err(|cause| self.source.error(token.at, cause))
+        let number = |number: Result<NumberLiteral, literal::NumberError>| {
+            number.map(OperandTerm::Number).map_err(|cause| self.source.error(token.at, cause.to_string()))
         };
         let term = match &token.kind {
             TokenKind::Identifier if self.library.find(text).is_some() => {

@@ -1,15 +1,16 @@
 //! A time as Go's `Marshal` methods and `GoString` write it.
 
 use super::civil::MONTHS;
+use super::error::TimeError;
 use super::zone::DisplayZone;
 use super::{ZERO_SECONDS, ZonedTime};
 use crate::format::quote;
 
 impl ZonedTime {
     /// Returns the time as in RFC 3339, which has years of four digits only.
-    pub(super) fn rfc3339(&self) -> Result<String, String> {
+    pub(super) fn rfc3339(&self) -> Result<String, TimeError> {
         if !(0..=9999).contains(&self.civil().year) {
-            return Err("year outside of range [0,9999]".to_owned());
+            return Err(TimeError::Year);
         }
         Ok(self.format("2006-01-02T15:04:05.999999999Z07:00"))
     }

@@ -3,6 +3,7 @@
 use model::calendar::days_to;
 
 use super::civil::{MONTHS, WEEKDAYS, seconds_to};
+use super::error::TimeError;
 use super::layout::{LayoutElement, OffsetStyle, next_element};
 use super::zone::DisplayZone;
 use super::{ZERO_SECONDS, ZonedTime};
@@ -24,22 +25,24 @@ struct TimeReader<'t> {
 }
 
 /// Reads a time; one without a zone is in UTC.
-pub(crate) fn read(layout: &str, text: &str) -> Result<ZonedTime, String> {
+pub(crate) fn read(layout: &str, text: &str) -> Result<ZonedTime, TimeError> {
     let mut reading = TimeReader { rest: text, ..TimeReader::default() };
     let mut layout_rest = layout;
     loop {
         let (before, element, rest) = next_element(layout_rest);
         let name = &layout_rest[before.len()..layout_rest.len() - rest.len()];
-        let to_error = |name: &str, at: &str| {
-            let [layout, text, name, at] = [layout, text, name, at].map(crate::format::quote);
-            format!("parsing time {text} as {layout}: cannot parse {at} as {name}")
+        let to_error = |name: &str, at: &str| TimeError::Mismatch {
+            text: text.to_owned(),
+            layout: layout.to_owned(),
+            rest: at.to_owned(),
+            element: name.to_owned(),
         };
         reading.skip(before).ok_or_else(|| to_error(before, reading.rest))?;
         let Some(element) = element else {
-            let rest = crate::format::quote(reading.rest);
-            let is_over = reading.rest.is_empty();
-            let extra = || format!("parsing time {}: extra text: {rest}", crate::format::quote(text));
-            return if is_over { reading.finish(text) } else { Err(extra()) };
+            if !reading.rest.is_empty() {
+                return Err(TimeError::ExtraText { text: text.to_owned(), rest: reading.rest.to_owned() });
+            }
+            return reading.finish(text);
         };
         let at = reading.rest;
         reading.take(element, rest).ok_or_else(|| to_error(name, at))?;
@@ -194,9 +197,8 @@ impl<'t> TimeReader<'t> {
         Some(())
     }
 
-    fn finish(self, text: &str) -> Result<ZonedTime, String> {
-        let to_error =
-            |what: &str| format!("parsing time {}: {what} out of range", crate::format::quote(text));
+    fn finish(self, text: &str) -> Result<ZonedTime, TimeError> {
+        let to_error = |part: &'static str| TimeError::OutOfRange { text: text.to_owned(), part };
         let first = days_to(self.year, 1, 1);
         let (month, day) = match self.year_day {
             None => (self.month.unwrap_or(1), self.day.unwrap_or(1)),

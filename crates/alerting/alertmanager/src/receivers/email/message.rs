@@ -47,11 +47,11 @@ pub(super) fn build(email: &Email, input: &ReceiverInput<'_>) -> Result<EmailMes
         };
         headers.extend(value.ok().map(|value| (name.as_str(), value)));
     }
-    let from = addresses::parse(&input.text(&email.from)?).map_err(MessageError::Address)?;
+    let from = addresses::parse(&input.text(&email.from)?)?;
     let [from] = from.as_slice() else {
         return Err(MessageError::Senders(from.len()));
     };
-    let to = addresses::parse(&input.text(&email.to)?).map_err(MessageError::Address)?;
+    let to = addresses::parse(&input.text(&email.to)?)?;
     if headers.iter().all(|(name, _)| *name != "Message-Id") {
         let (_, domain) = from.rsplit_once('@').expect("an address has a domain");
         // Lets a server recognize a mail that it gets twice.
