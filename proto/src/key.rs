@@ -20,6 +20,21 @@ const KEYS_MAX: usize = 16;
 /// The keys of a file.
 pub struct ClusterKeys(Vec<HeaderValue>);
 
+/// Why a file of keys is refused. No variant holds a key, since errors are logged.
+#[derive(Debug, thiserror::Error)]
+enum KeyFileError {
+    #[error("it is not text")]
+    NotText(#[from] std::str::Utf8Error),
+    #[error("it has no key")]
+    Empty,
+    #[error("it has {0} keys, more than the {KEYS_MAX} allowed")]
+    TooMany(usize),
+    #[error("the key in line {line} is too short, expected at least {KEY_LENGTH_MIN} characters")]
+    TooShort { line: usize },
+    #[error("the key in line {line} has a space or a character beyond ASCII")]
+    NotAscii { line: usize },
+}
+
 impl ClusterKeys {
     /// Reads a file, and reloads it when it changes.
     ///
@@ -28,21 +43,20 @@ impl ClusterKeys {
     pub fn open(file: &Path) -> Result<FollowedValue<Self>, CredentialsError> {
         let path = file.to_owned();
         FollowedValue::new("cluster key", move |files| {
-            let keys =
-                files.read(&path).map_err(|error| error.to_string()).and_then(|text| Self::read(&text));
-            keys.map_err(|reason| in_file(&path, &reason))
+            let text = files.read(&path).map_err(|error| in_file(&path, &error))?;
+            Self::read(&text).map_err(|error| in_file(&path, &error))
         })
     }
 
-    fn read(text: &[u8]) -> Result<Self, String> {
-        let text = str::from_utf8(text).map_err(|_| "it is not text".to_owned())?;
+    fn read(text: &[u8]) -> Result<Self, KeyFileError> {
+        let text = str::from_utf8(text)?;
         let lines = (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty());
         let keys: Vec<HeaderValue> =
             lines.map(|(number, line)| key(number, line)).collect::<Result<_, _>>()?;
         match keys.len() {
-            0 => Err("it has no key".to_owned()),
+            0 => Err(KeyFileError::Empty),
             1..=KEYS_MAX => Ok(Self(keys)),
-            count => Err(format!("it has {count} keys, more than the {KEYS_MAX} allowed")),
+            count => Err(KeyFileError::TooMany(count)),
         }
     }
 
@@ -58,16 +72,13 @@ impl ClusterKeys {
     }
 }
 
-fn key(number: usize, line: &str) -> Result<HeaderValue, String> {
+fn key(number: usize, line: &str) -> Result<HeaderValue, KeyFileError> {
     if line.len() < KEY_LENGTH_MIN {
-        return Err(format!(
-            "the key in line {number} is too short, expected at least {KEY_LENGTH_MIN} characters"
-        ));
+        return Err(KeyFileError::TooShort { line: number });
     }
     let is_plain = line.bytes().all(|byte| byte.is_ascii_graphic());
     let key = HeaderValue::from_str(line).ok().filter(|_| is_plain);
-    let mut key =
-        key.ok_or_else(|| format!("the key in line {number} has a space or a character beyond ASCII"))?;
+    let mut key = key.ok_or(KeyFileError::NotAscii { line: number })?;
     // Excluded from debug output and from HTTP/2 header tables.
     key.set_sensitive(true);
     Ok(key)
@@ -101,7 +112,7 @@ mod tests {
             ),
             (&many, "it has 17 keys, more than the 16 allowed"),
         ] {
-            assert_eq!(ClusterKeys::read(text.as_bytes()).err().as_deref(), Some(expected));
+            assert_eq!(ClusterKeys::read(text.as_bytes()).err().expect(expected).to_string(), expected);
         }
     }
 }

@@ -27,9 +27,15 @@ pub enum ListError {
     /// It has too many entries.
     #[error("{}", WeightError::TooLarge)]
     TooLarge,
-    /// An entry is cut short, or is not what the list should hold.
+    /// An entry is cut short.
     #[error("a peer sent a malformed list: {0}")]
-    Malformed(String),
+    Truncated(ReadError),
+    /// An entry of a list of texts is not UTF-8.
+    #[error("a peer sent a malformed list: {0}")]
+    Text(std::str::Utf8Error),
+    /// An entry of a list of series is not a label set.
+    #[error("a peer sent a malformed list: {0}")]
+    Labels(model::labels::LabelError),
 }
 
 impl ListError {
@@ -37,7 +43,7 @@ impl ListError {
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::TooLarge => ErrorKind::LimitExceeded,
-            Self::Malformed(_) => ErrorKind::Corrupt,
+            Self::Truncated(_) | Self::Text(_) | Self::Labels(_) => ErrorKind::Corrupt,
         }
     }
 }
@@ -64,7 +70,7 @@ impl JoinedList {
     /// # Errors
     /// When there are too many, or one is cut short or not UTF-8.
     pub fn texts(&self) -> Result<Vec<String>, ListError> {
-        self.read(|entry| str::from_utf8(entry).map(str::to_owned).map_err(|error| error.to_string()))
+        self.read(|entry| str::from_utf8(entry).map(str::to_owned).map_err(ListError::Text))
     }
 
     /// Returns the entries as label sets.
@@ -72,18 +78,17 @@ impl JoinedList {
     /// # Errors
     /// When there are too many, or one is cut short or not a valid label set.
     pub fn label_sets(&self) -> Result<Vec<LabelSet>, ListError> {
-        self.read(|entry| LabelSet::from_bytes(entry).map_err(|error| error.to_string()))
+        self.read(|entry| LabelSet::from_bytes(entry).map_err(ListError::Labels))
     }
 
-    fn read<T>(&self, convert: impl Fn(&[u8]) -> Result<T, String>) -> Result<Vec<T>, ListError> {
+    fn read<T>(&self, convert: impl Fn(&[u8]) -> Result<T, ListError>) -> Result<Vec<T>, ListError> {
         let count = self.entries().count();
         if count > ENTRIES_MAX {
             return Err(ListError::TooLarge);
         }
         let mut read = Vec::with_capacity(count);
         for entry in self.entries() {
-            let entry = entry.map_err(|error| error.to_string()).and_then(&convert);
-            read.push(entry.map_err(ListError::Malformed)?);
+            read.push(convert(entry.map_err(ListError::Truncated)?)?);
         }
         Ok(read)
     }

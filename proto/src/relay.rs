@@ -21,7 +21,7 @@ use tonic::server::NamedService;
 use tower::util::BoxCloneSyncService;
 use tower::{Service, ServiceExt as _};
 
-use crate::connect::{Channel, ChannelError, Connector};
+use crate::connect::{AddressError, Channel, ChannelError, Connector};
 use crate::guard::GrpcCaller;
 
 /// The beginning of the path of a relayed call.
@@ -70,6 +70,21 @@ struct RelayedBody {
     shutdown: Pin<Box<WaitForCancellationFutureOwned>>,
 }
 
+/// Why a call was not passed on.
+#[derive(Debug, thiserror::Error)]
+enum RelayError {
+    #[error("the call has no cluster key")]
+    NoKey,
+    #[error("only calls between members are relayed")]
+    Method,
+    #[error("{0:?} is not the address of a member")]
+    UnknownPeer(String),
+    #[error(transparent)]
+    Address(#[from] AddressError),
+    #[error(transparent)]
+    Call(#[from] ChannelError),
+}
+
 impl RelayService {
     /// Creates a relay that calls only the addresses that `is_peer` accepts. Its streams break at `shutdown`.
     pub fn new(
@@ -81,19 +96,19 @@ impl RelayService {
         Self { connector: connector.with_own_connections(), is_peer: Arc::new(is_peer), shutdown }
     }
 
-    async fn pass_on(self, request: Request<Body>) -> Result<Response<Body>, String> {
+    async fn pass_on(self, request: Request<Body>) -> Result<Response<Body>, RelayError> {
         let (mut parts, body) = request.into_parts();
         let caller = parts.extensions.remove::<GrpcCaller>();
         if self.connector.has_key() && caller.is_some_and(|caller| !caller.has_key) {
-            return Err("the call has no cluster key".to_owned());
+            return Err(RelayError::NoKey);
         }
         let path = parts.uri.path().strip_prefix(PREFIX);
         let method = crate::METHODS.into_iter().find(|method| Some(*method) == path);
-        let method = method.ok_or("only calls between members are relayed")?;
+        let method = method.ok_or(RelayError::Method)?;
         let peer = parts.headers.remove(PEER);
         let peer = peer.as_ref().and_then(|peer| peer.to_str().ok()).unwrap_or_default();
         if !(self.is_peer)(peer) {
-            return Err(format!("{peer:?} is not the address of a member"));
+            return Err(RelayError::UnknownPeer(peer.to_owned()));
         }
         parts.uri = Uri::from_static(method);
         parts.extensions.clear();
@@ -101,12 +116,8 @@ impl RelayService {
         if let Some(role) = caller.and_then(|caller| caller.role) {
             parts.headers.insert(CALLER_ROLE, HeaderValue::from_static(role));
         }
-        let call = self
-            .connector
-            .channel(peer)
-            .map_err(|error| service::chain(&error))?
-            .oneshot(Request::from_parts(parts, body));
-        let mut response = call.await.map_err(|error| service::chain(&error))?;
+        let call = self.connector.channel(peer)?.oneshot(Request::from_parts(parts, body));
+        let mut response = call.await?;
         response.headers_mut().insert(FROM_PEER, HeaderValue::from_static("true"));
         let shutdown = Box::pin(self.shutdown.cancelled_owned());
         Ok(response.map(|inner| Body::new(RelayedBody { inner, shutdown })))
@@ -148,7 +159,9 @@ impl Service<Request<Body>> for RelayService {
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let passed = self.clone().pass_on(request);
-        Box::pin(async { Ok(passed.await.unwrap_or_else(|reason| Status::unavailable(reason).into_http())) })
+        Box::pin(async {
+            Ok(passed.await.unwrap_or_else(|error| Status::unavailable(service::chain(&error)).into_http()))
+        })
     }
 }
 

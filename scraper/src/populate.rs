@@ -6,7 +6,8 @@ use std::sync::Arc;
 use config::http_url::path_and_query;
 use config::{HistogramRules, HttpUrl, UrlScheme};
 use discovery::{ScrapeConfig, TargetGroup, ZONE_LABEL};
-use model::time::{format_duration_ms, parse_duration_ms};
+use model::labels::quote;
+use model::time::{ParseDurationError, format_duration_ms, parse_duration_ms};
 use model::{LabelSet, LabelSetBuilder};
 use scrape::{RelabelResult, relabel};
 
@@ -45,6 +46,31 @@ pub(crate) enum PopulatedTarget {
     Dropped(DiscardedTarget),
     /// The target is invalid, for this reason.
     Faulty(String),
+}
+
+/// Why the labels that relabelling left do not describe a target.
+#[derive(Debug, thiserror::Error)]
+enum InvalidTarget {
+    #[error("no address")]
+    NoAddress,
+    #[error("{} is not a valid hostname", quote(.0))]
+    Hostname(String),
+    #[error("invalid scheme: {}", quote(.0))]
+    Scheme(String),
+    #[error("{UNIX_SOCKET} supports only http: set {SCHEME} to http")]
+    SocketWithTls,
+    #[error("error parsing scrape interval: {0}")]
+    Interval(ParseDurationError),
+    #[error("error parsing scrape timeout: {0}")]
+    Timeout(ParseDurationError),
+    #[error("scrape interval cannot be 0")]
+    ZeroInterval,
+    #[error("scrape timeout cannot be 0")]
+    ZeroTimeout,
+    #[error("scrape timeout cannot be greater than scrape interval ({timeout:?} > {interval:?})")]
+    LongTimeout { timeout: String, interval: String },
+    #[error("{name} is neither true nor false: {}", quote(.text))]
+    NotBoolean { name: &'static str, text: String },
 }
 
 /// A target dropped by relabelling, kept for display.
@@ -102,13 +128,14 @@ pub(crate) fn populate_group(job: &ScrapeJob, group: &Arc<TargetGroup>) -> Vec<P
             let reason = format!("a target with {labels} labels, more than the {LABELS_MAX} allowed");
             return PopulatedTarget::Faulty(reason);
         }
-        populate(job, TargetOrigin { group: group.clone(), index }).unwrap_or_else(PopulatedTarget::Faulty)
+        populate(job, TargetOrigin { group: group.clone(), index })
+            .unwrap_or_else(|error| PopulatedTarget::Faulty(error.to_string()))
     };
     (0..group.targets.len()).map(one).collect()
 }
 
 /// Applies relabelling and creates the target from its result.
-fn populate(job: &ScrapeJob, origin: TargetOrigin) -> Result<PopulatedTarget, String> {
+fn populate(job: &ScrapeJob, origin: TargetOrigin) -> Result<PopulatedTarget, InvalidTarget> {
     let config = &job.config;
     let mut labels = before_relabeling(config, &origin);
     let discovered = labels.build();
@@ -118,10 +145,10 @@ fn populate(job: &ScrapeJob, origin: TargetOrigin) -> Result<PopulatedTarget, St
     }
     let address = labels.get(ADDRESS).to_owned();
     if address.is_empty() {
-        return Err("no address".to_owned());
+        return Err(InvalidTarget::NoAddress);
     }
     if address.contains('/') {
-        return Err(format!("{} is not a valid hostname", model::labels::quote(&address)));
+        return Err(InvalidTarget::Hostname(address));
     }
     let (interval_ms, timeout_ms) = timing(&labels)?;
     let interval_ms = interval_ms.max(config.tenant.as_ref().map_or(0, |tenant| tenant.interval_ms_min));
@@ -132,13 +159,11 @@ fn populate(job: &ScrapeJob, origin: TargetOrigin) -> Result<PopulatedTarget, St
     let all = labels.build();
     let scheme = match all.get(SCHEME) {
         "" => UrlScheme::Http,
-        text => {
-            UrlScheme::parse(text).ok_or_else(|| format!("invalid scheme: {}", model::labels::quote(text)))?
-        }
+        text => UrlScheme::parse(text).ok_or_else(|| InvalidTarget::Scheme(text.to_owned()))?,
     };
     let socket = all.get(UNIX_SOCKET);
     if !socket.is_empty() && scheme == UrlScheme::Https {
-        return Err(format!("{UNIX_SOCKET} supports only http: set {SCHEME} to http"));
+        return Err(InvalidTarget::SocketWithTls);
     }
     let path_and_query = path_and_query(all.get(METRICS_PATH), &params(config, &all));
     let public = all.filtered(|name| !name.starts_with("__"));
@@ -169,30 +194,29 @@ fn zone<'a>(relabelled: &'a LabelSet, discovered: &'a LabelSet) -> &'a str {
 }
 
 /// Parses interval and timeout, which relabelling may have changed.
-fn timing(labels: &LabelSetBuilder) -> Result<(u64, u64), String> {
+fn timing(labels: &LabelSetBuilder) -> Result<(u64, u64), InvalidTarget> {
     let interval = labels.get(INTERVAL);
     let timeout = labels.get(TIMEOUT);
-    let interval_ms =
-        parse_duration_ms(interval).map_err(|e| format!("error parsing scrape interval: {e}"))?;
-    let timeout_ms = parse_duration_ms(timeout).map_err(|e| format!("error parsing scrape timeout: {e}"))?;
+    let interval_ms = parse_duration_ms(interval).map_err(InvalidTarget::Interval)?;
+    let timeout_ms = parse_duration_ms(timeout).map_err(InvalidTarget::Timeout)?;
     match (interval_ms, timeout_ms) {
-        (0, _) => Err("scrape interval cannot be 0".to_owned()),
-        (_, 0) => Err("scrape timeout cannot be 0".to_owned()),
+        (0, _) => Err(InvalidTarget::ZeroInterval),
+        (_, 0) => Err(InvalidTarget::ZeroTimeout),
         _ if timeout_ms > interval_ms => {
-            Err(format!("scrape timeout cannot be greater than scrape interval ({timeout:?} > {interval:?})"))
+            Err(InvalidTarget::LongTimeout { timeout: timeout.to_owned(), interval: interval.to_owned() })
         }
         _ => Ok((interval_ms, timeout_ms)),
     }
 }
 
 /// Parses which histograms are stored, which relabelling may have changed.
-fn histograms(labels: &LabelSetBuilder, of_job: HistogramRules) -> Result<HistogramRules, String> {
-    let flag = |name: &str, of_job: bool| match labels.get(name) {
+fn histograms(labels: &LabelSetBuilder, of_job: HistogramRules) -> Result<HistogramRules, InvalidTarget> {
+    let flag = |name: &'static str, of_job: bool| match labels.get(name) {
         "" => Ok(of_job),
         // The same values as Go's `ParseBool`.
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        text => Err(format!("{name} is neither true nor false: {}", model::labels::quote(text))),
+        text => Err(InvalidTarget::NotBoolean { name, text: text.to_owned() }),
     };
     Ok(HistogramRules {
         native: flag(NATIVE_HISTOGRAMS, of_job.native)?,

@@ -11,7 +11,7 @@ use alerts::Alarm;
 use cluster::{ClusterLevel, ClusterMember, MemberRole};
 use futures::future::join_all;
 use model::NodeId;
-use proto::connect::MESSAGE_BYTES_MAX;
+use proto::connect::{AddressError, MESSAGE_BYTES_MAX};
 use proto::scrape::PlacementsRequest;
 use proto::scrape::scrape_client::ScrapeClient;
 use session::{ClusterSession, LossLog};
@@ -77,12 +77,12 @@ impl UnscrapedCheck {
             match response {
                 Ok(placements) => scraped.extend(placements),
                 // A broken link between scrapers stops no scrape, and a dead scraper loses its targets anyway.
-                Err(reason) => {
+                Err(error) => {
                     silent.push(peer.node);
                     if self.log.try_log("scrape", "placements", LOG_INTERVAL) {
                         warn!(
                             scraper = peer.name,
-                            error = reason,
+                            error = service::chain(&error),
                             "cannot check that another scraper scrapes its targets"
                         );
                     }
@@ -121,13 +121,24 @@ impl UnscrapedCheck {
     }
 }
 
-async fn ask_placements(session: &ClusterSession, peer: &ClusterMember) -> Result<Vec<u64>, String> {
-    let channel = session.connector().channel(&peer.grpc_address).map_err(|error| service::chain(&error))?;
+/// Why another scraper did not list its targets.
+#[derive(Debug, thiserror::Error)]
+enum PlacementsError {
+    #[error(transparent)]
+    Address(#[from] AddressError),
+    #[error("{}", .0.message())]
+    Call(Box<tonic::Status>),
+    #[error("no answer in time")]
+    Timeout,
+}
+
+async fn ask_placements(session: &ClusterSession, peer: &ClusterMember) -> Result<Vec<u64>, PlacementsError> {
+    let channel = session.connector().channel(&peer.grpc_address)?;
     let mut client = ScrapeClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
     match tokio::time::timeout(RESPONSE_TIMEOUT, client.placements(PlacementsRequest {})).await {
         Ok(Ok(response)) => Ok(response.into_inner().placements),
-        Ok(Err(status)) => Err(status.message().to_owned()),
-        Err(_) => Err("no answer in time".to_owned()),
+        Ok(Err(status)) => Err(PlacementsError::Call(Box::new(status))),
+        Err(_) => Err(PlacementsError::Timeout),
     }
 }
 

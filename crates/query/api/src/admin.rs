@@ -8,7 +8,7 @@ use model::{Matcher, TimeRange};
 use promql::ParserOptions;
 
 use crate::ApiError;
-use crate::params::{Params, parsing};
+use crate::params::{ParameterError, Params, parsing};
 use crate::query_api::QueryApi;
 use crate::sources::Admin;
 
@@ -37,8 +37,8 @@ pub(crate) async fn selection(
 }
 
 /// Parses a selector that may select everything.
-fn matchers(text: &str, options: ParserOptions) -> Result<Vec<Matcher>, String> {
-    promql::parse_matchers(text, options).map_err(|error| error.to_string())
+fn matchers(text: &str, options: ParserOptions) -> Result<Vec<Matcher>, ParameterError> {
+    promql::parse_matchers(text, options).map_err(ParameterError::Selector)
 }
 
 pub(crate) async fn clean_tombstones(api: Arc<QueryApi>, _: Params) -> Result<(), ApiError> {

@@ -79,7 +79,7 @@ impl From<QueryError> for ApiError {
     /// A query that does not parse, or has no result of the right type, is a wrong parameter, as in Prometheus.
     fn from(error: QueryError) -> Self {
         match error {
-            QueryError::Parse(error) => Self::parameter("query", error.to_string()),
+            QueryError::Parse(error) => Self::parameter("query", error),
             QueryError::Invalid(reason) => Self::parameter("query", reason),
             error => Self::Query(error),
         }
@@ -100,8 +100,8 @@ impl From<BodyError> for ApiError {
 
 impl ApiError {
     /// Creates the error of one parameter.
-    pub(crate) fn parameter(name: &'static str, reason: impl Into<String>) -> Self {
-        Self::Parameter { name, reason: reason.into() }
+    pub(crate) fn parameter(name: &'static str, reason: impl std::fmt::Display) -> Self {
+        Self::Parameter { name, reason: reason.to_string() }
     }
 
     /// Returns the kind of the error, which says what the caller can do about it.

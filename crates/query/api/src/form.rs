@@ -21,6 +21,21 @@ const PARAMS_MAX: usize = 10_000;
 
 type Pairs = Vec<(String, String)>;
 
+/// Why a form cannot be decoded.
+#[derive(Debug, thiserror::Error)]
+enum FormError {
+    #[error("more than {PARAMS_MAX} parameters")]
+    TooManyParameters,
+    #[error(transparent)]
+    Multipart(#[from] multer::Error),
+    #[error("the value of {name:?} is not UTF-8")]
+    BinaryPart { name: String },
+    #[error(transparent)]
+    Escape(#[from] model::encoding::InvalidUrlEscape),
+    #[error("{0:?} is not UTF-8")]
+    NotUtf8(String),
+}
+
 /// Returns the pairs of a request, those of the body first.
 ///
 /// # Errors
@@ -52,31 +67,31 @@ fn invalid(reason: impl std::fmt::Display) -> ApiError {
     ApiError::BadData(format!("error parsing form values: {reason}"))
 }
 
-fn push(pairs: &mut Pairs, name: String, value: String) -> Result<(), String> {
+fn push(pairs: &mut Pairs, name: String, value: String) -> Result<(), FormError> {
     if pairs.len() >= PARAMS_MAX {
-        return Err(format!("more than {PARAMS_MAX} parameters"));
+        return Err(FormError::TooManyParameters);
     }
     pairs.push((name, value));
     Ok(())
 }
 
 /// Appends the pairs of `multipart/form-data`, as `curl --form` sends them.
-async fn parse_parts(content_type: &str, body: Bytes, pairs: &mut Pairs) -> Result<(), String> {
-    let boundary = multer::parse_boundary(content_type).map_err(|error| error.to_string())?;
+async fn parse_parts(content_type: &str, body: Bytes, pairs: &mut Pairs) -> Result<(), FormError> {
+    let boundary = multer::parse_boundary(content_type)?;
     let body = futures::stream::once(std::future::ready(Ok::<_, Infallible>(body)));
     let mut parts = multer::Multipart::new(body, boundary);
-    while let Some(part) = parts.next_field().await.map_err(|error| error.to_string())? {
+    while let Some(part) = parts.next_field().await? {
         let name = part.name().unwrap_or_default().to_owned();
-        let value = part.bytes().await.map_err(|error| error.to_string())?;
+        let value = part.bytes().await?;
         let value =
-            String::from_utf8(value.into()).map_err(|_| format!("the value of {name:?} is not UTF-8"))?;
+            String::from_utf8(value.into()).map_err(|_| FormError::BinaryPart { name: name.clone() })?;
         push(pairs, name, value)?;
     }
     Ok(())
 }
 
 /// Appends the pairs of `application/x-www-form-urlencoded` text.
-fn parse(text: &str, pairs: &mut Pairs) -> Result<(), String> {
+fn parse(text: &str, pairs: &mut Pairs) -> Result<(), FormError> {
     for part in text.split('&').filter(|part| !part.is_empty()) {
         let (name, value) = part.split_once('=').unwrap_or((part, ""));
         push(pairs, percent_decode(name)?, percent_decode(value)?)?;
@@ -84,9 +99,9 @@ fn parse(text: &str, pairs: &mut Pairs) -> Result<(), String> {
     Ok(())
 }
 
-fn percent_decode(text: &str) -> Result<String, String> {
-    let bytes = model::encoding::unescape_query(text).map_err(|error| error.to_string())?;
-    String::from_utf8(bytes).map_err(|_| format!("{text:?} is not UTF-8"))
+fn percent_decode(text: &str) -> Result<String, FormError> {
+    let bytes = model::encoding::unescape_query(text)?;
+    String::from_utf8(bytes).map_err(|_| FormError::NotUtf8(text.to_owned()))
 }
 
 #[cfg(test)]
@@ -108,7 +123,7 @@ mod tests {
             ("a=%+1", "invalid URL escape \"%+1\""),
             ("a=%ff", "\"%ff\" is not UTF-8"),
         ] {
-            assert_eq!(parse(text, &mut Vec::new()), Err(error.to_owned()));
+            assert_eq!(parse(text, &mut Vec::new()).unwrap_err().to_string(), error);
         }
     }
 

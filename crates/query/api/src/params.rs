@@ -4,6 +4,7 @@
 //! A parameter that occurs in both is taken from the body first, as Go's `FormValue` does; repeated ones (`match[]`)
 //! are taken from both. The bytes of forms are read in `form`. Source of the texts: Prometheus `web/api/v1/api.go`.
 
+mod error;
 pub(crate) mod parsing;
 
 use access::Caller;
@@ -14,6 +15,7 @@ use promql::ParserOptions;
 use request_body::request_memory;
 use storage::RequestMemory;
 
+pub(crate) use self::error::ParameterError;
 use crate::{ApiError, form};
 
 pub(crate) const NANOS_PER_MS: i64 = 1_000_000;
@@ -127,14 +129,13 @@ impl Params {
     }
 }
 
-/// Returns the matchers of one selector, or a message if it is invalid.
-pub(crate) fn selector(text: &str, options: ParserOptions) -> Result<Vec<Matcher>, String> {
-    let display = |error: promql::ParseError| match error.message.as_str() {
+/// Returns the matchers of one selector.
+pub(crate) fn selector(text: &str, options: ParserOptions) -> Result<Vec<Matcher>, ParameterError> {
+    promql::parse_selector_with(text, options).map_err(|error| match error.message.as_str() {
         // Prometheus reports this error without a position.
-        "match[] must contain at least one non-empty matcher" => error.message,
-        _ => error.to_string(),
-    };
-    promql::parse_selector_with(text, options).map_err(display)
+        "match[] must contain at least one non-empty matcher" => ParameterError::EmptySelector,
+        _ => ParameterError::Selector(error),
+    })
 }
 
 /// Parses a boolean in any form that Go accepts.
@@ -147,7 +148,7 @@ pub(crate) fn parse_bool(text: &str) -> Option<bool> {
 }
 
 /// Parses a time: Unix seconds with a fraction, or RFC 3339. Returns ms within Prometheus's bounds.
-pub(crate) fn parse_time(text: &str) -> Result<TimestampMs, String> {
+pub(crate) fn parse_time(text: &str) -> Result<TimestampMs, ParameterError> {
     if let Some(seconds) = text.parse::<f64>().ok().filter(|seconds| seconds.is_finite()) {
         // The roundings are Go's, so that the same text means the same millisecond.
         let whole = (seconds.trunc() as i64).saturating_mul(1000);
@@ -159,24 +160,22 @@ pub(crate) fn parse_time(text: &str) -> Result<TimestampMs, String> {
         return Ok(bound.1);
     }
     let parsed: Result<jiff::Timestamp, _> = text.parse();
-    let parsed =
-        parsed.map_err(|_| format!("cannot parse {} to a valid timestamp", model::labels::quote(text)))?;
+    let parsed = parsed.map_err(|_| ParameterError::Timestamp(text.to_owned()))?;
     Ok(TimestampMs(parsed.as_nanosecond().div_euclid(1_000_000) as i64))
 }
 
 /// Parses a duration: seconds with a fraction, or Prometheus's form (`5m`). Returns nanoseconds, which may be negative.
-pub(crate) fn parse_duration_ns(text: &str) -> Result<i64, String> {
-    let quoted = model::labels::quote(text);
+pub(crate) fn parse_duration_ns(text: &str) -> Result<i64, ParameterError> {
     if let Ok(seconds) = text.parse::<f64>() {
         let nanos = seconds * 1e9;
         if nanos.is_nan() || nanos.abs() >= i64::MAX as f64 {
-            return Err(format!("cannot parse {quoted} to a valid duration. It overflows int64"));
+            return Err(ParameterError::DurationOverflow(text.to_owned()));
         }
         return Ok(nanos as i64);
     }
     let millis = model::time::parse_duration_ms(text);
     let nanos = millis.ok().and_then(|ms| i64::try_from(ms).ok()?.checked_mul(1_000_000));
-    nanos.ok_or_else(|| format!("cannot parse {quoted} to a valid duration"))
+    nanos.ok_or_else(|| ParameterError::Duration(text.to_owned()))
 }
 
 #[cfg(test)]
@@ -203,7 +202,10 @@ mod tests {
             assert_eq!(parse_time(text), Ok(TimestampMs(ms)), "{text}");
         }
         for text in ["", "x", "30s", "NaN", "inf", "2015-06-03"] {
-            assert_eq!(parse_time(text), Err(format!("cannot parse {text:?} to a valid timestamp")));
+            assert_eq!(
+                parse_time(text).unwrap_err().to_string(),
+                format!("cannot parse {text:?} to a valid timestamp")
+            );
         }
     }
 
@@ -215,8 +217,11 @@ mod tests {
             assert_eq!(parse_duration_ns(text), Ok(ns), "{text}");
         }
         for text in ["", "x", "5mm"] {
-            assert_eq!(parse_duration_ns(text), Err(format!("cannot parse {text:?} to a valid duration")));
+            assert_eq!(
+                parse_duration_ns(text).unwrap_err().to_string(),
+                format!("cannot parse {text:?} to a valid duration")
+            );
         }
-        assert!(parse_duration_ns("1e10").unwrap_err().ends_with("It overflows int64"));
+        assert!(parse_duration_ns("1e10").unwrap_err().to_string().ends_with("It overflows int64"));
     }
 }

@@ -46,8 +46,8 @@ impl QueryApi {
         invalid: fn(String) -> ApiError,
     ) -> Result<Vec<Vec<Matcher>>, ApiError> {
         let options = self.queries.engine().config().parser;
-        let selectors =
-            parsing::selectors(params.selector_texts(), options, selector).await?.map_err(invalid)?;
+        let selectors = parsing::selectors(params.selector_texts(), options, selector).await?;
+        let selectors = selectors.map_err(|error| invalid(error.to_string()))?;
         parsing::reserve_matchers(selectors.iter().flatten(), &params.memory)?;
         Ok(selectors)
     }

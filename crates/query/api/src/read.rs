@@ -39,6 +39,27 @@ const SAMPLES_MAX: usize = 50_000_000;
 
 const MEDIA_TYPE: &str = "application/x-protobuf";
 
+/// Why the body of a request is refused.
+#[derive(Debug, thiserror::Error)]
+enum ReadRequestError {
+    #[error("snappy: {0}")]
+    Snappy(snap::Error),
+    #[error("a request of {length} bytes, at most {BODY_BYTES_MAX} are read")]
+    TooLong { length: usize },
+    #[error(transparent)]
+    Protobuf(#[from] prost::DecodeError),
+    #[error(
+        "server does not support any of the requested response types: {0:?}; supported: [SAMPLES, STREAMED_XOR_CHUNKS]"
+    )]
+    ResponseTypes(Vec<i32>),
+    #[error("{0} queries, at most {QUERIES_MAX} are answered")]
+    TooManyQueries(usize),
+    #[error(transparent)]
+    Pattern(#[from] model::RegexpError),
+    #[error("the patterns take more than the {PATTERN_BYTES_MAX} bytes allowed")]
+    PatternsTooLarge,
+}
+
 /// Serves the handler.
 pub(crate) fn route(api: &Arc<QueryApi>) -> Handlers {
     let api = Arc::clone(api);
@@ -59,7 +80,8 @@ async fn respond(api: &Arc<QueryApi>, request: Request) -> Result<Response, ApiE
     let request_memory = request_memory(request.extensions());
     let caller = access::Caller::from_request(request.extensions());
     let body = read_body(request.into_body(), BODY_BYTES_MAX, &request_memory).await?;
-    let (queries, form) = off_thread(move || decode(&body)).await?.map_err(ApiError::BadData)?;
+    let decoded = off_thread(move || decode(&body)).await?;
+    let (queries, form) = decoded.map_err(|error| ApiError::BadData(error.to_string()))?;
     reserve_matchers(queries.iter().flat_map(|query| &query.matchers), &request_memory)?;
     queries.iter().try_for_each(|query| api.queries.check_matchers_not_blocked(&query.matchers, &caller))?;
     api.queries.note_usage(&caller, "remote read", queries.iter().map(|query| &query.matchers));
@@ -106,22 +128,19 @@ fn too_many() -> ApiError {
 }
 
 /// Decodes the queries, and the response type: the first supported one that the caller lists.
-fn decode(body: &[u8]) -> Result<(Vec<SelectRequest>, ResponseType), String> {
-    let length = snap::raw::decompress_len(body).map_err(|error| format!("snappy: {error}"))?;
+fn decode(body: &[u8]) -> Result<(Vec<SelectRequest>, ResponseType), ReadRequestError> {
+    let length = snap::raw::decompress_len(body).map_err(ReadRequestError::Snappy)?;
     if length > BODY_BYTES_MAX {
-        return Err(format!("a request of {length} bytes, at most {BODY_BYTES_MAX} are read"));
+        return Err(ReadRequestError::TooLong { length });
     }
-    let bytes = snap::raw::Decoder::new().decompress_vec(body).map_err(|error| format!("snappy: {error}"))?;
-    let request = ReadRequest::decode(bytes.as_slice()).map_err(|error| error.to_string())?;
+    let bytes = snap::raw::Decoder::new().decompress_vec(body).map_err(ReadRequestError::Snappy)?;
+    let request = ReadRequest::decode(bytes.as_slice())?;
     let accepted = &request.accepted_response_types;
     let known = accepted.iter().find_map(|form| ResponseType::try_from(*form).ok());
     let form = known.or_else(|| accepted.is_empty().then_some(ResponseType::Samples));
-    let form = form.ok_or_else(|| {
-        let supported = "supported: [SAMPLES, STREAMED_XOR_CHUNKS]";
-        format!("server does not support any of the requested response types: {accepted:?}; {supported}")
-    })?;
+    let form = form.ok_or_else(|| ReadRequestError::ResponseTypes(accepted.clone()))?;
     if request.queries.len() > QUERIES_MAX {
-        return Err(format!("{} queries, at most {QUERIES_MAX} are answered", request.queries.len()));
+        return Err(ReadRequestError::TooManyQueries(request.queries.len()));
     }
     let mut selects = Vec::new();
     let mut patterns_bytes = 0;
@@ -129,14 +148,14 @@ fn decode(body: &[u8]) -> Result<(Vec<SelectRequest>, ResponseType), String> {
         let select = select_request(query)?;
         patterns_bytes += select.matchers.iter().map(Matcher::pattern_size_bytes).sum::<usize>();
         if patterns_bytes > PATTERN_BYTES_MAX {
-            return Err(format!("the patterns take more than the {PATTERN_BYTES_MAX} bytes allowed"));
+            return Err(ReadRequestError::PatternsTooLarge);
         }
         selects.push(select);
     }
     Ok((selects, form))
 }
 
-fn select_request(query: &ReadQuery) -> Result<SelectRequest, String> {
+fn select_request(query: &ReadQuery) -> Result<SelectRequest, ReadRequestError> {
     let op = |wire: &proto::prometheus::LabelMatcher| match wire.r#type() {
         label_matcher::Type::Eq => MatchOp::Equal,
         label_matcher::Type::Neq => MatchOp::NotEqual,
@@ -145,7 +164,7 @@ fn select_request(query: &ReadQuery) -> Result<SelectRequest, String> {
     };
     let parts = query.matchers.iter().map(|wire| (op(wire), wire.name.as_str(), wire.value.as_str()));
     Ok(SelectRequest {
-        matchers: Matcher::selector(parts).map_err(|error| error.to_string())?,
+        matchers: Matcher::selector(parts)?,
         range: TimeRange::from_ms(query.start_timestamp_ms, query.end_timestamp_ms),
         wanted: WantedSamples::All,
         // Samples as they are; where only intervals are left, the last one of each.

@@ -4,6 +4,7 @@
 //! [`histogram_text`] writes native histograms the way they are read. Errors are sentences for the author of the
 //! text. Source: Prometheus `promql/parser`, `ParseSeriesDesc`, and its documentation of unit tests for rules.
 
+mod error;
 mod hints;
 mod histogram;
 mod memory;
@@ -13,17 +14,13 @@ use std::sync::Arc;
 use model::LabelSet;
 use model::labels::METRIC_NAME;
 
+pub use self::error::NotationError;
 pub use self::histogram::{HistogramLiteral, histogram_text};
 pub use self::memory::{DuplicateSample, LoadedSeries, MemoryStorage};
 use crate::ast::NodeKind;
 
 /// How often one item may repeat its value.
 const REPEATED_MAX: usize = 10_000_000;
-
-/// A syntax error in the notation.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct NotationError(String);
 
 /// One point of a sequence.
 #[derive(Clone, Debug, PartialEq)]
@@ -77,7 +74,7 @@ fn metric_end(line: &str) -> Result<usize, NotationError> {
             _ => {}
         }
     }
-    if depth == 0 { Ok(line.len()) } else { Err(NotationError(format!("no end of the metric in {line:?}"))) }
+    if depth == 0 { Ok(line.len()) } else { Err(NotationError::UnclosedMetric(line.to_owned())) }
 }
 
 /// Decodes a quoted text as PromQL does.
@@ -85,12 +82,10 @@ fn metric_end(line: &str) -> Result<usize, NotationError> {
 /// # Errors
 /// When it is not a quoted text.
 pub fn unquote(text: &str) -> Result<String, NotationError> {
-    let expr = crate::parse(text).map_err(|e| NotationError(format!("{text}: {e}")))?;
+    let expr = crate::parse(text).map_err(|cause| NotationError::Quoted { text: text.to_owned(), cause })?;
     match &expr.node(expr.root()).kind {
-        NodeKind::String(bytes) => {
-            String::from_utf8(bytes.to_vec()).map_err(|e| NotationError(e.to_string()))
-        }
-        _ => Err(NotationError(format!("{text} is not a string"))),
+        NodeKind::String(bytes) => String::from_utf8(bytes.to_vec()).map_err(NotationError::NotUtf8),
+        _ => Err(NotationError::NotString(text.to_owned())),
     }
 }
 
@@ -102,12 +97,10 @@ pub fn parse_metric(text: &str) -> Result<LabelSet, NotationError> {
     let (name, inside) = text.split_once('{').unwrap_or((text, "}"));
     let is_name = |c: char| c.is_alphanumeric() || matches!(c, '_' | ':' | '.');
     if let Some(wrong) = name.trim().chars().find(|c| !is_name(*c)) {
-        return Err(NotationError(format!("unexpected {wrong:?} in the metric {text:?}")));
+        return Err(NotationError::MetricCharacter { character: wrong, text: text.to_owned() });
     }
-    let mut rest = inside
-        .strip_suffix('}')
-        .ok_or_else(|| NotationError(format!("no closing brace in {text:?}")))?
-        .trim();
+    let mut rest =
+        inside.strip_suffix('}').ok_or_else(|| NotationError::UnclosedBrace(text.to_owned()))?.trim();
     let mut labels = LabelSet::empty().to_builder();
     labels.set(METRIC_NAME, name.trim());
     while !rest.is_empty() {
@@ -115,7 +108,7 @@ pub fn parse_metric(text: &str) -> Result<LabelSet, NotationError> {
         let after = after.trim_start();
         if let Some(after) = after.strip_prefix('=') {
             if !after.trim_start().starts_with(['"', '\'', '`']) {
-                return Err(NotationError(format!("the value of {label} is not in quotes in {text:?}")));
+                return Err(NotationError::UnquotedValue { label, text: text.to_owned() });
             }
             let (value, after) = word(after.trim_start())?;
             labels.set(label, value);
@@ -132,11 +125,11 @@ pub fn parse_metric(text: &str) -> Result<LabelSet, NotationError> {
 
 /// Splits off an identifier or a quoted text.
 fn word(text: &str) -> Result<(String, &str), NotationError> {
-    let first = text.chars().next().ok_or_else(|| NotationError("a label is missing".to_owned()))?;
+    let first = text.chars().next().ok_or(NotationError::MissingLabel)?;
     if !matches!(first, '"' | '\'' | '`') {
         let end = text.find(|c: char| !(c.is_alphanumeric() || matches!(c, '_' | '.'))).unwrap_or(text.len());
         if end == 0 {
-            return Err(NotationError(format!("no label begins with {first:?}")));
+            return Err(NotationError::LabelStart(first));
         }
         return Ok((text[..end].to_owned(), &text[end..]));
     }
@@ -149,7 +142,7 @@ fn word(text: &str) -> Result<(String, &str), NotationError> {
             _ => {}
         }
     }
-    Err(NotationError(format!("no closing quote in {text:?}")))
+    Err(NotationError::UnclosedQuote(text.to_owned()))
 }
 
 /// Parses a sequence of values.
@@ -161,7 +154,7 @@ pub fn parse_values(text: &str) -> Result<Vec<SequenceValue>, NotationError> {
     let mut rest = text.trim_start();
     while !rest.is_empty() {
         let end = item_end(rest)?;
-        parse_item(&rest[..end], &mut points).map_err(NotationError)?;
+        parse_item(&rest[..end], &mut points)?;
         rest = rest[end..].trim_start();
     }
     Ok(points)
@@ -172,10 +165,9 @@ fn item_end(text: &str) -> Result<usize, NotationError> {
     let mut index = 0;
     while index < text.len() {
         if text[index..].starts_with("{{") {
-            index += text[index..]
-                .find("}}")
-                .ok_or_else(|| NotationError(format!("no end of the histogram in {text:?}")))?
-                + 2;
+            index +=
+                text[index..].find("}}").ok_or_else(|| NotationError::UnclosedHistogram(text.to_owned()))?
+                    + 2;
         } else if text[index..].starts_with([' ', '\t']) {
             return Ok(index);
         } else {
@@ -185,8 +177,8 @@ fn item_end(text: &str) -> Result<usize, NotationError> {
     Ok(text.len())
 }
 
-fn parse_item(item: &str, points: &mut Vec<SequenceValue>) -> Result<(), String> {
-    let error = || format!("not a value: {item:?}");
+fn parse_item(item: &str, points: &mut Vec<SequenceValue>) -> Result<(), NotationError> {
+    let error = || NotationError::Value(item.to_owned());
     if item.contains("{{") {
         points.extend(histogram::parse_sequence(item)?.into_iter().map(SequenceValue::Histogram));
         return Ok(());
@@ -226,9 +218,9 @@ fn parse_item(item: &str, points: &mut Vec<SequenceValue>) -> Result<(), String>
 }
 
 /// Parses how often a value is repeated.
-fn repeated(text: &str) -> Result<usize, String> {
+fn repeated(text: &str) -> Result<usize, NotationError> {
     let times = text.parse().ok().filter(|times| *times <= REPEATED_MAX);
-    times.ok_or_else(|| format!("not a number of repetitions up to {REPEATED_MAX}: {text:?}"))
+    times.ok_or_else(|| NotationError::Repetitions(text.to_owned()))
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use http::header::CONTENT_TYPE;
 use http_client::HttpResponse;
-use model::histogram::{CounterResetHint, HistogramSpan, SentHistogram, SentSide};
+use model::histogram::{CounterResetHint, HistogramError, HistogramSpan, SentHistogram, SentSide};
 use model::protobuf::{FieldValue, MessageFields};
 use model::varint::ByteCursor;
 use model::{FloatHistogram, LabelSet, SampleValue, Samples, TimeRange, TimestampMs};
@@ -32,7 +32,39 @@ const CHECKSUM_BYTES: usize = 4;
 /// A response that cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 #[error("malformed remote-read response: {0}")]
-pub struct MalformedResponse(String);
+pub struct MalformedResponse(DecodeError);
+
+/// What is wrong with the bytes of a response.
+#[derive(Debug, thiserror::Error)]
+enum DecodeError {
+    #[error(transparent)]
+    Snappy(#[from] snap::Error),
+    #[error(transparent)]
+    Protobuf(#[from] prost::DecodeError),
+    #[error("{length} bytes, at most {bytes_max} are allowed")]
+    TooLong { length: usize, bytes_max: usize },
+    #[error("a message length is an unterminated varint")]
+    MessageLength,
+    #[error("a message of {length} bytes, chunked_read_limit allows {bytes_max}")]
+    MessageTooLong { length: u64, bytes_max: u64 },
+    #[error("a message is damaged: its checksum is wrong")]
+    Checksum,
+    #[error(transparent)]
+    Chunk(#[from] tsdb::ChunkDecodeError),
+    #[error("a series with {0} labels, more than the {LABELS_MAX} allowed")]
+    TooManyLabels(usize),
+    #[error("a histogram at {time_ms}: its spans do not match its buckets")]
+    Spans { time_ms: i64 },
+    #[error("a histogram at {time_ms}: {cause}")]
+    Histogram { time_ms: i64, cause: HistogramError },
+}
+
+impl From<DecodeError> for ReadFailure {
+    /// The text becomes a warning in the result of the query.
+    fn from(error: DecodeError) -> Self {
+        Self::Response(error.to_string())
+    }
+}
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
@@ -122,17 +154,20 @@ pub fn decode_samples(
     body: &[u8],
     bytes_max: usize,
 ) -> Result<Vec<Vec<(LabelSet, Samples)>>, MalformedResponse> {
-    let malformed = |error: &dyn std::error::Error| MalformedResponse(error.to_string());
-    let length = snap::raw::decompress_len(body).map_err(|error| malformed(&error))?;
+    decode_for_export(body, bytes_max).map_err(MalformedResponse)
+}
+
+fn decode_for_export(body: &[u8], bytes_max: usize) -> Result<Vec<Vec<(LabelSet, Samples)>>, DecodeError> {
+    let length = snap::raw::decompress_len(body)?;
     if length > bytes_max {
-        return Err(MalformedResponse(format!("{length} bytes, at most {bytes_max} are allowed")));
+        return Err(DecodeError::TooLong { length, bytes_max });
     }
-    let bytes = snap::raw::Decoder::new().decompress_vec(body).map_err(|error| malformed(&error))?;
-    let response = ReadResponse::decode(bytes.as_slice()).map_err(|error| malformed(&error))?;
+    let bytes = snap::raw::Decoder::new().decompress_vec(body)?;
+    let response = ReadResponse::decode(bytes.as_slice())?;
     let read = |series: TimeSeries| Ok((labels(&series.labels)?, samples(&series, Purpose::Export)?));
     let results =
         response.results.into_iter().map(|result| result.timeseries.into_iter().map(read).collect());
-    results.collect::<Result<_, String>>().map_err(MalformedResponse)
+    results.collect()
 }
 
 async fn read_chunks(
@@ -160,17 +195,13 @@ async fn read_chunks(
 }
 
 /// Returns the first message, and how many bytes it takes with its length and checksum; `None` while it is not whole.
-fn message(bytes: &[u8], bytes_max: u64) -> Result<Option<(&[u8], usize)>, String> {
+fn message(bytes: &[u8], bytes_max: u64) -> Result<Option<(&[u8], usize)>, DecodeError> {
     let mut cursor = ByteCursor::new(bytes);
     let Ok(length) = cursor.unsigned() else {
-        return if bytes.len() < LENGTH_BYTES_MAX {
-            Ok(None)
-        } else {
-            Err("a message length is an unterminated varint".to_owned())
-        };
+        return if bytes.len() < LENGTH_BYTES_MAX { Ok(None) } else { Err(DecodeError::MessageLength) };
     };
     if length > bytes_max {
-        return Err(format!("a message of {length} bytes, chunked_read_limit allows {bytes_max}"));
+        return Err(DecodeError::MessageTooLong { length, bytes_max });
     }
     let Ok(checksum) = cursor.take(CHECKSUM_BYTES) else {
         return Ok(None);
@@ -179,13 +210,13 @@ fn message(bytes: &[u8], bytes_max: u64) -> Result<Option<(&[u8], usize)>, Strin
         return Ok(None);
     };
     if crc32c::crc32c(message).to_be_bytes() != *checksum {
-        return Err("a message is damaged: its checksum is wrong".to_owned());
+        return Err(DecodeError::Checksum);
     }
     Ok(Some((message, cursor.offset())))
 }
 
 /// Adds the chunks of a series, which may have begun in the message before.
-fn add_chunks(series: ChunkedSeries, all: &mut Vec<(LabelSet, ReadSamples)>) -> Result<(), String> {
+fn add_chunks(series: ChunkedSeries, all: &mut Vec<(LabelSet, ReadSamples)>) -> Result<(), DecodeError> {
     let labels = labels(&series.labels)?;
     if all.last().is_none_or(|(known, _)| *known != labels) {
         all.push((labels, ReadSamples::Chunks(Vec::new())));
@@ -196,7 +227,7 @@ fn add_chunks(series: ChunkedSeries, all: &mut Vec<(LabelSet, ReadSamples)>) -> 
     for chunk in series.chunks {
         let code = u8::try_from(chunk.r#type).unwrap_or(u8::MAX);
         chunks.push(ReadChunk {
-            encoding: ChunkEncoding::from_code(code).map_err(|error| error.to_string())?,
+            encoding: ChunkEncoding::from_code(code)?,
             range: TimeRange::from_ms(chunk.min_time_ms, chunk.max_time_ms),
             data: chunk.data,
         });
@@ -204,15 +235,15 @@ fn add_chunks(series: ChunkedSeries, all: &mut Vec<(LabelSet, ReadSamples)>) -> 
     Ok(())
 }
 
-fn labels(labels: &[Label]) -> Result<LabelSet, String> {
+fn labels(labels: &[Label]) -> Result<LabelSet, DecodeError> {
     if labels.len() > LABELS_MAX {
-        return Err(format!("a series with {} labels, more than the {LABELS_MAX} allowed", labels.len()));
+        return Err(DecodeError::TooManyLabels(labels.len()));
     }
     Ok(LabelSet::from_pairs(labels.iter().map(|label| (label.name.as_str(), label.value.as_str()))))
 }
 
 /// Puts floats and histograms into one run in time order; on equal timestamps the first one wins.
-fn samples(series: &TimeSeries, purpose: Purpose) -> Result<Samples, String> {
+fn samples(series: &TimeSeries, purpose: Purpose) -> Result<Samples, DecodeError> {
     let mut points: Vec<(TimestampMs, SampleValue)> = series
         .samples
         .iter()
@@ -229,7 +260,7 @@ fn samples(series: &TimeSeries, purpose: Purpose) -> Result<Samples, String> {
     Ok(samples)
 }
 
-fn histogram(sent: &Histogram, purpose: Purpose) -> Result<FloatHistogram, String> {
+fn histogram(sent: &Histogram, purpose: Purpose) -> Result<FloatHistogram, DecodeError> {
     let side = |spans: &[BucketSpan], deltas: &[i64], counts: &[f64]| SentSide {
         spans: spans.iter().map(|span| HistogramSpan { offset: span.offset, length: span.length }).collect(),
         deltas: deltas.to_vec(),
@@ -274,8 +305,8 @@ fn histogram(sent: &Histogram, purpose: Purpose) -> Result<FloatHistogram, Strin
             negative_buckets: read.negative.counts,
             custom_bounds: read.custom_bounds,
         };
-        let mismatch = || format!("a histogram at {}: its spans do not match its buckets", sent.timestamp);
-        return stored.is_storable().then_some(stored).ok_or_else(mismatch);
+        let mismatch = DecodeError::Spans { time_ms: sent.timestamp };
+        return stored.is_storable().then_some(stored).ok_or(mismatch);
     }
-    read.check().map_err(|error| format!("a histogram at {}: {error}", sent.timestamp))
+    read.check().map_err(|cause| DecodeError::Histogram { time_ms: sent.timestamp, cause })
 }

@@ -8,10 +8,11 @@ use model::regexp::may_compile_slowly;
 use promql::{PATTERN_BYTES_MAX, ParserOptions, QUERY_BYTES_MAX};
 use storage::{RequestMemory, RequestMemoryError};
 
+use super::ParameterError;
 use crate::ApiError;
 
-/// Returns the matchers of one selector, or a message if it is invalid.
-pub(crate) type ParseSelector = fn(&str, ParserOptions) -> Result<Vec<Matcher>, String>;
+/// Returns the matchers of one selector.
+pub(crate) type ParseSelector = fn(&str, ParserOptions) -> Result<Vec<Matcher>, ParameterError>;
 
 /// Runs a parser off the async threads; fails only when it panics or the process stops.
 pub(crate) async fn off_thread<T: Send + 'static>(
@@ -41,13 +42,13 @@ pub(crate) async fn promql_text<T: Send + 'static>(
     off_thread(move || parse(&text)).await
 }
 
-/// Parses the selectors of `match[]`, off the async threads when that may take a while. The inner error is a message
-/// about an invalid selector, or a limit that all exceed together.
+/// Parses the selectors of `match[]`, off the async threads when that may take a while. The inner error is
+/// an invalid selector, or a limit that all exceed together.
 pub(crate) async fn selectors(
     texts: Vec<String>,
     options: ParserOptions,
     parse: ParseSelector,
-) -> Result<Result<Vec<Vec<Matcher>>, String>, ApiError> {
+) -> Result<Result<Vec<Vec<Matcher>>, ParameterError>, ApiError> {
     if !may_compile_slowly(texts.iter().map(String::as_str)) {
         return Ok(selectors_within(PATTERN_BYTES_MAX, &texts, options, parse));
     }
@@ -59,10 +60,10 @@ fn selectors_within(
     texts: &[String],
     options: ParserOptions,
     parse: ParseSelector,
-) -> Result<Vec<Vec<Matcher>>, String> {
+) -> Result<Vec<Vec<Matcher>>, ParameterError> {
     let bytes: usize = texts.iter().map(String::len).sum();
     if bytes > QUERY_BYTES_MAX {
-        return Err(format!("match[] has {bytes} bytes, more than the {QUERY_BYTES_MAX} allowed"));
+        return Err(ParameterError::SelectorsTooLong { bytes });
     }
     let mut selectors = Vec::with_capacity(texts.len());
     let mut patterns_bytes = 0;
@@ -70,10 +71,7 @@ fn selectors_within(
         let matchers = parse(text, options)?;
         patterns_bytes += matchers.iter().map(Matcher::pattern_size_bytes).sum::<usize>();
         if patterns_bytes > patterns_bytes_max {
-            return Err(format!(
-                "the regular expressions of match[] take more than the {patterns_bytes_max} bytes allowed: \
-                 use fewer or simpler ones"
-            ));
+            return Err(ParameterError::PatternsTooLarge { bytes_max: patterns_bytes_max });
         }
         selectors.push(matchers);
     }
@@ -93,7 +91,12 @@ mod tests {
         let parse =
             |count: usize| selectors_within(3 * one, &vec![text.to_owned(); count], options, selector);
         assert_eq!(parse(3).unwrap().len(), 3);
-        assert!(parse(4).unwrap_err().starts_with("the regular expressions of match[] take more than"));
+        assert!(
+            parse(4)
+                .unwrap_err()
+                .to_string()
+                .starts_with("the regular expressions of match[] take more than")
+        );
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -7,7 +7,7 @@ use model::FloatHistogram;
 use model::float::format_general;
 use model::histogram::{CounterResetHint, HistogramSpan};
 
-use super::repeated;
+use super::{NotationError, repeated};
 
 /// A histogram as a test writes it.
 #[derive(Clone, Debug, PartialEq)]
@@ -19,8 +19,8 @@ pub struct HistogramLiteral {
 }
 
 /// Parses an item that holds literals: one, `x N` of them, or N more that grow or shrink by another.
-pub(super) fn parse_sequence(item: &str) -> Result<Vec<Arc<HistogramLiteral>>, String> {
-    let error = || format!("not a histogram: {item:?}");
+pub(super) fn parse_sequence(item: &str) -> Result<Vec<Arc<HistogramLiteral>>, NotationError> {
+    let error = || NotationError::Histogram(item.to_owned());
     let (first, mut rest) = split_literal(item)?;
     let mut step = None;
     if let Some(sign) = rest.chars().next().filter(|c| matches!(c, '+' | '-')) {
@@ -38,10 +38,10 @@ pub(super) fn parse_sequence(item: &str) -> Result<Vec<Arc<HistogramLiteral>>, S
         let mut next = HistogramLiteral::clone(&sequence[sequence.len() - 1]);
         match &step {
             Some((_, step)) if step.schema < next.histogram.schema => {
-                return Err(format!("{item:?}: the step is coarser than the first histogram"));
+                return Err(NotationError::CoarserStep(item.to_owned()));
             }
-            Some(('+', step)) => next.histogram.add(step).map(|_| ()).map_err(|e| e.to_string())?,
-            Some((_, step)) => next.histogram.sub(step).map(|_| ()).map_err(|e| e.to_string())?,
+            Some(('+', step)) => next.histogram.add(step).map(|_| ())?,
+            Some((_, step)) => next.histogram.sub(step).map(|_| ())?,
             None => {}
         }
         sequence.push(Arc::new(next));
@@ -50,25 +50,26 @@ pub(super) fn parse_sequence(item: &str) -> Result<Vec<Arc<HistogramLiteral>>, S
 }
 
 /// Splits off a literal.
-fn split_literal(text: &str) -> Result<(HistogramLiteral, &str), String> {
-    let error = || format!("not a histogram: {text:?}");
+fn split_literal(text: &str) -> Result<(HistogramLiteral, &str), NotationError> {
+    let error = || NotationError::Histogram(text.to_owned());
     let inside = text.strip_prefix("{{").ok_or_else(error)?;
     let (inside, rest) = inside.split_once("}}").ok_or_else(error)?;
     Ok((parse_literal(inside)?, rest))
 }
 
-fn parse_literal(mut text: &str) -> Result<HistogramLiteral, String> {
+fn parse_literal(mut text: &str) -> Result<HistogramLiteral, NotationError> {
     let mut histogram = FloatHistogram::default();
     let mut offset = 0;
     let mut negative_offset = 0;
     let mut seen = BTreeSet::new();
     text = text.trim();
     while !text.is_empty() {
-        let (key, after) = text.split_once(':').ok_or_else(|| format!("no colon in {text:?}"))?;
+        let (key, after) =
+            text.split_once(':').ok_or_else(|| NotationError::MissingColon(text.to_owned()))?;
         let end = if after.starts_with('[') { after.find(']').map(|end| end + 1) } else { after.find(' ') };
         let (value, rest) = after.split_at(end.unwrap_or(after.len()));
         if !seen.insert(key) {
-            return Err(format!("{key} is there twice"));
+            return Err(NotationError::DuplicateKey(key.to_owned()));
         }
         match key {
             "schema" => histogram.schema = whole(value)?,
@@ -82,7 +83,7 @@ fn parse_literal(mut text: &str) -> Result<HistogramLiteral, String> {
             "n_buckets" => histogram.negative_buckets = numbers(value)?,
             "custom_values" => histogram.custom_bounds = numbers(value)?,
             "counter_reset_hint" => histogram.reset_hint = hint(value)?,
-            _ => return Err(format!("a histogram has no {key:?}")),
+            _ => return Err(NotationError::UnknownKey(key.to_owned())),
         }
         text = rest.trim_start();
     }
@@ -95,26 +96,26 @@ fn spans(offset: i32, buckets: &[f64]) -> Vec<HistogramSpan> {
     if buckets.is_empty() { Vec::new() } else { vec![HistogramSpan { offset, length: buckets.len() as u32 }] }
 }
 
-fn whole(text: &str) -> Result<i32, String> {
-    text.parse().map_err(|_| format!("not a whole number: {text:?}"))
+fn whole(text: &str) -> Result<i32, NotationError> {
+    text.parse().map_err(|_| NotationError::Integer(text.to_owned()))
 }
 
-fn number(text: &str) -> Result<f64, String> {
-    model::float::parse(text).ok_or_else(|| format!("not a number: {text:?}"))
+fn number(text: &str) -> Result<f64, NotationError> {
+    model::float::parse(text).ok_or_else(|| NotationError::Number(text.to_owned()))
 }
 
-fn numbers(text: &str) -> Result<Vec<f64>, String> {
+fn numbers(text: &str) -> Result<Vec<f64>, NotationError> {
     let inside = text.strip_prefix('[').and_then(|text| text.strip_suffix(']'));
-    inside.ok_or_else(|| format!("not a list: {text:?}"))?.split_whitespace().map(number).collect()
+    inside.ok_or_else(|| NotationError::List(text.to_owned()))?.split_whitespace().map(number).collect()
 }
 
-fn hint(text: &str) -> Result<CounterResetHint, String> {
+fn hint(text: &str) -> Result<CounterResetHint, NotationError> {
     Ok(match text {
         "unknown" => CounterResetHint::Unknown,
         "reset" => CounterResetHint::Reset,
         "not_reset" => CounterResetHint::NotReset,
         "gauge" => CounterResetHint::Gauge,
-        _ => return Err(format!("not a reset hint: {text:?}")),
+        _ => return Err(NotationError::ResetHint(text.to_owned())),
     })
 }
 
@@ -185,7 +186,7 @@ mod tests {
         let sequence =
             parse_sequence("{{schema:1 sum:-0.5 count:3 offset:-2 buckets:[1 2]}}+{{count:1 sum:1}}x2");
         let sequence = sequence.expect_err("the step is coarser");
-        assert!(sequence.contains("coarser"), "{sequence}");
+        assert!(sequence.to_string().contains("coarser"), "{sequence}");
         let text = "{{sum:-0.5 count:3 offset:-2 buckets:[1 2] counter_reset_hint:gauge}}+{{schema:1 count:1 sum:1}}x2";
         let sequence = parse_sequence(text).expect("well formed");
         let last = &sequence[2];

@@ -121,7 +121,7 @@ impl QueryParser<'_> {
             TokenKind::Number => text::parse_number(self.text(token.span)),
             _ => text::parse_duration(self.text(token.span)),
         };
-        let value = value.or_else(|message| self.fail(token.span, message))?;
+        let value = value.or_else(|error| self.fail(token.span, error.to_string()))?;
         self.advance();
         Ok(value)
     }

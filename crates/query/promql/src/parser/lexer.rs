@@ -322,7 +322,7 @@ impl<'a> QueryLexer<'a> {
                 Some(b'\\') => {
                     self.offset += 1;
                     super::text::check_escape(self.query, &mut self.offset, quote)
-                        .map_err(|message| ParseError::at(self.query, start as u32, message))?;
+                        .map_err(|error| ParseError::at(self.query, start as u32, error.to_string()))?;
                 }
                 None | Some(b'\n') => return self.fail(start, "unterminated quoted string"),
                 Some(byte) => {

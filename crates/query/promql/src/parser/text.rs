@@ -5,11 +5,32 @@ use super::FeatureGate;
 /// The longest duration: 2^63 ns.
 const DURATION_MS_MAX: f64 = i64::MAX as f64 / 1e6;
 
+/// Why a string, number or duration is invalid. The parser adds the position.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum LiteralError {
+    #[error("escape sequence not terminated")]
+    UnterminatedEscape,
+    #[error("unknown escape sequence {}", rune(*.0))]
+    UnknownEscape(char),
+    #[error("illegal character {} in escape sequence", rune(*.0))]
+    EscapeDigit(char),
+    #[error("escape sequence is an invalid Unicode code point")]
+    CodePoint,
+    #[error("error parsing number: strconv.ParseFloat: parsing {}: {reason}", model::labels::quote(.text))]
+    Number { text: String, reason: &'static str },
+    #[error("unknown unit {} in duration {}", model::labels::quote(.unit), model::labels::quote(.text))]
+    UnknownUnit { unit: String, text: String },
+    #[error("not a valid duration string: {}", model::labels::quote(.0))]
+    Duration(String),
+    #[error("duration out of range")]
+    DurationOutOfRange,
+}
+
 /// Checks the escape whose backslash has just been read and moves the offset after it.
-pub(super) fn check_escape(query: &str, offset: &mut usize, quote: u8) -> Result<(), String> {
+pub(super) fn check_escape(query: &str, offset: &mut usize, quote: u8) -> Result<(), LiteralError> {
     let bytes = query.as_bytes();
     let Some(c) = query[*offset..].chars().next() else {
-        return Err("escape sequence not terminated".to_owned());
+        return Err(LiteralError::UnterminatedEscape);
     };
     let (digits, base) = match c {
         'a' | 'b' | 'f' | 'n' | 'r' | 't' | 'v' | '\\' => (0, 10),
@@ -18,16 +39,16 @@ pub(super) fn check_escape(query: &str, offset: &mut usize, quote: u8) -> Result
         'x' => (2, 16),
         'u' => (4, 16),
         'U' => (8, 16),
-        c => return Err(format!("unknown escape sequence {}", rune(c))),
+        c => return Err(LiteralError::UnknownEscape(c)),
     };
     *offset += if base == 8 { 0 } else { c.len_utf8() };
     let mut value = 0u32;
     for _ in 0..digits {
         let Some(digit) = query[*offset..].chars().next() else {
-            return Err("escape sequence not terminated".to_owned());
+            return Err(LiteralError::UnterminatedEscape);
         };
         let Some(d) = digit.to_digit(base) else {
-            return Err(format!("illegal character {} in escape sequence", rune(digit)));
+            return Err(LiteralError::EscapeDigit(digit));
         };
         value = value.wrapping_mul(base).wrapping_add(d);
         *offset += 1;
@@ -38,7 +59,7 @@ pub(super) fn check_escape(query: &str, offset: &mut usize, quote: u8) -> Result
         (3, _) => value <= 255,
         _ => char::from_u32(value).is_some(),
     };
-    if valid { Ok(()) } else { Err("escape sequence is an invalid Unicode code point".to_owned()) }
+    if valid { Ok(()) } else { Err(LiteralError::CodePoint) }
 }
 
 fn rune(c: char) -> String {
@@ -119,13 +140,8 @@ pub(crate) fn is_bare_name(name: &str, unquoted_utf8_names: FeatureGate) -> bool
 }
 
 /// Reads a number token as Go does: integers of base 0 first, then floats.
-pub(super) fn parse_number(text: &str) -> Result<f64, String> {
-    let fail = |why: &str| {
-        Err(format!(
-            "error parsing number: strconv.ParseFloat: parsing {}: {why}",
-            model::labels::quote(text)
-        ))
-    };
+pub(super) fn parse_number(text: &str) -> Result<f64, LiteralError> {
+    let fail = |reason: &'static str| Err(LiteralError::Number { text: text.to_owned(), reason });
     let is_hex = text.starts_with("0x") || text.starts_with("0X");
     if !separates_digits(text, is_hex) {
         return fail("invalid syntax");
@@ -164,7 +180,7 @@ fn parse_integer(text: &str) -> Option<i64> {
 }
 
 /// Reads a duration token, in seconds.
-pub(super) fn parse_duration(text: &str) -> Result<f64, String> {
+pub(super) fn parse_duration(text: &str) -> Result<f64, LiteralError> {
     const UNITS: [&str; 7] = ["ms", "s", "m", "h", "d", "w", "y"];
     let mut rest = text;
     while !rest.is_empty() {
@@ -172,11 +188,7 @@ pub(super) fn parse_duration(text: &str) -> Result<f64, String> {
         let letters = rest[digits..].bytes().take_while(|byte| !byte.is_ascii_digit()).count();
         let unit = &rest[digits..digits + letters];
         if digits > 0 && letters > 0 && !UNITS.contains(&unit) {
-            return Err(format!(
-                "unknown unit {} in duration {}",
-                model::labels::quote(unit),
-                model::labels::quote(text)
-            ));
+            return Err(LiteralError::UnknownUnit { unit: unit.to_owned(), text: text.to_owned() });
         }
         if letters == 0 {
             break;
@@ -185,13 +197,13 @@ pub(super) fn parse_duration(text: &str) -> Result<f64, String> {
     }
     let ms = model::time::parse_duration_ms(text).map_err(|error| {
         if error == model::time::ParseDurationError::OutOfRange {
-            error.to_string()
+            LiteralError::DurationOutOfRange
         } else {
-            format!("not a valid duration string: {}", model::labels::quote(text))
+            LiteralError::Duration(text.to_owned())
         }
     })?;
     if ms as f64 > DURATION_MS_MAX {
-        return Err("duration out of range".to_owned());
+        return Err(LiteralError::DurationOutOfRange);
     }
     Ok(ms as f64 / 1000.0)
 }
