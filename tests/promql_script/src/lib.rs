@@ -12,7 +12,7 @@ use crate::starts::parse_starts;
 pub enum ScriptCommand {
     /// Removes all series.
     Clear,
-    /// Adds series.
+    /// Stores these series for the queries that follow, beside those that are already loaded.
     Load(Vec<LoadedSeries>),
     /// Evaluates a query.
     Eval(Box<EvalCase>),

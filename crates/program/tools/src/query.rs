@@ -99,6 +99,7 @@ async fn once(flags: &EvaluateFlags, server: &ServerAddress, out: &mut dyn Write
 /// Evaluates, and writes warnings and hints to standard error.
 async fn read_json(flags: &EvaluateFlags, server: &ServerAddress) -> Result<QueryResponse, FatalError> {
     let response = QueryResponse::read(&evaluate(flags, server, "application/json").await?);
+    // The cause is left out: a position does not help in a body that the user does not see.
     let response = response.map_err(|reason| FatalError::failed(format!("{}: {reason}", flags.url)))?;
     let is_watched = flags.watch.is_some();
     response.notices.iter().filter(|_| !is_watched).for_each(|notice| eprintln!("{notice}"));

@@ -15,6 +15,7 @@ use std::fs::File;
 use std::io::Write;
 use std::path::Path;
 
+use anyhow::{Context as _, bail};
 use config::rule_tests::RuleTestFile;
 use config::rules::{RuleFile, UnknownKeys};
 use model::{MatchOp, Matcher};
@@ -98,8 +99,9 @@ async fn test_file(path: &Path, options: &TestOptions<'_>) -> (JunitSuite, Vec<S
     let (file, rules) = match read(path, options) {
         Ok(read) => read,
         Err(error) => {
-            suite.abort(error.clone());
-            return (suite, vec![error]);
+            let message = service::chain(&*error);
+            suite.abort(message.clone());
+            return (suite, vec![message]);
         }
     };
     let mut failures = Vec::new();
@@ -118,20 +120,19 @@ async fn test_file(path: &Path, options: &TestOptions<'_>) -> (JunitSuite, Vec<S
     (suite, failures)
 }
 
-fn read(path: &Path, options: &TestOptions<'_>) -> Result<(RuleTestFile, Rules), String> {
-    let text = config::read_text(path).map_err(|error| format!("{}: {error}", path.display()))?;
-    let file = config::rule_tests::parse(&text);
-    let file = file.map_err(|error| format!("{}: {}", path.display(), service::chain(&error)))?;
+fn read(path: &Path, options: &TestOptions<'_>) -> anyhow::Result<(RuleTestFile, Rules)> {
+    let text = config::read_text(path).with_context(|| path.display().to_string())?;
+    let file = config::rule_tests::parse(&text).with_context(|| path.display().to_string())?;
     let rules = read_rules(path.parent().unwrap_or(Path::new("")), &file, options)?;
     let mut known = HashSet::new();
     if let Some(repeated) = file.group_eval_order.iter().find(|name| !known.insert(name.as_str())) {
-        return Err(format!("group name repeated in evaluation order: {repeated}"));
+        bail!("group name repeated in evaluation order: {repeated}");
     }
     Ok((file, rules))
 }
 
 /// Reads the rule files that a file of tests names. What is wrong in them fails each test.
-fn read_rules(folder: &Path, file: &RuleTestFile, options: &TestOptions<'_>) -> Result<Rules, String> {
+fn read_rules(folder: &Path, file: &RuleTestFile, options: &TestOptions<'_>) -> anyhow::Result<Rules> {
     let unknown_keys =
         if options.flags.ignore_unknown_fields { UnknownKeys::Ignored } else { UnknownKeys::Refused };
     let syntax = RuleSyntax { parser: options.features.parser(), unknown_keys };
@@ -139,7 +140,7 @@ fn read_rules(folder: &Path, file: &RuleTestFile, options: &TestOptions<'_>) -> 
     let mut errors = Vec::new();
     for pattern in file.rule_files.iter().filter(|pattern| !pattern.is_empty()) {
         let pattern = folder.join(pattern);
-        let found = expand(&pattern).map_err(|error| error.to_string())?;
+        let found = expand(&pattern)?;
         if found.is_empty() {
             eprintln!("  WARNING: no file match pattern {}", pattern.display());
         }

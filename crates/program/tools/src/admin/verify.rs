@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io::Write;
 use std::time::{Duration, Instant};
 
+use anyhow::{Context as _, anyhow};
 use cluster::{ControlState, GroupPlacement};
 use futures::future::join_all;
 use model::{ErrorKind, NodeId, ShardId};
@@ -66,7 +67,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-type DigestResponse = Result<GetDigestResponse, String>;
+type DigestResponse = anyhow::Result<GetDigestResponse>;
 
 /// Returns the entry at which the replicas of a shard were compared, and the result of each.
 async fn digests(
@@ -84,7 +85,7 @@ async fn digests(
                     let ask = async |node: &NodeId| (*node, get(state, connector, shard, *node, index).await);
                     return Ok((index, join_all(placement.replicas.iter().map(ask)).await));
                 }
-                Err(reason) => last = reason,
+                Err(error) => last = service::chain(&*error),
             }
         }
         tokio::time::sleep(LEADER_RETRY_INTERVAL).await;
@@ -96,10 +97,10 @@ fn client(
     state: &ControlState,
     connector: &Connector,
     node: NodeId,
-) -> Result<DigestsClient<proto::connect::Channel>, String> {
+) -> anyhow::Result<DigestsClient<proto::connect::Channel>> {
     let address =
-        state.grpc_address(node).ok_or_else(|| format!("the address of node {node} is not known"))?;
-    Ok(DigestsClient::new(connector.channel(address).map_err(|error| service::chain(&error))?))
+        state.grpc_address(node).with_context(|| format!("the address of node {node} is not known"))?;
+    Ok(DigestsClient::new(connector.channel(address)?))
 }
 
 /// Has a shard's leader write the entry; another replica refuses.
@@ -108,11 +109,11 @@ async fn take(
     connector: &Connector,
     shard: ShardId,
     node: NodeId,
-) -> Result<u64, String> {
+) -> anyhow::Result<u64> {
     let taken = client(state, connector, node)?.take(TakeDigestRequest { shard: shard.0 }).await;
     taken.map(|taken| taken.get_ref().index).map_err(|status| match kind_of_status(&status) {
-        ErrorKind::NotLeader => format!("node {node} does not lead"),
-        _ => status.message().to_owned(),
+        ErrorKind::NotLeader => anyhow!("node {node} does not lead"),
+        _ => anyhow!("{}", status.message()),
     })
 }
 
@@ -126,8 +127,8 @@ async fn get(
     let mut client = client(state, connector, node)?;
     let response = client.get(GetDigestRequest { shard: shard.0, index });
     let response = tokio::time::timeout(DIGEST_TIMEOUT, response).await;
-    let response = response.map_err(|_| format!("no answer within {DIGEST_TIMEOUT:?}"))?;
-    response.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
+    let response = response.map_err(|_| anyhow!("no answer within {DIGEST_TIMEOUT:?}"))?;
+    response.map(tonic::Response::into_inner).map_err(|status| anyhow!("{}", status.message()))
 }
 
 fn name(state: &ControlState, node: NodeId) -> String {
@@ -147,7 +148,7 @@ fn row(
             let hash: String = digest.hash.iter().map(|byte| format!("{byte:02x}")).collect();
             row.extend([digest.series.to_string(), digest.samples.to_string(), hash]);
         }
-        Err(reason) => row.extend([String::new(), String::new(), reason.clone()]),
+        Err(error) => row.extend([String::new(), String::new(), service::chain(&**error)]),
     }
     row
 }

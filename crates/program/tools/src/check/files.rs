@@ -5,6 +5,7 @@ use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use anyhow::{Context as _, bail};
 use config::HttpClient;
 use config::rules::{RuleConfig, RuleFile, UnknownKeys};
 use discovery::{Config, DiscoveryConfig};
@@ -76,7 +77,7 @@ pub(super) fn config(flags: &CheckConfigFlags) -> Result<(), FatalError> {
     for file in &flags.config_files {
         let mut checks = RuleChecks::new(&flags.lint, flags.ignore_unknown_fields);
         println!("Checking {}", file.display());
-        let read = settings::read(file).map_err(|error| error.to_string());
+        let read = settings::read(file).map_err(anyhow::Error::from);
         let rule_files = match read.and_then(|config| complete(config, flags.syntax_only)) {
             Ok((config, rule_files)) => {
                 if !rule_files.is_empty() {
@@ -90,8 +91,8 @@ pub(super) fn config(flags: &CheckConfigFlags) -> Result<(), FatalError> {
                 checks.interval_ms = Some(config.global.evaluation_interval_ms);
                 rule_files
             }
-            Err(reason) => {
-                outcome.error(reason);
+            Err(error) => {
+                outcome.error(service::chain(&*error));
                 Vec::new()
             }
         };
@@ -141,17 +142,17 @@ pub(super) fn alertmanager_config(flags: &CheckAlertmanagerConfigFlags) -> Resul
 }
 
 /// Returns a configuration with the rule files that it names, after checking that all other files that it names exist.
-fn complete(mut config: Config, is_syntax_only: bool) -> Result<(Config, Vec<PathBuf>), String> {
+fn complete(mut config: Config, is_syntax_only: bool) -> anyhow::Result<(Config, Vec<PathBuf>)> {
     let warnings = settings::validate_file(&config);
-    config.warnings.extend(warnings.map_err(|failure| failure.to_string())?);
+    config.warnings.extend(warnings?);
     if is_syntax_only {
         return Ok((config, Vec::new()));
     }
     let mut rule_files = Vec::new();
     for pattern in &config.rule_files {
-        let found = expand(pattern).map_err(|error| error.to_string())?;
+        let found = expand(pattern)?;
         if found.is_empty() && !pattern.to_string_lossy().contains(['*', '?', '[']) {
-            return Err(format!("{} does not point to an existing file", pattern.display()));
+            bail!("{} does not point to an existing file", pattern.display());
         }
         rule_files.extend(found);
     }
@@ -159,13 +160,13 @@ fn complete(mut config: Config, is_syntax_only: bool) -> Result<(Config, Vec<Pat
     let others = config.remote_write.iter().map(|other| (&other.name, &other.http));
     let sources = config.remote_read.iter().map(|source| (&source.name, &source.http));
     for (name, http) in jobs.chain(others).chain(sources) {
-        files_of(http).map_err(|reason| format!("{name}: {reason}"))?;
+        files_of(http).with_context(|| name.clone())?;
     }
     for file in config.norn.global.files() {
         let found = fs::metadata(file);
-        found.map_err(|error| format!("norn.global: error checking file {file:?}: {error}"))?;
+        found.with_context(|| format!("norn.global: error checking file {file:?}"))?;
     }
-    settings::validate_named_files(&config.norn).map_err(|failure| failure.to_string())?;
+    settings::validate_named_files(&config.norn)?;
     target_files(&mut config)?;
     let warnings = super::tenants::check(&config)?;
     config.warnings.extend(warnings);
@@ -173,14 +174,14 @@ fn complete(mut config: Config, is_syntax_only: bool) -> Result<(Config, Vec<Pat
 }
 
 /// Reads the files that list targets; a missing one is only a warning.
-fn target_files(config: &mut Config) -> Result<(), String> {
+fn target_files(config: &mut Config) -> anyhow::Result<()> {
     for job in &config.scrape_configs {
         let files = job.discoveries.iter().filter_map(|discovery| match discovery {
             DiscoveryConfig::File(files) => Some(&files.files),
             _ => None,
         });
         for pattern in files.flatten() {
-            let found = expand(pattern).map_err(|error| error.to_string())?;
+            let found = expand(pattern)?;
             if found.is_empty() {
                 let pattern = pattern.display();
                 let job = &job.job_name;
@@ -190,16 +191,16 @@ fn target_files(config: &mut Config) -> Result<(), String> {
             }
             for file in found {
                 let read = discovery::read_target_file(&file);
-                read.map_err(|reason| format!("checking SD file {file:?}: {reason}"))?;
+                read.with_context(|| format!("checking SD file {file:?}"))?;
             }
         }
     }
     Ok(())
 }
 
-fn files_of(http: &HttpClient) -> Result<(), String> {
+fn files_of(http: &HttpClient) -> anyhow::Result<()> {
     for file in http.files() {
-        fs::metadata(file).map_err(|error| format!("error checking file {file:?}: {error}"))?;
+        fs::metadata(file).with_context(|| format!("error checking file {file:?}"))?;
     }
     Ok(())
 }

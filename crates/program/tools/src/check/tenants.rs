@@ -3,6 +3,7 @@
 use ::access::AccessPolicy;
 use alertmanager::file::{AlertRoute, AlertmanagerConfig, GroupBy};
 use alertmanager_state::AlertMatcher;
+use anyhow::Context as _;
 use config::ValueSources;
 use discovery::Config;
 use model::MatchOp;
@@ -10,10 +11,10 @@ use ruler::RuleSyntax;
 use service::files::{FollowedFiles, expand};
 
 /// Reads the access file of a configuration, if it has one. Returns warnings.
-pub(crate) fn check(config: &Config) -> Result<Vec<String>, String> {
+pub(crate) fn check(config: &Config) -> anyhow::Result<Vec<String>> {
     let Some(file) = &config.norn.access_file else { return Ok(Vec::new()) };
     let policy = AccessPolicy::read(file, &config.global.external_labels, &mut FollowedFiles::default());
-    let mut policy = policy.map_err(|error| format!("norn.access_file: {error}"))?;
+    let mut policy = policy.context("norn.access_file")?;
     // `norn check alertmanager-config` reports the errors of that file.
     let routing = config.norn.alertmanager_file.as_deref().and_then(|file| {
         let sources = ValueSources { base_dir: file.parent()?, variable: &|name| std::env::var(name).ok() };

@@ -58,13 +58,11 @@ pub(crate) struct RecoverDiskFlags {
 }
 
 /// Reads a group: the control group is number 0.
-fn group(text: &str) -> Result<u32, String> {
+fn group(text: &str) -> Result<u32, &'static str> {
     match text {
         "control" => Ok(0),
-        number => number
-            .parse()
-            .ok()
-            .filter(|number| *number > 0)
-            .ok_or_else(|| "expected a shard number or control".to_owned()),
+        number => {
+            number.parse().ok().filter(|number| *number > 0).ok_or("expected a shard number or control")
+        }
     }
 }

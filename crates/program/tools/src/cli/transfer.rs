@@ -67,7 +67,7 @@ pub struct ImportFlags {
     pub(crate) dry_run: bool,
 }
 
-/// `norn backfill`.
+/// The flags of `norn backfill`, which evaluates recording rules for past times and imports their results.
 #[derive(Args, Clone, Debug)]
 pub struct BackfillFlags {
     /// Rule files; their alerting rules are ignored
@@ -179,9 +179,9 @@ pub struct ExportTableFlags {
 }
 
 /// Reads a label: a name, `=`, a value.
-fn label(text: &str) -> Result<(String, String), String> {
+fn label(text: &str) -> Result<(String, String), &'static str> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
-        _ => Err("a label has the form name=value".to_owned()),
+        _ => Err("a label has the form name=value"),
     }
 }

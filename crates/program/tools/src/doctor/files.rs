@@ -38,7 +38,7 @@ pub(super) fn config(flags: &DoctorFlags, merged: &Config) -> Vec<Finding> {
                 findings.push(Finding::Passed(format!("{} is valid", file.display())));
                 match crate::check::tenants::check(&config) {
                     Ok(warnings) => findings.extend(warnings.into_iter().map(Finding::Warning)),
-                    Err(error) => findings.extend(errors_of_file(&error)),
+                    Err(error) => findings.extend(errors_of_file(&service::chain(&*error))),
                 }
                 findings.extend(config.warnings.into_iter().map(Finding::Warning));
             }

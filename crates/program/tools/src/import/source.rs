@@ -7,6 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use anyhow::Context as _;
 use futures::{StreamExt as _, TryStreamExt as _};
 use object_store::path::Path as Key;
 use object_store::{ObjectStore, ObjectStoreExt as _};
@@ -112,9 +113,12 @@ impl BlockSource {
     }
 
     /// Returns a block's directory, fetching it when it is in a bucket.
-    pub(super) async fn open_block(&self, found: &ForeignBlock) -> Result<OpenedBlock, String> {
+    pub(super) async fn open_block(&self, found: &ForeignBlock) -> anyhow::Result<OpenedBlock> {
         match (self, &found.dir) {
-            (Self::Bucket(store), _) => fetch(store.as_ref(), &found.meta.ulid).await,
+            (Self::Bucket(store), _) => {
+                let ulid = &found.meta.ulid;
+                fetch(store.as_ref(), ulid).await.with_context(|| format!("cannot fetch block {ulid}"))
+            }
             (_, Some(dir)) => Ok(OpenedBlock { dir: dir.clone(), _fetched: None }),
             (Self::Dirs(_), None) => unreachable!("blocks of directories have one"),
         }
@@ -181,12 +185,10 @@ fn checked(block: ForeignBlock, size_of: impl Fn(&str) -> Option<u64>) -> Listed
 }
 
 /// Copies a block of a bucket into a directory.
-async fn fetch(store: &dyn ObjectStore, ulid: &str) -> Result<OpenedBlock, String> {
-    let to_error =
-        |error: &dyn std::error::Error| format!("cannot fetch block {ulid}: {}", service::chain(error));
-    let dir = tempfile::tempdir().map_err(|error| to_error(&error))?;
+async fn fetch(store: &dyn ObjectStore, ulid: &str) -> anyhow::Result<OpenedBlock> {
+    let dir = tempfile::tempdir()?;
     let prefix = Key::from(ulid);
-    let objects: Vec<_> = store.list(Some(&prefix)).try_collect().await.map_err(|error| to_error(&error))?;
+    let objects: Vec<_> = store.list(Some(&prefix)).try_collect().await?;
     for object in objects {
         let name = object.location.as_ref().strip_prefix(&format!("{ulid}/")).unwrap_or_default().to_owned();
         let is_segment = name.strip_prefix("chunks/").is_some_and(|rest| !rest.contains('/'));
@@ -194,15 +196,14 @@ async fn fetch(store: &dyn ObjectStore, ulid: &str) -> Result<OpenedBlock, Strin
             continue;
         }
         let path = dir.path().join(&name);
-        let made = path.parent().map_or(Ok(()), fs::create_dir_all);
-        made.map_err(|error| to_error(&error))?;
-        let got = store.get(&object.location).await.map_err(|error| to_error(&error))?;
+        path.parent().map_or(Ok(()), fs::create_dir_all)?;
+        let got = store.get(&object.location).await?;
         let mut stream = got.into_stream();
-        let mut file = tokio::fs::File::create(&path).await.map_err(|error| to_error(&error))?;
-        while let Some(part) = stream.try_next().await.map_err(|error| to_error(&error))? {
-            file.write_all(&part).await.map_err(|error| to_error(&error))?;
+        let mut file = tokio::fs::File::create(&path).await?;
+        while let Some(part) = stream.try_next().await? {
+            file.write_all(&part).await?;
         }
-        file.flush().await.map_err(|error| to_error(&error))?;
+        file.flush().await?;
     }
     Ok(OpenedBlock { dir: dir.path().to_owned(), _fetched: Some(dir) })
 }

@@ -134,7 +134,8 @@ impl<'a> UnitTransfer<'a> {
         if let Some((block, _)) = self.opened.get(&at) {
             return Ok(Arc::clone(block));
         }
-        let fetched = self.source.open_block(&self.work.blocks[at]).await.map_err(ImportError::Unit)?;
+        let fetched = self.source.open_block(&self.work.blocks[at]).await;
+        let fetched = fetched.map_err(|error| ImportError::Unit(service::chain(&*error)))?;
         let dir = fetched.dir.clone();
         let block = blocking(move || Ok(Arc::new(TsdbBlock::open(&dir)?))).await?;
         self.tally.sources += 1;

@@ -1,5 +1,6 @@
 //! A server's response to a query.
 
+use anyhow::{Context as _, bail};
 use model::{LabelSet, TimestampMs};
 use serde_json::Value;
 
@@ -23,9 +24,8 @@ pub(super) struct QueryResponse {
 
 impl QueryResponse {
     /// Reads a response; scalars and texts are series without labels.
-    pub(super) fn read(body: &[u8]) -> Result<Self, String> {
-        let mut envelope: Value =
-            serde_json::from_slice(body).map_err(|_| "the response is not JSON".to_owned())?;
+    pub(super) fn read(body: &[u8]) -> anyhow::Result<Self> {
+        let mut envelope: Value = serde_json::from_slice(body).context("the response is not JSON")?;
         let notices = ["warnings", "infos"].iter().filter_map(|kind| envelope[kind].as_array()).flatten();
         let notices = notices.filter_map(Value::as_str).map(str::to_owned).collect();
         let data = envelope["data"].take();
@@ -35,13 +35,13 @@ impl QueryResponse {
                 vec![ResultSeries { labels: LabelSet::default(), samples: vec![sample(result)?] }]
             }
             (Some("vector" | "matrix"), Some(all)) => all.iter().map(series).collect::<Result<_, _>>()?,
-            _ => return Err("the response is not a query result".to_owned()),
+            _ => bail!("the response is not a query result"),
         };
         Ok(Self { data, series, notices })
     }
 }
 
-fn series(value: &Value) -> Result<ResultSeries, String> {
+fn series(value: &Value) -> anyhow::Result<ResultSeries> {
     let labels = value["metric"].as_object().into_iter().flatten();
     let labels = labels.map(|(name, value)| (name.as_str(), value.as_str().unwrap_or_default()));
     let several = ["values", "histograms"].iter().filter_map(|key| value[key].as_array()).flatten();
@@ -52,15 +52,15 @@ fn series(value: &Value) -> Result<ResultSeries, String> {
     Ok(ResultSeries { labels: LabelSet::from_pairs(labels), samples })
 }
 
-fn sample(value: &Value) -> Result<(TimestampMs, String), String> {
-    let seconds = value[0].as_f64().ok_or("a sample without a time")?;
+fn sample(value: &Value) -> anyhow::Result<(TimestampMs, String)> {
+    let seconds = value[0].as_f64().context("a sample without a time")?;
     let text = match &value[1] {
         Value::String(text) => text.clone(),
         Value::Object(histogram) => {
             let part = |name| histogram.get(name).and_then(Value::as_str).unwrap_or("?");
             format!("{{count:{}, sum:{}}}", part("count"), part("sum"))
         }
-        _ => return Err("a sample without a value".to_owned()),
+        _ => bail!("a sample without a value"),
     };
     Ok((TimestampMs((seconds * 1000.0).round() as i64), text))
 }
@@ -69,7 +69,7 @@ fn sample(value: &Value) -> Result<(TimestampMs, String), String> {
 mod tests {
     use super::*;
 
-    fn read(data: &str) -> Result<Vec<ResultSeries>, String> {
+    fn read(data: &str) -> anyhow::Result<Vec<ResultSeries>> {
         QueryResponse::read(format!(r#"{{"status":"success","data":{data}}}"#).as_bytes())
             .map(|response| response.series)
     }

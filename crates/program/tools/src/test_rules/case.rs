@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use anyhow::{Context as _, bail};
 use config::rule_tests::{AlertCase, QueryCase, RuleTest, RuleTestFile};
 use config::rules::RuleFile;
 use model::time::format_duration_ms;
@@ -37,7 +38,7 @@ pub(super) async fn run(
     }
     let memory = match load(test) {
         Ok(memory) => memory,
-        Err(error) => return vec![error],
+        Err(error) => return vec![service::chain(&*error)],
     };
     if let Some(case) = test.alert_cases.iter().find(|case| case.alertname.is_empty()) {
         let of_test =
@@ -77,13 +78,12 @@ pub(super) async fn run(
 }
 
 /// Reads the series of a test.
-fn load(test: &RuleTest) -> Result<MemoryStorage, String> {
+fn load(test: &RuleTest) -> anyhow::Result<MemoryStorage> {
     let mut loaded = Vec::new();
     for (series, values) in &test.input_series {
-        let to_error = |reason: String| format!("input series {series:?}: {reason}");
-        let line = parse_series(&format!("{} {values}", series.trim()))
-            .map_err(|error| to_error(error.to_string()))?;
-        let line = line.ok_or_else(|| to_error("start timestamps are not supported here".to_owned()))?;
+        let location = || format!("input series {series:?}");
+        let line = parse_series(&format!("{} {values}", series.trim())).with_context(location)?;
+        let line = line.context("start timestamps are not supported here").with_context(location)?;
         let interval_ms = i64::try_from(test.interval_ms).unwrap_or(i64::MAX);
         loaded.push(LoadedSeries { line, interval_ms, starts: Vec::new() });
     }
@@ -153,15 +153,15 @@ impl EvaluatedTest<'_> {
         let head = format!("    expr: {}, time: {time},", model::labels::quote(&case.expr));
         let mut got = match self.samples(case).await {
             Ok(got) => got,
-            Err(reason) => return Some(format!("{head} err: {reason}")),
+            Err(error) => return Some(format!("{head} err: {}", service::chain(&*error))),
         };
         let expected = case.expected.iter().map(|sample| {
             let read = expected_sample(&sample.labels, sample.value, &sample.histogram);
-            read.map_err(|reason| format!("labels {}: {reason}", model::labels::quote(&sample.labels)))
+            read.with_context(|| format!("labels {}", model::labels::quote(&sample.labels)))
         });
-        let mut expected = match expected.collect::<Result<Vec<_>, String>>() {
+        let mut expected = match expected.collect::<anyhow::Result<Vec<_>>>() {
             Ok(expected) => expected,
-            Err(reason) => return Some(format!("{head} err: {reason}")),
+            Err(error) => return Some(format!("{head} err: {}", service::chain(&*error))),
         };
         expected.sort_by(|a, b| a.labels.cmp(&b.labels));
         got.sort_by(|a, b| a.labels.cmp(&b.labels));
@@ -173,11 +173,11 @@ impl EvaluatedTest<'_> {
         Some(format!("{head}\n        exp: {expected}\n        got: {got}"))
     }
 
-    async fn samples(&self, case: &QueryCase) -> Result<Vec<DisplayedSample>, String> {
+    async fn samples(&self, case: &QueryCase) -> anyhow::Result<Vec<DisplayedSample>> {
         let time_ms = self.test.start_ms + case.eval_time_ms as i64;
         let options = QueryOptions::default();
         let result = self.engine.instant(self.tester.data(), &case.expr, time_ms, &options).await;
-        match result.map_err(|error| error.to_string())?.value {
+        match result?.value {
             QueryValue::Scalar { value, .. } => Ok(vec![DisplayedSample {
                 labels: model::LabelSet::empty(),
                 value,
@@ -192,7 +192,7 @@ impl EvaluatedTest<'_> {
                 Ok(samples.into_iter().map(display).collect())
             }
             QueryValue::String { .. } | QueryValue::Matrix(_) => {
-                Err("rule result is not a vector or scalar".to_owned())
+                bail!("rule result is not a vector or scalar")
             }
         }
     }
@@ -222,16 +222,16 @@ fn last_case_ms(test: &RuleTest) -> i64 {
     alerts.chain(queries).max().unwrap_or(0) as i64
 }
 
-fn expected_sample(labels: &str, value: f64, histogram: &str) -> Result<DisplayedSample, String> {
-    let labels = parse_metric(labels.trim()).map_err(|error| error.to_string())?;
+fn expected_sample(labels: &str, value: f64, histogram: &str) -> anyhow::Result<DisplayedSample> {
+    let labels = parse_metric(labels.trim())?;
     if histogram.is_empty() {
         return Ok(DisplayedSample { labels, value, histogram: String::new() });
     }
-    match parse_values(histogram).map_err(|error| error.to_string())?.as_slice() {
+    match parse_values(histogram)?.as_slice() {
         [SequenceValue::Histogram(literal)] => {
             Ok(DisplayedSample { labels, value, histogram: histogram_text(&literal.histogram) })
         }
-        [_] => Err(format!("expected histogram, got {histogram}")),
-        points => Err(format!("expected 1 value, got {}", points.len())),
+        [_] => bail!("expected histogram, got {histogram}"),
+        points => bail!("expected 1 value, got {}", points.len()),
     }
 }

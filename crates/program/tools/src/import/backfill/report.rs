@@ -14,7 +14,7 @@ pub(super) struct RuleTally {
     pub(super) added: u64,
     /// Samples that were left out, since their series had one at that time.
     pub(super) present: u64,
-    /// Evaluations.
+    /// How many evaluations of the rule failed.
     pub(super) failures: u64,
 }
 
