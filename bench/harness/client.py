@@ -26,10 +26,10 @@ def send(
     url: str, body: bytes | None = None, headers: Mapping[str, str] | None = None, timeout: float = TIMEOUT_SECONDS
 ) -> tuple[int, bytes]:
     """Sends a GET, or a POST if there is a body; returns the status and the body of the response."""
-    scheme, _, address, path = url.split("/", 3)
+    _, _, address, path = url.split("/", 3)
     headers = headers or {}
     kept = None if "Connection" in headers else connections.by_address.pop(address, None)
-    connection = kept or (http.client.HTTPSConnection if scheme == "https:" else http.client.HTTPConnection)(address)
+    connection = kept or http.client.HTTPConnection(address)
     connection.timeout = timeout
     if connection.sock:
         connection.sock.settimeout(timeout)

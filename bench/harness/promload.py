@@ -38,19 +38,6 @@ class Promload:
     def run(self, command: str, **flags: object) -> Any:
         return report_of(self.start(command, **flags))
 
-    def standard_queries(self) -> dict[str, list[str]]:
-        """Returns its own queries by name, each as name, expression, range and step."""
-        lines = subprocess.check_output([self.path, "query", "--url=x", "--list"], text=True).splitlines()
-        rows = [line.split("\t") for line in lines if line and not line.startswith("#")]
-        return {row[0]: row for row in rows}
-
-    def query(self, url: str, row: list[str], at: int, repeat: int) -> Any:
-        """Returns the report of one query, which bypasses result caches."""
-        file = self.lab.home / "query.tsv"
-        file.write_text("\t".join(row) + "\n")
-        output = self.start("query", url=url, file=file, at=at, repeat=repeat, param="nocache=1").communicate()[0]
-        return json.loads(output)["queries"][0]
-
 
 def report_of(promload: "subprocess.Popen[bytes]") -> Any:
     """Waits for the load generator; fails unless all its checks passed."""

@@ -88,16 +88,6 @@ def standalone(lab: Lab, norn: str, *flags: str, name: str = "standalone", confi
     return single_server(system, address, [norn, "standalone", *files, f"--web.listen-address={address}", *flags])
 
 
-def global_querier(lab: Lab, norn: str, clusters: Mapping[str, Sequence[str]], *flags: str, name: str) -> System:
-    """Starts a querier over other clusters, each with the addresses of its queriers."""
-    system = System(lab, name)
-    address = lab.address()
-    entries = [{"name": cluster, "addresses": addresses} for cluster, addresses in clusters.items()]
-    config = system.file("norn.yml", {"norn": {"global": {"clusters": entries}}})
-    listen = [f"--web.listen-address={address}", f"--grpc.listen-address={lab.address()}"]
-    return single_server(system, address, [norn, "querier", f"--config.file={config}", *listen, *flags])
-
-
 def prometheus(lab: Lab, peers: str, *flags: str, name: str = "prometheus", config: object = NO_SCRAPES) -> System:
     system = System(lab, name)
     address = lab.address()
