@@ -67,7 +67,7 @@ def measure_suites(store: Store, args: argparse.Namespace) -> bool:
                 measure.memory(queries_of(suite, files, store, args), systems, store.end)
             elif queries := queries_of(suite, files, store, args):
                 passes = args.passes or (WINDOWS_PASSES if suite == "windows" else PASSES)
-                results = measure.run(queries, systems, store.end, passes, {} if args.cached else {"nocache": "1"})
+                results = measure.run(queries, systems, store.end, passes, {"nocache": "1"} if args.no_cache else {})
                 is_right &= measure.report(suite, results, systems)
                 details[suite] = [dataclasses.asdict(result) for result in results]
     if args.json:
@@ -104,7 +104,7 @@ def parse() -> argparse.Namespace:
     measuring.add_argument("--range", type=int, default=0, help="seconds; makes --query a graph")
     measuring.add_argument("--step", type=int, default=30, help="seconds")
     measuring.add_argument("--variable", action="append", default=[], metavar="NAME=VALUE", help="of the dashboards")
-    measuring.add_argument("--cached", action="store_true", help="let graphs use result caches, as a refreshed dashboard does")
+    measuring.add_argument("--no-cache", action="store_true", help="graphs bypass result caches, as if each were new")
     measuring.add_argument("--json", type=Path, help="write every query's text and figures to this file")
     parser.add_argument_group("serve").add_argument("--minutes", type=float, default=10, help="until the systems stop")
     args = parser.parse_intermixed_args()

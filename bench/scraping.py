@@ -1,67 +1,60 @@
 #!/usr/bin/env python3
-"""Has Prometheus and Norn scrape the same targets, one after the other, and prints what a million samples cost.
+"""Has Prometheus and Norn scrape the same targets at the same time, and prints what that costs, in all and for each role.
 
-The targets are promload's `scrape-farm`. `norn cluster` counts with all of its processes and three replicas.
+By default there are 150,000 series, every 15 seconds for three minutes, while 13 % of them are replaced. Idle time counts.
+The exit status is 1 if a system lacks scrapes or samples. It needs the packages of bench/requirements.txt.
 """
 
 import argparse
-import json
+import sys
 import time
-from collections.abc import Callable
 
-from harness import client, systems
-from harness.cluster import LaunchedCluster
-from harness.command import parser_of, print_columns
+from harness.command import parser_of
 from harness.processes import Lab
-from harness.systems import System
+from harness.usage import print_roles, watch
+from workload.measure import Table
+from workload.monitors import Job, add_system_flags, report_scrapes, start_monitors
+from workload.pods import make_pods, parse_series
+from workload.targets import Targets, make_pages
 
-# The last scrapes may still be on their way.
-DELAY_SECONDS = 5
-SYSTEMS: dict[str, Callable[[Lab, argparse.Namespace, str], System]] = {
-    "prometheus": lambda lab, args, config: systems.prometheus(lab, args.peers, config=config),
-    "standalone": lambda lab, args, config: systems.standalone(lab, args.norn, config=config),
-    "cluster": lambda lab, args, config: LaunchedCluster(lab, args.norn, config=config),
-}
+# Until the targets are discovered and the leaders have moved to their preferred nodes.
+START_SECONDS = 15
+WARM_INTERVALS = 2
 
 
-def measure(lab: Lab, args: argparse.Namespace, name: str) -> dict[str, object]:
-    farm = System(lab, "farm")
-    address = lab.address()
-    flags = [f"--targets={args.targets}", f"--series-per-target={args.series}", f"--listen={address}", "--format=text"]
-    url = farm.serve("farm", address, [args.promload, "scrape-farm", *flags])
-    farm.wait("the targets", lambda: client.get(f"{url}/stats"))
-    system = SYSTEMS[name](lab, args, client.get(f"{url}/prometheus.yml?interval={args.interval}s").decode())
-    time.sleep(args.warmup)
-    before = json.loads(client.get(f"{url}/stats"))
-    cpu = system.cost(lambda: time.sleep(args.seconds))
-    after = json.loads(client.get(f"{url}/stats"))
-    samples = after["samples"] - before["samples"]
-    up = f"up{{job='farm'}}[{args.seconds}s] offset {DELAY_SECONDS}s"
-    return {
-        "processor seconds per million samples": cpu / samples * 1e6,
-        "memory, MB": system.megabytes("VmRSS"),
-        "samples per second": samples / args.seconds,
-        "% of the scrapes that were due": 100
-        * (after["scrapes"] - before["scrapes"])
-        / (args.targets * args.seconds / args.interval),
-        "failed scrapes": round(system.number(f"sum(count_over_time({up})) - sum(sum_over_time({up}))")),
-    }
+def measure(lab: Lab, args: argparse.Namespace) -> bool:
+    warm_seconds = START_SECONDS + WARM_INTERVALS * args.interval
+    seconds = args.rounds * args.interval
+    pages = make_pages(make_pods(args.targets, args.series, args.interval, args.churn, warm_seconds + seconds))
+    targets = Targets(lab, pages, args.interval)
+    monitors = start_monitors(lab, args, Job(targets))
+    time.sleep(warm_seconds)
+    start = time.time()
+    usages = watch(monitors, start + seconds)
+
+    series = args.targets * args.series
+    samples_per_second = series / args.interval
+    for usage in usages:
+        print_roles(usage, usage, series, samples_per_second)
+    table = Table(f"{series:,} series every {args.interval} s", monitors, "prometheus")
+    table.figures("**µs a sample**", {usage.system.name: usage.millicores() * 1000 / samples_per_second for usage in usages})
+    table.figures("**steady MB**", {usage.system.name: usage.median_megabytes() for usage in usages})
+    table.figures("peak MB", {usage.system.name: max(usage.megabytes()) for usage in usages})
+    return report_scrapes(table, monitors, targets, start, start + seconds)
 
 
 def main() -> None:
-    parser = parser_of(__doc__, "norn", "promload", "peers")
-    parser.add_argument("--targets", type=int, default=500)
-    parser.add_argument("--series", type=int, default=1000, help="of each target")
-    parser.add_argument("--interval", type=int, default=5, help="seconds")
-    parser.add_argument("--warmup", type=int, default=40, help="seconds before anything counts")
-    parser.add_argument("--seconds", type=int, default=60)
-    parser.add_argument("--only", action="append", choices=SYSTEMS)
+    parser = parser_of(__doc__, "norn", "peers")
+    add_system_flags(parser, ["prometheus", "standalone", "cluster"])
+    parser.add_argument("--targets", type=int, default=150)
+    parser.add_argument("--series", type=parse_series, default=1000, help="of each target")
+    parser.add_argument("--interval", type=int, default=15, help="seconds")
+    parser.add_argument("--rounds", type=int, default=9, help="the intervals that are measured")
+    parser.add_argument("--churn", type=float, default=0.13, help="the share of the series that is replaced during the run")
     args = parser.parse_args()
-    columns = []
-    for name in args.only or SYSTEMS:
-        with Lab(args.port) as lab:
-            columns.append(measure(lab, args, name))
-    print_columns("", args.only or SYSTEMS, columns)
+    with Lab(args.port) as lab:
+        if not measure(lab, args):
+            sys.exit("a system lacks scrapes or samples, so its figures are not comparable")
 
 
 if __name__ == "__main__":

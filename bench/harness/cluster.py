@@ -27,7 +27,6 @@ class LocalCluster(System):
         self.norn = norn
         self.flags = flags
         self.sections = sections
-        self.scheme = "http"
         self.first_ingesters = [f"ingester-{number}" for number in range(ingesters)]
         self.first_ports: dict[str, int] = {}
 
@@ -55,7 +54,7 @@ class LocalCluster(System):
     def start(self, name: str, *flags: str) -> None:
         command = [self.norn, name.split("-")[0], f"--config.file={self.config(name)}", *self.flags, *flags]
         self.spawn(name, command, self.environment(name))
-        self.urls[name] = f"{self.scheme}://{self.address(name, 'http')}"
+        self.urls[name] = f"http://{self.address(name, 'http')}"
 
     def boot(self, *others: str) -> None:
         """Starts the first ingesters, a querier and other processes, and waits until the shards are settled."""
@@ -83,7 +82,7 @@ class LocalCluster(System):
 class LaunchedCluster(System):
     """The processes of `norn cluster`, under the names in its table. Each can be stopped, and started with another binary."""
 
-    def __init__(self, lab: Lab, norn: str, name: str = "launched", config: object = None) -> None:
+    def __init__(self, lab: Lab, norn: str, name: str = "launched") -> None:
         super().__init__(lab, name)
         address = lab.address()
         flags = [
@@ -91,8 +90,6 @@ class LaunchedCluster(System):
             f"--web.listen-address={address}",
             f"--cluster.base-port={lab.ports(LAUNCHED_PORTS)}",
         ]
-        if config:
-            flags.append(f"--config.file={self.file('prometheus.yml', config)}")
         # Those that are still the launcher's children.
         self.launched: dict[str, int] = {}
         self.grpc: dict[str, str] = {}

@@ -98,14 +98,17 @@ class Processes:
             for process in processes:
                 process.kill()
 
+    def check_running(self) -> None:
+        for name, process in self.running.items():
+            if process.poll() is not None:
+                sys.exit(f"{self.name}: {name} exited with {process.returncode}:\n{self.log(name)[-2000:]}")
+
     def wait(self, what: str, is_done: Callable[[], object]) -> None:
         """Waits for a condition, which does not hold while it raises an OSError. Fails as soon as a process exits."""
         deadline = time.monotonic() + WAIT_SECONDS_MAX
         last_error = ""
         while time.monotonic() < deadline:
-            for name, process in self.running.items():
-                if process.poll() is not None:
-                    sys.exit(f"{self.name}: {name} exited with {process.returncode}:\n{self.log(name)[-2000:]}")
+            self.check_running()
             try:
                 if is_done():
                     return

@@ -1,7 +1,10 @@
 """The pieces of protobuf and snappy with which the benchmarks write requests and blocks."""
 
+import functools
 import struct
 from collections.abc import Iterable, Mapping
+
+CACHED_LABELS_MAX = 4096
 
 
 def varint(number: int) -> bytes:
@@ -13,9 +16,13 @@ def field(number: int, content: bytes) -> bytes:
     return varint(number << 3 | 2) + varint(len(content)) + content
 
 
+@functools.lru_cache(CACHED_LABELS_MAX)
+def encode_label(name: str, value: str) -> bytes:
+    return field(1, field(1, name.encode()) + field(2, value.encode()))
+
+
 def encode_labels(labels: Mapping[str, str]) -> bytes:
-    pairs = sorted((name, value) for name, value in labels.items() if value)
-    return b"".join(field(1, field(1, name.encode()) + field(2, value.encode())) for name, value in pairs)
+    return b"".join(encode_label(name, value) for name, value in sorted(labels.items()) if value)
 
 
 def encode_sample(time_ms: int, value: float) -> bytes:

@@ -1,12 +1,22 @@
-"""The parts of queries.py.
+"""Data sets, and the parts of the benchmarks that use them. They need the packages of bench/requirements.txt.
 
 samples     series whose values are functions of time
 kubernetes  the data set for kube-prometheus
 data_sets   the other data sets, and the list of all
 files       reads rule files and dashboards
 suites      the queries
+
+For queries.py:
+
 store       the directory with the loaded systems
 load        fills that directory
 measure     processor time, memory and answers of queries
 live        what rules cost when the systems evaluate them themselves
+
+For the loads in real time, which are writes.py, scraping.py and whole_job.py:
+
+pods        a data set of equal targets
+targets     serves a data set as scrape targets, and checks what was stored
+senders     pushes it
+monitors    systems that scrape and evaluate rules
 """

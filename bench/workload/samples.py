@@ -4,6 +4,7 @@
 
 import dataclasses
 import enum
+import functools
 import random
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
@@ -99,6 +100,17 @@ def noise(seeds: Any, scrapes: Any) -> Any:
     return (mixed >> np.uint64(40)) / (1 << 24)
 
 
+def compute_values(columns: Any, times: Any) -> Any:
+    """Takes an array for each field of `Series`. Counters never fall between times that are 0.9 of an interval apart."""
+    start, _, interval, _, kind, size, unit, seed = columns
+    drawn = noise(seed, np.floor(times / interval))
+    counter = size * np.maximum(times - start + 0.9 * interval * drawn, 0) / 1000
+    gauge = size * (1 + 0.2 * np.sin(times / HOUR + seed) + 0.02 * drawn)
+    # Only a division gives the floats that parsing a decimal number would.
+    per_unit = np.where(unit < 1, np.round(1 / unit), 1 / unit)
+    return np.where(kind == Kind.CONSTANT, size, np.floor(np.where(kind == Kind.GAUGE, gauge, counter) * per_unit) / per_unit)
+
+
 class Data:
     """A data set whose queries are asked at `end`. Every series has cluster="prod", as if from a Prometheus with that label."""
 
@@ -106,12 +118,17 @@ class Data:
         self.end = end
         self.scale = scale
         self.random = random.Random(1)
-        self.labels: list[bytes] = []
+        self.labels: list[dict[str, str]] = []
         self.series: list[Series] = []
         self.names: set[str] = set()
         # What a user has chosen in the dashboards.
         self.variables: dict[str, str] = {}
         self.samples_encoded = 0
+
+    @functools.cached_property
+    def encoded_labels(self) -> list[bytes]:
+        """No series may be added after the first use."""
+        return [encode_labels(labels) for labels in self.labels]
 
     def scaled(self, count: int) -> range:
         return range(max(2, round(count * self.scale)))
@@ -151,16 +168,10 @@ class Data:
 
     def encode(self, table: Any, chosen: Any, scrapes: Any) -> Iterator[bytes]:
         """Encodes series that are all floats or all histograms. A series of floats ends with a staleness marker."""
-        start, end, interval, phase, kind, size, unit, seed = table[chosen].T[..., None]
+        columns = table[chosen].T[..., None]
+        start, end, interval, phase, kind = columns[:5]
         times = scrapes * interval + phase
-        drawn = noise(seed, scrapes)
-        counter = size * np.maximum(times - start + 0.9 * interval * drawn, 0) / 1000
-        gauge = size * (1 + 0.2 * np.sin(times / HOUR + seed) + 0.02 * drawn)
-        # Only a division gives the floats that parsing a decimal number would.
-        per_unit = np.where(unit < 1, np.round(1 / unit), 1 / unit)
-        values = np.where(
-            kind == Kind.CONSTANT, size, np.floor(np.where(kind == Kind.GAUGE, gauge, counter) * per_unit) / per_unit
-        )
+        values = compute_values(columns, times)
         if kind[0, 0] == Kind.NATIVE_HISTOGRAM:
             encoded, is_sent = encode_native_histograms(times, values), times < end
         else:
@@ -168,7 +179,7 @@ class Data:
         for number, row, first, last in zip(chosen.tolist(), encoded, (times < start).sum(1).tolist(), is_sent.sum(1).tolist()):
             if first < last:
                 self.samples_encoded += last - first
-                yield self.labels[number] + row[first:last].tobytes()
+                yield self.encoded_labels[number] + row[first:last].tobytes()
 
 
 @dataclasses.dataclass
@@ -190,7 +201,7 @@ class Target:
         for name in names.split():
             own_seed = seed or self.data.random.getrandbits(40)
             self.data.names.add(name)
-            self.data.labels.append(encode_labels(self.labels | labels | {"__name__": name}))
+            self.data.labels.append(self.labels | labels | {"__name__": name})
             self.data.series.append(Series(self.start, self.end, self.interval, self.phase, kind, size, unit, own_seed))
 
     def constant(self, names: str, value: float = 1, /, **labels: str) -> None:

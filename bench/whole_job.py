@@ -1,0 +1,175 @@
+#!/usr/bin/env python3
+"""Has Norn's cluster, Prometheus, and VictoriaMetrics with vmagent and vmalert monitor the same Kubernetes cluster at once.
+
+    bench/whole_job.py kube-prometheus/manifests --peers DIR [--before OTHER-NORN]
+
+Each scrapes the targets, evaluates kube-prometheus's rules and answers its open dashboards, until Norn and Prometheus have
+cut a block. That takes 1.75 windows. It prints processor time and memory, in all and for each role.
+
+The exit status is 1 if a system lacks samples or its block, or if a rule or a panel failed. bench/README.md has the method.
+It needs the packages of bench/requirements.txt.
+"""
+
+import argparse
+import itertools
+import math
+import sys
+import threading
+import time
+from collections.abc import Sequence
+
+from harness import client
+from harness.command import parser_of
+from harness.processes import Lab
+from harness.systems import System
+from harness.usage import Usage, print_roles, watch
+from workload import suites
+from workload.files import Files
+from workload.kubernetes import kubernetes
+from workload.live import recorded_names
+from workload.measure import Table
+from workload.monitors import Job, add_system_flags, report_scrapes, start_monitors
+from workload.samples import Data
+from workload.suites import Query
+from workload.targets import Targets, make_pages, sum_over_period
+
+DASHBOARDS = ["k8s-resources-cluster", "k8s-resources-namespace", "nodes"]
+SCRAPE_INTERVAL_SECONDS = 30
+# Every target has been scraped by then, and the rules have made their series.
+WARM_SECONDS = 75
+# In windows from the start. Norn cuts the first window at 1.25, and Prometheus soon after 1.5.
+STEADY_WINDOWS = 1.2
+RUN_WINDOWS = 1.75
+WINDOW_SECONDS_MIN = 120
+# vmalert evaluates for a time up to this long ago, so the last results are not counted.
+RULE_DELAY_SECONDS = 60
+
+
+class Viewer(threading.Thread):
+    """Refreshes the open dashboards of one system, with its default caches."""
+
+    def __init__(self, system: System, panels: Sequence[Query], refreshes: range) -> None:
+        super().__init__(daemon=True)
+        self.system = system
+        self.panels = panels
+        self.refreshes = refreshes
+        self.errors: list[str] = []
+        self.with_data: set[Query] = set()
+
+    def run(self) -> None:
+        for due in self.refreshes:
+            time.sleep(max(0, due - time.time()))
+            for panel in self.panels:
+                try:
+                    if b'"result":[]' not in client.get(panel.url(self.system.url, due, {})):
+                        self.with_data.add(panel)
+                except OSError as error:
+                    self.errors.append(f"{panel.name}: {error}")
+
+
+def open_dashboards(monitors: Sequence[System], panels: Sequence[Query], refresh: int, end: float) -> list[Viewer]:
+    """The systems take turns, so that their queries do not compete, and each gets the same number of refreshes."""
+    viewers = []
+    for number, system in enumerate(monitors):
+        last = math.ceil(end) - refresh + number * refresh // len(monitors)
+        earlier = int(end - time.time()) // refresh - 1
+        viewers.append(Viewer(system, panels, range(last - earlier * refresh, last + 1, refresh)))
+        viewers[-1].start()
+    return viewers
+
+
+def choose_window_ms(seconds: int, now_ms: int) -> int:
+    """Returns a slightly longer window that has just begun. Windows are aligned to the clock, and this spares waiting for one."""
+    return next(window_ms for window_ms in itertools.count(seconds * 1000) if now_ms % window_ms < 1000)
+
+
+def count_blocks(system: System) -> int:
+    name = "prometheus_tsdb_blocks_loaded" if system.name == "prometheus" else "norn_ingester_blocks_published_total"
+    return round(sum(system.metric(process, name) for process in system.running))
+
+
+def list_rule_errors(system: System) -> list[str]:
+    groups = client.ask(system.urls.get("vmalert", system.url), "rules")["groups"]
+    rules = [rule for group in groups for rule in group["rules"]]
+    return [f"{rule['name']} is {rule['health']}: {rule.get('lastError', '')}" for rule in rules if rule["health"] != "ok"]
+
+
+def report_work(table: Table, viewers: Sequence[Viewer], files: Files, start: float, end: float) -> bool:
+    """Prints what shows that the systems did the same work; returns whether none of it failed."""
+    monitors = [viewer.system for viewer in viewers]
+    blocks = {system.name: count_blocks(system) for system in monitors if system.name != "victoria"}
+    recorded = {
+        system.name: sum(sum_over_period(system, "count_over_time", name, start, end) for name in recorded_names(files))
+        for system in monitors
+    }
+    errors = {viewer.system.name: list_rule_errors(viewer.system) + viewer.errors for viewer in viewers}
+    table.notes("blocks", blocks)
+    table.notes("samples recorded by rules", recorded)
+    table.notes(
+        f"panels with data, of {len(viewers[0].panels)}", {viewer.system.name: len(viewer.with_data) for viewer in viewers}
+    )
+    table.notes("failed rules and panels", {name: len(texts) for name, texts in errors.items()})
+    for name, texts in errors.items():
+        if texts:
+            print(f"{name}, first failure: {texts[0]}", file=sys.stderr)
+    return all(blocks.values()) and all(recorded.values()) and not any(errors.values())
+
+
+def report_usage(usages: Sequence[Usage], targets: Targets, start: float, steady_end: float, end: float) -> Table:
+    series = targets.count_series(start, start)
+    steady_parts = [usage.select(start, steady_end) for usage in usages]
+    for usage, steady in zip(usages, steady_parts):
+        print_roles(usage, steady, series, series / targets.interval)
+    title = f"{series:,} series, and {targets.count_series(start, end) - series:,} new ones in {end - start:.0f} s"
+    table = Table(title, [usage.system for usage in usages], "prometheus")
+    table.figures("**millicores**", {usage.system.name: usage.millicores() for usage in usages})
+    table.figures("before the cut", {usage.system.name: usage.millicores() for usage in steady_parts})
+    table.figures("**steady MB**", {usage.system.name: usage.median_megabytes() for usage in steady_parts})
+    table.figures("peak MB", {usage.system.name: max(usage.megabytes()) for usage in usages})
+    return table
+
+
+def measure(lab: Lab, args: argparse.Namespace, files: Files) -> bool:
+    data = Data(round(time.time() * 1000), args.scale)
+    kubernetes(data, files)
+    targets = Targets(lab, make_pages(data), SCRAPE_INTERVAL_SECONDS)
+    began = time.time()
+    window_ms = choose_window_ms(args.window, int(began * 1000))
+    end = began + RUN_WINDOWS * window_ms / 1000
+    monitors = start_monitors(lab, args, Job(targets, files.groups, window_ms))
+    viewers = open_dashboards(monitors, suites.panels(files, data.variables), args.refresh, end)
+    # Only whole intervals count, so that every system has the same number of scrapes and evaluations.
+    start = end - (end - time.time() - WARM_SECONDS) // SCRAPE_INTERVAL_SECONDS * SCRAPE_INTERVAL_SECONDS
+    steady_seconds = (began + STEADY_WINDOWS * window_ms / 1000 - start) // SCRAPE_INTERVAL_SECONDS * SCRAPE_INTERVAL_SECONDS
+    if steady_seconds <= 0:
+        sys.exit("the systems took too long to start: choose a longer --window")
+    time.sleep(start - time.time())
+    table = report_usage(watch(monitors, end), targets, start, start + steady_seconds, end)
+    for viewer in viewers:
+        viewer.join()
+    has_samples = report_scrapes(table, monitors, targets, start, end)
+    return report_work(table, viewers, files, start, end - RULE_DELAY_SECONDS) and has_samples
+
+
+def main() -> None:
+    parser = parser_of(__doc__, "norn", "peers")
+    parser.add_argument("manifests", help="that directory of kube-prometheus")
+    add_system_flags(parser, ["prometheus", "victoria", "cluster"])
+    parser.add_argument("--scale", type=float, default=5, help="multiplies 20 nodes and their 30,000 series")
+    parser.add_argument("--window", type=int, default=360, help="seconds that a block covers")
+    parser.add_argument("--dashboards", nargs="+", default=DASHBOARDS, help=f"by default {' '.join(DASHBOARDS)}")
+    parser.add_argument("--refresh", type=int, default=30, help="seconds between two refreshes of a dashboard")
+    args = parser.parse_args()
+    if args.window < WINDOW_SECONDS_MIN:
+        parser.error(f"--window must be at least {WINDOW_SECONDS_MIN}, so that every rule runs")
+    files = Files([args.manifests])
+    if missing := set(args.dashboards) - {panel.dashboard for panel in files.panels}:
+        parser.error(f"{args.manifests} lacks the dashboards {', '.join(sorted(missing))}")
+    files.panels = [panel for panel in files.panels if panel.dashboard in args.dashboards]
+    with Lab(args.port) as lab:
+        if not measure(lab, args, files):
+            sys.exit("a system did not do the whole job, so its figures are not comparable")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,84 @@
+"""Systems that scrape targets and evaluate rules themselves, and the rows in which they are compared."""
+
+import argparse
+import os
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from harness import systems
+from harness.cluster import LocalCluster
+from harness.processes import Lab
+from harness.systems import System
+
+from .load import RULE_INTERVAL_SECONDS
+from .measure import Table
+from .samples import HOUR
+from .store import BEFORE, LAYOUTS
+from .targets import Targets
+
+
+class Job(NamedTuple):
+    targets: Targets
+    rule_groups: Sequence[object] = ()
+    window_ms: int = 2 * HOUR
+
+
+def add_system_flags(parser: argparse.ArgumentParser, default: list[str]) -> None:
+    choices = ["prometheus", "victoria", *LAYOUTS]
+    parser.add_argument("--systems", nargs="+", choices=choices, default=default, help=f"by default {' '.join(default)}")
+    parser.add_argument("--before", type=os.path.abspath, help=f"a second build, whose systems have the suffix {BEFORE}")
+    parser.add_argument("--scrapers", type=int, default=2, help="of a cluster")
+
+
+def start_monitors(lab: Lab, args: argparse.Namespace, job: Job) -> list[System]:
+    earlier = [name + BEFORE for name in args.systems if args.before and name in LAYOUTS]
+    return [start_monitor(lab, name, args, job) for name in args.systems + earlier]
+
+
+def start_monitor(lab: Lab, name: str, args: argparse.Namespace, job: Job) -> System:
+    rule_file = str(System(lab, name).file("rules.yml", {"groups": job.rule_groups}))
+    config = job.targets.make_config()
+    config |= {"global": {"evaluation_interval": f"{RULE_INTERVAL_SECONDS}s"}, "rule_files": [rule_file]}
+    norn = args.before if name.endswith(BEFORE) else args.norn
+    window = f"{job.window_ms}ms"
+    match name.removesuffix(BEFORE):
+        case "prometheus":
+            return systems.prometheus(lab, args.peers, f"--storage.tsdb.min-block-duration={window}", config=config)
+        case "victoria":
+            return start_victoria(lab, args.peers, job, rule_file)
+        case "standalone":
+            return systems.standalone(lab, norn, f"--storage.block-duration={window}", name=name, config=config)
+    flag = f"--config.prometheus-file={lab.home / name}/prometheus.yml"
+    cluster = LocalCluster(lab, norn, flag, name=name, cluster={"shards": 3}, storage={"block_duration": window})
+    cluster.file("prometheus.yml", config)
+    cluster.boot("gateway-0", "compactor-0", "ruler-0", *(f"scraper-{number}" for number in range(args.scrapers)))
+    return cluster
+
+
+def start_victoria(lab: Lab, peers: str, job: Job, rule_file: str) -> System:
+    """Starts one server and vmagent, and vmalert if there are rules."""
+    system = systems.victoria(lab, peers)
+    flags = {
+        "vmagent": [
+            f"-promscrape.config={system.file('vmagent.yml', job.targets.make_config())}",
+            "-promscrape.maxScrapeSize=256MB",
+            f"-remoteWrite.url={system.write_urls[0]}",
+            f"-remoteWrite.tmpDataPath={system.home}/queue",
+        ]
+    }
+    if job.rule_groups:
+        urls = [f"-{purpose}.url={system.url}" for purpose in ("datasource", "remoteWrite", "remoteRead")]
+        flags["vmalert"] = [f"-rule={rule_file}", f"-evaluationInterval={RULE_INTERVAL_SECONDS}s", "-notifier.blackhole", *urls]
+    for program, own_flags in flags.items():
+        address = lab.address()
+        system.serve(program, address, [f"{peers}/{program}", f"-httpListenAddr={address}", *own_flags])
+    system.wait_ready()
+    return system
+
+
+def report_scrapes(table: Table, monitors: Sequence[System], targets: Targets, start: float, end: float) -> bool:
+    """Prints what each system has stored of a period; returns whether all have everything."""
+    checks = {system.name: targets.check(system, start, end) for system in monitors}
+    table.notes("% of the scrapes that were due", {name: check.scrapes_percent for name, check in checks.items()})
+    table.notes("missing samples", {name: check.missing_samples for name, check in checks.items()})
+    return all(check.is_complete() for check in checks.values())
