@@ -140,7 +140,7 @@ fn labels_count_each_time_they_are_built() {
         out.built_bytes = out.built_bytes_max - 10_000;
         out.resource(&sent.resource_metrics[0]);
         assert_eq!(out.translation.rejected, rejected);
-        assert!(out.room().is_err_and(|reason| reason.contains("all points and buckets")));
+        assert!(out.room().is_err_and(|reason| reason.to_string().contains("all points and buckets")));
     }
 }
 
