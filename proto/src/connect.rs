@@ -74,6 +74,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// HTTP/2 keep-alive: a silent peer is found within this time plus its timeout.
 pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The interval between members. With the timeout, it leaves a query time to ask another replica within ten seconds.
+const MEMBER_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(4);
 /// HTTP/2 flow-control windows; the default of 64 KiB throttles streams of batches and frames.
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 /// Flow-control window of the connection, shared by its streams.
@@ -288,7 +290,7 @@ async fn begun(stream: TcpStream) -> io::Result<TcpStream> {
 
 fn tcp(address: &str, credentials: &CallCredentials) -> Result<Channel, AddressError> {
     let endpoint = endpoint(address)?
-        .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
+        .http2_keep_alive_interval(MEMBER_KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT);
     let channel = match credentials.tls.clone() {
         None => endpoint.connect_lazy(),

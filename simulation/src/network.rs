@@ -30,7 +30,7 @@ pub(crate) const DELAY_MIN: Duration = Duration::from_millis(4);
 /// Maximum additional latency without faults.
 const JITTER_MS: u64 = 4;
 /// How long a connection survives a cut link before both ends close it.
-const KEEPALIVE: Duration = Duration::from_secs(10);
+const KEEPALIVE: Duration = Duration::from_secs(9);
 /// Timeout of connecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 

@@ -1,6 +1,6 @@
 //! Detects whether a silent peer is slow or unreachable.
 //!
-//! A dead connection is detected only after ten seconds, and the peer's membership ends just as late; a query cannot wait that
+//! A dead connection is detected only after nine seconds, and the peer's membership ends no sooner; a query cannot wait that
 //! long. A machine that lost power or network accepts no new connection either, and that shows at once.
 
 use std::net::SocketAddr;
