@@ -13,16 +13,17 @@
 //! A leader that dies between two steps leaves nothing to clean: the next one finds the same frozen window, builds the same
 //! bytes under the same name, and continues. A step that fails is logged and tried again after a pause.
 
+mod publish;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use alerts::Alarm;
-use block::{BlockError, BlockSeries, BlockSpec, DictionaryLimit};
+use block::BlockError;
 use cluster::{ClusterLevel, ClusterSettings, ControlCommand};
-use head::{Head, HeadSeries};
-use model::{BlockId, BlockMeta, BlockRange, ShardId, TimestampMs};
+use model::{BlockId, BlockRange, ShardId, TimestampMs};
 use object_store::ObjectStore;
 use service::Backoff;
 use session::ClusterSession;
@@ -78,6 +79,8 @@ pub(super) enum StepError {
     Publish(#[from] session::SessionError),
     #[error("shard log")]
     Log(#[from] consensus::ConsensusError),
+    #[error("this node no longer leads the shard")]
+    LeadershipLost,
 }
 
 /// The state of the head when samples last arrived.
@@ -140,6 +143,10 @@ impl WindowCutter {
                 check.report(Some(format!("shard {}: a block is being published", self.replica.shard)));
             }
             let step = self.step(frozen, &mut progress).await;
+            // That is no failure: the next leader publishes the block.
+            if matches!(step, Err(StepError::LeadershipLost)) {
+                continue;
+            }
             let step = step.map_err(|error| service::chain(&error));
             // Without a frozen window no block is due: the shard has no majority, which has other alarms.
             check.report(
@@ -314,68 +321,6 @@ impl WindowCutter {
         } else {
             end_ms
         }
-    }
-
-    /// Builds the block of a head's frozen window, uploads it, and proposes the command that adds it to the catalogue.
-    pub(super) async fn publish(
-        &self,
-        head: Arc<Head>,
-        id: BlockId,
-        window: SealedWindow,
-        command: impl FnOnce(Box<BlockMeta>) -> ControlCommand,
-    ) -> Result<(), StepError> {
-        let began = Instant::now();
-        let meta = match self.build_and_upload(Arc::clone(&head), id, window, DictionaryLimit::Small).await {
-            // A leader of an earlier release may have uploaded the block without publishing it. Its bytes must not change.
-            Err(BlockError::Conflict { .. }) => {
-                info!(block = %id, "the block exists with other bytes; building it as earlier releases do");
-                self.build_and_upload(head, id, window, DictionaryLimit::Large).await?
-            }
-            upload => upload?,
-        };
-        self.session.propose(&command(Box::new(meta.clone()))).await?;
-        self.metrics.published.inc();
-        info!(
-            shard = %meta.shard, block = %meta.id, series = meta.series, samples = meta.samples,
-            bytes = meta.series_object.size_bytes + meta.chunks_object.size_bytes, took = ?began.elapsed(), "block published"
-        );
-        Ok(())
-    }
-
-    async fn build_and_upload(
-        &self,
-        head: Arc<Head>,
-        id: BlockId,
-        window: SealedWindow,
-        dictionary: DictionaryLimit,
-    ) -> Result<BlockMeta, BlockError> {
-        let mut metadata = head.metadata(None);
-        batch::owners::unmark_metadata(&mut metadata);
-        let spec = BlockSpec {
-            id,
-            shard: self.replica.shard,
-            range: window.range,
-            level: 0,
-            cut_index: window.cut_index,
-            parents: Vec::new(),
-            resolution_ms: 0,
-            sort_range: model::SortRange::ALL,
-            external_labels: self.settings.bootstrap_labels().clone(),
-            metadata,
-        };
-        let spool_dir = self.spool_dir.clone();
-        let permit = self.builds.admit(&head.stats()).await;
-        let build = move || {
-            // A build goes on when its caller is cancelled.
-            let _permit = permit;
-            let series = head.window(window.range);
-            let series = series.map(|HeadSeries { labels, chunks }| BlockSeries { labels, chunks });
-            block::build_in_files(&spec, series, &spool_dir, dictionary)
-        };
-        let block =
-            service::blocking(build).await.expect("building a block does not panic and is not cancelled")?;
-        block::upload_merged(self.objects.as_ref(), &block).await?;
-        Ok(block.meta)
     }
 }
 

@@ -78,7 +78,9 @@ impl LateCutter {
                 (None, Some((head, seen))) => self.maybe_cut(late::size_bytes(head), seen).await,
                 (None, None) => Ok(()),
             };
-            let error = step.err().map(|error| service::chain(&error));
+            // A change of leader is no failure: the next one publishes the blocks.
+            let error = step.err().filter(|error| !matches!(error, StepError::LeadershipLost));
+            let error = error.map(|error| service::chain(&error));
             let cause = error.as_ref().filter(|_| late.frozen.is_some());
             check.report(cause.map(|error| format!("shard {shard}, late samples: {error}")));
             let Some(error) = error else {

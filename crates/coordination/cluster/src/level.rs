@@ -123,6 +123,8 @@ impl ClusterLevel {
     pub const CHANGEABLE_REPLICAS: Self = Self(6);
     /// Since this level queriers evaluate rules over ranges, and a delete can be a replacement.
     pub const BACKFILL: Self = Self(6);
+    /// Since this level the index of a block has its label values in sorted lists.
+    pub const INDEX_LISTS: Self = Self(6);
     /// Since this level calls without the cluster key can be refused.
     pub const CLUSTER_KEY: Self = Self(1);
     /// Highest level that this binary reads.

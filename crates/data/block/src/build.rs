@@ -29,7 +29,7 @@ use crate::layout::{self, BlockIdentity, BlockStats};
 use crate::merge::MergedBlock;
 use crate::order::{LabelTable, LabelTableBuilder};
 use crate::reader::BlockSeries;
-use crate::series::{self, DictionaryLimit, SeriesRow, WrittenChunks};
+use crate::series::{self, DictionaryLimit, SeriesEncoding, SeriesRow, WrittenChunks};
 use crate::spool::{BlockSpool, SPOOLED_BYTES_MIN};
 pub use imported::{ImportedSeries, SeriesAggregates, build_imported};
 use values::{SpooledValues, ValueStore};
@@ -131,7 +131,7 @@ pub fn build<S: SeriesInput>(
         spec,
         series,
         BlockSpool::default(),
-        DictionaryLimit::Large,
+        SeriesEncoding::ORIGINAL,
         Vec::new(),
         Vec::with_capacity,
     )?;
@@ -139,7 +139,7 @@ pub fn build<S: SeriesInput>(
 }
 
 /// Builds a block in anonymous files of a directory. Label values, samples and both files stay out of the heap;
-/// [`build_memory_bytes`] says what remains. With large dictionaries it has the same bytes as that of [`build`].
+/// [`build_memory_bytes`] says what remains. With the original encoding it has the same bytes as that of [`build`].
 ///
 /// # Errors
 /// Fails like [`build`].
@@ -147,13 +147,13 @@ pub fn build_in_files<S: SeriesInput>(
     spec: &BlockSpec,
     series: impl IntoIterator<Item = S>,
     spool_dir: &Path,
-    dictionary: DictionaryLimit,
+    encoding: SeriesEncoding,
 ) -> Result<MergedBlock, BlockError> {
     let file = || tempfile::tempfile_in(spool_dir).map_err(not_spooled);
     let values = SpooledValues::new(file()?);
     let chunks = file()?;
     let (meta, series_bytes, chunks) =
-        build_with(spec, series, BlockSpool::in_directory(spool_dir), dictionary, values, |_| chunks)?;
+        build_with(spec, series, BlockSpool::in_directory(spool_dir), encoding, values, |_| chunks)?;
     Ok(MergedBlock::new(meta, series_bytes, chunks))
 }
 
@@ -180,7 +180,7 @@ fn build_with<S: SeriesInput, V: ValueStore, K: FileSink>(
     spec: &BlockSpec,
     series: impl IntoIterator<Item = S>,
     spool: BlockSpool,
-    dictionary: DictionaryLimit,
+    encoding: SeriesEncoding,
     values: V,
     sink: impl FnOnce(usize) -> K,
 ) -> Result<(BlockMeta, Bytes, K), BlockError> {
@@ -214,7 +214,7 @@ fn build_with<S: SeriesInput, V: ValueStore, K: FileSink>(
     let (sink, written) = written?;
     drop(values);
     let order = RowOrder { rows: &rows, sort_labels: &sort_labels };
-    let (meta, series_bytes) = seal(spec, &identity, &table, order, &series_rows, &written, dictionary)?;
+    let (meta, series_bytes) = seal(spec, &identity, &table, order, &series_rows, &written, encoding)?;
     Ok((meta, series_bytes, sink))
 }
 
@@ -260,13 +260,13 @@ pub(crate) fn seal(
     order: RowOrder<'_>,
     series_rows: &[SeriesRow],
     written: &WrittenChunks,
-    dictionary: DictionaryLimit,
+    encoding: SeriesEncoding,
 ) -> Result<(BlockMeta, Bytes), BlockError> {
     let mut metadata = spec.metadata.clone();
     metadata.sort_unstable();
     metadata.dedup();
     let (series_bytes, series_tail) =
-        series::write(identity, table, order, series_rows, &metadata, written, dictionary)
+        series::write(identity, table, order, series_rows, &metadata, written, encoding)
             .map_err(|error| BlockError::Encode { file: layout::SERIES_FILE, reason: error.to_string() })?;
     let (series_key, chunks_key) = layout::object_keys(spec.id);
     let meta = BlockMeta {

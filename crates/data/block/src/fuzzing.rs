@@ -9,7 +9,7 @@ use parquet::file::metadata::KeyValue;
 
 use crate::chunks::{decode_value, join_value};
 use crate::describe::entry;
-use crate::index::{self, LabelIndex};
+use crate::index::{self, IndexVersion, LabelIndex};
 use crate::section::{self, SectionKind};
 use crate::spool::BlockSpool;
 
@@ -54,11 +54,18 @@ fn fix_value_checksums(raw: &mut [u8]) -> Result<(), ReadError> {
 /// # Panics
 /// When rows beyond the last are found.
 pub fn index(raw: &[u8]) {
+    use_index(raw, IndexVersion::SortedList);
     let raw = &mut raw.to_vec();
     let _ = fix_value_checksums(raw);
+    use_index(raw, IndexVersion::Fst);
+}
+
+fn use_index(raw: &[u8], version: IndexVersion) {
     let _ = index::sizes(raw);
     let Ok(rows) = ByteCursor::new(raw).u32() else { return };
-    let Ok(index) = LabelIndex::decode(raw, rows.min(ROWS_MAX), &BlockSpool::default()) else { return };
+    let Ok(index) = LabelIndex::decode(raw, version, rows.min(ROWS_MAX), &BlockSpool::default()) else {
+        return;
+    };
     let mut labels = index.row_labels();
     for row in 0..index.rows() {
         let _ = labels.for_row(row);
@@ -80,10 +87,10 @@ pub fn index(raw: &[u8]) {
 pub fn framed(body: &[u8]) {
     let mut bytes = body.to_vec();
     bytes.extend_from_slice(&crc32c::crc32c(body).to_le_bytes());
-    for kind in [SectionKind::Index, SectionKind::Metadata, SectionKind::Pages] {
+    for kind in [SectionKind::Index(IndexVersion::Fst), SectionKind::Metadata, SectionKind::Pages] {
         let Ok(raw) = section::decode(kind, &bytes, &BlockSpool::default()) else { continue };
         match kind {
-            SectionKind::Index => index(&raw),
+            SectionKind::Index(_) => index(&raw),
             SectionKind::Metadata => drop(serde_json::from_slice::<Vec<model::MetricMetadata>>(&raw)),
             SectionKind::Pages => drop(crate::series::decode_page_crcs(&raw)),
         }
@@ -129,12 +136,13 @@ mod tests {
             LabelSet::from_pairs([("__name__", "x")]),
         ];
         let table = LabelTable::new(series.iter());
-        index::encode(&table, &[0, 1, 2]).expect("valid").to_vec()
+        index::encode(&table, &[0, 1, 2], IndexVersion::Fst).expect("valid").to_vec()
     }
 
     fn good_frame() -> Vec<u8> {
         let framed =
-            section::encode(SectionKind::Index, &good_index(), &BlockSpool::default()).expect("small");
+            section::encode(SectionKind::Index(IndexVersion::Fst), &good_index(), &BlockSpool::default())
+                .expect("small");
         framed[..framed.len() - 4].to_vec()
     }
 
@@ -183,8 +191,9 @@ mod tests {
         model::varint::push_bytes(&mut bytes, &values);
         model::varint::push_bytes(&mut bytes, &[1, 0]);
         fix_value_checksums(&mut bytes).expect("an index");
-        let refusal =
-            LabelIndex::decode(&bytes, 1, &BlockSpool::default()).err().map(|error| error.to_string());
+        let refusal = LabelIndex::decode(&bytes, IndexVersion::Fst, 1, &BlockSpool::default())
+            .err()
+            .map(|error| error.to_string());
         assert_eq!(refusal.as_deref(), Some("index of label \"x\": its values are malformed"));
     }
 

@@ -93,14 +93,14 @@ pub async fn inspect(reader: &dyn RangeReader, meta: &BlockMeta) -> Result<Block
     let mut sections = Vec::new();
     let mut labels = Vec::new();
     for (key, kind) in [
-        (layout::KV_INDEX, SectionKind::Index),
+        (layout::KV_INDEX, SectionKind::Index(index::IndexVersion::Fst)),
         (layout::KV_METADATA, SectionKind::Metadata),
         (layout::KV_PAGES, SectionKind::Pages),
     ] {
         let corrupt =
             |e: FileError| BlockError::corrupt(&series.key, ObjectLocation::Section(kind.name()), e);
         let (location, raw) = embedded(&series_layout, &series_bytes, key, kind).map_err(corrupt)?;
-        if kind == SectionKind::Index {
+        if key == layout::KV_INDEX {
             labels = index::sizes(&raw).map_err(|error| corrupt(error.into()))?;
         }
         sections.push(SectionLayout {
@@ -125,6 +125,10 @@ fn embedded(
     let location: SectionLocation = serde_json::from_str(value)
         .map_err(|source| FileError::MalformedJson { key: key.to_owned(), source })?;
     let framed = location.bytes_of(bytes).ok_or(FileError::OutsideFile { location })?;
+    let kind = match kind {
+        SectionKind::Index(_) => SectionKind::Index(location.index_version()),
+        other => other,
+    };
     Ok((location, section::decode(kind, framed, &BlockSpool::default())?))
 }
 

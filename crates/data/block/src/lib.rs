@@ -51,7 +51,7 @@ pub use config::{ObjectStoreConfig, S3Config, S3Credentials, S3Encryption, S3Opt
 pub use describe::{describe, sum_up};
 pub use erase::{BlockDeletions, NoDeletions};
 pub use error::BlockError;
-pub use index::LabelLayout;
+pub use index::{IndexVersion, LabelLayout};
 pub use inspect::{BlockInspection, ColumnLayout, FileLayout, SectionLayout, inspect};
 pub use labels::BlockLabels;
 pub use layout::object_keys;
@@ -61,7 +61,7 @@ pub use merge::{
 };
 pub use range::{ObjectStoreReader, RangeReader, coalesce, divide_object, read_exact, slice};
 pub use reader::{BlockReader, BlockSeries, SelectLimits, SelectedSeries};
-pub use series::DictionaryLimit;
+pub use series::{DictionaryLimit, SeriesEncoding};
 pub use upload::{delete, delete_orphan, upload, upload_merged};
 pub use verify::{BlockVerification, verify};
 

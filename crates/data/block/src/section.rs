@@ -9,6 +9,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{EncodeError, SectionError};
+use crate::index::IndexVersion;
 use crate::spool::BlockSpool;
 
 /// zstd's level for sections; they are small against the samples, and read once.
@@ -22,7 +23,7 @@ const RAW_BYTES_MAX: usize = 1 << 30;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SectionKind {
     /// The inverted index.
-    Index,
+    Index(IndexVersion),
     /// Metadata of metric families.
     Metadata,
     /// Checksums of the pages of `chunks.parquet`.
@@ -32,20 +33,28 @@ pub(crate) enum SectionKind {
 impl SectionKind {
     fn magic(self) -> [u8; 4] {
         *match self {
-            Self::Index => b"NBIX",
+            Self::Index(_) => b"NBIX",
             Self::Metadata => b"NBMD",
             Self::Pages => b"NBPG",
         }
     }
 
-    /// The only version of each kind so far.
     fn version(self) -> u8 {
-        1
+        match self {
+            Self::Index(version) => version as u8,
+            Self::Metadata | Self::Pages => 1,
+        }
+    }
+
+    /// Returns the size of the largest content that is unpacked.
+    fn raw_bytes_max(self) -> usize {
+        // Values that end alike are much larger as a list than as an FST, so a list may have all that the frame can hold.
+        if self == Self::Index(IndexVersion::SortedList) { u32::MAX as usize } else { RAW_BYTES_MAX }
     }
 
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Self::Index => "index",
+            Self::Index(_) => "index",
             Self::Metadata => "metadata",
             Self::Pages => "pages",
         }
@@ -65,6 +74,11 @@ pub(crate) struct SectionLocation {
 }
 
 impl SectionLocation {
+    /// Returns the version in which to read the index here. An unknown one fails the check of the frame.
+    pub(crate) fn index_version(&self) -> IndexVersion {
+        if self.version == IndexVersion::Fst as u8 { IndexVersion::Fst } else { IndexVersion::SortedList }
+    }
+
     /// Returns the section's bytes within those of its file, unless it is out of bounds.
     pub(crate) fn bytes_of<'a>(&self, file: &'a [u8]) -> Option<&'a [u8]> {
         let start = usize::try_from(self.offset).ok()?;
@@ -78,11 +92,11 @@ impl SectionLocation {
 /// # Errors
 /// Fails when it is larger than a reader would unpack, or zstd or the spool fails.
 pub(crate) fn encode(kind: SectionKind, raw: &[u8], spool: &BlockSpool) -> Result<Bytes, EncodeError> {
-    if raw.len() > RAW_BYTES_MAX {
+    if raw.len() > kind.raw_bytes_max() {
         return Err(EncodeError::SectionTooLarge {
             section: kind.name(),
             bytes: raw.len(),
-            bytes_max: RAW_BYTES_MAX,
+            bytes_max: kind.raw_bytes_max(),
         });
     }
     let bytes_max = HEADER_BYTES + zstd::zstd_safe::compress_bound(raw.len()) + CRC_BYTES;
@@ -126,8 +140,8 @@ pub(crate) fn decode(kind: SectionKind, bytes: &[u8], spool: &BlockSpool) -> Res
     }
     let (raw_length, packed) = rest.split_first_chunk::<4>().ok_or(SectionError::MissingHeader)?;
     let raw_length = u32::from_le_bytes(*raw_length) as usize;
-    if raw_length > RAW_BYTES_MAX {
-        return Err(SectionError::TooLarge { bytes: raw_length, bytes_max: RAW_BYTES_MAX });
+    if raw_length > kind.raw_bytes_max() {
+        return Err(SectionError::TooLarge { bytes: raw_length, bytes_max: kind.raw_bytes_max() });
     }
     let mut raw = spool.allocate(raw_length);
     let length = zstd::bulk::decompress_to_buffer(packed, &mut raw)?;
@@ -148,14 +162,14 @@ mod tests {
     #[test]
     fn round_trips_and_refuses_every_flipped_byte() {
         let raw = b"some postings, some postings, some postings".to_vec();
-        let framed = encode(SectionKind::Index, &raw, &BlockSpool::default()).expect("small").to_vec();
-        assert_eq!(decode(SectionKind::Index, &framed).expect("undamaged"), raw);
+        let framed = encode(SectionKind::Metadata, &raw, &BlockSpool::default()).expect("small").to_vec();
+        assert_eq!(decode(SectionKind::Metadata, &framed).expect("undamaged"), raw);
         assert!(decode(SectionKind::Pages, &framed).is_err());
         for position in 0..framed.len() {
             let mut damaged = framed.clone();
             damaged[position] ^= 0x10;
-            assert!(decode(SectionKind::Index, &damaged).is_err(), "byte {position}");
-            assert!(decode(SectionKind::Index, &framed[..position]).is_err(), "cut at {position}");
+            assert!(decode(SectionKind::Metadata, &damaged).is_err(), "byte {position}");
+            assert!(decode(SectionKind::Metadata, &framed[..position]).is_err(), "cut at {position}");
         }
     }
 }

@@ -64,7 +64,13 @@ pub async fn upload_merged(store: &dyn ObjectStore, merged: &MergedBlock) -> Res
     } else {
         with_retries(|| upload_large(store, merged, PART_BYTES)).await?;
     }
-    upload_object(store, &merged.meta.series_object, &merged.series_bytes).await
+    let series = &merged.meta.series_object;
+    let path = Path::from(series.key.as_str());
+    // Leaders at different cluster levels encode this object differently, and some stores ignore the condition of an upload.
+    if store.head(&path).await.is_ok() {
+        return with_retries(|| compare(store, &path, series, &merged.series_bytes)).await;
+    }
+    upload_object(store, series, &merged.series_bytes).await
 }
 
 async fn read_part(merged: &MergedBlock, range: Range<u64>) -> Result<Bytes, BlockError> {

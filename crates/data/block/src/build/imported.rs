@@ -97,7 +97,7 @@ pub fn build_imported<E: From<BlockError>>(
     let (chunks, written) = written?;
     let order = RowOrder { rows: &rows, sort_labels: &sort_labels };
     let (meta, series_bytes) =
-        seal(spec, &identity, &table, order, &series_rows, &written, crate::DictionaryLimit::Large)?;
+        seal(spec, &identity, &table, order, &series_rows, &written, crate::SeriesEncoding::ORIGINAL)?;
     Ok(MergedBlock::new(meta, series_bytes, chunks))
 }
 

@@ -3,12 +3,11 @@
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use fst::Streamer;
 use model::varint::ByteCursor;
 
-use super::postings;
 use super::row_labels::RowLabels;
 use super::row_pairs::{RowPairs, RunVisitor};
+use super::{IndexVersion, postings};
 use crate::error::IndexError;
 use crate::spool::{BlockSpool, SpooledText};
 
@@ -23,6 +22,8 @@ pub(super) struct NameEntry {
 
 /// The labels of all rows, searchable. Pairs are numbered by name, then by value, both ascending.
 pub(crate) struct LabelIndex {
+    /// The version in which it was stored.
+    pub(crate) version: IndexVersion,
     rows: u32,
     names: Vec<NameEntry>,
     /// Texts of all values, one after the other.
@@ -41,13 +42,19 @@ impl LabelIndex {
     ///
     /// # Errors
     /// Fails when the bytes are damaged, or are of another number of rows.
-    pub(crate) fn decode(bytes: &[u8], rows: u32, spool: &BlockSpool) -> Result<Self, IndexError> {
+    pub(crate) fn decode(
+        bytes: &[u8],
+        version: IndexVersion,
+        rows: u32,
+        spool: &BlockSpool,
+    ) -> Result<Self, IndexError> {
         let mut cursor = ByteCursor::new(bytes);
         let stored_rows = cursor.u32()?;
         if stored_rows != rows {
             return Err(IndexError::RowCount { stored_rows, rows });
         }
         let mut index = Self {
+            version,
             rows,
             names: Vec::new(),
             text: SpooledText::new(spool.clone()),
@@ -60,9 +67,9 @@ impl LabelIndex {
         for _ in 0..names {
             let name = cursor.text()?;
             let values = cursor.u32()?;
-            let fst = cursor.bytes()?;
+            let encoded = cursor.bytes()?;
             let lists = cursor.bytes()?;
-            index.add_name(name, values, fst, lists).map_err(|source| IndexError::DecodeLabel {
+            index.add_name(name, values, encoded, lists).map_err(|source| IndexError::DecodeLabel {
                 name: name.to_owned(),
                 source: Box::new(source),
             })?;
@@ -76,7 +83,7 @@ impl LabelIndex {
         Ok(index)
     }
 
-    fn add_name(&mut self, name: &str, values: u32, fst: &[u8], lists: &[u8]) -> Result<(), IndexError> {
+    fn add_name(&mut self, name: &str, values: u32, encoded: &[u8], lists: &[u8]) -> Result<(), IndexError> {
         if self.names.last().is_some_and(|last| last.name.as_str() >= name) {
             return Err(IndexError::UnsortedNames);
         }
@@ -84,8 +91,8 @@ impl LabelIndex {
             return Err(IndexError::ShortPostings { values, bytes: lists.len() });
         }
         let first = self.posting_starts.len() as u32;
-        // The library trusts whatever has the right checksum. After a panic the index is dropped.
-        let added = catch_unwind(AssertUnwindSafe(|| self.add_values(values, fst, lists)));
+        // The FST library trusts whatever has the right checksum. After a panic the index is dropped.
+        let added = catch_unwind(AssertUnwindSafe(|| self.add_values(values, encoded, lists)));
         added.map_err(|_| IndexError::MalformedValues)??;
         let end = u32::try_from(self.posting_starts.len()).map_err(|_| IndexError::TooManyValues)?;
         if end - first != values {
@@ -95,13 +102,10 @@ impl LabelIndex {
         Ok(())
     }
 
-    fn add_values(&mut self, values: u32, fst: &[u8], lists: &[u8]) -> Result<(), IndexError> {
-        let fst = fst::Map::new(fst)?;
-        fst.as_fst().verify()?;
+    fn add_values(&mut self, values: u32, encoded: &[u8], lists: &[u8]) -> Result<(), IndexError> {
         let end = self.posting_starts.len() + values as usize;
         let base = self.postings.len();
-        let mut stream = fst.stream();
-        while let Some((value, offset)) = stream.next() {
+        self.version.read_values(encoded, |value, offset| {
             // A few bytes can stand for any number of values.
             if self.posting_starts.len() == end {
                 return Err(IndexError::ExtraValues { expected: values });
@@ -114,7 +118,8 @@ impl LabelIndex {
             self.text.push_str(value);
             let start = u32::try_from(base + offset as usize).map_err(|_| IndexError::PostingsTooLarge)?;
             self.posting_starts.push(start);
-        }
+            Ok(())
+        })?;
         self.postings.extend_from_slice(lists);
         Ok(())
     }

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use bytes::Bytes;
 use model::varint;
 
+use super::IndexVersion;
 use super::postings::PostingsWriter;
 use crate::order::LabelTable;
 
@@ -12,7 +13,7 @@ use crate::order::LabelTable;
 ///
 /// # Errors
 /// When an FST cannot be built, or the spool cannot be written.
-pub(crate) fn encode(table: &LabelTable, rows: &[u32]) -> io::Result<Bytes> {
+pub(crate) fn encode(table: &LabelTable, rows: &[u32], version: IndexVersion) -> io::Result<Bytes> {
     let mut postings: Vec<Vec<PostingsWriter>> =
         table.values.iter().map(|values| vec![PostingsWriter::default(); values.len()]).collect();
     for (row, series) in rows.iter().enumerate() {
@@ -24,16 +25,18 @@ pub(crate) fn encode(table: &LabelTable, rows: &[u32]) -> io::Result<Bytes> {
     write_number(&mut out, rows.len())?;
     write_number(&mut out, table.names.len())?;
     for ((name, values), writers) in table.names.iter().zip(&table.values).zip(postings) {
-        // Values that share little make an FST larger than their text, and its length comes before it.
-        let mut fst = fst::MapBuilder::new(table.texts.spool.writer()).map_err(io::Error::other)?;
         let mut lists = Vec::new();
-        for (value, writer) in values.iter().zip(writers) {
-            fst.insert(table.texts.get(*value), lists.len() as u64).map_err(io::Error::other)?;
+        let entries = values.iter().zip(writers).map(|(value, writer)| {
+            let offset = lists.len() as u64;
             writer.finish(&mut lists);
-        }
+            (table.texts.get(*value), offset)
+        });
+        // The values may be large, and their length comes before them.
+        let mut encoded_values = table.texts.spool.writer();
+        version.write_values(entries, &mut encoded_values)?;
         write_with_length(&mut out, name.as_bytes())?;
         write_number(&mut out, values.len())?;
-        write_with_length(&mut out, &fst.into_inner().map_err(io::Error::other)?.finish()?)?;
+        write_with_length(&mut out, &encoded_values.finish()?)?;
         write_with_length(&mut out, &lists)?;
     }
     out.finish()

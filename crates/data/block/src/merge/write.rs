@@ -19,7 +19,7 @@ use crate::intervals::{self, IntervalColumns};
 use crate::layout::{self, BlockIdentity, ColumnContent};
 use crate::location::ObjectLocation;
 use crate::reader::RowColumns;
-use crate::series::SeriesRow;
+use crate::series::{DictionaryLimit, SeriesEncoding, SeriesRow};
 
 /// The inputs and the output of one merge.
 pub(super) struct MergeWork {
@@ -83,7 +83,7 @@ impl MergeWork {
         file: File,
         spool: File,
     ) -> Result<MergedBlock, BlockError> {
-        let OutputRows { mut table, order, kinds, sort_names } = rows;
+        let OutputRows { mut table, order, kinds, sort_names, index_version } = rows;
         // Filled while the values are taken, read once they are written.
         let kept = RefCell::new(KeptRows::new(order.len()));
         let mut row = 0;
@@ -126,15 +126,9 @@ impl MergeWork {
             sort_labels: &table.positions(sort_names.iter().map(String::as_str)),
         };
         let identity = kept.identity(spec, &windows);
-        let (meta, series_bytes) = build::seal(
-            spec,
-            &identity,
-            &table,
-            order,
-            &kept.series_rows,
-            &written,
-            crate::DictionaryLimit::Large,
-        )?;
+        let encoding = SeriesEncoding { dictionary: DictionaryLimit::Large, index: index_version };
+        let (meta, series_bytes) =
+            build::seal(spec, &identity, &table, order, &kept.series_rows, &written, encoding)?;
         Ok(MergedBlock::new(meta, series_bytes, file))
     }
 

@@ -67,7 +67,15 @@ impl SeriesFile {
             read_section(bytes, entries, key, kind, spool)
                 .map_err(|e| corrupt(ObjectLocation::Section(kind.name()), e))
         };
-        let index = LabelIndex::decode(&section(layout::KV_INDEX, SectionKind::Index)?, rows, spool);
+        let index_location: SectionLocation = layout::lookup_json(entries, layout::KV_INDEX)
+            .map_err(|e| corrupt(ObjectLocation::Section("index"), e))?;
+        let version = index_location.index_version();
+        let index = LabelIndex::decode(
+            &section(layout::KV_INDEX, SectionKind::Index(version))?,
+            version,
+            rows,
+            spool,
+        );
         let metadata = serde_json::from_slice(&section(layout::KV_METADATA, SectionKind::Metadata)?);
         let page_crcs = decode_page_crcs(&section(layout::KV_PAGES, SectionKind::Pages)?);
         let column = |name: &str| ObjectLocation::Column(name.to_owned());

@@ -145,7 +145,7 @@ async fn labels_that_are_spooled_give_the_bytes_of_a_build_in_memory() {
     assert!(in_memory.series_bytes.len() > 8 << 20, "every part is large enough for a file");
     let dir = tempfile::tempdir().expect("a directory");
     let spooled =
-        crate::build_in_files(&spec(RANGE), inputs().rev(), dir.path(), crate::DictionaryLimit::Large)
+        crate::build_in_files(&spec(RANGE), inputs().rev(), dir.path(), crate::SeriesEncoding::ORIGINAL)
             .expect("valid input");
     assert_eq!(spooled.meta, in_memory.meta);
     let store = object_store::memory::InMemory::new();
