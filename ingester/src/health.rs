@@ -17,6 +17,7 @@ use control::ControlFeed;
 use model::NodeId;
 use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use proto::control::{NodeHealth, PeerRoundTrip};
@@ -70,6 +71,8 @@ service::metrics! {
     pub(crate) struct HealthMetrics in "norn_ingester" {
         /// Time to make a write to the log durable: the median of the last five, or the present wait
         fsync: Gauge<f64, AtomicU64> = "fsync_seconds",
+        /// Times that the log was synced to disk; all shards of a node share it
+        fsyncs: Counter = "fsyncs",
         /// Round trip to another ingester, the median of the last five; absent while it does not answer
         round_trip: Family<PeerLabel, Gauge<f64, AtomicU64>> = "peer_round_trip_seconds",
         /// Whether the disk of this node, its network, or its link to a peer is slow or cut
@@ -109,6 +112,7 @@ impl HealthWatch {
             let problems = lasting.update(problems::find(own, &peers, &state));
             *self.health.status.lock() = to_status(own, &peers, &problems);
             self.metrics.fsync.set(own.sync.as_secs_f64());
+            self.metrics.fsyncs.inc_by(self.host.log_syncs() - self.metrics.fsyncs.get());
             displayed_peers = self.show_round_trips(&displayed_peers, &peers, &state);
             self.show_changes(&displayed_problems, &problems);
             displayed_problems = problems;

@@ -61,6 +61,8 @@ pub(crate) struct IngestService {
     pub(crate) series_use: Arc<SeriesUse>,
     pub(crate) late_budget: LateBudget,
     pub(crate) screen: BatchScreen,
+    /// The same screen, with metrics that are not exported.
+    pub(crate) uncounted_screen: BatchScreen,
     pub(crate) batch_pool: Arc<RequestPool>,
     pub(crate) shutdown: CancellationToken,
 }
@@ -70,6 +72,8 @@ struct QueuedBatch {
     /// As it was queued, without what was screened out.
     bytes: Bytes,
     screened_out: Option<ScreenedOut>,
+    /// Whether it has several pushes, which their writer sends again alone after a refusal.
+    is_joined: bool,
     outcome: oneshot::Receiver<Result<Bytes, AppendError>>,
     _memory: RequestMemory,
 }
@@ -241,13 +245,15 @@ impl IngestService {
         }
         let pressure = self.screen.room.pressure(&replica);
         self.screen.check_ceiling(&replica, pressure, &batch)?;
+        // The refusals of joined pushes are counted when each comes again alone.
+        let screen = if request.is_joined { &self.uncounted_screen } else { &self.screen };
         // What is refused here costs neither the log nor the followers anything.
-        let (batch, bytes, screened_out) = match self.screen.screen(&replica, pressure, &batch) {
+        let (batch, bytes, screened_out) = match screen.screen(&replica, pressure, &batch) {
             Some((rest, screened_out)) => (decode_batch(&rest)?, rest, Some(screened_out)),
             None => (batch, bytes, None),
         };
-        let outcome = replica.submit(bytes.clone(), batch, ShardId(request.newest_shard), span).await?;
-        Ok(QueuedBatch { bytes, screened_out, outcome, _memory: memory })
+        let outcome = replica.submit(bytes.clone(), batch, request, span).await?;
+        Ok(QueuedBatch { bytes, screened_out, is_joined: request.is_joined, outcome, _memory: memory })
     }
 
     /// Checks that this node may take appends, and that the writer may send them.
@@ -327,7 +333,7 @@ impl IngestService {
             batch.outcome.await.map_err(|_| AppendError::failed(ErrorKind::Unavailable, stopping))??;
         let mut outcome = BatchOutcome::decode(&bytes).expect("apply has just encoded it");
         let mut refusals = Vec::new();
-        if outcome.over_limit > 0 {
+        if outcome.over_limit > 0 && !batch.is_joined {
             refusals = self.series_use.refusals(shard, &batch.bytes, &outcome);
         }
         if let Some(ScreenedOut { screened, reasons }) = batch.screened_out {
@@ -337,7 +343,10 @@ impl IngestService {
             // A writer shows the first reason that concerns a series, and these are the more specific ones.
             refusals = reasons.into_iter().chain(refusals).take(LIMIT_REFUSALS_MAX).collect();
         }
-        self.metrics.count(&outcome);
+        self.metrics.count_stored(&outcome);
+        if !batch.is_joined {
+            self.metrics.count_refused(&outcome);
+        }
         Ok((bytes, refusals))
     }
 }

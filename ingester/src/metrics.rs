@@ -51,6 +51,8 @@ service::metrics! {
     pub(crate) struct IngesterMetrics in "norn_ingester" {
         /// Samples appended to shards that this node leads, by result
         samples: Family<ResultLabel, Counter> = "samples",
+        /// Batches that shards led here have applied
+        batches: Counter = "batches",
         /// Staleness markers that shards led here did not store, because their series continue
         skipped_markers: Counter = "markers_skipped",
         /// Log entries that replicas here skipped because norn.storage.skip_entries names them
@@ -192,9 +194,17 @@ impl IngesterMetrics {
         metrics
     }
 
-    /// Counts one batch's outcome.
-    pub(crate) fn count(&self, outcome: &batch::BatchOutcome) {
-        let stored_counts = [("accepted", outcome.accepted), ("duplicate", outcome.duplicate)];
+    /// Counts an applied batch, and the samples that it stored.
+    pub(crate) fn count_stored(&self, outcome: &batch::BatchOutcome) {
+        self.batches.inc();
+        self.skipped_markers.inc_by(outcome.skipped_markers);
+        self.heads.appended.inc_by(outcome.accepted);
+        self.count_result("accepted", outcome.accepted);
+        self.count_result("duplicate", outcome.duplicate);
+    }
+
+    /// Counts the samples of a batch that were refused.
+    pub(crate) fn count_refused(&self, outcome: &batch::BatchOutcome) {
         let lost_counts = [
             ("conflicting", outcome.conflicting),
             ("out_of_order", outcome.out_of_order),
@@ -202,15 +212,17 @@ impl IngesterMetrics {
             ("too_new", outcome.too_new),
             ("over_limit", outcome.over_limit),
         ];
-        self.skipped_markers.inc_by(outcome.skipped_markers);
-        self.heads.appended.inc_by(outcome.accepted);
         self.heads.out_of_order.inc_by(outcome.out_of_order);
         self.heads.too_old.inc_by(outcome.too_old);
         self.heads.out_of_bound.inc_by(outcome.too_new);
         for (result, count) in lost_counts {
             self.alarm_inputs.count_loss("norn_ingester_samples_total", &[("result", result)], count);
+            self.count_result(result, count);
         }
-        for (result, count) in stored_counts.into_iter().chain(lost_counts).filter(|(_, count)| *count > 0) {
+    }
+
+    fn count_result(&self, result: &'static str, count: u64) {
+        if count > 0 {
             self.samples.get_or_create(&ResultLabel { result }).inc_by(count);
         }
     }

@@ -107,7 +107,11 @@ impl PushReceivers {
         let states = session.watch();
         let marks_owners = move || states.borrow().level >= ClusterLevel::OWNER_MARKS;
         let sampler_intake = Intake::new(
-            Arc::new(ReservingWriter { writer: writer.clone(), pool: Arc::clone(&ingester.batch_pool) }),
+            Arc::new(ReservingWriter {
+                writer: writer.clone(),
+                pool: Arc::clone(&ingester.batch_pool),
+                request_pool: Arc::clone(&config.request_pool),
+            }),
             pairs.clone(),
             reporter.clone(),
             config.tenants.clone(),

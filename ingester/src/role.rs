@@ -36,6 +36,7 @@ use crate::disk_reserve::{DiskMetrics, DiskReserve};
 use crate::health::{ClusterHealth, HealthMetrics, HealthWatch};
 use crate::ingest_service::IngestService;
 use crate::limits::memory::HeadsMemory;
+use crate::limits::metrics::LimitMetrics;
 use crate::limits::room::HeadsRoom;
 use crate::limits::screen::BatchScreen;
 use crate::limits::series_use::SeriesUse;
@@ -151,6 +152,11 @@ impl IngesterRole {
     pub fn grpc_routes(&self) -> Routes {
         let raft = RaftService::new(self.bootstrap_id, self.node, self.host.clone(), self.context.shutdown());
         let copier = DeleteCopier::new(self.session.clone(), self.bucket.guarded(), self.chunks_dir.clone());
+        let screen = BatchScreen {
+            labels_bytes_max: self.config.series_labels_bytes_max,
+            room: self.room.clone(),
+            metrics: self.metrics.limits.clone(),
+        };
         let ingest = IngestService {
             copier: Arc::new(copier),
             shards: self.shards.clone(),
@@ -160,11 +166,8 @@ impl IngesterRole {
             series_use: self.series_use.clone(),
             late_budget: self.late_budget(),
             batch_pool: Arc::clone(&self.config.batch_pool),
-            screen: BatchScreen {
-                labels_bytes_max: self.config.series_labels_bytes_max,
-                room: self.room.clone(),
-                metrics: self.metrics.limits.clone(),
-            },
+            uncounted_screen: BatchScreen { metrics: LimitMetrics::default(), ..screen.clone() },
+            screen,
             shutdown: self.context.shutdown(),
         };
         let digests = DigestService { shards: self.shards.clone(), addresses: self.addresses.clone() };

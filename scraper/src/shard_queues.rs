@@ -8,7 +8,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
 
 use cluster::ShardMap;
 use model::ShardId;
@@ -17,9 +16,6 @@ use writer::{AppendData, PartSize, ShardPart, divide};
 
 use crate::status::ScrapeReport;
 
-/// How long samples wait for those of other targets. Each append costs a request, an entry in each replica's log and a
-/// sync: for a thousand samples that exceeds the cost of the samples.
-const GATHER_TIME: Duration = Duration::from_millis(200);
 /// Holds what is scraped before the cluster has placed its shards.
 const UNPLACED: ShardId = ShardId(0);
 
@@ -27,6 +23,8 @@ const UNPLACED: ShardId = ShardId(0);
 pub(crate) struct WaitingPart {
     pub(crate) part: ShardPart,
     pub(crate) scraped: Instant,
+    /// The first write tick after the scrape. All its parts have the same one, so they reach their shards together.
+    pub(crate) due: Instant,
     pub(crate) report: Arc<ScrapeReport>,
 }
 
@@ -38,8 +36,13 @@ impl WaitingPart {
 
     /// Divides the part again, in order.
     fn divide(self, map: &ShardMap) -> impl DoubleEndedIterator<Item = Self> {
-        let Self { part, scraped, report } = self;
-        parts_of(map, part.data).into_iter().map(move |part| Self { part, scraped, report: report.clone() })
+        let Self { part, scraped, due, report } = self;
+        parts_of(map, part.data).into_iter().map(move |part| Self {
+            part,
+            scraped,
+            due,
+            report: report.clone(),
+        })
     }
 }
 
@@ -181,7 +184,7 @@ impl ShardQueues {
         if shard == UNPLACED || self.ancestor_is_busy(map, shard) {
             return None;
         }
-        Some(if queue.size.is_full() { first.scraped } else { first.scraped + GATHER_TIME })
+        Some(if queue.size.is_full() { first.scraped } else { first.due })
     }
 
     /// Returns whether a batch is in flight that was divided before `shard` existed, and may have samples for it.
@@ -198,6 +201,7 @@ impl ShardQueues {
 #[cfg(test)]
 mod tests {
     use model::{LabelSet, NodeId, TimestampMs};
+    use storage::WRITE_TICK;
     use writer::{HandleSample, SeriesHandle};
 
     use super::*;
@@ -220,14 +224,19 @@ mod tests {
         let samples = (0..32).map(|n| HandleSample::float(series(n), TimestampMs(time_ms), 0.0)).collect();
         queues.follow(map);
         for part in parts_of(map, AppendData { samples, ..AppendData::default() }) {
-            let part = WaitingPart { part, scraped: Instant::now(), report: report.clone() };
+            let part = WaitingPart {
+                part,
+                scraped: Instant::now(),
+                due: Instant::now() + WRITE_TICK,
+                report: report.clone(),
+            };
             assert!(queues.push(part, 1000).is_ok());
         }
     }
 
     /// Takes the next batch once it has waited long enough; returns its shard and the times of its parts.
     fn take(queues: &mut ShardQueues, map: &ShardMap) -> Option<(u32, Vec<i64>, Vec<WaitingPart>)> {
-        let (shard, batch) = queues.take_due(map, Instant::now() + GATHER_TIME)?;
+        let (shard, batch) = queues.take_due(map, Instant::now() + WRITE_TICK)?;
         let times = batch.iter().map(|part| part.part.data.samples[0].time_ms.0).collect();
         Some((shard.0, times, batch))
     }

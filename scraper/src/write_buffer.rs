@@ -1,7 +1,7 @@
 //! Carries samples from the targets to the shards.
 //!
 //! 1. [`WriteBuffer::push`] divides a scrape among the shards and queues the parts (`shard_queues`).
-//! 2. [`WriteBuffer::run`] appends the queue of each shard, batch by batch, together with scrapes of other targets.
+//! 2. [`WriteBuffer::run`] appends the queue of each shard at the next [`storage::WRITE_TICK`], together with scrapes of other targets.
 //! 3. The writer repeats an append until a leader responds or the samples are too old. Only a batch that was refused because this
 //!    process has lost its membership waits here, for a new one.
 //!
@@ -11,11 +11,11 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{ErrorKind, LabelSet, ShardId};
+use model::{ErrorKind, LabelSet, ShardId, TimestampMs};
 use parking_lot::Mutex;
 use proto::error::row_of;
 use session::{ClusterSession, LossLog};
-use storage::{AppendOutcome, LimitRefusal, StorageError};
+use storage::{AppendOutcome, LimitRefusal, StorageError, time_to_write_tick};
 use tokio::sync::Notify;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
@@ -76,6 +76,7 @@ impl WriteBuffer {
         self.writer.canonicalize(&mut scraped);
         let report = Arc::new(ScrapeReport::new(status.clone()));
         let now = Instant::now();
+        let due = now + time_to_write_tick(TimestampMs::now());
         let mut queues = self.queues.lock();
         // Read under the lock, so that the queues never see an older map after a newer one.
         let state = self.session.state();
@@ -83,7 +84,7 @@ impl WriteBuffer {
         let samples_max = self.samples_max / map.shards.len().max(1);
         queues.follow(map);
         for part in parts_of(map, scraped) {
-            let part = WaitingPart { part, scraped: now, report: report.clone() };
+            let part = WaitingPart { part, scraped: now, due, report: report.clone() };
             let samples = part.samples();
             match queues.push(part, samples_max) {
                 Ok(()) => {

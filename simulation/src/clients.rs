@@ -161,7 +161,10 @@ async fn write_sample(
             ..SeriesWrite::new(labels_of(series))
         };
         let request = WriteRequest { series: vec![write], metadata: Vec::new() };
-        let response = writer.append(request).await;
+        // Most series of a writer share its batches, and the others overtake them.
+        let append =
+            if series.is_multiple_of(3) { writer.append(request) } else { writer.append_on_tick(request) };
+        let response = append.await;
         environment.trace.note(
             "answer to a writer",
             &[series.into()],

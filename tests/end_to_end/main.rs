@@ -53,6 +53,7 @@ mod hung_bucket;
 mod identity;
 mod import;
 mod installation;
+mod joined_pushes;
 mod late_samples;
 mod limits;
 mod long_views;

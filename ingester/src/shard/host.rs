@@ -265,7 +265,7 @@ impl ShardHost {
         };
         let group = self.host.start_group(GroupId(shard.0), machine?, voters).await?;
         let over = self.context.shutdown().child_token();
-        let (replica, submissions) = ShardReplica::new(shard, group.clone(), shared, over.clone());
+        let (replica, queues) = ShardReplica::new(shard, group.clone(), shared, over.clone());
         self.shards.add(replica.clone());
         info!(%shard, founders = ?voters, "replica started");
         let shutdown = || over.clone();
@@ -280,13 +280,8 @@ impl ShardHost {
         };
         self.context.spawn(format!("members of shard {shard}"), membership.run(shutdown()));
         self.context.spawn(format!("leadership of shard {shard}"), log_leaders(replica.clone(), shutdown()));
-        let propose = proposer::run(
-            replica.clone(),
-            self.addresses.clone(),
-            self.feed.clone(),
-            submissions,
-            shutdown(),
-        );
+        let propose =
+            proposer::run(replica.clone(), self.addresses.clone(), self.feed.clone(), queues, shutdown());
         self.context.spawn(format!("proposer of shard {shard}"), propose);
         self.context
             .spawn(format!("snapshotter of shard {shard}"), snapshotter::run(replica.clone(), shutdown()));

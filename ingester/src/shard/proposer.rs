@@ -4,7 +4,7 @@
 //! 2. The entry gets the leader's time, so that all replicas judge the age of its samples alike.
 //! 3. Raft writes it to a majority of disks, and `machine` applies it. Only then do the writers get their outcomes.
 //!
-//! Entries are proposed in the order in which their batches were received. A proposal that fails is not repeated here, since
+//! Entries are proposed in the order in which their batches were ready. A proposal that fails is not repeated here, since
 //! this node may no longer lead. The writers get the error, and send their batches again. If the entry had reached the next
 //! leader, it is committed all the same, and the second copy of its samples counts as duplicates.
 
@@ -28,8 +28,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::{Span, info_span};
 
 use super::command::{BATCHES_MAX, ShardCommand};
-use super::pace::{AnsweredEntry, ENOUGH_BYTES, EntryPace};
-use super::replica::{BatchSubmission, ShardReplica};
+use super::pace::{AnsweredEntry, ENOUGH_BYTES, EntryPace, count_senders, hold_tick_batches};
+use super::replica::{BatchQueues, BatchSubmission, ShardReplica};
 use peers::PeerAddresses;
 
 /// How many bytes of batches one entry gathers at most (a single larger batch is an entry of its own).
@@ -44,25 +44,37 @@ pub(crate) async fn run(
     replica: Arc<ShardReplica>,
     addresses: Arc<PeerAddresses>,
     feed: Arc<ControlFeed>,
-    mut queue: mpsc::Receiver<BatchSubmission>,
+    queues: BatchQueues,
     shutdown: CancellationToken,
 ) -> Result<(), crate::IngesterError> {
-    let mut pace = EntryPace::new(replica.group.ticks(), Instant::now());
+    // Both share a task, so that the batches of a tick are all ready when the first is taken.
+    tokio::select! {
+        biased;
+        () = shutdown.cancelled() => {}
+        () = hold_tick_batches(queues.on_tick, replica.ready_queue.clone()) => {}
+        () = propose_entries(&replica, &addresses, &feed, queues.ready) => {}
+    }
+    Ok(())
+}
+
+async fn propose_entries(
+    replica: &Arc<ShardReplica>,
+    addresses: &Arc<PeerAddresses>,
+    feed: &Arc<ControlFeed>,
+    mut queue: mpsc::Receiver<BatchSubmission>,
+) {
+    let mut pace = EntryPace::default();
     let mut in_flight = EntriesInFlight::new();
     loop {
         tokio::select! {
-            () = shutdown.cancelled() => return Ok(()),
             Some(entry) = in_flight.next() => pace.record_answer(entry, queue.len()),
             // At the limit the queue grows, so a slow shard makes larger entries instead of more.
             first = queue.recv(), if in_flight.len() < ENTRIES_IN_FLIGHT_MAX => {
-                let Some(first) = first else { return Ok(()) };
+                let Some(first) = first else { return };
                 let submissions = gather_batches(first, &mut queue, &mut in_flight, &mut pace).await;
                 // Awaited here, not concurrently with other entries, so that batches keep their order when a new leader has to
                 // ask for the time.
-                let now_ms = tokio::select! {
-                    () = shutdown.cancelled() => return Ok(()),
-                    now_ms = prepare_entry(&replica, &feed) => now_ms,
-                };
+                let now_ms = prepare_entry(replica, feed).await;
                 let proposal = PendingProposal { replica: replica.clone(), feed: feed.clone(), submissions };
                 in_flight.push(Box::pin(proposal.commit(now_ms, addresses.clone())));
             }
@@ -93,9 +105,7 @@ async fn gather_batches(
     in_flight: &mut EntriesInFlight,
     pace: &mut EntryPace,
 ) -> Vec<BatchSubmission> {
-    let waits_for_tick = pace.waits_for_tick(Instant::now());
     let deadline = pace.deadline(Instant::now());
-    let mut has_waited = false;
     let mut bytes = first.batch.len();
     let mut submissions = vec![first];
     while bytes < ENTRY_BYTES_MAX && submissions.len() < BATCHES_MAX {
@@ -107,7 +117,7 @@ async fn gather_batches(
         if bytes >= ENOUGH_BYTES {
             break;
         }
-        let until = if waits_for_tick || !in_flight.is_empty() {
+        let until = if !in_flight.is_empty() {
             // The shard is busy, so more batches are likely to come.
             deadline
         } else if let Some(wait) = pace.wait_for_sender(submissions.len()) {
@@ -120,18 +130,14 @@ async fn gather_batches(
         tokio::select! {
             biased;
             // Earlier entries answer their writers only while they are polled.
-            Some(entry) = in_flight.next() => pace.record_answer(entry, submissions.len() + queue.len()),
+            Some(entry) = in_flight.next() => pace.record_answer(entry, count_senders(&submissions) + queue.len()),
             Some(next) = queue.recv() => {
                 bytes += next.batch.len();
                 submissions.push(next);
             }
-            () = sleep_until(until) => {
-                has_waited = waits_for_tick;
-                break;
-            }
+            () = sleep_until(until) => break,
         }
     }
-    pace.record_entry(submissions.len(), has_waited, Instant::now());
     submissions
 }
 
@@ -150,7 +156,7 @@ impl PendingProposal {
         addresses: Arc<PeerAddresses>,
     ) -> AnsweredEntry {
         let started_at = Instant::now();
-        let batch_count = self.submissions.len();
+        let senders = count_senders(&self.submissions);
         let spans = self.begin_commit_spans();
         let known_refs = self.replace_known_labels();
         let result = match now_ms {
@@ -169,7 +175,7 @@ impl PendingProposal {
                 }
             }
         }
-        AnsweredEntry { batches: batch_count, commit_time: started_at.elapsed() }
+        AnsweredEntry { senders, commit_time: started_at.elapsed() }
     }
 
     /// Names the series that the head has by their refs: a writer that has restarted, or has too many series to remember, sends their

@@ -10,6 +10,7 @@ use consensus::RaftGroup;
 use head::Head;
 use model::{ErrorKind, ShardId, TimestampMs};
 use proto::append::AppendError;
+use proto::ingest::AppendRequest;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::Span;
@@ -31,11 +32,21 @@ pub(crate) struct BatchSubmission {
     pub(crate) declaring: Option<AppendBatch>,
     /// The newest shard that its writer knew.
     pub(crate) newest: ShardId,
+    /// Whether it was sent at a write tick.
+    pub(crate) is_on_tick: bool,
     pub(crate) response: oneshot::Sender<Result<Bytes, AppendError>>,
     /// The append's span; disabled outside a trace.
     pub(crate) span: Span,
     /// Releases the batch's bytes from the queue limit when it is answered.
     pub(crate) _room: OwnedSemaphorePermit,
+}
+
+/// The receiving ends of a shard's queues.
+pub(crate) struct BatchQueues {
+    /// Batches that can be proposed.
+    pub(super) ready: mpsc::Receiver<BatchSubmission>,
+    /// Batches that first wait for the others of their write tick.
+    pub(super) on_tick: mpsc::Receiver<BatchSubmission>,
 }
 
 /// A replica on this node.
@@ -45,23 +56,27 @@ pub(crate) struct ShardReplica {
     pub(crate) shard: ShardId,
     pub(crate) group: RaftGroup,
     shared: Arc<SharedState>,
-    queue: mpsc::Sender<BatchSubmission>,
+    pub(super) ready_queue: mpsc::Sender<BatchSubmission>,
+    tick_queue: mpsc::Sender<BatchSubmission>,
     room: Arc<Semaphore>,
     /// Cancelled when this node no longer holds the shard, or stops.
     over: CancellationToken,
 }
 
 impl ShardReplica {
-    /// Makes the handle and the receiving end of its queue.
+    /// Makes the handle and the receiving ends of its queues.
     pub(crate) fn new(
         shard: ShardId,
         group: RaftGroup,
         shared: Arc<SharedState>,
         over: CancellationToken,
-    ) -> (Arc<Self>, mpsc::Receiver<BatchSubmission>) {
-        let (queue, submissions) = mpsc::channel(QUEUE_BATCHES_MAX);
+    ) -> (Arc<Self>, BatchQueues) {
+        let (ready_queue, ready) = mpsc::channel(QUEUE_BATCHES_MAX);
+        let (tick_queue, on_tick) = mpsc::channel(QUEUE_BATCHES_MAX);
         let room = Arc::new(Semaphore::new(QUEUE_BYTES_MAX));
-        (Arc::new(Self { shard, group, shared, queue, room, over, copying: Mutex::new(()) }), submissions)
+        let replica =
+            Self { shard, group, shared, ready_queue, tick_queue, room, over, copying: Mutex::new(()) };
+        (Arc::new(replica), BatchQueues { ready, on_tick })
     }
 
     /// Returns the head as it is now; a snapshot may replace it later.
@@ -156,7 +171,7 @@ impl ShardReplica {
         &self,
         batch: Bytes,
         decoded: AppendBatch,
-        newest: ShardId,
+        request: &AppendRequest,
         span: Span,
     ) -> Result<oneshot::Receiver<Result<Bytes, AppendError>>, AppendError> {
         let declaring =
@@ -170,8 +185,12 @@ impl ShardReplica {
         let size = batch.len().clamp(1, QUEUE_BYTES_MAX) as u32;
         let room = self.room.clone().try_acquire_many_owned(size).map_err(|_| full())?;
         let (response, outcome) = oneshot::channel();
-        let submission = BatchSubmission { batch, declaring, newest, response, span, _room: room };
-        self.queue
+        let newest = ShardId(request.newest_shard);
+        let is_on_tick = request.is_on_tick;
+        let submission =
+            BatchSubmission { batch, declaring, newest, is_on_tick, response, span, _room: room };
+        let queue = if is_on_tick { &self.tick_queue } else { &self.ready_queue };
+        queue
             .send(submission)
             .await
             .map_err(|_| AppendError::failed(ErrorKind::Unavailable, "this node is stopping"))?;

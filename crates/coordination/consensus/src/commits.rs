@@ -13,8 +13,9 @@ use wal::GroupId;
 
 use crate::types::TypeConfig;
 
-/// How long a message without entries waits for a later one that replaces it.
-const DELAY_MAX: Duration = Duration::from_millis(50);
+/// How long a message without entries waits for a later one that replaces it. A busy shard has an entry at each write tick,
+/// every 200 ms.
+const DELAY_MAX: Duration = Duration::from_millis(250);
 
 type AppendRequest = AppendEntriesRequest<TypeConfig>;
 

@@ -280,6 +280,11 @@ impl RaftHost {
         }
     }
 
+    /// Returns how often this node's log was synced to disk.
+    pub fn log_syncs(&self) -> u64 {
+        self.wal.stats().syncs
+    }
+
     /// Returns the clock of this node's periodic work.
     pub fn ticks(&self) -> NodeTicks {
         self.ticks

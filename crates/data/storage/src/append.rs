@@ -1,11 +1,21 @@
 //! The port for writes: requests, outcomes and the appender trait.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use model::{Exemplar, FloatHistogram, LabelSet, MetricMetadata, TimestampMs};
 
 use crate::{SeriesLabels, StorageError};
+
+/// Writers send current samples when their wall clock shows a multiple of this, so that the batches of all of them share a log entry.
+/// Clocks that differ cost more entries, and nothing else. Reasons: `docs/design/shards.md#batching-log-entries`.
+pub const WRITE_TICK: Duration = Duration::from_millis(200);
+
+/// Returns how long it is from a time to the next [`WRITE_TICK`].
+pub fn time_to_write_tick(now_ms: TimestampMs) -> Duration {
+    WRITE_TICK - Duration::from_millis(now_ms.0.rem_euclid(WRITE_TICK.as_millis() as i64) as u64)
+}
 
 /// One series' new samples.
 #[derive(Clone, Debug, PartialEq)]
@@ -152,4 +162,13 @@ pub trait Appender: Send + Sync {
     /// Kind `Unavailable` or `Timeout`: some samples may or may not be stored; the same write may be sent again, since
     /// equal samples count as duplicates. Kind `LimitExceeded` when buffers are full: try again later.
     async fn append(&self, request: WriteRequest) -> Result<AppendOutcome, StorageError>;
+
+    /// Writes like [`Self::append`], but may wait for the next [`WRITE_TICK`] to share the work with other writes. Duplicates may then
+    /// count as accepted, and the reverse.
+    ///
+    /// # Errors
+    /// Fails like [`Self::append`].
+    async fn append_on_tick(&self, request: WriteRequest) -> Result<AppendOutcome, StorageError> {
+        self.append(request).await
+    }
 }

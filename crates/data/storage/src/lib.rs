@@ -15,7 +15,10 @@ pub mod query;
 pub mod reads;
 pub mod series_labels;
 
-pub use append::{AppendOutcome, Appender, LIMIT_REFUSALS_MAX, LimitRefusal, SeriesWrite, WriteRequest};
+pub use append::{
+    AppendOutcome, Appender, LIMIT_REFUSALS_MAX, LimitRefusal, SeriesWrite, WRITE_TICK, WriteRequest,
+    time_to_write_tick,
+};
 pub use changes::{DataChanges, DataMark, ShardMark};
 pub use error::StorageError;
 pub use memory::{

@@ -4,7 +4,7 @@
 //! 1. removes the series that the caller's tenant may not write (`ownership`);
 //! 2. relabels the rest (`relabeling`);
 //! 3. drops the series of the standby of an HA pair (`pairs`);
-//! 4. checks the tenant's rate, and appends what is left.
+//! 4. checks the tenant's rate, and appends what is left, at once or at the next write tick (`pacing`).
 //!
 //! Nothing is buffered or retried here. The sender waits until the shards have committed its samples, and the `outcome` tells it
 //! whether they are stored, refused for good, or to be sent again. Until then, the sender has the only safe copy.
@@ -12,6 +12,7 @@
 mod merges;
 mod outcome;
 mod ownership;
+mod pacing;
 mod pairs;
 mod refusals;
 mod relabeling;
@@ -23,7 +24,7 @@ use std::sync::Arc;
 
 use access::{Caller, FollowedTenants};
 use config::{RelabelAction, RelabelRule};
-use model::{ErrorKind, MetricMetadata};
+use model::{ErrorKind, MetricMetadata, TimestampMs};
 use parking_lot::Mutex;
 use storage::{AppendOutcome, Appender, SeriesWrite, StorageError, WriteRequest};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -31,6 +32,8 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use self::merges::SeriesSources;
 pub use self::outcome::{PushOutcome, PushVerdict};
 pub(crate) use self::outcome::{add_retry_after, respond_with};
+use self::pacing::SenderPacing;
+pub use self::pacing::{FORWARDED_FOR, SenderId, sender_address};
 use self::pairs::{DroppedSeries, keep_elected};
 pub use self::pairs::{HaPairs, HaVerdict};
 pub use self::refusals::{PushRefusal, RefusalReason};
@@ -84,6 +87,7 @@ pub struct Intake {
     pairs: Arc<dyn HaPairs>,
     observer: Arc<dyn PushObserver>,
     slots: Semaphore,
+    pacing: SenderPacing,
     stored_metadata: StoredMetadata,
     relabel_rules: Mutex<Arc<[RelabelRule]>>,
     sources: Arc<Mutex<SeriesSources>>,
@@ -107,6 +111,7 @@ impl Intake {
             pairs,
             observer,
             slots,
+            pacing: SenderPacing::default(),
             stored_metadata: StoredMetadata::default(),
             relabel_rules: Mutex::default(),
             sources: Arc::default(),
@@ -136,16 +141,17 @@ impl Intake {
         self.slots.acquire().await.expect("the semaphore is never closed")
     }
 
-    /// Appends the decoded samples; `left_out` is what the decoder refused.
+    /// Appends the decoded samples; `left_out` is what the decoder refused. A push without a sender never waits for others.
     pub async fn push(
         &self,
         protocol: Protocol,
         caller: &Caller,
+        sender: Option<SenderId>,
         mut request: WriteRequest,
         mut left_out: Vec<PushRefusal>,
     ) -> PushOutcome {
         left_out.extend(ownership::keep_own(caller, &mut request.series));
-        let outcome = self.store(protocol, caller, request, left_out).await;
+        let outcome = self.store(protocol, caller, sender, request, left_out).await;
         let outcome = outcome.unwrap_or_else(|error| PushOutcome::from_error(&error));
         caller.count_written(outcome.stored());
         self.observer.count_push(protocol, &outcome);
@@ -174,6 +180,7 @@ impl Intake {
         &self,
         protocol: Protocol,
         caller: &Caller,
+        sender: Option<SenderId>,
         mut request: WriteRequest,
         mut left_out: Vec<PushRefusal>,
     ) -> Result<PushOutcome, StorageError> {
@@ -196,14 +203,14 @@ impl Intake {
             ownership::mark_owner(caller, &mut request);
         }
         let mut outcome = match ha_drops.refusals.first() {
-            None => self.append(protocol, request).await?,
+            None => self.append(protocol, sender, request).await?,
             // The election has left nothing, as is usual for a standby, so no shard is called.
             Some(refusal) if request.series.is_empty() => {
                 PushOutcome::from_verdict(PushVerdict::PassedOver(refusal.example.clone()))
             }
             Some(refusal) => {
                 let verdict = PushVerdict::PassedOver(format!("partly stored: {}", refusal.example));
-                PushOutcome { verdict, ..self.append(protocol, request).await? }
+                PushOutcome { verdict, ..self.append(protocol, sender, request).await? }
             }
         };
         // Neither is a loss, and a sender treats a count of zero as a failure.
@@ -242,8 +249,13 @@ impl Intake {
     async fn append(
         &self,
         protocol: Protocol,
+        sender: Option<SenderId>,
         mut request: WriteRequest,
     ) -> Result<PushOutcome, StorageError> {
+        let now_ms = TimestampMs::now();
+        let open_push = sender.map(|sender| self.pacing.begin(sender, now_ms));
+        let may_wait =
+            open_push.as_ref().is_some_and(|push| push.may_wait) && pacing::is_current(&request, now_ms);
         let new_metadata = self.stored_metadata.keep_new(&mut request.metadata);
         let mut totals = PointCounts::default();
         request.series.iter().for_each(|series| totals.add(series));
@@ -253,8 +265,10 @@ impl Intake {
             Protocol::RemoteWrite1 | Protocol::Otlp | Protocol::Pushgateway => Vec::new(),
         };
         let histogram_request = WriteRequest { series: histogram_series, metadata: Vec::new() };
-        let (floats, histograms) =
-            tokio::join!(self.append_unless_empty(request), self.append_unless_empty(histogram_request));
+        let (floats, histograms) = tokio::join!(
+            self.append_unless_empty(request, may_wait),
+            self.append_unless_empty(histogram_request, may_wait)
+        );
         let mut outcome = floats?;
         let histograms = histograms?;
         // Only now is the metadata stored. After a failure, the sender's retry must bring it to the shards again.
@@ -272,11 +286,19 @@ impl Intake {
         })
     }
 
-    async fn append_unless_empty(&self, request: WriteRequest) -> Result<AppendOutcome, StorageError> {
+    async fn append_unless_empty(
+        &self,
+        request: WriteRequest,
+        may_wait: bool,
+    ) -> Result<AppendOutcome, StorageError> {
         if request.series.is_empty() && request.metadata.is_empty() {
             return Ok(AppendOutcome::default());
         }
-        self.appender.append(request).await
+        if may_wait {
+            self.appender.append_on_tick(request).await
+        } else {
+            self.appender.append(request).await
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 //! 1. Each series has a [`SeriesHandle`], which remembers its reference in its shard. A scraper keeps its handles, with `packed_labels`; `push` finds
 //!    those of pushed series among the `known` ones. `forms` leaves the cluster's own labels out.
 //! 2. [`divide`] splits the samples into parts, by the shard map.
-//! 3. [`ShardWriter`] turns parts into a batch (`encode`), and `send` delivers it to the shard's leader over an `append_stream`.
+//! 3. [`ShardWriter`] turns parts, which may `join` those of other pushes, into a batch (`encode`), and `send` delivers it to the shard's leader over an `append_stream`.
 //! 4. The outcome gives the handles their references, and `refusals` explains what was not stored.
 //!
 //! [`ShardWriter::reserve`] adds series before they have samples. A writer that leaves ends its series after [`marker_delay`].

@@ -7,6 +7,7 @@
 //! An append is not atomic. When one shard fails, the others keep their samples, and the caller gets an error. It may then
 //! repeat the whole append, because a sample that is sent twice is stored once.
 
+mod join;
 mod reserve;
 mod send;
 
@@ -28,6 +29,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+use self::join::WaitingPushes;
 use self::send::{BatchHeader, BatchResponse, SampleOrigin};
 use crate::append_stream::AppendStream;
 use crate::budget::WriterBudget;
@@ -69,6 +71,8 @@ service::metrics! {
         pub retries: Counter = "retries",
         /// Batches sent again with labels
         pub relabelled: Counter = "batches_relabelled",
+        /// Pushes that waited for a write tick to share batches and log entries with others
+        pub pushes_on_tick: Counter = "pushes_on_tick",
         /// Bytes of batches in flight
         pub in_flight_bytes: Gauge = "in_flight_bytes",
     }
@@ -88,6 +92,7 @@ pub struct ShardWriter {
     leaders: GroupLeaders<ShardId>,
     budget: WriterBudget,
     pushed_series: PushedSeriesLocations,
+    waiting_pushes: WaitingPushes,
 }
 
 /// Result of appending to one shard.
@@ -97,6 +102,16 @@ pub enum ShardAppend {
     /// The shard stored nothing, since some samples belong to a newer shard, or the cluster was restored meanwhile. This
     /// process knows the new shards now: divide the data again.
     Misplaced,
+}
+
+/// A part, with the result of appending it.
+type PartResult = (ShardPart, Result<ShardAppend, StorageError>);
+
+/// When a push is sent to its shards.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PushTiming {
+    AtOnce,
+    OnTick,
 }
 
 impl ShardWriter {
@@ -113,10 +128,11 @@ impl ShardWriter {
             task_receiver: Mutex::new(Some(task_receiver)),
             leaders: GroupLeaders::default(),
             pushed_series: PushedSeriesLocations::default(),
+            waiting_pushes: WaitingPushes::default(),
         })
     }
 
-    /// Runs the append streams, one per ingester, until shutdown.
+    /// Runs the append streams, one per ingester, and sends the pushes that wait for a write tick, until shutdown.
     ///
     /// # Panics
     /// If called twice.
@@ -126,10 +142,12 @@ impl ShardWriter {
         loop {
             tokio::select! {
                 Some(task) = new_tasks.recv() => { tasks.spawn(task); }
+                parts = self.waiting_pushes.take_due() => { tasks.spawn(Arc::clone(&self).send_waiting(parts)); }
                 Some(_) = tasks.join_next() => {}
-                () = shutdown.cancelled() => return,
+                () = shutdown.cancelled() => break,
             }
         }
+        self.waiting_pushes.close();
     }
 
     /// Gives the series of data the form in which they are stored. Callers that keep handles call this before [`divide`].
@@ -140,20 +158,43 @@ impl ShardWriter {
         StoredForms::new(&state, || times.min()).apply(data);
     }
 
+    /// Appends a push, at once or at the next write tick.
+    async fn append_push(
+        &self,
+        request: WriteRequest,
+        timing: PushTiming,
+    ) -> Result<AppendOutcome, StorageError> {
+        let mut outcome = AppendOutcome::default();
+        let (data, series) = self.pushed_series.resolve_by_time(request, &self.session.state(), &mut outcome);
+        let result = self.append_to_shards(data, timing).await;
+        // Even a failed append may have stored some series and returned their locations.
+        self.pushed_series.remember_locations(&series);
+        outcome.merge(result?);
+        Ok(outcome)
+    }
+
     /// Appends to all shards that own something of the data.
-    async fn append_to_shards(&self, data: AppendData) -> Result<AppendOutcome, StorageError> {
+    async fn append_to_shards(
+        &self,
+        data: AppendData,
+        timing: PushTiming,
+    ) -> Result<AppendOutcome, StorageError> {
         let deadline = Instant::now() + self.config.deadline;
         let mut total = AppendOutcome::default();
         let mut remainder = data;
         loop {
             let parts = divide(&self.session.state().shard_map, remainder).map_err(|_| unplaced())?;
-            let appends = parts
-                .iter()
-                .map(|part| self.append_parts(part.shard, vec![part], SampleOrigin::Pushed, deadline));
             // A shard that fails does not cancel the appends to the others.
-            let results = join_all(appends).await;
+            let results = if timing == PushTiming::OnTick && parts.iter().all(join::is_joinable) {
+                self.append_with_others(parts, deadline).await?
+            } else {
+                join_all(
+                    parts.into_iter().map(|part| self.append_alone(part, SampleOrigin::Pushed, deadline)),
+                )
+                .await
+            };
             remainder = AppendData::default();
-            for (part, result) in parts.into_iter().zip(results) {
+            for (part, result) in results {
                 match result? {
                     ShardAppend::Appended(outcome) => total.merge(outcome),
                     // This process has the new shard map by now, so the next pass finds the right shards.
@@ -164,6 +205,12 @@ impl ShardWriter {
                 return Ok(total);
             }
         }
+    }
+
+    /// Appends one part of a push as a batch of its own.
+    async fn append_alone(&self, part: ShardPart, origin: SampleOrigin, deadline: Instant) -> PartResult {
+        let result = self.append_parts(part.shard, vec![&part], origin, deadline).await;
+        (part, result)
     }
 
     /// Appends scraped parts of one shard durably, as one batch, and waits during elections.
@@ -218,8 +265,11 @@ impl ShardWriter {
                 .collect();
             total.merge(summarize(&outcome, &samples, refusals));
             if unknown_samples.is_empty() {
-                self.metrics.samples.inc_by(total.accepted + total.duplicate);
-                self.metrics.refused.inc_by(total.refused());
+                // After a refusal, joined pushes are sent again alone, and are counted then.
+                if origin != SampleOrigin::JoinedPushes || total.refused() == 0 {
+                    self.metrics.samples.inc_by(total.accepted + total.duplicate);
+                    self.metrics.refused.inc_by(total.refused());
+                }
                 return Ok(ShardAppend::Appended(total));
             }
             // The head has dropped these series since their last sample. Without a location, they are sent with their labels.
@@ -284,14 +334,16 @@ impl ShardWriter {
 #[async_trait]
 impl Appender for ShardWriter {
     async fn append(&self, request: WriteRequest) -> Result<AppendOutcome, StorageError> {
-        let mut outcome = AppendOutcome::default();
-        let (data, series) = self.pushed_series.resolve_by_time(request, &self.session.state(), &mut outcome);
-        let result = self.append_to_shards(data).await;
-        // Even a failed append may have stored some series and returned their locations.
-        self.pushed_series.remember_locations(&series);
-        outcome.merge(result?);
-        Ok(outcome)
+        self.append_push(request, PushTiming::AtOnce).await
     }
+
+    async fn append_on_tick(&self, request: WriteRequest) -> Result<AppendOutcome, StorageError> {
+        self.append_push(request, PushTiming::OnTick).await
+    }
+}
+
+fn writer_stopped() -> StorageError {
+    StorageError::new(ErrorKind::Cancelled, "the writer has stopped")
 }
 
 fn unplaced() -> StorageError {

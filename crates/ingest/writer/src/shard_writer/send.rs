@@ -26,7 +26,7 @@ use storage::{LimitRefusal, StorageError};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{Instrument as _, Span, field, info_span};
 
-use super::ShardWriter;
+use super::{ShardWriter, writer_stopped};
 use crate::append_stream::{AppendStream, BUNDLED_BYTES_MAX};
 use crate::successor::wait_for_successor;
 
@@ -44,13 +44,17 @@ pub(super) enum BatchResponse {
     Misplaced(ShardId),
 }
 
-/// Who made the samples of a batch.
+/// Who made the samples of a batch, and when it is sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum SampleOrigin {
-    /// A scraper, which has no queue on disk.
+    /// A scraper, which has no queue on disk. It sends at write ticks.
     Scraped,
-    /// A sender that can be asked to retry.
+    /// A sender that can be asked to retry, and is answered as soon as possible.
     Pushed,
+    /// A push that has waited for the write tick.
+    PushedOnTick,
+    /// Several pushes that have waited for the write tick.
+    JoinedPushes,
 }
 
 /// Where a batch goes, and what the writer knew of the cluster when it made the batch.
@@ -154,6 +158,8 @@ impl ShardWriter {
             is_packed,
             recoveries: Some(recoveries),
             is_scraped: origin == SampleOrigin::Scraped,
+            is_on_tick: origin != SampleOrigin::Pushed,
+            is_joined: origin == SampleOrigin::JoinedPushes,
             trace_context: spans::trace_context(),
             bundled: Vec::new(),
         };
@@ -225,9 +231,7 @@ impl ShardWriter {
         let channel =
             channel.map_err(|error| StorageError::new(ErrorKind::Internal, service::chain(&error)))?;
         let (append_stream, task) = AppendStream::new(address.to_owned(), channel);
-        self.stream_tasks
-            .send(task)
-            .map_err(|_| StorageError::new(ErrorKind::Cancelled, "the writer has stopped"))?;
+        self.stream_tasks.send(task).map_err(|_| writer_stopped())?;
         streams.insert(address.to_owned(), (path.clone(), append_stream.clone()));
         Ok(append_stream)
     }

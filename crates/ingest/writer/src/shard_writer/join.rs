@@ -1,0 +1,299 @@
+//! Joins the pushes of one write tick into one batch for each shard. Otherwise the number of batches would be that of the pushes
+//! times that of the shards.
+//!
+//! 1. The parts of a push wait for the next [`storage::WRITE_TICK`].
+//! 2. The parts of each shard are sent as one batch. If the shard stores all of it, that answers all of them.
+//! 3. Otherwise each part is sent again alone, which tells each sender its own outcome. What was stored counts as duplicates.
+//!
+//! Shards do not wait for one another, so one without a leader delays only the pushes that have samples for it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use model::{ShardId, TimestampMs};
+use parking_lot::Mutex;
+use storage::{AppendOutcome, StorageError, time_to_write_tick};
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, timeout_at};
+use tracing::{Instrument as _, Span};
+
+use super::send::SampleOrigin;
+use super::{PartResult, ShardAppend, ShardWriter, writer_stopped};
+use crate::parts::{PartSize, ShardPart};
+
+/// So many pushes are sent before their tick. Each holds one of the intake's 128 slots while it waits.
+const WAITING_PUSHES_MAX: usize = 64;
+/// How long a shard's parts are not joined after a refusal. Its cause usually lasts, and each joined batch would be sent in vain.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(10);
+
+/// Returns whether a part gains from waiting for others. A full one does not, and deltas must reach their shard in order.
+pub(super) fn is_joinable(part: &ShardPart) -> bool {
+    let has_deltas =
+        part.data.samples.iter().any(|sample| sample.wide.as_ref().is_some_and(|wide| wide.is_delta));
+    !part.size.is_full() && !has_deltas
+}
+
+/// A part of a push, and the way back to that push.
+pub(super) struct WaitingPart {
+    part: ShardPart,
+    deadline: Instant,
+    span: Span,
+    reply: oneshot::Sender<PartReply>,
+}
+
+enum PartReply {
+    Done(PartResult),
+    /// The result of the joined batch does not say what became of this part.
+    SendAlone(ShardPart),
+}
+
+/// The pushes that wait for the next tick.
+#[derive(Default)]
+pub(super) struct WaitingPushes {
+    queue: Mutex<PushQueue>,
+    /// Tells [`Self::take_due`] that the queue is due sooner than before.
+    due_changed: Notify,
+    /// Until when the parts of a shard are not joined.
+    paused_until: Mutex<BTreeMap<ShardId, Instant>>,
+}
+
+#[derive(Default)]
+struct PushQueue {
+    parts: Vec<WaitingPart>,
+    pushes: usize,
+    /// `None` while nothing waits.
+    due: Option<Instant>,
+    is_closed: bool,
+}
+
+impl WaitingPushes {
+    /// Queues the parts of one push, and returns where their replies will arrive.
+    fn add(
+        &self,
+        parts: Vec<ShardPart>,
+        deadline: Instant,
+    ) -> Result<Vec<oneshot::Receiver<PartReply>>, StorageError> {
+        let span = Span::current();
+        let mut queue = self.queue.lock();
+        if queue.is_closed {
+            return Err(writer_stopped());
+        }
+        let mut replies = Vec::with_capacity(parts.len());
+        for part in parts {
+            let (reply, receiver) = oneshot::channel();
+            queue.parts.push(WaitingPart { part, deadline, span: span.clone(), reply });
+            replies.push(receiver);
+        }
+        queue.pushes += 1;
+        if queue.pushes == 1 {
+            queue.due = Some(Instant::now() + time_to_write_tick(TimestampMs::now()));
+            self.due_changed.notify_one();
+        } else if queue.pushes == WAITING_PUSHES_MAX {
+            queue.due = Some(Instant::now());
+            self.due_changed.notify_one();
+        }
+        Ok(replies)
+    }
+
+    /// Waits until parts are due, and takes them. Cancel-safe.
+    pub(super) async fn take_due(&self) -> Vec<WaitingPart> {
+        loop {
+            let due = self.queue.lock().due;
+            let change = self.due_changed.notified();
+            let Some(due) = due else {
+                change.await;
+                continue;
+            };
+            if timeout_at(due, change).await.is_err() {
+                return std::mem::take(&mut *self.queue.lock()).parts;
+            }
+        }
+    }
+
+    /// Fails the pushes that wait, and all later ones.
+    pub(super) fn close(&self) {
+        *self.queue.lock() = PushQueue { is_closed: true, ..PushQueue::default() };
+    }
+
+    /// Groups parts into batches. Those of one shard keep their order.
+    fn group_into_batches(&self, mut parts: Vec<WaitingPart>) -> Vec<Vec<WaitingPart>> {
+        let mut paused_until = self.paused_until.lock();
+        paused_until.retain(|_, until| Instant::now() < *until);
+        parts.sort_by_key(|waiting| waiting.part.shard);
+        let mut batches: Vec<Vec<WaitingPart>> = Vec::new();
+        let mut size = PartSize::default();
+        for waiting in parts {
+            let shard = waiting.part.shard;
+            size = size.plus(waiting.part.size);
+            let may_join = !size.is_full() && !paused_until.contains_key(&shard);
+            match batches.last_mut() {
+                Some(batch) if may_join && batch[0].part.shard == shard => batch.push(waiting),
+                _ => {
+                    size = waiting.part.size;
+                    batches.push(vec![waiting]);
+                }
+            }
+        }
+        batches
+    }
+}
+
+impl ShardWriter {
+    /// Appends the parts of a push at the next tick. An error means that the writer has stopped.
+    pub(super) async fn append_with_others(
+        &self,
+        parts: Vec<ShardPart>,
+        deadline: Instant,
+    ) -> Result<Vec<PartResult>, StorageError> {
+        self.metrics.pushes_on_tick.inc();
+        let replies = self.waiting_pushes.add(parts, deadline)?;
+        let results = replies.into_iter().map(|reply| self.finish_part(reply, deadline));
+        join_all(results).await.into_iter().collect()
+    }
+
+    async fn finish_part(
+        &self,
+        reply: oneshot::Receiver<PartReply>,
+        deadline: Instant,
+    ) -> Result<PartResult, StorageError> {
+        match reply.await.map_err(|_| writer_stopped())? {
+            PartReply::Done(result) => Ok(result),
+            // Boxed, since this is rare and its future is large.
+            PartReply::SendAlone(part) => {
+                Ok(Box::pin(self.append_alone(part, SampleOrigin::PushedOnTick, deadline)).await)
+            }
+        }
+    }
+
+    /// Sends the parts of one tick. They share a task, so that the batches for one leader share a message.
+    pub(super) async fn send_waiting(self: Arc<Self>, parts: Vec<WaitingPart>) {
+        let batches = self.waiting_pushes.group_into_batches(parts);
+        join_all(batches.into_iter().map(|batch| self.send_joined(batch))).await;
+    }
+
+    /// Sends parts of one shard as one batch, and replies to their pushes.
+    async fn send_joined(&self, mut batch: Vec<WaitingPart>) {
+        let shard = batch[0].part.shard;
+        let deadline = batch.iter().map(|waiting| waiting.deadline).min().expect("a batch has a part");
+        // A batch can be in only one trace.
+        let span = batch[0].span.clone();
+        let origin = if batch.len() == 1 { SampleOrigin::PushedOnTick } else { SampleOrigin::JoinedPushes };
+        let mut parts = Vec::with_capacity(batch.len());
+        let mut departures = Vec::with_capacity(batch.len());
+        for waiting in &mut batch {
+            parts.push(&waiting.part);
+            departures.push(waiting.reply.closed());
+        }
+        let result = tokio::select! {
+            biased;
+            // All senders have given up, so the memory of their samples is no longer reserved.
+            _ = join_all(departures) => return,
+            result = self.append_parts(shard, parts, origin, deadline).instrument(span) => result,
+        };
+        if origin == SampleOrigin::PushedOnTick {
+            let WaitingPart { part, reply, .. } = batch.remove(0);
+            drop(reply.send(PartReply::Done((part, result))));
+            return;
+        }
+        for WaitingPart { part, reply, .. } in batch {
+            // The sender of this part may have given up.
+            drop(reply.send(self.reply_to_joined(part, &result, deadline)));
+        }
+    }
+
+    /// Decides what the result of a joined batch means for one of its parts.
+    fn reply_to_joined(
+        &self,
+        part: ShardPart,
+        result: &Result<ShardAppend, StorageError>,
+        deadline: Instant,
+    ) -> PartReply {
+        match result {
+            Ok(ShardAppend::Appended(outcome)) if outcome.refused() == 0 => {
+                let outcome =
+                    AppendOutcome { accepted: part.data.samples.len() as u64, ..AppendOutcome::default() };
+                PartReply::Done((part, Ok(ShardAppend::Appended(outcome))))
+            }
+            // Nothing was stored, and each push divides its part by the new shard map.
+            Ok(ShardAppend::Misplaced) => PartReply::Done((part, Ok(ShardAppend::Misplaced))),
+            // No leader has answered in time, which is no sender's fault.
+            Err(error) if Instant::now() >= deadline => {
+                PartReply::Done((part, Err(StorageError::new(error.kind, error.message.clone()))))
+            }
+            // The samples of any one sender may be the cause.
+            Ok(ShardAppend::Appended(_)) | Err(_) => {
+                self.waiting_pushes.paused_until.lock().insert(part.shard, Instant::now() + REFUSAL_PAUSE);
+                PartReply::SendAlone(part)
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster::ShardMap;
+    use model::{LabelSet, NodeId};
+    use storage::WRITE_TICK;
+
+    use super::*;
+    use crate::{AppendData, HandleSample, SeriesHandle, divide};
+
+    /// Queues a push of so many series for two shards.
+    fn add_push(
+        pushes: &WaitingPushes,
+        series: usize,
+    ) -> Result<Vec<oneshot::Receiver<PartReply>>, StorageError> {
+        let mut data = AppendData::default();
+        for number in 0..series {
+            let handle = SeriesHandle::new(LabelSet::from_pairs([("__name__", format!("m{number}"))]));
+            data.samples.push(HandleSample::float(handle, TimestampMs(1), 0.0));
+        }
+        let parts = divide(&ShardMap::even(vec![vec![NodeId(1)]; 2]), data).unwrap_or_default();
+        pushes.add(parts, Instant::now())
+    }
+
+    /// Returns the shard and the number of parts of each batch that some pushes become.
+    async fn batches_of(pushes: &WaitingPushes, sizes: &[usize]) -> Vec<(u32, usize)> {
+        for series in sizes {
+            add_push(pushes, *series).unwrap();
+        }
+        let batches = pushes.group_into_batches(pushes.take_due().await);
+        batches.iter().map(|batch| (batch[0].part.shard.0, batch.len())).collect()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_pushes_of_a_tick_become_one_batch_for_each_shard_unless_that_is_full() {
+        let pushes = WaitingPushes::default();
+        let began = Instant::now();
+        assert_eq!(batches_of(&pushes, &[32; 5]).await, [(1, 5), (2, 5)]);
+        assert!(Duration::ZERO < began.elapsed() && began.elapsed() <= WRITE_TICK);
+        assert_eq!(batches_of(&pushes, &[16_000; 3]).await, [(1, 2), (1, 1), (2, 2), (2, 1)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn many_pushes_do_not_wait_for_the_tick() {
+        let began = Instant::now();
+        assert_eq!(batches_of(&WaitingPushes::default(), &[32; WAITING_PUSHES_MAX]).await.len(), 2);
+        assert_eq!(began.elapsed(), Duration::ZERO);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refusal_stops_the_joining_for_its_shard_for_a_while() {
+        let pushes = WaitingPushes::default();
+        pushes.paused_until.lock().insert(ShardId(2), Instant::now() + REFUSAL_PAUSE);
+        assert_eq!(batches_of(&pushes, &[32; 2]).await, [(1, 2), (2, 1), (2, 1)]);
+        tokio::time::advance(REFUSAL_PAUSE).await;
+        assert_eq!(batches_of(&pushes, &[32; 2]).await, [(1, 2), (2, 2)]);
+    }
+
+    #[tokio::test]
+    async fn no_push_waits_for_a_writer_that_has_stopped() {
+        let pushes = WaitingPushes::default();
+        let mut replies = add_push(&pushes, 1).unwrap();
+        pushes.close();
+        assert!(replies.remove(0).await.is_err());
+        assert!(add_push(&pushes, 1).is_err());
+    }
+}
