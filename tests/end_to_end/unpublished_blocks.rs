@@ -52,7 +52,7 @@ async fn a_block_with_a_large_dictionary_of_0_4_0_is_published() {
 
     let norn = NornProcess::standalone(dir.path(), port, &FLAGS).await;
     await_log(&norn, "block published").await;
-    assert!(norn.log_text().contains("building it as earlier releases do"));
+    assert!(norn.log_text().contains("publishing that copy"));
     let count = norn.api().instant("count(queries)", Some(time_ms)).await.expect("it answers");
     assert_eq!(count[0].1, 10_000.0);
 }

@@ -11,7 +11,7 @@
 //! unfreezes the published window, and a later one drops all windows whose grace period has passed.
 //!
 //! A leader that dies between two steps leaves nothing to clean: the next one finds the same frozen window, builds the same
-//! bytes under the same name, and continues. A step that fails is logged and tried again after a pause.
+//! samples under the same name, and continues. A step that fails is logged and tried again after a pause.
 
 mod publish;
 

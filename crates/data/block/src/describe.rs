@@ -1,5 +1,5 @@
-//! Rebuilds a block's catalogue entry from the metadata of `series.parquet`. For tools without a catalogue; the
-//! cluster itself trusts only the catalogue.
+//! Rebuilds a block's catalogue entry from the metadata of `series.parquet`. For tools without a catalogue, and for a block
+//! that is not in it yet.
 
 use bytes::Bytes;
 use model::{BlockMeta, BlockRange, ObjectMeta, ShardId};
@@ -9,7 +9,7 @@ use parquet::file::metadata::{KeyValue, PageIndexPolicy, ParquetMetaData, Parque
 use crate::error::{BlockError, FileError};
 use crate::layout::{self, BlockStats, ChunksMetadata};
 use crate::location::ObjectLocation;
-use crate::range::{RangeReader, read_exact};
+use crate::range::{RangeReader, divide_object, read_exact};
 use crate::section::SectionLocation;
 use crate::series::key_values;
 
@@ -50,8 +50,11 @@ pub async fn describe(
 /// Returns the errors of [`RangeReader::read`].
 pub async fn sum_up(reader: &dyn RangeReader, meta: &mut BlockMeta) -> Result<(), BlockError> {
     let object = &mut meta.series_object;
-    let bytes = read_exact(reader, &object.key, 0..object.size_bytes).await?;
-    object.crc32c = crc32c::crc32c(&bytes);
+    let mut crc = 0;
+    for range in divide_object(object) {
+        crc = crc32c::crc32c_append(crc, &read_exact(reader, &object.key, range).await?);
+    }
+    object.crc32c = crc;
     Ok(())
 }
 

@@ -13,8 +13,9 @@
 //! [`delete()`].
 //!
 //! Read in this order: `layout`, `spool`, `texts`, `order`, `index`, `series`, `chunks`, `build`, `erase`, `intervals`, `reader`,
-//! `merge`, then the object store: `config`, `upload`, `range`; for operators `describe`, `inspect`, `verify`.
+//! `merge`, then the object store: `config`, `upload`, `adopt`, `range`; for operators `describe`, `inspect`, `verify`.
 
+mod adopt;
 mod blocking;
 mod bucket;
 mod build;
@@ -42,6 +43,7 @@ mod texts;
 mod upload;
 mod verify;
 
+pub use adopt::adopt;
 pub use bucket::{MissingCapability, ObjectBucket, open_bucket};
 pub use build::{
     BlockInput, BlockSpec, BuiltBlock, ImportedSeries, SeriesAggregates, SeriesInput, build, build_imported,

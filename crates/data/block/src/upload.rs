@@ -66,11 +66,13 @@ pub async fn upload_merged(store: &dyn ObjectStore, merged: &MergedBlock) -> Res
     }
     let series = &merged.meta.series_object;
     let path = Path::from(series.key.as_str());
-    // Leaders at different cluster levels encode this object differently, and some stores ignore the condition of an upload.
-    if store.head(&path).await.is_ok() {
-        return with_retries(|| compare(store, &path, series, &merged.series_bytes)).await;
+    // Two leaders may write this object with different bytes (`adopt`), and some stores ignore the condition of an upload.
+    match with_retries(|| compare(store, &path, series, &merged.series_bytes)).await {
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            upload_object(store, series, &merged.series_bytes).await
+        }
+        comparison => comparison,
     }
-    upload_object(store, series, &merged.series_bytes).await
 }
 
 async fn read_part(merged: &MergedBlock, range: Range<u64>) -> Result<Bytes, BlockError> {

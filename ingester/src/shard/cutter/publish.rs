@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use block::{BlockError, BlockSeries, BlockSpec, IndexVersion, SeriesEncoding};
+use block::{BlockError, BlockSeries, BlockSpec, MergedBlock};
 use cluster::ControlCommand;
 use head::{Head, HeadSeries};
 use model::{BlockId, BlockMeta};
@@ -12,10 +12,6 @@ use tracing::info;
 use super::{StepError, WindowCutter};
 use crate::shard::builds::choose_encoding;
 use crate::shard::machine::SealedWindow;
-
-/// What leaders write below cluster level 6, and what those of earlier releases write.
-const EARLIER_ENCODINGS: [SeriesEncoding; 2] =
-    [SeriesEncoding::for_cut(IndexVersion::Fst), SeriesEncoding::ORIGINAL];
 
 impl WindowCutter {
     /// Builds the block of a head's frozen window, uploads it, and proposes the command that adds it to the catalogue.
@@ -27,16 +23,17 @@ impl WindowCutter {
         command: impl FnOnce(Box<BlockMeta>) -> ControlCommand,
     ) -> Result<(), StepError> {
         let began = Instant::now();
-        let encoding = choose_encoding(self.session.state().level);
-        let mut upload = self.build_and_upload(Arc::clone(&head), id, window, encoding).await;
-        // An earlier leader may have uploaded the block without publishing it. Its bytes must not change.
-        for earlier in EARLIER_ENCODINGS {
-            if earlier != encoding && matches!(upload, Err(StepError::Block(BlockError::Conflict { .. }))) {
-                info!(block = %id, "the block exists with other bytes; building it as earlier releases do");
-                upload = self.build_and_upload(Arc::clone(&head), id, window, earlier).await;
+        let block = self.build(Arc::clone(&head), id, window).await?;
+        let meta = match block::upload_merged(self.objects.as_ref(), &block).await {
+            Ok(()) => block.meta,
+            // An earlier attempt has uploaded the same samples, and may yet publish them. Its bytes must not change.
+            Err(BlockError::Conflict { object, .. }) if object == block.meta.series_object.key => {
+                info!(block = %id, "the block was uploaded before; publishing that copy");
+                let _permit = self.builds.admit(&head.stats()).await;
+                block::adopt(Arc::clone(&self.objects), block.meta, self.spool_dir.clone()).await?
             }
-        }
-        let meta = upload?;
+            Err(error) => return Err(error.into()),
+        };
         self.session.propose(&command(Box::new(meta.clone()))).await?;
         self.metrics.published.inc();
         info!(
@@ -46,13 +43,12 @@ impl WindowCutter {
         Ok(())
     }
 
-    async fn build_and_upload(
+    async fn build(
         &self,
         head: Arc<Head>,
         id: BlockId,
         window: SealedWindow,
-        encoding: SeriesEncoding,
-    ) -> Result<BlockMeta, StepError> {
+    ) -> Result<MergedBlock, StepError> {
         let mut metadata = head.metadata(None);
         batch::owners::unmark_metadata(&mut metadata);
         let spec = BlockSpec {
@@ -73,6 +69,7 @@ impl WindowCutter {
         if !self.replica.group.is_leader() {
             return Err(StepError::LeadershipLost);
         }
+        let encoding = choose_encoding(self.session.state().level);
         let build = move || {
             // A build goes on when its caller is cancelled.
             let _permit = permit;
@@ -82,7 +79,6 @@ impl WindowCutter {
         };
         let block =
             service::blocking(build).await.expect("building a block does not panic and is not cancelled")?;
-        block::upload_merged(self.objects.as_ref(), &block).await?;
-        Ok(block.meta)
+        Ok(block)
     }
 }

@@ -174,3 +174,33 @@ async fn a_store_that_stays_away_is_unavailable_after_some_attempts() {
     assert_eq!(error.kind(), ErrorKind::Unavailable);
     assert_eq!(store.failures_left.load(Ordering::Relaxed), 996);
 }
+
+#[tokio::test]
+async fn a_stored_block_is_adopted_if_only_its_metadata_and_encoding_differ() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let range = model::BlockRange::from_ms(0, 1000);
+    let labels = super::support::labels(&[("__name__", "up")]);
+    let build = |spec: &crate::BlockSpec, value: f64, index| {
+        let mut samples = model::Samples::default();
+        samples.push(range.start, value);
+        let series = [crate::BlockInput { labels: &labels, samples: &samples }];
+        crate::build_in_files(spec, series, dir.path(), crate::SeriesEncoding::for_cut(index)).expect("valid")
+    };
+    let store = std::sync::Arc::new(object_store::memory::InMemory::new());
+    let mut spec = super::support::spec(range);
+    let first = build(&spec, 1.0, crate::IndexVersion::Fst);
+    crate::upload_merged(&*store, &first).await.expect("the store is empty");
+
+    spec.metadata.push(model::MetricMetadata { family: "new".to_owned(), ..Default::default() });
+    for index in [crate::IndexVersion::Fst, crate::IndexVersion::SortedList] {
+        let second = build(&spec, 1.0, index);
+        assert!(matches!(crate::upload_merged(&*store, &second).await, Err(BlockError::Conflict { .. })));
+        let adopted = crate::adopt(store.clone(), second.meta, dir.path().to_owned()).await;
+        assert_eq!(adopted.expect("it has the same samples"), first.meta);
+    }
+    let other = build(&spec, 2.0, crate::IndexVersion::Fst);
+    assert!(matches!(
+        crate::adopt(store, other.meta, dir.path().to_owned()).await,
+        Err(BlockError::Conflict { .. })
+    ));
+}
