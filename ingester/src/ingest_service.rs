@@ -1,6 +1,7 @@
 //! The leader's end of the writers' append streams, and of deletes.
 //!
-//! 1. Each batch is checked and put into the queue of its shard, in the order of its stream.
+//! 1. Each batch is checked and put into the queue of its shard, in the order of its stream. One that was sent at a write tick first
+//!    waits for the others of that tick (`shard::pace`), and can be overtaken meanwhile.
 //! 2. The shard's `proposer` makes log entries of the queue.
 //! 3. The batch is answered when its entry is on a majority of disks and applied here. Later batches are read meanwhile.
 //!

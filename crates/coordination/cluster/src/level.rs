@@ -125,6 +125,8 @@ impl ClusterLevel {
     pub const BACKFILL: Self = Self(6);
     /// Since this level the index of a block has its label values in sorted lists.
     pub const INDEX_LISTS: Self = Self(6);
+    /// Since this level leaders know batches of joined pushes, and count their refusals once.
+    pub const JOINED_PUSHES: Self = Self(6);
     /// Since this level calls without the cluster key can be refused.
     pub const CLUSTER_KEY: Self = Self(1);
     /// Highest level that this binary reads.

@@ -338,7 +338,9 @@ impl Appender for ShardWriter {
     }
 
     async fn append_on_tick(&self, request: WriteRequest) -> Result<AppendOutcome, StorageError> {
-        self.append_push(request, PushTiming::OnTick).await
+        let timing =
+            if join::may_wait(&self.session.state()) { PushTiming::OnTick } else { PushTiming::AtOnce };
+        self.append_push(request, timing).await
     }
 }
 

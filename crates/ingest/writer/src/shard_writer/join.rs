@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster::{ClusterLevel, ControlState};
 use futures::future::join_all;
 use model::{ShardId, TimestampMs};
 use parking_lot::Mutex;
@@ -27,6 +28,12 @@ use crate::parts::{PartSize, ShardPart};
 const WAITING_PUSHES_MAX: usize = 64;
 /// How long a shard's parts are not joined after a refusal. Its cause usually lasts, and each joined batch would be sent in vain.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(10);
+
+/// Returns whether pushes may wait in a cluster. A later push can overtake one that waits, so shards must accept samples out of order.
+pub(super) fn may_wait(state: &ControlState) -> bool {
+    state.level >= ClusterLevel::JOINED_PUSHES
+        && state.settings.as_ref().is_some_and(|settings| settings.late_window_ms() > 0)
+}
 
 /// Returns whether a part gains from waiting for others. A full one does not, and deltas must reach their shard in order.
 pub(super) fn is_joinable(part: &ShardPart) -> bool {
