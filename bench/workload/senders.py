@@ -33,12 +33,13 @@ class Sender:
         header_bytes = len(self.template) - ends[-1]
         self.sample_positions = header_bytes + ends[:, None] + np.arange(-len(sample), 0)
 
-    def push(self, url: str, at: float) -> "Push":
+    def push(self, url: str, at: float, user_agent: str) -> "Push":
+        """All senders have one address here, so a server can tell them apart only by the user agent."""
         times_ms = np.full(len(self.page.labels), round(at * 1000))
         body = self.template.copy()
         body[self.sample_positions] = encode_floats(times_ms, compute_values(self.page.columns, times_ms))
         try:
-            client.write(url, body.tobytes())
+            client.get(url, body.tobytes(), client.REMOTE_WRITE | {"User-Agent": user_agent})
         except OSError as error:
             return Push(at, time.time() - at, str(error))
         return Push(at, time.time() - at, "")
@@ -65,7 +66,7 @@ def push_at_random(senders: Sequence[Sender], urls: Sequence[str], interval: int
         for due, number in sorted(schedule):
             time.sleep(max(0, due - time.time()))
             url = urls[number % len(urls)]
-            futures.append(pools[url].submit(senders[number].push, url, due))
+            futures.append(pools[url].submit(senders[number].push, url, due, f"sender-{number}"))
     return [future.result() for future in futures]
 
 
@@ -74,7 +75,7 @@ def push_in_sequence(senders: Sequence[Sender], url: str, seconds: float) -> lis
     pushes: list[Push] = []
     until = time.time() + seconds
     while time.time() < until:
-        pushes.append(senders[len(pushes) % len(senders)].push(url, time.time()))
+        pushes.append(senders[len(pushes) % len(senders)].push(url, time.time(), "sequential"))
         # Two samples of a series cannot share a millisecond.
         time.sleep(max(0, 0.001 - pushes[-1].latency))
     return pushes
