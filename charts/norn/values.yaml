@@ -227,8 +227,8 @@ gateway:
 scraper:
   replicas: 2
   resources:
-    requests: {cpu: 100m, memory: 256Mi}
-    limits: {memory: 1Gi}
+    requests: {cpu: 150m, memory: 512Mi}
+    limits: {memory: 2Gi}
 compactor:
   replicas: 1
   # -- Disk for the output of a merge. On the node's disk it is a request, not a limit
