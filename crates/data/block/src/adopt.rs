@@ -11,10 +11,11 @@ use object_store::{ObjectStore, ObjectStoreExt, path::Path};
 
 use crate::{BlockError, BlockReader, ObjectStoreReader, describe, sum_up};
 
-/// Returns the catalogue entry of the stored block that has the name and the samples of `built`.
+/// Returns the catalogue entry of the stored block with the name of `built`, once its upload has found `chunks.parquet` equal byte by byte.
+/// The checksum of that file cannot show this, since its values end in checksums of their own.
 ///
 /// # Errors
-/// [`BlockError::Conflict`] when the stored block has other series or samples, and `Corrupt` when it cannot be opened.
+/// [`BlockError::Conflict`] when the stored `series.parquet` describes another block, and `Corrupt` when it cannot be opened.
 pub async fn adopt(
     store: Arc<dyn ObjectStore>,
     built: BlockMeta,
@@ -25,9 +26,8 @@ pub async fn adopt(
     let object = object.map_err(|error| BlockError::store("comparing", &key, error))?;
     let reader = Arc::new(ObjectStoreReader::with_spool(store, spool_dir));
     let mut stored = describe(&*reader, &key, &built.chunks_object.key, object.size).await?;
-    // The checksum of `chunks.parquet` also covers a hash of all labels.
     if stored != (BlockMeta { series_object: stored.series_object.clone(), ..built }) {
-        return Err(BlockError::Conflict { object: key, reason: "it describes other samples".to_owned() });
+        return Err(BlockError::Conflict { object: key, reason: "it describes another block".to_owned() });
     }
     sum_up(&*reader, &mut stored).await?;
     // The heads drop their samples once the block is published, so it must be readable.

@@ -198,7 +198,13 @@ async fn a_stored_block_is_adopted_if_only_its_metadata_and_encoding_differ() {
         let adopted = crate::adopt(store.clone(), second.meta, dir.path().to_owned()).await;
         assert_eq!(adopted.expect("it has the same samples"), first.meta);
     }
-    let other = build(&spec, 2.0, crate::IndexVersion::Fst);
+    // Other samples never get as far as the series' object.
+    let upload = crate::upload_merged(&*store, &build(&spec, 2.0, crate::IndexVersion::Fst)).await;
+    assert!(
+        matches!(upload, Err(BlockError::Conflict { object, .. }) if object == first.meta.chunks_object.key)
+    );
+    spec.cut_index += 1;
+    let other = build(&spec, 1.0, crate::IndexVersion::Fst);
     assert!(matches!(
         crate::adopt(store, other.meta, dir.path().to_owned()).await,
         Err(BlockError::Conflict { .. })
