@@ -135,7 +135,8 @@ async fn ingesters_of_the_own_zone_share_a_sender_and_silent_ones_come_last() {
         });
     }
     let forward = forward("a");
-    let order = || forward.rank_members(&state, b"sender", 100).join(" ");
+    // Only a heavy load is spread.
+    let order = || forward.rank_members(&state, b"sender", BODY_BYTES_MAX).join(" ");
     let mut orders = [order(), order()];
     orders.sort();
     assert_eq!(orders, ["a1 a2 b1", "a2 a1 b1"]);
