@@ -5,8 +5,9 @@
 //! 2. If the leader refuses, or is silent for [`BEGIN_TIMEOUT`], each replica in turn. A follower first confirms with the
 //!    leader that it is up to date, so its answer is as complete as the leader's.
 //!
-//! During an election all replicas refuse, and another round begins after a pause. In requests that are sent after
-//! [`STALE_READ_DELAY`], a replica may answer without confirmation if the query accepts the age of its state; the result then
+//! During an election all replicas refuse, and another round begins after a pause. In rounds that begin after
+//! [`STALE_READ_DELAY`], or are still open after [`SILENT_STALE_READ_DELAY`],
+//! a replica may answer without confirmation if the query accepts the age of its state; the result then
 //! has a warning. The first round that begins after [`DataNodes::leader_timeout`] is the last one. From that time on, a round
 //! that only a few silent replicas keep open ends the read too.
 //!
@@ -46,6 +47,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a query waits for a leader before it accepts a stale read: most elections are over by then.
 const STALE_READ_DELAY: Duration = Duration::from_secs(1);
+/// The same while a request is still open. Its replica may only be slow, and if it hangs, the election begins a second later.
+const SILENT_STALE_READ_DELAY: Duration = Duration::from_secs(3);
 /// How long a replica that did not answer is asked last.
 const SILENT_FOR: Duration = Duration::from_secs(5);
 
@@ -142,9 +145,13 @@ impl DataNodes {
     {
         let started_at = Instant::now();
         let deadline = started_at + self.leader_timeout;
-        // A complete answer after a short election is better than a stale one now.
-        let stale_from = deadline.min(started_at + STALE_READ_DELAY);
         loop {
+            // A complete answer after a short election is better than a stale one now.
+            let stale_from = if started_at.elapsed() >= STALE_READ_DELAY {
+                started_at
+            } else {
+                deadline.min(started_at + SILENT_STALE_READ_DELAY)
+            };
             let is_last_round = Instant::now() >= deadline;
             let send = |channel, consistency| {
                 // Each request decides this anew, because a hung replica keeps its round open.
