@@ -37,7 +37,7 @@ impl RecentBytes {
         }
     }
 
-    fn of(&self, node: NodeId) -> u64 {
+    fn get(&self, node: NodeId) -> u64 {
         self.by_ingester.get(&node).copied().unwrap_or(0)
     }
 }
@@ -47,10 +47,10 @@ impl RecentLoad {
     pub(super) fn choose(&self, preferred: &[NodeId], bytes: usize) -> usize {
         let mut recent = self.0.lock();
         recent.decay(Instant::now());
-        let total: u64 = preferred.iter().map(|node| recent.of(*node)).sum();
+        let total: u64 = preferred.iter().map(|node| recent.get(*node)).sum();
         let mean = total / preferred.len().max(1) as u64;
         let bytes_max = (mean * LOAD_PERCENT_MAX / 100).max(LIGHT_LOAD_BYTES);
-        let chosen = preferred.iter().position(|node| recent.of(*node) <= bytes_max).unwrap_or(0);
+        let chosen = preferred.iter().position(|node| recent.get(*node) <= bytes_max).unwrap_or(0);
         if let Some(node) = preferred.get(chosen) {
             *recent.by_ingester.entry(*node).or_default() += bytes as u64;
         }
