@@ -50,6 +50,9 @@ mod senders;
 mod status;
 mod worker;
 
+#[cfg(test)]
+mod tests;
+
 pub use crate::config::{AlertSettings, AlertmanagerAccess, RulerConfig};
 pub use backfill::BackfillRule;
 pub use error::RulerError;

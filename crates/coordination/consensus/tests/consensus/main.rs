@@ -1,4 +1,6 @@
 //! Raft groups, with real logs and in simulations.
+//!
+//! This is a program of its own because `simulation` replaces `getrandom` for the whole process.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic, its helpers too")]
 

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use model::ErrorKind;
 use proto::error::status;
-use ruler::RulerRole;
 
-use super::{RulerBench, RulerEvent, now_ms, set, stop, until};
+use super::support::{RulerBench, RulerEvent, now_ms, set, stop, until};
+use crate::{RuleHealth, RulerRole};
 
 const ONE_ALERT: &str = "groups:\n- name: g\n  rules:\n  - alert: Down\n    expr: up == 0\n    labels: {severity: page}\n    \
                          annotations: {summary: It is down}\n";
@@ -161,7 +161,7 @@ async fn a_storm_keeps_as_many_alerts_as_a_rule_may_have_and_fails_its_rule() {
     let bench = RulerBench::new("groups:\n- {name: g, interval: 2s, rules: [{alert: Storm, expr: up}]}\n");
     bench.add_querier("q", |_, _| Ok((0..50_001).map(|id| (set(&[("id", &id.to_string())]), 1.0)).collect()));
     let (context, ruler) = bench.start("r").await;
-    until(|| ruler.groups()[0].rules[0].health == ruler::RuleHealth::Bad).await;
+    until(|| ruler.groups()[0].rules[0].health == RuleHealth::Bad).await;
     let rule = ruler.groups()[0].rules[0].clone();
     assert_eq!(rule.alerts.len(), 50_000);
     assert!(rule.last_error.contains("50001"), "{}", rule.last_error);

@@ -15,7 +15,7 @@ use storage::{AppendOutcome, Appender, StorageError, WriteRequest};
 use tests::control::{CLUSTER, MemControl, SHORT_LEASE};
 use tokio::sync::Barrier;
 
-use super::{RulerBench, RulerEvent, now_ms, set, stop, until};
+use super::support::{RulerBench, RulerEvent, now_ms, set, stop, until};
 
 const INTERVAL_MS: i64 = 100;
 const RULES: &str =

@@ -7,13 +7,13 @@ use cluster::MemberRole;
 use model::ErrorKind;
 use proto::query::query_server::{Query, QueryServer};
 use proto::query::{InstantRequest, InstantResponse, ReachRequest, ReachResponse, Sample};
-use ruler::RuleHealth;
 use storage::{AppendOutcome, Appender, StorageError, WriteRequest};
 use tokio::sync::watch;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
-use super::{RulerBench, set, stop};
+use super::support::{RulerBench, set, stop};
+use crate::RuleHealth;
 
 /// Notes which appends were in flight together, and refuses the metric `bad`.
 #[derive(Default)]

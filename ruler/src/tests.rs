@@ -1,0 +1,9 @@
+//! The ruler against a real control state, scripted queriers and a recording appender.
+
+mod alerts;
+mod catch_up;
+mod evaluation;
+mod loading;
+mod ownership;
+mod runs;
+mod support;

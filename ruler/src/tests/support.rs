@@ -1,0 +1,247 @@
+//! Starts rulers with scripted queriers, and records what they ask and write.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use axum::Json;
+use axum::routing::post;
+use cluster::MemberRole;
+use discovery::AlertingConfig;
+use discovery::kubernetes::KubernetesClusters;
+use model::{LabelSet, is_stale};
+use proto::connect::Connector;
+use proto::query::query_server::{Query, QueryServer};
+use proto::query::{InstantRequest, InstantResponse, ReachRequest, ReachResponse, Sample};
+use service::ServiceContext;
+use session::{ClusterSession, SessionConfig};
+use storage::{AppendOutcome, Appender, StorageError, WriteRequest};
+use tests::control::{CLUSTER, CONTROL_ADDRESS, MemControl};
+use tokio::sync::mpsc;
+use tonic::service::Routes;
+use tonic::{Request, Response, Status};
+
+use crate::{
+    AlertSettings, AlertmanagerAccess, RuleFiles, RulerAppenders, RulerConfig, RulerError, RulerRole,
+};
+
+/// What the ruler did, in order.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum RulerEvent {
+    /// `(querier, query, time)`.
+    QueryRequest(&'static str, String, i64),
+    /// `(ruler, series as text, time, value)`; the value of a staleness marker is `None`.
+    Wrote(&'static str, String, i64, Option<f64>),
+}
+
+type QueryResult = Result<Vec<(LabelSet, f64)>, Status>;
+type Script = Arc<dyn Fn(&str, i64) -> QueryResult + Send + Sync>;
+
+struct TestQuerier {
+    name: &'static str,
+    script: Script,
+    events: mpsc::UnboundedSender<RulerEvent>,
+}
+
+#[tonic::async_trait]
+impl Query for TestQuerier {
+    async fn instant(&self, request: Request<InstantRequest>) -> Result<Response<InstantResponse>, Status> {
+        let InstantRequest { query, time_ms, .. } = request.into_inner();
+        drop(self.events.send(RulerEvent::QueryRequest(self.name, query.clone(), time_ms)));
+        let sample = |(labels, value): (LabelSet, f64)| Sample {
+            labels: labels.as_bytes().to_vec().into(),
+            time_ms,
+            value,
+            ..Sample::default()
+        };
+        let samples = (self.script)(&query, time_ms)?.into_iter().map(sample).collect();
+        Ok(Response::new(InstantResponse { samples, warnings: Vec::new() }))
+    }
+
+    async fn reach(&self, _: Request<ReachRequest>) -> Result<Response<ReachResponse>, Status> {
+        Ok(Response::new(ReachResponse {}))
+    }
+}
+
+struct EventRecorder {
+    ruler: &'static str,
+    events: mpsc::UnboundedSender<RulerEvent>,
+}
+
+#[async_trait]
+impl Appender for EventRecorder {
+    async fn append(&self, request: WriteRequest) -> Result<AppendOutcome, StorageError> {
+        let mut accepted = 0;
+        for series in request.series {
+            let labels = series.labels.decode().expect("a rule's labels are a set");
+            for (time_ms, value) in series.samples {
+                let value = Some(value).filter(|value| !is_stale(*value));
+                drop(self.events.send(RulerEvent::Wrote(self.ruler, labels.to_string(), time_ms.0, value)));
+                accepted += 1;
+            }
+        }
+        Ok(AppendOutcome { accepted, ..AppendOutcome::default() })
+    }
+}
+
+pub(super) struct RulerBench {
+    pub(super) dir: tempfile::TempDir,
+    alerting: AlertingConfig,
+    pub(super) alerts: AlertSettings,
+    pub(super) catch_up_max_age: Option<Duration>,
+    /// Takes the place of the one that records events.
+    pub(super) appender: Option<Arc<dyn Appender>>,
+    pub(super) late_appender: Option<Arc<dyn Appender>>,
+    pub(super) connector: Connector,
+    pub(super) control: MemControl,
+    sender: mpsc::UnboundedSender<RulerEvent>,
+    pub(super) events: mpsc::UnboundedReceiver<RulerEvent>,
+}
+
+impl RulerBench {
+    pub(super) fn new(rules: &str) -> Self {
+        Self::with_control(rules, MemControl::start)
+    }
+
+    pub(super) fn with_control(rules: &str, start: impl FnOnce(&Connector) -> MemControl) -> Self {
+        let dir = tempfile::tempdir().expect("a folder for the test");
+        std::fs::write(dir.path().join("rules.yml"), rules).expect("the folder is writable");
+        let connector = Connector::default();
+        let control = start(&connector);
+        let (sender, events) = mpsc::unbounded_channel();
+        Self {
+            dir,
+            alerting: AlertingConfig::default(),
+            alerts: AlertSettings::default(),
+            catch_up_max_age: None,
+            appender: None,
+            late_appender: None,
+            connector,
+            control,
+            sender,
+            events,
+        }
+    }
+
+    pub(super) fn add_querier(
+        &self,
+        name: &'static str,
+        script: impl Fn(&str, i64) -> QueryResult + Send + Sync + 'static,
+    ) {
+        let address = format!("{name}.test:1");
+        let querier = TestQuerier { name, script: Arc::new(script), events: self.sender.clone() };
+        self.connector.serve_in_process(&address, Routes::new(QueryServer::new(querier)));
+        self.control.add_member(MemberRole::Querier, name, &address);
+    }
+
+    /// Has rulers send to an Alertmanager, and returns what it receives: the alerts of each request.
+    pub(super) async fn add_alertmanager(&mut self) -> mpsc::UnboundedReceiver<Vec<serde_json::Value>> {
+        let (sender, notified) = mpsc::unbounded_channel();
+        let take = async move |Json(alerts): Json<Vec<serde_json::Value>>| drop(sender.send(alerts));
+        let routes = axum::Router::new().route("/api/v2/alerts", post(take));
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let address = listener.local_addr().expect("it is bound");
+        // The task ends with the test's runtime.
+        tokio::spawn(async move { axum::serve(listener, routes).await });
+        let text = format!("alerting: {{alertmanagers: [{{static_configs: [{{targets: ['{address}']}}]}}]}}");
+        let sources = config::ValueSources { base_dir: std::path::Path::new(""), variable: &|_| None };
+        self.alerting = discovery::Config::parse(&text, sources).expect("a valid section").alerting;
+        notified
+    }
+
+    fn config(&self) -> RulerConfig {
+        RulerConfig {
+            rule_files: vec![self.dir.path().join("*.yml")],
+            evaluation_interval: Duration::from_millis(20),
+            query_offset: Duration::ZERO,
+            alerting: self.alerting.clone(),
+            alerts: self.alerts.clone(),
+            catch_up_max_age: self.catch_up_max_age,
+            ..RulerConfig::default()
+        }
+    }
+
+    pub(super) async fn build(
+        &self,
+        name: &'static str,
+        context: &ServiceContext,
+    ) -> Result<RulerRole, RulerError> {
+        let config = SessionConfig {
+            cluster: CLUSTER.into(),
+            seeds: vec![CONTROL_ADDRESS.into()],
+            role: MemberRole::Ruler,
+            name: name.into(),
+            zone: String::new(),
+            grpc_address: String::new(),
+            http_address: String::new(),
+            disk_id: None,
+            claimed: None,
+            software: cluster::MemberRelease::own(),
+        };
+        let session = ClusterSession::new(config, self.connector.clone());
+        context.spawn("session", Arc::clone(&session).run(context.shutdown()));
+        let recorder = Arc::new(EventRecorder { ruler: name, events: self.sender.clone() });
+        let late = Arc::new(EventRecorder { ruler: "late", events: self.sender.clone() });
+        let late = self.late_appender.clone().unwrap_or(late);
+        let appenders = RulerAppenders { current: self.appender.clone().unwrap_or(recorder), late };
+        let clusters = context.metrics().register(KubernetesClusters::register);
+        let alertmanagers = AlertmanagerAccess { clusters, ..AlertmanagerAccess::default() };
+        RulerRole::build(self.config(), context, session, appenders, alertmanagers, None).await
+    }
+
+    /// Starts a ruler; the context stops it.
+    pub(super) async fn start(&self, name: &'static str) -> (ServiceContext, RulerRole) {
+        let context = ServiceContext::new("ruler");
+        let ruler = self.build(name, &context).await.expect("valid rules");
+        ruler.start();
+        (context, ruler)
+    }
+
+    /// Has the ruler load other rules.
+    pub(super) fn replace(&self, ruler: &RulerRole, rules: &str) {
+        std::fs::write(self.dir.path().join("rules.yml"), rules).expect("the folder is writable");
+        ruler.replace(RuleFiles::read(self.config()).expect("valid rules"));
+    }
+
+    /// Waits for a sample of a series, or for its end.
+    pub(super) async fn wrote(&mut self, series: &str, is_end: bool) {
+        let is_meant = |event: &RulerEvent| match event {
+            RulerEvent::Wrote(_, written, _, value) => written == series && value.is_none() == is_end,
+            RulerEvent::QueryRequest(..) => false,
+        };
+        self.find(|event| is_meant(event).then_some(())).await;
+    }
+
+    pub(super) async fn next(&mut self) -> RulerEvent {
+        self.events.recv().await.expect("the bench keeps a sender")
+    }
+
+    /// Returns the next event that a closure picks.
+    pub(super) async fn find<T>(&mut self, pick: impl Fn(&RulerEvent) -> Option<T>) -> T {
+        loop {
+            if let Some(found) = pick(&self.next().await) {
+                return found;
+            }
+        }
+    }
+}
+
+pub(super) fn set(pairs: &[(&str, &str)]) -> LabelSet {
+    LabelSet::from_pairs(pairs.iter().copied())
+}
+
+/// Waits for a condition that no event announces.
+pub(super) async fn until(holds: impl Fn() -> bool) {
+    while !holds() {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+pub(super) async fn stop(context: ServiceContext) {
+    assert_eq!(context.ready(), Ok(()));
+    assert_eq!(context.stop(Duration::from_secs(60)).await, Vec::<String>::new());
+}
+
+pub(super) fn now_ms() -> i64 {
+    model::TimestampMs::now().0
+}
