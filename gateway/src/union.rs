@@ -82,22 +82,20 @@ impl<T> SortedUnion<T> {
 mod tests {
     use std::collections::BTreeSet;
 
+    use seeded_random::{RandomNumbers, choose_seed};
+
     use super::*;
 
     #[test]
     fn lists_are_united_like_sets() {
-        let mut seed = 7u64;
-        let mut draw = |below: u64| {
-            seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            (seed >> 33) % below
-        };
+        let mut random = RandomNumbers::new(choose_seed(7));
         for _ in 0..500 {
-            let limit = 1 + draw(12) as usize;
+            let limit = 1 + random.below(12);
             let memory = storage::QueryMemory::unlimited().empty();
             let mut union = SortedUnion::new(limit, |value: &u64| *value as usize, memory);
             let mut naive = BTreeSet::new();
-            for _ in 0..draw(6) {
-                let list: BTreeSet<u64> = (0..draw(8)).map(|_| draw(20)).collect();
+            for _ in 0..random.below(6) {
+                let list: BTreeSet<u64> = (0..random.below(8)).map(|_| random.below(20) as u64).collect();
                 union.add(&list, |known: &u64, value| known.cmp(value), |value| *value).unwrap();
                 naive.extend(list);
             }

@@ -72,6 +72,8 @@ impl FromIterator<TimeRange> for TimeRanges {
 
 #[cfg(test)]
 mod tests {
+    use seeded_random::{RandomNumbers, choose_seed};
+
     use super::*;
 
     fn displayed(set: &TimeRanges) -> Vec<(i64, i64)> {
@@ -97,28 +99,23 @@ mod tests {
 
     #[test]
     fn a_set_answers_like_a_list_of_its_times() {
-        // Numbers without a pattern, the same in every run.
-        let mut seed = 7u64;
-        let mut next = |below: i64| {
-            seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            ((seed >> 33) as i64) % below
-        };
+        let mut random = RandomNumbers::new(choose_seed(7));
         for _ in 0..300 {
             let mut set = TimeRanges::default();
             let mut times = [false; 40];
-            for _ in 0..next(6) {
-                let start = next(40);
-                let end = (start + next(8) - 1).min(39);
+            for _ in 0..random.below(6) {
+                let start = random.between(0, 40);
+                let end = (start + random.between(0, 8) - 1).min(39);
                 set.insert(TimeRange::from_ms(start, end));
                 (start..=end).for_each(|time| times[time as usize] = true);
             }
-            if next(2) == 0 {
-                let before = next(40);
+            if random.percent(50) {
+                let before = random.between(0, 40);
                 set.forget_before(TimestampMs(before));
                 times[..before as usize].fill(false);
             }
-            let start = next(40);
-            let end = next(40);
+            let start = random.between(0, 40);
+            let end = random.between(0, 40);
             let requested = TimeRange::from_ms(start, end);
             let mut within = (start..=end).map(|time| times[time as usize]);
             assert_eq!(set.covers(&requested), within.clone().all(|is_in| is_in), "{set:?} {requested:?}");

@@ -8,6 +8,7 @@ use crate::support::{FATAL_COMMAND, GROUP, NEW_COMMAND, TestCluster, propose_on}
 use bytes::Bytes;
 use consensus::{ConsensusError, GroupId, GroupMembers, GroupState, NodeId, offline};
 use futures::FutureExt as _;
+use seeded_random::RandomNumbers;
 use wal::disk::Disk;
 
 fn commands(range: std::ops::Range<u32>) -> Vec<String> {
@@ -95,13 +96,8 @@ async fn killing_leaders_loses_nothing_that_was_acknowledged() {
             written
         });
         count.wait_for(|count| *count >= 10).await.unwrap();
-        let mut sector = round;
-        cluster
-            .kill(victim, || {
-                sector = sector.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-                sector >> 31 == 1
-            })
-            .await;
+        let mut random = RandomNumbers::new(round.into());
+        cluster.kill(victim, || random.percent(50)).await;
         acknowledged.extend(writer.await.unwrap());
         cluster.bring_up(victim).await;
     }

@@ -11,6 +11,7 @@ use model::{
     BlockId, BlockRange, LabelSet, Matcher, MetricMetadata, MetricType, Samples, ShardId, TimeRange,
     TimestampMs,
 };
+use seeded_random::RandomNumbers;
 
 use crate::{BlockError, BlockInput, BlockReader, BlockSpec, BuiltBlock, RangeReader, build, build_in_files};
 
@@ -155,17 +156,10 @@ pub(crate) fn cluster_series(metrics: usize, pods: usize, range: BlockRange) -> 
             let namespace = format!("ns-{}", pod % 5);
             let labels = labels(&[("__name__", &metric_name), ("namespace", &namespace), ("pod", &pod_name)]);
             let times = (range.start.0..range.end.0).step_by(15_000);
-            let value = |time: i64| noise((metric * 1000 + pod) as u64 ^ (time as u64) << 20);
+            let value =
+                |time: i64| RandomNumbers::new((metric * 1000 + pod) as u64 ^ (time as u64) << 20).bits();
             series.push(PlainSeries { labels, samples: times.map(|time| (time, value(time))).collect() });
         }
     }
     series
-}
-
-/// Bits without a pattern (the finaliser of splitmix64).
-fn noise(seed: u64) -> u64 {
-    let mut bits = seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    bits ^ (bits >> 31)
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::support::{config, snapshot};
 use batch::{AppendBatch, BatchBuilder, BatchOutcome};
 use model::{BlockRange, LabelSet, SeriesRef, TimeRange, TimestampMs};
+use seeded_random::RandomNumbers;
 
 use crate::{Head, HeadError, SealedFile};
 
@@ -28,12 +29,11 @@ fn fill(head: &Head) -> Vec<SeriesRef> {
     }
     let refs = apply(head, 0, builder).declared_refs;
     let refs: Vec<SeriesRef> = refs.into_iter().map(|known| known.expect("below the limit")).collect();
-    let mut bits = 1u64;
+    let mut random = RandomNumbers::new(1);
     for time_ms in 0..SAMPLES {
         let mut builder = BatchBuilder::new();
         for series in &refs {
-            bits = bits.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            builder.push_ref(*series, TimestampMs(time_ms), f64::from_bits(bits >> 2));
+            builder.push_ref(*series, TimestampMs(time_ms), f64::from_bits(random.bits() >> 2));
         }
         assert_eq!(apply(head, time_ms, builder).accepted, SERIES as u64);
     }

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use seeded_random::{RandomNumbers, choose_seed};
+
 use super::support::{entry, id, small};
 use crate::memory::MemoryDisk;
 use crate::{ExecutionMode, GroupId, SavedVote, Wal, WalConfig, WalError};
@@ -90,11 +92,8 @@ async fn check(disk: &MemoryDisk, acknowledged: &AcknowledgedState, context: &st
 
 #[test]
 fn what_was_acknowledged_survives_a_power_failure_at_any_change() {
-    let mut random = 1u64;
-    let mut keep = move || {
-        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        random >> 63 == 1
-    };
+    let mut random = RandomNumbers::new(choose_seed(1));
+    let mut keep = move || random.percent(50);
     let mut failures = 0;
     for changes in 0.. {
         let run = async {

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::support::{entry, id, open};
 use proptest::prelude::*;
+use seeded_random::RandomNumbers;
 
 use crate::memory::MemoryDisk;
 use crate::{GroupId, LogEntry, LogId, SavedVote, Wal, WalError};
@@ -194,12 +195,10 @@ impl ModelBench {
         log.purge(upto).unwrap();
     }
 
-    fn power_failure(&mut self, mut keep: u64) {
+    fn power_failure(&mut self, seed: u64) {
         let acknowledged = self.acknowledged.load(Ordering::SeqCst);
-        let after = self.disk.after_power_failure(|| {
-            keep = keep.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            keep >> 63 == 1
-        });
+        let mut random = RandomNumbers::new(seed);
+        let after = self.disk.after_power_failure(|| random.percent(50));
         drop(self.wal.take());
         self.acknowledged.store(acknowledged, Ordering::SeqCst);
         self.disk = after;

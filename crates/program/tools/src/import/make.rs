@@ -170,6 +170,7 @@ mod tests {
     use model::{BlockRange, MatchOp, Matcher, NodeId, TimeRange, TimestampMs};
     use object_store::ObjectStore;
     use object_store::memory::InMemory;
+    use seeded_random::RandomNumbers;
     use tsdb::BlockWriter;
 
     use super::*;
@@ -177,29 +178,23 @@ mod tests {
 
     const WINDOW_MS: i64 = 100_000;
 
-    /// Returns the next number of a seeded pseudo-random sequence.
-    fn next(state: &mut u64) -> u64 {
-        *state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        *state >> 33
-    }
-
     /// Makes series with gaps; some have no sample in most windows.
-    fn series(state: &mut u64) -> BTreeMap<LabelSet, Samples> {
-        let one = |number: u64, state: &mut u64| {
+    fn series(random: &mut RandomNumbers) -> BTreeMap<LabelSet, Samples> {
+        let one = |number: u64, random: &mut RandomNumbers| {
             let labels =
                 LabelSet::from_pairs([("__name__", format!("m{}", number % 5)), ("n", number.to_string())]);
             let mut samples = Samples::default();
-            let mut time = (next(state) % 350_000) as i64 + 12_345;
-            let step = 1 + (next(state) % 9000) as i64;
-            for _ in 0..1 + next(state) % 300 {
+            let mut time = random.between(0, 350_000) + 12_345;
+            let step = 1 + random.between(0, 9000);
+            for _ in 0..1 + random.below(300) {
                 if time < 412_000 {
-                    samples.push(TimestampMs(time), f64::from_bits(next(state) << 40 | next(state)));
+                    samples.push(TimestampMs(time), f64::from_bits(random.bits()));
                 }
-                time += 1 + step * (next(state) % 3) as i64;
+                time += 1 + step * random.between(0, 3);
             }
             (labels, samples)
         };
-        (0..60).map(|number| one(number, state)).collect()
+        (0..60).map(|number| one(number, random)).collect()
     }
 
     /// Makes the blocks of three shards, with few series in each, and reads them back.
@@ -237,8 +232,7 @@ mod tests {
     #[tokio::test]
     async fn every_sample_is_in_the_block_of_its_shard_and_nowhere_else() {
         for seed in 1..6 {
-            let mut state = seed;
-            let series = series(&mut state);
+            let series = series(&mut RandomNumbers::new(seed));
             let dir = tempfile::tempdir().expect("a directory");
             let range = BlockRange::from_ms(12_345, 412_000);
             let mut writer = BlockWriter::create(dir.path(), BlockId(7), range).expect("writable");

@@ -1,6 +1,7 @@
 //! Converted aggregates against the raw samples that they were made of.
 
 use model::histogram::HistogramSpan;
+use seeded_random::RandomNumbers;
 
 use super::*;
 
@@ -44,17 +45,13 @@ fn last_before(points: &[(i64, f64)], until_ms: i64) -> Option<f64> {
 #[test]
 fn a_counter_keeps_its_increase_in_every_interval() {
     for seed in 0..300u64 {
-        let mut state = seed;
-        let mut random = |below: u64| {
-            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            (state >> 33) % below
-        };
+        let mut random = RandomNumbers::new(seed);
         let mut raw = vec![(3, 500.0)];
         for _ in 0..200 {
             let (time_ms, value) = raw[raw.len() - 1];
-            let gap_ms = if random(50) == 0 { 300 } else { 20 };
-            let base = if random(5 + seed) == 0 { 0.0 } else { value };
-            raw.push((time_ms + gap_ms, base + random(9) as f64));
+            let gap_ms = if random.below(50) == 0 { 300 } else { 20 };
+            let base = if random.below(5 + seed as usize) == 0 { 0.0 } else { value };
+            raw.push((time_ms + gap_ms, base + random.below(9) as f64));
         }
         let chunks = raw.chunk_by(|a, b| a.0 / 1000 == b.0 / 1000).map(chunk_of).collect();
         let points = plain(&from_chunks(chunks, INTERVAL_MS, RANGE).points);
