@@ -7,7 +7,8 @@ use futures::future::join_all;
 
 use crate::harness::{ApiClient, LocalCluster, ResultSample, ScrapeTarget, now_ms, until};
 
-const TARGETS: usize = 500;
+/// Each takes a listener and a connection from up to three scrapers, out of the usual 1,024 open files that all tests share.
+const TARGETS: usize = 150;
 /// The interval of the test's configuration.
 const INTERVAL_MS: i64 = 2000;
 /// How often each target must be asked before the next thing happens.
